@@ -36,6 +36,7 @@ export type {
   PartitionLag,
   ResetOffsetsOptions,
 } from './client/consumer/types.ts';
+export type { ThreadClient } from './client/local/thread-client.ts';
 export type { Producer } from './client/producer.ts';
 export type { ProducerOptions } from './client/producer-options.ts';
 export type { DeadLetters } from './client/queue/dead-letters.ts';
@@ -66,7 +67,6 @@ export type {
 export type { QueueWorker } from './client/queue/worker.ts';
 export type { ReadOptions } from './client/read.ts';
 export { json, type Serializer, text } from './client/serializers.ts';
-export type { ThreadClient } from './client/threads/thread-client.ts';
 export type { Transaction } from './client/transactions/transaction.ts';
 export { Cluster, type InspectOptions } from './cluster/cluster.ts';
 export type { ClusterOptions } from './cluster/cluster-options.ts';

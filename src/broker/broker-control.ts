@@ -4,6 +4,7 @@ import { DamagedSegmentError } from '../log/segments/segment.ts';
 import type { BackgroundClient } from '../pool/background-client.ts';
 import type { TaskReply } from '../pool/background-tasks.ts';
 import type { ControlReply, ControlRequest } from '../shared/control-messages.ts';
+import { MemoryPipe } from '../shared/frame-pipe.ts';
 import type { Heartbeat } from '../shared/heartbeat.ts';
 import type { ReplicaBytes } from '../types.ts';
 import type { Broker } from './broker.ts';
@@ -96,7 +97,9 @@ export class BrokerControl {
         broker.messages.advertise(request.endpoints);
         return undefined;
       case 'attach':
-        broker.attach(new ClientLink(broker, request.client, request.addresses));
+        broker.attach(
+          new ClientLink(broker, request.client, new MemoryPipe(broker.arena, request.addresses, 'broker')),
+        );
         return undefined;
       case 'detach':
         broker.detach(request.client);

@@ -1,8 +1,4 @@
-import {
-  ChannelReader,
-  CorruptFrameError,
-  ringBell,
-} from '../../native-free/sharedarraybuffer-utils/index.ts';
+import { CorruptFrameError } from '../../native-free/sharedarraybuffer-utils/index.ts';
 import { countServed, type FetchedPartition, fetch, readRecords } from '../api/fetch.ts';
 import type { ClientConnection, FetchClient } from '../api/handler-host.ts';
 import { listOffsets } from '../api/offsets.ts';
@@ -10,7 +6,6 @@ import { produce } from '../api/produce.ts';
 import type { ErrorCode } from '../errors.ts';
 import { PASS_BATCH_BYTES, PASS_BYTES, READ_MAX_BYTES } from '../limits.ts';
 import {
-  channelsOf,
   coordinatorPartitionOf,
   copyOfMessage,
   correlationOf,
@@ -25,36 +20,33 @@ import {
   fetchHeaderBytes,
   LIST_OFFSETS_BYTES,
   LIST_OFFSETS_RESPONSE_BYTES,
-  type LinkAddresses,
   MESSAGE_HEADER_BYTES,
   PRODUCE_HEADER_BYTES,
   PRODUCE_RESPONSE_BYTES,
-  REQUEST_BLOCKED_AT,
   REQUEST_FETCH,
   REQUEST_LIST_OFFSETS,
   REQUEST_MESSAGE,
   REQUEST_PRODUCE,
-  RESPONSE_BLOCKED_AT,
   RESPONSE_FETCH,
   RESPONSE_LIST_OFFSETS,
   RESPONSE_MESSAGE,
   RESPONSE_PRODUCE,
 } from '../shared/client-frames.ts';
 import type { FetchAnswer, InboundBatch, ListOffsetsAnswer } from '../shared/client-requests.ts';
-import { LinkWriter } from '../shared/link-writer.ts';
+import type { FramePipe, FrameReader, FrameWriter } from '../shared/frame-pipe.ts';
 import type { BrokerHost } from './broker-host.ts';
 
 /**
- * Serves a client in another thread of the process. It takes requests from one channel in shared memory, lets
- * the handlers in api/ serve them, and writes the answers to another channel.
+ * Serves a client on this machine. It takes requests from the client's pipe, lets the handlers in api/ serve
+ * them, and writes the answers to the pipe.
  */
 export class ClientLink implements ClientConnection, FetchClient {
   readonly client: number;
   readonly waits = new Set<() => void>();
   readonly #broker: BrokerHost;
-  readonly #addresses: LinkAddresses;
-  readonly #requests: ChannelReader;
-  readonly #responses: LinkWriter;
+  readonly #pipe: FramePipe;
+  readonly #requests: FrameReader;
+  readonly #responses: FrameWriter;
   /** The batch that is being handled. The object is reused for all of them. */
   readonly #batch: InboundBatch;
   /** Answers that found no room in the channel, in order. No request is taken while there are any. */
@@ -66,15 +58,13 @@ export class ClientLink implements ClientConnection, FetchClient {
   /** Whether answers have been written since the last flush. */
   #hasAnswered = false;
 
-  constructor(broker: BrokerHost, client: number, addresses: LinkAddresses) {
+  constructor(broker: BrokerHost, client: number, pipe: FramePipe) {
     this.client = client;
     this.#broker = broker;
-    this.#addresses = addresses;
-    const { request, response } = channelsOf(addresses);
-    const { buffer, bytes } = broker.arena;
-    const blockedAt = addresses.link + RESPONSE_BLOCKED_AT;
-    this.#requests = new ChannelReader(buffer, request, addresses.requestCapacity);
-    this.#responses = new LinkWriter(broker.arena, blockedAt, response, addresses.responseCapacity);
+    this.#pipe = pipe;
+    this.#requests = pipe.reader;
+    this.#responses = pipe.writer;
+    const { bytes } = pipe.incoming;
     this.#batch = { partitionId: 0, epoch: 0, acks: 0, timeoutMs: 0, bytes, at: 0, length: 0 };
   }
 
@@ -99,11 +89,7 @@ export class ClientLink implements ClientConnection, FetchClient {
       return true;
     }
     if (taken === 0) return false;
-    this.#requests.release();
-    // The client sets its flag and then looks for space again; the broker releases space and then looks at
-    // the flag. In this order one of the two always sees the other.
-    if (Atomics.load(this.#broker.arena.int32, (this.#addresses.link + REQUEST_BLOCKED_AT) / 4) === 1)
-      ringBell(this.#broker.arena.int32, this.#addresses.clientBell / 4);
+    this.#pipe.release();
     return true;
   }
 
@@ -111,8 +97,7 @@ export class ClientLink implements ClientConnection, FetchClient {
   flush(): void {
     if (!this.#hasAnswered) return;
     this.#hasAnswered = false;
-    this.#responses.publish();
-    ringBell(this.#broker.arena.int32, this.#addresses.clientBell / 4);
+    this.#pipe.flush();
   }
 
   respondProduced(correlation: number, error: ErrorCode, baseOffset: number): void {
@@ -127,18 +112,18 @@ export class ClientLink implements ClientConnection, FetchClient {
   }
 
   /** Checks the frame's length first: nothing is read beyond its end. */
-  #handle({ kind, offset: at, length }: ChannelReader): void {
-    const { arena } = this.#broker;
+  #handle({ kind, offset: at, length }: FrameReader): void {
+    const { incoming } = this.#pipe;
     if (kind === REQUEST_PRODUCE && length >= PRODUCE_HEADER_BYTES) {
-      decodeProduce(arena, at, length, this.#batch);
+      decodeProduce(incoming, at, length, this.#batch);
       this.#broker.metrics.requests.arrived('Produce');
-      produce(this.#broker, this, correlationOf(arena, at), this.#batch);
+      produce(this.#broker, this, correlationOf(incoming, at), this.#batch);
     } else if (kind === REQUEST_FETCH && length === FETCH_BYTES) {
       this.#fetch(at);
     } else if (kind === REQUEST_LIST_OFFSETS && length === LIST_OFFSETS_BYTES) {
       const answered = this.#broker.metrics.requests.begin('ListOffsets');
-      const correlation = correlationOf(arena, at);
-      const answer = listOffsets(this.#broker, decodeListOffsets(arena, at));
+      const correlation = correlationOf(incoming, at);
+      const answer = listOffsets(this.#broker, decodeListOffsets(incoming, at));
       this.#respond(() => this.#writeOffsets(correlation, answer));
       answered();
     } else if (kind === REQUEST_MESSAGE && length > MESSAGE_HEADER_BYTES) {
@@ -147,9 +132,9 @@ export class ClientLink implements ClientConnection, FetchClient {
   }
 
   #fetch(at: number): void {
-    const { arena } = this.#broker;
-    const correlation = correlationOf(arena, at);
-    const asked = decodeFetch(arena, at);
+    const { incoming } = this.#pipe;
+    const correlation = correlationOf(incoming, at);
+    const asked = decodeFetch(incoming, at);
     // Limit the answer so that it fits the channel. Only a first batch that is too large may exceed it.
     const request = { ...asked, maxBytes: Math.min(asked.maxBytes, READ_MAX_BYTES) };
     const answered = this.#broker.metrics.requests.begin('Fetch');
@@ -160,12 +145,12 @@ export class ClientLink implements ClientConnection, FetchClient {
   }
 
   #serveMessage(at: number, length: number): void {
-    const { arena } = this.#broker;
-    const correlation = correlationOf(arena, at);
+    const { incoming } = this.#pipe;
+    const correlation = correlationOf(incoming, at);
     const message = {
       client: this.client,
-      bytes: copyOfMessage(arena, at, length),
-      coordinatorPartition: coordinatorPartitionOf(arena, at),
+      bytes: copyOfMessage(incoming, at, length),
+      coordinatorPartition: coordinatorPartitionOf(incoming, at),
       waits: this.waits,
     };
     this.#broker.serveMessage(message, (response) => {
@@ -194,7 +179,7 @@ export class ClientLink implements ClientConnection, FetchClient {
   #writeProduced(correlation: number, error: ErrorCode, baseOffset: number): boolean {
     const at = this.#responses.reserve(PRODUCE_RESPONSE_BYTES, RESPONSE_PRODUCE);
     if (at === -1) return false;
-    encodeProduceResponse(this.#broker.arena, at, correlation, error, baseOffset);
+    encodeProduceResponse(this.#pipe.outgoing, at, correlation, error, baseOffset);
     return this.#commit();
   }
 
@@ -213,7 +198,7 @@ export class ClientLink implements ClientConnection, FetchClient {
     }
     const at = this.#responses.reserve(headerBytes + to - from, RESPONSE_FETCH);
     if (at === -1) return false;
-    encodeFetchResponse(this.#broker.arena, at, correlation, answer);
+    encodeFetchResponse(this.#pipe.outgoing, at, correlation, answer);
     this.#count(partition, answer);
     return this.#commit();
   }
@@ -232,7 +217,7 @@ export class ClientLink implements ClientConnection, FetchClient {
     const to = Math.min(answer.to, answer.from + this.#responses.maxMessageBytes - headerBytes);
     const at = this.#responses.reserve(headerBytes + to - answer.from, RESPONSE_FETCH);
     if (at === -1) return false;
-    encodeFetchResponse(this.#broker.arena, at, correlation, { ...answer, to }, answer.to - to);
+    encodeFetchResponse(this.#pipe.outgoing, at, correlation, { ...answer, to }, answer.to - to);
     if (to < answer.to) {
       this.#backlog.push(() => this.#writeInPieces(correlation, { ...answer, from: to }));
       this.#responses.expectRoom();
@@ -243,14 +228,14 @@ export class ClientLink implements ClientConnection, FetchClient {
   #writeMessage(correlation: number, response: Buffer): boolean {
     const at = this.#responses.reserve(MESSAGE_HEADER_BYTES + response.length, RESPONSE_MESSAGE);
     if (at === -1) return false;
-    encodeMessage(this.#broker.arena, at, correlation, -1, response);
+    encodeMessage(this.#pipe.outgoing, at, correlation, -1, response);
     return this.#commit();
   }
 
   #writeOffsets(correlation: number, answer: ListOffsetsAnswer): boolean {
     const at = this.#responses.reserve(LIST_OFFSETS_RESPONSE_BYTES, RESPONSE_LIST_OFFSETS);
     if (at === -1) return false;
-    encodeListOffsetsResponse(this.#broker.arena, at, correlation, answer);
+    encodeListOffsetsResponse(this.#pipe.outgoing, at, correlation, answer);
     return this.#commit();
   }
 

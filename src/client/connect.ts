@@ -3,9 +3,9 @@ import { DELIVERY_TIMEOUT_DEFAULT_MS } from '../limits.ts';
 import type { ClusterHandle } from '../shared/attach-channel.ts';
 import { checkRack } from './argument-checks.ts';
 import type { Client } from './client.ts';
+import { attach } from './local/attach.ts';
+import type { ThreadClient } from './local/thread-client.ts';
 import type { SecurityOptions } from './tcp/security.ts';
-import { attach } from './threads/attach.ts';
-import type { ThreadClient } from './threads/thread-client.ts';
 
 export interface ConnectOptions {
   /** Reads of this client prefer a replica in this rack, unless they name another. */

@@ -1,4 +1,4 @@
-// A client's way to one broker. The requests are the same whatever carries them: see threads/ and tcp/.
+// A client's way to one broker. The requests are the same whatever carries them: see local/ and tcp/.
 import type { TidemarkError } from '../errors.ts';
 import type {
   FetchAnswer,

@@ -1,4 +1,4 @@
-import type { ThreadSession } from '../client/threads/thread-session.ts';
+import type { LocalSession } from '../client/local/local-session.ts';
 import type { ClusterListener } from '../coordinator/cluster-listener.ts';
 import type { Coordinator } from '../coordinator/coordinator.ts';
 import type { AttachServer } from '../shared/attach-channel.ts';
@@ -7,7 +7,7 @@ import type { BrokerEvent, TopicChange, TopicInfo, TopicNotice } from '../shared
 /** Passes events of brokers and topics on to the session of this thread, and to all attached threads. */
 export function clusterEvents(
   coordinator: Coordinator,
-  session: ThreadSession,
+  session: LocalSession,
   client: number,
   server: AttachServer,
 ): ClusterListener {

@@ -13,6 +13,8 @@ import {
 import { cutShortError } from '../client/common-errors.ts';
 import type { Consumer } from '../client/consumer/consumer.ts';
 import type { ConsumerOptions } from '../client/consumer/consumer-options.ts';
+import type { ThreadAttachment } from '../client/local/attach.ts';
+import { LocalSession } from '../client/local/local-session.ts';
 import type { Producer } from '../client/producer.ts';
 import type { ProducerOptions } from '../client/producer-options.ts';
 import type { Queue } from '../client/queue/queue.ts';
@@ -20,8 +22,6 @@ import type { QueueOptions } from '../client/queue/types.ts';
 import { type ReadOptions, read } from '../client/read.ts';
 import type { ValueDecoder, ValueEncoder } from '../client/serializers.ts';
 import { SessionUsers, STORE_LIMIT_MS } from '../client/session-users.ts';
-import type { ThreadAttachment } from '../client/threads/attach.ts';
-import { ThreadSession } from '../client/threads/thread-session.ts';
 import type { ClusterConfigDescription } from '../cluster-config.ts';
 import { Coordinator } from '../coordinator/coordinator.ts';
 import { processEnvironment, unrefEnvironment } from '../coordinator/process-environment.ts';
@@ -75,7 +75,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   readonly #coordinator: Coordinator;
   readonly #requests: AdminRequests;
   readonly #config: ClusterConfigDescription;
-  readonly #session: ThreadSession;
+  readonly #session: LocalSession;
   readonly #server: AttachServer;
   readonly #users: SessionUsers;
   readonly #unwatch: () => void;
@@ -88,7 +88,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
 
   private constructor(
     coordinator: Coordinator,
-    session: ThreadSession,
+    session: LocalSession,
     client: number,
     config: ClusterConfigDescription,
     monitoring: MonitorOptions,
@@ -154,7 +154,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
         names: async () => topicNames(coordinator),
         newProducerId: () => coordinator.newProducerId(),
       };
-      const session = new ThreadSession(coordinator.arena, coordinator.module, attachment, topics, {
+      const session = new LocalSession(coordinator.arena, coordinator.module, attachment, topics, {
         deliveryTimeoutMs,
       });
       cluster = new Cluster(coordinator, session, attachment.client, config, monitoring);

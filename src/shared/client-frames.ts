@@ -56,7 +56,7 @@ const READ_COMMITTED = 2;
 const TWO_32 = 2 ** 32;
 
 /** A thread's view of the memory that contains the frames. `at` is the address of a frame. */
-type FrameMemory = Pick<ArenaView, 'int32' | 'bytes'>;
+export type FrameMemory = Pick<ArenaView, 'int32' | 'bytes'>;
 
 function putWide(words: Int32Array, index: number, value: number): void {
   words[index] = Math.floor(value / TWO_32);

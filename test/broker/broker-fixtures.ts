@@ -8,7 +8,7 @@ import { Broker } from '../../src/broker/broker.ts';
 import { inspectReplica } from '../../src/broker/broker-control.ts';
 import { ClientLink } from '../../src/broker/client-link.ts';
 import { LogKeeper } from '../../src/broker/storage/log-keeper.ts';
-import { BrokerLink } from '../../src/client/threads/broker-link.ts';
+import { BrokerLink } from '../../src/client/local/broker-link.ts';
 import { clusterConfig } from '../../src/cluster-config.ts';
 import { type TopicConfigInput, topicConfig } from '../../src/config.ts';
 import { NO_CLIENT, type PendingBatch } from '../../src/core/replication/commit-queue.ts';
@@ -19,6 +19,7 @@ import { Arena, ArenaView, kernelsOver } from '../../src/shared/arena.ts';
 import { type ClusterHandle, newClusterHandle } from '../../src/shared/attach-channel.ts';
 import { channelsOf } from '../../src/shared/client-frames.ts';
 import type { BrokerAddresses, BrokerHome, BrokerNotice } from '../../src/shared/control-messages.ts';
+import { MemoryPipe } from '../../src/shared/frame-pipe.ts';
 import { NETWORK_PARTITIONS_BYTES, NetworkPartitions } from '../../src/shared/heartbeat.ts';
 import { METRICS_BYTES } from '../../src/shared/metrics.ts';
 import { PARTITION_CHUNK_BYTES } from '../../src/shared/partition-table.ts';
@@ -176,10 +177,10 @@ export class Brokers {
     const { end } = channelsOf({ ...shape, clientBell, brokerBell });
     const addresses = { ...shape, link: arena.allocate(end), clientBell, brokerBell };
     const broker = this.get(brokerId);
-    broker.attach(new ClientLink(broker, client, addresses));
+    broker.attach(new ClientLink(broker, client, new MemoryPipe(broker.arena, addresses, 'broker')));
     const view = new ArenaView(arena.memory);
     const kernels = kernelsOver(view, arena.allocateWorkspace(), module);
-    return new BrokerLink(view, kernels, brokerId, addresses, () => 0);
+    return new BrokerLink(brokerId, new MemoryPipe(view, addresses, 'client'), kernels, () => 0);
   }
 
   /** The first broker appends a batch as the leader, and writes it to its log. */

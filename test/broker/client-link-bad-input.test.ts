@@ -1,4 +1,5 @@
 // Invalid requests of clients: each gets Kafka's error and is counted, and nothing is appended.
+
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { crc32cByTable } from '../../native-free/crc32c/index.ts';
@@ -19,6 +20,7 @@ import {
   REQUEST_PRODUCE,
   RESPONSE_FETCH,
 } from '../../src/shared/client-frames.ts';
+import { MemoryPipe } from '../../src/shared/frame-pipe.ts';
 import { encodeBatch } from '../log/batch/record-batch-fixtures.ts';
 import { type Brokers, withBrokers } from './broker-fixtures.ts';
 
@@ -50,7 +52,7 @@ class RawClient {
     this.#requests = new ChannelWriter(buffer as SharedArrayBuffer, request, CAPACITY);
     this.#responses = new ChannelReader(buffer as SharedArrayBuffer, response, CAPACITY);
     const host = brokers.get(broker);
-    host.attach(new ClientLink(host, client, addresses));
+    host.attach(new ClientLink(host, client, new MemoryPipe(host.arena, addresses, 'broker')));
   }
 
   produce(batch: Uint8Array, { epoch = EPOCH, acks = 1, partition = 0 }: Sent = {}): ErrorCode {

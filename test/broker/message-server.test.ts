@@ -3,7 +3,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { measure } from '../../src/broker/measuring.ts';
 import type { MessageServer } from '../../src/broker/message-server.ts';
-import type { BrokerLink } from '../../src/client/threads/broker-link.ts';
+import type { BrokerLink } from '../../src/client/local/broker-link.ts';
 import { OFFSETS_TOPIC } from '../../src/core/groups/coordinator-partition.ts';
 import { errorCode } from '../../src/errors.ts';
 import type { BrokerNotice } from '../../src/shared/control-messages.ts';

@@ -1,7 +1,7 @@
 // Notices about changed topics, and how attached threads apply them.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { KnownTopics } from '../../src/client/threads/known-topics.ts';
+import { KnownTopics } from '../../src/client/local/known-topics.ts';
 import { clusterEvents } from '../../src/cluster/cluster-events.ts';
 import { topicDefaults } from '../../src/config.ts';
 import type { TopicInfo, TopicNotice } from '../../src/shared/client-messages.ts';

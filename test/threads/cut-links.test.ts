@@ -2,7 +2,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { ChannelWriter, ringBell } from '../../native-free/sharedarraybuffer-utils/index.ts';
-import type { ThreadAttachment } from '../../src/client/threads/attach.ts';
+import type { ThreadAttachment } from '../../src/client/local/attach.ts';
 import { connect } from '../../src/index.ts';
 import { ArenaView } from '../../src/shared/arena.ts';
 import { AttachClient } from '../../src/shared/attach-channel.ts';

@@ -1,8 +1,8 @@
 // A minimal idempotent producer. It repeats each batch unchanged until the batch is acknowledged.
 import * as assert from 'uvu/assert';
-import type { ThreadAttachment } from '../../src/client/threads/attach.ts';
-import { KnownTopics } from '../../src/client/threads/known-topics.ts';
-import { ThreadSession } from '../../src/client/threads/thread-session.ts';
+import type { ThreadAttachment } from '../../src/client/local/attach.ts';
+import { KnownTopics } from '../../src/client/local/known-topics.ts';
+import { LocalSession } from '../../src/client/local/local-session.ts';
 import type { ErrorCode } from '../../src/errors.ts';
 import type { Cluster } from '../../src/index.ts';
 import { ArenaView } from '../../src/shared/arena.ts';
@@ -28,7 +28,7 @@ interface Batch {
 /** Writes to partition 0 of the topic 't'. Each value is the sequence number of its record. */
 export class IdempotentClient {
   readonly #channel: AttachClient;
-  readonly #session: ThreadSession;
+  readonly #session: LocalSession;
   readonly #client: number;
   readonly producer: NewProducer;
   readonly #unanswered: Batch[] = [];
@@ -41,7 +41,7 @@ export class IdempotentClient {
   #next = 0;
   #batches = 0;
 
-  private constructor(channel: AttachClient, session: ThreadSession, client: number, producer: NewProducer) {
+  private constructor(channel: AttachClient, session: LocalSession, client: number, producer: NewProducer) {
     this.#channel = channel;
     this.#session = session;
     this.#client = client;
@@ -52,7 +52,7 @@ export class IdempotentClient {
    * Opens a client with a new producer id, or one that continues another client and repeats its last batch.
    */
   static async open({ handle }: Cluster, before?: IdempotentClient): Promise<IdempotentClient> {
-    let session: ThreadSession | undefined;
+    let session: LocalSession | undefined;
     const channel = new AttachClient(handle, (name, argument) => {
       if (name !== 'broker') return;
       const { what, broker, incarnation, message } = argument as BrokerEvent;
@@ -68,7 +68,7 @@ export class IdempotentClient {
       names: () => Promise.resolve([]),
       newProducerId: () => channel.ask('producer-id', undefined) as Promise<NewProducer>,
     };
-    session = new ThreadSession(new ArenaView(memory), module, attachment, directory, {
+    session = new LocalSession(new ArenaView(memory), module, attachment, directory, {
       deliveryTimeoutMs: 2_000,
     });
     const producer = before?.producer ?? (await directory.newProducerId());

@@ -1,7 +1,7 @@
 // Workers of a queue, and brokers that do a pass when the test says so.
 
 import * as assert from 'uvu/assert';
-import type { BrokerLink } from '../../../src/client/threads/broker-link.ts';
+import type { BrokerLink } from '../../../src/client/local/broker-link.ts';
 import type { TopicConfigInput } from '../../../src/config.ts';
 import { decompressAny } from '../../../src/log/batch/codecs.ts';
 import { BatchAttribute, batchBytes } from '../../../src/log/batch/record-batch.ts';

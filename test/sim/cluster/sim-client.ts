@@ -1,9 +1,10 @@
 import { ASLEEP, AWAKE } from '../../../native-free/sharedarraybuffer-utils/index.ts';
-import { BrokerLink } from '../../../src/client/threads/broker-link.ts';
+import { BrokerLink } from '../../../src/client/local/broker-link.ts';
 import type { Coordinator } from '../../../src/coordinator/coordinator.ts';
 import { TidemarkError } from '../../../src/errors.ts';
 import { type ArenaView, kernelsOver } from '../../../src/shared/arena.ts';
 import type { ClientEndpoint } from '../../../src/shared/client-messages.ts';
+import { MemoryPipe } from '../../../src/shared/frame-pipe.ts';
 import type { PartitionInfo } from '../../../src/types.ts';
 import type { Dice } from '../dice.ts';
 import { TOPIC } from './observer.ts';
@@ -129,7 +130,7 @@ export class SimClient {
     const arena = this.#arena as ArenaView;
     const now = (): number => this.world.nowMs;
     const kernels = this.#kernels as ReturnType<typeof kernelsOver>;
-    const link = new BrokerLink(arena, kernels, broker, addresses, now);
+    const link = new BrokerLink(broker, new MemoryPipe(arena, addresses, 'client'), kernels, now);
     this.#links.get(broker)?.link.fail(lost(`Broker ${broker} has restarted.`));
     this.#links.set(broker, { incarnation, link });
   }

@@ -1,12 +1,8 @@
-import type { Kernels } from '../../../native-free/kernels/index.ts';
-import { ChannelReader, ringBell } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import type { TidemarkError } from '../../errors.ts';
 import { REQUEST_GRACE_MS, RING_EVERY_BYTES } from '../../limits.ts';
 import { CRC_FROM, writeCrc } from '../../log/batch/record-batch.ts';
 import { queueMicrotask } from '../../platform/clock.ts';
-import type { ArenaView } from '../../shared/arena.ts';
 import {
-  channelsOf,
   copyOfMessage,
   correlationOf,
   decodeFetchResponse,
@@ -18,15 +14,12 @@ import {
   encodeProduce,
   FETCH_BYTES,
   LIST_OFFSETS_BYTES,
-  type LinkAddresses,
   MESSAGE_HEADER_BYTES,
   PRODUCE_HEADER_BYTES,
-  REQUEST_BLOCKED_AT,
   REQUEST_FETCH,
   REQUEST_LIST_OFFSETS,
   REQUEST_MESSAGE,
   REQUEST_PRODUCE,
-  RESPONSE_BLOCKED_AT,
   RESPONSE_FETCH,
   RESPONSE_LIST_OFFSETS,
   RESPONSE_MESSAGE,
@@ -40,7 +33,7 @@ import type {
   ListOffsetsRequest,
   ProduceAnswer,
 } from '../../shared/client-requests.ts';
-import { LinkWriter } from '../../shared/link-writer.ts';
+import type { FramePipe, FrameReader, FrameWriter } from '../../shared/frame-pipe.ts';
 import { decodeResponse, encodeRequest } from '../../wire/requests.ts';
 import type { Api } from '../../wire/schema/message.ts';
 import type { Fields, Message, Partially } from '../../wire/schema/types.ts';
@@ -67,14 +60,18 @@ interface WaitingRequest {
   fail(error: TidemarkError): void;
 }
 
-/** A client's channels to one broker: the other end of src/broker/client-link.ts. */
+/** Computes checksums of bytes in the outgoing memory of a pipe. */
+export interface Checksums {
+  crc32c(at: number, length: number): number;
+}
+
+/** A client's link to one broker: the other end of src/broker/client-link.ts. */
 export class BrokerLink implements Link {
   readonly broker: number;
-  readonly #arena: ArenaView;
-  readonly #kernels: Kernels;
-  readonly #addresses: LinkAddresses;
-  readonly #requests: LinkWriter;
-  readonly #responses: ChannelReader;
+  readonly #pipe: FramePipe;
+  readonly #checksums: Checksums;
+  readonly #requests: FrameWriter;
+  readonly #responses: FrameReader;
   readonly #now: () => number;
   readonly #pending = new Map<number, PendingRequest>();
   /** Requests that wait for room, in the order in which they are to be sent. */
@@ -86,22 +83,13 @@ export class BrokerLink implements Link {
   /** The answer to a batch that is being taken: one object serves all of them. */
   readonly #produced: ProduceAnswer = { error: 'NONE', baseOffset: -1 };
 
-  constructor(
-    arena: ArenaView,
-    kernels: Kernels,
-    broker: number,
-    addresses: LinkAddresses,
-    now: () => number,
-  ) {
+  constructor(broker: number, pipe: FramePipe, checksums: Checksums, now: () => number) {
     this.broker = broker;
-    this.#arena = arena;
-    this.#kernels = kernels;
-    this.#addresses = addresses;
+    this.#pipe = pipe;
+    this.#checksums = checksums;
+    this.#requests = pipe.writer;
+    this.#responses = pipe.reader;
     this.#now = now;
-    const { request, response } = channelsOf(addresses);
-    const blockedAt = addresses.link + REQUEST_BLOCKED_AT;
-    this.#requests = new LinkWriter(arena, blockedAt, request, addresses.requestCapacity);
-    this.#responses = new ChannelReader(arena.buffer, response, addresses.responseCapacity);
   }
 
   get outstanding(): number {
@@ -139,7 +127,7 @@ export class BrokerLink implements Link {
     return this.#submit({ expiresAtMs, takeRecords: take, fail }, (correlation) => {
       const at = this.#requests.reserve(FETCH_BYTES, REQUEST_FETCH);
       if (at === -1) return false;
-      encodeFetch(this.#arena, at, correlation, request);
+      encodeFetch(this.#pipe.outgoing, at, correlation, request);
       this.#send(FETCH_BYTES);
       return true;
     });
@@ -154,7 +142,7 @@ export class BrokerLink implements Link {
     return this.#submit({ expiresAtMs, takeOffsets: take, fail }, (correlation) => {
       const at = this.#requests.reserve(LIST_OFFSETS_BYTES, REQUEST_LIST_OFFSETS);
       if (at === -1) return false;
-      encodeListOffsets(this.#arena, at, correlation, request);
+      encodeListOffsets(this.#pipe.outgoing, at, correlation, request);
       this.#send(LIST_OFFSETS_BYTES);
       return true;
     });
@@ -179,7 +167,7 @@ export class BrokerLink implements Link {
       this.#submit({ expiresAtMs, takeMessage, fail }, (correlation) => {
         const at = this.#requests.reserve(length, REQUEST_MESSAGE);
         if (at === -1) return false;
-        encodeMessage(this.#arena, at, correlation, coordinatorPartition, bytes);
+        encodeMessage(this.#pipe.outgoing, at, correlation, coordinatorPartition, bytes);
         this.#send(length);
         return true;
       });
@@ -193,12 +181,7 @@ export class BrokerLink implements Link {
       taken = true;
       this.#take(this.#responses);
     }
-    if (taken) {
-      this.#responses.release();
-      // After the release: the broker sets its flag and then looks for space. One of the two sees the other.
-      if (Atomics.load(this.#arena.int32, (this.#addresses.link + RESPONSE_BLOCKED_AT) / 4) === 1)
-        this.#ring();
-    }
+    if (taken) this.#pipe.release();
     if (this.#waiting.length > 0) this.#sendWaiting();
   }
 
@@ -264,8 +247,9 @@ export class BrokerLink implements Link {
     const at = this.#requests.reserve(PRODUCE_HEADER_BYTES + length, REQUEST_PRODUCE);
     if (at === -1) return false;
     const correlation = this.#nextCorrelation();
-    const copy = encodeProduce(this.#arena, at, correlation, batch, batch.bytes);
-    writeCrc(this.#arena.bytes, copy, this.#kernels.crc32c(copy + CRC_FROM, length - CRC_FROM));
+    const { outgoing } = this.#pipe;
+    const copy = encodeProduce(outgoing, at, correlation, batch, batch.bytes);
+    writeCrc(outgoing.bytes, copy, this.#checksums.crc32c(copy + CRC_FROM, length - CRC_FROM));
     if (batch.acks !== 0) {
       const expiresAtMs = this.#expiryOf(batch);
       this.#pending.set(correlation, { expiresAtMs, batch, fail: (error) => batch.fail(error) });
@@ -276,31 +260,32 @@ export class BrokerLink implements Link {
     return true;
   }
 
-  #take({ kind, offset: at, length }: ChannelReader): void {
-    const correlation = correlationOf(this.#arena, at);
+  #take({ kind, offset: at, length }: FrameReader): void {
+    const { incoming } = this.#pipe;
+    const correlation = correlationOf(incoming, at);
     const pending = this.#pending.get(correlation);
     // The client has given up on this request.
     if (pending === undefined) return;
-    if (kind === RESPONSE_FETCH && toFollowBytes(this.#arena, at) > 0) {
-      const { bytes, from, to } = decodeFetchResponse(this.#arena, at, length);
+    if (kind === RESPONSE_FETCH && toFollowBytes(incoming, at) > 0) {
+      const { bytes, from, to } = decodeFetchResponse(incoming, at, length);
       pending.pieces = [...(pending.pieces ?? []), new Uint8Array(bytes.subarray(from, to))];
       return;
     }
     this.#pending.delete(correlation);
     if (kind === RESPONSE_FETCH) {
-      pending.takeRecords?.(joined(pending.pieces, decodeFetchResponse(this.#arena, at, length)));
+      pending.takeRecords?.(joined(pending.pieces, decodeFetchResponse(incoming, at, length)));
       return;
     }
     if (kind === RESPONSE_MESSAGE) {
-      pending.takeMessage?.(copyOfMessage(this.#arena, at, length));
+      pending.takeMessage?.(copyOfMessage(incoming, at, length));
       return;
     }
     if (kind === RESPONSE_LIST_OFFSETS) {
-      pending.takeOffsets?.(decodeListOffsetsResponse(this.#arena, at));
+      pending.takeOffsets?.(decodeListOffsetsResponse(incoming, at));
       return;
     }
     if (kind !== RESPONSE_PRODUCE) throw new Error(`a broker sent a response of the unknown kind ${kind}`);
-    decodeProduceResponse(this.#arena, at, this.#produced);
+    decodeProduceResponse(incoming, at, this.#produced);
     const { error, baseOffset } = this.#produced;
     if (error === 'NONE') pending.batch?.settle(baseOffset);
     else pending.fail(produceError(error));
@@ -325,7 +310,7 @@ export class BrokerLink implements Link {
 
   #ring(): void {
     this.#unrungBytes = 0;
-    ringBell(this.#arena.int32, this.#addresses.brokerBell / 4);
+    this.#pipe.flush();
   }
 }
 

@@ -10,6 +10,7 @@ import { BATCHES_IN_FLIGHT_MAX, YIELD_EVERY_MS } from '../../limits.ts';
 import { nowMs, yieldToEventLoop } from '../../platform/clock.ts';
 import { type ArenaView, kernelsOver } from '../../shared/arena.ts';
 import type { Attachment, ClientEndpoint } from '../../shared/client-messages.ts';
+import { MemoryPipe } from '../../shared/frame-pipe.ts';
 import { requireLeader } from '../common-errors.ts';
 import type { Link, RequestLink } from '../link.ts';
 import { type ClientMetadata, type CoordinatedKind, Session } from '../session.ts';
@@ -24,7 +25,7 @@ export interface ThreadSettings {
  * The connection of a thread in the cluster's process, through shared memory. One loop takes the answers of
  * all links, and sleeps on one bell.
  */
-export class ThreadSession extends Session {
+export class LocalSession extends Session {
   readonly settings: ThreadSettings;
   readonly metadata: ClientMetadata;
   readonly #arena: ArenaView;
@@ -101,7 +102,8 @@ export class ThreadSession extends Session {
     if (!this.isOpen || (this.#incarnations.get(broker) ?? 0) >= incarnation) return;
     this.#incarnations.set(broker, incarnation);
     this.#racks.set(broker, rack);
-    this.#links.set(broker, new BrokerLink(this.#arena, this.#kernels, broker, addresses, nowMs));
+    const pipe = new MemoryPipe(this.#arena, addresses, 'client');
+    this.#links.set(broker, new BrokerLink(broker, pipe, this.#kernels, nowMs));
     this.retries.resumeAll();
   }
 

@@ -12,8 +12,8 @@ import type {
   TopicNotice,
 } from '../../shared/client-messages.ts';
 import { KnownTopics } from './known-topics.ts';
+import { LocalSession, type ThreadSettings } from './local-session.ts';
 import { ThreadClient } from './thread-client.ts';
-import { ThreadSession, type ThreadSettings } from './thread-session.ts';
 
 /** What a client in another thread gets from the one that has started the cluster. */
 export interface ThreadAttachment {
@@ -40,7 +40,7 @@ export async function attach(handle: ClusterHandle, rack: string | undefined): P
   /** Notices that arrived before there was a session. */
   const early: (() => void)[] = [];
   let client: ThreadClient | undefined;
-  let session: ThreadSession | undefined;
+  let session: LocalSession | undefined;
   let number = 0;
   const channel = new AttachClient(handle, (name, argument) => {
     if (name === 'closing') {
@@ -75,7 +75,7 @@ export async function attach(handle: ClusterHandle, rack: string | undefined): P
     )) as ThreadAttachment;
     number = attachment.client;
     const metadata = metadataOver(channel, topics);
-    session = new ThreadSession(new ArenaView(memory), module, attachment, metadata, settings, rack);
+    session = new LocalSession(new ArenaView(memory), module, attachment, metadata, settings, rack);
     client = new ThreadClient(session, channel, topics, number);
     for (const apply of early) apply();
     return client;
