@@ -145,7 +145,10 @@ export class Coordinator {
     const isr = new IsrChanges({ ...parts, changes });
     const turns = new TurnQueue(clock);
     const { sessionMs = BROKER_SESSION_MS } = options;
-    const joined = (): void => this.#completeReplicas();
+    const joined = (): void => {
+      this.#showLoss(undefined);
+      this.#completeReplicas();
+    };
     const lifecycle = new BrokerLifecycle({ ...parts, directory, changes, sessionMs, opened, joined });
 
     this.brokers = brokers;
@@ -456,10 +459,13 @@ export class Coordinator {
       );
   }
 
-  /** Warns once that the data directory is gone, although each broker notices it. */
-  #warnOfLoss(loss: string | undefined): void {
-    if (loss !== undefined && loss !== this.#loss) this.warn(loss);
+  /** Tells the user and the clients once that the data directory is gone, although each broker notices it. */
+  #showLoss(loss: string | undefined): void {
+    if (loss === this.#loss) return;
     this.#loss = loss;
+    if (loss !== undefined) this.warn(loss);
+    const shown = this.#topics.showLoss(loss);
+    for (const listener of this.#listeners) listener.topicsChanged(shown, []);
   }
 
   #noticed(handle: BrokerHandle, notice: BrokerNotice): void {
@@ -467,7 +473,7 @@ export class Coordinator {
     switch (notice.notice) {
       case 'disk-failed':
         void this.lifecycle.fence(id);
-        if (notice.code === 'ENOENT') this.#warnOfLoss(this.#metadata.lossFor(id));
+        if (notice.code === 'ENOENT') this.#showLoss(this.#metadata.lossFor(id));
         break;
       case 'caught-up':
         void this.#isr.expand(handle, notice.partition);

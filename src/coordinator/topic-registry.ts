@@ -35,6 +35,8 @@ export class TopicRegistry {
    */
   readonly #discarded = new Map<number, Map<string, string>>();
   #version = 0;
+  /** Why the data directory cannot be used, if it was lost. */
+  #loss: string | undefined;
 
   /**
    * `isVolatile`: a broker loses its records when its thread ends. `diskErrorOf` tells why a running broker
@@ -159,6 +161,15 @@ export class TopicRegistry {
     this.#explained.add(partition);
   }
 
+  /**
+   * Shows all partitions without a leader while the data directory is lost, or as committed once it is back.
+   * The voters cannot commit such a change, because they must not write either. Returns the topics.
+   */
+  showLoss(loss: string | undefined): TopicInfo[] {
+    this.#loss = loss;
+    return this.showChanged(this.#image.partitions().map(({ id }) => id));
+  }
+
   /** Makes a topic visible, with all that has changed about it. */
   show(name: string): TopicInfo {
     const { topicId, config, partitions } = this.known(name) as KnownTopic;
@@ -213,6 +224,8 @@ export class TopicRegistry {
 
   #infoOf(partition: MetadataPartition): PartitionInfo {
     const { id, leader } = partition;
+    if (this.#loss !== undefined)
+      return { ...partition, leader: -1, unavailable: this.#loss, failure: 'KAFKA_STORAGE_ERROR' };
     if (leader !== -1) {
       this.#reasons.delete(id);
       return partition;

@@ -4,8 +4,11 @@ import { join, resolve } from 'node:path';
 import { votersFor } from '../core/metadata/quorum-shape.ts';
 import type { Member } from '../core/raft/index.ts';
 import { show } from '../errors.ts';
+import { LOCK_TRUST_MS } from '../limits.ts';
 import type { Disk } from '../log/files/disk.ts';
 import { MemoryDisk } from '../log/files/memory-disk.ts';
+import { systemClock } from '../platform/clock.ts';
+import { leadsTo } from '../platform/open-directory.ts';
 import { newUuid } from '../platform/random.ts';
 import type { BrokerHome } from '../shared/control-messages.ts';
 import type { Durability } from '../types.ts';
@@ -14,6 +17,7 @@ import { DirectoryLock, isLockFile } from './directory-lock.ts';
 import {
   brokerName,
   guarded,
+  holdsCluster,
   identify,
   invalid,
   isInOrder,
@@ -176,6 +180,8 @@ export class DataDirectory {
     if (this.#place.isOurs()) {
       if (vital === undefined || this.#place.brokers().includes(vital)) return undefined;
       lost = join(path, brokerName(vital));
+    } else if (holdsCluster(path) && leadsTo(path, this.#place.root)) {
+      return `The lock of ${path} was deleted, or another process has taken it, so this process writes nothing there any more. What it has acknowledged is kept. Restart this process.`;
     }
     return `The directory ${lost} was deleted or replaced while the cluster used it, so no records can be kept there. Put it back, or start again with an empty data directory.`;
   }
@@ -279,6 +285,8 @@ async function openKept(path: string, durability: Durability, count: number): Pr
   guarded('created', path, () => makeDirectory(path));
   guarded('used', path, () => accessSync(path, constants.R_OK | constants.W_OK | constants.X_OK));
   refuseOtherContent(path);
+  // A directory of a newer version is refused before a lock is written to it.
+  readOrigin(path);
   const lock = await DirectoryLock.acquire(path).catch((cause) => {
     throw refusal('locked', path, cause);
   });
@@ -288,9 +296,11 @@ async function openKept(path: string, durability: Durability, count: number): Pr
   );
   const place = placeAt(path, lock, close);
   try {
-    const file = join(path, CLUSTER_FILE);
-    const text = guarded('read', file, () => readIfThere(file));
-    const known = text === undefined ? undefined : decodeClusterOrigin(text, file);
+    const known = readOrigin(path);
+    // If the lock was taken from a process that still runs, that process notices it meanwhile. Timers and clocks
+    // may each be off by a millisecond.
+    if (known !== undefined)
+      await new Promise<void>((wake) => systemClock.scheduleKept(LOCK_TRUST_MS + 2, wake));
     if (known?.isFounding === false) return new DataDirectory(known, false, place, durability);
     const origin = newOrigin(count, known);
     await found(place, origin);
@@ -357,6 +367,13 @@ function refuseOtherContent(path: string): void {
   throw invalid(
     `The directory ${path} is not a data directory of Tidemark, because it contains ${found}${more}; ${advice}.`,
   );
+}
+
+/** Returns undefined if no cluster was created in the directory. */
+function readOrigin(path: string): ClusterOrigin | undefined {
+  const file = join(path, CLUSTER_FILE);
+  const text = guarded('read', file, () => readIfThere(file));
+  return text === undefined ? undefined : decodeClusterOrigin(text, file);
 }
 
 function readIfThere(path: string): string | undefined {

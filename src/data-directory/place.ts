@@ -35,6 +35,8 @@ const BROKER_NAME = /^broker-([1-9]\d*)$/;
 /** Leads to the files of a cluster. */
 export interface Place {
   readonly path: string;
+  /** Leads to the directory, even if another volume is mounted over its path. */
+  readonly root: string;
   /** The brokers that have a directory. */
   brokers(): number[];
   /** Leads to a broker's directory, even if another volume is mounted over its path. */
@@ -85,6 +87,7 @@ export function placeAt(path: string, lock: DirectoryLock | undefined, close: ()
     homes.get(id)?.disk ?? new FileDisk(shown(id), { root: join(root, brokerName(id)), requireLock });
   return {
     path,
+    root,
     lock,
     close: async () => {
       try {

@@ -124,6 +124,8 @@ class OpenNode {
       throw diskError('write', this.absolutePath, error);
     }
     if (at > this.size && at > position) this.size = at;
+    // The process may have stood still since the first check.
+    this.#requireLock();
   }
 
   /** Asks the system for the file's size, which nobody else knows after a failed write. */

@@ -20,13 +20,15 @@ export class HeldLock {
   readonly #file: LockFile;
   readonly #clock: Clock;
   readonly #stop: () => void;
-  /** This is wall time, because the monotonic clock stands still while the machine sleeps. */
-  #touchedMs: number;
+  /**
+   * When the lock was last found to be ours. This is wall time, because the monotonic clock stands still while
+   * the machine sleeps.
+   */
+  #checkedMs = Number.NEGATIVE_INFINITY;
 
   constructor(file: LockFile, clock: Clock = systemClock) {
     this.#file = file;
     this.#clock = clock;
-    this.#touchedMs = sinceEpochMs(clock.wallClock());
     this.#stop = clock.every(LOCK_TOUCH_MS, () => void this.#touch());
   }
 
@@ -40,13 +42,15 @@ export class HeldLock {
   }
 
   /**
-   * Throws a DiskError if another process has taken the directory. Call it before each write. It only reads
-   * the clock, unless this thread, or its disk, has stood still for so long that others may have taken the
-   * holder for dead.
+   * Throws a DiskError if another process has taken the directory. Call it before each write, and again before
+   * the write counts. It reads the lock once in LOCK_TRUST_MS, and a new holder leaves the files alone for that
+   * long.
    */
   readonly require = (): void => {
-    if (Math.abs(sinceEpochMs(this.#clock.wallClock()) - this.#touchedMs) > LOCK_TRUST_MS && !this.isOurs)
-      throw new DiskError('find the lock', this.#file.path, 'ENOENT');
+    const nowMs = sinceEpochMs(this.#clock.wallClock());
+    if (Math.abs(nowMs - this.#checkedMs) < LOCK_TRUST_MS) return;
+    if (!this.isOurs) throw new DiskError('find the lock', this.#file.path, 'ENOENT');
+    this.#checkedMs = nowMs;
   };
 
   end(): void {
@@ -55,16 +59,13 @@ export class HeldLock {
 
   async #touch(): Promise<void> {
     const { path, mark } = this.#file;
-    const startMs = sinceEpochMs(this.#clock.wallClock());
+    const seconds = sinceEpochMs(this.#clock.wallClock()) / 1000;
     try {
-      await promises.utimes(path, startMs / 1000, startMs / 1000);
-      // The file is touched before it is read, because a process that takes the lock first checks whether it
-      // was touched.
-      const isOurs = (await promises.readFile(path, 'utf8')).includes(mark);
-      this.#touchedMs = isOurs ? startMs : Number.NEGATIVE_INFINITY;
-      if (!isOurs) this.#stop();
+      if ((await promises.readFile(path, 'utf8')).includes(mark))
+        await promises.utimes(path, seconds, seconds);
+      else this.#stop();
     } catch {
-      // Each write checks the lock until this succeeds.
+      // The next write finds out whether the lock is gone.
     }
   }
 }

@@ -2,7 +2,7 @@ import { readFileSync, rmSync, statSync, utimesSync, writeFileSync } from 'node:
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { LOCK_SILENCE_MS, LOCK_TOUCH_MS } from '../../src/limits.ts';
+import { LOCK_SILENCE_MS, LOCK_TOUCH_MS, LOCK_TRUST_MS } from '../../src/limits.ts';
 import { DiskError } from '../../src/log/files/disk.ts';
 import { FileDisk } from '../../src/platform/file-disk.ts';
 import { HeldLock } from '../../src/platform/held-lock.ts';
@@ -24,6 +24,7 @@ test('a holder that stood still writes nothing once another process has taken it
     clock.lag(LOCK_SILENCE_MS);
     file.write(0, [Buffer.from('still mine')]);
     writeFileSync(path, 'of another process');
+    clock.lag(LOCK_TRUST_MS);
     assert.throws(() => file.write(0, [Buffer.from('lost')]), isGone);
     assert.throws(() => file.truncate(0), isGone);
     assert.throws(() => disk.open('new', 'create'), isGone);
@@ -39,30 +40,39 @@ test('a holder that stood still writes nothing once another process has taken it
     lock.end();
   }));
 
-test('a holder that runs touches its lock, and notices at the next touch that it was taken', () =>
+test('a write does not count if the lock was taken while the holder stood still before it', () =>
   withDirectory(async (root) => {
     const path = join(root, '.lock');
     writeFileSync(path, 'mine');
     const clock = new PlayedClock();
     const lock = new HeldLock({ path, mark: 'mine' }, clock);
-    const touched = async (): Promise<void> => {
-      utimesSync(path, 1, 1);
-      clock.pass(LOCK_TOUCH_MS);
-      await until('the lock is touched', () => statSync(path).mtimeMs > 1_000);
+    let afterCheck = (): void => undefined;
+    const requireLock = (): void => {
+      lock.require();
+      afterCheck();
     };
-    await touched();
-    lock.require();
+    const file = new FileDisk(root, { requireLock }).open('file', 'create');
+    afterCheck = () => {
+      writeFileSync(path, 'of another process');
+      clock.lag(LOCK_TRUST_MS);
+    };
+    assert.throws(() => file.write(0, [Buffer.from('late')]), isGone);
+    file.close();
+    lock.end();
+  }));
+
+test('a holder that runs touches its lock, and notices when it was taken or deleted', () =>
+  withDirectory(async (root) => {
+    const path = join(root, '.lock');
+    writeFileSync(path, 'mine');
+    const clock = new PlayedClock();
+    const lock = new HeldLock({ path, mark: 'mine' }, clock);
+    utimesSync(path, 1, 1);
+    clock.pass(LOCK_TOUCH_MS);
+    await until('the lock is touched', () => statSync(path).mtimeMs > 1_000);
+    assert.ok(lock.isOurs);
     writeFileSync(path, 'of another process');
     assert.not(lock.isOurs);
-    await touched();
-    await until('it notices the loss', () => {
-      try {
-        lock.require();
-        return false;
-      } catch (error) {
-        return isGone(error);
-      }
-    });
     rmSync(path);
     assert.not(lock.isOurs);
     lock.end();

@@ -207,7 +207,7 @@ for (const brokers of [1, 3])
       const sendOn = async (): Promise<void> => {
         for (;;) await producer.send('t', { value: 'v' });
       };
-      await assertRefused(sendOn(), 'KAFKA_STORAGE_ERROR', /broker-\d.*: ENOENT/);
+      await assertRefused(sendOn(), 'KAFKA_STORAGE_ERROR', /was deleted or replaced/);
       // The metadata cannot be written either.
       await assertRefused(cluster.close(), 'KAFKA_STORAGE_ERROR');
     }));

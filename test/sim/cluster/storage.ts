@@ -88,6 +88,7 @@ export class Storage implements Device {
     this.#isMade = true;
     const place: Place = {
       path: '/simulated',
+      root: '/simulated',
       lock: { wasPowerLost: this.wasPowerLost, recovered: async () => undefined },
       close: async () => undefined,
       isOurs: () => true,
