@@ -70,6 +70,29 @@ test('after a crash a new topic is not expected to hold the records of a deleted
     }
   }));
 
+test('a new topic has a leader after a crash, although the directory of a deleted one was still in its place', () =>
+  withDirectory(async (root) => {
+    const [dataDir, left, crashed] = ['data', 'left', 'crashed'].map((name) => join(root, name));
+    const cluster = await Cluster.start({ dataDir });
+    await cluster.producer().sendBatch('t', numbered(27));
+    cpSync(join(dataDir, 'broker-1', 't-0'), left, { recursive: true });
+    await cluster.admin.deleteTopic('t');
+    await cluster.admin.createTopic('t');
+    cpSync(dataDir, crashed, {
+      recursive: true,
+      filter: (path) => isNoLock(path) && !/-delete|t-0/.test(basename(path)),
+    });
+    await cluster.close();
+    // One crash came before the broker removed the old directory, and another before it made the new one.
+    cpSync(left, join(crashed, 'broker-1', 't-0'), { recursive: true });
+    const next = await Cluster.start({ dataDir: crashed });
+    try {
+      assert.equal([partitionOf(next).leader, partitionOf(next).hwm], [1, 0], partitionOf(next).error);
+    } finally {
+      await next.close();
+    }
+  }));
+
 /** Copies the checkpoints of all brokers from one data directory to another. */
 function copyCheckpoints(from: string, to: string): void {
   for (const id of [1, 2, 3]) {

@@ -137,17 +137,20 @@ export class ReplicaOpening {
         resumeLog(this.files, directory, assignment.config, logStart, closed.log),
       );
     }
-    let writtenId: string | undefined;
-    if (isKept) {
-      writtenId = this.#topicIdIn(directory, topicId);
+    let writtenId = isKept ? this.#topicIdIn(directory, topicId) : undefined;
+    // After a crash during the creation of a topic, the directory of a deleted one may still be in its place.
+    const isLeftOver = writtenId !== undefined && writtenId !== topicId && !this.#wasWritten(info, directory);
+    const isNew = !isKept || isLeftOver;
+    if (!isNew) {
       const fault = this.#faultOf(assignment, directory, writtenId);
       if (fault !== undefined) return this.#refuse({ assignment, sentence: fault, damage: undefined });
     } else {
+      writtenId = undefined;
       await this.#makeRoom(directory);
     }
-    const opening = await (isKept
-      ? this.#openLog(assignment, directory, [], closed?.log.segments[0]?.baseOffset)
-      : this.#opened(assignment, newLog(this.files, directory, assignment.config)));
+    const opening = await (isNew
+      ? this.#opened(assignment, newLog(this.files, directory, assignment.config))
+      : this.#openLog(assignment, directory, [], closed?.log.segments[0]?.baseOffset));
     if (writtenId === undefined && opening.replica !== undefined) this.#writeTopicId(directory, topicId);
     return opening;
   }
@@ -245,10 +248,14 @@ export class ReplicaOpening {
     if (found !== undefined && found !== topicId)
       return `${path} belongs to another topic '${info.topic}', with the id ${found} instead of ${topicId}.`;
     // During the first leader epoch a power cut may come before the directory is on the device.
-    const isWritten = info.epoch > 0 || (this.checkpoints.highWatermarks.get(directory) ?? 0) > 0;
-    const isKnown = !isUnseen && (isWritten || this.#home?.hasLostAll === true);
+    const isKnown = !isUnseen && (this.#wasWritten(info, directory) || this.#home?.hasLostAll === true);
     if (found === undefined && isKnown && !hasDirectory(this.disk, directory)) return `${path} is missing.`;
     return undefined;
+  }
+
+  /** Whether the partition has had another leader, or committed records at the last checkpoint. */
+  #wasWritten({ epoch }: PartitionAssignment['info'], directory: string): boolean {
+    return epoch > 0 || (this.checkpoints.highWatermarks.get(directory) ?? 0) > 0;
   }
 
   /** Renames a directory that already has the name of a new partition. It is left over from another one. */
