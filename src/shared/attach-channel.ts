@@ -13,8 +13,8 @@ export interface ClusterHandle {
   readonly kind: 'tidemark-cluster';
   readonly clusterId: string;
   /**
-   * One word of shared memory that says whether the cluster is open. A closed cluster could not answer a
-   * question about that.
+   * Shared memory. The first word says whether the cluster is open, because a closed cluster could not answer a
+   * question about that. The second is random: a copy of a data directory has the same clusterId.
    */
   readonly state: Int32Array;
 }
@@ -22,7 +22,8 @@ export interface ClusterHandle {
 const OPEN = 1;
 
 export function newClusterHandle(clusterId: string): ClusterHandle {
-  const state = new Int32Array(new SharedArrayBuffer(4)).fill(OPEN);
+  const state = new Int32Array(new SharedArrayBuffer(8));
+  state.set([OPEN, randomFraction() * 2 ** 31]);
   return { kind: 'tidemark-cluster', clusterId, state };
 }
 
@@ -62,8 +63,8 @@ type Message =
   | { readonly type: 'answers'; readonly answers: readonly Answer[] }
   | Notice;
 
-function channelName(clusterId: string): string {
-  return `tidemark ${clusterId}`;
+function channelName({ clusterId, state }: ClusterHandle): string {
+  return `tidemark ${clusterId} ${state[1]}`;
 }
 
 /** The cluster's side. It answers questions, and sends notices to all attached threads. */
@@ -77,7 +78,7 @@ export class AttachServer {
   constructor(handle: ClusterHandle, answer: (name: string, argument: unknown) => unknown) {
     this.handle = handle;
     this.#answer = answer;
-    this.#channel = new BroadcastChannel(channelName(handle.clusterId));
+    this.#channel = new BroadcastChannel(channelName(handle));
     this.#channel.unref();
     this.#channel.onmessage = (event) => {
       const message = (event as { data: Message }).data;
@@ -148,7 +149,7 @@ export class AttachClient {
   constructor(handle: ClusterHandle, notice: (name: string, argument: unknown) => void) {
     if (!isOpen(handle)) throw endedError(handle);
     this.#handle = handle;
-    this.#channel = new BroadcastChannel(channelName(handle.clusterId));
+    this.#channel = new BroadcastChannel(channelName(handle));
     this.#channel.onmessage = (event) => {
       const message = (event as { data: Message }).data;
       if (message.type === 'notice') {
