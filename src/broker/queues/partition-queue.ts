@@ -15,7 +15,7 @@ import { type SentId, SentIds } from '../../core/queues/sent-ids.ts';
 import { outcomeOf, type Settlement } from '../../core/queues/settlement.ts';
 import type { Replica, WaitingRead } from '../../core/replication/replica.ts';
 import type { ErrorCode } from '../../errors.ts';
-import { READ_MAX_BYTES, REQUEST_TIMEOUT_DEFAULT_MS } from '../../limits.ts';
+import { READ_MAX_BYTES, REQUEST_TIMEOUT_DEFAULT_MS, TICK_EVERY_MS } from '../../limits.ts';
 import {
   batchBytes,
   isControl,
@@ -37,6 +37,8 @@ import { TransactionJobs } from './transaction-jobs.ts';
 const IDS_MOVED_MAX = 2_000;
 /** How many jobs a worker skips in one attempt, because other jobs with their keys are running. */
 const PARKED_MAX = 1_000;
+/** After this time without a tick, the broker has stood still. */
+const STALL_MS = 2 * TICK_EVERY_MS;
 
 /** What the queue of a partition needs from its coordinator. */
 export interface PartitionQueueHost {
@@ -78,6 +80,8 @@ export class PartitionQueue {
   /** When the log ended at `knownAt`, all jobs before `offset` were done. */
   #doneBefore = { offset: 0, knownAt: 0 };
   #isDeleting = false;
+  /** When the broker was last seen to run. */
+  #ranAtMs = 0;
   /** Whether the queue was paused at the last tend(). */
   #wasPaused = false;
   /** A pending read that ends when more of the log is committed. */
@@ -333,6 +337,7 @@ export class PartitionQueue {
   freeSpace(): void {
     // In a topic that is not a queue, records are also kept for other readers.
     if (this.#state !== 'active' || !this.isCurrent || !isQueue(this.replica.config)) return;
+    this.#allowForStall(this.#clock.nowMs());
     if (this.#wasPaused && !this.#isPaused) this.#host.changed(this);
     this.#wasPaused = this.#isPaused;
     const { log, hwm } = this.replica;
@@ -394,8 +399,17 @@ export class PartitionQueue {
    */
   #tick(): void {
     const nowMs = this.#clock.nowMs();
+    this.#allowForStall(nowMs);
     this.#begun.tick(nowMs);
     if (this.#jobs.tick(nowMs) && this.waiting.size > 0) this.#host.changed(this);
+  }
+
+  /** Leases do not run while the broker stands still, because workers cannot renew them then. */
+  #allowForStall(nowMs: number): void {
+    const stalledMs = nowMs - this.#ranAtMs;
+    this.#ranAtMs = nowMs;
+    if (stalledMs > STALL_MS)
+      this.#jobs.adjustLeases((_, untilMs) => (untilMs > nowMs - stalledMs ? untilMs + stalledMs : untilMs));
   }
 
   #log(changes: Changes, done: (error: ErrorCode) => void = () => undefined): void {
@@ -442,6 +456,7 @@ export class PartitionQueue {
   #activate(): void {
     const nowMs = this.#clock.nowMs();
     this.#jobs.adjustLeases(({ host, leaseMs }) => (this.#host.isGone(host) ? nowMs : nowMs + leaseMs));
+    this.#ranAtMs = nowMs;
     this.#state = 'active';
     this.#host.changed(this);
   }
