@@ -76,6 +76,8 @@ test('a send fails when the buffer is full for maxBlockMs, or when no answer com
     assert.is(producer.bufferedBytes, 0);
     // Unanswered records were written all the same. Those that did not fit into the buffer were not.
     await until('the broker has caught up', () => partitionOf(cluster).hwm === written);
+    // The broker may have caught up between its two busy times. This answer comes after both.
+    await cluster.inspect('t', { broker: 1, partition: 0 });
     assert.equal(await producer.send('t', { value: 'w' }), { partition: 0, offset: written });
   }));
 
