@@ -103,6 +103,7 @@ export const errorCodes = {
   BROKER_FAILED: { kafka: -1, retriable: true },
   DATA_DIRECTORY_INVALID: { kafka: -1, retriable: false },
   DATA_DIRECTORY_LOCKED: { kafka: -1, retriable: true },
+  HOST_UNAVAILABLE: { kafka: -1, retriable: true },
   ADDRESS_UNAVAILABLE: { kafka: -1, retriable: true },
   BUFFER_EXHAUSTED: { kafka: -1, retriable: true },
 } as const;

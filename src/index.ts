@@ -17,7 +17,6 @@ export type {
   RemoveBrokerOptions,
 } from './client/argument-checks.ts';
 export type { Client } from './client/client.ts';
-export { type ConnectOptions, type ConnectToBrokersOptions, connect } from './client/connect.ts';
 export type { Consumer } from './client/consumer/consumer.ts';
 export type { ConsumerOptions } from './client/consumer/consumer-options.ts';
 export type { RunOptions } from './client/consumer/failure-policy.ts';
@@ -70,6 +69,12 @@ export { json, type Serializer, text } from './client/serializers.ts';
 export type { Transaction } from './client/transactions/transaction.ts';
 export { Cluster, type InspectOptions } from './cluster/cluster.ts';
 export type { ClusterOptions } from './cluster/cluster-options.ts';
+export {
+  type ConnectOptions,
+  type ConnectToBrokersOptions,
+  type ConnectToDirectoryOptions,
+  connect,
+} from './cluster/connect.ts';
 export type { Faults } from './cluster/faults.ts';
 export type { HttpOptions } from './cluster/http/http-options.ts';
 export type { ListenOptions } from './cluster/listen-options.ts';
@@ -79,6 +84,7 @@ export { METRICS_CONTENT_TYPE, type MetricRegistry } from './cluster/monitor/exp
 export type { Health, HealthAnswer, HealthOptions, ProblemsOptions } from './cluster/monitor/health.ts';
 export type { Latency, Rates, Traffic, TrafficMeter } from './cluster/monitor/traffic-meter.ts';
 export { type OpenQueueOptions, openQueue } from './cluster/open-queue.ts';
+export type { DirectoryClient, HostOptions } from './cluster/processes/directory-client.ts';
 export type { TopicConfigInput } from './config.ts';
 export type { Acl, AclFilter, Operation } from './core/access/acl.ts';
 export type { Quota, QuotaChange } from './core/access/quotas.ts';
@@ -101,6 +107,8 @@ export type {
   LagPercentiles,
   PartitionStatus,
   PlannedMove,
+  Processes,
+  ProcessInfo,
   Reassignment,
   Rebalance,
   RecoveryProgress,

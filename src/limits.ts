@@ -348,6 +348,15 @@ export const LOCK_SILENCE_MS = 10_000;
  */
 export const LOCK_TRUST_MS = 5;
 
+/** How long opening a data directory waits for a host that is missing or does not answer. */
+export const HOST_TIMEOUT_DEFAULT_MS = 10_000;
+
+/** The longest first message to a host, before a process has shown that it may use the directory. */
+export const HELLO_MAX_BYTES = 16 * KIB;
+
+/** How much of its messages may wait for a connected process, and the longest question of one. */
+export const HOST_MESSAGES_MAX_BYTES = 64 * MIB;
+
 /** How often a leader checks for expired requests and for followers that lag behind. */
 export const TICK_EVERY_MS = 200;
 

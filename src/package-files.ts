@@ -23,6 +23,10 @@ export function packageFile(specifier: string): string {
   return loader.resolve(specifier);
 }
 
+export function packageVersion(): string {
+  return (packageModule('tidemark/package.json') as { version: string }).version;
+}
+
 /** Finds the kernels. Call it in each thread before anything uses them. */
 export function findKernels(): void {
   locateKernels(packageFile('./kernels.wasm'));

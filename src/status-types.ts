@@ -194,9 +194,31 @@ export interface QuorumStatus {
   readonly voters: readonly number[];
 }
 
+/** A process that uses a data directory. */
+export interface ProcessInfo {
+  /** The pid as the process sees it. Containers may have the same. */
+  readonly pid: number;
+  /** 0 for the main thread. Each worker thread that opens the directory counts as a process. */
+  readonly threadId: number;
+  /** The name of its machine or container. */
+  readonly hostname: string;
+  /** The name of its script, such as 'server.js'. */
+  readonly program: string;
+  /** Its version of Tidemark. */
+  readonly version: string;
+}
+
+/** The processes that share a data directory. Clients that connect over TCP are not among them. */
+export interface Processes {
+  /** The process that runs the brokers. */
+  readonly host: ProcessInfo;
+  readonly connected: readonly ProcessInfo[];
+}
+
 /** The result of `status()`. */
 export interface ClusterStatus {
   readonly clusterId: string;
+  readonly processes: Processes;
   readonly quorum: QuorumStatus;
   readonly brokers: readonly {
     readonly id: number;

@@ -90,6 +90,8 @@ export class BrokerControl {
         return broker.configure(request.partitions, request.config);
       case 'listen':
         return broker.messages.listen(request.address);
+      case 'listen-for-processes':
+        return broker.messages.listenForProcesses(request.path, request.secret);
       case 'renew-keys':
         broker.messages.renewKeys(request.tls);
         return undefined;

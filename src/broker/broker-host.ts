@@ -27,16 +27,23 @@ import type { DurableLogs } from './storage/durable-logs.ts';
 import type { LogKeeper } from './storage/log-keeper.ts';
 
 /**
- * Negative numbers stand for connections that are not client threads. Client threads have numbers above 0.
+ * Negative numbers stand for connections that are not links of clients. Client threads have numbers above 0, and
+ * the processes that share the data directory from `firstProcess` on.
  */
-export const CONNECTION_NUMBERS = { listener: -1, queues: -2, ownAppends: -3, peers: -4 } as const;
+export const CONNECTION_NUMBERS = {
+  listener: -1,
+  queues: -2,
+  ownAppends: -3,
+  peers: -4,
+  firstProcess: 2 ** 29,
+} as const;
 
 /** A request of Kafka's protocol, with what is known about its connection. */
 export interface InboundMessage {
   readonly client: number;
   /** The request, beginning with its header. The bytes must not change afterwards. */
   readonly bytes: Buffer;
-  /** Undefined for a client in a thread of this process. */
+  /** Undefined for a client with a link: the broker knows its name. */
   readonly clientHost?: string;
   /**
    * The partition of __consumer_offsets or __transaction_state that stores the request's group or
@@ -93,6 +100,8 @@ export interface BrokerHost extends HandlerHost {
    */
   serveMessage(message: InboundMessage, respond: (response: Buffer) => void): void;
   attach(connection: ClientConnection): void;
+  /** The client has ended, together with its workers and members of groups. */
+  detach(client: number): void;
   /** Warns the user, at most once a minute for each `kind`, because clients can cause very many warnings. */
   complain(kind: string, sentence: string): void;
   /** Closes the connection of a client that has sent invalid frames, and reports why to the main thread. */

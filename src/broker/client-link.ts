@@ -69,6 +69,7 @@ export class ClientLink implements ClientConnection, FetchClient {
   }
 
   hasWork(): boolean {
+    if (this.#isClosed) return false;
     return this.#backlog.length > 0 ? this.#responses.hasMoreRoom : this.#requests.hasWork();
   }
 
@@ -109,6 +110,7 @@ export class ClientLink implements ClientConnection, FetchClient {
   close(): void {
     this.#isClosed = true;
     for (const cancel of this.waits) cancel();
+    this.#pipe.close?.();
   }
 
   /** Checks the frame's length first: nothing is read beyond its end. */

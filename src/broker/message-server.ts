@@ -38,9 +38,9 @@ export class MessageServer implements Services {
 
   readonly metadata: Services['metadata'] = () => this.host.metadata();
 
-  /** Serves clients in this process, and other brokers. */
-  serve(message: InboundMessage, respond: (response: Buffer) => void): void {
-    const { client, bytes, clientHost = this.groups.hostOf(client), coordinatorPartition, waits } = message;
+  /** Serves clients with a link, and other brokers. */
+  serve(message: InboundMessage, clientHost: string, respond: (response: Buffer) => void): void {
+    const { client, bytes, coordinatorPartition, waits } = message;
     const end = (): void => this.host.cut(client, 'Its request could not be served.');
     serveRequest(bytes, this, { clientHost, coordinatorPartition, waits, end }, (pieces) => {
       respond((pieces.length === 1 ? pieces[0] : Buffer.concat(pieces)).subarray(LENGTH_BYTES));

@@ -13,6 +13,7 @@ import type {
 } from './broker-host.ts';
 import type { Listener } from './listener/listener.ts';
 import type { MessageServer } from './message-server.ts';
+import type { ProcessLinks } from './process-links.ts';
 
 /**
  * Serves messages of Kafka's protocol. The code for that is loaded with the first message, so that a start
@@ -28,6 +29,7 @@ export class Messages {
   #loading: Promise<MessageServer> | undefined;
   #metadata: Promise<BrokerMetadataCache> | undefined;
   #listener: Listener | undefined;
+  #processes: ProcessLinks | undefined;
 
   constructor(
     broker: BrokerHost,
@@ -76,13 +78,20 @@ export class Messages {
     return result;
   }
 
+  /** Serves the processes that share the data directory. */
+  async listenForProcesses(path: string, secret: string): Promise<void> {
+    const [{ ProcessLinks }] = await Promise.all([import('./process-links.ts'), this.prepare()]);
+    this.#processes ??= new ProcessLinks(this.#broker, this.#wake);
+    await this.#processes.listen(path, secret);
+  }
+
   renewKeys(keys: TlsKeys): void {
     this.#listener?.renewKeys(keys);
   }
 
   /** Whether clients in other processes wait for this thread's event loop. */
   get hasSockets(): boolean {
-    return this.#listener?.hasConnections === true;
+    return this.#listener?.hasConnections === true || this.#processes?.hasSockets === true;
   }
 
   /** How much of its limits the port for other processes uses. */
@@ -97,6 +106,7 @@ export class Messages {
   }
 
   close(): void {
+    this.#processes?.close();
     this.#server?.close();
     this.#withMetadata((metadata) => metadata.close());
   }
@@ -120,12 +130,18 @@ export class Messages {
     if (this.#server?.tick() === true) this.#wake();
   }
 
-  /** The members of groups in that thread are gone, so the others need not wait until their sessions end. */
+  /** The members of groups of that client are gone, so the others need not wait until their sessions end. */
   clientEnded(client: number): void {
     if (this.#server === undefined) return;
-    this.#server.groups.clientEnded(client);
-    this.#server.queues.clientEnded(client);
+    const host = this.#hostOf(this.#server, client);
+    this.#server.groups.hostEnded(host);
+    this.#server.queues.hostEnded(host);
     this.#wake();
+  }
+
+  /** Returns the name under which groups and queues know a thread, or a process that shares the directory. */
+  #hostOf({ groups }: MessageServer, client: number): string {
+    return this.#processes?.nameOf(client) ?? groups.hostOf(client);
   }
 
   async #load(): Promise<MessageServer> {
@@ -157,7 +173,7 @@ export class Messages {
 
   #serve(server: MessageServer, message: InboundMessage, respond: (response: Buffer) => void): void {
     try {
-      server.serve(message, respond);
+      server.serve(message, message.clientHost ?? this.#hostOf(server, message.client), respond);
     } catch (error) {
       if (!(error instanceof MalformedMessageError)) throw error;
       this.#broker.metrics.count('corruptRequests');

@@ -3,7 +3,13 @@ import { Authorizer, authorizerSettings } from '../core/access/authorizer.ts';
 import { QuotaMeter } from '../core/access/quotas.ts';
 import type { AdminRequest } from '../shared/admin-requests.ts';
 import { AttachClient, type ClusterHandle } from '../shared/attach-channel.ts';
-import type { NewProducer, TopicAnswer, TopicInfo, TopicNotice } from '../shared/client-messages.ts';
+import {
+  type NewProducer,
+  type TopicAnswer,
+  type TopicInfo,
+  type TopicNotice,
+  withChange,
+} from '../shared/client-messages.ts';
 import type { AccessRules, ClusterView, CredentialRequest } from '../shared/cluster-view.ts';
 import type { BrokerEndpoint, ScramCredential } from '../types.ts';
 import type { BrokerMetadataCache } from './broker-host.ts';
@@ -117,11 +123,7 @@ export class ThreadMetadataCache implements BrokerMetadataCache {
   }
 
   #change({ changed, removed }: TopicNotice): void {
-    for (const { changed: infos, ...topic } of changed) {
-      const partitions = this.topics.get(topic.name)?.partitions.slice() ?? [];
-      for (const info of infos) partitions[info.partition] = info;
-      this.#put({ ...topic, partitions });
-    }
+    for (const change of changed) this.#put(withChange(this.topics.get(change.name), change));
     for (const name of removed) this.#remove(name);
   }
 

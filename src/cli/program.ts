@@ -1,6 +1,7 @@
 import { Command, CommanderError } from 'commander';
 import { TidemarkError } from '../errors.ts';
 import { DiskError } from '../log/files/disk.ts';
+import { packageVersion } from '../package-files.ts';
 import {
   CommandError,
   ExitCode,
@@ -9,8 +10,7 @@ import {
   OutputClosed,
   type Terminal,
 } from './command-line.ts';
-import { addLogin } from './security-options.ts';
-import { version } from './version.ts';
+import { addAccess } from './security-options.ts';
 
 type NewCommand = (terminal: Terminal, done: (code: ExitCode) => void) => Command;
 
@@ -77,7 +77,7 @@ async function program(
 ): Promise<Command> {
   const root = new Command('tidemark')
     .description('A replicated log for Node.js, which Kafka clients can use too.')
-    .version(version(), '-V, --version', 'print the version')
+    .version(packageVersion(), '-V, --version', 'print the version')
     .exitOverride()
     .showHelpAfterError('(run it with --help to see its arguments)')
     .configureOutput({
@@ -95,7 +95,7 @@ async function program(
 
 function inherited(command: Command, root: Command): Command {
   for (const each of command.commands) inherited(each, root);
-  addLogin(command);
+  addAccess(command);
   return command.copyInheritedSettings(root);
 }
 

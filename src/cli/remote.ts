@@ -1,4 +1,6 @@
 // Shared parts of the commands that work with a running cluster, of Tidemark or of Apache Kafka.
+import { accessSync, constants, existsSync, statSync } from 'node:fs';
+import { join } from 'node:path';
 import { Option } from 'commander';
 import type { Client } from '../client/client.ts';
 import {
@@ -6,9 +8,14 @@ import {
   describeCluster,
   describeStorage,
   type StorageDescription,
+  unknownName,
 } from '../client/tcp/cluster-description.ts';
 import { clientOf, openSession } from '../client/tcp/open.ts';
+import { usableTopics } from '../cluster/status.ts';
+import { CLUSTER_FILE } from '../data-directory/cluster-file.ts';
+import { guarded, holdsCluster } from '../data-directory/place.ts';
 import { TidemarkError } from '../errors.ts';
+import type { ClusterStatus, Processes } from '../status-types.ts';
 import { CommandError, ExitCode, exitCodeOf, type Terminal } from './command-line.ts';
 import { type LoginOptions, securityOf } from './security-options.ts';
 
@@ -17,6 +24,7 @@ const DELIVERY_TIMEOUT_MS = 30_000;
 
 export interface RemoteOptions extends LoginOptions {
   readonly bootstrap: string;
+  readonly data?: string;
   readonly json?: true;
 }
 
@@ -35,8 +43,8 @@ export interface Surroundings {
 export interface RemoteCluster {
   readonly client: Client;
   /** Default: all topics. */
-  describe(topics?: readonly string[]): Promise<ClusterDescription>;
-  describeStorage(): Promise<StorageDescription>;
+  describe(topics?: readonly string[]): Promise<ClusterDescription & { readonly processes?: Processes }>;
+  describeStorage(): Promise<Pick<StorageDescription, 'failed' | 'sizes'>>;
 }
 
 const BOOTSTRAP_DEFAULT = '127.0.0.1:9092';
@@ -56,24 +64,96 @@ export async function withCluster<T>(
   options: RemoteOptions,
   use: (cluster: RemoteCluster) => Promise<T>,
 ): Promise<T> {
+  const cluster = await (options.data === undefined ? overTcp(options) : inDirectory(options.data));
+  try {
+    return await use(cluster);
+  } finally {
+    await cluster.client.close();
+  }
+}
+
+async function overTcp(options: RemoteOptions): Promise<RemoteCluster> {
   const addresses = options.bootstrap.split(/\s*,\s*/);
   const security = securityOf(options);
   const session = await openSession(addresses, DELIVERY_TIMEOUT_MS, undefined, security).catch((error) => {
     if (!(error instanceof TidemarkError) || error.code !== 'BROKER_FAILED') throw error;
     const advice =
-      '--bootstrap takes the addresses. `npx tidemark start --data DIR` starts a cluster. A program that uses the directory itself, for example with openQueue(), needs the option listen: true.';
+      '--bootstrap takes the addresses. For a data directory, such as that of openQueue(), give --data DIR instead. `npx tidemark start` starts a cluster.';
     throw new CommandError(`${error.message} ${advice}`, ExitCode.FAILED);
   });
-  const client = clientOf(session);
-  try {
-    return await use({
-      client,
-      describe: (topics) => describeCluster(session, topics ?? null),
-      describeStorage: () => describeStorage(session),
-    });
-  } finally {
-    await client.close();
-  }
+  return {
+    client: clientOf(session),
+    describe: (topics) => describeCluster(session, topics ?? null),
+    describeStorage: () => describeStorage(session),
+  };
+}
+
+/** Uses the host of a directory, or hosts it for the time of the command. */
+async function inDirectory(dataDir: string): Promise<RemoteCluster> {
+  // Commands over TCP do not wait for this code.
+  const { checkDirectoryOptions, DirectoryClient } = await import('../cluster/processes/directory-client.ts');
+  const settings = checkDirectoryOptions({ dataDir, deliveryTimeoutMs: DELIVERY_TIMEOUT_MS });
+  const { path } = settings;
+  guarded('used', path, () => existsSync(path) && accessSync(path, constants.X_OK));
+  if (!holdsCluster(path))
+    throw new CommandError(`There is no cluster in ${path}. Give --data the dataDir of your program.`);
+  // Files that root creates here would lock their owner out.
+  const isOwner = [statSync(join(path, CLUSTER_FILE)).uid, undefined].includes(process.getuid?.());
+  // A command does not take over later, because a service that restarts would find its directory in use.
+  const client = await DirectoryClient.open(
+    isOwner
+      ? {
+          ...settings,
+          hosts: 'at first',
+          advice: 'Start the application that uses it, or run this command again.',
+        }
+      : { ...settings, advice: 'Start the application that uses it, or run this command as its owner.' },
+  );
+  return {
+    client,
+    describe: async (topics) => describeStatus(await client.status(), topics),
+    describeStorage: async () => {
+      const [{ brokers }, sizes] = await Promise.all([client.status(), client.storage()]);
+      return {
+        failed: new Set(brokers.filter(({ state }) => state === 'offline').map(({ id }) => id)),
+        sizes,
+      };
+    },
+  };
+}
+
+/** Returns what Kafka's protocol would tell of the cluster, and its processes. */
+function describeStatus(
+  status: ClusterStatus,
+  names?: readonly string[],
+): Awaited<ReturnType<RemoteCluster['describe']>> {
+  const { clusterId, brokers, processes } = status;
+  const all = usableTopics(status);
+  const known = all.map(({ name }) => name);
+  const missing = names?.find((name) => !known.includes(name));
+  if (missing !== undefined) throw unknownName(missing, known);
+  return {
+    clusterId,
+    processes,
+    brokers: brokers
+      .filter(({ state }) => state === 'running' || state === 'offline')
+      .map(({ id, endpoint, rack }) => ({ id, endpoint: endpoint ?? '', rack })),
+    topics: all
+      .filter(({ name }) => names?.includes(name) ?? true)
+      .map(({ name, isInternal, partitions }) => ({
+        name,
+        isInternal,
+        partitions: partitions.map(({ id: partition, leader, replicas, isr, logStart, hwm }) => ({
+          partition,
+          leader,
+          replicas,
+          isr,
+          logStart,
+          hwm,
+        })),
+      }))
+      .sort((one, other) => (one.name < other.name ? -1 : 1)),
+  };
 }
 
 /** Waits for `work` on a topic. If no topic has the name, the error suggests a similar one. */

@@ -17,11 +17,14 @@ export interface LoginOptions {
 type Side = '' | 'from-';
 
 /**
- * Adds the login options to a command that works with a running cluster. They can also come from environment
- * variables.
+ * Adds the other ways to a cluster to each command that takes its addresses: a data directory, or a login. The
+ * login can also come from environment variables.
  */
-export function addLogin(command: Command): void {
-  if (command.options.some(({ long }) => long === '--bootstrap')) addLoginFor(command, '', '');
+export function addAccess(command: Command): void {
+  if (!command.options.some(({ long }) => long === '--bootstrap')) return;
+  const help = 'use this data directory instead, through its host if it has one';
+  command.addOption(new Option('--data <directory>', help).conflicts('bootstrap'));
+  addLoginFor(command, '', '');
 }
 
 /** `whom` names the cluster in the help. */

@@ -1,7 +1,7 @@
+import { packageVersion } from '../package-files.ts';
 import type { Durability } from '../types.ts';
 import type { Terminal } from './command-line.ts';
 import { table } from './table.ts';
-import { version } from './version.ts';
 
 const SURVIVES: Readonly<Record<Durability, string>> = {
   memory: 'acknowledged records survive the crash of brokers',
@@ -44,7 +44,7 @@ export function startText(
   const secure = (option: string): string => (isSecure ? ` ${option}` : '');
   const kept = data ?? 'in a temporary directory; --data DIRECTORY keeps it';
   return [
-    bold(`Tidemark ${version()} is ready for Kafka clients`),
+    bold(`Tidemark ${packageVersion()} is ready for Kafka clients`),
     '',
     ...table([['broker', 'address'], ...addresses.map((address, n) => [n + 1, address])]),
     '',

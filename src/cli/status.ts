@@ -1,13 +1,16 @@
+import { hostname } from 'node:os';
 import { Command } from 'commander';
 import type { ClusterDescription } from '../client/tcp/cluster-description.ts';
+import type { Processes } from '../status-types.ts';
 import type { Terminal } from './command-line.ts';
 import { Output } from './output.ts';
 import { BOOTSTRAP, type RemoteOptions, withCluster } from './remote.ts';
 import { type ShownStatus, statusText } from './status-text.ts';
+import { table } from './table.ts';
 
 export function statusCommand(terminal: Terminal): Command {
   return new Command('status')
-    .description('show the brokers and topics of a running cluster')
+    .description('show the brokers and topics of a cluster, and with --data its processes')
     .addOption(BOOTSTRAP)
     .option('--json', 'print one JSON object')
     .action(async (options: RemoteOptions) => {
@@ -15,9 +18,30 @@ export function statusCommand(terminal: Terminal): Command {
       const [description, { failed }] = await withCluster(options, ({ describe, describeStorage }) =>
         Promise.all([describe(), describeStorage()]),
       );
-      output.line(statusText(withStates(description, failed)).join('\n'), description);
+      const { processes } = description;
+      const lines = [
+        ...(processes ? [...processesText(processes), ''] : []),
+        ...statusText(withStates(description, failed)),
+      ];
+      output.line(lines.join('\n'), description);
       output.flush();
     });
+}
+
+function processesText({ host, connected }: Processes): string[] {
+  const rows = [host, ...connected].map((each) => {
+    const { program, pid, threadId, hostname: machine, version } = each;
+    const isThis = pid === process.pid && machine === hostname();
+    const role = each === host ? 'host' : 'connected';
+    return [
+      isThis ? 'this command' : program,
+      role,
+      threadId === 0 ? `${pid}` : `${pid}, thread ${threadId}`,
+      machine,
+      version,
+    ];
+  });
+  return table([['process', 'role', 'pid', 'machine', 'version'], ...rows]);
 }
 
 /**

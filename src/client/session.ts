@@ -2,6 +2,7 @@ import { type Closed, closedError, TidemarkError } from '../errors.ts';
 import { nowMs } from '../platform/clock.ts';
 import { KeepAlive } from '../platform/timers.ts';
 import type { NewProducer, TopicInfo } from '../shared/client-messages.ts';
+import type { Processes } from '../status-types.ts';
 import { cutOffError, requireTopicName, unknownTopic } from './common-errors.ts';
 import type { Link, RequestLink, ReservedLink } from './link.ts';
 import { Retries } from './retries.ts';
@@ -36,6 +37,8 @@ export interface ClientMetadata {
   refresh?(): Promise<void>;
   /** A new id for an idempotent producer. */
   newProducerId(): Promise<NewProducer>;
+  /** The processes that share the data directory, if this client knows them. */
+  processes?(): Processes | undefined;
 }
 
 /** Links to brokers that hand out no jobs, such as those of Apache Kafka. Queues use share groups there. */
@@ -47,8 +50,8 @@ export interface ShareLinks {
 
 /**
  * A client's connection to a cluster. Producers and reads find here all that they need of it: topics, a link
- * to each broker, and retries. There is one implementation for threads of the cluster's process, and one for
- * other processes.
+ * to each broker, and retries. There is one implementation for the cluster's machine, and one for
+ * TCP.
  */
 export abstract class Session {
   abstract readonly metadata: ClientMetadata;
@@ -62,6 +65,8 @@ export abstract class Session {
   readonly retries = new Retries();
   /** The queues that this client has opened, by name. Whoever sends to one first creates it as a queue. */
   readonly queues = new Map<string, { ready(): Promise<void> }>();
+  /** Maps the name of a worker or a schedule to the function that ends it: see claim(). */
+  named = new Map<string, () => void>();
   readonly #keepAlive = new KeepAlive(TICK_EVERY_MS, () => this.#tick());
   readonly #listeners = new Set<SessionListener>();
   /** Producers and reads with work that no link knows of yet. */
@@ -163,6 +168,18 @@ export abstract class Session {
       this.release();
     }
     throw unknownTopic(name);
+  }
+
+  /**
+   * Ends the worker or schedule that has this name, such as one of a module that was reloaded since, and gives the
+   * name to another. The returned function frees the name.
+   */
+  claim(name: string, end: () => void): () => void {
+    this.named.get(name)?.();
+    this.named.set(name, end);
+    return () => {
+      if (this.named.get(name) === end) this.named.delete(name);
+    };
   }
 
   listen(listener: SessionListener): void {

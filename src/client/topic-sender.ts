@@ -17,8 +17,8 @@ export class TopicSender {
   readonly partitions: PartitionSender[];
   readonly #buffer: SendBuffer;
   #limits: SendLimits;
-  #version: number;
-  #topicId: string;
+  /** The topic as of the last update. A change replaces the object. */
+  #topic: TopicInfo;
   /**
    * The partition that gets records without a key until it has sent a batch; then it is the next one's turn.
    */
@@ -27,8 +27,7 @@ export class TopicSender {
 
   constructor(buffer: SendBuffer, topic: TopicInfo) {
     this.#buffer = buffer;
-    this.#version = topic.version;
-    this.#topicId = topic.topicId;
+    this.#topic = topic;
     this.#limits = limitsOf(topic.config);
     this.needsKey = isCompacted(topic.config);
     this.partitions = topic.partitions.map((info) => new PartitionSender(buffer, info, this.#limits));
@@ -44,16 +43,15 @@ export class TopicSender {
    * more.
    */
   update(topic: TopicInfo): boolean {
-    if (topic.version === this.#version) return true;
+    if (topic === this.#topic) return true;
     const isReplaced = topic.partitions[0].id !== this.partitions[0].partitionId;
     if (
       isReplaced &&
       (this.#buffer.transaction !== undefined || topic.partitions.length < this.partitions.length)
     )
       return false;
-    const isCreatedAgain = topic.topicId !== this.#topicId;
-    this.#version = topic.version;
-    this.#topicId = topic.topicId;
+    const isCreatedAgain = topic.topicId !== this.#topic.topicId;
+    this.#topic = topic;
     this.#limits = limitsOf(topic.config);
     for (const [n, info] of topic.partitions.entries()) {
       if (this.partitions[n] === undefined)

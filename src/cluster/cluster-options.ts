@@ -8,6 +8,7 @@ import {
 } from '../cluster-config.ts';
 import { type TopicConfigInput, topicConfig, topicDefaults } from '../config.ts';
 import type { CoordinatorOptions } from '../coordinator/coordinator.ts';
+import type { HostSettings } from '../data-directory/host-settings.ts';
 import { requireInteger, requireOneOf, requireOptions, show, TidemarkError } from '../errors.ts';
 import { BROKERS_A_PROCESS_MAX, DELIVERY_TIMEOUT_DEFAULT_MS } from '../limits.ts';
 import type { MaintenanceSettings } from '../shared/control-messages.ts';
@@ -78,9 +79,15 @@ export interface ClusterOptions {
    * @internal
    */
   readonly maintenance?: Partial<MaintenanceSettings>;
+  /**
+   * Whether the next host of dataDir keeps the options of the last one, and not these.
+   *
+   * @internal
+   */
+  readonly isPassing?: boolean;
 }
 
-const TEST_OPTIONS = ['maintenance'];
+const INTERNAL_OPTIONS = ['maintenance', 'isPassing'];
 const OPTIONS = [
   'brokers',
   'controllers',
@@ -109,6 +116,8 @@ export interface CheckedOptions {
   readonly http: HttpSettings | undefined;
   readonly monitoring: MonitorOptions;
   readonly isRef: boolean;
+  /** What the data directory keeps of these options, for the next host. */
+  readonly stored: HostSettings | undefined;
 }
 
 /** Checks `dataDir`. */
@@ -127,10 +136,10 @@ export function directoryPath(dataDir: unknown): string {
 
 /** @internal */
 export function checkedOptions(options: ClusterOptions): CheckedOptions {
-  // Test options are accepted, but not listed in the error for an unknown option.
+  // Internal options are accepted, but not listed in the error for an unknown option.
   requireOptions('Cluster.start options', options, [
     ...OPTIONS,
-    ...TEST_OPTIONS.filter((name) => name in Object(options)),
+    ...INTERNAL_OPTIONS.filter((name) => name in Object(options)),
   ]);
   const { onRecovery, ref = true, durability = 'os' } = options;
   const dataDir = options.dataDir === undefined ? undefined : directoryPath(options.dataDir);
@@ -178,5 +187,12 @@ export function checkedOptions(options: ClusterOptions): CheckedOptions {
     http,
     monitoring: { logger: checkLogger(options.logger), registry: checkRegistry(options.registry) },
     isRef: requireOneOf('ref', ref, [true, false]),
+    stored: options.isPassing
+      ? undefined
+      : {
+          durability: durability === 'fsync' ? durability : undefined,
+          controllers: options.controllers,
+          config: options.config,
+        },
   };
 }

@@ -25,7 +25,8 @@ import { SessionUsers, STORE_LIMIT_MS } from '../client/session-users.ts';
 import type { ClusterConfigDescription } from '../cluster-config.ts';
 import { Coordinator } from '../coordinator/coordinator.ts';
 import { processEnvironment, unrefEnvironment } from '../coordinator/process-environment.ts';
-import { openDataDirectory } from '../data-directory/data-directory.ts';
+import { type DataDirectory, openDataDirectory } from '../data-directory/data-directory.ts';
+import { storeSettings } from '../data-directory/host-settings.ts';
 import { closedError, requireInteger, requireOptions, TidemarkError } from '../errors.ts';
 import { BROKER_STOP_TIMEOUT_MS, BROKER_STORE_TIMEOUT_MS } from '../limits.ts';
 import { findKernels } from '../package-files.ts';
@@ -39,7 +40,7 @@ import type { ClusterView, CredentialRequest } from '../shared/cluster-view.ts';
 import type { BrokerMetrics, ClusterStatus, RecoveryReport } from '../status-types.ts';
 import type { ReadResult, ReplicaBytes } from '../types.ts';
 import { AdminRequests, topicNames } from './admin-requests.ts';
-import { clusterEvents } from './cluster-events.ts';
+import { attachSession, clusterNotices } from './cluster-events.ts';
 import { type CheckedOptions, type ClusterOptions, checkedOptions } from './cluster-options.ts';
 import { Faults } from './faults.ts';
 import type { HttpServer } from './http/http-server.ts';
@@ -49,7 +50,9 @@ import type { ClusterEvents } from './monitor/changes.ts';
 import { type Health, type HealthOptions, healthOf, type ProblemsOptions } from './monitor/health.ts';
 import { Monitor, type MonitorOptions } from './monitor/monitor.ts';
 import type { TrafficMeter } from './monitor/traffic-meter.ts';
-import { statusOf } from './status.ts';
+import { ProcessServer } from './processes/process-server.ts';
+import type { Host } from './processes/remote-host.ts';
+import { statusOf, storageOf } from './status.ts';
 
 export interface InspectOptions {
   readonly broker: number;
@@ -77,6 +80,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   readonly #config: ClusterConfigDescription;
   readonly #session: LocalSession;
   readonly #server: AttachServer;
+  readonly #processes: ProcessServer;
   readonly #users: SessionUsers;
   readonly #unwatch: () => void;
   readonly #monitor: Monitor;
@@ -89,7 +93,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   private constructor(
     coordinator: Coordinator,
     session: LocalSession,
-    client: number,
+    processes: ProcessServer,
     config: ClusterConfigDescription,
     monitoring: MonitorOptions,
   ) {
@@ -104,29 +108,67 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     this.#config = config;
     this.#requests = new AdminRequests(coordinator);
     this.admin = new Admin((request) => this.#whileOpen(() => this.#requests.answer(request)), session);
-    this.#server = new AttachServer(coordinator.handle, (name, argument) => this.#answer(name, argument));
+    this.#server = new AttachServer(coordinator.handle, (name, argument) => {
+      this.#checkOpen();
+      return this.#answerThread(name, argument);
+    });
+    this.#processes = processes;
     this.#unwatch = watchThreads((threadId) => coordinator.attachments.threadEnded(threadId));
-    coordinator.listen(clusterEvents(coordinator, session, client, this.#server));
+    const notify = (name: string, argument: unknown): void => {
+      this.#server.notify(name, argument);
+      processes.notify(name, argument);
+    };
+    coordinator.listen(clusterNotices(coordinator, notify));
     this.#monitor = new Monitor(coordinator, () => this.status(), this, monitoring);
-    // A broker that ended before the cluster listened was not reported.
-    for (const { handle } of coordinator.brokers.all) {
-      if (!handle.hasEnded) continue;
-      session.brokerEnded(handle.id, handle.incarnation, new Error('its thread ended during the start'));
-    }
   }
 
   /** Starts the brokers. Resolves when they are ready. */
   static async start(options: ClusterOptions = {}): Promise<Cluster> {
     const checked = checkedOptions(options);
-    const { http, listen, isRef } = checked;
-    if (http === undefined) return Cluster.#start(checked);
+    const { durability, brokers, controllers } = checked.coordinator;
+    const cluster = await Cluster.#open(checked, () =>
+      openDataDirectory(checked.dataDir, durability, brokers, controllers),
+    );
+    cluster.#serveProcesses();
+    return cluster;
+  }
+
+  /**
+   * Starts the brokers of a directory whose lock this thread has won, and links a session to them.
+   *
+   * @internal
+   */
+  static async host(options: CheckedOptions, directory: DataDirectory, session: LocalSession): Promise<Host> {
+    let cluster: Cluster | undefined;
+    try {
+      cluster = await Cluster.#open(options, async () => directory);
+      await attachSession(cluster.#coordinator, session);
+    } catch (error) {
+      await (cluster ?? directory).close().catch(() => undefined);
+      throw error;
+    }
+    const hosted = cluster;
+    hosted.#serveProcesses();
+    return {
+      topics: hosted.#coordinator.topics,
+      get processes() {
+        return hosted.#processes.processes;
+      },
+      ask: async (name, argument) => hosted.#answer(name, argument),
+      close: () => hosted.close(),
+    };
+  }
+
+  static async #open(options: CheckedOptions, openDirectory: () => Promise<DataDirectory>): Promise<Cluster> {
+    const { http, listen, isRef } = options;
+    if (http === undefined) return Cluster.#start(options, openDirectory);
     const { HttpServer } = await import('./http/http-server.ts');
     // The page may need the certificate of the brokers, which exists once they listen.
     const isSecure = listen?.tls !== undefined && (!isLoopback(http.host) || asksForCertificate(listen));
     let server = isSecure ? undefined : await HttpServer.listen(http, listen?.advertisedHost, isRef);
     let cluster: Cluster | undefined;
     try {
-      cluster = await Cluster.#start(checked);
+      cluster = await Cluster.#start(options, openDirectory);
       server ??= await HttpServer.listen(http, listen?.advertisedHost, isRef, cluster.#listeners?.keys);
       await cluster.#serveHttp(server, listen);
       return cluster;
@@ -137,27 +179,33 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     }
   }
 
-  static async #start(options: CheckedOptions): Promise<Cluster> {
-    const { config, dataDir, deliveryTimeoutMs, listen, monitoring, isRef } = options;
-    const { durability, brokers, controllers } = options.coordinator;
+  static async #start(
+    options: CheckedOptions,
+    openDirectory: () => Promise<DataDirectory>,
+  ): Promise<Cluster> {
+    const { config, deliveryTimeoutMs, listen, monitoring, isRef, stored } = options;
     findKernels();
-    const directory = await openDataDirectory(dataDir, durability, brokers, controllers);
+    const directory = await openDirectory();
+    const processes = new ProcessServer(directory, options.coordinator.durability);
     const environment = isRef ? processEnvironment : unrefEnvironment;
     const coordinator = await Coordinator.start({ ...options.coordinator, directory, environment });
     let cluster: Cluster;
     try {
-      const attachment = await coordinator.attachments.attach();
-      const topics = {
+      if (directory.isKept && stored !== undefined) await storeSettings(directory.path as string, stored);
+      const metadata = {
         known: (name: string) => coordinator.topics.get(name),
         find: async (name: string) => coordinator.topics.get(name),
         provide: (name: string) => coordinator.provision.provide(name),
         names: async () => topicNames(coordinator),
         newProducerId: () => coordinator.newProducerId(),
+        processes: () => (directory.isKept ? processes.processes : undefined),
       };
-      const session = new LocalSession(coordinator.arena, coordinator.module, attachment, topics, {
-        deliveryTimeoutMs,
+      const session = new LocalSession(metadata, { deliveryTimeoutMs });
+      await attachSession(coordinator, session).catch(async (error) => {
+        await session.close('cluster');
+        throw error;
       });
-      cluster = new Cluster(coordinator, session, attachment.client, config, monitoring);
+      cluster = new Cluster(coordinator, session, processes, config, monitoring);
       if (isRef) cluster.#letProcessEnd = keepProcess();
     } catch (error) {
       await coordinator.close().catch(() => undefined);
@@ -228,7 +276,11 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   }
 
   status(): ClusterStatus {
-    return statusOf(this.#coordinator, (id) => this.#listeners?.addressOf(id) ?? null);
+    return statusOf(
+      this.#coordinator,
+      this.#processes.processes,
+      (id) => this.#listeners?.addressOf(id) ?? null,
+    );
   }
 
   /**
@@ -250,7 +302,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
 
   /** Whether the cluster works, and whether it is ready for use. */
   health(options?: HealthOptions): Health {
-    return this.#monitor.health(options);
+    return { ...this.#monitor.health(options), processes: this.#processes.processes };
   }
 
   /**
@@ -353,6 +405,12 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     return this.close();
   }
 
+  /** Other processes are served until the brokers stop, also while close() waits for handlers. */
+  #serveProcesses(): void {
+    const answer = (name: string, argument: unknown): unknown => this.#answer(name, argument);
+    this.#processes.serve({ coordinator: this.#coordinator, answer });
+  }
+
   /** Lets those use the page whom the brokers let in. */
   async #serveHttp(server: HttpServer, listen: ListenSettings | undefined): Promise<void> {
     this.#http = server;
@@ -392,6 +450,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     const unwatch = this.#giveUpIfStuck();
     await this.#users.close(options).finally(unwatch);
     this.#unwatch();
+    this.#processes.close();
     this.#server.announceEnd();
     await this.#session.close('cluster');
     // A thread does not end while it waits for a disk that does not answer.
@@ -459,13 +518,12 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     return { memory: arena.memory, module, attachment, settings };
   }
 
-  /** Answers a request of an attached thread. */
   #topicAnswer(name: string): TopicAnswer {
     return { version: this.#coordinator.topicsVersion, topic: this.#coordinator.topics.get(name) };
   }
 
-  #answer(request: string, argument: unknown): unknown {
-    this.#checkOpen();
+  /** Answers a question of an attached thread, or of a broker. */
+  #answerThread(request: string, argument: unknown): unknown {
     switch (request) {
       case 'view':
         return this.#view;
@@ -478,6 +536,16 @@ export class Cluster extends EventEmitter<ClusterEvents> {
         const { client, broker } = argument as { client: number; broker: number };
         return this.#coordinator.attachments.link(client, broker);
       }
+      case 'credential':
+        return this.#requests.users().then((users) => users.credentialOf(argument as CredentialRequest));
+      default:
+        return this.#answer(request, argument);
+    }
+  }
+
+  /** Answers a question that clients in any thread or process may ask. */
+  #answer(request: string, argument: unknown): unknown {
+    switch (request) {
       case 'topic':
         return this.#topicAnswer(argument as string);
       case 'provide':
@@ -488,10 +556,12 @@ export class Cluster extends EventEmitter<ClusterEvents> {
         return this.#requests.answer(argument as AdminRequest);
       case 'producer-id':
         return this.#session.metadata.newProducerId();
-      case 'credential':
-        return this.#requests.users().then((users) => users.credentialOf(argument as CredentialRequest));
       case 'status':
         return this.status();
+      case 'health':
+        return this.health();
+      case 'storage':
+        return storageOf(this.#coordinator);
       default:
         throw new TidemarkError('UNSUPPORTED', `The cluster does not know the request '${request}'.`);
     }

@@ -133,14 +133,6 @@ export class Listeners implements ClusterListener {
     this.brokerEnded(id);
   }
 
-  linkCut(): void {
-    // A client in this process was meant, so there is nothing to do.
-  }
-
-  topicsChanged(): void {
-    // The brokers get the same notices as attached threads.
-  }
-
   async #listen(id: number): Promise<void> {
     const { handle } = this.#coordinator.brokers.get(id);
     const { incarnation } = handle;

@@ -1,130 +1,144 @@
-import { resolve } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { requireTopicName } from '../client/common-errors.ts';
 import type { Queue } from '../client/queue/queue.ts';
 import { QUEUE_OPTIONS, QUEUE_OPTIONS_ELSEWHERE } from '../client/queue/queue-options.ts';
 import type { QueueOptions } from '../client/queue/types.ts';
-import { requireOptions, TidemarkError } from '../errors.ts';
+import { requireOneOf, requireOptions, TidemarkError } from '../errors.ts';
 import type { Durability } from '../types.ts';
 import { Cluster } from './cluster.ts';
-import { directoryPath } from './cluster-options.ts';
 import type { HttpOptions } from './http/http-options.ts';
 import type { ListenOptions } from './listen-options.ts';
+import { checkDirectoryOptions, DirectoryClient } from './processes/directory-client.ts';
 
 export interface OpenQueueOptions<V = unknown> extends QueueOptions<V> {
-  /** The directory that holds the jobs. All queues that this process opens there share it. */
+  /** The directory that holds the jobs. Any number of queues, and of processes on one machine, can share it. */
   readonly dataDir?: string | URL;
   /**
-   * What an acknowledgement means. Default 'os'. With 'memory', jobs are lost when the last queue closes, and
-   * no dataDir is needed.
+   * What an acknowledgement means. Default: what it meant with the last host of the directory, or 'os'. With
+   * 'memory', jobs are lost when the last queue closes, and no dataDir is needed.
    */
   readonly durability?: Durability;
-  /** Lets other processes use the queue, and the commands of `npx tidemark`. `true`: on port 9092. */
+  /**
+   * Whether this process runs the broker if no other one does, and takes over when the host has gone. Default true.
+   * Set it to false in short scripts, and in processes that may be frozen.
+   */
+  readonly host?: boolean;
+  /** How long opening waits for a host that is missing or does not answer. Default 10,000. */
+  readonly hostTimeoutMs?: number;
+  /** Lets Kafka clients use the queue, while this process is the host. `true`: on port 9092. */
   readonly listen?: boolean | ListenOptions;
   /**
-   * Shows the queues of the directory, and their failed jobs, in the browser. `true`: on port 8080 of this
+   * Shows the queues of the directory, and their failed jobs, in the browser, while this process is the host. `true`: on port 8080 of this
    * machine.
    */
   readonly http?: boolean | HttpOptions;
 }
 
-const ACCESS = ['listen', 'http'] as const;
-type Access = Pick<OpenQueueOptions, (typeof ACCESS)[number]>;
+/** The options that concern the directory. Queues of one thread share them. */
+const SHARED = ['durability', 'host', 'listen', 'http'] as const;
+type SharedOptions = Pick<OpenQueueOptions, (typeof SHARED)[number]>;
 
-/** A cluster for several queues. It closes with the last of them. */
-interface SharedCluster {
-  readonly started: Promise<Cluster>;
-  readonly durability: Durability;
-  readonly access: Access;
+/** The client of several queues. It closes with the last of them. */
+interface SharedClient {
+  readonly opened: Promise<Cluster | DirectoryClient>;
+  readonly options: SharedOptions;
   queues: number;
 }
 
 /**
- * Maps a directory to its cluster. Queues without a directory share one cluster too, so that one module can
+ * Maps a directory to its client. Queues without a directory share one cluster too, so that one module can
  * process the jobs of another.
  */
-const clusters = new Map<string, SharedCluster>();
-/** Maps a directory to the end of its closing cluster. The next cluster there has to wait for it. */
-const closings = new Map<string, Promise<void>>();
+const clients = new Map<string, SharedClient>();
 const IN_MEMORY = '';
 
 /**
- * Opens a queue without a server: its jobs are kept in `dataDir`, and one broker thread looks after them. The
- * process ends when it has nothing else to do, unless it processes jobs.
+ * Opens a queue without a server: its jobs are kept in `dataDir`. The first process that opens the directory runs
+ * a broker thread, the others connect to it, and one of them takes over when it has gone. The process ends when it
+ * has nothing else to do, unless it processes jobs.
  */
 export async function openQueue<V = unknown>(
   name: string,
   options: OpenQueueOptions<V> = {},
 ): Promise<Queue<V>> {
   requireTopicName(name, 'queue');
-  const names = [...QUEUE_OPTIONS, 'dataDir', 'durability', ...ACCESS];
+  const names = [...QUEUE_OPTIONS, 'dataDir', 'hostTimeoutMs', ...SHARED];
   requireOptions('openQueue options', options, names, QUEUE_OPTIONS_ELSEWHERE);
-  const { dataDir, durability = 'os', listen, http, ...queueOptions } = options;
-  if (dataDir === undefined && durability !== 'memory') {
-    throw new TidemarkError(
-      'INVALID_ARGUMENT',
-      `openQueue needs a directory for the jobs, such as openQueue('${name}', { dataDir: './data' }). Only with durability: 'memory' they may be lost.`,
-    );
-  }
-  const directory = dataDir === undefined ? IN_MEMORY : resolve(directoryPath(dataDir));
-  const shared = share(directory, durability, { listen, http });
+  const { dataDir: _, hostTimeoutMs: __, durability, host, listen, http, ...queueOptions } = options;
+  const { directory, open } = placeOf(name, options);
+  const shared = share(directory, { durability, host, listen, http }, open);
   let isReleased = false;
   const release = async (): Promise<void> => {
     if (isReleased) return;
     isReleased = true;
     if (--shared.queues > 0) return;
-    clusters.delete(directory);
-    const closing = shared.started.then((cluster) => cluster.close());
-    closings.set(
-      directory,
-      closing.catch(() => undefined),
-    );
-    await closing.finally(() => closings.delete(directory));
+    clients.delete(directory);
+    await (await shared.opened).close();
   };
   try {
-    const cluster = await shared.started;
-    const queue = cluster.queue<V>(name, queueOptions);
+    const queue = (await shared.opened).queue<V>(name, queueOptions);
     queue.onClosed(release);
     await queue.ready();
     return queue;
   } catch (error) {
     await release().catch(() => undefined);
-    throw inUse(error, name);
+    throw error;
   }
 }
 
-function share(directory: string, durability: Durability, access: Access): SharedCluster {
-  const known = clusters.get(directory);
-  if (known !== undefined && known.durability !== durability) {
+function placeOf(
+  name: string,
+  {
+    dataDir,
+    durability,
+    host = true,
+    hostTimeoutMs,
+    listen = false,
+    http = false,
+  }: Omit<OpenQueueOptions, keyof QueueOptions>,
+): { readonly directory: string; open(): SharedClient['opened'] } {
+  requireOneOf('host', host, [true, false]);
+  if (!host && (durability === 'memory' || listen !== false || http !== false)) {
     throw new TidemarkError(
       'INVALID_ARGUMENT',
-      `A queue in ${directory} is open with durability '${known.durability}'; got '${durability}'.`,
+      "With host: false this process runs no broker, so it cannot have listen, http or durability 'memory'. Give them to the processes that host.",
     );
   }
-  for (const name of ACCESS) {
-    const asked = access[name] ?? false;
-    if (known === undefined || asked === false || isDeepStrictEqual(known.access[name], asked)) continue;
+  if (dataDir !== undefined) {
+    const options = {
+      dataDir,
+      durability: durability as 'os',
+      hostTimeoutMs,
+      host: host && { listen, http },
+    };
+    const settings = checkDirectoryOptions(options);
+    return { directory: settings.path, open: () => DirectoryClient.open(settings) };
+  }
+  if (durability !== 'memory') {
+    throw new TidemarkError(
+      'INVALID_ARGUMENT',
+      `openQueue needs a directory for the jobs, such as openQueue('${name}', { dataDir: './data' }). Only with durability: 'memory' they may be lost.`,
+    );
+  }
+  const open = (): Promise<Cluster> =>
+    Cluster.start({ durability, listen, http, ref: false, restartBrokers: true });
+  return { directory: IN_MEMORY, open };
+}
+
+const DEFAULTS: SharedOptions = { durability: 'os', host: true };
+
+function share(directory: string, options: SharedOptions, open: () => SharedClient['opened']): SharedClient {
+  const shared = clients.get(directory) ?? { opened: open(), options, queues: 0 };
+  for (const name of SHARED) {
+    const asked = options[name];
+    const isAny = asked === undefined || (asked === false && name !== 'host');
+    if (isAny || isDeepStrictEqual(shared.options[name] ?? DEFAULTS[name], asked)) continue;
     throw new TidemarkError(
       'INVALID_ARGUMENT',
       `A queue in ${directory || 'memory'} is open already, with another option ${name} or without it. Give all of them the same.`,
     );
   }
-  const dataDir = directory === IN_MEMORY ? {} : { dataDir: directory };
-  const start = (): Promise<Cluster> =>
-    Cluster.start({ ...dataDir, durability, ...access, ref: false, restartBrokers: true });
-  const started = known?.started ?? closings.get(directory)?.then(start) ?? start();
-  const shared = known ?? { started, durability, access, queues: 0 };
-  clusters.set(directory, shared);
+  clients.set(directory, shared);
   shared.queues++;
   return shared;
-}
-
-/** Explains how processes can share a queue, if its directory is in use. */
-function inUse(error: unknown, name: string): unknown {
-  if (!(error instanceof TidemarkError) || error.code !== 'DATA_DIRECTORY_LOCKED') return error;
-  return new TidemarkError(
-    error.code,
-    `${error.message} There, client.queue('${name}') is the queue. To share it among threads of one process, start a Cluster there, and use connect(cluster.handle) in the others.`,
-    { cause: error },
-  );
 }

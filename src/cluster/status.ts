@@ -1,6 +1,7 @@
 import type { Coordinator } from '../coordinator/coordinator.ts';
 import { isInternalTopic } from '../core/groups/coordinator-partition.ts';
-import type { ClusterStatus, PartitionStatus, TopicStatus } from '../status-types.ts';
+import { type BrokerMeasurements, unpackReplicas } from '../shared/measurements.ts';
+import type { ClusterStatus, PartitionStatus, Processes, TopicStatus } from '../status-types.ts';
 import type { PartitionInfo } from '../types.ts';
 
 /**
@@ -10,10 +11,12 @@ import type { PartitionInfo } from '../types.ts';
  */
 export function statusOf(
   coordinator: Coordinator,
+  processes: Processes,
   endpointOf: (broker: number) => string | null,
 ): ClusterStatus {
   return {
     clusterId: coordinator.clusterId,
+    processes,
     quorum: coordinator.quorum,
     brokers: coordinator.brokers.all.map(({ handle: { id, state, error }, heartbeat }) => {
       const rack = coordinator.rackOf(id);
@@ -34,6 +37,31 @@ export function statusOf(
       partitions: partitions.map((info) => partitionStatus(coordinator, info)),
     })),
   };
+}
+
+/**
+ * Maps `broker topic partition` to the bytes of that replica.
+ *
+ * @internal
+ */
+export type StorageUse = ReadonlyMap<string, number>;
+
+/**
+ * Asks the brokers how large their replicas are. Leaves out brokers that do not answer.
+ *
+ * @internal
+ */
+export async function storageOf(coordinator: Coordinator): Promise<StorageUse> {
+  const sizes = new Map<string, number>();
+  const partitions = [...coordinator.topics.values()].flatMap((topic) => topic.partitions);
+  const names = new Map(partitions.map(({ id, topic, partition }) => [id, `${topic} ${partition}`]));
+  const measured = coordinator.brokers.alive.map(async ({ handle }) => {
+    const { replicas } = (await handle.request({ type: 'measure' })) as BrokerMeasurements;
+    for (const { id, logBytes } of unpackReplicas(replicas))
+      sizes.set(`${handle.id} ${names.get(id)}`, logBytes);
+  });
+  await Promise.allSettled(measured);
+  return sizes;
 }
 
 /**

@@ -296,7 +296,7 @@ export class BrokerLifecycle {
     // Clients hear of the fenced broker once they can turn to the new leaders.
     void this.fence(id).then(() => {
       for (const listener of this.#cluster.listeners)
-        listener.brokerHangs(id, incarnation, new Error(sentence));
+        listener.brokerHangs?.(id, incarnation, new Error(sentence));
     });
   }
 

@@ -465,7 +465,7 @@ export class Coordinator {
     this.#loss = loss;
     if (loss !== undefined) this.warn(loss);
     const shown = this.#topics.showLoss(loss);
-    for (const listener of this.#listeners) listener.topicsChanged(shown, []);
+    for (const listener of this.#listeners) listener.topicsChanged?.(shown, []);
   }
 
   #noticed(handle: BrokerHandle, notice: BrokerNotice): void {
@@ -485,7 +485,7 @@ export class Coordinator {
         const cause = new Error(
           `it got an invalid message from this client, and closed the link: ${notice.why}`,
         );
-        for (const listener of this.#listeners) listener.linkCut(notice.client, id, incarnation, cause);
+        for (const listener of this.#listeners) listener.linkCut?.(notice.client, id, incarnation, cause);
         break;
       }
       case 'warning':

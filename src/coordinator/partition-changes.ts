@@ -243,7 +243,7 @@ export class PartitionChanges {
       );
     }
     const shown = topics.showChanged(changed.map(({ id }) => id));
-    for (const listener of listeners) listener.topicsChanged(shown, []);
+    for (const listener of listeners) listener.topicsChanged?.(shown, []);
     moves.remove(left);
   }
 

@@ -172,7 +172,7 @@ export class TopicChanges {
       await this.#submit({ type: 'delete-topic', name }, deadlineMs, () => !topics.has(name));
       topics.hide(name);
       await this.#removeLogs(topic);
-      for (const listener of listeners) listener.topicsChanged([], [name]);
+      for (const listener of listeners) listener.topicsChanged?.([], [name]);
       return topic.topicId;
     });
   }
@@ -341,7 +341,7 @@ export class TopicChanges {
     const { topics, lifecycle, listeners } = this.#cluster;
     return lifecycle.fenceAllLost(() => {
       const topic = topics.show(name);
-      for (const listener of listeners) listener.topicsChanged([topic], []);
+      for (const listener of listeners) listener.topicsChanged?.([topic], []);
     });
   }
 }

@@ -18,17 +18,22 @@ export interface ClusterOrigin {
 /** The version of this file's format. A newer one is refused rather than misread. */
 const VERSION = 2;
 
-/** Replaces cluster.json as a whole, so that a reader finds the old content or the new one. */
-export async function writeClusterFile(
+export function writeClusterFile(path: string, origin: ClusterOrigin, isDurable: boolean): Promise<void> {
+  return writeWhole(path, encodeClusterOrigin(origin), isDurable, 'the cluster was not created');
+}
+
+/** Replaces a file as a whole, so that a reader finds the old content or the new one. */
+export async function writeWhole(
   path: string,
-  origin: ClusterOrigin,
+  text: string,
   isDurable: boolean,
+  consequence: string,
 ): Promise<void> {
   const temporary = `${path}.tmp`;
   try {
     const file = await open(temporary, 'w', PRIVATE_FILE);
     try {
-      await file.writeFile(encodeClusterOrigin(origin));
+      await file.writeFile(text);
       if (isDurable) await file.datasync();
     } finally {
       await file.close();
@@ -38,7 +43,7 @@ export async function writeClusterFile(
   } catch (cause) {
     throw new TidemarkError(
       'KAFKA_STORAGE_ERROR',
-      `The file ${path} could not be written (${(cause as Error).message}), so the cluster was not created. Make room on the disk, or restore the permission, and try again.`,
+      `The file ${path} could not be written (${(cause as Error).message}), so ${consequence}. Make room on the disk, or restore the permission, and try again.`,
       { cause },
     );
   }

@@ -13,7 +13,7 @@ import { newUuid } from '../platform/random.ts';
 import type { BrokerHome } from '../shared/control-messages.ts';
 import type { Durability } from '../types.ts';
 import { CLUSTER_FILE, type ClusterOrigin, decodeClusterOrigin, writeClusterFile } from './cluster-file.ts';
-import { DirectoryLock, isLockFile } from './directory-lock.ts';
+import { DirectoryLock, type HostDoor, isLockFile } from './directory-lock.ts';
 import {
   brokerName,
   guarded,
@@ -85,6 +85,11 @@ export class DataDirectory {
   /** Whether the directory, and the topics in it, stay when the cluster closes. */
   get isKept(): boolean {
     return this.#place?.lock !== undefined;
+  }
+
+  /** How other processes reach this one. Undefined unless the directory is kept. */
+  get door(): HostDoor | undefined {
+    return this.#place?.lock?.door;
   }
 
   /** Brokers that have a voter, by ascending id. */
@@ -283,7 +288,7 @@ async function openTemporary(count: number): Promise<DataDirectory> {
 
 async function openKept(path: string, durability: Durability, count: number): Promise<DataDirectory> {
   guarded('created', path, () => makeDirectory(path));
-  guarded('used', path, () => accessSync(path, constants.R_OK | constants.W_OK | constants.X_OK));
+  requireAccess(path);
   refuseOtherContent(path);
   // A directory of a newer version is refused before a lock is written to it.
   readOrigin(path);
@@ -353,6 +358,11 @@ function onceAndAtExit(act: () => Promise<void>, leave: () => void): () => Promi
   };
 }
 
+/** The directory's file modes are the right to use it, also for processes that only connect. */
+export function requireAccess(path: string): void {
+  guarded('used', path, () => accessSync(path, constants.R_OK | constants.W_OK | constants.X_OK));
+}
+
 /** Refuses a directory with other content, before a lock or any file of ours is created in it. */
 function refuseOtherContent(path: string): void {
   const names = readdirSync(path).filter((name) => !LITTER.has(name) && !isLockFile(name));
@@ -370,13 +380,13 @@ function refuseOtherContent(path: string): void {
 }
 
 /** Returns undefined if no cluster was created in the directory. */
-function readOrigin(path: string): ClusterOrigin | undefined {
+export function readOrigin(path: string): ClusterOrigin | undefined {
   const file = join(path, CLUSTER_FILE);
   const text = guarded('read', file, () => readIfThere(file));
   return text === undefined ? undefined : decodeClusterOrigin(text, file);
 }
 
-function readIfThere(path: string): string | undefined {
+export function readIfThere(path: string): string | undefined {
   try {
     return readFileSync(path, 'utf8');
   } catch (cause) {

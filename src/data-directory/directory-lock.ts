@@ -1,8 +1,9 @@
 import { createHash, randomBytes } from 'node:crypto';
 import { readdirSync, rmSync, statSync } from 'node:fs';
-import { link, open, rename, rm } from 'node:fs/promises';
+import { link, open, readdir, rename, rm } from 'node:fs/promises';
+import type { Socket } from 'node:net';
 import { hostname } from 'node:os';
-import { dirname, join, resolve } from 'node:path';
+import { basename, dirname, join, resolve } from 'node:path';
 import { TidemarkError } from '../errors.ts';
 import { LOCK_SILENCE_MS } from '../limits.ts';
 import { wallClock } from '../platform/clock.ts';
@@ -12,17 +13,23 @@ import { OpenDirectory } from '../platform/open-directory.ts';
 import { thisProcess } from '../platform/process-identity.ts';
 import { sinceEpochMs } from '../wall-time.ts';
 import {
+  brokerSocket,
+  call,
   decodeHolder,
   encodeHolder,
   type Holder,
   type HolderSocket,
-  isHeld,
+  type HolderState,
+  identityOf,
+  isElsewhere,
+  isOnNetwork,
   LOCK_NAME,
   listen,
   NO_PID,
   readLock,
   type SeenLock,
   SOCKET_SUFFIX,
+  stateOf,
   TEMPORARY_SUFFIX,
   unreadable,
 } from './lock-holder.ts';
@@ -33,11 +40,24 @@ const TEMPORARY_MAX_MS = 60_000;
 /** How often a process tries to take the lock while others are taking it. */
 const TRIES_MAX = 20;
 
+/** The sockets of the process that holds a lock. */
+export interface HostDoor {
+  /** A process that knows this can read the lock, and so may use the directory. */
+  readonly secret: string;
+  /** Hands the connections of other processes to `accept`. They are closed when the lock is given up. */
+  serve(accept: (socket: Socket) => void): void;
+  /** Returns the path at which an incarnation of a broker listens. */
+  brokerSocket(incarnation: number): string;
+}
+
+/** Thrown if the holder of a lock cannot be reached from here, so that it is of no use to connect to it. */
+export class OutOfReachError extends TidemarkError {}
+
 /**
  * Makes sure that only one cluster uses a data directory. Its holder listens on a socket beside the lock
  * file. The kernel ends the socket with the process, and answers for it in all containers of the machine,
  * even while the process stands still. Other machines cannot reach the socket: they see that the holder
- * touches the lock file.
+ * touches the lock file. The lock is never taken from a holder whose socket is open, even if it is paused.
  *
  * The lock file is created by a hard link, so it always appears with its full content. The lock of a dead
  * process can be taken over. A second lock, named after the content of the first, decides who may do that; if
@@ -79,9 +99,17 @@ export class DirectoryLock {
     const socket = await listen(directory.root, token);
     try {
       const { address } = socket;
-      const holder = { ...thisProcess(), host: hostname(), socket: address, powerLost: false, token };
+      const holder: Holder = {
+        ...thisProcess(),
+        host: hostname(),
+        socket: address,
+        powerLost: false,
+        token,
+        secret: randomBytes(16).toString('hex'),
+        directory: identityOf(directory.root),
+      };
       const taken = await take(join(directory.root, LOCK_NAME), holder, silenceMs);
-      if ('other' in taken) throw locked(path, taken.other, holder);
+      if ('other' in taken) throw locked(path, taken);
       await sweepRemains(directory.root, address);
       return new DirectoryLock(directory, socket, taken);
     } catch (error) {
@@ -107,6 +135,16 @@ export class DirectoryLock {
    */
   get root(): string {
     return this.#directory.root;
+  }
+
+  /** How other processes reach this one. */
+  get door(): HostDoor {
+    const { socket, secret } = this.#holder;
+    return {
+      secret,
+      serve: (accept) => this.#socket.serve(accept),
+      brokerSocket: (incarnation) => brokerSocket(this.root, socket, incarnation),
+    };
   }
 
   /** Throws a DiskError if another process has taken the directory. Call it before each write. */
@@ -173,29 +211,75 @@ export async function lockHolder(path: string): Promise<Holder | undefined> {
     const lock = join(directory.root, LOCK_NAME);
     const seen = readLock(lock);
     const holder = seen && decodeHolder(seen.text);
-    return holder && (await isHeld(lock, seen, holder, LOCK_SILENCE_MS)) ? holder : undefined;
+    const state = holder && (await stateOf(lock, seen, holder, LOCK_SILENCE_MS));
+    return state === 'listens' || state === 'out of reach' ? holder : undefined;
   } finally {
     directory.close();
   }
 }
 
-type Taken =
-  | { readonly mine: Holder; readonly isTakenOver: boolean }
-  | { readonly other: Holder | 'unknown' };
+/** A connection to the holder of a lock. */
+export interface HolderConnection extends Pick<HostDoor, 'brokerSocket'> {
+  readonly holder: Holder;
+  readonly socket: Socket;
+}
+
+/**
+ * Connects to the holder of a directory's lock. Resolves to undefined if there is none, or if it cannot be reached.
+ * Writes nothing. The paths of the brokers' sockets are valid until the connection closes.
+ */
+export async function callHolder(path: string): Promise<HolderConnection | undefined> {
+  const directory = new OpenDirectory(path);
+  let socket: Socket | undefined;
+  try {
+    const holder = readHolder(directory.root);
+    const answer = holder && (await call(directory.root, holder));
+    if (holder === undefined || typeof answer !== 'object') return undefined;
+    socket = answer.once('close', () => directory.close());
+    return { holder, socket, brokerSocket: (number) => brokerSocket(directory.root, holder.socket, number) };
+  } finally {
+    if (socket === undefined) directory.close();
+  }
+}
+
+/** Returns the process that a lock names, which may have ended. */
+export function readHolder(directory: string): Holder | undefined {
+  const holder = decodeHolder(readLock(join(directory, LOCK_NAME))?.text ?? '');
+  return holder?.pid === NO_PID ? undefined : holder;
+}
+
+type Taken = { readonly mine: Holder; readonly isTakenOver: boolean } | Refusal;
+
+type Refusal = { readonly other: Holder; readonly state: HolderState } | { readonly other: 'unknown' };
 
 /** Takes the lock, or returns its live holder. Returns 'unknown' if other processes kept taking it. */
 async function take(path: string, holder: Holder, silenceMs: number): Promise<Taken> {
   for (let tries = 0; tries < TRIES_MAX; tries++) {
-    if (await createWhole(path, encodeHolder(holder))) return { mine: holder, isTakenOver: false };
     const seen = readLock(path);
-    if (seen === undefined) continue;
+    if (seen === undefined) {
+      if (await createWhole(path, encodeHolder(holder))) return { mine: holder, isTakenOver: false };
+      continue;
+    }
     const found = decodeHolder(seen.text);
     if (found === undefined) throw unreadable(path, 'is a lock file that cannot be read');
-    if (await isHeld(path, seen, found, silenceMs)) return { other: found };
+    const state = await stateOf(path, seen, found, silenceMs);
+    if (!mayTakeOver(found, state, dirname(path))) {
+      // The holder may have released the lock just now, and closed its socket.
+      if (state === 'listens' || readLock(path)?.text === seen.text) return { other: found, state };
+      continue;
+    }
     const taken = await replaceDead(path, seen, found, holder, silenceMs);
     if (taken !== 'again') return taken;
   }
   return { other: 'unknown' };
+}
+
+/**
+ * A silent holder on this machine checks its lock before it writes again. But a paused machine keeps unsent writes
+ * for a network file system, and would send them over those of the next holder.
+ */
+function mayTakeOver(holder: Holder, state: HolderState, directory: string): boolean {
+  return state === 'ended' || (state === 'silent' && !(isElsewhere(holder) && isOnNetwork(directory)));
 }
 
 /** Replaces the lock of a dead process, unless another process was faster. */
@@ -217,11 +301,24 @@ async function replaceDead(
     const isSameBoot = dead.boot !== '' && dead.boot === holder.boot;
     const mine = { ...holder, powerLost: dead.powerLost || !isSameBoot };
     await replaceWhole(path, encodeHolder(mine));
-    if (dead.socket !== '') await rm(resolve(dirname(path), dead.socket), { force: true });
+    await removeSockets(dirname(path), dead);
     return { mine, isTakenOver: true };
   } finally {
     await rm(right, { force: true });
   }
+}
+
+/** Removes the sockets of a holder that has ended, and of its brokers. Those of a copy's original stay. */
+async function removeSockets(
+  directory: string,
+  { socket, token, directory: identity }: Holder,
+): Promise<void> {
+  const place = dirname(resolve(directory, socket));
+  if (socket === '' || (socket !== basename(socket) && identity !== identityOf(directory))) return;
+  const names = await readdir(place).catch(() => []);
+  for (const name of names)
+    if (name.startsWith(`${LOCK_NAME}.${token}.`) && name.endsWith(SOCKET_SUFFIX))
+      await rm(join(place, name), { force: true });
 }
 
 /** Creates a file with its full content. Returns false if the file exists already. */
@@ -300,25 +397,48 @@ async function writeTo(path: string, text: string, flags: 'wx' | 'r+'): Promise<
   }
 }
 
-function locked(directory: string, holder: Holder | 'unknown', own: Holder): TidemarkError {
-  if (holder === 'unknown') {
+function locked(directory: string, refusal: Refusal): TidemarkError {
+  const code = 'DATA_DIRECTORY_LOCKED';
+  if (!('state' in refusal)) {
+    const sentence = `The data directory ${directory} is being locked by other processes at this moment. Try again.`;
+    return new TidemarkError(code, sentence);
+  }
+  const { other, state } = refusal;
+  const inUse = `The data directory ${directory} is in use by ${nameOf(other)}`;
+  if (state === 'listens') {
     return new TidemarkError(
-      'DATA_DIRECTORY_LOCKED',
-      `The data directory ${directory} is being locked by other processes at this moment. Try again.`,
+      code,
+      `${inUse}. Only one process runs its brokers. To share it, open it with openQueue(name, { dataDir }) or connect({ dataDir, host: true }). Commands reach it with --data.`,
     );
   }
+  if (state === 'silent') {
+    return new OutOfReachError(
+      code,
+      `${inUse}, which shows no sign of life. On a network file system, a machine that is only paused could still write. Make sure that the process has ended, and then delete ${join(directory, LOCK_NAME)}.`,
+    );
+  }
+  return new OutOfReachError(code, `${inUse}. ${whyOutOfReach(other)}`);
+}
+
+/** Explains why the socket of a holder that runs cannot be reached. */
+export function whyOutOfReach(holder: Holder): string {
+  const reason = isElsewhere(holder)
+    ? 'It runs on another machine, and only processes of one machine can share a directory.'
+    : 'Its socket cannot be reached from here: the socket was deleted, or the file system has no sockets and the two processes have different temporary directories.';
+  return `${reason} End that process, or let it listen, and connect with connect({ brokers }).`;
+}
+
+/** Names a holder in a sentence. */
+export function nameOf(holder: Holder): string {
+  const own = { ...thisProcess(), host: hostname() };
   const { pid, host, namespace } = holder;
   // Containers that start together may have the same name, pid and start time.
   const isAlike = pid === own.pid && host === own.host && holder.startTime === own.startTime;
-  const isThis = isAlike && namespace === own.namespace;
+  if (isAlike && namespace === own.namespace) return `this process (pid ${pid})`;
   let where = '';
   if (host !== own.host) where = ` on '${host}'`;
   else if (pid === own.pid) where = ' in another container';
-  const who = isThis ? `this process (pid ${pid})` : `the process with pid ${pid}${where}`;
-  return new TidemarkError(
-    'DATA_DIRECTORY_LOCKED',
-    `The data directory ${directory} is in use by ${who}. Close that cluster first. To use its data from several processes, run \`npx tidemark start --data ${directory}\` once, and connect from each: const client = await connect({ brokers: ['127.0.0.1:9092'] }).`,
-  );
+  return `the process with pid ${pid}${where}`;
 }
 
 /** Whether the file is the lock, or belongs to an attempt to take it. */

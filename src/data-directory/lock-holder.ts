@@ -1,12 +1,23 @@
 // Tells who holds the lock of a data directory, and whether that process still lives. Its own kernel knows
 // that from a socket, and other machines from the times of the lock file.
 import { randomBytes } from 'node:crypto';
-import { closeSync, fstatSync, openSync, readFileSync, realpathSync, renameSync, rmSync } from 'node:fs';
-import type { Server } from 'node:net';
+import {
+  closeSync,
+  fstatSync,
+  openSync,
+  readFileSync,
+  realpathSync,
+  renameSync,
+  rmSync,
+  statfsSync,
+  statSync,
+} from 'node:fs';
+import type { Socket } from 'node:net';
 import { hostname, tmpdir } from 'node:os';
-import { basename, dirname, join, resolve } from 'node:path';
+import { basename, dirname, isAbsolute, join, resolve } from 'node:path';
 import { TidemarkError } from '../errors.ts';
 import { nowMs, systemClock } from '../platform/clock.ts';
+import { connectTo, listenAt, SOCKET_PATH_MAX_BYTES } from '../platform/local-socket.ts';
 import { isAlive, type ProcessIdentity, thisProcess } from '../platform/process-identity.ts';
 
 export const LOCK_NAME = '.lock';
@@ -19,8 +30,13 @@ export const NO_PID = 2 ** 31 - 1;
 /** How often a process checks whether a holder on another machine has touched its lock. */
 const TOUCH_LOOK_MS = 250;
 
-/** The longest path of a socket that all systems accept. */
-const SOCKET_PATH_MAX_BYTES = 103;
+/** The sockets of brokers have the name of the holder's socket, with a number of up to this length in it. */
+const NUMBER_MAX_BYTES = 8;
+
+/** The types of file systems that several machines may mount: NFS, SMB, CIFS, SMB2, Ceph, Lustre, GFS2, OCFS2. */
+const NETWORK_FILE_SYSTEMS = new Set([
+  0x6969, 0x517b, 0xff534d42, 0xfe534d42, 0x00c36400, 0x0bd00bd0, 0x01161970, 0x7461636f,
+]);
 
 /** The process that holds a lock. */
 export interface Holder extends ProcessIdentity {
@@ -38,6 +54,13 @@ export interface Holder extends ProcessIdentity {
   readonly powerLost: boolean;
   /** Distinguishes this lock from all others. */
   readonly token: string;
+  /**
+   * Other processes send this to the holder, to show that they can read the lock. The token would not do,
+   * because it is part of the socket's name. '' if the holder is a version that serves no other process.
+   */
+  readonly secret: string;
+  /** Identifies the directory on its machine, so that a copy of the lock does not lead to the holder. */
+  readonly directory: string;
 }
 
 /** A lock file, and when it was last touched. */
@@ -74,12 +97,17 @@ export function decodeHolder(text: string): Holder | undefined {
   try {
     const found = JSON.parse(text) as Holder;
     const { pid, startTime, boot, namespace = '', host = '', socket = '', powerLost, token } = found;
+    const { secret = '', directory = '' } = found;
     const isSound =
       Number.isInteger(pid) &&
       pid > 0 &&
-      [startTime, boot, namespace, host, socket, token].every((each) => typeof each === 'string') &&
+      [startTime, boot, namespace, host, socket, token, secret, directory].every(
+        (each) => typeof each === 'string',
+      ) &&
       typeof powerLost === 'boolean';
-    return isSound ? { pid, startTime, boot, namespace, host, socket, powerLost, token } : undefined;
+    return isSound
+      ? { pid, startTime, boot, namespace, host, socket, powerLost, token, secret, directory }
+      : undefined;
   } catch {
     return undefined;
   }
@@ -93,26 +121,53 @@ export function unreadable(path: string, what: string): TidemarkError {
   );
 }
 
+/** Returns the device and the inode of a directory. */
+export function identityOf(directory: string): string {
+  const { dev, ino } = statSync(directory, { bigint: true });
+  return `${dev}:${ino}`;
+}
+
 /**
- * Whether the process that wrote this lock lives. This takes up to `silenceMs` if it ran on another machine,
- * or on this one before a reboot.
+ * What is known of the process that wrote a lock.
+ *
+ *   listens        it runs, and its socket can be reached from here
+ *   out of reach   it runs, but its socket cannot be reached
+ *   silent         it cannot be reached, and has not touched the lock for a while: it has ended, or is paused
+ *   ended          it has certainly ended
  */
-export async function isHeld(
+export type HolderState = 'listens' | 'out of reach' | 'silent' | 'ended';
+
+/**
+ * Finds out whether the process that wrote this lock lives. This takes up to `silenceMs` if it ran on another
+ * machine, or on this one before a reboot.
+ */
+export async function stateOf(
   path: string,
   seen: SeenLock,
   holder: Holder,
   silenceMs: number,
-): Promise<boolean> {
-  if (holder.pid === NO_PID) return false;
-  const answer = holder.socket === '' ? 'unknown' : await call(resolve(dirname(path), holder.socket));
-  if (answer === 'alive') return true;
+): Promise<HolderState> {
+  if (holder.pid === NO_PID) return 'ended';
+  const answer = await call(dirname(path), holder);
+  if (typeof answer !== 'string') answer.destroy();
+  if (typeof answer !== 'string' || answer === 'busy') return 'listens';
   if (isOnThisMachine(holder)) {
-    if (answer === 'dead') return false;
+    if (answer === 'refused') return 'ended';
     // Windows has no such sockets, and no containers that share a directory with other processes of the
     // machine.
-    if (process.platform === 'win32') return isAlive(holder);
+    if (process.platform === 'win32') return isAlive(holder) ? 'out of reach' : 'ended';
   }
-  return isTouched(path, seen, silenceMs);
+  return (await isTouched(path, seen, silenceMs)) ? 'out of reach' : 'silent';
+}
+
+/** Whether the holder runs on another machine. After a reboot, this machine still has its name. */
+export function isElsewhere(holder: Holder): boolean {
+  return !isOnThisMachine(holder) && holder.host !== hostname();
+}
+
+/** Whether several machines may have mounted this directory. Only Linux tells. */
+export function isOnNetwork(directory: string): boolean {
+  return process.platform === 'linux' && NETWORK_FILE_SYSTEMS.has(statfsSync(directory).type >>> 0);
 }
 
 /**
@@ -149,59 +204,70 @@ function fileSystemMs(path: string): number {
 
 /** A socket at which this process listens until it ends. */
 export interface HolderSocket {
+  /** A name in the data directory, a path elsewhere, or '' if the process cannot listen. */
   readonly address: string;
+  /** Hands later connections to `accept`. Until then they are closed at once. */
+  serve(accept: (socket: Socket) => void): void;
+  /** Closes the connections too. */
   close(): void;
 }
 
 export async function listen(directory: string, token: string): Promise<HolderSocket> {
   const name = `${LOCK_NAME}.${token}${SOCKET_SUFFIX}`;
+  const sockets = new Set<Socket>();
+  let accept = (socket: Socket): void => void socket.destroy();
+  const serve: HolderSocket['serve'] = (next) => {
+    accept = next;
+  };
+  const take = (socket: Socket): void => {
+    sockets.add(socket.once('close', () => sockets.delete(socket)));
+    accept(socket);
+  };
   // Some file systems have no sockets. Then at least the processes that share the temporary directory find
   // this one.
   for (const place of [directory, tmpdir()]) {
     const path = join(place, name);
-    const server = await listenAt(`${path}${TEMPORARY_SUFFIX}`);
+    if (Buffer.byteLength(path) + NUMBER_MAX_BYTES > SOCKET_PATH_MAX_BYTES) continue;
+    const server = await listenAt(`${path}${TEMPORARY_SUFFIX}`, take).catch(() => undefined);
     if (server === undefined) continue;
     // Node.js removes the socket's name when the process exits. But a socket shows that its process has ended
     // only while the name is there, so it is renamed.
     renameSync(`${path}${TEMPORARY_SUFFIX}`, path);
     const close = (): void => {
       server.close();
+      for (const socket of sockets) socket.destroy();
       try {
         rmSync(path, { force: true });
       } catch {
         // The next holder removes the socket.
       }
     };
-    return { address: place === directory ? name : path, close };
+    return { address: place === directory ? name : path, serve, close };
   }
-  return { address: '', close: () => undefined };
+  return { address: '', serve, close: () => undefined };
 }
 
-function listenAt(path: string): Promise<Server | undefined> {
-  if (Buffer.byteLength(path) > SOCKET_PATH_MAX_BYTES) return Promise.resolve(undefined);
-  const { createServer } = process.getBuiltinModule('node:net');
-  const server = createServer((socket) => socket.destroy()).unref();
-  return new Promise((resolve) => {
-    // Later errors concern single connections. Their callers know by then that this process lives.
-    server.on('error', () => resolve(undefined));
-    // Without `exclusive`, a worker of Node's cluster module would let its parent process listen.
-    server.listen({ path, exclusive: true }, () => resolve(server));
-  });
+/** Returns the path at which one incarnation of a holder's broker listens. */
+export function brokerSocket(directory: string, holderSocket: string, incarnation: number): string {
+  return resolve(directory, `${holderSocket.slice(0, -SOCKET_SUFFIX.length)}.${incarnation}${SOCKET_SUFFIX}`);
 }
 
-/** Whether a process listens at this socket. A process that stands still does, too. */
-function call(path: string): Promise<'alive' | 'dead' | 'unknown'> {
-  if (Buffer.byteLength(path) > SOCKET_PATH_MAX_BYTES) return Promise.resolve('unknown');
-  const { connect } = process.getBuiltinModule('node:net');
+/**
+ * Connects to the holder of a directory's lock. The kernel accepts the connection even if the holder is paused,
+ * until so many wait that it is 'busy'.
+ */
+export function call(directory: string, holder: Holder): Promise<Socket | 'busy' | 'refused' | 'unknown'> {
+  const path = resolve(directory, holder.socket);
+  // A copy of the directory names the same path elsewhere as the original.
+  const isCopy = isAbsolute(holder.socket) && ![identityOf(directory), ''].includes(holder.directory);
+  if (holder.socket === '' || isCopy || Buffer.byteLength(path) > SOCKET_PATH_MAX_BYTES)
+    return Promise.resolve('unknown');
   return new Promise((resolve) => {
-    const socket = connect(path, () => {
-      resolve('alive');
-      socket.destroy();
-    });
-    socket.on('error', ({ code }: NodeJS.ErrnoException) => {
-      if (code === 'ECONNREFUSED') resolve('dead');
-      // EAGAIN: too many connections wait already.
-      else resolve(code === 'EAGAIN' ? 'alive' : 'unknown');
+    const socket = connectTo(path).ref();
+    socket.once('connect', () => resolve(socket.unref()));
+    socket.once('error', ({ code }: NodeJS.ErrnoException) => {
+      if (code === 'ECONNREFUSED') resolve('refused');
+      else resolve(code === 'EAGAIN' ? 'busy' : 'unknown');
     });
   });
 }

@@ -17,7 +17,6 @@ import { type Disk, DiskError, helpFor } from '../log/files/disk.ts';
 import { QUORUM_DIRECTORY } from '../log/quorum-store.ts';
 import { DeferredDisk } from '../platform/deferred-disk.ts';
 import { FileDisk, PRIVATE_DIRECTORY } from '../platform/file-disk.ts';
-import type { LockFile } from '../platform/held-lock.ts';
 import { leadsTo, OpenDirectory } from '../platform/open-directory.ts';
 import { newUuid } from '../platform/random.ts';
 import { CLUSTER_FILE } from './cluster-file.ts';
@@ -53,7 +52,7 @@ export interface Place {
   wipe(broker: number): Promise<void>;
   /** Undefined for a temporary directory, which no other process uses. */
   readonly lock:
-    | (Pick<DirectoryLock, 'wasPowerLost' | 'recovered'> & { readonly file?: LockFile })
+    | (Pick<DirectoryLock, 'wasPowerLost' | 'recovered'> & Partial<Pick<DirectoryLock, 'file' | 'door'>>)
     | undefined;
   /**
    * Whether the directory is still there and belongs to us. It may be deleted or replaced while the cluster
@@ -189,6 +188,11 @@ function brokersIn(path: string): number[] {
     .filter((entry) => !entry.isFile())
     .flatMap(({ name }) => BROKER_NAME.exec(name)?.[1] ?? [])
     .map(Number);
+}
+
+/** Returns false for a path that is missing, or is something else. */
+export function isDirectory(path: string): boolean {
+  return guarded('used', path, () => statSync(path, { throwIfNoEntry: false })?.isDirectory() === true);
 }
 
 /** Whether a cluster has been started in this directory. */

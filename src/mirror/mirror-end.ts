@@ -4,7 +4,8 @@ import { clientOf, openSession } from '../client/tcp/open.ts';
 import type { SecurityOptions } from '../client/tcp/security.ts';
 import type { TcpSession } from '../client/tcp/tcp-session.ts';
 import { Cluster } from '../cluster/cluster.ts';
-import { directoryPath } from '../cluster/cluster-options.ts';
+import { type ClusterOptions, directoryPath } from '../cluster/cluster-options.ts';
+import { readSettings } from '../data-directory/host-settings.ts';
 import { holdsCluster } from '../data-directory/place.ts';
 import { show, TidemarkError } from '../errors.ts';
 import { newUuid } from '../platform/random.ts';
@@ -160,15 +161,19 @@ async function openDirectory(
     );
   // The password keeps everybody else out meanwhile.
   const password = newUuid();
+  // With the defaults instead, retention could delete records that the application keeps.
+  const stored = (isNew ? {} : readSettings(path)) as ClusterOptions;
   const cluster = await Cluster.start({
+    ...stored,
+    isPassing: true,
     ...(isNew && isTrial ? { durability: 'memory' } : { dataDir: path }),
     listen: { port: 0, users: { [USER]: password } },
-    config: { 'super.users': `User:${USER}` },
+    config: { ...stored.config, 'super.users': `User:${USER}` },
     ...(isNew && { brokers: NEW_BROKERS }),
   }).catch((error) => {
     if (!(error instanceof TidemarkError) || error.code !== 'DATA_DIRECTORY_LOCKED') throw error;
-    const advice = 'If it listens, you can also give the addresses of its brokers instead of the directory.';
-    throw new TidemarkError(error.code, `${error.message} ${advice}`, { cause: error });
+    const sentence = `The data directory ${path} is in use, and a mirror needs it alone. End the processes that use it. If its host listens, you can also give the addresses of its brokers instead of the directory.`;
+    throw new TidemarkError(error.code, sentence, { cause: error });
   });
   try {
     const sasl = { username: USER, password };

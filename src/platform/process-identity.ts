@@ -1,4 +1,7 @@
 import { readFileSync, readlinkSync } from 'node:fs';
+import { hostname } from 'node:os';
+import { basename } from 'node:path';
+import { threadId } from 'node:worker_threads';
 
 /** Identifies a process. If the system tells enough, this works even after its pid was reused. */
 export interface ProcessIdentity {
@@ -17,6 +20,16 @@ export interface ProcessIdentity {
 export function thisProcess(): ProcessIdentity {
   const { pid } = process;
   return { pid, startTime: startTimeOf(pid), boot: bootId(), namespace: processNamespace() };
+}
+
+/** Describes this process for people. */
+export function thisProgram(): { pid: number; threadId: number; hostname: string; program: string } {
+  return {
+    pid: process.pid,
+    threadId,
+    hostname: hostname(),
+    program: basename(process.argv[1] ?? process.title),
+  };
 }
 
 /** Whether the process is running. A later one with the same pid has another start time. */

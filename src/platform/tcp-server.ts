@@ -6,7 +6,7 @@ const KEEP_ALIVE_MS = 60_000;
 /** How long a client may take for the TLS handshake. */
 const HANDSHAKE_MS = 10_000;
 /** All plain sockets of a server read into one buffer of this size. */
-const READ_BYTES = 256 << 10;
+export const READ_BYTES = 256 << 10;
 
 /** Certificates and keys as PEM text. */
 export interface TlsKeys {
@@ -85,7 +85,7 @@ export async function listenOnTcp(
  * each read, and V8 collects garbage every 64 MiB that arrive. Node.js offers this only for sockets that connect, so
  * this takes the handle out of the accepted socket. If there is none, the socket stays as it is.
  */
-function readingInto(buffer: Buffer, accepted: Socket): Socket {
+export function readingInto(buffer: Buffer, accepted: Socket): Socket {
   const owner = accepted as { _handle?: { useUserBuffer?: unknown } | null };
   const handle = owner._handle;
   if (typeof handle?.useUserBuffer !== 'function') return accepted.resume();

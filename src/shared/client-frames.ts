@@ -1,7 +1,6 @@
 import { channelBytes } from '../../native-free/sharedarraybuffer-utils/index.ts';
 import { errorCode, errorNumber } from '../errors.ts';
 import { copyBytes } from '../log/batch/copy.ts';
-import type { ArenaView } from './arena.ts';
 import type {
   FetchAnswer,
   FetchRequest,
@@ -13,7 +12,7 @@ import type {
 } from './client-requests.ts';
 
 /**
- * The frames between a client thread and a broker thread, and their encoding for both ends. The channel
+ * The frames between a client on this machine and a broker, and their encoding for both ends. The pipe
  * carries a frame's kind and length. Fields are int32 words; offsets and timestamps take two of them (high,
  * low).
  *
@@ -56,7 +55,10 @@ const READ_COMMITTED = 2;
 const TWO_32 = 2 ** 32;
 
 /** A thread's view of the memory that contains the frames. `at` is the address of a frame. */
-export type FrameMemory = Pick<ArenaView, 'int32' | 'bytes'>;
+export interface FrameMemory {
+  readonly int32: Int32Array;
+  readonly bytes: Buffer;
+}
 
 function putWide(words: Int32Array, index: number, value: number): void {
   words[index] = Math.floor(value / TWO_32);

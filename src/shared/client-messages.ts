@@ -32,13 +32,20 @@ export interface TopicInfo {
   readonly topicId: string;
   readonly config: TopicConfig;
   readonly partitions: readonly PartitionInfo[];
-  /** Increases with every change of any topic, so the larger version is the newer one. */
+  /** Increases with every change of any topic, so the larger version of one host is the newer one. */
   readonly version: number;
 }
 
 /** A changed topic, with only the partitions that changed. */
 export interface TopicChange extends Omit<TopicInfo, 'partitions'> {
   readonly changed: readonly PartitionInfo[];
+}
+
+/** Applies a change to a topic. The first change of a topic has all of its partitions. */
+export function withChange(known: TopicInfo | undefined, { changed, ...topic }: TopicChange): TopicInfo {
+  const partitions = known?.partitions.slice() ?? [];
+  for (const info of changed) partitions[info.partition] = info;
+  return { ...topic, partitions };
 }
 
 /** Topics that were changed or deleted. */

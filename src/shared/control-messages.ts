@@ -225,6 +225,8 @@ export type ControlRequest =
   | { readonly type: 'configure'; readonly partitions: readonly number[]; readonly config: TopicConfig }
   /** Serves Kafka's protocol on a port. Answered with a ListenResult. */
   | { readonly type: 'listen'; readonly address: ListenAddress }
+  /** Serves the processes that share the data directory, at this socket. */
+  | { readonly type: 'listen-for-processes'; readonly path: string; readonly secret: string }
   /** Replaces the certificates of the port. */
   | { readonly type: 'renew-keys'; readonly tls: TlsKeys }
   /** The addresses at which clients in other processes reach the brokers. */

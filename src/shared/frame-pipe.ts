@@ -35,6 +35,8 @@ export interface FramePipe {
   release(): void;
   /** Hands the committed frames to the other end, and wakes it. */
   flush(): void;
+  /** Tells the other end that the link has ended. In shared memory the main thread does that. */
+  close?(): void;
 }
 
 /** Two channels in shared memory. */

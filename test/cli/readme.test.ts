@@ -70,7 +70,7 @@ for (const [header, command] of [
     const options = Array.from(out.matchAll(/^ {2}(--[\w-]+)/gm), ([, name]) => name);
     const named = tableOf(page, header).flatMap(([name]) => name.replaceAll('`', '').split(', '));
     // The guides describe these for all commands together.
-    const common = ['--bootstrap', '--login', '--mechanism', '--tls', '--ca', '--cert', '--key'];
+    const common = ['--bootstrap', '--data', '--login', '--mechanism', '--tls', '--ca', '--cert', '--key'];
     const own = command === 'start' ? options : options.filter((name) => !common.includes(name));
     assert.equal(named.sort(), own.sort());
   });

@@ -2,12 +2,10 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { KnownTopics } from '../../src/client/local/known-topics.ts';
-import { clusterEvents } from '../../src/cluster/cluster-events.ts';
+import { clusterNotices } from '../../src/cluster/cluster-events.ts';
 import { topicDefaults } from '../../src/config.ts';
 import type { TopicInfo, TopicNotice } from '../../src/shared/client-messages.ts';
 import type { PartitionInfo } from '../../src/types.ts';
-
-type Parts = Parameters<typeof clusterEvents>;
 
 const config = topicDefaults('os');
 
@@ -25,14 +23,9 @@ function partition(index: number, leader = 1): PartitionInfo {
 
 test('a notice carries only the partitions that have changed, and attached threads keep the others', async () => {
   const notices: TopicNotice[] = [];
-  const server = { notify: (_: string, notice: TopicNotice) => notices.push(structuredClone(notice)) };
   const cluster = { topicsVersion: 1, quorum: { offset: 5 } };
-  const session = { topicsChanged: () => undefined };
-  const events = clusterEvents(
-    cluster as unknown as Parts[0],
-    session as unknown as Parts[1],
-    0,
-    server as unknown as Parts[3],
+  const events = clusterNotices(cluster as Parameters<typeof clusterNotices>[0], (_, notice) =>
+    notices.push(structuredClone(notice as TopicNotice)),
   );
   const known = new KnownTopics();
   const heard = (): TopicNotice => {

@@ -41,11 +41,7 @@ test('queues of one directory share a cluster, which closes with the last of the
     await job.ack();
     await assertRefused(one.send('late'), 'CLOSED', /^The queue 'one'/);
     await same.close();
-    await assertRefused(
-      Cluster.start({ dataDir }),
-      'DATA_DIRECTORY_LOCKED',
-      /npx tidemark start .*connect\(/,
-    );
+    await assertRefused(Cluster.start({ dataDir }), 'DATA_DIRECTORY_LOCKED', /connect\(\{ dataDir/);
     const closing = other.close();
     // It waits for the end of the former cluster.
     const again = await openQueue('one', { dataDir });
@@ -68,23 +64,7 @@ test('queues in memory are shared by name, and forgotten with the last one', asy
   await later.close();
 });
 
-test('a directory that another process uses is refused with the way to share it', () =>
-  withDirectory(async (dataDir) => {
-    const queue = await openQueue('q', { dataDir });
-    const index = fileURLToPath(new URL('../../src/index.js', import.meta.url));
-    const program = `
-      const { openQueue } = await import(${JSON.stringify(index)});
-      await openQueue('q', { dataDir: ${JSON.stringify(dataDir)} }).catch(({ code, message }) =>
-        console.log(JSON.stringify({ code, message })));`;
-    const { stdout } = await promisify(execFile)(process.execPath, ['--input-type=module', '-e', program]);
-    const { code, message } = JSON.parse(stdout);
-    assert.is(code, 'DATA_DIRECTORY_LOCKED');
-    for (const hint of ['npx tidemark start --data', 'connect({ brokers:', 'connect(cluster.handle)'])
-      assert.ok(message.includes(hint), hint);
-    await queue.close();
-  }));
-
-test('other processes can use a queue that listens', () =>
+test('clients over TCP can use a queue that listens', () =>
   withDirectory(async (directory) => {
     const dataDir = pathToFileURL(directory);
     const port = await freePorts();

@@ -1,4 +1,4 @@
-import { type ChildProcess, spawn, spawnSync } from 'node:child_process';
+import { type ChildProcess, spawn } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import {
   chmodSync,
@@ -19,13 +19,12 @@ import * as assert from 'uvu/assert';
 import { DirectoryLock, lockHolder } from '../../src/data-directory/directory-lock.ts';
 import type { TidemarkError } from '../../src/errors.ts';
 import { assertRefused, refusal } from '../client/refusals.ts';
+import { CONTAINER, containerObstacle, testUnless } from '../cluster/processes/process-fixtures.ts';
 import { until } from '../threads/fixtures.ts';
 import { withDirectory } from './directory-fixtures.ts';
 
 const TAKERS = 5;
 const ROUNDS = 2;
-/** Runs a program as a container does: with its own processes, network and host name, but the same files. */
-const CONTAINER = 'unshare --pid --fork --kill-child --mount-proc --net --uts'.split(' ');
 
 const assertLocked = (directory: string, sentence?: RegExp): Promise<unknown> =>
   assertRefused(DirectoryLock.acquire(directory), 'DATA_DIRECTORY_LOCKED', sentence);
@@ -116,11 +115,9 @@ test('a live process keeps its lock, also while it stands still, and a killed on
     assert.equal(readdirSync(root), []);
   }));
 
-const hasContainers = spawnSync(CONTAINER[0], [...CONTAINER.slice(1), 'true']).status === 0;
-const containers = 'of two containers that share a directory, the second gets it once the first has ended';
-if (!hasContainers) console.log(`skipped: ${containers}, because this user cannot make namespaces`);
-else
-  test(containers, () =>
+testUnless(containerObstacle)(
+  'of two containers that share a directory, the second gets it once the first has ended',
+  () =>
     withDirectory(async (root) => {
       const [first, second] = await Promise.all([taker(root, CONTAINER), taker(root, CONTAINER)]);
       try {
@@ -138,7 +135,7 @@ else
       }
       await until('the second has ended too', async () => (await lockHolder(root)) === undefined);
     }),
-  );
+);
 
 test('a container that started in the same moment, with the same pid and name, is not taken for this process', () =>
   withDirectory(async (root) => {

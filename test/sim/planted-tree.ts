@@ -9,7 +9,12 @@ import type { PlantedFault } from './planted-faults.ts';
 const BUILT = fileURLToPath(new URL('../../', import.meta.url));
 const PARTS = ['src', 'native-free', 'package', 'test', 'bench'];
 /** Code in the copy finds the files of the package by its name. */
-const MANIFEST = { name: 'tidemark', type: 'module', exports: './package/index.cjs' };
+const MANIFEST = {
+  name: 'tidemark',
+  version: '0.0.0',
+  type: 'module',
+  exports: { '.': './package/index.cjs', './package.json': './package.json' },
+};
 const PACKAGES = fileURLToPath(new URL('../../../node_modules', import.meta.url));
 
 /** All faults use one copy, in turn: to make and remove it takes longer than most simulations. */

@@ -1,7 +1,7 @@
 // time limit: 300 s
 // only in test:all: it runs all examples of a page
 // Runs the guide's examples. vitest and jest are installed for that, because their many packages are needed nowhere else.
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -9,8 +9,8 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type ProgramEnd, runProgram } from '../interop/programs.ts';
 import { examplesOf, runExample, tableOf } from '../tools/examples.ts';
+import { install, installPackage } from '../tools/installing.ts';
 
-const INSTALL_LIMIT_MS = 120_000;
 const RUN_LIMIT_MS = 60_000;
 
 const root = fileURLToPath(new URL('../../../', import.meta.url));
@@ -68,7 +68,7 @@ for (const { name, version, files, args } of [
   },
 ]) {
   const directory = mkdtempSync(join(tmpdir(), `tidemark-${name}-`));
-  const obstacle = await install(`${name}@${version}`, directory);
+  const obstacle = await install([`${name}@${version}`], directory);
   const title = `the example for ${name} passes with the package as users get it`;
   if (obstacle !== undefined) console.log(`skipped: ${title}: ${obstacle}`);
   (obstacle === undefined ? test : test.skip)(title, async () => {
@@ -110,40 +110,4 @@ async function inDirectory(parent: string, use: (directory: string) => Promise<v
 function assertPassed({ code, output, errors }: ProgramEnd, passed: RegExp): void {
   assert.is(code, 0, `${output}${errors}`);
   assert.match(output, passed);
-}
-
-/** Returns why it was not possible. */
-async function install(name: string, directory: string): Promise<string | undefined> {
-  writeFileSync(join(directory, 'package.json'), '{ "private": true }');
-  const options = ['--no-audit', '--no-fund', '--ignore-scripts', '--prefer-offline', '--fetch-retries=1'];
-  try {
-    const { code, errors } = await npm(['install', ...options, name], directory);
-    return code === 0 ? undefined : `npm could not install ${name}: ${errors.split('\n')[0]}`;
-  } catch (error) {
-    return (error as Error).message;
-  }
-}
-
-/** Without a registry: the packages that it needs are linked. */
-async function installPackage(directory: string): Promise<void> {
-  const packed = await npm(
-    ['pack', root, '--json', '--ignore-scripts', '--pack-destination', directory],
-    directory,
-  );
-  assert.is(packed.code, 0, packed.errors);
-  const [{ filename }] = JSON.parse(packed.output);
-  const modules = join(directory, 'node_modules');
-  const target = join(modules, 'tidemark');
-  mkdirSync(target);
-  const args = ['-xzf', join(directory, filename), '-C', target, '--strip-components=1'];
-  const unpacked = await runProgram('tar', args, RUN_LIMIT_MS);
-  assert.is(unpacked.code, 0, unpacked.errors);
-  for (const name of ['commander', 'kafkajs', 'piscina'])
-    symlinkSync(join(root, 'node_modules', name), join(modules, name));
-}
-
-function npm(args: readonly string[], directory: string): Promise<ProgramEnd> {
-  // With this variable, which npm sets for its scripts, it would change the project that runs the tests.
-  const command = ['-u', 'npm_config_local_prefix', 'npm', ...args];
-  return runProgram('env', command, INSTALL_LIMIT_MS, directory);
 }

@@ -68,9 +68,8 @@ export class IdempotentClient {
       names: () => Promise.resolve([]),
       newProducerId: () => channel.ask('producer-id', undefined) as Promise<NewProducer>,
     };
-    session = new LocalSession(new ArenaView(memory), module, attachment, directory, {
-      deliveryTimeoutMs: 2_000,
-    });
+    session = new LocalSession(directory, { deliveryTimeoutMs: 2_000 });
+    session.useMemory(new ArenaView(memory), module, attachment);
     const producer = before?.producer ?? (await directory.newProducerId());
     const client = new IdempotentClient(channel, session, attachment.client, producer);
     if (before !== undefined) client.#succeed(before);

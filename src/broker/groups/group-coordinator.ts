@@ -139,8 +139,7 @@ export class GroupCoordinator implements GroupHost {
     return host.startsWith(THREAD_HOST) && !host.endsWith(this.#settings.startId);
   }
 
-  clientEnded(client: number): void {
-    const host = this.hostOf(client);
+  hostEnded(host: string): void {
     for (const shard of this.#shards.active())
       shard.dropMembers((clientHost) => clientHost === host, this.#broker.steadyClock.nowMs());
   }

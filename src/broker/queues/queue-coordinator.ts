@@ -26,8 +26,6 @@ const JOBS_MAX_BYTES = READ_MAX_BYTES / 2;
 
 /** What the queues share with the consumer groups of their broker. */
 export interface WorkerHosts {
-  /** Returns the client host of a thread of this process. */
-  hostOf(client: number): string;
   /** Whether a client was a thread of an earlier start of the process. */
   isGone(host: string): boolean;
 }
@@ -187,8 +185,7 @@ export class QueueCoordinator implements ClientConnection, QueueHost, PartitionQ
     }
   }
 
-  clientEnded(client: number): void {
-    const ended = this.#hosts.hostOf(client);
+  hostEnded(ended: string): void {
     for (const queue of this.#led.values()) queue.dropWorkers(({ host }) => host === ended);
   }
 

@@ -28,7 +28,7 @@ function requireShared(handle: ClusterHandle): void {
   if (types.isSharedArrayBuffer(handle.state?.buffer)) return;
   throw new TidemarkError(
     'INVALID_ARGUMENT',
-    "This handle comes from another process, or was copied as JSON, and works only in worker threads of the process that started the cluster. Pass cluster.handle itself to the thread, as workerData or with postMessage. From another process, connect over TCP: start the cluster with the option listen, and call connect({ brokers: ['127.0.0.1:9092'] }).",
+    "This handle comes from another process, or was copied as JSON, and works only in worker threads of the process that started the cluster. Pass cluster.handle itself to the thread, as workerData or with postMessage. From another process, call connect({ dataDir }), or start the cluster with the option listen, and call connect({ brokers: ['127.0.0.1:9092'] }).",
   );
 }
 
@@ -75,7 +75,8 @@ export async function attach(handle: ClusterHandle, rack: string | undefined): P
     )) as ThreadAttachment;
     number = attachment.client;
     const metadata = metadataOver(channel, topics);
-    session = new LocalSession(new ArenaView(memory), module, attachment, metadata, settings, rack);
+    session = new LocalSession(metadata, settings, rack);
+    session.useMemory(new ArenaView(memory), module, attachment);
     client = new ThreadClient(session, channel, topics, number);
     for (const apply of early) apply();
     return client;

@@ -1,4 +1,10 @@
-import type { TopicAnswer, TopicChange, TopicInfo, TopicNotice } from '../../shared/client-messages.ts';
+import {
+  type TopicAnswer,
+  type TopicChange,
+  type TopicInfo,
+  type TopicNotice,
+  withChange,
+} from '../../shared/client-messages.ts';
 
 const TRIES_MAX = 5;
 
@@ -34,11 +40,8 @@ export class KnownTopics {
   }
 
   /** Notices arrive in order, and none is lost: partitions that a notice does not name have not changed. */
-  #update({ changed, ...topic }: TopicChange): void {
-    const known = this.#byName.get(topic.name);
-    if (known === undefined) return;
-    const partitions = known.partitions.slice();
-    for (const info of changed) partitions[info.partition] = info;
-    this.#byName.set(topic.name, { ...topic, partitions });
+  #update(change: TopicChange): void {
+    const known = this.#byName.get(change.name);
+    if (known !== undefined) this.#byName.set(change.name, withChange(known, change));
   }
 }

@@ -21,40 +21,48 @@ export interface ThreadSettings {
   readonly deliveryTimeoutMs: number;
 }
 
+/** What a session needs to reach brokers in its own process. */
+interface SharedMemory {
+  readonly arena: ArenaView;
+  readonly kernels: Kernels;
+  readonly bell: number;
+  /** Resolves when the loop that takes the answers has ended. */
+  readonly ended: Promise<void>;
+}
+
+interface Linked {
+  readonly link: BrokerLink;
+  readonly rack: string | null;
+  /** Ends the sentence about a request that was not answered in time. */
+  readonly advice: string;
+}
+
 /**
- * The connection of a thread in the cluster's process, through shared memory. One loop takes the answers of
- * all links, and sleeps on one bell.
+ * The connection of a client on the cluster's machine. In the cluster's process its links are shared memory: one
+ * loop takes the answers of all of them, and sleeps on one bell. In other processes they are sockets, until that
+ * process becomes the host.
  */
 export class LocalSession extends Session {
   readonly settings: ThreadSettings;
   readonly metadata: ClientMetadata;
-  readonly #arena: ArenaView;
-  readonly #kernels: Kernels;
-  readonly #sleeper: Sleeper;
-  readonly #ring: () => void;
-  readonly #links = new Map<number, BrokerLink>();
-  /** Maps each broker to the incarnation that its link belongs to. */
+  readonly #linked = new Map<number, Linked>();
+  /** Maps each broker to the incarnation that its link in shared memory belongs to. */
   readonly #incarnations = new Map<number, number>();
-  readonly #racks = new Map<number, string | null>();
-  readonly #ended: Promise<void>;
+  #memory: SharedMemory | undefined;
 
-  constructor(
-    arena: ArenaView,
-    module: WebAssembly.Module,
-    attachment: Attachment,
-    metadata: ClientMetadata,
-    settings: ThreadSettings,
-    rack?: string,
-  ) {
-    super(settings.deliveryTimeoutMs, rack);
-    this.settings = settings;
+  constructor(metadata: ClientMetadata, { deliveryTimeoutMs }: ThreadSettings, rack?: string) {
+    super(deliveryTimeoutMs, rack);
+    this.settings = { deliveryTimeoutMs };
     this.metadata = metadata;
-    this.#arena = arena;
-    this.#kernels = kernelsOver(arena, attachment.workspace, module);
+  }
+
+  /** Links the session to brokers in this process. Call it once. */
+  useMemory(arena: ArenaView, module: WebAssembly.Module, attachment: Attachment): void {
+    const kernels = kernelsOver(arena, attachment.workspace, module);
+    const bell = attachment.bell / 4;
+    const ended = this.#run(new Sleeper(arena.int32, bell)).catch((cause) => this.#broken(cause));
+    this.#memory = { arena, kernels, bell, ended };
     for (const endpoint of attachment.endpoints) this.brokerStarted(endpoint);
-    this.#sleeper = new Sleeper(arena.int32, attachment.bell / 4);
-    this.#ring = () => ringBell(arena.int32, attachment.bell / 4);
-    this.#ended = this.#run().catch((cause) => this.#broken(cause));
   }
 
   get batchesInFlightMax(): number {
@@ -62,11 +70,11 @@ export class LocalSession extends Session {
   }
 
   link(broker: number): Link | undefined {
-    return this.#links.get(broker);
+    return this.#linked.get(broker)?.link;
   }
 
   rackOf(broker: number): string | null {
-    return this.#racks.get(broker) ?? null;
+    return this.#linked.get(broker)?.rack ?? null;
   }
 
   /** The broker that leads the partition which stores the group or the transactional id. */
@@ -97,56 +105,85 @@ export class LocalSession extends Session {
     return Array.from(leaders, (leader) => this.requireLink(leader));
   }
 
-  /** Opens a link to a broker that has started. */
+  /** Opens a link in shared memory to a broker that has started. */
   brokerStarted({ broker, incarnation, rack, addresses }: ClientEndpoint): void {
-    if (!this.isOpen || (this.#incarnations.get(broker) ?? 0) >= incarnation) return;
+    if (this.#memory === undefined || (this.#incarnations.get(broker) ?? 0) >= incarnation) return;
+    const { arena, kernels } = this.#memory;
     this.#incarnations.set(broker, incarnation);
-    this.#racks.set(broker, rack);
-    const pipe = new MemoryPipe(this.#arena, addresses, 'client');
-    this.#links.set(broker, new BrokerLink(broker, pipe, this.#kernels, nowMs));
-    this.retries.resumeAll();
+    if (this.isOpen)
+      this.addLink(new BrokerLink(broker, new MemoryPipe(arena, addresses, 'client'), kernels, nowMs), rack);
   }
 
   /** Ends the link to a broker that has ended. From here on the memory of the link is not used any more. */
   brokerEnded(broker: number, incarnation: number, cause: unknown): void {
     if ((this.#incarnations.get(broker) ?? 0) > incarnation) return;
-    const link = this.#links.get(broker);
     this.#incarnations.set(broker, incarnation);
-    this.#racks.delete(broker);
-    this.#links.delete(broker);
+    this.dropLink(broker, cause);
+  }
+
+  brokerHangs(broker: number, incarnation: number, cause: unknown): void {
+    if (this.#incarnations.get(broker) === incarnation) this.giveUpOn(broker, cause);
+  }
+
+  addLink(link: BrokerLink, rack: string | null, advice = ''): void {
+    if (!this.isOpen) return;
+    this.#linked.set(link.broker, { link, rack, advice });
+    this.retries.resumeAll();
+  }
+
+  dropLink(broker: number, cause: unknown): void {
+    const link = this.#linked.get(broker)?.link;
+    this.#linked.delete(broker);
     link?.fail(new TidemarkError('BROKER_FAILED', `Broker ${broker} has stopped.`, { cause }));
   }
 
   /** Fails the requests that a hanging broker has not answered. The link stays: the broker may go on. */
-  brokerHangs(broker: number, incarnation: number, cause: unknown): void {
-    if (this.#incarnations.get(broker) !== incarnation) return;
+  giveUpOn(broker: number, cause: unknown): void {
     const error = new TidemarkError('BROKER_FAILED', `Broker ${broker} does not answer.`, { cause });
-    this.#links.get(broker)?.expire(Number.POSITIVE_INFINITY, () => error);
+    this.#linked.get(broker)?.link.expire(Number.POSITIVE_INFINITY, () => error);
+  }
+
+  /** Takes the answers that have arrived on the socket of a link. */
+  pump(link: BrokerLink): void {
+    try {
+      link.pump();
+    } catch (cause) {
+      this.#broken(cause);
+    }
+    this.rest();
+  }
+
+  override release(): void {
+    super.release();
+    // With shared memory, the loop does this.
+    if (this.#memory === undefined) this.rest();
   }
 
   protected get outstanding(): number {
     let outstanding = 0;
-    for (const link of this.#links.values()) outstanding += link.outstanding;
+    for (const { link } of this.#linked.values()) outstanding += link.outstanding;
     return outstanding;
   }
 
   protected expire(now: number): void {
-    for (const link of this.#links.values()) {
+    for (const { link, advice } of this.#linked.values()) {
       link.expire(
         now,
-        () => new TidemarkError('REQUEST_TIMED_OUT', `Broker ${link.broker} did not answer in time.`),
+        () =>
+          new TidemarkError('REQUEST_TIMED_OUT', `Broker ${link.broker} did not answer in time.${advice}`),
       );
     }
   }
 
   protected fail(error: TidemarkError): void {
-    for (const link of this.#links.values()) link.fail(error);
+    for (const { link } of this.#linked.values()) link.fail(error);
   }
 
   protected override async disconnect(): Promise<void> {
+    if (this.#memory === undefined) return;
     // A wait that is never notified would keep the memory of the cluster.
-    this.#ring();
-    await this.#ended;
+    ringBell(this.#memory.arena.int32, this.#memory.bell);
+    await this.#memory.ended;
   }
 
   /** A broker has sent invalid data: the session cannot go on. */
@@ -161,17 +198,17 @@ export class LocalSession extends Session {
 
   readonly #hasWork = (): boolean => {
     if (!this.isOpen) return true;
-    for (const link of this.#links.values()) if (link.hasWork()) return true;
+    for (const { link } of this.#linked.values()) if (link.hasWork()) return true;
     return false;
   };
 
-  async #run(): Promise<void> {
+  async #run(sleeper: Sleeper): Promise<void> {
     let turnStartedMs = nowMs();
     while (this.isOpen) {
-      for (const link of this.#links.values()) link.pump();
+      for (const { link } of this.#linked.values()) link.pump();
       this.rest();
       if (!this.#hasWork()) {
-        await this.#sleeper.sleep(this.#hasWork);
+        await sleeper.sleep(this.#hasWork);
         turnStartedMs = nowMs();
       } else if (nowMs() - turnStartedMs < YIELD_EVERY_MS) {
         // Lets the callers' continuations run first: they may have more to send.

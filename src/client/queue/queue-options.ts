@@ -204,11 +204,13 @@ export function checkProcessOptions(handler: unknown, options: ProcessOptions): 
       `process takes a function that does a job, such as process(async (job) => {}), or the URL of a module that exports one; got ${show(handler)}.`,
     );
   }
-  requireOptions('process options', options, ['concurrency', 'rateLimit'], {
+  requireOptions('process options', options, ['concurrency', 'rateLimit', 'name'], {
     limiter: 'Use rateLimit, such as { jobs: 100, perMs: 1000 }.',
     lockDuration: 'It is an option of the queue: leaseMs.',
   });
-  const { concurrency = 1, rateLimit } = options;
+  const { concurrency = 1, rateLimit, name } = options;
+  if (name !== undefined && (typeof name !== 'string' || name === ''))
+    throw new TidemarkError('INVALID_ARGUMENT', `The name of a worker must be a text; got ${show(name)}.`);
   requireInteger('concurrency', concurrency, 1, CONCURRENCY_MAX);
   if (rateLimit === undefined) return { concurrency, rateLimit };
   requireOptions('rateLimit', rateLimit, ['jobs', 'perMs']);

@@ -117,6 +117,7 @@ export class Queue<V = unknown> {
     this.#encoder = { queue: name, value: this.#settings.value, isShared };
     this.#schedules = new Schedules({
       session,
+      queue: name,
       listing,
       send: (value, send, headers) => this.#send(value as V, send, headers),
       encode: (value, options) => this.#encode(value as V, options),
@@ -259,12 +260,15 @@ export class Queue<V = unknown> {
       },
       closed: async () => {
         this.#workers.delete(worker);
+        freeName?.();
         await module?.close();
       },
     };
     const handle = module === undefined ? handler : (job: Job<V>) => module.handle(job);
     const worker = new QueueWorker<V, Awaited<R>>(host, handle as (job: Job<V>) => unknown, settings);
     this.#workers.add(worker);
+    const name = options.name && `worker ${this.name} ${options.name}`;
+    const freeName = name ? this.#session.claim(name, () => void worker.close()) : undefined;
     return worker;
   }
 
@@ -300,7 +304,9 @@ export class Queue<V = unknown> {
   /** How many jobs there are in each state, and how work goes on. */
   async stats(): Promise<QueueStats> {
     this.#requireOpen();
-    return this.#jobs.stats();
+    const stats = await this.#jobs.stats();
+    const processes = this.#session.metadata.processes?.();
+    return processes === undefined ? stats : { ...stats, processes };
   }
 
   /**

@@ -29,7 +29,8 @@ const IMMINENT_MS = 2_000;
 
 export interface SchedulesHost {
   /** Held while there are schedules, so that their process does not end. */
-  readonly session: Pick<Session, 'hold' | 'release'>;
+  readonly session: Pick<Session, 'hold' | 'release' | 'claim'>;
+  readonly queue: string;
   readonly listing: JobBrowser;
   /** Sends a job with these headers in addition. */
   send(value: unknown, options: SendOptions, headers: Readonly<Record<string, string>>): Promise<unknown>;
@@ -43,6 +44,7 @@ interface Schedule {
   /** The first time after the given one. Undefined if there is none. */
   next(after: WallTime): WallTime | undefined;
   cancelTimer(): void;
+  freeName?(): void;
   /** Set once the next job is being sent. */
   following?: Promise<void>;
 }
@@ -80,6 +82,10 @@ export class Schedules {
       this.#endTicks = this.#clock.every(LOOK_EVERY_MS, () => this.#tick());
     }
     this.#schedules.set(name, schedule);
+    // Another object of this queue may have it, such as that of a module that was reloaded since.
+    schedule.freeName = this.#host.session.claim(`schedule ${this.#host.queue} ${name}`, () =>
+      this.#stop(name),
+    );
     this.#host.session.hold();
     try {
       await this.#store(schedule, due);
@@ -106,6 +112,7 @@ export class Schedules {
 
   #stop(name: string): void {
     this.#schedules.get(name)?.cancelTimer();
+    this.#schedules.get(name)?.freeName?.();
     if (this.#schedules.delete(name)) this.#host.session.release();
     if (this.#schedules.size === 0) this.#endTicks();
   }

@@ -1,4 +1,5 @@
 import type { TidemarkError } from '../../errors.ts';
+import type { Processes } from '../../status-types.ts';
 import type { Serializer } from '../serializers.ts';
 import type { Job } from './job.ts';
 
@@ -83,6 +84,11 @@ export interface ProcessOptions {
   readonly concurrency?: number;
   /** How many jobs may begin in a period of time, in all workers with a limit together. Default: no limit. */
   readonly rateLimit?: RateLimit;
+  /**
+   * Closes the worker of this queue that has the same name in this thread. Give one in a module that a development
+   * server reloads, so that the handler of the old module gets no more jobs.
+   */
+  readonly name?: string;
 }
 
 export interface RateLimit {
@@ -207,4 +213,6 @@ export interface QueueStats {
   readonly oldestWaitingMs: number;
   /** Whether pause() was called, in any process. */
   readonly isPaused: boolean;
+  /** The processes that share the data directory. Missing without one, over TCP, and with connect(handle). */
+  readonly processes?: Processes;
 }

@@ -65,7 +65,7 @@ async function describe(session: TcpSession, names: readonly string[] | null): P
       throw new TidemarkError(error, `Topic '${name}' cannot be described: ${error}.`);
     const all = await session.cluster.request(metadata, { ...request, topics: null }, OPTIONS);
     const known = all.topics.map((topic) => topic.name as string);
-    throw new TidemarkError(error, `Topic '${name}' does not exist.${didYouMean(name as string, known)}`);
+    throw unknownName(name as string, known);
   }
   const [starts, ends] = await Promise.all(
     [TIMESTAMP.earliest, TIMESTAMP.latest].map((timestamp) => findOffsets(session, topics, timestamp)),
@@ -94,6 +94,14 @@ async function describe(session: TcpSession, names: readonly string[] | null): P
       }))
       .sort((one, other) => (one.name < other.name ? -1 : 1)),
   };
+}
+
+/** The error of a topic that does not exist. It suggests a similar one. */
+export function unknownName(name: string, known: readonly string[]): TidemarkError {
+  return new TidemarkError(
+    'UNKNOWN_TOPIC_OR_PARTITION',
+    `Topic '${name}' does not exist.${didYouMean(name, known)}`,
+  );
 }
 
 /** Maps topics and their partitions to offsets. Leaves out partitions without a leader. */

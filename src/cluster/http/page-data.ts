@@ -11,6 +11,8 @@ export interface PageState {
   /** The addresses of the brokers for clients in other processes. Empty if the cluster does not listen. */
   readonly addresses: readonly string[];
   readonly hasQuorum: boolean;
+  /** The processes that share the data directory, beginning with the host. */
+  readonly processes: readonly PageProcess[];
   readonly brokers: readonly PageBroker[];
   readonly topics: readonly PageTopic[];
   /** The partitions of the topic that the page has asked for. */
@@ -22,6 +24,14 @@ export interface PageState {
   readonly events: readonly PageEvent[];
   /** The value for `after` in the next request. */
   readonly last: number;
+}
+
+export interface PageProcess {
+  readonly pid: number;
+  readonly threadId: number;
+  readonly hostname: string;
+  readonly program: string;
+  readonly version: string;
 }
 
 export interface PageBroker {

@@ -11,12 +11,13 @@ export function presentState(
   open: string | null,
 ): Omit<PageState, 'run' | 'page' | 'nowMs' | 'moments' | 'events' | 'last'> {
   const status = cluster.status();
-  const { brokers, quorum } = status;
+  const { brokers, quorum, processes } = status;
   const topics = usableTopics(status);
   const opened = topics.find(({ name }) => name === open);
   return {
     addresses: cluster.addresses,
     hasQuorum: quorum.leaderId !== undefined,
+    processes: [processes.host, ...processes.connected],
     brokers: brokers.map((broker) => brokerState(broker, topics)),
     topics: topics.map((topic) => topicState(topic, traffic)),
     partitions: (opened?.partitions ?? []).map(partitionState),

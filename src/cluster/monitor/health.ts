@@ -2,6 +2,7 @@ import type { BrokerHandle } from '../../coordinator/broker-handle.ts';
 import type { Coordinator } from '../../coordinator/coordinator.ts';
 import { requireInteger, requireOptions } from '../../errors.ts';
 import { BROKERS_A_PROCESS_MAX } from '../../limits.ts';
+import type { Processes } from '../../status-types.ts';
 import type { PartitionInfo } from '../../types.ts';
 import { countOf } from './event-log.ts';
 import type { ClusterReading, GroupReading } from './reading.ts';
@@ -17,6 +18,8 @@ export interface Health {
   readonly live: HealthAnswer;
   /** Whether all topics can be written and read. */
   readonly ready: HealthAnswer;
+  /** The host, and the processes that share its data directory. Undefined while there is no host. */
+  readonly processes?: Processes | undefined;
 }
 
 export interface HealthOptions {

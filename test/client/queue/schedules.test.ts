@@ -14,7 +14,7 @@ function played() {
   clock.pass(7 * HOUR_MS + HOUR_MS / 2 - clock.nowMs());
   const jobs: { due: string; endsMs: number; record: unknown; attempt: number }[] = [];
   const host = {
-    session: { hold: () => undefined, release: () => undefined },
+    session: { hold: () => undefined, release: () => undefined, claim: () => () => undefined },
     encode: () => ({ value: Buffer.of(1) }),
     async send(_value: unknown, { delayMs = 0 }, headers: Readonly<Record<string, string>>) {
       const due = new Date(Number(headers['tidemark-due'])).toISOString().slice(0, 16);

@@ -22,7 +22,13 @@ function stateWith(partition: Partial<PartitionStatus>, firstBroker: BrokerState
     return { id, state, endpoint: null, rack: null, metadataOffset: 0 };
   });
   const topics = [{ name: 't', isInternal: false, partitions: [{ ...PARTITION, ...partition }] }];
-  const status = () => ({ clusterId: '', quorum: { leaderId: 2 }, brokers, topics });
+  const status = () => ({
+    clusterId: '',
+    processes: { connected: [] },
+    quorum: { leaderId: 2 },
+    brokers,
+    topics,
+  });
   const { topics: shown, partitions } = presentState({ status } as unknown as ServedCluster, undefined, 't');
   return { leader: shown[0].leaders[0], replicas: partitions[0].replicas, error: partitions[0].error };
 }

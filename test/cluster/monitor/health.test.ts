@@ -8,9 +8,10 @@ const WELL = { ok: true, problems: [] };
 
 test('a cluster with one broker down is ready, unless more brokers are asked for', () =>
   withCluster({}, async (cluster) => {
-    assert.equal(cluster.health({ brokersMin: 3 }), { live: WELL, ready: WELL });
+    const { processes } = cluster.status();
+    assert.equal(cluster.health({ brokersMin: 3 }), { live: WELL, ready: WELL, processes });
     await cluster.faults.kill(3);
-    assert.equal(cluster.health(), { live: WELL, ready: WELL });
+    assert.equal(cluster.health(), { live: WELL, ready: WELL, processes });
     const { live, ready } = cluster.health({ brokersMin: 3 });
     assert.is(live.ok, true);
     assert.is(ready.ok, false);

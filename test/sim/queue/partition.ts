@@ -165,7 +165,6 @@ export class SimPartition {
   }
 
   readonly #workerHosts = {
-    hostOf: (client: number) => `thread ${client}`,
     isGone: () => false,
   };
 

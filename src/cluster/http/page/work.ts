@@ -1,5 +1,5 @@
-// Shows consumer groups and queues: who works on the records, and how far they are behind.
-import type { PageGroup, PageJob, PageJobs, PageQueue, PageState } from '../page-data.ts';
+// Shows consumer groups, queues and processes: who works on the records, and how far they are behind.
+import type { PageGroup, PageJob, PageJobs, PageProcess, PageQueue, PageState } from '../page-data.ts';
 import { actionButton, byId, element, List, type Part, setText } from './dom.ts';
 import { count, counted, dateTime, duration } from './format.ts';
 import { change, read } from './server.ts';
@@ -10,20 +10,44 @@ const JOBS_EVERY_MS = 2_000;
 export class Work {
   readonly #groups: List<PageGroup>;
   readonly #queues: List<PageQueue>;
+  readonly #processes = new List(byId('processes'), processPart);
 
   constructor(refresh: () => void) {
     this.#groups = new List(byId('groups'), (name) => groupPart(name, refresh));
     this.#queues = new List(byId('queues'), (name) => queuePart(name, refresh));
   }
 
-  update({ groups, queues }: PageState): void {
+  update({ groups, queues, processes }: PageState): void {
     byId('no-groups').hidden = groups.length > 0;
     byId('groups').hidden = groups.length === 0;
     this.#groups.update(groups, ({ group }) => group);
     byId('no-queues').hidden = queues.length > 0;
     byId('queues').hidden = queues.length === 0;
     this.#queues.update(queues, ({ name }) => name);
+    // One thread may have several connections, so the place in the list is the key.
+    this.#processes.update(
+      processes.map((process, place) => ({ ...process, place })),
+      ({ place }) => String(place),
+    );
   }
+}
+
+function processPart(): Part<PageProcess & { readonly place: number }> {
+  const cells = [element('th', { scope: 'row' }), ...Array.from({ length: 4 }, () => element('td'))];
+  return {
+    root: element('tbody', {}, element('tr', {}, ...cells)),
+    update: ({ program, place, pid, threadId, hostname, version }) => {
+      const role = place === 0 ? 'host' : 'connected';
+      const texts = [
+        program,
+        role,
+        threadId === 0 ? `${pid}` : `${pid}, thread ${threadId}`,
+        hostname,
+        version,
+      ];
+      for (const [n, text] of texts.entries()) setText(cells[n], text);
+    },
+  };
 }
 
 /** Creates a row whose button shows and hides what is below it. */

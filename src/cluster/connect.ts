@@ -1,11 +1,16 @@
+import { checkRack } from '../client/argument-checks.ts';
+import type { Client } from '../client/client.ts';
+import { attach } from '../client/local/attach.ts';
+import type { ThreadClient } from '../client/local/thread-client.ts';
+import type { SecurityOptions } from '../client/tcp/security.ts';
 import { requireInteger, requireOptions, show, TidemarkError } from '../errors.ts';
 import { DELIVERY_TIMEOUT_DEFAULT_MS } from '../limits.ts';
 import type { ClusterHandle } from '../shared/attach-channel.ts';
-import { checkRack } from './argument-checks.ts';
-import type { Client } from './client.ts';
-import { attach } from './local/attach.ts';
-import type { ThreadClient } from './local/thread-client.ts';
-import type { SecurityOptions } from './tcp/security.ts';
+import {
+  checkDirectoryOptions,
+  DirectoryClient,
+  type DirectoryOptions,
+} from './processes/directory-client.ts';
 
 export interface ConnectOptions {
   /** Reads of this client prefer a replica in this rack, unless they name another. */
@@ -19,23 +24,41 @@ export interface ConnectToBrokersOptions extends ConnectOptions, SecurityOptions
   readonly deliveryTimeoutMs?: number;
 }
 
+export interface ConnectToDirectoryOptions extends ConnectOptions, DirectoryOptions {}
+
+/** Connects to the process that hosts a data directory. With `host`, this process may become the host. */
+export function connect(options: ConnectToDirectoryOptions): Promise<DirectoryClient>;
 /** Connects the calling thread to a cluster that another thread of this process has started. */
 export function connect(handle: ClusterHandle, options?: ConnectOptions): Promise<ThreadClient>;
 /** Connects over TCP to a cluster of Tidemark or Apache Kafka, also from another process. */
 export function connect(options: ConnectToBrokersOptions): Promise<Client>;
 export async function connect(
-  to: ClusterHandle | ConnectToBrokersOptions,
+  to: ClusterHandle | ConnectToBrokersOptions | ConnectToDirectoryOptions,
   options: ConnectOptions = {},
 ): Promise<Client> {
+  if (to !== null && typeof to === 'object' && 'dataDir' in to) return connectToDirectory(to);
   if (to !== null && typeof to === 'object' && 'brokers' in to) return connectToBrokers(to);
   if (to === null || typeof to !== 'object' || to.kind !== 'tidemark-cluster') {
     throw new TidemarkError(
       'INVALID_ARGUMENT',
-      `connect takes the handle of a cluster (cluster.handle), or addresses, such as { brokers: ['127.0.0.1:9092'] }; got ${show(to)}.`,
+      `connect takes a directory, such as { dataDir: './data' }, the handle of a cluster (cluster.handle), or addresses, such as { brokers: ['127.0.0.1:9092'] }; got ${show(to)}.`,
     );
   }
   requireOptions('connect options', options, ['rack']);
   return attach(to, rackOf(options));
+}
+
+function connectToDirectory(options: ConnectToDirectoryOptions): Promise<DirectoryClient> {
+  const names = ['dataDir', 'host', 'durability', 'hostTimeoutMs', 'deliveryTimeoutMs', 'rack'];
+  const inHost = (example: string): string => `Give it within host, such as host: { ${example} }.`;
+  requireOptions('connect options', options, names, {
+    brokers: `Addresses are not needed with dataDir. The number of brokers goes into host: { brokers: 3 }.`,
+    config: inHost("config: { 'retention.ms': -1 }"),
+    listen: inHost('listen: true'),
+    http: inHost('http: true'),
+    logger: inHost('logger'),
+  });
+  return DirectoryClient.open(checkDirectoryOptions(options, rackOf(options)));
 }
 
 /** Options of kafkajs, with what to use instead. */
@@ -54,7 +77,7 @@ async function connectToBrokers(options: ConnectToBrokersOptions): Promise<Clien
   requireInteger('deliveryTimeoutMs', deliveryTimeoutMs, 1);
   const rack = rackOf(options);
   // This code is loaded only here, because most programs never need it.
-  const { clientOf, openSession } = await import('./tcp/open.ts');
+  const { clientOf, openSession } = await import('../client/tcp/open.ts');
   return clientOf(await openSession(brokers, deliveryTimeoutMs, rack, options));
 }
 

@@ -1,0 +1,87 @@
+import type { Server, Socket } from 'node:net';
+import { listenAt } from '../platform/local-socket.ts';
+import { SocketPipe } from '../shared/socket-pipe.ts';
+import { type BrokerHost, CONNECTION_NUMBERS } from './broker-host.ts';
+import { ClientLink } from './client-link.ts';
+
+/**
+ * Serves the processes that share the data directory. Each has one socket to this broker, which carries the
+ * same frames as the channels of a thread. A process keeps that socket open for as long as it and this broker
+ * run. So the end of the socket means that its workers and consumers have ended.
+ */
+export class ProcessLinks {
+  readonly #broker: BrokerHost;
+  readonly #wake: () => void;
+  readonly #sockets = new Set<Socket>();
+  /** Maps a client to the name of its process, which stays the same when another process becomes the host. */
+  readonly #names = new Map<number, string>();
+  #server: Server | undefined;
+  #next: number = CONNECTION_NUMBERS.firstProcess;
+  #isClosed = false;
+
+  /** `wake` requests a pass. */
+  constructor(broker: BrokerHost, wake: () => void) {
+    this.#broker = broker;
+    this.#wake = wake;
+  }
+
+  /** A process begins with the secret of the directory's lock, and its name. */
+  async listen(path: string, secret: string): Promise<void> {
+    this.#server ??= await listenAt(path, (socket) => this.#accept(socket, secret));
+    if (this.#isClosed) this.close();
+  }
+
+  /** Whether processes are connected. The thread must not block then, because it would not hear them. */
+  get hasSockets(): boolean {
+    return this.#sockets.size > 0;
+  }
+
+  /** Returns undefined for clients in this process. */
+  nameOf(client: number): string | undefined {
+    return this.#names.get(client);
+  }
+
+  /** Disconnects the processes. Their jobs stay theirs, for the next leader. */
+  close(): void {
+    this.#isClosed = true;
+    this.#server?.close();
+    for (const socket of this.#sockets) socket.destroy();
+  }
+
+  #accept(socket: Socket, secret: string): void {
+    const client = this.#next++;
+    let link: ClientLink | undefined;
+    const changed = (): void => {
+      link ??= this.#admit(client, socket, pipe, secret);
+      this.#wake();
+    };
+    // A producer with acks 0 may close right after its last batch. So the requests are served first.
+    const closed = (): void => {
+      if (this.#isClosed) return;
+      if (link?.hasWork() === true) {
+        this.#wake();
+        this.#broker.clock.schedule(1, closed);
+        return;
+      }
+      if (link !== undefined) this.#broker.detach(client);
+      this.#names.delete(client);
+      this.#sockets.delete(socket);
+    };
+    const pipe = new SocketPipe(socket, { changed, closed });
+    this.#sockets.add(socket);
+  }
+
+  /** Returns undefined until the process has sent the secret. */
+  #admit(client: number, socket: Socket, pipe: SocketPipe, secret: string): ClientLink | undefined {
+    const greeting = pipe.readGreeting();
+    if (greeting === undefined) return undefined;
+    if (this.#isClosed || !greeting.startsWith(`${secret} `)) {
+      socket.destroy();
+      return undefined;
+    }
+    this.#names.set(client, `process${greeting.slice(secret.length)}`);
+    const link = new ClientLink(this.#broker, client, pipe);
+    this.#broker.attach(link);
+    return link;
+  }
+}

@@ -1,0 +1,56 @@
+// Sockets that have a path instead of a port. They reach processes of this machine, in any container.
+import { chmodSync } from 'node:fs';
+import type { Server, Socket } from 'node:net';
+import { PRIVATE_FILE } from './file-disk.ts';
+import { READ_BYTES, readingInto } from './tcp-server.ts';
+
+/** The longest path of a socket that all systems accept. */
+export const SOCKET_PATH_MAX_BYTES = 103;
+
+/** All sockets of this thread read into this buffer. */
+let readBuffer: Buffer | undefined;
+
+function sharedBuffer(): Buffer {
+  readBuffer ??= Buffer.allocUnsafeSlow(READ_BYTES);
+  return readBuffer;
+}
+
+/**
+ * Listens for the user of this process alone. Rejects with the system's error. Neither the server nor its
+ * sockets keep the thread alive. The bytes of a 'data' event are valid only until its listener returns.
+ */
+export function listenAt(path: string, accept: (socket: Socket) => void): Promise<Server> {
+  // An import would load the module with every broker's thread, which is one file.
+  const { createServer } = process.getBuiltinModule('node:net');
+  const server = createServer({ pauseOnConnect: true }, (accepted) =>
+    accept(quiet(readingInto(sharedBuffer(), accepted))),
+  ).unref();
+  return new Promise((resolve, reject) => {
+    // Later errors concern single connections.
+    server.on('error', reject);
+    // Without `exclusive`, a worker of Node's cluster module would let its parent process listen.
+    server.listen({ path, exclusive: true }, () => {
+      try {
+        chmodSync(path, PRIVATE_FILE);
+        resolve(server);
+      } catch (error) {
+        server.close();
+        reject(error);
+      }
+    });
+  });
+}
+
+/** Connects to a path. The socket behaves like those of listenAt(), and can be written to at once. */
+export function connectTo(path: string): Socket {
+  const { connect } = process.getBuiltinModule('node:net');
+  const buffer = sharedBuffer();
+  const callback = (length: number): boolean => socket.emit('data', buffer.subarray(0, length));
+  const socket: Socket = connect({ path, onread: { buffer, callback } });
+  return quiet(socket);
+}
+
+/** The event 'close' follows each error, and is all that matters. */
+function quiet(socket: Socket): Socket {
+  return socket.on('error', () => undefined).unref();
+}

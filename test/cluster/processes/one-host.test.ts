@@ -1,0 +1,301 @@
+// time limit: 120 s
+// A directory has one host whatever happens, and a process that cannot use it writes nothing there.
+import { spawnSync } from 'node:child_process';
+import { once } from 'node:events';
+import {
+  chmodSync,
+  chownSync,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  utimesSync,
+  writeFileSync,
+} from 'node:fs';
+import { join } from 'node:path';
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { commonHandlers } from '../../../src/api/handlers.ts';
+import { describeThisProcess, encodeLine, PROTOCOL } from '../../../src/cluster/processes/host-protocol.ts';
+import {
+  callHolder,
+  DirectoryLock,
+  type HolderConnection,
+} from '../../../src/data-directory/directory-lock.ts';
+import { connect, openQueue } from '../../../src/index.ts';
+import { connectTo } from '../../../src/platform/local-socket.ts';
+import { SocketPipe } from '../../../src/shared/socket-pipe.ts';
+import { tidemark } from '../../cli/fixtures.ts';
+import { assertRefused } from '../../client/refusals.ts';
+import { sleep, until } from '../../threads/fixtures.ts';
+import {
+  CONTAINER,
+  containerObstacle,
+  testUnless,
+  valuesIn,
+  withSharing,
+  writesIn,
+} from './process-fixtures.ts';
+
+const NOBODY = 65_534;
+const asRoot = testUnless(process.getuid?.() === 0 ? undefined : 'only root can become another user');
+
+/** Makes a process behave as if its data directory were on a file system without sockets. */
+const WITHOUT_SOCKETS = `
+  const { Server } = await import('node:net');
+  const { listen } = Server.prototype;
+  Server.prototype.listen = function (options, ...rest) {
+    if (!options.path.startsWith('/proc/')) return listen.call(this, options, ...rest);
+    process.nextTick(() => this.emit('error', Object.assign(new Error('not supported'), { code: 'EOPNOTSUPP' })));
+  };`;
+
+const ON_NFS = `
+  const fs = (await import('node:fs')).default;
+  const { statfsSync } = fs;
+  fs.statfsSync = (path) => ({ ...statfsSync(path), type: 0x6969 });
+  (await import('node:module')).syncBuiltinESMExports();`;
+
+function changeLock(dataDir: string, changes: object): void {
+  const path = join(dataDir, '.lock');
+  writeFileSync(path, JSON.stringify({ ...JSON.parse(readFileSync(path, 'utf8')), ...changes }));
+}
+
+testUnless(containerObstacle)('two containers with the same pid never both write', () =>
+  withSharing(async ({ dataDir, spawn, open }) => {
+    const containers = [spawn(CONTAINER), spawn(CONTAINER)];
+    await Promise.all(containers.map((each) => each.connect({ dataDir, host: true })));
+    const roles = await Promise.all(
+      containers.map((each) => each.run('return [process.pid, client.isHost]')),
+    );
+    assert.equal(roles.map(String).sort(), ['1,false', '1,true']);
+    const [host, other] = String(roles[0]) === '1,true' ? containers : containers.reverse();
+    const send = (value: string): string => `await client.producer().send('t', { value: '${value}' })`;
+    await host.run(send('a'));
+    await other.run(send('b'));
+    const writers = `return (await import('node:fs')).readdirSync('/proc/self/fd').filter((fd) => {
+      try { return process.getBuiltinModule('node:fs').readlinkSync('/proc/self/fd/' + fd).endsWith('.log'); } catch {}
+    }).length`;
+    assert.equal([(await host.run<number>(writers)) > 0, await other.run(writers)], [true, 0]);
+    await host.kill();
+    await other.run(send('c'));
+    assert.equal(await valuesIn(await open({ host: false }), 't'), ['a', 'b', 'c']);
+  }),
+);
+
+test('a paused host whose lock was deleted acknowledges nothing when it wakes up, and leaves the files alone', () =>
+  withSharing(async ({ dataDir, start, open }) => {
+    const old = await start();
+    await old.run(`
+      process.removeAllListeners('warning');
+      const producer = client.producer();
+      globalThis.acknowledged = -1;
+      await producer.send('t', { value: String(++acknowledged) });
+      globalThis.failure = (async () => {
+        for (; ; acknowledged++) await producer.send('t', { value: String(acknowledged + 1) });
+      })().catch((error) => error.code);`);
+    await sleep(100);
+    old.signal('SIGSTOP');
+    await sleep(50);
+    rmSync(join(dataDir, '.lock'));
+    const next = await open();
+    await next.producer().send('t', { value: 'of the next host' });
+    const before = await valuesIn(next, 't');
+    old.signal('SIGCONT');
+    assert.is(await old.run('return failure'), 'KAFKA_STORAGE_ERROR');
+    assert.ok(before.includes(String(await old.run('return acknowledged'))));
+    await old.kill();
+    await next.close();
+    // A thread that was paused right before a write makes that one, at the place where the next host went on.
+    assert.equal((await valuesIn(await open(), 't')).slice(0, before.length - 1), before.slice(0, -1));
+  }));
+
+test('a copy of a directory in use is a cluster of its own, even in the same process', () =>
+  withSharing(async ({ root, dataDir, open }) => {
+    const listen = { port: 0 };
+    const original = await open({ host: { listen } });
+    await original.producer().send('t', { value: 'both' });
+    const copied = join(root, 'copy');
+    assert.is(spawnSync('cp', ['-a', dataDir, copied]).status, 0);
+    const copy = await open({ dataDir: copied, host: { listen } });
+    assert.ok(copy.isHost);
+    // The brokers ask their main thread for this topic.
+    const remote = await connect({ brokers: [(await copy.status()).brokers[0].endpoint as string] });
+    await remote.producer().send('only-in-the-copy', { value: 'v' });
+    await remote.close();
+    await copy.producer().send('t', { value: 'copy' });
+    assert.equal([await original.admin.listTopics(), await valuesIn(original, 't')], [['t'], ['both']]);
+  }));
+
+test('without sockets in the directory, processes meet in the temporary directory, and a copy does not lead there', () =>
+  withSharing(async ({ root, dataDir, spawn, open }) => {
+    const host = spawn();
+    await host.run(WITHOUT_SOCKETS);
+    await host.connect({ dataDir, host: true });
+    assert.equal(
+      readdirSync(dataDir).filter((name) => name.endsWith('.socket')),
+      [],
+    );
+    const client = await open();
+    await client.producer().send('t', { value: 'v' });
+    const copied = join(root, 'copy');
+    spawnSync('cp', ['-a', dataDir, copied]);
+    await assertRefused(open({ dataDir: copied, host: false, hostTimeoutMs: 20 }), 'HOST_UNAVAILABLE');
+    const { socket } = JSON.parse(readFileSync(join(dataDir, '.lock'), 'utf8'));
+    await host.kill();
+    await until('it has taken over', () => client.isHost);
+    assert.not(existsSync(socket));
+  }));
+
+test('a host whose socket is out of reach is not replaced', () =>
+  withSharing(async ({ dataDir, start, open }) => {
+    const host = await start();
+    for (const name of readdirSync(dataDir)) if (name.endsWith('.socket')) rmSync(join(dataDir, name));
+    await assertRefused(open(), 'DATA_DIRECTORY_LOCKED', /cannot be reached/);
+    await host.run(`await client.producer().send('t', { value: 'v' })`);
+  }));
+
+test('on a network file system the lock of another machine is never taken, however silent that is', () =>
+  withSharing(async ({ dataDir, start, spawn, open }) => {
+    await (await start()).kill();
+    changeLock(dataDir, { boot: 'of another machine', host: 'elsewhere' });
+    const lock = readFileSync(join(dataDir, '.lock'), 'utf8');
+    await assertRefused(open({ host: false, hostTimeoutMs: 20 }), 'HOST_UNAVAILABLE', /another machine/);
+    const touches = setInterval(() => utimesSync(join(dataDir, '.lock'), 1, 1), 100);
+    await assertRefused(open(), 'DATA_DIRECTORY_LOCKED', /another machine/).finally(() =>
+      clearInterval(touches),
+    );
+    const module = new URL('../../../src/data-directory/directory-lock.js', import.meta.url).href;
+    const silent = spawn().run(
+      `${ON_NFS} await (await import('${module}')).DirectoryLock.acquire('${dataDir}', 0)`,
+    );
+    await assertRefused(silent, 'DATA_DIRECTORY_LOCKED', /network file system.*delete/);
+    assert.is(readFileSync(join(dataDir, '.lock'), 'utf8'), lock);
+  }));
+
+test('a directory of a newer version, or one that is missing, is refused, and nothing is written', () =>
+  withSharing(async ({ dataDir, open }) => {
+    await assertRefused(open({ host: false }), 'DATA_DIRECTORY_INVALID', /no directory/);
+    assert.not(existsSync(dataDir));
+    mkdirSync(dataDir);
+    writeFileSync(join(dataDir, 'cluster.json'), '{ "version": 99 }');
+    const before = writesIn(dataDir);
+    for (const host of [true, false])
+      await assertRefused(open({ host }), 'DATA_DIRECTORY_INVALID', /newer Tidemark/);
+    assert.equal(writesIn(dataDir), before);
+  }));
+
+asRoot('a user who may not write to the directory can neither host nor connect', () =>
+  withSharing(async ({ root, dataDir, spawn, open }) => {
+    await open();
+    const stranger = spawn();
+    // Everything is loaded before, because this user may not read the package.
+    await stranger.run(`process.setuid(${NOBODY})`);
+    chmodSync(root, 0o755);
+    const names = readdirSync(dataDir);
+    // With the second mode the directory lets the user in, but its files do not.
+    for (const mode of [0o755, 0o777])
+      for (const host of [true, false]) {
+        chmodSync(dataDir, mode);
+        await assertRefused(stranger.connect({ dataDir, host }), 'DATA_DIRECTORY_INVALID', /no permission/);
+      }
+    assert.equal(readdirSync(dataDir), names);
+  }),
+);
+
+asRoot("a command of root does not host another user's directory", () =>
+  withSharing(async ({ dataDir, open }) => {
+    await (await open()).close();
+    chownSync(join(dataDir, 'cluster.json'), NOBODY, NOBODY);
+    const before = writesIn(dataDir);
+    assert.match((await tidemark('status', '--data', dataDir)).err, /as its owner/);
+    assert.equal(writesIn(dataDir), before);
+  }),
+);
+
+test('a holder that serves no other process is named: an older version, or a repair', () =>
+  withSharing(async ({ dataDir, open }) => {
+    mkdirSync(dataDir);
+    const lock = await DirectoryLock.acquire(dataDir);
+    await assertRefused(open({ hostTimeoutMs: 20 }), 'DATA_DIRECTORY_LOCKED', /repairs/);
+    changeLock(dataDir, { secret: undefined });
+    await assertRefused(open(), 'DATA_DIRECTORY_LOCKED', /older Tidemark/);
+    await lock.release();
+  }));
+
+test('a host refuses another protocol with a sentence, and disconnects callers without the secret', () =>
+  withSharing(async ({ dataDir, open }) => {
+    const host = await open();
+    await open();
+    /** Resolves to the answer, or to undefined if the host disconnects. */
+    const answerTo = async (line: (secret: string) => string): Promise<string | undefined> => {
+      const { socket, holder } = (await callHolder(dataDir)) as HolderConnection;
+      socket.ref().write(line(holder.secret));
+      return new Promise<string | undefined>((resolve) => {
+        socket.once('data', (bytes) => resolve(String(bytes))).once('close', () => resolve(undefined));
+      }).finally(() => socket.destroy());
+    };
+    const hello = (secret: string, protocol: number): string =>
+      encodeLine({
+        sequence: 1,
+        name: 'hello',
+        argument: { secret, protocol, process: describeThisProcess() },
+      });
+    assert.is(
+      JSON.parse((await answerTo((secret) => hello(secret, PROTOCOL + 1))) ?? '').error.code,
+      'UNSUPPORTED',
+    );
+    const status = encodeLine({ sequence: 1, name: 'status' });
+    for (const line of [
+      hello('a guess', PROTOCOL),
+      status,
+      'null\n',
+      'GET / HTTP/1.1\r\n',
+      'x'.repeat(20_000),
+    ])
+      assert.is(await answerTo(() => line), undefined);
+    const [name] = readdirSync(dataDir).filter(
+      (each) => /\.\d+\.socket$/.test(each) && each.split('.').length === 5,
+    );
+    const ignore = (): void => undefined;
+    for (const greet of [(pipe: SocketPipe) => pipe.greet('a-guess name'), undefined]) {
+      const socket = connectTo(join(dataDir, name)).ref();
+      if (greet === undefined) socket.write(Buffer.alloc(64, 0xff));
+      else greet(new SocketPipe(socket, { changed: ignore, closed: ignore }));
+      await once(socket, 'close');
+    }
+    await host.producer().send('t', { value: 'v' });
+  }));
+
+test('the number of the protocol belongs to these versions of requests', () => {
+  // Clients send the newest versions. If one changes here, an older host would refuse it: raise PROTOCOL.
+  const versions = [...commonHandlers.values()]
+    .map(({ api }) => `${api.key}:${api.maxVersion}`)
+    .sort()
+    .join(' ');
+  assert.equal(
+    [PROTOCOL, versions],
+    [
+      1,
+      '10000:0 10001:0 10002:0 10010:0 10011:0 10012:0 11:9 12:4 13:5 14:5 15:6 16:5 22:6 24:5 25:4 26:5 27:2 28:6 42:3 47:0 65:0 66:2 69:1 77:1 8:10 90:1 91:0 92:0 9:10',
+    ],
+  );
+});
+
+test('bad options are refused before the directory is created', () =>
+  withSharing(async ({ dataDir }) => {
+    for (const wrong of [
+      { host: 'yes' },
+      { host: { brokers: 0 } },
+      { host: { dataDir } },
+      { brokers: 3 },
+      { durability: 'memory' },
+      { hostTimeoutMs: 0 },
+    ])
+      await assertRefused(connect({ dataDir, host: true, ...wrong } as never), 'INVALID_ARGUMENT');
+    for (const wrong of [{ host: {} }, { host: false, http: true }])
+      await assertRefused(openQueue('q', { dataDir, ...wrong } as never), 'INVALID_ARGUMENT');
+    assert.not(existsSync(dataDir));
+  }));
+
+test.run();

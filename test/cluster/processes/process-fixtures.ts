@@ -1,0 +1,139 @@
+// Other processes that use a data directory, and do what a test tells them.
+import { type ChildProcess, spawn, spawnSync } from 'node:child_process';
+import { once } from 'node:events';
+import { readdirSync, statSync } from 'node:fs';
+import { join } from 'node:path';
+import { createInterface } from 'node:readline';
+import { type Callback, test } from 'uvu';
+import { TidemarkError } from '../../../src/errors.ts';
+import { type ConnectToDirectoryOptions, connect, type DirectoryClient } from '../../../src/index.ts';
+import { withDirectory } from '../../data-directory/directory-fixtures.ts';
+
+/** Runs a program as a container does: with its own processes, network and host name, but the same files. */
+export const CONTAINER = 'unshare --pid --fork --kill-child --mount-proc --net --uts'.split(' ');
+export const containerObstacle =
+  spawnSync(CONTAINER[0], [...CONTAINER.slice(1), 'true']).status === 0
+    ? undefined
+    : 'this user cannot make namespaces';
+
+/** Returns a function that declares tests, or skips them out loud if there is an obstacle. */
+export function testUnless(obstacle: string | undefined): (name: string, run: Callback) => void {
+  return (name, run) => {
+    if (obstacle !== undefined) console.log(`skipped: ${name}: ${obstacle}`);
+    (obstacle === undefined ? test : test.skip)(name, run);
+  };
+}
+
+/** Runs each line of its input as the body of a function, with the exports of Tidemark and its `client` at hand. */
+const PROGRAM = `
+  import { createInterface } from 'node:readline';
+  Object.assign(globalThis, await import(${JSON.stringify(new URL('../../../src/index.js', import.meta.url).href)}));
+  const AsyncFunction = (async () => {}).constructor;
+  for await (const line of createInterface({ input: process.stdin })) {
+    const { sequence, code } = JSON.parse(line);
+    new AsyncFunction(code)().then(
+      (value) => console.log(JSON.stringify({ sequence, value })),
+      (error) => console.log(JSON.stringify({ sequence, error: { code: error.code, message: error.message } })),
+    );
+  }
+  process.exit();`;
+
+class Peer {
+  readonly #child: ChildProcess;
+  readonly #ended: Promise<unknown>;
+  readonly #answers = new Map<number, (answer: { value?: unknown; error?: TidemarkError }) => void>();
+
+  constructor(within: readonly string[] = []) {
+    const [program, ...args] = [...within, process.execPath, '--input-type=module', '-e', PROGRAM];
+    const child = spawn(program, args, { stdio: ['pipe', 'pipe', 'inherit'] });
+    child.stdin.on('error', () => undefined);
+    createInterface({ input: child.stdout }).on('line', (line) => {
+      const answer = JSON.parse(line);
+      this.#answers.get(answer.sequence)?.(answer);
+    });
+    this.#child = child;
+    this.#ended = once(child, 'close');
+  }
+
+  get pid(): number {
+    return this.#child.pid as number;
+  }
+
+  /** Resolves to what the code returns. Stays pending if the process is killed first. */
+  run<T = unknown>(code: string): Promise<T> {
+    const sequence = this.#answers.size;
+    this.#child.stdin?.write(`${JSON.stringify({ sequence, code })}\n`);
+    return new Promise((resolve, reject) => {
+      this.#answers.set(sequence, ({ value, error }) =>
+        error === undefined ? resolve(value as T) : reject(new TidemarkError(error.code, error.message)),
+      );
+    });
+  }
+
+  async connect(options: ConnectToDirectoryOptions): Promise<this> {
+    await this.run(`globalThis.client = await connect(${JSON.stringify(options)});`);
+    return this;
+  }
+
+  signal(signal: 'SIGSTOP' | 'SIGCONT'): void {
+    this.#child.kill(signal);
+  }
+
+  async kill(): Promise<void> {
+    this.#child.kill('SIGKILL');
+    await this.#ended;
+  }
+}
+
+type Options = Partial<ConnectToDirectoryOptions>;
+
+export interface Sharing {
+  /** The directory that holds `dataDir`, with room for others. */
+  readonly root: string;
+  readonly dataDir: string;
+  /** Connects this process, which may host by default. Each client counts as a process of its own. */
+  open(options?: Options): Promise<DirectoryClient>;
+  /** Starts another process, and connects it in the same way. */
+  start(options?: Options): Promise<Peer>;
+  /** Starts a process that has not connected yet. */
+  spawn(within?: readonly string[]): Peer;
+}
+
+/** Runs a test, and ends its clients and processes afterwards, even if it fails. */
+export function withSharing(run: (sharing: Sharing) => Promise<void>): Promise<void> {
+  return withDirectory(async (root) => {
+    const dataDir = join(root, 'data');
+    const clients: DirectoryClient[] = [];
+    const peers: Peer[] = [];
+    const spawnPeer = (within?: readonly string[]): Peer => peers[peers.push(new Peer(within)) - 1];
+    try {
+      await run({
+        root,
+        dataDir,
+        open: async (options) =>
+          clients[clients.push(await connect({ dataDir, host: true, ...options })) - 1],
+        start: (options) => spawnPeer().connect({ dataDir, host: true, ...options }),
+        spawn: spawnPeer,
+      });
+    } finally {
+      await Promise.allSettled(clients.map((client) => client.close({ timeoutMs: 0 })));
+      await Promise.all(peers.map((peer) => peer.kill()));
+    }
+  });
+}
+
+export async function valuesIn(client: Pick<DirectoryClient, 'read'>, topic: string): Promise<string[]> {
+  const values: string[] = [];
+  for (let offset = 0; ; ) {
+    const { records, nextOffset } = await client.read(topic, { partition: 0, offset });
+    if (nextOffset === offset) return values;
+    for (const { value } of records) values.push(String(value));
+    offset = nextOffset;
+  }
+}
+
+/** Returns when each file of a directory, and the directory itself, was last written. */
+export function writesIn(path: string): Record<string, number> {
+  const names = ['.', ...(readdirSync(path, { recursive: true }) as string[])];
+  return Object.fromEntries(names.map((name) => [name, statSync(join(path, name)).mtimeMs]));
+}

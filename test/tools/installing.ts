@@ -1,0 +1,48 @@
+// Makes a user's project, for examples that need other tools. Their many packages are needed nowhere else.
+import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { fileURLToPath } from 'node:url';
+import * as assert from 'uvu/assert';
+import { type ProgramEnd, runProgram } from '../interop/programs.ts';
+
+const INSTALL_LIMIT_MS = 120_000;
+
+const root = fileURLToPath(new URL('../../../', import.meta.url));
+
+/** Installs packages from the registry. Returns why that was not possible. */
+export async function install(names: readonly string[], directory: string): Promise<string | undefined> {
+  writeFileSync(join(directory, 'package.json'), '{ "private": true }');
+  const options = ['--no-audit', '--no-fund', '--ignore-scripts', '--prefer-offline', '--fetch-retries=1'];
+  try {
+    const { code, errors } = await npm(['install', ...options, ...names], directory);
+    return code === 0 ? undefined : `npm could not install ${names.join(', ')}: ${errors.split('\n')[0]}`;
+  } catch (error) {
+    return (error as Error).message;
+  }
+}
+
+/** Installs Tidemark as users get it. The packages that it needs are linked. */
+export async function installPackage(directory: string): Promise<void> {
+  const packed = await npm(
+    ['pack', root, '--json', '--ignore-scripts', '--pack-destination', directory],
+    directory,
+  );
+  assert.is(packed.code, 0, packed.errors);
+  const [{ filename }] = JSON.parse(packed.output);
+  const modules = join(directory, 'node_modules');
+  const target = join(modules, 'tidemark');
+  mkdirSync(target);
+  const args = ['-xzf', join(directory, filename), '-C', target, '--strip-components=1'];
+  const unpacked = await runProgram('tar', args, INSTALL_LIMIT_MS);
+  assert.is(unpacked.code, 0, unpacked.errors);
+  mkdirSync(join(target, 'node_modules'));
+  for (const name of ['commander', 'piscina'])
+    symlinkSync(join(root, 'node_modules', name), join(target, 'node_modules', name));
+  symlinkSync(join(root, 'node_modules', 'kafkajs'), join(modules, 'kafkajs'));
+}
+
+function npm(args: readonly string[], directory: string): Promise<ProgramEnd> {
+  // With this variable, which npm sets for its scripts, it would change the project that runs the tests.
+  const command = ['-u', 'npm_config_local_prefix', 'npm', ...args];
+  return runProgram('env', command, INSTALL_LIMIT_MS, directory);
+}
