@@ -2,6 +2,7 @@
 import { parseArgs } from 'node:util';
 import { beGreedy } from './greedy/greedy.ts';
 import { liveFor, liveThrough } from './life/lives.ts';
+import { shareDirectory } from './processes/sharing.ts';
 import { addUp, type Progress, type Round, runRound } from './round.ts';
 import { play, SCENARIOS } from './scenarios.ts';
 
@@ -17,6 +18,7 @@ const USAGE = `Usage: npm run chaos -- [options]
   --seed S       the seed of the first round; the next round has S + 1 (default: random)
   --verbose      print every fault with its time
   --life         live like a user instead: public calls in random order, checked against a model
+  --processes    let eight processes share a directory, and kill or pause one of them each second
   --greedy       ask for as much as the protocol allows, and show how long others wait
   --clients N    with --greedy: how many ask at once (default: 8)
   --only X       with --greedy: only the APIs whose names contain X
@@ -43,6 +45,7 @@ async function main(): Promise<number> {
       seed: { type: 'string', default: String(1 + Math.floor(Math.random() * 1e9)) },
       verbose: { type: 'boolean', default: false },
       life: { type: 'boolean', default: false },
+      processes: { type: 'boolean', default: false },
       greedy: { type: 'boolean', default: false },
       only: { type: 'string' },
       clients: { type: 'string', default: '8' },
@@ -63,6 +66,7 @@ async function main(): Promise<number> {
     const clients = wholeNumber(values.clients, 'clients');
     return beGreedy(seconds * 1_000, clients, seed, values.only, print);
   }
+  if (values.processes) return shareDirectory(seconds * 1_000, seed, print);
   if (values.life) return liveFor(seconds * 1_000, seed, print);
   const startedMs = performance.now();
   const count = Math.max(1, Math.round(seconds / ROUND_SECONDS));
