@@ -1,0 +1,76 @@
+import { once } from 'node:events';
+import type { Socket } from 'node:net';
+import { join } from 'node:path';
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { CorruptFrameError } from '../../native-free/sharedarraybuffer-utils/index.ts';
+import { connectTo, listenAt } from '../../src/platform/local-socket.ts';
+import { SocketPipe } from '../../src/shared/socket-pipe.ts';
+import { withDirectory } from '../data-directory/directory-fixtures.ts';
+import { seededRandom } from '../log/seeded-random.ts';
+import { sleep, until } from '../threads/fixtures.ts';
+
+const ignore = (): void => undefined;
+
+function withSockets(run: (one: Socket, other: Socket) => Promise<void>): Promise<void> {
+  return withDirectory(async (root) => {
+    const path = join(root, 'socket');
+    let accepted: Socket | undefined;
+    const server = await listenAt(path, (socket) => {
+      accepted = socket;
+    });
+    const socket = connectTo(path);
+    await until('the server has accepted', () => accepted !== undefined);
+    await run(socket, accepted as Socket).finally(() => {
+      socket.destroy();
+      server.close();
+    });
+  });
+}
+
+test('frames of any length arrive whole and in order, and a reader that waits holds up the writer', () =>
+  withSockets(async (one, other) => {
+    const random = seededRandom(1);
+    const lengths = Array.from({ length: 400 }, (_, n) => random(n % 20 === 0 ? 2 << 20 : 5_000));
+    let written = 0;
+    // The writer goes on only when the pipe says that there is room.
+    const write = (): void => {
+      for (; written < lengths.length; written++) {
+        const at = writer.reserve(lengths[written], written);
+        if (at === -1) break;
+        writer.outgoing.bytes.fill(written, at, at + lengths[written]);
+        writer.commit();
+      }
+      writer.flush();
+    };
+    const writer = new SocketPipe(one, { changed: write, closed: ignore });
+    const reader = new SocketPipe(other, { changed: ignore, closed: ignore });
+    write();
+    await sleep(100);
+    assert.ok(written < lengths.length);
+    let read = 0;
+    await until('all frames have arrived', () => {
+      for (let left = 1 + random(30); left > 0 && reader.next(); left--, read++) {
+        const { kind, offset, length, incoming } = reader;
+        assert.equal([kind, length, offset % 16], [read, lengths[read], 0]);
+        assert.ok(incoming.bytes.subarray(offset, offset + length).equals(Buffer.alloc(length, read)));
+      }
+      reader.release();
+      return read === lengths.length;
+    });
+  }));
+
+test('frames can be read after their socket has closed, up to one with an impossible length', () =>
+  withSockets(async (one, other) => {
+    const reader = new SocketPipe(other.ref(), { changed: ignore, closed: ignore });
+    new SocketPipe(one, { changed: ignore, closed: ignore }).greet('hello');
+    one.end(Buffer.alloc(16, 0x7f));
+    await once(other, 'close');
+    assert.is(reader.readGreeting(), 'hello');
+    assert.throws(
+      () => reader.next(),
+      (error: unknown) => error instanceof CorruptFrameError,
+    );
+  }));
+
+test.run();
