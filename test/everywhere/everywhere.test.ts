@@ -1,8 +1,12 @@
-// Our client does the same in the process of its cluster and over TCP. `npm run everywhere` asks the same of Apache Kafka.
+// Our client does the same in the process of its cluster, in one that shares its directory, and over TCP.
+// `npm run everywhere` asks the same of Apache Kafka.
 // time limit: 180 s
-// only in test:all: it tries each call of the client in two places
+// only in test:all: it tries each call of the client in three places
+import { rmSync } from 'node:fs';
+import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { makeTemporaryDirectory } from '../../src/data-directory/temporary-directory.ts';
 import { Cluster, connect } from '../../src/index.ts';
 import { connectAsToKafka } from '../threads/kafka-client.ts';
 import { queues } from './checks/queues.ts';
@@ -14,6 +18,10 @@ const SIDE_BY_SIDE = 8;
 const cluster = await Cluster.start({ brokers: 3, durability: 'memory', listen: { port: 0 } });
 const client = await connect({ brokers: cluster.addresses });
 const asToKafka = await connectAsToKafka(cluster);
+const root = makeTemporaryDirectory();
+process.once('exit', () => rmSync(root, { recursive: true, force: true }));
+const host = await Cluster.start({ brokers: 3, dataDir: join(root, 'data') });
+const connected = await connect({ dataDir: join(root, 'data') });
 
 function testIn(where: string, tried: AnyClient, names: readonly string[], place: Place): void {
   let findings: Findings | undefined;
@@ -28,12 +36,13 @@ function testIn(where: string, tried: AnyClient, names: readonly string[], place
 }
 
 testIn('in the process', cluster, checksOf([]), 'in the process');
+testIn('in a connected process', connected, checksOf([]), 'in the process');
 testIn('over TCP', client, checksOf([]), 'over TCP');
 testIn('as to Apache Kafka', asToKafka, [...Object.keys(queues), 'rebalance()'], 'Apache Kafka');
 
 test.after(async () => {
-  await Promise.all([client.close(), asToKafka.close()]);
-  await cluster.close();
+  await Promise.all([client.close(), asToKafka.close(), connected.close()]);
+  await Promise.all([cluster.close(), host.close()]);
 });
 
 test.run();
