@@ -65,8 +65,8 @@ export abstract class Session {
   readonly retries = new Retries();
   /** The queues that this client has opened, by name. Whoever sends to one first creates it as a queue. */
   readonly queues = new Map<string, { ready(): Promise<void> }>();
-  /** Maps the name of a worker or a schedule to the function that ends it: see claim(). */
-  named = new Map<string, () => void>();
+  /** Maps a name to the workers or schedules that have it: see claim(). */
+  named = new Map<string, Set<{ readonly content: string | undefined; end(): void }>>();
   readonly #keepAlive = new KeepAlive(TICK_EVERY_MS, () => this.#tick());
   readonly #listeners = new Set<SessionListener>();
   /** Producers and reads with work that no link knows of yet. */
@@ -171,14 +171,17 @@ export abstract class Session {
   }
 
   /**
-   * Ends the worker or schedule that has this name, such as one of a module that was reloaded since, and gives the
-   * name to another. The returned function frees the name.
+   * Gives a name to a worker or a schedule, and ends the others with this name, such as those of a module that was
+   * reloaded since. Those with the same `content` go on. The returned function frees the name.
    */
-  claim(name: string, end: () => void): () => void {
-    this.named.get(name)?.();
-    this.named.set(name, end);
+  claim(name: string, end: () => void, content?: string): () => void {
+    for (const other of [...(this.named.get(name) ?? [])])
+      if (content === undefined || other.content !== content) other.end();
+    const claim = { content, end };
+    const claims = this.named.get(name) ?? new Set();
+    this.named.set(name, claims.add(claim));
     return () => {
-      if (this.named.get(name) === end) this.named.delete(name);
+      if (claims.delete(claim) && claims.size === 0) this.named.delete(name);
     };
   }
 

@@ -28,8 +28,8 @@ export interface OpenQueueOptions<V = unknown> extends QueueOptions<V> {
   /** Lets Kafka clients use the queue, while this process is the host. `true`: on port 9092. */
   readonly listen?: boolean | ListenOptions;
   /**
-   * Shows the queues of the directory, and their failed jobs, in the browser, while this process is the host. `true`: on port 8080 of this
-   * machine.
+   * Shows the queues of the directory, and their failed jobs, in the browser, while this process is the host.
+   * `true`: on port 8080 of this machine.
    */
   readonly http?: boolean | HttpOptions;
 }

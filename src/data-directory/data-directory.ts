@@ -186,7 +186,7 @@ export class DataDirectory {
       if (vital === undefined || this.#place.brokers().includes(vital)) return undefined;
       lost = join(path, brokerName(vital));
     } else if (holdsCluster(path) && leadsTo(path, this.#place.root)) {
-      return `The lock of ${path} was deleted, or another process has taken it, so this process writes nothing there any more. What it has acknowledged is kept. Restart this process.`;
+      return `The lock of ${path} was deleted, or another process has taken it, so its host (pid ${process.pid}) writes nothing there any more. What it has acknowledged is kept. Restart the host.`;
     }
     return `The directory ${lost} was deleted or replaced while the cluster used it, so no records can be kept there. Put it back, or start again with an empty data directory.`;
   }

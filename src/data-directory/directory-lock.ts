@@ -21,10 +21,11 @@ import {
   type HolderSocket,
   type HolderState,
   identityOf,
+  isCopied,
   isElsewhere,
-  isOnNetwork,
   LOCK_NAME,
   listen,
+  mayWakeUp,
   NO_PID,
   readLock,
   type SeenLock,
@@ -50,14 +51,22 @@ export interface HostDoor {
   brokerSocket(incarnation: number): string;
 }
 
-/** Thrown if the holder of a lock cannot be reached from here, so that it is of no use to connect to it. */
-export class OutOfReachError extends TidemarkError {}
+/** Thrown if another process of this machine has the lock, or is taking it. A caller may connect to that one. */
+export class LockTakenError extends TidemarkError {
+  /** Names that process in a sentence. */
+  readonly holder: string;
+
+  constructor(holder: string, message: string) {
+    super('DATA_DIRECTORY_LOCKED', message);
+    this.holder = holder;
+  }
+}
 
 /**
  * Makes sure that only one cluster uses a data directory. Its holder listens on a socket beside the lock
  * file. The kernel ends the socket with the process, and answers for it in all containers of the machine,
  * even while the process stands still. Other machines cannot reach the socket: they see that the holder
- * touches the lock file. The lock is never taken from a holder whose socket is open, even if it is paused.
+ * touches the lock file. The lock is not taken from a holder that may only be paused.
  *
  * The lock file is created by a hard link, so it always appears with its full content. The lock of a dead
  * process can be taken over. A second lock, named after the content of the first, decides who may do that; if
@@ -263,7 +272,8 @@ async function take(path: string, holder: Holder, silenceMs: number): Promise<Ta
     const found = decodeHolder(seen.text);
     if (found === undefined) throw unreadable(path, 'is a lock file that cannot be read');
     const state = await stateOf(path, seen, found, silenceMs);
-    if (!mayTakeOver(found, state, dirname(path))) {
+    const isFree = state === 'ended' || (state === 'silent' && !mayWakeUp(dirname(path), found));
+    if (!isFree) {
       // The holder may have released the lock just now, and closed its socket.
       if (state === 'listens' || readLock(path)?.text === seen.text) return { other: found, state };
       continue;
@@ -272,14 +282,6 @@ async function take(path: string, holder: Holder, silenceMs: number): Promise<Ta
     if (taken !== 'again') return taken;
   }
   return { other: 'unknown' };
-}
-
-/**
- * A silent holder on this machine checks its lock before it writes again. But a paused machine keeps unsent writes
- * for a network file system, and would send them over those of the next holder.
- */
-function mayTakeOver(holder: Holder, state: HolderState, directory: string): boolean {
-  return state === 'ended' || (state === 'silent' && !(isElsewhere(holder) && isOnNetwork(directory)));
 }
 
 /** Replaces the lock of a dead process, unless another process was faster. */
@@ -309,12 +311,10 @@ async function replaceDead(
 }
 
 /** Removes the sockets of a holder that has ended, and of its brokers. Those of a copy's original stay. */
-async function removeSockets(
-  directory: string,
-  { socket, token, directory: identity }: Holder,
-): Promise<void> {
+async function removeSockets(directory: string, holder: Holder): Promise<void> {
+  const { socket, token } = holder;
   const place = dirname(resolve(directory, socket));
-  if (socket === '' || (socket !== basename(socket) && identity !== identityOf(directory))) return;
+  if (socket === '' || (socket !== basename(socket) && isCopied(directory, holder))) return;
   const names = await readdir(place).catch(() => []);
   for (const name of names)
     if (name.startsWith(`${LOCK_NAME}.${token}.`) && name.endsWith(SOCKET_SUFFIX))
@@ -401,23 +401,23 @@ function locked(directory: string, refusal: Refusal): TidemarkError {
   const code = 'DATA_DIRECTORY_LOCKED';
   if (!('state' in refusal)) {
     const sentence = `The data directory ${directory} is being locked by other processes at this moment. Try again.`;
-    return new TidemarkError(code, sentence);
+    return new LockTakenError('other processes', sentence);
   }
   const { other, state } = refusal;
   const inUse = `The data directory ${directory} is in use by ${nameOf(other)}`;
   if (state === 'listens') {
-    return new TidemarkError(
-      code,
+    return new LockTakenError(
+      nameOf(other),
       `${inUse}. Only one process runs its brokers. To share it, open it with openQueue(name, { dataDir }) or connect({ dataDir, host: true }). Commands reach it with --data.`,
     );
   }
   if (state === 'silent') {
-    return new OutOfReachError(
+    return new TidemarkError(
       code,
-      `${inUse}, which shows no sign of life. On a network file system, a machine that is only paused could still write. Make sure that the process has ended, and then delete ${join(directory, LOCK_NAME)}.`,
+      `${inUse}, which shows no sign of life. It may only be paused, and could then write again: ${isElsewhere(other) ? 'this is a network file system' : 'its socket cannot be reached from this container'}, so nothing tells the difference. Make sure that the process has ended, and then delete ${join(directory, LOCK_NAME)}.`,
     );
   }
-  return new OutOfReachError(code, `${inUse}. ${whyOutOfReach(other)}`);
+  return new TidemarkError(code, `${inUse}. ${whyOutOfReach(other)}`);
 }
 
 /** Explains why the socket of a holder that runs cannot be reached. */

@@ -153,9 +153,11 @@ export async function stateOf(
   if (typeof answer !== 'string' || answer === 'busy') return 'listens';
   if (isOnThisMachine(holder)) {
     if (answer === 'refused') return 'ended';
-    // Windows has no such sockets, and no containers that share a directory with other processes of the
-    // machine.
-    if (process.platform === 'win32') return isAlive(holder) ? 'out of reach' : 'ended';
+    // Without its socket, a holder can still be found by its pid, unless it runs in another container.
+    if (holder.namespace === thisProcess().namespace) {
+      if (!isAlive(holder)) return 'ended';
+      if (!isCopied(dirname(path), holder)) return 'out of reach';
+    }
   }
   return (await isTouched(path, seen, silenceMs)) ? 'out of reach' : 'silent';
 }
@@ -165,9 +167,20 @@ export function isElsewhere(holder: Holder): boolean {
   return !isOnThisMachine(holder) && holder.host !== hostname();
 }
 
-/** Whether several machines may have mounted this directory. Only Linux tells. */
-export function isOnNetwork(directory: string): boolean {
-  return process.platform === 'linux' && NETWORK_FILE_SYSTEMS.has(statfsSync(directory).type >>> 0);
+/**
+ * Whether a silent holder may only be paused, and then write to this directory again. It cannot after a reboot, if
+ * the disk was moved here, or if this is a copy of its directory.
+ */
+export function mayWakeUp(directory: string, holder: Holder): boolean {
+  if (isOnThisMachine(holder)) return !isCopied(directory, holder);
+  const isOnNetwork =
+    process.platform === 'linux' && NETWORK_FILE_SYSTEMS.has(statfsSync(directory).type >>> 0);
+  return isOnNetwork && isElsewhere(holder);
+}
+
+/** Whether the lock of a holder on this machine was written in another directory. */
+export function isCopied(directory: string, holder: Holder): boolean {
+  return holder.directory !== '' && holder.directory !== identityOf(directory);
 }
 
 /**
@@ -259,7 +272,7 @@ export function brokerSocket(directory: string, holderSocket: string, incarnatio
 export function call(directory: string, holder: Holder): Promise<Socket | 'busy' | 'refused' | 'unknown'> {
   const path = resolve(directory, holder.socket);
   // A copy of the directory names the same path elsewhere as the original.
-  const isCopy = isAbsolute(holder.socket) && ![identityOf(directory), ''].includes(holder.directory);
+  const isCopy = isAbsolute(holder.socket) && isCopied(directory, holder);
   if (holder.socket === '' || isCopy || Buffer.byteLength(path) > SOCKET_PATH_MAX_BYTES)
     return Promise.resolve('unknown');
   return new Promise((resolve) => {

@@ -76,16 +76,16 @@ export class Schedules {
     const due = schedule.next(this.#clock.wallClock());
     if (due === undefined)
       throw new TidemarkError('INVALID_ARGUMENT', `The schedule '${name}' has no time in the future.`);
+    const content = JSON.stringify([rule, this.#host.encode(value, options)]);
     this.#stop(name);
     if (this.#schedules.size === 0) {
       this.#steadyClock.tick();
       this.#endTicks = this.#clock.every(LOOK_EVERY_MS, () => this.#tick());
     }
     this.#schedules.set(name, schedule);
-    // Another object of this queue may have it, such as that of a module that was reloaded since.
-    schedule.freeName = this.#host.session.claim(`schedule ${this.#host.queue} ${name}`, () =>
-      this.#stop(name),
-    );
+    // Another object of this queue may have an older form of it, such as that of a module that was reloaded since.
+    const { session, queue } = this.#host;
+    schedule.freeName = session.claim(`schedule ${queue} ${name}`, () => this.#stop(name), content);
     this.#host.session.hold();
     try {
       await this.#store(schedule, due);

@@ -1,8 +1,10 @@
 import { resolve } from 'node:path';
 import { Client } from '../../client/client.ts';
+import type { Session } from '../../client/session.ts';
 import { requireInteger, requireOptions, show, TidemarkError } from '../../errors.ts';
 import { DELIVERY_TIMEOUT_DEFAULT_MS, HOST_TIMEOUT_DEFAULT_MS, REQUEST_GRACE_MS } from '../../limits.ts';
 import type { AdminRequest } from '../../shared/admin-requests.ts';
+import type { TopicInfo } from '../../shared/client-messages.ts';
 import type { ClusterStatus } from '../../status-types.ts';
 import type { Durability } from '../../types.ts';
 import { type ClusterOptions, checkedOptions, directoryPath } from '../cluster-options.ts';
@@ -125,36 +127,40 @@ export function checkDirectoryOptions(options: DirectoryOptions, rack?: string):
   return { path, hosts, cluster, durability, hostTimeoutMs, deliveryTimeoutMs, rack, advice };
 }
 
-/** The errors of a change that the host before has made already, although its answer was lost. */
-const DONE_BEFORE: Partial<Record<AdminRequest['type'], TidemarkError['code']>> = {
-  'create-topic': 'TOPIC_ALREADY_EXISTS',
-  'delete-topic': 'UNKNOWN_TOPIC_OR_PARTITION',
-};
-
+/** Sends the request again if a host ends before it answers, unless that host has made the change. */
 async function administer(finder: HostFinder, request: AdminRequest): Promise<unknown> {
   finder.session.requireOpen();
   const limitMs = 'timeoutMs' in request ? request.timeoutMs + 2 * REQUEST_GRACE_MS : undefined;
+  let before: TopicInfo | undefined;
   return finder.ask(async (host, isRepeated) => {
-    const { type } = request;
-    if (
-      isRepeated &&
-      type === 'create-partitions' &&
-      finder.known(request.name)?.partitions.length === request.total
-    )
-      return undefined;
-    return host.ask('admin', request).catch((error) => {
-      if (!isRepeated || error.code === undefined || error.code !== DONE_BEFORE[type]) throw error;
-    });
+    const topic = 'name' in request ? host.topics.get(request.name) : undefined;
+    if (!isRepeated) before = topic;
+    else if (isDone(request, before, topic)) return undefined;
+    return host.ask('admin', request);
   }, limitMs);
+}
+
+/** Whether a topic has changed as a request says. Other requests are always sent again. */
+function isDone(request: AdminRequest, before: TopicInfo | undefined, now: TopicInfo | undefined): boolean {
+  switch (request.type) {
+    case 'create-topic':
+      return before === undefined && now !== undefined;
+    case 'delete-topic':
+      return before !== undefined && now?.topicId !== before.topicId;
+    case 'create-partitions':
+      return before?.partitions.length !== request.total && now?.partitions.length === request.total;
+    default:
+      return false;
+  }
 }
 
 /**
  * Returns the named workers and schedules of this thread in a directory. They are kept on globalThis, because a
  * development server may load Tidemark again together with the application.
  */
-function namedIn(path: string): Map<string, () => void> {
+function namedIn(path: string): Session['named'] {
   const key = Symbol.for('tidemark.named');
-  const holder = globalThis as { [key]?: Map<string, Map<string, () => void>> };
+  const holder = globalThis as { [key]?: Map<string, Session['named']> };
   holder[key] ??= new Map();
   const named = holder[key].get(path) ?? new Map();
   holder[key].set(path, named);

@@ -11,8 +11,8 @@ import {
 import {
   callHolder,
   type HolderConnection,
+  LockTakenError,
   nameOf,
-  OutOfReachError,
   readHolder,
   whyOutOfReach,
 } from '../../data-directory/directory-lock.ts';
@@ -63,7 +63,7 @@ export class HostFinder implements ClientMetadata {
   readonly #settings: FinderSettings;
   readonly #name = `${process.pid} ${newUuid()}`;
   #host: Host | undefined;
-  /** The topics of the host. Without a host, those of the last one, with no leaders. */
+  /** The topics of the host. Without a host, those of the last one, marked as unavailable. */
   #topics: ReadonlyMap<string, TopicInfo> = new Map();
   /** Undefined until the first host was found. */
   #clusterId: string | undefined;
@@ -99,11 +99,6 @@ export class HostFinder implements ClientMetadata {
 
   get isHost(): boolean {
     return this.#host !== undefined && !(this.#host instanceof RemoteHost);
-  }
-
-  /** Says why there is no host. Undefined while there is one. */
-  get absence(): string | undefined {
-    return this.#host === undefined ? this.#absence : undefined;
   }
 
   processes(): Processes | undefined {
@@ -153,10 +148,9 @@ export class HostFinder implements ClientMetadata {
     return timeLimit(systemClock, ask(), limitMs, () => {
       isLate = true;
       this.#wake();
-      const pid = this.#host?.processes.host.pid;
-      return unavailable(
-        this.absence ?? silence(this.#settings.path, `the process with pid ${pid}`, limitMs),
-      );
+      if (this.#host === undefined) return unavailable(this.#absence);
+      const name = `the process with pid ${this.#host.processes.host.pid}`;
+      return unavailable(silence(this.#settings.path, name, limitMs));
     });
   }
 
@@ -273,17 +267,18 @@ export class HostFinder implements ClientMetadata {
   async #takeOver(isFirst: boolean): Promise<TidemarkError | undefined> {
     const options = this.#optionsToHost(isFirst);
     try {
-      await this.#startCluster(options).catch((error) => {
+      await this.#startCluster(options).catch(async (error) => {
         if (isFirst || error.code !== 'ADDRESS_UNAVAILABLE') throw error;
         // The processes that share the directory need no port.
+        await this.#startCluster({ ...options, listen: false, http: false });
         this.#warn(`${error.message} This process hosts ${this.#settings.path} without its ports.`);
-        return this.#startCluster({ ...options, listen: false, http: false });
       });
       return undefined;
     } catch (error) {
-      const isLocked = error instanceof TidemarkError && error.code === 'DATA_DIRECTORY_LOCKED';
-      if (isLocked && !(error instanceof OutOfReachError)) return error;
-      throw error;
+      if (!(error instanceof LockTakenError)) throw error;
+      return unavailable(
+        `The directory ${this.#settings.path} is locked by ${error.holder}, which does not answer. If that is paused, let it go on or end it.`,
+      );
     }
   }
 

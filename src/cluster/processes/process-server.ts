@@ -34,6 +34,8 @@ interface Served {
  * begins as soon as the lock is taken, so that they can tell a long recovery from a host that does not answer.
  */
 export class ProcessServer implements ClusterListener {
+  /** Read at the start, because a deploy may replace the package's files later. */
+  readonly #self = describeThisProcess();
   readonly #door: HostDoor | undefined;
   readonly #path: string | undefined;
   readonly #durability: Durability;
@@ -55,7 +57,7 @@ export class ProcessServer implements ClusterListener {
   }
 
   get processes(): Processes {
-    return { host: describeThisProcess(), connected: [...this.#connected.values()] };
+    return { host: this.#self, connected: [...this.#connected.values()] };
   }
 
   /** Welcomes the processes, now and later. */
@@ -72,8 +74,8 @@ export class ProcessServer implements ClusterListener {
   }
 
   /**
-   * Answers no more questions, because the errors of a closing cluster are of no use to the others. Their connections end
-   * with the lock, and they ask the next host.
+   * Answers no more questions, because the errors of a closing cluster are of no use to the others. Their
+   * connections end with the lock, and they ask the next host.
    */
   close(): void {
     this.#isClosed = true;
@@ -128,7 +130,7 @@ export class ProcessServer implements ClusterListener {
       socket.destroy();
       return;
     }
-    const host = describeThisProcess();
+    const host = this.#self;
     const where = `The host of ${this.#path} (pid ${host.pid})`;
     if (hello.protocol !== PROTOCOL) {
       throw new TidemarkError(

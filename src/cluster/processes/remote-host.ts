@@ -3,7 +3,7 @@ import { crc32c } from '../../../native-free/crc32c/index.ts';
 import { BrokerLink } from '../../client/local/broker-link.ts';
 import type { LocalSession } from '../../client/local/local-session.ts';
 import { type HolderConnection, nameOf } from '../../data-directory/directory-lock.ts';
-import { TidemarkError } from '../../errors.ts';
+import { errorCodes, TidemarkError } from '../../errors.ts';
 import { nowMs, systemClock } from '../../platform/clock.ts';
 import { connectTo } from '../../platform/local-socket.ts';
 import { timeLimit } from '../../platform/timers.ts';
@@ -138,8 +138,13 @@ export class RemoteHost implements Host {
     const { sequence, value, error } = message;
     const asked = this.#asked.get(sequence);
     this.#asked.delete(sequence);
-    if (error === undefined) asked?.resolve(value);
-    else asked?.reject(new TidemarkError(error.code, error.message));
+    if (error === undefined) {
+      asked?.resolve(value);
+      return;
+    }
+    // The code may be one of Node.js, or of a later version.
+    const code = Object.hasOwn(errorCodes, error.code) ? error.code : 'UNKNOWN_SERVER_ERROR';
+    asked?.reject(new TidemarkError(code, error.message));
   }
 
   /** Ignores unknown notices, so that a later version may add some. */

@@ -213,4 +213,30 @@ test('a worker with a name replaces the earlier one, also of another client, and
     }
   }));
 
+test('a schedule goes on when another object of its queue, which has the same one, is closed', () =>
+  withSharing(async ({ open }) => {
+    const client = await open();
+    const [first, second] = [client.queue('q'), client.queue('q')];
+    for (const queue of [first, second]) await queue.schedule('tick', { everyMs: 1_000 }, 'same');
+    await second.close();
+    let jobs = 0;
+    first.process(() => jobs++);
+    await until('it has sent another job', () => jobs >= 2, 5_000);
+  }));
+
+test('a host goes on serving after a deploy has removed its files, and its errors of Node.js arrive as ours', () =>
+  withSharing(async ({ dataDir, spawn, open }) => {
+    const host = spawn();
+    await host.run(`
+      globalThis.cluster = await Cluster.start({ dataDir: '${dataDir}' });
+      const gone = () => { throw Object.assign(new Error('It is gone.'), { code: 'MODULE_NOT_FOUND' }); };
+      const { default: Module } = await import('node:module');
+      const resolve = Module._resolveFilename;
+      Module._resolveFilename = (name, ...rest) => (name.endsWith('package.json') ? gone() : resolve(name, ...rest));
+      cluster.status = gone;`);
+    const client = await open();
+    assert.ok((await client.health()).ready.ok);
+    await assertRefused(client.status(), 'UNKNOWN_SERVER_ERROR');
+  }));
+
 test.run();

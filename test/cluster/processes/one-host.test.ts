@@ -147,11 +147,17 @@ test('without sockets in the directory, processes meet in the temporary director
     assert.not(existsSync(socket));
   }));
 
-test('a host whose socket is out of reach is not replaced', () =>
+test('a host whose socket is out of reach is not replaced, even while it is paused', () =>
   withSharing(async ({ dataDir, start, open }) => {
     const host = await start();
     for (const name of readdirSync(dataDir)) if (name.endsWith('.socket')) rmSync(join(dataDir, name));
     await assertRefused(open(), 'DATA_DIRECTORY_LOCKED', /cannot be reached/);
+    host.signal('SIGSTOP');
+    await assertRefused(DirectoryLock.acquire(dataDir, 0), 'DATA_DIRECTORY_LOCKED', /cannot be reached/);
+    // In another container, not even its pid tells whether it has ended.
+    changeLock(dataDir, { namespace: 'of another container' });
+    await assertRefused(DirectoryLock.acquire(dataDir, 0), 'DATA_DIRECTORY_LOCKED', /container.*delete/);
+    host.signal('SIGCONT');
     await host.run(`await client.producer().send('t', { value: 'v' })`);
   }));
 

@@ -57,7 +57,7 @@ test('the jobs of a host that is killed come back at once', () =>
     assert.is((await queue.receive({ waitMs: 10_000 }))[0].attempt, 2);
   }));
 
-test('changes of topics succeed although the host dies before it answers', () =>
+test('changes of topics have their usual outcome although the host dies before it answers', () =>
   withSharing(async ({ start, open }) => {
     const host = await start();
     const { admin } = await open();
@@ -76,9 +76,16 @@ test('changes of topics succeed although the host dies before it answers', () =>
       admin.deleteTopic('deleted'),
       admin.createPartitions('grown', 2),
     ];
-    await until('the changes are made', async () => (await host.run('return lost')) === changes.length);
+    const refused = [
+      assertRefused(admin.createTopic('grown'), 'TOPIC_ALREADY_EXISTS'),
+      assertRefused(admin.deleteTopic('typo'), 'UNKNOWN_TOPIC_OR_PARTITION'),
+    ];
+    await until(
+      'all are answered',
+      async () => (await host.run('return lost')) === changes.length + refused.length,
+    );
     await host.kill();
-    await Promise.all(changes);
+    await Promise.all([...changes, ...refused]);
     assert.equal(await admin.listTopics(), ['created', 'grown']);
   }));
 
