@@ -1,5 +1,5 @@
 // Shared parts of the commands that work with a running cluster, of Tidemark or of Apache Kafka.
-import { accessSync, constants, existsSync, statSync } from 'node:fs';
+import { accessSync, constants, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { Option } from 'commander';
 import type { Client } from '../client/client.ts';
@@ -13,7 +13,7 @@ import {
 import { clientOf, openSession } from '../client/tcp/open.ts';
 import { usableTopics } from '../cluster/status.ts';
 import { CLUSTER_FILE } from '../data-directory/cluster-file.ts';
-import { guarded, holdsCluster } from '../data-directory/place.ts';
+import { guarded, holdsCluster, isDirectory } from '../data-directory/place.ts';
 import { TidemarkError } from '../errors.ts';
 import type { ClusterStatus, Processes } from '../status-types.ts';
 import { CommandError, ExitCode, exitCodeOf, type Terminal } from './command-line.ts';
@@ -21,6 +21,7 @@ import { type LoginOptions, securityOf } from './security-options.ts';
 
 /** Without a cluster, a command should not retry for minutes. */
 const DELIVERY_TIMEOUT_MS = 30_000;
+const HOST_TIMEOUT_MS = 5_000;
 
 export interface RemoteOptions extends LoginOptions {
   readonly bootstrap: string;
@@ -92,9 +93,13 @@ async function overTcp(options: RemoteOptions): Promise<RemoteCluster> {
 async function inDirectory(dataDir: string): Promise<RemoteCluster> {
   // Commands over TCP do not wait for this code.
   const { checkDirectoryOptions, DirectoryClient } = await import('../cluster/processes/directory-client.ts');
-  const settings = checkDirectoryOptions({ dataDir, deliveryTimeoutMs: DELIVERY_TIMEOUT_MS });
+  const settings = checkDirectoryOptions({
+    dataDir,
+    deliveryTimeoutMs: DELIVERY_TIMEOUT_MS,
+    hostTimeoutMs: HOST_TIMEOUT_MS,
+  });
   const { path } = settings;
-  guarded('used', path, () => existsSync(path) && accessSync(path, constants.X_OK));
+  guarded('used', path, () => isDirectory(path) && accessSync(path, constants.X_OK));
   if (!holdsCluster(path))
     throw new CommandError(`There is no cluster in ${path}. Give --data the dataDir of your program.`);
   // Files that root creates here would lock their owner out.

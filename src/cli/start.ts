@@ -265,7 +265,7 @@ function withOptionNames(message: string): string {
     .replace(/\blisten\.(?=port|host|advertise)/g, '--')
     .replace(/\bhttp\.(?:port|host)/g, '--http')
     .replace(/\bport(?= 0\b)/g, '--port')
-    .replace(/\bdataDir\b/g, '--data');
+    .replace(/(?<!\{ )\bdataDir\b/g, '--data');
 }
 
 /** The numbers of pino's levels, the least urgent first. */

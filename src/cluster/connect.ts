@@ -3,7 +3,7 @@ import type { Client } from '../client/client.ts';
 import { attach } from '../client/local/attach.ts';
 import type { ThreadClient } from '../client/local/thread-client.ts';
 import type { SecurityOptions } from '../client/tcp/security.ts';
-import { requireInteger, requireOptions, show, TidemarkError } from '../errors.ts';
+import { isPlainObject, requireInteger, requireOptions, show, TidemarkError } from '../errors.ts';
 import { DELIVERY_TIMEOUT_DEFAULT_MS } from '../limits.ts';
 import type { ClusterHandle } from '../shared/attach-channel.ts';
 import {
@@ -38,6 +38,19 @@ export async function connect(
 ): Promise<Client> {
   if (to !== null && typeof to === 'object' && 'dataDir' in to) return connectToDirectory(to);
   if (to !== null && typeof to === 'object' && 'brokers' in to) return connectToBrokers(to);
+  if (isPlainObject(to) && !('kind' in to) && Object.keys(to).length > 0) {
+    // This suggests the name of an option that was misspelled.
+    requireOptions('connect options', to, [
+      'dataDir',
+      'brokers',
+      'host',
+      'durability',
+      'deliveryTimeoutMs',
+      'rack',
+      'tls',
+      'sasl',
+    ]);
+  }
   if (to === null || typeof to !== 'object' || to.kind !== 'tidemark-cluster') {
     throw new TidemarkError(
       'INVALID_ARGUMENT',

@@ -3,7 +3,7 @@ import { requireTopicName } from '../client/common-errors.ts';
 import type { Queue } from '../client/queue/queue.ts';
 import { QUEUE_OPTIONS, QUEUE_OPTIONS_ELSEWHERE } from '../client/queue/queue-options.ts';
 import type { QueueOptions } from '../client/queue/types.ts';
-import { requireOneOf, requireOptions, TidemarkError } from '../errors.ts';
+import { requireOptions, show, TidemarkError } from '../errors.ts';
 import type { Durability } from '../types.ts';
 import { Cluster } from './cluster.ts';
 import type { HttpOptions } from './http/http-options.ts';
@@ -23,7 +23,7 @@ export interface OpenQueueOptions<V = unknown> extends QueueOptions<V> {
    * Set it to false in short scripts, and in processes that may be frozen.
    */
   readonly host?: boolean;
-  /** How long opening waits for a host that is missing or does not answer. Default 10,000. */
+  /** How long opening and closing wait for a host that is missing or does not answer. Default 10,000. */
   readonly hostTimeoutMs?: number;
   /** Lets Kafka clients use the queue, while this process is the host. `true`: on port 9092. */
   readonly listen?: boolean | ListenOptions;
@@ -42,7 +42,9 @@ type SharedOptions = Pick<OpenQueueOptions, (typeof SHARED)[number]>;
 interface SharedClient {
   readonly opened: Promise<Cluster | DirectoryClient>;
   readonly options: SharedOptions;
+  /** The queues that have not closed, and those among them whose close() was not called. */
   queues: number;
+  open: number;
 }
 
 /**
@@ -67,21 +69,31 @@ export async function openQueue<V = unknown>(
   const { dataDir: _, hostTimeoutMs: __, durability, host, listen, http, ...queueOptions } = options;
   const { directory, open } = placeOf(name, options);
   const shared = share(directory, { durability, host, listen, http }, open);
-  let isReleased = false;
   const release = async (): Promise<void> => {
-    if (isReleased) return;
-    isReleased = true;
     if (--shared.queues > 0) return;
-    clients.delete(directory);
+    if (clients.get(directory) === shared) clients.delete(directory);
     await (await shared.opened).close();
   };
+  let queue: Queue<V>;
   try {
-    const queue = (await shared.opened).queue<V>(name, queueOptions);
-    queue.onClosed(release);
+    const client = await shared.opened;
+    queue = client.queue<V>(name, queueOptions);
+    queue.onClose((closeOptions) => {
+      if (--shared.open > 0 || !(client instanceof DirectoryClient)) return;
+      // This client may give up waiting for a host, so later queues get another one.
+      clients.delete(directory);
+      client.beginClose(closeOptions);
+    }, release);
+  } catch (error) {
+    shared.open--;
+    await release().catch(() => undefined);
+    throw error;
+  }
+  try {
     await queue.ready();
     return queue;
   } catch (error) {
-    await release().catch(() => undefined);
+    await queue.close({ timeoutMs: 0 }).catch(() => undefined);
     throw error;
   }
 }
@@ -97,7 +109,12 @@ function placeOf(
     http = false,
   }: Omit<OpenQueueOptions, keyof QueueOptions>,
 ): { readonly directory: string; open(): SharedClient['opened'] } {
-  requireOneOf('host', host, [true, false]);
+  if (typeof host !== 'boolean') {
+    throw new TidemarkError(
+      'INVALID_ARGUMENT',
+      `host must be true or false; got ${show(host)}. For options of the cluster, use (await connect({ dataDir, host: { brokers: 3 } })).queue('${name}').`,
+    );
+  }
   if (!host && (durability === 'memory' || listen !== false || http !== false)) {
     throw new TidemarkError(
       'INVALID_ARGUMENT',
@@ -128,7 +145,7 @@ function placeOf(
 const DEFAULTS: SharedOptions = { durability: 'os', host: true };
 
 function share(directory: string, options: SharedOptions, open: () => SharedClient['opened']): SharedClient {
-  const shared = clients.get(directory) ?? { opened: open(), options, queues: 0 };
+  const shared = clients.get(directory) ?? { opened: open(), options, queues: 0, open: 0 };
   for (const name of SHARED) {
     const asked = options[name];
     const isAny = asked === undefined || (asked === false && name !== 'host');
@@ -140,5 +157,6 @@ function share(directory: string, options: SharedOptions, open: () => SharedClie
   }
   clients.set(directory, shared);
   shared.queues++;
+  shared.open++;
   return shared;
 }

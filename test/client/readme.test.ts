@@ -175,7 +175,7 @@ test('the guide mentions every public method', () => {
     'commitIn',
     'endWork',
     'lagHistograms',
-    'onClosed',
+    'onClose',
     'sendEncoded',
     'sendIn',
     'warn',

@@ -79,6 +79,7 @@ export class Queue<V = unknown> {
   /** Called in this order once the queue has closed. */
   readonly #onClosed: (() => unknown)[];
   readonly #receiver: Receiver<V>;
+  #onClosing: ((options: CloseOptions) => void) | undefined;
   #opening: Promise<void> | undefined;
   /**
    * Whether the topic counts as a queue although its properties do not say so: on Apache Kafka, or if this
@@ -165,9 +166,14 @@ export class Queue<V = unknown> {
     return [...this.#workers].some(({ running }) => running > 0);
   }
 
-  /** @internal */
-  onClosed(act: () => unknown): void {
-    this.#onClosed.push(act);
+  /**
+   * Calls `begin` when close() is first called, and `end` once the queue has closed.
+   *
+   * @internal
+   */
+  onClose(begin: (options: CloseOptions) => void, end: () => unknown): void {
+    this.#onClosing = begin;
+    this.#onClosed.push(end);
   }
 
   /**
@@ -392,6 +398,7 @@ export class Queue<V = unknown> {
   /** Closes the workers, waits for what was sent, and refuses further calls. */
   close(options: CloseOptions = {}): Promise<void> {
     const timeoutMs = checkClose(options);
+    if (this.#closing === undefined) this.#onClosing?.(options);
     this.#closing ??= this.#close(timeoutMs);
     return this.#closing;
   }

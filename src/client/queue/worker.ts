@@ -186,7 +186,10 @@ export class QueueWorker<V = unknown, R = unknown> extends EventEmitter<WorkerEv
   }
 
   #locate(): void {
-    this.#leaders = partitionsByLeader(this.#host.session, this.#host.queue);
+    const leaders = partitionsByLeader(this.#host.session, this.#host.queue);
+    // An idle worker gets few answers, so the failures of several changes of leaders would add up.
+    if (this.#leaders.size === 0 && leaders.size > 0) this.#failures = 0;
+    this.#leaders = leaders;
     this.#ask();
   }
 

@@ -1,6 +1,8 @@
 import { resolve } from 'node:path';
+import { type CloseOptions, checkClose } from '../../client/argument-checks.ts';
 import { Client } from '../../client/client.ts';
 import type { Session } from '../../client/session.ts';
+import { STORE_LIMIT_MS } from '../../client/session-users.ts';
 import { requireInteger, requireOptions, show, TidemarkError } from '../../errors.ts';
 import { DELIVERY_TIMEOUT_DEFAULT_MS, HOST_TIMEOUT_DEFAULT_MS, REQUEST_GRACE_MS } from '../../limits.ts';
 import type { AdminRequest } from '../../shared/admin-requests.ts';
@@ -43,7 +45,7 @@ export interface DirectoryOptions {
   readonly host?: boolean | HostOptions;
   /** What an acknowledgement has to mean at least. Default: that of the last host, or 'os' for a new directory. */
   readonly durability?: 'os' | 'fsync';
-  /** How long opening waits for a host that is missing or does not answer. Default 10,000. */
+  /** How long opening and closing wait for a host that is missing or does not answer. Default 10,000. */
   readonly hostTimeoutMs?: number;
   /** How long sends and reads are retried before they fail, also while there is no host. Default 120,000. */
   readonly deliveryTimeoutMs?: number;
@@ -85,6 +87,25 @@ export class DirectoryClient extends Client {
       const live = (error as TidemarkError).code === 'HOST_UNAVAILABLE' ? { ok: true, problems: [] } : failed;
       return { live, ready: failed, processes: this.#finder.processes() };
     }
+  }
+
+  /**
+   * Waits for handlers, flushes the producers, and disconnects. If this client hosts, another process takes over. It
+   * waits for a missing host for no longer than `hostTimeoutMs`.
+   */
+  override close(options: CloseOptions = {}): Promise<void> {
+    this.beginClose(options);
+    return super.close(options);
+  }
+
+  /**
+   * Call it when the last queue begins to close, and close() afterwards.
+   *
+   * @internal
+   */
+  beginClose(options: CloseOptions): void {
+    const timeoutMs = checkClose(options);
+    this.#finder.beginClose(options.timeoutMs === undefined ? undefined : timeoutMs + STORE_LIMIT_MS);
   }
 
   /** @internal */

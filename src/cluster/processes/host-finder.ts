@@ -37,6 +37,8 @@ const LOOK_FIRST_MS = 5;
 const LOOK_LAST_MS = 250;
 /** The pause after a takeover has failed. Other processes have their turn meanwhile. */
 const FAILED_PAUSE_MS = 1_000;
+/** After this time without a host, a warning says why calls wait. */
+const WARN_AFTER_MS = 3_000;
 
 export interface FinderSettings {
   /** The absolute path of the data directory. */
@@ -73,6 +75,9 @@ export class HostFinder implements ClientMetadata {
   #joining: RemoteHost | undefined;
   /** The present step of the search, which may be the start of a cluster. */
   #attempt: Promise<unknown> = Promise.resolve();
+  /** How much longer a closing client waits for a missing host. */
+  #patienceMs = Number.POSITIVE_INFINITY;
+  #cancelLimit: (() => void) | undefined;
   /** Wakes the questions that wait for a host. */
   readonly #waiting = new Set<() => void>();
 
@@ -154,11 +159,22 @@ export class HostFinder implements ClientMetadata {
     });
   }
 
+  /**
+   * Limits how long a close waits for another process: for a missing host as long as opening does, and for any host
+   * no longer than `limitMs`. Then the session ends, and fails what is not stored.
+   */
+  beginClose(limitMs: number | undefined): void {
+    this.#patienceMs = Math.min(this.#patienceMs, this.#settings.hostTimeoutMs);
+    if (limitMs === undefined) return;
+    this.#cancelLimit ??= systemClock.schedule(limitMs, () => this.isHost || this.session.close('client'));
+  }
+
   /** Call it after the session has closed. If this thread hosts, another process takes over afterwards. */
   async close(): Promise<void> {
+    this.#cancelLimit?.();
     this.#wake();
     await this.#joining?.close();
-    await this.#attempt.catch(() => undefined);
+    await this.#attempt;
     await this.#host?.close();
   }
 
@@ -187,21 +203,25 @@ export class HostFinder implements ClientMetadata {
     this.#absence = '';
     this.#showAbsence(`The host of ${this.#settings.path} has gone, and no process has taken over yet.`);
     let warned = '';
+    let waitedMs = 0;
     for (let pauseMs = LOOK_FIRST_MS; this.session.isOpen; pauseMs = Math.min(2 * pauseMs, LOOK_LAST_MS)) {
-      try {
-        const attempt = this.#tryOnce();
-        this.#attempt = attempt;
-        const reason = await attempt;
-        if (reason === undefined) return;
-        this.#showAbsence(reason.message);
-        await pause(systemClock, pauseMs);
-      } catch (error) {
-        const { message } = error as Error;
-        if (message !== warned && this.session.isOpen) this.#warn(`${message} Calls wait meanwhile.`);
-        warned = message;
-        this.#showAbsence(message);
-        await pause(systemClock, FAILED_PAUSE_MS);
+      const attempt = this.#tryOnce().catch((error: Error) => {
+        pauseMs = FAILED_PAUSE_MS;
+        waitedMs += WARN_AFTER_MS;
+        return error;
+      });
+      this.#attempt = attempt;
+      const sentence = (await attempt)?.message;
+      if (sentence === undefined || !this.session.isOpen) return;
+      this.#showAbsence(sentence);
+      if (waitedMs >= WARN_AFTER_MS && sentence !== warned) {
+        warned = sentence;
+        this.#warn(`${sentence} Calls wait meanwhile.`);
       }
+      if (this.#patienceMs <= 0) return this.session.close('client', unavailable(sentence));
+      await pause(systemClock, pauseMs);
+      waitedMs += pauseMs;
+      this.#patienceMs -= pauseMs;
     }
   }
 
@@ -219,7 +239,7 @@ export class HostFinder implements ClientMetadata {
       });
       if (connection !== undefined) return this.#join(connection);
     } else if (!isFirst) this.#requireSame(undefined);
-    else if (!mayHost) throw invalid(`There is no directory ${path}. ${advice}`);
+    else if (!mayHost) throw invalid(`The path ${path} is no directory, or does not exist. ${advice}`);
     if (!this.session.isOpen) return undefined;
     if (!mayHost) return noHost(path, advice);
     if (isFirst || isPackageUnchanged()) return this.#takeOver(isFirst);

@@ -131,7 +131,7 @@ export class ProcessServer implements ClusterListener {
       return;
     }
     const host = this.#self;
-    const where = `The host of ${this.#path} (pid ${host.pid})`;
+    const where = `The host of ${this.#path} (${host.program}, pid ${host.pid})`;
     if (hello.protocol !== PROTOCOL) {
       throw new TidemarkError(
         'UNSUPPORTED',

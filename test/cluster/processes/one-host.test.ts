@@ -181,7 +181,7 @@ test('on a network file system the lock of another machine is never taken, howev
 
 test('a directory of a newer version, or one that is missing, is refused, and nothing is written', () =>
   withSharing(async ({ dataDir, open }) => {
-    await assertRefused(open({ host: false }), 'DATA_DIRECTORY_INVALID', /no directory/);
+    await assertRefused(open({ host: false }), 'DATA_DIRECTORY_INVALID', /does not exist/);
     assert.not(existsSync(dataDir));
     mkdirSync(dataDir);
     writeFileSync(join(dataDir, 'cluster.json'), '{ "version": 99 }');

@@ -6,7 +6,7 @@ import { type AddressInfo, createServer } from 'node:net';
 import { Worker } from 'node:worker_threads';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { Cluster, type TidemarkError } from '../../../src/index.ts';
+import { Cluster, openQueue, type TidemarkError } from '../../../src/index.ts';
 import { tidemark } from '../../cli/fixtures.ts';
 import { assertRefused } from '../../client/refusals.ts';
 import { freePorts, sleep, until } from '../../threads/fixtures.ts';
@@ -131,6 +131,34 @@ test('a process that must not host waits for the next host, and says why it wait
     await sent;
     assert.equal(await listed, ['t', 'u']);
     assert.equal(await valuesIn(client, 't'), ['a', 'b']);
+  }));
+
+test('a close does not wait long for a host that is missing, nor beyond its limit for one that is paused', () =>
+  withSharing(async ({ dataDir, start }) => {
+    const host = await start();
+    const first = await openQueue('q', { dataDir, host: false });
+    await first.send('a');
+    host.signal('SIGSTOP');
+    await Promise.all([assertRefused(first.send('b'), 'CLOSED'), first.close({ timeoutMs: 0 })]);
+    host.signal('SIGCONT');
+    const second = await openQueue('q', { dataDir, host: false, hostTimeoutMs: 1_000 });
+    await second.send('c');
+    await host.kill();
+    await Promise.all([assertRefused(second.send('d'), 'HOST_UNAVAILABLE'), second.close()]);
+  }));
+
+test('an idle worker warns of nothing while one host follows the other', () =>
+  withSharing(async ({ open }) => {
+    let host = await open();
+    const queue = (await open({ host: false })).queue('q');
+    const warnings: Error[] = [];
+    queue.process(() => undefined).on('warning', (warning) => warnings.push(warning));
+    for (let n = 0; n < 11; n++) {
+      await queue.stats();
+      await host.close();
+      host = await open();
+    }
+    assert.equal(warnings, []);
   }));
 
 test('a paused host keeps the directory, and its workers keep their jobs although leases would have ended', () =>
