@@ -37,7 +37,7 @@ export class SocketPipe implements FramePipe, FrameReader, FrameWriter {
   #read = 0;
   #arrived = 0;
   #isPaused = false;
-  /** Outgoing bytes: the end of those that the socket has got, of the committed frames, and of the reserved one. */
+  /** Outgoing bytes: the end of the sent frames, of the committed ones, and of the reserved one. */
   #sent = 0;
   #committed = 0;
   #reserved = 0;

@@ -196,7 +196,7 @@ export class HostFinder implements ClientMetadata {
     }
   }
 
-  /** Never gives up. Calls wait meanwhile, each for as long as its own time limit allows. */
+  /** Gives up only when the client closes. Calls wait meanwhile, each for as long as its own time limit allows. */
   async #findNext(): Promise<void> {
     this.#host = undefined;
     if (!this.session.isOpen) return;
