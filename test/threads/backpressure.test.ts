@@ -2,7 +2,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { RecordPlace } from '../../src/index.ts';
 import { outcomeOf, refusal } from '../client/refusals.ts';
-import { assertReplicated, numbered, occupy, partitionOf, until, withCluster } from './fixtures.ts';
+import { assertReplicated, numbered, partitionOf, until, withCluster } from './fixtures.ts';
 
 test('sends beyond a small buffer wait, and all records arrive in order', () =>
   withCluster({}, async (cluster) => {
@@ -56,28 +56,23 @@ test('answers that together exceed a channel arrive one by one', () =>
   }));
 
 test('a send fails when the buffer is full for maxBlockMs, or when no answer comes in time', () =>
-  withCluster({ brokers: 1, deliveryTimeoutMs: 300 }, async (cluster, { threads }) => {
+  withCluster({ brokers: 1, deliveryTimeoutMs: 2_000, sessionMs: 60_000 }, async (cluster) => {
     const producer = cluster.producer({ bufferBytes: 1_000, batchBytes: 500, maxBlockMs: 200 });
     await producer.send('t', { value: 'v' });
-    // Twice, so that the broker is busy for longer than maxBlockMs even on a busy machine.
-    occupy(threads[0]);
-    occupy(threads[0]);
+    await cluster.faults.pause(1);
     const sends = numbered(20, 200).map((record) => outcomeOf(producer.send('t', record)));
     const outcomes = await Promise.all(sends);
+    await cluster.faults.resume(1);
     const late = outcomes.filter(refusal('BUFFER_EXHAUSTED'));
     const unanswered = outcomes.filter(refusal('REQUEST_TIMED_OUT'));
-    // The last batch is sent after the others have failed. The broker may answer again by then.
-    const placed = outcomes.filter((outcome) => !(outcome instanceof Error));
     assert.equal(
-      [late.length > 10, unanswered.length > 0, late.length + unanswered.length + placed.length],
+      [late.length > 10, unanswered.length > 0, late.length + unanswered.length],
       [true, true, 20],
     );
-    const written = 1 + unanswered.length + placed.length;
+    const written = 1 + unanswered.length;
     assert.is(producer.bufferedBytes, 0);
     // Unanswered records were written all the same. Those that did not fit into the buffer were not.
     await until('the broker has caught up', () => partitionOf(cluster).hwm === written);
-    // The broker may have caught up between its two busy times. This answer comes after both.
-    await cluster.inspect('t', { broker: 1, partition: 0 });
     assert.equal(await producer.send('t', { value: 'w' }), { partition: 0, offset: written });
   }));
 
