@@ -95,13 +95,12 @@ test('a paused host whose lock was deleted acknowledges nothing when it wakes up
         for (; ; acknowledged++) await producer.send('t', { value: String(acknowledged + 1) });
       })().catch((error) => error.code);`);
     await sleep(100);
-    old.signal('SIGSTOP');
-    await sleep(50);
+    await old.pause();
     rmSync(join(dataDir, '.lock'));
     const next = await open();
     await next.producer().send('t', { value: 'of the next host' });
     const before = await valuesIn(next, 't');
-    old.signal('SIGCONT');
+    old.resume();
     assert.is(await old.run('return failure'), 'KAFKA_STORAGE_ERROR');
     assert.ok(before.includes(String(await old.run('return acknowledged'))));
     await old.kill();
@@ -152,12 +151,12 @@ test('a host whose socket is out of reach is not replaced, even while it is paus
     const host = await start();
     for (const name of readdirSync(dataDir)) if (name.endsWith('.socket')) rmSync(join(dataDir, name));
     await assertRefused(open(), 'DATA_DIRECTORY_LOCKED', /cannot be reached/);
-    host.signal('SIGSTOP');
+    await host.pause();
     await assertRefused(DirectoryLock.acquire(dataDir, 0), 'DATA_DIRECTORY_LOCKED', /cannot be reached/);
     // In another container, not even its pid tells whether it has ended.
     changeLock(dataDir, { namespace: 'of another container' });
     await assertRefused(DirectoryLock.acquire(dataDir, 0), 'DATA_DIRECTORY_LOCKED', /container.*delete/);
-    host.signal('SIGCONT');
+    host.resume();
     await host.run(`await client.producer().send('t', { value: 'v' })`);
   }));
 

@@ -1,13 +1,15 @@
 // Other processes that use a data directory, and do what a test tells them.
 import { type ChildProcess, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
-import { readdirSync, statSync } from 'node:fs';
+import { existsSync, readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { type Callback, test } from 'uvu';
 import { TidemarkError } from '../../../src/errors.ts';
 import { type ConnectToDirectoryOptions, connect, type DirectoryClient } from '../../../src/index.ts';
+import { statOf } from '../../../src/platform/process-identity.ts';
 import { withDirectory } from '../../data-directory/directory-fixtures.ts';
+import { sleep, until } from '../../threads/fixtures.ts';
 
 /** Runs a program as a container does: with its own processes, network and host name, but the same files. */
 export const CONTAINER = 'unshare --pid --fork --kill-child --mount-proc --net --uts'.split(' ');
@@ -75,8 +77,16 @@ class Peer {
     return this;
   }
 
-  signal(signal: 'SIGSTOP' | 'SIGCONT'): void {
-    this.#child.kill(signal);
+  /** Resolves when all of its threads stand still. They run on until one of them has taken the signal. */
+  async pause(): Promise<void> {
+    this.#child.kill('SIGSTOP');
+    const threads = `/proc/${this.pid}/task`;
+    if (!existsSync(threads)) return sleep(200);
+    await until('it is paused', () => readdirSync(threads).every((id) => statOf(Number(id))[0] === 'T'));
+  }
+
+  resume(): void {
+    this.#child.kill('SIGCONT');
   }
 
   async kill(): Promise<void> {

@@ -138,9 +138,9 @@ test('a close does not wait long for a host that is missing, nor beyond its limi
     const host = await start();
     const first = await openQueue('q', { dataDir, host: false });
     await first.send('a');
-    host.signal('SIGSTOP');
+    await host.pause();
     await Promise.all([assertRefused(first.send('b'), 'CLOSED'), first.close({ timeoutMs: 0 })]);
-    host.signal('SIGCONT');
+    host.resume();
     const second = await openQueue('q', { dataDir, host: false, hostTimeoutMs: 1_000 });
     await second.send('c');
     await host.kill();
@@ -181,12 +181,12 @@ test('a paused host keeps the directory, and its workers keep their jobs althoug
     await until('the job runs', () => attempts.length === 1);
     other.queue('q', options).process(handle);
     await sleep(100);
-    host.signal('SIGSTOP');
+    await host.pause();
     const pid = new RegExp(`pid ${host.pid}\\b`);
     await assertRefused(open({ hostTimeoutMs: 200 }), 'HOST_UNAVAILABLE', pid);
     assert.match((await one.health()).ready.problems[0], pid);
     assert.not(one.isHost || other.isHost);
-    host.signal('SIGCONT');
+    host.resume();
     await sleep(300);
     finish();
     await queue.idle();
@@ -273,7 +273,7 @@ test('a process does not go on with another cluster when its directory was delet
     const client = await open({ host: { logger: collecting(warnings) }, deliveryTimeoutMs: 1_000 });
     const producer = client.producer();
     await producer.send('t', { value: 'a' });
-    host.signal('SIGSTOP');
+    await host.pause();
     rmSync(dataDir, { recursive: true });
     const other = await open();
     await host.kill();
