@@ -26,6 +26,9 @@ export interface ConnectToBrokersOptions extends ConnectOptions, SecurityOptions
 
 export interface ConnectToDirectoryOptions extends ConnectOptions, DirectoryOptions {}
 
+const DIRECTORY_OPTIONS = ['dataDir', 'host', 'durability', 'hostTimeoutMs', 'deliveryTimeoutMs', 'rack'];
+const BROKERS_OPTIONS = ['brokers', 'deliveryTimeoutMs', 'rack', 'tls', 'sasl'];
+
 /** Connects to the process that hosts a data directory. With `host`, this process may become the host. */
 export function connect(options: ConnectToDirectoryOptions): Promise<DirectoryClient>;
 /** Connects the calling thread to a cluster that another thread of this process has started. */
@@ -38,19 +41,9 @@ export async function connect(
 ): Promise<Client> {
   if (to !== null && typeof to === 'object' && 'dataDir' in to) return connectToDirectory(to);
   if (to !== null && typeof to === 'object' && 'brokers' in to) return connectToBrokers(to);
-  if (isPlainObject(to) && !('kind' in to) && Object.keys(to).length > 0) {
-    // This suggests the name of an option that was misspelled.
-    requireOptions('connect options', to, [
-      'dataDir',
-      'brokers',
-      'host',
-      'durability',
-      'deliveryTimeoutMs',
-      'rack',
-      'tls',
-      'sasl',
-    ]);
-  }
+  // This suggests the name of an option that was misspelled.
+  if (isPlainObject(to) && !('kind' in to))
+    requireOptions('connect options', to, [...new Set([...DIRECTORY_OPTIONS, ...BROKERS_OPTIONS])]);
   if (to === null || typeof to !== 'object' || to.kind !== 'tidemark-cluster') {
     throw new TidemarkError(
       'INVALID_ARGUMENT',
@@ -62,9 +55,8 @@ export async function connect(
 }
 
 function connectToDirectory(options: ConnectToDirectoryOptions): Promise<DirectoryClient> {
-  const names = ['dataDir', 'host', 'durability', 'hostTimeoutMs', 'deliveryTimeoutMs', 'rack'];
   const inHost = (example: string): string => `Give it within host, such as host: { ${example} }.`;
-  requireOptions('connect options', options, names, {
+  requireOptions('connect options', options, DIRECTORY_OPTIONS, {
     brokers: `Addresses are not needed with dataDir. The number of brokers goes into host: { brokers: 3 }.`,
     config: inHost("config: { 'retention.ms': -1 }"),
     listen: inHost('listen: true'),
@@ -84,8 +76,7 @@ const ELSEWHERE = {
 };
 
 async function connectToBrokers(options: ConnectToBrokersOptions): Promise<Client> {
-  const names = ['brokers', 'deliveryTimeoutMs', 'rack', 'tls', 'sasl'];
-  requireOptions('connect options', options, names, ELSEWHERE);
+  requireOptions('connect options', options, BROKERS_OPTIONS, ELSEWHERE);
   const { brokers, deliveryTimeoutMs = DELIVERY_TIMEOUT_DEFAULT_MS } = options;
   requireInteger('deliveryTimeoutMs', deliveryTimeoutMs, 1);
   const rack = rackOf(options);

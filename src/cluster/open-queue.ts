@@ -23,7 +23,10 @@ export interface OpenQueueOptions<V = unknown> extends QueueOptions<V> {
    * Set it to false in short scripts, and in processes that may be frozen.
    */
   readonly host?: boolean;
-  /** How long opening and closing wait for a host that is missing or does not answer. Default 10,000. */
+  /**
+   * How long opening waits for a host that is missing or does not answer, and closing for one that is missing.
+   * Default 10,000.
+   */
   readonly hostTimeoutMs?: number;
   /** Lets Kafka clients use the queue, while this process is the host. `true`: on port 9092. */
   readonly listen?: boolean | ListenOptions;
@@ -42,8 +45,9 @@ type SharedOptions = Pick<OpenQueueOptions, (typeof SHARED)[number]>;
 interface SharedClient {
   readonly opened: Promise<Cluster | DirectoryClient>;
   readonly options: SharedOptions;
-  /** The queues that have not closed, and those among them whose close() was not called. */
+  /** How many queues have not finished closing. */
   queues: number;
+  /** How many of them have not begun to close. */
   open: number;
 }
 

@@ -401,7 +401,7 @@ function locked(directory: string, refusal: Refusal): TidemarkError {
   const code = 'DATA_DIRECTORY_LOCKED';
   if (!('state' in refusal)) {
     const sentence = `The data directory ${directory} is being locked by other processes at this moment. Try again.`;
-    return new LockTakenError('other processes', sentence);
+    return new LockTakenError('another process', sentence);
   }
   const { other, state } = refusal;
   const inUse = `The data directory ${directory} is in use by ${nameOf(other)}`;
@@ -425,7 +425,7 @@ export function whyOutOfReach(holder: Holder): string {
   const reason = isElsewhere(holder)
     ? 'It runs on another machine, and only processes of one machine can share a directory.'
     : 'Its socket cannot be reached from here: the socket was deleted, or the file system has no sockets and the two processes have different temporary directories.';
-  return `${reason} End that process, or let it listen, and connect with connect({ brokers }).`;
+  return `${reason} End that process. Or start it with the option listen, and use connect({ brokers }) here.`;
 }
 
 /** Names a holder in a sentence. */

@@ -131,7 +131,7 @@ export class LocalSession extends Session {
     this.retries.resumeAll();
   }
 
-  dropLink(broker: number, cause: unknown): void {
+  dropLink(broker: number, cause?: unknown): void {
     const link = this.#linked.get(broker)?.link;
     this.#linked.delete(broker);
     link?.fail(new TidemarkError('BROKER_FAILED', `Broker ${broker} has stopped.`, { cause }));

@@ -45,7 +45,10 @@ export interface DirectoryOptions {
   readonly host?: boolean | HostOptions;
   /** What an acknowledgement has to mean at least. Default: that of the last host, or 'os' for a new directory. */
   readonly durability?: 'os' | 'fsync';
-  /** How long opening and closing wait for a host that is missing or does not answer. Default 10,000. */
+  /**
+   * How long opening waits for a host that is missing or does not answer, and closing for one that is missing.
+   * Default 10,000.
+   */
   readonly hostTimeoutMs?: number;
   /** How long sends and reads are retried before they fail, also while there is no host. Default 120,000. */
   readonly deliveryTimeoutMs?: number;

@@ -188,7 +188,7 @@ export class RemoteHost implements Host {
       closed: () => {
         if (this.#state === 'ended') return;
         this.#sockets.delete(broker);
-        session.dropLink(broker, undefined);
+        session.dropLink(broker);
         const isReplaced = this.#brokers.some(
           (each) => each.broker === broker && each.incarnation !== incarnation,
         );
@@ -209,7 +209,7 @@ export class RemoteHost implements Host {
     this.#state = 'ended';
     for (const [broker, { socket }] of this.#sockets) {
       socket.destroy();
-      this.#session.dropLink(broker, undefined);
+      this.#session.dropLink(broker);
     }
     this.#sockets.clear();
     for (const { reject } of this.#asked.values()) reject(new HostEnded());
