@@ -20,6 +20,7 @@ import {
   type Holder,
   type HolderSocket,
   type HolderState,
+  hasHolderWithoutLock,
   identityOf,
   isCopied,
   isElsewhere,
@@ -107,6 +108,10 @@ export class DirectoryLock {
     const token = randomBytes(8).toString('hex');
     const socket = await listen(directory.root, token);
     try {
+      if (await hasHolderWithoutLock(directory.root)) {
+        const sentence = `The lock of the data directory ${path} was deleted while its host is still alive. End that process first: it could still write there.`;
+        throw new TidemarkError('DATA_DIRECTORY_LOCKED', sentence);
+      }
       const { address } = socket;
       const holder: Holder = {
         ...thisProcess(),
@@ -119,6 +124,7 @@ export class DirectoryLock {
       };
       const taken = await take(join(directory.root, LOCK_NAME), holder, silenceMs);
       if ('other' in taken) throw locked(path, taken);
+      socket.mark(true);
       await sweepRemains(directory.root, address);
       return new DirectoryLock(directory, socket, taken);
     } catch (error) {
@@ -204,6 +210,7 @@ export class DirectoryLock {
   /** Gives up the lock, if it is still ours. */
   async #end(giveUp: () => Promise<void>): Promise<void> {
     this.#held.end();
+    this.#socket.mark(false);
     try {
       if (readLock(this.#path)?.text === encodeHolder(this.#holder)) await giveUp();
     } finally {

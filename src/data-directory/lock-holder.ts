@@ -2,9 +2,11 @@
 // that from a socket, and other machines from the times of the lock file.
 import { randomBytes } from 'node:crypto';
 import {
+  chmodSync,
   closeSync,
   fstatSync,
   openSync,
+  readdirSync,
   readFileSync,
   realpathSync,
   renameSync,
@@ -17,6 +19,7 @@ import { hostname, tmpdir } from 'node:os';
 import { basename, dirname, isAbsolute, join, resolve } from 'node:path';
 import { TidemarkError } from '../errors.ts';
 import { nowMs, systemClock } from '../platform/clock.ts';
+import { PRIVATE_FILE } from '../platform/file-disk.ts';
 import { connectTo, listenAt, SOCKET_PATH_MAX_BYTES } from '../platform/local-socket.ts';
 import { isAlive, type ProcessIdentity, thisProcess } from '../platform/process-identity.ts';
 
@@ -32,6 +35,9 @@ const TOUCH_LOOK_MS = 250;
 
 /** The sockets of brokers have the name of the holder's socket, with a number of up to this length in it. */
 const NUMBER_MAX_BYTES = 8;
+
+/** The socket of a holder has this mode. Processes that only try to take the lock have that of other files. */
+const HOLDER_MODE = 0o700;
 
 /** The types of file systems that several machines may mount: NFS, SMB, CIFS, SMB2, Ceph, Lustre, GFS2, OCFS2. */
 const NETWORK_FILE_SYSTEMS = new Set([
@@ -179,7 +185,7 @@ export function mayWakeUp(directory: string, holder: Holder): boolean {
 }
 
 /** Whether the lock of a holder on this machine was written in another directory. */
-export function isCopied(directory: string, holder: Holder): boolean {
+export function isCopied(directory: string, holder: Pick<Holder, 'directory'>): boolean {
   return holder.directory !== '' && holder.directory !== identityOf(directory);
 }
 
@@ -221,6 +227,8 @@ export interface HolderSocket {
   readonly address: string;
   /** Hands later connections to `accept`. Until then they are closed at once. */
   serve(accept: (socket: Socket) => void): void;
+  /** Shows whether this process holds the lock: see hasHolderWithoutLock(). */
+  mark(isHolder: boolean): void;
   /** Closes the connections too. */
   close(): void;
 }
@@ -255,9 +263,32 @@ export async function listen(directory: string, token: string): Promise<HolderSo
         // The next holder removes the socket.
       }
     };
-    return { address: place === directory ? name : path, serve, close };
+    const mark = (isHolder: boolean): void => {
+      try {
+        chmodSync(path, isHolder ? HOLDER_MODE : PRIVATE_FILE);
+      } catch {
+        // The socket was deleted, so other processes do not look at it.
+      }
+    };
+    return { address: place === directory ? name : path, serve, mark, close };
   }
-  return { address: '', serve, close: () => undefined };
+  return { address: '', serve, mark: () => undefined, close: () => undefined };
+}
+
+/** Whether the lock file was deleted while its holder lives. That holder may be paused right before a write. */
+export async function hasHolderWithoutLock(directory: string): Promise<boolean> {
+  const isLocked = (): boolean => readLock(join(directory, LOCK_NAME)) !== undefined;
+  const isMarked = (name: string): boolean =>
+    ((statSync(join(directory, name), { throwIfNoEntry: false })?.mode ?? 0) & 0o777) === HOLDER_MODE;
+  if (isLocked()) return false;
+  for (const name of readdirSync(directory)) {
+    if (!name.startsWith(LOCK_NAME) || !name.endsWith(SOCKET_SUFFIX) || !isMarked(name)) continue;
+    const answer = await call(directory, { socket: name, directory: '' });
+    if (typeof answer !== 'string') answer.destroy();
+    // A process may have taken the lock, or released it, meanwhile. It has the mark only in between.
+    if (answer !== 'refused' && answer !== 'unknown' && !isLocked() && isMarked(name)) return true;
+  }
+  return false;
 }
 
 /** Returns the path at which one incarnation of a holder's broker listens. */
@@ -269,7 +300,10 @@ export function brokerSocket(directory: string, holderSocket: string, incarnatio
  * Connects to the holder of a directory's lock. The kernel accepts the connection even if the holder is paused,
  * until so many wait that it is 'busy'.
  */
-export function call(directory: string, holder: Holder): Promise<Socket | 'busy' | 'refused' | 'unknown'> {
+export function call(
+  directory: string,
+  holder: Pick<Holder, 'socket' | 'directory'>,
+): Promise<Socket | 'busy' | 'refused' | 'unknown'> {
   const path = resolve(directory, holder.socket);
   // A copy of the directory names the same path elsewhere as the original.
   const isCopy = isAbsolute(holder.socket) && isCopied(directory, holder);

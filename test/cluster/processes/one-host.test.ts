@@ -83,7 +83,7 @@ testUnless(containerObstacle)('two containers with the same pid never both write
   }),
 );
 
-test('a paused host whose lock was deleted acknowledges nothing when it wakes up, and leaves the files alone', () =>
+test('a paused host whose lock was deleted is not replaced, and acknowledges nothing when it wakes up', () =>
   withSharing(async ({ dataDir, start, open }) => {
     const old = await start();
     await old.run(`
@@ -97,16 +97,13 @@ test('a paused host whose lock was deleted acknowledges nothing when it wakes up
     await sleep(100);
     await old.pause();
     rmSync(join(dataDir, '.lock'));
-    const next = await open();
-    await next.producer().send('t', { value: 'of the next host' });
-    const before = await valuesIn(next, 't');
+    await assertRefused(open(), 'DATA_DIRECTORY_LOCKED', /was deleted/);
     old.resume();
     assert.is(await old.run('return failure'), 'KAFKA_STORAGE_ERROR');
-    assert.ok(before.includes(String(await old.run('return acknowledged'))));
+    const acknowledged = await old.run<number>('return acknowledged');
     await old.kill();
-    await next.close();
-    // A thread that was paused right before a write makes that one, at the place where the next host went on.
-    assert.equal((await valuesIn(await open(), 't')).slice(0, before.length - 1), before.slice(0, -1));
+    const values = await valuesIn(await open(), 't');
+    assert.ok(values.length > acknowledged && values.every((value, n) => value === String(n)));
   }));
 
 test('a copy of a directory in use is a cluster of its own, even in the same process', () =>
