@@ -89,10 +89,6 @@ export type { TopicConfigInput } from './config.ts';
 export type { Acl, AclFilter, Operation } from './core/access/acl.ts';
 export type { Quota, QuotaChange } from './core/access/quotas.ts';
 export { type ErrorCode, TidemarkError, UnreadableBatchError, UnrecoverableError } from './errors.ts';
-export type { MirrorOptions, MirrorProgress, MirrorReport } from './mirror/mirror.ts';
-export type { MirrorPlace } from './mirror/mirror-end.ts';
-export { Mirror, mirror } from './mirror/public.ts';
-export type { PlannedTopic, TopicReport } from './mirror/topic-copy.ts';
 export type { PartitionName, PartitionReplicas, TopicConfigDescription } from './shared/admin-requests.ts';
 export type { ClusterHandle } from './shared/attach-channel.ts';
 export type {

@@ -26,7 +26,6 @@ const COMMANDS: Readonly<Record<string, () => Promise<NewCommand>>> = {
   consume: async () => (await import('./consume.ts')).consumeCommand,
   groups: async () => (await import('./groups.ts')).groupsCommand,
   queues: async () => (await import('./queues.ts')).queuesCommand,
-  mirror: async () => (await import('./mirror.ts')).mirrorCommand,
   acls: async () => (await import('./acls.ts')).aclsCommand,
   quotas: async () => (await import('./quotas.ts')).quotasCommand,
   users: async () => (await import('./users.ts')).usersCommand,

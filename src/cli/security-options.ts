@@ -13,9 +13,6 @@ export interface LoginOptions {
   readonly key?: string;
 }
 
-/** The side of a mirror that these options are for. Other commands have only one cluster. */
-type Side = '' | 'from-';
-
 /**
  * Adds the other ways to a cluster to each command that takes its addresses: a data directory, or a login. The
  * login can also come from environment variables.
@@ -24,44 +21,29 @@ export function addAccess(command: Command): void {
   if (!command.options.some(({ long }) => long === '--bootstrap')) return;
   const help = 'use this data directory instead, through its host if it has one';
   command.addOption(new Option('--data <directory>', help).conflicts('bootstrap'));
-  addLoginFor(command, '', '');
-}
-
-/** `whom` names the cluster in the help. */
-export function addLoginFor(command: Command, side: Side, whom: string): void {
-  const of = environmentOf(side);
-  const login = new Option(
-    `--${side}login <user>`,
-    `log in${whom} as this user, with the password in ${of('PASSWORD')}`,
-  );
-  const mechanism = new Option(`--${side}mechanism <name>`, 'how to log in (default: SCRAM-SHA-256)');
-  const ca = new Option(`--${side}ca <file>`, 'use TLS, and trust this certificate');
+  const login = new Option('--login <user>', 'log in as this user, with the password in TIDEMARK_PASSWORD');
+  const mechanism = new Option('--mechanism <name>', 'how to log in (default: SCRAM-SHA-256)');
+  const ca = new Option('--ca <file>', 'use TLS, and trust this certificate');
   command
-    .addOption(login.env(of('USER')))
+    .addOption(login.env('TIDEMARK_USER'))
     .addOption(mechanism.choices(['PLAIN', 'SCRAM-SHA-256', 'SCRAM-SHA-512']))
-    .option(`--${side}tls`, 'use TLS, and trust the authorities that Node.js trusts')
-    .addOption(ca.env(of('CA')))
-    .option(`--${side}cert <file>`, 'certificate of this client, if the brokers ask for one')
-    .option(`--${side}key <file>`, 'key of this certificate');
+    .option('--tls', 'use TLS, and trust the authorities that Node.js trusts')
+    .addOption(ca.env('TIDEMARK_CA'))
+    .option('--cert <file>', 'certificate of this client, if the brokers ask for one')
+    .option('--key <file>', 'key of this certificate');
 }
 
-function environmentOf(side: Side): (name: string) => string {
-  return (name) => `TIDEMARK_${side === '' ? '' : 'FROM_'}${name}`;
-}
-
-export function securityOf(
-  { login: user, mechanism, tls, ca, cert, key }: LoginOptions,
-  side: Side = '',
-): SecurityOptions {
+export function securityOf({ login: user, mechanism, tls, ca, cert, key }: LoginOptions): SecurityOptions {
   const files = { ...(ca && { ca }), ...(cert && { cert }), ...(key && { key }) };
   const security = { tls: Object.keys(files).length > 0 ? files : tls === true };
   // An empty environment variable counts as unset.
   if (!user) return security;
   // The password comes from the environment, because others could see it on the command line.
-  const variable = environmentOf(side)('PASSWORD');
-  const password = process.env[variable];
+  const password = process.env.TIDEMARK_PASSWORD;
   if (!password)
-    throw new CommandError(`The password of '${user}' is missing. Set the environment variable ${variable}.`);
+    throw new CommandError(
+      `The password of '${user}' is missing. Set the environment variable TIDEMARK_PASSWORD.`,
+    );
   return { ...security, sasl: { username: user, password, ...(mechanism && { mechanism }) } };
 }
 

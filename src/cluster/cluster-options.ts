@@ -79,15 +79,8 @@ export interface ClusterOptions {
    * @internal
    */
   readonly maintenance?: Partial<MaintenanceSettings>;
-  /**
-   * Whether the next host of dataDir keeps the options of the last one, and not these.
-   *
-   * @internal
-   */
-  readonly isPassing?: boolean;
 }
 
-const INTERNAL_OPTIONS = ['maintenance', 'isPassing'];
 const OPTIONS = [
   'brokers',
   'controllers',
@@ -117,7 +110,7 @@ export interface CheckedOptions {
   readonly monitoring: MonitorOptions;
   readonly isRef: boolean;
   /** What the data directory keeps of these options, for the next host. */
-  readonly stored: HostSettings | undefined;
+  readonly stored: HostSettings;
 }
 
 /** Checks `dataDir`. */
@@ -139,7 +132,7 @@ export function checkedOptions(options: ClusterOptions): CheckedOptions {
   // Internal options are accepted, but not listed in the error for an unknown option.
   requireOptions('Cluster.start options', options, [
     ...OPTIONS,
-    ...INTERNAL_OPTIONS.filter((name) => name in Object(options)),
+    ...('maintenance' in Object(options) ? ['maintenance'] : []),
   ]);
   const { onRecovery, ref = true, durability = 'os' } = options;
   const dataDir = options.dataDir === undefined ? undefined : directoryPath(options.dataDir);
@@ -187,12 +180,10 @@ export function checkedOptions(options: ClusterOptions): CheckedOptions {
     http,
     monitoring: { logger: checkLogger(options.logger), registry: checkRegistry(options.registry) },
     isRef: requireOneOf('ref', ref, [true, false]),
-    stored: options.isPassing
-      ? undefined
-      : {
-          durability: durability === 'fsync' ? durability : undefined,
-          controllers: options.controllers,
-          config: options.config,
-        },
+    stored: {
+      durability: durability === 'fsync' ? durability : undefined,
+      controllers: options.controllers,
+      config: options.config,
+    },
   };
 }

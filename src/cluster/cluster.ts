@@ -191,7 +191,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     const coordinator = await Coordinator.start({ ...options.coordinator, directory, environment });
     let cluster: Cluster;
     try {
-      if (directory.isKept && stored !== undefined) await storeSettings(directory.path as string, stored);
+      if (directory.isKept) await storeSettings(directory.path as string, stored);
       const metadata = {
         known: (name: string) => coordinator.topics.get(name),
         find: async (name: string) => coordinator.topics.get(name),

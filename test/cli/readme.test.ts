@@ -44,7 +44,7 @@ test('the examples in the help work, in its order', () =>
   withServer([], ({ bootstrap }) =>
     withDirectory(async (cwd) => {
       // These two go on, or need another cluster.
-      const examples = (await examplesOf()).filter((line) => !/tidemark (start|mirror)/.test(line));
+      const examples = (await examplesOf()).filter((line) => !line.includes('tidemark start'));
       assert.ok(examples.length > 10, examples.join('\n'));
       const script = [
         'set -e',

@@ -25,10 +25,9 @@ const MAY_IMPORT: Readonly<Record<string, readonly string[]>> = {
   coordinator: [...BASE_MODULES, 'shared', 'pool', 'data-directory'],
   client: [...BASE_MODULES, 'shared'],
   cluster: [...BASE_MODULES, 'shared', 'data-directory', 'coordinator', 'client'],
-  mirror: [...BASE_MODULES, 'shared', 'data-directory', 'client', 'cluster'],
-  index: [...BASE_MODULES, 'shared', 'client', 'cluster', 'mirror'],
+  index: [...BASE_MODULES, 'shared', 'client', 'cluster'],
   'test-kit': [...BASE_MODULES, 'client', 'cluster'],
-  cli: [...BASE_MODULES, 'shared', 'data-directory', 'client', 'cluster', 'mirror', 'index'],
+  cli: [...BASE_MODULES, 'shared', 'data-directory', 'client', 'cluster', 'index'],
 };
 
 /** The folder of a file, or undefined for bench and test, which may import everything. */

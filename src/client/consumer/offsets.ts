@@ -32,17 +32,6 @@ export async function fetchOffsets(
   client: CoordinatorClient,
   partitions: TopicPartitions | 'all',
 ): Promise<OffsetsByTopic> {
-  const topics = await fetchCommitted(client, partitions);
-  return new Map(
-    topics.map(({ name, partitions: found }) => [
-      name,
-      new Map(found.map((each) => [each.partitionIndex, each.committedOffset])),
-    ]),
-  );
-}
-
-/** Fetches the committed offsets together with their metadata. */
-export async function fetchCommitted(client: CoordinatorClient, partitions: TopicPartitions | 'all') {
   const topics =
     partitions === 'all'
       ? null
@@ -57,14 +46,16 @@ export async function fetchCommitted(client: CoordinatorClient, partitions: Topi
     const sentence = `The committed offsets of group '${client.key}' cannot be read: ${error}.`;
     throw new TidemarkError(error, sentence);
   }
-  return response.groups[0].topics.map(({ name, partitions: found }) => ({
-    name,
-    partitions: found.filter(({ committedOffset, metadata }) => {
+  const offsets = new Map<string, ReadonlyMap<number, number>>();
+  for (const { name, partitions: found } of response.groups[0].topics) {
+    const committed = found.filter(({ committedOffset, metadata }) => {
       const id = topicIdIn(metadata ?? '');
       const isOfDeletedTopic = id !== undefined && client.isReplaced(name, id);
       return committedOffset >= 0 && !isOfDeletedTopic;
-    }),
-  }));
+    });
+    offsets.set(name, new Map(committed.map((each) => [each.partitionIndex, each.committedOffset])));
+  }
+  return offsets;
 }
 
 /** A partition has an error of its own while a transaction that commits its offset has not ended. */

@@ -10,7 +10,7 @@ import { needsTidemark } from './shares/letter-topic.ts';
 import type { SendOptions } from './types.ts';
 
 const DEDUPE_MS = 300_000;
-export const PRIORITY_HEADER = 'tidemark-priority';
+const PRIORITY_HEADER = 'tidemark-priority';
 
 export interface JobEncoder<V> {
   readonly queue: string;

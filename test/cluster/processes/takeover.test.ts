@@ -208,8 +208,8 @@ test('a worker thread that hosts may be terminated', () =>
     assert.is((await queue.stats()).waiting, 2);
   }));
 
-test('the next host, a command and a mirror keep the configuration and durability of the last host', () =>
-  withSharing(async ({ root, dataDir, open }) => {
+test('the next host and a command keep the configuration and durability of the last host', () =>
+  withSharing(async ({ dataDir, open }) => {
     const cluster = await Cluster.start({ dataDir, durability: 'fsync', config: { 'retention.ms': -1 } });
     await cluster.producer().send('t', { value: 'v' });
     const next = await open({ durability: 'os' });
@@ -217,7 +217,6 @@ test('the next host, a command and a mirror keep the configuration and durabilit
     await until('it has taken over', () => next.isHost);
     await (await open({ durability: 'fsync', host: false })).close();
     await next.close();
-    assert.is((await tidemark('mirror', '--from', dataDir, '--to', `${root}/copy`)).exitCode, 0);
     assert.is((await tidemark('status', '--data', dataDir)).exitCode, 0);
     const last = await open();
     assert.is((await last.admin.describeTopicConfig('t'))['retention.ms'].value, -1);

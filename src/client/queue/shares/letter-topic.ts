@@ -9,7 +9,7 @@ import type { HeldJob } from '../held-job.ts';
 import { checkJobIds, decodedValue, type JobStore } from '../listing.ts';
 import type { QueueStats, StoredJob } from '../types.ts';
 
-export const LETTER_HEADERS = {
+const LETTER_HEADERS = {
   attempts: 'tidemark-attempts',
   reason: 'tidemark-reason',
   /** The key of the job. The key of the record is the job's id. */
@@ -134,12 +134,12 @@ export class LetterTopic implements JobStore {
 }
 
 /** The topic with the dead letters of a queue. */
-export function lettersOf(queue: string): string {
+function lettersOf(queue: string): string {
   return `${queue}.dead`;
 }
 
 /** The record that keeps a job as a dead letter. */
-export function letterOf(id: string, { record, attempts, reason }: DeadJob) {
+function letterOf(id: string, { record, attempts, reason }: DeadJob) {
   const { key, value, timestamp } = record;
   const headers: [string, Uint8Array | string | null][] = ownHeaders(record);
   headers.push([LETTER_HEADERS.attempts, `${attempts}`], [LETTER_HEADERS.reason, reason]);
@@ -148,7 +148,7 @@ export function letterOf(id: string, { record, attempts, reason }: DeadJob) {
   return { key: id, value: value ?? '', headers, timestamp };
 }
 
-export function deadJobOf(letter: ReadRecord): DeadJob {
+function deadJobOf(letter: ReadRecord): DeadJob {
   const headerOf = (name: string): Buffer | null | undefined =>
     letter.headers.find(([each]) => each === name)?.[1];
   return {
