@@ -7,6 +7,7 @@ import type { BrokerHost, MessageSettings } from '../broker-host.ts';
 import { LedShards } from '../led-shards.ts';
 import { consumerBytes } from './consumer-bytes.ts';
 import { decodeShardRecord, encodeShardRecord } from './shard-records.ts';
+import { matchTopics } from './topic-pattern.ts';
 
 /** Prefix of the client host of members in this process. */
 const THREAD_HOST = 'thread ';
@@ -38,6 +39,7 @@ export class GroupCoordinator implements GroupHost {
         const host: ShardHost = {
           ...settings.groups,
           consumerBytes,
+          matchTopics: (pattern, names) => matchTopics(pattern, names, () => steadyClock.nowMs()),
           newMemberName,
           append: (records, done, producer) =>
             append(

@@ -12,7 +12,7 @@ import {
 } from './consumer/classic-members.ts';
 import { ConsumerGroup, type HeartbeatAnswer, type HeartbeatRequest } from './consumer/consumer-group.ts';
 import type { ConsumerRecord } from './consumer/records.ts';
-import type { GroupTopics } from './consumer/target.ts';
+import type { GroupTopics, TopicMatcher } from './consumer/target.ts';
 import { Group, type GroupHost } from './group.ts';
 import { type GroupConfigRecord, GroupConfigs } from './group-configs.ts';
 import {
@@ -52,6 +52,7 @@ export type ShardRecord = OffsetRecord | GroupRecord | ConsumerRecord | ShareSta
 
 export interface ShardHost extends GroupSettings {
   readonly consumerBytes: ConsumerBytes;
+  readonly matchTopics: TopicMatcher;
   newMemberName(): string;
   /**
    * Appends the records as one batch, and calls `done` once they are committed, or with the reason why they

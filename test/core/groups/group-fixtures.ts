@@ -2,6 +2,7 @@
 
 import { consumerBytes } from '../../../src/broker/groups/consumer-bytes.ts';
 import { decodeShardRecord, encodeShardRecord } from '../../../src/broker/groups/shard-records.ts';
+import { matchTopics } from '../../../src/broker/groups/topic-pattern.ts';
 import type { Group } from '../../../src/core/groups/group.ts';
 import { GroupShard, type ShardHost, type ShardRecord } from '../../../src/core/groups/group-shard.ts';
 import type {
@@ -203,6 +204,7 @@ export class TestCoordinator {
       consumerAssignmentMs: 0,
       consumerSessionMs: 45_000,
       consumerBytes,
+      matchTopics: (pattern, names) => matchTopics(pattern, names, () => 0),
       ...this.#options,
       newMemberName: () => String(++this.#names),
       append: (records, done) => {

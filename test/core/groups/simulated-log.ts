@@ -1,5 +1,6 @@
 import { consumerBytes } from '../../../src/broker/groups/consumer-bytes.ts';
 import { decodeShardRecord, encodeShardRecord } from '../../../src/broker/groups/shard-records.ts';
+import { matchTopics } from '../../../src/broker/groups/topic-pattern.ts';
 import { GroupShard, type ShardRecord } from '../../../src/core/groups/group-shard.ts';
 import type { GroupError } from '../../../src/core/groups/membership.ts';
 import type { Clock } from '../../../src/platform/ports.ts';
@@ -73,6 +74,7 @@ export class SimulatedLog {
       consumerAssignmentMs: 20,
       consumerSessionMs: PLAYED_SESSION_MS,
       consumerBytes,
+      matchTopics: (pattern, names) => matchTopics(pattern, names, () => 0),
       newMemberName: () => String(++this.#names),
       append: (records, done) => this.#append(records, done),
     });

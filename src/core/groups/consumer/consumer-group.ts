@@ -20,8 +20,8 @@ import {
   isSamePartitions,
   resolveSubscriptions,
   serverAssignors,
+  type TopicMatcher,
 } from './target.ts';
-import { matchTopics } from './topic-pattern.ts';
 
 /**
  * The epoch of a static member that has left, and keeps its partitions until it returns or its session ends.
@@ -41,6 +41,7 @@ export interface ConsumerGroupHost {
   readonly groupMaxSize: number;
   readonly consumerSessionMs: number;
   readonly consumerAssignmentMs: number;
+  readonly matchTopics: TopicMatcher;
   append(records: readonly ConsumerRecord[], done: (error: GroupError, nowMs: number) => void): void;
 }
 
@@ -254,7 +255,10 @@ export class ConsumerGroup {
   /** Whether any member reads the topic. */
   subscribesTo(topic: string): boolean {
     for (const { topics, pattern } of this.#profiles)
-      if (topics.includes(topic) || (pattern !== null && matchTopics(pattern, [topic])?.length === 1))
+      if (
+        topics.includes(topic) ||
+        (pattern !== null && this.#host.matchTopics(pattern, [topic])?.length === 1)
+      )
         return true;
     return false;
   }
@@ -354,7 +358,7 @@ export class ConsumerGroup {
     }
     this.#resolvedAtMs = nowMs;
     const members = [...this.members.values()];
-    const subscriptions = resolveSubscriptions(members, topics);
+    const subscriptions = resolveSubscriptions(members, topics, this.#host.matchTopics);
     if (subscriptions.hash !== this.#topicsHash) {
       this.#topicsHash = subscriptions.hash;
       this.#outdate();
@@ -384,7 +388,7 @@ export class ConsumerGroup {
   /** Why the group refuses the request, or NONE. */
   errorOf({ memberId, instanceId, epoch, owned, assignor, pattern }: HeartbeatRequest): GroupError {
     if (typeof assignor === 'string' && !serverAssignors.has(assignor)) return 'UNSUPPORTED_ASSIGNOR';
-    if (pattern && (matchTopics(pattern, []) === undefined || !this.#hasRoomFor(pattern)))
+    if (pattern && (this.#host.matchTopics(pattern, []) === undefined || !this.#hasRoomFor(pattern)))
       return 'INVALID_REGULAR_EXPRESSION';
     const member = this.#members.get(memberId);
     const holder = this.ofInstance(instanceId);

@@ -3,13 +3,15 @@ import { range } from '../assignors/range.ts';
 import { sticky } from '../assignors/sticky.ts';
 import type { ConsumerMember } from './consumer-members.ts';
 import type { MemberProfile } from './records.ts';
-import { matchTopics } from './topic-pattern.ts';
 
 /** Maps the name of each topic to what groups need to know about it. */
 export type GroupTopics = ReadonlyMap<
   string,
   { readonly topicId: string; readonly partitions: { readonly length: number } }
 >;
+
+/** Returns the names that a pattern matches as a whole, or undefined if it is invalid or too expensive. */
+export type TopicMatcher = (pattern: string, names: Iterable<string>) => readonly string[] | undefined;
 
 /**
  * The assignors that members can choose, the default first. Both keep partitions where they are as long as
@@ -35,6 +37,7 @@ export interface Subscriptions {
 export function resolveSubscriptions(
   members: Iterable<Pick<ConsumerMember, 'id' | 'profile' | 'maySee'>>,
   topics: GroupTopics,
+  matchTopics: TopicMatcher,
 ): Subscriptions {
   const partitionCounts = new Map<string, number>();
   const ofMember = new Map<string, readonly string[]>();

@@ -1,22 +1,27 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { matchTopics } from '../../../../src/core/groups/consumer/topic-pattern.ts';
-import { Dice } from '../../../sim/dice.ts';
+import { matchTopics as matchWithClock } from '../../../src/broker/groups/topic-pattern.ts';
+import { Dice } from '../../sim/dice.ts';
 
 const NAMES = ['orders', 'orders-v2', 'a.b', 'aXb', 'Orders'];
+
+const matchTopics = (pattern: string, names: string[]) => matchWithClock(pattern, names, () => 0);
 
 test('an expression matches whole names', () => {
   assert.equal(matchTopics('orders', NAMES), ['orders']);
   assert.equal(matchTopics('orders.*|a.b', NAMES), ['orders', 'orders-v2', 'a.b', 'aXb']);
 });
 
-test('flags and quotes mean what they mean to RE2', () => {
+test('flags, quotes and classes mean what they mean to RE2', () => {
   assert.equal(matchTopics('(?i)ORDERS', NAMES), ['orders', 'Orders']);
   assert.equal(matchTopics('\\Qa.b\\E', NAMES), ['a.b']);
+  for (const pattern of ['[[:alpha:]]+', '\\pL+'])
+    assert.equal(matchTopics(pattern, NAMES), ['orders', 'aXb', 'Orders'], pattern);
+  assert.equal(matchTopics('a\\b.*', NAMES), ['a.b']);
 });
 
-test('an expression that is invalid, or that RE2 reads in another way, is refused', () => {
-  for (const pattern of ['(', 'a)|(b', '(?=a).*', '(?<!a)b', '(a)\\1', '\\pL', '[[:alpha:]]+', 'a\\b'])
+test('an expression that is invalid in RE2 is rejected', () => {
+  for (const pattern of ['(', 'a)|(b', '(?=a).*', '(?<!a)b', '(a)\\1'])
     assert.is(matchTopics(pattern, []), undefined, pattern);
 });
 
@@ -64,6 +69,15 @@ test('no expression keeps a broker busy', () => {
   assert.is(matchTopics(`(?:${'(?:)'.repeat(20_000)}){99999}`, names), undefined);
   // Each of them took seconds, or for ever. Together they take some hundredths of a second.
   assert.ok(performance.now() - beganMs < 2_000);
+});
+
+test('the length of a pattern, the size of its program and the time to match are limited', () => {
+  assert.equal(matchTopics('a'.repeat(1_000), NAMES), []);
+  assert.is(matchTopics('a'.repeat(1_001), NAMES), undefined);
+  assert.is(matchTopics('(.?){1000}x', NAMES), undefined);
+  let nowMs = 0;
+  const slowClock = () => (nowMs += 200);
+  assert.is(matchWithClock('.*', NAMES, slowClock), undefined);
 });
 
 test.run();
