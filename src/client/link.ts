@@ -51,12 +51,6 @@ export interface RequestLink {
   ): Promise<Message<A>>;
 }
 
-/** A link for one caller alone, so that nothing else waits behind its requests. */
-export interface ReservedLink extends RequestLink {
-  /** Gives the link back. The caller must not use it any more. */
-  release(): void;
-}
-
 export interface Link extends BatchLink, RequestLink {
   /** Calls `take` or `fail`, at once or later. The returned function cancels that. */
   fetch(

@@ -4,7 +4,7 @@ import { KeepAlive } from '../platform/timers.ts';
 import type { NewProducer, TopicInfo } from '../shared/client-messages.ts';
 import type { Processes } from '../status-types.ts';
 import { cutOffError, requireTopicName, unknownTopic } from './common-errors.ts';
-import type { Link, RequestLink, ReservedLink } from './link.ts';
+import type { Link, RequestLink } from './link.ts';
 import { Retries } from './retries.ts';
 
 const TICK_EVERY_MS = 500;
@@ -39,13 +39,6 @@ export interface ClientMetadata {
   newProducerId(): Promise<NewProducer>;
   /** The processes that share the data directory, if this client knows them. */
   processes?(): Processes | undefined;
-}
-
-/** Links to brokers that hand out no jobs, such as those of Apache Kafka. Queues use share groups there. */
-export interface ShareLinks {
-  /** Throws if the brokers are too old for share groups. */
-  requireShares(): void;
-  reserve(broker: number): Promise<ReservedLink>;
 }
 
 /**
@@ -89,9 +82,9 @@ export abstract class Session {
     return this.batchesInFlightMax;
   }
 
-  /** Undefined if the brokers hand out jobs themselves. */
-  get shares(): ShareLinks | undefined {
-    return undefined;
+  /** Whether the brokers serve this API. Some APIs exist only in Tidemark. */
+  serves(_api: { readonly key: number }): boolean {
+    return true;
   }
 
   /** Undefined if the broker is not running. */

@@ -9,7 +9,6 @@ import * as assert from 'uvu/assert';
 import { makeTemporaryDirectory } from '../../src/data-directory/temporary-directory.ts';
 import { Cluster, connect } from '../../src/index.ts';
 import { connectAsToKafka } from '../threads/kafka-client.ts';
-import { queues } from './checks/queues.ts';
 import { checksOf, documentedAnswer, type Findings, type Place, tryAll } from './suite.ts';
 import type { AnyClient } from './trial.ts';
 
@@ -38,7 +37,7 @@ function testIn(where: string, tried: AnyClient, names: readonly string[], place
 testIn('in the process', cluster, checksOf([]), 'in the process');
 testIn('in a connected process', connected, checksOf([]), 'in the process');
 testIn('over TCP', client, checksOf([]), 'over TCP');
-testIn('as to Apache Kafka', asToKafka, [...Object.keys(queues), 'rebalance()'], 'Apache Kafka');
+testIn('as to Apache Kafka', asToKafka, ['job queues', 'rebalance()'], 'Apache Kafka');
 
 test.after(async () => {
   await Promise.all([client.close(), asToKafka.close(), connected.close()]);

@@ -2,6 +2,7 @@
 import { parseArgs } from 'node:util';
 import { type Client, Cluster, connect } from '../../src/index.ts';
 import { described, indented } from '../interop/checks.ts';
+import { queues } from './checks/queues.ts';
 import {
   checksOf,
   documentDifferences,
@@ -21,7 +22,7 @@ names, only those checks run. Without KAFKA, that column stays as it is.`;
 
 const SIDE_BY_SIDE = 4;
 /** A cluster that has just started creates its own topics first, which may take longer than a check waits. */
-const WARM_UP = ['a handler writes its output exactly once', 'a job belongs to a transaction'];
+const WARM_UP = ['a handler writes its output exactly once'];
 
 const print = (line: string): void => void process.stdout.write(`${line}\n`);
 
@@ -46,7 +47,14 @@ async function main(names: readonly string[]): Promise<void> {
   const findings: Record<Place, Findings> = {
     'in the process': await tryPlace('in the process', cluster, names),
     'over TCP': await tryPlace('over TCP', await connectTo(cluster.addresses), names),
-    'Apache Kafka': kafka === undefined ? new Map() : await tryPlace('Apache Kafka', kafka, names),
+    'Apache Kafka':
+      kafka === undefined
+        ? new Map()
+        : await tryPlace(
+            'Apache Kafka',
+            kafka,
+            names.filter((name) => !(name in queues)),
+          ),
   };
   if (kafka === undefined) print('skipped: Apache Kafka: set KAFKA to its addresses');
   await Promise.all(clients.map((client) => client.close()));

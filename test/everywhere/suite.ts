@@ -7,9 +7,16 @@ import { consuming } from './checks/consuming.ts';
 import { producing } from './checks/producing.ts';
 import { queues } from './checks/queues.ts';
 import { transactions } from './checks/transactions.ts';
-import { type AnyClient, type Check, type Checks, trialOf, YES } from './trial.ts';
+import { type AnyClient, attempt, type Check, type Checks, trialOf, YES } from './trial.ts';
 
-const suite: Checks = { ...producing, ...transactions, ...consuming, ...administration, ...queues };
+const suite: Checks = {
+  ...producing,
+  ...transactions,
+  ...consuming,
+  ...administration,
+  'job queues': ({ client, name }) => attempt(() => client.queue(name()).ready()),
+  ...queues,
+};
 
 export const PLACES = ['in the process', 'over TCP', 'Apache Kafka'] as const;
 export type Place = (typeof PLACES)[number];

@@ -2,7 +2,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Link } from '../../src/client/link.ts';
-import { BrokerJobHolder } from '../../src/client/queue/holder.ts';
+import { JobHolder } from '../../src/client/queue/holder.ts';
 import { settingsOf } from '../../src/client/queue/queue-options.ts';
 import type { Session } from '../../src/client/session.ts';
 import { openSession } from '../../src/client/tcp/open.ts';
@@ -34,7 +34,7 @@ test('jobs whose answer was lost come again at once; those that are held stay so
     let isLossy = false;
     const session = lossy(await openSession(cluster.addresses, 10_000), () => isLossy);
     const { partitions } = await session.topic('q');
-    const holder = new BrokerJobHolder({
+    const holder = new JobHolder({
       session,
       topic: 'q',
       settings: settingsOf({ leaseMs: 60_000 }),

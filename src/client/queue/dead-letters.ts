@@ -1,17 +1,17 @@
 import { requireInteger, requireOptions } from '../../errors.ts';
 import { JobOutcome, JobState } from '../../wire/queues.ts';
 import type { Serializer } from '../serializers.ts';
-import type { JobStore } from './listing.ts';
+import type { JobBrowser } from './listing.ts';
 import { PEEK_MAX } from './queue-options.ts';
 import type { StoredJob } from './types.ts';
 
 /** The jobs of a queue that have failed for good. They stay until they are sent again or dropped. */
 export class DeadLetters<V = unknown> {
-  readonly #jobs: () => JobStore;
+  readonly #jobs: JobBrowser;
   readonly #value: Serializer<V>;
 
   /** @internal */
-  constructor(jobs: () => JobStore, value: Serializer<V>) {
+  constructor(jobs: JobBrowser, value: Serializer<V>) {
     this.#jobs = jobs;
     this.#value = value;
   }
@@ -20,18 +20,18 @@ export class DeadLetters<V = unknown> {
   async list(options: { readonly max?: number } = {}): Promise<StoredJob<V>[]> {
     requireOptions('list options', options, ['max']);
     const max = requireInteger('max', options.max ?? PEEK_MAX, 1);
-    return this.#jobs().peek(JobState.DEAD, max, this.#value);
+    return this.#jobs.peek(JobState.DEAD, max, this.#value);
   }
 
   /**
    * Makes dead letters jobs again, with all their attempts. Default: all of them. Resolves to their number.
    */
   resend(ids?: readonly string[]): Promise<number> {
-    return this.#jobs().settleSome([JobState.DEAD], JobOutcome.RETRY, ids ?? 'all');
+    return this.#jobs.settleSome([JobState.DEAD], JobOutcome.RETRY, ids ?? 'all');
   }
 
   /** Deletes dead letters. Default: all of them. Resolves to their number. */
   drop(ids?: readonly string[]): Promise<number> {
-    return this.#jobs().settleSome([JobState.DEAD], JobOutcome.REMOVE, ids ?? 'all');
+    return this.#jobs.settleSome([JobState.DEAD], JobOutcome.REMOVE, ids ?? 'all');
   }
 }

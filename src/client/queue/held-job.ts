@@ -19,14 +19,9 @@ export interface Settlement {
   isAlone?: boolean;
 }
 
-/** Sends the outcomes of jobs to their leaders. */
-export interface SettlementSink {
-  add(settlement: Settlement): void;
-}
-
 /** Jobs that came with one answer. */
 export interface Grant {
-  readonly settlements: SettlementSink;
+  readonly settlements: { add(settlement: Settlement): void };
   readonly jobs: HeldJob[];
   /** How many of these jobs the leader still counts as held, as far as this client knows. */
   held: number;
@@ -63,7 +58,6 @@ export class HeldJob {
   #outcome: number | undefined;
   #reason: string | null = null;
   #delayMs = 0;
-  #whyLost = 'its lease has ended';
   /** Created when a handler asks for its signal. Most handlers do not. */
   #abort: AbortController | undefined;
   #abortReason: unknown;
@@ -144,13 +138,10 @@ export class HeldJob {
     });
   }
 
-  /**
-   * The job is lost: its lease has ended, and another worker may have it, unless `why` names another reason.
-   */
-  lose(why = this.#whyLost): void {
+  /** Marks the job as lost: its lease has ended, and another worker may have it. */
+  lose(): void {
     if (this.#state !== 'held') return;
     this.#state = 'lost';
-    this.#whyLost = why;
     this.abort(this.#notHeld());
   }
 
@@ -162,7 +153,7 @@ export class HeldJob {
   }
 
   #notHeld(): TidemarkError {
-    const why = this.#state === 'settled' ? 'its outcome was decided before' : this.#whyLost;
+    const why = this.#state === 'settled' ? 'its outcome was decided before' : 'its lease has ended';
     return new TidemarkError('INVALID_RECORD_STATE', `Job ${this.id} is not held any more: ${why}.`);
   }
 }

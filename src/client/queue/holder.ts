@@ -15,39 +15,14 @@ import type { QueueSettings } from './queue-options.ts';
 import { Settlements } from './settlements.ts';
 import type { RateLimit } from './types.ts';
 
-export interface HolderHost extends HolderSide {
+interface HolderHost {
   readonly session: Session;
   readonly topic: string;
   readonly settings: Omit<QueueSettings<unknown>, 'value'>;
-}
-
-/** What the holder needs of its worker. */
-export interface HolderSide {
   readonly rateLimit?: Required<RateLimit> | undefined;
   /** The lease of a job has ended before its outcome was decided. */
   lost(job: HeldJob): void;
   warn(error: TidemarkError): void;
-}
-
-/** Gets jobs from their leaders, and holds them for one worker until their outcomes are decided. */
-export interface JobHolder {
-  /** How long a worker should be able to go on without an answer. */
-  readonly aheadMs?: number;
-  /** Renews the locks of all jobs until their outcomes are decided. */
-  renew(): void;
-  /** Waits for up to `waitMs` for the first job. */
-  receive(
-    leader: number,
-    partitions: readonly PartitionInfo[],
-    max: number,
-    waitMs: number,
-  ): Promise<HeldJob[]>;
-  /** Ends the requests that wait at these leaders: they may still be answered with jobs. */
-  endWaits(waits: ReadonlyMap<number, Promise<void>>): Promise<void>;
-  /** Takes back jobs that no handler has begun: their attempts do not count. */
-  release(jobs: readonly HeldJob[]): void;
-  /** Resolves when all outcomes are committed. */
-  close(): Promise<void>;
 }
 
 type PartitionAnswer = Message<typeof receiveJobs.response.fields>['partitions'][number];
@@ -71,8 +46,8 @@ const RENEWED_BELOW = 0.6;
 /** Outcomes after which the job does not come again. */
 const FINAL = new Set<number | undefined>([JobOutcome.DONE, JobOutcome.REJECT]);
 
-/** The holder for brokers of Tidemark, which hand out jobs themselves. */
-export class BrokerJobHolder implements JobHolder {
+/** Gets jobs from their leaders, and holds them for one worker until their outcomes are decided. */
+export class JobHolder {
   readonly #host: HolderHost;
   /** No other worker has the same name. */
   readonly #worker = newUuid();
@@ -103,11 +78,13 @@ export class BrokerJobHolder implements JobHolder {
     });
   }
 
+  /** Renews the leases of all jobs until their outcomes are decided. */
   renew(): void {
     const everyMs = this.#host.settings.leaseMs / LOOKS_A_LEASE;
     this.#stopRenewals ??= systemClock.every(everyMs, () => this.#extend());
   }
 
+  /** Waits for up to `waitMs` for the first job. */
   async receive(
     leader: number,
     partitions: readonly PartitionInfo[],
@@ -144,6 +121,7 @@ export class BrokerJobHolder implements JobHolder {
     return jobs.slice();
   }
 
+  /** Ends the requests that wait at these leaders. They may still return jobs. */
   async endWaits(waits: ReadonlyMap<number, Promise<void>>): Promise<void> {
     const request = { topic: this.#host.topic, worker: this.#worker, maxJobs: 0 };
     const ended = Array.from(waits, async ([leader, answered]) => {
@@ -156,10 +134,12 @@ export class BrokerJobHolder implements JobHolder {
     await Promise.allSettled(ended);
   }
 
+  /** Gives back jobs that no handler has started. Their attempts do not count. */
   release(jobs: readonly HeldJob[]): void {
     for (const job of jobs) job.decide(JobOutcome.RELEASE);
   }
 
+  /** Resolves when all outcomes are committed. */
   async close(): Promise<void> {
     this.#isClosed = true;
     this.#stopRenewals?.();

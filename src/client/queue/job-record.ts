@@ -6,22 +6,15 @@ import { partitionOfKey } from '../partitioner.ts';
 import { encodeValue, type ValueEncoder } from '../serializers.ts';
 import { ATTEMPT_HEADERS, attemptHeaders } from './attempt-settings.ts';
 import { attemptSettingsOf } from './queue-options.ts';
-import { needsTidemark } from './shares/letter-topic.ts';
 import type { SendOptions } from './types.ts';
 
 const DEDUPE_MS = 300_000;
 const PRIORITY_HEADER = 'tidemark-priority';
 
-export interface JobEncoder<V> {
-  readonly queue: string;
-  readonly value: ValueEncoder<V>;
-  /** Whether the brokers know nothing of queues, and ignore the headers. */
-  isShared(): boolean;
-}
-
 /** `extra` are further headers. */
 export function encodeJob<V>(
-  encoder: JobEncoder<V>,
+  queue: string,
+  encoder: ValueEncoder<V>,
   value: V,
   options: SendOptions = {},
   extra?: Readonly<Record<string, string>>,
@@ -32,7 +25,7 @@ export function encodeJob<V>(
       'INVALID_RECORD',
       'A job needs a value. It may be null if there is nothing to say.',
     );
-  const record = encodeValue(encoder.value, encoder.queue, { key, value });
+  const record = encodeValue(encoder, queue, { key, value });
   const hasOwnAttempts = (options.attempts ?? options.backoff ?? options.timeoutMs) !== undefined;
   const isPlain = delayMs === 0 && priority === 0 && dedupeId === undefined && !hasOwnAttempts;
   if (isPlain && extra === undefined) return record;
@@ -40,10 +33,6 @@ export function encodeJob<V>(
     ...extra,
     ...(hasOwnAttempts && attemptHeaders(attemptSettingsOf(options))),
   };
-  if (!isPlain && encoder.isShared())
-    throw needsTidemark(
-      hasOwnAttempts ? 'attempts, backoff or timeoutMs for single jobs' : 'delays, priorities or dedupeIds',
-    );
   if (delayMs > 0) headers['tidemark-delay-ms'] = String(delayMs);
   if (priority > 0) headers[PRIORITY_HEADER] = String(priority);
   if (dedupeId !== undefined) {

@@ -2,7 +2,7 @@
 import { responseError, TidemarkError } from '../../errors.ts';
 import { nowMs, systemClock } from '../../platform/clock.ts';
 import { pause } from '../../platform/timers.ts';
-import type { PartitionInfo, ReadRecord, ReadResult } from '../../types.ts';
+import type { PartitionInfo, ReadRecord } from '../../types.ts';
 import { deletedTopic, lacksRight, leaderStopped, requireLeader } from '../common-errors.ts';
 import type { Link } from '../link.ts';
 import { decodeRecords } from '../record-decoding.ts';
@@ -105,7 +105,7 @@ export function visitJobs<R extends JobRun>(
 ): number {
   if (jobs.length === 0) return 0;
   const first = Math.min(...jobs.map(({ firstOffset }) => firstOffset));
-  const { records } = recordsFrom(info, first, bytes);
+  const records = recordsFrom(info, first, bytes);
   let missing = 0;
   let at = 0;
   for (const run of jobs) {
@@ -119,14 +119,10 @@ export function visitJobs<R extends JobRun>(
   return missing;
 }
 
-/** Reads the records from `offset` on. Those from `nextOffset` on cannot be read. */
-export function recordsFrom(
-  info: PartitionInfo,
-  offset: number,
-  bytes: Uint8Array | null,
-): Pick<ReadResult, 'records' | 'nextOffset'> {
+/** Reads the records from `offset` on, up to the first corrupt batch. */
+function recordsFrom(info: PartitionInfo, offset: number, bytes: Uint8Array | null): readonly ReadRecord[] {
   const bounds = { hwm: -1, logStart: -1, from: 0, to: bytes?.length ?? 0 };
   const answer = { error: 'NONE', ...bounds, aborted: [], bytes: bytes ?? NO_BYTES } as const;
   const decoded = decodeRecords(info, offset, answer);
-  return decoded === 'corrupt' ? { records: [], nextOffset: offset } : decoded;
+  return decoded === 'corrupt' ? [] : decoded.records;
 }

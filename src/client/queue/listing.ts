@@ -33,9 +33,6 @@ const FOUND_JOBS = 100;
 const LIVE_STATES = ['waiting', 'delayed', 'running', 'dead'] as const;
 const PATIENCE = { timeoutMs: REQUEST_TIMEOUT_DEFAULT_MS };
 
-/** Lists the jobs of a queue, and changes those that no worker holds. */
-export type JobStore = Pick<JobBrowser, 'stats' | 'peek' | 'find' | 'settleSome'>;
-
 /** Shows the jobs of a queue in any state, and changes those that nobody holds. */
 export class JobBrowser {
   readonly #session: Session;
@@ -245,7 +242,7 @@ function checkJobId(id: string): void {
     );
 }
 
-export function checkJobIds(ids: readonly string[] | 'all'): void {
+function checkJobIds(ids: readonly string[] | 'all'): void {
   if (ids === 'all' || (Array.isArray(ids) && ids.every((id) => typeof id === 'string'))) return;
   throw new TidemarkError(
     'INVALID_ARGUMENT',
@@ -272,7 +269,7 @@ function storedJob<V>(
 }
 
 /** Decodes a value, or returns its text if that fails. */
-export function decodedValue(value: Buffer | null, serializer: Serializer<unknown>): unknown {
+function decodedValue(value: Buffer | null, serializer: Serializer<unknown>): unknown {
   try {
     return serializer.decode(value);
   } catch {

@@ -4,7 +4,7 @@ import { show, TidemarkError } from '../../errors.ts';
 import { systemClock } from '../../platform/clock.ts';
 import { pause } from '../../platform/timers.ts';
 import type { RecordInput, RecordPlace } from '../../types.ts';
-import { JobOutcome, JobState } from '../../wire/queues.ts';
+import { JobOutcome, JobState, receiveJobs } from '../../wire/queues.ts';
 import type { Admin } from '../admin.ts';
 import { type CloseOptions, checkClose } from '../argument-checks.ts';
 import { requireTopicName } from '../common-errors.ts';
@@ -12,11 +12,10 @@ import { Producer } from '../producer.ts';
 import type { Session } from '../session.ts';
 import type { JobWriter } from '../transactions/transaction.ts';
 import { DeadLetters } from './dead-letters.ts';
-import { BrokerJobHolder, type HolderSide, type JobHolder } from './holder.ts';
 import type { Job } from './job.ts';
-import { encodeJob, idOf, type JobEncoder, placeJob, refuseJob } from './job-record.ts';
+import { encodeJob, idOf, placeJob, refuseJob } from './job-record.ts';
 import { noQueue } from './leaders.ts';
-import { JobBrowser, type JobStore } from './listing.ts';
+import { JobBrowser } from './listing.ts';
 import { ModuleHandler } from './module-handler.ts';
 import {
   checkJobInput,
@@ -33,8 +32,6 @@ import {
 import { Receiver } from './receiver.ts';
 import { REPLY_HEADER, Replies } from './replies.ts';
 import { Schedules } from './schedules.ts';
-import { needsTidemark } from './shares/letter-topic.ts';
-import { SharedQueue } from './shares/shared-queue.ts';
 import type {
   JobInput,
   JobStatus,
@@ -70,9 +67,7 @@ export class Queue<V = unknown> {
   readonly #admin: Admin;
   readonly #settings: QueueSettings<V>;
   readonly #producer: Producer;
-  readonly #encoder: JobEncoder<V>;
   readonly #listing: JobBrowser;
-  #sharedQueue: SharedQueue | undefined;
   readonly #schedules: Schedules;
   readonly #replies: Replies;
   readonly #workers = new Set<Pick<QueueWorker<V>, 'close' | 'running'>>();
@@ -81,10 +76,7 @@ export class Queue<V = unknown> {
   readonly #receiver: Receiver<V>;
   #onClosing: ((options: CloseOptions) => void) | undefined;
   #opening: Promise<void> | undefined;
-  /**
-   * Whether the topic counts as a queue although its properties do not say so: on Apache Kafka, or if this
-   * client may not see them.
-   */
+  /** Whether the topic counts as a queue although this client may not see its properties. */
   #isChecked = false;
   /** While it closes, handlers may still send. */
   #state: 'open' | 'closing' | 'closed' = 'open';
@@ -101,6 +93,11 @@ export class Queue<V = unknown> {
   ) {
     requireTopicName(name, 'queue');
     checkNewTopicName(name, 'queue');
+    if (!session.serves(receiveJobs))
+      throw new TidemarkError(
+        'UNSUPPORTED',
+        `Cannot open the queue '${name}': queues need Tidemark brokers, and this server is not one. Use a producer and a consumer group instead.`,
+      );
     this.name = name;
     this.#session = session;
     this.#admin = admin;
@@ -110,12 +107,7 @@ export class Queue<V = unknown> {
     const ready = (): Promise<void> => this.ready();
     const listing = new JobBrowser(session, name, ready);
     this.#listing = listing;
-    // Throws if the brokers cannot do what the settings ask for.
-    const isShared = (): boolean => this.#shared !== undefined;
-    isShared();
-    const newHolder = (side: HolderSide): JobHolder => this.#newHolder(side);
-    this.#receiver = new Receiver({ session, queue: name, settings: this.#settings, newHolder, ready });
-    this.#encoder = { queue: name, value: this.#settings.value, isShared };
+    this.#receiver = new Receiver({ session, queue: name, settings: this.#settings, ready });
     this.#schedules = new Schedules({
       session,
       queue: name,
@@ -124,28 +116,7 @@ export class Queue<V = unknown> {
       encode: (value, options) => this.#encode(value as V, options),
     });
     this.#replies = new Replies({ session, admin, producer: this.#producer, queue: name });
-    this.deadLetters = new DeadLetters(() => this.#jobs, this.#settings.value);
-  }
-
-  /** Set if the brokers know nothing of queues: those of Apache Kafka. */
-  get #shared(): SharedQueue | undefined {
-    const { shares: links } = this.#session;
-    if (links === undefined || this.#sharedQueue !== undefined) return this.#sharedQueue;
-    if (this.#settings.isOrdered) throw needsTidemark("order of keys: leave out orderBy 'key'");
-    this.#sharedQueue = new SharedQueue({
-      session: this.#session,
-      links,
-      admin: this.#admin,
-      producer: this.#producer,
-      name: this.name,
-      settings: this.#settings,
-      ready: () => this.ready(),
-    });
-    return this.#sharedQueue;
-  }
-
-  get #jobs(): JobStore {
-    return this.#shared?.letters ?? this.#listing;
+    this.deadLetters = new DeadLetters(listing, this.#settings.value);
   }
 
   /** Creates the queue if it does not exist. Every other call does that too. */
@@ -247,7 +218,6 @@ export class Queue<V = unknown> {
   ): QueueWorker<V, Awaited<R>> {
     const settings = checkProcessOptions(handler, options);
     this.#requireOpen();
-    if (settings.rateLimit !== undefined) this.#requireTidemark('rate limits');
     const warn = (error: TidemarkError): void => worker.warn(error);
     const module =
       handler instanceof URL ? new ModuleHandler(handler, settings.concurrency, warn) : undefined;
@@ -257,7 +227,6 @@ export class Queue<V = unknown> {
       queue: this.name,
       settings: this.#settings,
       replies: this.#replies,
-      newHolder: (side: HolderSide) => this.#newHolder(side),
       isReady: () => this.#isReady,
       ready: async () => {
         loaded ??= module?.load();
@@ -296,21 +265,19 @@ export class Queue<V = unknown> {
   async schedule(name: string, rule: ScheduleRule, value: V, options: ScheduleOptions = {}): Promise<void> {
     checkScheduleOptions(options);
     this.#requireOpen();
-    this.#requireTidemark('schedules');
     await this.#schedules.set(name, rule, value, options);
   }
 
   /** Ends a schedule, and deletes its next job. Resolves to whether there was one. */
   async unschedule(name: string): Promise<boolean> {
     this.#requireOpen();
-    this.#requireTidemark('schedules');
     return this.#schedules.remove(name);
   }
 
   /** How many jobs there are in each state, and how work goes on. */
   async stats(): Promise<QueueStats> {
     this.#requireOpen();
-    const stats = await this.#jobs.stats();
+    const stats = await this.#listing.stats();
     const processes = this.#session.metadata.processes?.();
     return processes === undefined ? stats : { ...stats, processes };
   }
@@ -335,7 +302,8 @@ export class Queue<V = unknown> {
     this.#session.hold();
     try {
       for (;;) {
-        if (await this.#isIdle()) return;
+        const { waiting, running } = await this.stats();
+        if (waiting + running === 0) return;
         await pause(systemClock, IDLE_LOOK_MS);
       }
     } finally {
@@ -343,23 +311,17 @@ export class Queue<V = unknown> {
     }
   }
 
-  async #isIdle(): Promise<boolean> {
-    if (this.#shared !== undefined) return this.#shared.isIdle();
-    const { waiting, running } = await this.stats();
-    return waiting + running === 0;
-  }
-
   /** Looks a job up by its id: where it is, and what has happened to it so far. */
   async find(id: string): Promise<JobStatus<V>> {
     this.#requireOpen();
-    return this.#jobs.find(id, this.#settings.value);
+    return this.#listing.find(id, this.#settings.value);
   }
 
   /** Shows jobs without taking them. */
   async peek(options: PeekOptions = {}): Promise<StoredJob<V>[]> {
     const { state, max } = checkPeekOptions(options);
     this.#requireOpen();
-    return this.#jobs.peek(state, max, this.#settings.value);
+    return this.#listing.peek(state, max, this.#settings.value);
   }
 
   /**
@@ -368,8 +330,7 @@ export class Queue<V = unknown> {
    */
   async promote(ids?: readonly string[]): Promise<number> {
     this.#requireOpen();
-    this.#requireTidemark('delayed jobs');
-    return this.#jobs.settleSome([JobState.DELAYED], JobOutcome.RELEASE, ids ?? 'all');
+    return this.#listing.settleSome([JobState.DELAYED], JobOutcome.RELEASE, ids ?? 'all');
   }
 
   /**
@@ -379,20 +340,19 @@ export class Queue<V = unknown> {
   async reschedule(id: string, options: RescheduleOptions): Promise<boolean> {
     checkReschedule(options);
     this.#requireOpen();
-    this.#requireTidemark('delayed jobs');
     return this.#listing.reschedule(id, options);
   }
 
   /** Deletes all jobs that no worker holds, dead letters too. Resolves to their number. */
   async purge(): Promise<number> {
     this.#requireOpen();
-    return this.#jobs.settleSome(UNHELD, JobOutcome.REMOVE, 'all');
+    return this.#listing.settleSome(UNHELD, JobOutcome.REMOVE, 'all');
   }
 
   /** Deletes these jobs, unless a worker holds them. Resolves to the number of those that were there. */
   async remove(ids: readonly string[]): Promise<number> {
     this.#requireOpen();
-    return this.#jobs.settleSome(UNHELD, JobOutcome.REMOVE, ids);
+    return this.#listing.settleSome(UNHELD, JobOutcome.REMOVE, ids);
   }
 
   /** Closes the workers, waits for what was sent, and refuses further calls. */
@@ -429,13 +389,11 @@ export class Queue<V = unknown> {
     this.#state = 'closed';
     await this.#producer.close();
     await this.#receiver.close();
-    this.#sharedQueue?.close();
     for (const act of this.#onClosed) await act();
   }
 
   async #setPaused(isPaused: boolean): Promise<void> {
     this.#requireOpen();
-    this.#requireTidemark('pause');
     await this.ready();
     await this.#admin.alterTopicConfig(this.name, { set: { 'queue.paused': isPaused } });
   }
@@ -451,11 +409,6 @@ export class Queue<V = unknown> {
   #requireOpen(): void {
     if (this.#state !== 'open') throw this.#closedError();
     this.#session.requireOpen();
-  }
-
-  /** Throws if the brokers are not those of Tidemark, because only these can do this. */
-  #requireTidemark(what: string): void {
-    if (this.#shared !== undefined) throw needsTidemark(what);
   }
 
   #closedError(): TidemarkError {
@@ -476,11 +429,6 @@ export class Queue<V = unknown> {
   async #findOrCreate(): Promise<void> {
     const { metadata } = this.#session;
     if (this.#state === 'closed') throw this.#closedError();
-    if (this.#shared !== undefined) {
-      await this.#shared.open();
-      this.#isChecked = true;
-      return;
-    }
     // This asks the cluster again, because an ordinary topic may have become that of a queue.
     let topic = await metadata.find(this.name);
     if (topic === undefined) {
@@ -528,15 +476,10 @@ export class Queue<V = unknown> {
   }
 
   #encode(value: V, options?: SendOptions, extra?: Readonly<Record<string, string>>): RecordInput {
-    return encodeJob(this.#encoder, value, options, extra);
+    return encodeJob(this.name, this.#settings.value, value, options, extra);
   }
 
   #placed(record: RecordInput, options: SendOptions | undefined): RecordInput {
     return placeJob(record, options, this.#session.metadata.known(this.name)?.partitions.length ?? 0);
-  }
-
-  #newHolder(side: HolderSide): JobHolder {
-    const host = { session: this.#session, topic: this.name, settings: this.#settings, ...side };
-    return this.#shared?.holder(host) ?? new BrokerJobHolder(host);
   }
 }

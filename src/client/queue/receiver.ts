@@ -3,7 +3,7 @@ import { nowMs, systemClock } from '../../platform/clock.ts';
 import { pause } from '../../platform/timers.ts';
 import type { Session } from '../session.ts';
 import type { HeldJob } from './held-job.ts';
-import type { HolderSide, JobHolder } from './holder.ts';
+import { JobHolder } from './holder.ts';
 import { type Job, openJob } from './job.ts';
 import { partitionsByLeader } from './leaders.ts';
 import type { QueueSettings } from './queue-options.ts';
@@ -16,7 +16,6 @@ export interface ReceiverHost<V> {
   readonly session: Session;
   readonly queue: string;
   readonly settings: QueueSettings<V>;
-  newHolder(side: HolderSide): JobHolder;
   /** Resolves when the queue exists. */
   ready(): Promise<void>;
 }
@@ -83,9 +82,9 @@ export class Receiver<V> {
    * Asks once for jobs. A single leader waits for a job. Several leaders are asked in turn, and soon again.
    */
   async #poll(max: number, waitMs: number): Promise<Job<V>[]> {
-    const { session, queue, settings, newHolder } = this.#host;
+    const { session, queue, settings } = this.#host;
     const warn = (error: TidemarkError): void => process.emitWarning(error.message, { code: error.code });
-    this.#holder ??= newHolder({ lost: () => undefined, warn });
+    this.#holder ??= new JobHolder({ session, topic: queue, settings, lost: () => undefined, warn });
     const holder = this.#holder;
     const leaders = [...partitionsByLeader(session, queue)];
     const isAlone = leaders.length === 1;

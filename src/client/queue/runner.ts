@@ -4,15 +4,11 @@ import { Alarm } from '../../platform/timers.ts';
 /** How long handlers that return at once may keep the event loop, which also takes the answers of brokers. */
 const TURN_MS = 5;
 
+/** How much work is prefetched: more than a round trip to a broker takes, and less than anybody notices. */
 const AHEAD_MS = 50;
 
 export interface RunnerOptions {
   readonly concurrency: number;
-  /**
-   * How much work the runner takes ahead, so that it need not wait for more. The default suits a broker in
-   * this process.
-   */
-  readonly aheadMs?: number;
 }
 
 /** What the runner asks of its worker. */
@@ -40,7 +36,7 @@ export class Runner<T> {
   readonly #options: RunnerOptions;
   readonly #host: RunnerHost<T>;
   readonly #clock: Clock;
-  readonly #pace: Pace;
+  readonly #pace = new Pace();
   readonly #alarm: Alarm;
   #state: 'running' | 'paused' | 'closed' = 'running';
   /** Tasks that wait, from #next on. */
@@ -56,7 +52,6 @@ export class Runner<T> {
     this.#options = options;
     this.#host = host;
     this.#clock = clock;
-    this.#pace = new Pace(options.aheadMs ?? AHEAD_MS);
     this.#alarm = new Alarm(clock, () => this.#expire());
   }
 
@@ -230,10 +225,6 @@ const MEMORY_MS = 100;
  * for a broker, and slow ones keep no job from other workers.
  */
 class Pace {
-  /**
-   * How much work is taken ahead: more than a round trip to a broker takes, and less than anybody notices.
-   */
-  readonly #aheadMs: number;
   /** Tasks since the last measurement was forgotten. */
   #ended = 0;
   #endedInAll = 0;
@@ -241,10 +232,6 @@ class Pace {
   #busyMs = 0;
   #busySinceMs = -1;
   #ahead = 0;
-
-  constructor(aheadMs: number) {
-    this.#aheadMs = aheadMs;
-  }
 
   /** How many jobs to take ahead, according to the last measurement. */
   get ahead(): number {
@@ -275,7 +262,7 @@ class Pace {
   measure(nowMs: number, concurrency: number): number {
     const busyMs = this.#busyMs + (this.#busySinceMs === -1 ? 0 : nowMs - this.#busySinceMs);
     if (this.#ended === 0 || busyMs <= 0) return this.#ahead;
-    const inTime = Math.min(AHEAD_MAX, Math.floor((this.#ended / busyMs) * this.#aheadMs));
+    const inTime = Math.min(AHEAD_MAX, Math.floor((this.#ended / busyMs) * AHEAD_MS));
     if (inTime <= this.#ahead) {
       this.#ahead = inTime;
     } else if (this.#endedInAll - this.#grownAt >= this.#ahead) {

@@ -7,7 +7,7 @@ import { JobOutcome, settleJobs } from '../../wire/queues.ts';
 import type { Message } from '../../wire/schema/types.ts';
 import { requireLeader } from '../common-errors.ts';
 import type { Session } from '../session.ts';
-import type { HeldJob, Settlement, SettlementSink } from './held-job.ts';
+import type { HeldJob, Settlement } from './held-job.ts';
 
 export interface SettlementsHost {
   readonly session: Session;
@@ -21,13 +21,11 @@ export interface SettlementsHost {
   /** The leader does not count the job as held any more. */
   over(job: HeldJob): void;
   warn(error: TidemarkError): void;
-  /** Sends outcomes to a leader. Default: in the way of Tidemark's brokers. */
-  settle?(leader: number, partitions: readonly RunsOfPartition[]): Promise<readonly SettledPartition[]>;
 }
 
-export type SettledPartition = Message<typeof settleJobs.response.fields>['partitions'][number];
+type SettledPartition = Message<typeof settleJobs.response.fields>['partitions'][number];
 
-export interface RunsOfPartition {
+interface RunsOfPartition {
   readonly partition: number;
   readonly jobs: readonly Run[];
 }
@@ -56,7 +54,7 @@ const LINGERING_MAX = 1_000;
  * Tells leaders what becomes of jobs. What is decided while a request to a leader is under way goes with the
  * next one. While a partition has no leader, it waits.
  */
-export class Settlements implements SettlementSink {
+export class Settlements {
   readonly #host: SettlementsHost;
   /** Maps each partition to its outcomes, in the order in which they were decided. */
   readonly #waiting = new Map<number, Settlement[]>();
@@ -155,7 +153,7 @@ export class Settlements implements SettlementSink {
     try {
       requireLeader(infos[partitions[0]]);
       const runs = Array.from(sent, ([partition, jobs]) => ({ partition, jobs }));
-      const answers = await (this.#host.settle?.(leader, runs) ?? this.#ask(leader, runs));
+      const answers = await this.#ask(leader, runs);
       this.#asked.delete(leader);
       for (const answer of answers) this.#answered(sent.get(answer.partition) ?? [], answer);
     } catch (error) {

@@ -14,7 +14,7 @@ import { JobOutcome } from '../../wire/queues.ts';
 import { type CloseOptions, checkClose } from '../argument-checks.ts';
 import type { Session, SessionListener } from '../session.ts';
 import type { HeldJob } from './held-job.ts';
-import type { HolderSide, JobHolder } from './holder.ts';
+import { JobHolder } from './holder.ts';
 import { type Job, openJob } from './job.ts';
 import { partitionsByLeader } from './leaders.ts';
 import type { ProcessSettings, QueueSettings } from './queue-options.ts';
@@ -38,7 +38,6 @@ export interface WorkerHost<V> {
   readonly queue: string;
   readonly settings: QueueSettings<V>;
   readonly replies: Pick<Replies, 'answer'>;
-  newHolder(side: HolderSide): JobHolder;
   /** Whether the topic is that of a queue. */
   isReady(): boolean;
   /** Resolves when the queue exists, and the handler can be called. */
@@ -75,7 +74,10 @@ export class QueueWorker<V = unknown, R = unknown> extends EventEmitter<WorkerEv
     this.#host = host;
     this.#handler = handler;
     const { session } = host;
-    this.#holder = host.newHolder({
+    this.#holder = new JobHolder({
+      session,
+      topic: host.queue,
+      settings: host.settings,
       rateLimit: options.rateLimit,
       lost: (held) => this.#lost(held),
       warn: (error) => this.warn(error),
@@ -89,8 +91,7 @@ export class QueueWorker<V = unknown, R = unknown> extends EventEmitter<WorkerEv
       expired: (held: HeldJob) => this.#expired(held),
       hungry: () => this.#ask(),
     };
-    const { aheadMs } = this.#holder;
-    this.#runner = new Runner({ concurrency: options.concurrency, aheadMs }, runnerHost, systemClock);
+    this.#runner = new Runner({ concurrency: options.concurrency }, runnerHost, systemClock);
     this.#listener = {
       tick: () => undefined,
       topicsChanged: () => this.#topicsChanged(),

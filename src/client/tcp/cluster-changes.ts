@@ -50,7 +50,7 @@ export class ClusterChanges {
     for (;;) {
       try {
         const { controller } = this.#session;
-        (await controller.reserve()).release();
+        await controller.connect();
         return controller;
       } catch (error) {
         const isDown = error instanceof TidemarkError && error.code === 'BROKER_FAILED';

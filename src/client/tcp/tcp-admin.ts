@@ -156,7 +156,7 @@ export class TcpAdmin {
     requireLeader(info);
     try {
       const link = this.#session.requireLink(info.leader) as TcpLink;
-      (await link.reserve()).release();
+      await link.connect();
       return link;
     } catch (cause) {
       throw new TidemarkError('LEADER_NOT_AVAILABLE', leaderStopped(info).message, { cause });

@@ -9,7 +9,7 @@ import { isolationLevelOf, TIMESTAMP } from '../../wire/numbers.ts';
 import { listOffsets } from '../../wire/records.ts';
 import type { Api } from '../../wire/schema/message.ts';
 import type { Fields, Message, Partially } from '../../wire/schema/types.ts';
-import type { Link, OutboundBatch, Patience, RequestOptions, ReservedLink } from '../link.ts';
+import type { Link, OutboundBatch, Patience, RequestOptions } from '../link.ts';
 import type { Address } from './address.ts';
 import { Connections } from './connections.ts';
 import { FetchRequests } from './fetch-requests.ts';
@@ -95,12 +95,9 @@ export class TcpLink implements Link {
     return this.#connections.request(api, request, options);
   }
 
-  async reserve(): Promise<ReservedLink> {
-    const connection = await this.#connections.take();
-    return {
-      request: (api, request, options) => connection.request(api, request, options),
-      release: () => this.#connections.giveBack(connection),
-    };
+  /** Rejects if no connection to the broker can be opened. */
+  async connect(): Promise<void> {
+    this.#connections.giveBack(await this.#connections.take());
   }
 
   expire(now: number): void {

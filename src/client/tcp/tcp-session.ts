@@ -3,21 +3,19 @@ import { nowMs, systemClock } from '../../platform/clock.ts';
 import { randomFraction } from '../../platform/random.ts';
 import { pause } from '../../platform/timers.ts';
 import { findCoordinator } from '../../wire/groups.ts';
-import { receiveJobs } from '../../wire/queues.ts';
 import type { Api } from '../../wire/schema/message.ts';
 import type { Fields, Message, Partially } from '../../wire/schema/types.ts';
-import { shareFetch } from '../../wire/shares.ts';
 import { lacksRight } from '../common-errors.ts';
-import type { RequestLink, RequestOptions, ReservedLink } from '../link.ts';
+import type { RequestLink, RequestOptions } from '../link.ts';
 import { backoffMs } from '../retries.ts';
-import { type CoordinatedKind, Session, type ShareLinks } from '../session.ts';
+import { type CoordinatedKind, Session } from '../session.ts';
 import { type Address, addressOf } from './address.ts';
 import { Connections } from './connections.ts';
 import type { LinkHost } from './hosts.ts';
 import type { Security } from './security.ts';
 import { TcpLink } from './tcp-link.ts';
 import { type Metadata, TcpMetadata } from './tcp-metadata.ts';
-import { type ServedVersions, versionFor } from './versions.ts';
+import type { ServedVersions } from './versions.ts';
 
 /** Apache Kafka remembers this many batches of a producer. */
 const BATCHES_IN_FLIGHT_MAX = 5;
@@ -110,23 +108,12 @@ export class TcpSession extends Session {
     return link;
   }
 
-  /** Whether the brokers know such requests. Some exist only in Tidemark. */
-  serves({ key }: Pick<Api, 'key'>): boolean {
+  override serves({ key }: Pick<Api, 'key'>): boolean {
     return this.#served.has(key);
   }
 
   override get firstBatchesInFlightMax(): number {
     return 1;
-  }
-
-  override get shares(): ShareLinks | undefined {
-    if (this.serves(receiveJobs)) return undefined;
-    return {
-      requireShares: () => {
-        versionFor(shareFetch, undefined, this.#served.get(shareFetch.key), this.controller.address);
-      },
-      reserve: async (broker): Promise<ReservedLink> => (this.requireLink(broker) as TcpLink).reserve(),
-    };
   }
 
   rackOf(broker: number): string | null {

@@ -2,7 +2,6 @@ import { TidemarkError } from '../../errors.ts';
 import { consumerGroupHeartbeat, findCoordinator, offsetFetch } from '../../wire/groups.ts';
 import { fetch, produce } from '../../wire/records.ts';
 import type { Api } from '../../wire/schema/message.ts';
-import { shareAcknowledge, shareFetch, shareGroupHeartbeat } from '../../wire/shares.ts';
 import { metadata } from '../../wire/topics.ts';
 import type { Address } from './address.ts';
 
@@ -36,10 +35,6 @@ const USABLE: ReadonlyMap<Api, Usable> = new Map<Api, Usable>([
   [offsetFetch, { minVersion: 8 }],
   [findCoordinator, { minVersion: 4 }],
   [consumerGroupHeartbeat, { since: '4.0' }],
-  [shareGroupHeartbeat, { since: '4.2' }],
-  // Earlier versions renew no locks, and give members more records than they ask for.
-  [shareFetch, { minVersion: 2, since: '4.2' }],
-  [shareAcknowledge, { minVersion: 2, since: '4.2' }],
 ]);
 
 /** The newest version that the broker, this client and the caller know. Throws if there is none. */

@@ -3,7 +3,6 @@ import { createServer, type Socket } from 'node:net';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { connect } from '../../../src/index.ts';
-import { shareFetch } from '../../../src/wire/shares.ts';
 import { metadata } from '../../../src/wire/topics.ts';
 import { assertRefused } from '../refusals.ts';
 import { PlayedBroker } from './played-broker.ts';
@@ -76,15 +75,13 @@ test('a broker that is too old is refused with the version that is needed', asyn
   await broker.close();
 });
 
-test('a queue names the version of Apache Kafka that it needs', async () => {
-  for (const newest of [undefined, 1]) {
-    const broker = await PlayedBroker.start();
-    if (newest !== undefined) broker.serve(shareFetch, () => ({}), newest);
-    const client = await connect({ brokers: [`127.0.0.1:${broker.port}`] });
-    await assertRefused(client.queue('emails').send('ada'), 'UNSUPPORTED', /4\.2/);
-    await client.close();
-    await broker.close();
-  }
+test('a queue cannot be opened on a server that is not Tidemark', async () => {
+  const broker = await PlayedBroker.start();
+  const client = await connect({ brokers: [`127.0.0.1:${broker.port}`] });
+  const open = async (): Promise<unknown> => client.queue('emails');
+  await assertRefused(open(), 'UNSUPPORTED', /Tidemark/);
+  await client.close();
+  await broker.close();
 });
 
 test('wrong addresses and options are refused', async () => {

@@ -5,9 +5,9 @@ import { sleep, until } from '../../threads/fixtures.ts';
 import { attempt, type Checks } from '../trial.ts';
 
 const QUICK = { backoff: { baseMs: 1, maxMs: 5 } };
-/** Apache Kafka takes no shorter one, unless it is told to. */
-const LEASES_MS = [3_000, 15_000];
+const LEASE_MS = 3_000;
 
+/** These checks do not run against Apache Kafka, which has no queues. */
 export const queues: Checks = {
   async 'each job is processed once, some at a time'({ client, name }) {
     const queue = client.queue<number>(name());
@@ -94,34 +94,29 @@ export const queues: Checks = {
   },
 
   async 'a worker keeps a job for as long as it takes'({ client, name }) {
-    for (const leaseMs of LEASES_MS) {
-      const queue = client.queue<string>(name(), { leaseMs });
-      let begun = 0;
-      let refusal: TidemarkError | undefined;
-      const workers = [1, 2].map(() =>
-        queue.process(async () => {
-          begun++;
-          await sleep(1.7 * leaseMs);
-        }),
-      );
-      let isDone = false;
-      for (const worker of workers) {
-        worker.on('completed', () => {
-          isDone = true;
-        });
-        worker.on('warning', (warning) => {
-          refusal = warning;
-        });
-      }
-      await queue.send('long');
-      const endMs = performance.now() + 10_000 + 3 * leaseMs;
-      while (!isDone && refusal === undefined && performance.now() < endMs) await sleep(20);
-      await queue.close();
-      if (refusal?.code === 'INVALID_CONFIG') continue;
-      assert.equal([isDone, begun, refusal], [true, 1, undefined]);
-      return;
+    const queue = client.queue<string>(name(), { leaseMs: LEASE_MS });
+    let begun = 0;
+    let refusal: TidemarkError | undefined;
+    const workers = [1, 2].map(() =>
+      queue.process(async () => {
+        begun++;
+        await sleep(1.7 * LEASE_MS);
+      }),
+    );
+    let isDone = false;
+    for (const worker of workers) {
+      worker.on('completed', () => {
+        isDone = true;
+      });
+      worker.on('warning', (warning) => {
+        refusal = warning;
+      });
     }
-    assert.unreachable('no lease is accepted');
+    await queue.send('long');
+    const endMs = performance.now() + 10_000 + 3 * LEASE_MS;
+    while (!isDone && refusal === undefined && performance.now() < endMs) await sleep(20);
+    await queue.close();
+    assert.equal([isDone, begun, refusal], [true, 1, undefined]);
   },
 
   async 'received jobs are acknowledged, tried again, rejected or extended'({ client, name }) {
