@@ -1,4 +1,4 @@
-// The tasks of bench:footprint that need a process of their own: node footprint-child.js TASK DIRECTORY
+// The tasks of the footprint benchmark that need a process of their own: node footprint-child.js TASK DIRECTORY
 import { Cluster } from '../src/index.ts';
 
 const GIB = 2 ** 30;

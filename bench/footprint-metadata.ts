@@ -1,4 +1,4 @@
-// The metadata tasks of bench:footprint, each in a process of its own: node footprint-metadata.js TASK
+// The metadata tasks of the footprint benchmark, each in a process of its own: node footprint-metadata.js TASK
 // DIRECTORY
 import { setImmediate as turn } from 'node:timers/promises';
 import { topicDefaults } from '../src/config.ts';

@@ -9,7 +9,7 @@ import { Cluster } from '../src/index.ts';
 import { refuseArguments } from './options.ts';
 import { median } from './statistics.ts';
 
-refuseArguments(`npm run bench:footprint
+refuseArguments(`npm run bench -- footprint
 
 Measures what a cluster costs apart from its load: the time to the first committed record, the processor time
 while idle, the time and memory for a thousand partitions, the time of a restart, and the cost of metadata

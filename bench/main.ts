@@ -4,6 +4,7 @@ import { comparisonOf, costOf, isTooSlow } from './compare.ts';
 import {
   type AskedBench,
   type BenchOptions,
+  benchmarkModule,
   benchOptions,
   chosenScenarios,
   questionOf,
@@ -151,7 +152,14 @@ function showProfiles(directory: string): void {
 }
 
 async function main(): Promise<void> {
-  const options = benchOptions(process.argv.slice(2));
+  const args = process.argv.slice(2);
+  if (args.length > 0 && !args[0].startsWith('-')) {
+    // The named benchmark must see only its own arguments.
+    process.argv.splice(2, 1);
+    await import(benchmarkModule(args[0]));
+    return;
+  }
+  const options = benchOptions(args);
   if (options === undefined) return;
   const { all, only, peers, list, html, save, compare, guard, profile } = options;
   if (list) {

@@ -32,6 +32,33 @@ export interface AskedBench extends Question {
 
 export class UsageError extends Error {}
 
+/** The benchmarks that `npm run bench -- NAME` runs. Each module is a program that parses its own arguments. */
+const BENCHMARKS = new Map([
+  [
+    'footprint',
+    { module: './footprint.js', measures: 'start-up time, restarts, and the cost of an idle cluster' },
+  ],
+  ['growth', { module: './growth/main.js', measures: 'the cost of more brokers, partitions and clients' }],
+  ['kit', { module: './kit/main.js', measures: 'checksums, codecs, batches, compaction and shared memory' }],
+  ['processes', { module: './processes.js', measures: 'processes that share a directory, and takeovers' }],
+  ['rebalance', { module: './rebalance.js', measures: 'rebalances of a group of 100 consumers' }],
+  ['replication', { module: './replication.js', measures: 'replica catch-up, and clusters of 21 brokers' }],
+]);
+
+const BENCHMARKS_HELP = [
+  'Other benchmarks (npm run bench -- NAME, each with its own --help):',
+  ...Array.from(BENCHMARKS, ([name, { measures }]) => `  ${name.padEnd(13)}${measures}`),
+].join('\n');
+
+/** Returns the module of a named benchmark, relative to this folder. */
+export function benchmarkModule(name: string): string {
+  const benchmark = BENCHMARKS.get(name);
+  if (benchmark !== undefined) return benchmark.module;
+  throw new UsageError(
+    `Unknown benchmark '${name}'.${didYouMean(name, BENCHMARKS.keys())} Select scenarios with --only.\n\n${BENCHMARKS_HELP}`,
+  );
+}
+
 /** The largest cluster that the benchmark starts. */
 const BROKERS_MAX = 20;
 
@@ -75,6 +102,7 @@ export function questionOf(options: BenchOptions): AskedBench | undefined {
 
 function commandLine(): Command {
   return new Command('npm run bench --')
+    .usage('[options] | NAME')
     .description(
       'Measures how fast Tidemark writes with one broker and with three, how far replicas lag, and how soon a new leader is there when one crashes. It takes at most two minutes.',
     )
@@ -118,6 +146,7 @@ function commandLine(): Command {
     .optionsGroup('Options:')
     .option('--guard', 'exit with 3 if three brokers need much more processor time than they should')
     .helpOption('--help', 'show this text')
+    .addHelpText('after', `\n${BENCHMARKS_HELP}`)
     .exitOverride();
 }
 

@@ -1,4 +1,4 @@
-// `npm run bench:processes`: what it costs that processes share a directory. This file is also the host's program.
+// `npm run bench -- processes`: what it costs that processes share a directory. This file is also the host's program.
 import { type ChildProcess, fork } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtempSync, rmSync } from 'node:fs';
@@ -137,7 +137,7 @@ async function inDirectory<T>(use: (dataDir: string) => Promise<T>): Promise<T> 
 }
 
 async function main(): Promise<void> {
-  refuseArguments(`npm run bench:processes
+  refuseArguments(`npm run bench -- processes
 
 Compares a connected process with the host of a directory, and measures how long a takeover takes after SIGKILL.
 It takes no arguments, about three minutes, and 1 GiB in the temporary directory.`);

@@ -5,7 +5,7 @@ import { WireClient } from '../test/threads/wire-client.ts';
 import { refuseArguments } from './options.ts';
 import { median } from './statistics.ts';
 
-refuseArguments(`npm run bench:rebalance
+refuseArguments(`npm run bench -- rebalance
 
 Measures how long 100 consumers take to share out 1,000 partitions again when one of them leaves or joins: with
 Tidemark's consumers, which use the classic protocol, and with members that send the heartbeats of the newer one.

@@ -8,7 +8,7 @@ import { median, percentilesOf } from './statistics.ts';
 import { Toucher } from './toucher.ts';
 import { replicasEqual } from './verify.ts';
 
-refuseArguments(`npm run bench:replication
+refuseArguments(`npm run bench -- replication
 
 Measures how fast a replica catches up that has missed a gigabyte, and what very many replicas cost. It takes
 no arguments.`);

@@ -1,4 +1,4 @@
-// npm run bench:growth: what one machine holds, and what each broker, partition, consumer and client costs.
+// npm run bench -- growth: what one machine holds, and what each broker, partition, consumer and client costs.
 import { fork } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { Command, CommanderError } from 'commander';
@@ -13,7 +13,7 @@ const FOLDER = 'bench/growth';
 const PAGE = `${FOLDER}/README.md`;
 
 function options(): { readonly only?: string; readonly document?: boolean } | undefined {
-  const command = new Command('npm run bench:growth --')
+  const command = new Command('npm run bench -- growth')
     .description(
       'Measures clusters of growing size: how long they take to start, and how much memory, processor time and speed each size costs. It takes about ten minutes.',
     )

@@ -1,4 +1,4 @@
-// Runs the micro-benchmarks of this folder one by one: `npm run bench:kit [-- NAME...]`. Each is a module
+// Runs the micro-benchmarks of this folder one by one: `npm run bench -- kit [NAME...]`. Each is a module
 // that exports run().
 import { readdirSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
@@ -26,7 +26,7 @@ async function main(wanted: readonly string[]): Promise<void> {
   const names = benchmarkNames();
   if (wanted.includes('--help')) {
     console.log(
-      `npm run bench:kit -- [NAME...]\n\nRuns these micro-benchmarks, or all: ${names.join(', ')}.`,
+      `npm run bench -- kit [NAME...]\n\nRuns these micro-benchmarks, or all: ${names.join(', ')}.`,
     );
     return;
   }

@@ -1,6 +1,16 @@
+import { spawnSync } from 'node:child_process';
+import { existsSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { fileURLToPath } from 'node:url';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { type BenchOptions, chosenScenarios, questionOf, UsageError } from '../../bench/options.ts';
+import {
+  type BenchOptions,
+  benchmarkModule,
+  chosenScenarios,
+  questionOf,
+  UsageError,
+} from '../../bench/options.ts';
 import { scenarioNameOf } from '../../bench/question.ts';
 import { groupsOf, SCENARIOS, scenarioNamed } from '../../bench/scenarios.ts';
 
@@ -21,6 +31,26 @@ test('options add scenarios to a run', () => {
 test('--only takes names and groups of them', () => {
   assert.equal(chosen({ only: 'callers.128' }), ['callers.128']);
   assert.equal(chosen({ only: 'lag.half, fsync' }), ['lag.half', 'fsync.one', 'fsync.1024']);
+});
+
+test('the benchmarks that --help lists exist, and get the arguments after their names', () => {
+  const main = fileURLToPath(new URL('../../bench/main.js', import.meta.url));
+  const help = (...args: string[]): string =>
+    spawnSync(process.execPath, [main, ...args, '--help'], { encoding: 'utf8', timeout: 30_000 }).stdout;
+  const names =
+    help()
+      .split('Other benchmarks')[1]
+      .match(/(?<=^ {2})\w+/gm) ?? [];
+  assert.is(names.length, 6);
+  for (const name of names) assert.ok(existsSync(join(dirname(main), benchmarkModule(name))), name);
+  assert.match(help('rebalance'), /^npm run bench -- rebalance/);
+});
+
+test('an unknown benchmark is a usage error that suggests the nearest name', () => {
+  assert.throws(
+    () => benchmarkModule('grwoth'),
+    (error: Error) => error instanceof UsageError && error.message.includes("'growth'"),
+  );
 });
 
 test('a question needs only what is unusual', () => {
