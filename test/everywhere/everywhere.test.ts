@@ -1,5 +1,5 @@
 // Our client does the same in the process of its cluster, in one that shares its directory, and over TCP.
-// `npm run everywhere` asks the same of Apache Kafka.
+// `npm run interop -- everywhere` asks the same of Apache Kafka.
 // time limit: 180 s
 // only in test:all: it tries each call of the client in three places
 import { rmSync } from 'node:fs';

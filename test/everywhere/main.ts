@@ -1,4 +1,4 @@
-// `npm run everywhere`: the same checks of our client in the process of its cluster, over TCP, and against Apache Kafka.
+// `npm run interop -- everywhere`: the same checks of our client in the process of its cluster, over TCP, and against Apache Kafka.
 import { parseArgs } from 'node:util';
 import { type Client, Cluster, connect } from '../../src/index.ts';
 import { described, indented } from '../interop/checks.ts';
@@ -14,7 +14,7 @@ import {
 } from './suite.ts';
 import type { AnyClient } from './trial.ts';
 
-const USAGE = `Usage: KAFKA=HOST:PORT[,HOST:PORT] npm run everywhere -- [PART...]
+const USAGE = `Usage: KAFKA=HOST:PORT[,HOST:PORT] npm run interop -- everywhere [PART...]
 
 Tries what our client can do, in the process of its cluster, over TCP, and with the Apache Kafka at the addresses in
 KAFKA. It leaves its topics there. What differs becomes a table in src/client/guide/apache-kafka.md. With parts of their

@@ -28,9 +28,18 @@ async function main(): Promise<void> {
   process.exitCode = checks.end() ? 0 : 1;
 }
 
-refuseArguments(`npm run interop
+const USAGE = `Usage: npm run interop [-- everywhere]
 
 Tries what Kafka clients can do with a cluster, and writes the table of them in src/cli/README.md. Lets them log in
 in each way, and with each mistake. Then it lets Kafka's own tool read files that Tidemark has written. Clients and tools are fetched with Maven, pip and Go, and what
-this machine lacks is skipped. It takes no arguments.`);
-await main();
+this machine lacks is skipped.
+
+With "everywhere", it tests our own client instead, also against Apache Kafka. That has its own --help.`;
+
+if (process.argv[2] === 'everywhere') {
+  process.argv.splice(2, 1);
+  await import('../everywhere/main.ts');
+} else {
+  refuseArguments(USAGE);
+  await main();
+}

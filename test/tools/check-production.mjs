@@ -125,9 +125,9 @@ try {
   await install(directory);
   await compile(directory);
   await use(directory);
-  console.log('check:production passed');
+  console.log('the production check passed');
 } catch (error) {
-  console.error(`check:production failed: ${error.message}`);
+  console.error(`the production check failed: ${error.message}`);
   process.exitCode = 1;
 } finally {
   rmSync(directory, { recursive: true, force: true });

@@ -1,5 +1,5 @@
-// Runs the built tests with several versions of Node: `npm run test:versions [-- MAJOR... [part of a
-// path]...]`. The binaries come from the npm package "node", and are cached in node_modules/.cache.
+// Runs the built tests with several versions of Node: `node test/tools/node-versions.mjs [MAJOR...] [PART...]`.
+// The binaries come from the npm package "node", and are cached in node_modules/.cache.
 import { spawnSync } from 'node:child_process';
 import { existsSync, mkdirSync, writeFileSync } from 'node:fs';
 import { delimiter, dirname, join } from 'node:path';
