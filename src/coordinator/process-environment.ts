@@ -1,3 +1,5 @@
+import { readFileSync } from 'node:fs';
+import { SourceMap } from 'node:module';
 import { isMainThread, MessageChannel, type MessagePort, Worker } from 'node:worker_threads';
 import { REQUEST_CHANNEL_BYTES, RESPONSE_CHANNEL_BYTES, TAIL_RING_BYTES } from '../limits.ts';
 import { packageFile } from '../package-files.ts';
@@ -8,11 +10,33 @@ import { profileFlags } from '../platform/profile-flags.ts';
 import { newUuid } from '../platform/random.ts';
 import { afterEnd, beforeEnd, endingThreads } from '../platform/thread-end.ts';
 import { Arena } from '../shared/arena.ts';
-import type { BrokerThreadData } from '../shared/control-messages.ts';
+import type { BrokerNotice, BrokerThreadData } from '../shared/control-messages.ts';
 import type { ClusterEnvironment } from './environment.ts';
 
 /** How many broker threads run in this process, over all clusters. */
 let running = 0;
+
+const BUNDLE_LOCATION = /file:\S*\/broker-thread\.js:(\d+):(\d+)/g;
+let sourceMap: SourceMap | undefined;
+
+/**
+ * Replaces locations in the broker's minified bundle with those in the sources. With --enable-source-maps,
+ * every broker would parse the source map when it starts. Here it is parsed for the first stack trace.
+ */
+function withSourceLocations(stack: string): string {
+  try {
+    return stack.replace(BUNDLE_LOCATION, (location, line: string, column: string) => {
+      sourceMap ??= new SourceMap(JSON.parse(readFileSync(packageFile('./broker-thread.js.map'), 'utf8')));
+      const entry = sourceMap.findEntry(Number(line) - 1, Number(column) - 1);
+      if (!('originalSource' in entry)) return location;
+      const source = entry.originalSource.replace('../../', 'tidemark/');
+      return `${source}:${entry.originalLine + 1}:${entry.originalColumn + 1}`;
+    });
+  } catch {
+    // Deployment tools often remove source maps, and the process may be out of file descriptors.
+    return stack;
+  }
+}
 
 class BrokerWorker extends Worker {
   constructor(data: BrokerThreadData) {
@@ -29,6 +53,14 @@ class BrokerWorker extends Worker {
     this.once('exit', () => {
       if (--running === 0) process.off('exit', beforeEnd);
       afterEnd();
+    });
+    // These listeners run before those of the coordinator.
+    this.on('error', (error) => {
+      if (typeof error?.stack === 'string') error.stack = withSourceLocations(error.stack);
+    });
+    this.on('message', (message: BrokerNotice) => {
+      if (message.notice === 'warning')
+        Object.assign(message, { message: withSourceLocations(message.message) });
     });
   }
 

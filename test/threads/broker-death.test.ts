@@ -1,3 +1,5 @@
+import { once } from 'node:events';
+import { readFileSync } from 'node:fs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { TopicRegistry } from '../../src/coordinator/topic-registry.ts';
@@ -39,6 +41,22 @@ test('sends and reads that wait for a dying leader are answered by the next one'
     await assertRefused(cluster.read('t', { partition: 0, offset: 0, broker: leader }), 'BROKER_FAILED');
     assert.is(stateOf(cluster, leader), 'failed');
     await producer.close();
+  }));
+
+test('stack traces in the errors and warnings of a broker point to the lines of its sources', () =>
+  withCluster({ brokers: 2 }, async (_, { threads: [thread, other] }) => {
+    const crashed = once(thread, 'error');
+    thread.postMessage(null);
+    const [{ stack }] = await crashed;
+    assert.not.match(stack, 'broker-thread.js');
+    const [, path, line] = /tidemark\/(src\/\S+\.ts):(\d+):\d+/.exec(stack) ?? [];
+    const source = readFileSync(new URL(`../../../${path}`, import.meta.url), 'utf8');
+    assert.match(source.split('\n')[Number(line) - 1], "'task' in message");
+
+    const bundle = new URL('../../package/broker-thread.js', import.meta.url);
+    const warned = once(process, 'warning');
+    other.emit('message', { notice: 'warning', message: `at serve (${bundle}:100:1)` });
+    assert.match((await warned)[0].message, /at serve \(tidemark\/\S+\.ts:\d+:\d+\)/);
   }));
 
 test('the death of a broker scans no topics, and its return scans them once', () =>

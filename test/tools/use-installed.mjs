@@ -1,6 +1,8 @@
 // A user's first program. check-production.mjs runs it where the package is installed.
+import { once } from 'node:events';
 import { Cluster } from 'tidemark';
 
+const firstThread = once(process, 'worker');
 const cluster = await Cluster.start({ brokers: 3, durability: 'memory' });
 try {
   await cluster.admin.createTopic('greetings', { partitions: 1, replicationFactor: 3 });
@@ -18,6 +20,14 @@ try {
   const double = await numbers.request(21, { timeoutMs: 30_000 });
   if (double !== 42) throw new Error(`a thread answered ${double}`);
   console.log('a thread processed a job');
+
+  // An invalid control message makes the broker throw.
+  const [broker] = await firstThread;
+  broker.postMessage(null);
+  const [{ stack }] = await once(broker, 'error');
+  if (!/tidemark\/src\/\S+\.ts:\d+/.test(stack))
+    throw new Error(`a stack trace lacks source lines: ${stack}`);
+  console.log('the stack trace of a broker shows source lines');
 } finally {
   await cluster.close();
 }
