@@ -1,6 +1,6 @@
-// What do our checksums and codecs cost, next to what other projects take from native addons?
-import { createRequire } from 'node:module';
+// Measures our checksums and codecs, next to the JavaScript of the packages crc-32 and lz4.
 import CRC32C from 'crc-32/crc32c.js';
+import * as lz4 from 'lz4/lib/binding.js';
 import { Bench } from 'tinybench';
 import { crc32c } from '../../native-free/crc32c/index.ts';
 import { crc32cByTable } from '../../native-free/crc32c/table.ts';
@@ -18,21 +18,6 @@ import { xxhash32 } from '../../native-free/xxhash32/index.ts';
 const BLOCK_BYTES = 65_536;
 const MEMORY_PAGES = 64;
 const TASK_MS = 60;
-
-/** The part of the native addon `lz4` that is measured for comparison, if it is installed. */
-interface NativeLz4 {
-  encodeBound(length: number): number;
-  encodeBlock(input: Uint8Array, output: Uint8Array): number;
-  decodeBlock(input: Uint8Array, output: Uint8Array): number;
-}
-
-function findNativeLz4(): NativeLz4 | undefined {
-  try {
-    return createRequire(import.meta.url)('lz4') as NativeLz4;
-  } catch {
-    return undefined;
-  }
-}
 
 /** Text like the log of a service: the same fields with changing numbers and words. */
 function jsonText(length: number): Uint8Array {
@@ -124,32 +109,19 @@ async function hashes(): Promise<void> {
   }
 }
 
-function nativeTasks(text: Uint8Array): [Record<string, () => unknown>, Record<string, () => unknown>] {
-  const lz4 = findNativeLz4();
-  if (lz4 === undefined) {
-    console.log('The native addon lz4 is not installed: its comparison is skipped.');
-    return [{}, {}];
-  }
-  const block = new Uint8Array(lz4.encodeBound(text.length));
-  const packed = block.subarray(0, lz4.encodeBlock(text, block));
-  const output = new Uint8Array(text.length);
-  return [
-    { 'native addon lz4, block': () => lz4.encodeBlock(text, block) },
-    { 'native addon lz4, block': () => lz4.decodeBlock(packed, output) },
-  ];
-}
-
 async function compression(): Promise<void> {
   const text = jsonText(BLOCK_BYTES);
   const { kernels, source, packed, unpacked } = openArena(text);
-  const [nativeCompress, nativeDecompress] = nativeTasks(text);
+  const block = new Uint8Array(lz4.compressBound(text.length));
+  const theirBlock = block.subarray(0, lz4.compress(text, block));
+  const output = new Uint8Array(text.length);
   const frame = lz4CompressFrame(text);
   const raw = snappyCompress(text);
   const bound = lz4BoundBytes(text.length);
   const megabyte = jsonText(1024 * 1024);
   await compare('Compress 64 KiB of JSON text', text.length, {
     'LZ4 kernel, in place': () => kernels.lz4CompressBlock(source, text.length, packed, bound),
-    ...nativeCompress,
+    'lz4/lib/binding.js': () => lz4.compress(text, block),
     'Snappy kernel, in place': () => kernels.snappyCompress(source, text.length, packed),
     'lz4CompressFrame(bytes)': () => lz4CompressFrame(text),
     'snappyCompress(bytes)': () => snappyCompress(text),
@@ -162,7 +134,7 @@ async function compression(): Promise<void> {
   const lz4Length = kernels.lz4CompressBlock(source, text.length, packed, bound);
   await compare('Decompress it, LZ4', text.length, {
     'LZ4 kernel, in place': () => kernels.lz4DecompressBlock(packed, lz4Length, unpacked, text.length),
-    ...nativeDecompress,
+    'lz4/lib/binding.js': () => lz4.uncompress(theirBlock, output),
     'lz4DecompressFrame(bytes)': () => lz4DecompressFrame(frame, text.length),
   });
   const bigFrame = lz4CompressFrame(megabyte);
@@ -170,7 +142,9 @@ async function compression(): Promise<void> {
     'lz4CompressFrame(bytes)': () => lz4CompressFrame(megabyte),
     'lz4DecompressFrame(bytes)': () => lz4DecompressFrame(bigFrame, megabyte.length),
   });
-  console.log(`64 KiB of JSON text become ${lz4Length} bytes of LZ4, ${snappyLength} of Snappy.`);
+  console.log(
+    `64 KiB of JSON text become ${lz4Length} bytes of LZ4 (package lz4: ${theirBlock.length}), ${snappyLength} of Snappy.`,
+  );
 }
 
 export async function run(): Promise<void> {

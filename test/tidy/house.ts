@@ -48,12 +48,12 @@ export function largeFiles(root: string, paths: readonly string[]): Violation[] 
     .map(({ path, size }) => `${path}: has ${size} bytes, more than ${FILE_BYTES_MAX}`);
 }
 
-/** Addresses in the lock file would tie every installation to one registry. */
+/** Addresses in the lock file would tie every installation to one registry. Local paths do not. */
 export function lockedAddresses(root: string): Violation[] {
   const lock = readFileSync(join(root, 'package-lock.json'), 'utf8');
   return lock
     .split('\n')
     .flatMap((line, i) =>
-      line.includes('"resolved"') ? [`package-lock.json:${i + 1}: ${line.trim()}`] : [],
+      /"resolved": "(?!file:)/.test(line) ? [`package-lock.json:${i + 1}: ${line.trim()}`] : [],
     );
 }

@@ -89,6 +89,7 @@ async function install(directory) {
   writeFileSync(join(directory, 'package.json'), '{ "private": true }\n');
   const packages = [`./${filename}`, 'typescript@5'];
   await run('npm', ['install', '--no-audit', '--no-fund', ...packages], directory);
+  if (existsSync(join(directory, 'node_modules/lz4'))) throw new Error('it installs lz4, a native addon');
   const { scripts } = JSON.parse(readFileSync(join(directory, 'node_modules/tidemark/package.json'), 'utf8'));
   const warned = ['preinstall', 'install', 'postinstall', 'prepare'].filter((name) => name in scripts);
   if (warned.length > 0) throw new Error(`npm warns about packages with these scripts: ${warned.join(', ')}`);

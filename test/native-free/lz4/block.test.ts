@@ -1,3 +1,4 @@
+import * as lz4 from 'lz4/lib/binding.js';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { KernelFault, Kernels, lz4BoundBytes } from '../../../native-free/kernels/index.ts';
@@ -63,6 +64,25 @@ test('a naive decoder of the format reads compressed blocks', () => {
   for (const content of [patterns(), ...CONTENTS.map(contentOf)]) {
     const given = naiveLz4(lz4CompressBlock(content), content.length);
     assertSameBytes(given ?? new Uint8Array(1), content, `${content.length} bytes`);
+  }
+});
+
+test('the package lz4 decompresses our blocks', () => {
+  for (const content of [patterns(), ...[...CONTENTS, 'mixed-80000'].map(contentOf)]) {
+    // Its decoder rejects the block of an empty content, which has no literals.
+    if (content.length === 0) continue;
+    const output = new Uint8Array(content.length);
+    assert.is(lz4.uncompress(lz4CompressBlock(content), output), content.length);
+    assertSameBytes(output, content, `${content.length} bytes`);
+  }
+});
+
+test('blocks of the package lz4 decompress', () => {
+  const names = ['lines-1000', 'lines-65536', 'lines-300000', 'mixed-80000', 'zeros-70000'];
+  for (const content of [patterns(), ...names.map(contentOf)]) {
+    const output = new Uint8Array(lz4.compressBound(content.length));
+    const block = output.subarray(0, lz4.compress(content, output));
+    assertSameBytes(lz4DecompressBlock(block, content.length), content, `${content.length} bytes`);
   }
 });
 
