@@ -87,7 +87,6 @@ export { type OpenQueueOptions, openQueue } from './cluster/open-queue.ts';
 export type { DirectoryClient, HostOptions } from './cluster/processes/directory-client.ts';
 export type { TopicConfigInput } from './config.ts';
 export type { Acl, AclFilter, Operation } from './core/access/acl.ts';
-export type { Quota, QuotaChange } from './core/access/quotas.ts';
 export { type ErrorCode, TidemarkError, UnreadableBatchError, UnrecoverableError } from './errors.ts';
 export type { PartitionName, PartitionReplicas, TopicConfigDescription } from './shared/admin-requests.ts';
 export type { ClusterHandle } from './shared/attach-channel.ts';

@@ -1,32 +1,22 @@
 import { type Acl, checkAcl, checkAclFilter, matchesFilter } from '../core/access/acl.ts';
-import type { QuotaEntity } from '../core/access/quotas.ts';
 import { USER_NAME } from '../core/metadata/patterns.ts';
 import { type ErrorCode, errorNumber, TidemarkError } from '../errors.ts';
 import { ADMIN_TIMEOUT_DEFAULT_MS, ADMIN_TIMEOUT_DEFAULT_MS as timeoutMs } from '../limits.ts';
 import { ITERATIONS_MAX, ITERATIONS_MIN, scramMechanisms } from '../security/scram.ts';
-import {
-  aclOf,
-  entityFieldsOf,
-  entityOf,
-  fieldsOf,
-  filterOf,
-  quotaChangeOf,
-} from '../shared/access-messages.ts';
+import { aclOf, fieldsOf, filterOf } from '../shared/access-messages.ts';
 import type { UserDescription } from '../shared/admin-requests.ts';
 import type { ScramMechanism } from '../types.ts';
 import {
-  alterClientQuotas,
   alterUserScramCredentials,
   createAcls,
   deleteAcls,
   describeAcls,
-  describeClientQuotas,
   describeUserScramCredentials,
   saslAuthenticate,
   saslHandshake,
 } from '../wire/access.ts';
 import { SCRAM_MECHANISM } from '../wire/numbers.ts';
-import { failure, resultOf, resultsOf } from './admin-results.ts';
+import { failure, resultOf } from './admin-results.ts';
 import { asyncHandler, handler, inTurn, type RemoteContext } from './context.ts';
 import type { Login } from './login.ts';
 
@@ -107,57 +97,6 @@ export const deleteAclsHandler = asyncHandler(
         const [deleted] = (await cluster.administer(request)) as Acl[][];
         return { matchingAcls: deleted.map(fieldsOf) };
       }),
-    ),
-  }),
-);
-
-/** Kafka's match types: an exact name, the default quota, or either. */
-const MATCH = { exact: 0, default: 1, any: 2 } as const;
-
-/** Returns the quotas whose entities match all components. With `strict`, an entity must have no others. */
-export const describeClientQuotasHandler = asyncHandler(
-  describeClientQuotas,
-  ({ cluster }: RemoteContext, { components, strict }) =>
-    resultOf(async () => {
-      const wanted = entityOf(components.map(({ entityType, match }) => ({ entityType, entityName: match })));
-      for (const { matchType, match } of components)
-        if (
-          !Object.values<number>(MATCH).includes(matchType) ||
-          (matchType === MATCH.exact) !== (match !== null)
-        )
-          throw new TidemarkError(
-            'INVALID_ARGUMENT',
-            `A component has a name with the match type 0, and none with 1 and 2; got the type ${matchType}.`,
-          );
-      const fits = (quota: QuotaEntity): boolean =>
-        entityFieldsOf(wanted).every(({ entityType }, n) => {
-          const { matchType, match } =
-            components.find((component) => component.entityType === entityType) ?? components[n];
-          const found = entityFieldsOf(quota).find((part) => part.entityType === entityType);
-          return found !== undefined && (matchType === MATCH.any || found.entityName === match);
-        });
-      const entries = cluster.quotas.quotas
-        .filter((quota) => fits(quota) && (!strict || entityFieldsOf(quota).length === components.length))
-        .map((quota) => ({
-          entity: entityFieldsOf(quota),
-          values: Object.entries(quota.values).map(([key, value]) => ({ key, value })),
-        }));
-      return { entries };
-    }),
-);
-
-/** Changes each quota by itself: an error in one does not affect the others. */
-export const alterClientQuotasHandler = asyncHandler(
-  alterClientQuotas,
-  async ({ cluster }: RemoteContext, { entries, validateOnly }) => ({
-    entries: await resultsOf(
-      entries,
-      ({ entity }) => ({ entity }),
-      async ({ entity, ops }) => {
-        const changes = [quotaChangeOf(entity, ops)];
-        await cluster.administer({ type: 'alter-quotas', changes, validateOnly, timeoutMs });
-        return {};
-      },
     ),
   }),
 );

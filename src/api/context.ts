@@ -76,8 +76,6 @@ export interface RequestContext {
   readonly unpacked: { bytes: number };
   /** Reports an exception that was thrown after the handler returned. */
   failed(error: unknown): void;
-  /** Counts created or deleted partitions towards the client's quota, if it has one. */
-  mutated(partitions: number): void;
   /** Finishes the request without a response, for clients that expect none. */
   skipAnswer(): void;
 }

@@ -1,6 +1,5 @@
 import type { ClusterConfigDescription } from '../cluster-config.ts';
 import type { Authorizer } from '../core/access/authorizer.ts';
-import type { QuotaMeter } from '../core/access/quotas.ts';
 import type { AdminRequest } from '../shared/admin-requests.ts';
 import type { NewProducer, TopicInfo } from '../shared/client-messages.ts';
 import type { BrokerEndpoint } from '../types.ts';
@@ -16,8 +15,6 @@ export interface MetadataCache {
   readonly partitionCount: number;
   /** Decides what clients may do. Replaced when the ACLs change. */
   readonly authorizer: Authorizer;
-  /** Measures how much of their quotas clients use. */
-  readonly quotas: QuotaMeter;
   topicById(id: string): TopicInfo | undefined;
   /** Finds a topic. Asks the main thread if this broker does not know the topic or the partition yet. */
   find(name: string, partition?: number): Promise<TopicInfo | undefined>;

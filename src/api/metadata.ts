@@ -27,7 +27,7 @@ interface RequestedTopic {
  */
 export const metadataHandler = asyncHandler(
   metadata,
-  async ({ cluster, version, rights, mutated }: RemoteContext, request) => {
+  async ({ cluster, version, rights }: RemoteContext, request) => {
     const { topics, allowAutoTopicCreation, includeTopicAuthorizedOperations } = request;
     const show = (topic: TopicInfo): DescribedTopic => {
       const operations = includeTopicAuthorizedOperations
@@ -49,7 +49,7 @@ export const metadataHandler = asyncHandler(
       controllerId: controllerOf(cluster),
       topics: isForAll
         ? [...cluster.topics.values()].map(show)
-        : await findAll(cluster, topics, allowAutoTopicCreation, show, mutated),
+        : await findAll(cluster, topics, allowAutoTopicCreation, show),
       clusterAuthorizedOperations: request.includeClusterAuthorizedOperations
         ? operationsOn(rights, 'cluster')
         : undefined,
@@ -92,7 +92,6 @@ function findAll(
   topics: readonly RequestedTopic[],
   mayCreate: boolean,
   show: (topic: TopicInfo) => DescribedTopic,
-  mutated: (partitions: number) => void,
 ): Promise<DescribedTopic[]> {
   const created = new Set<string>();
   return inTurn(topics, async ({ topicId, name }) => {
@@ -100,10 +99,7 @@ function findAll(
     if (known !== undefined) return show(known);
     if (name === null) return { topicId, name, errorCode: errorNumber('UNKNOWN_TOPIC_ID') };
     if (mayCreate && created.size < TOPICS_CREATED_MAX) created.add(name);
-    const isNew = created.has(name);
-    const found = await findTopic(cluster, name, isNew);
-    if (isNew && 'partitions' in found) mutated(found.partitions.length);
-    return found;
+    return findTopic(cluster, name, created.has(name));
   });
 }
 

@@ -1,11 +1,12 @@
+import { receiveJobs } from '../wire/queues.ts';
+import { fetch } from '../wire/records.ts';
 import type { Fields, Message, Partially } from '../wire/schema/types.ts';
+import { shareFetch } from '../wire/shares.ts';
 import {
-  alterClientQuotasHandler,
   alterUserScramCredentialsHandler,
   createAclsHandler,
   deleteAclsHandler,
   describeAclsHandler,
-  describeClientQuotasHandler,
   describeUserScramCredentialsHandler,
   saslAuthenticateHandler,
   saslHandshakeHandler,
@@ -32,7 +33,6 @@ import { produceHandler } from './produce-handler.ts';
 import { authorize } from './required-rights.ts';
 import { Rights } from './rights.ts';
 import { shareAcknowledgeHandler, shareFetchHandler, shareGroupHeartbeatHandler } from './shares.ts';
-import { SENDS_RECORDS } from './throttling.ts';
 import {
   alterConfigsHandler,
   alterPartitionReassignmentsHandler,
@@ -46,6 +46,9 @@ import {
   listPartitionReassignmentsHandler,
   rebalanceHandler,
 } from './topics.ts';
+
+/** The APIs whose responses contain records. */
+const SENDS_RECORDS: ReadonlySet<number> = new Set([fetch.key, shareFetch.key, receiveJobs.key]);
 
 /** The handlers for clients in other processes. They serve only what the client has the rights for. */
 const handlers = new Map<number, RequestHandler>();
@@ -66,8 +69,6 @@ const served: readonly RequestHandler[] = [
   describeAclsHandler,
   createAclsHandler,
   deleteAclsHandler,
-  describeClientQuotasHandler,
-  alterClientQuotasHandler,
   describeConfigsHandler,
   alterConfigsHandler,
   describeLogDirsHandler,

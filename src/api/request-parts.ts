@@ -6,7 +6,6 @@
 import type { Clock } from '../platform/ports.ts';
 import type { Fields, Message, Partially } from '../wire/schema/types.ts';
 import type { RequestContext, RequestHandler } from './context.ts';
-import type { Throttling } from './throttling.ts';
 
 type Body = Record<string, unknown>;
 
@@ -41,7 +40,6 @@ const SLICED: ReadonlyMap<string, readonly [asked: string, answered: string, ele
   ['DescribeConfigs', ['resources', 'results']],
   ['AlterConfigs', ['resources', 'responses']],
   ['IncrementalAlterConfigs', ['resources', 'responses']],
-  ['AlterClientQuotas', ['entries', 'entries']],
   ['CreateAcls', ['creations', 'results']],
   ['DeleteAcls', ['filters', 'filterResults']],
   ['CreatePartitions', ['topics', 'results']],
@@ -175,7 +173,6 @@ export async function serveInTurn(
   context: RequestContext,
   { requests, join }: Slices,
   turns: Turns,
-  throttling: Throttling | undefined,
 ): Promise<Partially<Message<Fields>>> {
   const { waits } = context.client;
   let hasLeft = false;
@@ -188,11 +185,9 @@ export async function serveInTurn(
     for (const request of requests) {
       await turns.next();
       if (hasLeft) break;
-      throttling?.resume();
       const served = new Promise<Partially<Message<Fields>>>((answer, failed) =>
         handler.handle({ ...context, failed }, request, answer),
       );
-      throttling?.pause();
       responses.push(await served);
     }
   } finally {

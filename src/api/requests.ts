@@ -23,7 +23,6 @@ import type { QueueHost } from './queue-host.ts';
 import { elementsMax, requireLength, requireShortNames } from './request-limits.ts';
 import { serveInTurn, slicesOf, type Turns, withoutRepeats } from './request-parts.ts';
 import type { ShareHost } from './share-host.ts';
-import { Throttling } from './throttling.ts';
 import type { TransactionHost } from './transaction-host.ts';
 
 /** The parts of a broker that serve requests. */
@@ -71,18 +70,12 @@ export function serveRequest(
   if (fault !== undefined) throw new MalformedMessageError(fault);
 
   const stopTiming = host.metrics.requests.begin(api.name);
-  const beganAtMs = host.clock.nowMs();
-  /** Undefined if there are no quotas, and until the request is decoded. */
-  let throttling: Throttling | undefined;
   const { answer, failed } = new Exchange(api, version, {
     encode: (response, as) => {
-      const throttleTimeMs = throttling?.received(api, request.length) ?? 0;
       const writer = new ResponseWriter();
       responseHeader.write(writer, { correlationId }, responseHeaderVersion(api, as));
-      api.response.write(writer, throttleTimeMs === 0 ? response : { ...response, throttleTimeMs }, as);
-      const pieces = writer.finish();
-      throttling?.sent(api, as, pieces);
-      return pieces;
+      api.response.write(writer, response, as);
+      return writer.finish();
     },
     respond: (pieces) => {
       respond(pieces);
@@ -112,8 +105,6 @@ export function serveRequest(
   }
 
   const clientId = head.clientId ?? '';
-  if (remote !== undefined && !remote.cluster.quotas.isEmpty)
-    throttling = new Throttling(host, remote, clientId, beganAtMs);
   const partitionFor = (topic: string, name: string): number =>
     client.coordinatorPartition ?? partitionOf(name, remote?.cluster.topics.get(topic));
   const unpacked = { bytes: 0 };
@@ -136,9 +127,7 @@ export function serveRequest(
     shares: services.shares,
     unpacked,
     failed,
-    mutated: (partitions) => throttling?.mutated(partitions),
     skipAnswer: () => {
-      throttling?.received(api, request.length);
       respond([]);
       stopTiming();
     },
@@ -150,8 +139,7 @@ export function serveRequest(
     } catch (error) {
       failed(error);
     }
-  else serveInTurn(handler, context, slices, services.turns, throttling).then(answer).catch(failed);
-  throttling?.pause();
+  else serveInTurn(handler, context, slices, services.turns).then(answer).catch(failed);
   return unpacked.bytes;
 }
 

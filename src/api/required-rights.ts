@@ -320,8 +320,6 @@ export const requiredRights: { readonly [api: string]: readonly Check[] } = {
   AlterPartitionReassignments: [whole(ALTER_CLUSTER)],
   ListPartitionReassignments: [whole(DESCRIBE_CLUSTER)],
   OffsetDelete: [whole([['delete', 'group']], groupOf), each(READ_TOPIC, 'topics')],
-  DescribeClientQuotas: [whole([['describeConfigs', 'cluster']])],
-  AlterClientQuotas: [whole([['alterConfigs', 'cluster']], undefined, ['entries'])],
   DescribeUserScramCredentials: [whole(DESCRIBE_CLUSTER)],
   AlterUserScramCredentials: [whole(ALTER_CLUSTER, undefined, ['deletions', 'upsertions'], 'results')],
   DescribeQuorum: [whole(DESCRIBE_CLUSTER)],

@@ -40,7 +40,7 @@ interface Assignment {
 /** Creates topics. An error in one of them does not keep the others from being created. */
 export const createTopicsHandler = asyncHandler(
   createTopics,
-  async ({ cluster, mutated }: RemoteContext, { topics, timeoutMs, validateOnly }) => ({
+  async ({ cluster }: RemoteContext, { topics, timeoutMs, validateOnly }) => ({
     topics: await resultsOf(
       topics,
       ({ name }) => ({ name }),
@@ -55,7 +55,6 @@ export const createTopicsHandler = asyncHandler(
           validateOnly,
           timeoutMs: adminTimeout(timeoutMs),
         })) as TopicCreated;
-        if (!validateOnly) mutated(created.partitions);
         return {
           topicId: created.topicId,
           numPartitions: created.partitions,
@@ -90,7 +89,7 @@ function configInput(
 /** Deletes topics by name, and since version 6 also by id. */
 export const deleteTopicsHandler = asyncHandler(
   deleteTopics,
-  async ({ cluster, version, mutated }: RemoteContext, { topics, topicNames, timeoutMs }) => {
+  async ({ cluster, version }: RemoteContext, { topics, topicNames, timeoutMs }) => {
     const chosen = version < 6 ? topicNames.map((name) => ({ name, topicId: ZERO_UUID })) : topics;
     const responses = await resultsOf(
       chosen,
@@ -101,9 +100,7 @@ export const deleteTopicsHandler = asyncHandler(
           throw new TidemarkError('INVALID_ARGUMENT', 'A topic is named by its name or its id, not by both.');
         const id = givenName === null ? givenId : undefined;
         const request = { type: 'delete-topic', name, id, timeoutMs: adminTimeout(timeoutMs) } as const;
-        const { length } = cluster.topics.get(name)?.partitions ?? [];
         const topicId = (await cluster.administer(request)) as string;
-        mutated(length);
         return { name, topicId };
       },
     );
@@ -119,12 +116,11 @@ function nameOf(cluster: MetadataCache, id: string): string {
 
 export const createPartitionsHandler = asyncHandler(
   createPartitions,
-  async ({ cluster, mutated }: RemoteContext, { topics, timeoutMs, validateOnly }) => ({
+  async ({ cluster }: RemoteContext, { topics, timeoutMs, validateOnly }) => ({
     results: await resultsOf(
       topics,
       ({ name }) => ({ name }),
       async ({ name, count, assignments }) => {
-        const { length } = cluster.topics.get(name)?.partitions ?? [];
         await cluster.administer({
           type: 'create-partitions',
           name,
@@ -133,7 +129,6 @@ export const createPartitionsHandler = asyncHandler(
           validateOnly,
           timeoutMs: adminTimeout(timeoutMs),
         });
-        if (!validateOnly) mutated(count - length);
         return {};
       },
     ),

@@ -1,6 +1,5 @@
 import type { ClusterConfigDescription } from '../cluster-config.ts';
 import { Authorizer, authorizerSettings } from '../core/access/authorizer.ts';
-import { QuotaMeter } from '../core/access/quotas.ts';
 import type { AdminRequest } from '../shared/admin-requests.ts';
 import { AttachClient, type ClusterHandle } from '../shared/attach-channel.ts';
 import {
@@ -24,7 +23,6 @@ export class ThreadMetadataCache implements BrokerMetadataCache {
   readonly topics = new Map<string, TopicInfo>();
   partitionCount = 0;
   authorizer = new Authorizer([], authorizerSettings({}));
-  quotas = new QuotaMeter([]);
   readonly #channel: AttachClient;
   readonly #namesById = new Map<string, string>();
   #brokers: ReadonlyMap<number, BrokerEndpoint> = new Map();
@@ -110,9 +108,8 @@ export class ThreadMetadataCache implements BrokerMetadataCache {
   }
 
   /** The main thread sends rules in order, so the rules of the view replace all earlier ones. */
-  #setAccess({ acls, quotas }: AccessRules): void {
+  #setAccess({ acls }: AccessRules): void {
     this.authorizer = new Authorizer(acls, authorizerSettings(this.config));
-    this.quotas = new QuotaMeter(quotas);
   }
 
   #notice(name: string, argument: unknown): void {

@@ -27,7 +27,6 @@ const COMMANDS: Readonly<Record<string, () => Promise<NewCommand>>> = {
   groups: async () => (await import('./groups.ts')).groupsCommand,
   queues: async () => (await import('./queues.ts')).queuesCommand,
   acls: async () => (await import('./acls.ts')).aclsCommand,
-  quotas: async () => (await import('./quotas.ts')).quotasCommand,
   users: async () => (await import('./users.ts')).usersCommand,
   status: async () => (await import('./status.ts')).statusCommand,
   log: async () => (await import('./log.ts')).logCommand,

@@ -1,6 +1,5 @@
 import { type PropertyName, type TopicConfigInput, topicConfig } from '../config.ts';
 import { type Acl, type AclFilter, checkAcl, checkAclFilter } from '../core/access/acl.ts';
-import { checkQuota, type Quota, type QuotaChange } from '../core/access/quotas.ts';
 import { USER_NAME } from '../core/metadata/patterns.ts';
 import { checkNewTopicName, checkTopicName } from '../core/metadata/topic-name.ts';
 import {
@@ -279,19 +278,6 @@ export class Admin {
     const filters = [checkAclFilter(filter)];
     const request = { type: 'delete-acls', filters, timeoutMs: checkTimeout(options) } as const;
     return ((await this.#ask(request)) as Acl[][])[0];
-  }
-
-  /** Limits how many bytes per second each broker takes from a user or a client id, and sends to it. */
-  async alterQuotas(changes: readonly QuotaChange[], options: TriedChangeOptions = {}): Promise<void> {
-    requireOptions('alterQuotas options', options, ['validateOnly', 'timeoutMs']);
-    const checked = requireList('alterQuotas', 'quotas', changes).map(checkQuota);
-    const validateOnly = checkValidateOnly(options);
-    const timeoutMs = checkTimeout(options);
-    await this.#ask({ type: 'alter-quotas', changes: checked, validateOnly, timeoutMs });
-  }
-
-  async listQuotas(): Promise<Quota[]> {
-    return (await this.#ask({ type: 'list-quotas' })) as Quota[];
   }
 
   /**

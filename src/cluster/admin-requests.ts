@@ -83,16 +83,10 @@ export class AdminRequests {
         const { timeoutMs, ...command } = request;
         return this.#coordinator.access.change(command, timeoutMs).then(({ deleted }) => deleted);
       }
-      case 'alter-quotas': {
-        const { timeoutMs, ...command } = request;
-        return this.#coordinator.access.change(command, timeoutMs);
-      }
       case 'list-acls': {
         const { acls } = this.#coordinator.access.rules;
         return Promise.resolve(acls.filter((acl) => matchesFilter(acl, request.filter)));
       }
-      case 'list-quotas':
-        return Promise.resolve(this.#coordinator.access.rules.quotas);
       case 'describe-config':
         return this.#describeConfig(request.name);
       case 'describe-quorum': {

@@ -1,9 +1,9 @@
-import type { AlterQuotas, AlterUser, AnswerTo, CreateAcls, DeleteAcls } from '../core/metadata/commands.ts';
+import type { AlterUser, AnswerTo, CreateAcls, DeleteAcls } from '../core/metadata/commands.ts';
 import type { AccessRules } from '../shared/cluster-view.ts';
 import type { ScramCredential } from '../types.ts';
 import type { Metadata } from './metadata/metadata.ts';
 
-/** The users, access rules and quotas in the metadata: who may log in, do what, and how fast. */
+/** The users and access rules in the metadata: who may log in, and do what. */
 export class Access {
   readonly #metadata: Metadata;
 
@@ -12,8 +12,7 @@ export class Access {
   }
 
   get rules(): AccessRules {
-    const { image } = this.#metadata;
-    return { acls: image.acls(), quotas: image.quotas() };
+    return { acls: this.#metadata.image.acls() };
   }
 
   get userNames(): string[] {
@@ -24,7 +23,7 @@ export class Access {
     return this.#metadata.image.user(user);
   }
 
-  change<Each extends AlterUser | CreateAcls | DeleteAcls | AlterQuotas>(
+  change<Each extends AlterUser | CreateAcls | DeleteAcls>(
     command: Each,
     limitMs: number,
   ): Promise<AnswerTo<Each>> {

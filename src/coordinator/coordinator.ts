@@ -384,7 +384,7 @@ export class Coordinator {
     metadata.subscribe((_records, before) => {
       const { fields } = metadata.image;
       brokers.partitionCount = fields.nextPartition;
-      if (fields.acls === before.fields.acls && fields.quotas === before.fields.quotas) return;
+      if (fields.acls === before.fields.acls) return;
       for (const listener of this.#listeners) listener.accessChanged?.(this.access.rules);
     });
     return metadata;

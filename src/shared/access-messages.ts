@@ -1,5 +1,4 @@
-// Converts access rules and quotas to and from the fields of Kafka's messages, for both sides of a
-// connection.
+// Converts access rules to and from the fields of Kafka's messages, for both sides of a connection.
 import {
   type Acl,
   type AclFilter,
@@ -12,7 +11,6 @@ import {
   type ResourceType,
   resourceTypes,
 } from '../core/access/acl.ts';
-import type { QuotaChange, QuotaEntity } from '../core/access/quotas.ts';
 import { TidemarkError } from '../errors.ts';
 
 /** Matches any value in a filter. */
@@ -111,48 +109,4 @@ export function filterFieldsOf(filter: AclFilter): FilterFields {
     operation: operation === undefined ? ANY : operations[operation],
     permissionType: permission === undefined ? ANY : permissions[permission],
   };
-}
-
-interface EntityPart {
-  readonly entityType: string;
-  /** Null stands for everyone without a quota of their own. */
-  readonly entityName: string | null;
-}
-
-const USER = 'user';
-const CLIENT_ID = 'client-id';
-
-export function entityOf(parts: readonly EntityPart[]): QuotaEntity {
-  const types = parts.map(({ entityType }) => entityType);
-  const unknown = types.find((type) => type !== USER && type !== CLIENT_ID);
-  if (unknown !== undefined || new Set(types).size < types.length)
-    throw new TidemarkError(
-      'INVALID_ARGUMENT',
-      `A quota is for one '${USER}', one '${CLIENT_ID}', or both; got ${types.map((type) => `'${type}'`).join(' and ')}.`,
-    );
-  const named = (type: string) => parts.find(({ entityType }) => entityType === type)?.entityName;
-  return { user: named(USER), clientId: named(CLIENT_ID) };
-}
-
-export function entityFieldsOf({ user, clientId }: QuotaEntity): EntityPart[] {
-  return [
-    ...(user === undefined ? [] : [{ entityType: USER, entityName: user }]),
-    ...(clientId === undefined ? [] : [{ entityType: CLIENT_ID, entityName: clientId }]),
-  ];
-}
-
-interface QuotaOperation {
-  readonly key: string;
-  readonly value: number;
-  readonly remove: boolean;
-}
-
-/** Does not check names and values. That happens where the change is decided. */
-export function quotaChangeOf(entity: readonly EntityPart[], ops: readonly QuotaOperation[]): QuotaChange {
-  const values = ops.map(({ key, value, remove }) => [key, remove ? null : value]);
-  return { ...entityOf(entity), values: Object.fromEntries(values) };
-}
-
-export function quotaOperationsOf({ values }: QuotaChange): QuotaOperation[] {
-  return Object.entries(values).map(([key, value]) => ({ key, value: value ?? 0, remove: value === null }));
 }

@@ -1,7 +1,6 @@
 // Requests to the cluster's administration, from callers on any thread.
 import type { PropertyName, TopicConfig, TopicConfigInput } from '../config.ts';
 import type { Acl, AclFilter } from '../core/access/acl.ts';
-import type { QuotaChange } from '../core/access/quotas.ts';
 import type { QuorumStatus } from '../status-types.ts';
 import type { ScramCredential, ScramMechanism } from '../types.ts';
 
@@ -160,13 +159,6 @@ export type AdminRequest =
   /** Answered with the deleted rules of each filter. */
   | { readonly type: 'delete-acls'; readonly filters: readonly AclFilter[]; readonly timeoutMs: number }
   | { readonly type: 'list-acls'; readonly filter: AclFilter }
-  | {
-      readonly type: 'alter-quotas';
-      readonly changes: readonly QuotaChange[];
-      readonly validateOnly?: boolean;
-      readonly timeoutMs: number;
-    }
-  | { readonly type: 'list-quotas' }
   | { readonly type: 'describe-config'; readonly name: string }
   | { readonly type: 'describe-quorum' }
   | { readonly type: 'list-topics' };

@@ -1,15 +1,13 @@
 // Descriptions of the whole cluster, which the main thread sends to brokers that serve other processes.
 import type { ClusterConfigDescription } from '../cluster-config.ts';
 import type { Acl } from '../core/access/acl.ts';
-import type { Quota } from '../core/access/quotas.ts';
 import type { TlsKeys } from '../platform/tcp-server.ts';
 import type { BrokerEndpoint, ScramMechanism } from '../types.ts';
 import type { TopicInfo } from './client-messages.ts';
 
-/** What each user may do, and how fast. */
+/** What each user may do. */
 export interface AccessRules {
   readonly acls: readonly Acl[];
-  readonly quotas: readonly Quota[];
 }
 
 /** The cluster at the moment when a broker begins to listen. Notices report all later changes. */

@@ -1,9 +1,7 @@
 import { aclFilter, aclResource, permission } from './common-fields.ts';
 import {
   array,
-  bool,
   bytes,
-  float64,
   int8,
   int16,
   int32,
@@ -90,54 +88,6 @@ export const deleteAcls = api({
         matchingAcls: array(
           struct({ errorCode: int16(), errorMessage: nullableString(), ...aclResource, ...permission }),
         ),
-      }),
-    ),
-  },
-});
-
-export const describeClientQuotas = api({
-  key: 48,
-  name: 'DescribeClientQuotas',
-  versions: [0, 1],
-  flexibleFrom: 1,
-  request: {
-    components: array(struct({ entityType: string(), matchType: int8(), match: nullableString() })),
-    strict: bool(),
-  },
-  response: {
-    throttleTimeMs: int32(),
-    errorCode: int16(),
-    errorMessage: nullableString(),
-    entries: nullableArray(
-      struct({
-        entity: array(struct({ entityType: string(), entityName: nullableString() })),
-        values: array(struct({ key: string(), value: float64() })),
-      }),
-    ),
-  },
-});
-
-export const alterClientQuotas = api({
-  key: 49,
-  name: 'AlterClientQuotas',
-  versions: [0, 1],
-  flexibleFrom: 1,
-  request: {
-    entries: array(
-      struct({
-        entity: array(struct({ entityType: string(), entityName: nullableString() })),
-        ops: array(struct({ key: string(), value: float64(), remove: bool() })),
-      }),
-    ),
-    validateOnly: bool(),
-  },
-  response: {
-    throttleTimeMs: int32(),
-    entries: array(
-      struct({
-        errorCode: int16(),
-        errorMessage: nullableString(),
-        entity: array(struct({ entityType: string(), entityName: nullableString() })),
       }),
     ),
   },

@@ -63,8 +63,6 @@ const DOCUMENTED: Readonly<Record<number, string>> = {
   45: 'alter cluster',
   46: 'describe cluster',
   47: 'delete group, read topic',
-  48: 'describeConfigs cluster',
-  49: 'alterConfigs cluster',
   50: 'describe cluster',
   51: 'alter cluster',
   55: 'describe cluster',
@@ -203,7 +201,6 @@ test(`without rights a client cannot tell what exists from what does not, and ch
       await admin.describeTopicConfig('secret'),
       await admin.describeGroup('secret'),
       await admin.listAcls(),
-      await admin.listQuotas(),
       await admin.listReassignments(),
     ];
     await admin.createTopic('shared');

@@ -62,7 +62,7 @@ function call<Q extends Fields, A extends Fields>(
   const client = {
     nowMs: () => (typeof target === 'string' ? 0 : target.nowMs),
     ...(cluster && {
-      cluster: { ...cluster, quotas: { isEmpty: true }, partitionCount: 0 } as MetadataCache,
+      cluster: { ...cluster, partitionCount: 0 } as MetadataCache,
     }),
   };
   const responses: Buffer[] = [];

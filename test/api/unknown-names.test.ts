@@ -43,7 +43,7 @@ test('a broker does not look through its replicas for each unknown name', () =>
       Object.defineProperty(replica, 'info', { get: look });
     }
     const host = brokers.get(1);
-    const open = { quotas: { isEmpty: true }, authorizer: { isOpen: true }, partitionCount: PARTITIONS };
+    const open = { authorizer: { isOpen: true }, partitionCount: PARTITIONS };
     const config = { 'fetch.max.wait.ms': { value: '500' } };
     const cluster = { topics: new Map(), brokers: new Map(), config, ...open };
     const session = new FetchSession({ begun: 0, partitions: 0, positions: 0, waiting: 0 });

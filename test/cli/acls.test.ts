@@ -1,6 +1,6 @@
 // time limit: 120 s
 // only in test:all: it starts thirty processes
-// The commands for access rules and quotas.
+// The commands for access rules.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { linesOf } from './fixtures.ts';
@@ -47,34 +47,5 @@ test('who locks himself out, or names an unknown user, is told so', async () => 
     assert.is((await run()).exitCode, 1);
   });
 });
-
-test('quotas are set, listed and removed', () =>
-  withServer(['--brokers', '1', '--durability', 'memory'], async (server) => {
-    const run = (...args: string[]): Promise<string> => runOn(server, ['quotas', ...args]);
-    await run('set', '--user', 'alice', '--client-id', '*', '--produce', '1000', '--consume', '2000');
-    await run('set', '--user', 'alice', '--client-id', '*', '--produce', 'none');
-    assert.equal(linesOf(await run('--json')), [
-      { user: 'alice', clientId: null, values: { consumer_byte_rate: 2_000 } },
-    ]);
-    await run('set', '--user', 'alice', '--client-id', '*', '--consume', 'none');
-    assert.match(await run(), 'There are no quotas.');
-    const { exitCode } = await launch(['quotas', 'set', '--user', 'a', '--produce', '-1']).ended;
-    assert.is(exitCode, 2);
-  }));
-
-test('a quota for an unknown user is set, and the user that was meant is named', () =>
-  withServer(MINE, async ({ bootstrap }) => {
-    const run = (args: string, input?: string) =>
-      launch([...args.split(' '), '--bootstrap', bootstrap], input).ended;
-    await run('users set alice', 'secret');
-    const unknown = await run('quotas set --user alcie --produce 1000');
-    assert.equal([unknown.exitCode, unknown.err.includes("'alice'")], [0, true]);
-    assert.equal(
-      linesOf((await run('quotas --json')).out).map(({ user }) => user),
-      ['alcie'],
-    );
-    for (const known of ['alice', '*', 'ANONYMOUS'])
-      assert.is((await run(`quotas set --user ${known} --produce 1000`)).err, '');
-  }));
 
 test.run();

@@ -1,17 +1,20 @@
-// Access rules and quotas as Kafka's clients meet them.
+// Access rules as Kafka's clients meet them.
 // time limit: 120 s
+import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
 import { Consumer as PlatformaticConsumer, Producer as PlatformaticProducer } from '@platformatic/kafka';
 import kafkajs from 'kafkajs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { makeTemporaryDirectory } from '../../src/data-directory/temporary-directory.ts';
 import { errorCode } from '../../src/errors.ts';
-import { type Acl, connect } from '../../src/index.ts';
-import { alterClientQuotas, createAcls } from '../../src/wire/access.ts';
+import { type Acl, Cluster, connect } from '../../src/index.ts';
+import { createAcls } from '../../src/wire/access.ts';
+import { apiVersions } from '../../src/wire/cluster.ts';
 import { consumerGroupHeartbeat, findCoordinator } from '../../src/wire/groups.ts';
-import { fetch, produce } from '../../src/wire/records.ts';
-import { createPartitions, createTopics, deleteTopics, metadata } from '../../src/wire/topics.ts';
+import { fetch } from '../../src/wire/records.ts';
+import { metadata } from '../../src/wire/topics.ts';
 import { assertRefused } from '../client/refusals.ts';
-import { encodeBatch } from '../log/batch/record-batch-fixtures.ts';
 import { sleep, until, valuesOf, withCluster } from './fixtures.ts';
 import { ask, WireClient } from './wire-client.ts';
 
@@ -205,7 +208,7 @@ test('a subscription by pattern shows a member only topics that it may see', () 
     assert.equal(assigned, [topics[0].topicId]);
   }));
 
-test('users who have logged in have rights and quotas of their own', () =>
+test('users who have logged in have rights of their own', () =>
   withCluster(
     {
       listen: { port: 0, users: { alice: 'a', bob: 'b' } },
@@ -219,13 +222,7 @@ test('users who have logged in have rights and quotas of their own', () =>
       await assertRefused(alice.admin.createAcls([rule({})]), 'CLUSTER_AUTHORIZATION_FAILED');
       const bob = await login('bob', 'b');
       await bob.admin.createAcls([rule({ principal: 'User:alice', operation: 'write' })]);
-      await bob.admin.alterQuotas([{ user: 'alice', values: { producer_byte_rate: 100_000 } }]);
       await alice.producer().send('t', { value: 'a' });
-      const fromMs = performance.now();
-      for (let n = 0; n < 3; n++) await alice.producer().send('t', { value: Buffer.alloc(60_000) });
-      // After 100,000 bytes she has to wait.
-      const tookMs = performance.now() - fromMs;
-      assert.ok(tookMs > 150, `${tookMs} ms`);
       await alice.close();
       await bob.close();
     },
@@ -295,66 +292,6 @@ test('a request that waits for records gets none once its right is gone', () =>
     await client.close();
   }));
 
-test('a client that is faster than its quota waits, and is told so', () =>
-  withCluster({ listen: { port: 0 }, brokers: 1 }, async (cluster) => {
-    const client = await WireClient.connect(cluster.addresses[0]);
-    const records = Buffer.from(encodeBatch([{ key: null, value: Buffer.alloc(15_000) }]));
-    const topicData = [{ name: 't', partitionData: [{ index: 0, records }] }];
-    const send = () => client.ask(produce, 9, { acks: 1, timeoutMs: 1_000, topicData });
-    const read = () => {
-      const partitions = [
-        { partition: 0, fetchOffset: 1, partitionMaxBytes: 100_000, currentLeaderEpoch: -1 },
-      ];
-      const topics = [{ topic: 't', partitions }];
-      return client.ask(fetch, 12, { maxWaitMs: 0, maxBytes: 100_000, sessionEpoch: -1, topics });
-    };
-    assert.is((await send()).throttleTimeMs, 0);
-    await cluster.admin.alterQuotas([
-      { user: 'ANONYMOUS', values: { producer_byte_rate: 10_000 } },
-      { clientId: 'test', values: { consumer_byte_rate: 10_000 } },
-    ]);
-    for (const act of [send, read]) {
-      const { throttleTimeMs } = await act();
-      // It may use a second's worth at once, and 5,000 bytes more take half a second.
-      assert.ok(throttleTimeMs > 400 && throttleTimeMs < 1_000, `${throttleTimeMs} ms`);
-      const fromMs = performance.now();
-      await client.ask(metadata, 9, { topics: [] });
-      const waitedMs = performance.now() - fromMs;
-      assert.ok(waitedMs > throttleTimeMs * 0.9 - 20, `waited ${waitedMs} of ${throttleTimeMs} ms`);
-    }
-    await client.close();
-  }));
-
-test('a client whose requests take too much time, or change too many partitions, waits too', () =>
-  withCluster({ listen: { port: 0 }, brokers: 1 }, async (cluster) => {
-    const client = await WireClient.connect(cluster.addresses[0]);
-    const change = async (act: (typeof changes)[number]): Promise<number> => {
-      await cluster.admin.alterQuotas([{ clientId: 'test', values: { controller_mutation_rate: 4 } }]);
-      const { throttleTimeMs } = await act();
-      await cluster.admin.alterQuotas([{ clientId: 'test', values: { controller_mutation_rate: null } }]);
-      return throttleTimeMs;
-    };
-    const timeoutMs = 10_000;
-    const changes = [
-      () => client.ask(createTopics, 5, { topics: [{ name: 'a', numPartitions: 6, replicationFactor: 1 }] }),
-      () =>
-        client.ask(createPartitions, 1, { topics: [{ name: 'a', count: 12, assignments: null }], timeoutMs }),
-      () => client.ask(deleteTopics, 4, { topicNames: ['a', 'missing'], timeoutMs }),
-    ];
-    const waitsMs: number[] = [];
-    for (const act of changes) waitsMs.push(await change(act));
-    // Four may be changed at once, and each further one takes a quarter of a second.
-    for (const [n, expectedMs] of [500, 500, 2_000].entries())
-      assert.ok(waitsMs[n] > expectedMs - 250 && waitsMs[n] <= expectedMs, waitsMs.join());
-
-    assert.is((await client.ask(metadata, 9, { topics: null })).throttleTimeMs, 0);
-    await cluster.admin.alterQuotas([{ user: 'ANONYMOUS', values: { request_percentage: 0.001 } }]);
-    const waits: number[] = [];
-    for (let n = 0; n < 3; n++) waits.push((await client.ask(metadata, 9, { topics: null })).throttleTimeMs);
-    assert.ok(Math.max(...waits) > 10, waits.join());
-    await client.close();
-  }));
-
 test('a broker takes no more connections from an address than it may', () =>
   withCluster(
     { listen: { port: 0 }, brokers: 1, config: { 'max.connections.per.ip': 2 } },
@@ -379,28 +316,24 @@ test('a broker takes no more connections from an address than it may', () =>
     },
   ));
 
-test('rules and quotas are there after a restart', async () => {
+test('rules are there after a restart', async () => {
   const { mkdtemp, rm } = await import('node:fs/promises');
   const dataDir = await mkdtemp('/tmp/access-');
-  const quota = { user: 'alice', clientId: null, values: { producer_byte_rate: 5 } };
   try {
     await withCluster({ dataDir, durability: 'os' }, async ({ admin }) => {
       await admin.createAcls([rule({}), rule({ host: '::1' })]);
       await admin.deleteAcls({ host: '*' });
-      await admin.alterQuotas([quota, { clientId: 'c', values: { consumer_byte_rate: 7 } }]);
-      await admin.alterQuotas([{ clientId: 'c', values: { consumer_byte_rate: null } }]);
       await admin.deleteTopic('t');
     });
     await withCluster({ dataDir, durability: 'os' }, async ({ admin }) => {
       assert.equal(await admin.listAcls(), [rule({ host: '::1' })]);
-      assert.equal(await admin.listQuotas(), [quota]);
     });
   } finally {
     await rm(dataDir, { recursive: true });
   }
 });
 
-test('bad rules and quotas are refused with a sentence, and the others are taken', () =>
+test('bad rules are refused with a sentence, and the others are taken', () =>
   withCluster({ listen: { port: 0 }, brokers: 1 }, async (cluster) => {
     const creation = {
       resourceName: 'x',
@@ -424,24 +357,44 @@ test('bad rules and quotas are refused with a sentence, and the others are taken
     assert.equal(codes, ['NONE', ...Array(5).fill('INVALID_ARGUMENT')]);
     for (const { errorMessage } of results.slice(1)) assert.ok(errorMessage);
     assert.is((await cluster.admin.listAcls()).length, 1);
-    const entity = [{ entityType: 'user', entityName: 'a' }];
-    const { entries } = await ask(cluster, alterClientQuotas, {
-      entries: [
-        { entity, ops: [{ key: 'producer_byte_rate', value: -1 }] },
-        { entity: [...entity, ...entity], ops: [] },
-        { entity: [{ entityType: 'planet', entityName: 'a' }], ops: [] },
-        { entity: [{ entityType: 'client-id', entityName: 'a' }], ops: [{ key: 'speed', value: 1 }] },
-        {
-          entity: [{ entityType: 'client-id', entityName: null }],
-          ops: [{ key: 'consumer_byte_rate', value: 1 }],
-        },
-      ],
-    });
-    assert.equal(
-      entries.map((entry) => errorCode(entry.errorCode)),
-      [...Array(4).fill('INVALID_ARGUMENT'), 'NONE'],
-    );
-    assert.equal(await cluster.admin.listQuotas(), [{ clientId: null, values: { consumer_byte_rate: 1 } }]);
+  }));
+
+test('a data directory with quota records in its metadata snapshot and log still opens', async () => {
+  // The last version with client quotas wrote these files. Its snapshot has two quota records. After the
+  // snapshot, its log has another quota record, and then an access rule.
+  const vector = new URL('../../../test/vectors/data-directory/with-quotas.json', import.meta.url);
+  const files: Record<string, string> = JSON.parse(readFileSync(vector, 'utf8'));
+  const dataDir = makeTemporaryDirectory();
+  try {
+    for (const [name, base64] of Object.entries(files)) {
+      mkdirSync(dirname(join(dataDir, name)), { recursive: true });
+      writeFileSync(join(dataDir, name), Buffer.from(base64, 'base64'));
+    }
+    const cluster = await Cluster.start({ dataDir });
+    try {
+      assert.equal(await cluster.admin.listAcls(), [rule({ principal: 'User:alice' })]);
+      await cluster.producer().send('t', { value: 'w' });
+      assert.equal(await valuesOf(cluster), ['v', 'w']);
+    } finally {
+      await cluster.close();
+    }
+  } finally {
+    rmSync(dataDir, { recursive: true, force: true });
+  }
+});
+
+test('DescribeClientQuotas and AlterClientQuotas are not offered, and a request for them closes the connection', () =>
+  withCluster({ listen: { port: 0 }, brokers: 1 }, async (cluster) => {
+    const offered = (await ask(cluster, apiVersions, {}, 0)).apiKeys.map(({ apiKey }) => apiKey);
+    assert.ok(offered.includes(createAcls.key));
+    for (const key of [48, 49]) {
+      assert.not.ok(offered.includes(key), `API key ${key}`);
+      const client = await WireClient.connect(cluster.addresses[0]);
+      // The body does not matter, because the broker reads no further than the API key.
+      await client.ask({ ...apiVersions, key }, 0, {}).catch(() => undefined);
+      assert.equal(client.answered, []);
+      await client.ended;
+    }
   }));
 
 test.run();

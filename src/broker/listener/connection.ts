@@ -138,7 +138,7 @@ export class Connection implements RemoteClient {
     return this.#owner.buffers.take(bytes);
   }
 
-  /** Takes no request for this long, because the client has exceeded its quota. */
+  /** Stops reading requests from this connection for `delayMs`. */
   holdUp(delayMs: number): void {
     this.#delays++;
     this.#owner.schedule(delayMs, () => {

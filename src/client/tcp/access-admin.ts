@@ -1,34 +1,17 @@
 import type { Acl, AclFilter } from '../../core/access/acl.ts';
-import { keyOfQuota, type Quota, quotaNames } from '../../core/access/quotas.ts';
 import { TidemarkError } from '../../errors.ts';
-import {
-  aclOf,
-  entityFieldsOf,
-  entityOf,
-  fieldsOf,
-  filterFieldsOf,
-  quotaOperationsOf,
-} from '../../shared/access-messages.ts';
+import { aclOf, fieldsOf, filterFieldsOf } from '../../shared/access-messages.ts';
 import type { AdminRequest } from '../../shared/admin-requests.ts';
-import {
-  alterClientQuotas,
-  createAcls,
-  deleteAcls,
-  describeAcls,
-  describeClientQuotas,
-} from '../../wire/access.ts';
+import { createAcls, deleteAcls, describeAcls } from '../../wire/access.ts';
 import { requireSuccess } from '../common-errors.ts';
 import type { ClusterChanges } from './cluster-changes.ts';
 import type { TcpSession } from './tcp-session.ts';
 
-type AccessRequest = Extract<
-  AdminRequest,
-  { type: 'create-acls' | 'delete-acls' | 'list-acls' | 'alter-quotas' | 'list-quotas' }
->;
+type AccessRequest = Extract<AdminRequest, { type: 'create-acls' | 'delete-acls' | 'list-acls' }>;
 
 const LIST_TIMEOUT_MS = 10_000;
 
-/** The part of Admin that is about access rules and quotas. */
+/** The part of Admin that is about access rules. */
 export class AccessAdmin {
   readonly #session: TcpSession;
   readonly #changes: ClusterChanges;
@@ -64,44 +47,7 @@ export class AccessAdmin {
       }
       case 'list-acls':
         return this.#list(request.filter);
-      case 'alter-quotas': {
-        const { changes, validateOnly = false, timeoutMs } = request;
-        const entries = changes.map((change) => ({
-          entity: entityFieldsOf(change),
-          ops: quotaOperationsOf(change),
-        }));
-        const body = { entries, validateOnly };
-        await this.#changes.request(alterClientQuotas, body, timeoutMs, (response) => response.entries);
-        const last = changes.at(-1);
-        if (validateOnly || last === undefined) return undefined;
-        return this.#changes.seen('The quota', timeoutMs, async () => {
-          const quota = (await this.#listQuotas()).find((each) => keyOfQuota(each) === keyOfQuota(last));
-          return quotaNames.every((name) => {
-            const wanted = last.values[name];
-            return wanted === undefined || quota?.values[name] === (wanted ?? undefined);
-          });
-        });
-      }
-      case 'list-quotas':
-        return this.#listQuotas();
     }
-  }
-
-  async #listQuotas(): Promise<Quota[]> {
-    const options = { timeoutMs: LIST_TIMEOUT_MS };
-    const response = await this.#session.cluster.request(describeClientQuotas, {}, options);
-    requireSuccess(response);
-    return (
-      (response.entries ?? [])
-        // Apache Kafka also limits addresses.
-        .filter(({ entity }) => entity.every(({ entityType }) => entityType !== 'ip'))
-        .map(
-          ({ entity, values }): Quota => ({
-            ...entityOf(entity),
-            values: Object.fromEntries(values.map(({ key, value }) => [key, value])),
-          }),
-        )
-    );
   }
 
   /** Waits until a rule is there, or has gone. Changes are seen in their order, so the last one is enough. */

@@ -105,8 +105,6 @@ export class TcpAdmin {
       case 'create-acls':
       case 'delete-acls':
       case 'list-acls':
-      case 'alter-quotas':
-      case 'list-quotas':
         return new AccessAdmin(this.#session, this.#changes).answer(request);
       case 'describe-quorum':
       case 'limit-reassignments':

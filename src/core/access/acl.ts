@@ -27,8 +27,8 @@ export type Operation = keyof typeof operations;
 export const CLUSTER_RESOURCE = 'kafka-cluster';
 /** Stands for every resource, host or user. */
 export const ANY = '*';
-/** The longest name that a rule or a quota may have. The metadata log has no longer ones. */
-export const TEXT_LENGTH_MAX = 1_000;
+/** The longest name that a rule may have. The metadata log has no longer ones. */
+const TEXT_LENGTH_MAX = 1_000;
 
 /** One rule: it allows or denies a principal an operation on some resources. */
 export interface Acl {

@@ -1,5 +1,4 @@
 import { type Acl, keyOfAcl } from '../access/acl.ts';
-import { keyOfQuota } from '../access/quotas.ts';
 import { IdSet } from './id-set.ts';
 import {
   type BrokerRegistration,
@@ -20,7 +19,6 @@ import type {
   PartitionChangeRecord,
   PartitionRecord,
   ProducerIdsRecord,
-  QuotaRecord,
   TopicRecord,
   UserRecord,
 } from './records.ts';
@@ -116,9 +114,6 @@ class Draft {
         break;
       case 'acl-removed':
         this.#removeAcl(record);
-        break;
-      case 'quota':
-        this.#setQuota(record);
         break;
       case 'ids':
         this.#setCounters(record);
@@ -335,14 +330,6 @@ class Draft {
     const key = keyOfAcl(acl);
     if (!this.fields.acls.has(key)) misfit(`there is an access rule ${key}`);
     this.fields.acls = this.fields.acls.delete(key, this.#owner);
-  }
-
-  #setQuota({ type: _, ...quota }: QuotaRecord): void {
-    const key = keyOfQuota(quota);
-    this.fields.quotas =
-      Object.keys(quota.values).length === 0
-        ? this.fields.quotas.delete(key, this.#owner)
-        : this.fields.quotas.set(key, quota, this.#owner);
   }
 
   #giveProducerIds({ first, count }: ProducerIdsRecord): void {

@@ -2,7 +2,6 @@ import type { TopicConfig } from '../../config.ts';
 import type { TidemarkError } from '../../errors.ts';
 import type { ScramCredential, ScramMechanism } from '../../types.ts';
 import type { Acl, AclFilter } from '../access/acl.ts';
-import type { QuotaChange } from '../access/quotas.ts';
 import type { MetadataPartition } from './image.ts';
 import type { ConfigValues, MetadataRecord, RegistrationState } from './records.ts';
 import type { FoundReplica, LogEnd } from './reopening.ts';
@@ -233,12 +232,6 @@ export interface DeleteAcls {
   readonly filters: readonly AclFilter[];
 }
 
-export interface AlterQuotas {
-  readonly type: 'alter-quotas';
-  readonly changes: readonly QuotaChange[];
-  readonly validateOnly?: boolean | undefined;
-}
-
 export type Command =
   | CreateCluster
   | RegisterBroker
@@ -261,8 +254,7 @@ export type Command =
   | AlterUser
   | AllocateProducerIds
   | CreateAcls
-  | DeleteAcls
-  | AlterQuotas;
+  | DeleteAcls;
 
 /** The topic that was created, or would be with `validateOnly`. */
 export interface CreatedTopic {
@@ -306,7 +298,6 @@ export interface Answers {
   'create-acls': undefined;
   /** For each filter, the rules that it has deleted. */
   'delete-acls': { readonly deleted: readonly (readonly Acl[])[] };
-  'alter-quotas': undefined;
 }
 
 /** The result of a command: records to commit together, and the answer to give then. */

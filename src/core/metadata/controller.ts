@@ -12,7 +12,7 @@ import type {
   DecisionContext,
   Outcome,
 } from './commands.ts';
-import { alterQuotas, createAcls, deleteAcls } from './decide-access.ts';
+import { createAcls, deleteAcls } from './decide-access.ts';
 import {
   allocateProducerIds,
   fenceBroker,
@@ -63,7 +63,6 @@ const deciders: Deciders = {
   'allocate-producer-ids': allocateProducerIds,
   'create-acls': createAcls,
   'delete-acls': deleteAcls,
-  'alter-quotas': alterQuotas,
 };
 
 /**

@@ -2,7 +2,6 @@ import { isUtf8 } from 'node:buffer';
 import { show, TidemarkError } from '../../errors.ts';
 import { BROKERS_MAX, PARTITIONS_A_TOPIC_MAX, PARTITIONS_MAX } from '../../limits.ts';
 import { operations, patternTypes, permissions, resourceTypes } from '../access/acl.ts';
-import { quotaNames } from '../access/quotas.ts';
 import { BROKER_ID_MAX, CLUSTER_ID, RACK, USER_NAME, UUID } from './patterns.ts';
 import { ALL_BROKERS, METADATA_VERSION, type MetadataRecord, type PartitionRecord } from './records.ts';
 
@@ -90,12 +89,11 @@ const fieldsByType: { readonly [type in MetadataRecord['type']]: Fields } = {
   },
   acl,
   'acl-removed': acl,
-  quota: { user: orAbsent(orNull(name)), clientId: orAbsent(orNull(name)), values: quotaValues },
   ids: { nextPartition: integer(0, PARTITIONS_MAX), nextBrokerEpoch: counter, nextProducerId: counter },
 };
 
 /** Record types that earlier versions have written, and that mean nothing any more. */
-const RETIRED: ReadonlySet<unknown> = new Set(['cut-over']);
+const RETIRED: ReadonlySet<unknown> = new Set(['cut-over', 'quota']);
 
 /**
  * Reads the output of encodeRecords, which may be damaged in any way. `where` names the file and the position
@@ -202,15 +200,6 @@ function config(value: unknown): string | undefined {
       ([name, each]) => PROPERTY.test(name) && (typeof each === 'string' || Number.isFinite(each)),
     );
   return isSound ? undefined : 'an object of property names with strings or numbers';
-}
-
-function quotaValues(value: unknown): string | undefined {
-  const isSound =
-    isObject(value) &&
-    Object.entries(value).every(
-      ([limit, rate]) => quotaNames.some((known) => known === limit) && Number(rate) > 0,
-    );
-  return isSound ? undefined : `an object with ${quotaNames.join(' and ')} above 0`;
 }
 
 function orNull(check: Check): Check {

@@ -1,6 +1,5 @@
 import type { PartitionInfo, ScramCredential } from '../../types.ts';
 import type { Acl } from '../access/acl.ts';
-import type { Quota } from '../access/quotas.ts';
 import { IdSet } from './id-set.ts';
 import { PersistentMap } from './persistent-map.ts';
 import type { ConfigValues, MetadataRecord, RegistrationState } from './records.ts';
@@ -67,9 +66,8 @@ export interface ImageFields {
   readonly topics: PersistentMap<string, MetadataTopic>;
   readonly namesById: PersistentMap<string, string>;
   readonly partitions: PersistentMap<number, MetadataPartition>;
-  /** Keyed by keyOfAcl() and keyOfQuota(). */
+  /** Keyed by keyOfAcl(). */
   readonly acls: PersistentMap<string, Acl>;
-  readonly quotas: PersistentMap<string, Quota>;
   /** The partitions that each broker holds, and those that it leads. Those without a leader are under -1. */
   readonly held: PersistentMap<number, IdSet>;
   readonly led: PersistentMap<number, IdSet>;
@@ -162,10 +160,6 @@ export class MetadataImage {
     return inKeyOrder(this.fields.acls);
   }
 
-  quotas(): Quota[] {
-    return inKeyOrder(this.fields.quotas);
-  }
-
   /** The partitions of which a broker has a replica. */
   partitionsOn(broker: number): MetadataPartition[] {
     return this.#partitionsIn(this.fields.held.get(broker));
@@ -196,7 +190,6 @@ export const emptyImage = new MetadataImage({
   namesById: PersistentMap.empty(),
   partitions: PersistentMap.empty(),
   acls: PersistentMap.empty(),
-  quotas: PersistentMap.empty(),
   held: PersistentMap.empty(),
   led: PersistentMap.empty(),
 });
@@ -222,7 +215,6 @@ export function recordsOf(image: MetadataImage): MetadataRecord[] {
   }
   for (const partition of image.partitions()) records.push(recordOf(partition));
   for (const acl of image.acls()) records.push({ type: 'acl', ...acl });
-  for (const quota of image.quotas()) records.push({ type: 'quota', ...quota });
   records.push({ type: 'ids', nextPartition, nextBrokerEpoch, nextProducerId });
   return records;
 }

@@ -1,6 +1,5 @@
 import type { ScramCredential } from '../../types.ts';
 import type { Acl } from '../access/acl.ts';
-import type { Quota } from '../access/quotas.ts';
 
 /** The newest known version of the records. A log with a newer one is refused rather than misread. */
 export const METADATA_VERSION = 1;
@@ -151,11 +150,6 @@ export interface AclRemovedRecord extends Acl {
   readonly type: 'acl-removed';
 }
 
-/** All limits of a user, a client id, or both. A record without values removes them. */
-export interface QuotaRecord extends Quota {
-  readonly type: 'quota';
-}
-
 /** The counters. They end every snapshot, because the owners of the last ids may be gone. */
 export interface IdsRecord {
   readonly type: 'ids';
@@ -181,7 +175,6 @@ export type MetadataRecord =
   | ProducerIdsRecord
   | AclRecord
   | AclRemovedRecord
-  | QuotaRecord
   | IdsRecord;
 
 export function encodeRecords(records: readonly MetadataRecord[]): Uint8Array {

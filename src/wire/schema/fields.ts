@@ -67,12 +67,6 @@ export const timestamp = primitive(
   (reader) => wallTime(reader.int64()),
   (writer, value) => writer.int64(sinceEpochMs(value)),
 );
-export const float64 = primitive(
-  'float64',
-  0,
-  (reader) => reader.float64(),
-  (writer, value) => writer.float64(value),
-);
 export const uuid = primitive(
   'uuid',
   ZERO_UUID,

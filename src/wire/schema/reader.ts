@@ -97,10 +97,6 @@ export class Reader {
     return this.bytes.readInt32BE(at) * 2 ** 32 + this.bytes.readUInt32BE(at + 4);
   }
 
-  float64(): number {
-    return this.bytes.readDoubleBE(this.take(8));
-  }
-
   /** Reads an unsigned integer in groups of seven bits, the lowest group first. */
   varint(): number {
     const first = this.bytes[this.take(1)];

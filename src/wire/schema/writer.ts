@@ -88,11 +88,6 @@ export class Writer {
     this.#bytes.writeUInt32BE(Math.min(value - high * 2 ** 32, 0xffffffff), at + 4);
   }
 
-  float64(value: number): void {
-    const at = this.reserve(8);
-    this.#bytes.writeDoubleBE(value, at);
-  }
-
   /** Writes an unsigned integer in groups of seven bits, the lowest group first. */
   varint(value: number): void {
     let rest = value;

@@ -186,7 +186,7 @@ function withBroker(
       config: {},
       brokers: [],
       topics: [],
-      access: { acls: [], quotas: [] },
+      access: { acls: [] },
       version: 0,
     };
     const server = new AttachServer(cluster, () => view);

@@ -26,7 +26,7 @@ async function markedAfter(view: number, now: number): Promise<number[]> {
           clusterId: 'c',
           config: {},
           brokers: [],
-          access: { acls: [], quotas: [] },
+          access: { acls: [] },
           topics: [topicWith(view)],
           version: 1,
         }

@@ -36,29 +36,10 @@ test('with one wrong rule or filter nothing changes', () => {
   const cluster = new TestCluster(1);
   cluster.refuses({ type: 'create-acls', acls: [rule('User:a'), rule('a')] }, 'INVALID_ARGUMENT');
   cluster.refuses({ type: 'delete-acls', filters: [{}, { patternType: 'match' }] }, 'INVALID_ARGUMENT');
-  const changes = [{ user: 'a', values: { producer_byte_rate: -1 } }];
-  cluster.refuses({ type: 'alter-quotas', changes }, 'INVALID_ARGUMENT');
-});
-
-test('quotas keep the values that a change does not name, and end without any', () => {
-  const cluster = new TestCluster(1);
-  const alter = (values: object, validateOnly = false) =>
-    cluster.run({ type: 'alter-quotas', changes: [{ user: 'a', values }], validateOnly });
-  alter({ producer_byte_rate: 1 });
-  alter({ consumer_byte_rate: 2 });
-  alter({ consumer_byte_rate: 3 }, true);
-  assert.equal(cluster.image.quotas(), [
-    { user: 'a', values: { producer_byte_rate: 1, consumer_byte_rate: 2 } },
-  ]);
-  alter({ producer_byte_rate: null, consumer_byte_rate: null });
-  assert.equal(cluster.image.quotas(), []);
 });
 
 test('nothing is written that voters could not read again', () => {
   const cluster = new TestCluster(1);
-  const values = { producer_byte_rate: 1 };
-  for (const entity of [{ user: 'u'.repeat(1_001) }, { clientId: 'c'.repeat(1_001) }])
-    cluster.refuses({ type: 'alter-quotas', changes: [{ ...entity, values }] }, 'INVALID_ARGUMENT');
   const credential = {
     mechanism: 'SCRAM-SHA-256',
     iterations: 4_096,
@@ -70,7 +51,6 @@ test('nothing is written that voters could not read again', () => {
   cluster.refuses(alter('a', ''), 'UNACCEPTABLE_CREDENTIAL');
   cluster.refuses(alter('a\n', 'aa'), 'UNACCEPTABLE_CREDENTIAL');
   cluster.run(alter('a', 'aa'));
-  cluster.run({ type: 'alter-quotas', changes: [{ user: 'u'.repeat(1_000), values }] });
   const records = recordsOf(cluster.image);
   assert.is(decodeRecords(encodeRecords(records), 'a test').length, records.length);
 });

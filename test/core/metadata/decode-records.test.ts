@@ -73,7 +73,6 @@ const all: readonly MetadataRecord[] = [
   { type: 'producer-ids', broker: 1, brokerEpoch: 0, first: 0, count: 1_000 },
   { type: 'acl', ...acl },
   { type: 'acl-removed', ...acl },
-  { type: 'quota', user: 'a', clientId: null, values: { producer_byte_rate: 5 } },
   { type: 'ids', nextPartition: 4, nextBrokerEpoch: 2, nextProducerId: 1_000 },
 ];
 
@@ -100,7 +99,7 @@ test('records are decoded as they were encoded, at any byte offset', () => {
 
 test('unknown types, fields and versions are refused as those of a newer Tidemark', () => {
   const newer = /newer version of Tidemark/;
-  refused([...all, { type: 'quota', id: 1 }], newer);
+  refused([...all, { type: 'future', id: 1 }], newer);
   refused([{ type: 'toString' }], newer);
   refused([{ ...all[0], version: 2 }], newer);
   for (const record of all) refused([{ ...record, colour: 1 }], newer);
@@ -111,9 +110,8 @@ test('a missing field, or one of the wrong type, is refused', () => {
   const optional: Record<string, readonly string[]> = {
     partition: both,
     'partition-change': ['replicas', 'isr', 'leader', ...both],
-    quota: ['user', 'clientId'],
   };
-  const anyText = ['rack', 'resourceName', 'principal', 'host', 'user', 'clientId'];
+  const anyText = ['rack', 'resourceName', 'principal', 'host'];
   for (const record of all) {
     for (const name of Object.keys(record)) {
       if (name === 'type') continue;

@@ -67,13 +67,12 @@ test('a snapshot contains everything, and survives encoding', () => {
   const rule = { resourceType: 'topic', resourceName: 't', patternType: 'literal' } as const;
   const acls = [{ ...rule, principal: 'User:a', host: '*', operation: 'read', permission: 'allow' }] as const;
   cluster.run({ type: 'create-acls', acls });
-  cluster.run({ type: 'alter-quotas', changes: [{ user: null, values: { producer_byte_rate: 5 } }] });
   cluster.fence(1);
   const { image } = cluster;
   const records = decodeRecords(encodeRecords(recordsOf(image)), 'a snapshot');
   const loaded = apply(emptyImage, records, image.offset, image.term);
   assert.ok(isSameImage(loaded, image));
-  assert.equal([loaded.acls(), loaded.quotas().length], [acls, 1]);
+  assert.equal(loaded.acls(), acls);
   assert.equal(recordsOf(emptyImage), []);
 });
 

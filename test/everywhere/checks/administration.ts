@@ -129,15 +129,4 @@ export const administration: Checks = {
     assert.equal(await admin.deleteAcls({ principal }), [rule]);
     assert.ok((await admin.listAcls({ principal })).length === 0);
   },
-
-  async 'quotas are set and removed'({ client, name }) {
-    const { admin } = client;
-    const user = name();
-    const rate = async (): Promise<number | undefined> =>
-      (await admin.listQuotas()).find((each) => each.user === user)?.values.producer_byte_rate;
-    await admin.alterQuotas([{ user, values: { producer_byte_rate: 1_000_000 } }]);
-    assert.ok((await rate()) === 1_000_000);
-    await admin.alterQuotas([{ user, values: { producer_byte_rate: null } }]);
-    assert.ok((await rate()) === undefined);
-  },
 };

@@ -1,7 +1,6 @@
 import type { BrokerMetadataCache } from '../../../src/broker/broker-host.ts';
 import type { Coordinator } from '../../../src/coordinator/coordinator.ts';
 import { Authorizer } from '../../../src/core/access/authorizer.ts';
-import { QuotaMeter } from '../../../src/core/access/quotas.ts';
 import type { TidemarkError } from '../../../src/errors.ts';
 import type { NewProducer, TopicInfo } from '../../../src/shared/client-messages.ts';
 import type { Line } from './sim-port.ts';
@@ -22,7 +21,6 @@ export class SimDirectory implements BrokerMetadataCache {
   readonly config = {};
   readonly brokers = new Map();
   readonly authorizer = new Authorizer([], { superUsers: [], isOpenWithoutRules: true });
-  readonly quotas = new QuotaMeter([]);
   readonly topics: Map<string, TopicInfo>;
   readonly partitionCount = 0;
   readonly #coordinator: Coordinator;

@@ -18,7 +18,6 @@ const primitives: Readonly<Record<string, fc.Arbitrary<unknown>>> = {
   uint16: fc.integer({ min: 0, max: 2 ** 16 - 1 }),
   int32: fc.integer(),
   int64: fc.maxSafeInteger(),
-  float64: fc.double({ noNaN: true }),
   uuid: fc
     .uint8Array({ minLength: 16, maxLength: 16 })
     .map((array) => Buffer.from(array).toString('base64url')),
