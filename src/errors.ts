@@ -86,9 +86,6 @@ export const errorCodes = {
   STALE_MEMBER_EPOCH: { kafka: 113, retriable: false },
   TRANSACTION_ABORTABLE: { kafka: 120, retriable: true },
   INVALID_RECORD_STATE: { kafka: 121, retriable: false },
-  SHARE_SESSION_NOT_FOUND: { kafka: 122, retriable: true },
-  INVALID_SHARE_SESSION_EPOCH: { kafka: 123, retriable: true },
-  FENCED_STATE_EPOCH: { kafka: 124, retriable: false },
   INVALID_REGULAR_EXPRESSION: { kafka: 128, retriable: false },
   // Kafka has no errors with these names. The numbers are those of INVALID_REQUEST and UNSUPPORTED_VERSION.
   INVALID_ARGUMENT: { kafka: 42, retriable: false },

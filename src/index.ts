@@ -29,7 +29,6 @@ export type {
   GroupListing,
   GroupMember,
   GroupState,
-  GroupType,
   NamedPartition,
   OffsetReset,
   PartitionLag,

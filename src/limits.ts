@@ -200,8 +200,7 @@ export const RESPONSE_MAX_BYTES = 128 * MIB;
 
 /**
  * How many partitions all fetch sessions of a broker may have, at some 250 bytes each. Beyond that, clients
- * name all of their partitions in each request. Share sessions may have as many, but a session without room
- * ends.
+ * name all of their partitions in each request.
  */
 export const FETCH_SESSION_PARTITIONS_MAX = 200_000;
 

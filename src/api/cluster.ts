@@ -30,7 +30,6 @@ const FEATURES = [
   { name: 'group.version', from: 0, to: 1 },
   { name: 'metadata.version', from: 21, to: 21 },
   { name: 'transaction.version', from: 0, to: 2 },
-  { name: 'share.version', from: 0, to: 1 },
 ];
 
 /**

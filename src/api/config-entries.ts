@@ -1,7 +1,6 @@
-// Converts the properties of topics, brokers and groups to the format of responses.
+// Converts the properties of topics and brokers to the format of responses.
 import { type ClusterConfigDescription, clusterProperties } from '../cluster-config.ts';
 import { type Property, type PropertyName, topicProperties } from '../config.ts';
-import { type GroupConfigValues, groupProperties } from '../group-config.ts';
 import type { TopicConfigDescription } from '../shared/admin-requests.ts';
 import { CONFIG_SOURCE } from '../wire/numbers.ts';
 
@@ -34,11 +33,7 @@ interface Synonym {
   readonly source: number;
 }
 
-const properties: Readonly<Record<string, Property>> = {
-  ...topicProperties,
-  ...clusterProperties,
-  ...groupProperties,
-};
+const properties: Readonly<Record<string, Property>> = { ...topicProperties, ...clusterProperties };
 
 export function topicEntries(config: TopicConfigDescription, cluster: ClusterConfigDescription) {
   return Object.entries(config).map(([name, { value, source }]) => {
@@ -56,18 +51,6 @@ export function brokerEntries(cluster: ClusterConfigDescription) {
   return Object.keys(cluster).map((name) => {
     const value = clusterValue(name, cluster);
     return { ...entryOf(name, [value]), name: value.name, readOnly: true };
-  });
-}
-
-/** Returns the properties of a group. `given` has those that were set for it. */
-export function groupEntries(given: GroupConfigValues) {
-  return Object.entries(groupProperties).map(([name, property]) => {
-    const ofAll = { name, value: String(property.default), source: CONFIG_SOURCE.default };
-    const isGiven = Object.hasOwn(given, name);
-    return entryOf(
-      name,
-      isGiven ? [{ name, value: given[name], source: CONFIG_SOURCE.group }, ofAll] : [ofAll],
-    );
   });
 }
 

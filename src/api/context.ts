@@ -12,7 +12,6 @@ import type { Login } from './login.ts';
 import type { MetadataCache } from './metadata-cache.ts';
 import type { QueueHost } from './queue-host.ts';
 import type { Rights } from './rights.ts';
-import type { ShareHost } from './share-host.ts';
 import type { TransactionHost } from './transaction-host.ts';
 
 const PARTS_AT_ONCE = 100;
@@ -71,7 +70,6 @@ export interface RequestContext {
   /** Returns the shard that holds the transactional id, or an error if this broker cannot serve it now. */
   transactionsOf(transactionalId: string): TransactionShard | ErrorCode;
   readonly queues: QueueHost;
-  readonly shares: ShareHost;
   /** The number of bytes in this request's batches after decompression. */
   readonly unpacked: { bytes: number };
   /** Reports an exception that was thrown after the handler returned. */

@@ -97,7 +97,7 @@ export function countServed(
 }
 
 /** Reads below the last stable offset, and finds the aborted transactions that have records there. */
-export function readDecided(
+function readDecided(
   log: PartitionLog,
   offset: number,
   maxBytes: number,

@@ -5,10 +5,9 @@ import type {
 } from '../core/groups/consumer/consumer-group.ts';
 import type { Group, GroupState } from '../core/groups/group.ts';
 import type { GroupShard, OffsetCommit } from '../core/groups/group-shard.ts';
-import { type JoinAnswer, metadataOf } from '../core/groups/membership.ts';
+import { type JoinAnswer, lengthOf, metadataOf } from '../core/groups/membership.ts';
 import { topicIdIn, withoutAddedId, withTopicId } from '../core/groups/offset-metadata.ts';
 import type { CommittedOffset, OffsetRecord } from '../core/groups/offsets.ts';
-import { lengthOf } from '../core/shares/share-groups.ts';
 import { type ErrorCode, errorNumber } from '../errors.ts';
 import { newUuid } from '../platform/random.ts';
 import { CONSUMER_PROTOCOL, decodeSubscription } from '../wire/consumer-protocol.ts';
@@ -33,7 +32,6 @@ import type { RemoteClient, RemoteContext, RequestClient } from './context.ts';
 import { asyncHandler, clusterOf, handler, type RequestContext, shardOfMembers } from './context.ts';
 import type { GroupHost } from './handler-host.ts';
 import { operationsOn } from './rights.ts';
-import { shareGroupState } from './shares.ts';
 
 /** Since this version, requests about offsets name topics by their ids. */
 const IDS_FROM = 10;
@@ -278,7 +276,7 @@ export const joinGroupHandler = handler(joinGroup, (context, request, answer) =>
   const rebalanceTimeoutMs = version === 0 ? sessionTimeoutMs : request.rebalanceTimeoutMs;
   // A view would keep the whole request in memory, for as long as the member stays.
   const own = protocols.map(({ name, metadata }) => ({ name, metadata: new Uint8Array(metadata) }));
-  if (!context.groups.hasRoomFor(clientHost, sizeOf(own.map(({ metadata }) => metadata)))) {
+  if (!context.groups.hasRoomFor(clientHost, lengthOf(own.map(({ metadata }) => metadata)))) {
     refuse('GROUP_MAX_SIZE_REACHED');
     return;
   }
@@ -287,10 +285,6 @@ export const joinGroupHandler = handler(joinGroup, (context, request, answer) =>
   const join = { ...identity, ...timeouts, protocolType, protocols: own, needsKnownId: version >= 4 };
   shard.join(groupId, join, context.nowMs(), (joined) => answer(responseOf(joined, version)));
 });
-
-function sizeOf(parts: readonly Uint8Array[]): number {
-  return parts.reduce((sum, { length }) => sum + length, 0);
-}
 
 function responseOf(joined: JoinAnswer, version: number) {
   const { memberId, generation: generationId, protocolType, protocol: protocolName, skipAssignment } = joined;
@@ -368,7 +362,7 @@ export const syncGroupHandler = handler(syncGroup, (context, request, answer) =>
     });
     return;
   }
-  const assigned = sizeOf(assignments.map(({ assignment }) => assignment));
+  const assigned = lengthOf(assignments.map(({ assignment }) => assignment));
   if (assigned > 0 && !context.groups.hasRoomFor(context.client.clientHost, assigned)) {
     answer({ errorCode: errorNumber('GROUP_MAX_SIZE_REACHED') });
     return;
@@ -436,8 +430,8 @@ export const listGroupsHandler = handler(listGroups, (context, { statesFilter, t
     answer({ errorCode: errorNumber(shards) });
     return;
   }
-  const groups = shards.flatMap((shard) => [
-    ...shard.ids().map((groupId) => {
+  const groups = shards.flatMap((shard) =>
+    shard.ids().map((groupId) => {
       const group = shard.groups.get(groupId);
       const consumers = shard.consumers.get(groupId);
       if (consumers !== undefined) {
@@ -451,13 +445,7 @@ export const listGroupsHandler = handler(listGroups, (context, { statesFilter, t
         groupType: 'classic',
       };
     }),
-    ...shard.shares.ids().map((groupId) => ({
-      groupId,
-      protocolType: 'share',
-      groupState: shareGroupState(shard.shares.members(groupId)?.members.size ?? 0),
-      groupType: 'share',
-    })),
-  ]);
+  );
   const isWanted = (filter: readonly string[], value: string): boolean =>
     filter.length === 0 || filter.some((name) => name.toLowerCase() === value.toLowerCase());
   answer({

@@ -14,15 +14,6 @@ import {
 } from './groups.ts';
 import { listJobsHandler, receiveJobsHandler, settleJobsHandler } from './queues.ts';
 import {
-  alterShareGroupOffsetsHandler,
-  configureGroupHandler,
-  deleteShareGroupOffsetsHandler,
-  describeShareGroupOffsetsHandler,
-  readShareStateHandler,
-  shareGroupDescribeHandler,
-  writeShareStateHandler,
-} from './shares.ts';
-import {
   addOffsetsToTxnHandler,
   addPartitionsToTxnHandler,
   describeTransactionsHandler,
@@ -55,15 +46,8 @@ export const commonHandlers: RequestHandlers = new Map(
     describeTransactionsHandler,
     listTransactionsHandler,
     consumerGroupDescribeHandler,
-    shareGroupDescribeHandler,
-    describeShareGroupOffsetsHandler,
-    alterShareGroupOffsetsHandler,
-    deleteShareGroupOffsetsHandler,
     receiveJobsHandler,
     settleJobsHandler,
     listJobsHandler,
-    readShareStateHandler,
-    writeShareStateHandler,
-    configureGroupHandler,
   ].map((each) => [each.api.key, each]),
 );

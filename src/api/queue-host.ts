@@ -88,8 +88,6 @@ export interface QueueHost {
   ): void;
   /** Answers the requests in which this worker waits for jobs. */
   endWaits(worker: string): void;
-  /** Ends this worker's leases at once. */
-  dropWorker(topic: string, partition: number, worker: string): void;
   /** Calls `answer` once the outcomes are committed, with one error for all of them or one for each. */
   settle(
     topic: string,

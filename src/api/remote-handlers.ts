@@ -1,7 +1,6 @@
 import { receiveJobs } from '../wire/queues.ts';
 import { fetch } from '../wire/records.ts';
 import type { Fields, Message, Partially } from '../wire/schema/types.ts';
-import { shareFetch } from '../wire/shares.ts';
 import {
   alterUserScramCredentialsHandler,
   createAclsHandler,
@@ -32,7 +31,6 @@ import {
 import { produceHandler } from './produce-handler.ts';
 import { authorize } from './required-rights.ts';
 import { Rights } from './rights.ts';
-import { shareAcknowledgeHandler, shareFetchHandler, shareGroupHeartbeatHandler } from './shares.ts';
 import {
   alterConfigsHandler,
   alterPartitionReassignmentsHandler,
@@ -48,7 +46,7 @@ import {
 } from './topics.ts';
 
 /** The APIs whose responses contain records. */
-const SENDS_RECORDS: ReadonlySet<number> = new Set([fetch.key, shareFetch.key, receiveJobs.key]);
+const SENDS_RECORDS: ReadonlySet<number> = new Set([fetch.key, receiveJobs.key]);
 
 /** The handlers for clients in other processes. They serve only what the client has the rights for. */
 const handlers = new Map<number, RequestHandler>();
@@ -85,9 +83,6 @@ const served: readonly RequestHandler[] = [
   describeProducersHandler,
   consumerGroupHeartbeatHandler,
   describeTopicPartitionsHandler,
-  shareGroupHeartbeatHandler,
-  shareFetchHandler,
-  shareAcknowledgeHandler,
   rebalanceHandler,
 ];
 for (const each of served) handlers.set(each.api.key, withRights(each));
@@ -106,8 +101,6 @@ function withRights(handler: RequestHandler): RequestHandler {
     const answer = (response: Partially<Message<Fields>>): void => {
       const hasChanged = cluster.authorizer !== authorizer && !cluster.authorizer.isOpen;
       const now = hasChanged && SENDS_RECORDS.has(key) ? ask() : undefined;
-      // What is refused now. A member of a share group would not get the records soon again, so it keeps them
-      // unless a topic of its request is closed to it.
       const refused = now?.isRestricted === true ? (now.response ?? now.amend({ responses: [] })) : {};
       const isRefused = now?.response !== undefined || ((refused.responses as unknown[]) ?? []).length > 0;
       respond(isRefused ? refused : response);

@@ -18,7 +18,7 @@ const NAMES = [
 /** If such a request names a part twice, the first one counts. Other APIs may refuse that, or mean something by it. */
 const REPEATABLE: ReadonlySet<string> = new Set([
   ...['Fetch', 'ListOffsets', 'OffsetForLeaderEpoch', 'OffsetFetch', 'Metadata', 'FindCoordinator'],
-  ...['DescribeGroups', 'ConsumerGroupDescribe', 'ShareGroupDescribe', 'DescribeShareGroupOffsets'],
+  ...['DescribeGroups', 'ConsumerGroupDescribe'],
   ...['DescribeConfigs', 'DescribeLogDirs', 'DescribeProducers', 'DescribeTransactions'],
   ...['DescribeTopicPartitions', 'ListPartitionReassignments', 'ReceiveJobs', 'ListJobs'],
   ...['DeleteRecords', 'DeleteGroups', 'ElectLeaders'],
@@ -33,8 +33,6 @@ const SLICED: ReadonlyMap<string, readonly [asked: string, answered: string, ele
   ['FindCoordinator', ['coordinatorKeys', 'coordinators']],
   ['DescribeGroups', ['groups', 'groups']],
   ['ConsumerGroupDescribe', ['groupIds', 'groups']],
-  ['ShareGroupDescribe', ['groupIds', 'groups']],
-  ['DescribeShareGroupOffsets', ['groups', 'groups']],
   ['DescribeProducers', ['topics', 'topics']],
   ['DescribeTransactions', ['transactionalIds', 'transactionStates']],
   ['DescribeConfigs', ['resources', 'results']],

@@ -22,7 +22,6 @@ import type { MetadataCache } from './metadata-cache.ts';
 import type { QueueHost } from './queue-host.ts';
 import { elementsMax, requireLength, requireShortNames } from './request-limits.ts';
 import { serveInTurn, slicesOf, type Turns, withoutRepeats } from './request-parts.ts';
-import type { ShareHost } from './share-host.ts';
 import type { TransactionHost } from './transaction-host.ts';
 
 /** The parts of a broker that serve requests. */
@@ -32,7 +31,6 @@ export interface Services {
   readonly groups: GroupHost;
   readonly transactions: TransactionHost;
   readonly queues: QueueHost;
-  readonly shares: ShareHost;
   readonly turns: Turns;
   /** Returns the broker's copy of the metadata. Rejects if the main thread does not answer. */
   metadata(): Promise<MetadataCache>;
@@ -124,7 +122,6 @@ export function serveRequest(
     transactions,
     transactionsOf: (id) => transactions.shardOf(partitionFor(TRANSACTIONS_TOPIC, id)),
     queues: services.queues,
-    shares: services.shares,
     unpacked,
     failed,
     skipAnswer: () => {

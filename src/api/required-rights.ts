@@ -184,26 +184,6 @@ const topicsOfMembers: Check = {
   },
 };
 
-/**
- * Checks the topics in the response too. The session of a share group remembers topics that the member may no
- * longer read.
- */
-const sharedTopics: Check = {
-  needs: READ_TOPIC,
-  check(passage) {
-    passage.amend((response) => ({
-      ...response,
-      responses: listIn(response, 'responses').map((topic) => {
-        const name = nameOfPart(topic, passage);
-        return name === undefined || passage.may(READ_TOPIC, name)
-          ? topic
-          : passage.refusal(READ_TOPIC, { ...topic, partitions: [...listIn(topic, 'partitions')] });
-      }),
-    }));
-    return undefined;
-  },
-};
-
 const TRANSACTIONAL_IDS = 1;
 
 /** Before version 4, a request has only one key, and its response has no list. */
@@ -326,21 +306,11 @@ export const requiredRights: { readonly [api: string]: readonly Check[] } = {
   DescribeCluster: [clusterOperations],
   ConsumerGroupHeartbeat: [whole(READ_GROUP, groupOf), subscription],
   ConsumerGroupDescribe: [each(DESCRIBE_GROUP, 'groupIds', 'groups'), topicsOfMembers],
-  ShareGroupHeartbeat: [whole(READ_GROUP, groupOf), subscription],
-  ShareGroupDescribe: [each(DESCRIBE_GROUP, 'groupIds', 'groups'), topicsOfMembers],
-  ShareFetch: [whole(READ_GROUP, groupOf), each(READ_TOPIC, 'topics', 'responses'), sharedTopics],
-  ShareAcknowledge: [whole(READ_GROUP, groupOf), each(READ_TOPIC, 'topics', 'responses')],
-  DescribeShareGroupOffsets: [each(DESCRIBE_GROUP, 'groups'), committedOffsets],
-  AlterShareGroupOffsets: [whole(READ_GROUP, groupOf), each(READ_TOPIC, 'topics', 'responses')],
-  DeleteShareGroupOffsets: [whole([['delete', 'group']], groupOf), each(READ_TOPIC, 'topics', 'responses')],
   DescribeProducers: [each(READ_TOPIC, 'topics')],
   DescribeTransactions: [each(DESCRIBE_ID, 'transactionalIds', 'transactionStates'), topicsOfTransactions],
   ListTransactions: [shown(DESCRIBE_ID, 'transactionStates', (state) => state.transactionalId as string)],
   DescribeTopicPartitions: [topicPartitions],
   // These APIs exist only in Tidemark.
-  ReadShareState: [whole(CLUSTER_ACTION)],
-  WriteShareState: [whole(CLUSTER_ACTION)],
-  ConfigureGroup: [whole(CLUSTER_ACTION)],
   ReceiveJobs: [whole(READ_TOPIC, topicOf, ['partitions'])],
   SettleJobs: [whole(READ_TOPIC, topicOf, ['partitions'])],
   ListJobs: [whole(READ_TOPIC, topicOf, ['partitions'])],

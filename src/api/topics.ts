@@ -1,6 +1,5 @@
 import { type TopicConfigInput, topicProperties } from '../config.ts';
 import { type ErrorCode, errorNumber, TidemarkError } from '../errors.ts';
-import { acceptGroupProperty } from '../group-config.ts';
 import { ADMIN_TIMEOUT_DEFAULT_MS } from '../limits.ts';
 import type { PartitionName, TopicConfigDescription, TopicCreated } from '../shared/admin-requests.ts';
 import { byTopic } from '../shared/by-topic.ts';
@@ -23,7 +22,7 @@ import {
   listPartitionReassignments,
 } from '../wire/topics.ts';
 import { adminTimeout, resultOf, resultsOf } from './admin-results.ts';
-import { brokerEntries, groupEntries, topicEntries } from './config-entries.ts';
+import { brokerEntries, topicEntries } from './config-entries.ts';
 import { asyncHandler, inTurn, partitionsInTurn, type RemoteContext } from './context.ts';
 import { findTopic } from './metadata.ts';
 import type { MetadataCache } from './metadata-cache.ts';
@@ -170,7 +169,7 @@ export const describeTopicPartitionsHandler = asyncHandler(
   },
 );
 
-/** Returns the properties of topics, brokers and groups: those that the request names, or all. */
+/** Returns the properties of topics and brokers: those that the request names, or all. */
 export const describeConfigsHandler = asyncHandler(
   describeConfigs,
   async (context: RemoteContext, { resources, includeSynonyms, includeDocumentation }) => {
@@ -193,8 +192,9 @@ export const describeConfigsHandler = asyncHandler(
   },
 );
 
-async function entriesOf({ cluster, shares }: RemoteContext, type: number, name: string) {
-  if (type === RESOURCE.group) return groupEntries(await shares.configure(name, {}));
+async function entriesOf({ cluster }: RemoteContext, type: number, name: string) {
+  // Groups have no properties, but Kafka's tools ask for them.
+  if (type === RESOURCE.group) return [];
   if (type === RESOURCE.topic) {
     const config = await cluster.administer({ type: 'describe-config', name });
     return topicEntries(config as TopicConfigDescription, cluster.config);
@@ -202,7 +202,7 @@ async function entriesOf({ cluster, shares }: RemoteContext, type: number, name:
   if (type !== RESOURCE.broker)
     throw new TidemarkError(
       'INVALID_ARGUMENT',
-      `Only topics, brokers and groups have properties; got the type ${type}.`,
+      `Only topics and brokers have properties; got the type ${type}.`,
     );
   // An empty name asks for properties that were changed at run time for all brokers. None can be.
   if (name === '') return [];
@@ -221,7 +221,7 @@ interface Resource {
 }
 
 /**
- * Replaces all properties of a topic or group. Newer clients change single properties with
+ * Replaces all properties of a topic. Newer clients change single properties with
  * IncrementalAlterConfigs.
  */
 export const alterConfigsHandler = asyncHandler(
@@ -229,13 +229,6 @@ export const alterConfigsHandler = asyncHandler(
   async (context: RemoteContext, { resources, validateOnly }) => ({
     responses: await resultsOf(resources, nameOfResource, async (resource) => {
       const set = new Map(resource.configs.map(({ name, value }) => [name, value]));
-      if (resource.resourceType === RESOURCE.group)
-        return changeGroup(
-          context,
-          resource.resourceName,
-          { set, remove: [] },
-          { validateOnly, isReplaced: true },
-        );
       const known = [...Object.keys(topicProperties), ...throttleProperties];
       const remove = known.filter((name) => !set.has(name));
       return changeConfig(context, resource, { set, remove }, validateOnly);
@@ -247,26 +240,19 @@ function nameOfResource({ resourceType, resourceName }: Resource): Resource {
   return { resourceType, resourceName };
 }
 
-async function changeGroup(
-  { shares }: RemoteContext,
-  group: string,
-  { set, remove }: ConfigChange,
-  { validateOnly, isReplaced }: { readonly validateOnly: boolean; readonly isReplaced: boolean },
-): Promise<object> {
-  const accepted = Array.from(set, ([name, value]) => [name, acceptGroupProperty(name, value)]);
-  if (!validateOnly) await shares.configure(group, { set: Object.fromEntries(accepted), remove, isReplaced });
-  return {};
-}
-
 async function changeConfig(
-  context: RemoteContext,
+  { cluster }: RemoteContext,
   { resourceType, resourceName }: Resource,
   { set: given, remove }: ConfigChange,
   validateOnly: boolean,
 ): Promise<object> {
-  const { cluster } = context;
-  if (resourceType === RESOURCE.group)
-    return changeGroup(context, resourceName, { set: given, remove }, { validateOnly, isReplaced: false });
+  if (resourceType === RESOURCE.group) {
+    if (given.size === 0) return {};
+    throw new TidemarkError(
+      'INVALID_CONFIG',
+      `Groups have no properties; got ${[...given.keys()].join(', ')}.`,
+    );
+  }
   const set = new Map([...given].filter(([name]) => !throttleProperties.includes(name)));
   if (resourceType === RESOURCE.topic) {
     await cluster.administer({
@@ -281,7 +267,7 @@ async function changeConfig(
   } else if (resourceType !== RESOURCE.broker) {
     throw new TidemarkError(
       'INVALID_ARGUMENT',
-      `Only topics, brokers and groups have properties; got the type ${resourceType}.`,
+      `Only topics and brokers have properties; got the type ${resourceType}.`,
     );
   } else if (set.size > 0) {
     throw new TidemarkError(

@@ -4,7 +4,6 @@ import { type Services, serveRequest } from '../api/requests.ts';
 import type { BrokerHost, InboundMessage, MessageSettings } from './broker-host.ts';
 import { GroupCoordinator } from './groups/group-coordinator.ts';
 import { QueueCoordinator } from './queues/queue-coordinator.ts';
-import { ShareLeader } from './shares/share-leader.ts';
 import { TransactionCoordinator } from './transactions/transaction-coordinator.ts';
 
 /** Responses of Kafka's protocol begin with their length. Here the frame has it. */
@@ -19,7 +18,6 @@ export class MessageServer implements Services {
   readonly groups: GroupCoordinator;
   readonly queues: QueueCoordinator;
   readonly transactions: TransactionCoordinator;
-  readonly shares: ShareLeader;
   readonly host: BrokerHost;
   readonly handlers = commonHandlers;
   readonly turns: Turns;
@@ -32,7 +30,6 @@ export class MessageServer implements Services {
     this.#wake = wake;
     this.groups = new GroupCoordinator(broker, settings, newMemberName);
     this.queues = new QueueCoordinator(broker, this.groups, wake);
-    this.shares = new ShareLeader(broker, this.queues, () => broker.clock.nowMs(), wake);
     this.transactions = new TransactionCoordinator(broker, settings, wake);
   }
 
@@ -51,14 +48,11 @@ export class MessageServer implements Services {
 
   /** Called a few times a second. Returns whether a pass has to follow, to write new records. */
   tick(): boolean {
-    return [this.groups, this.queues, this.transactions, this.shares]
-      .map((each) => each.tick())
-      .includes(true);
+    return [this.groups, this.queues, this.transactions].map((each) => each.tick()).includes(true);
   }
 
   close(): void {
     this.groups.close();
-    this.shares.close();
     this.transactions.close();
   }
 }

@@ -198,14 +198,13 @@ function lagText(lag: number): number | string {
 
 function groupsText(groups: readonly GroupDescription[]): string[] {
   if (groups.length === 0) return ['There are no groups.'];
-  const rows = groups.map(({ group, type, state, members, partitions }) => [
+  const rows = groups.map(({ group, state, members, partitions }) => [
     group,
-    type,
     state,
     members.length,
     partitions.reduce((sum, { lag }) => sum + Math.max(lag, 0), 0),
   ]);
-  return table([['group', 'type', 'state', 'members', 'lag'], ...rows]);
+  return table([['group', 'state', 'members', 'lag'], ...rows]);
 }
 
 function partitionsText(groups: readonly GroupDescription[]): string[] {
@@ -220,12 +219,10 @@ function partitionsText(groups: readonly GroupDescription[]): string[] {
 function partitionRows(groups: readonly GroupDescription[]): (string | number)[][] {
   const rows = groups.flatMap(({ group, members, partitions }) =>
     partitions.map(({ topic, partition, offset, lag }) => {
-      // Members of a share group may have the same partition.
-      const readers = members.filter((member) =>
+      const reader = members.find((member) =>
         member.partitions.some((each) => each.topic === topic && each.partition === partition),
       );
-      const ids = readers.map(({ memberId }) => memberId).join(', ');
-      return [group, topic, partition, offsetText(offset), lagText(lag), ids];
+      return [group, topic, partition, offsetText(offset), lagText(lag), reader?.memberId ?? ''];
     }),
   );
   return [['group', 'topic', 'partition', 'committed', 'lag', 'member'], ...rows];

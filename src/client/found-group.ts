@@ -2,11 +2,10 @@ import { TidemarkError } from '../errors.ts';
 import { ADMIN_TIMEOUT_DEFAULT_MS as timeoutMs } from '../limits.ts';
 import { CONSUMER_PROTOCOL, decodeAssignment } from '../wire/consumer-protocol.ts';
 import { consumerGroupDescribe, describeGroups } from '../wire/groups.ts';
-import { shareGroupDescribe } from '../wire/shares.ts';
-import type { GroupDescription, GroupState, GroupType } from './consumer/types.ts';
+import type { GroupDescription, GroupState } from './consumer/types.ts';
 import type { CoordinatorClient } from './coordinator-client.ts';
 
-export type FoundGroup = Pick<GroupDescription, 'type' | 'state' | 'members'>;
+export type FoundGroup = Pick<GroupDescription, 'state' | 'members'>;
 
 /** Asks the coordinator for its group. Resolves to undefined if there is no such group. */
 export async function findGroup(client: CoordinatorClient): Promise<FoundGroup | undefined> {
@@ -19,13 +18,8 @@ export async function findGroup(client: CoordinatorClient): Promise<FoundGroup |
     throw new TidemarkError(error, `Group '${client.key}' could not be described: ${error}.`);
   const [{ groupState, protocolType, members }] = response.groups;
   // Apache Kafka also answers like this if the group does not exist, or has another protocol.
-  if (error !== 'NONE' || groupState === 'Dead')
-    return (
-      (await findNewer(client, consumerGroupDescribe, 'consumer')) ??
-      findNewer(client, shareGroupDescribe, 'share')
-    );
+  if (error !== 'NONE' || groupState === 'Dead') return findNewer(client);
   return {
-    type: 'consumer',
     state: stateOf(groupState),
     members: members.map(({ memberId, groupInstanceId, clientId, memberAssignment }) => ({
       memberId,
@@ -42,16 +36,11 @@ export async function findGroup(client: CoordinatorClient): Promise<FoundGroup |
   };
 }
 
-/** Looks among the groups in a newer protocol, which not all versions of Apache Kafka have. */
-async function findNewer(
-  client: CoordinatorClient,
-  api: typeof consumerGroupDescribe | typeof shareGroupDescribe,
-  type: GroupType,
-): Promise<FoundGroup | undefined> {
+/** Looks among the groups in the newer protocol (KIP-848), which not all versions of Apache Kafka have. */
+async function findNewer(client: CoordinatorClient): Promise<FoundGroup | undefined> {
   const found = await client
     .send(
-      // The members of share groups only lack some fields.
-      api as typeof consumerGroupDescribe,
+      consumerGroupDescribe,
       { groupIds: [client.key] },
       { timeoutMs, errorOf: ({ groups }) => groups[0].errorCode },
     )
@@ -64,7 +53,6 @@ async function findNewer(
     throw new TidemarkError(found.error, `Group '${client.key}' could not be described: ${found.error}.`);
   const [{ groupState, members }] = found.response.groups;
   return {
-    type,
     state: stateOf(groupState),
     members: members.map(({ memberId, instanceId, clientId, assignment }) => ({
       memberId,

@@ -1,8 +1,6 @@
 import { isDate } from 'node:util/types';
 import { didYouMean } from '../did-you-mean.ts';
 import {
-  type ErrorCode,
-  errorNumber,
   isPlainObject,
   requireInteger,
   requireOneOf,
@@ -11,28 +9,16 @@ import {
   show,
   TidemarkError,
 } from '../errors.ts';
-import { ADMIN_TIMEOUT_DEFAULT_MS, ADMIN_TIMEOUT_DEFAULT_MS as timeoutMs } from '../limits.ts';
+import { ADMIN_TIMEOUT_DEFAULT_MS } from '../limits.ts';
 import type { ReadResult } from '../types.ts';
 import { deleteGroups, listGroups } from '../wire/groups.ts';
-import {
-  alterShareGroupOffsets,
-  deleteShareGroupOffsets,
-  describeShareGroupOffsets,
-} from '../wire/shares.ts';
 import { checkNames, checkPartitionNames } from './argument-checks.ts';
 import { unknownPartition } from './common-errors.ts';
-import {
-  commitOffsets,
-  deleteCommitted,
-  fetchOffsets,
-  type OffsetsByTopic,
-  type PartitionOffset,
-} from './consumer/offsets.ts';
+import { commitOffsets, deleteCommitted, fetchOffsets, type OffsetsByTopic } from './consumer/offsets.ts';
 import { positionOf } from './consumer/partition-feed.ts';
 import type {
   GroupDescription,
   GroupListing,
-  GroupType,
   NamedPartition,
   OffsetReset,
   PartitionLag,
@@ -68,9 +54,8 @@ export class GroupAdmin {
       const client = this.#client(group);
       const found = await this.#find(client);
       if (found === undefined) throw await this.#unknown(group);
-      const committed = await this.#offsetsOf(client, found.type);
-      // A queue keeps its jobs for all groups together, so share groups have no offsets there.
-      const assigned = found.type === 'share' ? [] : found.members.flatMap(({ partitions }) => partitions);
+      const committed = await fetchOffsets(client, 'all');
+      const assigned = found.members.flatMap(({ partitions }) => partitions);
       const hiddenTopics: string[] = [];
       const partitions = await this.#existing([...listOf(committed), ...assigned], hiddenTopics);
       const lags = partitions.map(async ({ topic, partition }): Promise<PartitionLag> => {
@@ -104,12 +89,10 @@ export class GroupAdmin {
       const topics = checkNames('topics', 'topics', typeof given === 'string' ? [given] : given);
       const found = await this.#find(client);
       if (found === undefined) throw await this.#unknown(group);
-      const committed = await this.#offsetsOf(client, found.type);
+      const committed = await fetchOffsets(client, 'all');
       const missing = topics.find((topic) => !committed.has(topic));
       if (missing !== undefined) throw noOffsets(group, missing, committed.keys());
-      const error = await (found.type === 'share'
-        ? deleteShareOffsets(client, topics)
-        : deleteCommitted(client, topics, committed));
+      const error = await deleteCommitted(client, topics, committed);
       if (error === 'NONE') return;
       if (error === 'GROUP_SUBSCRIBED_TO_TOPIC' || error === 'NON_EMPTY_GROUP')
         throw groupInUse(group, 'needs these offsets');
@@ -124,7 +107,7 @@ export class GroupAdmin {
       const isNamed = (topics ?? named) !== undefined;
       const found = await this.#find(client);
       if (!dryRun && found !== undefined && found.state !== 'empty') throw groupInUse(group, RESET_REFUSED);
-      const committed = found === undefined ? new Map() : await this.#offsetsOf(client, found.type);
+      const committed = found === undefined ? new Map() : await fetchOffsets(client, 'all');
       const partitions = isNamed
         ? await this.#partitionsOf(topics, named)
         : await this.#existing(listOf(committed));
@@ -134,11 +117,9 @@ export class GroupAdmin {
       );
       const changes = (await Promise.all(resets)).filter((change) => change !== undefined);
       if (dryRun || changes.length === 0) return changes;
-      const commit = found?.type === 'share' ? setShareOffsets : commitOffsets;
-      const error: ErrorCode = await commit(client, changes);
+      const error = await commitOffsets(client, changes);
       // A member has joined meanwhile.
-      if (error === 'UNKNOWN_MEMBER_ID' || error === 'NON_EMPTY_GROUP')
-        throw groupInUse(group, RESET_REFUSED);
+      if (error === 'UNKNOWN_MEMBER_ID') throw groupInUse(group, RESET_REFUSED);
       if (error === 'NONE') return changes;
       throw new TidemarkError(error, `The offsets of group '${group}' were not changed: ${error}.`);
     });
@@ -183,17 +164,14 @@ export class GroupAdmin {
       if (error === 'NONE') return answer.groups;
       throw new TidemarkError(error, `A broker could not list its groups: ${error}.`);
     });
-    return (await Promise.all(answers))
-      .flat()
-      .map(({ groupId: group, groupType, groupState }): GroupListing => {
-        const type = groupType.toLowerCase() === 'share' ? 'share' : 'consumer';
-        return { group, type, state: stateOf(groupState) };
-      })
-      .sort((a, b) => (a.group < b.group ? -1 : 1));
-  }
-
-  #offsetsOf(client: CoordinatorClient, type: GroupType): Promise<OffsetsByTopic> {
-    return type === 'share' ? fetchShareOffsets(client) : fetchOffsets(client, 'all');
+    return (
+      (await Promise.all(answers))
+        .flat()
+        // The share groups of Apache Kafka have no committed offsets, and need other requests.
+        .filter(({ groupType }) => groupType.toLowerCase() !== 'share')
+        .map(({ groupId: group, groupState }): GroupListing => ({ group, state: stateOf(groupState) }))
+        .sort((a, b) => (a.group < b.group ? -1 : 1))
+    );
   }
 
   async #find(client: CoordinatorClient): Promise<FoundGroup | undefined> {
@@ -376,62 +354,4 @@ function nothingToReset(group: string): TidemarkError {
     'GROUP_ID_NOT_FOUND',
     `Group '${group}' has committed no offsets yet. To set its first ones, name the topics, such as { topics: ['orders'], to: 'latest' }.`,
   );
-}
-
-/**
- * Fetches where a share group goes on in each partition: at its first record that is not done. Leaves out
- * partitions with which the group has not begun.
- */
-async function fetchShareOffsets(client: CoordinatorClient): Promise<OffsetsByTopic> {
-  const { response, error } = await client.send(
-    describeShareGroupOffsets,
-    { groups: [{ groupId: client.key, topics: null }] },
-    { timeoutMs, errorOf: ({ groups }) => groups[0].errorCode },
-  );
-  if (error !== 'NONE')
-    throw new TidemarkError(error, `The offsets of group '${client.key}' cannot be read: ${error}.`);
-  return new Map(
-    response.groups[0].topics.map(({ topicName, partitions }) => {
-      const begun = partitions.filter(({ startOffset }) => startOffset >= 0);
-      return [topicName, new Map(begun.map((each) => [each.partitionIndex, each.startOffset]))];
-    }),
-  );
-}
-
-/** Lets a share group without members go on with these offsets. */
-async function setShareOffsets(
-  client: CoordinatorClient,
-  offsets: readonly PartitionOffset[],
-): Promise<ErrorCode> {
-  const topics = offsets.map(({ topic: topicName, partition: partitionIndex, offset: startOffset }) => ({
-    topicName,
-    partitions: [{ partitionIndex, startOffset }],
-  }));
-  const { error } = await client.send(
-    alterShareGroupOffsets,
-    { groupId: client.key, topics },
-    {
-      timeoutMs,
-      errorOf: ({ errorCode, responses }) => {
-        const partitions = responses.flatMap((topic) => topic.partitions);
-        const failed = partitions.find((partition) => partition.errorCode !== errorNumber('NONE'));
-        return errorCode || (failed?.errorCode ?? errorNumber('NONE'));
-      },
-    },
-  );
-  return error;
-}
-
-/** Makes a share group without members forget these topics. */
-async function deleteShareOffsets(client: CoordinatorClient, topics: readonly string[]): Promise<ErrorCode> {
-  const { error } = await client.send(
-    deleteShareGroupOffsets,
-    { groupId: client.key, topics: topics.map((topicName) => ({ topicName })) },
-    {
-      timeoutMs,
-      errorOf: ({ errorCode, responses }) =>
-        errorCode || (responses.find((each) => each.errorCode !== 0)?.errorCode ?? errorNumber('NONE')),
-    },
-  );
-  return error;
 }

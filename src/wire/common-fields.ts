@@ -1,5 +1,5 @@
 // Fields that several messages share.
-import { array, int8, int32, int64, nullableString, string, struct, uuid } from './schema/fields.ts';
+import { array, int8, int32, nullableString, string, struct, uuid } from './schema/fields.ts';
 
 /** The filter that selects access rules. */
 export const aclFilter = {
@@ -24,24 +24,3 @@ export const permission = { principal: string(), host: string(), operation: int8
 export const assignment = struct({
   topicPartitions: array(struct({ topicId: uuid(), topicName: string(), partitions: array(int32()) })),
 });
-
-/** A member's acknowledgements of records in a share group. */
-export const acknowledgedTopics = array(
-  struct({
-    topicId: uuid(),
-    partitions: array(
-      struct({
-        partitionIndex: int32(),
-        acknowledgementBatches: array(
-          struct({ firstOffset: int64(), lastOffset: int64(), acknowledgeTypes: array(int8()) }),
-        ),
-      }),
-    ),
-  }),
-);
-
-/** The current leader of a partition. `nodeEndpoints` says where that broker is. */
-export const currentLeader = struct({ leaderId: int32(), leaderEpoch: int32() });
-export const nodeEndpoints = array(
-  struct({ nodeId: int32(), host: string(), port: int32(), rack: nullableString() }),
-);

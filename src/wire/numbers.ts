@@ -18,7 +18,7 @@ export const TIMESTAMP = {
 export const RESOURCE = { topic: 2, broker: 4, group: 32 } as const;
 
 /** Where the value of a property comes from. */
-export const CONFIG_SOURCE = { topic: 1, cluster: 4, default: 5, group: 8 } as const;
+export const CONFIG_SOURCE = { topic: 1, cluster: 4, default: 5 } as const;
 
 /** The operations on a property. The last two are for properties whose value is a list. */
 export const CONFIG_OPERATION = { set: 0, delete: 1, append: 2, subtract: 3 } as const;

@@ -11,7 +11,6 @@ import { listJobs, receiveJobs, settleJobs } from '../../src/wire/queues.ts';
 import { rebalanceCluster } from '../../src/wire/rebalance.ts';
 import { ZERO_UUID } from '../../src/wire/schema/fields.ts';
 import type { Field, Fields } from '../../src/wire/schema/types.ts';
-import { configureGroup, readShareState, writeShareState } from '../../src/wire/share-states.ts';
 import { encodeBatch } from '../log/batch/record-batch-fixtures.ts';
 import { type Random, seededRandom } from '../log/seeded-random.ts';
 import { sleep, valuesOf, withCluster } from '../threads/fixtures.ts';
@@ -96,13 +95,9 @@ const DIFFERENT: Readonly<Record<number, readonly [rights: string, reason: strin
   44: ['alterConfigs cluster, alterConfigs group, alterConfigs topic', 'groups have properties, too'],
   68: ['read group, describe topic', 'a member names the topics that it subscribes to'],
   69: ['describe group', 'Kafka asks for this one'],
-  76: ['read group, describe topic', 'a member names the topics that it subscribes to'],
 };
 
-const own = [
-  ...[receiveJobs, settleJobs, listJobs, rebalanceCluster],
-  ...[readShareState, writeShareState, configureGroup],
-];
+const own = [receiveJobs, settleJobs, listJobs, rebalanceCluster];
 const all = [...apis, ...own];
 
 const closed = { listen: { port: 0 }, config: { 'allow.everyone.if.no.acl.found': false } };

@@ -202,7 +202,7 @@ test('a group continues after exactly what was printed, and its lag is shown', a
     state: 'empty',
     partitions: [{ ...name, offset: 2, lag: 3 }],
   });
-  assert.match(await run(['groups']), /^workers +consumer +empty +0 +3$/m);
+  assert.match(await run(['groups']), /^workers +empty +0 +3$/m);
   assert.match(await run(['groups', 'workers']), /^workers +jobs +0 +2 +3$/m);
   assert.is(await run(['consume', 'jobs', '--group', 'workers']), '3\n4\n5\n');
   assert.is(await run(['consume', 'jobs', '--group', 'workers']), '');

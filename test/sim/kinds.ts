@@ -10,7 +10,7 @@ export const KINDS = ['quorum', 'cluster', 'queue', 'transactions', 'groups'] as
 
 /**
  * quorum: only the voters of the metadata. cluster: a whole cluster with clients. queue: workers and a partition. transactions:
- * a whole cluster with transactional producers. groups: a consumer group and a share group.
+ * a whole cluster with transactional producers. groups: a consumer group.
  */
 export type Kind = (typeof KINDS)[number];
 

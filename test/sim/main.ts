@@ -22,7 +22,7 @@ A seed always gives the same run.
   --from S       the first seed (default: 1)
   --only KIND    quorum: only the voters of the metadata; cluster: a whole cluster with clients; queue: one
                  partition of a queue with workers; transactions: a cluster with transactional producers;
-                 groups: a consumer group and a share group
+                 groups: a consumer group
   --seed S       run one seed and print every event; a cluster, unless --only says otherwise
   --seconds T    simulated seconds of each run (default: ${SECONDS.quorum} for a quorum, ${SECONDS.cluster} for the others)
   --jobs N       threads (default: one for each core)

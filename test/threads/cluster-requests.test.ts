@@ -4,8 +4,14 @@ import * as assert from 'uvu/assert';
 import { errorCode } from '../../src/errors.ts';
 import { describeAcls } from '../../src/wire/access.ts';
 import { apiVersions, describeCluster, describeQuorum } from '../../src/wire/cluster.ts';
+import { CONFIG_OPERATION, RESOURCE } from '../../src/wire/numbers.ts';
 import type { Decoded } from '../../src/wire/schema/message.ts';
-import { describeTopicPartitions, metadata } from '../../src/wire/topics.ts';
+import {
+  describeConfigs,
+  describeTopicPartitions,
+  incrementalAlterConfigs,
+  metadata,
+} from '../../src/wire/topics.ts';
 import { partitionOf, withCluster } from './fixtures.ts';
 import { ask } from './wire-client.ts';
 
@@ -108,9 +114,32 @@ test('tools learn that everything is allowed, and which version of Kafka they ta
         ['group.version', 1],
         ['metadata.version', 21],
         ['transaction.version', 2],
-        ['share.version', 1],
       ],
     );
+  }));
+
+test('share groups are not offered, and groups have no properties', () =>
+  withCluster({ listen: { port: 0 }, brokers: 1 }, async (cluster) => {
+    const { apiKeys, supportedFeatures } = await ask(cluster, apiVersions, {}, 4);
+    const shareKeys = [76, 77, 78, 79, 83, 84, 85, 86, 87, 90, 91, 92, 10_010, 10_011, 10_012];
+    assert.equal(
+      apiKeys.filter(({ apiKey }) => shareKeys.includes(apiKey)),
+      [],
+    );
+    assert.not.ok(supportedFeatures.some(({ name }) => name === 'share.version'));
+
+    const group = { resourceType: RESOURCE.group, resourceName: 'g' };
+    const [described] = (await ask(cluster, describeConfigs, { resources: [group] })).results;
+    assert.equal([errorCode(described.errorCode), described.configs], ['NONE', []]);
+    const alter = async (configOperation: number) => {
+      const configs = [{ name: 'share.auto.offset.reset', configOperation, value: 'earliest' }];
+      const { responses } = await ask(cluster, incrementalAlterConfigs, {
+        resources: [{ ...group, configs }],
+      });
+      return errorCode(responses[0].errorCode);
+    };
+    assert.is(await alter(CONFIG_OPERATION.set), 'INVALID_CONFIG');
+    assert.is(await alter(CONFIG_OPERATION.delete), 'NONE');
   }));
 
 test.run();

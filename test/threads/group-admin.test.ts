@@ -35,7 +35,7 @@ test('groups on all brokers are listed, and one of them is deleted with its offs
     // With these names the groups have different coordinators.
     const groups = ['a', 'b', 'c', 'd'];
     for (const group of groups) await consume(cluster, group, 3);
-    const [first, ...rest] = groups.map((group) => ({ group, type: 'consumer', state: 'empty' }));
+    const [first, ...rest] = groups.map((group) => ({ group, state: 'empty' }));
     assert.equal(await cluster.admin.listGroups(), [first, ...rest]);
     await cluster.admin.deleteGroup('a');
     assert.equal(await cluster.admin.listGroups(), rest);
@@ -151,7 +151,7 @@ test('a group can be given its first offsets before it has members', () =>
     const changes = await admin.resetOffsets('new', { topics: ['t'], to: 'latest' });
     assert.equal(changes[partition], { topic: 't', partition, previous: -1, offset: 1 });
     assert.equal(changes[1 - partition].offset, 0);
-    assert.equal(await admin.listGroups(), [{ group: 'new', type: 'consumer', state: 'empty' }]);
+    assert.equal(await admin.listGroups(), [{ group: 'new', state: 'empty' }]);
     const missing = admin.resetOffsets('new', { topics: 'nope', to: 'latest' });
     await assertRefused(missing, 'UNKNOWN_TOPIC_OR_PARTITION');
   }));

@@ -1,5 +1,5 @@
-import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
 import type { Worker } from 'node:worker_threads';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
@@ -21,6 +21,41 @@ async function withKept(
     await cluster.close();
   }
 }
+
+test('a directory with records of share groups opens, and its consumer groups and queues work', () =>
+  withDirectory(async (dataDir) => {
+    const vector = new URL('../../../test/vectors/data-directory/share-groups.json', import.meta.url);
+    for (const [path, base64] of Object.entries<string>(JSON.parse(readFileSync(vector, 'utf8')))) {
+      mkdirSync(dirname(join(dataDir, path)), { recursive: true });
+      writeFileSync(join(dataDir, path), base64, 'base64');
+    }
+    const check = async (cluster: Cluster): Promise<void> => {
+      const { admin } = cluster;
+      const offsets = async () => {
+        const described = (await admin.listGroups()).map(({ group }) => admin.describeGroup(group));
+        return (await Promise.all(described)).map(
+          ({ group, partitions }) => `${group} ${partitions[0].offset}`,
+        );
+      };
+      assert.equal(await offsets(), ['after 4', 'before 2']);
+      // The name of the share group is free for a consumer group.
+      await admin.resetOffsets('g', { topics: ['t'], to: 1 });
+      assert.equal(await offsets(), ['after 4', 'before 2', 'g 1']);
+
+      const queue = cluster.queue<number>('jobs');
+      await queue.send(5);
+      const done: number[] = [];
+      const worker = queue.process(({ value }) => void done.push(value));
+      await until('the waiting jobs are done', () => done.length === 3);
+      await worker.close();
+      assert.equal(done.sort(), [2, 4, 5]);
+      // Job 3 stays running until its lease expires, 30 seconds after the start.
+      const { waiting, running, dead } = await queue.stats();
+      assert.equal({ waiting, running, dead }, { waiting: 0, running: 1, dead: 1 });
+    };
+    // The offsets must not expire, however old the directory is.
+    await withKept(dataDir, check, { brokers: 1, config: { 'offsets.retention.minutes': 2 ** 31 - 1 } });
+  }));
 
 test('a cluster restarts with its topics and records', () =>
   withDirectory(async (dataDir) => {

@@ -135,7 +135,7 @@ testBoth(
         [50, 0],
       ],
     );
-    assert.equal(await client.admin.listGroups(), [{ group: 'g', type: 'consumer', state: 'empty' }]);
+    assert.equal(await client.admin.listGroups(), [{ group: 'g', state: 'empty' }]);
   },
 );
 

@@ -51,14 +51,11 @@ function factsOf(fields, shared) {
   });
 }
 
-/** In Kafka 3.9, share groups were a preview with other messages. */
-const isPreview = (label, name) => label === '3.9' && /Share/.test(name);
-
 const sources = process.argv.slice(2).map((argument) => argument.split('='));
 const lines = sources.map(([label, directory]) => {
   const messages = [...declaredMessages(), ...OTHERS].flatMap((name) => {
     const path = join(directory, `${name}.json`);
-    if (!existsSync(path) || isPreview(label, name)) return [];
+    if (!existsSync(path)) return [];
     const { apiKey, validVersions, flexibleVersions, fields, commonStructs = [] } = readDefinition(path);
     const facts = { apiKey, validVersions, flexibleVersions, fields: factsOf(fields, commonStructs) };
     return `${JSON.stringify(name)}:${JSON.stringify(facts)}`;

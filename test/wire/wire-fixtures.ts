@@ -22,7 +22,6 @@ import * as groups from '../../src/wire/groups.ts';
 import { requestHeader, responseHeader } from '../../src/wire/headers.ts';
 import * as records from '../../src/wire/records.ts';
 import type { Api, Schema } from '../../src/wire/schema/message.ts';
-import * as shares from '../../src/wire/shares.ts';
 import * as topics from '../../src/wire/topics.ts';
 import { transactionKey, transactionValue } from '../../src/wire/transaction-records.ts';
 import * as transactions from '../../src/wire/transactions.ts';
@@ -33,7 +32,7 @@ const VECTORS = new URL('../../../test/vectors/wire/', import.meta.url);
 export type AnySchema = Schema<any>;
 
 /** Every declared API of Kafka, by key. */
-export const apis: readonly Api[] = [access, cluster, groups, records, shares, topics, transactions]
+export const apis: readonly Api[] = [access, cluster, groups, records, topics, transactions]
   .flatMap((module) => Object.values<Api>(module))
   .sort((one, other) => one.key - other.key);
 

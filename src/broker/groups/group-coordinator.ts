@@ -15,8 +15,8 @@ const THREAD_HOST = 'thread ';
 const PAUSE_MAX_MS = 30_000;
 /** A member takes about this much by itself. */
 const MEMBER_BYTES = 1_000;
-/** How often the states of share groups are compared with the existing topics, and what clients keep is counted. */
-const COMPARE_EVERY_MS = 2_000;
+/** How often the memory that members use is counted. */
+const COUNT_INTERVAL_MS = 2_000;
 
 /** Coordinates the groups whose partition of __consumer_offsets this broker leads. */
 export class GroupCoordinator implements GroupHost {
@@ -27,7 +27,7 @@ export class GroupCoordinator implements GroupHost {
   #heldByHost = new Map<string, number>();
   /** How many bytes of new offsets the clients of each host have committed, less what time has forgiven. */
   readonly #offsetsByHost = new Map<string, { readonly atMs: number; readonly bytes: number }>();
-  #comparedAtMs = 0;
+  #countedAtMs = 0;
 
   constructor(broker: BrokerHost, settings: MessageSettings, newMemberName: () => string) {
     this.#settings = settings;
@@ -105,30 +105,16 @@ export class GroupCoordinator implements GroupHost {
    */
   tick(): boolean {
     const nowMs = this.#broker.clock.nowMs();
-    if (nowMs >= this.#comparedAtMs + COMPARE_EVERY_MS) {
-      this.#comparedAtMs = nowMs;
+    if (nowMs >= this.#countedAtMs + COUNT_INTERVAL_MS) {
+      this.#countedAtMs = nowMs;
       this.#heldByHost = new Map();
       for (const [host, { atMs, bytes }] of this.#offsetsByHost)
         if (((nowMs - atMs) * NEW_OFFSETS_BYTES_PER_SECOND) / 1_000 > bytes) this.#offsetsByHost.delete(host);
       for (const shard of this.#shards.active())
         for (const [host, bytes] of shard.held())
           this.#heldByHost.set(host, (this.#heldByHost.get(host) ?? 0) + bytes + MEMBER_BYTES);
-      void this.#forgetDeletedTopics();
     }
     return this.#shards.tick();
-  }
-
-  async #forgetDeletedTopics(): Promise<void> {
-    const shards = [...this.#shards.active()].filter(({ shares }) => shares.hasStates);
-    if (shards.length === 0) return;
-    // The main thread may not answer while the cluster closes.
-    const topics = await this.#broker.metadata().then(
-      (metadata) => metadata.topics,
-      () => undefined,
-    );
-    if (topics === undefined) return;
-    const ids = new Set([...topics.values()].flatMap(({ partitions }) => partitions.map(({ id }) => id)));
-    for (const { shares } of shards) shares.forgetDeleted(ids);
   }
 
   /** Returns the client host of members in a thread of this process. */

@@ -1,4 +1,3 @@
-import { configsOf, stateOf, storedState, valuesOf } from '../../api/shares.ts';
 import type { ShardRecord } from '../../core/groups/group-shard.ts';
 import { metadataOf } from '../../core/groups/membership.ts';
 import type { SteadyClock } from '../../wall-time.ts';
@@ -9,15 +8,7 @@ import {
   offsetKey,
   offsetValue,
 } from '../../wire/group-records.ts';
-import { MalformedMessageError, Reader } from '../../wire/schema/reader.ts';
-import {
-  GROUP_CONFIG_KEY_VERSION,
-  groupConfigKey,
-  groupConfigValue,
-  SHARE_STATE_KEY_VERSION,
-  shareStateKey,
-  shareStateValue,
-} from '../../wire/share-states.ts';
+import { MalformedMessageError } from '../../wire/schema/reader.ts';
 import { decodeConsumerRecord, encodeConsumerRecord } from './consumer-records.ts';
 
 /** Encodes a record of a group as Kafka stores it in __consumer_offsets. */
@@ -25,15 +16,6 @@ export function encodeShardRecord(
   record: ShardRecord,
   clock: SteadyClock,
 ): { key: Buffer; value: Buffer | null } {
-  if (record.kind === 'share-state') {
-    const key = shareStateKey.encode(record);
-    return { key, value: record.value === null ? null : shareStateValue.encode(storedState(record.value)) };
-  }
-  if (record.kind === 'group-config') {
-    const { value } = record;
-    const key = groupConfigKey.encode(record);
-    return { key, value: value === null ? null : groupConfigValue.encode({ configs: configsOf(value) }) };
-  }
   if (record.kind === 'offset') {
     const { value } = record;
     if (value === null) return { key: offsetKey.encode(record), value };
@@ -64,7 +46,8 @@ export function encodeShardRecord(
 
 /**
  * Returns undefined for a record of an unknown kind, and for a malformed one: any client can write to the
- * topic, and must not keep its groups from being loaded.
+ * topic, and must not keep its groups from being loaded. The key versions 10000 and 10001 must stay unused:
+ * older directories hold the states and properties of share groups under them.
  */
 export function decodeShardRecord(
   key: Uint8Array,
@@ -80,17 +63,6 @@ export function decodeShardRecord(
 }
 
 function decode(key: Uint8Array, value: Uint8Array | null, clock: SteadyClock): ShardRecord | undefined {
-  const version = Reader.of(key).int16();
-  if (version === SHARE_STATE_KEY_VERSION) {
-    const name = { kind: 'share-state', ...shareStateKey.decode(key) } as const;
-    return { ...name, value: value === null ? null : stateOf(shareStateValue.decode(value)) };
-  }
-  if (version === GROUP_CONFIG_KEY_VERSION) {
-    const name = { kind: 'group-config', ...groupConfigKey.decode(key) } as const;
-    if (value === null) return { ...name, value };
-    const { configs } = groupConfigValue.decode(value);
-    return { ...name, value: valuesOf(configs) };
-  }
   const decoded = decodeGroupRecordKey(key);
   if (decoded === undefined) return decodeConsumerRecord(key, value, clock);
   if (decoded.kind === 'offset') {

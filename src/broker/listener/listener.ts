@@ -57,7 +57,7 @@ export class Listener implements ClientConnection, ConnectionOwner {
 
   constructor(
     broker: BrokerHost,
-    { groups, transactions, queues, shares, turns, metadata }: Services,
+    { groups, transactions, queues, turns, metadata }: Services,
     cluster: BrokerMetadataCache,
     newNonce: () => string,
     wake: () => void,
@@ -70,7 +70,6 @@ export class Listener implements ClientConnection, ConnectionOwner {
       groups,
       transactions,
       queues,
-      shares,
       turns,
       metadata,
     };

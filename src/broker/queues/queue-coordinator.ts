@@ -87,12 +87,6 @@ export class QueueCoordinator implements ClientConnection, QueueHost, PartitionQ
     for (const [end, name] of this.#waitingWorkers) if (name === worker) end();
   }
 
-  dropWorker(topic: string, partition: number, worker: string): void {
-    this.#whenLoaded(topic, partition, (queue) => {
-      if (typeof queue !== 'string') queue.dropWorkers((holder) => holder.worker === worker);
-    });
-  }
-
   settle(
     topic: string,
     partition: number,

@@ -78,15 +78,8 @@ export type OrderBy = 'key' | 'partition' | 'none';
 /** A group is 'rebalancing' while members join or leave, and its partitions are assigned again. */
 export type GroupState = 'empty' | 'rebalancing' | 'stable';
 
-/**
- * The members of a 'consumer' group share partitions. Those of a 'share' group share single records, like the
- * workers of a queue.
- */
-export type GroupType = 'consumer' | 'share';
-
 export interface GroupListing {
   readonly group: string;
-  readonly type: GroupType;
   readonly state: GroupState;
 }
 
@@ -102,8 +95,7 @@ export interface GroupDescription extends GroupListing {
   readonly members: readonly GroupMember[];
   /**
    * The partitions that the group reads or has read. `offset` is the committed one, or -1 if there is none;
-   * then all records of the partition count as lag. For a share group, `offset` is that of the first record
-   * that is not done.
+   * then all records of the partition count as lag.
    */
   readonly partitions: readonly PartitionLag[];
   /** Topics that members read, but that this client may not see. `partitions` lacks them. */

@@ -1,5 +1,4 @@
 import type { GroupSettings } from '../../types.ts';
-import { lengthOf, ShareGroups, type ShareStateRecord } from '../shares/share-groups.ts';
 import {
   CONSUMER_PROTOCOL,
   type ConsumerBytes,
@@ -14,12 +13,12 @@ import { ConsumerGroup, type HeartbeatAnswer, type HeartbeatRequest } from './co
 import type { ConsumerRecord } from './consumer/records.ts';
 import type { GroupTopics, TopicMatcher } from './consumer/target.ts';
 import { Group, type GroupHost } from './group.ts';
-import { type GroupConfigRecord, GroupConfigs } from './group-configs.ts';
 import {
   electProtocol,
   type GroupError,
   type JoinAnswer,
   type JoinRequest,
+  lengthOf,
   type Member,
   type MemberIdentity,
   refusedJoin,
@@ -48,7 +47,7 @@ export interface GroupRecord {
   readonly value: GroupSnapshot | null;
 }
 
-export type ShardRecord = OffsetRecord | GroupRecord | ConsumerRecord | ShareStateRecord | GroupConfigRecord;
+export type ShardRecord = OffsetRecord | GroupRecord | ConsumerRecord;
 
 export interface ShardHost extends GroupSettings {
   readonly consumerBytes: ConsumerBytes;
@@ -87,8 +86,6 @@ interface ReadTopic {
  */
 export class GroupShard {
   readonly offsets: GroupOffsets;
-  readonly shares: ShareGroups;
-  readonly configs: GroupConfigs;
   readonly #host: ShardHost;
   readonly #groupHost: GroupHost;
   readonly #groups = new Map<string, Group>();
@@ -100,8 +97,6 @@ export class GroupShard {
   constructor(host: ShardHost) {
     this.#host = host;
     this.offsets = new GroupOffsets((records, done, producer) => host.append(records, done, producer));
-    this.shares = new ShareGroups(host);
-    this.configs = new GroupConfigs((records, done) => host.append(records, done));
     this.#groupHost = {
       initialRebalanceDelayMs: host.initialRebalanceDelayMs,
       groupMaxSize: host.groupMaxSize,
@@ -121,14 +116,6 @@ export class GroupShard {
     }
     if (record.kind === 'consumer') {
       this.#consumerOf(record.group).replay(record);
-      return;
-    }
-    if (record.kind === 'share-state') {
-      this.shares.replay(record);
-      return;
-    }
-    if (record.kind === 'group-config') {
-      this.configs.replay(record);
       return;
     }
     const { group: id, value } = record;
@@ -166,7 +153,6 @@ export class GroupShard {
   /** Another broker coordinates these groups from now on. Members whose requests wait are told so. */
   end(nowMs: number): void {
     for (const group of this.#groups.values()) group.end('NOT_COORDINATOR', nowMs);
-    this.shares.end();
     this.#groups.clear();
     this.#consumers.clear();
     this.offsets.clear();
@@ -198,7 +184,6 @@ export class GroupShard {
     return this.#consumers;
   }
 
-  /** The ids of all groups but the share groups. */
   ids(): string[] {
     return [...new Set([...this.#groups.keys(), ...this.#consumers.keys(), ...this.offsets.groups()])];
   }
@@ -210,11 +195,9 @@ export class GroupShard {
         yield [clientHost, protocols.reduce((sum, { metadata }) => sum + metadata.length, assignment.length)];
     for (const group of this.#consumers.values())
       for (const { profile } of group.members.values()) yield [profile.clientHost, lengthOf(profile.topics)];
-    yield* this.shares.held();
   }
 
   tick(nowMs: number): void {
-    this.shares.tick(nowMs);
     for (const group of this.#groups.values()) if (group.nextDeadlineMs <= nowMs) group.tick(nowMs);
     for (const [id, group] of this.#consumers) {
       group.tick(nowMs);
@@ -241,10 +224,9 @@ export class GroupShard {
       }
     }
     const isPossible =
-      !this.shares.has(id) &&
-      (classic === undefined
+      classic === undefined
         ? isNew || this.#consumers.has(id)
-        : isNew && this.#upgrade(classic, topics, nowMs));
+        : isNew && this.#upgrade(classic, topics, nowMs);
     if (isPossible) this.#consumerOf(id).heartbeat(request, topics, nowMs, answer);
     else answer({ error: 'GROUP_ID_NOT_FOUND', epoch: 0, assigned: undefined });
     if (request.epoch < 0) this.#downgrade(id, nowMs);
@@ -262,7 +244,6 @@ export class GroupShard {
       this.#host.append(consumers.deletions(), () => undefined);
     }
     if (group !== undefined) group.join(request, nowMs, answer);
-    else if (this.shares.has(id)) answer(refusedJoin('INCONSISTENT_GROUP_PROTOCOL', request.memberId));
     // A client that has a member id already was in a group that is gone. It has to join without an id.
     else if (request.memberId !== '') answer(refusedJoin('UNKNOWN_MEMBER_ID', request.memberId));
     else this.#groupOf(id, nowMs).join(request, nowMs, answer);
@@ -361,8 +342,7 @@ export class GroupShard {
   /** Deletes a group without members, with all its offsets. */
   delete(id: string, answer: (error: GroupError) => void): void {
     const group = this.#groups.get(id);
-    if (this.shares.has(id)) this.shares.delete(id, undefined, answer);
-    else if (!this.has(id)) answer('GROUP_ID_NOT_FOUND');
+    if (!this.has(id)) answer('GROUP_ID_NOT_FOUND');
     else if ((group ?? this.#consumers.get(id) ?? { state: 'empty' }).state !== 'empty')
       answer('NON_EMPTY_GROUP');
     else this.#forget(id, answer);

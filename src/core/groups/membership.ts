@@ -149,3 +149,8 @@ export function haveSameProtocols(one: readonly GroupProtocol[], other: readonly
 function areEqual(one: Uint8Array, other: Uint8Array): boolean {
   return one.length === other.length && one.every((byte, n) => byte === other[n]);
 }
+
+/** Returns the total length of names or byte arrays. */
+export function lengthOf(parts: readonly { readonly length: number }[]): number {
+  return parts.reduce((sum, { length }) => sum + length, 0);
+}

@@ -173,7 +173,7 @@ export class JobQueue {
         piece.priority = priority ?? piece.priority;
         const isUnsettled = state === 'dead' && reason === undefined;
         // Its last worker may have been blocked: see holdAgain().
-        if (!isUnsettled || piece.holder?.isMember === true) piece.holder = holder;
+        if (!isUnsettled) piece.holder = holder;
         if (state !== 'running') {
           piece.reason = reason;
           piece.isSuspect = false;

@@ -7,11 +7,6 @@ export interface Holder {
   /** Where the worker runs. It shows which workers have ended together with their process. */
   readonly host: string;
   readonly leaseMs: number;
-  /**
-   * Whether the worker is a member of a share group. What such a worker says does not count any more once its
-   * last delivery has ended.
-   */
-  readonly isMember?: boolean;
 }
 
 /** A delayed job waits for a certain time. A dead one has failed too often, or was rejected. */

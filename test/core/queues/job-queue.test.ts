@@ -282,17 +282,15 @@ test('the jobs of a key keep their order when one of them moves to the end of th
   assert.is(take(), 1);
 });
 
-test('the last delivery to a member of a share group ends for good with its lock, that to a worker does not', () => {
-  for (const isMember of [false, true]) {
-    const queue = new JobQueue();
-    queue.append(0, 1);
-    const holder = { worker: 'w', host: '', leaseMs: LEASE_MS, isMember };
-    queue.change({ from: 0, to: 1, state: 'running', attempts: 1, untilMs: LEASE_MS }, holder);
-    queue.tick(LEASE_MS);
-    queue.change({ from: 0, to: 1, state: 'dead', attempts: 1, untilMs: 0 });
-    assert.is(queue.holdAgain(0, 1, 'w', 1, LEASE_MS), !isMember);
-    assert.is(queue.counts.running, isMember ? 0 : 1);
-  }
+test('a worker can hold a job again after the lease of its last attempt has expired', () => {
+  const queue = new JobQueue();
+  queue.append(0, 1);
+  const holder = { worker: 'w', host: '', leaseMs: LEASE_MS };
+  queue.change({ from: 0, to: 1, state: 'running', attempts: 1, untilMs: LEASE_MS }, holder);
+  queue.tick(LEASE_MS);
+  queue.change({ from: 0, to: 1, state: 'dead', attempts: 1, untilMs: 0 });
+  assert.is(queue.holdAgain(0, 1, 'w', 1, LEASE_MS), true);
+  assert.is(queue.counts.running, 1);
 });
 
 test('a million waiting jobs are one span', () => {
