@@ -1,4 +1,4 @@
-import type { RecordInput } from '../src/types.ts';
+import type { RecordInput } from '../src/engine/common/types.ts';
 import { RECORD_BYTES } from './scenario.ts';
 
 /** Records of 256 bytes that begin with their number, from `first` on. */

@@ -1,4 +1,4 @@
-import type { Producer } from '../src/client/producer.ts';
+import type { Producer } from '../src/engine/client/producer.ts';
 import { type Acks, Cluster, type Durability, type TopicConfigInput } from '../src/index.ts';
 import type { Load } from './load.ts';
 import type { RoundResult, Scenario } from './scenario.ts';

@@ -1,12 +1,12 @@
 // The metadata tasks of the footprint benchmark, each in a process of its own: node footprint-metadata.js TASK
 // DIRECTORY
 import { setImmediate as turn } from 'node:timers/promises';
-import { topicDefaults } from '../src/config.ts';
-import { Metadata } from '../src/coordinator/metadata/metadata.ts';
-import { openDataDirectory } from '../src/data-directory/data-directory.ts';
+import { topicDefaults } from '../src/engine/common/config.ts';
+import { Metadata } from '../src/engine/coordinator/metadata/metadata.ts';
+import { openDataDirectory } from '../src/engine/data-directory/data-directory.ts';
+import { systemClock } from '../src/engine/platform/clock.ts';
+import { newUuid } from '../src/engine/platform/random.ts';
 import { Cluster } from '../src/index.ts';
-import { systemClock } from '../src/platform/clock.ts';
-import { newUuid } from '../src/platform/random.ts';
 import { percentilesOf } from './statistics.ts';
 
 const CREATIONS = 200;

@@ -9,9 +9,9 @@ import {
   Sleeper,
   storePosition,
 } from '../native-free/sharedarraybuffer-utils/index.ts';
-import { copyBytes } from '../src/log/batch/copy.ts';
-import { CRC_FROM, readCrc, writeCrc } from '../src/log/batch/record-batch.ts';
-import { ArenaView, kernelsOver } from '../src/shared/arena.ts';
+import { copyBytes } from '../src/engine/log/batch/copy.ts';
+import { CRC_FROM, readCrc, writeCrc } from '../src/engine/log/batch/record-batch.ts';
+import { ArenaView, kernelsOver } from '../src/engine/shared/arena.ts';
 import { LIMIT_CHANNEL_BYTES, LIMIT_RING_BYTES, type LimitThreadData } from './limit.ts';
 
 const { memory, module, workspace, role, index, addresses, template } = workerData as LimitThreadData;

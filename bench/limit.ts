@@ -2,8 +2,8 @@ import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
 import { compileKernels } from '../native-free/kernels/index.ts';
 import { channelBytes, POSITION_BYTES, ringBytes } from '../native-free/sharedarraybuffer-utils/index.ts';
-import { endingThreads } from '../src/platform/thread-end.ts';
-import { Arena } from '../src/shared/arena.ts';
+import { endingThreads } from '../src/engine/platform/thread-end.ts';
+import { Arena } from '../src/engine/shared/arena.ts';
 import { type TemplateBatch, templateBatch } from './load.ts';
 import type { RoundResult, Scenario } from './scenario.ts';
 

@@ -1,5 +1,5 @@
 import { Command, CommanderError, InvalidArgumentError, Option } from 'commander';
-import { didYouMean } from '../src/did-you-mean.ts';
+import { didYouMean } from '../src/engine/common/did-you-mean.ts';
 import type { Acks } from '../src/index.ts';
 import { type Question, whyTooMany } from './question.ts';
 import { RECORD_BYTES, type ScenarioEntry } from './scenario.ts';

@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
+import { consumerGroupHeartbeat, findCoordinator } from '../src/groups/protocol/groups.ts';
 import { Cluster } from '../src/index.ts';
-import { consumerGroupHeartbeat, findCoordinator } from '../src/wire/groups.ts';
 import { WireClient } from '../test/threads/wire-client.ts';
 import { refuseArguments } from './options.ts';
 import { median } from './statistics.ts';

@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { Producer } from '../src/client/producer.ts';
+import type { Producer } from '../src/engine/client/producer.ts';
 import { Cluster, type Durability } from '../src/index.ts';
 import { batchLoad, CALL_RECORDS, pacedLoad } from './load.ts';
 import { refuseArguments } from './options.ts';

@@ -1,4 +1,4 @@
-import type { Percentiles } from '../src/shared/histogram.ts';
+import type { Percentiles } from '../src/engine/shared/histogram.ts';
 import { median, percentilesOf, quantile } from './statistics.ts';
 
 export const RECORD_BYTES = 256;

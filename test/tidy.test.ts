@@ -15,7 +15,7 @@ import { entriesOf, unreferencedFiles, unusedExports } from './tidy/usage.ts';
 const root = dirname(dirname(dirname(fileURLToPath(import.meta.url))));
 const tree = loadTree(root);
 const paths = listFiles(root);
-const [manifest, build] = ['package.json', 'src/build.mjs'].map((path) =>
+const [manifest, build] = ['package.json', 'src/build/build.mjs'].map((path) =>
   readFileSync(join(root, path), 'utf8'),
 );
 const entries = entriesOf(manifest, build);

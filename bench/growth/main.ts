@@ -2,7 +2,7 @@
 import { fork } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { Command, CommanderError } from 'commander';
-import { didYouMean } from '../../src/did-you-mean.ts';
+import { didYouMean } from '../../src/engine/common/did-you-mean.ts';
 import type { Point } from './child.ts';
 import { DIMENSIONS } from './dimensions.ts';
 import { chartOf, tableOf } from './show.ts';

@@ -1,9 +1,9 @@
 // How long does it take to encode and to decode a record?
 import { Bench } from 'tinybench';
-import { batchBytes, checkBatch, readBaseOffset } from '../../src/log/batch/record-batch.ts';
-import { readRecords } from '../../src/log/batch/record-batch-reader.ts';
-import { BatchWriter } from '../../src/log/batch/record-batch-writer.ts';
-import type { RecordInput } from '../../src/types.ts';
+import type { RecordInput } from '../../src/engine/common/types.ts';
+import { batchBytes, checkBatch, readBaseOffset } from '../../src/engine/log/batch/record-batch.ts';
+import { readRecords } from '../../src/engine/log/batch/record-batch-reader.ts';
+import { BatchWriter } from '../../src/engine/log/batch/record-batch-writer.ts';
 
 const TASK_MS = 250;
 const BATCH_BYTES = 65_536;

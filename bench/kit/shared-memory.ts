@@ -13,7 +13,7 @@ import {
   Sleeper,
   storePosition,
 } from '../../native-free/sharedarraybuffer-utils/index.ts';
-import { endingThreads } from '../../src/platform/thread-end.ts';
+import { endingThreads } from '../../src/engine/platform/thread-end.ts';
 import {
   AT,
   CAPACITY,

@@ -22,7 +22,7 @@ import { basename, dirname, join, relative, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { publicTypes } from './public-types.mjs';
 
-const root = dirname(dirname(fileURLToPath(import.meta.url)));
+const root = fileURLToPath(new URL('../../', import.meta.url));
 const require = createRequire(import.meta.url);
 const ifPossible = process.argv.includes('--if-possible');
 const clean = process.argv.includes('--clean');
@@ -35,16 +35,16 @@ const PACKAGE = join('dist', 'package');
 const EXPORTED = { index: 'src/index.ts', test: 'src/test-kit/index.ts' };
 const MAIN_THREAD = { ...EXPORTED, cli: 'src/cli/main.ts' };
 /** The broker thread is one file, because each broker waits for its thread to load. */
-const BROKER_THREAD = { 'broker-thread': 'src/broker/broker-thread.ts' };
+const BROKER_THREAD = { 'broker-thread': 'src/engine/broker/broker-thread.ts' };
 const LOADED_LATER = {
-  'pool-thread': 'src/pool/background-worker.ts',
-  'job-thread': 'src/client/queue/module-thread.ts',
+  'pool-thread': 'src/engine/pool/background-worker.ts',
+  'job-thread': 'src/queue/client/module-thread.ts',
   lz4: 'native-free/lz4/index.ts',
   snappy: 'native-free/snappy/index.ts',
   workbench: 'native-free/kernels/workbench.ts',
 };
 /** The files of the live page, which become one file. */
-const PAGE = join('src', 'cluster', 'http', 'page');
+const PAGE = join('src', 'console', 'page');
 const BUILD_INFO = join('dist', 'tsconfig.tsbuildinfo');
 /** With less free space than this, the disk counts as full. A build writes half of it. */
 const ROOM_BYTES = 64 * 2 ** 20;
@@ -215,9 +215,9 @@ const inputs = [
   ...pageInputs,
   ...kernelInputs,
   'tsconfig.json',
-  'src/build.mjs',
-  'src/public-types.mjs',
-  'src/require.cjs',
+  'src/build/build.mjs',
+  'src/build/public-types.mjs',
+  'src/build/require.cjs',
   ...tools,
 ];
 
@@ -238,7 +238,7 @@ async function build() {
   const files = new Map(bundles.flat().map(({ path, contents }) => [basename(path), contents]));
   files.set('page.html', html);
   files.set('kernels.wasm', readFileSync(join(root, wasm)));
-  const commonJs = readFileSync(join(root, 'src/require.cjs'));
+  const commonJs = readFileSync(join(root, 'src/build/require.cjs'));
   for (const [name, types] of publicTypes(join(root, 'dist'), EXPORTED)) {
     files.set(`${name}.cjs`, commonJs);
     files.set(`${name}.d.cts`, types);

@@ -28,7 +28,7 @@ function readModule(directory, path) {
       const parts = [...(names.get(name)?.parts ?? []), { comment, code }];
       names.set(name, { name, path, isExported: exported !== undefined, parts });
     } else if (!statement.startsWith('/**') && statement !== 'export {};\n') {
-      throw new Error(`src/public-types.mjs cannot read this statement in ${path}: ${statement}`);
+      throw new Error(`src/build/public-types.mjs cannot read this statement in ${path}: ${statement}`);
     }
     comment = statement.startsWith('/**') ? statement : '';
   }

@@ -1,14 +1,14 @@
 import { Command, InvalidArgumentError, Option } from 'commander';
-import type { Client } from '../client/client.ts';
+import type { Client } from '../cluster/client/client.ts';
+import { didYouMean } from '../engine/common/did-you-mean.ts';
+import { TidemarkError } from '../engine/common/errors.ts';
 import {
   type Acl,
   operations as allOperations,
   CLUSTER_RESOURCE,
   type Operation,
   type ResourceType,
-} from '../core/access/acl.ts';
-import { didYouMean } from '../did-you-mean.ts';
-import { TidemarkError } from '../errors.ts';
+} from '../engine/core/access/acl.ts';
 import { CommandError, examples, type Terminal } from './command-line.ts';
 import { Output } from './output.ts';
 import { BOOTSTRAP, JSON_LINES, type RemoteOptions, withCluster } from './remote.ts';

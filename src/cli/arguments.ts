@@ -1,6 +1,6 @@
 // Reads the values of command-line options.
 import { InvalidArgumentError } from 'commander';
-import { parseAddress } from '../address.ts';
+import { parseAddress } from '../engine/common/address.ts';
 
 export function wholeNumber(text: string): number {
   const number = Number(text);

@@ -1,6 +1,6 @@
 // Output, exit codes and errors of all commands.
 import type { ReadStream } from 'node:tty';
-import type { TidemarkError } from '../errors.ts';
+import type { TidemarkError } from '../engine/common/errors.ts';
 
 /** The output of a command. */
 export interface Terminal {

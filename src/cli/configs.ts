@@ -1,5 +1,5 @@
 import { Command } from 'commander';
-import type { TopicConfigDescription } from '../shared/admin-requests.ts';
+import type { TopicConfigDescription } from '../engine/shared/admin-requests.ts';
 import type { ExitCode, Terminal } from './command-line.ts';
 import { Output } from './output.ts';
 import { BOOTSTRAP, eachOf, JSON_LINES, type RemoteOptions, withCluster, withTopic } from './remote.ts';

@@ -1,6 +1,6 @@
 import { Command, Option } from 'commander';
-import type { Consumer } from '../client/consumer/consumer.ts';
-import type { Isolation, ReadRecord } from '../types.ts';
+import type { Isolation, ReadRecord } from '../engine/common/types.ts';
+import type { Consumer } from '../groups/client/consumer.ts';
 import { POSITIONS, type Position, positionOrOffset, wholeNumber } from './arguments.ts';
 import { CommandError, examples, type Terminal } from './command-line.ts';
 import { Output } from './output.ts';

@@ -1,6 +1,6 @@
 import { Command } from 'commander';
-import type { DescribedTopic } from '../client/tcp/cluster-description.ts';
-import type { ElectionResult } from '../status-types.ts';
+import type { ElectionResult } from '../engine/common/status-types.ts';
+import type { DescribedTopic } from '../kafka/client/cluster-description.ts';
 import { ExitCode, type Terminal } from './command-line.ts';
 import { Output } from './output.ts';
 import { BOOTSTRAP, type ChangeOptions, DRY_RUN, JSON_LINES, withCluster } from './remote.ts';

@@ -1,13 +1,13 @@
 import { Command, InvalidArgumentError } from 'commander';
-import { lacksRight } from '../client/common-errors.ts';
+import { lacksRight } from '../engine/client/common-errors.ts';
+import { didYouMean } from '../engine/common/did-you-mean.ts';
+import { printable, TidemarkError } from '../engine/common/errors.ts';
 import type {
   GroupDescription,
   GroupListing,
   OffsetReset,
   ResetOffsetsOptions,
-} from '../client/consumer/types.ts';
-import { didYouMean } from '../did-you-mean.ts';
-import { printable, TidemarkError } from '../errors.ts';
+} from '../groups/client/types.ts';
 import { POSITIONS, positionOrOffset, repeated, type TopicPart, topicPart } from './arguments.ts';
 import { CommandError, ExitCode, examples, type Terminal } from './command-line.ts';
 import { Output } from './output.ts';

@@ -1,7 +1,7 @@
 // Prints the files of a metadata voter: the entries of its log, snapshots, and the small files beside them.
 import { isUtf8 } from 'node:buffer';
 import { crc32c } from '../../native-free/crc32c/index.ts';
-import { isProposal } from '../core/raft/index.ts';
+import { isProposal } from '../engine/core/raft/index.ts';
 import {
   batchBytes,
   CRC_FROM,
@@ -9,10 +9,10 @@ import {
   readBaseOffset,
   readCrc,
   readLeaderEpoch,
-} from '../log/batch/record-batch.ts';
-import { CorruptBatchError, UnsupportedCompressionError } from '../log/batch/record-batch-fault.ts';
-import { readRecords } from '../log/batch/record-batch-reader.ts';
-import { decodeChecked } from '../log/quorum-store.ts';
+} from '../engine/log/batch/record-batch.ts';
+import { CorruptBatchError, UnsupportedCompressionError } from '../engine/log/batch/record-batch-fault.ts';
+import { readRecords } from '../engine/log/batch/record-batch-reader.ts';
+import { decodeChecked } from '../engine/log/quorum-store.ts';
 import type { Output } from './output.ts';
 
 /** A record or another value, as text and for JSON. */

@@ -1,8 +1,9 @@
 // Prints what the files of a partition say about idempotent producers and their transactions.
-import { baseOffsetOf, SNAPSHOT_SUFFIX, TRANSACTION_INDEX_SUFFIX } from '../log/files/file-names.ts';
-import { decodeAborted } from '../log/segments/aborted-index.ts';
-import { decodeProducers } from '../log/segments/producer-snapshot.ts';
-import type { TransactionMarker } from '../types.ts';
+
+import type { TransactionMarker } from '../engine/common/types.ts';
+import { baseOffsetOf, SNAPSHOT_SUFFIX, TRANSACTION_INDEX_SUFFIX } from '../engine/log/files/file-names.ts';
+import { decodeAborted } from '../engine/log/segments/aborted-index.ts';
+import { decodeProducers } from '../engine/log/segments/producer-snapshot.ts';
 import type { Output } from './output.ts';
 
 export function isProducersFile(name: string): boolean {

@@ -1,8 +1,8 @@
 // Describes what the leader of a queue has logged about its jobs, in control records that Kafka's clients
 // skip.
-import { sinceEpochMs } from '../wall-time.ts';
-import { controlKey, JOB_CHANGES_TYPE, JobState, jobChanges } from '../wire/queues.ts';
-import type { Message } from '../wire/schema/types.ts';
+import { sinceEpochMs } from '../engine/common/wall-time.ts';
+import { controlKey, JOB_CHANGES_TYPE, JobState, jobChanges } from '../queue/protocol/queues.ts';
+import type { Message } from '../rpc/protocol/schema/types.ts';
 
 type Changes = Message<typeof jobChanges.fields>;
 

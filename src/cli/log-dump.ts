@@ -1,7 +1,7 @@
 import { isUtf8 } from 'node:buffer';
 import { dirname } from 'node:path';
 import { Command, Option } from 'commander';
-import { decompressAny } from '../log/batch/codecs.ts';
+import { decompressAny } from '../engine/log/batch/codecs.ts';
 import {
   BatchAttribute,
   batchBytes,
@@ -18,9 +18,9 @@ import {
   readProducerEpoch,
   readProducerId,
   readRecordCount,
-} from '../log/batch/record-batch.ts';
-import { readRecords } from '../log/batch/record-batch-reader.ts';
-import { readMarker } from '../log/batch/transaction-marker.ts';
+} from '../engine/log/batch/record-batch.ts';
+import { readRecords } from '../engine/log/batch/record-batch-reader.ts';
+import { readMarker } from '../engine/log/batch/transaction-marker.ts';
 import {
   CheckpointError,
   CLEAN_SHUTDOWN_FILE,
@@ -36,13 +36,13 @@ import {
   PARTITION_METADATA_FILE,
   RECOVERY_POINTS_FILE,
   readWhole,
-} from '../log/files/checkpoint-files.ts';
-import type { Disk } from '../log/files/disk.ts';
-import { EPOCHS_FILE, INDEX_SUFFIX, LOG_SUFFIX, segmentFile } from '../log/files/file-names.ts';
-import { segmentBases } from '../log/recovery/inspection.ts';
-import { offsetEntries, timeEntries } from '../log/segments/index-check.ts';
-import { type Damage, walkSegment } from '../log/segments/segment-walk.ts';
-import { FileDisk } from '../platform/file-disk.ts';
+} from '../engine/log/files/checkpoint-files.ts';
+import type { Disk } from '../engine/log/files/disk.ts';
+import { EPOCHS_FILE, INDEX_SUFFIX, LOG_SUFFIX, segmentFile } from '../engine/log/files/file-names.ts';
+import { segmentBases } from '../engine/log/recovery/inspection.ts';
+import { offsetEntries, timeEntries } from '../engine/log/segments/index-check.ts';
+import { type Damage, walkSegment } from '../engine/log/segments/segment-walk.ts';
+import { FileDisk } from '../engine/platform/file-disk.ts';
 import { wholeNumber } from './arguments.ts';
 import { CommandError, ExitCode, type Terminal } from './command-line.ts';
 import { dumpChecked, dumpEntry, dumpSnapshot, isCheckedFile, isSnapshotFile } from './log-dump-metadata.ts';

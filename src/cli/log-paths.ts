@@ -2,14 +2,14 @@
 // partition, a broker or a cluster. Both Tidemark's and Apache Kafka's files are understood.
 import { type Dirent, readdirSync, statSync } from 'node:fs';
 import { basename, dirname, join, resolve } from 'node:path';
-import type { MetadataImage } from '../core/metadata/image.ts';
-import { CLUSTER_FILE } from '../data-directory/cluster-file.ts';
-import { isVoterDirectory } from '../data-directory/voter-files.ts';
-import { META_PROPERTIES_FILE, PARTITION_METADATA_FILE } from '../log/files/checkpoint-files.ts';
-import { EPOCHS_FILE, LOG_SUFFIX, partitionDirectory, partitionOf } from '../log/files/file-names.ts';
-import { QUORUM_DIRECTORY } from '../log/quorum-store.ts';
-import { knownPartitions } from '../log/recovery/inspection.ts';
-import { FileDisk } from '../platform/file-disk.ts';
+import type { MetadataImage } from '../engine/core/metadata/image.ts';
+import { CLUSTER_FILE } from '../engine/data-directory/cluster-file.ts';
+import { isVoterDirectory } from '../engine/data-directory/voter-files.ts';
+import { META_PROPERTIES_FILE, PARTITION_METADATA_FILE } from '../engine/log/files/checkpoint-files.ts';
+import { EPOCHS_FILE, LOG_SUFFIX, partitionDirectory, partitionOf } from '../engine/log/files/file-names.ts';
+import { QUORUM_DIRECTORY } from '../engine/log/quorum-store.ts';
+import { knownPartitions } from '../engine/log/recovery/inspection.ts';
+import { FileDisk } from '../engine/platform/file-disk.ts';
 import { CommandError } from './command-line.ts';
 
 /** The name of a segment's file or index, perhaps with a suffix such as `.damaged`. */

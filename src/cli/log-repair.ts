@@ -1,9 +1,9 @@
 import { join } from 'node:path';
 import { Command } from 'commander';
-import { DirectoryLock } from '../data-directory/directory-lock.ts';
-import { inspectPartition } from '../log/recovery/inspection.ts';
-import { planRepair, type RepairStep, repairPartition } from '../log/recovery/repair.ts';
-import { FileDisk } from '../platform/file-disk.ts';
+import { DirectoryLock } from '../engine/data-directory/directory-lock.ts';
+import { inspectPartition } from '../engine/log/recovery/inspection.ts';
+import { planRepair, type RepairStep, repairPartition } from '../engine/log/recovery/repair.ts';
+import { FileDisk } from '../engine/platform/file-disk.ts';
 import { CommandError, ExitCode, isSystemError, type Terminal } from './command-line.ts';
 import { type GivenDirectory, isCompacted, isMetadataLog, leaderEpochOf, partitionsAt } from './log-paths.ts';
 import { COMPACTED_HELP, counted, logsAt, metadataOf } from './log-verify.ts';

@@ -1,17 +1,17 @@
 import { join, relative, sep } from 'node:path';
 import { Command } from 'commander';
-import type { MetadataImage } from '../core/metadata/image.ts';
-import { CLUSTER_FILE } from '../data-directory/cluster-file.ts';
-import { lockHolder } from '../data-directory/directory-lock.ts';
-import { readMetadata } from '../data-directory/metadata-reading.ts';
-import { TidemarkError } from '../errors.ts';
+import { TidemarkError } from '../engine/common/errors.ts';
+import type { MetadataImage } from '../engine/core/metadata/image.ts';
+import { CLUSTER_FILE } from '../engine/data-directory/cluster-file.ts';
+import { lockHolder } from '../engine/data-directory/directory-lock.ts';
+import { readMetadata } from '../engine/data-directory/metadata-reading.ts';
 import {
   type InspectedPartition,
   inspectBrokerFiles,
   inspectPartition,
   type Problem,
-} from '../log/recovery/inspection.ts';
-import { FileDisk } from '../platform/file-disk.ts';
+} from '../engine/log/recovery/inspection.ts';
+import { FileDisk } from '../engine/platform/file-disk.ts';
 import { CommandError, ExitCode, type Terminal } from './command-line.ts';
 import {
   classify,

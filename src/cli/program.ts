@@ -1,7 +1,7 @@
 import { Command, CommanderError } from 'commander';
-import { TidemarkError } from '../errors.ts';
-import { DiskError } from '../log/files/disk.ts';
-import { packageVersion } from '../package-files.ts';
+import { TidemarkError } from '../engine/common/errors.ts';
+import { packageVersion } from '../engine/common/package-files.ts';
+import { DiskError } from '../engine/log/files/disk.ts';
 import {
   CommandError,
   ExitCode,

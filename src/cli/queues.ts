@@ -1,7 +1,7 @@
 import { Command, Option } from 'commander';
-import type { Client } from '../client/client.ts';
-import type { Queue } from '../client/queue/queue.ts';
-import { TidemarkError } from '../errors.ts';
+import type { Client } from '../cluster/client/client.ts';
+import { TidemarkError } from '../engine/common/errors.ts';
+import type { Queue } from '../queue/client/queue.ts';
 import { wholeNumber } from './arguments.ts';
 import { CommandError, type ExitCode, type Terminal } from './command-line.ts';
 import { Output } from './output.ts';

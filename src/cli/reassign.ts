@@ -1,9 +1,9 @@
 import { Command } from 'commander';
-import type { ClusterDescription } from '../client/tcp/cluster-description.ts';
-import { Replacement } from '../core/metadata/replacement.ts';
-import { didYouMean } from '../did-you-mean.ts';
-import type { PartitionName } from '../shared/admin-requests.ts';
-import type { Reassignment } from '../status-types.ts';
+import { didYouMean } from '../engine/common/did-you-mean.ts';
+import type { Reassignment } from '../engine/common/status-types.ts';
+import { Replacement } from '../engine/core/metadata/replacement.ts';
+import type { PartitionName } from '../engine/shared/admin-requests.ts';
+import type { ClusterDescription } from '../kafka/client/cluster-description.ts';
 import { wholeNumber, wholeNumbers } from './arguments.ts';
 import { CommandError, examples, type Terminal } from './command-line.ts';
 import { Output } from './output.ts';

@@ -1,6 +1,6 @@
 import { setTimeout as pause } from 'node:timers/promises';
 import { Command } from 'commander';
-import type { BrokerLoad, PlannedMove, Rebalance } from '../status-types.ts';
+import type { BrokerLoad, PlannedMove, Rebalance } from '../engine/common/status-types.ts';
 import { wholeNumber, wholeNumbers } from './arguments.ts';
 import { CommandError, ExitCode, type Terminal } from './command-line.ts';
 import { Output } from './output.ts';

@@ -1,8 +1,8 @@
 // Records as lines of JSON, which `consume --json` prints and `produce --json` reads.
 import { isUtf8 } from 'node:buffer';
-import { didYouMean } from '../did-you-mean.ts';
-import { isPlainObject, show } from '../errors.ts';
-import type { ReadRecord, RecordInput } from '../types.ts';
+import { didYouMean } from '../engine/common/did-you-mean.ts';
+import { isPlainObject, show } from '../engine/common/errors.ts';
+import type { ReadRecord, RecordInput } from '../engine/common/types.ts';
 
 /**
  * The fields of a JSON record. `topic`, `partition` and `offset` say where it came from, and `produce`

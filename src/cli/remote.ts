@@ -2,20 +2,20 @@
 import { accessSync, constants, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { Option } from 'commander';
-import type { Client } from '../client/client.ts';
+import type { Client } from '../cluster/client/client.ts';
+import { clientOf, openSession } from '../cluster/client/open.ts';
+import { TidemarkError } from '../engine/common/errors.ts';
+import type { ClusterStatus, Processes } from '../engine/common/status-types.ts';
+import { CLUSTER_FILE } from '../engine/data-directory/cluster-file.ts';
+import { guarded, holdsCluster, isDirectory } from '../engine/data-directory/place.ts';
 import {
   type ClusterDescription,
   describeCluster,
   describeStorage,
   type StorageDescription,
   unknownName,
-} from '../client/tcp/cluster-description.ts';
-import { clientOf, openSession } from '../client/tcp/open.ts';
-import { usableTopics } from '../cluster/status.ts';
-import { CLUSTER_FILE } from '../data-directory/cluster-file.ts';
-import { guarded, holdsCluster, isDirectory } from '../data-directory/place.ts';
-import { TidemarkError } from '../errors.ts';
-import type { ClusterStatus, Processes } from '../status-types.ts';
+} from '../kafka/client/cluster-description.ts';
+import { usableTopics } from '../monitor/status.ts';
 import { CommandError, ExitCode, exitCodeOf, type Terminal } from './command-line.ts';
 import { type LoginOptions, securityOf } from './security-options.ts';
 

@@ -1,7 +1,7 @@
 // The options with which commands log in to a cluster, and with which `start` makes clients log in.
 import { readFileSync } from 'node:fs';
 import { type Command, Option } from 'commander';
-import type { SecurityOptions } from '../client/tcp/security.ts';
+import type { SecurityOptions } from '../kafka/client/security.ts';
 import { CommandError } from './command-line.ts';
 
 export interface LoginOptions {

@@ -1,5 +1,5 @@
-import { packageVersion } from '../package-files.ts';
-import type { Durability } from '../types.ts';
+import { packageVersion } from '../engine/common/package-files.ts';
+import type { Durability } from '../engine/common/types.ts';
 import type { Terminal } from './command-line.ts';
 import { table } from './table.ts';
 

@@ -1,7 +1,7 @@
 import { hostname } from 'node:os';
 import { Command } from 'commander';
-import type { ClusterDescription } from '../client/tcp/cluster-description.ts';
-import type { Processes } from '../status-types.ts';
+import type { Processes } from '../engine/common/status-types.ts';
+import type { ClusterDescription } from '../kafka/client/cluster-description.ts';
 import type { Terminal } from './command-line.ts';
 import { Output } from './output.ts';
 import { BOOTSTRAP, type RemoteOptions, withCluster } from './remote.ts';

@@ -1,4 +1,4 @@
-import { printable } from '../errors.ts';
+import { printable } from '../engine/common/errors.ts';
 
 /** Aligns the columns of a table, and numbers on the right. The first row holds the headers. */
 export function table(given: readonly (readonly (string | number)[])[]): string[] {

@@ -1,5 +1,5 @@
 import { Command } from 'commander';
-import { describeProperties } from '../config.ts';
+import { describeProperties } from '../engine/common/config.ts';
 import type { Terminal } from './command-line.ts';
 
 export function topicPropertiesCommand(terminal: Terminal): Command {

@@ -1,6 +1,6 @@
 import { Command } from 'commander';
-import type { PropertyName, TopicConfigInput } from '../config.ts';
-import { didYouMean } from '../did-you-mean.ts';
+import type { PropertyName, TopicConfigInput } from '../engine/common/config.ts';
+import { didYouMean } from '../engine/common/did-you-mean.ts';
 import { property, repeated, wholeNumber } from './arguments.ts';
 import { CommandError, examples, type Terminal } from './command-line.ts';
 import { Output } from './output.ts';

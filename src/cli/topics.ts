@@ -1,6 +1,6 @@
 import { Command } from 'commander';
-import type { Client } from '../client/client.ts';
-import type { DescribedTopic } from '../client/tcp/cluster-description.ts';
+import type { Client } from '../cluster/client/client.ts';
+import type { DescribedTopic } from '../kafka/client/cluster-description.ts';
 import { property, type TopicArgument, topic, wholeNumber } from './arguments.ts';
 import { type ExitCode, examples, type Terminal } from './command-line.ts';
 import { Output } from './output.ts';

@@ -1,6 +1,6 @@
 import { Command } from 'commander';
-import type { Client } from '../client/client.ts';
-import { didYouMean } from '../did-you-mean.ts';
+import type { Client } from '../cluster/client/client.ts';
+import { didYouMean } from '../engine/common/did-you-mean.ts';
 import { CommandError, type ExitCode, type Terminal } from './command-line.ts';
 import { Output } from './output.ts';
 import {

@@ -1,9 +1,20 @@
-import { deletedTopic, requireLeader, unknownPartition, unknownTopic } from '../client/common-errors.ts';
-import { type PropertyName, type TopicConfig, type TopicConfigInput, topicConfig } from '../config.ts';
-import type { Coordinator } from '../coordinator/coordinator.ts';
-import { matchesFilter } from '../core/access/acl.ts';
-import { isInternalTopic, TRANSACTIONS_TOPIC } from '../core/groups/coordinator-partition.ts';
-import { type ErrorCode, TidemarkError } from '../errors.ts';
+import {
+  deletedTopic,
+  requireLeader,
+  unknownPartition,
+  unknownTopic,
+} from '../engine/client/common-errors.ts';
+import {
+  type PropertyName,
+  type TopicConfig,
+  type TopicConfigInput,
+  topicConfig,
+} from '../engine/common/config.ts';
+import { type ErrorCode, TidemarkError } from '../engine/common/errors.ts';
+import type { PartitionInfo } from '../engine/common/types.ts';
+import type { Coordinator } from '../engine/coordinator/coordinator.ts';
+import { matchesFilter } from '../engine/core/access/acl.ts';
+import { isInternalTopic, TRANSACTIONS_TOPIC } from '../engine/core/coordinator-partition.ts';
 import type {
   AdminRequest,
   ConfigChange,
@@ -13,10 +24,9 @@ import type {
   TopicConfigDescription,
   TopicCreated,
   TopicRequest,
-} from '../shared/admin-requests.ts';
-import type { DeletedRecords } from '../shared/control-messages.ts';
-import type { PartitionInfo } from '../types.ts';
-import type { Users } from './users.ts';
+} from '../engine/shared/admin-requests.ts';
+import type { DeletedRecords } from '../engine/shared/control-messages.ts';
+import type { Users } from '../kafka/main/users.ts';
 
 /** How much longer to wait than the leader does. Its answer says more than a timeout here. */
 const ANSWER_MS = 1_000;
@@ -39,7 +49,7 @@ export class AdminRequests {
 
   /** The users who may log in. A start does not wait for this code. */
   users(): Promise<Users> {
-    this.#users ??= import('./users.ts').then(({ Users }) => new Users(this.#coordinator));
+    this.#users ??= import('../kafka/main/users.ts').then(({ Users }) => new Users(this.#coordinator));
     return this.#users;
   }
 

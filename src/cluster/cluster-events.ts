@@ -1,7 +1,7 @@
-import type { LocalSession } from '../client/local/local-session.ts';
-import type { ClusterListener } from '../coordinator/cluster-listener.ts';
-import type { Coordinator } from '../coordinator/coordinator.ts';
-import type { BrokerEvent, TopicChange, TopicInfo, TopicNotice } from '../shared/client-messages.ts';
+import type { LocalSession } from '../engine/client/local/local-session.ts';
+import type { ClusterListener } from '../engine/coordinator/cluster-listener.ts';
+import type { Coordinator } from '../engine/coordinator/coordinator.ts';
+import type { BrokerEvent, TopicChange, TopicInfo, TopicNotice } from '../engine/shared/client-messages.ts';
 
 /** Links a session of this thread to the brokers, and passes the cluster's events on to it. */
 export async function attachSession(coordinator: Coordinator, session: LocalSession): Promise<void> {

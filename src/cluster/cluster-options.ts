@@ -1,24 +1,35 @@
 import { fileURLToPath } from 'node:url';
-import { checkRacks, type Racks } from '../client/argument-checks.ts';
+import { checkHttp, type HttpOptions, type HttpSettings } from '../console/http-options.ts';
+import { checkRacks, type Racks } from '../engine/client/argument-checks.ts';
 import {
   type ClusterConfigDescription,
   type ClusterConfigInput,
   clusterConfig,
   describeClusterConfig,
-} from '../cluster-config.ts';
-import { type TopicConfigInput, topicConfig, topicDefaults } from '../config.ts';
-import type { CoordinatorOptions } from '../coordinator/coordinator.ts';
-import type { HostSettings } from '../data-directory/host-settings.ts';
-import { requireInteger, requireOneOf, requireOptions, show, TidemarkError } from '../errors.ts';
-import { BROKERS_A_PROCESS_MAX, DELIVERY_TIMEOUT_DEFAULT_MS } from '../limits.ts';
-import type { MaintenanceSettings } from '../shared/control-messages.ts';
-import type { RecoveryProgress } from '../status-types.ts';
-import type { Durability } from '../types.ts';
-import { checkHttp, type HttpOptions, type HttpSettings } from './http/http-options.ts';
-import { checkListen, isLoopback, type ListenOptions, type ListenSettings } from './listen-options.ts';
-import { checkLogger, type Logger } from './monitor/event-log.ts';
-import { checkRegistry, type MetricRegistry } from './monitor/exposition.ts';
-import type { MonitorOptions } from './monitor/monitor.ts';
+} from '../engine/common/cluster-config.ts';
+import { type TopicConfigInput, topicConfig, topicDefaults } from '../engine/common/config.ts';
+import {
+  requireInteger,
+  requireOneOf,
+  requireOptions,
+  show,
+  TidemarkError,
+} from '../engine/common/errors.ts';
+import { BROKERS_A_PROCESS_MAX, DELIVERY_TIMEOUT_DEFAULT_MS } from '../engine/common/limits.ts';
+import type { RecoveryProgress } from '../engine/common/status-types.ts';
+import type { Durability } from '../engine/common/types.ts';
+import type { CoordinatorOptions } from '../engine/coordinator/coordinator.ts';
+import type { HostSettings } from '../engine/data-directory/host-settings.ts';
+import type { MaintenanceSettings } from '../engine/shared/control-messages.ts';
+import {
+  checkListen,
+  isLoopback,
+  type ListenOptions,
+  type ListenSettings,
+} from '../kafka/main/listen-options.ts';
+import { checkLogger, type Logger } from '../monitor/event-log.ts';
+import { checkRegistry, type MetricRegistry } from '../monitor/exposition.ts';
+import type { MonitorOptions } from '../monitor/monitor.ts';
 
 export interface ClusterOptions {
   /**

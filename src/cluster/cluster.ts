@@ -1,6 +1,6 @@
 // The Cluster that a user starts: the coordinator with its brokers, and a client to them in this thread.
 import { EventEmitter } from 'node:events';
-import { Admin } from '../client/admin.ts';
+import type { HttpServer } from '../console/http-server.ts';
 import {
   type AddBrokerOptions,
   type CloseOptions,
@@ -9,50 +9,50 @@ import {
   checkClose,
   checkRemoval,
   type RemoveBrokerOptions,
-} from '../client/argument-checks.ts';
-import { cutShortError } from '../client/common-errors.ts';
-import type { Consumer } from '../client/consumer/consumer.ts';
-import type { ConsumerOptions } from '../client/consumer/consumer-options.ts';
-import type { ThreadAttachment } from '../client/local/attach.ts';
-import { LocalSession } from '../client/local/local-session.ts';
-import type { Producer } from '../client/producer.ts';
-import type { ProducerOptions } from '../client/producer-options.ts';
-import type { Queue } from '../client/queue/queue.ts';
-import type { QueueOptions } from '../client/queue/types.ts';
-import { type ReadOptions, read } from '../client/read.ts';
-import type { ValueDecoder, ValueEncoder } from '../client/serializers.ts';
-import { SessionUsers, STORE_LIMIT_MS } from '../client/session-users.ts';
-import type { ClusterConfigDescription } from '../cluster-config.ts';
-import { Coordinator } from '../coordinator/coordinator.ts';
-import { processEnvironment, unrefEnvironment } from '../coordinator/process-environment.ts';
-import { type DataDirectory, openDataDirectory } from '../data-directory/data-directory.ts';
-import { storeSettings } from '../data-directory/host-settings.ts';
-import { closedError, requireInteger, requireOptions, TidemarkError } from '../errors.ts';
-import { BROKER_STOP_TIMEOUT_MS, BROKER_STORE_TIMEOUT_MS } from '../limits.ts';
-import { findKernels } from '../package-files.ts';
-import { nowMs, systemClock } from '../platform/clock.ts';
-import { watchThreads } from '../platform/thread-end.ts';
-import { keepProcess, timeLimit } from '../platform/timers.ts';
-import type { AdminRequest } from '../shared/admin-requests.ts';
-import { AttachServer, type ClusterHandle } from '../shared/attach-channel.ts';
-import type { TopicAnswer } from '../shared/client-messages.ts';
-import type { ClusterView, CredentialRequest } from '../shared/cluster-view.ts';
-import type { BrokerMetrics, ClusterStatus, RecoveryReport } from '../status-types.ts';
-import type { ReadResult, ReplicaBytes } from '../types.ts';
+} from '../engine/client/argument-checks.ts';
+import { cutShortError } from '../engine/client/common-errors.ts';
+import { LocalSession } from '../engine/client/local/local-session.ts';
+import type { Producer } from '../engine/client/producer.ts';
+import type { ProducerOptions } from '../engine/client/producer-options.ts';
+import { type ReadOptions, read } from '../engine/client/read.ts';
+import type { ValueDecoder, ValueEncoder } from '../engine/client/serializers.ts';
+import type { ClusterConfigDescription } from '../engine/common/cluster-config.ts';
+import { closedError, requireInteger, requireOptions, TidemarkError } from '../engine/common/errors.ts';
+import { BROKER_STOP_TIMEOUT_MS, BROKER_STORE_TIMEOUT_MS } from '../engine/common/limits.ts';
+import { findKernels } from '../engine/common/package-files.ts';
+import type { BrokerMetrics, ClusterStatus, RecoveryReport } from '../engine/common/status-types.ts';
+import type { ReadResult, ReplicaBytes } from '../engine/common/types.ts';
+import { Coordinator } from '../engine/coordinator/coordinator.ts';
+import { processEnvironment, unrefEnvironment } from '../engine/coordinator/process-environment.ts';
+import { type DataDirectory, openDataDirectory } from '../engine/data-directory/data-directory.ts';
+import { storeSettings } from '../engine/data-directory/host-settings.ts';
+import { nowMs, systemClock } from '../engine/platform/clock.ts';
+import { watchThreads } from '../engine/platform/thread-end.ts';
+import { keepProcess, timeLimit } from '../engine/platform/timers.ts';
+import type { AdminRequest } from '../engine/shared/admin-requests.ts';
+import { AttachServer, type ClusterHandle } from '../engine/shared/attach-channel.ts';
+import type { TopicAnswer } from '../engine/shared/client-messages.ts';
+import type { ClusterView, CredentialRequest } from '../engine/shared/cluster-view.ts';
+import type { Consumer } from '../groups/client/consumer.ts';
+import type { ConsumerOptions } from '../groups/client/consumer-options.ts';
+import { asksForCertificate, isLoopback, type ListenSettings } from '../kafka/main/listen-options.ts';
+import { Listeners } from '../kafka/main/listeners.ts';
+import type { ClusterEvents } from '../monitor/changes.ts';
+import { type Health, type HealthOptions, healthOf, type ProblemsOptions } from '../monitor/health.ts';
+import { Monitor, type MonitorOptions } from '../monitor/monitor.ts';
+import { statusOf, storageOf } from '../monitor/status.ts';
+import type { TrafficMeter } from '../monitor/traffic-meter.ts';
+import type { Queue } from '../queue/client/queue.ts';
+import type { QueueOptions } from '../queue/client/types.ts';
 import { AdminRequests, topicNames } from './admin-requests.ts';
+import { Admin } from './client/admin.ts';
+import type { ThreadAttachment } from './client/attach.ts';
+import { SessionUsers, STORE_LIMIT_MS } from './client/session-users.ts';
 import { attachSession, clusterNotices } from './cluster-events.ts';
 import { type CheckedOptions, type ClusterOptions, checkedOptions } from './cluster-options.ts';
 import { Faults } from './faults.ts';
-import type { HttpServer } from './http/http-server.ts';
-import { asksForCertificate, isLoopback, type ListenSettings } from './listen-options.ts';
-import { Listeners } from './listeners.ts';
-import type { ClusterEvents } from './monitor/changes.ts';
-import { type Health, type HealthOptions, healthOf, type ProblemsOptions } from './monitor/health.ts';
-import { Monitor, type MonitorOptions } from './monitor/monitor.ts';
-import type { TrafficMeter } from './monitor/traffic-meter.ts';
 import { ProcessServer } from './processes/process-server.ts';
 import type { Host } from './processes/remote-host.ts';
-import { statusOf, storageOf } from './status.ts';
 
 export interface InspectOptions {
   readonly broker: number;
@@ -162,7 +162,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   static async #open(options: CheckedOptions, openDirectory: () => Promise<DataDirectory>): Promise<Cluster> {
     const { http, listen, isRef } = options;
     if (http === undefined) return Cluster.#start(options, openDirectory);
-    const { HttpServer } = await import('./http/http-server.ts');
+    const { HttpServer } = await import('../console/http-server.ts');
     // The page may need the certificate of the brokers, which exists once they listen.
     const isSecure = listen?.tls !== undefined && (!isLoopback(http.host) || asksForCertificate(listen));
     let server = isSecure ? undefined : await HttpServer.listen(http, listen?.advertisedHost, isRef);
@@ -415,7 +415,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   async #serveHttp(server: HttpServer, listen: ListenSettings | undefined): Promise<void> {
     this.#http = server;
     this.#listeners?.onRenewal((keys) => server.renewKeys(keys));
-    const { HttpLogin } = await import('./http/http-login.ts');
+    const { HttpLogin } = await import('../console/http-login.ts');
     const login = new HttpLogin({
       asksForLogin: listen?.users !== undefined,
       asksForCertificate: listen !== undefined && asksForCertificate(listen),

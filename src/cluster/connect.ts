@@ -1,11 +1,17 @@
-import { checkRack } from '../client/argument-checks.ts';
-import type { Client } from '../client/client.ts';
-import { attach } from '../client/local/attach.ts';
-import type { ThreadClient } from '../client/local/thread-client.ts';
-import type { SecurityOptions } from '../client/tcp/security.ts';
-import { isPlainObject, requireInteger, requireOptions, show, TidemarkError } from '../errors.ts';
-import { DELIVERY_TIMEOUT_DEFAULT_MS } from '../limits.ts';
-import type { ClusterHandle } from '../shared/attach-channel.ts';
+import { checkRack } from '../engine/client/argument-checks.ts';
+import {
+  isPlainObject,
+  requireInteger,
+  requireOptions,
+  show,
+  TidemarkError,
+} from '../engine/common/errors.ts';
+import { DELIVERY_TIMEOUT_DEFAULT_MS } from '../engine/common/limits.ts';
+import type { ClusterHandle } from '../engine/shared/attach-channel.ts';
+import type { SecurityOptions } from '../kafka/client/security.ts';
+import { attach } from './client/attach.ts';
+import type { Client } from './client/client.ts';
+import type { ThreadClient } from './client/thread-client.ts';
 import {
   checkDirectoryOptions,
   DirectoryClient,
@@ -81,7 +87,7 @@ async function connectToBrokers(options: ConnectToBrokersOptions): Promise<Clien
   requireInteger('deliveryTimeoutMs', deliveryTimeoutMs, 1);
   const rack = rackOf(options);
   // This code is loaded only here, because most programs never need it.
-  const { clientOf, openSession } = await import('../client/tcp/open.ts');
+  const { clientOf, openSession } = await import('./client/open.ts');
   return clientOf(await openSession(brokers, deliveryTimeoutMs, rack, options));
 }
 

@@ -1,7 +1,7 @@
-import { checkBroker } from '../client/argument-checks.ts';
-import type { Coordinator } from '../coordinator/coordinator.ts';
-import { requireOneOf, show, TidemarkError } from '../errors.ts';
-import type { DiskFault } from '../status-types.ts';
+import { checkBroker } from '../engine/client/argument-checks.ts';
+import { requireOneOf, show, TidemarkError } from '../engine/common/errors.ts';
+import type { DiskFault } from '../engine/common/status-types.ts';
+import type { Coordinator } from '../engine/coordinator/coordinator.ts';
 
 /** Runs `act` while the cluster is open. `started` is the broker that starts with it. */
 type WhileOpen = <T>(act: () => Promise<T>, started?: number) => Promise<T>;

@@ -1,13 +1,13 @@
 import { isDeepStrictEqual } from 'node:util';
-import { requireTopicName } from '../client/common-errors.ts';
-import type { Queue } from '../client/queue/queue.ts';
-import { QUEUE_OPTIONS, QUEUE_OPTIONS_ELSEWHERE } from '../client/queue/queue-options.ts';
-import type { QueueOptions } from '../client/queue/types.ts';
-import { requireOptions, show, TidemarkError } from '../errors.ts';
-import type { Durability } from '../types.ts';
+import type { HttpOptions } from '../console/http-options.ts';
+import { requireTopicName } from '../engine/client/common-errors.ts';
+import { requireOptions, show, TidemarkError } from '../engine/common/errors.ts';
+import type { Durability } from '../engine/common/types.ts';
+import type { ListenOptions } from '../kafka/main/listen-options.ts';
+import type { Queue } from '../queue/client/queue.ts';
+import { QUEUE_OPTIONS, QUEUE_OPTIONS_ELSEWHERE } from '../queue/client/queue-options.ts';
+import type { QueueOptions } from '../queue/client/types.ts';
 import { Cluster } from './cluster.ts';
-import type { HttpOptions } from './http/http-options.ts';
-import type { ListenOptions } from './listen-options.ts';
 import { checkDirectoryOptions, DirectoryClient } from './processes/directory-client.ts';
 
 export interface OpenQueueOptions<V = unknown> extends QueueOptions<V> {

@@ -3,7 +3,7 @@
 // that is not a browser.
 import type { IncomingHttpHeaders } from 'node:http';
 import { isIP } from 'node:net';
-import { parseAddress } from '../../address.ts';
+import { parseAddress } from '../engine/common/address.ts';
 
 /**
  * The page sends this header with every change. A foreign page could only do so after asking for permission,

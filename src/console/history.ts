@@ -1,5 +1,5 @@
-import { nowMs, systemClock, wallClock } from '../../platform/clock.ts';
-import { sinceEpochMs } from '../../wall-time.ts';
+import { sinceEpochMs } from '../engine/common/wall-time.ts';
+import { nowMs, systemClock, wallClock } from '../engine/platform/clock.ts';
 import type { Traffic } from '../monitor/traffic-meter.ts';
 import type { Moment, MomentTraffic, PageEvent } from './page-data.ts';
 import type { ServedCluster } from './served-cluster.ts';

@@ -3,14 +3,14 @@
 import { createHash } from 'node:crypto';
 import type { IncomingMessage } from 'node:http';
 import type { TLSSocket } from 'node:tls';
-import type { ClusterConfigDescription } from '../../cluster-config.ts';
-import { type Acl, CLUSTER_RESOURCE } from '../../core/access/acl.ts';
-import { Authorizer, authorizerSettings } from '../../core/access/authorizer.ts';
-import { systemClock } from '../../platform/clock.ts';
-import { subjectOf } from '../../platform/tcp-server.ts';
-import { FAILURE_AFTER_MS, FailedLogins } from '../../security/failed-logins.ts';
-import { isPassword } from '../../security/scram.ts';
-import type { ScramCredential } from '../../types.ts';
+import type { ClusterConfigDescription } from '../engine/common/cluster-config.ts';
+import type { ScramCredential } from '../engine/common/types.ts';
+import { type Acl, CLUSTER_RESOURCE } from '../engine/core/access/acl.ts';
+import { Authorizer, authorizerSettings } from '../engine/core/access/authorizer.ts';
+import { systemClock } from '../engine/platform/clock.ts';
+import { subjectOf } from '../engine/platform/tcp-server.ts';
+import { FAILURE_AFTER_MS, FailedLogins } from '../kafka/security/failed-logins.ts';
+import { isPassword } from '../kafka/security/scram.ts';
 
 /** Browsers send the password with each request. It is checked again after this time. */
 const REMEMBERED_MS = 60_000;

@@ -1,5 +1,5 @@
-import { requireInteger, requireOptions, show, TidemarkError } from '../../errors.ts';
-import { serverOptions } from '../listen-options.ts';
+import { requireInteger, requireOptions, show, TidemarkError } from '../engine/common/errors.ts';
+import { serverOptions } from '../kafka/main/listen-options.ts';
 
 export interface HttpOptions {
   /** The port to listen on. Default 8080. With 0, any free port: see `cluster.httpAddress`. */

@@ -2,9 +2,9 @@
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
 import { createServer as createSecureServer, Server as SecureServer } from 'node:https';
 import type { AddressInfo, Socket } from 'node:net';
-import { formatAddress } from '../../address.ts';
-import { TidemarkError } from '../../errors.ts';
-import { contextOf, type TlsKeys } from '../../platform/tcp-server.ts';
+import { formatAddress } from '../engine/common/address.ts';
+import { TidemarkError } from '../engine/common/errors.ts';
+import { contextOf, type TlsKeys } from '../engine/platform/tcp-server.ts';
 import { METRICS_CONTENT_TYPE } from '../monitor/exposition.ts';
 import type { HealthAnswer } from '../monitor/health.ts';
 import { refusalOf } from './guard.ts';

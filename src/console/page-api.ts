@@ -1,7 +1,7 @@
-import { requireOneOf, TidemarkError } from '../../errors.ts';
-import { wallClock } from '../../platform/clock.ts';
-import { newUuid } from '../../platform/random.ts';
-import { sinceEpochMs } from '../../wall-time.ts';
+import { requireOneOf, TidemarkError } from '../engine/common/errors.ts';
+import { sinceEpochMs } from '../engine/common/wall-time.ts';
+import { wallClock } from '../engine/platform/clock.ts';
+import { newUuid } from '../engine/platform/random.ts';
 import { History } from './history.ts';
 import type { BrokerAction, PageJobs, PageState } from './page-data.ts';
 import { pageRecords } from './page-records.ts';

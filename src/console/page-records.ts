@@ -1,6 +1,6 @@
 import { isUtf8 } from 'node:buffer';
-import type { ReadOptions } from '../../client/read.ts';
-import type { ReadRecord } from '../../types.ts';
+import type { ReadOptions } from '../engine/client/read.ts';
+import type { ReadRecord } from '../engine/common/types.ts';
 import type { PageBytes, PageRecord, PageRecords } from './page-data.ts';
 import type { ServedCluster } from './served-cluster.ts';
 

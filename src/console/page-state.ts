@@ -1,6 +1,6 @@
-import type { ClusterStatus, PartitionStatus, TopicStatus } from '../../status-types.ts';
+import type { ClusterStatus, PartitionStatus, TopicStatus } from '../engine/common/status-types.ts';
+import { usableTopics } from '../monitor/status.ts';
 import type { Traffic } from '../monitor/traffic-meter.ts';
-import { usableTopics } from '../status.ts';
 import type { PageBroker, PagePartition, PageState, PageTopic } from './page-data.ts';
 import type { ServedCluster } from './served-cluster.ts';
 

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';
-import { packageFile } from '../../package-files.ts';
+import { packageFile } from '../engine/common/package-files.ts';
 
 interface Page {
   readonly html: string;
@@ -10,7 +10,7 @@ interface Page {
 }
 
 /**
- * Loads the live page, which `src/build.mjs` makes from the files in page/. Browsers run no other script and
+ * Loads the live page, which `src/build/build.mjs` makes from the files in page/. Browsers run no other script and
  * load nothing else.
  */
 export function loadPage(): Page {

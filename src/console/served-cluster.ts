@@ -1,11 +1,11 @@
-import type { Queue } from '../../client/queue/queue.ts';
-import type { ReadOptions } from '../../client/read.ts';
-import type { ClusterStatus } from '../../status-types.ts';
-import type { ReadResult } from '../../types.ts';
-import type { Faults } from '../faults.ts';
+import type { Faults } from '../cluster/faults.ts';
+import type { ReadOptions } from '../engine/client/read.ts';
+import type { ClusterStatus } from '../engine/common/status-types.ts';
+import type { ReadResult } from '../engine/common/types.ts';
 import type { ClusterEvents } from '../monitor/changes.ts';
 import type { Health } from '../monitor/health.ts';
 import type { TrafficMeter } from '../monitor/traffic-meter.ts';
+import type { Queue } from '../queue/client/queue.ts';
 
 /** What the HTTP server needs from the Cluster that starts it. */
 export interface ServedCluster {

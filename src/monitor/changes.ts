@@ -1,9 +1,9 @@
 import { channel } from 'node:diagnostics_channel';
-import type { ClusterListener } from '../../coordinator/cluster-listener.ts';
-import { queueMicrotask } from '../../platform/clock.ts';
-import type { TopicInfo } from '../../shared/client-messages.ts';
-import type { BrokerChange, RecoveryReport } from '../../status-types.ts';
-import type { PartitionInfo } from '../../types.ts';
+import type { BrokerChange, RecoveryReport } from '../engine/common/status-types.ts';
+import type { PartitionInfo } from '../engine/common/types.ts';
+import type { ClusterListener } from '../engine/coordinator/cluster-listener.ts';
+import { queueMicrotask } from '../engine/platform/clock.ts';
+import type { TopicInfo } from '../engine/shared/client-messages.ts';
 
 /** A partition has another leader, or none. */
 export interface LeaderChange {

@@ -1,5 +1,5 @@
-import { show, TidemarkError } from '../../errors.ts';
-import type { BrokerChange } from '../../status-types.ts';
+import { show, TidemarkError } from '../engine/common/errors.ts';
+import type { BrokerChange } from '../engine/common/status-types.ts';
 import type { Changes, IsrChange, LeaderChange } from './changes.ts';
 
 /** A logger with the interface of pino. `console` works too. */

@@ -1,4 +1,4 @@
-import { show, TidemarkError } from '../../errors.ts';
+import { show, TidemarkError } from '../engine/common/errors.ts';
 import { metricFamilies } from './metric-families.ts';
 import type { MetricFamily, Sample } from './metric-family.ts';
 import type { ClusterReader, Labels } from './reading.ts';

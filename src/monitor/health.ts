@@ -1,9 +1,9 @@
-import type { BrokerHandle } from '../../coordinator/broker-handle.ts';
-import type { Coordinator } from '../../coordinator/coordinator.ts';
-import { requireInteger, requireOptions } from '../../errors.ts';
-import { BROKERS_A_PROCESS_MAX } from '../../limits.ts';
-import type { Processes } from '../../status-types.ts';
-import type { PartitionInfo } from '../../types.ts';
+import { requireInteger, requireOptions } from '../engine/common/errors.ts';
+import { BROKERS_A_PROCESS_MAX } from '../engine/common/limits.ts';
+import type { Processes } from '../engine/common/status-types.ts';
+import type { PartitionInfo } from '../engine/common/types.ts';
+import type { BrokerHandle } from '../engine/coordinator/broker-handle.ts';
+import type { Coordinator } from '../engine/coordinator/coordinator.ts';
 import { countOf } from './event-log.ts';
 import type { ClusterReading, GroupReading } from './reading.ts';
 

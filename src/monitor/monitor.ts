@@ -1,7 +1,7 @@
 // Shows people and their tools how a cluster is doing: metrics, events, log lines and health.
 import type { EventEmitter } from 'node:events';
-import type { Coordinator } from '../../coordinator/coordinator.ts';
-import type { ClusterStatus } from '../../status-types.ts';
+import type { ClusterStatus } from '../engine/common/status-types.ts';
+import type { Coordinator } from '../engine/coordinator/coordinator.ts';
 import { type ChangeAudience, type Changes, ChangeWatch, type ClusterEvents, publish } from './changes.ts';
 import { type Logger, logChanges } from './event-log.ts';
 import { Exposition, type MetricRegistry } from './exposition.ts';

@@ -1,18 +1,18 @@
-import type { Coordinator } from '../../coordinator/coordinator.ts';
-import { coordinatorPartition, OFFSETS_TOPIC } from '../../core/groups/coordinator-partition.ts';
-import { closedError } from '../../errors.ts';
-import { systemClock } from '../../platform/clock.ts';
+import { closedError } from '../engine/common/errors.ts';
+import type { BrokerMetrics, ClusterStatus, PartitionStatus } from '../engine/common/status-types.ts';
+import type { PartitionInfo } from '../engine/common/types.ts';
+import { sinceEpochMs } from '../engine/common/wall-time.ts';
+import type { Coordinator } from '../engine/coordinator/coordinator.ts';
+import { coordinatorPartition, OFFSETS_TOPIC } from '../engine/core/coordinator-partition.ts';
+import { systemClock } from '../engine/platform/clock.ts';
 import {
   type BrokerMeasurements,
   type MeasuredGroup,
   type MeasuredQueue,
   type MeasuredReplica,
   unpackReplicas,
-} from '../../shared/measurements.ts';
-import type { BrokerMetrics, ClusterStatus, PartitionStatus } from '../../status-types.ts';
-import type { PartitionInfo } from '../../types.ts';
-import { sinceEpochMs } from '../../wall-time.ts';
-import { usableTopics } from '../status.ts';
+} from '../engine/shared/measurements.ts';
+import { usableTopics } from './status.ts';
 
 /** How long a broker may take to answer. A broker that hangs is left out. */
 const PATIENCE_MS = 1_000;

@@ -1,8 +1,13 @@
-import type { Coordinator } from '../coordinator/coordinator.ts';
-import { isInternalTopic } from '../core/groups/coordinator-partition.ts';
-import { type BrokerMeasurements, unpackReplicas } from '../shared/measurements.ts';
-import type { ClusterStatus, PartitionStatus, Processes, TopicStatus } from '../status-types.ts';
-import type { PartitionInfo } from '../types.ts';
+import type {
+  ClusterStatus,
+  PartitionStatus,
+  Processes,
+  TopicStatus,
+} from '../engine/common/status-types.ts';
+import type { PartitionInfo } from '../engine/common/types.ts';
+import type { Coordinator } from '../engine/coordinator/coordinator.ts';
+import { isInternalTopic } from '../engine/core/coordinator-partition.ts';
+import { type BrokerMeasurements, unpackReplicas } from '../engine/shared/measurements.ts';
 
 /**
  * Reads the brokers' tables in shared memory, which costs the brokers nothing.

@@ -1,4 +1,4 @@
-import { type Percentiles, percentiles } from '../../shared/histogram.ts';
+import { type Percentiles, percentiles } from '../engine/shared/histogram.ts';
 import {
   type BrokerReading,
   type ClusterReader,

@@ -1,13 +1,13 @@
 // `tidemark/test`: a Kafka cluster for tests. README.md is its guide.
-import type { CreateTopicOptions } from '../client/admin.ts';
-import { unknownPartition, unknownTopic } from '../client/common-errors.ts';
+import type { CreateTopicOptions } from '../cluster/client/admin.ts';
 import { Cluster } from '../cluster/cluster.ts';
 import type { ClusterOptions } from '../cluster/cluster-options.ts';
 import type { Faults } from '../cluster/faults.ts';
-import { isInternalTopic } from '../core/groups/coordinator-partition.ts';
-import { isPlainObject, requireOptions, show, TidemarkError } from '../errors.ts';
-import type { PartitionStatus } from '../status-types.ts';
-import type { ReadRecord } from '../types.ts';
+import { unknownPartition, unknownTopic } from '../engine/client/common-errors.ts';
+import { isPlainObject, requireOptions, show, TidemarkError } from '../engine/common/errors.ts';
+import type { PartitionStatus } from '../engine/common/status-types.ts';
+import type { ReadRecord } from '../engine/common/types.ts';
+import { isInternalTopic } from '../engine/core/coordinator-partition.ts';
 
 export interface KafkaOptions {
   /**

@@ -1,6 +1,6 @@
 // The writers and readers of one thread. They record every answer.
 import type { Client, Cluster, Producer, ReadOptions, RecordInput } from '../../src/index.ts';
-import { seededRandom } from '../log/seeded-random.ts';
+import { seededRandom } from '../engine/log/seeded-random.ts';
 import { sleep } from '../threads/fixtures.ts';
 import { consumeInTurns, type Handled } from './group.ts';
 import { type Acknowledgement, type Poll, valueNumbered, type WriterSetup } from './history.ts';

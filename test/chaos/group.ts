@@ -1,10 +1,10 @@
 // A consumer group under faults: members that join, leave, stall and fail, and what the group has written down about itself.
 
-import { decodeShardRecord } from '../../src/broker/groups/shard-records.ts';
-import { decodeAssignment } from '../../src/client/consumer/protocol.ts';
-import { OFFSETS_TOPIC } from '../../src/core/groups/coordinator-partition.ts';
+import { OFFSETS_TOPIC } from '../../src/engine/core/coordinator-partition.ts';
+import { decodeShardRecord } from '../../src/groups/broker/shard-records.ts';
+import { decodeAssignment } from '../../src/groups/client/protocol.ts';
 import type { Client, Cluster, ConsumedRecord, Consumer } from '../../src/index.ts';
-import { steadyClock } from '../coordinator/environment-fixtures.ts';
+import { steadyClock } from '../engine/coordinator/environment-fixtures.ts';
 import { sleep, until } from '../threads/fixtures.ts';
 import type { FinalLog, GroupHistory } from './history.ts';
 

@@ -2,9 +2,9 @@
 import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
 import { replicasEqual } from '../../bench/verify.ts';
+import { endingThreads } from '../../src/engine/platform/thread-end.ts';
 import { Cluster, type TopicConfigInput } from '../../src/index.ts';
-import { endingThreads } from '../../src/platform/thread-end.ts';
-import { seededRandom } from '../log/seeded-random.ts';
+import { seededRandom } from '../engine/log/seeded-random.ts';
 import { type Anomaly, check } from './checker.ts';
 import type { WorkerTask } from './client-worker.ts';
 import { ChaosClient, type ClientHistory, type ClientTask, TOPIC } from './clients.ts';

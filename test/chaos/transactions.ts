@@ -1,7 +1,7 @@
 // Transactions under faults: producers that commit and abort, readers of committed records, and consumers that copy each record
 // exactly once. In the end each transaction must be there as a whole or not at all, and each of its records once in the copy.
 import type { Client, Cluster, ReadRecord, TopicConfigInput } from '../../src/index.ts';
-import { seededRandom } from '../log/seeded-random.ts';
+import { seededRandom } from '../engine/log/seeded-random.ts';
 import { sleep, until } from '../threads/fixtures.ts';
 import { countError } from './clients.ts';
 

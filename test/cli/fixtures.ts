@@ -2,11 +2,15 @@ import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { runCommandLine } from '../../src/cli/program.ts';
-import { writeClusterFile } from '../../src/data-directory/cluster-file.ts';
-import { createVoterFiles, openVoterFiles } from '../../src/data-directory/voter-files.ts';
-import { FileDisk } from '../../src/platform/file-disk.ts';
-import { clusterRecords, topicRecords, writeEntries } from '../data-directory/voter-fixtures.ts';
-import { type PartitionOptions, type WrittenSegment, writePartition } from '../log/partition-fixtures.ts';
+import { writeClusterFile } from '../../src/engine/data-directory/cluster-file.ts';
+import { createVoterFiles, openVoterFiles } from '../../src/engine/data-directory/voter-files.ts';
+import { FileDisk } from '../../src/engine/platform/file-disk.ts';
+import { clusterRecords, topicRecords, writeEntries } from '../engine/data-directory/voter-fixtures.ts';
+import {
+  type PartitionOptions,
+  type WrittenSegment,
+  writePartition,
+} from '../engine/log/partition-fixtures.ts';
 
 export interface CommandResult {
   readonly exitCode: number;

@@ -5,16 +5,26 @@ import * as assert from 'uvu/assert';
 import { crc32c } from '../../native-free/crc32c/index.ts';
 import { lz4CompressFrame } from '../../native-free/lz4/index.ts';
 import { snappyCompress } from '../../native-free/snappy/index.ts';
-import { encodeChanges } from '../../src/broker/queues/change-records.ts';
-import { ProducerStates } from '../../src/core/replication/producer-states.ts';
-import { openVoterFiles } from '../../src/data-directory/voter-files.ts';
-import { BATCH_HEADER_BYTES, CRC_FROM, writeAttributes, writeCrc } from '../../src/log/batch/record-batch.ts';
-import { encodeProducers } from '../../src/log/segments/producer-snapshot.ts';
-import { FileDisk } from '../../src/platform/file-disk.ts';
-import { SteadyClock, wallTime } from '../../src/wall-time.ts';
-import { clusterRecords, configEntry, dataEntry, persistOf } from '../data-directory/voter-fixtures.ts';
-import { encodeBatch, goldenBatches } from '../log/batch/record-batch-fixtures.ts';
-import { flip, put } from '../log/partition-fixtures.ts';
+import { SteadyClock, wallTime } from '../../src/engine/common/wall-time.ts';
+import { ProducerStates } from '../../src/engine/core/replication/producer-states.ts';
+import { openVoterFiles } from '../../src/engine/data-directory/voter-files.ts';
+import {
+  BATCH_HEADER_BYTES,
+  CRC_FROM,
+  writeAttributes,
+  writeCrc,
+} from '../../src/engine/log/batch/record-batch.ts';
+import { encodeProducers } from '../../src/engine/log/segments/producer-snapshot.ts';
+import { FileDisk } from '../../src/engine/platform/file-disk.ts';
+import { encodeChanges } from '../../src/queue/broker/change-records.ts';
+import {
+  clusterRecords,
+  configEntry,
+  dataEntry,
+  persistOf,
+} from '../engine/data-directory/voter-fixtures.ts';
+import { encodeBatch, goldenBatches } from '../engine/log/batch/record-batch-fixtures.ts';
+import { flip, put } from '../engine/log/partition-fixtures.ts';
 import { CLUSTER_ID, linesOf, METADATA_LOG, tidemark, VOTER_ID, withDataDirectory } from './fixtures.ts';
 
 test('dump prints the batches of a partition in order, with the fields of their headers', async () => {

@@ -1,8 +1,8 @@
 import { symlinkSync } from 'node:fs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { DirectoryLock, lockHolder } from '../../src/data-directory/directory-lock.ts';
-import { flip, get, put } from '../log/partition-fixtures.ts';
+import { DirectoryLock, lockHolder } from '../../src/engine/data-directory/directory-lock.ts';
+import { flip, get, put } from '../engine/log/partition-fixtures.ts';
 import { METADATA_LOG, tidemark, withDataDirectory } from './fixtures.ts';
 
 test('repairs are shown, and made with --yes only', async () => {

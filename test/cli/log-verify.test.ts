@@ -2,11 +2,11 @@ import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { DirectoryLock } from '../../src/data-directory/directory-lock.ts';
-import { openVoterFiles } from '../../src/data-directory/voter-files.ts';
-import { encodeOffsets } from '../../src/log/files/checkpoint-files.ts';
-import { FileDisk } from '../../src/platform/file-disk.ts';
-import { flip, get, put } from '../log/partition-fixtures.ts';
+import { DirectoryLock } from '../../src/engine/data-directory/directory-lock.ts';
+import { openVoterFiles } from '../../src/engine/data-directory/voter-files.ts';
+import { encodeOffsets } from '../../src/engine/log/files/checkpoint-files.ts';
+import { FileDisk } from '../../src/engine/platform/file-disk.ts';
+import { flip, get, put } from '../engine/log/partition-fixtures.ts';
 import { CLUSTER_ID, linesOf, METADATA_LOG, tidemark, withDataDirectory } from './fixtures.ts';
 
 test('a sound data directory, broker and partition have no problems', async () => {

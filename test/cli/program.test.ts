@@ -7,7 +7,7 @@ import { Command } from 'commander';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { BOOTSTRAP } from '../../src/cli/remote.ts';
-import { describeProperties } from '../../src/config.ts';
+import { describeProperties } from '../../src/engine/common/config.ts';
 import { tidemark, withDataDirectory } from './fixtures.ts';
 
 const main = fileURLToPath(new URL('../../package/cli.js', import.meta.url));

@@ -4,20 +4,20 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { Admin } from '../../src/client/admin.ts';
-import { Client } from '../../src/client/client.ts';
-import { Consumer } from '../../src/client/consumer/consumer.ts';
-import { Producer } from '../../src/client/producer.ts';
-import { DeadLetters } from '../../src/client/queue/dead-letters.ts';
-import { Job } from '../../src/client/queue/job.ts';
-import { Queue } from '../../src/client/queue/queue.ts';
-import { QueueWorker } from '../../src/client/queue/worker.ts';
+import { Admin } from '../../src/cluster/client/admin.ts';
+import { Client } from '../../src/cluster/client/client.ts';
 import { Cluster } from '../../src/cluster/cluster.ts';
 import { Faults } from '../../src/cluster/faults.ts';
-import { metricFamilies } from '../../src/cluster/monitor/metric-families.ts';
-import { clusterProperties } from '../../src/cluster-config.ts';
-import { describeProperties } from '../../src/config.ts';
-import { type ErrorCode, errorCodes } from '../../src/errors.ts';
+import { Producer } from '../../src/engine/client/producer.ts';
+import { clusterProperties } from '../../src/engine/common/cluster-config.ts';
+import { describeProperties } from '../../src/engine/common/config.ts';
+import { type ErrorCode, errorCodes } from '../../src/engine/common/errors.ts';
+import { Consumer } from '../../src/groups/client/consumer.ts';
+import { metricFamilies } from '../../src/monitor/metric-families.ts';
+import { DeadLetters } from '../../src/queue/client/dead-letters.ts';
+import { Job } from '../../src/queue/client/job.ts';
+import { Queue } from '../../src/queue/client/queue.ts';
+import { QueueWorker } from '../../src/queue/client/worker.ts';
 import { examplesOf, runExample, tableOf } from '../tools/examples.ts';
 
 /** The guides to the log, to consumers and to queues, and the page about monitoring. */
@@ -97,13 +97,13 @@ for (const [n, { program, output }] of examplesOf(page).entries()) {
 
 for (const [header, module, type] of [
   ['option of `Cluster.start`', 'cluster/cluster-options', 'ClusterOptions'],
-  ['option of `producer`', 'client/producer-options', 'ProducerOptions'],
-  ['option of `read`', 'client/read', 'ReadOptions'],
-  ['option of `consumer`', 'client/consumer/consumer-options', 'ConsumerOptions'],
-  ['option of `run`', 'client/consumer/failure-policy', 'RunOptions'],
-  ['option of a queue', 'client/queue/types', 'QueueOptions'],
-  ['option of `send`', 'client/queue/types', 'SendOptions'],
-  ['option of `process`', 'client/queue/types', 'ProcessOptions'],
+  ['option of `producer`', 'engine/client/producer-options', 'ProducerOptions'],
+  ['option of `read`', 'engine/client/read', 'ReadOptions'],
+  ['option of `consumer`', 'groups/client/consumer-options', 'ConsumerOptions'],
+  ['option of `run`', 'groups/client/failure-policy', 'RunOptions'],
+  ['option of a queue', 'queue/client/types', 'QueueOptions'],
+  ['option of `send`', 'queue/client/types', 'SendOptions'],
+  ['option of `process`', 'queue/client/types', 'ProcessOptions'],
 ] as const) {
   test(`the table "${header}" has every field of ${type}`, () => {
     const [, body] =

@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import { AdminRequests } from '../../src/cluster/admin-requests.ts';
-import type { Coordinator } from '../../src/coordinator/coordinator.ts';
-import { assertRefused } from '../client/refusals.ts';
+import type { Coordinator } from '../../src/engine/coordinator/coordinator.ts';
+import { assertRefused } from '../engine/client/refusals.ts';
 
 test('what would make transactions under way unknown to their coordinators is refused', async () => {
   const done = () => Promise.resolve();

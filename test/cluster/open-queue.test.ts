@@ -4,10 +4,10 @@ import { fileURLToPath, pathToFileURL } from 'node:url';
 import { promisify } from 'node:util';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { PageState } from '../../src/cluster/http/page-data.ts';
+import type { PageState } from '../../src/console/page-data.ts';
 import { Cluster, connect, openQueue } from '../../src/index.ts';
-import { assertRefused } from '../client/refusals.ts';
-import { withDirectory } from '../data-directory/directory-fixtures.ts';
+import { assertRefused } from '../engine/client/refusals.ts';
+import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { freePorts } from '../threads/fixtures.ts';
 
 test('jobs are there again at the next start', () =>

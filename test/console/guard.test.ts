@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { refusalOf } from '../../../src/cluster/http/guard.ts';
+import { refusalOf } from '../../src/console/guard.ts';
 
 const OWN = '127.0.0.1';
 const HOST = { host: '127.0.0.1:8080' };

@@ -1,8 +1,8 @@
 import { EventEmitter } from 'node:events';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { History } from '../../../src/cluster/http/history.ts';
-import type { ServedCluster } from '../../../src/cluster/http/served-cluster.ts';
+import { History } from '../../src/console/history.ts';
+import type { ServedCluster } from '../../src/console/served-cluster.ts';
 
 test('what has ended a broker stays among the events, however many partitions it has led', () => {
   const cluster = new EventEmitter();

@@ -9,11 +9,11 @@ import { text } from 'node:stream/consumers';
 import { promisify } from 'node:util';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { HttpServer } from '../../../src/cluster/http/http-server.ts';
-import type { PageJobs, PageRecords, PageState } from '../../../src/cluster/http/page-data.ts';
-import { Cluster, type ClusterOptions } from '../../../src/index.ts';
-import { type KeyPair, selfSigned } from '../../../src/security/self-signed.ts';
-import { sleep, until } from '../../threads/fixtures.ts';
+import { HttpServer } from '../../src/console/http-server.ts';
+import type { PageJobs, PageRecords, PageState } from '../../src/console/page-data.ts';
+import { Cluster, type ClusterOptions } from '../../src/index.ts';
+import { type KeyPair, selfSigned } from '../../src/kafka/security/self-signed.ts';
+import { sleep, until } from '../threads/fixtures.ts';
 
 interface Answer {
   readonly status: number | undefined;

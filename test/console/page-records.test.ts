@@ -1,8 +1,8 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { ReadOptions } from '../../../src/client/read.ts';
-import { pageRecords } from '../../../src/cluster/http/page-records.ts';
-import type { ServedCluster } from '../../../src/cluster/http/served-cluster.ts';
+import { pageRecords } from '../../src/console/page-records.ts';
+import type { ServedCluster } from '../../src/console/served-cluster.ts';
+import type { ReadOptions } from '../../src/engine/client/read.ts';
 
 /** What one look at a topic with so many partitions asks for at once. */
 async function askedBytes(count: number): Promise<number> {

@@ -1,8 +1,8 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { presentState } from '../../../src/cluster/http/page-state.ts';
-import type { ServedCluster } from '../../../src/cluster/http/served-cluster.ts';
-import type { BrokerState, PartitionStatus } from '../../../src/status-types.ts';
+import { presentState } from '../../src/console/page-state.ts';
+import type { ServedCluster } from '../../src/console/served-cluster.ts';
+import type { BrokerState, PartitionStatus } from '../../src/engine/common/status-types.ts';
 
 const PARTITION: PartitionStatus = {
   id: 0,

@@ -5,7 +5,7 @@ import { delimiter, join } from 'node:path';
 import { type Browser, chromium, type Page } from 'playwright-core';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { Cluster } from '../../../src/index.ts';
+import { Cluster } from '../../src/index.ts';
 
 const NAMES = ['chromium', 'chromium-browser', 'google-chrome'];
 /** So that the browser looks for nothing on the internet. */

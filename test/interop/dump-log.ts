@@ -4,18 +4,18 @@ import { mkdirSync, mkdtempSync, readdirSync, rmSync, statSync, writeFileSync } 
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
-import { ProducerStates } from '../../src/core/replication/producer-states.ts';
+import type { ProducedBatch } from '../../src/engine/common/types.ts';
+import { ProducerStates } from '../../src/engine/core/replication/producer-states.ts';
+import { encodeProducers } from '../../src/engine/log/segments/producer-snapshot.ts';
+import { FileDisk } from '../../src/engine/platform/file-disk.ts';
 import { Cluster, type Producer } from '../../src/index.ts';
-import { encodeProducers } from '../../src/log/segments/producer-snapshot.ts';
-import { FileDisk } from '../../src/platform/file-disk.ts';
-import type { ProducedBatch } from '../../src/types.ts';
 import {
   batchOf,
   compactNow,
   DIRECTORY,
   recordsOf,
   writeSegments,
-} from '../log/compaction/compaction-fixtures.ts';
+} from '../engine/log/compaction/compaction-fixtures.ts';
 import type { Checks } from './checks.ts';
 import { checkIndexDump, type DumpedLog, type DumpedRecord, parseDump } from './dump-output.ts';
 import type { KafkaTools } from './kafka-tools.ts';

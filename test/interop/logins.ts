@@ -6,7 +6,7 @@ import { Admin } from '@platformatic/kafka';
 import { Kafka, type KafkaConfig, logLevel } from 'kafkajs';
 import * as assert from 'uvu/assert';
 import { Cluster, connect, type ListenOptions } from '../../src/index.ts';
-import { selfSigned } from '../../src/security/self-signed.ts';
+import { selfSigned } from '../../src/kafka/security/self-signed.ts';
 import type { Checks } from './checks.ts';
 import { findClient } from './other-clients.ts';
 import { isInstalled, runProgram } from './programs.ts';

@@ -1,8 +1,8 @@
 import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { BrokerChange, Cluster, IsrChange, LeaderChange } from '../../../src/index.ts';
-import { allInSync, stateOf, until, withCluster } from '../../threads/fixtures.ts';
+import type { BrokerChange, Cluster, IsrChange, LeaderChange } from '../../src/index.ts';
+import { allInSync, stateOf, until, withCluster } from '../threads/fixtures.ts';
 
 /** Leaders, in-sync replicas and brokers, as somebody knows them who was told of each change. */
 class Listener {

@@ -1,8 +1,8 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { Cluster, type Logger } from '../../../src/index.ts';
-import { refusal } from '../../client/refusals.ts';
-import { allInSync, numbered, partitionOf, until, withCluster } from '../../threads/fixtures.ts';
+import { Cluster, type Logger } from '../../src/index.ts';
+import { refusal } from '../engine/client/refusals.ts';
+import { allInSync, numbered, partitionOf, until, withCluster } from '../threads/fixtures.ts';
 
 const isRefused = refusal('INVALID_ARGUMENT');
 

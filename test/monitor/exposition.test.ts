@@ -1,9 +1,9 @@
 import { Registry } from 'prom-client';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { Cluster, METRICS_CONTENT_TYPE } from '../../../src/index.ts';
-import { refusal } from '../../client/refusals.ts';
-import { numbered, withCluster } from '../../threads/fixtures.ts';
+import { Cluster, METRICS_CONTENT_TYPE } from '../../src/index.ts';
+import { refusal } from '../engine/client/refusals.ts';
+import { numbered, withCluster } from '../threads/fixtures.ts';
 import { Scrape } from './samples.ts';
 
 const isRefused = refusal('INVALID_ARGUMENT');

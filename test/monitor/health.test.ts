@@ -1,8 +1,8 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { Cluster } from '../../../src/index.ts';
-import { refusal } from '../../client/refusals.ts';
-import { allInSync, partitionOf, until, withCluster } from '../../threads/fixtures.ts';
+import { Cluster } from '../../src/index.ts';
+import { refusal } from '../engine/client/refusals.ts';
+import { allInSync, partitionOf, until, withCluster } from '../threads/fixtures.ts';
 
 const WELL = { ok: true, problems: [] };
 

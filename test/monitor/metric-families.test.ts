@@ -4,9 +4,9 @@ import { execFileSync } from 'node:child_process';
 import { tmpdir } from 'node:os';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { Cluster } from '../../../src/index.ts';
-import { batchBytes, readRecordCount } from '../../../src/log/batch/record-batch.ts';
-import { allInSync, numbered, occupy, partitionOf, until, withCluster } from '../../threads/fixtures.ts';
+import { batchBytes, readRecordCount } from '../../src/engine/log/batch/record-batch.ts';
+import type { Cluster } from '../../src/index.ts';
+import { allInSync, numbered, occupy, partitionOf, until, withCluster } from '../threads/fixtures.ts';
 import { Scrape } from './samples.ts';
 
 interface LogCount {
@@ -263,7 +263,7 @@ test('each metric has a help, a type, and only the labels that it promises', () 
     await cluster.producer().send('t', { value: 'v' });
     const text = await cluster.metricsText();
     const scrape = new Scrape(text);
-    const { metricFamilies } = await import('../../../src/cluster/monitor/metric-families.ts');
+    const { metricFamilies } = await import('../../src/monitor/metric-families.ts');
     assert.equal(
       [...scrape.types],
       metricFamilies.map(({ name, type }) => [name, type]),

@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { RecentCounts } from '../../../src/cluster/monitor/recent-counts.ts';
+import { RecentCounts } from '../../src/monitor/recent-counts.ts';
 
 const counts = (...values: number[]): Uint32Array => new Uint32Array(values);
 

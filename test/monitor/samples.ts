@@ -1,5 +1,5 @@
 // Reads the text that Prometheus gets.
-import type { Cluster } from '../../../src/index.ts';
+import type { Cluster } from '../../src/index.ts';
 
 export interface Scraped {
   readonly name: string;

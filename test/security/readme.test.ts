@@ -7,7 +7,7 @@ import { text } from 'node:stream/consumers';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { program } from '../cli/program-fixtures.ts';
-import { withDirectory } from '../data-directory/directory-fixtures.ts';
+import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { examplesOf, runExample } from '../tools/examples.ts';
 
 const page = readFileSync(new URL('../../../src/security/README.md', import.meta.url), 'utf8');

@@ -1,10 +1,10 @@
 // Clients that change and read the metadata through any voter that takes itself for the leader.
-import { topicDefaults } from '../../src/config.ts';
-import type { Voter } from '../../src/coordinator/metadata/voter.ts';
-import type { Command, DecisionContext } from '../../src/core/metadata/commands.ts';
-import { decideAll } from '../../src/core/metadata/controller.ts';
-import type { MetadataImage } from '../../src/core/metadata/image.ts';
-import { encodeRecords } from '../../src/core/metadata/records.ts';
+import { topicDefaults } from '../../src/engine/common/config.ts';
+import type { Voter } from '../../src/engine/coordinator/metadata/voter.ts';
+import type { Command, DecisionContext } from '../../src/engine/core/metadata/commands.ts';
+import { decideAll } from '../../src/engine/core/metadata/controller.ts';
+import type { MetadataImage } from '../../src/engine/core/metadata/image.ts';
+import { encodeRecords } from '../../src/engine/core/metadata/records.ts';
 import { markOf } from './call.ts';
 import type { Dice } from './dice.ts';
 import type { World } from './world.ts';

@@ -1,4 +1,4 @@
-import { type Random, seededRandom } from '../log/seeded-random.ts';
+import { type Random, seededRandom } from '../engine/log/seeded-random.ts';
 
 /** Random choices from a seed. */
 export class Dice {

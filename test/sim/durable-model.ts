@@ -1,4 +1,4 @@
-import type { Entry, HardState, Persist, Snapshot } from '../../src/core/raft/index.ts';
+import type { Entry, HardState, Persist, Snapshot } from '../../src/engine/core/raft/index.ts';
 
 /** What the files of a voter must hold, according to what was persisted. */
 export class DurableModel {

@@ -1,8 +1,8 @@
 // Injects faults at the rates of the plan, and changes the voters as an administrator does.
 
-import type { Voter } from '../../src/coordinator/metadata/voter.ts';
-import { type Configuration, isSameMember } from '../../src/core/raft/index.ts';
-import type { OperationKind } from '../log/files/faulty-disk.ts';
+import type { Voter } from '../../src/engine/coordinator/metadata/voter.ts';
+import { type Configuration, isSameMember } from '../../src/engine/core/raft/index.ts';
+import type { OperationKind } from '../engine/log/files/faulty-disk.ts';
 import type { Call } from './call.ts';
 import type { Dice } from './dice.ts';
 import { nameOf } from './observer.ts';

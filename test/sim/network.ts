@@ -1,4 +1,4 @@
-import type { Message } from '../../src/core/raft/index.ts';
+import type { Message } from '../../src/engine/core/raft/index.ts';
 import type { Dice } from './dice.ts';
 import { nameOf } from './observer.ts';
 import { healedNetwork, type Plan } from './plan.ts';

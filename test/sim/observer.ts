@@ -1,8 +1,8 @@
 // What the simulator shows to its checkers. Each checker tests one invariant.
 
-import type { Place, Voter } from '../../src/coordinator/metadata/voter.ts';
-import type { Entry, Member, Message, Persist, Snapshot } from '../../src/core/raft/index.ts';
-import type { QuorumState } from '../../src/log/quorum-store.ts';
+import type { Place, Voter } from '../../src/engine/coordinator/metadata/voter.ts';
+import type { Entry, Member, Message, Persist, Snapshot } from '../../src/engine/core/raft/index.ts';
+import type { QuorumState } from '../../src/engine/log/quorum-store.ts';
 import type { Call } from './call.ts';
 import type { DurableModel } from './durable-model.ts';
 import type { SimMachine } from './sim-machine.ts';

@@ -1,5 +1,5 @@
 // The plan of a run, drawn from its seed: the size of the quorum, its settings, and the rates of faults.
-import type { RaftOptions } from '../../src/core/raft/index.ts';
+import type { RaftOptions } from '../../src/engine/core/raft/index.ts';
 import type { Dice } from './dice.ts';
 
 /** The average time between two faults of a kind, in milliseconds. Infinity means never. */

@@ -1,7 +1,7 @@
 // What the simulations of queues and groups have in common: each plays one part of a cluster, on a clock of its own.
 
-import type { Clock } from '../../src/platform/ports.ts';
-import { wallTime } from '../../src/wall-time.ts';
+import { wallTime } from '../../src/engine/common/wall-time.ts';
+import type { Clock } from '../../src/engine/platform/ports.ts';
 import type { Dice } from './dice.ts';
 import { Scheduler } from './scheduler.ts';
 import type { Violation } from './world.ts';

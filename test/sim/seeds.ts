@@ -1,5 +1,5 @@
 import { Worker } from 'node:worker_threads';
-import { endingThreads } from '../../src/platform/thread-end.ts';
+import { endingThreads } from '../../src/engine/platform/thread-end.ts';
 import { type Kind, type Played, play } from './kinds.ts';
 
 export interface SeedsOptions {

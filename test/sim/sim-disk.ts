@@ -1,5 +1,5 @@
-import type { Disk, DiskFile } from '../../src/log/files/disk.ts';
-import type { Fault, FaultyDisk } from '../log/files/faulty-disk.ts';
+import type { Disk, DiskFile } from '../../src/engine/log/files/disk.ts';
+import type { Fault, FaultyDisk } from '../engine/log/files/faulty-disk.ts';
 
 /** Calls `finish` after the time that the device takes. */
 export type Device = (path: string, finish: () => void) => void;

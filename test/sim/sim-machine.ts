@@ -1,7 +1,10 @@
-import { MetadataMachine, type PublishedImage } from '../../src/coordinator/metadata/metadata-machine.ts';
-import type { Machine } from '../../src/coordinator/metadata/voter.ts';
-import type { MetadataImage } from '../../src/core/metadata/image.ts';
-import type { Entry, Snapshot } from '../../src/core/raft/index.ts';
+import {
+  MetadataMachine,
+  type PublishedImage,
+} from '../../src/engine/coordinator/metadata/metadata-machine.ts';
+import type { Machine } from '../../src/engine/coordinator/metadata/voter.ts';
+import type { MetadataImage } from '../../src/engine/core/metadata/image.ts';
+import type { Entry, Snapshot } from '../../src/engine/core/raft/index.ts';
 
 export interface MachineEvents {
   readonly applied: (entry: Entry) => void;

@@ -1,7 +1,7 @@
-import type { Voter, VoterStore } from '../../src/coordinator/metadata/voter.ts';
-import type { Member, Persist } from '../../src/core/raft/index.ts';
-import type { QuorumState } from '../../src/log/quorum-store.ts';
-import { FaultyDisk } from '../log/files/faulty-disk.ts';
+import type { Voter, VoterStore } from '../../src/engine/coordinator/metadata/voter.ts';
+import type { Member, Persist } from '../../src/engine/core/raft/index.ts';
+import type { QuorumState } from '../../src/engine/log/quorum-store.ts';
+import { FaultyDisk } from '../engine/log/files/faulty-disk.ts';
 import { DurableModel } from './durable-model.ts';
 import type { NodeView } from './observer.ts';
 import type { SimDisk } from './sim-disk.ts';

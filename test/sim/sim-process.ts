@@ -1,5 +1,5 @@
-import { PublishedImage } from '../../src/coordinator/metadata/metadata-machine.ts';
-import type { Quorum, QuorumClock } from '../../src/coordinator/metadata/quorum.ts';
+import { PublishedImage } from '../../src/engine/coordinator/metadata/metadata-machine.ts';
+import type { Quorum, QuorumClock } from '../../src/engine/coordinator/metadata/quorum.ts';
 import type { Scheduler } from './scheduler.ts';
 import type { SimMachine } from './sim-machine.ts';
 

@@ -1,5 +1,5 @@
 // Runs one seed: first with faults, then without. In the end the quorum must recover and stay stable.
-import { isSameImage } from '../core/metadata/same-image.ts';
+import { isSameImage } from '../engine/core/metadata/same-image.ts';
 import { Clients } from './clients.ts';
 import { Dice } from './dice.ts';
 import { Nemesis } from './nemesis.ts';

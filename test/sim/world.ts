@@ -1,11 +1,11 @@
 // The simulated nodes of a quorum, their processes, disks and network.
 
-import { Quorum } from '../../src/coordinator/metadata/quorum.ts';
-import { type Place, ProposalError, type Voter } from '../../src/coordinator/metadata/voter.ts';
-import type { Configuration, Member, Message } from '../../src/core/raft/index.ts';
-import { DiskError } from '../../src/log/files/disk.ts';
-import { QuorumStore } from '../../src/log/quorum-store.ts';
-import type { Fault } from '../log/files/faulty-disk.ts';
+import { Quorum } from '../../src/engine/coordinator/metadata/quorum.ts';
+import { type Place, ProposalError, type Voter } from '../../src/engine/coordinator/metadata/voter.ts';
+import type { Configuration, Member, Message } from '../../src/engine/core/raft/index.ts';
+import { DiskError } from '../../src/engine/log/files/disk.ts';
+import { QuorumStore } from '../../src/engine/log/quorum-store.ts';
+import type { Fault } from '../engine/log/files/faulty-disk.ts';
 import type { Call } from './call.ts';
 import { allCheckers } from './checkers/index.ts';
 import type { Dice } from './dice.ts';

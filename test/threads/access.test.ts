@@ -6,15 +6,15 @@ import { Consumer as PlatformaticConsumer, Producer as PlatformaticProducer } fr
 import kafkajs from 'kafkajs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { makeTemporaryDirectory } from '../../src/data-directory/temporary-directory.ts';
-import { errorCode } from '../../src/errors.ts';
+import { errorCode } from '../../src/engine/common/errors.ts';
+import { makeTemporaryDirectory } from '../../src/engine/data-directory/temporary-directory.ts';
+import { consumerGroupHeartbeat, findCoordinator } from '../../src/groups/protocol/groups.ts';
 import { type Acl, Cluster, connect } from '../../src/index.ts';
-import { createAcls } from '../../src/wire/access.ts';
-import { apiVersions } from '../../src/wire/cluster.ts';
-import { consumerGroupHeartbeat, findCoordinator } from '../../src/wire/groups.ts';
-import { fetch } from '../../src/wire/records.ts';
-import { metadata } from '../../src/wire/topics.ts';
-import { assertRefused } from '../client/refusals.ts';
+import { createAcls } from '../../src/kafka/protocol/access.ts';
+import { apiVersions } from '../../src/kafka/protocol/cluster.ts';
+import { fetch } from '../../src/kafka/protocol/records.ts';
+import { metadata } from '../../src/kafka/protocol/topics.ts';
+import { assertRefused } from '../engine/client/refusals.ts';
 import { sleep, until, valuesOf, withCluster } from './fixtures.ts';
 import { ask, WireClient } from './wire-client.ts';
 

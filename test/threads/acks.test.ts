@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { assertRefused } from '../client/refusals.ts';
+import { assertRefused } from '../engine/client/refusals.ts';
 import { assertReplicated, numbered, partitionOf, until, valuesOf, withCluster } from './fixtures.ts';
 
 test('with acks=0 the records arrive, and their offsets are reported as -1', () =>

@@ -1,7 +1,7 @@
 // A worker thread of a user's program that connects to a cluster in another thread.
 import { parentPort, workerData } from 'node:worker_threads';
+import { beforeEnd } from '../../src/engine/platform/thread-end.ts';
 import { type Acks, type ClusterHandle, connect } from '../../src/index.ts';
-import { beforeEnd } from '../../src/platform/thread-end.ts';
 
 export interface AttachedTask {
   readonly handle: ClusterHandle;

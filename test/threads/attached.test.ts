@@ -3,10 +3,10 @@ import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { Client } from '../../src/client/client.ts';
+import { Client } from '../../src/cluster/client/client.ts';
+import { endingThreads } from '../../src/engine/platform/thread-end.ts';
 import { type Cluster, connect } from '../../src/index.ts';
-import { endingThreads } from '../../src/platform/thread-end.ts';
-import { assertRefused, outcomeOf, refusal } from '../client/refusals.ts';
+import { assertRefused, outcomeOf, refusal } from '../engine/client/refusals.ts';
 import type { AttachedTask } from './attached-worker.ts';
 import { assertReplicated, numbered, partitionOf, recordsOf, text, until, withCluster } from './fixtures.ts';
 

@@ -13,8 +13,8 @@ import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster } from '../../src/index.ts';
-import { assertRefused } from '../client/refusals.ts';
-import { withDirectory } from '../data-directory/directory-fixtures.ts';
+import { assertRefused } from '../engine/client/refusals.ts';
+import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { assertReplicated, numbered, partitionOf, until, withCluster } from './fixtures.ts';
 
 const RECORDS = 200;

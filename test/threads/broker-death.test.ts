@@ -2,10 +2,10 @@ import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { TopicRegistry } from '../../src/coordinator/topic-registry.ts';
+import { TopicRegistry } from '../../src/engine/coordinator/topic-registry.ts';
 import type { Cluster, RecordPlace } from '../../src/index.ts';
 import { connect } from '../../src/index.ts';
-import { assertRefused, outcomeOf } from '../client/refusals.ts';
+import { assertRefused, outcomeOf } from '../engine/client/refusals.ts';
 import { allInSync, partitionOf, sleep, stateOf, text, until, withCluster } from './fixtures.ts';
 
 /** The partition of the topic that a broker leads. */

@@ -7,7 +7,7 @@ import { promisify } from 'node:util';
 import { build, type Format } from 'esbuild';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { withDirectory } from '../data-directory/directory-fixtures.ts';
+import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 
 /** A program inside the package finds it by its name, as one that has it in node_modules does. */
 const dist = fileURLToPath(new URL('../../', import.meta.url));

@@ -14,8 +14,8 @@ import {
   type QueueWorker,
   type TidemarkError,
 } from '../../src/index.ts';
-import { assertRefused, outcomeOf, refusal } from '../client/refusals.ts';
-import { withDirectory } from '../data-directory/directory-fixtures.ts';
+import { assertRefused, outcomeOf, refusal } from '../engine/client/refusals.ts';
+import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { runExample } from '../tools/examples.ts';
 import { numbered, partitionOf, until, withCluster } from './fixtures.ts';
 

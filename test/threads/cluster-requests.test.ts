@@ -1,17 +1,17 @@
 // What Kafka clients ask of the cluster as a whole, through a socket.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { errorCode } from '../../src/errors.ts';
-import { describeAcls } from '../../src/wire/access.ts';
-import { apiVersions, describeCluster, describeQuorum } from '../../src/wire/cluster.ts';
-import { CONFIG_OPERATION, RESOURCE } from '../../src/wire/numbers.ts';
-import type { Decoded } from '../../src/wire/schema/message.ts';
+import { errorCode } from '../../src/engine/common/errors.ts';
+import { describeAcls } from '../../src/kafka/protocol/access.ts';
+import { apiVersions, describeCluster, describeQuorum } from '../../src/kafka/protocol/cluster.ts';
 import {
   describeConfigs,
   describeTopicPartitions,
   incrementalAlterConfigs,
   metadata,
-} from '../../src/wire/topics.ts';
+} from '../../src/kafka/protocol/topics.ts';
+import { CONFIG_OPERATION, RESOURCE } from '../../src/rpc/protocol/numbers.ts';
+import type { Decoded } from '../../src/rpc/protocol/schema/message.ts';
 import { partitionOf, withCluster } from './fixtures.ts';
 import { ask } from './wire-client.ts';
 

@@ -4,8 +4,8 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { RecordInput, TopicConfigInput } from '../../src/index.ts';
 import { Cluster, TidemarkError } from '../../src/index.ts';
-import { withDirectory } from '../data-directory/directory-fixtures.ts';
-import { seededRandom } from '../log/seeded-random.ts';
+import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { seededRandom } from '../engine/log/seeded-random.ts';
 import { oneIfQuick } from '../tools/quick.ts';
 import { partitionOf, sleep, text, until, withCluster } from './fixtures.ts';
 

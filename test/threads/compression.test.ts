@@ -1,9 +1,9 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { isCodecAvailable } from '../../src/engine/log/batch/codecs.ts';
+import { CODECS } from '../../src/engine/log/batch/record-batch.ts';
 import { type Compression, json } from '../../src/index.ts';
-import { isCodecAvailable } from '../../src/log/batch/codecs.ts';
-import { CODECS } from '../../src/log/batch/record-batch.ts';
-import { assertRefused } from '../client/refusals.ts';
+import { assertRefused } from '../engine/client/refusals.ts';
 import { assertReplicated, partitionOf, withCluster } from './fixtures.ts';
 
 const compressions = (Object.keys(CODECS) as Compression[]).filter((name) => isCodecAvailable(CODECS[name]));

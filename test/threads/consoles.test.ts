@@ -1,15 +1,15 @@
 // What a console and an exporter have asked a cluster, asked again: they must find topics, groups and lag.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { describeGroups, listGroups, offsetFetch } from '../../src/groups/protocol/groups.ts';
 import type { Cluster } from '../../src/index.ts';
-import { describeGroups, listGroups, offsetFetch } from '../../src/wire/groups.ts';
-import { requestHeader, requestHeaderVersion } from '../../src/wire/headers.ts';
-import { TIMESTAMP } from '../../src/wire/numbers.ts';
-import { listOffsets } from '../../src/wire/records.ts';
-import type { Decoded } from '../../src/wire/schema/message.ts';
-import { Reader } from '../../src/wire/schema/reader.ts';
-import { metadata } from '../../src/wire/topics.ts';
-import { apis, readVectors } from '../wire/wire-fixtures.ts';
+import { listOffsets } from '../../src/kafka/protocol/records.ts';
+import { metadata } from '../../src/kafka/protocol/topics.ts';
+import { requestHeader, requestHeaderVersion } from '../../src/rpc/protocol/headers.ts';
+import { TIMESTAMP } from '../../src/rpc/protocol/numbers.ts';
+import type { Decoded } from '../../src/rpc/protocol/schema/message.ts';
+import { Reader } from '../../src/rpc/protocol/schema/reader.ts';
+import { apis, readVectors } from '../rpc/protocol/wire-fixtures.ts';
 import { numbered, withCluster } from './fixtures.ts';
 import { WireClient } from './wire-client.ts';
 

@@ -3,15 +3,15 @@
 import { Worker } from 'node:worker_threads';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { endingThreads } from '../../src/engine/platform/thread-end.ts';
 import { Cluster } from '../../src/index.ts';
-import { endingThreads } from '../../src/platform/thread-end.ts';
 import { check } from '../chaos/checker.ts';
 import type { WorkerTask } from '../chaos/client-worker.ts';
 import { ChaosClient, TOPIC } from '../chaos/clients.ts';
 import { drain, newHandled, readGroup } from '../chaos/group.ts';
 import { readLogs } from '../chaos/logs.ts';
 import { Nemesis } from '../chaos/nemesis.ts';
-import { seededRandom } from '../log/seeded-random.ts';
+import { seededRandom } from '../engine/log/seeded-random.ts';
 import { sleep } from './fixtures.ts';
 
 const PARTITIONS = 6;

@@ -5,9 +5,9 @@ import { setImmediate } from 'node:timers/promises';
 import { Worker } from 'node:worker_threads';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { endingThreads } from '../../src/engine/platform/thread-end.ts';
 import { json } from '../../src/index.ts';
-import { endingThreads } from '../../src/platform/thread-end.ts';
-import { assertRefused, outcomeOf } from '../client/refusals.ts';
+import { assertRefused, outcomeOf } from '../engine/client/refusals.ts';
 import { GROUP, nextOfGroup, take, texts } from './consumer-fixtures.ts';
 import { numbered, sleep, text, until, withCluster } from './fixtures.ts';
 

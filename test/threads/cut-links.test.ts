@@ -2,12 +2,12 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { ChannelWriter, ringBell } from '../../native-free/sharedarraybuffer-utils/index.ts';
-import type { ThreadAttachment } from '../../src/client/local/attach.ts';
+import type { ThreadAttachment } from '../../src/cluster/client/attach.ts';
+import { ArenaView } from '../../src/engine/shared/arena.ts';
+import { AttachClient } from '../../src/engine/shared/attach-channel.ts';
+import { channelsOf } from '../../src/engine/shared/client-frames.ts';
 import { connect } from '../../src/index.ts';
-import { ArenaView } from '../../src/shared/arena.ts';
-import { AttachClient } from '../../src/shared/attach-channel.ts';
-import { channelsOf } from '../../src/shared/client-frames.ts';
-import { assertRefused } from '../client/refusals.ts';
+import { assertRefused } from '../engine/client/refusals.ts';
 import { partitionOf, until, withCluster } from './fixtures.ts';
 
 /** Connects a client, and returns the addresses of its links too. */

@@ -3,7 +3,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type Cluster, connect } from '../../src/index.ts';
-import { assertRefused } from '../client/refusals.ts';
+import { assertRefused } from '../engine/client/refusals.ts';
 import { assertReplicated, numbered, partitionOf, sleep, until, valuesOf, withCluster } from './fixtures.ts';
 
 async function inSync(cluster: Cluster, count: number, partition = 0): Promise<void> {

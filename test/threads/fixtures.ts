@@ -2,6 +2,7 @@
 import type { Worker } from 'node:worker_threads';
 import * as assert from 'uvu/assert';
 import { replicasEqual } from '../../bench/verify.ts';
+import { listenOnTcp } from '../../src/engine/platform/tcp-server.ts';
 import type {
   ClusterOptions,
   PartitionStatus,
@@ -10,7 +11,6 @@ import type {
   TopicConfigInput,
 } from '../../src/index.ts';
 import { Cluster } from '../../src/index.ts';
-import { listenOnTcp } from '../../src/platform/tcp-server.ts';
 
 /** Why `until` gives up: longer than anything takes on a busy machine. */
 const PATIENCE_MS = 20_000;

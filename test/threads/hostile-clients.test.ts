@@ -3,12 +3,12 @@
 import { connect as connectSocket, type Socket } from 'node:net';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { errorCode as codeOf, errorNumber } from '../../src/errors.ts';
+import { errorCode as codeOf, errorNumber } from '../../src/engine/common/errors.ts';
+import { CONNECTIONS_MAX, GROUPS_A_HOST_MAX_BYTES } from '../../src/engine/common/limits.ts';
+import { findCoordinator, joinGroup, offsetCommit } from '../../src/groups/protocol/groups.ts';
 import { type Cluster, connect } from '../../src/index.ts';
-import { CONNECTIONS_MAX, GROUPS_A_HOST_MAX_BYTES } from '../../src/limits.ts';
-import { findCoordinator, joinGroup, offsetCommit } from '../../src/wire/groups.ts';
-import { deleteRecords, describeProducers, produce } from '../../src/wire/records.ts';
-import { encodeBatch } from '../log/batch/record-batch-fixtures.ts';
+import { deleteRecords, describeProducers, produce } from '../../src/kafka/protocol/records.ts';
+import { encodeBatch } from '../engine/log/batch/record-batch-fixtures.ts';
 import { sleep, until, valuesOf, withCluster } from './fixtures.ts';
 import { ask, WireClient } from './wire-client.ts';
 

@@ -1,19 +1,19 @@
 // A minimal idempotent producer. It repeats each batch unchanged until the batch is acknowledged.
 import * as assert from 'uvu/assert';
-import type { ThreadAttachment } from '../../src/client/local/attach.ts';
-import { KnownTopics } from '../../src/client/local/known-topics.ts';
-import { LocalSession } from '../../src/client/local/local-session.ts';
-import type { ErrorCode } from '../../src/errors.ts';
-import type { Cluster } from '../../src/index.ts';
-import { ArenaView } from '../../src/shared/arena.ts';
-import { AttachClient } from '../../src/shared/attach-channel.ts';
+import type { ThreadAttachment } from '../../src/cluster/client/attach.ts';
+import { KnownTopics } from '../../src/engine/client/local/known-topics.ts';
+import { LocalSession } from '../../src/engine/client/local/local-session.ts';
+import type { ErrorCode } from '../../src/engine/common/errors.ts';
+import { ArenaView } from '../../src/engine/shared/arena.ts';
+import { AttachClient } from '../../src/engine/shared/attach-channel.ts';
 import type {
   BrokerEvent,
   ClientEndpoint,
   NewProducer,
   TopicAnswer,
-} from '../../src/shared/client-messages.ts';
-import { encodeBatch } from '../log/batch/record-batch-fixtures.ts';
+} from '../../src/engine/shared/client-messages.ts';
+import type { Cluster } from '../../src/index.ts';
+import { encodeBatch } from '../engine/log/batch/record-batch-fixtures.ts';
 import { sleep } from './fixtures.ts';
 
 const IN_FLIGHT_MAX = 5;

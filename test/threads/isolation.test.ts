@@ -2,7 +2,7 @@
 // time limit: 120 s
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { assertRefused, outcomeOf } from '../client/refusals.ts';
+import { assertRefused, outcomeOf } from '../engine/client/refusals.ts';
 import { oneIfQuick } from '../tools/quick.ts';
 import {
   allInSync,

@@ -1,4 +1,4 @@
-import { clientOf, openSession } from '../../src/client/tcp/open.ts';
+import { clientOf, openSession } from '../../src/cluster/client/open.ts';
 import type { Client, Cluster } from '../../src/index.ts';
 
 /** Requests of Tidemark have higher keys. */

@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { TAIL_RING_BYTES } from '../../src/limits.ts';
+import { TAIL_RING_BYTES } from '../../src/engine/common/limits.ts';
 import { assertReplicated, occupy, partitionOf, until, withCluster } from './fixtures.ts';
 
 const value = new Uint8Array(10_000);

@@ -5,13 +5,13 @@ import { Admin } from '@platformatic/kafka';
 import { Kafka, type KafkaConfig, logLevel } from 'kafkajs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { errorNumber } from '../../src/errors.ts';
+import { errorNumber } from '../../src/engine/common/errors.ts';
 import { Cluster, connect } from '../../src/index.ts';
-import { saslAuthenticate, saslHandshake } from '../../src/wire/access.ts';
-import { apiVersions } from '../../src/wire/cluster.ts';
-import { metadata } from '../../src/wire/topics.ts';
+import { saslAuthenticate, saslHandshake } from '../../src/kafka/protocol/access.ts';
+import { apiVersions } from '../../src/kafka/protocol/cluster.ts';
+import { metadata } from '../../src/kafka/protocol/topics.ts';
 import { METADATA_LOG, tidemark } from '../cli/fixtures.ts';
-import { withDirectory } from '../data-directory/directory-fixtures.ts';
+import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { sleep, valuesOf, withCluster } from './fixtures.ts';
 import { WireClient } from './wire-client.ts';
 

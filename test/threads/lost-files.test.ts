@@ -7,8 +7,8 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster } from '../../src/index.ts';
 import { tidemark } from '../cli/fixtures.ts';
-import { assertRefused } from '../client/refusals.ts';
-import { withDirectory } from '../data-directory/directory-fixtures.ts';
+import { assertRefused } from '../engine/client/refusals.ts';
+import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { allInSync, assertReplicated, numbered, partitionOf, until } from './fixtures.ts';
 
 const RECORDS = 50;

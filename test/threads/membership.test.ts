@@ -5,9 +5,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { readMetadata } from '../../src/data-directory/metadata-reading.ts';
+import { readMetadata } from '../../src/engine/data-directory/metadata-reading.ts';
 import { Cluster, connect } from '../../src/index.ts';
-import { assertRefused } from '../client/refusals.ts';
+import { assertRefused } from '../engine/client/refusals.ts';
 import { assertReplicated, numbered, partitionOf, until, withCluster } from './fixtures.ts';
 
 test('a standalone broker grows to three, and new topics use all of them', () =>

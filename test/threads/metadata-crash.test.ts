@@ -6,9 +6,9 @@ import { cpSync, readdirSync, rmSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { CLEAN_SHUTDOWN_FILE } from '../../src/engine/log/files/checkpoint-files.ts';
 import { Cluster } from '../../src/index.ts';
-import { CLEAN_SHUTDOWN_FILE } from '../../src/log/files/checkpoint-files.ts';
-import { withDirectory } from '../data-directory/directory-fixtures.ts';
+import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { numbered, partitionOf } from './fixtures.ts';
 import { drawnFrom, type Expected, faultsOf, runAndKill } from './metadata-changes.ts';
 

@@ -7,7 +7,7 @@ import { fileURLToPath } from 'node:url';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { openQueue } from '../../src/index.ts';
-import { withDirectory } from '../data-directory/directory-fixtures.ts';
+import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { until } from './fixtures.ts';
 
 const child = fileURLToPath(new URL('./queue-child.js', import.meta.url));

@@ -2,7 +2,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { connect, json } from '../../src/index.ts';
-import { assertRefused } from '../client/refusals.ts';
+import { assertRefused } from '../engine/client/refusals.ts';
 import { partitionOf, until, valuesOf, withCluster } from './fixtures.ts';
 
 test('a job is found by its id in each state, also after a failover', () =>

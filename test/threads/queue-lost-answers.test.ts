@@ -1,14 +1,14 @@
 // A leader assigns jobs to a worker, and the worker never hears of it.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { Link } from '../../src/client/link.ts';
-import { JobHolder } from '../../src/client/queue/holder.ts';
-import { settingsOf } from '../../src/client/queue/queue-options.ts';
-import type { Session } from '../../src/client/session.ts';
-import { openSession } from '../../src/client/tcp/open.ts';
-import { TidemarkError } from '../../src/errors.ts';
-import { JobOutcome, receiveJobs } from '../../src/wire/queues.ts';
-import { assertRefused } from '../client/refusals.ts';
+import { openSession } from '../../src/cluster/client/open.ts';
+import type { Link } from '../../src/engine/client/link.ts';
+import type { Session } from '../../src/engine/client/session.ts';
+import { TidemarkError } from '../../src/engine/common/errors.ts';
+import { JobHolder } from '../../src/queue/client/holder.ts';
+import { settingsOf } from '../../src/queue/client/queue-options.ts';
+import { JobOutcome, receiveJobs } from '../../src/queue/protocol/queues.ts';
+import { assertRefused } from '../engine/client/refusals.ts';
 import { withCluster } from './fixtures.ts';
 
 /** Loses the answers to requests for jobs while `isLossy` says so. */

@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { connect, type Queue } from '../../src/index.ts';
-import { assertRefused } from '../client/refusals.ts';
+import { assertRefused } from '../engine/client/refusals.ts';
 import { sleep, until, withCluster } from './fixtures.ts';
 
 const HOURLY = { everyMs: 3_600_000 };

@@ -2,7 +2,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type Cluster, connect, json } from '../../src/index.ts';
-import { assertRefused } from '../client/refusals.ts';
+import { assertRefused } from '../engine/client/refusals.ts';
 import { sleep, until, withCluster } from './fixtures.ts';
 
 type Send = (cluster: Cluster) => Promise<unknown>;

@@ -3,7 +3,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { connect, type FailedJob, type Job } from '../../src/index.ts';
-import { assertRefused, refusal } from '../client/refusals.ts';
+import { assertRefused, refusal } from '../engine/client/refusals.ts';
 import { partitionOf, sleep, until, withCluster } from './fixtures.ts';
 
 const QUICK = { backoff: { baseMs: 1, maxMs: 5 } };

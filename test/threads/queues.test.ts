@@ -1,8 +1,8 @@
 // Jobs of a queue, from the producer to the settlement, with real brokers.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { openSession } from '../../src/client/tcp/open.ts';
-import { TestWorker } from '../broker/queues/queue-fixtures.ts';
+import { openSession } from '../../src/cluster/client/open.ts';
+import { TestWorker } from '../queue/broker/queue-fixtures.ts';
 import { numbered, partitionOf, withCluster } from './fixtures.ts';
 
 test('jobs are received over TCP, and settled', () =>

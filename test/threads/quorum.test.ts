@@ -6,11 +6,11 @@ import { setImmediate } from 'node:timers/promises';
 import { Worker } from 'node:worker_threads';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { defaultRaftOptions } from '../../src/core/raft/index.ts';
+import { defaultRaftOptions } from '../../src/engine/core/raft/index.ts';
+import { endingThreads } from '../../src/engine/platform/thread-end.ts';
 import { Cluster, TidemarkError } from '../../src/index.ts';
-import { endingThreads } from '../../src/platform/thread-end.ts';
-import { assertRefused, outcomeOf } from '../client/refusals.ts';
-import { withDirectory } from '../data-directory/directory-fixtures.ts';
+import { assertRefused, outcomeOf } from '../engine/client/refusals.ts';
+import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { oneIfQuick } from '../tools/quick.ts';
 import {
   allInSync,

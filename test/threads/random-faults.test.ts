@@ -6,7 +6,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type Client, type Cluster, connect } from '../../src/index.ts';
-import { seededRandom } from '../log/seeded-random.ts';
+import { seededRandom } from '../engine/log/seeded-random.ts';
 import { allInSync, assertReplicated, partitionOf, recordsOf, sleep, text, withCluster } from './fixtures.ts';
 
 const PARTITIONS = 4;

@@ -6,7 +6,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Cluster } from '../../src/index.ts';
-import { type Random, seededRandom } from '../log/seeded-random.ts';
+import { type Random, seededRandom } from '../engine/log/seeded-random.ts';
 import { assertReplicated, partitionOf, sleep, until, withCluster } from './fixtures.ts';
 import { Load } from './load.ts';
 

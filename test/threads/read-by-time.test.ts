@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { ReadOptions } from '../../src/index.ts';
-import { assertRefused } from '../client/refusals.ts';
+import { assertRefused } from '../engine/client/refusals.ts';
 import { text, until, withCluster } from './fixtures.ts';
 
 const TIMES = [100, 300, 200, 400, 2 ** 33, 2 ** 33];

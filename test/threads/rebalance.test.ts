@@ -2,9 +2,9 @@
 // time limit: 120 s
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { areEven, EVEN_ENOUGH } from '../../src/core/balance/broker-loads.ts';
+import { areEven, EVEN_ENOUGH } from '../../src/engine/core/balance/broker-loads.ts';
 import { type Cluster, connect } from '../../src/index.ts';
-import { assertRefused } from '../client/refusals.ts';
+import { assertRefused } from '../engine/client/refusals.ts';
 import { oneIfQuick } from '../tools/quick.ts';
 import { assertReplicated, numbered, stateOf, until, withCluster } from './fixtures.ts';
 import { Load } from './load.ts';

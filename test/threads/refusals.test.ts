@@ -2,7 +2,7 @@ import { deserialize, serialize } from 'node:v8';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster, type ClusterOptions, connect } from '../../src/index.ts';
-import { assertRefused, refusal } from '../client/refusals.ts';
+import { assertRefused, refusal } from '../engine/client/refusals.ts';
 import { assertReplicated, numbered, partitionOf, withCluster } from './fixtures.ts';
 
 /** Lets a test pass what a caller without types might pass. */

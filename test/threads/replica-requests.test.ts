@@ -1,17 +1,17 @@
 // What Kafka clients ask of properties, replicas and leaders, through a socket.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { type ErrorCode, errorCode } from '../../src/errors.ts';
-import { describeLogDirs } from '../../src/wire/cluster.ts';
-import { describeProducers, produce } from '../../src/wire/records.ts';
+import { type ErrorCode, errorCode } from '../../src/engine/common/errors.ts';
+import { describeLogDirs } from '../../src/kafka/protocol/cluster.ts';
+import { describeProducers, produce } from '../../src/kafka/protocol/records.ts';
 import {
   alterConfigs,
   alterPartitionReassignments,
   electLeaders,
   incrementalAlterConfigs,
   listPartitionReassignments,
-} from '../../src/wire/topics.ts';
-import { encodeBatch } from '../log/batch/record-batch-fixtures.ts';
+} from '../../src/kafka/protocol/topics.ts';
+import { encodeBatch } from '../engine/log/batch/record-batch-fixtures.ts';
 import { allInSync, assertReplicated, numbered, partitionOf, until, withCluster } from './fixtures.ts';
 import { ask, WireClient } from './wire-client.ts';
 

@@ -3,10 +3,10 @@ import { dirname, join } from 'node:path';
 import type { Worker } from 'node:worker_threads';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { readMetadata } from '../../src/data-directory/metadata-reading.ts';
+import { readMetadata } from '../../src/engine/data-directory/metadata-reading.ts';
 import { Cluster, type ClusterOptions, connect } from '../../src/index.ts';
-import { assertRefused } from '../client/refusals.ts';
-import { withDirectory } from '../data-directory/directory-fixtures.ts';
+import { assertRefused } from '../engine/client/refusals.ts';
+import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { allInSync, assertReplicated, numbered, partitionOf, until, valuesOf } from './fixtures.ts';
 
 async function withKept(

@@ -14,7 +14,7 @@ import {
   type RecordPlace,
   type TidemarkError,
 } from '../../src/index.ts';
-import { assertRefused, outcomeOf } from '../client/refusals.ts';
+import { assertRefused, outcomeOf } from '../engine/client/refusals.ts';
 import { oneIfQuick } from '../tools/quick.ts';
 import {
   allInSync,

@@ -6,8 +6,8 @@ import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster, type ClusterOptions, connect } from '../../src/index.ts';
-import { assertRefused } from '../client/refusals.ts';
-import { withDirectory } from '../data-directory/directory-fixtures.ts';
+import { assertRefused } from '../engine/client/refusals.ts';
+import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { allInSync, assertReplicated, numbered, partitionOf, text, until } from './fixtures.ts';
 
 const RECORDS = 2_000;

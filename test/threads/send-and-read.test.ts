@@ -1,8 +1,8 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { partitionOfKey } from '../../src/client/partitioner.ts';
+import { partitionOfKey } from '../../src/engine/client/partitioner.ts';
 import type { Cluster, ReadRecord, RecordInput } from '../../src/index.ts';
-import { assertRefused } from '../client/refusals.ts';
+import { assertRefused } from '../engine/client/refusals.ts';
 import { assertReplicated, numbered, partitionOf, sleep, text, until, withCluster } from './fixtures.ts';
 
 /** All committed records of a partition. `maxBytes` makes the reads small. */

@@ -7,8 +7,8 @@ import { Kafka, logLevel } from 'kafkajs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster, connect } from '../../src/index.ts';
-import { selfSigned } from '../../src/security/self-signed.ts';
-import { withDirectory } from '../data-directory/directory-fixtures.ts';
+import { selfSigned } from '../../src/kafka/security/self-signed.ts';
+import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { until, withCluster } from './fixtures.ts';
 
 const DAY_MS = 86_400_000;

@@ -1,9 +1,14 @@
 // What Kafka clients ask of topics, through a socket.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { type ErrorCode, errorCode } from '../../src/errors.ts';
-import { deleteRecords } from '../../src/wire/records.ts';
-import { createPartitions, createTopics, deleteTopics, describeConfigs } from '../../src/wire/topics.ts';
+import { type ErrorCode, errorCode } from '../../src/engine/common/errors.ts';
+import { deleteRecords } from '../../src/kafka/protocol/records.ts';
+import {
+  createPartitions,
+  createTopics,
+  deleteTopics,
+  describeConfigs,
+} from '../../src/kafka/protocol/topics.ts';
 import { type FixtureOptions, numbered, partitionOf, withCluster } from './fixtures.ts';
 import { ask } from './wire-client.ts';
 

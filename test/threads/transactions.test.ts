@@ -4,16 +4,16 @@
 import { Kafka, logLevel } from 'kafkajs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { coordinatorPartition, TRANSACTIONS_TOPIC } from '../../src/core/groups/coordinator-partition.ts';
-import type { ProducerIdentity } from '../../src/core/transactions/transaction.ts';
-import { type ErrorCode, responseError } from '../../src/errors.ts';
+import { type ErrorCode, responseError } from '../../src/engine/common/errors.ts';
+import { coordinatorPartition, TRANSACTIONS_TOPIC } from '../../src/engine/core/coordinator-partition.ts';
+import { BatchAttribute } from '../../src/engine/log/batch/record-batch.ts';
+import { findCoordinator, offsetFetch } from '../../src/groups/protocol/groups.ts';
 import type { Cluster } from '../../src/index.ts';
-import { BatchAttribute } from '../../src/log/batch/record-batch.ts';
-import { apiVersions } from '../../src/wire/cluster.ts';
-import { findCoordinator, offsetFetch } from '../../src/wire/groups.ts';
-import { produce } from '../../src/wire/records.ts';
-import type { Api } from '../../src/wire/schema/message.ts';
-import type { Fields, Message, Partially } from '../../src/wire/schema/types.ts';
+import { apiVersions } from '../../src/kafka/protocol/cluster.ts';
+import { produce } from '../../src/kafka/protocol/records.ts';
+import type { Api } from '../../src/rpc/protocol/schema/message.ts';
+import type { Fields, Message, Partially } from '../../src/rpc/protocol/schema/types.ts';
+import type { ProducerIdentity } from '../../src/transactions/core/transaction.ts';
 import {
   addPartitionsToTxn,
   describeTransactions,
@@ -21,8 +21,8 @@ import {
   initProducerId,
   listTransactions,
   txnOffsetCommit,
-} from '../../src/wire/transactions.ts';
-import { encodeBatch } from '../log/batch/record-batch-fixtures.ts';
+} from '../../src/transactions/protocol/transactions.ts';
+import { encodeBatch } from '../engine/log/batch/record-batch-fixtures.ts';
 import { partitionOf, until, withCluster } from './fixtures.ts';
 import { WireClient } from './wire-client.ts';
 

@@ -2,10 +2,10 @@
 // time limit: 120 s
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { OFFSETS_TOPIC } from '../../src/core/groups/coordinator-partition.ts';
+import { OFFSETS_TOPIC } from '../../src/engine/core/coordinator-partition.ts';
 import type { Client, Cluster } from '../../src/index.ts';
 import { connect, json } from '../../src/index.ts';
-import { assertRefused, outcomeOf, refusal } from '../client/refusals.ts';
+import { assertRefused, outcomeOf, refusal } from '../engine/client/refusals.ts';
 import { runExample } from '../tools/examples.ts';
 import { GROUP, take, texts } from './consumer-fixtures.ts';
 import {

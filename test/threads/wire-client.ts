@@ -7,11 +7,11 @@ import {
   requestHeaderVersion,
   responseHeader,
   responseHeaderVersion,
-} from '../../src/wire/headers.ts';
-import type { Api } from '../../src/wire/schema/message.ts';
-import { Reader } from '../../src/wire/schema/reader.ts';
-import type { Fields, Message, Partially } from '../../src/wire/schema/types.ts';
-import { Writer } from '../../src/wire/schema/writer.ts';
+} from '../../src/rpc/protocol/headers.ts';
+import type { Api } from '../../src/rpc/protocol/schema/message.ts';
+import { Reader } from '../../src/rpc/protocol/schema/reader.ts';
+import type { Fields, Message, Partially } from '../../src/rpc/protocol/schema/types.ts';
+import { Writer } from '../../src/rpc/protocol/schema/writer.ts';
 
 /** A whole request, with its length before it. */
 export function encodeRequest<Q extends Fields, A extends Fields>(

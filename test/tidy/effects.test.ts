@@ -52,13 +52,13 @@ test('the client may use the timers of the platform', () => {
 });
 
 test('the platform, the command line, tests and benchmarks may have effects', () => {
-  for (const path of ['src/platform/a.ts', 'src/cli/a.ts', 'test/a.ts', 'bench/a.ts']) {
+  for (const path of ['src/engine/platform/a.ts', 'src/cli/a.ts', 'test/a.ts', 'bench/a.ts']) {
     assert.equal(effectsIn(path, "import 'node:fs';\nDate.now(); setTimeout(f); console.log(1);"), []);
   }
 });
 
 test('only one file may block a thread, even within the platform', () => {
-  assert.is(effectsIn('src/platform/a.ts', 'Atomics.wait(a, 0, 0);').length, 1);
+  assert.is(effectsIn('src/engine/platform/a.ts', 'Atomics.wait(a, 0, 0);').length, 1);
   assert.equal(effectsIn('native-free/sharedarraybuffer-utils/bell.ts', 'Atomics.wait(a, 0, 0);'), []);
   assert.equal(effectsIn('bench/a.ts', 'Atomics.wait(a, 0, 0);'), []);
 });

@@ -3,13 +3,13 @@ import * as ast from 'typescript/unstable/ast';
 import { isNamed, type SourceFile, type SourceTree, type Violation, violation, walk } from './tree.ts';
 
 /** Folders that work with the process and its files, or drive the product from outside. */
-const FREE_ROOMS = /^(src\/platform|src\/data-directory|src\/pool|src\/cluster\/http|src\/cli|bench|test)\//;
+const FREE_ROOMS = /^(src\/engine\/(platform|data-directory|pool)|src\/console|src\/cli|bench|test)\//;
 
 /** Files that start a thread, or talk to one. */
 const THREAD_FILES = [
-  'src/broker/broker-thread.ts',
-  'src/coordinator/process-environment.ts',
-  'src/shared/attach-channel.ts',
+  'src/engine/broker/broker-thread.ts',
+  'src/engine/coordinator/process-environment.ts',
+  'src/engine/shared/attach-channel.ts',
 ];
 
 /** The only file that may block a thread. */
@@ -31,6 +31,8 @@ const BANNED_MODULES =
 
 /** Effects that single files may have, and why. */
 const EXCEPTIONS: Readonly<Record<string, readonly string[]>> = {
+  // Keeps the certificate of a cluster in its data directory.
+  'src/kafka/security/certificates.ts': ['node:fs', 'node:tls', 'Date.now', 'new Date()'],
   // Loads the WebAssembly file next to it once, at the start.
   'native-free/kernels/index.ts': ['node:fs'],
   // A blocking wait that was woken too early must know its remaining time.
@@ -68,7 +70,7 @@ function bannedImports(file: SourceFile): Violation[] {
     const random = specifier === 'node:crypto' && names.some((name) => BANNED_MEMBERS.crypto?.test(name));
     if (random || BANNED_MODULES.test(specifier)) {
       const what = random ? `randomness of ${specifier}` : specifier;
-      found.push(violation(file, line, `${what} belongs to src/platform`));
+      found.push(violation(file, line, `${what} belongs to src/engine/platform`));
     }
   }
   return found;
@@ -79,7 +81,7 @@ function bannedUses(file: SourceFile): Violation[] {
   const report = (node: ast.Node): void => {
     const text = node.getText(file.root);
     if (!EXCEPTIONS[file.path]?.includes(text))
-      found.push(violation(file, node, `${text} belongs to src/platform`));
+      found.push(violation(file, node, `${text} belongs to src/engine/platform`));
   };
   walk(file.root, (node) => {
     for (const [object, members] of Object.entries(BANNED_MEMBERS)) {

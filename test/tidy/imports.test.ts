@@ -3,57 +3,42 @@ import * as assert from 'uvu/assert';
 import { importCircles, importDirections, importExtensions } from './imports.ts';
 import { treeOf } from './tree.ts';
 
-/** Checks one file in a tree that has a file in every folder. */
+/** Checks one file in a tree that has the files that it imports. */
 function directionsOf(path: string, text: string): readonly string[] {
-  const folders = ['core', 'log', 'api', 'broker', 'coordinator', 'client', 'cli'].map(
-    (folder) => `src/${folder}/some.ts`,
-  );
-  const others = [
-    'src/index.ts',
-    'src/errors.ts',
-    'native-free/some.ts',
-    'bench/some.ts',
-    'test/some.ts',
-    ...folders,
-  ];
-  return importDirections(
-    treeOf({ ...Object.fromEntries(others.map((other) => [other, ''])), [path]: text }),
-  );
+  return importDirections(treeOf({ 'src/errors.ts': '', 'native-free/some.ts': '', [path]: text }));
 }
 
-test('the core may import neither the broker nor the log', () => {
-  assert.equal(directionsOf('src/core/a.ts', "import { x } from '../broker/some.ts';"), [
-    'src/core/a.ts:1: core may not import broker (src/broker/some.ts)',
-  ]);
-  assert.is(directionsOf('src/core/a.ts', "import type { x } from '../log/some.ts';").length, 1);
-  assert.is(
-    directionsOf('src/core/a.ts', "import { x } from '../errors.ts';\nimport './some.ts';").length,
-    0,
-  );
+function isRejected(path: string, target: string): boolean {
+  const text = `import type { x } from '${'../'.repeat(path.split('/').length - 1)}${target}';`;
+  return importDirections(treeOf({ [target]: '', [path]: text })).length === 1;
+}
+
+test('a layer of the engine imports only those below it', () => {
+  assert.ok(isRejected('src/engine/core/a.ts', 'src/engine/broker/b.ts'));
+  assert.ok(isRejected('src/engine/core/a.ts', 'src/engine/log/b.ts'));
+  assert.ok(isRejected('src/engine/common/a.ts', 'src/engine/core/b.ts'));
+  assert.not(isRejected('src/engine/core/a.ts', 'src/engine/common/b.ts'));
 });
 
-test('only the command line may import the index', () => {
-  assert.is(directionsOf('src/broker/a.ts', "import { x } from '../client/some.ts';").length, 1);
-  assert.is(directionsOf('src/client/a.ts', "import { x } from '../index.ts';").length, 1);
-  assert.is(directionsOf('src/errors.ts', "export { x } from './core/some.ts';").length, 1);
-  assert.is(directionsOf('src/cli/a.ts', "import { x } from '../index.ts';").length, 0);
+test('a subject imports only those below it', () => {
+  assert.ok(isRejected('src/engine/broker/a.ts', 'src/rpc/broker/b.ts'));
+  assert.ok(isRejected('src/queue/client/a.ts', 'src/index.ts'));
+  assert.ok(isRejected('src/utils/a.ts', 'src/engine/common/b.ts'));
+  assert.not(isRejected('src/cli/a.ts', 'src/index.ts'));
 });
 
-test('broker, coordinator and client must not import each other, but may start threads of each other', () => {
+test('broker, coordinator and client must not import each other', () => {
   const folders = ['broker', 'coordinator', 'client'];
   for (const folder of folders)
     for (const other of folders.filter((each) => each !== folder))
-      assert.is(
-        directionsOf(`src/${folder}/a.ts`, `import type { x } from '../${other}/some.ts';`).length,
-        1,
-      );
-  assert.is(directionsOf('src/coordinator/a.ts', "new URL('../broker/some.js', import.meta.url);").length, 0);
+      assert.ok(isRejected(`src/engine/${folder}/a.ts`, `src/engine/${other}/b.ts`));
+  assert.ok(isRejected('src/groups/client/a.ts', 'src/rpc/broker/b.ts'));
 });
 
 test('src must not import tests or benchmarks, which may import src', () => {
-  assert.is(directionsOf('src/cli/a.ts', "import { x } from '../../test/some.ts';").length, 1);
-  assert.is(directionsOf('src/broker/a.ts', "const x = await import('../../bench/some.ts');").length, 1);
-  assert.is(directionsOf('bench/a.ts', "import { x } from '../src/broker/some.ts';").length, 0);
+  assert.ok(isRejected('src/cli/a.ts', 'test/b.ts'));
+  assert.ok(isRejected('src/engine/broker/a.ts', 'bench/b.ts'));
+  assert.not(isRejected('bench/a.ts', 'src/engine/broker/b.ts'));
 });
 
 test('native-free must not import src or packages', () => {
@@ -64,12 +49,6 @@ test('native-free must not import src or packages', () => {
     directionsOf('native-free/a.ts', "import { x } from 'node:buffer';\nimport './some.ts';").length,
     0,
   );
-});
-
-test('an unknown folder in src is found', () => {
-  assert.equal(directionsOf('src/utils/a.ts', ''), [
-    'src/utils/a.ts:1: unknown folder "utils"; the folders are listed in test/tidy/imports.ts',
-  ]);
 });
 
 test('an import without the extension .ts or the prefix node: is found', () => {

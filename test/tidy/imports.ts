@@ -2,64 +2,120 @@
 import { isBuiltin } from 'node:module';
 import { type SourceTree, type Violation, violation } from './tree.ts';
 
-/** What most folders may import. `base` stands for the files directly in src: types, errors, limits, options. */
-const BASE_MODULES = ['native-free', 'base', 'core', 'wire', 'log', 'platform', 'security'];
+/** Imports against the rules that are still to be removed. This list may only shrink. */
+const UPWARD_IMPORTS: readonly string[] = [
+  'src/console/served-cluster.ts src/cluster/faults.ts',
+  'src/engine/broker/api/handler-host.ts src/groups/core/group-shard.ts',
+  'src/engine/broker/api/handler-host.ts src/groups/core/membership.ts',
+  'src/engine/broker/broker-host.ts src/rpc/protocol/schema/message.ts',
+  'src/engine/broker/broker-host.ts src/rpc/protocol/schema/types.ts',
+  'src/engine/broker/client-link.ts src/kafka/broker/api/offsets.ts',
+  'src/engine/broker/measuring.ts src/cluster/broker/message-server.ts',
+  'src/engine/broker/measuring.ts src/groups/core/consumer/classic-members.ts',
+  'src/engine/broker/measuring.ts src/groups/core/consumer/consumer-group.ts',
+  'src/engine/broker/measuring.ts src/groups/core/group-shard.ts',
+  'src/engine/broker/measuring.ts src/groups/core/group.ts',
+  'src/engine/broker/measuring.ts src/groups/protocol/consumer-protocol.ts',
+  'src/engine/broker/messages.ts src/cluster/broker/message-server.ts',
+  'src/engine/broker/messages.ts src/kafka/broker/listener.ts',
+  'src/engine/broker/messages.ts src/rpc/protocol/schema/reader.ts',
+  'src/engine/broker/peer-messages.ts src/rpc/protocol/requests.ts',
+  'src/engine/broker/peer-messages.ts src/rpc/protocol/schema/message.ts',
+  'src/engine/broker/peer-messages.ts src/rpc/protocol/schema/types.ts',
+  'src/engine/client/link.ts src/rpc/protocol/schema/message.ts',
+  'src/engine/client/link.ts src/rpc/protocol/schema/types.ts',
+  'src/engine/client/local/broker-link.ts src/rpc/protocol/requests.ts',
+  'src/engine/client/local/broker-link.ts src/rpc/protocol/schema/message.ts',
+  'src/engine/client/local/broker-link.ts src/rpc/protocol/schema/types.ts',
+  'src/engine/client/partition-sender.ts src/transactions/client/transactional-id.ts',
+  'src/engine/client/producer-options.ts src/transactions/client/transactional-id.ts',
+  'src/engine/client/producer.ts src/transactions/client/transaction-runner.ts',
+  'src/engine/client/producer.ts src/transactions/client/transaction.ts',
+  'src/engine/client/producer.ts src/transactions/client/transactional-id.ts',
+  'src/engine/client/send-buffer.ts src/transactions/client/transactional-id.ts',
+  'src/kafka/broker/api/remote-handlers.ts src/cluster/broker/handlers.ts',
+  'src/kafka/broker/api/remote-handlers.ts src/queue/protocol/queues.ts',
+  'src/kafka/client/connections.ts src/queue/protocol/queues.ts',
+  'src/queue/client/queue.ts src/cluster/client/admin.ts',
+  'src/queue/client/replies.ts src/cluster/client/admin.ts',
+  'src/rpc/broker/context.ts src/groups/core/group-shard.ts',
+  'src/rpc/broker/context.ts src/groups/core/membership.ts',
+  'src/rpc/broker/context.ts src/kafka/broker/api/fetch-session.ts',
+  'src/rpc/broker/context.ts src/kafka/broker/api/login.ts',
+  'src/rpc/broker/context.ts src/queue/broker/queue-host.ts',
+  'src/rpc/broker/context.ts src/transactions/broker/transaction-host.ts',
+  'src/rpc/broker/context.ts src/transactions/core/transaction-shard.ts',
+  'src/rpc/broker/context.ts src/transactions/core/transaction.ts',
+  'src/rpc/broker/requests.ts src/kafka/broker/api/request-limits.ts',
+  'src/rpc/broker/requests.ts src/queue/broker/queue-host.ts',
+  'src/rpc/broker/requests.ts src/transactions/broker/transaction-host.ts',
+  'src/transactions/broker/handlers.ts src/groups/broker/handlers.ts',
+  'src/transactions/client/transaction.ts src/groups/client/transaction-part.ts',
+  'src/transactions/client/transaction.ts src/queue/client/types.ts',
+];
 
-/**
- * The folders of src/, and what each may import besides itself. broker, coordinator and client run on
- * different threads: they never import each other, and communicate through shared.
- */
-const MAY_IMPORT: Readonly<Record<string, readonly string[]>> = {
-  'native-free': [],
-  base: ['native-free'],
-  core: ['base', 'native-free'],
-  wire: ['base', 'native-free'],
-  security: ['base'],
-  log: ['core', 'base', 'native-free'],
-  platform: ['log', 'core', 'base', 'native-free'],
-  shared: BASE_MODULES,
-  pool: [...BASE_MODULES, 'shared'],
-  api: [...BASE_MODULES, 'shared'],
-  broker: [...BASE_MODULES, 'shared', 'pool', 'api'],
-  'data-directory': [...BASE_MODULES, 'shared'],
-  coordinator: [...BASE_MODULES, 'shared', 'pool', 'data-directory'],
-  client: [...BASE_MODULES, 'shared'],
-  cluster: [...BASE_MODULES, 'shared', 'data-directory', 'coordinator', 'client'],
-  index: [...BASE_MODULES, 'shared', 'client', 'cluster'],
-  'test-kit': [...BASE_MODULES, 'client', 'cluster'],
-  cli: [...BASE_MODULES, 'shared', 'data-directory', 'client', 'cluster', 'index'],
+const TO_GROUPS = ['engine', 'rpc', 'transactions', 'groups'];
+const FEATURES = [...TO_GROUPS, 'queue', 'kafka', 'monitor', 'console'];
+
+/** The subjects of src/, and what each may import besides itself and native-free. */
+const SUBJECTS: Readonly<Record<string, readonly string[]>> = {
+  engine: [],
+  rpc: ['engine'],
+  transactions: ['engine', 'rpc'],
+  groups: ['engine', 'rpc', 'transactions'],
+  queue: TO_GROUPS,
+  kafka: TO_GROUPS,
+  monitor: ['engine'],
+  console: ['engine', 'queue', 'kafka', 'monitor'],
+  cluster: FEATURES,
+  'index.ts': [...FEATURES, 'cluster'],
+  'test-kit': [...FEATURES, 'cluster'],
+  cli: [...FEATURES, 'cluster', 'index.ts'],
 };
 
-/** The folder of a file, or undefined for bench and test, which may import everything. */
-function folderOf(path: string): string | undefined {
-  if (path === 'src/index.ts') return 'index';
-  const [top, folder, ...below] = path.split('/');
-  if (top === 'native-free') return top;
-  if (top !== 'src') return undefined;
-  return below.length === 0 ? 'base' : folder;
+/** The layers of the engine. Each may import those before it, unless they run on another thread. */
+const LAYERS = [
+  'common',
+  'core',
+  'log',
+  'platform',
+  'shared',
+  'pool',
+  'data-directory',
+  'coordinator',
+  'broker',
+  'client',
+];
+
+/** The second-level folders whose code runs on one kind of thread only. */
+const THREADS: Readonly<Record<string, string>> = {
+  broker: 'broker',
+  client: 'caller',
+  coordinator: 'main',
+  main: 'main',
+};
+
+function mayImport(path: string, target: string): boolean {
+  const [top, subject, folder] = path.split('/');
+  const [targetTop, targetSubject, targetFolder] = target.split('/');
+  if (targetTop === 'native-free') return true;
+  if (top === 'native-free' || targetTop !== 'src') return false;
+  if (subject !== targetSubject && !SUBJECTS[subject]?.includes(targetSubject)) return false;
+  if (folder in THREADS && targetFolder in THREADS) return THREADS[folder] === THREADS[targetFolder];
+  if (subject === 'engine') return LAYERS.indexOf(targetFolder) <= LAYERS.indexOf(folder);
+  return !(['core', 'protocol'].includes(folder) && targetFolder in THREADS);
 }
 
 export function importDirections(tree: SourceTree): Violation[] {
   const found: Violation[] = [];
   for (const file of tree.files.values()) {
-    const folder = folderOf(file.path);
-    if (folder === undefined) continue;
-    const allowed = MAY_IMPORT[folder];
-    if (allowed === undefined) {
-      found.push(
-        violation(file, 1, `unknown folder "${folder}"; the folders are listed in test/tidy/imports.ts`),
-      );
-      continue;
-    }
+    if (!/^(src|native-free)\//.test(file.path)) continue;
     for (const { specifier, target, line } of file.references) {
-      if (folder === 'native-free' && !specifier.startsWith('.') && !isNodeModule(specifier)) {
+      if (file.path.startsWith('native-free') && !specifier.startsWith('.') && !isNodeModule(specifier))
         found.push(violation(file, line, `native-free is self-contained and may not import ${specifier}`));
-      }
-      if (target === undefined || isThreadStart(specifier)) continue;
-      const targetFolder = folderOf(target) ?? target.slice(0, target.indexOf('/'));
-      if (targetFolder !== folder && !allowed.includes(targetFolder)) {
-        found.push(violation(file, line, `${folder} may not import ${targetFolder} (${target})`));
-      }
+      if (target === undefined || isThreadStart(specifier) || mayImport(file.path, target)) continue;
+      if (!UPWARD_IMPORTS.includes(`${file.path} ${target}`))
+        found.push(violation(file, line, `may not import ${target}`));
     }
   }
   return found;

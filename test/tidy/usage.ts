@@ -18,14 +18,14 @@ const STARTED_FROM_OUTSIDE = [
   /^test\/.*\.test\.ts$/,
   // test/run.ts loads it before a test file.
   /^test\/tools\/by-name\.ts$/,
-  // src/build.mjs makes one file of the live page.
-  /^src\/cluster\/http\/page\/main\.ts$/,
+  // src/build/build.mjs makes one file of the live page.
+  /^src\/console\/page\/main\.ts$/,
   // bench/kit/main.ts runs all files of its folder.
   /^bench\/kit\/[^/]+\.ts$/,
 ];
 
 /**
- * The sources of the files that package.json starts, and those that src/build.mjs puts into the package under
+ * The sources of the files that package.json starts, and those that src/build/build.mjs puts into the package under
  * other names.
  */
 export function entriesOf(packageJson: string, build: string): ReadonlySet<string> {

@@ -1,4 +1,4 @@
-// Runs src/build.mjs in a small tree with the tools of this project.
+// Runs src/build/build.mjs in a small tree with the tools of this project.
 import { spawnSync } from 'node:child_process';
 import {
   cpSync,
@@ -21,12 +21,14 @@ const project = dirname(dirname(dirname(dirname(fileURLToPath(import.meta.url)))
 const root = mkdtempSync(join(tmpdir(), 'tidemark-build-'));
 const KERNEL = 'native-free/kernels/assembly/index.ts';
 const COPIED = [
-  ...['src/build.mjs', 'src/public-types.mjs', 'src/require.cjs'],
+  ...['src/build/build.mjs', 'src/build/public-types.mjs', 'src/build/require.cjs'],
   ...['tsconfig.json', 'package.json', 'native-free/kernels/asconfig.json'],
 ];
 /** The modules that the build puts into the package. */
 const ENTRIES = Array.from(
-  readFileSync(join(project, 'src/build.mjs'), 'utf8').matchAll(/'((?:src|native-free)\/[\w./-]+\.ts)'/g),
+  readFileSync(join(project, 'src/build/build.mjs'), 'utf8').matchAll(
+    /'((?:src|native-free)\/[\w./-]+\.ts)'/g,
+  ),
   ([, path]) => path,
 );
 
@@ -40,7 +42,8 @@ function built(path: string): string {
 }
 
 function build(...args: string[]): number | null {
-  return spawnSync(process.execPath, ['src/build.mjs', ...args], { cwd: root, encoding: 'utf8' }).status;
+  return spawnSync(process.execPath, ['src/build/build.mjs', ...args], { cwd: root, encoding: 'utf8' })
+    .status;
 }
 
 /** The time of the last write shows whether a build has touched a file. */
@@ -53,9 +56,12 @@ test.before(() => {
   symlinkSync(join(project, 'node_modules'), join(root, 'node_modules'));
   for (const path of ENTRIES) write(path, 'export {};\n');
   write('src/number.ts', 'export const number: number = 1;\n');
-  write('src/broker/broker-thread.ts', "import { number } from '../number.ts';\nconsole.log(number);\n");
-  for (const name of ['main.ts', 'page.css']) write(`src/cluster/http/page/${name}`, '');
-  write('src/cluster/http/page/index.html', '<style></style><script></script>');
+  write(
+    'src/engine/broker/broker-thread.ts',
+    "import { number } from '../number.ts';\nconsole.log(number);\n",
+  );
+  for (const name of ['main.ts', 'page.css']) write(`src/console/page/${name}`, '');
+  write('src/console/page/index.html', '<style></style><script></script>');
   write('test/old.test.ts', 'export {};\n');
   write('bench/main.ts', 'export {};\n');
   write(KERNEL, 'export function one(): i32 { return 1; }\n');
@@ -111,7 +117,7 @@ test('a file that is missing in dist/ is rebuilt', () => {
 });
 
 test('a version of Node.js that the package does not support is refused, with those that it does', () => {
-  const args = ['--no-experimental-require-module', 'src/build.mjs'];
+  const args = ['--no-experimental-require-module', 'src/build/build.mjs'];
   const { status, stderr } = spawnSync(process.execPath, args, { cwd: root, encoding: 'utf8' });
   assert.is(status, 1);
   const { engines } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'));

@@ -1,4 +1,4 @@
-// Writes test/vectors/wire/messages.json: what Kafka's message definitions say of the messages that src/wire declares.
+// Writes test/vectors/wire/messages.json: what Kafka's message definitions say of the messages that Tidemark declares.
 // `node test/tools/kafka-messages.mjs 3.9=DIRECTORY 4.4=DIRECTORY`, each with the definitions of that Kafka version:
 // the folder common/message within the jars kafka-clients, kafka-group-coordinator and kafka-transaction-coordinator.
 import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
@@ -24,8 +24,8 @@ const OTHERS = [
 
 /** The APIs of Kafka that are declared. Those of Tidemark have keys of five digits. */
 function declaredMessages() {
-  const folder = join(root, 'src/wire');
-  const files = readdirSync(folder).filter((file) => file.endsWith('.ts'));
+  const folder = join(root, 'src');
+  const files = readdirSync(folder, { recursive: true }).filter((file) => /\bprotocol\b.*\.ts$/.test(file));
   const texts = files.map((file) => readFileSync(join(folder, file), 'utf8'));
   const names = texts.flatMap((text) => [...text.matchAll(/ key: \d{1,2},\n {2}name: '(\w+)'/g)]);
   return names.flatMap(([, name]) => [`${name}Request`, `${name}Response`]);

@@ -7,7 +7,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 
 const root = fileURLToPath(new URL('../../../', import.meta.url));
-const STORED = join(root, 'src/public-types.txt');
+const STORED = join(root, 'src/build/public-types.txt');
 const DIFFERENCES_SHOWN = 10;
 
 function typesOf(entry: string, name: string): string {
@@ -22,7 +22,7 @@ function linesOnlyIn(text: string, other: string, mark: string): string[] {
   return lines.slice(0, DIFFERENCES_SHOWN).map((line) => `${mark} ${line}`);
 }
 
-test('the public types are those in src/public-types.txt', () => {
+test('the public types are those in src/build/public-types.txt', () => {
   const types = [typesOf('tidemark', 'index'), typesOf('tidemark/test', 'test')].join('\n');
   if (process.env.STORE !== undefined) writeFileSync(STORED, types);
   const stored = readFileSync(STORED, 'utf8');
@@ -40,7 +40,9 @@ async function collect(files: Readonly<Record<string, string>>): Promise<Map<str
   try {
     mkdirSync(join(directory, 'src'));
     for (const [name, text] of Object.entries(files)) writeFileSync(join(directory, 'src', name), text);
-    const { publicTypes } = await import(new URL('../../../src/public-types.mjs', import.meta.url).href);
+    const { publicTypes } = await import(
+      new URL('../../../src/build/public-types.mjs', import.meta.url).href
+    );
     return new Map(publicTypes(directory, { index: 'src/index.ts', kit: 'src/kit.ts' }));
   } finally {
     rmSync(directory, { recursive: true, force: true });

@@ -1,4 +1,3 @@
-import type { RequestHandlers } from './context.ts';
 import {
   consumerGroupDescribeHandler,
   deleteGroupsHandler,
@@ -11,8 +10,9 @@ import {
   offsetDeleteHandler,
   offsetFetchHandler,
   syncGroupHandler,
-} from './groups.ts';
-import { listJobsHandler, receiveJobsHandler, settleJobsHandler } from './queues.ts';
+} from '../../groups/broker/handlers.ts';
+import { listJobsHandler, receiveJobsHandler, settleJobsHandler } from '../../queue/broker/handlers.ts';
+import type { RequestHandlers } from '../../rpc/broker/context.ts';
 import {
   addOffsetsToTxnHandler,
   addPartitionsToTxnHandler,
@@ -22,7 +22,7 @@ import {
   listTransactionsHandler,
   txnOffsetCommitHandler,
   writeTxnMarkersHandler,
-} from './transactions.ts';
+} from '../../transactions/broker/handlers.ts';
 
 /** The handlers for consumer groups, transactions and queues, which clients in this process use too. */
 export const commonHandlers: RequestHandlers = new Map(

@@ -1,10 +1,10 @@
-import { commonHandlers } from '../api/handlers.ts';
-import { Turns } from '../api/request-parts.ts';
-import { type Services, serveRequest } from '../api/requests.ts';
-import type { BrokerHost, InboundMessage, MessageSettings } from './broker-host.ts';
-import { GroupCoordinator } from './groups/group-coordinator.ts';
-import { QueueCoordinator } from './queues/queue-coordinator.ts';
-import { TransactionCoordinator } from './transactions/transaction-coordinator.ts';
+import type { BrokerHost, InboundMessage, MessageSettings } from '../../engine/broker/broker-host.ts';
+import { GroupCoordinator } from '../../groups/broker/group-coordinator.ts';
+import { QueueCoordinator } from '../../queue/broker/queue-coordinator.ts';
+import { Turns } from '../../rpc/broker/request-parts.ts';
+import { type Services, serveRequest } from '../../rpc/broker/requests.ts';
+import { TransactionCoordinator } from '../../transactions/broker/transaction-coordinator.ts';
+import { commonHandlers } from './handlers.ts';
 
 /** Responses of Kafka's protocol begin with their length. Here the frame has it. */
 const LENGTH_BYTES = 4;

@@ -1,7 +1,13 @@
-import { type PropertyName, type TopicConfigInput, topicConfig } from '../config.ts';
-import { type Acl, type AclFilter, checkAcl, checkAclFilter } from '../core/access/acl.ts';
-import { USER_NAME } from '../core/metadata/patterns.ts';
-import { checkNewTopicName, checkTopicName } from '../core/metadata/topic-name.ts';
+import {
+  checkBrokers,
+  checkNames,
+  checkPartitionNames,
+  checkReassignments,
+  checkThrottle,
+} from '../../engine/client/argument-checks.ts';
+import { requireTopicName } from '../../engine/client/common-errors.ts';
+import type { Session } from '../../engine/client/session.ts';
+import { type PropertyName, type TopicConfigInput, topicConfig } from '../../engine/common/config.ts';
 import {
   isPlainObject,
   requireInteger,
@@ -9,28 +15,27 @@ import {
   requireOptions,
   show,
   TidemarkError,
-} from '../errors.ts';
-import { ADMIN_TIMEOUT_DEFAULT_MS, PARTITIONS_A_TOPIC_MAX } from '../limits.ts';
-import { newSalt } from '../platform/random.ts';
+} from '../../engine/common/errors.ts';
+import { ADMIN_TIMEOUT_DEFAULT_MS, PARTITIONS_A_TOPIC_MAX } from '../../engine/common/limits.ts';
+import type { ElectionResult, Reassignment, Rebalance } from '../../engine/common/status-types.ts';
+import { type Acl, type AclFilter, checkAcl, checkAclFilter } from '../../engine/core/access/acl.ts';
+import { USER_NAME } from '../../engine/core/metadata/patterns.ts';
+import { checkNewTopicName, checkTopicName } from '../../engine/core/metadata/topic-name.ts';
+import { newSalt } from '../../engine/platform/random.ts';
 import type {
   AdminRequest,
   PartitionName,
   PartitionReplicas,
   TopicConfigDescription,
   UserDescription,
-} from '../shared/admin-requests.ts';
-import type { ElectionResult, Reassignment, Rebalance } from '../status-types.ts';
-import {
-  checkBrokers,
-  checkNames,
-  checkPartitionNames,
-  checkReassignments,
-  checkThrottle,
-} from './argument-checks.ts';
-import { requireTopicName } from './common-errors.ts';
-import type { GroupDescription, GroupListing, OffsetReset, ResetOffsetsOptions } from './consumer/types.ts';
-import { GroupAdmin } from './group-admin.ts';
-import type { Session } from './session.ts';
+} from '../../engine/shared/admin-requests.ts';
+import { GroupAdmin } from '../../groups/client/group-admin.ts';
+import type {
+  GroupDescription,
+  GroupListing,
+  OffsetReset,
+  ResetOffsetsOptions,
+} from '../../groups/client/types.ts';
 
 export interface ChangeTopicOptions {
   /**
@@ -289,7 +294,7 @@ export class Admin {
     // Error messages never show the password.
     if (typeof password !== 'string' || password === '' || password.includes('\0'))
       throw new TidemarkError('INVALID_ARGUMENT', 'The password must be a string that is not empty.');
-    const { saltedPasswords } = await import('../security/scram.ts');
+    const { saltedPasswords } = await import('../../kafka/security/scram.ts');
     const set = await saltedPasswords(password, newSalt());
     await this.#ask({ type: 'alter-user', name, set, remove: [], timeoutMs: ADMIN_TIMEOUT_DEFAULT_MS });
   }

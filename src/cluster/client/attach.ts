@@ -1,8 +1,10 @@
 import { types } from 'node:util';
-import { TidemarkError } from '../../errors.ts';
-import { findKernels } from '../../package-files.ts';
-import { ArenaView } from '../../shared/arena.ts';
-import { AttachClient, type ClusterHandle } from '../../shared/attach-channel.ts';
+import { KnownTopics } from '../../engine/client/local/known-topics.ts';
+import { LocalSession, type ThreadSettings } from '../../engine/client/local/local-session.ts';
+import { TidemarkError } from '../../engine/common/errors.ts';
+import { findKernels } from '../../engine/common/package-files.ts';
+import { ArenaView } from '../../engine/shared/arena.ts';
+import { AttachClient, type ClusterHandle } from '../../engine/shared/attach-channel.ts';
 import type {
   Attachment,
   BrokerEvent,
@@ -10,9 +12,7 @@ import type {
   NewProducer,
   TopicAnswer,
   TopicNotice,
-} from '../../shared/client-messages.ts';
-import { KnownTopics } from './known-topics.ts';
-import { LocalSession, type ThreadSettings } from './local-session.ts';
+} from '../../engine/shared/client-messages.ts';
 import { ThreadClient } from './thread-client.ts';
 
 /** What a client in another thread gets from the one that has started the cluster. */

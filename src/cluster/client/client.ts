@@ -1,17 +1,17 @@
-import { type Closed, closedError } from '../errors.ts';
-import type { AdminRequest } from '../shared/admin-requests.ts';
-import type { ReadResult } from '../types.ts';
+import { type CloseOptions, checkClose } from '../../engine/client/argument-checks.ts';
+import type { Producer } from '../../engine/client/producer.ts';
+import type { ProducerOptions } from '../../engine/client/producer-options.ts';
+import { type ReadOptions, read } from '../../engine/client/read.ts';
+import type { ValueDecoder, ValueEncoder } from '../../engine/client/serializers.ts';
+import type { Session } from '../../engine/client/session.ts';
+import { type Closed, closedError } from '../../engine/common/errors.ts';
+import type { ReadResult } from '../../engine/common/types.ts';
+import type { AdminRequest } from '../../engine/shared/admin-requests.ts';
+import type { Consumer } from '../../groups/client/consumer.ts';
+import type { ConsumerOptions } from '../../groups/client/consumer-options.ts';
+import type { Queue } from '../../queue/client/queue.ts';
+import type { QueueOptions } from '../../queue/client/types.ts';
 import { Admin } from './admin.ts';
-import { type CloseOptions, checkClose } from './argument-checks.ts';
-import type { Consumer } from './consumer/consumer.ts';
-import type { ConsumerOptions } from './consumer/consumer-options.ts';
-import type { Producer } from './producer.ts';
-import type { ProducerOptions } from './producer-options.ts';
-import type { Queue } from './queue/queue.ts';
-import type { QueueOptions } from './queue/types.ts';
-import { type ReadOptions, read } from './read.ts';
-import type { ValueDecoder, ValueEncoder } from './serializers.ts';
-import type { Session } from './session.ts';
 import { SessionUsers } from './session-users.ts';
 
 /** A client of a cluster that another thread or another process has started. */

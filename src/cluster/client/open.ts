@@ -1,9 +1,9 @@
-import { findKernels } from '../../package-files.ts';
-import { Client } from '../client.ts';
-import { checkAddresses } from './address.ts';
-import { checkSecurity, type SecurityOptions } from './security.ts';
-import { TcpAdmin } from './tcp-admin.ts';
-import { TcpSession } from './tcp-session.ts';
+import { findKernels } from '../../engine/common/package-files.ts';
+import { checkAddresses } from '../../kafka/client/address.ts';
+import { checkSecurity, type SecurityOptions } from '../../kafka/client/security.ts';
+import { TcpAdmin } from '../../kafka/client/tcp-admin.ts';
+import { TcpSession } from '../../kafka/client/tcp-session.ts';
+import { Client } from './client.ts';
 
 export async function openSession(
   brokers: readonly string[],

@@ -1,13 +1,13 @@
-import { systemClock } from '../platform/clock.ts';
+import { type CloseOptions, checkClose } from '../../engine/client/argument-checks.ts';
+import { Producer } from '../../engine/client/producer.ts';
+import type { ProducerOptions } from '../../engine/client/producer-options.ts';
+import type { Session } from '../../engine/client/session.ts';
+import { systemClock } from '../../engine/platform/clock.ts';
+import { Consumer } from '../../groups/client/consumer.ts';
+import type { ConsumerOptions } from '../../groups/client/consumer-options.ts';
+import { Queue } from '../../queue/client/queue.ts';
+import type { QueueOptions } from '../../queue/client/types.ts';
 import type { Admin } from './admin.ts';
-import { type CloseOptions, checkClose } from './argument-checks.ts';
-import { Consumer } from './consumer/consumer.ts';
-import type { ConsumerOptions } from './consumer/consumer-options.ts';
-import { Producer } from './producer.ts';
-import type { ProducerOptions } from './producer-options.ts';
-import { Queue } from './queue/queue.ts';
-import type { QueueOptions } from './queue/types.ts';
-import type { Session } from './session.ts';
 
 /** A close() with a limit waits this long for the last records and outcomes, after the handlers. */
 export const STORE_LIMIT_MS = 2_000;

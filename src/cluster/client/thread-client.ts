@@ -1,8 +1,8 @@
-import type { AttachClient } from '../../shared/attach-channel.ts';
-import type { ClusterStatus } from '../../status-types.ts';
-import { Client } from '../client.ts';
-import type { Session } from '../session.ts';
-import type { KnownTopics } from './known-topics.ts';
+import type { KnownTopics } from '../../engine/client/local/known-topics.ts';
+import type { Session } from '../../engine/client/session.ts';
+import type { ClusterStatus } from '../../engine/common/status-types.ts';
+import type { AttachClient } from '../../engine/shared/attach-channel.ts';
+import { Client } from './client.ts';
 
 /** A client of a cluster that another thread of this process has started. */
 export class ThreadClient extends Client {

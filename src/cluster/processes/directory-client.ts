@@ -1,17 +1,21 @@
 import { resolve } from 'node:path';
-import { type CloseOptions, checkClose } from '../../client/argument-checks.ts';
-import { Client } from '../../client/client.ts';
-import type { Session } from '../../client/session.ts';
-import { STORE_LIMIT_MS } from '../../client/session-users.ts';
-import { requireInteger, requireOptions, show, TidemarkError } from '../../errors.ts';
-import { DELIVERY_TIMEOUT_DEFAULT_MS, HOST_TIMEOUT_DEFAULT_MS, REQUEST_GRACE_MS } from '../../limits.ts';
-import type { AdminRequest } from '../../shared/admin-requests.ts';
-import type { TopicInfo } from '../../shared/client-messages.ts';
-import type { ClusterStatus } from '../../status-types.ts';
-import type { Durability } from '../../types.ts';
+import { type CloseOptions, checkClose } from '../../engine/client/argument-checks.ts';
+import type { Session } from '../../engine/client/session.ts';
+import { requireInteger, requireOptions, show, TidemarkError } from '../../engine/common/errors.ts';
+import {
+  DELIVERY_TIMEOUT_DEFAULT_MS,
+  HOST_TIMEOUT_DEFAULT_MS,
+  REQUEST_GRACE_MS,
+} from '../../engine/common/limits.ts';
+import type { ClusterStatus } from '../../engine/common/status-types.ts';
+import type { Durability } from '../../engine/common/types.ts';
+import type { AdminRequest } from '../../engine/shared/admin-requests.ts';
+import type { TopicInfo } from '../../engine/shared/client-messages.ts';
+import type { Health } from '../../monitor/health.ts';
+import type { StorageUse } from '../../monitor/status.ts';
+import { Client } from '../client/client.ts';
+import { STORE_LIMIT_MS } from '../client/session-users.ts';
 import { type ClusterOptions, checkedOptions, directoryPath } from '../cluster-options.ts';
-import type { Health } from '../monitor/health.ts';
-import type { StorageUse } from '../status.ts';
 import { type FinderSettings, HostFinder } from './host-finder.ts';
 
 /** Health checks need an answer soon. */

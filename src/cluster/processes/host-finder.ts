@@ -1,13 +1,17 @@
-import { cutOffError } from '../../client/common-errors.ts';
-import { LocalSession } from '../../client/local/local-session.ts';
-import type { ClientMetadata } from '../../client/session.ts';
-import { isInternalTopic } from '../../core/groups/coordinator-partition.ts';
+import { cutOffError } from '../../engine/client/common-errors.ts';
+import { LocalSession } from '../../engine/client/local/local-session.ts';
+import type { ClientMetadata } from '../../engine/client/session.ts';
+import { TidemarkError } from '../../engine/common/errors.ts';
+import { findKernels, packageFile, packageVersion } from '../../engine/common/package-files.ts';
+import type { Processes } from '../../engine/common/status-types.ts';
+import type { Durability } from '../../engine/common/types.ts';
+import { isInternalTopic } from '../../engine/core/coordinator-partition.ts';
 import {
   openDataDirectory,
   readIfThere,
   readOrigin,
   requireAccess,
-} from '../../data-directory/data-directory.ts';
+} from '../../engine/data-directory/data-directory.ts';
 import {
   callHolder,
   type HolderConnection,
@@ -15,18 +19,14 @@ import {
   nameOf,
   readHolder,
   whyOutOfReach,
-} from '../../data-directory/directory-lock.ts';
-import { readSettings } from '../../data-directory/host-settings.ts';
-import { isElsewhere } from '../../data-directory/lock-holder.ts';
-import { invalid, isDirectory, refusal } from '../../data-directory/place.ts';
-import { TidemarkError } from '../../errors.ts';
-import { findKernels, packageFile, packageVersion } from '../../package-files.ts';
-import { systemClock } from '../../platform/clock.ts';
-import { newUuid } from '../../platform/random.ts';
-import { pause, timeLimit } from '../../platform/timers.ts';
-import type { NewProducer, TopicAnswer, TopicInfo } from '../../shared/client-messages.ts';
-import type { Processes } from '../../status-types.ts';
-import type { Durability } from '../../types.ts';
+} from '../../engine/data-directory/directory-lock.ts';
+import { readSettings } from '../../engine/data-directory/host-settings.ts';
+import { isElsewhere } from '../../engine/data-directory/lock-holder.ts';
+import { invalid, isDirectory, refusal } from '../../engine/data-directory/place.ts';
+import { systemClock } from '../../engine/platform/clock.ts';
+import { newUuid } from '../../engine/platform/random.ts';
+import { pause, timeLimit } from '../../engine/platform/timers.ts';
+import type { NewProducer, TopicAnswer, TopicInfo } from '../../engine/shared/client-messages.ts';
 import { Cluster } from '../cluster.ts';
 import { type ClusterOptions, checkedOptions } from '../cluster-options.ts';
 import { describeThisProcess, PROTOCOL } from './host-protocol.ts';

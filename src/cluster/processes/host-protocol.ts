@@ -1,12 +1,12 @@
 // What a connected process and the main thread of its host say to each other: lines of JSON on the socket of
 // the directory's lock. Records take other sockets, to the brokers' threads.
 import type { Socket } from 'node:net';
-import type { ErrorCode } from '../../errors.ts';
-import { packageVersion } from '../../package-files.ts';
-import { thisProgram } from '../../platform/process-identity.ts';
-import type { TopicInfo } from '../../shared/client-messages.ts';
-import type { Processes, ProcessInfo } from '../../status-types.ts';
-import type { Durability } from '../../types.ts';
+import type { ErrorCode } from '../../engine/common/errors.ts';
+import { packageVersion } from '../../engine/common/package-files.ts';
+import type { Processes, ProcessInfo } from '../../engine/common/status-types.ts';
+import type { Durability } from '../../engine/common/types.ts';
+import { thisProgram } from '../../engine/platform/process-identity.ts';
+import type { TopicInfo } from '../../engine/shared/client-messages.ts';
 
 /**
  * Two versions of Tidemark share a directory if they have the same number here. Raise it with each change that an

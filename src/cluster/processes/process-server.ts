@@ -1,13 +1,13 @@
 import type { Socket } from 'node:net';
-import type { ClusterListener } from '../../coordinator/cluster-listener.ts';
-import type { Coordinator } from '../../coordinator/coordinator.ts';
-import type { HostDoor } from '../../data-directory/directory-lock.ts';
-import { TidemarkError } from '../../errors.ts';
-import { HELLO_MAX_BYTES, HOST_MESSAGES_MAX_BYTES } from '../../limits.ts';
-import { systemClock } from '../../platform/clock.ts';
-import { pause } from '../../platform/timers.ts';
-import type { Processes, ProcessInfo } from '../../status-types.ts';
-import type { Durability } from '../../types.ts';
+import { TidemarkError } from '../../engine/common/errors.ts';
+import { HELLO_MAX_BYTES, HOST_MESSAGES_MAX_BYTES } from '../../engine/common/limits.ts';
+import type { Processes, ProcessInfo } from '../../engine/common/status-types.ts';
+import type { Durability } from '../../engine/common/types.ts';
+import type { ClusterListener } from '../../engine/coordinator/cluster-listener.ts';
+import type { Coordinator } from '../../engine/coordinator/coordinator.ts';
+import type { HostDoor } from '../../engine/data-directory/directory-lock.ts';
+import { systemClock } from '../../engine/platform/clock.ts';
+import { pause } from '../../engine/platform/timers.ts';
 import {
   describeThisProcess,
   encodeLine,

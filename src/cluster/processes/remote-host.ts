@@ -1,20 +1,20 @@
 import type { Socket } from 'node:net';
 import { crc32c } from '../../../native-free/crc32c/index.ts';
-import { BrokerLink } from '../../client/local/broker-link.ts';
-import type { LocalSession } from '../../client/local/local-session.ts';
-import { type HolderConnection, nameOf } from '../../data-directory/directory-lock.ts';
-import { errorCodes, TidemarkError } from '../../errors.ts';
-import { nowMs, systemClock } from '../../platform/clock.ts';
-import { connectTo } from '../../platform/local-socket.ts';
-import { timeLimit } from '../../platform/timers.ts';
+import { BrokerLink } from '../../engine/client/local/broker-link.ts';
+import type { LocalSession } from '../../engine/client/local/local-session.ts';
+import { errorCodes, TidemarkError } from '../../engine/common/errors.ts';
+import type { Processes } from '../../engine/common/status-types.ts';
+import { type HolderConnection, nameOf } from '../../engine/data-directory/directory-lock.ts';
+import { nowMs, systemClock } from '../../engine/platform/clock.ts';
+import { connectTo } from '../../engine/platform/local-socket.ts';
+import { timeLimit } from '../../engine/platform/timers.ts';
 import {
   type BrokerEvent,
   type TopicInfo,
   type TopicNotice,
   withChange,
-} from '../../shared/client-messages.ts';
-import { SocketPipe } from '../../shared/socket-pipe.ts';
-import type { Processes } from '../../status-types.ts';
+} from '../../engine/shared/client-messages.ts';
+import { SocketPipe } from '../../engine/shared/socket-pipe.ts';
 import {
   type Answer,
   encodeLine,

@@ -1,3 +1,4 @@
+import type { ReplicaBytes } from '../common/types.ts';
 import { copyOf } from '../log/batch/copy.ts';
 import { batchBytes, nextOffset } from '../log/batch/record-batch.ts';
 import { DamagedSegmentError } from '../log/segments/segment.ts';
@@ -6,7 +7,6 @@ import type { TaskReply } from '../pool/background-tasks.ts';
 import type { ControlReply, ControlRequest } from '../shared/control-messages.ts';
 import { MemoryPipe } from '../shared/frame-pipe.ts';
 import type { Heartbeat } from '../shared/heartbeat.ts';
-import type { ReplicaBytes } from '../types.ts';
 import type { Broker } from './broker.ts';
 import { ClientLink } from './client-link.ts';
 

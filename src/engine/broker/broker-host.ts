@@ -1,6 +1,8 @@
-import type { Kernels } from '../../native-free/kernels/index.ts';
-import type { ClientConnection, HandlerHost } from '../api/handler-host.ts';
-import type { MetadataCache } from '../api/metadata-cache.ts';
+import type { Kernels } from '../../../native-free/kernels/index.ts';
+import type { Api } from '../../rpc/protocol/schema/message.ts';
+import type { Fields, Message, Partially } from '../../rpc/protocol/schema/types.ts';
+import type { BrokerEndpoint, ScramCredential } from '../common/types.ts';
+import type { SteadyClock } from '../common/wall-time.ts';
 import type { Replica } from '../core/replication/replica.ts';
 import type { Disk } from '../log/files/disk.ts';
 import type { Clock } from '../platform/ports.ts';
@@ -14,10 +16,8 @@ import type {
   DeletedRecords,
 } from '../shared/control-messages.ts';
 import type { PartitionTable } from '../shared/partition-table.ts';
-import type { BrokerEndpoint, ScramCredential } from '../types.ts';
-import type { SteadyClock } from '../wall-time.ts';
-import type { Api } from '../wire/schema/message.ts';
-import type { Fields, Message, Partially } from '../wire/schema/types.ts';
+import type { ClientConnection, HandlerHost } from './api/handler-host.ts';
+import type { MetadataCache } from './api/metadata-cache.ts';
 import type { Commits } from './commits.ts';
 import type { Meters } from './meters.ts';
 import type { CatchUp } from './replication/catch-up.ts';

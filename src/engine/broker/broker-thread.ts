@@ -1,5 +1,5 @@
 import { parentPort, workerData } from 'node:worker_threads';
-import { Sleeper } from '../../native-free/sharedarraybuffer-utils/index.ts';
+import { Sleeper } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import {
   HEARTBEAT_EVERY_MS,
   HOME_LOOK_MS,
@@ -7,7 +7,7 @@ import {
   THROTTLE_MAX_MS,
   YIELD_EVERY_MS,
   YIELD_SYNCING_MS,
-} from '../limits.ts';
+} from '../common/limits.ts';
 import { DiskError } from '../log/files/disk.ts';
 import { MemoryDisk } from '../log/files/memory-disk.ts';
 import { nowMs, systemClock, yieldToEventLoop } from '../platform/clock.ts';

@@ -1,11 +1,11 @@
-import { readLog } from '../api/fetch.ts';
-import type { AppendClient, HandlerHost } from '../api/handler-host.ts';
-import { produce } from '../api/produce.ts';
+import type { ErrorCode } from '../common/errors.ts';
+import { REQUEST_TIMEOUT_DEFAULT_MS } from '../common/limits.ts';
 import { leadershipError } from '../core/replication/partition-leader.ts';
 import type { Replica } from '../core/replication/replica.ts';
-import type { ErrorCode } from '../errors.ts';
-import { REQUEST_TIMEOUT_DEFAULT_MS } from '../limits.ts';
 import { readProducerEpoch, readProducerId } from '../log/batch/record-batch.ts';
+import { readLog } from './api/fetch.ts';
+import type { AppendClient, HandlerHost } from './api/handler-host.ts';
+import { produce } from './api/produce.ts';
 import { type BrokerHost, CONNECTION_NUMBERS } from './broker-host.ts';
 
 type Done = (error: ErrorCode, baseOffset: number) => void;

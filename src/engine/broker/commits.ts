@@ -1,9 +1,9 @@
-import type { AppendClient } from '../api/handler-host.ts';
+import type { ErrorCode } from '../common/errors.ts';
+import type { PartitionInfo } from '../common/types.ts';
 import { NO_CLIENT, type PendingBatch, type WaitingClient } from '../core/replication/commit-queue.ts';
 import { beginHandOver, isHandedOver } from '../core/replication/partition-leader.ts';
 import type { Replica } from '../core/replication/replica.ts';
-import type { ErrorCode } from '../errors.ts';
-import type { PartitionInfo } from '../types.ts';
+import type { AppendClient } from './api/handler-host.ts';
 import type { BrokerParts } from './broker-host.ts';
 import type { Peers } from './replication/peers.ts';
 

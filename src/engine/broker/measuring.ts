@@ -1,8 +1,10 @@
-import { byTopicName } from '../core/groups/consumer/classic-members.ts';
-import { ConsumerGroup } from '../core/groups/consumer/consumer-group.ts';
-import { OFFSETS_TOPIC } from '../core/groups/coordinator-partition.ts';
-import type { Group } from '../core/groups/group.ts';
-import type { GroupShard } from '../core/groups/group-shard.ts';
+import type { MessageServer } from '../../cluster/broker/message-server.ts';
+import { byTopicName } from '../../groups/core/consumer/classic-members.ts';
+import { ConsumerGroup } from '../../groups/core/consumer/consumer-group.ts';
+import type { Group } from '../../groups/core/group.ts';
+import type { GroupShard } from '../../groups/core/group-shard.ts';
+import { CONSUMER_PROTOCOL, decodeAssignment } from '../../groups/protocol/consumer-protocol.ts';
+import { OFFSETS_TOPIC } from '../core/coordinator-partition.ts';
 import type { Replica } from '../core/replication/replica.ts';
 import {
   type BrokerMeasurements,
@@ -10,9 +12,7 @@ import {
   type MeasuredQueue,
   packReplicas,
 } from '../shared/measurements.ts';
-import { CONSUMER_PROTOCOL, decodeAssignment } from '../wire/consumer-protocol.ts';
 import type { Broker } from './broker.ts';
-import type { MessageServer } from './message-server.ts';
 
 /** Collects the measurements that are only in this thread's memory, when the main thread asks for them. */
 export async function measure(

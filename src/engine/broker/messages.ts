@@ -1,9 +1,11 @@
+import type { MessageServer } from '../../cluster/broker/message-server.ts';
+import type { Listener } from '../../kafka/broker/listener.ts';
+import { MalformedMessageError } from '../../rpc/protocol/schema/reader.ts';
+import type { BrokerEndpoint } from '../common/types.ts';
 import type { TlsKeys } from '../platform/tcp-server.ts';
 import type { ClusterHandle } from '../shared/attach-channel.ts';
 import type { ListenAddress, ListenResult } from '../shared/cluster-view.ts';
 import type { ClientLimits } from '../shared/measurements.ts';
-import type { BrokerEndpoint } from '../types.ts';
-import { MalformedMessageError } from '../wire/schema/reader.ts';
 import type {
   BrokerEnvironment,
   BrokerHost,
@@ -11,8 +13,6 @@ import type {
   InboundMessage,
   MessageSettings,
 } from './broker-host.ts';
-import type { Listener } from './listener/listener.ts';
-import type { MessageServer } from './message-server.ts';
 import type { ProcessLinks } from './process-links.ts';
 
 /**
@@ -65,7 +65,7 @@ export class Messages {
 
   /** Serves clients in other processes too. Loads the code for sockets first. */
   async listen(address: ListenAddress): Promise<ListenResult> {
-    const { Listener } = await import('./listener/listener.ts');
+    const { Listener } = await import('../../kafka/broker/listener.ts');
     const [server, metadata] = await Promise.all([this.prepare(), this.metadata()]);
     const newNonce = (): string => this.#environment.newUuid();
     const listener = new Listener(this.#broker, server, metadata, newNonce, this.#wake);
@@ -145,7 +145,7 @@ export class Messages {
   }
 
   async #load(): Promise<MessageServer> {
-    const { MessageServer } = await import('./message-server.ts');
+    const { MessageServer } = await import('../../cluster/broker/message-server.ts');
     this.#server = new MessageServer(
       this.#broker,
       this.#settings,

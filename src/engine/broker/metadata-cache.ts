@@ -1,4 +1,5 @@
-import type { ClusterConfigDescription } from '../cluster-config.ts';
+import type { ClusterConfigDescription } from '../common/cluster-config.ts';
+import type { BrokerEndpoint, ScramCredential } from '../common/types.ts';
 import { Authorizer, authorizerSettings } from '../core/access/authorizer.ts';
 import type { AdminRequest } from '../shared/admin-requests.ts';
 import { AttachClient, type ClusterHandle } from '../shared/attach-channel.ts';
@@ -10,7 +11,6 @@ import {
   withChange,
 } from '../shared/client-messages.ts';
 import type { AccessRules, ClusterView, CredentialRequest } from '../shared/cluster-view.ts';
-import type { BrokerEndpoint, ScramCredential } from '../types.ts';
 import type { BrokerMetadataCache } from './broker-host.ts';
 
 /**

@@ -1,6 +1,6 @@
-import { decodeResponse, encodeRequest } from '../wire/requests.ts';
-import type { Api } from '../wire/schema/message.ts';
-import type { Fields, Message, Partially } from '../wire/schema/types.ts';
+import { decodeResponse, encodeRequest } from '../../rpc/protocol/requests.ts';
+import type { Api } from '../../rpc/protocol/schema/message.ts';
+import type { Fields, Message, Partially } from '../../rpc/protocol/schema/types.ts';
 import {
   type BrokerHost,
   CONNECTION_NUMBERS,

@@ -1,6 +1,6 @@
 // Checks of arguments that need no knowledge of the cluster: brokers, racks, and lists of partitions and
 // names.
-import { RACK } from '../core/metadata/patterns.ts';
+
 import {
   isPlainObject,
   requireInteger,
@@ -8,9 +8,10 @@ import {
   requireOptions,
   show,
   TidemarkError,
-} from '../errors.ts';
+} from '../common/errors.ts';
+import type { Isolation } from '../common/types.ts';
+import { RACK } from '../core/metadata/patterns.ts';
 import type { PartitionName, PartitionReplicas } from '../shared/admin-requests.ts';
-import type { Isolation } from '../types.ts';
 
 /** Maps broker ids to racks, or lists the racks of the brokers from 1 on. */
 export type Racks = readonly string[] | { readonly [broker: number]: string };

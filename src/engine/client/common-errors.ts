@@ -1,7 +1,8 @@
 // Errors that several parts of the client raise.
+
+import { type Closed, type ErrorCode, responseError, show, TidemarkError } from '../common/errors.ts';
+import type { PartitionInfo } from '../common/types.ts';
 import { checkTopicName } from '../core/metadata/topic-name.ts';
-import { type Closed, type ErrorCode, responseError, show, TidemarkError } from '../errors.ts';
-import type { PartitionInfo } from '../types.ts';
 
 /** The error of a request that the close interrupted. */
 export function cutOffError(what: Closed): TidemarkError {

@@ -1,7 +1,7 @@
 // What an error means for a batch: whether it is sent again, whether it may be written, and what the caller
 // is told.
-import { type ErrorCode, TidemarkError } from '../errors.ts';
-import type { PartitionInfo } from '../types.ts';
+import { type ErrorCode, TidemarkError } from '../common/errors.ts';
+import type { PartitionInfo } from '../common/types.ts';
 import { lacksRight } from './common-errors.ts';
 
 /** Errors that can pass: with another leader, with a replica that returns, with room, or with time. */

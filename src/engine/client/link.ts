@@ -1,5 +1,8 @@
 // A client's way to one broker. The requests are the same whatever carries them: see local/ and tcp/.
-import type { TidemarkError } from '../errors.ts';
+
+import type { Api } from '../../rpc/protocol/schema/message.ts';
+import type { Fields, Message, Partially } from '../../rpc/protocol/schema/types.ts';
+import type { TidemarkError } from '../common/errors.ts';
 import type {
   FetchAnswer,
   FetchRequest,
@@ -7,8 +10,6 @@ import type {
   ListOffsetsRequest,
   ProduceRequest,
 } from '../shared/client-requests.ts';
-import type { Api } from '../wire/schema/message.ts';
-import type { Fields, Message, Partially } from '../wire/schema/types.ts';
 
 /** An encoded batch on its way to the leader of its partition. */
 export interface OutboundBatch extends Readonly<ProduceRequest> {

@@ -1,14 +1,14 @@
-import type { TidemarkError } from '../errors.ts';
+import type { TransactionalId } from '../../transactions/client/transactional-id.ts';
+import type { TidemarkError } from '../common/errors.ts';
+import type { PartitionInfo } from '../common/types.ts';
 import type { BatchWriter } from '../log/batch/record-batch-writer.ts';
 import { nowMs } from '../platform/clock.ts';
 import type { NewProducer } from '../shared/client-messages.ts';
-import type { PartitionInfo } from '../types.ts';
 import { leaderStopped, noLeader } from './common-errors.ts';
 import { isHopeless, isRetried, undelivered } from './delivery-errors.ts';
 import type { BatchLink } from './link.ts';
 import { type BatchOwner, ProducerBatch } from './producer-batch.ts';
 import type { SendBuffer } from './send-buffer.ts';
-import type { TransactionalId } from './transactions/transactional-id.ts';
 
 /** Sequence numbers start again at 0 after 2^31 - 1. */
 const SEQUENCE_MASK = 0x7fffffff;

@@ -1,4 +1,4 @@
-import { murmur2, toPositive } from '../../native-free/murmur2/index.ts';
+import { murmur2, toPositive } from '../../../native-free/murmur2/index.ts';
 
 const encoder = new TextEncoder();
 

@@ -1,8 +1,8 @@
-import type { ErrorCode, TidemarkError } from '../errors.ts';
+import type { ErrorCode, TidemarkError } from '../common/errors.ts';
+import type { PartitionInfo, RecordPlace } from '../common/types.ts';
 import { BatchAttribute, CODECS } from '../log/batch/record-batch.ts';
 import type { BatchWriter } from '../log/batch/record-batch-writer.ts';
 import type { NewProducer } from '../shared/client-messages.ts';
-import type { PartitionInfo, RecordPlace } from '../types.ts';
 import { isRefusal, isSequenceError } from './delivery-errors.ts';
 import type { BatchLink, OutboundBatch } from './link.ts';
 import type { SendSettings } from './producer-options.ts';

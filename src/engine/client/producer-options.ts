@@ -1,17 +1,17 @@
-import { requireInteger, requireOneOf, requireOptions, show, TidemarkError } from '../errors.ts';
+import type { TransactionalId } from '../../transactions/client/transactional-id.ts';
+import { requireInteger, requireOneOf, requireOptions, show, TidemarkError } from '../common/errors.ts';
 import {
   BATCH_DEFAULT_BYTES,
   IDEMPOTENT_DELIVERY_MAX_MS,
   MESSAGE_MAX_BYTES,
   PRODUCER_BUFFER_DEFAULT_BYTES,
   REQUEST_TIMEOUT_DEFAULT_MS,
-} from '../limits.ts';
+} from '../common/limits.ts';
+import type { Acks, Compression } from '../common/types.ts';
 import { isCodecAvailable, ZSTD_MISSING } from '../log/batch/codecs.ts';
 import { CODEC_NAMES, CODECS } from '../log/batch/record-batch.ts';
-import type { Acks, Compression } from '../types.ts';
 import { TIME_MAX_MS } from './argument-checks.ts';
 import type { ValueEncoder } from './serializers.ts';
-import type { TransactionalId } from './transactions/transactional-id.ts';
 
 export interface ProducerOptions<V = Uint8Array | string> {
   /**

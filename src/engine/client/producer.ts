@@ -1,7 +1,10 @@
-import { requireInteger, show, TidemarkError } from '../errors.ts';
-import { MAX_BLOCK_DEFAULT_MS } from '../limits.ts';
+import type { Transaction } from '../../transactions/client/transaction.ts';
+import { TransactionRunner } from '../../transactions/client/transaction-runner.ts';
+import type { TransactionalId } from '../../transactions/client/transactional-id.ts';
+import { requireInteger, show, TidemarkError } from '../common/errors.ts';
+import { MAX_BLOCK_DEFAULT_MS } from '../common/limits.ts';
+import type { RecordInput, RecordPlace } from '../common/types.ts';
 import { nowMs } from '../platform/clock.ts';
-import type { RecordInput, RecordPlace } from '../types.ts';
 import { deletedTopic } from './common-errors.ts';
 import { BatchCall, type Resolve } from './producer-batch.ts';
 import {
@@ -16,9 +19,6 @@ import { SendBuffer } from './send-buffer.ts';
 import { encodeValue, requireSerializer, type ValueEncoder } from './serializers.ts';
 import type { Session, SessionListener } from './session.ts';
 import { TopicSender } from './topic-sender.ts';
-import type { Transaction } from './transactions/transaction.ts';
-import { TransactionRunner } from './transactions/transaction-runner.ts';
-import type { TransactionalId } from './transactions/transactional-id.ts';
 import { type WaitingSend, WaitingSends } from './waiting-sends.ts';
 
 let capturedResolve: Resolve;

@@ -1,6 +1,6 @@
-import { requireInteger, requireOptions, TidemarkError } from '../errors.ts';
-import { READ_MAX_BYTES } from '../limits.ts';
-import type { Isolation, ReadResult } from '../types.ts';
+import { requireInteger, requireOptions, TidemarkError } from '../common/errors.ts';
+import { READ_MAX_BYTES } from '../common/limits.ts';
+import type { Isolation, ReadResult } from '../common/types.ts';
 import { checkBroker, checkIsolation, checkRack, TIME_MAX_MS } from './argument-checks.ts';
 import { Reading } from './reading.ts';
 import type { Session } from './session.ts';

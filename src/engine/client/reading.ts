@@ -1,9 +1,9 @@
+import { type ErrorCode, TidemarkError } from '../common/errors.ts';
+import { REQUEST_TIMEOUT_DEFAULT_MS } from '../common/limits.ts';
+import type { Isolation, PartitionInfo, ReadResult } from '../common/types.ts';
 import { ANY_EPOCH } from '../core/replication/partition-leader.ts';
-import { type ErrorCode, TidemarkError } from '../errors.ts';
-import { REQUEST_TIMEOUT_DEFAULT_MS } from '../limits.ts';
 import { nowMs } from '../platform/clock.ts';
 import type { FetchAnswer } from '../shared/client-requests.ts';
-import type { Isolation, PartitionInfo, ReadResult } from '../types.ts';
 import { deletedTopic, lacksRight, leaderStopped, noLeader, unknownPartition } from './common-errors.ts';
 import { diskFailed } from './delivery-errors.ts';
 import type { Link } from './link.ts';

@@ -1,9 +1,9 @@
 import { isUint8Array } from 'node:util/types';
-import { didYouMean } from '../did-you-mean.ts';
-import { isPlainObject, show, TidemarkError } from '../errors.ts';
-import { MESSAGE_MAX_BYTES, PARTITIONS_A_TOPIC_MAX } from '../limits.ts';
+import { didYouMean } from '../common/did-you-mean.ts';
+import { isPlainObject, show, TidemarkError } from '../common/errors.ts';
+import { MESSAGE_MAX_BYTES, PARTITIONS_A_TOPIC_MAX } from '../common/limits.ts';
+import type { HeaderValueInput, ReadRecord, RecordInput } from '../common/types.ts';
 import { loneBatchBytes } from '../log/batch/record-batch-writer.ts';
-import type { HeaderValueInput, ReadRecord, RecordInput } from '../types.ts';
 import { requireTopicName } from './common-errors.ts';
 
 /** More than a batch header and a record's own fields take. */

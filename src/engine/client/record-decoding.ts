@@ -1,11 +1,11 @@
-import { UnreadableBatchError } from '../errors.ts';
+import { UnreadableBatchError } from '../common/errors.ts';
+import type { PartitionInfo, ReadRecord, ReadResult } from '../common/types.ts';
 import { AbortedBatches } from '../log/batch/aborted-batches.ts';
 import { decompressAny } from '../log/batch/codecs.ts';
 import { batchBytes, matchesCrc, nextOffset } from '../log/batch/record-batch.ts';
 import { CorruptBatchError, UnsupportedCompressionError } from '../log/batch/record-batch-fault.ts';
 import { DECOMPRESSED_BYTES_MAX, readRecords } from '../log/batch/record-batch-reader.ts';
 import type { FetchAnswer } from '../shared/client-requests.ts';
-import type { PartitionInfo, ReadRecord, ReadResult } from '../types.ts';
 
 /**
  * The records that a broker has sent, from `offset` on. They end before a batch that is damaged or cannot be

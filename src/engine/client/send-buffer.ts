@@ -1,4 +1,5 @@
-import type { TidemarkError } from '../errors.ts';
+import type { TransactionalId } from '../../transactions/client/transactional-id.ts';
+import type { TidemarkError } from '../common/errors.ts';
 import { BATCH_HEADER_BYTES } from '../log/batch/record-batch.ts';
 import { BatchWriter } from '../log/batch/record-batch-writer.ts';
 import { queueMicrotask, systemClock } from '../platform/clock.ts';
@@ -7,7 +8,6 @@ import type { NewProducer } from '../shared/client-messages.ts';
 import type { ProducerBatch } from './producer-batch.ts';
 import type { SendSettings } from './producer-options.ts';
 import type { Session } from './session.ts';
-import type { TransactionalId } from './transactions/transactional-id.ts';
 
 /** What the buffer needs of a partition's sender. */
 interface Sender {

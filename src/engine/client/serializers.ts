@@ -1,7 +1,7 @@
 import type { Buffer } from 'node:buffer';
 import { isMap, isSet, isUint8Array } from 'node:util/types';
-import { messageOfThrown, show, TidemarkError } from '../errors.ts';
-import type { RecordInput } from '../types.ts';
+import { messageOfThrown, show, TidemarkError } from '../common/errors.ts';
+import type { RecordInput } from '../common/types.ts';
 import { checkFields, chosenPartition } from './record-check.ts';
 
 /**

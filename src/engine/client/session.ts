@@ -1,8 +1,8 @@
-import { type Closed, closedError, TidemarkError } from '../errors.ts';
+import { type Closed, closedError, TidemarkError } from '../common/errors.ts';
+import type { Processes } from '../common/status-types.ts';
 import { nowMs } from '../platform/clock.ts';
 import { KeepAlive } from '../platform/timers.ts';
 import type { NewProducer, TopicInfo } from '../shared/client-messages.ts';
-import type { Processes } from '../status-types.ts';
 import { cutOffError, requireTopicName, unknownTopic } from './common-errors.ts';
 import type { Link, RequestLink } from './link.ts';
 import { Retries } from './retries.ts';

@@ -1,10 +1,10 @@
-import { isCompacted, type TopicConfig } from '../config.ts';
-import type { TidemarkError } from '../errors.ts';
-import { MESSAGE_MAX_BYTES } from '../limits.ts';
+import { isCompacted, type TopicConfig } from '../common/config.ts';
+import type { TidemarkError } from '../common/errors.ts';
+import { MESSAGE_MAX_BYTES } from '../common/limits.ts';
+import type { RecordInput } from '../common/types.ts';
+import { sinceEpochMs } from '../common/wall-time.ts';
 import { wallClock } from '../platform/clock.ts';
 import type { TopicInfo } from '../shared/client-messages.ts';
-import type { RecordInput } from '../types.ts';
-import { sinceEpochMs } from '../wall-time.ts';
 import { PartitionSender, type SendLimits } from './partition-sender.ts';
 import { partitionOfKey } from './partitioner.ts';
 import type { BatchCall, Resolve } from './producer-batch.ts';

@@ -1,5 +1,5 @@
-import { TidemarkError } from '../errors.ts';
-import { PRODUCER_WAITING_RECORDS_MAX } from '../limits.ts';
+import { TidemarkError } from '../common/errors.ts';
+import { PRODUCER_WAITING_RECORDS_MAX } from '../common/limits.ts';
 import { nowMs } from '../platform/clock.ts';
 import { Backlog } from './backlog.ts';
 

@@ -1,6 +1,6 @@
-// Finds the files that src/build.mjs puts into the package, and its dependencies, for code that a bundler may
+// Finds the files that src/build/build.mjs puts into the package, and its dependencies, for code that a bundler may
 // have moved elsewhere.
-import { locateKernels } from '../native-free/kernels/index.ts';
+import { locateKernels } from '../../../native-free/kernels/index.ts';
 import { TidemarkError } from './errors.ts';
 
 /**

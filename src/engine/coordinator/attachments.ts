@@ -1,5 +1,5 @@
-import { forceRing } from '../../native-free/sharedarraybuffer-utils/index.ts';
-import { TidemarkError } from '../errors.ts';
+import { forceRing } from '../../../native-free/sharedarraybuffer-utils/index.ts';
+import { TidemarkError } from '../common/errors.ts';
 import type { Arena } from '../shared/arena.ts';
 import { channelsOf, type LinkAddresses } from '../shared/client-frames.ts';
 import type { Attachment, ClientEndpoint } from '../shared/client-messages.ts';

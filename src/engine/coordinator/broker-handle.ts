@@ -1,11 +1,12 @@
-import { TidemarkError } from '../errors.ts';
+import { TidemarkError } from '../common/errors.ts';
 import {
   BROKER_EXIT_TIMEOUT_MS,
   BROKER_START_TIMEOUT_MS,
   BROKER_STOP_TIMEOUT_MS,
   BROKER_STORE_TIMEOUT_MS,
   CONTROL_TIMEOUT_MS,
-} from '../limits.ts';
+} from '../common/limits.ts';
+import type { BrokerState } from '../common/status-types.ts';
 import { remedyOf } from '../log/files/disk.ts';
 import type { Clock } from '../platform/ports.ts';
 import { timeLimit } from '../platform/timers.ts';
@@ -17,7 +18,6 @@ import type {
   ControlReply,
   ControlRequest,
 } from '../shared/control-messages.ts';
-import type { BrokerState } from '../status-types.ts';
 import type { BrokerThread } from './environment.ts';
 import { HeldMessages } from './held-messages.ts';
 

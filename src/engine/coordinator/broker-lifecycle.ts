@@ -1,6 +1,11 @@
+import { TidemarkError } from '../common/errors.ts';
+import {
+  BROKERS_A_PROCESS_MAX,
+  BROKERS_MAX,
+  REVIVE_ROOM_MIN_BYTES,
+  SHUT_DOWN_LIMIT_MS,
+} from '../common/limits.ts';
 import type { DataDirectory } from '../data-directory/data-directory.ts';
-import { TidemarkError } from '../errors.ts';
-import { BROKERS_A_PROCESS_MAX, BROKERS_MAX, REVIVE_ROOM_MIN_BYTES, SHUT_DOWN_LIMIT_MS } from '../limits.ts';
 import { mayBeRevived } from '../log/files/disk.ts';
 import { pause } from '../platform/timers.ts';
 import type { BrokerAvailability } from './broker-availability.ts';

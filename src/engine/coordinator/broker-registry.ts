@@ -1,7 +1,9 @@
-import { forceRing, ringBell, ringBytes } from '../../native-free/sharedarraybuffer-utils/index.ts';
+import { forceRing, ringBell, ringBytes } from '../../../native-free/sharedarraybuffer-utils/index.ts';
+import { TidemarkError } from '../common/errors.ts';
+import { BROKER_STOP_TIMEOUT_MS, PARTITIONS_PER_CHUNK } from '../common/limits.ts';
+import type { DiskCondition } from '../common/status-types.ts';
+import type { Durability, GroupSettings, PartitionInfo, TransactionSettings } from '../common/types.ts';
 import type { LogEnd } from '../core/metadata/reopening.ts';
-import { TidemarkError } from '../errors.ts';
-import { BROKER_STOP_TIMEOUT_MS, PARTITIONS_PER_CHUNK } from '../limits.ts';
 import type { DiskRoom } from '../platform/disk-room.ts';
 import type { Port } from '../platform/ports.ts';
 import { timeLimit } from '../platform/timers.ts';
@@ -25,8 +27,6 @@ import {
 import { METRICS_BYTES, Metrics } from '../shared/metrics.ts';
 import { type LedHwm, PARTITION_CHUNK_BYTES, PartitionTable } from '../shared/partition-table.ts';
 import { PROGRESS_BYTES } from '../shared/progress.ts';
-import type { DiskCondition } from '../status-types.ts';
-import type { Durability, GroupSettings, PartitionInfo, TransactionSettings } from '../types.ts';
 import { BrokerHandle, type HandleOwner } from './broker-handle.ts';
 import type { ClusterEnvironment } from './environment.ts';
 

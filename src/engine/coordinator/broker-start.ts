@@ -1,6 +1,6 @@
+import { isUndecided } from '../common/errors.ts';
+import { CONTROL_TIMEOUT_MS } from '../common/limits.ts';
 import type { BrokerIntroduction } from '../core/metadata/commands.ts';
-import { isUndecided } from '../errors.ts';
-import { CONTROL_TIMEOUT_MS } from '../limits.ts';
 import type { OpenedReplica, PartitionAssignment } from '../shared/control-messages.ts';
 import type { BrokerHandle } from './broker-handle.ts';
 import type { Parts } from './parts.ts';

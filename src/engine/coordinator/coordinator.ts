@@ -1,12 +1,14 @@
-import { compileKernels } from '../../native-free/kernels/index.ts';
-import type { TopicCreation } from '../cluster-config.ts';
-import { clusterConfig } from '../cluster-config.ts';
-import type { TopicConfig } from '../config.ts';
+import { compileKernels } from '../../../native-free/kernels/index.ts';
+import type { TopicCreation } from '../common/cluster-config.ts';
+import { clusterConfig } from '../common/cluster-config.ts';
+import type { TopicConfig } from '../common/config.ts';
+import { TidemarkError } from '../common/errors.ts';
+import { BROKER_SESSION_MS } from '../common/limits.ts';
+import type { QuorumStatus, RecoveryProgress, RecoveryReport } from '../common/status-types.ts';
+import type { Durability, GroupSettings, PartitionInfo, TransactionSettings } from '../common/types.ts';
 import type { BrokerIntroduction } from '../core/metadata/commands.ts';
 import { isMoving } from '../core/metadata/decide-reassignment.ts';
 import { type DataDirectory, refuseOtherBrokers } from '../data-directory/data-directory.ts';
-import { TidemarkError } from '../errors.ts';
-import { BROKER_SESSION_MS } from '../limits.ts';
 import { Background } from '../pool/background.ts';
 import type { Arena } from '../shared/arena.ts';
 import { type ClusterHandle, newClusterHandle } from '../shared/attach-channel.ts';
@@ -17,8 +19,6 @@ import type {
   MaintenanceSettings,
   OpenedReplica,
 } from '../shared/control-messages.ts';
-import type { QuorumStatus, RecoveryProgress, RecoveryReport } from '../status-types.ts';
-import type { Durability, GroupSettings, PartitionInfo, TransactionSettings } from '../types.ts';
 import { Access } from './access.ts';
 import { Attachments } from './attachments.ts';
 import { BrokerAvailability } from './broker-availability.ts';

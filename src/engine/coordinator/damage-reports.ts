@@ -1,9 +1,9 @@
 import { join } from 'node:path';
+import type { RecoveryReport } from '../common/status-types.ts';
+import type { PartitionInfo } from '../common/types.ts';
 import { partitionDirectory } from '../log/files/file-names.ts';
 import { pause } from '../platform/timers.ts';
 import type { BrokerNotice, HealedSegment } from '../shared/control-messages.ts';
-import type { RecoveryReport } from '../status-types.ts';
-import type { PartitionInfo } from '../types.ts';
 import type { Parts } from './parts.ts';
 
 type Damage = Extract<BrokerNotice, { notice: 'damaged' }>;

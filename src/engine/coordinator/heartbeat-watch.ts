@@ -1,5 +1,5 @@
+import { HEARTBEAT_EVERY_MS } from '../common/limits.ts';
 import { FailureDetector } from '../core/metadata/failure-detector.ts';
-import { HEARTBEAT_EVERY_MS } from '../limits.ts';
 import type { Clock } from '../platform/ports.ts';
 import { Alarm } from '../platform/timers.ts';
 import type { BrokerHandle } from './broker-handle.ts';

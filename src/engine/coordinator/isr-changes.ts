@@ -1,6 +1,6 @@
+import { TidemarkError } from '../common/errors.ts';
 import type { AlterIsr } from '../core/metadata/commands.ts';
 import type { MetadataPartition } from '../core/metadata/image.ts';
-import { TidemarkError } from '../errors.ts';
 import { pause } from '../platform/timers.ts';
 import type { BrokerHandle } from './broker-handle.ts';
 import type { PartitionChanges } from './partition-changes.ts';

@@ -1,10 +1,10 @@
+import { isUndecided, TidemarkError } from '../common/errors.ts';
+import type { PartitionInfo } from '../common/types.ts';
 import type { AnswerTo, Command } from '../core/metadata/commands.ts';
 import type { MetadataImage } from '../core/metadata/image.ts';
 import type { MetadataRecord } from '../core/metadata/records.ts';
-import { isUndecided, TidemarkError } from '../errors.ts';
 import { pause, timeLimit } from '../platform/timers.ts';
 import type { OpenedReplica } from '../shared/control-messages.ts';
-import type { PartitionInfo } from '../types.ts';
 import type { BrokerHandle } from './broker-handle.ts';
 import type { Parts } from './parts.ts';
 

@@ -1,8 +1,8 @@
 import { readFileSync } from 'node:fs';
 import { SourceMap } from 'node:module';
 import { isMainThread, MessageChannel, type MessagePort, Worker } from 'node:worker_threads';
-import { REQUEST_CHANNEL_BYTES, RESPONSE_CHANNEL_BYTES, TAIL_RING_BYTES } from '../limits.ts';
-import { packageFile } from '../package-files.ts';
+import { REQUEST_CHANNEL_BYTES, RESPONSE_CHANNEL_BYTES, TAIL_RING_BYTES } from '../common/limits.ts';
+import { packageFile } from '../common/package-files.ts';
 import { systemClock } from '../platform/clock.ts';
 import { openFilesPerBroker } from '../platform/descriptors.ts';
 import { diskRoomOf } from '../platform/disk-room.ts';

@@ -1,4 +1,4 @@
-import { TidemarkError } from '../errors.ts';
+import { TidemarkError } from '../common/errors.ts';
 import type { NewProducer } from '../shared/client-messages.ts';
 
 interface IdBlock {

@@ -1,12 +1,12 @@
+import { type ErrorCode, TidemarkError } from '../common/errors.ts';
+import { CONTROL_TIMEOUT_MS } from '../common/limits.ts';
+import type { ElectionResult, Reassignment, ReplicaProgress } from '../common/status-types.ts';
 import type { ReassignTarget } from '../core/metadata/commands.ts';
 import { unavailable } from '../core/metadata/decide-partitions.ts';
 import { isMoving } from '../core/metadata/decide-reassignment.ts';
 import type { MetadataImage, MetadataPartition } from '../core/metadata/image.ts';
 import { Replacement } from '../core/metadata/replacement.ts';
-import { type ErrorCode, TidemarkError } from '../errors.ts';
-import { CONTROL_TIMEOUT_MS } from '../limits.ts';
 import type { ElectionRequest } from '../shared/admin-requests.ts';
-import type { ElectionResult, Reassignment, ReplicaProgress } from '../status-types.ts';
 import type { Parts } from './parts.ts';
 
 /** The controller refuses a command with these codes if its move has ended or its topic is deleted. */

@@ -1,10 +1,10 @@
+import { TidemarkError } from '../common/errors.ts';
+import type { Rebalance } from '../common/status-types.ts';
 import type { BalancedBroker } from '../core/balance/broker-loads.ts';
 import { describeRebalance, rebalanceUnderWay } from '../core/balance/plan.ts';
 import { isMoving } from '../core/metadata/decide-reassignment.ts';
-import { TidemarkError } from '../errors.ts';
 import type { RebalanceRequest } from '../shared/admin-requests.ts';
 import { type BrokerMeasurements, unpackReplicas } from '../shared/measurements.ts';
-import type { Rebalance } from '../status-types.ts';
 import type { HostedBroker } from './broker-registry.ts';
 import type { Parts } from './parts.ts';
 

@@ -1,12 +1,12 @@
 // The start of a cluster with its data: brokers open their logs, and leaders are elected from what they
 // found.
 import { join } from 'node:path';
+import type { RecoveryReport } from '../common/status-types.ts';
+import type { PartitionInfo } from '../common/types.ts';
 import type { BrokerIntroduction } from '../core/metadata/commands.ts';
 import type { FoundReplica, LogEnd } from '../core/metadata/reopening.ts';
 import { partitionDirectory } from '../log/files/file-names.ts';
 import type { LeaderAssignment, OpenedReplica, PartitionAssignment } from '../shared/control-messages.ts';
-import type { RecoveryReport } from '../status-types.ts';
-import type { PartitionInfo } from '../types.ts';
 import type { Parts } from './parts.ts';
 
 /** How long it may take to commit the start of many thousands of partitions. */

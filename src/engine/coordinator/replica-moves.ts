@@ -1,7 +1,7 @@
+import type { PartitionInfo } from '../common/types.ts';
 import type { MetadataPartition } from '../core/metadata/image.ts';
 import type { PartitionChangeRecord } from '../core/metadata/records.ts';
 import type { OpenedReplica, PartitionAssignment } from '../shared/control-messages.ts';
-import type { PartitionInfo } from '../types.ts';
 import type { BrokerHandle } from './broker-handle.ts';
 import type { Parts } from './parts.ts';
 

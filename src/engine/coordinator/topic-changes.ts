@@ -1,14 +1,14 @@
-import { isCompacted, type PropertyName, type TopicConfigInput, topicConfig } from '../config.ts';
+import { isCompacted, type PropertyName, type TopicConfigInput, topicConfig } from '../common/config.ts';
+import { isUndecided, TidemarkError } from '../common/errors.ts';
+import { ADMIN_TIMEOUT_DEFAULT_MS, CONTROL_TIMEOUT_MS } from '../common/limits.ts';
+import type { BrokerState } from '../common/status-types.ts';
+import type { PartitionInfo } from '../common/types.ts';
 import type { Command, CreatedTopic, CreateTopic } from '../core/metadata/commands.ts';
 import { nameTaken } from '../core/metadata/decide-topics.ts';
 import { requireBrokers } from '../core/metadata/placement.ts';
 import type { ConfigValues } from '../core/metadata/records.ts';
-import { isUndecided, TidemarkError } from '../errors.ts';
-import { ADMIN_TIMEOUT_DEFAULT_MS, CONTROL_TIMEOUT_MS } from '../limits.ts';
 import { pause, timeLimit } from '../platform/timers.ts';
 import type { ControlRequest } from '../shared/control-messages.ts';
-import type { BrokerState } from '../status-types.ts';
-import type { PartitionInfo } from '../types.ts';
 import type { Parts } from './parts.ts';
 import type { KnownTopic } from './topic-registry.ts';
 

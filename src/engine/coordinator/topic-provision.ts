@@ -1,7 +1,7 @@
-import type { TopicCreation } from '../cluster-config.ts';
-import type { TopicConfigInput } from '../config.ts';
-import { isInternalTopic, OFFSETS_TOPIC } from '../core/groups/coordinator-partition.ts';
-import { TidemarkError } from '../errors.ts';
+import type { TopicCreation } from '../common/cluster-config.ts';
+import type { TopicConfigInput } from '../common/config.ts';
+import { TidemarkError } from '../common/errors.ts';
+import { isInternalTopic, OFFSETS_TOPIC } from '../core/coordinator-partition.ts';
 import type { TopicInfo } from '../shared/client-messages.ts';
 import type { BrokerRegistry } from './broker-registry.ts';
 import type { NewTopic, TopicChanges } from './topic-changes.ts';

@@ -1,11 +1,11 @@
-import type { TopicConfig, TopicConfigInput } from '../config.ts';
+import type { TopicConfig, TopicConfigInput } from '../common/config.ts';
+import { TidemarkError } from '../common/errors.ts';
+import type { PartitionInfo } from '../common/types.ts';
 import type { MetadataImage, MetadataPartition, MetadataTopic } from '../core/metadata/image.ts';
 import { configOfTopic } from '../core/metadata/topic-config.ts';
-import { TidemarkError } from '../errors.ts';
 import { partitionDirectory } from '../log/files/file-names.ts';
 import type { TopicInfo } from '../shared/client-messages.ts';
 import type { PartitionAssignment } from '../shared/control-messages.ts';
-import type { PartitionInfo } from '../types.ts';
 
 /** A topic as committed, visible or not. */
 export interface KnownTopic extends Omit<TopicInfo, 'version'> {

@@ -1,5 +1,5 @@
-import { TidemarkError } from '../errors.ts';
-import { ADMIN_TIMEOUT_DEFAULT_MS } from '../limits.ts';
+import { TidemarkError } from '../common/errors.ts';
+import { ADMIN_TIMEOUT_DEFAULT_MS } from '../common/limits.ts';
 import type { Clock } from '../platform/ports.ts';
 
 /** Runs changes of topics one after the other. Each one is decided on the result of the one before. */

@@ -1,7 +1,7 @@
 import { open, rename } from 'node:fs/promises';
 import { dirname } from 'node:path';
+import { show, TidemarkError } from '../common/errors.ts';
 import type { Member } from '../core/raft/index.ts';
-import { show, TidemarkError } from '../errors.ts';
 import { FileDisk, PRIVATE_FILE } from '../platform/file-disk.ts';
 
 export const CLUSTER_FILE = 'cluster.json';

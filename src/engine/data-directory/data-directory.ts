@@ -1,17 +1,17 @@
 import { accessSync, constants, readdirSync, readFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
+import { show } from '../common/errors.ts';
+import { LOCK_TRUST_MS } from '../common/limits.ts';
+import type { Durability } from '../common/types.ts';
 import { votersFor } from '../core/metadata/quorum-shape.ts';
 import type { Member } from '../core/raft/index.ts';
-import { show } from '../errors.ts';
-import { LOCK_TRUST_MS } from '../limits.ts';
 import type { Disk } from '../log/files/disk.ts';
 import { MemoryDisk } from '../log/files/memory-disk.ts';
 import { systemClock } from '../platform/clock.ts';
 import { leadsTo } from '../platform/open-directory.ts';
 import { newUuid } from '../platform/random.ts';
 import type { BrokerHome } from '../shared/control-messages.ts';
-import type { Durability } from '../types.ts';
 import { CLUSTER_FILE, type ClusterOrigin, decodeClusterOrigin, writeClusterFile } from './cluster-file.ts';
 import { DirectoryLock, type HostDoor, isLockFile } from './directory-lock.ts';
 import {

@@ -4,14 +4,14 @@ import { link, open, readdir, rename, rm } from 'node:fs/promises';
 import type { Socket } from 'node:net';
 import { hostname } from 'node:os';
 import { basename, dirname, join, resolve } from 'node:path';
-import { TidemarkError } from '../errors.ts';
-import { LOCK_SILENCE_MS } from '../limits.ts';
+import { TidemarkError } from '../common/errors.ts';
+import { LOCK_SILENCE_MS } from '../common/limits.ts';
+import { sinceEpochMs } from '../common/wall-time.ts';
 import { wallClock } from '../platform/clock.ts';
 import { PRIVATE_FILE } from '../platform/file-disk.ts';
 import { HeldLock, type LockFile } from '../platform/held-lock.ts';
 import { OpenDirectory } from '../platform/open-directory.ts';
 import { thisProcess } from '../platform/process-identity.ts';
-import { sinceEpochMs } from '../wall-time.ts';
 import {
   brokerSocket,
   call,

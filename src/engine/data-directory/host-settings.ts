@@ -1,7 +1,7 @@
 // settings.json: the options with which the directory was last hosted. A process that hosts without options of
 // its own uses them. With the defaults instead, a command could delete records that the application retains.
 import { join } from 'node:path';
-import { isPlainObject } from '../errors.ts';
+import { isPlainObject } from '../common/errors.ts';
 import { writeWhole } from './cluster-file.ts';
 import { readIfThere } from './data-directory.ts';
 import { guarded, invalid } from './place.ts';

@@ -17,7 +17,7 @@ import {
 import type { Socket } from 'node:net';
 import { hostname, tmpdir } from 'node:os';
 import { basename, dirname, isAbsolute, join, resolve } from 'node:path';
-import { TidemarkError } from '../errors.ts';
+import { TidemarkError } from '../common/errors.ts';
 import { nowMs, systemClock } from '../platform/clock.ts';
 import { PRIVATE_FILE } from '../platform/file-disk.ts';
 import { connectTo, listenAt, SOCKET_PATH_MAX_BYTES } from '../platform/local-socket.ts';

@@ -1,11 +1,11 @@
 import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
+import { TidemarkError } from '../common/errors.ts';
 import { apply } from '../core/metadata/apply.ts';
 import { decodeRecords } from '../core/metadata/decode-records.ts';
 import { emptyImage, type MetadataImage } from '../core/metadata/image.ts';
 import type { MetadataRecord } from '../core/metadata/records.ts';
 import { type Entry, isProposal } from '../core/raft/index.ts';
-import { TidemarkError } from '../errors.ts';
 import { MemoryDisk } from '../log/files/memory-disk.ts';
 import { QUORUM_DIRECTORY, type QuorumState, QuorumStoreError } from '../log/quorum-store.ts';
 import { CLUSTER_FILE, decodeClusterOrigin } from './cluster-file.ts';

@@ -2,7 +2,7 @@
 import { existsSync, lstatSync, mkdirSync, readdirSync, statSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
-import { TidemarkError } from '../errors.ts';
+import { TidemarkError } from '../common/errors.ts';
 import {
   CheckpointError,
   CLEAN_SHUTDOWN_FILE,

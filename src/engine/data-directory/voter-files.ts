@@ -1,4 +1,5 @@
 import { randomBytes } from 'node:crypto';
+import { sinceEpochMs } from '../common/wall-time.ts';
 import type { Member } from '../core/raft/index.ts';
 import { readWhole, replaceFile, replaceFileNow } from '../log/files/checkpoint-files.ts';
 import type { Disk } from '../log/files/disk.ts';
@@ -11,7 +12,6 @@ import {
 } from '../log/quorum-store.ts';
 import { wallClock } from '../platform/clock.ts';
 import { newUuid } from '../platform/random.ts';
-import { sinceEpochMs } from '../wall-time.ts';
 
 /**
  * The id of the voter whose files are next to it, with a checksum. Without it, the voter's votes and log do

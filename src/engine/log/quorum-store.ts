@@ -7,8 +7,8 @@
 //
 // The log has the format of a partition's log. No checksum covers the offset and leader epoch of a batch, so
 // the term is in the key too, and a snapshot's index and term are in its file's name.
-import { crc32c } from '../../native-free/crc32c/index.ts';
-import { topicConfig, topicDefaults } from '../config.ts';
+import { crc32c } from '../../../native-free/crc32c/index.ts';
+import { topicConfig, topicDefaults } from '../common/config.ts';
 import { METADATA_TOPIC } from '../core/metadata/topic-name.ts';
 import {
   type Configuration,

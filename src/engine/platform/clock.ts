@@ -1,4 +1,4 @@
-import { type WallTime, wallTime } from '../wall-time.ts';
+import { type WallTime, wallTime } from '../common/wall-time.ts';
 import type { Clock } from './ports.ts';
 
 /**

@@ -1,5 +1,5 @@
 import { readFileSync } from 'node:fs';
-import { CONNECTIONS_MAX, OPEN_FILES_MAX } from '../limits.ts';
+import { CONNECTIONS_MAX, OPEN_FILES_MAX } from '../common/limits.ts';
 
 /**
  * Assumed if the system does not say how many descriptors it allows. Windows allows this many, and most other

@@ -20,7 +20,7 @@ import {
   writevSync,
 } from 'node:fs';
 import { dirname, isAbsolute, join } from 'node:path';
-import { SETTLE_NAMES_MS } from '../limits.ts';
+import { SETTLE_NAMES_MS } from '../common/limits.ts';
 import { type Disk, DiskError, type DiskFile, isShortage, requireInside } from '../log/files/disk.ts';
 import { systemClock } from './clock.ts';
 

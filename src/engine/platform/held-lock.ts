@@ -1,7 +1,7 @@
 import { promises, readFileSync } from 'node:fs';
-import { LOCK_TOUCH_MS, LOCK_TRUST_MS } from '../limits.ts';
+import { LOCK_TOUCH_MS, LOCK_TRUST_MS } from '../common/limits.ts';
+import { sinceEpochMs } from '../common/wall-time.ts';
 import { DiskError } from '../log/files/disk.ts';
-import { sinceEpochMs } from '../wall-time.ts';
 import { systemClock } from './clock.ts';
 import type { Clock } from './ports.ts';
 

@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
-import { TidemarkError } from '../errors.ts';
+import { TidemarkError } from '../common/errors.ts';
 
 /**
  * Recognizes the text of a PEM file. Some tools write other lines before it. If such a text were taken for a

@@ -1,7 +1,7 @@
 // The interfaces that the simulator replaces. The other files of this folder wrap what Node and the operating
 // system provide: time, randomness, files, threads and processes.
 
-import type { WallTime } from '../wall-time.ts';
+import type { WallTime } from '../common/wall-time.ts';
 
 /** Time for brokers and the coordinator: the time of the process, or a simulated one. */
 export interface Clock {

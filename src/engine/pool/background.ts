@@ -1,8 +1,8 @@
 import { availableParallelism } from 'node:os';
 import { MessageChannel } from 'node:worker_threads';
 import type { Piscina } from 'piscina';
-import { TidemarkError } from '../errors.ts';
-import { packageFile, packageModule } from '../package-files.ts';
+import { TidemarkError } from '../common/errors.ts';
+import { packageFile, packageModule } from '../common/package-files.ts';
 import { systemClock } from '../platform/clock.ts';
 import { profileFlags } from '../platform/profile-flags.ts';
 import { endingThreads } from '../platform/thread-end.ts';

@@ -1,8 +1,8 @@
 // Requests to the cluster's administration, from callers on any thread.
-import type { PropertyName, TopicConfig, TopicConfigInput } from '../config.ts';
+import type { PropertyName, TopicConfig, TopicConfigInput } from '../common/config.ts';
+import type { QuorumStatus } from '../common/status-types.ts';
+import type { ScramCredential, ScramMechanism } from '../common/types.ts';
 import type { Acl, AclFilter } from '../core/access/acl.ts';
-import type { QuorumStatus } from '../status-types.ts';
-import type { ScramCredential, ScramMechanism } from '../types.ts';
 
 export interface PartitionName {
   readonly topic: string;

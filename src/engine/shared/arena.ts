@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer';
-import { Kernels, WORKSPACE_BYTES } from '../../native-free/kernels/index.ts';
-import { TidemarkError } from '../errors.ts';
+import { Kernels, WORKSPACE_BYTES } from '../../../native-free/kernels/index.ts';
+import { TidemarkError } from '../common/errors.ts';
 
 /** Two cache lines, because processors prefetch lines in pairs. */
 const ALIGN_BYTES = 128;

@@ -1,6 +1,6 @@
 import { BroadcastChannel, threadId } from 'node:worker_threads';
-import { closedError, TidemarkError } from '../errors.ts';
-import { CONTROL_TIMEOUT_MS } from '../limits.ts';
+import { closedError, TidemarkError } from '../common/errors.ts';
+import { CONTROL_TIMEOUT_MS } from '../common/limits.ts';
 import { systemClock } from '../platform/clock.ts';
 import { randomFraction } from '../platform/random.ts';
 import { timeLimit } from '../platform/timers.ts';

@@ -1,5 +1,5 @@
-import { channelBytes } from '../../native-free/sharedarraybuffer-utils/index.ts';
-import { errorCode, errorNumber } from '../errors.ts';
+import { channelBytes } from '../../../native-free/sharedarraybuffer-utils/index.ts';
+import { errorCode, errorNumber } from '../common/errors.ts';
 import { copyBytes } from '../log/batch/copy.ts';
 import type {
   FetchAnswer,

@@ -1,5 +1,5 @@
-import type { TopicConfig } from '../config.ts';
-import type { PartitionInfo } from '../types.ts';
+import type { TopicConfig } from '../common/config.ts';
+import type { PartitionInfo } from '../common/types.ts';
 import type { LinkAddresses } from './client-frames.ts';
 
 // Messages about the cluster between the main thread and the threads of clients.

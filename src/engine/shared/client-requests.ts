@@ -1,7 +1,7 @@
 // Requests of clients about a broker's partitions, and the answers. They are the same for every kind of
 // connection.
-import type { ErrorCode } from '../errors.ts';
-import type { AbortedRecords, Isolation } from '../types.ts';
+import type { ErrorCode } from '../common/errors.ts';
+import type { AbortedRecords, Isolation } from '../common/types.ts';
 
 export interface ProduceRequest {
   partitionId: number;

@@ -1,8 +1,8 @@
 // Descriptions of the whole cluster, which the main thread sends to brokers that serve other processes.
-import type { ClusterConfigDescription } from '../cluster-config.ts';
+import type { ClusterConfigDescription } from '../common/cluster-config.ts';
+import type { BrokerEndpoint, ScramMechanism } from '../common/types.ts';
 import type { Acl } from '../core/access/acl.ts';
 import type { TlsKeys } from '../platform/tcp-server.ts';
-import type { BrokerEndpoint, ScramMechanism } from '../types.ts';
 import type { TopicInfo } from './client-messages.ts';
 
 /** What each user may do. */

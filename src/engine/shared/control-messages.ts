@@ -1,18 +1,18 @@
-import type { TopicConfig } from '../config.ts';
-import type { LogEnd } from '../core/metadata/reopening.ts';
-import type { ErrorCode } from '../errors.ts';
-import type { RecoveryCut } from '../log/recovery/open-log.ts';
-import type { LockFile } from '../platform/held-lock.ts';
-import type { Port } from '../platform/ports.ts';
-import type { TlsKeys } from '../platform/tcp-server.ts';
-import type { DiskCondition } from '../status-types.ts';
+import type { TopicConfig } from '../common/config.ts';
+import type { ErrorCode } from '../common/errors.ts';
+import type { DiskCondition } from '../common/status-types.ts';
 import type {
   BrokerEndpoint,
   Durability,
   GroupSettings,
   PartitionInfo,
   TransactionSettings,
-} from '../types.ts';
+} from '../common/types.ts';
+import type { LogEnd } from '../core/metadata/reopening.ts';
+import type { RecoveryCut } from '../log/recovery/open-log.ts';
+import type { LockFile } from '../platform/held-lock.ts';
+import type { Port } from '../platform/ports.ts';
+import type { TlsKeys } from '../platform/tcp-server.ts';
 import type { ClusterHandle } from './attach-channel.ts';
 import type { LinkAddresses } from './client-frames.ts';
 import type { ListenAddress } from './cluster-view.ts';

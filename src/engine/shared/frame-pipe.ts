@@ -1,6 +1,10 @@
 // Carries the frames of client-frames.ts between a client and a broker. Threads of the cluster's process use
 // shared memory, which is here. Other processes use a socket: see socket-pipe.ts.
-import { ChannelReader, ChannelWriter, ringBell } from '../../native-free/sharedarraybuffer-utils/index.ts';
+import {
+  ChannelReader,
+  ChannelWriter,
+  ringBell,
+} from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import type { ArenaView } from './arena.ts';
 import {
   channelsOf,

@@ -1,5 +1,5 @@
-import { defineLayout, ringBell, Sleeper } from '../../native-free/sharedarraybuffer-utils/index.ts';
-import { BROKERS_MAX } from '../limits.ts';
+import { defineLayout, ringBell, Sleeper } from '../../../native-free/sharedarraybuffer-utils/index.ts';
+import { BROKERS_MAX } from '../common/limits.ts';
 import type { ArenaView } from './arena.ts';
 
 /**

@@ -1,5 +1,5 @@
-import { BROKERS_MAX } from '../limits.ts';
-import type { BrokerMetrics, CounterName, FollowerLag, LagPercentiles } from '../status-types.ts';
+import { BROKERS_MAX } from '../common/limits.ts';
+import type { BrokerMetrics, CounterName, FollowerLag, LagPercentiles } from '../common/status-types.ts';
 import type { ArenaView } from './arena.ts';
 import { HISTOGRAM_BYTES, Histogram, percentiles } from './histogram.ts';
 

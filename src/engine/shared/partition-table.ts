@@ -2,9 +2,9 @@ import {
   defineLayout,
   loadPosition,
   storePosition,
-} from '../../native-free/sharedarraybuffer-utils/index.ts';
+} from '../../../native-free/sharedarraybuffer-utils/index.ts';
+import { PARTITIONS_PER_CHUNK } from '../common/limits.ts';
 import type { LogEnd } from '../core/metadata/reopening.ts';
-import { PARTITIONS_PER_CHUNK } from '../limits.ts';
 import type { ArenaView } from './arena.ts';
 
 /**

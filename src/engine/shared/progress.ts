@@ -2,8 +2,8 @@ import {
   defineLayout,
   loadPosition,
   storePosition,
-} from '../../native-free/sharedarraybuffer-utils/index.ts';
-import { BROKERS_MAX } from '../limits.ts';
+} from '../../../native-free/sharedarraybuffer-utils/index.ts';
+import { BROKERS_MAX } from '../common/limits.ts';
 import type { ArenaView } from './arena.ts';
 
 /** A broker's progress as a follower of one leader. Only the follower writes it. */

@@ -2,8 +2,8 @@
 //
 //   | length | kind | unused (2) | payload, filled up to a multiple of 16 bytes |
 import type { Socket } from 'node:net';
-import { CorruptFrameError } from '../../native-free/sharedarraybuffer-utils/index.ts';
-import { REQUEST_CHANNEL_BYTES } from '../limits.ts';
+import { CorruptFrameError } from '../../../native-free/sharedarraybuffer-utils/index.ts';
+import { REQUEST_CHANNEL_BYTES } from '../common/limits.ts';
 import { READ_BYTES } from '../platform/tcp-server.ts';
 import type { FrameMemory } from './client-frames.ts';
 import type { FramePipe, FrameReader, FrameWriter } from './frame-pipe.ts';

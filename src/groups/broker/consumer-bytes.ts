@@ -1,7 +1,7 @@
-import type { TopicPartitions } from '../../core/groups/assignors/assignor.ts';
-import type { ConsumerBytes } from '../../core/groups/consumer/classic-members.ts';
-import { consumerAssignment, decodeAssignment, decodeSubscription } from '../../wire/consumer-protocol.ts';
-import { MalformedMessageError } from '../../wire/schema/reader.ts';
+import { MalformedMessageError } from '../../rpc/protocol/schema/reader.ts';
+import type { TopicPartitions } from '../core/assignors/assignor.ts';
+import type { ConsumerBytes } from '../core/consumer/classic-members.ts';
+import { consumerAssignment, decodeAssignment, decodeSubscription } from '../protocol/consumer-protocol.ts';
 
 /**
  * Reads and writes what consumers in the classic protocol send each other. A group needs this while it moves

@@ -1,3 +1,6 @@
+import type { SteadyClock } from '../../engine/common/wall-time.ts';
+import type { Decoded, VersionedSchema } from '../../rpc/protocol/schema/message.ts';
+import { Reader } from '../../rpc/protocol/schema/reader.ts';
 import type {
   ConsumerRecord,
   HeldPartitions,
@@ -6,8 +9,7 @@ import type {
   MemberProgress,
   PartName,
   PartValue,
-} from '../../core/groups/consumer/records.ts';
-import type { SteadyClock } from '../../wall-time.ts';
+} from '../core/consumer/records.ts';
 import {
   consumerGroupKey,
   consumerGroupValue,
@@ -19,9 +21,7 @@ import {
   targetEpochValue,
   targetKey,
   targetValue,
-} from '../../wire/group-records.ts';
-import type { Decoded, VersionedSchema } from '../../wire/schema/message.ts';
-import { Reader } from '../../wire/schema/reader.ts';
+} from '../protocol/group-records.ts';
 
 /** How one part of a group is stored. */
 interface PartCodec<Value> {

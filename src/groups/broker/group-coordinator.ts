@@ -1,10 +1,10 @@
-import type { GroupHost } from '../../api/handler-host.ts';
-import { OFFSETS_TOPIC } from '../../core/groups/coordinator-partition.ts';
-import { GroupShard, type ShardHost } from '../../core/groups/group-shard.ts';
-import type { GroupError } from '../../core/groups/membership.ts';
-import { GROUPS_A_HOST_MAX_BYTES, NEW_OFFSETS_BYTES_PER_SECOND } from '../../limits.ts';
-import type { BrokerHost, MessageSettings } from '../broker-host.ts';
-import { LedShards } from '../led-shards.ts';
+import type { GroupHost } from '../../engine/broker/api/handler-host.ts';
+import type { BrokerHost, MessageSettings } from '../../engine/broker/broker-host.ts';
+import { GROUPS_A_HOST_MAX_BYTES, NEW_OFFSETS_BYTES_PER_SECOND } from '../../engine/common/limits.ts';
+import { OFFSETS_TOPIC } from '../../engine/core/coordinator-partition.ts';
+import { LedShards } from '../../rpc/broker/led-shards.ts';
+import { GroupShard, type ShardHost } from '../core/group-shard.ts';
+import type { GroupError } from '../core/membership.ts';
 import { consumerBytes } from './consumer-bytes.ts';
 import { decodeShardRecord, encodeShardRecord } from './shard-records.ts';
 import { matchTopics } from './topic-pattern.ts';

@@ -1,16 +1,25 @@
-import type {
-  ConsumerGroup,
-  ConsumerGroupState,
-  HeartbeatRequest,
-} from '../core/groups/consumer/consumer-group.ts';
-import type { Group, GroupState } from '../core/groups/group.ts';
-import type { GroupShard, OffsetCommit } from '../core/groups/group-shard.ts';
-import { type JoinAnswer, lengthOf, metadataOf } from '../core/groups/membership.ts';
-import { topicIdIn, withoutAddedId, withTopicId } from '../core/groups/offset-metadata.ts';
-import type { CommittedOffset, OffsetRecord } from '../core/groups/offsets.ts';
-import { type ErrorCode, errorNumber } from '../errors.ts';
-import { newUuid } from '../platform/random.ts';
-import { CONSUMER_PROTOCOL, decodeSubscription } from '../wire/consumer-protocol.ts';
+import type { GroupHost } from '../../engine/broker/api/handler-host.ts';
+import { type ErrorCode, errorNumber } from '../../engine/common/errors.ts';
+import { newUuid } from '../../engine/platform/random.ts';
+import type { RemoteClient, RemoteContext, RequestClient } from '../../rpc/broker/context.ts';
+import {
+  asyncHandler,
+  clusterOf,
+  handler,
+  type RequestContext,
+  shardOfMembers,
+} from '../../rpc/broker/context.ts';
+import { operationsOn } from '../../rpc/broker/rights.ts';
+import { ZERO_UUID } from '../../rpc/protocol/schema/fields.ts';
+import type { Decoded } from '../../rpc/protocol/schema/message.ts';
+import { MalformedMessageError } from '../../rpc/protocol/schema/reader.ts';
+import type { ConsumerGroup, ConsumerGroupState, HeartbeatRequest } from '../core/consumer/consumer-group.ts';
+import type { Group, GroupState } from '../core/group.ts';
+import type { GroupShard, OffsetCommit } from '../core/group-shard.ts';
+import { type JoinAnswer, lengthOf, metadataOf } from '../core/membership.ts';
+import { topicIdIn, withoutAddedId, withTopicId } from '../core/offset-metadata.ts';
+import type { CommittedOffset, OffsetRecord } from '../core/offsets.ts';
+import { CONSUMER_PROTOCOL, decodeSubscription } from '../protocol/consumer-protocol.ts';
 import {
   consumerGroupDescribe,
   consumerGroupHeartbeat,
@@ -24,14 +33,7 @@ import {
   offsetDelete,
   offsetFetch,
   syncGroup,
-} from '../wire/groups.ts';
-import { ZERO_UUID } from '../wire/schema/fields.ts';
-import type { Decoded } from '../wire/schema/message.ts';
-import { MalformedMessageError } from '../wire/schema/reader.ts';
-import type { RemoteClient, RemoteContext, RequestClient } from './context.ts';
-import { asyncHandler, clusterOf, handler, type RequestContext, shardOfMembers } from './context.ts';
-import type { GroupHost } from './handler-host.ts';
-import { operationsOn } from './rights.ts';
+} from '../protocol/groups.ts';
 
 /** Since this version, requests about offsets name topics by their ids. */
 const IDS_FROM = 10;

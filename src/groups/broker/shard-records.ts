@@ -1,14 +1,14 @@
-import type { ShardRecord } from '../../core/groups/group-shard.ts';
-import { metadataOf } from '../../core/groups/membership.ts';
-import type { SteadyClock } from '../../wall-time.ts';
+import type { SteadyClock } from '../../engine/common/wall-time.ts';
+import { MalformedMessageError } from '../../rpc/protocol/schema/reader.ts';
+import type { ShardRecord } from '../core/group-shard.ts';
+import { metadataOf } from '../core/membership.ts';
 import {
   decodeGroupRecordKey,
   groupKey,
   groupValue,
   offsetKey,
   offsetValue,
-} from '../../wire/group-records.ts';
-import { MalformedMessageError } from '../../wire/schema/reader.ts';
+} from '../protocol/group-records.ts';
 import { decodeConsumerRecord, encodeConsumerRecord } from './consumer-records.ts';
 
 /** Encodes a record of a group as Kafka stores it in __consumer_offsets. */

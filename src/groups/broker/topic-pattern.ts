@@ -1,7 +1,7 @@
 // Subscription patterns have RE2's syntax, as in Kafka. RE2 matches in linear time, whereas JavaScript's
 // regular expressions can backtrack for ever on a short name.
 import type { RE2JS } from 're2js';
-import { packageModule } from '../../package-files.ts';
+import { packageModule } from '../../engine/common/package-files.ts';
 
 /** Bounds the time to compile a pattern. */
 const MAX_PATTERN_LENGTH = 1_000;

@@ -1,4 +1,4 @@
-import type { TopicPartitions } from '../../core/groups/assignors/assignor.ts';
+import type { TopicPartitions } from '../core/assignors/assignor.ts';
 import { type FeedHost, type FetchedBatch, offsetOf, PartitionFeed } from './partition-feed.ts';
 import type { StartPosition } from './types.ts';
 

@@ -1,11 +1,17 @@
 import { isDate, isRegExp } from 'node:util/types';
-import { assignorsByName } from '../../core/groups/assignors/by-name.ts';
-import { checkTopicName } from '../../core/metadata/topic-name.ts';
-import { requireInteger, requireOneOf, requireOptions, show, TidemarkError } from '../../errors.ts';
-import { READ_MAX_BYTES } from '../../limits.ts';
-import type { Isolation } from '../../types.ts';
-import { checkIsolation, TIME_MAX_MS } from '../argument-checks.ts';
-import { requireSerializer, type ValueDecoder } from '../serializers.ts';
+import { checkIsolation, TIME_MAX_MS } from '../../engine/client/argument-checks.ts';
+import { requireSerializer, type ValueDecoder } from '../../engine/client/serializers.ts';
+import {
+  requireInteger,
+  requireOneOf,
+  requireOptions,
+  show,
+  TidemarkError,
+} from '../../engine/common/errors.ts';
+import { READ_MAX_BYTES } from '../../engine/common/limits.ts';
+import type { Isolation } from '../../engine/common/types.ts';
+import { checkTopicName } from '../../engine/core/metadata/topic-name.ts';
+import { assignorsByName } from '../core/assignors/by-name.ts';
 import type { StartPosition } from './types.ts';
 
 export interface ConsumerOptions<V = Buffer | null> {

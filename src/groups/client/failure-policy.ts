@@ -1,4 +1,3 @@
-import { checkTopicName } from '../../core/metadata/topic-name.ts';
 import {
   requireInteger,
   requireOneOf,
@@ -6,11 +5,12 @@ import {
   show,
   TidemarkError,
   textOfThrown,
-} from '../../errors.ts';
-import { systemClock } from '../../platform/clock.ts';
-import { randomFraction } from '../../platform/random.ts';
-import { pause } from '../../platform/timers.ts';
-import type { ReadRecord, RecordInput } from '../../types.ts';
+} from '../../engine/common/errors.ts';
+import type { ReadRecord, RecordInput } from '../../engine/common/types.ts';
+import { checkTopicName } from '../../engine/core/metadata/topic-name.ts';
+import { systemClock } from '../../engine/platform/clock.ts';
+import { randomFraction } from '../../engine/platform/random.ts';
+import { pause } from '../../engine/platform/timers.ts';
 import type { CheckedOptions } from './consumer-options.ts';
 import { matches } from './topic-watch.ts';
 import type { FailedAttempt, OrderBy } from './types.ts';

@@ -1,9 +1,9 @@
-import { TidemarkError } from '../errors.ts';
-import { ADMIN_TIMEOUT_DEFAULT_MS as timeoutMs } from '../limits.ts';
-import { CONSUMER_PROTOCOL, decodeAssignment } from '../wire/consumer-protocol.ts';
-import { consumerGroupDescribe, describeGroups } from '../wire/groups.ts';
-import type { GroupDescription, GroupState } from './consumer/types.ts';
-import type { CoordinatorClient } from './coordinator-client.ts';
+import { TidemarkError } from '../../engine/common/errors.ts';
+import { ADMIN_TIMEOUT_DEFAULT_MS as timeoutMs } from '../../engine/common/limits.ts';
+import type { CoordinatorClient } from '../../rpc/client/coordinator-client.ts';
+import { CONSUMER_PROTOCOL, decodeAssignment } from '../protocol/consumer-protocol.ts';
+import { consumerGroupDescribe, describeGroups } from '../protocol/groups.ts';
+import type { GroupDescription, GroupState } from './types.ts';
 
 export type FoundGroup = Pick<GroupDescription, 'state' | 'members'>;
 

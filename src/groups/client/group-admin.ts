@@ -1,5 +1,9 @@
 import { isDate } from 'node:util/types';
-import { didYouMean } from '../did-you-mean.ts';
+import { checkNames, checkPartitionNames } from '../../engine/client/argument-checks.ts';
+import { unknownPartition } from '../../engine/client/common-errors.ts';
+import { Reading } from '../../engine/client/reading.ts';
+import type { Session } from '../../engine/client/session.ts';
+import { didYouMean } from '../../engine/common/did-you-mean.ts';
 import {
   isPlainObject,
   requireInteger,
@@ -8,14 +12,14 @@ import {
   responseError,
   show,
   TidemarkError,
-} from '../errors.ts';
-import { ADMIN_TIMEOUT_DEFAULT_MS } from '../limits.ts';
-import type { ReadResult } from '../types.ts';
-import { deleteGroups, listGroups } from '../wire/groups.ts';
-import { checkNames, checkPartitionNames } from './argument-checks.ts';
-import { unknownPartition } from './common-errors.ts';
-import { commitOffsets, deleteCommitted, fetchOffsets, type OffsetsByTopic } from './consumer/offsets.ts';
-import { positionOf } from './consumer/partition-feed.ts';
+} from '../../engine/common/errors.ts';
+import { ADMIN_TIMEOUT_DEFAULT_MS } from '../../engine/common/limits.ts';
+import type { ReadResult } from '../../engine/common/types.ts';
+import { CoordinatorClient, retryTransient } from '../../rpc/client/coordinator-client.ts';
+import { deleteGroups, listGroups } from '../protocol/groups.ts';
+import { type FoundGroup, findGroup, stateOf } from './found-group.ts';
+import { commitOffsets, deleteCommitted, fetchOffsets, type OffsetsByTopic } from './offsets.ts';
+import { positionOf } from './partition-feed.ts';
 import type {
   GroupDescription,
   GroupListing,
@@ -24,11 +28,7 @@ import type {
   PartitionLag,
   ResetOffsetsOptions,
   StartPosition,
-} from './consumer/types.ts';
-import { CoordinatorClient, retryTransient } from './coordinator-client.ts';
-import { type FoundGroup, findGroup, stateOf } from './found-group.ts';
-import { Reading } from './reading.ts';
-import type { Session } from './session.ts';
+} from './types.ts';
 
 type Target = StartPosition | { readonly shiftBy: number };
 

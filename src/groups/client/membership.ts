@@ -1,11 +1,11 @@
-import type { Assignor, TopicPartitions } from '../../core/groups/assignors/assignor.ts';
-import { type ErrorCode, TidemarkError } from '../../errors.ts';
-import { systemClock } from '../../platform/clock.ts';
-import { pause } from '../../platform/timers.ts';
-import { CONSUMER_PROTOCOL } from '../../wire/consumer-protocol.ts';
-import { heartbeat, joinGroup, leaveGroup, syncGroup } from '../../wire/groups.ts';
-import type { Decoded } from '../../wire/schema/message.ts';
-import type { CoordinatorClient } from '../coordinator-client.ts';
+import { type ErrorCode, TidemarkError } from '../../engine/common/errors.ts';
+import { systemClock } from '../../engine/platform/clock.ts';
+import { pause } from '../../engine/platform/timers.ts';
+import type { CoordinatorClient } from '../../rpc/client/coordinator-client.ts';
+import type { Decoded } from '../../rpc/protocol/schema/message.ts';
+import type { Assignor, TopicPartitions } from '../core/assignors/assignor.ts';
+import { CONSUMER_PROTOCOL } from '../protocol/consumer-protocol.ts';
+import { heartbeat, joinGroup, leaveGroup, syncGroup } from '../protocol/groups.ts';
 import { decodeAssignment, decodeSubscription, encodeAssignment, encodeSubscription } from './protocol.ts';
 
 export interface MembershipOptions {

@@ -1,11 +1,11 @@
-import type { TopicPartitions } from '../../core/groups/assignors/assignor.ts';
-import { namingTopic, topicIdIn } from '../../core/groups/offset-metadata.ts';
-import { type ErrorCode, errorNumber, TidemarkError } from '../../errors.ts';
-import { systemClock } from '../../platform/clock.ts';
-import { pause } from '../../platform/timers.ts';
-import { offsetCommit, offsetDelete, offsetFetch } from '../../wire/groups.ts';
-import type { CoordinatorClient } from '../coordinator-client.ts';
-import type { TransactionalId } from '../transactions/transactional-id.ts';
+import { type ErrorCode, errorNumber, TidemarkError } from '../../engine/common/errors.ts';
+import { systemClock } from '../../engine/platform/clock.ts';
+import { pause } from '../../engine/platform/timers.ts';
+import type { CoordinatorClient } from '../../rpc/client/coordinator-client.ts';
+import type { TransactionalId } from '../../transactions/client/transactional-id.ts';
+import type { TopicPartitions } from '../core/assignors/assignor.ts';
+import { namingTopic, topicIdIn } from '../core/offset-metadata.ts';
+import { offsetCommit, offsetDelete, offsetFetch } from '../protocol/groups.ts';
 import type { MemberIdentity } from './membership.ts';
 import type { PartitionFeed } from './partition-feed.ts';
 

@@ -1,10 +1,10 @@
-import { TidemarkError, UnreadableBatchError } from '../../errors.ts';
-import { systemClock } from '../../platform/clock.ts';
-import type { Isolation, ReadRecord, ReadResult } from '../../types.ts';
-import { TIMESTAMP } from '../../wire/numbers.ts';
-import { Reading } from '../reading.ts';
-import type { RecordDecoder } from '../record-decoding.ts';
-import type { Session } from '../session.ts';
+import { Reading } from '../../engine/client/reading.ts';
+import type { RecordDecoder } from '../../engine/client/record-decoding.ts';
+import type { Session } from '../../engine/client/session.ts';
+import { TidemarkError, UnreadableBatchError } from '../../engine/common/errors.ts';
+import type { Isolation, ReadRecord, ReadResult } from '../../engine/common/types.ts';
+import { systemClock } from '../../engine/platform/clock.ts';
+import { TIMESTAMP } from '../../rpc/protocol/numbers.ts';
 import { PartitionProgress } from './progress.ts';
 import type { StartPosition } from './types.ts';
 

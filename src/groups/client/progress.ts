@@ -1,4 +1,4 @@
-import { Backlog } from '../backlog.ts';
+import { Backlog } from '../../engine/client/backlog.ts';
 
 /** A piece of work on a partition: a record or a batch, from when it is handed out until it is done. */
 export interface Ticket {

@@ -1,8 +1,10 @@
 // What the members of a group tell each other. The format is that of the Java client. Only the assignor of
 // kafkajs has a format of its own.
-import type { Subscriber, TopicPartitions } from '../../core/groups/assignors/assignor.ts';
-import { kafkajsRoundRobin } from '../../core/groups/assignors/round-robin.ts';
-import { cooperativeSticky, sticky } from '../../core/groups/assignors/sticky.ts';
+
+import { MalformedMessageError } from '../../rpc/protocol/schema/reader.ts';
+import type { Subscriber, TopicPartitions } from '../core/assignors/assignor.ts';
+import { kafkajsRoundRobin } from '../core/assignors/round-robin.ts';
+import { cooperativeSticky, sticky } from '../core/assignors/sticky.ts';
 import {
   type ConsumerSubscription,
   consumerAssignment,
@@ -13,8 +15,7 @@ import {
   decodeSubscription as decodeMemberSubscription,
   encodeGeneration,
   encodeLastAssignment,
-} from '../../wire/consumer-protocol.ts';
-import { MalformedMessageError } from '../../wire/schema/reader.ts';
+} from '../protocol/consumer-protocol.ts';
 
 /** What a member tells the others when it joins. */
 export interface Subscription {

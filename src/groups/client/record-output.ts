@@ -1,6 +1,12 @@
-import { TidemarkError } from '../../errors.ts';
-import type { RecordInput } from '../../types.ts';
-import { ANY_TOPIC, checkFields, checkRecord, refuseCall, snapshotOf } from '../record-check.ts';
+import {
+  ANY_TOPIC,
+  checkFields,
+  checkRecord,
+  refuseCall,
+  snapshotOf,
+} from '../../engine/client/record-check.ts';
+import { TidemarkError } from '../../engine/common/errors.ts';
+import type { RecordInput } from '../../engine/common/types.ts';
 
 /** Takes what a handler writes for one record, until it has succeeded. */
 export class RecordOutput {

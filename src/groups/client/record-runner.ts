@@ -1,6 +1,6 @@
-import { systemClock } from '../../platform/clock.ts';
-import { pause } from '../../platform/timers.ts';
-import type { ReadRecord } from '../../types.ts';
+import type { ReadRecord } from '../../engine/common/types.ts';
+import { systemClock } from '../../engine/platform/clock.ts';
+import { pause } from '../../engine/platform/timers.ts';
 import type { FetchedBatch, PartitionFeed } from './partition-feed.ts';
 import type { PartitionProgress, Ticket } from './progress.ts';
 import type { OrderBy } from './types.ts';

@@ -1,8 +1,8 @@
-import { isInternalTopic } from '../../core/groups/coordinator-partition.ts';
-import { didYouMean } from '../../did-you-mean.ts';
-import { TidemarkError } from '../../errors.ts';
-import { nowMs, systemClock } from '../../platform/clock.ts';
-import type { Session } from '../session.ts';
+import type { Session } from '../../engine/client/session.ts';
+import { didYouMean } from '../../engine/common/did-you-mean.ts';
+import { TidemarkError } from '../../engine/common/errors.ts';
+import { isInternalTopic } from '../../engine/core/coordinator-partition.ts';
+import { nowMs, systemClock } from '../../engine/platform/clock.ts';
 
 /** How often to look for topics that do not exist yet, or that a pattern may match. */
 const LOOK_EVERY_MS = 500;

@@ -1,5 +1,5 @@
-import { show, TidemarkError } from '../../errors.ts';
-import type { TransactionalId } from '../transactions/transactional-id.ts';
+import { show, TidemarkError } from '../../engine/common/errors.ts';
+import type { TransactionalId } from '../../transactions/client/transactional-id.ts';
 import type { MemberIdentity } from './membership.ts';
 import type { OffsetStore } from './offsets.ts';
 import type { PartitionFeed } from './partition-feed.ts';

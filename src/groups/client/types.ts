@@ -1,5 +1,5 @@
-import type { TidemarkError } from '../../errors.ts';
-import type { ReadRecord } from '../../types.ts';
+import type { TidemarkError } from '../../engine/common/errors.ts';
+import type { ReadRecord } from '../../engine/common/types.ts';
 
 /** A record as a consumer gets it: its value is decoded, if the consumer has a serializer. */
 export interface ConsumedRecord<V> extends Omit<ReadRecord, 'value'> {

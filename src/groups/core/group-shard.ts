@@ -1,4 +1,4 @@
-import type { GroupSettings } from '../../types.ts';
+import type { GroupSettings } from '../../engine/common/types.ts';
 import {
   CONSUMER_PROTOCOL,
   type ConsumerBytes,

@@ -1,8 +1,15 @@
 // The data that members of a consumer group exchange through the group's coordinator, which does not read it.
-import { array, int32, nullableBytes, nullableString, string, struct } from './schema/fields.ts';
-import { type Decoded, Schema, VersionedSchema } from './schema/message.ts';
-import { Reader } from './schema/reader.ts';
-import { Writer } from './schema/writer.ts';
+import {
+  array,
+  int32,
+  nullableBytes,
+  nullableString,
+  string,
+  struct,
+} from '../../rpc/protocol/schema/fields.ts';
+import { type Decoded, Schema, VersionedSchema } from '../../rpc/protocol/schema/message.ts';
+import { Reader } from '../../rpc/protocol/schema/reader.ts';
+import { Writer } from '../../rpc/protocol/schema/writer.ts';
 
 const topicPartitions = struct({ topic: string(), partitions: array(int32()) });
 

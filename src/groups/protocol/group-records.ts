@@ -1,4 +1,4 @@
-import { wallTime } from '../wall-time.ts';
+import { wallTime } from '../../engine/common/wall-time.ts';
 import {
   array,
   bytes,
@@ -12,9 +12,9 @@ import {
   struct,
   timestamp,
   uuid,
-} from './schema/fields.ts';
-import { VersionedSchema } from './schema/message.ts';
-import { Reader } from './schema/reader.ts';
+} from '../../rpc/protocol/schema/fields.ts';
+import { VersionedSchema } from '../../rpc/protocol/schema/message.ts';
+import { Reader } from '../../rpc/protocol/schema/reader.ts';
 
 // Keys and values of the records in __consumer_offsets, as Kafka stores them. The version of a key tells the
 // type of its record.

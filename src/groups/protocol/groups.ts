@@ -1,4 +1,4 @@
-import { assignment } from './common-fields.ts';
+import { assignment } from '../../rpc/protocol/common-fields.ts';
 import {
   array,
   bool,
@@ -13,8 +13,8 @@ import {
   string,
   struct,
   uuid,
-} from './schema/fields.ts';
-import { api } from './schema/message.ts';
+} from '../../rpc/protocol/schema/fields.ts';
+import { api } from '../../rpc/protocol/schema/message.ts';
 
 export const offsetCommit = api({
   key: 8,

@@ -1,11 +1,15 @@
 import type { Socket } from 'node:net';
-import type { RemoteClient } from '../../api/context.ts';
-import { FetchSession, type SessionUsage } from '../../api/fetch-session.ts';
-import type { Login } from '../../api/login.ts';
-import type { MetadataCache } from '../../api/metadata-cache.ts';
-import { CONNECTION_BUFFER_BYTES, REQUEST_MAX_BYTES, REQUESTS_IN_FLIGHT_MAX } from '../../limits.ts';
-import { FrameError, FrameReader, REQUEST_MIN_BYTES } from '../../wire/frames.ts';
-import { produce } from '../../wire/records.ts';
+import type { MetadataCache } from '../../engine/broker/api/metadata-cache.ts';
+import {
+  CONNECTION_BUFFER_BYTES,
+  REQUEST_MAX_BYTES,
+  REQUESTS_IN_FLIGHT_MAX,
+} from '../../engine/common/limits.ts';
+import type { RemoteClient } from '../../rpc/broker/context.ts';
+import { FrameError, FrameReader, REQUEST_MIN_BYTES } from '../protocol/frames.ts';
+import { produce } from '../protocol/records.ts';
+import { FetchSession, type SessionUsage } from './api/fetch-session.ts';
+import type { Login } from './api/login.ts';
 import type { Guest } from './guests.ts';
 import type { ReusedBuffers } from './reused-buffers.ts';
 

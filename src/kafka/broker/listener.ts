@@ -1,8 +1,10 @@
 import type { AddressInfo, Socket } from 'node:net';
-import type { ClientConnection } from '../../api/handler-host.ts';
-import { Login, type LoginHost } from '../../api/login.ts';
-import { remoteHandlers } from '../../api/remote-handlers.ts';
-import { type Services, serveRequest } from '../../api/requests.ts';
+import type { ClientConnection } from '../../engine/broker/api/handler-host.ts';
+import {
+  type BrokerHost,
+  type BrokerMetadataCache,
+  CONNECTION_NUMBERS,
+} from '../../engine/broker/broker-host.ts';
 import {
   CONNECTIONS_MAX,
   FETCH_SESSION_PARTITIONS_MAX,
@@ -12,15 +14,17 @@ import {
   UNPACKED_BYTES_PER_SECOND,
   UNPACKED_FREE_BYTES,
   WAITING_PARTITIONS_MAX,
-} from '../../limits.ts';
-import { queueMicrotask } from '../../platform/clock.ts';
-import { listenOnTcp, type TcpServer, type TlsKeys } from '../../platform/tcp-server.ts';
-import { FailedLogins } from '../../security/failed-logins.ts';
-import type { ListenAddress, ListenResult } from '../../shared/cluster-view.ts';
-import type { ClientLimits } from '../../shared/measurements.ts';
-import type { FrameError } from '../../wire/frames.ts';
-import { MalformedMessageError } from '../../wire/schema/reader.ts';
-import { type BrokerHost, type BrokerMetadataCache, CONNECTION_NUMBERS } from '../broker-host.ts';
+} from '../../engine/common/limits.ts';
+import { queueMicrotask } from '../../engine/platform/clock.ts';
+import { listenOnTcp, type TcpServer, type TlsKeys } from '../../engine/platform/tcp-server.ts';
+import type { ListenAddress, ListenResult } from '../../engine/shared/cluster-view.ts';
+import type { ClientLimits } from '../../engine/shared/measurements.ts';
+import { type Services, serveRequest } from '../../rpc/broker/requests.ts';
+import { MalformedMessageError } from '../../rpc/protocol/schema/reader.ts';
+import type { FrameError } from '../protocol/frames.ts';
+import { FailedLogins } from '../security/failed-logins.ts';
+import { Login, type LoginHost } from './api/login.ts';
+import { remoteHandlers } from './api/remote-handlers.ts';
 import { Connection, type ConnectionOwner, isProduceRequest } from './connection.ts';
 import { type Guest, Guests } from './guests.ts';
 import { ReusedBuffers } from './reused-buffers.ts';

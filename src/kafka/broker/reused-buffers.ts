@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer';
-import { REUSED_BUFFER_BYTES, REUSED_BUFFERS_BYTES } from '../../limits.ts';
+import { REUSED_BUFFER_BYTES, REUSED_BUFFERS_BYTES } from '../../engine/common/limits.ts';
 
 /** It is cheaper to allocate a smaller buffer than to look for one here. */
 const REUSED_MIN_BYTES = 16 << 10;

@@ -1,9 +1,9 @@
-import type { Acl, AclFilter } from '../../core/access/acl.ts';
-import { TidemarkError } from '../../errors.ts';
-import { aclOf, fieldsOf, filterFieldsOf } from '../../shared/access-messages.ts';
-import type { AdminRequest } from '../../shared/admin-requests.ts';
-import { createAcls, deleteAcls, describeAcls } from '../../wire/access.ts';
-import { requireSuccess } from '../common-errors.ts';
+import { requireSuccess } from '../../engine/client/common-errors.ts';
+import { TidemarkError } from '../../engine/common/errors.ts';
+import type { Acl, AclFilter } from '../../engine/core/access/acl.ts';
+import type { AdminRequest } from '../../engine/shared/admin-requests.ts';
+import { createAcls, deleteAcls, describeAcls } from '../protocol/access.ts';
+import { aclOf, fieldsOf, filterFieldsOf } from '../protocol/access-messages.ts';
 import type { ClusterChanges } from './cluster-changes.ts';
 import type { TcpSession } from './tcp-session.ts';
 

@@ -1,7 +1,7 @@
-import { formatAddress, parseAddress } from '../../address.ts';
-import { show, TidemarkError } from '../../errors.ts';
-import { FrameError } from '../../wire/frames.ts';
-import { MalformedMessageError } from '../../wire/schema/reader.ts';
+import { formatAddress, parseAddress } from '../../engine/common/address.ts';
+import { show, TidemarkError } from '../../engine/common/errors.ts';
+import { MalformedMessageError } from '../../rpc/protocol/schema/reader.ts';
+import { FrameError } from '../protocol/frames.ts';
 
 export interface Address {
   readonly host: string;

@@ -1,10 +1,10 @@
-import { type ErrorCode, TidemarkError } from '../../errors.ts';
-import { nowMs, systemClock } from '../../platform/clock.ts';
-import { pause } from '../../platform/timers.ts';
-import type { Api } from '../../wire/schema/message.ts';
-import type { Fields, Message, Partially } from '../../wire/schema/types.ts';
-import { type Outcome, requireSuccess } from '../common-errors.ts';
-import type { RequestLink } from '../link.ts';
+import { type Outcome, requireSuccess } from '../../engine/client/common-errors.ts';
+import type { RequestLink } from '../../engine/client/link.ts';
+import { type ErrorCode, TidemarkError } from '../../engine/common/errors.ts';
+import { nowMs, systemClock } from '../../engine/platform/clock.ts';
+import { pause } from '../../engine/platform/timers.ts';
+import type { Api } from '../../rpc/protocol/schema/message.ts';
+import type { Fields, Message, Partially } from '../../rpc/protocol/schema/types.ts';
 import type { TcpSession } from './tcp-session.ts';
 
 /** How much longer to wait than the broker does, because its answer says more than a timeout here. */

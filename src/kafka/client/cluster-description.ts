@@ -1,10 +1,10 @@
-import { didYouMean } from '../../did-you-mean.ts';
-import { responseError, TidemarkError } from '../../errors.ts';
-import { describeLogDirs } from '../../wire/cluster.ts';
-import { TIMESTAMP } from '../../wire/numbers.ts';
-import { listOffsets } from '../../wire/records.ts';
-import { metadata } from '../../wire/topics.ts';
-import { lacksRight } from '../common-errors.ts';
+import { lacksRight } from '../../engine/client/common-errors.ts';
+import { didYouMean } from '../../engine/common/did-you-mean.ts';
+import { responseError, TidemarkError } from '../../engine/common/errors.ts';
+import { TIMESTAMP } from '../../rpc/protocol/numbers.ts';
+import { describeLogDirs } from '../protocol/cluster.ts';
+import { listOffsets } from '../protocol/records.ts';
+import { metadata } from '../protocol/topics.ts';
 import { addressOf } from './address.ts';
 import type { Metadata } from './tcp-metadata.ts';
 import type { TcpSession } from './tcp-session.ts';

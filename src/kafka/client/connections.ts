@@ -1,10 +1,11 @@
-import { TidemarkError } from '../../errors.ts';
-import { apiVersions } from '../../wire/cluster.ts';
-import { joinGroup, syncGroup } from '../../wire/groups.ts';
-import { receiveJobs, settleJobs } from '../../wire/queues.ts';
-import { deleteRecords, fetch } from '../../wire/records.ts';
-import type { Api } from '../../wire/schema/message.ts';
-import type { Fields, Message, Partially } from '../../wire/schema/types.ts';
+import type { RequestLink, RequestOptions } from '../../engine/client/link.ts';
+import { TidemarkError } from '../../engine/common/errors.ts';
+import { joinGroup, syncGroup } from '../../groups/protocol/groups.ts';
+import { receiveJobs, settleJobs } from '../../queue/protocol/queues.ts';
+import type { Api } from '../../rpc/protocol/schema/message.ts';
+import type { Fields, Message, Partially } from '../../rpc/protocol/schema/types.ts';
+import { apiVersions } from '../protocol/cluster.ts';
+import { deleteRecords, fetch } from '../protocol/records.ts';
 import {
   alterPartitionReassignments,
   createPartitions,
@@ -12,8 +13,7 @@ import {
   deleteTopics,
   electLeaders,
   incrementalAlterConfigs,
-} from '../../wire/topics.ts';
-import type { RequestLink, RequestOptions } from '../link.ts';
+} from '../protocol/topics.ts';
 import type { Address } from './address.ts';
 import { BrokerConnection, type ConnectionHost } from './connection.ts';
 import type { ConnectionsHost } from './hosts.ts';

@@ -1,14 +1,14 @@
-import { responseError, TidemarkError } from '../../errors.ts';
-import { FETCH_RESPONSE_BYTES, REQUEST_TIMEOUT_DEFAULT_MS } from '../../limits.ts';
-import { BATCH_HEADER_BYTES, batchBytes } from '../../log/batch/record-batch.ts';
-import { nowMs, queueMicrotask } from '../../platform/clock.ts';
-import { byTopic } from '../../shared/by-topic.ts';
-import type { FetchAnswer, FetchRequest } from '../../shared/client-requests.ts';
-import { isolationLevelOf } from '../../wire/numbers.ts';
-import { fetch } from '../../wire/records.ts';
-import { ZERO_UUID } from '../../wire/schema/fields.ts';
-import type { Decoded } from '../../wire/schema/message.ts';
-import type { Patience } from '../link.ts';
+import type { Patience } from '../../engine/client/link.ts';
+import { responseError, TidemarkError } from '../../engine/common/errors.ts';
+import { FETCH_RESPONSE_BYTES, REQUEST_TIMEOUT_DEFAULT_MS } from '../../engine/common/limits.ts';
+import { BATCH_HEADER_BYTES, batchBytes } from '../../engine/log/batch/record-batch.ts';
+import { nowMs, queueMicrotask } from '../../engine/platform/clock.ts';
+import type { FetchAnswer, FetchRequest } from '../../engine/shared/client-requests.ts';
+import { byTopic } from '../../rpc/protocol/by-topic.ts';
+import { isolationLevelOf } from '../../rpc/protocol/numbers.ts';
+import { ZERO_UUID } from '../../rpc/protocol/schema/fields.ts';
+import type { Decoded } from '../../rpc/protocol/schema/message.ts';
+import { fetch } from '../protocol/records.ts';
 import type { Connections } from './connections.ts';
 import type { LinkHost } from './hosts.ts';
 

@@ -1,6 +1,6 @@
 // What links and their connections need of the session.
-import type { ErrorCode } from '../../errors.ts';
-import type { PartitionName } from '../../shared/admin-requests.ts';
+import type { ErrorCode } from '../../engine/common/errors.ts';
+import type { PartitionName } from '../../engine/shared/admin-requests.ts';
 import type { Security } from './security.ts';
 import type { ServedVersions } from './versions.ts';
 

@@ -1,23 +1,23 @@
-import type { BalancedBroker } from '../../core/balance/broker-loads.ts';
-import { describeRebalance, rebalanceUnderWay } from '../../core/balance/plan.ts';
-import { Replacement } from '../../core/metadata/replacement.ts';
-import { responseError, TidemarkError } from '../../errors.ts';
+import { responseError, TidemarkError } from '../../engine/common/errors.ts';
+import type { ElectionResult, Reassignment, Rebalance } from '../../engine/common/status-types.ts';
+import type { PartitionInfo } from '../../engine/common/types.ts';
+import type { BalancedBroker } from '../../engine/core/balance/broker-loads.ts';
+import { describeRebalance, rebalanceUnderWay } from '../../engine/core/balance/plan.ts';
+import { Replacement } from '../../engine/core/metadata/replacement.ts';
 import type {
   AdminRequest,
   PartitionName,
   PartitionReplicas,
   RebalanceRequest,
-} from '../../shared/admin-requests.ts';
-import { byTopic } from '../../shared/by-topic.ts';
-import type { ElectionResult, Reassignment, Rebalance } from '../../status-types.ts';
-import type { PartitionInfo } from '../../types.ts';
-import { rebalanceCluster } from '../../wire/rebalance.ts';
+} from '../../engine/shared/admin-requests.ts';
+import { byTopic } from '../../rpc/protocol/by-topic.ts';
+import { rebalanceCluster } from '../protocol/rebalance.ts';
 import {
   alterPartitionReassignments,
   electLeaders,
   listPartitionReassignments,
   metadata,
-} from '../../wire/topics.ts';
+} from '../protocol/topics.ts';
 import type { ClusterChanges } from './cluster-changes.ts';
 import { describeStorage } from './cluster-description.ts';
 import type { TcpSession } from './tcp-session.ts';

@@ -1,12 +1,19 @@
 // How a client in another process proves who it is, and finds out who the brokers are.
-import { type ErrorCode, requireOneOf, requireOptions, responseError, TidemarkError } from '../../errors.ts';
-import { readPem } from '../../platform/pem.ts';
-import { newUuid } from '../../platform/random.ts';
-import type { TlsTrust } from '../../platform/tcp-client.ts';
-import { ScramClient, scramMechanisms } from '../../security/scram.ts';
-import type { ScramMechanism } from '../../types.ts';
-import { saslAuthenticate, saslHandshake } from '../../wire/access.ts';
-import type { RequestLink } from '../link.ts';
+
+import type { RequestLink } from '../../engine/client/link.ts';
+import {
+  type ErrorCode,
+  requireOneOf,
+  requireOptions,
+  responseError,
+  TidemarkError,
+} from '../../engine/common/errors.ts';
+import type { ScramMechanism } from '../../engine/common/types.ts';
+import { readPem } from '../../engine/platform/pem.ts';
+import { newUuid } from '../../engine/platform/random.ts';
+import type { TlsTrust } from '../../engine/platform/tcp-client.ts';
+import { saslAuthenticate, saslHandshake } from '../protocol/access.ts';
+import { ScramClient, scramMechanisms } from '../security/scram.ts';
 import type { Address } from './address.ts';
 
 export interface ClientTlsOptions {

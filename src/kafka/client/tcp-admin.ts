@@ -1,5 +1,13 @@
-import { type Property, type TopicConfigInput, topicProperties } from '../../config.ts';
-import { responseError, TidemarkError } from '../../errors.ts';
+import {
+  deletedTopic,
+  leaderStopped,
+  requireLeader,
+  requireSuccess,
+  unknownPartition,
+} from '../../engine/client/common-errors.ts';
+import type { RequestLink } from '../../engine/client/link.ts';
+import { type Property, type TopicConfigInput, topicProperties } from '../../engine/common/config.ts';
+import { responseError, TidemarkError } from '../../engine/common/errors.ts';
 import type {
   AdminRequest,
   ConfigChange,
@@ -7,25 +15,17 @@ import type {
   TopicConfigDescription,
   UserChange,
   UserDescription,
-} from '../../shared/admin-requests.ts';
-import { alterUserScramCredentials, describeUserScramCredentials } from '../../wire/access.ts';
-import { CONFIG_OPERATION, CONFIG_SOURCE, RESOURCE, SCRAM_MECHANISM } from '../../wire/numbers.ts';
-import { deleteRecords } from '../../wire/records.ts';
+} from '../../engine/shared/admin-requests.ts';
+import { CONFIG_OPERATION, CONFIG_SOURCE, RESOURCE, SCRAM_MECHANISM } from '../../rpc/protocol/numbers.ts';
+import { alterUserScramCredentials, describeUserScramCredentials } from '../protocol/access.ts';
+import { deleteRecords } from '../protocol/records.ts';
 import {
   createPartitions,
   createTopics,
   deleteTopics,
   describeConfigs,
   incrementalAlterConfigs,
-} from '../../wire/topics.ts';
-import {
-  deletedTopic,
-  leaderStopped,
-  requireLeader,
-  requireSuccess,
-  unknownPartition,
-} from '../common-errors.ts';
-import type { RequestLink } from '../link.ts';
+} from '../protocol/topics.ts';
 import { AccessAdmin } from './access-admin.ts';
 import { ClusterChanges } from './cluster-changes.ts';
 import { ReplicaAdmin } from './replica-admin.ts';

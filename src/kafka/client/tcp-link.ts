@@ -1,15 +1,15 @@
-import { responseError, type TidemarkError } from '../../errors.ts';
+import type { Link, OutboundBatch, Patience, RequestOptions } from '../../engine/client/link.ts';
+import { responseError, type TidemarkError } from '../../engine/common/errors.ts';
 import type {
   FetchAnswer,
   FetchRequest,
   ListOffsetsAnswer,
   ListOffsetsRequest,
-} from '../../shared/client-requests.ts';
-import { isolationLevelOf, TIMESTAMP } from '../../wire/numbers.ts';
-import { listOffsets } from '../../wire/records.ts';
-import type { Api } from '../../wire/schema/message.ts';
-import type { Fields, Message, Partially } from '../../wire/schema/types.ts';
-import type { Link, OutboundBatch, Patience, RequestOptions } from '../link.ts';
+} from '../../engine/shared/client-requests.ts';
+import { isolationLevelOf, TIMESTAMP } from '../../rpc/protocol/numbers.ts';
+import type { Api } from '../../rpc/protocol/schema/message.ts';
+import type { Fields, Message, Partially } from '../../rpc/protocol/schema/types.ts';
+import { listOffsets } from '../protocol/records.ts';
 import type { Address } from './address.ts';
 import { Connections } from './connections.ts';
 import { FetchRequests } from './fetch-requests.ts';

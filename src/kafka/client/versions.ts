@@ -1,8 +1,8 @@
-import { TidemarkError } from '../../errors.ts';
-import { consumerGroupHeartbeat, findCoordinator, offsetFetch } from '../../wire/groups.ts';
-import { fetch, produce } from '../../wire/records.ts';
-import type { Api } from '../../wire/schema/message.ts';
-import { metadata } from '../../wire/topics.ts';
+import { TidemarkError } from '../../engine/common/errors.ts';
+import { consumerGroupHeartbeat, findCoordinator, offsetFetch } from '../../groups/protocol/groups.ts';
+import type { Api } from '../../rpc/protocol/schema/message.ts';
+import { fetch, produce } from '../protocol/records.ts';
+import { metadata } from '../protocol/topics.ts';
 import type { Address } from './address.ts';
 
 interface Range {

@@ -1,7 +1,13 @@
-import { parseAddress } from '../address.ts';
-import { USER_NAME } from '../core/metadata/patterns.ts';
-import type { TlsOptions } from '../data-directory/certificates.ts';
-import { isPlainObject, requireInteger, requireOptions, show, TidemarkError } from '../errors.ts';
+import { parseAddress } from '../../engine/common/address.ts';
+import {
+  isPlainObject,
+  requireInteger,
+  requireOptions,
+  show,
+  TidemarkError,
+} from '../../engine/common/errors.ts';
+import { USER_NAME } from '../../engine/core/metadata/patterns.ts';
+import type { TlsOptions } from '../security/certificates.ts';
 
 export interface ListenOptions {
   /**

@@ -1,15 +1,15 @@
-import { formatAddress } from '../address.ts';
-import type { BrokerHandle } from '../coordinator/broker-handle.ts';
-import type { ClusterListener } from '../coordinator/cluster-listener.ts';
-import type { Coordinator } from '../coordinator/coordinator.ts';
-import type { Certificates } from '../data-directory/certificates.ts';
-import { TidemarkError } from '../errors.ts';
-import { systemClock } from '../platform/clock.ts';
-import { connectionsPerBroker } from '../platform/descriptors.ts';
-import type { TlsKeys } from '../platform/tcp-server.ts';
-import { timeLimit } from '../platform/timers.ts';
-import type { ListenResult } from '../shared/cluster-view.ts';
-import type { BrokerEndpoint } from '../types.ts';
+import { formatAddress } from '../../engine/common/address.ts';
+import { TidemarkError } from '../../engine/common/errors.ts';
+import type { BrokerEndpoint } from '../../engine/common/types.ts';
+import type { BrokerHandle } from '../../engine/coordinator/broker-handle.ts';
+import type { ClusterListener } from '../../engine/coordinator/cluster-listener.ts';
+import type { Coordinator } from '../../engine/coordinator/coordinator.ts';
+import { systemClock } from '../../engine/platform/clock.ts';
+import { connectionsPerBroker } from '../../engine/platform/descriptors.ts';
+import type { TlsKeys } from '../../engine/platform/tcp-server.ts';
+import { timeLimit } from '../../engine/platform/timers.ts';
+import type { ListenResult } from '../../engine/shared/cluster-view.ts';
+import type { Certificates } from '../security/certificates.ts';
 import { isForAll, type ListenSettings } from './listen-options.ts';
 
 /** How long to wait for an announcement. */
@@ -173,7 +173,7 @@ export class Listeners implements ClusterListener {
     const { tls, host, advertisedHost } = this.#settings;
     if (tls === undefined) return;
     // A start without TLS does not wait for this code.
-    const { Certificates } = await import('../data-directory/certificates.ts');
+    const { Certificates } = await import('../security/certificates.ts');
     const names = new Set([advertisedHost, host, 'localhost', '127.0.0.1', '::1']);
     const own = [...names].filter((name) => !isForAll(name));
     this.#certificates = Certificates.open(tls, this.#directory, own);

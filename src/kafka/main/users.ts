@@ -1,11 +1,11 @@
 // The users who may log in: those of the option `listen.users`, and those in the metadata.
 import { createHmac } from 'node:crypto';
-import type { Coordinator } from '../coordinator/coordinator.ts';
-import { TidemarkError } from '../errors.ts';
+import { TidemarkError } from '../../engine/common/errors.ts';
+import type { ScramCredential, ScramMechanism } from '../../engine/common/types.ts';
+import type { Coordinator } from '../../engine/coordinator/coordinator.ts';
+import type { UserChange, UserDescription } from '../../engine/shared/admin-requests.ts';
+import type { CredentialRequest } from '../../engine/shared/cluster-view.ts';
 import { credentialOf, ITERATIONS_MIN, saltPassword, scramMechanisms } from '../security/scram.ts';
-import type { UserChange, UserDescription } from '../shared/admin-requests.ts';
-import type { CredentialRequest } from '../shared/cluster-view.ts';
-import type { ScramCredential, ScramMechanism } from '../types.ts';
 
 const SALT_BYTES = 16;
 

@@ -1,4 +1,6 @@
 // Converts access rules to and from the fields of Kafka's messages, for both sides of a connection.
+
+import { TidemarkError } from '../../engine/common/errors.ts';
 import {
   type Acl,
   type AclFilter,
@@ -10,8 +12,7 @@ import {
   permissions,
   type ResourceType,
   resourceTypes,
-} from '../core/access/acl.ts';
-import { TidemarkError } from '../errors.ts';
+} from '../../engine/core/access/acl.ts';
 
 /** Matches any value in a filter. */
 const ANY = 1;

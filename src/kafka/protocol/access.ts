@@ -1,4 +1,4 @@
-import { aclFilter, aclResource, permission } from './common-fields.ts';
+import { aclFilter, aclResource, permission } from '../../rpc/protocol/common-fields.ts';
 import {
   array,
   bytes,
@@ -10,8 +10,8 @@ import {
   nullableString,
   string,
   struct,
-} from './schema/fields.ts';
-import { api } from './schema/message.ts';
+} from '../../rpc/protocol/schema/fields.ts';
+import { api } from '../../rpc/protocol/schema/message.ts';
 
 export const saslHandshake = api({
   key: 17,

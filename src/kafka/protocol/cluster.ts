@@ -11,8 +11,8 @@ import {
   struct,
   uint16,
   uuid,
-} from './schema/fields.ts';
-import { api } from './schema/message.ts';
+} from '../../rpc/protocol/schema/fields.ts';
+import { api } from '../../rpc/protocol/schema/message.ts';
 
 export const apiVersions = api({
   key: 18,

@@ -10,8 +10,8 @@ import {
   nullableString,
   string,
   struct,
-} from './schema/fields.ts';
-import { api } from './schema/message.ts';
+} from '../../rpc/protocol/schema/fields.ts';
+import { api } from '../../rpc/protocol/schema/message.ts';
 
 const loads = () => array(struct({ broker: int32(), leaders: int32(), replicas: int32(), bytes: int64() }));
 

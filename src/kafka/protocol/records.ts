@@ -10,8 +10,8 @@ import {
   string,
   struct,
   uuid,
-} from './schema/fields.ts';
-import { api } from './schema/message.ts';
+} from '../../rpc/protocol/schema/fields.ts';
+import { api } from '../../rpc/protocol/schema/message.ts';
 
 export const produce = api({
   key: 0,

@@ -5,14 +5,14 @@ import { X509Certificate } from 'node:crypto';
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { createSecureContext } from 'node:tls';
-import { TidemarkError } from '../errors.ts';
-import { wallClock } from '../platform/clock.ts';
-import { isPem, readPem } from '../platform/pem.ts';
-import { newUuid } from '../platform/random.ts';
-import type { TlsKeys } from '../platform/tcp-server.ts';
-import { selfSigned } from '../security/self-signed.ts';
-import { sinceEpochMs } from '../wall-time.ts';
-import { guarded } from './place.ts';
+import { TidemarkError } from '../../engine/common/errors.ts';
+import { sinceEpochMs } from '../../engine/common/wall-time.ts';
+import { guarded } from '../../engine/data-directory/place.ts';
+import { wallClock } from '../../engine/platform/clock.ts';
+import { isPem, readPem } from '../../engine/platform/pem.ts';
+import { newUuid } from '../../engine/platform/random.ts';
+import type { TlsKeys } from '../../engine/platform/tcp-server.ts';
+import { selfSigned } from './self-signed.ts';
 
 /** Each value is the path of a PEM file, or its text. */
 export interface TlsOptions {

@@ -1,5 +1,5 @@
 // SCRAM (RFC 5802) as Kafka uses it: the credentials that a server stores, and the messages of both sides.
-import type { ScramCredential, ScramMechanism } from '../types.ts';
+import type { ScramCredential, ScramMechanism } from '../../engine/common/types.ts';
 
 /** The module is loaded with the first login, because most brokers need none. */
 const crypto = (): typeof import('node:crypto') => process.getBuiltinModule('node:crypto');

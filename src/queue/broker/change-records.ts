@@ -1,13 +1,13 @@
 import { crc32c } from '../../../native-free/crc32c/index.ts';
-import type { JobChange, JobMove, JobQueue } from '../../core/queues/job-queue.ts';
-import type { Holder, JobState } from '../../core/queues/job-spans.ts';
-import type { SentId, SentIds } from '../../core/queues/sent-ids.ts';
-import { MESSAGE_DEFAULT_BYTES } from '../../limits.ts';
-import { BatchAttribute } from '../../log/batch/record-batch.ts';
-import { readRecords } from '../../log/batch/record-batch-reader.ts';
-import { BatchWriter } from '../../log/batch/record-batch-writer.ts';
-import { type SteadyClock, sinceEpochMs, type WallTime, wallTime } from '../../wall-time.ts';
-import { controlKey, JOB_CHANGES_TYPE, JobState as JobStates, jobChanges } from '../../wire/queues.ts';
+import { MESSAGE_DEFAULT_BYTES } from '../../engine/common/limits.ts';
+import { type SteadyClock, sinceEpochMs, type WallTime, wallTime } from '../../engine/common/wall-time.ts';
+import { BatchAttribute } from '../../engine/log/batch/record-batch.ts';
+import { readRecords } from '../../engine/log/batch/record-batch-reader.ts';
+import { BatchWriter } from '../../engine/log/batch/record-batch-writer.ts';
+import type { JobChange, JobMove, JobQueue } from '../core/job-queue.ts';
+import type { Holder, JobState } from '../core/job-spans.ts';
+import type { SentId, SentIds } from '../core/sent-ids.ts';
+import { controlKey, JOB_CHANGES_TYPE, JobState as JobStates, jobChanges } from '../protocol/queues.ts';
 
 const STATES = Object.keys(JobStates).map((name) => name.toLowerCase()) as (JobState | 'done')[];
 const NOBODY: Holder = { worker: '', host: '', leaseMs: 0 };

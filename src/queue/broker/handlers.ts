@@ -1,10 +1,11 @@
 // The handlers for queue workers. Clients in this process and in others use the same requests.
-import type { JobState } from '../core/queues/job-spans.ts';
-import type { Settlement } from '../core/queues/settlement.ts';
-import { errorNumber } from '../errors.ts';
-import { JOB_DELAY_MAX_MS, JOB_PRIORITY_MAX } from '../limits.ts';
-import { JobOutcome, JobState as JobStates, listJobs, receiveJobs, settleJobs } from '../wire/queues.ts';
-import { handler } from './context.ts';
+
+import { errorNumber } from '../../engine/common/errors.ts';
+import { JOB_DELAY_MAX_MS, JOB_PRIORITY_MAX } from '../../engine/common/limits.ts';
+import { handler } from '../../rpc/broker/context.ts';
+import type { JobState } from '../core/job-spans.ts';
+import type { Settlement } from '../core/settlement.ts';
+import { JobOutcome, JobState as JobStates, listJobs, receiveJobs, settleJobs } from '../protocol/queues.ts';
 import type { FoundJob, JobListing, JobRange, PartitionJobs } from './queue-host.ts';
 
 const OUTCOMES = Object.entries(JobOutcome).map(([name]) => name.toLowerCase()) as Settlement['outcome'][];

@@ -1,11 +1,16 @@
 import { crc32c } from '../../../native-free/crc32c/index.ts';
-import type { HandlerHost } from '../../api/handler-host.ts';
-import type { JobQueue } from '../../core/queues/job-queue.ts';
-import type { SentIds } from '../../core/queues/sent-ids.ts';
-import type { Replica } from '../../core/replication/replica.ts';
-import { JOB_ATTEMPTS_MAX, JOB_DEDUPE_ID_MAX_BYTES, JOB_PRIORITY_MAX, READ_MAX_BYTES } from '../../limits.ts';
-import { decompressAny } from '../../log/batch/codecs.ts';
-import { copyOf } from '../../log/batch/copy.ts';
+import type { HandlerHost } from '../../engine/broker/api/handler-host.ts';
+import { readSound } from '../../engine/broker/storage/segment-damages.ts';
+import {
+  JOB_ATTEMPTS_MAX,
+  JOB_DEDUPE_ID_MAX_BYTES,
+  JOB_PRIORITY_MAX,
+  READ_MAX_BYTES,
+} from '../../engine/common/limits.ts';
+import { type SteadyClock, type WallTime, wallTime } from '../../engine/common/wall-time.ts';
+import type { Replica } from '../../engine/core/replication/replica.ts';
+import { decompressAny } from '../../engine/log/batch/codecs.ts';
+import { copyOf } from '../../engine/log/batch/copy.ts';
 import {
   BATCH_HEADER_BYTES,
   BatchAttribute,
@@ -25,12 +30,12 @@ import {
   writeCrc,
   writeLastOffsetDelta,
   writeLeaderEpoch,
-} from '../../log/batch/record-batch.ts';
-import { CorruptBatchError, UnsupportedCompressionError } from '../../log/batch/record-batch-fault.ts';
-import { VarintReader } from '../../log/batch/varint.ts';
-import { RecordWalker, sectionOf } from '../../log/compaction/compaction-records.ts';
-import { type SteadyClock, type WallTime, wallTime } from '../../wall-time.ts';
-import { readSound } from '../storage/segment-damages.ts';
+} from '../../engine/log/batch/record-batch.ts';
+import { CorruptBatchError, UnsupportedCompressionError } from '../../engine/log/batch/record-batch-fault.ts';
+import { VarintReader } from '../../engine/log/batch/varint.ts';
+import { RecordWalker, sectionOf } from '../../engine/log/compaction/compaction-records.ts';
+import type { JobQueue } from '../core/job-queue.ts';
+import type { SentIds } from '../core/sent-ids.ts';
 
 /**
  * Headers by which senders delay a job, give it a priority, limit its attempts, and mark repetitions. The

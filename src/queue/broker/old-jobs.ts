@@ -1,12 +1,12 @@
 import { crc32c } from '../../../native-free/crc32c/index.ts';
-import type { JobMove, JobQueue } from '../../core/queues/job-queue.ts';
-import type { JobSpan } from '../../core/queues/job-spans.ts';
-import type { Replica } from '../../core/replication/replica.ts';
-import { MESSAGE_DEFAULT_BYTES } from '../../limits.ts';
-import { decompressAny } from '../../log/batch/codecs.ts';
-import { BatchAttribute, batchBytes } from '../../log/batch/record-batch.ts';
-import { readRecords } from '../../log/batch/record-batch-reader.ts';
-import { BatchWriter } from '../../log/batch/record-batch-writer.ts';
+import { MESSAGE_DEFAULT_BYTES } from '../../engine/common/limits.ts';
+import type { Replica } from '../../engine/core/replication/replica.ts';
+import { decompressAny } from '../../engine/log/batch/codecs.ts';
+import { BatchAttribute, batchBytes } from '../../engine/log/batch/record-batch.ts';
+import { readRecords } from '../../engine/log/batch/record-batch-reader.ts';
+import { BatchWriter } from '../../engine/log/batch/record-batch-writer.ts';
+import type { JobMove, JobQueue } from '../core/job-queue.ts';
+import type { JobSpan } from '../core/job-spans.ts';
 import type { JobReader } from './job-batches.ts';
 
 /**

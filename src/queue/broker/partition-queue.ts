@@ -1,21 +1,10 @@
-import type {
-  FoundJob,
-  JobListing,
-  JobRange,
-  JobRequest,
-  ListedJobs,
-  PartitionJobs,
-  QueueActivity,
-} from '../../api/queue-host.ts';
-import { isQueue } from '../../config.ts';
-import { type JobChange, JobQueue } from '../../core/queues/job-queue.ts';
-import type { Holder, JobSpan, JobState } from '../../core/queues/job-spans.ts';
-import { BegunJobs, MinuteCount } from '../../core/queues/rates.ts';
-import { type SentId, SentIds } from '../../core/queues/sent-ids.ts';
-import { outcomeOf, type Settlement } from '../../core/queues/settlement.ts';
-import type { Replica, WaitingRead } from '../../core/replication/replica.ts';
-import type { ErrorCode } from '../../errors.ts';
-import { READ_MAX_BYTES, REQUEST_TIMEOUT_DEFAULT_MS, TICK_EVERY_MS } from '../../limits.ts';
+import type { BrokerHost } from '../../engine/broker/broker-host.ts';
+import { readSound } from '../../engine/broker/storage/segment-damages.ts';
+import { isQueue } from '../../engine/common/config.ts';
+import type { ErrorCode } from '../../engine/common/errors.ts';
+import { READ_MAX_BYTES, REQUEST_TIMEOUT_DEFAULT_MS, TICK_EVERY_MS } from '../../engine/common/limits.ts';
+import type { SteadyClock } from '../../engine/common/wall-time.ts';
+import type { Replica, WaitingRead } from '../../engine/core/replication/replica.ts';
 import {
   batchBytes,
   isControl,
@@ -24,13 +13,24 @@ import {
   matchesCrc,
   nextOffset,
   readAttributes,
-} from '../../log/batch/record-batch.ts';
-import type { SteadyClock } from '../../wall-time.ts';
-import type { BrokerHost } from '../broker-host.ts';
-import { readSound } from '../storage/segment-damages.ts';
+} from '../../engine/log/batch/record-batch.ts';
+import { type JobChange, JobQueue } from '../core/job-queue.ts';
+import type { Holder, JobSpan, JobState } from '../core/job-spans.ts';
+import { BegunJobs, MinuteCount } from '../core/rates.ts';
+import { type SentId, SentIds } from '../core/sent-ids.ts';
+import { outcomeOf, type Settlement } from '../core/settlement.ts';
 import { applyChanges, type Changes, encodeChanges } from './change-records.ts';
 import { addJobs, JobReader, type Room } from './job-batches.ts';
 import { copyJobs, endOfOldPart, isWorthDeleting, jobsToMove } from './old-jobs.ts';
+import type {
+  FoundJob,
+  JobListing,
+  JobRange,
+  JobRequest,
+  ListedJobs,
+  PartitionJobs,
+  QueueActivity,
+} from './queue-host.ts';
 import { TransactionJobs } from './transaction-jobs.ts';
 
 /** How many dedupe ids are logged again at a time. */

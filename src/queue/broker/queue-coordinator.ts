@@ -1,20 +1,13 @@
-import type { ClientConnection } from '../../api/handler-host.ts';
-import type {
-  FoundJob,
-  JobListing,
-  JobRequest,
-  ListBounds,
-  PartitionJobs,
-  QueueHost,
-} from '../../api/queue-host.ts';
-import { isQueue } from '../../config.ts';
-import type { JobState } from '../../core/queues/job-spans.ts';
-import type { Settlement } from '../../core/queues/settlement.ts';
-import type { ErrorCode } from '../../errors.ts';
-import { READ_MAX_BYTES } from '../../limits.ts';
-import { type BrokerHost, CONNECTION_NUMBERS } from '../broker-host.ts';
+import type { ClientConnection } from '../../engine/broker/api/handler-host.ts';
+import { type BrokerHost, CONNECTION_NUMBERS } from '../../engine/broker/broker-host.ts';
+import { isQueue } from '../../engine/common/config.ts';
+import type { ErrorCode } from '../../engine/common/errors.ts';
+import { READ_MAX_BYTES } from '../../engine/common/limits.ts';
+import type { JobState } from '../core/job-spans.ts';
+import type { Settlement } from '../core/settlement.ts';
 import type { Room } from './job-batches.ts';
 import { PartitionQueue, type PartitionQueueHost } from './partition-queue.ts';
+import type { FoundJob, JobListing, JobRequest, ListBounds, PartitionJobs, QueueHost } from './queue-host.ts';
 
 /** A timer cannot wait for longer than 24 days, so this one fires earlier and is set again. */
 const TIMER_MAX_MS = 3_600_000;

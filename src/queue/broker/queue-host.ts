@@ -1,9 +1,9 @@
-import type { JobCounts } from '../core/queues/job-queue.ts';
-import type { Holder, JobState } from '../core/queues/job-spans.ts';
-import type { RateLimit } from '../core/queues/rates.ts';
-import type { Settlement } from '../core/queues/settlement.ts';
-import type { ErrorCode } from '../errors.ts';
-import type { WallTime } from '../wall-time.ts';
+import type { ErrorCode } from '../../engine/common/errors.ts';
+import type { WallTime } from '../../engine/common/wall-time.ts';
+import type { JobCounts } from '../core/job-queue.ts';
+import type { Holder, JobState } from '../core/job-spans.ts';
+import type { RateLimit } from '../core/rates.ts';
+import type { Settlement } from '../core/settlement.ts';
 
 /** Jobs with consecutive offsets and ids. `to` is the offset after the last one. */
 export interface JobRange {

@@ -1,8 +1,8 @@
-import type { JobQueue } from '../../core/queues/job-queue.ts';
-import type { IdentifiedJob, SentIds } from '../../core/queues/sent-ids.ts';
-import { readProducerId } from '../../log/batch/record-batch.ts';
-import { readMarker } from '../../log/batch/transaction-marker.ts';
-import type { SteadyClock } from '../../wall-time.ts';
+import type { SteadyClock } from '../../engine/common/wall-time.ts';
+import { readProducerId } from '../../engine/log/batch/record-batch.ts';
+import { readMarker } from '../../engine/log/batch/transaction-marker.ts';
+import type { JobQueue } from '../core/job-queue.ts';
+import type { IdentifiedJob, SentIds } from '../core/sent-ids.ts';
 import { addJobs } from './job-batches.ts';
 
 /** Jobs that were sent in a transaction that has not ended. */

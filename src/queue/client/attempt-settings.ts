@@ -1,7 +1,7 @@
 // The settings for the attempts of a job. What the job's sender has set comes before the options of the
 // worker's queue.
-import { JOB_ATTEMPTS_MAX, JOB_DELAY_MAX_MS, JOB_LEASE_MAX_MS } from '../../limits.ts';
-import type { ReadRecord } from '../../types.ts';
+import { JOB_ATTEMPTS_MAX, JOB_DELAY_MAX_MS, JOB_LEASE_MAX_MS } from '../../engine/common/limits.ts';
+import type { ReadRecord } from '../../engine/common/types.ts';
 
 export interface AttemptSettings {
   readonly attempts: number;

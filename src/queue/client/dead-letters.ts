@@ -1,6 +1,6 @@
-import { requireInteger, requireOptions } from '../../errors.ts';
-import { JobOutcome, JobState } from '../../wire/queues.ts';
-import type { Serializer } from '../serializers.ts';
+import type { Serializer } from '../../engine/client/serializers.ts';
+import { requireInteger, requireOptions } from '../../engine/common/errors.ts';
+import { JobOutcome, JobState } from '../protocol/queues.ts';
 import type { JobBrowser } from './listing.ts';
 import { PEEK_MAX } from './queue-options.ts';
 import type { StoredJob } from './types.ts';

@@ -1,7 +1,7 @@
-import { TidemarkError } from '../../errors.ts';
-import { nowMs } from '../../platform/clock.ts';
-import type { ReadRecord } from '../../types.ts';
-import { JobOutcome } from '../../wire/queues.ts';
+import { TidemarkError } from '../../engine/common/errors.ts';
+import type { ReadRecord } from '../../engine/common/types.ts';
+import { nowMs } from '../../engine/platform/clock.ts';
+import { JobOutcome } from '../protocol/queues.ts';
 import { type AttemptSettings, settingsOfJob } from './attempt-settings.ts';
 
 /** The outcome of a job, on its way to the job's leader. */

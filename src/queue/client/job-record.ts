@@ -1,9 +1,10 @@
 // How a job is stored: as a record, whose headers say what its sender wants. The leader of the partition
 // reads them.
-import { TidemarkError } from '../../errors.ts';
-import type { ReadRecord, RecordInput, RecordPlace } from '../../types.ts';
-import { partitionOfKey } from '../partitioner.ts';
-import { encodeValue, type ValueEncoder } from '../serializers.ts';
+
+import { partitionOfKey } from '../../engine/client/partitioner.ts';
+import { encodeValue, type ValueEncoder } from '../../engine/client/serializers.ts';
+import { TidemarkError } from '../../engine/common/errors.ts';
+import type { ReadRecord, RecordInput, RecordPlace } from '../../engine/common/types.ts';
 import { ATTEMPT_HEADERS, attemptHeaders } from './attempt-settings.ts';
 import { attemptSettingsOf } from './queue-options.ts';
 import type { SendOptions } from './types.ts';

@@ -1,7 +1,7 @@
-import { messageOfThrown, requireInteger, show, TidemarkError } from '../../errors.ts';
-import { JOB_DELAY_MAX_MS, JOB_LEASE_MAX_MS } from '../../limits.ts';
-import { JobOutcome } from '../../wire/queues.ts';
-import type { Serializer } from '../serializers.ts';
+import type { Serializer } from '../../engine/client/serializers.ts';
+import { messageOfThrown, requireInteger, show, TidemarkError } from '../../engine/common/errors.ts';
+import { JOB_DELAY_MAX_MS, JOB_LEASE_MAX_MS } from '../../engine/common/limits.ts';
+import { JobOutcome } from '../protocol/queues.ts';
 import type { HeldJob } from './held-job.ts';
 
 /** A job, as its handler gets it. */

@@ -1,12 +1,13 @@
 // Requests about the jobs of a queue go to the leaders of its partitions.
-import { responseError, TidemarkError } from '../../errors.ts';
-import { nowMs, systemClock } from '../../platform/clock.ts';
-import { pause } from '../../platform/timers.ts';
-import type { PartitionInfo, ReadRecord } from '../../types.ts';
-import { deletedTopic, lacksRight, leaderStopped, requireLeader } from '../common-errors.ts';
-import type { Link } from '../link.ts';
-import { decodeRecords } from '../record-decoding.ts';
-import type { Session } from '../session.ts';
+
+import { deletedTopic, lacksRight, leaderStopped, requireLeader } from '../../engine/client/common-errors.ts';
+import type { Link } from '../../engine/client/link.ts';
+import { decodeRecords } from '../../engine/client/record-decoding.ts';
+import type { Session } from '../../engine/client/session.ts';
+import { responseError, TidemarkError } from '../../engine/common/errors.ts';
+import type { PartitionInfo, ReadRecord } from '../../engine/common/types.ts';
+import { nowMs, systemClock } from '../../engine/platform/clock.ts';
+import { pause } from '../../engine/platform/timers.ts';
 
 const RETRY_MS = 20;
 const NO_BYTES = Buffer.alloc(0);

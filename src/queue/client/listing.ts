@@ -1,11 +1,11 @@
-import { show, TidemarkError } from '../../errors.ts';
-import { ADMIN_TIMEOUT_DEFAULT_MS, REQUEST_TIMEOUT_DEFAULT_MS } from '../../limits.ts';
-import type { ReadRecord, RecordPlace } from '../../types.ts';
-import { sinceEpochMs } from '../../wall-time.ts';
-import { JobOutcome, JobState, listJobs, settleJobs } from '../../wire/queues.ts';
-import type { Message, Partially } from '../../wire/schema/types.ts';
-import type { Serializer } from '../serializers.ts';
-import type { Session } from '../session.ts';
+import type { Serializer } from '../../engine/client/serializers.ts';
+import type { Session } from '../../engine/client/session.ts';
+import { show, TidemarkError } from '../../engine/common/errors.ts';
+import { ADMIN_TIMEOUT_DEFAULT_MS, REQUEST_TIMEOUT_DEFAULT_MS } from '../../engine/common/limits.ts';
+import type { ReadRecord, RecordPlace } from '../../engine/common/types.ts';
+import { sinceEpochMs } from '../../engine/common/wall-time.ts';
+import type { Message, Partially } from '../../rpc/protocol/schema/types.ts';
+import { JobOutcome, JobState, listJobs, settleJobs } from '../protocol/queues.ts';
 import { askLeader, requireServed, visitJobs } from './leaders.ts';
 import type { JobStatus, QueueStats, RescheduleOptions, StoredJob } from './types.ts';
 

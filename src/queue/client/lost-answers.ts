@@ -1,9 +1,9 @@
-import { REQUEST_TIMEOUT_DEFAULT_MS } from '../../limits.ts';
-import { systemClock } from '../../platform/clock.ts';
-import { JobOutcome, JobState, listJobs, settleJobs } from '../../wire/queues.ts';
-import type { Message } from '../../wire/schema/types.ts';
-import type { Link } from '../link.ts';
-import type { Session } from '../session.ts';
+import type { Link } from '../../engine/client/link.ts';
+import type { Session } from '../../engine/client/session.ts';
+import { REQUEST_TIMEOUT_DEFAULT_MS } from '../../engine/common/limits.ts';
+import { systemClock } from '../../engine/platform/clock.ts';
+import type { Message } from '../../rpc/protocol/schema/types.ts';
+import { JobOutcome, JobState, listJobs, settleJobs } from '../protocol/queues.ts';
 import { requireServed } from './leaders.ts';
 
 export interface LostAnswersHost {

@@ -1,7 +1,7 @@
 import type { Piscina } from 'piscina';
-import { messageOfThrown, TidemarkError } from '../../errors.ts';
-import { packageFile, packageModule } from '../../package-files.ts';
-import { endingThreads } from '../../platform/thread-end.ts';
+import { messageOfThrown, TidemarkError } from '../../engine/common/errors.ts';
+import { packageFile, packageModule } from '../../engine/common/package-files.ts';
+import { endingThreads } from '../../engine/platform/thread-end.ts';
 import type { Job } from './job.ts';
 import type { handle, ModuleOutcome } from './module-thread.ts';
 

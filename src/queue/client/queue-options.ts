@@ -1,3 +1,4 @@
+import { json, type Serializer } from '../../engine/client/serializers.ts';
 import {
   isPlainObject,
   requireInteger,
@@ -5,16 +6,15 @@ import {
   requireOptions,
   show,
   TidemarkError,
-} from '../../errors.ts';
+} from '../../engine/common/errors.ts';
 import {
   JOB_ATTEMPTS_MAX,
   JOB_DEDUPE_ID_MAX_BYTES,
   JOB_DELAY_MAX_MS,
   JOB_LEASE_MAX_MS,
   JOB_PRIORITY_MAX,
-} from '../../limits.ts';
-import { JobState } from '../../wire/queues.ts';
-import { json, type Serializer } from '../serializers.ts';
+} from '../../engine/common/limits.ts';
+import { JobState } from '../protocol/queues.ts';
 import type { AttemptSettings } from './attempt-settings.ts';
 import type {
   AttemptOptions,

@@ -1,7 +1,7 @@
-import type { TidemarkError } from '../../errors.ts';
-import { nowMs, systemClock } from '../../platform/clock.ts';
-import { pause } from '../../platform/timers.ts';
-import type { Session } from '../session.ts';
+import type { Session } from '../../engine/client/session.ts';
+import type { TidemarkError } from '../../engine/common/errors.ts';
+import { nowMs, systemClock } from '../../engine/platform/clock.ts';
+import { pause } from '../../engine/platform/timers.ts';
 import type { HeldJob } from './held-job.ts';
 import { JobHolder } from './holder.ts';
 import { type Job, openJob } from './job.ts';

@@ -1,12 +1,12 @@
-import { messageOfThrown, TidemarkError } from '../../errors.ts';
-import { systemClock, wallClock } from '../../platform/clock.ts';
-import { newUuid } from '../../platform/random.ts';
-import { sinceEpochMs } from '../../wall-time.ts';
-import type { Admin } from '../admin.ts';
-import { Consumer } from '../consumer/consumer.ts';
-import type { Producer } from '../producer.ts';
-import { json } from '../serializers.ts';
-import type { Session } from '../session.ts';
+import type { Admin } from '../../cluster/client/admin.ts';
+import type { Producer } from '../../engine/client/producer.ts';
+import { json } from '../../engine/client/serializers.ts';
+import type { Session } from '../../engine/client/session.ts';
+import { messageOfThrown, TidemarkError } from '../../engine/common/errors.ts';
+import { sinceEpochMs } from '../../engine/common/wall-time.ts';
+import { systemClock, wallClock } from '../../engine/platform/clock.ts';
+import { newUuid } from '../../engine/platform/random.ts';
+import { Consumer } from '../../groups/client/consumer.ts';
 
 /** This header says that the job's sender waits for its result, under the id in the header. */
 export const REPLY_HEADER = 'tidemark-reply-to';

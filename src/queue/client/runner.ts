@@ -1,5 +1,5 @@
-import type { Clock } from '../../platform/ports.ts';
-import { Alarm } from '../../platform/timers.ts';
+import type { Clock } from '../../engine/platform/ports.ts';
+import { Alarm } from '../../engine/platform/timers.ts';
 
 /** How long handlers that return at once may keep the event loop, which also takes the answers of brokers. */
 const TURN_MS = 5;

@@ -1,12 +1,25 @@
 import type { Cron } from 'croner';
-import { messageOfThrown, requireInteger, requireOptions, show, TidemarkError } from '../../errors.ts';
-import { packageModule } from '../../package-files.ts';
-import { systemClock } from '../../platform/clock.ts';
-import type { Clock } from '../../platform/ports.ts';
-import type { RecordInput } from '../../types.ts';
-import { later, msBetween, SteadyClock, sinceEpochMs, type WallTime, wallTime } from '../../wall-time.ts';
-import { JobOutcome, JobState } from '../../wire/queues.ts';
-import type { Session } from '../session.ts';
+import type { Session } from '../../engine/client/session.ts';
+import {
+  messageOfThrown,
+  requireInteger,
+  requireOptions,
+  show,
+  TidemarkError,
+} from '../../engine/common/errors.ts';
+import { packageModule } from '../../engine/common/package-files.ts';
+import type { RecordInput } from '../../engine/common/types.ts';
+import {
+  later,
+  msBetween,
+  SteadyClock,
+  sinceEpochMs,
+  type WallTime,
+  wallTime,
+} from '../../engine/common/wall-time.ts';
+import { systemClock } from '../../engine/platform/clock.ts';
+import type { Clock } from '../../engine/platform/ports.ts';
+import { JobOutcome, JobState } from '../protocol/queues.ts';
 import { isSameJob } from './job-record.ts';
 import type { JobBrowser, ListedJob } from './listing.ts';
 import type { ScheduleOptions, ScheduleRule, SendOptions } from './types.ts';

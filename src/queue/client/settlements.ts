@@ -1,12 +1,12 @@
-import { type ErrorCode, responseError, TidemarkError } from '../../errors.ts';
-import { REQUEST_TIMEOUT_DEFAULT_MS } from '../../limits.ts';
-import { nowMs, queueMicrotask, systemClock } from '../../platform/clock.ts';
-import { Alarm } from '../../platform/timers.ts';
-import type { PartitionInfo } from '../../types.ts';
-import { JobOutcome, settleJobs } from '../../wire/queues.ts';
-import type { Message } from '../../wire/schema/types.ts';
-import { requireLeader } from '../common-errors.ts';
-import type { Session } from '../session.ts';
+import { requireLeader } from '../../engine/client/common-errors.ts';
+import type { Session } from '../../engine/client/session.ts';
+import { type ErrorCode, responseError, TidemarkError } from '../../engine/common/errors.ts';
+import { REQUEST_TIMEOUT_DEFAULT_MS } from '../../engine/common/limits.ts';
+import type { PartitionInfo } from '../../engine/common/types.ts';
+import { nowMs, queueMicrotask, systemClock } from '../../engine/platform/clock.ts';
+import { Alarm } from '../../engine/platform/timers.ts';
+import type { Message } from '../../rpc/protocol/schema/types.ts';
+import { JobOutcome, settleJobs } from '../protocol/queues.ts';
 import type { HeldJob, Settlement } from './held-job.ts';
 
 export interface SettlementsHost {

@@ -1,6 +1,6 @@
-import type { TidemarkError } from '../../errors.ts';
-import type { Processes } from '../../status-types.ts';
-import type { Serializer } from '../serializers.ts';
+import type { Serializer } from '../../engine/client/serializers.ts';
+import type { TidemarkError } from '../../engine/common/errors.ts';
+import type { Processes } from '../../engine/common/status-types.ts';
 import type { Job } from './job.ts';
 
 /** Options for all jobs of a queue. Each process that opens the queue sets its own. */

@@ -1,18 +1,18 @@
 import { EventEmitter } from 'node:events';
+import { type CloseOptions, checkClose } from '../../engine/client/argument-checks.ts';
+import type { Session, SessionListener } from '../../engine/client/session.ts';
 import {
   isUnrecoverable,
   messageOfThrown,
   TidemarkError,
   textOfThrown,
   UnrecoverableError,
-} from '../../errors.ts';
-import { systemClock } from '../../platform/clock.ts';
-import { randomFraction } from '../../platform/random.ts';
-import { throwLater, timeLimit } from '../../platform/timers.ts';
-import type { PartitionInfo } from '../../types.ts';
-import { JobOutcome } from '../../wire/queues.ts';
-import { type CloseOptions, checkClose } from '../argument-checks.ts';
-import type { Session, SessionListener } from '../session.ts';
+} from '../../engine/common/errors.ts';
+import type { PartitionInfo } from '../../engine/common/types.ts';
+import { systemClock } from '../../engine/platform/clock.ts';
+import { randomFraction } from '../../engine/platform/random.ts';
+import { throwLater, timeLimit } from '../../engine/platform/timers.ts';
+import { JobOutcome } from '../protocol/queues.ts';
 import type { HeldJob } from './held-job.ts';
 import { JobHolder } from './holder.ts';
 import { type Job, openJob } from './job.ts';

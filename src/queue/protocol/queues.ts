@@ -1,7 +1,7 @@
 // The requests of queue workers. Kafka has no such requests, so their keys lie far outside of its range. They
 // are modelled on its share groups (KIP-932): a response contains whole record batches, and a list of the
 // jobs in them that the worker now holds.
-import { wallTime } from '../wall-time.ts';
+import { wallTime } from '../../engine/common/wall-time.ts';
 import {
   array,
   bool,
@@ -14,8 +14,8 @@ import {
   string,
   struct,
   timestamp,
-} from './schema/fields.ts';
-import { api, VersionedSchema } from './schema/message.ts';
+} from '../../rpc/protocol/schema/fields.ts';
+import { api, VersionedSchema } from '../../rpc/protocol/schema/message.ts';
 
 /** The outcome of a job in SettleJobs. */
 export const JobOutcome = {

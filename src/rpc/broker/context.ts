@@ -1,18 +1,18 @@
-import { coordinatorPartition, OFFSETS_TOPIC } from '../core/groups/coordinator-partition.ts';
-import type { GroupShard } from '../core/groups/group-shard.ts';
-import type { GroupError } from '../core/groups/membership.ts';
-import type { TopicPartitions } from '../core/transactions/transaction.ts';
-import type { TransactionShard } from '../core/transactions/transaction-shard.ts';
-import { type ErrorCode, TidemarkError } from '../errors.ts';
-import type { Api } from '../wire/schema/message.ts';
-import type { Fields, Message, Partially } from '../wire/schema/types.ts';
-import type { FetchSession } from './fetch-session.ts';
-import type { FetchClient, GroupHost, HandlerHost } from './handler-host.ts';
-import type { Login } from './login.ts';
-import type { MetadataCache } from './metadata-cache.ts';
-import type { QueueHost } from './queue-host.ts';
+import type { FetchClient, GroupHost, HandlerHost } from '../../engine/broker/api/handler-host.ts';
+import type { MetadataCache } from '../../engine/broker/api/metadata-cache.ts';
+import { type ErrorCode, TidemarkError } from '../../engine/common/errors.ts';
+import { coordinatorPartition, OFFSETS_TOPIC } from '../../engine/core/coordinator-partition.ts';
+import type { GroupShard } from '../../groups/core/group-shard.ts';
+import type { GroupError } from '../../groups/core/membership.ts';
+import type { FetchSession } from '../../kafka/broker/api/fetch-session.ts';
+import type { Login } from '../../kafka/broker/api/login.ts';
+import type { QueueHost } from '../../queue/broker/queue-host.ts';
+import type { TransactionHost } from '../../transactions/broker/transaction-host.ts';
+import type { TopicPartitions } from '../../transactions/core/transaction.ts';
+import type { TransactionShard } from '../../transactions/core/transaction-shard.ts';
+import type { Api } from '../protocol/schema/message.ts';
+import type { Fields, Message, Partially } from '../protocol/schema/types.ts';
 import type { Rights } from './rights.ts';
-import type { TransactionHost } from './transaction-host.ts';
 
 const PARTS_AT_ONCE = 100;
 

@@ -1,7 +1,7 @@
-import { type ErrorCode, errorNumber } from '../errors.ts';
-import type { Api } from '../wire/schema/message.ts';
-import { MalformedMessageError } from '../wire/schema/reader.ts';
-import type { Fields, Message, Partially } from '../wire/schema/types.ts';
+import { type ErrorCode, errorNumber } from '../../engine/common/errors.ts';
+import type { Api } from '../protocol/schema/message.ts';
+import { MalformedMessageError } from '../protocol/schema/reader.ts';
+import type { Fields, Message, Partially } from '../protocol/schema/types.ts';
 
 type Response = Partially<Message<Fields>>;
 

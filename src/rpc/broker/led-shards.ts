@@ -1,8 +1,11 @@
-import { crc32c } from '../../native-free/crc32c/index.ts';
-import type { Replica } from '../core/replication/replica.ts';
-import type { ErrorCode } from '../errors.ts';
-import { MESSAGE_DEFAULT_BYTES, READ_MAX_BYTES } from '../limits.ts';
-import { decompress } from '../log/batch/codecs.ts';
+import { crc32c } from '../../../native-free/crc32c/index.ts';
+import type { BrokerHost } from '../../engine/broker/broker-host.ts';
+import { readSound } from '../../engine/broker/storage/segment-damages.ts';
+import type { ErrorCode } from '../../engine/common/errors.ts';
+import { MESSAGE_DEFAULT_BYTES, READ_MAX_BYTES } from '../../engine/common/limits.ts';
+import { sinceEpochMs } from '../../engine/common/wall-time.ts';
+import type { Replica } from '../../engine/core/replication/replica.ts';
+import { decompress } from '../../engine/log/batch/codecs.ts';
 import {
   BatchAttribute,
   batchBytes,
@@ -11,13 +14,10 @@ import {
   nextOffset,
   readAttributes,
   readProducerId,
-} from '../log/batch/record-batch.ts';
-import { readRecords } from '../log/batch/record-batch-reader.ts';
-import { BatchWriter } from '../log/batch/record-batch-writer.ts';
-import { readMarker } from '../log/batch/transaction-marker.ts';
-import { sinceEpochMs } from '../wall-time.ts';
-import type { BrokerHost } from './broker-host.ts';
-import { readSound } from './storage/segment-damages.ts';
+} from '../../engine/log/batch/record-batch.ts';
+import { readRecords } from '../../engine/log/batch/record-batch-reader.ts';
+import { BatchWriter } from '../../engine/log/batch/record-batch-writer.ts';
+import { readMarker } from '../../engine/log/batch/transaction-marker.ts';
 
 /** How often shards look for what has expired. */
 const EXPIRY_EVERY_MS = 600_000;

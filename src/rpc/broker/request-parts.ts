@@ -3,8 +3,8 @@
 //
 // A part is an element of a request's list, such as a topic. Its own lists, such as the partitions, can be cut into
 // pieces. Elements are counted in all lists together.
-import type { Clock } from '../platform/ports.ts';
-import type { Fields, Message, Partially } from '../wire/schema/types.ts';
+import type { Clock } from '../../engine/platform/ports.ts';
+import type { Fields, Message, Partially } from '../protocol/schema/types.ts';
 import type { RequestContext, RequestHandler } from './context.ts';
 
 type Body = Record<string, unknown>;

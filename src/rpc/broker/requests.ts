@@ -1,28 +1,29 @@
 // Serves all requests of Kafka's protocol: from clients in this process, other brokers and remote clients.
+
+import type { GroupHost, HandlerHost } from '../../engine/broker/api/handler-host.ts';
+import type { MetadataCache } from '../../engine/broker/api/metadata-cache.ts';
 import {
   coordinatorPartition,
   OFFSETS_TOPIC,
   TRANSACTIONS_TOPIC,
-} from '../core/groups/coordinator-partition.ts';
-import type { TopicInfo } from '../shared/client-messages.ts';
+} from '../../engine/core/coordinator-partition.ts';
+import type { TopicInfo } from '../../engine/shared/client-messages.ts';
+import { elementsMax, requireLength, requireShortNames } from '../../kafka/broker/api/request-limits.ts';
+import type { QueueHost } from '../../queue/broker/queue-host.ts';
+import type { TransactionHost } from '../../transactions/broker/transaction-host.ts';
 import {
   requestHeader,
   requestHeaderVersion,
   responseHeader,
   responseHeaderVersion,
-} from '../wire/headers.ts';
-import type { Decoded } from '../wire/schema/message.ts';
-import { MalformedMessageError, Reader } from '../wire/schema/reader.ts';
-import type { Fields, Message } from '../wire/schema/types.ts';
-import { ResponseWriter } from '../wire/schema/writer.ts';
+} from '../protocol/headers.ts';
+import type { Decoded } from '../protocol/schema/message.ts';
+import { MalformedMessageError, Reader } from '../protocol/schema/reader.ts';
+import type { Fields, Message } from '../protocol/schema/types.ts';
+import { ResponseWriter } from '../protocol/schema/writer.ts';
 import type { RemoteClient, RequestClient, RequestContext, RequestHandlers } from './context.ts';
 import { Exchange, refusal } from './exchange.ts';
-import type { GroupHost, HandlerHost } from './handler-host.ts';
-import type { MetadataCache } from './metadata-cache.ts';
-import type { QueueHost } from './queue-host.ts';
-import { elementsMax, requireLength, requireShortNames } from './request-limits.ts';
 import { serveInTurn, slicesOf, type Turns, withoutRepeats } from './request-parts.ts';
-import type { TransactionHost } from './transaction-host.ts';
 
 /** The parts of a broker that serve requests. */
 export interface Services {

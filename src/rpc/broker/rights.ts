@@ -4,8 +4,8 @@ import {
   operations,
   operationsOf,
   type ResourceType,
-} from '../core/access/acl.ts';
-import type { Authorizer } from '../core/access/authorizer.ts';
+} from '../../engine/core/access/acl.ts';
+import type { Authorizer } from '../../engine/core/access/authorizer.ts';
 
 /**
  * The rights of one client. Clients in this process have no such object, and neither have those of a cluster

@@ -1,9 +1,9 @@
-import { type ErrorCode, responseError, TidemarkError } from '../errors.ts';
-import { nowMs, systemClock } from '../platform/clock.ts';
-import { pause } from '../platform/timers.ts';
-import type { Api } from '../wire/schema/message.ts';
-import type { Fields, Message, Partially } from '../wire/schema/types.ts';
-import type { CoordinatedKind, Session } from './session.ts';
+import type { CoordinatedKind, Session } from '../../engine/client/session.ts';
+import { type ErrorCode, responseError, TidemarkError } from '../../engine/common/errors.ts';
+import { nowMs, systemClock } from '../../engine/platform/clock.ts';
+import { pause } from '../../engine/platform/timers.ts';
+import type { Api } from '../protocol/schema/message.ts';
+import type { Fields, Message, Partially } from '../protocol/schema/types.ts';
 
 /** Errors after which the request is sent again: there is another coordinator soon, or a transaction ends. */
 const TRANSIENT: ReadonlySet<ErrorCode> = new Set([

@@ -1,5 +1,5 @@
 // Special numbers in Kafka's messages.
-import type { Isolation } from '../types.ts';
+import type { Isolation } from '../../engine/common/types.ts';
 
 /** Special timestamps in ListOffsets, which ask for a place in the log. */
 export const TIMESTAMP = {

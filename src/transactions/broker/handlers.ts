@@ -1,14 +1,22 @@
-import { OFFSETS_TOPIC } from '../core/groups/coordinator-partition.ts';
-import type { Replica } from '../core/replication/replica.ts';
-import { judgeMarker, type TransactionEnd } from '../core/replication/transactions.ts';
+import { readLog } from '../../engine/broker/api/fetch.ts';
+import { type ErrorCode, errorNumber, TidemarkError } from '../../engine/common/errors.ts';
+import { OFFSETS_TOPIC } from '../../engine/core/coordinator-partition.ts';
+import type { Replica } from '../../engine/core/replication/replica.ts';
+import { judgeMarker, type TransactionEnd } from '../../engine/core/replication/transactions.ts';
+import { encodeMarker } from '../../engine/log/batch/transaction-marker.ts';
+import { committedOffsets, namedTopics, outcomesOf, slowDown } from '../../groups/broker/handlers.ts';
+import {
+  handler,
+  offsetsPartitionOf,
+  type RemoteClient,
+  type RequestContext,
+} from '../../rpc/broker/context.ts';
 import {
   type ProducerIdentity,
   type TopicPartitions,
   TRANSACTION_STATES,
   type Transaction,
-} from '../core/transactions/transaction.ts';
-import { type ErrorCode, errorNumber, TidemarkError } from '../errors.ts';
-import { encodeMarker } from '../log/batch/transaction-marker.ts';
+} from '../core/transaction.ts';
 import {
   addOffsetsToTxn,
   addPartitionsToTxn,
@@ -18,10 +26,7 @@ import {
   listTransactions,
   txnOffsetCommit,
   writeTxnMarkers,
-} from '../wire/transactions.ts';
-import { handler, offsetsPartitionOf, type RemoteClient, type RequestContext } from './context.ts';
-import { readLog } from './fetch.ts';
-import { committedOffsets, namedTopics, outcomesOf, slowDown } from './groups.ts';
+} from '../protocol/transactions.ts';
 
 /** Version 6 can keep a transaction open when its producer restarts (KIP-939), which is not supported. */
 const INIT_PRODUCER_ID_MAX = 5;

@@ -1,10 +1,10 @@
-import type { MetadataCache } from '../../api/metadata-cache.ts';
-import type { TopicPartitions } from '../../core/transactions/transaction.ts';
-import type { Marker } from '../../core/transactions/transaction-shard.ts';
-import { errorNumber } from '../../errors.ts';
-import { pause } from '../../platform/timers.ts';
-import { writeTxnMarkers } from '../../wire/transactions.ts';
-import type { BrokerHost } from '../broker-host.ts';
+import type { MetadataCache } from '../../engine/broker/api/metadata-cache.ts';
+import type { BrokerHost } from '../../engine/broker/broker-host.ts';
+import { errorNumber } from '../../engine/common/errors.ts';
+import { pause } from '../../engine/platform/timers.ts';
+import type { TopicPartitions } from '../core/transaction.ts';
+import type { Marker } from '../core/transaction-shard.ts';
+import { writeTxnMarkers } from '../protocol/transactions.ts';
 
 const RETRY_MS = 20;
 /**

@@ -1,8 +1,8 @@
-import { NO_ID, TRANSACTION_STATES, type Transaction } from '../../core/transactions/transaction.ts';
-import type { SteadyClock } from '../../wall-time.ts';
-import { MalformedMessageError } from '../../wire/schema/reader.ts';
-import { transactionKey, transactionValue } from '../../wire/transaction-records.ts';
-import type { StoredRecord } from '../led-shards.ts';
+import type { SteadyClock } from '../../engine/common/wall-time.ts';
+import type { StoredRecord } from '../../rpc/broker/led-shards.ts';
+import { MalformedMessageError } from '../../rpc/protocol/schema/reader.ts';
+import { NO_ID, TRANSACTION_STATES, type Transaction } from '../core/transaction.ts';
+import { transactionKey, transactionValue } from '../protocol/transaction-records.ts';
 
 /** Encodes the state of a transactional id as Kafka stores it in __transaction_state. Null deletes the id. */
 export function encodeState(

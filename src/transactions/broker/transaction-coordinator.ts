@@ -1,14 +1,14 @@
-import type { TransactionHost } from '../../api/transaction-host.ts';
-import { coordinatorPartition, TRANSACTIONS_TOPIC } from '../../core/groups/coordinator-partition.ts';
-import type { ProducerIdentity, TopicPartitions } from '../../core/transactions/transaction.ts';
-import { TransactionShard } from '../../core/transactions/transaction-shard.ts';
-import { type ErrorCode, responseError } from '../../errors.ts';
-import { pause } from '../../platform/timers.ts';
-import { addPartitionsToTxn } from '../../wire/transactions.ts';
-import type { BrokerHost, MessageSettings } from '../broker-host.ts';
-import { LedShards } from '../led-shards.ts';
+import type { BrokerHost, MessageSettings } from '../../engine/broker/broker-host.ts';
+import { type ErrorCode, responseError } from '../../engine/common/errors.ts';
+import { coordinatorPartition, TRANSACTIONS_TOPIC } from '../../engine/core/coordinator-partition.ts';
+import { pause } from '../../engine/platform/timers.ts';
+import { LedShards } from '../../rpc/broker/led-shards.ts';
+import type { ProducerIdentity, TopicPartitions } from '../core/transaction.ts';
+import { TransactionShard } from '../core/transaction-shard.ts';
+import { addPartitionsToTxn } from '../protocol/transactions.ts';
 import { writeMarkers } from './marker-writer.ts';
 import { decodeState, encodeState } from './state-records.ts';
+import type { TransactionHost } from './transaction-host.ts';
 
 /**
  * How long the first records of a transaction wait for its coordinator. After that, the client has to send

@@ -1,6 +1,6 @@
-import type { ProducerIdentity, TopicPartitions } from '../core/transactions/transaction.ts';
-import type { TransactionShard } from '../core/transactions/transaction-shard.ts';
-import type { ErrorCode } from '../errors.ts';
+import type { ErrorCode } from '../../engine/common/errors.ts';
+import type { ProducerIdentity, TopicPartitions } from '../core/transaction.ts';
+import type { TransactionShard } from '../core/transaction-shard.ts';
 
 /** The transactions that a broker coordinates, and its access to the coordinators on other brokers. */
 export interface TransactionHost {

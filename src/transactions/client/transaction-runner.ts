@@ -1,11 +1,12 @@
 // The transactions of a producer. Each of them runs on an inner producer, whose batches carry the identity of
 // a transactional id. Producers that use no transactions have none of this.
-import { TidemarkError } from '../../errors.ts';
-import { systemClock } from '../../platform/clock.ts';
-import { newUuid } from '../../platform/random.ts';
-import { pause } from '../../platform/timers.ts';
-import type { TransactionOptions } from '../producer-options.ts';
-import type { Session } from '../session.ts';
+
+import type { TransactionOptions } from '../../engine/client/producer-options.ts';
+import type { Session } from '../../engine/client/session.ts';
+import { TidemarkError } from '../../engine/common/errors.ts';
+import { systemClock } from '../../engine/platform/clock.ts';
+import { newUuid } from '../../engine/platform/random.ts';
+import { pause } from '../../engine/platform/timers.ts';
 import { Transaction, type TransactionWriter } from './transaction.ts';
 import { TransactionalId } from './transactional-id.ts';
 

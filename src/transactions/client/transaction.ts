@@ -1,8 +1,8 @@
-import { show, TidemarkError } from '../../errors.ts';
-import type { RecordInput, RecordPlace } from '../../types.ts';
-import type { GroupReader, RecordPosition, TransactionPart } from '../consumer/transaction-part.ts';
-import type { SendOptions } from '../queue/types.ts';
-import type { Session } from '../session.ts';
+import type { Session } from '../../engine/client/session.ts';
+import { show, TidemarkError } from '../../engine/common/errors.ts';
+import type { RecordInput, RecordPlace } from '../../engine/common/types.ts';
+import type { GroupReader, RecordPosition, TransactionPart } from '../../groups/client/transaction-part.ts';
+import type { SendOptions } from '../../queue/client/types.ts';
 import type { TransactionalId } from './transactional-id.ts';
 
 /**

@@ -1,10 +1,12 @@
-import { type ErrorCode, errorNumber, responseError, TidemarkError } from '../../errors.ts';
-import { nowMs } from '../../platform/clock.ts';
-import { byTopic } from '../../shared/by-topic.ts';
-import type { NewProducer } from '../../shared/client-messages.ts';
-import type { PartitionInfo } from '../../types.ts';
-import type { Decoded } from '../../wire/schema/message.ts';
-import type { Partially } from '../../wire/schema/types.ts';
+import type { Session } from '../../engine/client/session.ts';
+import { type ErrorCode, errorNumber, responseError, TidemarkError } from '../../engine/common/errors.ts';
+import type { PartitionInfo } from '../../engine/common/types.ts';
+import { nowMs } from '../../engine/platform/clock.ts';
+import type { NewProducer } from '../../engine/shared/client-messages.ts';
+import { CoordinatorClient } from '../../rpc/client/coordinator-client.ts';
+import { byTopic } from '../../rpc/protocol/by-topic.ts';
+import type { Decoded } from '../../rpc/protocol/schema/message.ts';
+import type { Partially } from '../../rpc/protocol/schema/types.ts';
 import {
   addOffsetsToTxn,
   addPartitionsToTxn,
@@ -12,9 +14,7 @@ import {
   endTxn,
   initProducerId,
   txnOffsetCommit,
-} from '../../wire/transactions.ts';
-import { CoordinatorClient } from '../coordinator-client.ts';
-import type { Session } from '../session.ts';
+} from '../protocol/transactions.ts';
 
 /** Is told when partitions have joined a transaction, or cannot. */
 export interface MembershipListener {

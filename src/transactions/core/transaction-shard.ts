@@ -1,4 +1,4 @@
-import type { ErrorCode } from '../../errors.ts';
+import type { ErrorCode } from '../../engine/common/errors.ts';
 import {
   completed,
   type Decision,

@@ -1,6 +1,6 @@
 // What becomes of a transaction: each function takes its state and a request, and returns the next state, or
 // Kafka's error. Nothing here is changed in place: a state counts once its record is committed.
-import type { ErrorCode } from '../../errors.ts';
+import type { ErrorCode } from '../../engine/common/errors.ts';
 
 /** The index of each state is the number with which Kafka stores it. */
 export const TRANSACTION_STATES = [

@@ -9,8 +9,8 @@ import {
   string,
   struct,
   timestamp,
-} from './schema/fields.ts';
-import { VersionedSchema } from './schema/message.ts';
+} from '../../rpc/protocol/schema/fields.ts';
+import { VersionedSchema } from '../../rpc/protocol/schema/message.ts';
 
 export const transactionKey = new VersionedSchema({ transactionalId: string() }, { versions: [0, 0] });
 

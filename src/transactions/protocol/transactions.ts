@@ -10,8 +10,8 @@ import {
   struct,
   timestamp,
   uuid,
-} from './schema/fields.ts';
-import { api } from './schema/message.ts';
+} from '../../rpc/protocol/schema/fields.ts';
+import { api } from '../../rpc/protocol/schema/message.ts';
 
 export const initProducerId = api({
   key: 22,

@@ -1,11 +1,11 @@
 // Valid requests that ask for as much as the protocol lets them: long lists, long names, and the same name again and again.
 
-import { REQUEST_ELEMENTS_MAX } from '../../../src/limits.ts';
-import type { Api } from '../../../src/wire/schema/message.ts';
-import type { Fields } from '../../../src/wire/schema/types.ts';
-import type { Random } from '../../log/seeded-random.ts';
+import { REQUEST_ELEMENTS_MAX } from '../../../src/engine/common/limits.ts';
+import type { Api } from '../../../src/rpc/protocol/schema/message.ts';
+import type { Fields } from '../../../src/rpc/protocol/schema/types.ts';
+import type { Random } from '../../engine/log/seeded-random.ts';
+import { versionsOf } from '../../rpc/protocol/wire-fixtures.ts';
 import { encodeRequest } from '../../threads/wire-client.ts';
-import { versionsOf } from '../../wire/wire-fixtures.ts';
 
 /** What exists in the cluster. Requests that name it get furthest. */
 export interface Known {

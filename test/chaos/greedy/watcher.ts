@@ -1,7 +1,7 @@
 // Somebody who works with the cluster as always, in a thread of its own, and notes how long each call takes.
 import { parentPort, workerData } from 'node:worker_threads';
+import { nowMs, systemClock } from '../../../src/engine/platform/clock.ts';
 import { connect } from '../../../src/index.ts';
-import { nowMs, systemClock } from '../../../src/platform/clock.ts';
 
 /** One call: a record is acknowledged by all replicas, and read again. */
 export interface Sample {

@@ -18,7 +18,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { type Client, connect } from '../../../src/index.ts';
-import type { Random } from '../../log/seeded-random.ts';
+import type { Random } from '../../engine/log/seeded-random.ts';
 import { freePorts } from '../../threads/fixtures.ts';
 import { type CallName, calls, describeError, type Place } from './calls.ts';
 import type { OwnerCallName, Request, Response } from './host.ts';

@@ -1,5 +1,5 @@
 // `npm run chaos -- --life`: lives one after the other, and cuts the first that fails down to the steps that matter.
-import { seededRandom } from '../../log/seeded-random.ts';
+import { seededRandom } from '../../engine/log/seeded-random.ts';
 import { drawStep, Life, type Step } from './life.ts';
 
 /** Steps in a life: enough for each kind, and few enough to read. */

@@ -3,8 +3,8 @@
 //   node member.js DATA_DIR JOURNAL NAME BROKERS
 import { openSync, writeSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { nowMs } from '../../../src/engine/platform/clock.ts';
 import { connect } from '../../../src/index.ts';
-import { nowMs } from '../../../src/platform/clock.ts';
 import { type Entry, GROUP, QUEUE, QUEUE_OPTIONS, STALL_MS, TOPIC } from './journal.ts';
 
 const SEND_EVERY_MS = 20;

@@ -5,11 +5,11 @@ import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { replicasEqual } from '../../../bench/verify.ts';
-import { readHolder } from '../../../src/data-directory/directory-lock.ts';
+import { readHolder } from '../../../src/engine/data-directory/directory-lock.ts';
+import { nowMs } from '../../../src/engine/platform/clock.ts';
 import { Cluster } from '../../../src/index.ts';
-import { nowMs } from '../../../src/platform/clock.ts';
 import { tidemark } from '../../cli/fixtures.ts';
-import { seededRandom } from '../../log/seeded-random.ts';
+import { seededRandom } from '../../engine/log/seeded-random.ts';
 import { sleep, until, valuesOf } from '../../threads/fixtures.ts';
 import { addUp } from '../round.ts';
 import {

@@ -1,13 +1,13 @@
 // Requests about groups from a client in the same process, over its link to a real broker.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { measure } from '../../src/broker/measuring.ts';
-import type { MessageServer } from '../../src/broker/message-server.ts';
-import type { BrokerLink } from '../../src/client/local/broker-link.ts';
-import { OFFSETS_TOPIC } from '../../src/core/groups/coordinator-partition.ts';
-import { errorCode } from '../../src/errors.ts';
-import type { BrokerNotice } from '../../src/shared/control-messages.ts';
-import { CONSUMER_PROTOCOL } from '../../src/wire/consumer-protocol.ts';
+import type { MessageServer } from '../../../src/cluster/broker/message-server.ts';
+import { measure } from '../../../src/engine/broker/measuring.ts';
+import type { BrokerLink } from '../../../src/engine/client/local/broker-link.ts';
+import { errorCode } from '../../../src/engine/common/errors.ts';
+import { OFFSETS_TOPIC } from '../../../src/engine/core/coordinator-partition.ts';
+import type { BrokerNotice } from '../../../src/engine/shared/control-messages.ts';
+import { CONSUMER_PROTOCOL } from '../../../src/groups/protocol/consumer-protocol.ts';
 import {
   heartbeat,
   joinGroup,
@@ -15,10 +15,10 @@ import {
   offsetCommit,
   offsetFetch,
   syncGroup,
-} from '../../src/wire/groups.ts';
-import type { Api } from '../../src/wire/schema/message.ts';
-import type { Fields, Message, Partially } from '../../src/wire/schema/types.ts';
-import { type Brokers, withBrokers } from './broker-fixtures.ts';
+} from '../../../src/groups/protocol/groups.ts';
+import type { Api } from '../../../src/rpc/protocol/schema/message.ts';
+import type { Fields, Message, Partially } from '../../../src/rpc/protocol/schema/types.ts';
+import { type Brokers, withBrokers } from '../../engine/broker/broker-fixtures.ts';
 
 const CLIENT = 9;
 

@@ -3,9 +3,9 @@ import { createServer, type Socket } from 'node:net';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { connect } from '../../../src/index.ts';
-import { metadata } from '../../../src/wire/topics.ts';
-import { assertRefused } from '../refusals.ts';
-import { PlayedBroker } from './played-broker.ts';
+import { metadata } from '../../../src/kafka/protocol/topics.ts';
+import { assertRefused } from '../../engine/client/refusals.ts';
+import { PlayedBroker } from '../../kafka/client/played-broker.ts';
 
 /** Runs a server that does something else with a connection than Kafka. */
 async function withServer(

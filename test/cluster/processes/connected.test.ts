@@ -4,10 +4,10 @@ import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { PageState } from '../../../src/cluster/http/page-data.ts';
+import type { PageState } from '../../../src/console/page-data.ts';
 import { Cluster, openQueue } from '../../../src/index.ts';
 import { linesOf, tidemark } from '../../cli/fixtures.ts';
-import { assertRefused } from '../../client/refusals.ts';
+import { assertRefused } from '../../engine/client/refusals.ts';
 import { assertReplicated, numbered, sleep, until } from '../../threads/fixtures.ts';
 import { valuesIn, withSharing } from './process-fixtures.ts';
 

@@ -16,18 +16,18 @@ import {
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { commonHandlers } from '../../../src/api/handlers.ts';
+import { commonHandlers } from '../../../src/cluster/broker/handlers.ts';
 import { describeThisProcess, encodeLine, PROTOCOL } from '../../../src/cluster/processes/host-protocol.ts';
 import {
   callHolder,
   DirectoryLock,
   type HolderConnection,
-} from '../../../src/data-directory/directory-lock.ts';
+} from '../../../src/engine/data-directory/directory-lock.ts';
+import { connectTo } from '../../../src/engine/platform/local-socket.ts';
+import { SocketPipe } from '../../../src/engine/shared/socket-pipe.ts';
 import { connect, openQueue } from '../../../src/index.ts';
-import { connectTo } from '../../../src/platform/local-socket.ts';
-import { SocketPipe } from '../../../src/shared/socket-pipe.ts';
 import { tidemark } from '../../cli/fixtures.ts';
-import { assertRefused } from '../../client/refusals.ts';
+import { assertRefused } from '../../engine/client/refusals.ts';
 import { sleep, until } from '../../threads/fixtures.ts';
 import {
   CONTAINER,
@@ -167,7 +167,7 @@ test('on a network file system the lock of another machine is never taken, howev
     await assertRefused(open(), 'DATA_DIRECTORY_LOCKED', /another machine/).finally(() =>
       clearInterval(touches),
     );
-    const module = new URL('../../../src/data-directory/directory-lock.js', import.meta.url).href;
+    const module = new URL('../../../src/engine/data-directory/directory-lock.js', import.meta.url).href;
     const silent = spawn().run(
       `${ON_NFS} await (await import('${module}')).DirectoryLock.acquire('${dataDir}', 0)`,
     );

@@ -5,10 +5,10 @@ import { existsSync, readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { type Callback, test } from 'uvu';
-import { TidemarkError } from '../../../src/errors.ts';
+import { TidemarkError } from '../../../src/engine/common/errors.ts';
+import { statOf } from '../../../src/engine/platform/process-identity.ts';
 import { type ConnectToDirectoryOptions, connect, type DirectoryClient } from '../../../src/index.ts';
-import { statOf } from '../../../src/platform/process-identity.ts';
-import { withDirectory } from '../../data-directory/directory-fixtures.ts';
+import { withDirectory } from '../../engine/data-directory/directory-fixtures.ts';
 import { sleep, until } from '../../threads/fixtures.ts';
 
 /** Runs a program as a container does: with its own processes, network and host name, but the same files. */

@@ -1,12 +1,12 @@
 // A broker whose disk fails answers every waiting request once, and goes on running without its partitions.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { fetch } from '../../src/api/fetch.ts';
-import { produce as handleProduce } from '../../src/api/produce.ts';
-import { ANY_EPOCH } from '../../src/core/replication/partition-leader.ts';
-import { TestConnection } from '../api/fixtures.ts';
+import { fetch } from '../../../src/engine/broker/api/fetch.ts';
+import { produce as handleProduce } from '../../../src/engine/broker/api/produce.ts';
+import { ANY_EPOCH } from '../../../src/engine/core/replication/partition-leader.ts';
 import { encodeBatch } from '../log/batch/record-batch-fixtures.ts';
 import { diskFull } from '../log/segments/staged-log.ts';
+import { TestConnection } from './api/fixtures.ts';
 import { type Brokers, withBrokers } from './broker-fixtures.ts';
 
 const CLIENT = 1;

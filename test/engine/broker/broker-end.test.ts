@@ -11,9 +11,9 @@ import {
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { Broker } from '../../src/broker/broker.ts';
-import { topicConfig } from '../../src/config.ts';
-import type { OpenedReplica, PartitionAssignment } from '../../src/shared/control-messages.ts';
+import type { Broker } from '../../../src/engine/broker/broker.ts';
+import { topicConfig } from '../../../src/engine/common/config.ts';
+import type { OpenedReplica, PartitionAssignment } from '../../../src/engine/shared/control-messages.ts';
 import { withDirectory } from '../data-directory/directory-fixtures.ts';
 import { withBrokers } from './broker-fixtures.ts';
 

@@ -2,34 +2,38 @@
 
 import { MessageChannel, type MessagePort } from 'node:worker_threads';
 import * as assert from 'uvu/assert';
-import { compileKernels } from '../../native-free/kernels/index.ts';
-import { ringBytes, Sleeper } from '../../native-free/sharedarraybuffer-utils/index.ts';
-import { Broker } from '../../src/broker/broker.ts';
-import { inspectReplica } from '../../src/broker/broker-control.ts';
-import { ClientLink } from '../../src/broker/client-link.ts';
-import { LogKeeper } from '../../src/broker/storage/log-keeper.ts';
-import { BrokerLink } from '../../src/client/local/broker-link.ts';
-import { clusterConfig } from '../../src/cluster-config.ts';
-import { type TopicConfigInput, topicConfig } from '../../src/config.ts';
-import { NO_CLIENT, type PendingBatch } from '../../src/core/replication/commit-queue.ts';
-import type { Replica } from '../../src/core/replication/replica.ts';
-import { CHECKPOINT_EVERY_MS } from '../../src/limits.ts';
-import type { Clock } from '../../src/platform/ports.ts';
-import { Arena, ArenaView, kernelsOver } from '../../src/shared/arena.ts';
-import { type ClusterHandle, newClusterHandle } from '../../src/shared/attach-channel.ts';
-import { channelsOf } from '../../src/shared/client-frames.ts';
-import type { BrokerAddresses, BrokerHome, BrokerNotice } from '../../src/shared/control-messages.ts';
-import { MemoryPipe } from '../../src/shared/frame-pipe.ts';
-import { NETWORK_PARTITIONS_BYTES, NetworkPartitions } from '../../src/shared/heartbeat.ts';
-import { METRICS_BYTES } from '../../src/shared/metrics.ts';
-import { PARTITION_CHUNK_BYTES } from '../../src/shared/partition-table.ts';
-import { PROGRESS_BYTES } from '../../src/shared/progress.ts';
-import type { Durability, PartitionInfo } from '../../src/types.ts';
-import { type ProducedAnswer, TestConnection } from '../api/fixtures.ts';
+import { compileKernels } from '../../../native-free/kernels/index.ts';
+import { ringBytes, Sleeper } from '../../../native-free/sharedarraybuffer-utils/index.ts';
+import { Broker } from '../../../src/engine/broker/broker.ts';
+import { inspectReplica } from '../../../src/engine/broker/broker-control.ts';
+import { ClientLink } from '../../../src/engine/broker/client-link.ts';
+import { LogKeeper } from '../../../src/engine/broker/storage/log-keeper.ts';
+import { BrokerLink } from '../../../src/engine/client/local/broker-link.ts';
+import { clusterConfig } from '../../../src/engine/common/cluster-config.ts';
+import { type TopicConfigInput, topicConfig } from '../../../src/engine/common/config.ts';
+import { CHECKPOINT_EVERY_MS } from '../../../src/engine/common/limits.ts';
+import type { Durability, PartitionInfo } from '../../../src/engine/common/types.ts';
+import { NO_CLIENT, type PendingBatch } from '../../../src/engine/core/replication/commit-queue.ts';
+import type { Replica } from '../../../src/engine/core/replication/replica.ts';
+import type { Clock } from '../../../src/engine/platform/ports.ts';
+import { Arena, ArenaView, kernelsOver } from '../../../src/engine/shared/arena.ts';
+import { type ClusterHandle, newClusterHandle } from '../../../src/engine/shared/attach-channel.ts';
+import { channelsOf } from '../../../src/engine/shared/client-frames.ts';
+import type {
+  BrokerAddresses,
+  BrokerHome,
+  BrokerNotice,
+} from '../../../src/engine/shared/control-messages.ts';
+import { MemoryPipe } from '../../../src/engine/shared/frame-pipe.ts';
+import { NETWORK_PARTITIONS_BYTES, NetworkPartitions } from '../../../src/engine/shared/heartbeat.ts';
+import { METRICS_BYTES } from '../../../src/engine/shared/metrics.ts';
+import { PARTITION_CHUNK_BYTES } from '../../../src/engine/shared/partition-table.ts';
+import { PROGRESS_BYTES } from '../../../src/engine/shared/progress.ts';
 import type { PlayedClock } from '../coordinator/environment-fixtures.ts';
 import { threadEnvironment } from '../coordinator/environment-fixtures.ts';
 import { encodeBatch } from '../log/batch/record-batch-fixtures.ts';
 import { StagedLog } from '../log/segments/staged-log.ts';
+import { type ProducedAnswer, TestConnection } from './api/fixtures.ts';
 
 const BELL_BYTES = 128;
 const SCRATCH_BYTES = 1 << 16;

@@ -1,8 +1,8 @@
 // Followers that lag, and requests that time out, on a clock that the test controls.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { TICK_EVERY_MS } from '../../src/limits.ts';
-import type { PartitionInfo } from '../../src/types.ts';
+import { TICK_EVERY_MS } from '../../../src/engine/common/limits.ts';
+import type { PartitionInfo } from '../../../src/engine/common/types.ts';
 import { PlayedClock } from '../coordinator/environment-fixtures.ts';
 import { type Brokers, type BrokersOptions, withBrokers } from './broker-fixtures.ts';
 

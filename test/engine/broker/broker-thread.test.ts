@@ -3,13 +3,24 @@ import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { loadTree } from '../tidy/tree.ts';
+import { loadTree } from '../../tidy/tree.ts';
 
-const ROOT = dirname(dirname(dirname(dirname(fileURLToPath(import.meta.url)))));
+const ROOT = fileURLToPath(new URL('../../../../', import.meta.url));
 
 /** Modules that are loaded when they are first needed. */
-const LATER =
-  /^src\/log\/.*\/(closed-logs|compaction|compaction-batch|open-log|scan)\.ts$|^src\/platform\/file-stamps\.ts$|^native-free\/(lz4|snappy)\/|^node:/;
+const LAZY_MODULES = [
+  'src/engine/log/compaction/compaction.ts',
+  'src/engine/log/compaction/compaction-batch.ts',
+  'src/engine/log/files/closed-logs.ts',
+  'src/engine/log/recovery/open-log.ts',
+  'src/engine/log/segments/scan.ts',
+  'src/engine/platform/file-stamps.ts',
+  'native-free/lz4/block.ts',
+  'native-free/lz4/compress-frame.ts',
+  'native-free/lz4/decompress-frame.ts',
+  'native-free/snappy/compress.ts',
+  'native-free/snappy/decompress.ts',
+];
 /** Node.js has loaded these before the thread begins. */
 const BUILT_IN = new Set([
   'node:buffer',
@@ -37,10 +48,14 @@ function loadedWith(entry: string): string[] {
 const THREAD = join(ROOT, 'dist/package/broker-thread.js');
 
 test('the thread of a broker loads only the modules that its start needs', () => {
-  const loaded = loadedWith('src/broker/broker-thread.ts');
-  assert.ok(loaded.includes('src/log/segments/segment-log.ts'));
+  const loaded = loadedWith('src/engine/broker/broker-thread.ts');
+  assert.ok(loaded.includes('src/engine/log/segments/segment-log.ts'));
+  for (const path of LAZY_MODULES) {
+    assert.ok(existsSync(join(ROOT, path)), `${path} has moved`);
+    assert.not(loaded.includes(path), `${path} is loaded at the start`);
+  }
   assert.equal(
-    loaded.filter((path) => LATER.test(path) && !BUILT_IN.has(path)),
+    loaded.filter((path) => path.startsWith('node:') && !BUILT_IN.has(path)),
     [],
   );
 });

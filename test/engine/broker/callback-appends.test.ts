@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { ErrorCode } from '../../src/errors.ts';
+import type { ErrorCode } from '../../../src/engine/common/errors.ts';
 import { encodeBatch } from '../log/batch/record-batch-fixtures.ts';
 import { withBrokers } from './broker-fixtures.ts';
 

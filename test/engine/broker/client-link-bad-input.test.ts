@@ -2,11 +2,11 @@
 
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { crc32cByTable } from '../../native-free/crc32c/index.ts';
-import { ChannelReader, ChannelWriter } from '../../native-free/sharedarraybuffer-utils/index.ts';
-import { ClientLink } from '../../src/broker/client-link.ts';
-import type { ErrorCode } from '../../src/errors.ts';
-import { CRC_FROM, writeCrc } from '../../src/log/batch/record-batch.ts';
+import { crc32cByTable } from '../../../native-free/crc32c/index.ts';
+import { ChannelReader, ChannelWriter } from '../../../native-free/sharedarraybuffer-utils/index.ts';
+import { ClientLink } from '../../../src/engine/broker/client-link.ts';
+import type { ErrorCode } from '../../../src/engine/common/errors.ts';
+import { CRC_FROM, writeCrc } from '../../../src/engine/log/batch/record-batch.ts';
 import {
   channelsOf,
   decodeProduceResponse,
@@ -19,8 +19,8 @@ import {
   REQUEST_LIST_OFFSETS,
   REQUEST_PRODUCE,
   RESPONSE_FETCH,
-} from '../../src/shared/client-frames.ts';
-import { MemoryPipe } from '../../src/shared/frame-pipe.ts';
+} from '../../../src/engine/shared/client-frames.ts';
+import { MemoryPipe } from '../../../src/engine/shared/frame-pipe.ts';
 import { encodeBatch } from '../log/batch/record-batch-fixtures.ts';
 import { type Brokers, withBrokers } from './broker-fixtures.ts';
 

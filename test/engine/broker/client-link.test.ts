@@ -1,8 +1,8 @@
 // Idempotent producers at a broker, pass by pass: repeated batches, gaps, and changes of the leader.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { BrokerLink } from '../../src/client/local/broker-link.ts';
-import type { PartitionInfo } from '../../src/types.ts';
+import type { BrokerLink } from '../../../src/engine/client/local/broker-link.ts';
+import type { PartitionInfo } from '../../../src/engine/common/types.ts';
 import { encodeBatch } from '../log/batch/record-batch-fixtures.ts';
 import { type Brokers, withBrokers } from './broker-fixtures.ts';
 

@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { Backlog } from '../../src/client/backlog.ts';
+import { Backlog } from '../../../src/engine/client/backlog.ts';
 
 test('what is added first leaves first, however many there are', () => {
   const backlog = new Backlog<number>();

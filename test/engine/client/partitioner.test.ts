@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { partitionOfKey } from '../../src/client/partitioner.ts';
-import { rowsOf } from '../native-free/kernels/fixtures.ts';
+import { partitionOfKey } from '../../../src/engine/client/partitioner.ts';
+import { rowsOf } from '../../native-free/kernels/fixtures.ts';
 
 test("a key gets the same partition as with Kafka's own clients", () => {
   const rows = rowsOf<{ hex: string; positive: number }>('murmur2.json');

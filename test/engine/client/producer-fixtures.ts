@@ -1,16 +1,20 @@
 // A producer without threads: the test plays the brokers, and decides when and how they answer.
 
-import type { BatchLink, OutboundBatch } from '../../src/client/link.ts';
-import { Producer } from '../../src/client/producer.ts';
-import type { ProducerOptions } from '../../src/client/producer-options.ts';
-import { Retries } from '../../src/client/retries.ts';
-import type { Session, SessionListener } from '../../src/client/session.ts';
-import { type TopicConfigInput, topicConfig } from '../../src/config.ts';
-import { closedError, TidemarkError } from '../../src/errors.ts';
-import { BATCHES_IN_FLIGHT_MAX } from '../../src/limits.ts';
-import { readBaseSequence, readProducerEpoch, readProducerId } from '../../src/log/batch/record-batch.ts';
-import type { NewProducer, TopicInfo } from '../../src/shared/client-messages.ts';
-import type { PartitionInfo } from '../../src/types.ts';
+import type { BatchLink, OutboundBatch } from '../../../src/engine/client/link.ts';
+import { Producer } from '../../../src/engine/client/producer.ts';
+import type { ProducerOptions } from '../../../src/engine/client/producer-options.ts';
+import { Retries } from '../../../src/engine/client/retries.ts';
+import type { Session, SessionListener } from '../../../src/engine/client/session.ts';
+import { type TopicConfigInput, topicConfig } from '../../../src/engine/common/config.ts';
+import { closedError, TidemarkError } from '../../../src/engine/common/errors.ts';
+import { BATCHES_IN_FLIGHT_MAX } from '../../../src/engine/common/limits.ts';
+import type { PartitionInfo } from '../../../src/engine/common/types.ts';
+import {
+  readBaseSequence,
+  readProducerEpoch,
+  readProducerId,
+} from '../../../src/engine/log/batch/record-batch.ts';
+import type { NewProducer, TopicInfo } from '../../../src/engine/shared/client-messages.ts';
 import { readBatch } from '../log/batch/record-batch-fixtures.ts';
 
 export interface BenchOptions extends ProducerOptions {

@@ -3,10 +3,14 @@
 // order. A failure prints its seed; run the test with SEED set to replay it.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { OutboundBatch } from '../../src/client/link.ts';
-import { type ErrorCode, TidemarkError } from '../../src/errors.ts';
-import { BATCHES_IN_FLIGHT_MAX } from '../../src/limits.ts';
-import { readBaseSequence, readProducerEpoch, readProducerId } from '../../src/log/batch/record-batch.ts';
+import type { OutboundBatch } from '../../../src/engine/client/link.ts';
+import { type ErrorCode, TidemarkError } from '../../../src/engine/common/errors.ts';
+import { BATCHES_IN_FLIGHT_MAX } from '../../../src/engine/common/limits.ts';
+import {
+  readBaseSequence,
+  readProducerEpoch,
+  readProducerId,
+} from '../../../src/engine/log/batch/record-batch.ts';
 import { seededRandom } from '../log/seeded-random.ts';
 import { ProducerBench, type SentBatch, sleep, valuesOf } from './producer-fixtures.ts';
 

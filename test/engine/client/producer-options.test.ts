@@ -1,10 +1,11 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { Producer } from '../../src/client/producer.ts';
-import type { ProducerOptions } from '../../src/client/producer-options.ts';
-import { json, requireSerializer } from '../../src/client/serializers.ts';
-import { TidemarkError } from '../../src/errors.ts';
-import { decompressAny, isCodecAvailable } from '../../src/log/batch/codecs.ts';
+import type { Producer } from '../../../src/engine/client/producer.ts';
+import type { ProducerOptions } from '../../../src/engine/client/producer-options.ts';
+import { json, requireSerializer } from '../../../src/engine/client/serializers.ts';
+import { TidemarkError } from '../../../src/engine/common/errors.ts';
+import type { Compression, RecordPlace } from '../../../src/engine/common/types.ts';
+import { decompressAny, isCodecAvailable } from '../../../src/engine/log/batch/codecs.ts';
 import {
   batchBytes,
   CODECS,
@@ -13,8 +14,7 @@ import {
   readAttributes,
   readBaseSequence,
   readRecordCount,
-} from '../../src/log/batch/record-batch.ts';
-import type { Compression, RecordPlace } from '../../src/types.ts';
+} from '../../../src/engine/log/batch/record-batch.ts';
 import { readBatch } from '../log/batch/record-batch-fixtures.ts';
 import { seededRandom } from '../log/seeded-random.ts';
 import { ProducerBench, sleep, turn } from './producer-fixtures.ts';

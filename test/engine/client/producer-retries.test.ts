@@ -1,8 +1,8 @@
 // How a producer deals with batches that are refused or whose fate is unknown. The test plays the brokers.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { type ErrorCode, TidemarkError } from '../../src/errors.ts';
-import type { RecordInput } from '../../src/types.ts';
+import { type ErrorCode, TidemarkError } from '../../../src/engine/common/errors.ts';
+import type { RecordInput } from '../../../src/engine/common/types.ts';
 import { type BenchOptions, ProducerBench, type SentBatch, sleep, turn } from './producer-fixtures.ts';
 import { assertRefused, outcomeOf, refusal } from './refusals.ts';
 

@@ -1,8 +1,8 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { ProducerOptions } from '../../src/client/producer-options.ts';
-import { TidemarkError } from '../../src/errors.ts';
-import type { RecordInput, RecordPlace } from '../../src/types.ts';
+import type { ProducerOptions } from '../../../src/engine/client/producer-options.ts';
+import { TidemarkError } from '../../../src/engine/common/errors.ts';
+import type { RecordInput, RecordPlace } from '../../../src/engine/common/types.ts';
 import { ProducerBench, valuesOf } from './producer-fixtures.ts';
 import { outcomeOf } from './refusals.ts';
 

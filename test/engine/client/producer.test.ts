@@ -1,9 +1,9 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { partitionOfKey } from '../../src/client/partitioner.ts';
-import type { ProducerOptions } from '../../src/client/producer-options.ts';
-import { TidemarkError } from '../../src/errors.ts';
-import type { RecordInput } from '../../src/types.ts';
+import { partitionOfKey } from '../../../src/engine/client/partitioner.ts';
+import type { ProducerOptions } from '../../../src/engine/client/producer-options.ts';
+import { TidemarkError } from '../../../src/engine/common/errors.ts';
+import type { RecordInput } from '../../../src/engine/common/types.ts';
 import { ProducerBench, sleep, turn, valuesOf } from './producer-fixtures.ts';
 import { assertRefused, outcomeOf, refusal } from './refusals.ts';
 

@@ -1,11 +1,11 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { Link } from '../../src/client/link.ts';
-import { Reading } from '../../src/client/reading.ts';
-import { Retries } from '../../src/client/retries.ts';
-import type { Session, SessionListener } from '../../src/client/session.ts';
-import { TidemarkError } from '../../src/errors.ts';
-import type { FetchAnswer } from '../../src/shared/client-requests.ts';
+import type { Link } from '../../../src/engine/client/link.ts';
+import { Reading } from '../../../src/engine/client/reading.ts';
+import { Retries } from '../../../src/engine/client/retries.ts';
+import type { Session, SessionListener } from '../../../src/engine/client/session.ts';
+import { TidemarkError } from '../../../src/engine/common/errors.ts';
+import type { FetchAnswer } from '../../../src/engine/shared/client-requests.ts';
 import { assertRefused, outcomeOf } from './refusals.ts';
 
 /** A session whose brokers answer every fetch with the same error. */

@@ -1,9 +1,9 @@
 import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { checkFields, checkRecord } from '../../src/client/record-check.ts';
-import { BatchWriter } from '../../src/log/batch/record-batch-writer.ts';
-import type { RecordInput } from '../../src/types.ts';
+import { checkFields, checkRecord } from '../../../src/engine/client/record-check.ts';
+import type { RecordInput } from '../../../src/engine/common/types.ts';
+import { BatchWriter } from '../../../src/engine/log/batch/record-batch-writer.ts';
 import { refusal } from './refusals.ts';
 
 const MAX_BYTES = 1_000;

@@ -1,20 +1,20 @@
 import { gzipSync } from 'node:zlib';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { crc32c } from '../../native-free/crc32c/index.ts';
-import { decodeRecords, RecordDecoder } from '../../src/client/record-decoding.ts';
-import { compress, isCodecAvailable } from '../../src/log/batch/codecs.ts';
+import { crc32c } from '../../../native-free/crc32c/index.ts';
+import { decodeRecords, RecordDecoder } from '../../../src/engine/client/record-decoding.ts';
+import type { ReadResult } from '../../../src/engine/common/types.ts';
+import { wallTime } from '../../../src/engine/common/wall-time.ts';
+import { compress, isCodecAvailable } from '../../../src/engine/log/batch/codecs.ts';
 import {
   BATCH_HEADER_BYTES,
   BatchAttribute,
   CODECS,
   writeAttributes,
   writeBaseOffset,
-} from '../../src/log/batch/record-batch.ts';
-import { encodeMarker } from '../../src/log/batch/transaction-marker.ts';
-import type { FetchAnswer } from '../../src/shared/client-requests.ts';
-import type { ReadResult } from '../../src/types.ts';
-import { wallTime } from '../../src/wall-time.ts';
+} from '../../../src/engine/log/batch/record-batch.ts';
+import { encodeMarker } from '../../../src/engine/log/batch/transaction-marker.ts';
+import type { FetchAnswer } from '../../../src/engine/shared/client-requests.ts';
 import { encodeBatch } from '../log/batch/record-batch-fixtures.ts';
 import { refusal } from './refusals.ts';
 

@@ -1,6 +1,6 @@
 // Assertions about errors that reach users.
 import * as assert from 'uvu/assert';
-import { type ErrorCode, TidemarkError } from '../../src/errors.ts';
+import { type ErrorCode, TidemarkError } from '../../../src/engine/common/errors.ts';
 
 /** After this time a call counts as hanging. */
 const PATIENCE_MS = 10_000;

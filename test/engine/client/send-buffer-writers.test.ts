@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { WriterPool } from '../../src/client/send-buffer.ts';
-import type { BatchWriter } from '../../src/log/batch/record-batch-writer.ts';
+import { WriterPool } from '../../../src/engine/client/send-buffer.ts';
+import type { BatchWriter } from '../../../src/engine/log/batch/record-batch-writer.ts';
 
 const KIB = 1024;
 const CAPACITY = 64 * KIB;

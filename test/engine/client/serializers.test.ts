@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { encodeValue, json, type Serializer, text } from '../../src/client/serializers.ts';
-import type { RecordInput } from '../../src/types.ts';
+import { encodeValue, json, type Serializer, text } from '../../../src/engine/client/serializers.ts';
+import type { RecordInput } from '../../../src/engine/common/types.ts';
 import { refusal } from './refusals.ts';
 
 test('json and text give back what they have encoded, and null for a tombstone', () => {

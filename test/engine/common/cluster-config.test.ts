@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { clusterConfig } from '../src/cluster-config.ts';
-import { refusal } from './client/refusals.ts';
+import { clusterConfig } from '../../../src/engine/common/cluster-config.ts';
+import { refusal } from '../client/refusals.ts';
 
 const ENABLE = 'auto.leader.rebalance.enable';
 const SESSION = 'broker.session.timeout.ms';

@@ -7,9 +7,13 @@ import {
   type TopicConfigInput,
   topicConfig,
   topicDefaults,
-} from '../src/config.ts';
-import { LARGE_MESSAGE_MAX_BYTES, MESSAGE_DEFAULT_BYTES, SEGMENT_MIN_BYTES } from '../src/limits.ts';
-import { refusal } from './client/refusals.ts';
+} from '../../../src/engine/common/config.ts';
+import {
+  LARGE_MESSAGE_MAX_BYTES,
+  MESSAGE_DEFAULT_BYTES,
+  SEGMENT_MIN_BYTES,
+} from '../../../src/engine/common/limits.ts';
+import { refusal } from '../client/refusals.ts';
 
 /** For arguments that the types forbid. */
 const anything = (input: unknown): TopicConfigInput => input as TopicConfigInput;

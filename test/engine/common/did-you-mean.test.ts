@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { didYouMean } from '../src/did-you-mean.ts';
+import { didYouMean } from '../../../src/engine/common/did-you-mean.ts';
 
 const options = ['brokers', 'durability', 'config', 'deliveryTimeoutMs'];
 

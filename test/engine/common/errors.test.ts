@@ -13,8 +13,8 @@ import {
   TidemarkError,
   textOfThrown,
   UnrecoverableError,
-} from '../src/errors.ts';
-import { refusal } from './client/refusals.ts';
+} from '../../../src/engine/common/errors.ts';
+import { refusal } from '../client/refusals.ts';
 
 test('an error has its code, message and cause, and says whether a retry can help', () => {
   const cause = new Error('deeper');

@@ -5,16 +5,16 @@ import {
   channelBytes,
   RingWriter,
   ringBytes,
-} from '../native-free/sharedarraybuffer-utils/index.ts';
-import { RING_HEADER_BYTES } from '../src/broker/replication/tail-ring.ts';
+} from '../../../native-free/sharedarraybuffer-utils/index.ts';
+import { RING_HEADER_BYTES } from '../../../src/engine/broker/replication/tail-ring.ts';
 import {
   MESSAGE_MAX_BYTES,
   READ_MAX_BYTES,
   REQUEST_CHANNEL_BYTES,
   RESPONSE_CHANNEL_BYTES,
   TAIL_RING_BYTES,
-} from '../src/limits.ts';
-import { fetchHeaderBytes, PRODUCE_HEADER_BYTES } from '../src/shared/client-frames.ts';
+} from '../../../src/engine/common/limits.ts';
+import { fetchHeaderBytes, PRODUCE_HEADER_BYTES } from '../../../src/engine/shared/client-frames.ts';
 
 test('the largest batch fits a frame of every channel and ring on its way, headers included', () => {
   const request = new ChannelWriter(

@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { later, SteadyClock, wallTime } from '../src/wall-time.ts';
-import { PlayedClock } from './coordinator/environment-fixtures.ts';
+import { later, SteadyClock, wallTime } from '../../../src/engine/common/wall-time.ts';
+import { PlayedClock } from '../coordinator/environment-fixtures.ts';
 
 const HOUR_MS = 3_600_000;
 

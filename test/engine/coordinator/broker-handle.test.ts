@@ -2,11 +2,11 @@ import { EventEmitter, once } from 'node:events';
 import { MessageChannel, type TransferListItem } from 'node:worker_threads';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { BrokerHandle } from '../../src/coordinator/broker-handle.ts';
-import type { BrokerThread } from '../../src/coordinator/environment.ts';
-import { systemClock } from '../../src/platform/clock.ts';
-import { Background } from '../../src/pool/background.ts';
-import type { BrokerAddresses, BrokerThreadData } from '../../src/shared/control-messages.ts';
+import { BrokerHandle } from '../../../src/engine/coordinator/broker-handle.ts';
+import type { BrokerThread } from '../../../src/engine/coordinator/environment.ts';
+import { systemClock } from '../../../src/engine/platform/clock.ts';
+import { Background } from '../../../src/engine/pool/background.ts';
+import type { BrokerAddresses, BrokerThreadData } from '../../../src/engine/shared/control-messages.ts';
 import { outcomeOf, refusal } from '../client/refusals.ts';
 
 /** A thread that does nothing, and emits what the test says. */

@@ -1,10 +1,10 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { BrokerAvailability } from '../../src/coordinator/broker-availability.ts';
-import { BrokerLifecycle } from '../../src/coordinator/broker-lifecycle.ts';
-import type { BrokerRegistry } from '../../src/coordinator/broker-registry.ts';
-import type { Parts } from '../../src/coordinator/parts.ts';
-import type { Command } from '../../src/core/metadata/commands.ts';
+import { BrokerAvailability } from '../../../src/engine/coordinator/broker-availability.ts';
+import { BrokerLifecycle } from '../../../src/engine/coordinator/broker-lifecycle.ts';
+import type { BrokerRegistry } from '../../../src/engine/coordinator/broker-registry.ts';
+import type { Parts } from '../../../src/engine/coordinator/parts.ts';
+import type { Command } from '../../../src/engine/core/metadata/commands.ts';
 import { assertRefused, outcomeOf } from '../client/refusals.ts';
 import { settled, withPlayedBrokers } from './played-brokers.ts';
 

@@ -2,9 +2,9 @@
 // time limit: 90 s
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { topicDefaults } from '../../src/config.ts';
-import { Coordinator } from '../../src/coordinator/coordinator.ts';
-import { openDataDirectory } from '../../src/data-directory/data-directory.ts';
+import { topicDefaults } from '../../../src/engine/common/config.ts';
+import { Coordinator } from '../../../src/engine/coordinator/coordinator.ts';
+import { openDataDirectory } from '../../../src/engine/data-directory/data-directory.ts';
 
 async function withCoordinator(
   brokers: number,

@@ -1,11 +1,11 @@
 // Start and end of a cluster in a process that has nothing else to do.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { topicDefaults } from '../../src/config.ts';
-import { Coordinator } from '../../src/coordinator/coordinator.ts';
-import { processEnvironment } from '../../src/coordinator/process-environment.ts';
-import { openDataDirectory } from '../../src/data-directory/data-directory.ts';
-import { systemClock } from '../../src/platform/clock.ts';
+import { topicDefaults } from '../../../src/engine/common/config.ts';
+import { Coordinator } from '../../../src/engine/coordinator/coordinator.ts';
+import { processEnvironment } from '../../../src/engine/coordinator/process-environment.ts';
+import { openDataDirectory } from '../../../src/engine/data-directory/data-directory.ts';
+import { systemClock } from '../../../src/engine/platform/clock.ts';
 
 test('a start keeps the process alive before there are brokers, and a close until its last step', async () => {
   /** Timers that keep the process alive. */

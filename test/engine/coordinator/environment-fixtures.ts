@@ -1,11 +1,11 @@
 import { randomUUID } from 'node:crypto';
-import type { BrokerEnvironment } from '../../src/broker/broker-host.ts';
-import { ThreadMetadataCache } from '../../src/broker/metadata-cache.ts';
-import { MemoryDisk } from '../../src/log/files/memory-disk.ts';
-import { systemClock } from '../../src/platform/clock.ts';
-import { FileDisk } from '../../src/platform/file-disk.ts';
-import type { Clock } from '../../src/platform/ports.ts';
-import { SteadyClock, type WallTime, wallTime } from '../../src/wall-time.ts';
+import type { BrokerEnvironment } from '../../../src/engine/broker/broker-host.ts';
+import { ThreadMetadataCache } from '../../../src/engine/broker/metadata-cache.ts';
+import { SteadyClock, type WallTime, wallTime } from '../../../src/engine/common/wall-time.ts';
+import { MemoryDisk } from '../../../src/engine/log/files/memory-disk.ts';
+import { systemClock } from '../../../src/engine/platform/clock.ts';
+import { FileDisk } from '../../../src/engine/platform/file-disk.ts';
+import type { Clock } from '../../../src/engine/platform/ports.ts';
 
 /** The environment of a broker's thread. */
 export const threadEnvironment: BrokerEnvironment = {

@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { HeldMessages } from '../../src/coordinator/held-messages.ts';
+import { HeldMessages } from '../../../src/engine/coordinator/held-messages.ts';
 
 test('held messages are delivered in their order, and dropped ones never', () => {
   const messages = new HeldMessages();

@@ -1,18 +1,18 @@
 // Replicas leave and join an ISR: decided on real metadata, and announced to fake brokers.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { topicConfig } from '../../src/config.ts';
-import type { BrokerAvailability } from '../../src/coordinator/broker-availability.ts';
-import type { BrokerHandle } from '../../src/coordinator/broker-handle.ts';
-import type { BrokerRegistry } from '../../src/coordinator/broker-registry.ts';
-import { IsrChanges } from '../../src/coordinator/isr-changes.ts';
-import type { Metadata } from '../../src/coordinator/metadata/metadata.ts';
-import { PartitionChanges } from '../../src/coordinator/partition-changes.ts';
-import { ReplicaMoves } from '../../src/coordinator/replica-moves.ts';
-import { TopicRegistry } from '../../src/coordinator/topic-registry.ts';
-import type { Command } from '../../src/core/metadata/commands.ts';
-import { systemClock } from '../../src/platform/clock.ts';
-import type { ControlRequest } from '../../src/shared/control-messages.ts';
+import { topicConfig } from '../../../src/engine/common/config.ts';
+import type { BrokerAvailability } from '../../../src/engine/coordinator/broker-availability.ts';
+import type { BrokerHandle } from '../../../src/engine/coordinator/broker-handle.ts';
+import type { BrokerRegistry } from '../../../src/engine/coordinator/broker-registry.ts';
+import { IsrChanges } from '../../../src/engine/coordinator/isr-changes.ts';
+import type { Metadata } from '../../../src/engine/coordinator/metadata/metadata.ts';
+import { PartitionChanges } from '../../../src/engine/coordinator/partition-changes.ts';
+import { ReplicaMoves } from '../../../src/engine/coordinator/replica-moves.ts';
+import { TopicRegistry } from '../../../src/engine/coordinator/topic-registry.ts';
+import type { Command } from '../../../src/engine/core/metadata/commands.ts';
+import { systemClock } from '../../../src/engine/platform/clock.ts';
+import type { ControlRequest } from '../../../src/engine/shared/control-messages.ts';
 import { TestCluster } from '../core/metadata/fixtures.ts';
 
 const PARTITION = 0;

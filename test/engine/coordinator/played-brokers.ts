@@ -1,13 +1,17 @@
 // A coordinator whose brokers are played: their threads answer at once, except for what a test holds back.
 import { EventEmitter } from 'node:events';
-import { topicDefaults } from '../../src/config.ts';
-import { Coordinator } from '../../src/coordinator/coordinator.ts';
-import type { BrokerThread } from '../../src/coordinator/environment.ts';
-import { processEnvironment } from '../../src/coordinator/process-environment.ts';
-import { openDataDirectory } from '../../src/data-directory/data-directory.ts';
-import { systemClock } from '../../src/platform/clock.ts';
-import type { Clock } from '../../src/platform/ports.ts';
-import type { BrokerThreadData, ControlRequest, OpenedReplica } from '../../src/shared/control-messages.ts';
+import { topicDefaults } from '../../../src/engine/common/config.ts';
+import { Coordinator } from '../../../src/engine/coordinator/coordinator.ts';
+import type { BrokerThread } from '../../../src/engine/coordinator/environment.ts';
+import { processEnvironment } from '../../../src/engine/coordinator/process-environment.ts';
+import { openDataDirectory } from '../../../src/engine/data-directory/data-directory.ts';
+import { systemClock } from '../../../src/engine/platform/clock.ts';
+import type { Clock } from '../../../src/engine/platform/ports.ts';
+import type {
+  BrokerThreadData,
+  ControlRequest,
+  OpenedReplica,
+} from '../../../src/engine/shared/control-messages.ts';
 
 /** A request that a test can hold back, or the beginning or the end of the thread. */
 type Moment = ControlRequest['type'] | 'online' | 'exit';

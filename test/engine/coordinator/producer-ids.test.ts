@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { ProducerIds } from '../../src/coordinator/producer-ids.ts';
-import { TidemarkError } from '../../src/errors.ts';
+import { TidemarkError } from '../../../src/engine/common/errors.ts';
+import { ProducerIds } from '../../../src/engine/coordinator/producer-ids.ts';
 
 test('concurrent callers get different ids, from one block after the other', async () => {
   let blocks = 0;

@@ -1,10 +1,10 @@
 // Requests of administrators about reassignments that change meanwhile.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { Parts } from '../../src/coordinator/parts.ts';
-import { Reassignments } from '../../src/coordinator/reassignments.ts';
-import type { Command } from '../../src/core/metadata/commands.ts';
-import { systemClock } from '../../src/platform/clock.ts';
+import type { Parts } from '../../../src/engine/coordinator/parts.ts';
+import { Reassignments } from '../../../src/engine/coordinator/reassignments.ts';
+import type { Command } from '../../../src/engine/core/metadata/commands.ts';
+import { systemClock } from '../../../src/engine/platform/clock.ts';
 import { TestCluster } from '../core/metadata/fixtures.ts';
 
 const LIMIT_MS = 1_000;

@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { reasonFor } from '../../src/coordinator/reopening.ts';
-import type { OpenedReplica } from '../../src/shared/control-messages.ts';
+import { reasonFor } from '../../../src/engine/coordinator/reopening.ts';
+import type { OpenedReplica } from '../../../src/engine/shared/control-messages.ts';
 import { TestCluster } from '../core/metadata/fixtures.ts';
 
 const PATH = '/data/broker-2/t-0';

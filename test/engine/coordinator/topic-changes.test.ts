@@ -1,13 +1,13 @@
 // Changes of topics whose outcome is unknown at first, or whose turn does not come in time.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { Parts } from '../../src/coordinator/parts.ts';
-import { TopicChanges } from '../../src/coordinator/topic-changes.ts';
-import { TurnQueue } from '../../src/coordinator/turn-queue.ts';
-import type { Command } from '../../src/core/metadata/commands.ts';
-import { type ErrorCode, TidemarkError } from '../../src/errors.ts';
-import { systemClock } from '../../src/platform/clock.ts';
-import type { BrokerState } from '../../src/status-types.ts';
+import { type ErrorCode, TidemarkError } from '../../../src/engine/common/errors.ts';
+import type { BrokerState } from '../../../src/engine/common/status-types.ts';
+import type { Parts } from '../../../src/engine/coordinator/parts.ts';
+import { TopicChanges } from '../../../src/engine/coordinator/topic-changes.ts';
+import { TurnQueue } from '../../../src/engine/coordinator/turn-queue.ts';
+import type { Command } from '../../../src/engine/core/metadata/commands.ts';
+import { systemClock } from '../../../src/engine/platform/clock.ts';
 import { assertRefused } from '../client/refusals.ts';
 
 /**

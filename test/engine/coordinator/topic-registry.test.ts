@@ -1,8 +1,8 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { topicConfig } from '../../src/config.ts';
-import { type KnownTopic, TopicRegistry } from '../../src/coordinator/topic-registry.ts';
-import type { TopicInfo } from '../../src/shared/client-messages.ts';
+import { topicConfig } from '../../../src/engine/common/config.ts';
+import { type KnownTopic, TopicRegistry } from '../../../src/engine/coordinator/topic-registry.ts';
+import type { TopicInfo } from '../../../src/engine/shared/client-messages.ts';
 import { TestCluster } from '../core/metadata/fixtures.ts';
 
 /** A visible topic with three partitions on two brokers. */

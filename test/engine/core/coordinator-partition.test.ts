@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { coordinatorPartition } from '../../../src/core/groups/coordinator-partition.ts';
+import { coordinatorPartition } from '../../../src/engine/core/coordinator-partition.ts';
 
 test('a group belongs to the partition that the hash code of a Java string gives it', () => {
   // "hello".hashCode() is 99162322.

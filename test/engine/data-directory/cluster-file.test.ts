@@ -3,14 +3,14 @@ import { join } from 'node:path';
 import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { TidemarkError } from '../../../src/engine/common/errors.ts';
 import {
   type ClusterOrigin,
   decodeClusterOrigin,
   encodeClusterOrigin,
   writeClusterFile,
-} from '../../src/data-directory/cluster-file.ts';
-import { TidemarkError } from '../../src/errors.ts';
-import { newUuid } from '../../src/platform/random.ts';
+} from '../../../src/engine/data-directory/cluster-file.ts';
+import { newUuid } from '../../../src/engine/platform/random.ts';
 import { assertRefused } from '../client/refusals.ts';
 import { withDirectory } from './directory-fixtures.ts';
 

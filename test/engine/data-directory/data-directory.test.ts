@@ -12,16 +12,16 @@ import {
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { decodeClusterOrigin, encodeClusterOrigin } from '../../src/data-directory/cluster-file.ts';
+import type { TidemarkError } from '../../../src/engine/common/errors.ts';
+import { decodeClusterOrigin, encodeClusterOrigin } from '../../../src/engine/data-directory/cluster-file.ts';
 import {
   type DataDirectory,
   openDataDirectory,
   refuseOtherBrokers,
-} from '../../src/data-directory/data-directory.ts';
-import type { TidemarkError } from '../../src/errors.ts';
-import { QUORUM_DIRECTORY, QuorumStoreError } from '../../src/log/quorum-store.ts';
+} from '../../../src/engine/data-directory/data-directory.ts';
+import { QUORUM_DIRECTORY, QuorumStoreError } from '../../../src/engine/log/quorum-store.ts';
+import { until } from '../../threads/fixtures.ts';
 import { assertRefused } from '../client/refusals.ts';
-import { until } from '../threads/fixtures.ts';
 import { withDirectory } from './directory-fixtures.ts';
 import { clusterRecords, writeEntries } from './voter-fixtures.ts';
 
@@ -194,7 +194,7 @@ test('a large temporary directory is removed while the event loop goes on', asyn
 
 test('a temporary directory is removed with its process, and a remaining lock is known to be dead', () =>
   withDirectory(async (root) => {
-    const module = new URL('../../src/data-directory/data-directory.js', import.meta.url).href;
+    const module = new URL('../../../src/engine/data-directory/data-directory.js', import.meta.url).href;
     const script = `import { openDataDirectory } from ${JSON.stringify(module)};
       await openDataDirectory(${JSON.stringify(root)}, 'os', 1);
       console.log((await openDataDirectory(undefined, 'os', 1)).path);`;

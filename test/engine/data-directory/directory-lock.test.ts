@@ -16,11 +16,11 @@ import { createServer } from 'node:net';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { DirectoryLock, lockHolder } from '../../src/data-directory/directory-lock.ts';
-import type { TidemarkError } from '../../src/errors.ts';
+import type { TidemarkError } from '../../../src/engine/common/errors.ts';
+import { DirectoryLock, lockHolder } from '../../../src/engine/data-directory/directory-lock.ts';
+import { CONTAINER, containerObstacle, testUnless } from '../../cluster/processes/process-fixtures.ts';
+import { until } from '../../threads/fixtures.ts';
 import { assertRefused, refusal } from '../client/refusals.ts';
-import { CONTAINER, containerObstacle, testUnless } from '../cluster/processes/process-fixtures.ts';
-import { until } from '../threads/fixtures.ts';
 import { withDirectory } from './directory-fixtures.ts';
 
 const TAKERS = 5;
@@ -40,7 +40,7 @@ interface Taker {
  * A child process that takes the lock on request, reports the result, and holds the lock until it is ended.
  */
 async function taker(directory: string, within: readonly string[] = []): Promise<Taker> {
-  const module = new URL('../../src/data-directory/directory-lock.js', import.meta.url).href;
+  const module = new URL('../../../src/engine/data-directory/directory-lock.js', import.meta.url).href;
   const script = `import { DirectoryLock } from ${JSON.stringify(module)};
     process.stdin.on('data', async (text) => {
       if (String(text).startsWith('block')) {
@@ -151,7 +151,7 @@ test('a container that started in the same moment, with the same pid and name, i
 test('a process that has ended does not keep its lock, though its parent never asks for the exit code', () =>
   withDirectory(async (root) => {
     if (process.platform !== 'linux') return;
-    const module = new URL('../../src/data-directory/directory-lock.js', import.meta.url).href;
+    const module = new URL('../../../src/engine/data-directory/directory-lock.js', import.meta.url).href;
     const script = `import { DirectoryLock } from ${JSON.stringify(module)};
       await DirectoryLock.acquire(${JSON.stringify(root)});
       process.kill(process.pid, 'SIGKILL');`;

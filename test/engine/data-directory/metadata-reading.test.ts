@@ -2,10 +2,10 @@ import { appendFileSync, cpSync, readdirSync, readFileSync, rmSync, statSync, tr
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { MetadataImage } from '../../src/core/metadata/image.ts';
-import { type DataDirectory, openDataDirectory } from '../../src/data-directory/data-directory.ts';
-import { readMetadata } from '../../src/data-directory/metadata-reading.ts';
-import { QUORUM_DIRECTORY } from '../../src/log/quorum-store.ts';
+import type { MetadataImage } from '../../../src/engine/core/metadata/image.ts';
+import { type DataDirectory, openDataDirectory } from '../../../src/engine/data-directory/data-directory.ts';
+import { readMetadata } from '../../../src/engine/data-directory/metadata-reading.ts';
+import { QUORUM_DIRECTORY } from '../../../src/engine/log/quorum-store.ts';
 import { assertRefused } from '../client/refusals.ts';
 import { withDirectory } from './directory-fixtures.ts';
 import { clusterRecords, dataEntry, persistOf, topicRecords, writeEntries } from './voter-fixtures.ts';

@@ -2,7 +2,7 @@ import { readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { Cluster } from '../../src/index.ts';
+import { Cluster } from '../../../src/index.ts';
 import { withDirectory } from './directory-fixtures.ts';
 
 const OTHERS = 0o077;

@@ -9,12 +9,12 @@ import {
   openVoterFiles,
   removeUnusedVoterFiles,
   setVoterFilesAside,
-} from '../../src/data-directory/voter-files.ts';
-import type { Disk } from '../../src/log/files/disk.ts';
-import { partitionDirectory } from '../../src/log/files/file-names.ts';
-import { MemoryDisk } from '../../src/log/files/memory-disk.ts';
-import { QUORUM_DIRECTORY, QuorumStoreError } from '../../src/log/quorum-store.ts';
-import { newUuid } from '../../src/platform/random.ts';
+} from '../../../src/engine/data-directory/voter-files.ts';
+import type { Disk } from '../../../src/engine/log/files/disk.ts';
+import { partitionDirectory } from '../../../src/engine/log/files/file-names.ts';
+import { MemoryDisk } from '../../../src/engine/log/files/memory-disk.ts';
+import { QUORUM_DIRECTORY, QuorumStoreError } from '../../../src/engine/log/quorum-store.ts';
+import { newUuid } from '../../../src/engine/platform/random.ts';
 import { FaultyDisk } from '../log/files/faulty-disk.ts';
 
 const settings = { clusterId: 'test', broker: 2, isDurable: true, wasPowerLost: false };

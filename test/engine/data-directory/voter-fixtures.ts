@@ -1,7 +1,7 @@
-import { encodeRecords, type MetadataRecord } from '../../src/core/metadata/records.ts';
-import { encodeConfiguration } from '../../src/core/raft/configuration.ts';
-import type { Entry, Persist } from '../../src/core/raft/index.ts';
-import type { QuorumStore } from '../../src/log/quorum-store.ts';
+import { encodeRecords, type MetadataRecord } from '../../../src/engine/core/metadata/records.ts';
+import { encodeConfiguration } from '../../../src/engine/core/raft/configuration.ts';
+import type { Entry, Persist } from '../../../src/engine/core/raft/index.ts';
+import type { QuorumStore } from '../../../src/engine/log/quorum-store.ts';
 
 /** A step with these fields, and defaults for the rest. */
 export function persistOf(given: Partial<Persist>): Persist {

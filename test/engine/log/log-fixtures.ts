@@ -1,12 +1,12 @@
 // Fixtures for logs, with batches that a test can tell apart.
-import { type TopicConfigInput, topicConfig } from '../../src/config.ts';
-import { batchBytes, nextOffset } from '../../src/log/batch/record-batch.ts';
-import type { Disk } from '../../src/log/files/disk.ts';
-import { MemoryDisk } from '../../src/log/files/memory-disk.ts';
-import { OpenFiles } from '../../src/log/files/open-files.ts';
-import { newLog } from '../../src/log/recovery/known-log.ts';
-import { type LogSettings, type OpenedLog, openLog } from '../../src/log/recovery/open-log.ts';
-import type { SegmentLog } from '../../src/log/segments/segment-log.ts';
+import { type TopicConfigInput, topicConfig } from '../../../src/engine/common/config.ts';
+import { batchBytes, nextOffset } from '../../../src/engine/log/batch/record-batch.ts';
+import type { Disk } from '../../../src/engine/log/files/disk.ts';
+import { MemoryDisk } from '../../../src/engine/log/files/memory-disk.ts';
+import { OpenFiles } from '../../../src/engine/log/files/open-files.ts';
+import { newLog } from '../../../src/engine/log/recovery/known-log.ts';
+import { type LogSettings, type OpenedLog, openLog } from '../../../src/engine/log/recovery/open-log.ts';
+import type { SegmentLog } from '../../../src/engine/log/segments/segment-log.ts';
 import { encodeBatch } from './batch/record-batch-fixtures.ts';
 
 export const DIRECTORY = 't-0';

@@ -1,14 +1,18 @@
-import { CLEAN_SHUTDOWN_FILE, CLOSED_LOGS_FILE, encodeEpochs } from '../../src/log/files/checkpoint-files.ts';
-import { encodeClosedLogs } from '../../src/log/files/closed-logs.ts';
-import type { Disk } from '../../src/log/files/disk.ts';
+import {
+  CLEAN_SHUTDOWN_FILE,
+  CLOSED_LOGS_FILE,
+  encodeEpochs,
+} from '../../../src/engine/log/files/checkpoint-files.ts';
+import { encodeClosedLogs } from '../../../src/engine/log/files/closed-logs.ts';
+import type { Disk } from '../../../src/engine/log/files/disk.ts';
 import {
   EPOCHS_FILE,
   INDEX_SUFFIX,
   LOG_SUFFIX,
   segmentFile,
   TIME_INDEX_SUFFIX,
-} from '../../src/log/files/file-names.ts';
-import { scanSegment } from '../../src/log/segments/segment-scan.ts';
+} from '../../../src/engine/log/files/file-names.ts';
+import { scanSegment } from '../../../src/engine/log/segments/segment-scan.ts';
 import { type Segment, type SegmentOptions, segmentOf } from './segments/scan-fixtures.ts';
 
 export interface PartitionOptions extends SegmentOptions {

@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { type Entry, newOutput, type Persist } from '../../src/core/raft/index.ts';
-import { type QuorumState, QuorumStore } from '../../src/log/quorum-store.ts';
+import { type Entry, newOutput, type Persist } from '../../../src/engine/core/raft/index.ts';
+import { type QuorumState, QuorumStore } from '../../../src/engine/log/quorum-store.ts';
 import { FaultyDisk } from './files/faulty-disk.ts';
 
 const self = { id: 1, directoryId: 'directory-1' };

@@ -1,12 +1,12 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { Entry, Persist } from '../../src/core/raft/index.ts';
+import type { Entry, Persist } from '../../../src/engine/core/raft/index.ts';
 import {
   QUORUM_DIRECTORY,
   QuorumStore,
   QuorumStoreError,
   type QuorumStoreSettings,
-} from '../../src/log/quorum-store.ts';
+} from '../../../src/engine/log/quorum-store.ts';
 import { FaultyDisk } from './files/faulty-disk.ts';
 
 const self = { id: 1, directoryId: 'directory-1' };

@@ -1,9 +1,13 @@
 // A log with transactions, and what a simple look at all of its batches says about them.
 
-import { BatchAttribute, writeBaseOffset, writeLeaderEpoch } from '../../src/log/batch/record-batch.ts';
-import { encodeMarker } from '../../src/log/batch/transaction-marker.ts';
-import type { SegmentLog } from '../../src/log/segments/segment-log.ts';
-import { wallTime } from '../../src/wall-time.ts';
+import { wallTime } from '../../../src/engine/common/wall-time.ts';
+import {
+  BatchAttribute,
+  writeBaseOffset,
+  writeLeaderEpoch,
+} from '../../../src/engine/log/batch/record-batch.ts';
+import { encodeMarker } from '../../../src/engine/log/batch/transaction-marker.ts';
+import type { SegmentLog } from '../../../src/engine/log/segments/segment-log.ts';
 import { encodeBatch } from './batch/record-batch-fixtures.ts';
 
 /** What a producer writes next. 'plain': a batch of no producer. */

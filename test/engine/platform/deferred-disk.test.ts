@@ -2,9 +2,9 @@ import { mkdirSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { DiskError } from '../../src/log/files/disk.ts';
-import { DeferredDisk } from '../../src/platform/deferred-disk.ts';
-import { FileDisk } from '../../src/platform/file-disk.ts';
+import { DiskError } from '../../../src/engine/log/files/disk.ts';
+import { DeferredDisk } from '../../../src/engine/platform/deferred-disk.ts';
+import { FileDisk } from '../../../src/engine/platform/file-disk.ts';
 import { withDirectory } from '../data-directory/directory-fixtures.ts';
 import { testDiskContract } from '../log/files/disk-contract.ts';
 

@@ -4,8 +4,8 @@ import { once } from 'node:events';
 import { fileURLToPath } from 'node:url';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { CONNECTIONS_MAX, OPEN_FILES_MAX } from '../../src/limits.ts';
-import { connectionsPerBroker, openFilesPerBroker } from '../../src/platform/descriptors.ts';
+import { CONNECTIONS_MAX, OPEN_FILES_MAX } from '../../../src/engine/common/limits.ts';
+import { connectionsPerBroker, openFilesPerBroker } from '../../../src/engine/platform/descriptors.ts';
 
 test('brokers share the descriptors of the process, and leave some for others', () => {
   assert.is(openFilesPerBroker(3, 1_000_000), OPEN_FILES_MAX);

@@ -4,8 +4,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { type Disk, DiskError } from '../../src/log/files/disk.ts';
-import { FileDisk } from '../../src/platform/file-disk.ts';
+import { type Disk, DiskError } from '../../../src/engine/log/files/disk.ts';
+import { FileDisk } from '../../../src/engine/platform/file-disk.ts';
 import { testDiskContract } from '../log/files/disk-contract.ts';
 
 async function inDirectory(use: (disk: Disk, root: string) => void | Promise<void>): Promise<void> {

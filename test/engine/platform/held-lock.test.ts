@@ -2,13 +2,13 @@ import { readFileSync, rmSync, statSync, utimesSync, writeFileSync } from 'node:
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { LOCK_SILENCE_MS, LOCK_TOUCH_MS, LOCK_TRUST_MS } from '../../src/limits.ts';
-import { DiskError } from '../../src/log/files/disk.ts';
-import { FileDisk } from '../../src/platform/file-disk.ts';
-import { HeldLock } from '../../src/platform/held-lock.ts';
+import { LOCK_SILENCE_MS, LOCK_TOUCH_MS, LOCK_TRUST_MS } from '../../../src/engine/common/limits.ts';
+import { DiskError } from '../../../src/engine/log/files/disk.ts';
+import { FileDisk } from '../../../src/engine/platform/file-disk.ts';
+import { HeldLock } from '../../../src/engine/platform/held-lock.ts';
+import { until } from '../../threads/fixtures.ts';
 import { PlayedClock } from '../coordinator/environment-fixtures.ts';
 import { withDirectory } from '../data-directory/directory-fixtures.ts';
-import { until } from '../threads/fixtures.ts';
 
 const isGone = (error: unknown): boolean => error instanceof DiskError && error.code === 'ENOENT';
 

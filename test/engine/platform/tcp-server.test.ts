@@ -2,7 +2,7 @@ import { once } from 'node:events';
 import { type AddressInfo, connect } from 'node:net';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { listenOnTcp } from '../../src/platform/tcp-server.ts';
+import { listenOnTcp } from '../../../src/engine/platform/tcp-server.ts';
 
 const HOST = '127.0.0.1';
 

@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Worker } from 'node:worker_threads';
-import { endingThreads } from '../../src/platform/thread-end.ts';
+import { endingThreads } from '../../../src/engine/platform/thread-end.ts';
 
 // Ends threads while V8 compiles for them, in two sequences at the same time.
 const [ENDS, LEAST_MS, SPREAD_MS] = [60, 5, 35];

@@ -2,7 +2,7 @@ import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { watchThreads } from '../../src/platform/thread-end.ts';
+import { watchThreads } from '../../../src/engine/platform/thread-end.ts';
 
 test('all watchers share one listener on each worker, and all are called when it has ended', async () => {
   const ended: string[] = [];

@@ -6,8 +6,8 @@ import { cachedDataVersionTag } from 'node:v8';
 import { Worker } from 'node:worker_threads';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { afterEnd, endingThreads } from '../../src/platform/thread-end.ts';
-import { until, withCluster } from '../threads/fixtures.ts';
+import { afterEnd, endingThreads } from '../../../src/engine/platform/thread-end.ts';
+import { until, withCluster } from '../../threads/fixtures.ts';
 
 /** V8 computes it from its flags, among other things. */
 const flags = (): number => cachedDataVersionTag();
@@ -25,7 +25,7 @@ async function said(args: readonly string[]): Promise<readonly [string, number |
   return [text, code, signal];
 }
 
-const INDEX = JSON.stringify(new URL('../../src/index.js', import.meta.url).href);
+const INDEX = JSON.stringify(new URL('../../../src/index.js', import.meta.url).href);
 
 /** Whether V8's flags had changed when a process ended with running brokers. */
 function saidAtExit(...args: readonly string[]): ReturnType<typeof said> {

@@ -4,14 +4,14 @@ import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { swapIn } from '../../src/log/compaction/compaction-swap.ts';
-import { DiskError } from '../../src/log/files/disk.ts';
-import { LOG_SUFFIX, segmentFile } from '../../src/log/files/file-names.ts';
-import { scanSegment } from '../../src/log/segments/segment-scan.ts';
-import { FileDisk } from '../../src/platform/file-disk.ts';
-import { Background } from '../../src/pool/background.ts';
-import { BackgroundClient } from '../../src/pool/background-client.ts';
-import type { CompactRequest, ScrubRequest, TaskReply } from '../../src/pool/background-tasks.ts';
+import { swapIn } from '../../../src/engine/log/compaction/compaction-swap.ts';
+import { DiskError } from '../../../src/engine/log/files/disk.ts';
+import { LOG_SUFFIX, segmentFile } from '../../../src/engine/log/files/file-names.ts';
+import { scanSegment } from '../../../src/engine/log/segments/segment-scan.ts';
+import { FileDisk } from '../../../src/engine/platform/file-disk.ts';
+import { Background } from '../../../src/engine/pool/background.ts';
+import { BackgroundClient } from '../../../src/engine/pool/background-client.ts';
+import type { CompactRequest, ScrubRequest, TaskReply } from '../../../src/engine/pool/background-tasks.ts';
 import {
   batchOf,
   checkIndexes,

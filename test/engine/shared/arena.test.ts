@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { Arena, ArenaView } from '../../src/shared/arena.ts';
+import { Arena, ArenaView } from '../../../src/engine/shared/arena.ts';
 
 const LARGE_BYTES = 2 ** 28;
 

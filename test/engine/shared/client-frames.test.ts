@@ -6,9 +6,10 @@ import {
   ChannelWriter,
   channelBytes,
   clearChannel,
-} from '../../native-free/sharedarraybuffer-utils/index.ts';
-import type { ErrorCode } from '../../src/errors.ts';
-import { Arena } from '../../src/shared/arena.ts';
+} from '../../../native-free/sharedarraybuffer-utils/index.ts';
+import type { ErrorCode } from '../../../src/engine/common/errors.ts';
+import type { Isolation } from '../../../src/engine/common/types.ts';
+import { Arena } from '../../../src/engine/shared/arena.ts';
 import {
   channelsOf,
   correlationOf,
@@ -32,8 +33,7 @@ import {
   PRODUCE_RESPONSE_BYTES,
   REQUEST_BLOCKED_AT,
   RESPONSE_BLOCKED_AT,
-} from '../../src/shared/client-frames.ts';
-import type { Isolation } from '../../src/types.ts';
+} from '../../../src/engine/shared/client-frames.ts';
 
 const arena = new Arena();
 const frame = arena.allocate(256);

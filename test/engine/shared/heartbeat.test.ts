@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { Arena } from '../../src/shared/arena.ts';
-import { HEARTBEAT_BYTES, Heartbeat } from '../../src/shared/heartbeat.ts';
+import { Arena } from '../../../src/engine/shared/arena.ts';
+import { HEARTBEAT_BYTES, Heartbeat } from '../../../src/engine/shared/heartbeat.ts';
 
 function newHeartbeat(): Heartbeat {
   const arena = new Arena();

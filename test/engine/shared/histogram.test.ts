@@ -1,7 +1,13 @@
 import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { bucketEnd, bucketOf, HISTOGRAM_BYTES, Histogram, percentiles } from '../../src/shared/histogram.ts';
+import {
+  bucketEnd,
+  bucketOf,
+  HISTOGRAM_BYTES,
+  Histogram,
+  percentiles,
+} from '../../../src/engine/shared/histogram.ts';
 
 const AT = 128;
 

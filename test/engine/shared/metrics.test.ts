@@ -1,8 +1,8 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { Arena } from '../../src/shared/arena.ts';
-import { METRICS_BYTES, Metrics } from '../../src/shared/metrics.ts';
-import type { CounterName } from '../../src/status-types.ts';
+import type { CounterName } from '../../../src/engine/common/status-types.ts';
+import { Arena } from '../../../src/engine/shared/arena.ts';
+import { METRICS_BYTES, Metrics } from '../../../src/engine/shared/metrics.ts';
 
 test('each counter counts for itself, and leaves the histograms alone', () => {
   const arena = new Arena();

@@ -3,12 +3,12 @@ import type { Socket } from 'node:net';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { CorruptFrameError } from '../../native-free/sharedarraybuffer-utils/index.ts';
-import { connectTo, listenAt } from '../../src/platform/local-socket.ts';
-import { SocketPipe } from '../../src/shared/socket-pipe.ts';
+import { CorruptFrameError } from '../../../native-free/sharedarraybuffer-utils/index.ts';
+import { connectTo, listenAt } from '../../../src/engine/platform/local-socket.ts';
+import { SocketPipe } from '../../../src/engine/shared/socket-pipe.ts';
+import { sleep, until } from '../../threads/fixtures.ts';
 import { withDirectory } from '../data-directory/directory-fixtures.ts';
 import { seededRandom } from '../log/seeded-random.ts';
-import { sleep, until } from '../threads/fixtures.ts';
 
 const ignore = (): void => undefined;
 

@@ -1,6 +1,6 @@
 import * as assert from 'uvu/assert';
 import type { Acl } from '../../../src/index.ts';
-import { assertRefused } from '../../client/refusals.ts';
+import { assertRefused } from '../../engine/client/refusals.ts';
 import { numbered, until } from '../../threads/fixtures.ts';
 import { attempt, type Checks } from '../trial.ts';
 

@@ -1,5 +1,5 @@
 import * as assert from 'uvu/assert';
-import { assertRefused } from '../../client/refusals.ts';
+import { assertRefused } from '../../engine/client/refusals.ts';
 import { take, texts } from '../../threads/consumer-fixtures.ts';
 import { numbered, until } from '../../threads/fixtures.ts';
 import type { Checks } from '../trial.ts';

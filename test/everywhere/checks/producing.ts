@@ -1,8 +1,8 @@
 import * as zlib from 'node:zlib';
 import * as assert from 'uvu/assert';
-import { partitionOfKey } from '../../../src/client/partitioner.ts';
+import { partitionOfKey } from '../../../src/engine/client/partitioner.ts';
 import { json, type TidemarkError } from '../../../src/index.ts';
-import { assertRefused, outcomeOf } from '../../client/refusals.ts';
+import { assertRefused, outcomeOf } from '../../engine/client/refusals.ts';
 import { numbered } from '../../threads/fixtures.ts';
 import type { Checks } from '../trial.ts';
 

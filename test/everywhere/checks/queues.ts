@@ -1,6 +1,6 @@
 import * as assert from 'uvu/assert';
 import { json, type TidemarkError, UnrecoverableError } from '../../../src/index.ts';
-import { assertRefused } from '../../client/refusals.ts';
+import { assertRefused } from '../../engine/client/refusals.ts';
 import { sleep, until } from '../../threads/fixtures.ts';
 import { attempt, type Checks } from '../trial.ts';
 

@@ -1,5 +1,5 @@
 import * as assert from 'uvu/assert';
-import { assertRefused } from '../../client/refusals.ts';
+import { assertRefused } from '../../engine/client/refusals.ts';
 import { numbered, until } from '../../threads/fixtures.ts';
 import type { Checks, Trial } from '../trial.ts';
 

@@ -1,16 +1,16 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { produce } from '../../../src/api/produce.ts';
-import { GroupCoordinator } from '../../../src/broker/groups/group-coordinator.ts';
-import { clusterConfig } from '../../../src/cluster-config.ts';
-import type { TopicConfigInput } from '../../../src/config.ts';
-import type { GroupShard } from '../../../src/core/groups/group-shard.ts';
-import type { GroupError } from '../../../src/core/groups/membership.ts';
-import type { CommittedOffset } from '../../../src/core/groups/offsets.ts';
-import { decodeGroupRecordKey, offsetValue } from '../../../src/wire/group-records.ts';
-import { TestConnection } from '../../api/fixtures.ts';
-import { encodeBatch, readBatch } from '../../log/batch/record-batch-fixtures.ts';
-import { type Brokers, type BrokersOptions, withBrokers } from '../broker-fixtures.ts';
+import { produce } from '../../../src/engine/broker/api/produce.ts';
+import { clusterConfig } from '../../../src/engine/common/cluster-config.ts';
+import type { TopicConfigInput } from '../../../src/engine/common/config.ts';
+import { GroupCoordinator } from '../../../src/groups/broker/group-coordinator.ts';
+import type { GroupShard } from '../../../src/groups/core/group-shard.ts';
+import type { GroupError } from '../../../src/groups/core/membership.ts';
+import type { CommittedOffset } from '../../../src/groups/core/offsets.ts';
+import { decodeGroupRecordKey, offsetValue } from '../../../src/groups/protocol/group-records.ts';
+import { TestConnection } from '../../engine/broker/api/fixtures.ts';
+import { type Brokers, type BrokersOptions, withBrokers } from '../../engine/broker/broker-fixtures.ts';
+import { encodeBatch, readBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
 
 const EPOCH = 3;
 const SETTINGS = {

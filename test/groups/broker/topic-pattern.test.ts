@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { matchTopics as matchWithClock } from '../../../src/broker/groups/topic-pattern.ts';
+import { matchTopics as matchWithClock } from '../../../src/groups/broker/topic-pattern.ts';
 import { Dice } from '../../sim/dice.ts';
 
 const NAMES = ['orders', 'orders-v2', 'a.b', 'aXb', 'Orders'];

@@ -1,11 +1,11 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { ExactlyOnce, type ExactlyOnceHost } from '../../../src/client/consumer/exactly-once.ts';
-import type { FetchedBatch, PartitionFeed } from '../../../src/client/consumer/partition-feed.ts';
-import { PartitionProgress } from '../../../src/client/consumer/progress.ts';
-import type { RecordRunner, WorkBatch } from '../../../src/client/consumer/record-runner.ts';
-import { TidemarkError } from '../../../src/errors.ts';
-import type { RecordInput } from '../../../src/types.ts';
+import { TidemarkError } from '../../../src/engine/common/errors.ts';
+import type { RecordInput } from '../../../src/engine/common/types.ts';
+import { ExactlyOnce, type ExactlyOnceHost } from '../../../src/groups/client/exactly-once.ts';
+import type { FetchedBatch, PartitionFeed } from '../../../src/groups/client/partition-feed.ts';
+import { PartitionProgress } from '../../../src/groups/client/progress.ts';
+import type { RecordRunner, WorkBatch } from '../../../src/groups/client/record-runner.ts';
 
 /** A partition of topic 't' that this member has, with one record. */
 function batchOf(partition: number): FetchedBatch {

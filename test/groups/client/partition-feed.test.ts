@@ -1,18 +1,18 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { crc32c } from '../../../native-free/crc32c/index.ts';
+import type { Link } from '../../../src/engine/client/link.ts';
+import { Retries } from '../../../src/engine/client/retries.ts';
+import type { Session } from '../../../src/engine/client/session.ts';
+import type { TidemarkError, UnreadableBatchError } from '../../../src/engine/common/errors.ts';
+import { BATCH_HEADER_BYTES, CRC_FROM, writeCrc } from '../../../src/engine/log/batch/record-batch.ts';
+import type { FetchAnswer } from '../../../src/engine/shared/client-requests.ts';
 import {
   type FeedHost,
   type FetchedBatch,
   PartitionFeed,
-} from '../../../src/client/consumer/partition-feed.ts';
-import type { Link } from '../../../src/client/link.ts';
-import { Retries } from '../../../src/client/retries.ts';
-import type { Session } from '../../../src/client/session.ts';
-import type { TidemarkError, UnreadableBatchError } from '../../../src/errors.ts';
-import { BATCH_HEADER_BYTES, CRC_FROM, writeCrc } from '../../../src/log/batch/record-batch.ts';
-import type { FetchAnswer } from '../../../src/shared/client-requests.ts';
-import { encodeBatch } from '../../log/batch/record-batch-fixtures.ts';
+} from '../../../src/groups/client/partition-feed.ts';
+import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
 
 const BATCH_RECORDS = 600;
 const INFO = { topic: 't', partition: 0, id: 0, leader: 1, epoch: 0, replicas: [1], isr: [1] };

@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { PartitionProgress } from '../../../src/client/consumer/progress.ts';
+import { PartitionProgress } from '../../../src/groups/client/progress.ts';
 
 test('offsets without records are done once everything before them is', () => {
   const progress = new PartitionProgress(5);

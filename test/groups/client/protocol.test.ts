@@ -5,9 +5,9 @@ import {
   decodeSubscription,
   encodeAssignment,
   encodeSubscription,
-} from '../../../src/client/consumer/protocol.ts';
-import { consumerAssignment, consumerSubscription } from '../../../src/wire/consumer-protocol.ts';
-import { readVectors } from '../../core/groups/assignors/rebalances.ts';
+} from '../../../src/groups/client/protocol.ts';
+import { consumerAssignment, consumerSubscription } from '../../../src/groups/protocol/consumer-protocol.ts';
+import { readVectors } from '../core/assignors/rebalances.ts';
 
 const JAVA = 'kafka-clients-4.4.0.json';
 const KAFKAJS = 'kafkajs-2.2.4.json';

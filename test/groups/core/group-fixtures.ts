@@ -1,19 +1,19 @@
 // The groups of one partition without a broker: the test commits the records, and moves the time.
 
-import { consumerBytes } from '../../../src/broker/groups/consumer-bytes.ts';
-import { decodeShardRecord, encodeShardRecord } from '../../../src/broker/groups/shard-records.ts';
-import { matchTopics } from '../../../src/broker/groups/topic-pattern.ts';
-import type { Group } from '../../../src/core/groups/group.ts';
-import { GroupShard, type ShardHost, type ShardRecord } from '../../../src/core/groups/group-shard.ts';
+import { consumerBytes } from '../../../src/groups/broker/consumer-bytes.ts';
+import { decodeShardRecord, encodeShardRecord } from '../../../src/groups/broker/shard-records.ts';
+import { matchTopics } from '../../../src/groups/broker/topic-pattern.ts';
+import type { Group } from '../../../src/groups/core/group.ts';
+import { GroupShard, type ShardHost, type ShardRecord } from '../../../src/groups/core/group-shard.ts';
 import type {
   GroupError,
   JoinAnswer,
   JoinRequest,
   MemberIdentity,
   SyncAnswer,
-} from '../../../src/core/groups/membership.ts';
-import type { CommittedOffset } from '../../../src/core/groups/offsets.ts';
-import { steadyClock } from '../../coordinator/environment-fixtures.ts';
+} from '../../../src/groups/core/membership.ts';
+import type { CommittedOffset } from '../../../src/groups/core/offsets.ts';
+import { steadyClock } from '../../engine/coordinator/environment-fixtures.ts';
 
 export const GROUP = 'g';
 export const SESSION_MS = 10_000;

@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { GroupError } from '../../../src/core/groups/membership.ts';
+import type { GroupError } from '../../../src/groups/core/membership.ts';
 import { GROUP, SESSION_MS, TestCoordinator } from './group-fixtures.ts';
 
 const RETENTION_MS = 1_000_000;

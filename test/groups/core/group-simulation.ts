@@ -1,4 +1,4 @@
-import { PlayedClock } from '../../coordinator/environment-fixtures.ts';
+import { PlayedClock } from '../../engine/coordinator/environment-fixtures.ts';
 import { Dice } from '../../sim/dice.ts';
 import { GroupChecker } from './group-checker.ts';
 import { GROUP } from './group-fixtures.ts';

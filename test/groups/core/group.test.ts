@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { GroupError } from '../../../src/core/groups/membership.ts';
+import type { GroupError } from '../../../src/groups/core/membership.ts';
 import { GROUP, protocolsOf, REBALANCE_MS, SESSION_MS, TestCoordinator } from './group-fixtures.ts';
 
 const text = (bytes: Uint8Array | undefined): string => Buffer.from(bytes ?? []).toString();

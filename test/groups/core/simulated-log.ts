@@ -1,10 +1,10 @@
-import { consumerBytes } from '../../../src/broker/groups/consumer-bytes.ts';
-import { decodeShardRecord, encodeShardRecord } from '../../../src/broker/groups/shard-records.ts';
-import { matchTopics } from '../../../src/broker/groups/topic-pattern.ts';
-import { GroupShard, type ShardRecord } from '../../../src/core/groups/group-shard.ts';
-import type { GroupError } from '../../../src/core/groups/membership.ts';
-import type { Clock } from '../../../src/platform/ports.ts';
-import { steadyClock } from '../../coordinator/environment-fixtures.ts';
+import type { Clock } from '../../../src/engine/platform/ports.ts';
+import { consumerBytes } from '../../../src/groups/broker/consumer-bytes.ts';
+import { decodeShardRecord, encodeShardRecord } from '../../../src/groups/broker/shard-records.ts';
+import { matchTopics } from '../../../src/groups/broker/topic-pattern.ts';
+import { GroupShard, type ShardRecord } from '../../../src/groups/core/group-shard.ts';
+import type { GroupError } from '../../../src/groups/core/membership.ts';
+import { steadyClock } from '../../engine/coordinator/environment-fixtures.ts';
 import type { Dice } from '../../sim/dice.ts';
 
 const TICK_MS = 100;

@@ -1,6 +1,6 @@
-import type { GroupShard } from '../../../src/core/groups/group-shard.ts';
-import type { GroupError, JoinAnswer, MemberIdentity } from '../../../src/core/groups/membership.ts';
-import type { PlayedClock } from '../../coordinator/environment-fixtures.ts';
+import type { GroupShard } from '../../../src/groups/core/group-shard.ts';
+import type { GroupError, JoinAnswer, MemberIdentity } from '../../../src/groups/core/membership.ts';
+import type { PlayedClock } from '../../engine/coordinator/environment-fixtures.ts';
 import type { Dice } from '../../sim/dice.ts';
 import type { GroupChecker } from './group-checker.ts';
 import { GROUP, protocolsOf } from './group-fixtures.ts';

@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { GroupError } from '../../../src/core/groups/membership.ts';
-import { Unwritten } from '../../../src/core/groups/unwritten.ts';
+import type { GroupError } from '../../../src/groups/core/membership.ts';
+import { Unwritten } from '../../../src/groups/core/unwritten.ts';
 
 interface TestRecord {
   readonly value: number | null;

@@ -5,8 +5,8 @@ import {
   consumerSubscription,
   decodeAssignment,
   decodeSubscription,
-} from '../../src/wire/consumer-protocol.ts';
-import { type GroupCoordinator, type Kafkajs, readVectors } from './wire-fixtures.ts';
+} from '../../../src/groups/protocol/consumer-protocol.ts';
+import { type GroupCoordinator, type Kafkajs, readVectors } from '../../rpc/protocol/wire-fixtures.ts';
 
 const java = readVectors<GroupCoordinator>('kafka-group-coordinator-4.4.0.json').members;
 const kafkajs = readVectors<Kafkajs>('kafkajs-2.2.4.json').members;

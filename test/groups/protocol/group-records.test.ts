@@ -1,15 +1,15 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { wallTime } from '../../src/wall-time.ts';
+import { wallTime } from '../../../src/engine/common/wall-time.ts';
 import {
   decodeGroupRecordKey,
   groupKey,
   groupValue,
   offsetKey,
   offsetValue,
-} from '../../src/wire/group-records.ts';
-import { ZERO_UUID } from '../../src/wire/schema/fields.ts';
-import { type GroupCoordinator, readVectors } from './wire-fixtures.ts';
+} from '../../../src/groups/protocol/group-records.ts';
+import { ZERO_UUID } from '../../../src/rpc/protocol/schema/fields.ts';
+import { type GroupCoordinator, readVectors } from '../../rpc/protocol/wire-fixtures.ts';
 
 const { records } = readVectors<GroupCoordinator>('kafka-group-coordinator-4.4.0.json');
 const keyOf = (name: string) => Buffer.from(records[name].key, 'base64');

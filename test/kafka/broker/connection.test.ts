@@ -3,14 +3,18 @@ import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { Login } from '../../../src/api/login.ts';
-import type { MetadataCache } from '../../../src/api/metadata-cache.ts';
-import { Connection, type ConnectionOwner } from '../../../src/broker/listener/connection.ts';
-import { ReusedBuffers } from '../../../src/broker/listener/reused-buffers.ts';
-import { CONNECTION_BUFFER_BYTES, REQUESTS_IN_FLIGHT_MAX, REUSED_BUFFER_BYTES } from '../../../src/limits.ts';
-import { heartbeat } from '../../../src/wire/groups.ts';
-import { produce } from '../../../src/wire/records.ts';
-import type { Api } from '../../../src/wire/schema/message.ts';
+import type { MetadataCache } from '../../../src/engine/broker/api/metadata-cache.ts';
+import {
+  CONNECTION_BUFFER_BYTES,
+  REQUESTS_IN_FLIGHT_MAX,
+  REUSED_BUFFER_BYTES,
+} from '../../../src/engine/common/limits.ts';
+import { heartbeat } from '../../../src/groups/protocol/groups.ts';
+import type { Login } from '../../../src/kafka/broker/api/login.ts';
+import { Connection, type ConnectionOwner } from '../../../src/kafka/broker/connection.ts';
+import { ReusedBuffers } from '../../../src/kafka/broker/reused-buffers.ts';
+import { produce } from '../../../src/kafka/protocol/records.ts';
+import type { Api } from '../../../src/rpc/protocol/schema/message.ts';
 import { sleep, until } from '../../threads/fixtures.ts';
 import { encodeRequest, WireClient } from '../../threads/wire-client.ts';
 

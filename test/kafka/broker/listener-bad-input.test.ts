@@ -2,14 +2,14 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { crc32cByTable } from '../../../native-free/crc32c/index.ts';
-import { type ErrorCode, errorNumber } from '../../../src/errors.ts';
+import { type ErrorCode, errorNumber } from '../../../src/engine/common/errors.ts';
+import { REQUEST_ELEMENTS_MAX, REQUEST_MAX_BYTES } from '../../../src/engine/common/limits.ts';
+import { BATCH_HEADER_BYTES, CRC_FROM, writeCrc } from '../../../src/engine/log/batch/record-batch.ts';
 import { Cluster } from '../../../src/index.ts';
-import { REQUEST_ELEMENTS_MAX, REQUEST_MAX_BYTES } from '../../../src/limits.ts';
-import { BATCH_HEADER_BYTES, CRC_FROM, writeCrc } from '../../../src/log/batch/record-batch.ts';
-import { apiVersions } from '../../../src/wire/cluster.ts';
-import { fetch, produce } from '../../../src/wire/records.ts';
-import { metadata } from '../../../src/wire/topics.ts';
-import { encodeBatch } from '../../log/batch/record-batch-fixtures.ts';
+import { apiVersions } from '../../../src/kafka/protocol/cluster.ts';
+import { fetch, produce } from '../../../src/kafka/protocol/records.ts';
+import { metadata } from '../../../src/kafka/protocol/topics.ts';
+import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
 import { until } from '../../threads/fixtures.ts';
 import { encodeRequest, WireClient } from '../../threads/wire-client.ts';
 

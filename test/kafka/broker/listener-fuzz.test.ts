@@ -5,13 +5,13 @@ import { existsSync, readdirSync, readlinkSync } from 'node:fs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type Admin, type Cluster, connect } from '../../../src/index.ts';
-import type { Fields } from '../../../src/wire/schema/types.ts';
-import { deleteTopics } from '../../../src/wire/topics.ts';
-import { encodeBatch } from '../../log/batch/record-batch-fixtures.ts';
-import { type Random, seededRandom } from '../../log/seeded-random.ts';
+import { deleteTopics } from '../../../src/kafka/protocol/topics.ts';
+import type { Fields } from '../../../src/rpc/protocol/schema/types.ts';
+import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
+import { type Random, seededRandom } from '../../engine/log/seeded-random.ts';
+import { apis, versionsOf } from '../../rpc/protocol/wire-fixtures.ts';
 import { assertReplicated, numbered, sleep, until, withCluster } from '../../threads/fixtures.ts';
 import { encodeRequest, WireClient } from '../../threads/wire-client.ts';
-import { apis, versionsOf } from '../../wire/wire-fixtures.ts';
 
 const FRAMES = Number(process.env.FRAMES ?? 5_000);
 const SEED = Number(process.env.SEED ?? Math.floor(Math.random() * 1e9));

@@ -10,15 +10,14 @@ import {
   findCoordinator,
   offsetCommit,
   offsetFetch,
-} from '../../../src/wire/groups.ts';
+} from '../../../src/groups/protocol/groups.ts';
 import {
   deleteRecords,
   describeProducers,
   fetch,
   listOffsets,
   offsetForLeaderEpoch,
-} from '../../../src/wire/records.ts';
-import type { Api } from '../../../src/wire/schema/message.ts';
+} from '../../../src/kafka/protocol/records.ts';
 import {
   alterConfigs,
   alterPartitionReassignments,
@@ -31,7 +30,8 @@ import {
   incrementalAlterConfigs,
   listPartitionReassignments,
   metadata,
-} from '../../../src/wire/topics.ts';
+} from '../../../src/kafka/protocol/topics.ts';
+import type { Api } from '../../../src/rpc/protocol/schema/message.ts';
 import { until, withCluster } from '../../threads/fixtures.ts';
 import { encodeRequest, WireClient } from '../../threads/wire-client.ts';
 

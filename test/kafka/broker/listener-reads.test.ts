@@ -1,11 +1,11 @@
 // What Kafka promises to clients that read: limits, epochs, racks, and offsets by time.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { errorCode, errorNumber } from '../../../src/errors.ts';
+import { errorCode, errorNumber } from '../../../src/engine/common/errors.ts';
 import type { Cluster } from '../../../src/index.ts';
-import { fetch, listOffsets, offsetForLeaderEpoch, produce } from '../../../src/wire/records.ts';
-import { metadata } from '../../../src/wire/topics.ts';
-import { encodeBatch } from '../../log/batch/record-batch-fixtures.ts';
+import { fetch, listOffsets, offsetForLeaderEpoch, produce } from '../../../src/kafka/protocol/records.ts';
+import { metadata } from '../../../src/kafka/protocol/topics.ts';
+import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
 import { type FixtureOptions, partitionOf, sleep, until, withCluster } from '../../threads/fixtures.ts';
 import { WireClient } from '../../threads/wire-client.ts';
 

@@ -1,13 +1,13 @@
 // Fetch sessions (KIP-227): requests and answers that name only what has changed.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { FetchSession } from '../../../src/api/fetch-session.ts';
-import { errorCode } from '../../../src/errors.ts';
+import { errorCode } from '../../../src/engine/common/errors.ts';
+import { FETCH_SESSION_PARTITIONS_MAX, WAITING_PARTITIONS_MAX } from '../../../src/engine/common/limits.ts';
 import type { Cluster } from '../../../src/index.ts';
-import { FETCH_SESSION_PARTITIONS_MAX, WAITING_PARTITIONS_MAX } from '../../../src/limits.ts';
-import { fetch } from '../../../src/wire/records.ts';
-import type { Decoded } from '../../../src/wire/schema/message.ts';
-import { metadata } from '../../../src/wire/topics.ts';
+import { FetchSession } from '../../../src/kafka/broker/api/fetch-session.ts';
+import { fetch } from '../../../src/kafka/protocol/records.ts';
+import { metadata } from '../../../src/kafka/protocol/topics.ts';
+import type { Decoded } from '../../../src/rpc/protocol/schema/message.ts';
 import { sleep, withCluster } from '../../threads/fixtures.ts';
 import { WireClient } from '../../threads/wire-client.ts';
 

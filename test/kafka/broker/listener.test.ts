@@ -2,24 +2,24 @@
 import { randomBytes } from 'node:crypto';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { Broker } from '../../../src/broker/broker.ts';
-import { errorNumber } from '../../../src/errors.ts';
-import { type Cluster, connect as connectTo } from '../../../src/index.ts';
+import type { Broker } from '../../../src/engine/broker/broker.ts';
+import { errorNumber } from '../../../src/engine/common/errors.ts';
 import {
   LISTENER_BUFFER_BYTES,
   PASS_BATCH_BYTES,
   PASS_BYTES,
   REQUEST_MAX_BYTES,
-} from '../../../src/limits.ts';
-import { AttachServer, newClusterHandle } from '../../../src/shared/attach-channel.ts';
-import type { ListenResult } from '../../../src/shared/cluster-view.ts';
-import { apiVersions } from '../../../src/wire/cluster.ts';
-import { fetch, produce } from '../../../src/wire/records.ts';
-import { metadata } from '../../../src/wire/topics.ts';
-import { encodeBatch } from '../../log/batch/record-batch-fixtures.ts';
+} from '../../../src/engine/common/limits.ts';
+import { AttachServer, newClusterHandle } from '../../../src/engine/shared/attach-channel.ts';
+import type { ListenResult } from '../../../src/engine/shared/cluster-view.ts';
+import { type Cluster, connect as connectTo } from '../../../src/index.ts';
+import { apiVersions } from '../../../src/kafka/protocol/cluster.ts';
+import { fetch, produce } from '../../../src/kafka/protocol/records.ts';
+import { metadata } from '../../../src/kafka/protocol/topics.ts';
+import { withBrokers } from '../../engine/broker/broker-fixtures.ts';
+import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
 import { assertReplicated, partitionOf, sleep, until, withCluster } from '../../threads/fixtures.ts';
 import { encodeRequest, WireClient } from '../../threads/wire-client.ts';
-import { withBrokers } from '../broker-fixtures.ts';
 
 const options = { brokers: 1, listen: { port: 0 } };
 

@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { ReusedBuffers } from '../../../src/broker/listener/reused-buffers.ts';
-import { REUSED_BUFFER_BYTES, REUSED_BUFFERS_BYTES } from '../../../src/limits.ts';
+import { REUSED_BUFFER_BYTES, REUSED_BUFFERS_BYTES } from '../../../src/engine/common/limits.ts';
+import { ReusedBuffers } from '../../../src/kafka/broker/reused-buffers.ts';
 
 test('a buffer is used again once it was given back', () => {
   const buffers = new ReusedBuffers();

@@ -1,10 +1,10 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { ClusterChanges } from '../../../src/client/tcp/cluster-changes.ts';
-import type { TcpSession } from '../../../src/client/tcp/tcp-session.ts';
-import { TidemarkError } from '../../../src/errors.ts';
-import { createPartitions, createTopics } from '../../../src/wire/topics.ts';
-import { assertRefused } from '../refusals.ts';
+import { TidemarkError } from '../../../src/engine/common/errors.ts';
+import { ClusterChanges } from '../../../src/kafka/client/cluster-changes.ts';
+import type { TcpSession } from '../../../src/kafka/client/tcp-session.ts';
+import { createPartitions, createTopics } from '../../../src/kafka/protocol/topics.ts';
+import { assertRefused } from '../../engine/client/refusals.ts';
 import { withPlayedBroker } from './played-broker.ts';
 
 /** Controllers that take over from each other. `reachable` says whether each can be connected to. */

@@ -1,11 +1,11 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { errorNumber } from '../../../src/errors.ts';
-import { fetch, listOffsets } from '../../../src/wire/records.ts';
-import type { Decoded } from '../../../src/wire/schema/message.ts';
-import { encodeBatch } from '../../log/batch/record-batch-fixtures.ts';
-import { sleep } from '../producer-fixtures.ts';
-import { assertRefused } from '../refusals.ts';
+import { errorNumber } from '../../../src/engine/common/errors.ts';
+import { fetch, listOffsets } from '../../../src/kafka/protocol/records.ts';
+import type { Decoded } from '../../../src/rpc/protocol/schema/message.ts';
+import { sleep } from '../../engine/client/producer-fixtures.ts';
+import { assertRefused } from '../../engine/client/refusals.ts';
+import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
 import { type PlayedBroker, withPlayedBroker } from './played-broker.ts';
 
 type Request = Decoded<typeof fetch.request>;

@@ -2,21 +2,21 @@
 import { once } from 'node:events';
 import { type AddressInfo, createServer, type Server, type Socket } from 'node:net';
 import { type Client, type ConnectToBrokersOptions, connect } from '../../../src/index.ts';
-import { apiVersions } from '../../../src/wire/cluster.ts';
-import { FrameReader } from '../../../src/wire/frames.ts';
+import { apiVersions } from '../../../src/kafka/protocol/cluster.ts';
+import { FrameReader } from '../../../src/kafka/protocol/frames.ts';
+import { metadata } from '../../../src/kafka/protocol/topics.ts';
 import {
   requestHeader,
   requestHeaderVersion,
   responseHeader,
   responseHeaderVersion,
-} from '../../../src/wire/headers.ts';
-import { ZERO_UUID } from '../../../src/wire/schema/fields.ts';
-import type { Api } from '../../../src/wire/schema/message.ts';
-import { Reader } from '../../../src/wire/schema/reader.ts';
-import type { Fields, Message, Partially } from '../../../src/wire/schema/types.ts';
-import { Writer } from '../../../src/wire/schema/writer.ts';
-import { metadata } from '../../../src/wire/topics.ts';
-import { initProducerId } from '../../../src/wire/transactions.ts';
+} from '../../../src/rpc/protocol/headers.ts';
+import { ZERO_UUID } from '../../../src/rpc/protocol/schema/fields.ts';
+import type { Api } from '../../../src/rpc/protocol/schema/message.ts';
+import { Reader } from '../../../src/rpc/protocol/schema/reader.ts';
+import type { Fields, Message, Partially } from '../../../src/rpc/protocol/schema/types.ts';
+import { Writer } from '../../../src/rpc/protocol/schema/writer.ts';
+import { initProducerId } from '../../../src/transactions/protocol/transactions.ts';
 
 /** Undefined: no response. */
 type Answer<A extends Fields> =

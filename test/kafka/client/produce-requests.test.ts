@@ -1,11 +1,11 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { readBaseSequence } from '../../../src/log/batch/record-batch.ts';
-import { produce } from '../../../src/wire/records.ts';
-import type { Decoded } from '../../../src/wire/schema/message.ts';
-import { readBatch } from '../../log/batch/record-batch-fixtures.ts';
-import { sleep } from '../producer-fixtures.ts';
-import { assertRefused } from '../refusals.ts';
+import { readBaseSequence } from '../../../src/engine/log/batch/record-batch.ts';
+import { produce } from '../../../src/kafka/protocol/records.ts';
+import type { Decoded } from '../../../src/rpc/protocol/schema/message.ts';
+import { sleep } from '../../engine/client/producer-fixtures.ts';
+import { assertRefused } from '../../engine/client/refusals.ts';
+import { readBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
 import { type PlayedBroker, withPlayedBroker } from './played-broker.ts';
 
 type Request = Decoded<typeof produce.request>;

@@ -1,8 +1,8 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { assertRefused } from '../../engine/client/refusals.ts';
 import { until, withCluster } from '../../threads/fixtures.ts';
 import { connectAsToKafka } from '../../threads/kafka-client.ts';
-import { assertRefused } from '../refusals.ts';
 
 test('a client spreads partitions over brokers that do not do so themselves', () =>
   withCluster({ partitions: 6, replicationFactor: 1, listen: { port: 0 } }, async (cluster) => {

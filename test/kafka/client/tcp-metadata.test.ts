@@ -1,9 +1,9 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { RequestLink } from '../../../src/client/link.ts';
-import { type Metadata, TcpMetadata } from '../../../src/client/tcp/tcp-metadata.ts';
-import { metadata } from '../../../src/wire/topics.ts';
-import { sleep } from '../producer-fixtures.ts';
+import type { RequestLink } from '../../../src/engine/client/link.ts';
+import { type Metadata, TcpMetadata } from '../../../src/kafka/client/tcp-metadata.ts';
+import { metadata } from '../../../src/kafka/protocol/topics.ts';
+import { sleep } from '../../engine/client/producer-fixtures.ts';
 
 interface Answer {
   readonly clusterId?: string;

@@ -1,8 +1,8 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { checkHttp } from '../../src/cluster/http/http-options.ts';
-import { checkListen, type ListenOptions } from '../../src/cluster/listen-options.ts';
-import type { TidemarkError } from '../../src/errors.ts';
+import { checkHttp } from '../../../src/console/http-options.ts';
+import type { TidemarkError } from '../../../src/engine/common/errors.ts';
+import { checkListen, type ListenOptions } from '../../../src/kafka/main/listen-options.ts';
 
 test('without the option nothing listens, and true stands for the defaults', () => {
   assert.is(checkListen(undefined), undefined);

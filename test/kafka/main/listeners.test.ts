@@ -2,15 +2,15 @@
 import type { AddressInfo } from 'node:net';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { ListenSettings } from '../../src/cluster/listen-options.ts';
-import { Listeners } from '../../src/cluster/listeners.ts';
-import type { Coordinator } from '../../src/coordinator/coordinator.ts';
-import { Cluster, TidemarkError } from '../../src/index.ts';
-import { listenOnTcp } from '../../src/platform/tcp-server.ts';
-import type { ControlRequest } from '../../src/shared/control-messages.ts';
-import { metadata } from '../../src/wire/topics.ts';
-import { freePorts, until, withCluster } from '../threads/fixtures.ts';
-import { ask, WireClient } from '../threads/wire-client.ts';
+import type { Coordinator } from '../../../src/engine/coordinator/coordinator.ts';
+import { listenOnTcp } from '../../../src/engine/platform/tcp-server.ts';
+import type { ControlRequest } from '../../../src/engine/shared/control-messages.ts';
+import { Cluster, TidemarkError } from '../../../src/index.ts';
+import type { ListenSettings } from '../../../src/kafka/main/listen-options.ts';
+import { Listeners } from '../../../src/kafka/main/listeners.ts';
+import { metadata } from '../../../src/kafka/protocol/topics.ts';
+import { freePorts, until, withCluster } from '../../threads/fixtures.ts';
+import { ask, WireClient } from '../../threads/wire-client.ts';
 
 test('the brokers listen on the port and the following ones', async () => {
   const port = await freePorts();

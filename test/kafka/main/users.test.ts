@@ -1,9 +1,9 @@
 import { createHmac } from 'node:crypto';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { Users } from '../../src/cluster/users.ts';
-import type { Coordinator } from '../../src/coordinator/coordinator.ts';
-import { credentialOf, scramMechanisms } from '../../src/security/scram.ts';
+import type { Coordinator } from '../../../src/engine/coordinator/coordinator.ts';
+import { Users } from '../../../src/kafka/main/users.ts';
+import { credentialOf, scramMechanisms } from '../../../src/kafka/security/scram.ts';
 
 test('whoever learns the secret of a cluster cannot log in as a user that does not exist', () => {
   const secret = 'of the cluster';

@@ -9,7 +9,7 @@ import {
   ScramClient,
   ScramServer,
   saltPassword,
-} from '../../src/security/scram.ts';
+} from '../../../src/kafka/security/scram.ts';
 
 test('both sides say what the example of RFC 7677 says', async () => {
   const salt = Buffer.from('W22ZaJ0SNY7soEsUEjb6gQ==', 'base64');

@@ -8,7 +8,7 @@ import {
   ringBell,
   Sleeper,
 } from '../../../native-free/sharedarraybuffer-utils/index.ts';
-import { endingThreads } from '../../../src/platform/thread-end.ts';
+import { endingThreads } from '../../../src/engine/platform/thread-end.ts';
 import { dyingAtomics } from './dying-atomics.ts';
 import { isRangeError, isTypeError } from './errors.ts';
 import { endWorkers, startWorker, yieldToEventLoop } from './messages.ts';

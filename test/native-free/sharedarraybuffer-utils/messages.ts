@@ -1,6 +1,6 @@
 // The messages of these tests. A mixture of two messages can always be recognised.
 import { Worker } from 'node:worker_threads';
-import { endingThreads } from '../../../src/platform/thread-end.ts';
+import { endingThreads } from '../../../src/engine/platform/thread-end.ts';
 
 /** A reproducible sequence of 32-bit numbers (xorshift). */
 export class Random {

@@ -9,7 +9,7 @@ import {
   RingReader,
   ringBytes,
 } from '../../../native-free/sharedarraybuffer-utils/index.ts';
-import { endingThreads } from '../../../src/platform/thread-end.ts';
+import { endingThreads } from '../../../src/engine/platform/thread-end.ts';
 import { type Companion, endWorkers, isWhole, pause, Random, startWorker } from './messages.ts';
 import { isConsistent } from './position-values.ts';
 

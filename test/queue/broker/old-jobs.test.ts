@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { jobsToMove } from '../../../src/broker/queues/old-jobs.ts';
-import { JobQueue } from '../../../src/core/queues/job-queue.ts';
+import { jobsToMove } from '../../../src/queue/broker/old-jobs.ts';
+import { JobQueue } from '../../../src/queue/core/job-queue.ts';
 
 test('many jobs that others have passed are moved some at a time', () => {
   const queue = new JobQueue();

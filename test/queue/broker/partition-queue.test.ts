@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { later } from '../../../src/wall-time.ts';
-import { JobState } from '../../../src/wire/queues.ts';
+import { later } from '../../../src/engine/common/wall-time.ts';
+import { JobState } from '../../../src/queue/protocol/queues.ts';
 import { leadAnew, withQueue } from './queue-fixtures.ts';
 
 const HOUR_MS = 3_600_000;

@@ -2,9 +2,9 @@
 
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { errorCode } from '../../../src/errors.ts';
-import { CODECS } from '../../../src/log/batch/record-batch.ts';
-import { JobOutcome, JobState, receiveJobs, settleJobs } from '../../../src/wire/queues.ts';
+import { errorCode } from '../../../src/engine/common/errors.ts';
+import { CODECS } from '../../../src/engine/log/batch/record-batch.ts';
+import { JobOutcome, JobState, receiveJobs, settleJobs } from '../../../src/queue/protocol/queues.ts';
 import { leadAnew, type SentJob, type Stage, TestWorker, values, withQueue } from './queue-fixtures.ts';
 
 /** Sends 60 jobs: more bytes than a broker reads at once. */

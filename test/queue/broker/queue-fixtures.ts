@@ -1,19 +1,19 @@
 // Workers of a queue, and brokers that do a pass when the test says so.
 
 import * as assert from 'uvu/assert';
-import type { BrokerLink } from '../../../src/client/local/broker-link.ts';
-import type { TopicConfigInput } from '../../../src/config.ts';
-import { decompressAny } from '../../../src/log/batch/codecs.ts';
-import { BatchAttribute, batchBytes } from '../../../src/log/batch/record-batch.ts';
-import { readRecords } from '../../../src/log/batch/record-batch-reader.ts';
-import { BatchWriter } from '../../../src/log/batch/record-batch-writer.ts';
-import { encodeMarker } from '../../../src/log/batch/transaction-marker.ts';
-import { sinceEpochMs } from '../../../src/wall-time.ts';
-import { JobOutcome, listJobs, receiveJobs, settleJobs } from '../../../src/wire/queues.ts';
-import type { Api } from '../../../src/wire/schema/message.ts';
-import type { Fields, Message, Partially } from '../../../src/wire/schema/types.ts';
-import { PlayedClock } from '../../coordinator/environment-fixtures.ts';
-import { type Brokers, withBrokers } from '../broker-fixtures.ts';
+import type { BrokerLink } from '../../../src/engine/client/local/broker-link.ts';
+import type { TopicConfigInput } from '../../../src/engine/common/config.ts';
+import { sinceEpochMs } from '../../../src/engine/common/wall-time.ts';
+import { decompressAny } from '../../../src/engine/log/batch/codecs.ts';
+import { BatchAttribute, batchBytes } from '../../../src/engine/log/batch/record-batch.ts';
+import { readRecords } from '../../../src/engine/log/batch/record-batch-reader.ts';
+import { BatchWriter } from '../../../src/engine/log/batch/record-batch-writer.ts';
+import { encodeMarker } from '../../../src/engine/log/batch/transaction-marker.ts';
+import { JobOutcome, listJobs, receiveJobs, settleJobs } from '../../../src/queue/protocol/queues.ts';
+import type { Api } from '../../../src/rpc/protocol/schema/message.ts';
+import type { Fields, Message, Partially } from '../../../src/rpc/protocol/schema/types.ts';
+import { type Brokers, withBrokers } from '../../engine/broker/broker-fixtures.ts';
+import { PlayedClock } from '../../engine/coordinator/environment-fixtures.ts';
 
 const ROUNDS_MAX = 1_000;
 

@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { JobState } from '../../../src/wire/queues.ts';
+import { JobState } from '../../../src/queue/protocol/queues.ts';
 import { leadAnew, values, withQueue } from './queue-fixtures.ts';
 
 test('jobs of a transaction are there once it is committed, and never if it is aborted', () =>

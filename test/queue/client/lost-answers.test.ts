@@ -1,8 +1,8 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { LostAnswers } from '../../../src/client/queue/lost-answers.ts';
-import type { Session } from '../../../src/client/session.ts';
-import { type listJobs, settleJobs } from '../../../src/wire/queues.ts';
+import type { Session } from '../../../src/engine/client/session.ts';
+import { LostAnswers } from '../../../src/queue/client/lost-answers.ts';
+import { type listJobs, settleJobs } from '../../../src/queue/protocol/queues.ts';
 
 /** Workers hold the jobs 4 and 5, at their first attempts. The leader lists one at a time. */
 const HELD = [

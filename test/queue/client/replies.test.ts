@@ -1,8 +1,8 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { Replies, type RepliesHost } from '../../../src/client/queue/replies.ts';
-import { TidemarkError } from '../../../src/errors.ts';
-import { assertRefused } from '../refusals.ts';
+import { TidemarkError } from '../../../src/engine/common/errors.ts';
+import { Replies, type RepliesHost } from '../../../src/queue/client/replies.ts';
+import { assertRefused } from '../../engine/client/refusals.ts';
 
 test('a request is possible again after one that found no topic for its reply', async () => {
   let tries = 0;

@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { Runner } from '../../../src/client/queue/runner.ts';
-import { PlayedClock } from '../../coordinator/environment-fixtures.ts';
+import { Runner } from '../../../src/queue/client/runner.ts';
+import { PlayedClock } from '../../engine/coordinator/environment-fixtures.ts';
 
 type Handler = (task: string) => unknown;
 

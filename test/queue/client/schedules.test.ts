@@ -1,9 +1,9 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { ListedJob } from '../../../src/client/queue/listing.ts';
-import { Schedules } from '../../../src/client/queue/schedules.ts';
-import { JobOutcome } from '../../../src/wire/queues.ts';
-import { PlayedClock } from '../../coordinator/environment-fixtures.ts';
+import type { ListedJob } from '../../../src/queue/client/listing.ts';
+import { Schedules } from '../../../src/queue/client/schedules.ts';
+import { JobOutcome } from '../../../src/queue/protocol/queues.ts';
+import { PlayedClock } from '../../engine/coordinator/environment-fixtures.ts';
 
 const HOUR_MS = 3_600_000;
 const DAILY = { cron: '0 8 * * *', timeZone: 'UTC' };

@@ -1,12 +1,12 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { HeldJob } from '../../../src/client/queue/held-job.ts';
-import { settingsOf } from '../../../src/client/queue/queue-options.ts';
-import { Settlements } from '../../../src/client/queue/settlements.ts';
-import type { Session } from '../../../src/client/session.ts';
-import { errorNumber, TidemarkError } from '../../../src/errors.ts';
-import { JobOutcome } from '../../../src/wire/queues.ts';
-import { assertRefused } from '../refusals.ts';
+import type { Session } from '../../../src/engine/client/session.ts';
+import { errorNumber, TidemarkError } from '../../../src/engine/common/errors.ts';
+import { HeldJob } from '../../../src/queue/client/held-job.ts';
+import { settingsOf } from '../../../src/queue/client/queue-options.ts';
+import { Settlements } from '../../../src/queue/client/settlements.ts';
+import { JobOutcome } from '../../../src/queue/protocol/queues.ts';
+import { assertRefused } from '../../engine/client/refusals.ts';
 
 interface SentRun {
   readonly firstOffset: number;

@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { backoffMs } from '../../../src/client/queue/worker.ts';
+import { backoffMs } from '../../../src/queue/client/worker.ts';
 
 test('the pause doubles with each attempt up to its maximum, and is shortened by up to a half', () => {
   const pauses = [1, 2, 3, 4, 5, 100].map((attempt) => backoffMs(attempt, 1_000, 10_000, 0));

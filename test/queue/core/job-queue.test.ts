@@ -1,8 +1,8 @@
 // The jobs of a partition against a model that knows each job by itself.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { type JobChange, type JobMove, JobQueue } from '../../../src/core/queues/job-queue.ts';
-import type { Holder, JobState } from '../../../src/core/queues/job-spans.ts';
+import { type JobChange, type JobMove, JobQueue } from '../../../src/queue/core/job-queue.ts';
+import type { Holder, JobState } from '../../../src/queue/core/job-spans.ts';
 import { Dice } from '../../sim/dice.ts';
 
 interface ModelJob {

@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { BegunJobs, MinuteCount } from '../../../src/core/queues/rates.ts';
+import { BegunJobs, MinuteCount } from '../../../src/queue/core/rates.ts';
 
 test('what is older than a minute does not count', () => {
   const count = new MinuteCount();

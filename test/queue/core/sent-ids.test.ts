@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { SentIds } from '../../../src/core/queues/sent-ids.ts';
+import { SentIds } from '../../../src/queue/core/sent-ids.ts';
 
 const NEVER = Number.POSITIVE_INFINITY;
 

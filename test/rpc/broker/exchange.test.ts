@@ -1,11 +1,11 @@
 // What a handler throws, at any moment between a request and its answer.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { Exchange } from '../../src/api/exchange.ts';
-import { errorNumber } from '../../src/errors.ts';
-import { describeGroups, heartbeat, joinGroup } from '../../src/wire/groups.ts';
-import type { Api } from '../../src/wire/schema/message.ts';
-import { Writer } from '../../src/wire/schema/writer.ts';
+import { errorNumber } from '../../../src/engine/common/errors.ts';
+import { describeGroups, heartbeat, joinGroup } from '../../../src/groups/protocol/groups.ts';
+import { Exchange } from '../../../src/rpc/broker/exchange.ts';
+import type { Api } from '../../../src/rpc/protocol/schema/message.ts';
+import { Writer } from '../../../src/rpc/protocol/schema/writer.ts';
 
 function open(api: Api): { exchange: Exchange<unknown>; events: unknown[] } {
   const events: unknown[] = [];

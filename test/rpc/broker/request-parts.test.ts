@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { slicesOf, withoutRepeats } from '../../src/api/request-parts.ts';
+import { slicesOf, withoutRepeats } from '../../../src/rpc/broker/request-parts.ts';
 
 const partition = (partitionIndex: number, more = {}) => ({ partitionIndex, ...more });
 

@@ -1,7 +1,11 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { requestHeader, requestHeaderVersion, responseHeaderVersion } from '../../src/wire/headers.ts';
-import { Reader } from '../../src/wire/schema/reader.ts';
+import {
+  requestHeader,
+  requestHeaderVersion,
+  responseHeaderVersion,
+} from '../../../src/rpc/protocol/headers.ts';
+import { Reader } from '../../../src/rpc/protocol/schema/reader.ts';
 import { apis, type Kafkajs, readVectors } from './wire-fixtures.ts';
 
 test('the headers of each version are those that the Java client uses', () => {

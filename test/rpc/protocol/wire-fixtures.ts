@@ -1,7 +1,5 @@
 import { readFileSync } from 'node:fs';
-import * as access from '../../src/wire/access.ts';
-import * as cluster from '../../src/wire/cluster.ts';
-import { consumerAssignment, consumerSubscription } from '../../src/wire/consumer-protocol.ts';
+import { consumerAssignment, consumerSubscription } from '../../../src/groups/protocol/consumer-protocol.ts';
 import {
   consumerGroupKey,
   consumerGroupValue,
@@ -17,16 +15,18 @@ import {
   targetEpochValue,
   targetKey,
   targetValue,
-} from '../../src/wire/group-records.ts';
-import * as groups from '../../src/wire/groups.ts';
-import { requestHeader, responseHeader } from '../../src/wire/headers.ts';
-import * as records from '../../src/wire/records.ts';
-import type { Api, Schema } from '../../src/wire/schema/message.ts';
-import * as topics from '../../src/wire/topics.ts';
-import { transactionKey, transactionValue } from '../../src/wire/transaction-records.ts';
-import * as transactions from '../../src/wire/transactions.ts';
+} from '../../../src/groups/protocol/group-records.ts';
+import * as groups from '../../../src/groups/protocol/groups.ts';
+import * as access from '../../../src/kafka/protocol/access.ts';
+import * as cluster from '../../../src/kafka/protocol/cluster.ts';
+import * as records from '../../../src/kafka/protocol/records.ts';
+import * as topics from '../../../src/kafka/protocol/topics.ts';
+import { requestHeader, responseHeader } from '../../../src/rpc/protocol/headers.ts';
+import type { Api, Schema } from '../../../src/rpc/protocol/schema/message.ts';
+import { transactionKey, transactionValue } from '../../../src/transactions/protocol/transaction-records.ts';
+import * as transactions from '../../../src/transactions/protocol/transactions.ts';
 
-const VECTORS = new URL('../../../test/vectors/wire/', import.meta.url);
+const VECTORS = new URL('../../../../test/vectors/wire/', import.meta.url);
 
 // biome-ignore lint/suspicious/noExplicitAny: the tests go through the schemas of all messages.
 export type AnySchema = Schema<any>;

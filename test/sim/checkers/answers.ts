@@ -1,5 +1,5 @@
-import type { Place } from '../../../src/coordinator/metadata/voter.ts';
-import type { Entry } from '../../../src/core/raft/index.ts';
+import type { Place } from '../../../src/engine/coordinator/metadata/voter.ts';
+import type { Entry } from '../../../src/engine/core/raft/index.ts';
 import { type Call, callOf } from '../call.ts';
 import { type NodeView, nameOf, type Observer, type WorldView } from '../observer.ts';
 import type { Ledger } from './committed-once.ts';

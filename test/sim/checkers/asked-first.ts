@@ -1,4 +1,4 @@
-import type { Message } from '../../../src/core/raft/index.ts';
+import type { Message } from '../../../src/engine/core/raft/index.ts';
 import { type NodeView, nameOf, type Observer, type WorldView } from '../observer.ts';
 
 /**

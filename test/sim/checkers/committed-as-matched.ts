@@ -1,5 +1,5 @@
-import type { Voter } from '../../../src/coordinator/metadata/voter.ts';
-import type { Message } from '../../../src/core/raft/index.ts';
+import type { Voter } from '../../../src/engine/coordinator/metadata/voter.ts';
+import type { Message } from '../../../src/engine/core/raft/index.ts';
 import { type NodeView, nameOf, type Observer, type WorldView } from '../observer.ts';
 
 /** Later entries in its log may come from another leader, which the index alone does not show. */

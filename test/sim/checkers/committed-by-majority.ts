@@ -1,5 +1,5 @@
-import type { Voter } from '../../../src/coordinator/metadata/voter.ts';
-import type { Configuration, Entry, Persist } from '../../../src/core/raft/index.ts';
+import type { Voter } from '../../../src/engine/coordinator/metadata/voter.ts';
+import type { Configuration, Entry, Persist } from '../../../src/engine/core/raft/index.ts';
 import { type NodeView, nameOf, type Observer, type WorldView } from '../observer.ts';
 
 /** When an entry is applied for the first time, most voters of its leader must have persisted it. */

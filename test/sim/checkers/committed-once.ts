@@ -1,4 +1,4 @@
-import type { Entry, Snapshot } from '../../../src/core/raft/index.ts';
+import type { Entry, Snapshot } from '../../../src/engine/core/raft/index.ts';
 import { type NodeView, nameOf, type Observer, type WorldView } from '../observer.ts';
 
 export interface Committed {

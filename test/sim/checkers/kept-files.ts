@@ -1,5 +1,5 @@
-import { type Entry, isSameMember, type Snapshot } from '../../../src/core/raft/index.ts';
-import type { QuorumState } from '../../../src/log/quorum-store.ts';
+import { type Entry, isSameMember, type Snapshot } from '../../../src/engine/core/raft/index.ts';
+import type { QuorumState } from '../../../src/engine/log/quorum-store.ts';
 import type { DurableModel } from '../durable-model.ts';
 import { type NodeView, nameOf, type Observer, type WorldView } from '../observer.ts';
 import { isSameEntry } from './committed-once.ts';

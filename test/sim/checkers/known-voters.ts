@@ -1,4 +1,4 @@
-import type { Persist } from '../../../src/core/raft/index.ts';
+import type { Persist } from '../../../src/engine/core/raft/index.ts';
 import { type NodeView, nameOf, type Observer, type WorldView } from '../observer.ts';
 import type { Ledger } from './committed-once.ts';
 

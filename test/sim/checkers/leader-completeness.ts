@@ -1,4 +1,4 @@
-import type { Voter } from '../../../src/coordinator/metadata/voter.ts';
+import type { Voter } from '../../../src/engine/coordinator/metadata/voter.ts';
 import { nameOf, type Observer, type WorldView } from '../observer.ts';
 import type { Ledger } from './committed-once.ts';
 

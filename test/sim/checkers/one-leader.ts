@@ -1,5 +1,5 @@
-import type { Voter } from '../../../src/coordinator/metadata/voter.ts';
-import type { Member } from '../../../src/core/raft/index.ts';
+import type { Voter } from '../../../src/engine/coordinator/metadata/voter.ts';
+import type { Member } from '../../../src/engine/core/raft/index.ts';
 import { type NodeView, nameOf, type Observer, type WorldView } from '../observer.ts';
 
 export class OneLeader implements Observer {

@@ -1,4 +1,4 @@
-import type { Member, Message } from '../../../src/core/raft/index.ts';
+import type { Member, Message } from '../../../src/engine/core/raft/index.ts';
 import { type NodeView, nameOf, type Observer, type WorldView } from '../observer.ts';
 
 export class OneVote implements Observer {

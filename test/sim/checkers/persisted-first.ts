@@ -1,4 +1,4 @@
-import { isSameMember, type Message } from '../../../src/core/raft/index.ts';
+import { isSameMember, type Message } from '../../../src/engine/core/raft/index.ts';
 import { type NodeView, nameOf, type Observer, type WorldView } from '../observer.ts';
 
 export class PersistedFirst implements Observer {

@@ -1,5 +1,5 @@
-import type { Message } from '../../../src/core/raft/index.ts';
-import type { QuorumState } from '../../../src/log/quorum-store.ts';
+import type { Message } from '../../../src/engine/core/raft/index.ts';
+import type { QuorumState } from '../../../src/engine/log/quorum-store.ts';
 import { type NodeView, nameOf, type Observer, type WorldView } from '../observer.ts';
 
 export class RisingTerms implements Observer {

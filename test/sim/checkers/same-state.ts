@@ -1,6 +1,6 @@
-import { recordsOf } from '../../../src/core/metadata/image.ts';
-import type { Entry, Snapshot } from '../../../src/core/raft/index.ts';
-import { isSameImage } from '../../core/metadata/same-image.ts';
+import { recordsOf } from '../../../src/engine/core/metadata/image.ts';
+import type { Entry, Snapshot } from '../../../src/engine/core/raft/index.ts';
+import { isSameImage } from '../../engine/core/metadata/same-image.ts';
 import { type NodeView, nameOf, type Observer, type WorldView } from '../observer.ts';
 
 /** The images are compared at every 32nd entry only, because that is expensive. */

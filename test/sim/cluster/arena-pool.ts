@@ -1,4 +1,4 @@
-import { Arena } from '../../../src/shared/arena.ts';
+import { Arena } from '../../../src/engine/shared/arena.ts';
 
 /** Shared memories are freed late, so each is reused for many clusters. */
 const free: Arena[] = [];

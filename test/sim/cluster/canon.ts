@@ -1,4 +1,4 @@
-import type { Replica } from '../../../src/core/replication/replica.ts';
+import type { Replica } from '../../../src/engine/core/replication/replica.ts';
 import {
   batchBytes,
   isTransactional,
@@ -7,9 +7,9 @@ import {
   readBaseOffset,
   readLeaderEpoch,
   readProducerId,
-} from '../../../src/log/batch/record-batch.ts';
-import { readRecords } from '../../../src/log/batch/record-batch-reader.ts';
-import { readMarker } from '../../../src/log/batch/transaction-marker.ts';
+} from '../../../src/engine/log/batch/record-batch.ts';
+import { readRecords } from '../../../src/engine/log/batch/record-batch-reader.ts';
+import { readMarker } from '../../../src/engine/log/batch/transaction-marker.ts';
 
 interface CanonBatch {
   readonly baseOffset: number;

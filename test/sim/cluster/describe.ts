@@ -1,9 +1,9 @@
 // Describes the state of a cluster for traces and errors.
 
-import type { Broker } from '../../../src/broker/broker.ts';
-import type { Coordinator } from '../../../src/coordinator/coordinator.ts';
-import type { MetadataPartition } from '../../../src/core/metadata/image.ts';
-import type { Replica } from '../../../src/core/replication/replica.ts';
+import type { Broker } from '../../../src/engine/broker/broker.ts';
+import type { Coordinator } from '../../../src/engine/coordinator/coordinator.ts';
+import type { MetadataPartition } from '../../../src/engine/core/metadata/image.ts';
+import type { Replica } from '../../../src/engine/core/replication/replica.ts';
 import type { BrokerView, WorldView } from './observer.ts';
 
 /** The state of a replica in one line. */

@@ -1,4 +1,4 @@
-import { TidemarkError } from '../../../src/errors.ts';
+import { TidemarkError } from '../../../src/engine/common/errors.ts';
 import type { Dice } from '../dice.ts';
 import type { Plan } from './plan.ts';
 import type { World } from './world.ts';

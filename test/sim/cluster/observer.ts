@@ -1,8 +1,8 @@
 // What the simulated cluster shows to its checkers. Each checker tests one invariant.
 
-import type { Broker } from '../../../src/broker/broker.ts';
-import type { MetadataPartition } from '../../../src/core/metadata/image.ts';
-import type { Isolation } from '../../../src/types.ts';
+import type { Broker } from '../../../src/engine/broker/broker.ts';
+import type { Isolation } from '../../../src/engine/common/types.ts';
+import type { MetadataPartition } from '../../../src/engine/core/metadata/image.ts';
 import type { Canon } from './canon.ts';
 import type { Plan } from './plan.ts';
 

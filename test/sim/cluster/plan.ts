@@ -1,4 +1,4 @@
-import type { Durability } from '../../../src/types.ts';
+import type { Durability } from '../../../src/engine/common/types.ts';
 import type { Dice } from '../dice.ts';
 
 type Span = readonly [number, number];

@@ -1,11 +1,11 @@
 import { ASLEEP, AWAKE } from '../../../native-free/sharedarraybuffer-utils/index.ts';
-import { BrokerLink } from '../../../src/client/local/broker-link.ts';
-import type { Coordinator } from '../../../src/coordinator/coordinator.ts';
-import { TidemarkError } from '../../../src/errors.ts';
-import { type ArenaView, kernelsOver } from '../../../src/shared/arena.ts';
-import type { ClientEndpoint } from '../../../src/shared/client-messages.ts';
-import { MemoryPipe } from '../../../src/shared/frame-pipe.ts';
-import type { PartitionInfo } from '../../../src/types.ts';
+import { BrokerLink } from '../../../src/engine/client/local/broker-link.ts';
+import { TidemarkError } from '../../../src/engine/common/errors.ts';
+import type { PartitionInfo } from '../../../src/engine/common/types.ts';
+import type { Coordinator } from '../../../src/engine/coordinator/coordinator.ts';
+import { type ArenaView, kernelsOver } from '../../../src/engine/shared/arena.ts';
+import type { ClientEndpoint } from '../../../src/engine/shared/client-messages.ts';
+import { MemoryPipe } from '../../../src/engine/shared/frame-pipe.ts';
 import type { Dice } from '../dice.ts';
 import { TOPIC } from './observer.ts';
 import { Line } from './sim-port.ts';

@@ -1,5 +1,5 @@
 import { AdminRequests } from '../../../src/cluster/admin-requests.ts';
-import { TidemarkError } from '../../../src/errors.ts';
+import { TidemarkError } from '../../../src/engine/common/errors.ts';
 import type { Dice } from '../dice.ts';
 import { TOPIC } from './observer.ts';
 import type { World } from './world.ts';

@@ -1,8 +1,8 @@
-import type { BrokerMetadataCache } from '../../../src/broker/broker-host.ts';
-import type { Coordinator } from '../../../src/coordinator/coordinator.ts';
-import { Authorizer } from '../../../src/core/access/authorizer.ts';
-import type { TidemarkError } from '../../../src/errors.ts';
-import type { NewProducer, TopicInfo } from '../../../src/shared/client-messages.ts';
+import type { BrokerMetadataCache } from '../../../src/engine/broker/broker-host.ts';
+import type { TidemarkError } from '../../../src/engine/common/errors.ts';
+import type { Coordinator } from '../../../src/engine/coordinator/coordinator.ts';
+import { Authorizer } from '../../../src/engine/core/access/authorizer.ts';
+import type { NewProducer, TopicInfo } from '../../../src/engine/shared/client-messages.ts';
 import type { Line } from './sim-port.ts';
 import type { Strand } from './strand.ts';
 

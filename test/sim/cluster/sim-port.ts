@@ -1,4 +1,4 @@
-import type { Port } from '../../../src/platform/ports.ts';
+import type { Port } from '../../../src/engine/platform/ports.ts';
 import type { Dice } from '../dice.ts';
 import type { Scheduler } from '../scheduler.ts';
 import type { Strand } from './strand.ts';

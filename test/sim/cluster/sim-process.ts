@@ -1,5 +1,5 @@
-import type { Coordinator } from '../../../src/coordinator/coordinator.ts';
-import type { Arena } from '../../../src/shared/arena.ts';
+import type { Coordinator } from '../../../src/engine/coordinator/coordinator.ts';
+import type { Arena } from '../../../src/engine/shared/arena.ts';
 import type { Strand } from './strand.ts';
 
 /** One incarnation of the process with the main thread and all brokers. */

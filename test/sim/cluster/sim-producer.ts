@@ -1,5 +1,5 @@
-import type { ErrorCode, TidemarkError } from '../../../src/errors.ts';
-import { encodeBatch } from '../../log/batch/record-batch-fixtures.ts';
+import type { ErrorCode, TidemarkError } from '../../../src/engine/common/errors.ts';
+import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
 import { NumberedRecords } from './sim-batches.ts';
 import { REQUEST_TIMEOUT_MS, type SimClient } from './sim-client.ts';
 

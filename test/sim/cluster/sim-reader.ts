@@ -1,8 +1,8 @@
-import { decodeRecords } from '../../../src/client/record-decoding.ts';
-import { ANY_EPOCH } from '../../../src/core/replication/partition-leader.ts';
-import { batchBytes, nextOffset } from '../../../src/log/batch/record-batch.ts';
-import type { FetchAnswer } from '../../../src/shared/client-requests.ts';
-import type { Isolation, PartitionInfo } from '../../../src/types.ts';
+import { decodeRecords } from '../../../src/engine/client/record-decoding.ts';
+import type { Isolation, PartitionInfo } from '../../../src/engine/common/types.ts';
+import { ANY_EPOCH } from '../../../src/engine/core/replication/partition-leader.ts';
+import { batchBytes, nextOffset } from '../../../src/engine/log/batch/record-batch.ts';
+import type { FetchAnswer } from '../../../src/engine/shared/client-requests.ts';
 import { type IdentifiedRecord, idOf, recordsIn } from './canon.ts';
 import type { ReadRecord } from './observer.ts';
 import { REQUEST_TIMEOUT_MS, type SimClient } from './sim-client.ts';

@@ -1,18 +1,18 @@
 import { EventEmitter } from 'node:events';
 import { ASLEEP, AWAKE } from '../../../native-free/sharedarraybuffer-utils/index.ts';
-import { Broker } from '../../../src/broker/broker.ts';
-import { BrokerControl } from '../../../src/broker/broker-control.ts';
-import type { BrokerEnvironment } from '../../../src/broker/broker-host.ts';
-import type { BrokerThread } from '../../../src/coordinator/environment.ts';
-import { HEARTBEAT_EVERY_MS, THROTTLE_MAX_MS } from '../../../src/limits.ts';
+import { Broker } from '../../../src/engine/broker/broker.ts';
+import { BrokerControl } from '../../../src/engine/broker/broker-control.ts';
+import type { BrokerEnvironment } from '../../../src/engine/broker/broker-host.ts';
+import { HEARTBEAT_EVERY_MS, THROTTLE_MAX_MS } from '../../../src/engine/common/limits.ts';
+import type { BrokerThread } from '../../../src/engine/coordinator/environment.ts';
 import type {
   BrokerAddresses,
   BrokerNotice,
   BrokerThreadData,
   ControlReply,
   ControlRequest,
-} from '../../../src/shared/control-messages.ts';
-import { Heartbeat } from '../../../src/shared/heartbeat.ts';
+} from '../../../src/engine/shared/control-messages.ts';
+import { Heartbeat } from '../../../src/engine/shared/heartbeat.ts';
 import type { Dice } from '../dice.ts';
 import type { Plan } from './plan.ts';
 import type { Line, SimPort } from './sim-port.ts';

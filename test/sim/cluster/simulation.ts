@@ -1,12 +1,12 @@
 // Runs one seed: first with faults, then without. In the end the cluster must recover with all its records.
 // These imports load the modules that the product loads lazily. Loading them within a run would take real
 // time.
-import '../../../src/log/recovery/open-log.ts';
-import '../../../src/log/files/closed-logs.ts';
-import '../../../src/platform/file-stamps.ts';
-import '../../../src/broker/storage/log-compactor.ts';
-import '../../../src/broker/storage/log-scans.ts';
-import '../../../src/broker/storage/log-scrubber.ts';
+import '../../../src/engine/log/recovery/open-log.ts';
+import '../../../src/engine/log/files/closed-logs.ts';
+import '../../../src/engine/platform/file-stamps.ts';
+import '../../../src/engine/broker/storage/log-compactor.ts';
+import '../../../src/engine/broker/storage/log-scans.ts';
+import '../../../src/engine/broker/storage/log-scrubber.ts';
 import { Dice } from '../dice.ts';
 import { Scheduler } from '../scheduler.ts';
 import type { Violation } from '../world.ts';

@@ -1,11 +1,11 @@
 // The disks of a simulated cluster, which outlive its brokers, and their faults.
-import type { Member } from '../../../src/core/raft/index.ts';
-import { DataDirectory } from '../../../src/data-directory/data-directory.ts';
-import type { Place } from '../../../src/data-directory/place.ts';
-import { createVoterFiles } from '../../../src/data-directory/voter-files.ts';
-import type { Disk } from '../../../src/log/files/disk.ts';
-import { MemoryDisk } from '../../../src/log/files/memory-disk.ts';
-import { type Fault, FaultyDisk } from '../../log/files/faulty-disk.ts';
+import type { Member } from '../../../src/engine/core/raft/index.ts';
+import { DataDirectory } from '../../../src/engine/data-directory/data-directory.ts';
+import type { Place } from '../../../src/engine/data-directory/place.ts';
+import { createVoterFiles } from '../../../src/engine/data-directory/voter-files.ts';
+import type { Disk } from '../../../src/engine/log/files/disk.ts';
+import { MemoryDisk } from '../../../src/engine/log/files/memory-disk.ts';
+import { type Fault, FaultyDisk } from '../../engine/log/files/faulty-disk.ts';
 import type { Dice } from '../dice.ts';
 import type { Scheduler } from '../scheduler.ts';
 import { healedSyncMs, type Plan } from './plan.ts';

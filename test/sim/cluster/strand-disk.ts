@@ -1,4 +1,4 @@
-import type { Disk, DiskFile } from '../../../src/log/files/disk.ts';
+import type { Disk, DiskFile } from '../../../src/engine/log/files/disk.ts';
 import { Killed, type Strand } from './strand.ts';
 
 /** What happens during disk calls. */

@@ -1,5 +1,5 @@
-import type { Clock } from '../../../src/platform/ports.ts';
-import { wallTime } from '../../../src/wall-time.ts';
+import { wallTime } from '../../../src/engine/common/wall-time.ts';
+import type { Clock } from '../../../src/engine/platform/ports.ts';
 import type { EventKind, Scheduler } from '../scheduler.ts';
 
 /** Thrown to end the code of a killed thread. It is never reported. */

@@ -1,11 +1,11 @@
 // The simulated cluster: its process, brokers, disks and clients.
-import { topicConfig, topicDefaults } from '../../../src/config.ts';
-import { Coordinator } from '../../../src/coordinator/coordinator.ts';
-import type { ClusterEnvironment } from '../../../src/coordinator/environment.ts';
-import type { MetadataPartition } from '../../../src/core/metadata/image.ts';
-import type { Replica } from '../../../src/core/replication/replica.ts';
-import { MemoryDisk } from '../../../src/log/files/memory-disk.ts';
-import { pause } from '../../../src/platform/timers.ts';
+import { topicConfig, topicDefaults } from '../../../src/engine/common/config.ts';
+import { Coordinator } from '../../../src/engine/coordinator/coordinator.ts';
+import type { ClusterEnvironment } from '../../../src/engine/coordinator/environment.ts';
+import type { MetadataPartition } from '../../../src/engine/core/metadata/image.ts';
+import type { Replica } from '../../../src/engine/core/replication/replica.ts';
+import { MemoryDisk } from '../../../src/engine/log/files/memory-disk.ts';
+import { pause } from '../../../src/engine/platform/timers.ts';
 import type { Dice } from '../dice.ts';
 import type { Scheduler } from '../scheduler.ts';
 import type { Violation } from '../world.ts';

@@ -1,5 +1,5 @@
-import type { GroupShard } from '../../../src/core/groups/group-shard.ts';
-import { idOf } from '../../core/groups/consumer/consumer-client.ts';
+import type { GroupShard } from '../../../src/groups/core/group-shard.ts';
+import { idOf } from '../../groups/core/consumer/consumer-client.ts';
 import type { Violate } from '../played-run.ts';
 
 /** What must hold for the members of a group in the newer protocol, as they see it. */

@@ -1,9 +1,9 @@
-import type { HeartbeatAnswer } from '../../../src/core/groups/consumer/consumer-group.ts';
-import type { GroupTopics } from '../../../src/core/groups/consumer/target.ts';
-import type { GroupShard } from '../../../src/core/groups/group-shard.ts';
-import type { GroupError } from '../../../src/core/groups/membership.ts';
-import { ConsumerState } from '../../core/groups/consumer/consumer-client.ts';
-import { PLAYED_SESSION_MS } from '../../core/groups/simulated-log.ts';
+import type { HeartbeatAnswer } from '../../../src/groups/core/consumer/consumer-group.ts';
+import type { GroupTopics } from '../../../src/groups/core/consumer/target.ts';
+import type { GroupShard } from '../../../src/groups/core/group-shard.ts';
+import type { GroupError } from '../../../src/groups/core/membership.ts';
+import { ConsumerState } from '../../groups/core/consumer/consumer-client.ts';
+import { PLAYED_SESSION_MS } from '../../groups/core/simulated-log.ts';
 import type { Dice } from '../dice.ts';
 import { SLOW_MAX_MS } from '../lossy-link.ts';
 import type { Scheduler } from '../scheduler.ts';

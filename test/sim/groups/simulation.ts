@@ -1,7 +1,7 @@
 // Runs one seed of a consumer group in the newer protocol. The coordinator and the members fail, and requests are lost. Then the
 // faults end, and the group has to become stable. The product's code runs over a simulated log.
-import { topicsOf } from '../../core/groups/consumer/consumer-client.ts';
-import { SimulatedLog } from '../../core/groups/simulated-log.ts';
+import { topicsOf } from '../../groups/core/consumer/consumer-client.ts';
+import { SimulatedLog } from '../../groups/core/simulated-log.ts';
 import { Dice } from '../dice.ts';
 import { LossyLink } from '../lossy-link.ts';
 import { clockOf, playRun, type RunOptions, type RunResult, repeat, type Violate } from '../played-run.ts';

@@ -1,8 +1,8 @@
 // What must hold for the jobs of a queue. The checker sees every answer of a leader as it leaves, so in the order in which
 // they were committed.
-import { JobOutcome, type receiveJobs, type settleJobs } from '../../../src/wire/queues.ts';
-import type { Message } from '../../../src/wire/schema/types.ts';
-import { jobsIn } from '../../broker/queues/queue-fixtures.ts';
+import { JobOutcome, type receiveJobs, type settleJobs } from '../../../src/queue/protocol/queues.ts';
+import type { Message } from '../../../src/rpc/protocol/schema/types.ts';
+import { jobsIn } from '../../queue/broker/queue-fixtures.ts';
 
 type Sent<T extends typeof receiveJobs | typeof settleJobs> = Message<T['request']['fields']>;
 type Answered<T extends typeof receiveJobs | typeof settleJobs> = Message<T['response']['fields']>;

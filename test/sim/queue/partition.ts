@@ -1,12 +1,12 @@
 // A queue's partition, whose leader changes. Its brokers are played: one log, commits that take time, and failovers that
 // lose a part of what was not committed. The queue's code is the product's.
 
-import type { QueueHost } from '../../../src/api/queue-host.ts';
-import type { BrokerHost } from '../../../src/broker/broker-host.ts';
-import { QueueCoordinator } from '../../../src/broker/queues/queue-coordinator.ts';
-import { topicConfig } from '../../../src/config.ts';
-import { Replica } from '../../../src/core/replication/replica.ts';
-import type { ErrorCode } from '../../../src/errors.ts';
+import type { BrokerHost } from '../../../src/engine/broker/broker-host.ts';
+import { topicConfig } from '../../../src/engine/common/config.ts';
+import type { ErrorCode } from '../../../src/engine/common/errors.ts';
+import type { PartitionInfo } from '../../../src/engine/common/types.ts';
+import { SteadyClock, type WallTime, wallTime } from '../../../src/engine/common/wall-time.ts';
+import { Replica } from '../../../src/engine/core/replication/replica.ts';
 import {
   batchBytes,
   isJobCopies,
@@ -15,12 +15,12 @@ import {
   readBaseOffset,
   writeBaseOffset,
   writeLeaderEpoch,
-} from '../../../src/log/batch/record-batch.ts';
-import type { SegmentLog } from '../../../src/log/segments/segment-log.ts';
-import type { Clock } from '../../../src/platform/ports.ts';
-import type { PartitionInfo } from '../../../src/types.ts';
-import { SteadyClock, type WallTime, wallTime } from '../../../src/wall-time.ts';
-import { newTestLog } from '../../log/log-fixtures.ts';
+} from '../../../src/engine/log/batch/record-batch.ts';
+import type { SegmentLog } from '../../../src/engine/log/segments/segment-log.ts';
+import type { Clock } from '../../../src/engine/platform/ports.ts';
+import { QueueCoordinator } from '../../../src/queue/broker/queue-coordinator.ts';
+import type { QueueHost } from '../../../src/queue/broker/queue-host.ts';
+import { newTestLog } from '../../engine/log/log-fixtures.ts';
 import type { Dice } from '../dice.ts';
 import { clockOf } from '../played-run.ts';
 import type { Scheduler } from '../scheduler.ts';

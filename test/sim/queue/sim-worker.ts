@@ -1,4 +1,4 @@
-import { type Ask, type Outcome, type ReceivedJob, TestWorker } from '../../broker/queues/queue-fixtures.ts';
+import { type Ask, type Outcome, type ReceivedJob, TestWorker } from '../../queue/broker/queue-fixtures.ts';
 import type { Dice } from '../dice.ts';
 import type { Scheduler } from '../scheduler.ts';
 

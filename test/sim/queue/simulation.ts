@@ -2,11 +2,11 @@
 // every job must be done, or a dead letter. One partition is enough: others have queues of their own.
 
 import { crc32cByTable } from '../../../native-free/crc32c/index.ts';
-import { CODECS } from '../../../src/log/batch/record-batch.ts';
-import { BatchWriter } from '../../../src/log/batch/record-batch-writer.ts';
-import { sinceEpochMs } from '../../../src/wall-time.ts';
-import { JobState } from '../../../src/wire/queues.ts';
-import { jobsIn, TestWorker } from '../../broker/queues/queue-fixtures.ts';
+import { sinceEpochMs } from '../../../src/engine/common/wall-time.ts';
+import { CODECS } from '../../../src/engine/log/batch/record-batch.ts';
+import { BatchWriter } from '../../../src/engine/log/batch/record-batch-writer.ts';
+import { JobState } from '../../../src/queue/protocol/queues.ts';
+import { jobsIn, TestWorker } from '../../queue/broker/queue-fixtures.ts';
 import { Dice } from '../dice.ts';
 import { playRun, type RunOptions, type RunResult, repeat } from '../played-run.ts';
 import type { Scheduler } from '../scheduler.ts';

@@ -1,8 +1,8 @@
 // What must hold for transactions, whatever fails. Producers report what they have heard; the logs say what has become of it.
-import type { Replica } from '../../../src/core/replication/replica.ts';
-import { batchBytes, readProducerId } from '../../../src/log/batch/record-batch.ts';
-import { readRecords } from '../../../src/log/batch/record-batch-reader.ts';
-import { readMarker } from '../../../src/log/batch/transaction-marker.ts';
+import type { Replica } from '../../../src/engine/core/replication/replica.ts';
+import { batchBytes, readProducerId } from '../../../src/engine/log/batch/record-batch.ts';
+import { readRecords } from '../../../src/engine/log/batch/record-batch-reader.ts';
+import { readMarker } from '../../../src/engine/log/batch/transaction-marker.ts';
 
 /** A transaction, as its producer knows it. */
 export interface KnownTransaction {

@@ -1,9 +1,9 @@
 // Whole clusters with transactional producers. Some of them share a transactional id, and fence each other.
-import '../../../src/broker/message-server.ts';
-import { OFFSETS_TOPIC, TRANSACTIONS_TOPIC } from '../../../src/core/groups/coordinator-partition.ts';
-import type { Replica } from '../../../src/core/replication/replica.ts';
-import { TidemarkError } from '../../../src/errors.ts';
-import { pause } from '../../../src/platform/timers.ts';
+import '../../../src/cluster/broker/message-server.ts';
+import { TidemarkError } from '../../../src/engine/common/errors.ts';
+import { OFFSETS_TOPIC, TRANSACTIONS_TOPIC } from '../../../src/engine/core/coordinator-partition.ts';
+import type { Replica } from '../../../src/engine/core/replication/replica.ts';
+import { pause } from '../../../src/engine/platform/timers.ts';
 import { Nemesis } from '../cluster/nemesis.ts';
 import { drawPlan, type Plan } from '../cluster/plan.ts';
 import { SimClient } from '../cluster/sim-client.ts';

@@ -1,22 +1,22 @@
+import { type ErrorCode, responseError, type TidemarkError } from '../../../src/engine/common/errors.ts';
 import {
   coordinatorPartition,
   OFFSETS_TOPIC,
   TRANSACTIONS_TOPIC,
-} from '../../../src/core/groups/coordinator-partition.ts';
-import type { ProducerIdentity } from '../../../src/core/transactions/transaction.ts';
-import { type ErrorCode, responseError, type TidemarkError } from '../../../src/errors.ts';
-import { BatchAttribute } from '../../../src/log/batch/record-batch.ts';
-import { pause } from '../../../src/platform/timers.ts';
-import { offsetFetch } from '../../../src/wire/groups.ts';
-import type { Api } from '../../../src/wire/schema/message.ts';
-import type { Fields, Message, Partially } from '../../../src/wire/schema/types.ts';
+} from '../../../src/engine/core/coordinator-partition.ts';
+import { BatchAttribute } from '../../../src/engine/log/batch/record-batch.ts';
+import { pause } from '../../../src/engine/platform/timers.ts';
+import { offsetFetch } from '../../../src/groups/protocol/groups.ts';
+import type { Api } from '../../../src/rpc/protocol/schema/message.ts';
+import type { Fields, Message, Partially } from '../../../src/rpc/protocol/schema/types.ts';
+import type { ProducerIdentity } from '../../../src/transactions/core/transaction.ts';
 import {
   addPartitionsToTxn,
   endTxn,
   initProducerId,
   txnOffsetCommit,
-} from '../../../src/wire/transactions.ts';
-import { encodeBatch } from '../../log/batch/record-batch-fixtures.ts';
+} from '../../../src/transactions/protocol/transactions.ts';
+import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
 import { REQUEST_TIMEOUT_MS, type SimClient } from '../cluster/sim-client.ts';
 import { RETRIED } from '../cluster/sim-producer.ts';
 import type { KnownTransaction, Ledger } from './ledger.ts';

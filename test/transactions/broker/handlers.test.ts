@@ -1,15 +1,15 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { RequestContext } from '../../src/api/context.ts';
-import { writeTxnMarkersHandler } from '../../src/api/transactions.ts';
-import { OFFSETS_TOPIC } from '../../src/core/groups/coordinator-partition.ts';
-import { Replica } from '../../src/core/replication/replica.ts';
-import { errorNumber } from '../../src/errors.ts';
-import { readProducerEpoch, writeBaseOffset } from '../../src/log/batch/record-batch.ts';
-import { readMarker } from '../../src/log/batch/transaction-marker.ts';
-import { newTestLog } from '../log/log-fixtures.ts';
-import { TransactionModel } from '../log/transaction-fixtures.ts';
-import { replicaOf, TestHost } from './fixtures.ts';
+import { errorNumber } from '../../../src/engine/common/errors.ts';
+import { OFFSETS_TOPIC } from '../../../src/engine/core/coordinator-partition.ts';
+import { Replica } from '../../../src/engine/core/replication/replica.ts';
+import { readProducerEpoch, writeBaseOffset } from '../../../src/engine/log/batch/record-batch.ts';
+import { readMarker } from '../../../src/engine/log/batch/transaction-marker.ts';
+import type { RequestContext } from '../../../src/rpc/broker/context.ts';
+import { writeTxnMarkersHandler } from '../../../src/transactions/broker/handlers.ts';
+import { replicaOf, TestHost } from '../../engine/broker/api/fixtures.ts';
+import { newTestLog } from '../../engine/log/log-fixtures.ts';
+import { TransactionModel } from '../../engine/log/transaction-fixtures.ts';
 
 const NONE = 0;
 const end = {

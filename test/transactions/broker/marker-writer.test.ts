@@ -1,10 +1,10 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { BrokerHost } from '../../../src/broker/broker-host.ts';
-import { ThreadMetadataCache } from '../../../src/broker/metadata-cache.ts';
-import { writeMarkers } from '../../../src/broker/transactions/marker-writer.ts';
-import { systemClock } from '../../../src/platform/clock.ts';
-import { AttachServer, newClusterHandle } from '../../../src/shared/attach-channel.ts';
+import type { BrokerHost } from '../../../src/engine/broker/broker-host.ts';
+import { ThreadMetadataCache } from '../../../src/engine/broker/metadata-cache.ts';
+import { systemClock } from '../../../src/engine/platform/clock.ts';
+import { AttachServer, newClusterHandle } from '../../../src/engine/shared/attach-channel.ts';
+import { writeMarkers } from '../../../src/transactions/broker/marker-writer.ts';
 
 const NONE = 0;
 

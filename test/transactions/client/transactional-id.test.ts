@@ -1,9 +1,9 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { Session } from '../../../src/client/session.ts';
-import { TransactionalId } from '../../../src/client/transactions/transactional-id.ts';
-import { errorNumber, TidemarkError } from '../../../src/errors.ts';
-import { initProducerId } from '../../../src/wire/transactions.ts';
+import type { Session } from '../../../src/engine/client/session.ts';
+import { errorNumber, TidemarkError } from '../../../src/engine/common/errors.ts';
+import { TransactionalId } from '../../../src/transactions/client/transactional-id.ts';
+import { initProducerId } from '../../../src/transactions/protocol/transactions.ts';
 
 test('a producer whose transactional id was forgotten, because it was idle for long, can go on', async () => {
   const request = async (api: unknown) =>

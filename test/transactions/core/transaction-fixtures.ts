@@ -1,12 +1,12 @@
-import { decodeState, encodeState } from '../../../src/broker/transactions/state-records.ts';
-import type { ProducerIdentity, Transaction } from '../../../src/core/transactions/transaction.ts';
+import type { ErrorCode } from '../../../src/engine/common/errors.ts';
+import { decodeState, encodeState } from '../../../src/transactions/broker/state-records.ts';
+import type { ProducerIdentity, Transaction } from '../../../src/transactions/core/transaction.ts';
 import {
   type Marker,
   type ProducerAnswer,
   TransactionShard,
-} from '../../../src/core/transactions/transaction-shard.ts';
-import type { ErrorCode } from '../../../src/errors.ts';
-import { steadyClock } from '../../coordinator/environment-fixtures.ts';
+} from '../../../src/transactions/core/transaction-shard.ts';
+import { steadyClock } from '../../engine/coordinator/environment-fixtures.ts';
 
 export const ID = 'orders-1';
 export const TIMEOUT_MS = 60_000;

@@ -1,6 +1,7 @@
 // What a transactional id goes through, request by request, and what holds for any sequence of requests.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import type { ErrorCode } from '../../../src/engine/common/errors.ts';
 import {
   completed,
   type Decision,
@@ -14,8 +15,7 @@ import {
   type Transaction,
   type TransactionState,
   verified,
-} from '../../../src/core/transactions/transaction.ts';
-import type { ErrorCode } from '../../../src/errors.ts';
+} from '../../../src/transactions/core/transaction.ts';
 import { Dice } from '../../sim/dice.ts';
 
 const NOW_MS = 1_000;

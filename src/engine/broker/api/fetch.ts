@@ -1,6 +1,7 @@
-import { ANY_EPOCH, isEpochMismatch, leadershipError } from '../core/replication/partition-leader.ts';
-import type { Replica } from '../core/replication/replica.ts';
-import type { ErrorCode } from '../errors.ts';
+import type { ErrorCode } from '../../common/errors.ts';
+import type { AbortedRecords, Extent, Isolation, PartitionLog } from '../../common/types.ts';
+import { ANY_EPOCH, isEpochMismatch, leadershipError } from '../../core/replication/partition-leader.ts';
+import type { Replica } from '../../core/replication/replica.ts';
 import {
   batchBytes,
   isControl,
@@ -9,9 +10,8 @@ import {
   readAttributes,
   readProducerId,
   readRecordCount,
-} from '../log/batch/record-batch.ts';
-import type { FetchAnswer, PartitionFetch } from '../shared/client-requests.ts';
-import type { AbortedRecords, Extent, Isolation, PartitionLog } from '../types.ts';
+} from '../../log/batch/record-batch.ts';
+import type { FetchAnswer, PartitionFetch } from '../../shared/client-requests.ts';
 import type { FetchClient, HandlerHost } from './handler-host.ts';
 
 const NO_BYTES = new Uint8Array(0);

@@ -1,12 +1,12 @@
-import type { GroupShard } from '../core/groups/group-shard.ts';
-import type { GroupError } from '../core/groups/membership.ts';
-import type { PendingBatch } from '../core/replication/commit-queue.ts';
-import type { Replica } from '../core/replication/replica.ts';
-import type { ErrorCode } from '../errors.ts';
-import type { Clock } from '../platform/ports.ts';
-import type { InboundBatch } from '../shared/client-requests.ts';
-import type { Metrics } from '../shared/metrics.ts';
-import type { SteadyClock } from '../wall-time.ts';
+import type { GroupShard } from '../../../groups/core/group-shard.ts';
+import type { GroupError } from '../../../groups/core/membership.ts';
+import type { ErrorCode } from '../../common/errors.ts';
+import type { SteadyClock } from '../../common/wall-time.ts';
+import type { PendingBatch } from '../../core/replication/commit-queue.ts';
+import type { Replica } from '../../core/replication/replica.ts';
+import type { Clock } from '../../platform/ports.ts';
+import type { InboundBatch } from '../../shared/client-requests.ts';
+import type { Metrics } from '../../shared/metrics.ts';
 import type { RequestTimes } from './request-times.ts';
 
 /** The parts of a broker that handlers use. */

@@ -1,8 +1,8 @@
-import type { ClusterConfigDescription } from '../cluster-config.ts';
-import type { Authorizer } from '../core/access/authorizer.ts';
-import type { AdminRequest } from '../shared/admin-requests.ts';
-import type { NewProducer, TopicInfo } from '../shared/client-messages.ts';
-import type { BrokerEndpoint } from '../types.ts';
+import type { ClusterConfigDescription } from '../../common/cluster-config.ts';
+import type { BrokerEndpoint } from '../../common/types.ts';
+import type { Authorizer } from '../../core/access/authorizer.ts';
+import type { AdminRequest } from '../../shared/admin-requests.ts';
+import type { NewProducer, TopicInfo } from '../../shared/client-messages.ts';
 
 /** A broker's copy of the cluster's metadata. Changes go through the main thread. */
 export interface MetadataCache {

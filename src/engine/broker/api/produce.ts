@@ -1,10 +1,11 @@
-import { isCompacted } from '../config.ts';
-import { NO_CLIENT } from '../core/replication/commit-queue.ts';
-import { ANY_EPOCH, isEpochMismatch, leadershipError } from '../core/replication/partition-leader.ts';
-import type { Replica } from '../core/replication/replica.ts';
-import type { ErrorCode } from '../errors.ts';
-import { UNPACKED_MAX_BYTES } from '../limits.ts';
-import { checkRecords, decompressAny } from '../log/batch/codecs.ts';
+import { isCompacted } from '../../common/config.ts';
+import type { ErrorCode } from '../../common/errors.ts';
+import { UNPACKED_MAX_BYTES } from '../../common/limits.ts';
+import type { KnownProducers, ProducedBatch } from '../../common/types.ts';
+import { NO_CLIENT } from '../../core/replication/commit-queue.ts';
+import { ANY_EPOCH, isEpochMismatch, leadershipError } from '../../core/replication/partition-leader.ts';
+import type { Replica } from '../../core/replication/replica.ts';
+import { checkRecords, decompressAny } from '../../log/batch/codecs.ts';
 import {
   BATCH_HEADER_BYTES,
   batchBytes,
@@ -16,11 +17,10 @@ import {
   readCrc,
   readProducerId,
   readRecordCount,
-} from '../log/batch/record-batch.ts';
-import { BatchFault, UnsupportedCompressionError } from '../log/batch/record-batch-fault.ts';
-import { readRecords } from '../log/batch/record-batch-reader.ts';
-import type { InboundBatch } from '../shared/client-requests.ts';
-import type { KnownProducers, ProducedBatch } from '../types.ts';
+} from '../../log/batch/record-batch.ts';
+import { BatchFault, UnsupportedCompressionError } from '../../log/batch/record-batch-fault.ts';
+import { readRecords } from '../../log/batch/record-batch-reader.ts';
+import type { InboundBatch } from '../../shared/client-requests.ts';
 import { missingReplica } from './fetch.ts';
 import type { AppendClient, HandlerHost } from './handler-host.ts';
 

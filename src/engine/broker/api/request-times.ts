@@ -1,6 +1,6 @@
-import type { Clock } from '../platform/ports.ts';
-import { Histogram } from '../shared/histogram.ts';
-import type { MeasuredRequests } from '../shared/measurements.ts';
+import type { Clock } from '../../platform/ports.ts';
+import { Histogram } from '../../shared/histogram.ts';
+import type { MeasuredRequests } from '../../shared/measurements.ts';
 
 interface Times {
   count: number;

@@ -1,8 +1,8 @@
-import { isCompacted } from '../../config.ts';
+import { isCompacted } from '../../common/config.ts';
+import { CATCH_UP_BYTES } from '../../common/limits.ts';
 import { replicaFetchOf, retryAfterMs, takeAnswer } from '../../core/replication/partition-follower.ts';
 import type { ReplicaFetch } from '../../core/replication/partition-leader.ts';
 import type { Replica } from '../../core/replication/replica.ts';
-import { CATCH_UP_BYTES } from '../../limits.ts';
 import { batchBytes, checkBatch, matchesCrc, readBaseOffset } from '../../log/batch/record-batch.ts';
 import type { Port } from '../../platform/ports.ts';
 import type { BrokerParts } from '../broker-host.ts';

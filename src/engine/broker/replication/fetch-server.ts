@@ -1,13 +1,13 @@
+import { CATCH_UP_BYTES } from '../../common/limits.ts';
+import type { Extent, PartitionLog } from '../../common/types.ts';
 import type { LogAnswer as FetchAnswer } from '../../core/replication/partition-follower.ts';
 import {
   answerReplicaFetch,
   isEpochMismatch,
   type ReplicaFetch,
 } from '../../core/replication/partition-leader.ts';
-import { CATCH_UP_BYTES } from '../../limits.ts';
 import { batchBytes, nextOffset, readBaseOffset } from '../../log/batch/record-batch.ts';
 import type { Port } from '../../platform/ports.ts';
-import type { Extent, PartitionLog } from '../../types.ts';
 import type { BrokerParts } from '../broker-host.ts';
 import type { PeerRequest, PeerResponse } from '../peer-messages.ts';
 

@@ -1,12 +1,12 @@
-import { ringBell } from '../../../native-free/sharedarraybuffer-utils/index.ts';
+import { ringBell } from '../../../../native-free/sharedarraybuffer-utils/index.ts';
+import { AHEAD_MAX_BYTES, THROTTLE_MAX_MS, TICK_EVERY_MS } from '../../common/limits.ts';
+import type { PartitionInfo } from '../../common/types.ts';
 import { IsrJudge } from '../../core/replication/isr-judge.ts';
 import type { Replica } from '../../core/replication/replica.ts';
-import { AHEAD_MAX_BYTES, THROTTLE_MAX_MS, TICK_EVERY_MS } from '../../limits.ts';
 import type { BrokerAddresses } from '../../shared/control-messages.ts';
 import { NetworkPartitions } from '../../shared/heartbeat.ts';
 import { PartitionTable } from '../../shared/partition-table.ts';
 import { ProgressRow } from '../../shared/progress.ts';
-import type { PartitionInfo } from '../../types.ts';
 import type { BrokerParts } from '../broker-host.ts';
 import { FollowedReads } from './followed-reads.ts';
 import { LeaderTail } from './tail-ring.ts';

@@ -1,11 +1,11 @@
-import type { TopicConfig } from '../../config.ts';
+import type { TopicConfig } from '../../common/config.ts';
+import type { ErrorCode } from '../../common/errors.ts';
+import type { PartitionInfo } from '../../common/types.ts';
 import { roleChange } from '../../core/replication/partition-follower.ts';
 import { admitFollower, beginLeaderEpoch, hwmAtStart } from '../../core/replication/partition-leader.ts';
 import type { Replica } from '../../core/replication/replica.ts';
-import type { ErrorCode } from '../../errors.ts';
 import { partitionDirectory } from '../../log/files/file-names.ts';
 import type { LeaderAssignment, OpenedReplica, PartitionAssignment } from '../../shared/control-messages.ts';
-import type { PartitionInfo } from '../../types.ts';
 import type { BrokerParts } from '../broker-host.ts';
 import {
   failedOpening,

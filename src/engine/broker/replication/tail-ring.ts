@@ -1,13 +1,14 @@
-import { crc32c } from '../../../native-free/crc32c/index.ts';
-import type { Kernels } from '../../../native-free/kernels/index.ts';
+import { crc32c } from '../../../../native-free/crc32c/index.ts';
+import type { Kernels } from '../../../../native-free/kernels/index.ts';
 import {
   CorruptFrameError,
   RingReader,
   RingWriter,
-} from '../../../native-free/sharedarraybuffer-utils/index.ts';
+} from '../../../../native-free/sharedarraybuffer-utils/index.ts';
+import { PASS_BATCH_BYTES, PASS_BYTES } from '../../common/limits.ts';
+import { sinceEpochMs } from '../../common/wall-time.ts';
 import { judgeFrame } from '../../core/replication/partition-follower.ts';
 import type { Replica } from '../../core/replication/replica.ts';
-import { PASS_BATCH_BYTES, PASS_BYTES } from '../../limits.ts';
 import { copyBytes } from '../../log/batch/copy.ts';
 import {
   BATCH_HEADER_BYTES,
@@ -25,7 +26,6 @@ import {
 import type { Clock } from '../../platform/ports.ts';
 import type { ArenaView } from '../../shared/arena.ts';
 import type { BrokerAddresses } from '../../shared/control-messages.ts';
-import { sinceEpochMs } from '../../wall-time.ts';
 import type { BrokerParts } from '../broker-host.ts';
 
 // Both ends of a tail ring: TailRing publishes a leader's batches, LeaderTail reads them as a follower.

@@ -1,11 +1,11 @@
 // Faults that `cluster.faults.disk()` injects into a broker's disk: slow, full, or failing.
 import type { Buffer } from 'node:buffer';
-import { Sleeper } from '../../../native-free/sharedarraybuffer-utils/index.ts';
-import { SLOW_DISK_MS } from '../../limits.ts';
+import { Sleeper } from '../../../../native-free/sharedarraybuffer-utils/index.ts';
+import { SLOW_DISK_MS } from '../../common/limits.ts';
+import type { DiskCondition } from '../../common/status-types.ts';
 import { type Disk, DiskError, type DiskFile } from '../../log/files/disk.ts';
 import type { Clock } from '../../platform/ports.ts';
 import { pause } from '../../platform/timers.ts';
-import type { DiskCondition } from '../../status-types.ts';
 
 /** The present condition of a disk, shared by the disk and its open files. */
 interface InjectedDiskFault {

@@ -1,7 +1,7 @@
+import type { Durability } from '../../common/types.ts';
 import type { Replica } from '../../core/replication/replica.ts';
 import { DiskError } from '../../log/files/disk.ts';
 import type { PartitionTable } from '../../shared/partition-table.ts';
-import type { Durability } from '../../types.ts';
 import { GroupCommit } from './group-commit.ts';
 
 /** The broker, which is notified about its logs. */

@@ -1,5 +1,5 @@
+import { SYNCS_MAX } from '../../common/limits.ts';
 import type { Replica } from '../../core/replication/replica.ts';
-import { SYNCS_MAX } from '../../limits.ts';
 
 /** A replica in a group, and the offset up to which the group's sync makes it durable. */
 interface Synced {

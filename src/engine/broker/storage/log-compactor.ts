@@ -1,6 +1,7 @@
-import { isCompacted } from '../../config.ts';
+import { isCompacted } from '../../common/config.ts';
+import { COMPACTION_MAP_BYTES } from '../../common/limits.ts';
+import { sinceEpochMs, wallTime } from '../../common/wall-time.ts';
 import type { Replica } from '../../core/replication/replica.ts';
-import { COMPACTION_MAP_BYTES } from '../../limits.ts';
 import {
   type CompactionFault,
   type CompactionJob,
@@ -17,7 +18,6 @@ import type { Clock } from '../../platform/ports.ts';
 import { pause } from '../../platform/timers.ts';
 import { AbortError } from '../../pool/background-client.ts';
 import type { MaintenanceSettings, SegmentFault } from '../../shared/control-messages.ts';
-import { sinceEpochMs, wallTime } from '../../wall-time.ts';
 import type { BrokerParts } from '../broker-host.ts';
 import type { MaintenanceTools } from './log-maintenance.ts';
 import { segmentLogOf } from './replica-opening.ts';

@@ -1,12 +1,13 @@
-import { isCompacted } from '../../config.ts';
-import type { Replica } from '../../core/replication/replica.ts';
+import { isCompacted } from '../../common/config.ts';
 import {
   CHECKPOINT_EVERY_MS,
   STORED_FROM_BYTES,
   STORED_FROM_FULL,
   STORED_FROM_SEGMENTS,
   SYNCS_MAX,
-} from '../../limits.ts';
+} from '../../common/limits.ts';
+import { wallTime } from '../../common/wall-time.ts';
+import type { Replica } from '../../core/replication/replica.ts';
 import type { ClosedLog } from '../../log/files/closed-logs.ts';
 import { partitionDirectory } from '../../log/files/file-names.ts';
 import type { SegmentLog } from '../../log/segments/segment-log.ts';
@@ -18,7 +19,6 @@ import type {
   BrokerThreadData,
   DeletedRecords,
 } from '../../shared/control-messages.ts';
-import { wallTime } from '../../wall-time.ts';
 import type { BrokerParts } from '../broker-host.ts';
 import { LogMaintenance } from './log-maintenance.ts';
 import { LostFiles } from './lost-files.ts';

@@ -1,11 +1,11 @@
-import type { Replica } from '../../core/replication/replica.ts';
-import type { ErrorCode } from '../../errors.ts';
+import type { ErrorCode } from '../../common/errors.ts';
 import {
   COMPACTION_BYTES_PER_SECOND,
   MAINTENANCE_EVERY_MS,
   SCRUB_BYTES_PER_SECOND,
   SCRUB_INTERVAL_MS,
-} from '../../limits.ts';
+} from '../../common/limits.ts';
+import type { Replica } from '../../core/replication/replica.ts';
 import type { OpenFiles } from '../../log/files/open-files.ts';
 import { DamagedSegmentError } from '../../log/segments/segment.ts';
 import type { SegmentLog } from '../../log/segments/segment-log.ts';

@@ -1,4 +1,4 @@
-import { SCAN_HERE_MAX_BYTES } from '../../limits.ts';
+import { SCAN_HERE_MAX_BYTES } from '../../common/limits.ts';
 import { DiskError } from '../../log/files/disk.ts';
 import type { OpenFiles } from '../../log/files/open-files.ts';
 import { type ScanFile, scanHere } from '../../log/recovery/open-log.ts';

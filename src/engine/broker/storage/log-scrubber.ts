@@ -1,4 +1,4 @@
-import { isCompacted } from '../../config.ts';
+import { isCompacted } from '../../common/config.ts';
 import type { Replica } from '../../core/replication/replica.ts';
 import { DiskError } from '../../log/files/disk.ts';
 import type { ScrubFault } from '../../log/recovery/scrub.ts';

@@ -1,5 +1,7 @@
+import { OPEN_FILES_MAX } from '../../common/limits.ts';
+import type { DiskCondition } from '../../common/status-types.ts';
+import type { Durability } from '../../common/types.ts';
 import { Replica } from '../../core/replication/replica.ts';
-import { OPEN_FILES_MAX } from '../../limits.ts';
 import {
   CheckpointError,
   decodePartitionMetadata,
@@ -23,8 +25,6 @@ import type {
   OpenedReplica,
   PartitionAssignment,
 } from '../../shared/control-messages.ts';
-import type { DiskCondition } from '../../status-types.ts';
-import type { Durability } from '../../types.ts';
 import type { BrokerEnvironment } from '../broker-host.ts';
 import { BrokerCheckpoints } from './broker-checkpoints.ts';
 

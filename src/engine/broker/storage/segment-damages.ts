@@ -1,8 +1,8 @@
-import type { HandlerHost } from '../../api/handler-host.ts';
+import type { Extent } from '../../common/types.ts';
 import type { Replica } from '../../core/replication/replica.ts';
 import { DamagedSegmentError, type Segment } from '../../log/segments/segment.ts';
 import type { BrokerNotice, HealedSegment } from '../../shared/control-messages.ts';
-import type { Extent } from '../../types.ts';
+import type { HandlerHost } from '../api/handler-host.ts';
 import type { BrokerParts } from '../broker-host.ts';
 import { segmentLogOf } from './replica-opening.ts';
 

@@ -1,5 +1,8 @@
-import type { TidemarkError } from '../../errors.ts';
-import { REQUEST_GRACE_MS, RING_EVERY_BYTES } from '../../limits.ts';
+import { decodeResponse, encodeRequest } from '../../../rpc/protocol/requests.ts';
+import type { Api } from '../../../rpc/protocol/schema/message.ts';
+import type { Fields, Message, Partially } from '../../../rpc/protocol/schema/types.ts';
+import type { TidemarkError } from '../../common/errors.ts';
+import { REQUEST_GRACE_MS, RING_EVERY_BYTES } from '../../common/limits.ts';
 import { CRC_FROM, writeCrc } from '../../log/batch/record-batch.ts';
 import { queueMicrotask } from '../../platform/clock.ts';
 import {
@@ -34,9 +37,6 @@ import type {
   ProduceAnswer,
 } from '../../shared/client-requests.ts';
 import type { FramePipe, FrameReader, FrameWriter } from '../../shared/frame-pipe.ts';
-import { decodeResponse, encodeRequest } from '../../wire/requests.ts';
-import type { Api } from '../../wire/schema/message.ts';
-import type { Fields, Message, Partially } from '../../wire/schema/types.ts';
 import { produceError } from '../delivery-errors.ts';
 import type { Link, OutboundBatch, Patience, RequestOptions } from '../link.ts';
 
@@ -65,7 +65,7 @@ export interface Checksums {
   crc32c(at: number, length: number): number;
 }
 
-/** A client's link to one broker: the other end of src/broker/client-link.ts. */
+/** A client's link to one broker: the other end of src/engine/broker/client-link.ts. */
 export class BrokerLink implements Link {
   readonly broker: number;
   readonly #pipe: FramePipe;

@@ -1,12 +1,8 @@
-import type { Kernels } from '../../../native-free/kernels/index.ts';
-import { ringBell, Sleeper } from '../../../native-free/sharedarraybuffer-utils/index.ts';
-import {
-  coordinatorPartition,
-  OFFSETS_TOPIC,
-  TRANSACTIONS_TOPIC,
-} from '../../core/groups/coordinator-partition.ts';
-import { TidemarkError } from '../../errors.ts';
-import { BATCHES_IN_FLIGHT_MAX, YIELD_EVERY_MS } from '../../limits.ts';
+import type { Kernels } from '../../../../native-free/kernels/index.ts';
+import { ringBell, Sleeper } from '../../../../native-free/sharedarraybuffer-utils/index.ts';
+import { TidemarkError } from '../../common/errors.ts';
+import { BATCHES_IN_FLIGHT_MAX, YIELD_EVERY_MS } from '../../common/limits.ts';
+import { coordinatorPartition, OFFSETS_TOPIC, TRANSACTIONS_TOPIC } from '../../core/coordinator-partition.ts';
 import { nowMs, yieldToEventLoop } from '../../platform/clock.ts';
 import { type ArenaView, kernelsOver } from '../../shared/arena.ts';
 import type { Attachment, ClientEndpoint } from '../../shared/client-messages.ts';

@@ -1,9 +1,9 @@
+import { TidemarkError } from '../../common/errors.ts';
+import { CONTROL_TIMEOUT_MS } from '../../common/limits.ts';
 import type { AnswerTo, Command, Decided, DecisionContext } from '../../core/metadata/commands.ts';
 import { decideAll } from '../../core/metadata/controller.ts';
 import type { MetadataImage } from '../../core/metadata/image.ts';
 import { encodeRecords } from '../../core/metadata/records.ts';
-import { TidemarkError } from '../../errors.ts';
-import { CONTROL_TIMEOUT_MS } from '../../limits.ts';
 import { MetadataMachine, type Published, PublishedImage } from './metadata-machine.ts';
 import { Quorum, type QuorumSetup, type VoterParts } from './quorum.ts';
 import { ProposalError, type Voter } from './voter.ts';

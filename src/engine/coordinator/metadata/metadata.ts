@@ -1,16 +1,16 @@
+import { isUndecided, TidemarkError } from '../../common/errors.ts';
+import type { QuorumStatus } from '../../common/status-types.ts';
 import type { AnswerTo, Command, DecisionContext } from '../../core/metadata/commands.ts';
 import type { MetadataImage } from '../../core/metadata/image.ts';
 import { nextQuorumChange, type VoterCandidate } from '../../core/metadata/quorum-shape.ts';
 import type { MetadataRecord } from '../../core/metadata/records.ts';
 import type { DataDirectory } from '../../data-directory/data-directory.ts';
 import type { OpenedVoter } from '../../data-directory/voter-files.ts';
-import { isUndecided, TidemarkError } from '../../errors.ts';
 import { DiskError, helpFor } from '../../log/files/disk.ts';
 import { QuorumStoreError } from '../../log/quorum-store.ts';
 import type { Clock } from '../../platform/ports.ts';
 import { pause, timeLimit } from '../../platform/timers.ts';
 import type { NetworkPartitions } from '../../shared/heartbeat.ts';
-import type { QuorumStatus } from '../../status-types.ts';
 import { Controller } from './controller.ts';
 
 /** How long a start waits for the voters to elect a leader. */

@@ -1,5 +1,5 @@
 // Access rules as Kafka has them. Each name stands beside its number in Kafka's protocol.
-import { requireOneOf, requireOptions, show, TidemarkError } from '../../errors.ts';
+import { requireOneOf, requireOptions, show, TidemarkError } from '../../common/errors.ts';
 
 export const resourceTypes = { topic: 2, group: 3, cluster: 4, transactionalId: 5 } as const;
 export const patternTypes = { literal: 3, prefixed: 4 } as const;

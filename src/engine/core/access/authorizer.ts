@@ -1,5 +1,5 @@
-import type { ClusterConfigDescription } from '../../cluster-config.ts';
-import { isInternalTopic } from '../groups/coordinator-partition.ts';
+import type { ClusterConfigDescription } from '../../common/cluster-config.ts';
+import { isInternalTopic } from '../coordinator-partition.ts';
 import { type Acl, ANY, covers, type Operation, operationsOf, type ResourceType } from './acl.ts';
 
 export interface AuthorizerSettings {

@@ -1,4 +1,4 @@
-import type { BrokerLoad } from '../../status-types.ts';
+import type { BrokerLoad } from '../../common/status-types.ts';
 
 /** A broker as the plan of a rebalance sees it. */
 export interface BalancedBroker {

@@ -1,5 +1,5 @@
-import { TidemarkError } from '../../errors.ts';
-import type { PlannedMove, Rebalance } from '../../status-types.ts';
+import { TidemarkError } from '../../common/errors.ts';
+import type { PlannedMove, Rebalance } from '../../common/status-types.ts';
 import {
   areEven,
   type BalancedBroker,

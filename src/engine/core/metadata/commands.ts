@@ -1,6 +1,6 @@
-import type { TopicConfig } from '../../config.ts';
-import type { TidemarkError } from '../../errors.ts';
-import type { ScramCredential, ScramMechanism } from '../../types.ts';
+import type { TopicConfig } from '../../common/config.ts';
+import type { TidemarkError } from '../../common/errors.ts';
+import type { ScramCredential, ScramMechanism } from '../../common/types.ts';
 import type { Acl, AclFilter } from '../access/acl.ts';
 import type { MetadataPartition } from './image.ts';
 import type { ConfigValues, MetadataRecord, RegistrationState } from './records.ts';

@@ -1,6 +1,6 @@
 // The metadata of a cluster as pure functions: decide() turns a command into records, and apply() turns
 // records into the next image. Everything else in this folder serves one of the two.
-import { show, TidemarkError } from '../../errors.ts';
+import { show, TidemarkError } from '../../common/errors.ts';
 import { apply } from './apply.ts';
 import type {
   Answers,

@@ -1,6 +1,6 @@
-import { crc32cByTable } from '../../../native-free/crc32c/index.ts';
-import { requireInteger, show, TidemarkError } from '../../errors.ts';
-import { BROKERS_MAX, PRODUCER_ID_BLOCK, PRODUCER_ID_MIN, PRODUCER_ID_SPACING } from '../../limits.ts';
+import { crc32cByTable } from '../../../../native-free/crc32c/index.ts';
+import { requireInteger, show, TidemarkError } from '../../common/errors.ts';
+import { BROKERS_MAX, PRODUCER_ID_BLOCK, PRODUCER_ID_MIN, PRODUCER_ID_SPACING } from '../../common/limits.ts';
 import type {
   AllocateProducerIds,
   AnswerTo,

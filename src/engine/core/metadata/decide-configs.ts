@@ -1,5 +1,5 @@
-import type { TopicConfig } from '../../config.ts';
-import { TidemarkError } from '../../errors.ts';
+import type { TopicConfig } from '../../common/config.ts';
+import { TidemarkError } from '../../common/errors.ts';
 import { apply } from './apply.ts';
 import type { AlterBrokerConfig, AlterTopicConfig, AnswerTo, DecisionContext, Outcome } from './commands.ts';
 import { Electorate } from './election.ts';

@@ -1,4 +1,4 @@
-import { requireInteger, show, TidemarkError } from '../../errors.ts';
+import { requireInteger, show, TidemarkError } from '../../common/errors.ts';
 import { apply } from './apply.ts';
 import type {
   AlterIsr,

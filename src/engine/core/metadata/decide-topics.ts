@@ -1,5 +1,5 @@
-import { requireInteger, show, TidemarkError } from '../../errors.ts';
-import { PARTITIONS_A_TOPIC_MAX, PARTITIONS_MAX } from '../../limits.ts';
+import { requireInteger, show, TidemarkError } from '../../common/errors.ts';
+import { PARTITIONS_A_TOPIC_MAX, PARTITIONS_MAX } from '../../common/limits.ts';
 import type {
   AnswerTo,
   CreatePartitions,

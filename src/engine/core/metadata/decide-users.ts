@@ -1,5 +1,5 @@
-import { show, TidemarkError } from '../../errors.ts';
-import type { ScramCredential } from '../../types.ts';
+import { show, TidemarkError } from '../../common/errors.ts';
+import type { ScramCredential } from '../../common/types.ts';
 import type { AlterUser, Outcome } from './commands.ts';
 import type { MetadataImage } from './image.ts';
 import { USER_NAME } from './patterns.ts';

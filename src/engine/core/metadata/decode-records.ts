@@ -1,6 +1,6 @@
 import { isUtf8 } from 'node:buffer';
-import { show, TidemarkError } from '../../errors.ts';
-import { BROKERS_MAX, PARTITIONS_A_TOPIC_MAX, PARTITIONS_MAX } from '../../limits.ts';
+import { show, TidemarkError } from '../../common/errors.ts';
+import { BROKERS_MAX, PARTITIONS_A_TOPIC_MAX, PARTITIONS_MAX } from '../../common/limits.ts';
 import { operations, patternTypes, permissions, resourceTypes } from '../access/acl.ts';
 import { BROKER_ID_MAX, CLUSTER_ID, RACK, USER_NAME, UUID } from './patterns.ts';
 import { ALL_BROKERS, METADATA_VERSION, type MetadataRecord, type PartitionRecord } from './records.ts';

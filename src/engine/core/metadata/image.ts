@@ -1,4 +1,4 @@
-import type { PartitionInfo, ScramCredential } from '../../types.ts';
+import type { PartitionInfo, ScramCredential } from '../../common/types.ts';
 import type { Acl } from '../access/acl.ts';
 import { IdSet } from './id-set.ts';
 import { PersistentMap } from './persistent-map.ts';

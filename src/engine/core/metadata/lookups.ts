@@ -1,4 +1,4 @@
-import { show, TidemarkError } from '../../errors.ts';
+import { show, TidemarkError } from '../../common/errors.ts';
 import type { BrokerRegistration, MetadataImage, MetadataPartition, MetadataTopic } from './image.ts';
 import { checkTopicName } from './topic-name.ts';
 

@@ -1,4 +1,4 @@
-import { TidemarkError } from '../../errors.ts';
+import { TidemarkError } from '../../common/errors.ts';
 
 /** A broker that may get replicas. */
 interface Candidate {

@@ -1,4 +1,4 @@
-import type { ScramCredential } from '../../types.ts';
+import type { ScramCredential } from '../../common/types.ts';
 import type { Acl } from '../access/acl.ts';
 
 /** The newest known version of the records. A log with a newer one is refused rather than misread. */

@@ -1,4 +1,4 @@
-import { TidemarkError } from '../../errors.ts';
+import { TidemarkError } from '../../common/errors.ts';
 
 interface Place {
   readonly id: number;

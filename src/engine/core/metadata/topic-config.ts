@@ -1,6 +1,11 @@
-import { type PropertyName, type TopicConfig, type TopicConfigInput, topicConfig } from '../../config.ts';
-import { didYouMean } from '../../did-you-mean.ts';
-import { show, TidemarkError } from '../../errors.ts';
+import {
+  type PropertyName,
+  type TopicConfig,
+  type TopicConfigInput,
+  topicConfig,
+} from '../../common/config.ts';
+import { didYouMean } from '../../common/did-you-mean.ts';
+import { show, TidemarkError } from '../../common/errors.ts';
 import { inOrder, type MetadataImage } from './image.ts';
 import { existingTopic } from './lookups.ts';
 import { ALL_BROKERS, type ConfigValues } from './records.ts';

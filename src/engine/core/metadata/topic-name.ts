@@ -1,4 +1,4 @@
-import { show, TidemarkError } from '../../errors.ts';
+import { show, TidemarkError } from '../../common/errors.ts';
 
 const NAME_MAX = 249;
 

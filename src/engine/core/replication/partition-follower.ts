@@ -1,4 +1,4 @@
-import type { EpochEnd, PartitionInfo } from '../../types.ts';
+import type { EpochEnd, PartitionInfo } from '../../common/types.ts';
 import type { ReplicaFetch, ReplicaFetchAnswer } from './partition-leader.ts';
 import type { Replica } from './replica.ts';
 

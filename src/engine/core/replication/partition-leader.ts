@@ -1,5 +1,5 @@
-import type { ErrorCode } from '../../errors.ts';
-import type { EpochEnd, PartitionInfo, PartitionLog } from '../../types.ts';
+import type { ErrorCode } from '../../common/errors.ts';
+import type { EpochEnd, PartitionInfo, PartitionLog } from '../../common/types.ts';
 import type { LogEnd } from '../metadata/reopening.ts';
 import type { Replica } from './replica.ts';
 

@@ -1,5 +1,10 @@
-import { BATCHES_IN_FLIGHT_MAX, PRODUCERS_A_PARTITION_MAX } from '../../limits.ts';
-import type { AbortedTransaction, ProducedBatch, ProducerState, SequenceVerdict } from '../../types.ts';
+import { BATCHES_IN_FLIGHT_MAX, PRODUCERS_A_PARTITION_MAX } from '../../common/limits.ts';
+import type {
+  AbortedTransaction,
+  ProducedBatch,
+  ProducerState,
+  SequenceVerdict,
+} from '../../common/types.ts';
 import { Transactions } from './transactions.ts';
 
 /** Sequence numbers continue with 0 after 2^31 - 1. */

@@ -1,6 +1,6 @@
-import type { TopicConfig } from '../../config.ts';
-import type { ErrorCode } from '../../errors.ts';
-import type { PartitionInfo, PartitionLog } from '../../types.ts';
+import type { TopicConfig } from '../../common/config.ts';
+import type { ErrorCode } from '../../common/errors.ts';
+import type { PartitionInfo, PartitionLog } from '../../common/types.ts';
 import { CommitQueue, TakenBatches } from './commit-queue.ts';
 
 /**

@@ -1,4 +1,4 @@
-import type { AbortedTransaction, ProducerState } from '../../types.ts';
+import type { AbortedTransaction, ProducerState } from '../../common/types.ts';
 
 /** A transaction whose marker is in the log, but perhaps not committed yet. */
 export interface EndedTransaction {

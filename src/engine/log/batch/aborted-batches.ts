@@ -1,4 +1,4 @@
-import type { AbortedRecords } from '../../types.ts';
+import type { AbortedRecords } from '../../common/types.ts';
 import { isControl, isTransactional, nextOffset, readAttributes, readProducerId } from './record-batch.ts';
 
 /** Finds the batches of aborted transactions. */

@@ -1,5 +1,5 @@
-import type { UseOfOutput } from '../../../native-free/kernels/workbench.ts';
-import { packageModule } from '../../package-files.ts';
+import type { UseOfOutput } from '../../../../native-free/kernels/workbench.ts';
+import { packageModule } from '../../common/package-files.ts';
 import {
   BATCH_HEADER_BYTES,
   batchBytes,
@@ -29,10 +29,10 @@ export const ZSTD_MISSING = `zstd needs Node.js 22.15 or newer; this is ${proces
 
 // Each codec is loaded with the first batch that needs it, so that a thread's start does not wait for it.
 const zlib = (): typeof import('node:zlib') => process.getBuiltinModule('node:zlib');
-const lz4 = () => packageModule('./lz4.js') as typeof import('../../../native-free/lz4/index.ts');
-const snappy = () => packageModule('./snappy.js') as typeof import('../../../native-free/snappy/index.ts');
+const lz4 = () => packageModule('./lz4.js') as typeof import('../../../../native-free/lz4/index.ts');
+const snappy = () => packageModule('./snappy.js') as typeof import('../../../../native-free/snappy/index.ts');
 const workbench = () =>
-  packageModule('./workbench.js') as typeof import('../../../native-free/kernels/workbench.ts');
+  packageModule('./workbench.js') as typeof import('../../../../native-free/kernels/workbench.ts');
 
 /**
  * Decompresses for the log. It reads no zstd, because what compaction can clean must not depend on the

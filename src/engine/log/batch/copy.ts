@@ -1,5 +1,5 @@
 import type { Buffer } from 'node:buffer';
-import type { Extent } from '../../types.ts';
+import type { Extent } from '../../common/types.ts';
 
 /**
  * Copies bytes quickly to or from shared memory. There TypedArray.set copies word by word, or byte by byte if

@@ -1,4 +1,4 @@
-import type { ProducedBatch } from '../../types.ts';
+import type { ProducedBatch } from '../../common/types.ts';
 import {
   isControl,
   isTransactional,

@@ -3,7 +3,7 @@
 //
 // Records are copied in slabs, and keys and values are views of a slab: src/DECISIONS.md says why.
 import { Buffer } from 'node:buffer';
-import type { DecodedHeader } from '../../types.ts';
+import type { DecodedHeader } from '../../common/types.ts';
 import {
   BATCH_HEADER_BYTES,
   BatchAttribute,

@@ -11,7 +11,7 @@
 // One thread owns a writer. Its memory is private: the caller copies the finished bytes once, to their
 // destination.
 import { Buffer } from 'node:buffer';
-import type { HeadersInput, HeaderValueInput } from '../../types.ts';
+import type { HeadersInput, HeaderValueInput } from '../../common/types.ts';
 import { compress } from './codecs.ts';
 import {
   BATCH_HEADER_BYTES,

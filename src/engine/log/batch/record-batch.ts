@@ -19,7 +19,7 @@
 // a shared arena of up to 4 GiB. So `at` must never go through bit operations, which have 32 bits. There is
 // no DataView, because making one for each call costs 68 ns, and an existing one reads a 32-bit field no
 // faster than the byte loads here.
-import { crc32c } from '../../../native-free/crc32c/index.ts';
+import { crc32c } from '../../../../native-free/crc32c/index.ts';
 import { BatchFault } from './record-batch-fault.ts';
 
 const BASE_OFFSET = 0;
@@ -59,7 +59,7 @@ export const BatchAttribute = {
   CONTROL: 0x20,
   /** The base timestamp is the time until which the batch's tombstones are kept (KIP-534). */
   DELETE_HORIZON: 0x40,
-  /** The leader of a queue has copied these jobs here from older batches: see src/broker/queues/README.md. */
+  /** The leader of a queue has copied these jobs here from older batches: see src/queue/README.md. */
   JOB_COPIES: 0x80,
 } as const;
 

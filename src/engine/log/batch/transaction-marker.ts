@@ -5,9 +5,9 @@
 //   value   | version i16 = 0 | epoch of the transaction coordinator i32 |
 
 import { Buffer } from 'node:buffer';
-import { crc32c } from '../../../native-free/crc32c/index.ts';
-import type { TransactionMarker } from '../../types.ts';
-import { sinceEpochMs, type WallTime } from '../../wall-time.ts';
+import { crc32c } from '../../../../native-free/crc32c/index.ts';
+import type { TransactionMarker } from '../../common/types.ts';
+import { sinceEpochMs, type WallTime } from '../../common/wall-time.ts';
 import {
   BATCH_HEADER_BYTES,
   BatchAttribute,

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer';
-import { crc32c } from '../../../native-free/crc32c/index.ts';
+import { crc32c } from '../../../../native-free/crc32c/index.ts';
 import { compress, decompress } from '../batch/codecs.ts';
 import { copyBytes } from '../batch/copy.ts';
 import {

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer';
-import type { AbortedTransaction } from '../../types.ts';
+import type { AbortedTransaction } from '../../common/types.ts';
 import { copyBytes } from '../batch/copy.ts';
 import { nextOffset, readMaxTimestamp } from '../batch/record-batch.ts';
 import { isMarkerHeader } from '../batch/transaction-marker.ts';

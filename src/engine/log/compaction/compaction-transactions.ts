@@ -1,4 +1,4 @@
-import type { AbortedTransaction } from '../../types.ts';
+import type { AbortedTransaction } from '../../common/types.ts';
 import { isTransactional, readAttributes, readBaseOffset, readProducerId } from '../batch/record-batch.ts';
 import { firstEndingAt } from '../segments/aborted-index.ts';
 

@@ -12,7 +12,7 @@
 // Compaction reads sealed segments and writes new files beside them, in slices. compaction-swap.ts then puts
 // the new files in place.
 
-import type { AbortedTransaction } from '../../types.ts';
+import type { AbortedTransaction } from '../../common/types.ts';
 import { decompress } from '../batch/codecs.ts';
 import {
   batchBytes,

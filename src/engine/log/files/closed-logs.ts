@@ -5,7 +5,7 @@
 //   | version | CRC-32C of the lines that follow | as JSON, with the end of the line
 //   | a log, as JSON                             | a line each
 import { Buffer } from 'node:buffer';
-import { crc32cByTable } from '../../../native-free/crc32c/index.ts';
+import { crc32cByTable } from '../../../../native-free/crc32c/index.ts';
 import type { EpochStart } from './checkpoint-files.ts';
 
 const VERSION = 1;

@@ -1,5 +1,5 @@
 import type { Buffer } from 'node:buffer';
-import { REVIVE_ROOM_MIN_BYTES } from '../../limits.ts';
+import { REVIVE_ROOM_MIN_BYTES } from '../../common/limits.ts';
 
 /**
  * The disk under the logs. Paths are relative to a broker's directory, with '/' between names. Calls are

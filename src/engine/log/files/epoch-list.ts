@@ -1,4 +1,4 @@
-import type { EpochEnd } from '../../types.ts';
+import type { EpochEnd } from '../../common/types.ts';
 import type { EpochStart } from './checkpoint-files.ts';
 import {
   CheckpointError,

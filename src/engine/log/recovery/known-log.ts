@@ -1,4 +1,4 @@
-import type { TopicConfig } from '../../config.ts';
+import type { TopicConfig } from '../../common/config.ts';
 import type { ClosedLog } from '../files/closed-logs.ts';
 import { EpochList } from '../files/epoch-list.ts';
 import type { OpenFiles } from '../files/open-files.ts';

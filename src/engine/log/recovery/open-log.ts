@@ -1,4 +1,4 @@
-import { isCompacted, type TopicConfig } from '../../config.ts';
+import { isCompacted, type TopicConfig } from '../../common/config.ts';
 import { readBaseOffset, readLeaderEpoch } from '../batch/record-batch.ts';
 import { CLEANED_SUFFIX, finishSwaps, SWAP_SUFFIX } from '../compaction/compaction-swap.ts';
 import type { EpochStart } from '../files/checkpoint-files.ts';

@@ -2,7 +2,7 @@
 // log, an empty batch takes the place of lost offsets, so that there is no gap and everything behind the
 // damage keeps its offsets.
 import { Buffer } from 'node:buffer';
-import { crc32c } from '../../../native-free/crc32c/index.ts';
+import { crc32c } from '../../../../native-free/crc32c/index.ts';
 import {
   BATCH_HEADER_BYTES,
   CRC_FROM,

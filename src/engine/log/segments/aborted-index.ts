@@ -7,7 +7,7 @@
 // The last offset is that of the marker, so the entries ascend by it. Clients that read committed records get
 // only the entries that concern them, together with the records.
 import { Buffer } from 'node:buffer';
-import type { AbortedTransaction } from '../../types.ts';
+import type { AbortedTransaction } from '../../common/types.ts';
 import { readWhole, writeWhole } from '../files/checkpoint-files.ts';
 import type { Disk, DiskFile } from '../files/disk.ts';
 import { baseOffsetOf, TRANSACTION_INDEX_SUFFIX } from '../files/file-names.ts';

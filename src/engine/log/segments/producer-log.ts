@@ -1,12 +1,12 @@
 import { Buffer } from 'node:buffer';
-import { ProducerStates } from '../../core/replication/producer-states.ts';
 import type {
   AbortedTransaction,
   KnownProducers,
   ProducedBatch,
   ProducerState,
   SequenceVerdict,
-} from '../../types.ts';
+} from '../../common/types.ts';
+import { ProducerStates } from '../../core/replication/producer-states.ts';
 import { producedBatch } from '../batch/produced-batch.ts';
 import {
   isTransactional,

@@ -15,9 +15,9 @@
 //
 //   | first offset i64 | offset of the marker i64
 import { Buffer } from 'node:buffer';
-import { crc32cByTable } from '../../../native-free/crc32c/index.ts';
+import { crc32cByTable } from '../../../../native-free/crc32c/index.ts';
+import type { ProducedBatch } from '../../common/types.ts';
 import { ProducerStates, sequenceAfter } from '../../core/replication/producer-states.ts';
-import type { ProducedBatch } from '../../types.ts';
 
 const VERSION = 1;
 const CRC_AT = 2;

@@ -5,8 +5,8 @@
 // The file is read in windows into a memory on which the checksum kernel works in place. So a thousand small
 // batches cost one copy, and no allocation.
 import { Buffer } from 'node:buffer';
-import { crc32c } from '../../../native-free/crc32c/index.ts';
-import { Kernels, WORKSPACE_BYTES } from '../../../native-free/kernels/index.ts';
+import { crc32c } from '../../../../native-free/crc32c/index.ts';
+import { Kernels, WORKSPACE_BYTES } from '../../../../native-free/kernels/index.ts';
 import { copyBytes } from '../batch/copy.ts';
 import {
   BATCH_HEADER_BYTES,

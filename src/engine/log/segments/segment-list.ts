@@ -1,5 +1,5 @@
 // Functions on the list of a log's segments.
-import type { Extent } from '../../types.ts';
+import type { Extent } from '../../common/types.ts';
 import { batchBytes, matchesCrc, readBaseOffset } from '../batch/record-batch.ts';
 import { DamagedSegmentError, type Segment } from './segment.ts';
 

@@ -1,6 +1,6 @@
-import { isCompacted, type TopicConfig } from '../../config.ts';
-import { WRITE_AT_ONCE_BYTES } from '../../limits.ts';
-import type { EpochEnd, Extent, Guard, PartitionLog, TimestampedOffset } from '../../types.ts';
+import { isCompacted, type TopicConfig } from '../../common/config.ts';
+import { WRITE_AT_ONCE_BYTES } from '../../common/limits.ts';
+import type { EpochEnd, Extent, Guard, PartitionLog, TimestampedOffset } from '../../common/types.ts';
 import { producedBatch } from '../batch/produced-batch.ts';
 import { nextOffset, readBaseOffset, readLeaderEpoch, readMaxTimestamp } from '../batch/record-batch.ts';
 import type { ClosedLog } from '../files/closed-logs.ts';

@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer';
-import { isCompacted, type TopicConfig } from '../../config.ts';
-import type { Extent, Guard } from '../../types.ts';
+import { isCompacted, type TopicConfig } from '../../common/config.ts';
+import type { Extent, Guard } from '../../common/types.ts';
 import {
   BATCH_HEADER_BYTES,
   batchBytes,

@@ -1,4 +1,4 @@
-import type { Guard, ProducedBatch } from '../../types.ts';
+import type { Guard, ProducedBatch } from '../../common/types.ts';
 
 /** Each batch has three numbers: its size, the offset after it, and its largest timestamp. */
 const NUMBERS = 3;

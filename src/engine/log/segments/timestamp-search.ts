@@ -1,4 +1,4 @@
-import type { TimestampedOffset } from '../../types.ts';
+import type { TimestampedOffset } from '../../common/types.ts';
 import { decompress } from '../batch/codecs.ts';
 import {
   BatchAttribute,

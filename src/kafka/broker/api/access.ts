@@ -1,11 +1,14 @@
-import { type Acl, checkAcl, checkAclFilter, matchesFilter } from '../core/access/acl.ts';
-import { USER_NAME } from '../core/metadata/patterns.ts';
-import { type ErrorCode, errorNumber, TidemarkError } from '../errors.ts';
-import { ADMIN_TIMEOUT_DEFAULT_MS, ADMIN_TIMEOUT_DEFAULT_MS as timeoutMs } from '../limits.ts';
-import { ITERATIONS_MAX, ITERATIONS_MIN, scramMechanisms } from '../security/scram.ts';
-import { aclOf, fieldsOf, filterOf } from '../shared/access-messages.ts';
-import type { UserDescription } from '../shared/admin-requests.ts';
-import type { ScramMechanism } from '../types.ts';
+import { type ErrorCode, errorNumber, TidemarkError } from '../../../engine/common/errors.ts';
+import {
+  ADMIN_TIMEOUT_DEFAULT_MS,
+  ADMIN_TIMEOUT_DEFAULT_MS as timeoutMs,
+} from '../../../engine/common/limits.ts';
+import type { ScramMechanism } from '../../../engine/common/types.ts';
+import { type Acl, checkAcl, checkAclFilter, matchesFilter } from '../../../engine/core/access/acl.ts';
+import { USER_NAME } from '../../../engine/core/metadata/patterns.ts';
+import type { UserDescription } from '../../../engine/shared/admin-requests.ts';
+import { asyncHandler, handler, inTurn, type RemoteContext } from '../../../rpc/broker/context.ts';
+import { SCRAM_MECHANISM } from '../../../rpc/protocol/numbers.ts';
 import {
   alterUserScramCredentials,
   createAcls,
@@ -14,10 +17,10 @@ import {
   describeUserScramCredentials,
   saslAuthenticate,
   saslHandshake,
-} from '../wire/access.ts';
-import { SCRAM_MECHANISM } from '../wire/numbers.ts';
+} from '../../protocol/access.ts';
+import { aclOf, fieldsOf, filterOf } from '../../protocol/access-messages.ts';
+import { ITERATIONS_MAX, ITERATIONS_MIN, scramMechanisms } from '../../security/scram.ts';
 import { failure, resultOf } from './admin-results.ts';
-import { asyncHandler, handler, inTurn, type RemoteContext } from './context.ts';
 import type { Login } from './login.ts';
 
 export const saslHandshakeHandler = handler(

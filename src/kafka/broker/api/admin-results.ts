@@ -1,7 +1,7 @@
 // Helpers for admin requests. Each part of such a request succeeds or fails by itself.
-import { type ErrorCode, errorNumber, TidemarkError } from '../errors.ts';
-import { ADMIN_TIMEOUT_DEFAULT_MS } from '../limits.ts';
-import { inTurn } from './context.ts';
+import { type ErrorCode, errorNumber, TidemarkError } from '../../../engine/common/errors.ts';
+import { ADMIN_TIMEOUT_DEFAULT_MS } from '../../../engine/common/limits.ts';
+import { inTurn } from '../../../rpc/broker/context.ts';
 
 interface Failure {
   readonly errorCode: number;

@@ -1,10 +1,11 @@
 // Authorizes the requests of clients in other processes. This is the only place that decides which of them
 // reach a handler. It removes the parts that the client has no right to, and adds their errors to the
 // response, so handlers need no checks of their own.
-import { CLUSTER_RESOURCE, type Operation, type ResourceType } from '../core/access/acl.ts';
-import { type ErrorCode, errorNumber, show } from '../errors.ts';
-import type { MetadataCache } from './metadata-cache.ts';
-import type { Rights } from './rights.ts';
+
+import type { MetadataCache } from '../../../engine/broker/api/metadata-cache.ts';
+import { type ErrorCode, errorNumber, show } from '../../../engine/common/errors.ts';
+import { CLUSTER_RESOURCE, type Operation, type ResourceType } from '../../../engine/core/access/acl.ts';
+import type { Rights } from '../../../rpc/broker/rights.ts';
 
 /** A decoded request or response, or a struct within one. */
 export type Body = Readonly<Record<string, unknown>>;

@@ -1,21 +1,26 @@
+import type { MetadataCache } from '../../../engine/broker/api/metadata-cache.ts';
+import { errorNumber, TidemarkError } from '../../../engine/common/errors.ts';
+import type { PartitionInfo } from '../../../engine/common/types.ts';
 import {
   coordinatorPartition,
   OFFSETS_TOPIC,
   TRANSACTIONS_TOPIC,
-} from '../core/groups/coordinator-partition.ts';
-import { METADATA_TOPIC } from '../core/metadata/topic-name.ts';
-import { errorNumber, TidemarkError } from '../errors.ts';
-import type { QuorumDescription } from '../shared/admin-requests.ts';
-import { byTopic } from '../shared/by-topic.ts';
-import type { PartitionInfo } from '../types.ts';
-import { apiVersions, describeCluster, describeLogDirs, describeQuorum } from '../wire/cluster.ts';
-import { findCoordinator } from '../wire/groups.ts';
+} from '../../../engine/core/coordinator-partition.ts';
+import { METADATA_TOPIC } from '../../../engine/core/metadata/topic-name.ts';
+import type { QuorumDescription } from '../../../engine/shared/admin-requests.ts';
+import { findCoordinator } from '../../../groups/protocol/groups.ts';
+import type { RemoteContext } from '../../../rpc/broker/context.ts';
+import {
+  asyncHandler,
+  handler,
+  type RequestHandler,
+  type RequestHandlers,
+} from '../../../rpc/broker/context.ts';
+import { operationsOn } from '../../../rpc/broker/rights.ts';
+import { byTopic } from '../../../rpc/protocol/by-topic.ts';
+import { apiVersions, describeCluster, describeLogDirs, describeQuorum } from '../../protocol/cluster.ts';
 import { failure, resultOf } from './admin-results.ts';
-import type { RemoteContext } from './context.ts';
-import { asyncHandler, handler, type RequestHandler, type RequestHandlers } from './context.ts';
 import { controllerOf } from './metadata.ts';
-import type { MetadataCache } from './metadata-cache.ts';
-import { operationsOn } from './rights.ts';
 
 /** In version 5, clients name the broker that they mean to reach, and expect an error from any other. */
 const API_VERSIONS_MAX = 4;

@@ -1,8 +1,8 @@
 // Converts the properties of topics and brokers to the format of responses.
-import { type ClusterConfigDescription, clusterProperties } from '../cluster-config.ts';
-import { type Property, type PropertyName, topicProperties } from '../config.ts';
-import type { TopicConfigDescription } from '../shared/admin-requests.ts';
-import { CONFIG_SOURCE } from '../wire/numbers.ts';
+import { type ClusterConfigDescription, clusterProperties } from '../../../engine/common/cluster-config.ts';
+import { type Property, type PropertyName, topicProperties } from '../../../engine/common/config.ts';
+import type { TopicConfigDescription } from '../../../engine/shared/admin-requests.ts';
+import { CONFIG_SOURCE } from '../../../rpc/protocol/numbers.ts';
 
 const TYPE = { boolean: 1, string: 2, int: 3, long: 5, double: 6, list: 7 } as const;
 const INT_MAX = 0x7fff_ffff;

@@ -1,13 +1,25 @@
-import { ANY_EPOCH } from '../core/replication/partition-leader.ts';
-import { type ErrorCode, errorNumber } from '../errors.ts';
-import { FETCH_RESPONSE_BYTES } from '../limits.ts';
-import { copyBytes } from '../log/batch/copy.ts';
-import type { PartitionFetch } from '../shared/client-requests.ts';
-import type { EpochEnd } from '../types.ts';
-import { isolationOf } from '../wire/numbers.ts';
-import { fetch as fetchApi } from '../wire/records.ts';
-import { currentLeaderOf, endpointsOf, handler, partitionIdOf, type RemoteContext } from './context.ts';
-import { countServed, endOfRecords, type FetchedPartition, fetch, readRecords } from './fetch.ts';
+import {
+  countServed,
+  endOfRecords,
+  type FetchedPartition,
+  fetch,
+  readRecords,
+} from '../../../engine/broker/api/fetch.ts';
+import { type ErrorCode, errorNumber } from '../../../engine/common/errors.ts';
+import { FETCH_RESPONSE_BYTES } from '../../../engine/common/limits.ts';
+import type { EpochEnd } from '../../../engine/common/types.ts';
+import { ANY_EPOCH } from '../../../engine/core/replication/partition-leader.ts';
+import { copyBytes } from '../../../engine/log/batch/copy.ts';
+import type { PartitionFetch } from '../../../engine/shared/client-requests.ts';
+import {
+  currentLeaderOf,
+  endpointsOf,
+  handler,
+  partitionIdOf,
+  type RemoteContext,
+} from '../../../rpc/broker/context.ts';
+import { isolationOf } from '../../../rpc/protocol/numbers.ts';
+import { fetch as fetchApi } from '../../protocol/records.ts';
 import type { FetchSession, WantedPartition } from './fetch-session.ts';
 import { epochEndOf } from './offsets.ts';
 

@@ -1,7 +1,7 @@
-import type { ErrorCode } from '../errors.ts';
-import { FETCH_SESSION_PARTITIONS_MAX, WAITING_PARTITIONS_MAX } from '../limits.ts';
-import type { fetch } from '../wire/records.ts';
-import type { Decoded } from '../wire/schema/message.ts';
+import type { ErrorCode } from '../../../engine/common/errors.ts';
+import { FETCH_SESSION_PARTITIONS_MAX, WAITING_PARTITIONS_MAX } from '../../../engine/common/limits.ts';
+import type { Decoded } from '../../../rpc/protocol/schema/message.ts';
+import type { fetch } from '../../protocol/records.ts';
 
 type FetchMessage = Decoded<typeof fetch.request>;
 

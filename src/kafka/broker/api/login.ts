@@ -1,11 +1,17 @@
 // Logs clients in with Kafka's SASL requests. The mechanisms are PLAIN and SCRAM.
-import type { ErrorCode } from '../errors.ts';
-import { FAILURE_AFTER_MS, type FailedLogins } from '../security/failed-logins.ts';
-import { isPassword, readClientFirst, ScramError, ScramServer, scramMechanisms } from '../security/scram.ts';
-import type { ScramCredential, ScramMechanism } from '../types.ts';
-import { saslAuthenticate, saslHandshake } from '../wire/access.ts';
-import { apiVersions } from '../wire/cluster.ts';
-import type { Api } from '../wire/schema/message.ts';
+import type { ErrorCode } from '../../../engine/common/errors.ts';
+import type { ScramCredential, ScramMechanism } from '../../../engine/common/types.ts';
+import type { Api } from '../../../rpc/protocol/schema/message.ts';
+import { saslAuthenticate, saslHandshake } from '../../protocol/access.ts';
+import { apiVersions } from '../../protocol/cluster.ts';
+import { FAILURE_AFTER_MS, type FailedLogins } from '../../security/failed-logins.ts';
+import {
+  isPassword,
+  readClientFirst,
+  ScramError,
+  ScramServer,
+  scramMechanisms,
+} from '../../security/scram.ts';
 
 type Mechanism = 'PLAIN' | ScramMechanism;
 const mechanisms: readonly Mechanism[] = ['PLAIN', ...scramMechanisms];

@@ -1,16 +1,16 @@
-import { isInternalTopic } from '../core/groups/coordinator-partition.ts';
-import { checkNewTopicName } from '../core/metadata/topic-name.ts';
-import { type ErrorCode, errorNumber, TidemarkError } from '../errors.ts';
-import type { TopicInfo } from '../shared/client-messages.ts';
-import type { PartitionInfo } from '../types.ts';
-import type { Decoded } from '../wire/schema/message.ts';
-import { SharedStruct } from '../wire/schema/struct.ts';
-import type { Partially } from '../wire/schema/types.ts';
-import { metadata } from '../wire/topics.ts';
-import type { RemoteContext } from './context.ts';
-import { asyncHandler, inTurn } from './context.ts';
-import type { MetadataCache } from './metadata-cache.ts';
-import { operationsOn } from './rights.ts';
+import type { MetadataCache } from '../../../engine/broker/api/metadata-cache.ts';
+import { type ErrorCode, errorNumber, TidemarkError } from '../../../engine/common/errors.ts';
+import type { PartitionInfo } from '../../../engine/common/types.ts';
+import { isInternalTopic } from '../../../engine/core/coordinator-partition.ts';
+import { checkNewTopicName } from '../../../engine/core/metadata/topic-name.ts';
+import type { TopicInfo } from '../../../engine/shared/client-messages.ts';
+import type { RemoteContext } from '../../../rpc/broker/context.ts';
+import { asyncHandler, inTurn } from '../../../rpc/broker/context.ts';
+import { operationsOn } from '../../../rpc/broker/rights.ts';
+import type { Decoded } from '../../../rpc/protocol/schema/message.ts';
+import { SharedStruct } from '../../../rpc/protocol/schema/struct.ts';
+import type { Partially } from '../../../rpc/protocol/schema/types.ts';
+import { metadata } from '../../protocol/topics.ts';
 
 /** The number of topics that one request may create. Clients ask again for the others. */
 const TOPICS_CREATED_MAX = 100;

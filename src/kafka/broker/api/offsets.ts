@@ -1,20 +1,31 @@
-import { isInternalTopic } from '../core/groups/coordinator-partition.ts';
-import { ANY_EPOCH } from '../core/replication/partition-leader.ts';
-import { sequenceAfter } from '../core/replication/producer-states.ts';
-import { errorNumber } from '../errors.ts';
-import type { ListOffsetsAnswer, ListOffsetsRequest } from '../shared/client-requests.ts';
-import type { EpochEnd, PartitionLog, ProducerState, TimestampedOffset } from '../types.ts';
-import { isolationOf, TIMESTAMP } from '../wire/numbers.ts';
+import { admitReader, countRefusedRead, readableTo, readLog } from '../../../engine/broker/api/fetch.ts';
+import type { HandlerHost } from '../../../engine/broker/api/handler-host.ts';
+import { errorNumber } from '../../../engine/common/errors.ts';
+import type {
+  EpochEnd,
+  PartitionLog,
+  ProducerState,
+  TimestampedOffset,
+} from '../../../engine/common/types.ts';
+import { isInternalTopic } from '../../../engine/core/coordinator-partition.ts';
+import { ANY_EPOCH } from '../../../engine/core/replication/partition-leader.ts';
+import { sequenceAfter } from '../../../engine/core/replication/producer-states.ts';
+import type { ListOffsetsAnswer, ListOffsetsRequest } from '../../../engine/shared/client-requests.ts';
+import {
+  asyncHandler,
+  handler,
+  partitionIdOf,
+  partitionsInTurn,
+  type RemoteContext,
+} from '../../../rpc/broker/context.ts';
+import { isolationOf, TIMESTAMP } from '../../../rpc/protocol/numbers.ts';
 import {
   deleteRecords,
   describeProducers,
   listOffsets as listOffsetsApi,
   offsetForLeaderEpoch,
-} from '../wire/records.ts';
+} from '../../protocol/records.ts';
 import { adminTimeout, failure, resultOf } from './admin-results.ts';
-import { asyncHandler, handler, partitionIdOf, partitionsInTurn, type RemoteContext } from './context.ts';
-import { admitReader, countRefusedRead, readableTo, readLog } from './fetch.ts';
-import type { HandlerHost } from './handler-host.ts';
 
 /** Finds the first committed record of a partition that is not older than a timestamp. */
 export function listOffsets(host: HandlerHost, request: ListOffsetsRequest): ListOffsetsAnswer {

@@ -1,6 +1,8 @@
-import { isInternalTopic } from '../core/groups/coordinator-partition.ts';
-import { ANY_EPOCH } from '../core/replication/partition-leader.ts';
-import { type ErrorCode, errorNumber } from '../errors.ts';
+import { readLog } from '../../../engine/broker/api/fetch.ts';
+import type { HandlerHost } from '../../../engine/broker/api/handler-host.ts';
+import { type ErrorCode, errorNumber } from '../../../engine/common/errors.ts';
+import { isInternalTopic } from '../../../engine/core/coordinator-partition.ts';
+import { ANY_EPOCH } from '../../../engine/core/replication/partition-leader.ts';
 import {
   BATCH_HEADER_BYTES,
   batchBytes,
@@ -10,11 +12,15 @@ import {
   readMaxTimestamp,
   readProducerEpoch,
   readProducerId,
-} from '../log/batch/record-batch.ts';
-import { produce } from '../wire/records.ts';
-import { currentLeaderOf, endpointsOf, handler, partitionIdOf, type RemoteContext } from './context.ts';
-import { readLog } from './fetch.ts';
-import type { HandlerHost } from './handler-host.ts';
+} from '../../../engine/log/batch/record-batch.ts';
+import {
+  currentLeaderOf,
+  endpointsOf,
+  handler,
+  partitionIdOf,
+  type RemoteContext,
+} from '../../../rpc/broker/context.ts';
+import { produce } from '../../protocol/records.ts';
 
 /** The format of record batches. Clients before Kafka 0.11 write message sets, which have format 0 or 1. */
 const BATCH_FORMAT = 2;

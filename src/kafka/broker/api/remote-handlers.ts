@@ -1,6 +1,10 @@
-import { receiveJobs } from '../wire/queues.ts';
-import { fetch } from '../wire/records.ts';
-import type { Fields, Message, Partially } from '../wire/schema/types.ts';
+import { commonHandlers } from '../../../cluster/broker/handlers.ts';
+import { consumerGroupHeartbeatHandler } from '../../../groups/broker/handlers.ts';
+import { receiveJobs } from '../../../queue/protocol/queues.ts';
+import type { RemoteContext, RequestHandler, RequestHandlers } from '../../../rpc/broker/context.ts';
+import { Rights } from '../../../rpc/broker/rights.ts';
+import type { Fields, Message, Partially } from '../../../rpc/protocol/schema/types.ts';
+import { fetch } from '../../protocol/records.ts';
 import {
   alterUserScramCredentialsHandler,
   createAclsHandler,
@@ -17,10 +21,7 @@ import {
   describeQuorumHandler,
   findCoordinatorHandler,
 } from './cluster.ts';
-import type { RemoteContext, RequestHandler, RequestHandlers } from './context.ts';
 import { fetchHandler } from './fetch-handler.ts';
-import { consumerGroupHeartbeatHandler } from './groups.ts';
-import { commonHandlers } from './handlers.ts';
 import { metadataHandler } from './metadata.ts';
 import {
   deleteRecordsHandler,
@@ -30,7 +31,6 @@ import {
 } from './offsets.ts';
 import { produceHandler } from './produce-handler.ts';
 import { authorize } from './required-rights.ts';
-import { Rights } from './rights.ts';
 import {
   alterConfigsHandler,
   alterPartitionReassignmentsHandler,

@@ -1,17 +1,18 @@
 // What a single request of a client in another process may cost. Requests that name only what exists stay far below.
+
+import type { MetadataCache } from '../../../engine/broker/api/metadata-cache.ts';
 import {
   ELEMENTS_A_PARTITION,
   NAME_MAX_LENGTH,
   PLAIN_BYTES_A_PARTITION,
   PLAIN_REQUEST_MAX_BYTES,
   REQUEST_ELEMENTS_MAX,
-} from '../limits.ts';
-import { syncGroup } from '../wire/groups.ts';
-import { fetch, produce } from '../wire/records.ts';
-import { MalformedMessageError } from '../wire/schema/reader.ts';
-import type { Fields, Message } from '../wire/schema/types.ts';
-import { createPartitions, createTopics } from '../wire/topics.ts';
-import type { MetadataCache } from './metadata-cache.ts';
+} from '../../../engine/common/limits.ts';
+import { syncGroup } from '../../../groups/protocol/groups.ts';
+import { MalformedMessageError } from '../../../rpc/protocol/schema/reader.ts';
+import type { Fields, Message } from '../../../rpc/protocol/schema/types.ts';
+import { fetch, produce } from '../../protocol/records.ts';
+import { createPartitions, createTopics } from '../../protocol/topics.ts';
 
 /**
  * How many elements a request may have on top of those for existing partitions. Produce and Fetch need few more, and new

@@ -1,8 +1,11 @@
 // The rights that each API needs, as Kafka's documentation lists them. An API that is missing here needs the
 // right to alter the cluster.
-import type { ResourceType } from '../core/access/acl.ts';
-import { errorNumber } from '../errors.ts';
-import { RESOURCE } from '../wire/numbers.ts';
+
+import type { MetadataCache } from '../../../engine/broker/api/metadata-cache.ts';
+import { errorNumber } from '../../../engine/common/errors.ts';
+import type { ResourceType } from '../../../engine/core/access/acl.ts';
+import type { Rights } from '../../../rpc/broker/rights.ts';
+import { RESOURCE } from '../../../rpc/protocol/numbers.ts';
 import {
   type Body,
   type Check,
@@ -14,8 +17,6 @@ import {
   shown,
   whole,
 } from './authorization.ts';
-import type { MetadataCache } from './metadata-cache.ts';
-import type { Rights } from './rights.ts';
 
 const READ_TOPIC: readonly Need[] = [['read', 'topic']];
 const WRITE_TOPIC: readonly Need[] = [['write', 'topic']];

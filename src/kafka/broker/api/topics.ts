@@ -1,14 +1,21 @@
-import { type TopicConfigInput, topicProperties } from '../config.ts';
-import { type ErrorCode, errorNumber, TidemarkError } from '../errors.ts';
-import { ADMIN_TIMEOUT_DEFAULT_MS } from '../limits.ts';
-import type { PartitionName, TopicConfigDescription, TopicCreated } from '../shared/admin-requests.ts';
-import { byTopic } from '../shared/by-topic.ts';
-import type { ElectionResult, Reassignment, Rebalance } from '../status-types.ts';
-import { CONFIG_OPERATION, RESOURCE } from '../wire/numbers.ts';
-import { rebalanceCluster } from '../wire/rebalance.ts';
-import { ZERO_UUID } from '../wire/schema/fields.ts';
-import type { Decoded } from '../wire/schema/message.ts';
-import type { Partially } from '../wire/schema/types.ts';
+import type { MetadataCache } from '../../../engine/broker/api/metadata-cache.ts';
+import { type TopicConfigInput, topicProperties } from '../../../engine/common/config.ts';
+import { type ErrorCode, errorNumber, TidemarkError } from '../../../engine/common/errors.ts';
+import { ADMIN_TIMEOUT_DEFAULT_MS } from '../../../engine/common/limits.ts';
+import type { ElectionResult, Reassignment, Rebalance } from '../../../engine/common/status-types.ts';
+import type {
+  PartitionName,
+  TopicConfigDescription,
+  TopicCreated,
+} from '../../../engine/shared/admin-requests.ts';
+import { asyncHandler, inTurn, partitionsInTurn, type RemoteContext } from '../../../rpc/broker/context.ts';
+import { operationsOn } from '../../../rpc/broker/rights.ts';
+import { byTopic } from '../../../rpc/protocol/by-topic.ts';
+import { CONFIG_OPERATION, RESOURCE } from '../../../rpc/protocol/numbers.ts';
+import { ZERO_UUID } from '../../../rpc/protocol/schema/fields.ts';
+import type { Decoded } from '../../../rpc/protocol/schema/message.ts';
+import type { Partially } from '../../../rpc/protocol/schema/types.ts';
+import { rebalanceCluster } from '../../protocol/rebalance.ts';
 import {
   alterConfigs,
   alterPartitionReassignments,
@@ -20,13 +27,10 @@ import {
   electLeaders,
   incrementalAlterConfigs,
   listPartitionReassignments,
-} from '../wire/topics.ts';
+} from '../../protocol/topics.ts';
 import { adminTimeout, resultOf, resultsOf } from './admin-results.ts';
 import { brokerEntries, topicEntries } from './config-entries.ts';
-import { asyncHandler, inTurn, partitionsInTurn, type RemoteContext } from './context.ts';
 import { findTopic } from './metadata.ts';
-import type { MetadataCache } from './metadata-cache.ts';
-import { operationsOn } from './rights.ts';
 
 /** Requests use this value for the cluster's default number of partitions or replicas. */
 const DEFAULT = -1;

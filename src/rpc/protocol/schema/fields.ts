@@ -1,5 +1,5 @@
 // The types that message declarations are made of.
-import { sinceEpochMs, wallTime } from '../../wall-time.ts';
+import { sinceEpochMs, wallTime } from '../../../engine/common/wall-time.ts';
 import { arrayCodec, bytesCodec, stringCodec } from './codecs.ts';
 import type { Reader } from './reader.ts';
 import { defaultsOf, structCodec } from './struct.ts';

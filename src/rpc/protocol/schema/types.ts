@@ -1,4 +1,4 @@
-import type { WallTime } from '../../wall-time.ts';
+import type { WallTime } from '../../../engine/common/wall-time.ts';
 import type { Reader } from './reader.ts';
 import type { Writer } from './writer.ts';
 

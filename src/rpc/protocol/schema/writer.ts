@@ -1,4 +1,4 @@
-import { RESPONSE_MAX_BYTES } from '../../limits.ts';
+import { RESPONSE_MAX_BYTES } from '../../../engine/common/limits.ts';
 
 const FIRST_BYTES = 256;
 const UUID_BYTES = 16;

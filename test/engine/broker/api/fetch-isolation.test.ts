@@ -2,17 +2,17 @@
 // closed and shortened.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { fetch, readRecords } from '../../src/api/fetch.ts';
-import { listOffsets } from '../../src/api/offsets.ts';
-import { decodeRecords } from '../../src/client/record-decoding.ts';
-import type { Replica } from '../../src/core/replication/replica.ts';
-import type { FetchAnswer } from '../../src/shared/client-requests.ts';
-import type { PartitionLog } from '../../src/types.ts';
-import { TIMESTAMP } from '../../src/wire/numbers.ts';
-import { FaultyDisk } from '../log/files/faulty-disk.ts';
-import { openTestLog } from '../log/log-fixtures.ts';
-import { type Random, seededRandom } from '../log/seeded-random.ts';
-import { type Step, TransactionModel } from '../log/transaction-fixtures.ts';
+import { fetch, readRecords } from '../../../../src/engine/broker/api/fetch.ts';
+import { decodeRecords } from '../../../../src/engine/client/record-decoding.ts';
+import type { PartitionLog } from '../../../../src/engine/common/types.ts';
+import type { Replica } from '../../../../src/engine/core/replication/replica.ts';
+import type { FetchAnswer } from '../../../../src/engine/shared/client-requests.ts';
+import { listOffsets } from '../../../../src/kafka/broker/api/offsets.ts';
+import { TIMESTAMP } from '../../../../src/rpc/protocol/numbers.ts';
+import { FaultyDisk } from '../../log/files/faulty-disk.ts';
+import { openTestLog } from '../../log/log-fixtures.ts';
+import { type Random, seededRandom } from '../../log/seeded-random.ts';
+import { type Step, TransactionModel } from '../../log/transaction-fixtures.ts';
 import { EPOCH, replicaOf, TestConnection, TestHost } from './fixtures.ts';
 
 const read = { partitionId: 0, fromAnyReplica: false, epoch: EPOCH, isolation: 'read_committed' } as const;

@@ -1,11 +1,11 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { type FetchedPartition, fetch, readRecords } from '../../src/api/fetch.ts';
-import { ANY_EPOCH } from '../../src/core/replication/partition-leader.ts';
-import type { Replica } from '../../src/core/replication/replica.ts';
-import type { ErrorCode } from '../../src/errors.ts';
-import type { FetchAnswer, PartitionFetch } from '../../src/shared/client-requests.ts';
-import type { Extent } from '../../src/types.ts';
+import { type FetchedPartition, fetch, readRecords } from '../../../../src/engine/broker/api/fetch.ts';
+import type { ErrorCode } from '../../../../src/engine/common/errors.ts';
+import type { Extent } from '../../../../src/engine/common/types.ts';
+import { ANY_EPOCH } from '../../../../src/engine/core/replication/partition-leader.ts';
+import type { Replica } from '../../../../src/engine/core/replication/replica.ts';
+import type { FetchAnswer, PartitionFetch } from '../../../../src/engine/shared/client-requests.ts';
 import { EPOCH, replicaOf, TestConnection, TestHost } from './fixtures.ts';
 
 const WAIT_MS = 100;

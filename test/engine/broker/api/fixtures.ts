@@ -1,18 +1,22 @@
 // Handlers without a broker: the host notes what they do, and the connection keeps their answers.
 
-import { crc32cByTable } from '../../native-free/crc32c/index.ts';
-import type { RemoteClient } from '../../src/api/context.ts';
-import type { ClientConnection, FetchClient, HandlerHost } from '../../src/api/handler-host.ts';
-import { commonHandlers } from '../../src/api/handlers.ts';
-import { RequestTimes } from '../../src/api/request-times.ts';
-import { type Services, serveRequest } from '../../src/api/requests.ts';
-import { type TopicConfigInput, topicConfig } from '../../src/config.ts';
-import { Replica } from '../../src/core/replication/replica.ts';
-import type { ErrorCode } from '../../src/errors.ts';
-import { CRC_FROM } from '../../src/log/batch/record-batch.ts';
-import type { PartitionLog } from '../../src/types.ts';
-import { SteadyClock } from '../../src/wall-time.ts';
-import { PlayedClock } from '../coordinator/environment-fixtures.ts';
+import { crc32cByTable } from '../../../../native-free/crc32c/index.ts';
+import { commonHandlers } from '../../../../src/cluster/broker/handlers.ts';
+import type {
+  ClientConnection,
+  FetchClient,
+  HandlerHost,
+} from '../../../../src/engine/broker/api/handler-host.ts';
+import { RequestTimes } from '../../../../src/engine/broker/api/request-times.ts';
+import { type TopicConfigInput, topicConfig } from '../../../../src/engine/common/config.ts';
+import type { ErrorCode } from '../../../../src/engine/common/errors.ts';
+import type { PartitionLog } from '../../../../src/engine/common/types.ts';
+import { SteadyClock } from '../../../../src/engine/common/wall-time.ts';
+import { Replica } from '../../../../src/engine/core/replication/replica.ts';
+import { CRC_FROM } from '../../../../src/engine/log/batch/record-batch.ts';
+import type { RemoteClient } from '../../../../src/rpc/broker/context.ts';
+import { type Services, serveRequest } from '../../../../src/rpc/broker/requests.ts';
+import { PlayedClock } from '../../coordinator/environment-fixtures.ts';
 
 /** The leader epoch of the replicas that replicaOf() makes. */
 export const EPOCH = 5;

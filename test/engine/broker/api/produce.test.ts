@@ -1,13 +1,14 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { crc32cByTable } from '../../native-free/crc32c/index.ts';
-import { produce } from '../../src/api/produce.ts';
-import { NO_CLIENT } from '../../src/core/replication/commit-queue.ts';
-import { ANY_EPOCH } from '../../src/core/replication/partition-leader.ts';
-import type { Replica } from '../../src/core/replication/replica.ts';
-import type { ErrorCode } from '../../src/errors.ts';
-import { UNPACKED_MAX_BYTES } from '../../src/limits.ts';
-import { compress } from '../../src/log/batch/codecs.ts';
+import { crc32cByTable } from '../../../../native-free/crc32c/index.ts';
+import { produce } from '../../../../src/engine/broker/api/produce.ts';
+import type { ErrorCode } from '../../../../src/engine/common/errors.ts';
+import { UNPACKED_MAX_BYTES } from '../../../../src/engine/common/limits.ts';
+import type { KnownProducers, ProducedBatch, SequenceVerdict } from '../../../../src/engine/common/types.ts';
+import { NO_CLIENT } from '../../../../src/engine/core/replication/commit-queue.ts';
+import { ANY_EPOCH } from '../../../../src/engine/core/replication/partition-leader.ts';
+import type { Replica } from '../../../../src/engine/core/replication/replica.ts';
+import { compress } from '../../../../src/engine/log/batch/codecs.ts';
 import {
   BATCH_HEADER_BYTES,
   BatchAttribute,
@@ -15,9 +16,8 @@ import {
   checkProducedBatch,
   writeAttributes,
   writeCrc,
-} from '../../src/log/batch/record-batch.ts';
-import type { KnownProducers, ProducedBatch, SequenceVerdict } from '../../src/types.ts';
-import { encodeBatch, goldenBatches } from '../log/batch/record-batch-fixtures.ts';
+} from '../../../../src/engine/log/batch/record-batch.ts';
+import { encodeBatch, goldenBatches } from '../../log/batch/record-batch-fixtures.ts';
 import { EPOCH, replicaOf, TestConnection, TestHost } from './fixtures.ts';
 
 const AT = 16;

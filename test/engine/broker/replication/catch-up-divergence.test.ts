@@ -2,14 +2,14 @@
 import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { Replica } from '../../../src/core/replication/replica.ts';
+import type { PartitionInfo, PartitionLog } from '../../../../src/engine/common/types.ts';
+import type { Replica } from '../../../../src/engine/core/replication/replica.ts';
 import {
   nextOffset,
   readBaseOffset,
   writeBaseOffset,
   writeLeaderEpoch,
-} from '../../../src/log/batch/record-batch.ts';
-import type { PartitionInfo, PartitionLog } from '../../../src/types.ts';
+} from '../../../../src/engine/log/batch/record-batch.ts';
 import { encodeBatch } from '../../log/batch/record-batch-fixtures.ts';
 import { type Brokers, withBrokers } from '../broker-fixtures.ts';
 

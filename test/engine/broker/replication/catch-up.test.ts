@@ -1,10 +1,10 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { inspectReplica } from '../../../src/broker/broker-control.ts';
-import { CATCH_UP_BYTES, THROTTLE_MAX_MS } from '../../../src/limits.ts';
-import { yieldToEventLoop } from '../../../src/platform/clock.ts';
+import { inspectReplica } from '../../../../src/engine/broker/broker-control.ts';
+import { CATCH_UP_BYTES, THROTTLE_MAX_MS } from '../../../../src/engine/common/limits.ts';
+import { yieldToEventLoop } from '../../../../src/engine/platform/clock.ts';
+import { until } from '../../../threads/fixtures.ts';
 import { PlayedClock } from '../../coordinator/environment-fixtures.ts';
-import { until } from '../../threads/fixtures.ts';
 import { type Brokers, withBrokers } from '../broker-fixtures.ts';
 
 /** Makes the follower read the leader's log, as if it had been lapped. */

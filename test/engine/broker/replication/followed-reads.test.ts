@@ -1,7 +1,7 @@
 // Reads that wait at a follower until its leader has committed.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { ErrorCode } from '../../../src/errors.ts';
+import type { ErrorCode } from '../../../../src/engine/common/errors.ts';
 import { type Brokers, withBrokers } from '../broker-fixtures.ts';
 
 /** Lets a client wait at broker 2 for records from `offset` on. */

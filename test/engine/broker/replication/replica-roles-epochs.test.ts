@@ -1,10 +1,10 @@
 // Changes of leader in a running cluster, pass by pass: which LEO counts for which leader.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { produce } from '../../../src/api/produce.ts';
-import type { PartitionInfo } from '../../../src/types.ts';
-import { TestConnection } from '../../api/fixtures.ts';
+import { produce } from '../../../../src/engine/broker/api/produce.ts';
+import type { PartitionInfo } from '../../../../src/engine/common/types.ts';
 import { encodeBatch } from '../../log/batch/record-batch-fixtures.ts';
+import { TestConnection } from '../api/fixtures.ts';
 import { type Brokers, withBrokers } from '../broker-fixtures.ts';
 
 const FIRST = 3;

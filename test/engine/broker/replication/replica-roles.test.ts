@@ -4,12 +4,12 @@ import { mkdirSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { topicConfig } from '../../../src/config.ts';
-import type { Durability } from '../../../src/index.ts';
-import { DiskError } from '../../../src/log/files/disk.ts';
-import { FileDisk } from '../../../src/platform/file-disk.ts';
-import { newUuid } from '../../../src/platform/random.ts';
-import type { PartitionAssignment } from '../../../src/shared/control-messages.ts';
+import { topicConfig } from '../../../../src/engine/common/config.ts';
+import { DiskError } from '../../../../src/engine/log/files/disk.ts';
+import { FileDisk } from '../../../../src/engine/platform/file-disk.ts';
+import { newUuid } from '../../../../src/engine/platform/random.ts';
+import type { PartitionAssignment } from '../../../../src/engine/shared/control-messages.ts';
+import type { Durability } from '../../../../src/index.ts';
 import { withDirectory } from '../../data-directory/directory-fixtures.ts';
 import { type Brokers, withBrokers } from '../broker-fixtures.ts';
 

@@ -1,19 +1,19 @@
 // Damage in a leader's ring, and invalid fetches of followers: the replicas end up equal all the same.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { crc32cByTable } from '../../../native-free/crc32c/index.ts';
+import { crc32cByTable } from '../../../../native-free/crc32c/index.ts';
 import {
   checkOfFrame,
   RING_CHECK_WORD,
   RING_HEADER_BYTES,
   RING_PARTITION_WORD,
-} from '../../../src/broker/replication/tail-ring.ts';
+} from '../../../../src/engine/broker/replication/tail-ring.ts';
 import {
   CRC_FROM,
   writeBaseOffset,
   writeCrc,
   writeLeaderEpoch,
-} from '../../../src/log/batch/record-batch.ts';
+} from '../../../../src/engine/log/batch/record-batch.ts';
 import { type Brokers, withBrokers } from '../broker-fixtures.ts';
 
 const EPOCH = 3;

@@ -1,10 +1,10 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { produce } from '../../../src/api/produce.ts';
-import { ANY_EPOCH } from '../../../src/core/replication/partition-leader.ts';
-import { writeLeaderEpoch } from '../../../src/log/batch/record-batch.ts';
-import { TestConnection } from '../../api/fixtures.ts';
+import { produce } from '../../../../src/engine/broker/api/produce.ts';
+import { ANY_EPOCH } from '../../../../src/engine/core/replication/partition-leader.ts';
+import { writeLeaderEpoch } from '../../../../src/engine/log/batch/record-batch.ts';
 import { encodeBatch } from '../../log/batch/record-batch-fixtures.ts';
+import { TestConnection } from '../api/fixtures.ts';
 import { withBrokers } from '../broker-fixtures.ts';
 
 test('a follower takes what the leader has published, and publishes its LEO', () =>

@@ -1,8 +1,8 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { injectDiskFault } from '../../../src/broker/storage/disk-faults.ts';
-import { DiskError } from '../../../src/log/files/disk.ts';
-import { MemoryDisk } from '../../../src/log/files/memory-disk.ts';
+import { injectDiskFault } from '../../../../src/engine/broker/storage/disk-faults.ts';
+import { DiskError } from '../../../../src/engine/log/files/disk.ts';
+import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
 import { threadEnvironment } from '../../coordinator/environment-fixtures.ts';
 
 const { clock } = threadEnvironment;

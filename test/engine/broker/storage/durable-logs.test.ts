@@ -2,14 +2,14 @@
 // says so.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { crc32c } from '../../../native-free/crc32c/index.ts';
+import { crc32c } from '../../../../native-free/crc32c/index.ts';
 import {
   BatchAttribute,
   CRC_FROM,
   readAttributes,
   readCrc,
   readMaxTimestamp,
-} from '../../../src/log/batch/record-batch.ts';
+} from '../../../../src/engine/log/batch/record-batch.ts';
 import type { StagedLog } from '../../log/segments/staged-log.ts';
 import { type Brokers, type Waiter, withBrokers } from '../broker-fixtures.ts';
 

@@ -1,10 +1,10 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { GroupCommit } from '../../../src/broker/storage/group-commit.ts';
-import { topicConfig } from '../../../src/config.ts';
-import { Replica } from '../../../src/core/replication/replica.ts';
-import { SYNCS_MAX } from '../../../src/limits.ts';
-import type { PartitionLog } from '../../../src/types.ts';
+import { GroupCommit } from '../../../../src/engine/broker/storage/group-commit.ts';
+import { topicConfig } from '../../../../src/engine/common/config.ts';
+import { SYNCS_MAX } from '../../../../src/engine/common/limits.ts';
+import type { PartitionLog } from '../../../../src/engine/common/types.ts';
+import { Replica } from '../../../../src/engine/core/replication/replica.ts';
 import { diskFull } from '../../log/segments/staged-log.ts';
 
 /** A log whose syncs end or fail when the test says so. */

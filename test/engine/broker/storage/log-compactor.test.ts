@@ -3,19 +3,19 @@
 
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { BrokerParts } from '../../../src/broker/broker-host.ts';
-import { LogCompactor } from '../../../src/broker/storage/log-compactor.ts';
-import { SegmentDamages } from '../../../src/broker/storage/segment-damages.ts';
-import type { TopicConfigInput } from '../../../src/config.ts';
-import { Replica } from '../../../src/core/replication/replica.ts';
-import { batchBytes } from '../../../src/log/batch/record-batch.ts';
-import type { Disk } from '../../../src/log/files/disk.ts';
-import { MemoryDisk } from '../../../src/log/files/memory-disk.ts';
-import { OpenFiles } from '../../../src/log/files/open-files.ts';
-import type { SegmentLog } from '../../../src/log/segments/segment-log.ts';
-import { systemClock } from '../../../src/platform/clock.ts';
-import { BackgroundClient } from '../../../src/pool/background-client.ts';
-import type { BrokerNotice } from '../../../src/shared/control-messages.ts';
+import type { BrokerParts } from '../../../../src/engine/broker/broker-host.ts';
+import { LogCompactor } from '../../../../src/engine/broker/storage/log-compactor.ts';
+import { SegmentDamages } from '../../../../src/engine/broker/storage/segment-damages.ts';
+import type { TopicConfigInput } from '../../../../src/engine/common/config.ts';
+import { Replica } from '../../../../src/engine/core/replication/replica.ts';
+import { batchBytes } from '../../../../src/engine/log/batch/record-batch.ts';
+import type { Disk } from '../../../../src/engine/log/files/disk.ts';
+import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
+import { OpenFiles } from '../../../../src/engine/log/files/open-files.ts';
+import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
+import { systemClock } from '../../../../src/engine/platform/clock.ts';
+import { BackgroundClient } from '../../../../src/engine/pool/background-client.ts';
+import type { BrokerNotice } from '../../../../src/engine/shared/control-messages.ts';
 import { steadyClock } from '../../coordinator/environment-fixtures.ts';
 import {
   batchOf,

@@ -1,12 +1,12 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { BrokerParts } from '../../../src/broker/broker-host.ts';
-import { LogMaintenance } from '../../../src/broker/storage/log-maintenance.ts';
-import { MemoryDisk } from '../../../src/log/files/memory-disk.ts';
-import { OpenFiles } from '../../../src/log/files/open-files.ts';
-import { systemClock } from '../../../src/platform/clock.ts';
-import { until } from '../../threads/fixtures.ts';
+import type { BrokerParts } from '../../../../src/engine/broker/broker-host.ts';
+import { LogMaintenance } from '../../../../src/engine/broker/storage/log-maintenance.ts';
+import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
+import { OpenFiles } from '../../../../src/engine/log/files/open-files.ts';
+import { systemClock } from '../../../../src/engine/platform/clock.ts';
+import { until } from '../../../threads/fixtures.ts';
 
 interface Bench {
   readonly maintenance: LogMaintenance;

@@ -1,15 +1,15 @@
 // Which segments are checked, and when. The pool is a fake that records its requests.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { BrokerParts } from '../../../src/broker/broker-host.ts';
-import type { MaintenanceTools } from '../../../src/broker/storage/log-maintenance.ts';
-import { LogScrubber } from '../../../src/broker/storage/log-scrubber.ts';
-import { segmentLogOf } from '../../../src/broker/storage/replica-opening.ts';
-import type { SegmentDamages } from '../../../src/broker/storage/segment-damages.ts';
-import { topicConfig } from '../../../src/config.ts';
-import type { Replica } from '../../../src/core/replication/replica.ts';
-import type { SegmentLog } from '../../../src/log/segments/segment-log.ts';
-import type { BackgroundClient } from '../../../src/pool/background-client.ts';
+import type { BrokerParts } from '../../../../src/engine/broker/broker-host.ts';
+import type { MaintenanceTools } from '../../../../src/engine/broker/storage/log-maintenance.ts';
+import { LogScrubber } from '../../../../src/engine/broker/storage/log-scrubber.ts';
+import { segmentLogOf } from '../../../../src/engine/broker/storage/replica-opening.ts';
+import type { SegmentDamages } from '../../../../src/engine/broker/storage/segment-damages.ts';
+import { topicConfig } from '../../../../src/engine/common/config.ts';
+import type { Replica } from '../../../../src/engine/core/replication/replica.ts';
+import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
+import type { BackgroundClient } from '../../../../src/engine/pool/background-client.ts';
 import { PlayedClock } from '../../coordinator/environment-fixtures.ts';
 import { withDirectory } from '../../data-directory/directory-fixtures.ts';
 import { withBrokers } from '../broker-fixtures.ts';

@@ -1,9 +1,9 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { LostFiles } from '../../../src/broker/storage/lost-files.ts';
-import { META_PROPERTIES_FILE } from '../../../src/log/files/checkpoint-files.ts';
-import { DiskError } from '../../../src/log/files/disk.ts';
-import type { SegmentLog } from '../../../src/log/segments/segment-log.ts';
+import { LostFiles } from '../../../../src/engine/broker/storage/lost-files.ts';
+import { META_PROPERTIES_FILE } from '../../../../src/engine/log/files/checkpoint-files.ts';
+import { DiskError } from '../../../../src/engine/log/files/disk.ts';
+import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
 import { FaultyDisk } from '../../log/files/faulty-disk.ts';
 
 const logs = [{ directory: 't-0', segments: [{ path: 't-0/0.log' }] }] as unknown as SegmentLog[];

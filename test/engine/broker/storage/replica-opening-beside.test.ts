@@ -3,19 +3,19 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { join, relative } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { crc32c } from '../../../native-free/crc32c/index.ts';
-import { ReplicaOpening } from '../../../src/broker/storage/replica-opening.ts';
-import { topicConfig } from '../../../src/config.ts';
+import { crc32c } from '../../../../native-free/crc32c/index.ts';
+import { ReplicaOpening } from '../../../../src/engine/broker/storage/replica-opening.ts';
+import { topicConfig } from '../../../../src/engine/common/config.ts';
 import {
   BatchAttribute,
   CRC_FROM,
   writeAttributes,
   writeCrc,
   writeProducer,
-} from '../../../src/log/batch/record-batch.ts';
-import { encodeMarker } from '../../../src/log/batch/transaction-marker.ts';
-import { LOG_STARTS_FILE } from '../../../src/log/files/checkpoint-files.ts';
-import type { SegmentLog } from '../../../src/log/segments/segment-log.ts';
+} from '../../../../src/engine/log/batch/record-batch.ts';
+import { encodeMarker } from '../../../../src/engine/log/batch/transaction-marker.ts';
+import { LOG_STARTS_FILE } from '../../../../src/engine/log/files/checkpoint-files.ts';
+import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
 import { PlayedClock, threadEnvironment } from '../../coordinator/environment-fixtures.ts';
 import { withDirectory } from '../../data-directory/directory-fixtures.ts';
 import { FaultyDisk } from '../../log/files/faulty-disk.ts';

@@ -21,9 +21,13 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { type Opening, ReplicaOpening, segmentLogOf } from '../../../src/broker/storage/replica-opening.ts';
-import { topicConfig } from '../../../src/config.ts';
-import type { PartitionAssignment } from '../../../src/shared/control-messages.ts';
+import {
+  type Opening,
+  ReplicaOpening,
+  segmentLogOf,
+} from '../../../../src/engine/broker/storage/replica-opening.ts';
+import { topicConfig } from '../../../../src/engine/common/config.ts';
+import type { PartitionAssignment } from '../../../../src/engine/shared/control-messages.ts';
 import { threadEnvironment } from '../../coordinator/environment-fixtures.ts';
 import { withDirectory } from '../../data-directory/directory-fixtures.ts';
 import { withBrokers } from '../broker-fixtures.ts';

@@ -2,9 +2,9 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { ReplicaOpening } from '../../../src/broker/storage/replica-opening.ts';
-import { topicConfig } from '../../../src/config.ts';
-import type { PartitionAssignment } from '../../../src/shared/control-messages.ts';
+import { ReplicaOpening } from '../../../../src/engine/broker/storage/replica-opening.ts';
+import { topicConfig } from '../../../../src/engine/common/config.ts';
+import type { PartitionAssignment } from '../../../../src/engine/shared/control-messages.ts';
 import { threadEnvironment } from '../../coordinator/environment-fixtures.ts';
 import { withDirectory } from '../../data-directory/directory-fixtures.ts';
 

@@ -1,9 +1,9 @@
 // A quorum whose network or disks fail, on a clock that the tests move.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { Voter, VoterStore } from '../../../src/coordinator/metadata/voter.ts';
-import type { Message, Persist } from '../../../src/core/raft/index.ts';
-import { MemoryDisk } from '../../../src/log/files/memory-disk.ts';
+import type { Voter, VoterStore } from '../../../../src/engine/coordinator/metadata/voter.ts';
+import type { Message, Persist } from '../../../../src/engine/core/raft/index.ts';
+import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
 import { seededRandom } from '../../log/seeded-random.ts';
 import { openStore, TestMachine, TestQuorum } from './quorum-fixtures.ts';
 

@@ -1,12 +1,16 @@
 // A quorum with memory disks, a clock that tests move by hand, and machines that collect the committed
 // entries.
 
-import { Quorum, type QuorumClock, type QuorumSetup } from '../../../src/coordinator/metadata/quorum.ts';
-import type { Machine } from '../../../src/coordinator/metadata/voter.ts';
-import type { Entry, Member, Snapshot } from '../../../src/core/raft/index.ts';
-import type { Disk } from '../../../src/log/files/disk.ts';
-import { MemoryDisk } from '../../../src/log/files/memory-disk.ts';
-import { QuorumStore } from '../../../src/log/quorum-store.ts';
+import {
+  Quorum,
+  type QuorumClock,
+  type QuorumSetup,
+} from '../../../../src/engine/coordinator/metadata/quorum.ts';
+import type { Machine } from '../../../../src/engine/coordinator/metadata/voter.ts';
+import type { Entry, Member, Snapshot } from '../../../../src/engine/core/raft/index.ts';
+import type { Disk } from '../../../../src/engine/log/files/disk.ts';
+import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
+import { QuorumStore } from '../../../../src/engine/log/quorum-store.ts';
 import { seededRandom } from '../../log/seeded-random.ts';
 
 /** A clock that moves only when a test says so, and runs due timers in order. */

@@ -1,8 +1,12 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { ProposalError, type Voter, type VoterStore } from '../../../src/coordinator/metadata/voter.ts';
-import { defaultRaftOptions, type Persist } from '../../../src/core/raft/index.ts';
-import { MemoryDisk } from '../../../src/log/files/memory-disk.ts';
+import {
+  ProposalError,
+  type Voter,
+  type VoterStore,
+} from '../../../../src/engine/coordinator/metadata/voter.ts';
+import { defaultRaftOptions, type Persist } from '../../../../src/engine/core/raft/index.ts';
+import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
 import { FaultyDisk } from '../../log/files/faulty-disk.ts';
 import { openStore, settled, TestMachine, TestQuorum } from './quorum-fixtures.ts';
 

@@ -5,8 +5,8 @@ import {
   Voter,
   type VoterSetup,
   type VoterStore,
-} from '../../../src/coordinator/metadata/voter.ts';
-import type { Configuration, Member, Message } from '../../../src/core/raft/index.ts';
+} from '../../../../src/engine/coordinator/metadata/voter.ts';
+import type { Configuration, Member, Message } from '../../../../src/engine/core/raft/index.ts';
 import { settled, TestMachine } from './quorum-fixtures.ts';
 
 function member(id: number): Member {

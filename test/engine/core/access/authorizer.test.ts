@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { type Acl, checkAcl, matchesFilter } from '../../../src/core/access/acl.ts';
-import { Authorizer, type AuthorizerSettings } from '../../../src/core/access/authorizer.ts';
+import { type Acl, checkAcl, matchesFilter } from '../../../../src/engine/core/access/acl.ts';
+import { Authorizer, type AuthorizerSettings } from '../../../../src/engine/core/access/authorizer.ts';
 import { refusal } from '../../client/refusals.ts';
 
 const rule = (fields: Partial<Acl> = {}): Acl => ({

@@ -7,9 +7,9 @@ import {
   type BalancedPartition,
   EVEN_ENOUGH,
   loadsOf,
-} from '../../../src/core/balance/broker-loads.ts';
-import { planRebalance } from '../../../src/core/balance/plan.ts';
-import { placeReplicas, spreadReplicas } from '../../../src/core/metadata/placement.ts';
+} from '../../../../src/engine/core/balance/broker-loads.ts';
+import { planRebalance } from '../../../../src/engine/core/balance/plan.ts';
+import { placeReplicas, spreadReplicas } from '../../../../src/engine/core/metadata/placement.ts';
 import { refusal } from '../../client/refusals.ts';
 
 const ENDLESS = Number.POSITIVE_INFINITY;

@@ -1,8 +1,8 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { apply } from '../../../src/core/metadata/apply.ts';
-import { emptyImage, recordsOf } from '../../../src/core/metadata/image.ts';
-import type { MetadataRecord, PartitionRecord } from '../../../src/core/metadata/records.ts';
+import { apply } from '../../../../src/engine/core/metadata/apply.ts';
+import { emptyImage, recordsOf } from '../../../../src/engine/core/metadata/image.ts';
+import type { MetadataRecord, PartitionRecord } from '../../../../src/engine/core/metadata/records.ts';
 import { directoryOf, TestCluster, uuidOf } from './fixtures.ts';
 
 const topicId = uuidOf('t');

@@ -1,12 +1,12 @@
 import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { apply } from '../../../src/core/metadata/apply.ts';
-import type { Command } from '../../../src/core/metadata/commands.ts';
-import { decide } from '../../../src/core/metadata/controller.ts';
-import { decodeRecords } from '../../../src/core/metadata/decode-records.ts';
-import { emptyImage, type MetadataImage, recordsOf } from '../../../src/core/metadata/image.ts';
-import { encodeRecords, type MetadataRecord } from '../../../src/core/metadata/records.ts';
+import { apply } from '../../../../src/engine/core/metadata/apply.ts';
+import type { Command } from '../../../../src/engine/core/metadata/commands.ts';
+import { decide } from '../../../../src/engine/core/metadata/controller.ts';
+import { decodeRecords } from '../../../../src/engine/core/metadata/decode-records.ts';
+import { emptyImage, type MetadataImage, recordsOf } from '../../../../src/engine/core/metadata/image.ts';
+import { encodeRecords, type MetadataRecord } from '../../../../src/engine/core/metadata/records.ts';
 import { directoryOf, TestCluster, type TestWorld, uuidOf } from './fixtures.ts';
 import { InvariantChecker } from './invariants.ts';
 import { isSameImage } from './same-image.ts';

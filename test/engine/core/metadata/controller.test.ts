@@ -1,12 +1,12 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { apply } from '../../../src/core/metadata/apply.ts';
-import type { Command } from '../../../src/core/metadata/commands.ts';
-import { decide, decideAll } from '../../../src/core/metadata/controller.ts';
-import { decodeRecords } from '../../../src/core/metadata/decode-records.ts';
-import { emptyImage } from '../../../src/core/metadata/image.ts';
-import { encodeRecords } from '../../../src/core/metadata/records.ts';
-import { TidemarkError } from '../../../src/errors.ts';
+import { TidemarkError } from '../../../../src/engine/common/errors.ts';
+import { apply } from '../../../../src/engine/core/metadata/apply.ts';
+import type { Command } from '../../../../src/engine/core/metadata/commands.ts';
+import { decide, decideAll } from '../../../../src/engine/core/metadata/controller.ts';
+import { decodeRecords } from '../../../../src/engine/core/metadata/decode-records.ts';
+import { emptyImage } from '../../../../src/engine/core/metadata/image.ts';
+import { encodeRecords } from '../../../../src/engine/core/metadata/records.ts';
 import { TestCluster, TestWorld, uuidOf } from './fixtures.ts';
 
 test('a cluster is created once', () => {

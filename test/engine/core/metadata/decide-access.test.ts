@@ -1,9 +1,9 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { Acl } from '../../../src/core/access/acl.ts';
-import { decodeRecords } from '../../../src/core/metadata/decode-records.ts';
-import { recordsOf } from '../../../src/core/metadata/image.ts';
-import { encodeRecords } from '../../../src/core/metadata/records.ts';
+import type { Acl } from '../../../../src/engine/core/access/acl.ts';
+import { decodeRecords } from '../../../../src/engine/core/metadata/decode-records.ts';
+import { recordsOf } from '../../../../src/engine/core/metadata/image.ts';
+import { encodeRecords } from '../../../../src/engine/core/metadata/records.ts';
 import { TestCluster } from './fixtures.ts';
 
 const rule = (principal: string, fields: Partial<Acl> = {}): Acl => ({

@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { Command } from '../../../src/core/metadata/commands.ts';
-import { BROKERS_MAX } from '../../../src/limits.ts';
+import { BROKERS_MAX } from '../../../../src/engine/common/limits.ts';
+import type { Command } from '../../../../src/engine/core/metadata/commands.ts';
 import { directoryOf, TestCluster, uuidOf } from './fixtures.ts';
 
 const introduction = { type: 'register-broker', broker: 4, directoryId: directoryOf(4), rack: null } as const;

@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { Command } from '../../../src/core/metadata/commands.ts';
-import { configOfTopic } from '../../../src/core/metadata/topic-config.ts';
+import type { Command } from '../../../../src/engine/core/metadata/commands.ts';
+import { configOfTopic } from '../../../../src/engine/core/metadata/topic-config.ts';
 import { TestCluster } from './fixtures.ts';
 
 function altering(part: object): Command {

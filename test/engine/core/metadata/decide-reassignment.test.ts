@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { Command } from '../../../src/core/metadata/commands.ts';
+import type { Command } from '../../../../src/engine/core/metadata/commands.ts';
 import { TestCluster } from './fixtures.ts';
 
 function cluster(replicas: readonly number[] = [1, 2, 3], config: object = {}): TestCluster {

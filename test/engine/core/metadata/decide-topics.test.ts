@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { Command, CreateTopic } from '../../../src/core/metadata/commands.ts';
-import { PARTITIONS_MAX } from '../../../src/limits.ts';
+import { PARTITIONS_MAX } from '../../../../src/engine/common/limits.ts';
+import type { Command, CreateTopic } from '../../../../src/engine/core/metadata/commands.ts';
 import { TestCluster } from './fixtures.ts';
 
 function creation(part: object = {}): CreateTopic {

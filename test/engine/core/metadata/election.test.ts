@@ -1,8 +1,8 @@
 // Elections outside the ISR: of eligible replicas (KIP-966), and unclean ones.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { Command } from '../../../src/core/metadata/commands.ts';
-import type { LogEnd } from '../../../src/core/metadata/reopening.ts';
+import type { Command } from '../../../../src/engine/core/metadata/commands.ts';
+import type { LogEnd } from '../../../../src/engine/core/metadata/reopening.ts';
 import { directoryOf, TestCluster, uuidOf } from './fixtures.ts';
 
 /** Partition 0 of 't' on brokers 1, 2 and 3, with this min.insync.replicas. */

@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { FailureDetector } from '../../../src/core/metadata/failure-detector.ts';
+import { FailureDetector } from '../../../../src/engine/core/metadata/failure-detector.ts';
 
 type Signs = readonly (readonly [id: number, signMs: number | undefined])[];
 

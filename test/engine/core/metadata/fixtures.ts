@@ -1,13 +1,17 @@
 // The metadata of a cluster, without a controller: decides on commands, and applies their records.
 import * as assert from 'uvu/assert';
-import { topicDefaults } from '../../../src/config.ts';
-import { apply } from '../../../src/core/metadata/apply.ts';
-import type { AnswerTo, Command, DecisionContext } from '../../../src/core/metadata/commands.ts';
-import { decide } from '../../../src/core/metadata/controller.ts';
-import { emptyImage, type MetadataImage, type MetadataPartition } from '../../../src/core/metadata/image.ts';
-import type { MetadataRecord } from '../../../src/core/metadata/records.ts';
-import type { LogEnd } from '../../../src/core/metadata/reopening.ts';
-import type { ErrorCode } from '../../../src/errors.ts';
+import { topicDefaults } from '../../../../src/engine/common/config.ts';
+import type { ErrorCode } from '../../../../src/engine/common/errors.ts';
+import { apply } from '../../../../src/engine/core/metadata/apply.ts';
+import type { AnswerTo, Command, DecisionContext } from '../../../../src/engine/core/metadata/commands.ts';
+import { decide } from '../../../../src/engine/core/metadata/controller.ts';
+import {
+  emptyImage,
+  type MetadataImage,
+  type MetadataPartition,
+} from '../../../../src/engine/core/metadata/image.ts';
+import type { MetadataRecord } from '../../../../src/engine/core/metadata/records.ts';
+import type { LogEnd } from '../../../../src/engine/core/metadata/reopening.ts';
 import { refusal } from '../../client/refusals.ts';
 
 /** A recognizable id of 22 characters. */

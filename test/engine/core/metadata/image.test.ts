@@ -1,10 +1,10 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { apply } from '../../../src/core/metadata/apply.ts';
-import { decide } from '../../../src/core/metadata/controller.ts';
-import { decodeRecords } from '../../../src/core/metadata/decode-records.ts';
-import { emptyImage, recordsOf } from '../../../src/core/metadata/image.ts';
-import { encodeRecords } from '../../../src/core/metadata/records.ts';
+import { apply } from '../../../../src/engine/core/metadata/apply.ts';
+import { decide } from '../../../../src/engine/core/metadata/controller.ts';
+import { decodeRecords } from '../../../../src/engine/core/metadata/decode-records.ts';
+import { emptyImage, recordsOf } from '../../../../src/engine/core/metadata/image.ts';
+import { encodeRecords } from '../../../../src/engine/core/metadata/records.ts';
 import { TestCluster } from './fixtures.ts';
 import { isSameImage } from './same-image.ts';
 

@@ -1,7 +1,7 @@
 // Invariants of the metadata, which hold after every command.
 import * as assert from 'uvu/assert';
-import type { Command } from '../../../src/core/metadata/commands.ts';
-import type { MetadataImage, MetadataPartition } from '../../../src/core/metadata/image.ts';
+import type { Command } from '../../../../src/engine/core/metadata/commands.ts';
+import type { MetadataImage, MetadataPartition } from '../../../../src/engine/core/metadata/image.ts';
 import type { TestWorld } from './fixtures.ts';
 
 /** Checks the images of one cluster, one after the other. */

@@ -1,7 +1,7 @@
 import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { placeReplicas, spreadReplicas, withRoom } from '../../../src/core/metadata/placement.ts';
+import { placeReplicas, spreadReplicas, withRoom } from '../../../../src/engine/core/metadata/placement.ts';
 
 const rack = fc.option(fc.constantFrom('a', 'b', 'c', 'd'), { nil: null });
 const cluster = fc.array(rack, { minLength: 1, maxLength: 9 }).chain((racks) =>

@@ -1,7 +1,11 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { nextQuorumChange, type VoterCandidate, votersFor } from '../../../src/core/metadata/quorum-shape.ts';
-import { isSameMember, type Member } from '../../../src/core/raft/index.ts';
+import {
+  nextQuorumChange,
+  type VoterCandidate,
+  votersFor,
+} from '../../../../src/engine/core/metadata/quorum-shape.ts';
+import { isSameMember, type Member } from '../../../../src/engine/core/raft/index.ts';
 
 function member(id: number, incarnation = 1): Member {
   return { id, directoryId: `${id}.${incarnation}` };

@@ -1,7 +1,7 @@
 import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { electAtStart, type FoundReplica } from '../../../src/core/metadata/reopening.ts';
+import { electAtStart, type FoundReplica } from '../../../../src/engine/core/metadata/reopening.ts';
 
 const found = (broker: number, leo: number, lastEpoch = 0, hwm = 0): FoundReplica => ({
   broker,

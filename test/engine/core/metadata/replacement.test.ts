@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { Replacement } from '../../../src/core/metadata/replacement.ts';
+import { Replacement } from '../../../../src/engine/core/metadata/replacement.ts';
 import { refusal } from '../../client/refusals.ts';
 
 function replacement(racks: readonly (string | null)[], load: readonly number[] = []): Replacement {

@@ -8,8 +8,8 @@ import {
   isVoter,
   votersWith,
   votersWithout,
-} from '../../../src/core/raft/configuration.ts';
-import type { Entry } from '../../../src/core/raft/types.ts';
+} from '../../../../src/engine/core/raft/configuration.ts';
+import type { Entry } from '../../../../src/engine/core/raft/types.ts';
 import { bytes, isInvariantError, member, votersOf } from './raft-cluster.ts';
 
 function change(index: number, ...ids: number[]): Entry {

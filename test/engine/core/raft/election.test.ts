@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { Message, RaftOutput } from '../../../src/core/raft/index.ts';
+import type { Message, RaftOutput } from '../../../../src/engine/core/raft/index.ts';
 import { cutOff, LoneNode, member, RaftCluster } from './raft-cluster.ts';
 
 function only(out: RaftOutput): Message {

@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { RaftOutput } from '../../../src/core/raft/index.ts';
-import type { AppendResponse } from '../../../src/core/raft/messages.ts';
+import type { RaftOutput } from '../../../../src/engine/core/raft/index.ts';
+import type { AppendResponse } from '../../../../src/engine/core/raft/messages.ts';
 import { bytes, entry, isInvariantError, LoneNode, member, votersOf } from './raft-cluster.ts';
 
 function answer(out: RaftOutput): AppendResponse {

@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { checkedOptions, defaultRaftOptions } from '../../../src/core/raft/options.ts';
+import { checkedOptions, defaultRaftOptions } from '../../../../src/engine/core/raft/options.ts';
 import { isInvariantError } from './raft-cluster.ts';
 
 test('omitted options have defaults', () => {

@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { checkedOptions } from '../../../src/core/raft/options.ts';
-import { Progress } from '../../../src/core/raft/progress.ts';
+import { checkedOptions } from '../../../../src/engine/core/raft/options.ts';
+import { Progress } from '../../../../src/engine/core/raft/progress.ts';
 import { isInvariantError, member } from './raft-cluster.ts';
 
 const options = checkedOptions({

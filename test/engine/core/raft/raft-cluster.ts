@@ -1,6 +1,6 @@
 // Raft nodes with a store, a state machine and a network that do exactly what RaftOutput asks of a host.
 import * as assert from 'uvu/assert';
-import { RaftInvariantError } from '../../../src/core/raft/assert.ts';
+import { RaftInvariantError } from '../../../../src/engine/core/raft/assert.ts';
 import {
   type Configuration,
   clearOutput,
@@ -16,7 +16,7 @@ import {
   type RaftOptions,
   type RaftOutput,
   type Snapshot,
-} from '../../../src/core/raft/index.ts';
+} from '../../../../src/engine/core/raft/index.ts';
 import { seededRandom } from '../../log/seeded-random.ts';
 
 /** Fixed, so that tests can name times. */

@@ -2,7 +2,7 @@
 // `SEEDS=1000` runs that many.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { Entry, Message, RaftOptions, RaftOutput } from '../../../src/core/raft/index.ts';
+import type { Entry, Message, RaftOptions, RaftOutput } from '../../../../src/engine/core/raft/index.ts';
 import { seededRandom } from '../../log/seeded-random.ts';
 import { bytes, cutOff, member, RaftCluster, type TestHost, text } from './raft-cluster.ts';
 

@@ -4,7 +4,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { runScenario } from './scenario.ts';
 
-const folder = new URL('../../../../test/core/raft/scenarios/', import.meta.url);
+const folder = new URL('../../../../../test/engine/core/raft/scenarios/', import.meta.url);
 const files = readdirSync(folder)
   .filter((file) => file.endsWith('.txt'))
   .sort();

@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { newOutput, RaftNode } from '../../../src/core/raft/index.ts';
+import { newOutput, RaftNode } from '../../../../src/engine/core/raft/index.ts';
 import { bytes, cutOff, isInvariantError, member, RaftCluster, votersOf } from './raft-cluster.ts';
 
 test('a single voter leads and commits in one step', () => {

@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { RaftOutput } from '../../../src/core/raft/index.ts';
-import type { AppendRequest } from '../../../src/core/raft/messages.ts';
+import type { RaftOutput } from '../../../../src/engine/core/raft/index.ts';
+import type { AppendRequest } from '../../../../src/engine/core/raft/messages.ts';
 import { bytes, cutOff, isInvariantError, LoneNode, member, RaftCluster } from './raft-cluster.ts';
 
 function appends(out: RaftOutput, to: number): AppendRequest[] {

@@ -12,7 +12,7 @@
 //    transfer 1 2                                     stall 5000         moves the clock without a tick
 //    compact 1 5           node 1 takes a snapshot    pass 300           ticks and deliveries, not printed
 //    status                the state of each node     applied 2          what node 2 has applied
-import type { Message, RaftOptions, RaftOutput } from '../../../src/core/raft/index.ts';
+import type { Message, RaftOptions, RaftOutput } from '../../../../src/engine/core/raft/index.ts';
 import { bytes, member, RaftCluster, type TestEvent, type TestHost } from './raft-cluster.ts';
 
 const DASHES = '----';

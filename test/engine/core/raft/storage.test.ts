@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { RaftEvent } from '../../../src/core/raft/index.ts';
-import { clearOutput, hasToPersist, newOutput, RaftNode } from '../../../src/core/raft/index.ts';
+import type { RaftEvent } from '../../../../src/engine/core/raft/index.ts';
+import { clearOutput, hasToPersist, newOutput, RaftNode } from '../../../../src/engine/core/raft/index.ts';
 import { bytes, entry, isInvariantError, LoneNode, member, votersOf } from './raft-cluster.ts';
 
 function appendEvent(term: number, prev: readonly [number, number], terms: readonly number[]): RaftEvent {

@@ -8,7 +8,7 @@ import {
   NO_CLIENT,
   type PendingBatch,
   TakenBatches,
-} from '../../../src/core/replication/commit-queue.ts';
+} from '../../../../src/engine/core/replication/commit-queue.ts';
 
 function batch(baseOffset: number, records: number, deadlineMs = 1_000): PendingBatch {
   const nextOffset = baseOffset + records;

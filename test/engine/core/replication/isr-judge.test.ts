@@ -1,8 +1,8 @@
 import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { IsrJudge } from '../../../src/core/replication/isr-judge.ts';
-import type { Replica } from '../../../src/core/replication/replica.ts';
+import { IsrJudge } from '../../../../src/engine/core/replication/isr-judge.ts';
+import type { Replica } from '../../../../src/engine/core/replication/replica.ts';
 import { append, replicaOf } from './partition-fixtures.ts';
 
 const EVERY_MS = 100;

@@ -1,9 +1,13 @@
 // A replica of one partition with a log in memory, in the role that a test needs.
-import { type TopicConfigInput, topicConfig } from '../../../src/config.ts';
-import { Replica } from '../../../src/core/replication/replica.ts';
-import { nextOffset, writeBaseOffset, writeLeaderEpoch } from '../../../src/log/batch/record-batch.ts';
-import type { SegmentLog } from '../../../src/log/segments/segment-log.ts';
-import type { PartitionInfo, PartitionLog } from '../../../src/types.ts';
+import { type TopicConfigInput, topicConfig } from '../../../../src/engine/common/config.ts';
+import type { PartitionInfo, PartitionLog } from '../../../../src/engine/common/types.ts';
+import { Replica } from '../../../../src/engine/core/replication/replica.ts';
+import {
+  nextOffset,
+  writeBaseOffset,
+  writeLeaderEpoch,
+} from '../../../../src/engine/log/batch/record-batch.ts';
+import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
 import { encodeBatch } from '../../log/batch/record-batch-fixtures.ts';
 import { newTestLog } from '../../log/log-fixtures.ts';
 

@@ -2,6 +2,7 @@
 import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import type { PartitionInfo } from '../../../../src/engine/common/types.ts';
 import {
   judgeFrame,
   type LogAnswer,
@@ -9,16 +10,15 @@ import {
   retryAfterMs,
   roleChange,
   takeAnswer,
-} from '../../../src/core/replication/partition-follower.ts';
+} from '../../../../src/engine/core/replication/partition-follower.ts';
 import {
   admitFollower,
   answerReplicaFetch,
   beginLeaderEpoch,
   type ReplicaFetch,
   type ReplicaFetchError,
-} from '../../../src/core/replication/partition-leader.ts';
-import type { Replica } from '../../../src/core/replication/replica.ts';
-import type { PartitionInfo } from '../../../src/types.ts';
+} from '../../../../src/engine/core/replication/partition-leader.ts';
+import type { Replica } from '../../../../src/engine/core/replication/replica.ts';
 import { append, batchesOf, copyFrom, replicaOf } from './partition-fixtures.ts';
 
 const info: PartitionInfo = {

@@ -9,8 +9,8 @@ import {
   hwmAtStart,
   isHandedOver,
   type ReplicaFetch,
-} from '../../../src/core/replication/partition-leader.ts';
-import type { Replica } from '../../../src/core/replication/replica.ts';
+} from '../../../../src/engine/core/replication/partition-leader.ts';
+import type { Replica } from '../../../../src/engine/core/replication/replica.ts';
 import { newTestLog } from '../../log/log-fixtures.ts';
 import { append, replicaOf } from './partition-fixtures.ts';
 

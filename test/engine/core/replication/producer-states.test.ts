@@ -1,9 +1,9 @@
 import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { ProducerStates, sequenceAfter } from '../../../src/core/replication/producer-states.ts';
-import { BATCHES_IN_FLIGHT_MAX, PRODUCERS_A_PARTITION_MAX } from '../../../src/limits.ts';
-import type { ProducedBatch, SequenceVerdict } from '../../../src/types.ts';
+import { BATCHES_IN_FLIGHT_MAX, PRODUCERS_A_PARTITION_MAX } from '../../../../src/engine/common/limits.ts';
+import type { ProducedBatch, SequenceVerdict } from '../../../../src/engine/common/types.ts';
+import { ProducerStates, sequenceAfter } from '../../../../src/engine/core/replication/producer-states.ts';
 
 const LAST_SEQUENCE = 2 ** 31 - 1;
 

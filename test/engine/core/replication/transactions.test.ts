@@ -1,9 +1,9 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { ProducerStates } from '../../../src/core/replication/producer-states.ts';
-import { judgeMarker, Transactions } from '../../../src/core/replication/transactions.ts';
-import { PRODUCERS_A_PARTITION_MAX } from '../../../src/limits.ts';
-import type { ProducedBatch } from '../../../src/types.ts';
+import { PRODUCERS_A_PARTITION_MAX } from '../../../../src/engine/common/limits.ts';
+import type { ProducedBatch } from '../../../../src/engine/common/types.ts';
+import { ProducerStates } from '../../../../src/engine/core/replication/producer-states.ts';
+import { judgeMarker, Transactions } from '../../../../src/engine/core/replication/transactions.ts';
 
 test('the last stable offset is the start of the first transaction that has not ended below the HWM', () => {
   const transactions = new Transactions();

@@ -1,8 +1,12 @@
 import { readFileSync } from 'node:fs';
-import { crc32cByTable } from '../../../native-free/crc32c/index.ts';
-import { BatchAttribute, writeBaseOffset, writeLeaderEpoch } from '../../../src/log/batch/record-batch.ts';
-import { type ReadOptions, readRecords } from '../../../src/log/batch/record-batch-reader.ts';
-import { BatchWriter } from '../../../src/log/batch/record-batch-writer.ts';
+import { crc32cByTable } from '../../../../native-free/crc32c/index.ts';
+import {
+  BatchAttribute,
+  writeBaseOffset,
+  writeLeaderEpoch,
+} from '../../../../src/engine/log/batch/record-batch.ts';
+import { type ReadOptions, readRecords } from '../../../../src/engine/log/batch/record-batch-reader.ts';
+import { BatchWriter } from '../../../../src/engine/log/batch/record-batch-writer.ts';
 
 /** A record as plain bytes, for comparison. */
 export interface PlainRecord {
@@ -34,7 +38,7 @@ export interface GoldenBatch {
   readonly bytes: Uint8Array;
 }
 
-const vectors = new URL('../../../../test/vectors/record-batch/', import.meta.url);
+const vectors = new URL('../../../../../test/vectors/record-batch/', import.meta.url);
 const sources = [
   'kafka-clients-3.9.1',
   'kafkajs-2.2.4',

@@ -1,7 +1,7 @@
 import { gunzipSync } from 'node:zlib';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { checkRecords } from '../../../src/log/batch/codecs.ts';
+import { checkRecords } from '../../../../src/engine/log/batch/codecs.ts';
 import {
   CODECS,
   checkBatch,
@@ -10,10 +10,13 @@ import {
   nextOffset,
   readAttributes,
   readRecordCount,
-} from '../../../src/log/batch/record-batch.ts';
-import { batchFaultSentence, CorruptBatchError } from '../../../src/log/batch/record-batch-fault.ts';
-import { type Decompress, readRecords } from '../../../src/log/batch/record-batch-reader.ts';
-import { writeVarint } from '../../../src/log/batch/varint.ts';
+} from '../../../../src/engine/log/batch/record-batch.ts';
+import {
+  batchFaultSentence,
+  CorruptBatchError,
+} from '../../../../src/engine/log/batch/record-batch-fault.ts';
+import { type Decompress, readRecords } from '../../../../src/engine/log/batch/record-batch-reader.ts';
+import { writeVarint } from '../../../../src/engine/log/batch/varint.ts';
 import { goldenBatches } from './record-batch-fixtures.ts';
 
 const SEED = 20_251_120;

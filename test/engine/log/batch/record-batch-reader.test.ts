@@ -1,8 +1,11 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { BATCH_HEADER_BYTES, BatchAttribute } from '../../../src/log/batch/record-batch.ts';
-import { CorruptBatchError, UnsupportedCompressionError } from '../../../src/log/batch/record-batch-fault.ts';
-import { type Decompress, readRecords } from '../../../src/log/batch/record-batch-reader.ts';
+import { BATCH_HEADER_BYTES, BatchAttribute } from '../../../../src/engine/log/batch/record-batch.ts';
+import {
+  CorruptBatchError,
+  UnsupportedCompressionError,
+} from '../../../../src/engine/log/batch/record-batch-fault.ts';
+import { type Decompress, readRecords } from '../../../../src/engine/log/batch/record-batch-reader.ts';
 import { encodeBatch, goldenBatch, type PlainRecord, readBatch } from './record-batch-fixtures.ts';
 
 const ten = Array.from({ length: 10 }, (_, index) => ({

@@ -2,16 +2,20 @@ import { runInNewContext } from 'node:vm';
 import fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { crc32cByTable } from '../../../native-free/crc32c/index.ts';
+import { crc32cByTable } from '../../../../native-free/crc32c/index.ts';
+import type { HeadersInput } from '../../../../src/engine/common/types.ts';
 import {
   BATCH_HEADER_BYTES,
   batchBytes,
   CRC_FROM,
   readCrc,
   readProducerId,
-} from '../../../src/log/batch/record-batch.ts';
-import { BatchWriter, loneBatchBytes, type RecordData } from '../../../src/log/batch/record-batch-writer.ts';
-import type { HeadersInput } from '../../../src/types.ts';
+} from '../../../../src/engine/log/batch/record-batch.ts';
+import {
+  BatchWriter,
+  loneBatchBytes,
+  type RecordData,
+} from '../../../../src/engine/log/batch/record-batch-writer.ts';
 import { type PlainRecord, readBatch } from './record-batch-fixtures.ts';
 
 const NOW = 1_700_000_000_000;

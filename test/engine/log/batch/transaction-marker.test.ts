@@ -1,9 +1,17 @@
 import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { BatchAttribute, writeBaseOffset, writeLeaderEpoch } from '../../../src/log/batch/record-batch.ts';
-import { encodeMarker, isMarkerHeader, readMarker } from '../../../src/log/batch/transaction-marker.ts';
-import { wallTime } from '../../../src/wall-time.ts';
+import { wallTime } from '../../../../src/engine/common/wall-time.ts';
+import {
+  BatchAttribute,
+  writeBaseOffset,
+  writeLeaderEpoch,
+} from '../../../../src/engine/log/batch/record-batch.ts';
+import {
+  encodeMarker,
+  isMarkerHeader,
+  readMarker,
+} from '../../../../src/engine/log/batch/transaction-marker.ts';
 import { encodeBatch, goldenBatches } from './record-batch-fixtures.ts';
 
 const markers = goldenBatches().filter(({ golden }) => golden.control !== undefined);

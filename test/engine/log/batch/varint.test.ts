@@ -7,7 +7,7 @@ import {
   varlongBytes,
   writeVarint,
   writeVarlong,
-} from '../../../src/log/batch/varint.ts';
+} from '../../../../src/engine/log/batch/varint.ts';
 
 /** The definition with BigInt, independent of the code under test. */
 function expectedBytes(value: number, bits: bigint): number[] {

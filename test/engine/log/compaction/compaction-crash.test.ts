@@ -2,9 +2,9 @@
 import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { BatchAttribute } from '../../../src/log/batch/record-batch.ts';
-import { finishSwaps, swapIn } from '../../../src/log/compaction/compaction-swap.ts';
-import { DiskError } from '../../../src/log/files/disk.ts';
+import { BatchAttribute } from '../../../../src/engine/log/batch/record-batch.ts';
+import { finishSwaps, swapIn } from '../../../../src/engine/log/compaction/compaction-swap.ts';
+import { DiskError } from '../../../../src/engine/log/files/disk.ts';
 import { type Fault, FaultyDisk, type OperationKind } from '../files/faulty-disk.ts';
 import {
   batchOf,

@@ -1,6 +1,6 @@
 import * as assert from 'uvu/assert';
-import { crc32c } from '../../../native-free/crc32c/index.ts';
-import { compress, decompress } from '../../../src/log/batch/codecs.ts';
+import { crc32c } from '../../../../native-free/crc32c/index.ts';
+import { compress, decompress } from '../../../../src/engine/log/batch/codecs.ts';
 import {
   BATCH_HEADER_BYTES,
   BatchAttribute,
@@ -12,23 +12,27 @@ import {
   readBaseTimestamp,
   writeAttributes,
   writeCrc,
-} from '../../../src/log/batch/record-batch.ts';
+} from '../../../../src/engine/log/batch/record-batch.ts';
 import {
   type CompactionJob,
   type CompactionResult,
   compact,
   type SealedSegment,
-} from '../../../src/log/compaction/compaction.ts';
-import { type CleanedGroup, type SwapOwner, swapIn } from '../../../src/log/compaction/compaction-swap.ts';
-import type { Disk } from '../../../src/log/files/disk.ts';
+} from '../../../../src/engine/log/compaction/compaction.ts';
+import {
+  type CleanedGroup,
+  type SwapOwner,
+  swapIn,
+} from '../../../../src/engine/log/compaction/compaction-swap.ts';
+import type { Disk } from '../../../../src/engine/log/files/disk.ts';
 import {
   baseOffsetOf,
   INDEX_SUFFIX,
   LOG_SUFFIX,
   segmentFile,
   TIME_INDEX_SUFFIX,
-} from '../../../src/log/files/file-names.ts';
-import { type SegmentScan, scanSegment } from '../../../src/log/segments/segment-scan.ts';
+} from '../../../../src/engine/log/files/file-names.ts';
+import { type SegmentScan, scanSegment } from '../../../../src/engine/log/segments/segment-scan.ts';
 import { encodeBatch, readBatch } from '../batch/record-batch-fixtures.ts';
 
 export const DIRECTORY = 'topic-0';

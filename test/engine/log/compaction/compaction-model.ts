@@ -1,5 +1,5 @@
 import * as assert from 'uvu/assert';
-import type { Disk } from '../../../src/log/files/disk.ts';
+import type { Disk } from '../../../../src/engine/log/files/disk.ts';
 import { readLog, type StoredBatch, type StoredRecord } from './compaction-fixtures.ts';
 
 /** All appended records, and which of them compaction may have dropped by now. */

@@ -4,7 +4,7 @@ import {
   type AgedSegment,
   type CompactionState,
   planCompaction,
-} from '../../../src/log/compaction/compaction-plan.ts';
+} from '../../../../src/engine/log/compaction/compaction-plan.ts';
 
 const settings = {
   'min.cleanable.dirty.ratio': 0.5,

@@ -5,10 +5,10 @@ import {
   dropCleaned,
   finishSwaps,
   swapIn,
-} from '../../../src/log/compaction/compaction-swap.ts';
-import { segmentFile } from '../../../src/log/files/file-names.ts';
-import { MemoryDisk } from '../../../src/log/files/memory-disk.ts';
-import { DamagedSegmentError } from '../../../src/log/segments/segment.ts';
+} from '../../../../src/engine/log/compaction/compaction-swap.ts';
+import { segmentFile } from '../../../../src/engine/log/files/file-names.ts';
+import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
+import { DamagedSegmentError } from '../../../../src/engine/log/segments/segment.ts';
 import {
   basesOf,
   batchOf,

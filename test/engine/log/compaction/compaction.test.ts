@@ -1,6 +1,8 @@
 import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import type { AbortedTransaction } from '../../../../src/engine/common/types.ts';
+import { wallTime } from '../../../../src/engine/common/wall-time.ts';
 import {
   BatchAttribute,
   checkBatch,
@@ -11,17 +13,19 @@ import {
   readRecordCount,
   writeBaseOffset,
   writeLeaderEpoch,
-} from '../../../src/log/batch/record-batch.ts';
-import { encodeMarker, isMarkerHeader } from '../../../src/log/batch/transaction-marker.ts';
-import { compact } from '../../../src/log/compaction/compaction.ts';
-import { swapIn } from '../../../src/log/compaction/compaction-swap.ts';
-import { readWhole } from '../../../src/log/files/checkpoint-files.ts';
-import type { Disk } from '../../../src/log/files/disk.ts';
-import { LOG_SUFFIX, segmentFile, TRANSACTION_INDEX_SUFFIX } from '../../../src/log/files/file-names.ts';
-import { MemoryDisk } from '../../../src/log/files/memory-disk.ts';
-import { decodeAborted } from '../../../src/log/segments/aborted-index.ts';
-import type { AbortedTransaction } from '../../../src/types.ts';
-import { wallTime } from '../../../src/wall-time.ts';
+} from '../../../../src/engine/log/batch/record-batch.ts';
+import { encodeMarker, isMarkerHeader } from '../../../../src/engine/log/batch/transaction-marker.ts';
+import { compact } from '../../../../src/engine/log/compaction/compaction.ts';
+import { swapIn } from '../../../../src/engine/log/compaction/compaction-swap.ts';
+import { readWhole } from '../../../../src/engine/log/files/checkpoint-files.ts';
+import type { Disk } from '../../../../src/engine/log/files/disk.ts';
+import {
+  LOG_SUFFIX,
+  segmentFile,
+  TRANSACTION_INDEX_SUFFIX,
+} from '../../../../src/engine/log/files/file-names.ts';
+import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
+import { decodeAborted } from '../../../../src/engine/log/segments/aborted-index.ts';
 import {
   type BatchShape,
   basesOf,

@@ -20,9 +20,9 @@ import {
   replaceFile,
   replaceFileNow,
   writeWhole,
-} from '../../../src/log/files/checkpoint-files.ts';
-import { DiskError } from '../../../src/log/files/disk.ts';
-import { MemoryDisk } from '../../../src/log/files/memory-disk.ts';
+} from '../../../../src/engine/log/files/checkpoint-files.ts';
+import { DiskError } from '../../../../src/engine/log/files/disk.ts';
+import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
 import { textOf } from './disk-contract.ts';
 import { FaultyDisk } from './faulty-disk.ts';
 

@@ -1,15 +1,15 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { type TopicConfigInput, topicConfig } from '../../../src/config.ts';
+import { type TopicConfigInput, topicConfig } from '../../../../src/engine/common/config.ts';
 import {
   decodeClosedLogs,
   encodeClosedLogs,
   type NamedClosedLog,
-} from '../../../src/log/files/closed-logs.ts';
-import { MemoryDisk } from '../../../src/log/files/memory-disk.ts';
-import { OpenFiles } from '../../../src/log/files/open-files.ts';
-import { resumeLog } from '../../../src/log/recovery/known-log.ts';
-import type { SegmentLog } from '../../../src/log/segments/segment-log.ts';
+} from '../../../../src/engine/log/files/closed-logs.ts';
+import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
+import { OpenFiles } from '../../../../src/engine/log/files/open-files.ts';
+import { resumeLog } from '../../../../src/engine/log/recovery/known-log.ts';
+import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
 import { append, batchAt, bytesOf, DIRECTORY, fill, openTestLog, readAll, tryOpen } from '../log-fixtures.ts';
 
 const SMALL: TopicConfigInput = {

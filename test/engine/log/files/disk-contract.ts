@@ -3,7 +3,7 @@ import { Buffer } from 'node:buffer';
 import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { type Disk, DiskError, type DiskFile } from '../../../src/log/files/disk.ts';
+import { type Disk, DiskError, type DiskFile } from '../../../../src/engine/log/files/disk.ts';
 
 /** Creates an empty disk for a test, and removes it afterwards. */
 export type WithDisk = (use: (disk: Disk) => void | Promise<void>) => Promise<void>;

@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { DiskError, type DiskFile } from '../../../src/log/files/disk.ts';
+import { DiskError, type DiskFile } from '../../../../src/engine/log/files/disk.ts';
 import { testDiskContract, textOf } from './disk-contract.ts';
 import { FaultyDisk, type OperationKind } from './faulty-disk.ts';
 import { PAGE_BYTES } from './faulty-inode.ts';

@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { DiskError, helpFor, remedyOf } from '../../../src/log/files/disk.ts';
+import { DiskError, helpFor, remedyOf } from '../../../../src/engine/log/files/disk.ts';
 
 test('a DiskError names the operation, the path and the code', () => {
   const refused = new DiskError('open', '/data/voter-id', 'EACCES');

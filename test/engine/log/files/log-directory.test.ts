@@ -1,7 +1,7 @@
 // When the files of dropped segments are reused, and how many of them are kept.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { SegmentLog } from '../../../src/log/segments/segment-log.ts';
+import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
 import { bytesOf, DIRECTORY, fill, type ModelBatch, openTestLog, readAll } from '../log-fixtures.ts';
 import { FaultyDisk } from './faulty-disk.ts';
 

@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { DiskError } from '../../../src/log/files/disk.ts';
-import { MemoryDisk } from '../../../src/log/files/memory-disk.ts';
+import { DiskError } from '../../../../src/engine/log/files/disk.ts';
+import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
 import { testDiskContract } from './disk-contract.ts';
 
 testDiskContract(async (use) => use(new MemoryDisk()));

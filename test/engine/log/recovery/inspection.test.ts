@@ -1,12 +1,12 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { encodeEpochs, encodeOffsets } from '../../../src/log/files/checkpoint-files.ts';
-import { MemoryDisk } from '../../../src/log/files/memory-disk.ts';
+import { encodeEpochs, encodeOffsets } from '../../../../src/engine/log/files/checkpoint-files.ts';
+import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
 import {
   inspectBrokerFiles,
   inspectPartition,
   knownPartitions,
-} from '../../../src/log/recovery/inspection.ts';
+} from '../../../../src/engine/log/recovery/inspection.ts';
 import { flip, get, put, putCleanEnd, writePartition } from '../partition-fixtures.ts';
 
 const strict = { gapsAllowed: false };

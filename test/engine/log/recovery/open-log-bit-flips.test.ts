@@ -4,10 +4,10 @@
 // disappears silently.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { crc32c } from '../../../native-free/crc32c/index.ts';
-import { CRC_FROM, readCrc } from '../../../src/log/batch/record-batch.ts';
-import { DamagedSegmentError } from '../../../src/log/segments/segment.ts';
-import type { SegmentLog } from '../../../src/log/segments/segment-log.ts';
+import { crc32c } from '../../../../native-free/crc32c/index.ts';
+import { CRC_FROM, readCrc } from '../../../../src/engine/log/batch/record-batch.ts';
+import { DamagedSegmentError } from '../../../../src/engine/log/segments/segment.ts';
+import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
 import { FaultyDisk } from '../files/faulty-disk.ts';
 import { DIRECTORY, fill, type ModelBatch, openTestLog, tryOpen } from '../log-fixtures.ts';
 import { seededRandom } from '../seeded-random.ts';

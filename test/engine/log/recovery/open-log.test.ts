@@ -1,10 +1,10 @@
 // time limit: 60 s
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { topicConfig } from '../../../src/config.ts';
-import { MemoryDisk } from '../../../src/log/files/memory-disk.ts';
-import { OpenFiles } from '../../../src/log/files/open-files.ts';
-import { openLog, setAside } from '../../../src/log/recovery/open-log.ts';
+import { topicConfig } from '../../../../src/engine/common/config.ts';
+import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
+import { OpenFiles } from '../../../../src/engine/log/files/open-files.ts';
+import { openLog, setAside } from '../../../../src/engine/log/recovery/open-log.ts';
 import {
   append,
   batchAt,
@@ -75,7 +75,7 @@ async function tryOpenWith(
   isClean: boolean,
   scanned: (path: string) => void,
 ): ReturnType<typeof tryOpen> {
-  const { scanHere } = await import('../../../src/log/recovery/open-log.ts');
+  const { scanHere } = await import('../../../../src/engine/log/recovery/open-log.ts');
   const files = new OpenFiles(disk, 10);
   const scan = scanHere(files);
   const config = topicConfig({ 'segment.bytes': 16_384, 'index.interval.bytes': 256 });

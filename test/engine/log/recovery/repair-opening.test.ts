@@ -6,10 +6,10 @@ import {
   nextOffset,
   readBaseOffset,
   readRecordCount,
-} from '../../../src/log/batch/record-batch.ts';
-import { MemoryDisk } from '../../../src/log/files/memory-disk.ts';
-import { inspectPartition } from '../../../src/log/recovery/inspection.ts';
-import { repairPartition } from '../../../src/log/recovery/repair.ts';
+} from '../../../../src/engine/log/batch/record-batch.ts';
+import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
+import { inspectPartition } from '../../../../src/engine/log/recovery/inspection.ts';
+import { repairPartition } from '../../../../src/engine/log/recovery/repair.ts';
 import { fill, openTestLog, readAll, segmentFiles, tryOpen } from '../log-fixtures.ts';
 import { flip, get } from '../partition-fixtures.ts';
 

@@ -1,12 +1,16 @@
 import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { batchBytes, readBaseOffset, readRecordCount } from '../../../src/log/batch/record-batch.ts';
-import { decodeOffsets, encodeOffsets } from '../../../src/log/files/checkpoint-files.ts';
-import { MemoryDisk } from '../../../src/log/files/memory-disk.ts';
-import { inspectPartition } from '../../../src/log/recovery/inspection.ts';
-import { planRepair, repairPartition } from '../../../src/log/recovery/repair.ts';
-import { walkSegment } from '../../../src/log/segments/segment-walk.ts';
+import {
+  batchBytes,
+  readBaseOffset,
+  readRecordCount,
+} from '../../../../src/engine/log/batch/record-batch.ts';
+import { decodeOffsets, encodeOffsets } from '../../../../src/engine/log/files/checkpoint-files.ts';
+import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
+import { inspectPartition } from '../../../../src/engine/log/recovery/inspection.ts';
+import { planRepair, repairPartition } from '../../../../src/engine/log/recovery/repair.ts';
+import { walkSegment } from '../../../../src/engine/log/segments/segment-walk.ts';
 import { flip, get, put, putCleanEnd, type WrittenSegment, writePartition } from '../partition-fixtures.ts';
 
 const strict = { gapsAllowed: false };

@@ -1,9 +1,9 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { batchBytes, writeLeaderEpoch } from '../../../src/log/batch/record-batch.ts';
-import type { Disk } from '../../../src/log/files/disk.ts';
-import { MemoryDisk } from '../../../src/log/files/memory-disk.ts';
-import { type ScrubbedSegment, type ScrubFault, scrub } from '../../../src/log/recovery/scrub.ts';
+import { batchBytes, writeLeaderEpoch } from '../../../../src/engine/log/batch/record-batch.ts';
+import type { Disk } from '../../../../src/engine/log/files/disk.ts';
+import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
+import { type ScrubbedSegment, type ScrubFault, scrub } from '../../../../src/engine/log/recovery/scrub.ts';
 import { batchOf } from '../compaction/compaction-fixtures.ts';
 
 const PATH = 'topic-0/00000000000000000100.log';

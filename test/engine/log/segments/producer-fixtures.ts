@@ -1,8 +1,9 @@
 // Batches of idempotent producers, and what a log is to know of them.
-import { ProducerStates } from '../../../src/core/replication/producer-states.ts';
-import { producedBatch } from '../../../src/log/batch/produced-batch.ts';
-import type { SegmentLog } from '../../../src/log/segments/segment-log.ts';
-import type { ProducedBatch } from '../../../src/types.ts';
+
+import type { ProducedBatch } from '../../../../src/engine/common/types.ts';
+import { ProducerStates } from '../../../../src/engine/core/replication/producer-states.ts';
+import { producedBatch } from '../../../../src/engine/log/batch/produced-batch.ts';
+import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
 import { append, batchAt, type ModelBatch } from '../log-fixtures.ts';
 import { type Random, seededRandom } from '../seeded-random.ts';
 

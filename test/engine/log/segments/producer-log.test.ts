@@ -1,11 +1,11 @@
 // time limit: 120 s
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { Disk } from '../../../src/log/files/disk.ts';
-import { SNAPSHOT_SUFFIX } from '../../../src/log/files/file-names.ts';
-import { MemoryDisk } from '../../../src/log/files/memory-disk.ts';
-import type { SegmentLog } from '../../../src/log/segments/segment-log.ts';
-import type { Guard } from '../../../src/types.ts';
+import type { Guard } from '../../../../src/engine/common/types.ts';
+import type { Disk } from '../../../../src/engine/log/files/disk.ts';
+import { SNAPSHOT_SUFFIX } from '../../../../src/engine/log/files/file-names.ts';
+import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
+import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
 import { FaultyDisk } from '../files/faulty-disk.ts';
 import {
   append,

@@ -3,26 +3,26 @@ import { readFileSync } from 'node:fs';
 import { gunzipSync } from 'node:zlib';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { topicConfig } from '../../../src/config.ts';
-import type { ProducerStates } from '../../../src/core/replication/producer-states.ts';
+import { topicConfig } from '../../../../src/engine/common/config.ts';
+import type { ProducedBatch } from '../../../../src/engine/common/types.ts';
+import type { ProducerStates } from '../../../../src/engine/core/replication/producer-states.ts';
 import {
   INDEX_SUFFIX,
   SNAPSHOT_SUFFIX,
   TRANSACTION_INDEX_SUFFIX,
-} from '../../../src/log/files/file-names.ts';
-import { MemoryDisk } from '../../../src/log/files/memory-disk.ts';
-import { OpenFiles } from '../../../src/log/files/open-files.ts';
-import { openLog } from '../../../src/log/recovery/open-log.ts';
-import { decodeAborted, encodeAborted } from '../../../src/log/segments/aborted-index.ts';
-import { decodeProducers, encodeProducers } from '../../../src/log/segments/producer-snapshot.ts';
-import type { Segment } from '../../../src/log/segments/segment.ts';
-import type { SegmentLog } from '../../../src/log/segments/segment-log.ts';
-import type { ProducedBatch } from '../../../src/types.ts';
+} from '../../../../src/engine/log/files/file-names.ts';
+import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
+import { OpenFiles } from '../../../../src/engine/log/files/open-files.ts';
+import { openLog } from '../../../../src/engine/log/recovery/open-log.ts';
+import { decodeAborted, encodeAborted } from '../../../../src/engine/log/segments/aborted-index.ts';
+import { decodeProducers, encodeProducers } from '../../../../src/engine/log/segments/producer-snapshot.ts';
+import type { Segment } from '../../../../src/engine/log/segments/segment.ts';
+import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
 
 type StoredFile = { readonly text?: string; readonly gzip?: string; readonly base64?: string };
 
 const vectors = JSON.parse(
-  readFileSync(new URL('../../../../test/vectors/segments/kafka-3.9.1.json', import.meta.url), 'utf8'),
+  readFileSync(new URL('../../../../../test/vectors/segments/kafka-3.9.1.json', import.meta.url), 'utf8'),
 ) as { readonly files: Readonly<Record<string, StoredFile>> };
 
 const files = new Map(

@@ -1,6 +1,6 @@
-import { batchBytes, nextOffset } from '../../../src/log/batch/record-batch.ts';
-import type { DiskFile } from '../../../src/log/files/disk.ts';
-import type { ScanOptions } from '../../../src/log/segments/scan.ts';
+import { batchBytes, nextOffset } from '../../../../src/engine/log/batch/record-batch.ts';
+import type { DiskFile } from '../../../../src/engine/log/files/disk.ts';
+import type { ScanOptions } from '../../../../src/engine/log/segments/scan.ts';
 import { encodeBatch } from '../batch/record-batch-fixtures.ts';
 
 /** A read-only file. Each read overwrites the bytes of the last one, as a disk may do. */

@@ -1,14 +1,14 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { crc32cByTable } from '../../../native-free/crc32c/index.ts';
+import { crc32cByTable } from '../../../../native-free/crc32c/index.ts';
 import {
   batchBytes,
   CRC_FROM,
   readBaseOffset,
   writeCrc,
   writeLeaderEpoch,
-} from '../../../src/log/batch/record-batch.ts';
-import { findSoundBatch, type ScanResult, scan } from '../../../src/log/segments/scan.ts';
+} from '../../../../src/engine/log/batch/record-batch.ts';
+import { findSoundBatch, type ScanResult, scan } from '../../../../src/engine/log/segments/scan.ts';
 import { fileOf, fromStart, segmentOf } from './scan-fixtures.ts';
 
 const MIB = 1024 * 1024;

@@ -5,7 +5,7 @@ import { readFileSync } from 'node:fs';
 import { gunzipSync } from 'node:zlib';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { type TopicConfigInput, topicConfig } from '../../../src/config.ts';
+import { type TopicConfigInput, topicConfig } from '../../../../src/engine/common/config.ts';
 import {
   batchBytes,
   codecOf,
@@ -14,7 +14,7 @@ import {
   readBaseOffset,
   readLeaderEpoch,
   readMaxTimestamp,
-} from '../../../src/log/batch/record-batch.ts';
+} from '../../../../src/engine/log/batch/record-batch.ts';
 import {
   CLEAN_SHUTDOWN_FILE,
   CLEANER_OFFSETS_FILE,
@@ -31,19 +31,19 @@ import {
   META_PROPERTIES_FILE,
   PARTITION_METADATA_FILE,
   RECOVERY_POINTS_FILE,
-} from '../../../src/log/files/checkpoint-files.ts';
-import type { Disk } from '../../../src/log/files/disk.ts';
+} from '../../../../src/engine/log/files/checkpoint-files.ts';
+import type { Disk } from '../../../../src/engine/log/files/disk.ts';
 import {
   EPOCHS_FILE,
   INDEX_SUFFIX,
   LOG_SUFFIX,
   segmentFile,
   TIME_INDEX_SUFFIX,
-} from '../../../src/log/files/file-names.ts';
-import { MemoryDisk } from '../../../src/log/files/memory-disk.ts';
-import { OpenFiles } from '../../../src/log/files/open-files.ts';
-import { type LogSettings, type OpenedLog, openLog } from '../../../src/log/recovery/open-log.ts';
-import type { SegmentLog } from '../../../src/log/segments/segment-log.ts';
+} from '../../../../src/engine/log/files/file-names.ts';
+import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
+import { OpenFiles } from '../../../../src/engine/log/files/open-files.ts';
+import { type LogSettings, type OpenedLog, openLog } from '../../../../src/engine/log/recovery/open-log.ts';
+import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
 import { append, batchAt, bytesOf, readAll } from '../log-fixtures.ts';
 
 /** Kafka's own description of a partition. test/vectors/segments/README.md explains the fields. */
@@ -58,7 +58,7 @@ interface Answers {
 type StoredFile = { readonly text: string } | { readonly gzip: string } | { readonly base64: string };
 
 const vectors = JSON.parse(
-  readFileSync(new URL('../../../../test/vectors/segments/kafka-3.9.1.json', import.meta.url), 'utf8'),
+  readFileSync(new URL('../../../../../test/vectors/segments/kafka-3.9.1.json', import.meta.url), 'utf8'),
 ) as { answers: Record<string, Answers>; files: Record<string, StoredFile> };
 
 const kafkaFiles = new Map(

@@ -3,8 +3,8 @@
 // operation. When the log is opened again, everything that it had promised must be there, and nothing else.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { DiskError } from '../../../src/log/files/disk.ts';
-import type { SegmentLog } from '../../../src/log/segments/segment-log.ts';
+import { DiskError } from '../../../../src/engine/log/files/disk.ts';
+import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
 import { FaultyDisk } from '../files/faulty-disk.ts';
 import { append, batchAt, bytesOf, fill, type ModelBatch, openTestLog, readAll } from '../log-fixtures.ts';
 import { type Random, seededRandom } from '../seeded-random.ts';

@@ -1,9 +1,9 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { batchBytes, readBaseOffset } from '../../../src/log/batch/record-batch.ts';
-import { MemoryDisk } from '../../../src/log/files/memory-disk.ts';
-import { DamagedSegmentError } from '../../../src/log/segments/segment.ts';
-import type { Guard } from '../../../src/types.ts';
+import type { Guard } from '../../../../src/engine/common/types.ts';
+import { batchBytes, readBaseOffset } from '../../../../src/engine/log/batch/record-batch.ts';
+import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
+import { DamagedSegmentError } from '../../../../src/engine/log/segments/segment.ts';
 import { FaultyDisk } from '../files/faulty-disk.ts';
 import {
   append,

@@ -1,9 +1,9 @@
 import type { Buffer } from 'node:buffer';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { Disk, DiskFile } from '../../../src/log/files/disk.ts';
-import { INDEX_SUFFIX } from '../../../src/log/files/file-names.ts';
-import { MemoryDisk } from '../../../src/log/files/memory-disk.ts';
+import type { Disk, DiskFile } from '../../../../src/engine/log/files/disk.ts';
+import { INDEX_SUFFIX } from '../../../../src/engine/log/files/file-names.ts';
+import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
 import { DIRECTORY, fill, openTestLog } from '../log-fixtures.ts';
 
 const config = { 'segment.bytes': 8 << 20 };

@@ -1,7 +1,5 @@
 // A log that stages batches like one on a disk. The test controls its disk.
 
-import { nextOffset, readBaseOffset } from '../../../src/log/batch/record-batch.ts';
-import { DiskError } from '../../../src/log/files/disk.ts';
 import type {
   EpochEnd,
   Extent,
@@ -9,7 +7,9 @@ import type {
   KnownProducers,
   PartitionLog,
   TimestampedOffset,
-} from '../../../src/types.ts';
+} from '../../../../src/engine/common/types.ts';
+import { nextOffset, readBaseOffset } from '../../../../src/engine/log/batch/record-batch.ts';
+import { DiskError } from '../../../../src/engine/log/files/disk.ts';
 import { newTestLog } from '../log-fixtures.ts';
 
 interface Staged {

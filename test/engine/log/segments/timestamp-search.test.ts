@@ -6,8 +6,8 @@ import {
   writeAppendTime,
   writeAttributes,
   writeBaseOffset,
-} from '../../../src/log/batch/record-batch.ts';
-import { firstRecordIn } from '../../../src/log/segments/timestamp-search.ts';
+} from '../../../../src/engine/log/batch/record-batch.ts';
+import { firstRecordIn } from '../../../../src/engine/log/segments/timestamp-search.ts';
 import { encodeBatch } from '../batch/record-batch-fixtures.ts';
 import { newTestLog } from '../log-fixtures.ts';
 

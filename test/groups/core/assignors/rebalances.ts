@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
-import { decodeAssignment, decodeSubscription } from '../../../../src/client/consumer/protocol.ts';
-import type { Subscriber, TopicPartitions } from '../../../../src/core/groups/assignors/assignor.ts';
+import { decodeAssignment, decodeSubscription } from '../../../../src/groups/client/protocol.ts';
+import type { Subscriber, TopicPartitions } from '../../../../src/groups/core/assignors/assignor.ts';
 
 interface Vector {
   readonly group: string;

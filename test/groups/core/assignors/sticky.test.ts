@@ -5,8 +5,8 @@ import type {
   Assignor,
   Subscriber,
   TopicPartitions,
-} from '../../../../src/core/groups/assignors/assignor.ts';
-import { cooperativeSticky, sticky } from '../../../../src/core/groups/assignors/sticky.ts';
+} from '../../../../src/groups/core/assignors/assignor.ts';
+import { cooperativeSticky, sticky } from '../../../../src/groups/core/assignors/sticky.ts';
 import { names, namesOf, rebalancesOf } from './rebalances.ts';
 
 const TOPICS = ['a', 'b', 'c'];

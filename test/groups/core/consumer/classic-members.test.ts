@@ -1,8 +1,8 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { consumerBytes } from '../../../../src/broker/groups/consumer-bytes.ts';
-import type { GroupError } from '../../../../src/core/groups/membership.ts';
-import { consumerSubscription, decodeAssignment } from '../../../../src/wire/consumer-protocol.ts';
+import { consumerBytes } from '../../../../src/groups/broker/consumer-bytes.ts';
+import type { GroupError } from '../../../../src/groups/core/membership.ts';
+import { consumerSubscription, decodeAssignment } from '../../../../src/groups/protocol/consumer-protocol.ts';
 import { GROUP, TestCoordinator } from '../group-fixtures.ts';
 import { ConsumerClient, idOf, topicsOf } from './consumer-client.ts';
 

@@ -2,9 +2,9 @@
 import type {
   HeartbeatAnswer,
   HeartbeatRequest,
-} from '../../../../src/core/groups/consumer/consumer-group.ts';
-import type { GroupTopics } from '../../../../src/core/groups/consumer/target.ts';
-import type { GroupError } from '../../../../src/core/groups/membership.ts';
+} from '../../../../src/groups/core/consumer/consumer-group.ts';
+import type { GroupTopics } from '../../../../src/groups/core/consumer/target.ts';
+import type { GroupError } from '../../../../src/groups/core/membership.ts';
 import { GROUP, type TestCoordinator } from '../group-fixtures.ts';
 
 export const CONSUMER_SESSION_MS = 45_000;

@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { GroupTopics } from '../../../../src/core/groups/consumer/target.ts';
+import type { GroupTopics } from '../../../../src/groups/core/consumer/target.ts';
 import { Dice } from '../../../sim/dice.ts';
 import { GROUP, TestCoordinator } from '../group-fixtures.ts';
 import { CONSUMER_SESSION_MS, ConsumerClient, idOf, topicsOf } from './consumer-client.ts';

@@ -3,19 +3,19 @@
 // time limit: 300 s
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { Need } from '../../src/api/authorization.ts';
-import { requiredRights } from '../../src/api/required-rights.ts';
-import type { Acl, Cluster, Operation } from '../../src/index.ts';
-import { apiVersions } from '../../src/wire/cluster.ts';
-import { listJobs, receiveJobs, settleJobs } from '../../src/wire/queues.ts';
-import { rebalanceCluster } from '../../src/wire/rebalance.ts';
-import { ZERO_UUID } from '../../src/wire/schema/fields.ts';
-import type { Field, Fields } from '../../src/wire/schema/types.ts';
-import { encodeBatch } from '../log/batch/record-batch-fixtures.ts';
-import { type Random, seededRandom } from '../log/seeded-random.ts';
-import { sleep, valuesOf, withCluster } from '../threads/fixtures.ts';
-import { ask, encodeRequest, WireClient } from '../threads/wire-client.ts';
-import { apis } from '../wire/wire-fixtures.ts';
+import type { Acl, Cluster, Operation } from '../../../../src/index.ts';
+import type { Need } from '../../../../src/kafka/broker/api/authorization.ts';
+import { requiredRights } from '../../../../src/kafka/broker/api/required-rights.ts';
+import { apiVersions } from '../../../../src/kafka/protocol/cluster.ts';
+import { rebalanceCluster } from '../../../../src/kafka/protocol/rebalance.ts';
+import { listJobs, receiveJobs, settleJobs } from '../../../../src/queue/protocol/queues.ts';
+import { ZERO_UUID } from '../../../../src/rpc/protocol/schema/fields.ts';
+import type { Field, Fields } from '../../../../src/rpc/protocol/schema/types.ts';
+import { encodeBatch } from '../../../engine/log/batch/record-batch-fixtures.ts';
+import { type Random, seededRandom } from '../../../engine/log/seeded-random.ts';
+import { apis } from '../../../rpc/protocol/wire-fixtures.ts';
+import { sleep, valuesOf, withCluster } from '../../../threads/fixtures.ts';
+import { ask, encodeRequest, WireClient } from '../../../threads/wire-client.ts';
 
 const RUNS = Number(process.env.RUNS ?? 6);
 const SEED = Number(process.env.SEED ?? Math.floor(Math.random() * 1e9));

@@ -1,13 +1,13 @@
 // The group APIs, from the bytes of a request to those of its response.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { GroupHost } from '../../src/api/handler-host.ts';
-import type { MetadataCache } from '../../src/api/metadata-cache.ts';
-import type { GroupShard } from '../../src/core/groups/group-shard.ts';
-import type { GroupError } from '../../src/core/groups/membership.ts';
-import { namingTopic } from '../../src/core/groups/offset-metadata.ts';
-import { errorCode, errorNumber } from '../../src/errors.ts';
-import { consumerSubscription } from '../../src/wire/consumer-protocol.ts';
+import type { GroupHost } from '../../../../src/engine/broker/api/handler-host.ts';
+import type { MetadataCache } from '../../../../src/engine/broker/api/metadata-cache.ts';
+import { errorCode, errorNumber } from '../../../../src/engine/common/errors.ts';
+import type { GroupShard } from '../../../../src/groups/core/group-shard.ts';
+import type { GroupError } from '../../../../src/groups/core/membership.ts';
+import { namingTopic } from '../../../../src/groups/core/offset-metadata.ts';
+import { consumerSubscription } from '../../../../src/groups/protocol/consumer-protocol.ts';
 import {
   deleteGroups,
   describeGroups,
@@ -19,20 +19,20 @@ import {
   offsetDelete,
   offsetFetch,
   syncGroup,
-} from '../../src/wire/groups.ts';
+} from '../../../../src/groups/protocol/groups.ts';
 import {
   requestHeader,
   requestHeaderVersion,
   responseHeader,
   responseHeaderVersion,
-} from '../../src/wire/headers.ts';
-import type { Api } from '../../src/wire/schema/message.ts';
-import { MalformedMessageError, Reader } from '../../src/wire/schema/reader.ts';
-import type { Fields, Message, Partially } from '../../src/wire/schema/types.ts';
-import { Writer } from '../../src/wire/schema/writer.ts';
-import { idOf, topicsOf } from '../core/groups/consumer/consumer-client.ts';
-import { GROUP, TestCoordinator } from '../core/groups/group-fixtures.ts';
-import { serveWith } from './fixtures.ts';
+} from '../../../../src/rpc/protocol/headers.ts';
+import type { Api } from '../../../../src/rpc/protocol/schema/message.ts';
+import { MalformedMessageError, Reader } from '../../../../src/rpc/protocol/schema/reader.ts';
+import type { Fields, Message, Partially } from '../../../../src/rpc/protocol/schema/types.ts';
+import { Writer } from '../../../../src/rpc/protocol/schema/writer.ts';
+import { serveWith } from '../../../engine/broker/api/fixtures.ts';
+import { idOf, topicsOf } from '../../../groups/core/consumer/consumer-client.ts';
+import { GROUP, TestCoordinator } from '../../../groups/core/group-fixtures.ts';
 
 type Target = TestCoordinator | GroupError;
 

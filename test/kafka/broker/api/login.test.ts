@@ -2,11 +2,11 @@
 // time limit: 300 s
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { Login, type LoginHost } from '../../src/api/login.ts';
-import { FailedLogins } from '../../src/security/failed-logins.ts';
-import { credentialOf, ScramClient, saltPassword } from '../../src/security/scram.ts';
-import { metadata } from '../../src/wire/topics.ts';
-import { type Random, seededRandom } from '../log/seeded-random.ts';
+import { Login, type LoginHost } from '../../../../src/kafka/broker/api/login.ts';
+import { metadata } from '../../../../src/kafka/protocol/topics.ts';
+import { FailedLogins } from '../../../../src/kafka/security/failed-logins.ts';
+import { credentialOf, ScramClient, saltPassword } from '../../../../src/kafka/security/scram.ts';
+import { type Random, seededRandom } from '../../../engine/log/seeded-random.ts';
 
 const LOGINS = Number(process.env.FRAMES ?? 3_000);
 const SEED = Number(process.env.SEED ?? Math.floor(Math.random() * 1e9));

@@ -1,8 +1,8 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { findTopic } from '../../src/api/metadata.ts';
-import type { MetadataCache } from '../../src/api/metadata-cache.ts';
-import { errorNumber, TidemarkError } from '../../src/errors.ts';
+import type { MetadataCache } from '../../../../src/engine/broker/api/metadata-cache.ts';
+import { errorNumber, TidemarkError } from '../../../../src/engine/common/errors.ts';
+import { findTopic } from '../../../../src/kafka/broker/api/metadata.ts';
 
 /** A broker that has heard of no topic. */
 function unawareBroker(find: MetadataCache['find']): MetadataCache {

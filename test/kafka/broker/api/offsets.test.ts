@@ -1,9 +1,9 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { listOffsets } from '../../src/api/offsets.ts';
-import type { Replica } from '../../src/core/replication/replica.ts';
-import type { ListOffsetsAnswer, ListOffsetsRequest } from '../../src/shared/client-requests.ts';
-import { EPOCH, replicaOf, TestHost } from './fixtures.ts';
+import type { Replica } from '../../../../src/engine/core/replication/replica.ts';
+import type { ListOffsetsAnswer, ListOffsetsRequest } from '../../../../src/engine/shared/client-requests.ts';
+import { listOffsets } from '../../../../src/kafka/broker/api/offsets.ts';
+import { EPOCH, replicaOf, TestHost } from '../../../engine/broker/api/fixtures.ts';
 
 const LOG_START = 2;
 const HWM = 7;

@@ -1,12 +1,12 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { RemoteContext } from '../../src/api/context.ts';
-import type { HandlerHost } from '../../src/api/handler-host.ts';
-import { produceHandler } from '../../src/api/produce-handler.ts';
-import { type ErrorCode, errorNumber } from '../../src/errors.ts';
-import { BatchAttribute } from '../../src/log/batch/record-batch.ts';
-import { encodeBatch } from '../log/batch/record-batch-fixtures.ts';
-import { replicaOf, TestHost } from './fixtures.ts';
+import type { HandlerHost } from '../../../../src/engine/broker/api/handler-host.ts';
+import { type ErrorCode, errorNumber } from '../../../../src/engine/common/errors.ts';
+import { BatchAttribute } from '../../../../src/engine/log/batch/record-batch.ts';
+import { produceHandler } from '../../../../src/kafka/broker/api/produce-handler.ts';
+import type { RemoteContext } from '../../../../src/rpc/broker/context.ts';
+import { replicaOf, TestHost } from '../../../engine/broker/api/fixtures.ts';
+import { encodeBatch } from '../../../engine/log/batch/record-batch-fixtures.ts';
 
 const PRODUCER = 7;
 

@@ -1,15 +1,15 @@
 // A request that names very much, of which its client may use a half. The broker serves nobody else meanwhile.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { MetadataCache } from '../../src/api/metadata-cache.ts';
-import { authorize, requiredRights } from '../../src/api/required-rights.ts';
-import { Rights } from '../../src/api/rights.ts';
-import { Authorizer } from '../../src/core/access/authorizer.ts';
-import { REQUEST_ELEMENTS_MAX } from '../../src/limits.ts';
-import { STRING_BYTES_MAX } from '../../src/wire/schema/reader.ts';
-import type { Fields } from '../../src/wire/schema/types.ts';
-import { Writer } from '../../src/wire/schema/writer.ts';
-import { apis, versionsOf } from '../wire/wire-fixtures.ts';
+import type { MetadataCache } from '../../../../src/engine/broker/api/metadata-cache.ts';
+import { REQUEST_ELEMENTS_MAX } from '../../../../src/engine/common/limits.ts';
+import { Authorizer } from '../../../../src/engine/core/access/authorizer.ts';
+import { authorize, requiredRights } from '../../../../src/kafka/broker/api/required-rights.ts';
+import { Rights } from '../../../../src/rpc/broker/rights.ts';
+import { STRING_BYTES_MAX } from '../../../../src/rpc/protocol/schema/reader.ts';
+import type { Fields } from '../../../../src/rpc/protocol/schema/types.ts';
+import { Writer } from '../../../../src/rpc/protocol/schema/writer.ts';
+import { apis, versionsOf } from '../../../rpc/protocol/wire-fixtures.ts';
 
 /** Comparing each part with each other took several seconds. */
 const CPU_MAX_MS = 1_000;

@@ -1,17 +1,22 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { RemoteClient } from '../../src/api/context.ts';
-import { FetchSession } from '../../src/api/fetch-session.ts';
-import { remoteHandlers } from '../../src/api/remote-handlers.ts';
-import { Turns } from '../../src/api/request-parts.ts';
-import { type Services, serveRequest } from '../../src/api/requests.ts';
-import { systemClock } from '../../src/platform/clock.ts';
-import { describeLogDirs } from '../../src/wire/cluster.ts';
-import { describeProducers, fetch, listOffsets, offsetForLeaderEpoch } from '../../src/wire/records.ts';
-import type { Api } from '../../src/wire/schema/message.ts';
-import { withBrokers } from '../broker/broker-fixtures.ts';
-import { until } from '../threads/fixtures.ts';
-import { encodeRequest } from '../threads/wire-client.ts';
+import { systemClock } from '../../../../src/engine/platform/clock.ts';
+import { FetchSession } from '../../../../src/kafka/broker/api/fetch-session.ts';
+import { remoteHandlers } from '../../../../src/kafka/broker/api/remote-handlers.ts';
+import { describeLogDirs } from '../../../../src/kafka/protocol/cluster.ts';
+import {
+  describeProducers,
+  fetch,
+  listOffsets,
+  offsetForLeaderEpoch,
+} from '../../../../src/kafka/protocol/records.ts';
+import type { RemoteClient } from '../../../../src/rpc/broker/context.ts';
+import { Turns } from '../../../../src/rpc/broker/request-parts.ts';
+import { type Services, serveRequest } from '../../../../src/rpc/broker/requests.ts';
+import type { Api } from '../../../../src/rpc/protocol/schema/message.ts';
+import { withBrokers } from '../../../engine/broker/broker-fixtures.ts';
+import { until } from '../../../threads/fixtures.ts';
+import { encodeRequest } from '../../../threads/wire-client.ts';
 
 const PARTITIONS = 100;
 const NAMES = 100;

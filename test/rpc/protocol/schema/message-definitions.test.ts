@@ -1,8 +1,8 @@
 // Each declaration has to say the same as Kafka's own definitions, version by version and field by field.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { ZERO_UUID } from '../../../src/wire/schema/fields.ts';
-import type { Field, Fields } from '../../../src/wire/schema/types.ts';
+import { ZERO_UUID } from '../../../../src/rpc/protocol/schema/fields.ts';
+import type { Field, Fields } from '../../../../src/rpc/protocol/schema/types.ts';
 import { apis, readVectors, schemas, versionsOf } from '../wire-fixtures.ts';
 
 interface DefinedField {

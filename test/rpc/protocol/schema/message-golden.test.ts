@@ -1,9 +1,9 @@
 // Messages as other implementations encode them: ours decodes them to the same values, and encodes these to the same bytes.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { Reader } from '../../../src/wire/schema/reader.ts';
-import type { Fields } from '../../../src/wire/schema/types.ts';
-import { Writer } from '../../../src/wire/schema/writer.ts';
+import { Reader } from '../../../../src/rpc/protocol/schema/reader.ts';
+import type { Fields } from '../../../../src/rpc/protocol/schema/types.ts';
+import { Writer } from '../../../../src/rpc/protocol/schema/writer.ts';
 import {
   apis,
   type EncodedMessage,

@@ -1,9 +1,9 @@
 // Whatever bytes arrive: a message comes out, or MalformedMessageError.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { MalformedMessageError, Reader } from '../../../src/wire/schema/reader.ts';
-import { Writer } from '../../../src/wire/schema/writer.ts';
-import { type Random, seededRandom } from '../../log/seeded-random.ts';
+import { MalformedMessageError, Reader } from '../../../../src/rpc/protocol/schema/reader.ts';
+import { Writer } from '../../../../src/rpc/protocol/schema/writer.ts';
+import { type Random, seededRandom } from '../../../engine/log/seeded-random.ts';
 import {
   type AnySchema,
   type EncodedMessage,

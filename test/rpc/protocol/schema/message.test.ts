@@ -8,10 +8,10 @@ import {
   nullableString,
   string,
   struct,
-} from '../../../src/wire/schema/fields.ts';
-import { Schema, VersionedSchema } from '../../../src/wire/schema/message.ts';
-import { MalformedMessageError, Reader } from '../../../src/wire/schema/reader.ts';
-import { Writer } from '../../../src/wire/schema/writer.ts';
+} from '../../../../src/rpc/protocol/schema/fields.ts';
+import { Schema, VersionedSchema } from '../../../../src/rpc/protocol/schema/message.ts';
+import { MalformedMessageError, Reader } from '../../../../src/rpc/protocol/schema/reader.ts';
+import { Writer } from '../../../../src/rpc/protocol/schema/writer.ts';
 
 /** Version 0 has strings alone, version 1 may have null, and version 2 is flexible. */
 const schema = new Schema(

@@ -1,9 +1,13 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { RESPONSE_MAX_BYTES } from '../../../src/limits.ts';
-import { stringCodec } from '../../../src/wire/schema/codecs.ts';
-import { MalformedMessageError, Reader, STRING_BYTES_MAX } from '../../../src/wire/schema/reader.ts';
-import { ResponseWriter, Writer } from '../../../src/wire/schema/writer.ts';
+import { RESPONSE_MAX_BYTES } from '../../../../src/engine/common/limits.ts';
+import { stringCodec } from '../../../../src/rpc/protocol/schema/codecs.ts';
+import {
+  MalformedMessageError,
+  Reader,
+  STRING_BYTES_MAX,
+} from '../../../../src/rpc/protocol/schema/reader.ts';
+import { ResponseWriter, Writer } from '../../../../src/rpc/protocol/schema/writer.ts';
 
 const isMalformed = (error: unknown) => error instanceof MalformedMessageError;
 

@@ -1,5 +1,5 @@
-import type { Replica } from '../../../../src/core/replication/replica.ts';
-import { DiskError } from '../../../../src/log/files/disk.ts';
+import type { Replica } from '../../../../src/engine/core/replication/replica.ts';
+import { DiskError } from '../../../../src/engine/log/files/disk.ts';
 import { type BrokerView, type Observer, TOPIC, type WorldView } from '../observer.ts';
 
 export class CommittedBytes implements Observer {

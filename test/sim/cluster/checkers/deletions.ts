@@ -1,4 +1,4 @@
-import type { MetadataPartition } from '../../../../src/core/metadata/image.ts';
+import type { MetadataPartition } from '../../../../src/engine/core/metadata/image.ts';
 import type { BrokerView, Observer, ReadRecord, WorldView } from '../observer.ts';
 
 interface Deletion {

@@ -1,4 +1,4 @@
-import type { Replica } from '../../../../src/core/replication/replica.ts';
+import type { Replica } from '../../../../src/engine/core/replication/replica.ts';
 import { forEachBatch } from '../canon.ts';
 import type { Observer, WorldView } from '../observer.ts';
 

@@ -1,5 +1,5 @@
-import type { MetadataPartition } from '../../../../src/core/metadata/image.ts';
-import type { Replica } from '../../../../src/core/replication/replica.ts';
+import type { MetadataPartition } from '../../../../src/engine/core/metadata/image.ts';
+import type { Replica } from '../../../../src/engine/core/replication/replica.ts';
 import { type Acknowledged, type BrokerView, type Observer, TOPIC, type WorldView } from '../observer.ts';
 
 /** Less than the coordinator waits for a hand-over, because its clock may drift. */

@@ -1,5 +1,5 @@
-import type { MetadataPartition } from '../../../../src/core/metadata/image.ts';
-import { DiskError } from '../../../../src/log/files/disk.ts';
+import type { MetadataPartition } from '../../../../src/engine/core/metadata/image.ts';
+import { DiskError } from '../../../../src/engine/log/files/disk.ts';
 import type { Observer, WorldView } from '../observer.ts';
 
 export class InSyncHasAll implements Observer {
