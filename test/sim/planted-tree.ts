@@ -52,7 +52,7 @@ function isNeeded(path: string): boolean {
   return !basename(path).endsWith('.map') && !basename(path).endsWith('.d.ts');
 }
 
-function withFault(code: string, { name, module, find, replace }: PlantedFault): string {
+export function withFault(code: string, { name, module, find, replace }: PlantedFault): string {
   const pieces = code.split(find);
   if (pieces.length === 2) return pieces.join(replace);
   throw new Error(
