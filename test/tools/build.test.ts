@@ -58,7 +58,7 @@ test.before(() => {
   write('src/number.ts', 'export const number: number = 1;\n');
   write(
     'src/engine/broker/broker-thread.ts',
-    "import { number } from '../number.ts';\nconsole.log(number);\n",
+    "import { number } from '../../number.ts';\nconsole.log(number);\n",
   );
   for (const name of ['main.ts', 'page.css']) write(`src/console/page/${name}`, '');
   write('src/console/page/index.html', '<style></style><script></script>');
