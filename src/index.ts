@@ -1,4 +1,4 @@
-// The public API. client/README.md is its guide.
+// The public API. src/docs/README.md is its documentation.
 
 export type {
   Admin,

@@ -1,4 +1,4 @@
-// `tidemark/test`: a Kafka cluster for tests. README.md is its guide.
+// `tidemark/test`: a Kafka cluster for tests. src/docs/kafka/testing.md is its guide.
 import type { CreateTopicOptions } from '../cluster/client/admin.ts';
 import { Cluster } from '../cluster/cluster.ts';
 import type { ClusterOptions } from '../cluster/cluster-options.ts';

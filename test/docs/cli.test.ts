@@ -6,13 +6,13 @@ import { readFileSync } from 'node:fs';
 import { promisify } from 'node:util';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { tidemark } from '../cli/fixtures.ts';
+import { program, withServer } from '../cli/program-fixtures.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { tableOf } from '../tools/examples.ts';
-import { tidemark } from './fixtures.ts';
-import { program, withServer } from './program-fixtures.ts';
 
-const page = ['README.md', 'administration.md']
-  .map((name) => readFileSync(new URL(`../../../src/cli/${name}`, import.meta.url), 'utf8'))
+const page = ['cli.md', 'administration.md']
+  .map((name) => readFileSync(new URL(`../../../src/docs/reference/${name}`, import.meta.url), 'utf8'))
   .join('\n');
 
 test('the examples print what the guide says', () =>

@@ -20,12 +20,13 @@ import { Queue } from '../../src/queue/client/queue.ts';
 import { QueueWorker } from '../../src/queue/client/worker.ts';
 import { examplesOf, runExample, tableOf } from '../tools/examples.ts';
 
-/** The guides to the log, to consumers and to queues, and the page about monitoring. */
-const page = ['.', 'guide', 'consumer', 'consumer/guide', 'queue', 'queue/guide', '../cluster/monitor']
-  .map((folder) => new URL(`../../../src/client/${folder}/`, import.meta.url))
-  .flatMap((folder) => readdirSync(folder).map((name) => new URL(name, folder)))
-  .filter(({ pathname }) => pathname.endsWith('.md'))
-  .map((path) => readFileSync(path, 'utf8'))
+const DOCS = new URL('../../../src/docs/', import.meta.url);
+/** Pages whose examples other test files run. */
+const TESTED_ELSEWHERE = ['kafka/security.md', 'kafka/testing.md', 'operations/processes.md'];
+
+const page = readdirSync(DOCS, { recursive: true, encoding: 'utf8' })
+  .filter((path) => path.endsWith('.md') && !TESTED_ELSEWHERE.includes(path))
+  .map((path) => readFileSync(new URL(path, DOCS), 'utf8'))
   .join('\n');
 
 /** Codes that brokers, the coordinator and clients use among themselves. */
@@ -158,8 +159,7 @@ test('the table of metrics equals their definition', () => {
 });
 
 test('the table of events has all events of a cluster', () => {
-  const [, body] =
-    /interface ClusterEvents \{(.*?)\n\}/s.exec(declarationsOf('cluster/monitor/changes')) ?? [];
+  const [, body] = /interface ClusterEvents \{(.*?)\n\}/s.exec(declarationsOf('monitor/changes')) ?? [];
   const events = Array.from(body.matchAll(/^ {4}(\w+):/gm), ([, name]) => name);
   assert.equal(namesIn('event of a cluster').sort(), events.sort());
 });

@@ -15,17 +15,17 @@ import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { connect, type DirectoryClient } from '../../../src/index.ts';
-import { runProgram } from '../../interop/programs.ts';
-import { freePorts, until } from '../../threads/fixtures.ts';
-import { examplesOf, tableOf } from '../../tools/examples.ts';
-import { install, installPackage } from '../../tools/installing.ts';
-import { CONTAINER, containerObstacle, testUnless } from './process-fixtures.ts';
+import { connect, type DirectoryClient } from '../../src/index.ts';
+import { CONTAINER, containerObstacle, testUnless } from '../cluster/processes/process-fixtures.ts';
+import { runProgram } from '../interop/programs.ts';
+import { freePorts, until } from '../threads/fixtures.ts';
+import { examplesOf, tableOf } from '../tools/examples.ts';
+import { install, installPackage } from '../tools/installing.ts';
 
 const LIMIT_MS = 90_000;
 const TOOLS = ['pm2@6', 'vite@7', 'vitest@4', 'jest@30', 'next@16', 'react@19', 'react-dom@19'];
 
-const page = readFileSync(new URL('../../../../src/cluster/processes/README.md', import.meta.url), 'utf8');
+const page = readFileSync(new URL('../../../src/docs/operations/processes.md', import.meta.url), 'utf8');
 /** Each example begins with the name of its file. */
 const examples = new Map(
   examplesOf(page).map((example) => [example.program.slice(3, example.program.indexOf('\n')), example]),
@@ -295,7 +295,7 @@ for (const [name, ...args] of [
 
 test('the table of options names all of them', () => {
   const declarations = readFileSync(
-    new URL('../../../src/cluster/processes/directory-client.d.ts', import.meta.url),
+    new URL('../../src/cluster/processes/directory-client.d.ts', import.meta.url),
     'utf8',
   );
   const [, body] = /interface DirectoryOptions \{(.*?)\n\}/s.exec(declarations) ?? [];

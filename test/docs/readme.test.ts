@@ -5,9 +5,9 @@ import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { examplesOf, runExample } from './tools/examples.ts';
+import { examplesOf, runExample } from '../tools/examples.ts';
 
-const page = readFileSync(new URL('../../README.md', import.meta.url), 'utf8');
+const page = readFileSync(new URL('../../../README.md', import.meta.url), 'utf8');
 
 const examples = examplesOf(page).map(({ program }) => {
   const [, printed] = /console\.log\(.*\); \/\/ (.+)\n/.exec(program) ?? [];
@@ -23,7 +23,7 @@ test('a CommonJS program gets the package with require()', async () => {
   const program = `
     const { openQueue } = require('tidemark');
     openQueue('q', { durability: 'memory' }).then((queue) => queue.close()).then(() => console.log('closed'));`;
-  const options = { cwd: fileURLToPath(new URL('../../', import.meta.url)), timeout: 30_000 };
+  const options = { cwd: fileURLToPath(new URL('../../../', import.meta.url)), timeout: 30_000 };
   const { stdout, stderr } = await promisify(execFile)(process.execPath, ['-e', program], options);
   assert.equal([stdout, stderr], ['closed\n', '']);
 });

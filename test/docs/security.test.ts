@@ -10,7 +10,7 @@ import { program } from '../cli/program-fixtures.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { examplesOf, runExample } from '../tools/examples.ts';
 
-const page = readFileSync(new URL('../../../src/security/README.md', import.meta.url), 'utf8');
+const page = readFileSync(new URL('../../../src/docs/kafka/security.md', import.meta.url), 'utf8');
 const BETWEEN = '--- the next block ---\n';
 
 /** Lets a script call this build, with further arguments. */

@@ -12,8 +12,8 @@ import * as assert from 'uvu/assert';
 import { program } from '../cli/program-fixtures.ts';
 import { freePorts } from '../threads/fixtures.ts';
 
-const page = ['README.md', 'changes.md']
-  .map((name) => readFileSync(new URL(`../../../src/data-directory/${name}`, import.meta.url), 'utf8'))
+const page = ['service.md', 'changes.md']
+  .map((name) => readFileSync(new URL(`../../../src/docs/operations/${name}`, import.meta.url), 'utf8'))
   .join('\n');
 const UNIT = '/etc/systemd/system/tidemark.service';
 const RECORDS = 'ada:two teapots\nbob:a cup\n';

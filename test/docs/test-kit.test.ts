@@ -14,7 +14,7 @@ import { install, installPackage } from '../tools/installing.ts';
 const RUN_LIMIT_MS = 60_000;
 
 const root = fileURLToPath(new URL('../../../', import.meta.url));
-const page = readFileSync(join(root, 'src/test-kit/README.md'), 'utf8');
+const page = readFileSync(join(root, 'src/docs/kafka/testing.md'), 'utf8');
 const [first, withNodeTest, withVitest, withJest] = examplesOf(page);
 
 /** Jest's tests have classes Date, RegExp and Error of their own. */

@@ -17,7 +17,7 @@ import type { AnyClient } from './trial.ts';
 const USAGE = `Usage: KAFKA=HOST:PORT[,HOST:PORT] npm run interop -- everywhere [PART...]
 
 Tries what our client can do, in the process of its cluster, over TCP, and with the Apache Kafka at the addresses in
-KAFKA. It leaves its topics there. What differs becomes a table in src/client/guide/apache-kafka.md. With parts of their
+KAFKA. It leaves its topics there. What differs becomes a table in src/docs/kafka/migration.md. With parts of their
 names, only those checks run. Without KAFKA, that column stays as it is.`;
 
 const SIDE_BY_SIDE = 4;

@@ -1,5 +1,5 @@
 // The checks of our client, and the table of what differs between the places where it runs, in
-// src/client/guide/apache-kafka.md.
+// src/docs/kafka/migration.md.
 import { readFileSync, writeFileSync } from 'node:fs';
 import { tableOf } from '../tools/examples.ts';
 import { administration } from './checks/administration.ts';
@@ -67,7 +67,7 @@ async function findingOf(check: Check, trial: Parameters<Check>[0]): Promise<Fin
   }
 }
 
-const PAGE = new URL('../../../src/client/guide/apache-kafka.md', import.meta.url);
+const PAGE = new URL('../../../src/docs/kafka/migration.md', import.meta.url);
 const FIRST_HEADER = 'what differs';
 
 /** What the page says of a check in this place. */

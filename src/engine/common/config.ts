@@ -54,7 +54,7 @@ const DAY_MS = 24 * HOUR_MS;
 /** Kafka uses 2^63 - 1 for "no bound", which a JavaScript number cannot represent. */
 const NO_BOUND = Number.MAX_SAFE_INTEGER;
 
-/** The properties of topics, under Kafka's names. To add one, add a row here and in the guide's properties.md. */
+/** The properties of topics, under Kafka's names. Each also has a row in src/docs/reference/configuration.md. */
 export const topicProperties = {
   'cleanup.policy': {
     kind: 'list',

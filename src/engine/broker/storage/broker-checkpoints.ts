@@ -1,5 +1,6 @@
 // The files in a broker's directory that say how far its logs are: Kafka's four tables of offsets, the marker
-// of a clean end, and a description of the logs that were closed then. src/log/README.md lists them.
+// of a clean end, and a description of the logs that were closed then.
+// src/docs/operations/data-directory.md lists them.
 import {
   CheckpointError,
   CLEAN_SHUTDOWN_FILE,
