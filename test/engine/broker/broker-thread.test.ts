@@ -1,9 +1,9 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
+import { buildSync } from 'esbuild';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { loadTree } from '../../tidy/tree.ts';
 
 const ROOT = fileURLToPath(new URL('../../../../', import.meta.url));
 
@@ -33,13 +33,21 @@ const BUILT_IN = new Set([
 ]);
 
 function loadedWith(entry: string): string[] {
-  const { files } = loadTree(ROOT);
+  const { inputs } = buildSync({
+    absWorkingDir: ROOT,
+    entryPoints: [entry],
+    bundle: true,
+    platform: 'node',
+    format: 'esm',
+    write: false,
+    metafile: true,
+  }).metafile;
   const loaded = new Set<string>();
   const follow = (path: string): void => {
     if (loaded.has(path)) return;
     loaded.add(path);
-    for (const { target, specifier, typeOnly, kind } of files.get(path)?.references ?? [])
-      if (!typeOnly && kind !== 'later') follow(target ?? specifier);
+    for (const imported of inputs[path]?.imports ?? [])
+      if (imported.kind === 'import-statement') follow(imported.path);
   };
   follow(entry);
   return [...loaded];
