@@ -5,20 +5,13 @@ import { fileURLToPath } from 'node:url';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { deadReferences } from './tidy/documents.ts';
-import { strayEffects } from './tidy/effects.ts';
-import { erasableSyntax, leftoversInCode, leftoversInText } from './tidy/habits.ts';
-import { largeFiles, listFiles, lockedAddresses, topLevelNames } from './tidy/house.ts';
+import { largeFiles, leftoversInText, listFiles, lockedAddresses, topLevelNames } from './tidy/house.ts';
 import { importCircles, importDirections, importExtensions } from './tidy/imports.ts';
 import { loadTree, type Violation } from './tidy/tree.ts';
-import { entriesOf, unreferencedFiles, unusedExports } from './tidy/usage.ts';
 
 const root = dirname(dirname(dirname(fileURLToPath(import.meta.url))));
 const tree = loadTree(root);
 const paths = listFiles(root);
-const [manifest, build] = ['package.json', 'src/build/build.mjs'].map((path) =>
-  readFileSync(join(root, path), 'utf8'),
-);
-const entries = entriesOf(manifest, build);
 
 function assertNone(violations: readonly Violation[]): void {
   if (violations.length === 0) return;
@@ -40,23 +33,12 @@ test('files do not import each other in circles', () => assertNone(importCircles
 
 test('imports have the extension .ts or the prefix node:', () => assertNone(importExtensions(tree)));
 
-test('time, randomness, I/O and blocking waits are only where they may be', () =>
-  assertNone(strayEffects(tree)));
-
-test('there are no debugger statements and no skipped tests', () => assertNone(leftoversInCode(tree)));
-
 test('there are no notes about unfinished work', () => {
   const texts = paths.filter(
     (path) => /\.(ts|mjs|md|json)$|^\.ci\//.test(path) && !path.startsWith('test/vectors/'),
   );
   assertNone(texts.flatMap((path) => leftoversInText(path, readFileSync(join(root, path), 'utf8'))));
 });
-
-test('all TypeScript is erasable, without default exports', () => assertNone(erasableSyntax(tree)));
-
-test('every file is used', () => assertNone(unreferencedFiles(tree, entries)));
-
-test('every exported name is used', () => assertNone(unusedExports(tree, entries)));
 
 test('the top level has only known files', () => assertNone(topLevelNames(readdirSync(root))));
 

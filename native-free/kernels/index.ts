@@ -3,6 +3,7 @@
  * the outputs of a call and the workspace of its instance. So each thread can have an instance over the same
  * memory.
  */
+// biome-ignore lint/plugin/effects: The WebAssembly file is read once, at the start.
 import { readFileSync } from 'node:fs';
 
 /** The size of an instance's workspace in the shared memory. */

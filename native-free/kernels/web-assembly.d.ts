@@ -2,6 +2,7 @@
  * The part of the WebAssembly interface that is used here. TypeScript declares it only together with the
  * browser's DOM, and Node's types do not declare it.
  */
+// biome-ignore lint/style/noNamespace: A declaration has no code to erase.
 declare namespace WebAssembly {
   interface Module {
     readonly [Symbol.toStringTag]?: 'WebAssembly.Module';

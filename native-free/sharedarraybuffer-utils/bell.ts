@@ -88,11 +88,13 @@ export class Sleeper {
     if (!(timeoutMs >= 0)) throw new RangeError(`A timeout must be 0 ms or more, not ${timeoutMs}.`);
     if (hasWork()) return true;
     const timed = timeoutMs !== Number.POSITIVE_INFINITY;
+    // biome-ignore lint/plugin/effects: A wait that is woken early needs its remaining time.
     const deadlineMs = timed ? performance.now() + timeoutMs : timeoutMs;
     let remainingMs = timeoutMs;
     while (!this.#settleDown(hasWork)) {
       // Returns at once if a ringer's exchange came after the flag was raised.
       Atomics.wait(this.#int32, this.#index, ASLEEP, remainingMs);
+      // biome-ignore lint/plugin/effects: A wait that is woken early needs its remaining time.
       if (timed) remainingMs = Math.max(0, deadlineMs - performance.now());
       if (remainingMs === 0) {
         Atomics.store(this.#int32, this.#index, AWAKE);

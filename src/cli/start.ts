@@ -272,13 +272,13 @@ function withOptionNames(message: string): string {
 const LEVELS = { info: 30, warn: 40, error: 50 } as const;
 
 export type LogLevel = keyof typeof LEVELS;
-export const logLevels = Object.keys(LEVELS) as LogLevel[];
+const logLevels = Object.keys(LEVELS) as LogLevel[];
 
 /**
  * Creates a logger that writes JSON lines with pino's fields, which its tools can read. Leaves out lines that
  * are less urgent than `least`.
  */
-export function logLines(least: LogLevel, write: (line: string) => void): Logger {
+function logLines(least: LogLevel, write: (line: string) => void): Logger {
   const place = { pid: process.pid, hostname: hostname() };
   const at =
     (level: LogLevel) =>

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { largeFiles, listFiles, lockedAddresses, topLevelNames } from './house.ts';
+import { largeFiles, leftoversInText, listFiles, lockedAddresses, topLevelNames } from './house.ts';
 
 function inDirectory(use: (root: string) => void): void {
   const root = mkdtempSync(join(tmpdir(), 'tidemark-house-'));
@@ -37,6 +37,16 @@ test('an address in the lock file is found', () => {
     writeFileSync(join(root, 'package-lock.json'), '{\n  "resolved": "somewhere"\n}\n');
     assert.equal(lockedAddresses(root), ['package-lock.json:2: "resolved": "somewhere"']);
   });
+});
+
+test('notes about unfinished work are found', () => {
+  // Split, because this file is searched too.
+  for (const word of [`TO${'DO'}`, `FIX${'ME'}`, `XX${'X'}`]) {
+    assert.equal(leftoversInText('a.md', `fine\n// ${word}: later`), [
+      `a.md:2: ${word}: do it, or write down what is true today`,
+    ]);
+  }
+  assert.equal(leftoversInText('a.md', `TO${'DO'}S and a XX${'X'}L shirt`), []);
 });
 
 test.run();

@@ -1,4 +1,4 @@
-// Rules for files: the top level, their size, and the lock file.
+// Rules for files: the top level, their size, notes about unfinished work, and the lock file.
 import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { join, relative, sep } from 'node:path';
 import type { Violation } from './tree.ts';
@@ -46,6 +46,18 @@ export function largeFiles(root: string, paths: readonly string[]): Violation[] 
     .map((path) => ({ path, size: statSync(join(root, path)).size }))
     .filter(({ size }) => size > FILE_BYTES_MAX)
     .map(({ path, size }) => `${path}: has ${size} bytes, more than ${FILE_BYTES_MAX}`);
+}
+
+/** The brackets keep this file from containing the words itself. */
+const LEFTOVERS = /\b(TO[D]O|FIX[M]E|XX[X])\b/;
+
+export function leftoversInText(path: string, text: string): Violation[] {
+  return text.split('\n').flatMap((line, index) => {
+    const match = LEFTOVERS.exec(line);
+    return match === null
+      ? []
+      : [`${path}:${index + 1}: ${match[0]}: do it, or write down what is true today`];
+  });
 }
 
 /** Addresses in the lock file would tie every installation to one registry. Local paths do not. */

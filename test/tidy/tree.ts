@@ -82,7 +82,7 @@ function parseProject(api: API, root: string): SourceTree {
 }
 
 /** Visits a node and its descendants, parents first. */
-export function walk(node: ast.Node, visit: (node: ast.Node) => void): void {
+function walk(node: ast.Node, visit: (node: ast.Node) => void): void {
   visit(node);
   node.forEachChild((child) => walk(child, visit));
 }
@@ -165,7 +165,7 @@ function namesUsedOf(namespace: string, root: ast.SourceFile): string[] {
   return mentions > names.length ? ['*'] : names;
 }
 
-export function isNamed(node: ast.Node, name: string): boolean {
+function isNamed(node: ast.Node, name: string): boolean {
   return ast.isIdentifier(node) && node.text === name;
 }
 

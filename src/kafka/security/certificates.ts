@@ -2,8 +2,10 @@
 // it.
 
 import { X509Certificate } from 'node:crypto';
+// biome-ignore lint/plugin/effects: The certificate is kept in the data directory.
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+// biome-ignore lint/plugin/effects: This only checks that the key fits the certificate.
 import { createSecureContext } from 'node:tls';
 import { TidemarkError } from '../../engine/common/errors.ts';
 import { sinceEpochMs } from '../../engine/common/wall-time.ts';

@@ -1,0 +1,25 @@
+// Configures knip, which finds unused files, exports and dependencies. `npm run lint` runs it twice: with
+// --production it sees only the patterns that end in "!", and so finds what only tests use.
+
+// biome-ignore lint/style/noDefaultExport: knip reads the default export.
+export default ({ production }) => ({
+  entry: [
+    'src/{index,test-kit/index,cli/main,console/page/main}.ts!',
+    'src/**/{broker-thread,background-worker,module-thread}.ts!',
+    'native-free/*/index.ts',
+    'test/**/*.test.ts',
+    // Programs, child processes and worker threads are started by their paths.
+    '{test,bench}/**/{main,child,*-child,*-worker,*-run}.ts',
+    'test/tools/by-name.ts',
+    'bench/{footprint,footprint-metadata,processes,rebalance,replication,kit/*}.ts',
+  ],
+  project: ['src/**/*.ts!', '{native-free,test,bench}/**/*.ts'],
+  ignoreFiles: ['native-free/kernels/assembly/**'],
+  // A type may be exported so that callers can name it, and a value that its own file uses, for a test.
+  ignoreExportsUsedInFile: production ? true : { interface: true, type: true },
+  // These are run as programs.
+  ignoreDependencies: ['assemblyscript', 'c8', 'no-node-gyp'],
+  include: production
+    ? ['files', 'exports', 'types']
+    : ['files', 'exports', 'types', 'dependencies', 'unlisted'],
+});
