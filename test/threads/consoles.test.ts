@@ -5,9 +5,8 @@ import { describeGroups, listGroups, offsetFetch } from '../../src/groups/protoc
 import type { Cluster } from '../../src/index.ts';
 import { listOffsets } from '../../src/kafka/protocol/records.ts';
 import { metadata } from '../../src/kafka/protocol/topics.ts';
-import { requestHeader, requestHeaderVersion } from '../../src/rpc/protocol/headers.ts';
 import { TIMESTAMP } from '../../src/rpc/protocol/numbers.ts';
-import type { Decoded } from '../../src/rpc/protocol/schema/message.ts';
+import { type Decoded, requestHeader, requestHeaderVersion } from '../../src/rpc/protocol/schema/message.ts';
 import { Reader } from '../../src/rpc/protocol/schema/reader.ts';
 import { apis, readVectors } from '../rpc/protocol/wire-fixtures.ts';
 import { numbered, withCluster } from './fixtures.ts';

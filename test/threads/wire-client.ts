@@ -3,12 +3,12 @@ import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
 import type { Cluster } from '../../src/index.ts';
 import {
+  type Api,
   requestHeader,
   requestHeaderVersion,
   responseHeader,
   responseHeaderVersion,
-} from '../../src/rpc/protocol/headers.ts';
-import type { Api } from '../../src/rpc/protocol/schema/message.ts';
+} from '../../src/rpc/protocol/schema/message.ts';
 import { Reader } from '../../src/rpc/protocol/schema/reader.ts';
 import type { Fields, Message, Partially } from '../../src/rpc/protocol/schema/types.ts';
 import { Writer } from '../../src/rpc/protocol/schema/writer.ts';

@@ -1,6 +1,4 @@
 import type { Kernels } from '../../../native-free/kernels/index.ts';
-import type { Api } from '../../rpc/protocol/schema/message.ts';
-import type { Fields, Message, Partially } from '../../rpc/protocol/schema/types.ts';
 import type { BrokerEndpoint, ScramCredential } from '../common/types.ts';
 import type { SteadyClock } from '../common/wall-time.ts';
 import type { Replica } from '../core/replication/replica.ts';
@@ -8,6 +6,7 @@ import type { Disk } from '../log/files/disk.ts';
 import type { Clock } from '../platform/ports.ts';
 import type { ArenaView } from '../shared/arena.ts';
 import type { ClusterHandle } from '../shared/attach-channel.ts';
+import type { RequestType } from '../shared/client-requests.ts';
 import type { CredentialRequest } from '../shared/cluster-view.ts';
 import type {
   BrokerHome,
@@ -69,12 +68,12 @@ export interface PeerLink {
    * Resolves to undefined if the broker cannot be reached, or does not answer in time. It may still carry out
    * the request.
    */
-  ask<Q extends Fields, A extends Fields>(
+  ask<Q, A>(
     broker: number,
-    api: Api<Q, A>,
-    request: Partially<Message<Q>>,
+    api: RequestType<Q, A>,
+    request: NoInfer<Q>,
     options: PeerRequestOptions,
-  ): Promise<Message<A> | undefined>;
+  ): Promise<A | undefined>;
 }
 
 /** What the rest of a broker may use of it, such as the coordinators of groups and queues. */

@@ -1,6 +1,4 @@
-import { decodeResponse, encodeRequest } from '../../rpc/protocol/requests.ts';
-import type { Api } from '../../rpc/protocol/schema/message.ts';
-import type { Fields, Message, Partially } from '../../rpc/protocol/schema/types.ts';
+import type { RequestType } from '../shared/client-requests.ts';
 import {
   type BrokerHost,
   CONNECTION_NUMBERS,
@@ -50,13 +48,13 @@ export class PeerMessages implements PeerLink {
     return this.#unanswered.size > 0;
   }
 
-  async ask<Q extends Fields, A extends Fields>(
+  async ask<Q, A>(
     peer: number,
-    api: Api<Q, A>,
-    request: Partially<Message<Q>>,
+    api: RequestType<Q, A>,
+    request: NoInfer<Q>,
     { version, timeoutMs, coordinatorPartition = -1 }: PeerRequestOptions,
-  ): Promise<Message<A> | undefined> {
-    const bytes = encodeRequest(api, version, request, { clientId: `broker ${this.#broker.id}` });
+  ): Promise<A | undefined> {
+    const bytes = api.encodeRequest(request, version, { clientId: `broker ${this.#broker.id}` });
     const response = await new Promise<Buffer | undefined>((resolve) => {
       if (peer === this.#broker.id) {
         // A request that fails may get no answer.
@@ -79,7 +77,7 @@ export class PeerMessages implements PeerLink {
       if (!this.#post(peer, { type: 'kafka-request', sequence, bytes: copy, coordinatorPartition }))
         settle(undefined);
     });
-    return response === undefined ? undefined : decodeResponse(api, version, response);
+    return response === undefined ? undefined : api.decodeResponse(response, version);
   }
 
   take(peer: number, message: PeerRequest | PeerResponse): void {

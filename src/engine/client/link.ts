@@ -1,7 +1,5 @@
 // A client's way to one broker. The requests are the same whatever carries them: see local/ and tcp/.
 
-import type { Api } from '../../rpc/protocol/schema/message.ts';
-import type { Fields, Message, Partially } from '../../rpc/protocol/schema/types.ts';
 import type { TidemarkError } from '../common/errors.ts';
 import type {
   FetchAnswer,
@@ -9,6 +7,7 @@ import type {
   ListOffsetsAnswer,
   ListOffsetsRequest,
   ProduceRequest,
+  RequestType,
 } from '../shared/client-requests.ts';
 
 /** An encoded batch on its way to the leader of its partition. */
@@ -45,11 +44,7 @@ export interface RequestOptions extends Patience {
 /** Sends requests of Kafka's protocol to one broker: everything that is not about records. */
 export interface RequestLink {
   /** Rejects if there is no response. Errors in the response are the caller's. */
-  request<Q extends Fields, A extends Fields>(
-    api: Api<Q, A>,
-    request: Partially<Message<Q>>,
-    options: RequestOptions,
-  ): Promise<Message<A>>;
+  request<Q, A>(api: RequestType<Q, A>, request: NoInfer<Q>, options: RequestOptions): Promise<A>;
 }
 
 export interface Link extends BatchLink, RequestLink {

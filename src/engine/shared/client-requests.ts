@@ -85,3 +85,21 @@ export interface ListOffsetsAnswer {
   /** The same as `hwm` in a FetchAnswer. */
   readonly hwm: number;
 }
+
+export interface EncodeOptions {
+  readonly clientId?: string | undefined;
+  readonly correlationId?: number;
+  /** The initial size of the buffer. With a good estimate, the bytes are copied only once. */
+  readonly expectedBytes?: number | undefined;
+}
+
+/** A kind of request that the engine transports as opaque bytes, for the features above it. */
+export interface RequestType<Request, Response> {
+  readonly key: number;
+  readonly name: string;
+  readonly minVersion: number;
+  readonly maxVersion: number;
+  /** Encodes the header and the body. */
+  encodeRequest(request: Request, version: number, options?: EncodeOptions): Buffer;
+  decodeResponse(response: Buffer, version: number): Response;
+}

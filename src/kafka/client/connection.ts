@@ -4,10 +4,8 @@ import { TidemarkError } from '../../engine/common/errors.ts';
 import { RESPONSE_MAX_BYTES, UNSENT_MAX_BYTES } from '../../engine/common/limits.ts';
 import { nowMs, systemClock } from '../../engine/platform/clock.ts';
 import { connectToTcp } from '../../engine/platform/tcp-client.ts';
-import { decodeResponse, encodeRequest } from '../../rpc/protocol/requests.ts';
-import type { Api } from '../../rpc/protocol/schema/message.ts';
+import type { RequestType } from '../../engine/shared/client-requests.ts';
 import { MalformedMessageError } from '../../rpc/protocol/schema/reader.ts';
-import type { Fields, Message, Partially } from '../../rpc/protocol/schema/types.ts';
 import { apiVersions } from '../protocol/cluster.ts';
 import { FrameError, FrameReader } from '../protocol/frames.ts';
 import { type Address, NO_TLS, reasonOf } from './address.ts';
@@ -119,11 +117,7 @@ export class BrokerConnection {
   }
 
   /** Rejects if the connection ends before the answer, or if the broker does not serve such requests. */
-  request<Q extends Fields, A extends Fields>(
-    api: Api<Q, A>,
-    request: Partially<Message<Q>>,
-    options: RequestOptions,
-  ): Promise<Message<A>> {
+  request<Q, A>(api: RequestType<Q, A>, request: NoInfer<Q>, options: RequestOptions): Promise<A> {
     return new Promise((resolve, reject) => this.send(api, request, options, resolve, reject));
   }
 
@@ -131,11 +125,11 @@ export class BrokerConnection {
    * Sends a request without making a promise. Without `take`, the broker sends no response. Throws if the
    * request cannot be sent.
    */
-  send<Q extends Fields, A extends Fields>(
-    api: Api<Q, A>,
-    request: Partially<Message<Q>>,
+  send<Q, A>(
+    api: RequestType<Q, A>,
+    request: NoInfer<Q>,
     { clientId, timeoutMs, version: newest }: RequestOptions,
-    take: ((response: Message<A>) => void) | undefined,
+    take: ((response: A) => void) | undefined,
     fail: (error: TidemarkError) => void,
     expectedBytes?: number,
   ): void {
@@ -144,7 +138,7 @@ export class BrokerConnection {
       api.key === apiVersions.key ? 0 : versionFor(api, newest, this.#versions.get(api.key), this.address);
     this.#correlation = (this.#correlation + 1) & 0x7fffffff;
     const correlationId = this.#correlation;
-    const frame = encodeRequest(api, version, request, { clientId, correlationId, expectedBytes });
+    const frame = api.encodeRequest(request, version, { clientId, correlationId, expectedBytes });
     const length = Buffer.allocUnsafe(4);
     length.writeInt32BE(frame.length);
     this.#socket.cork();
@@ -158,7 +152,7 @@ export class BrokerConnection {
       sentAtMs,
       expiresAtMs: sentAtMs + timeoutMs,
       read: (bytes) => {
-        const response = decodeResponse(api, version, bytes);
+        const response = api.decodeResponse(bytes, version);
         return () => take(response);
       },
       fail,

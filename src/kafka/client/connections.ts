@@ -1,9 +1,9 @@
 import type { RequestLink, RequestOptions } from '../../engine/client/link.ts';
 import { TidemarkError } from '../../engine/common/errors.ts';
+import type { RequestType } from '../../engine/shared/client-requests.ts';
 import { joinGroup, syncGroup } from '../../groups/protocol/groups.ts';
 import { receiveJobs, settleJobs } from '../../queue/protocol/queues.ts';
 import type { Api } from '../../rpc/protocol/schema/message.ts';
-import type { Fields, Message, Partially } from '../../rpc/protocol/schema/types.ts';
 import { apiVersions } from '../protocol/cluster.ts';
 import { deleteRecords, fetch } from '../protocol/records.ts';
 import {
@@ -67,11 +67,7 @@ export class Connections implements RequestLink, ConnectionHost {
     return outstanding;
   }
 
-  async request<Q extends Fields, A extends Fields>(
-    api: Api<Q, A>,
-    request: Partially<Message<Q>>,
-    options: RequestOptions,
-  ): Promise<Message<A>> {
+  async request<Q, A>(api: RequestType<Q, A>, request: NoInfer<Q>, options: RequestOptions): Promise<A> {
     if (!LATE.has(api as unknown as Api)) {
       if (this.#shared?.isOpen !== true) this.#shared = this.#connect();
       const connection = this.#shared;

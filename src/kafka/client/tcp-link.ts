@@ -5,10 +5,9 @@ import type {
   FetchRequest,
   ListOffsetsAnswer,
   ListOffsetsRequest,
+  RequestType,
 } from '../../engine/shared/client-requests.ts';
 import { isolationLevelOf, TIMESTAMP } from '../../rpc/protocol/numbers.ts';
-import type { Api } from '../../rpc/protocol/schema/message.ts';
-import type { Fields, Message, Partially } from '../../rpc/protocol/schema/types.ts';
 import { listOffsets } from '../protocol/records.ts';
 import type { Address } from './address.ts';
 import { Connections } from './connections.ts';
@@ -87,11 +86,7 @@ export class TcpLink implements Link {
     };
   }
 
-  request<Q extends Fields, A extends Fields>(
-    api: Api<Q, A>,
-    request: Partially<Message<Q>>,
-    options: RequestOptions,
-  ): Promise<Message<A>> {
+  request<Q, A>(api: RequestType<Q, A>, request: NoInfer<Q>, options: RequestOptions): Promise<A> {
     return this.#connections.request(api, request, options);
   }
 

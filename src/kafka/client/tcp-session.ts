@@ -6,9 +6,9 @@ import { type ErrorCode, responseError, TidemarkError } from '../../engine/commo
 import { nowMs, systemClock } from '../../engine/platform/clock.ts';
 import { randomFraction } from '../../engine/platform/random.ts';
 import { pause } from '../../engine/platform/timers.ts';
+import type { RequestType } from '../../engine/shared/client-requests.ts';
 import { findCoordinator } from '../../groups/protocol/groups.ts';
 import type { Api } from '../../rpc/protocol/schema/message.ts';
-import type { Fields, Message, Partially } from '../../rpc/protocol/schema/types.ts';
 import { type Address, addressOf } from './address.ts';
 import { Connections } from './connections.ts';
 import type { LinkHost } from './hosts.ts';
@@ -242,11 +242,7 @@ export class TcpSession extends Session {
     );
   }
 
-  async #askAny<Q extends Fields, A extends Fields>(
-    api: Api<Q, A>,
-    request: Partially<Message<Q>>,
-    options: RequestOptions,
-  ): Promise<Message<A>> {
+  async #askAny<Q, A>(api: RequestType<Q, A>, request: NoInfer<Q>, options: RequestOptions): Promise<A> {
     this.requireOpen();
     this.hold();
     const links = this.#byResponse().map(([id, link]) => async () => {

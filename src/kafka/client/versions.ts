@@ -1,6 +1,6 @@
 import { TidemarkError } from '../../engine/common/errors.ts';
+import type { RequestType } from '../../engine/shared/client-requests.ts';
 import { consumerGroupHeartbeat, findCoordinator, offsetFetch } from '../../groups/protocol/groups.ts';
-import type { Api } from '../../rpc/protocol/schema/message.ts';
 import { fetch, produce } from '../protocol/records.ts';
 import { metadata } from '../protocol/topics.ts';
 import type { Address } from './address.ts';
@@ -25,21 +25,23 @@ const TIDEMARK_KEYS_FROM = 10_000;
 const OLDEST_KAFKA = '3.0';
 
 /** The versions that this client can use of some APIs. Of all others it can use every version. */
-const USABLE: ReadonlyMap<Api, Usable> = new Map<Api, Usable>([
-  [fetch, { minVersion: 4 }],
-  // Later versions have the ids of topics instead of their names.
-  [produce, { minVersion: 3, maxVersion: 12 }],
-  // Earlier versions have no ids of topics.
-  [metadata, { minVersion: 10 }],
-  // Earlier versions have another form, for one group alone.
-  [offsetFetch, { minVersion: 8 }],
-  [findCoordinator, { minVersion: 4 }],
-  [consumerGroupHeartbeat, { since: '4.0' }],
-]);
+const USABLE: ReadonlyMap<RequestType<never, unknown>, Usable> = new Map<RequestType<never, unknown>, Usable>(
+  [
+    [fetch, { minVersion: 4 }],
+    // Later versions have the ids of topics instead of their names.
+    [produce, { minVersion: 3, maxVersion: 12 }],
+    // Earlier versions have no ids of topics.
+    [metadata, { minVersion: 10 }],
+    // Earlier versions have another form, for one group alone.
+    [offsetFetch, { minVersion: 8 }],
+    [findCoordinator, { minVersion: 4 }],
+    [consumerGroupHeartbeat, { since: '4.0' }],
+  ],
+);
 
 /** The newest version that the broker, this client and the caller know. Throws if there is none. */
 export function versionFor(
-  api: Api,
+  api: RequestType<never, unknown>,
   newest: number | undefined,
   served: Range | undefined,
   { name }: Address,

@@ -12,12 +12,12 @@ import { elementsMax, requireLength, requireShortNames } from '../../kafka/broke
 import type { QueueHost } from '../../queue/broker/queue-host.ts';
 import type { TransactionHost } from '../../transactions/broker/transaction-host.ts';
 import {
+  type Decoded,
   requestHeader,
   requestHeaderVersion,
   responseHeader,
   responseHeaderVersion,
-} from '../protocol/headers.ts';
-import type { Decoded } from '../protocol/schema/message.ts';
+} from '../protocol/schema/message.ts';
 import { MalformedMessageError, Reader } from '../protocol/schema/reader.ts';
 import type { Fields, Message } from '../protocol/schema/types.ts';
 import { ResponseWriter } from '../protocol/schema/writer.ts';

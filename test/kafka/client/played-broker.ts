@@ -5,14 +5,14 @@ import { type Client, type ConnectToBrokersOptions, connect } from '../../../src
 import { apiVersions } from '../../../src/kafka/protocol/cluster.ts';
 import { FrameReader } from '../../../src/kafka/protocol/frames.ts';
 import { metadata } from '../../../src/kafka/protocol/topics.ts';
+import { ZERO_UUID } from '../../../src/rpc/protocol/schema/fields.ts';
 import {
+  type Api,
   requestHeader,
   requestHeaderVersion,
   responseHeader,
   responseHeaderVersion,
-} from '../../../src/rpc/protocol/headers.ts';
-import { ZERO_UUID } from '../../../src/rpc/protocol/schema/fields.ts';
-import type { Api } from '../../../src/rpc/protocol/schema/message.ts';
+} from '../../../src/rpc/protocol/schema/message.ts';
 import { Reader } from '../../../src/rpc/protocol/schema/reader.ts';
 import type { Fields, Message, Partially } from '../../../src/rpc/protocol/schema/types.ts';
 import { Writer } from '../../../src/rpc/protocol/schema/writer.ts';

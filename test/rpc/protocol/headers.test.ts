@@ -4,7 +4,7 @@ import {
   requestHeader,
   requestHeaderVersion,
   responseHeaderVersion,
-} from '../../../src/rpc/protocol/headers.ts';
+} from '../../../src/rpc/protocol/schema/message.ts';
 import { Reader } from '../../../src/rpc/protocol/schema/reader.ts';
 import { apis, type Kafkajs, readVectors } from './wire-fixtures.ts';
 

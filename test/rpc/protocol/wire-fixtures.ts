@@ -21,8 +21,12 @@ import * as access from '../../../src/kafka/protocol/access.ts';
 import * as cluster from '../../../src/kafka/protocol/cluster.ts';
 import * as records from '../../../src/kafka/protocol/records.ts';
 import * as topics from '../../../src/kafka/protocol/topics.ts';
-import { requestHeader, responseHeader } from '../../../src/rpc/protocol/headers.ts';
-import type { Api, Schema } from '../../../src/rpc/protocol/schema/message.ts';
+import {
+  type Api,
+  requestHeader,
+  responseHeader,
+  type Schema,
+} from '../../../src/rpc/protocol/schema/message.ts';
 import { transactionKey, transactionValue } from '../../../src/transactions/protocol/transaction-records.ts';
 import * as transactions from '../../../src/transactions/protocol/transactions.ts';
 

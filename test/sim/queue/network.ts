@@ -1,5 +1,4 @@
 import { receiveJobs, settleJobs } from '../../../src/queue/protocol/queues.ts';
-import { decodeResponse, encodeRequest } from '../../../src/rpc/protocol/requests.ts';
 import type { Api } from '../../../src/rpc/protocol/schema/message.ts';
 import { Reader } from '../../../src/rpc/protocol/schema/reader.ts';
 import type { Fields, Message, Partially } from '../../../src/rpc/protocol/schema/types.ts';
@@ -33,7 +32,7 @@ export class SimNetwork {
     api: Api<Q, A>,
     request: Partially<Message<Q>>,
   ) => {
-    const bytes = encodeRequest(api, 0, request, {});
+    const bytes = api.encodeRequest(request, 0);
     const sent = withDefaults(api, request);
     const askedMs = this.#scheduler.nowMs;
     if (api.key === settleJobs.key) this.#checker.settling(sent as never, askedMs);
@@ -41,7 +40,7 @@ export class SimNetwork {
       const { queues } = this.#partition;
       if (queues === undefined) return;
       serveWith(bytes, { queues }, (served) => {
-        const answered = decodeResponse(api, 0, served);
+        const answered = api.decodeResponse(served, 0);
         if (api.key === receiveJobs.key)
           this.#checker.received(sent as never, answered as never, askedMs, this.#scheduler.nowMs);
         if (api.key === settleJobs.key) this.#checker.settledAs(sent as never, answered as never, askedMs);

@@ -1,6 +1,3 @@
-import { decodeResponse, encodeRequest } from '../../../rpc/protocol/requests.ts';
-import type { Api } from '../../../rpc/protocol/schema/message.ts';
-import type { Fields, Message, Partially } from '../../../rpc/protocol/schema/types.ts';
 import type { TidemarkError } from '../../common/errors.ts';
 import { REQUEST_GRACE_MS, RING_EVERY_BYTES } from '../../common/limits.ts';
 import { CRC_FROM, writeCrc } from '../../log/batch/record-batch.ts';
@@ -35,6 +32,7 @@ import type {
   ListOffsetsAnswer,
   ListOffsetsRequest,
   ProduceAnswer,
+  RequestType,
 } from '../../shared/client-requests.ts';
 import type { FramePipe, FrameReader, FrameWriter } from '../../shared/frame-pipe.ts';
 import { produceError } from '../delivery-errors.ts';
@@ -152,18 +150,18 @@ export class BrokerLink implements Link {
    * `coordinatorPartition`: the partition whose leader coordinates the group or the transactional id of the
    * request; -1 if it has none.
    */
-  request<Q extends Fields, A extends Fields>(
-    api: Api<Q, A>,
-    request: Partially<Message<Q>>,
+  request<Q, A>(
+    api: RequestType<Q, A>,
+    request: NoInfer<Q>,
     { clientId, timeoutMs, version = api.maxVersion }: RequestOptions,
     coordinatorPartition = -1,
-  ): Promise<Message<A>> {
+  ): Promise<A> {
     // The frame has the correlation number.
-    const bytes = encodeRequest(api, version, request, { clientId });
+    const bytes = api.encodeRequest(request, version, { clientId });
     const length = MESSAGE_HEADER_BYTES + bytes.length;
     const expiresAtMs = this.#now() + timeoutMs;
     return new Promise((resolve, fail) => {
-      const takeMessage = (response: Buffer): void => resolve(decodeResponse(api, version, response));
+      const takeMessage = (response: Buffer): void => resolve(api.decodeResponse(response, version));
       this.#submit({ expiresAtMs, takeMessage, fail }, (correlation) => {
         const at = this.#requests.reserve(length, REQUEST_MESSAGE);
         if (at === -1) return false;

@@ -1,3 +1,5 @@
+import type { RequestType } from '../../../engine/shared/client-requests.ts';
+import { int16, int32, nullableString } from './fields.ts';
 import { MalformedMessageError, Reader } from './reader.ts';
 import { structCodec } from './struct.ts';
 import type { Codec, Fields, Message, Partially } from './types.ts';
@@ -53,11 +55,8 @@ export class Schema<F extends Fields> {
 export type Decoded<S> = S extends Schema<infer F> ? Message<F> : never;
 
 /** An API of Kafka's protocol, with the versions that are declared here. A broker may serve fewer. */
-export interface Api<Q extends Fields = Fields, A extends Fields = Fields> {
-  readonly key: number;
-  readonly name: string;
-  readonly minVersion: number;
-  readonly maxVersion: number;
+export interface Api<Q extends Fields = Fields, A extends Fields = Fields>
+  extends RequestType<Partially<Message<Q>>, Message<A>> {
   readonly flexibleFrom: number;
   readonly request: Schema<Q>;
   readonly response: Schema<A>;
@@ -75,7 +74,27 @@ export function api<Q extends Fields, A extends Fields>(
   const request = new Schema(declaration.request, declaration);
   const response = new Schema(declaration.response, declaration);
   const { minVersion, maxVersion, flexibleFrom } = request;
-  return { key, name, minVersion, maxVersion, flexibleFrom, request, response };
+  return {
+    key,
+    name,
+    minVersion,
+    maxVersion,
+    flexibleFrom,
+    request,
+    response,
+    encodeRequest(body, version, { clientId = 'tidemark', correlationId = 0, expectedBytes } = {}) {
+      const writer = new Writer(expectedBytes);
+      const header = { requestApiKey: key, requestApiVersion: version, correlationId, clientId };
+      requestHeader.write(writer, header, requestHeaderVersion(this, version));
+      request.write(writer, body, version);
+      return writer.written;
+    },
+    decodeResponse(bytes, version) {
+      const reader = new Reader(bytes);
+      responseHeader.read(reader, responseHeaderVersion(this, version));
+      return response.read(reader, version);
+    },
+  };
 }
 
 /** A message that is stored, or that another message carries as bytes. It is preceded by its version. */
@@ -106,4 +125,31 @@ export class VersionedSchema<F extends Fields> extends Schema<F> {
       throw new MalformedMessageError(`The message has the unknown version ${version}.`);
     return this.read(reader, Math.min(version, this.maxVersion));
   }
+}
+
+const API_VERSIONS_KEY = 18;
+
+export const requestHeader = new Schema(
+  {
+    requestApiKey: int16(),
+    requestApiVersion: int16(),
+    correlationId: int32(),
+    // A broker can read this field even if it does not know the version of the request.
+    clientId: nullableString({ neverFlexible: true }),
+  },
+  { versions: [1, 2], flexibleFrom: 2 },
+);
+
+export const responseHeader = new Schema({ correlationId: int32() }, { versions: [0, 1], flexibleFrom: 1 });
+
+export function requestHeaderVersion(api: Pick<Api, 'flexibleFrom'>, version: number): number {
+  return version < api.flexibleFrom ? 1 : 2;
+}
+
+/**
+ * A client asks for ApiVersions before it knows the broker's versions, so the header of the answer never
+ * changes.
+ */
+export function responseHeaderVersion(api: Pick<Api, 'key' | 'flexibleFrom'>, version: number): number {
+  return version < api.flexibleFrom || api.key === API_VERSIONS_KEY ? 0 : 1;
 }

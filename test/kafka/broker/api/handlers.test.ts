@@ -21,12 +21,12 @@ import {
   syncGroup,
 } from '../../../../src/groups/protocol/groups.ts';
 import {
+  type Api,
   requestHeader,
   requestHeaderVersion,
   responseHeader,
   responseHeaderVersion,
-} from '../../../../src/rpc/protocol/headers.ts';
-import type { Api } from '../../../../src/rpc/protocol/schema/message.ts';
+} from '../../../../src/rpc/protocol/schema/message.ts';
 import { MalformedMessageError, Reader } from '../../../../src/rpc/protocol/schema/reader.ts';
 import type { Fields, Message, Partially } from '../../../../src/rpc/protocol/schema/types.ts';
 import { Writer } from '../../../../src/rpc/protocol/schema/writer.ts';
