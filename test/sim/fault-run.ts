@@ -63,7 +63,7 @@ export async function simulateWith(
 /** Finds the first seed from `first` on that shows a fault. Undefined if none of them does. */
 export async function findFault(kind: Kind, fault: string, first = 1): Promise<Finding | undefined> {
   const which = ['--from', String(first), '--seeds', String(FAULT_SEEDS_MAX)];
-  const { code, output } = await simulateWith(fault, ['--only', kind, ...which, '--jobs', '1']);
+  const { code, output } = await simulateWith(fault, ['--only', kind, ...which, '--jobs', '1', '--brief']);
   const [, seed, invariant] = /^Seed (\d+) violates an invariant at [\d.]+ ms: (.+)\.$/m.exec(output) ?? [];
   if (code === 1 && invariant !== undefined) return { seed: Number(seed), invariant };
   if (code === 0 && /: no violation$/m.test(output)) return undefined;

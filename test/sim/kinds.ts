@@ -1,9 +1,4 @@
 // The kinds of simulation.
-import { runCluster } from './cluster/simulation.ts';
-import { runGroups } from './groups/simulation.ts';
-import { runQueue } from './queue/simulation.ts';
-import { runSeed } from './simulation.ts';
-import { runTransactions } from './transactions/simulation.ts';
 import type { Violation } from './world.ts';
 
 export const KINDS = ['quorum', 'cluster', 'queue', 'transactions', 'groups'] as const;
@@ -42,20 +37,28 @@ export interface PlayOptions {
   readonly trace?: ((line: string) => void) | undefined;
 }
 
+/** Loads only the simulation that runs, because each planted fault pays for the start of a process. */
 export async function play(kind: Kind, seed: number, options: PlayOptions): Promise<Played> {
   if (kind === 'quorum') {
+    const { runSeed } = await import('./simulation.ts');
     const { plan, entries, terms, ...rest } = await runSeed(seed, options);
     return { kind, what: `${plan.voters} voters, ${plan.layout}`, counts: { entries, terms }, ...rest };
   }
   if (kind === 'queue') {
+    const { runQueue } = await import('./queue/simulation.ts');
     const { workers, ...rest } = await runQueue(seed, options);
     return { kind, what: `${workers} workers`, ...rest };
   }
-  if (kind === 'groups') return { kind, what: 'two groups', ...(await runGroups(seed, options)) };
+  if (kind === 'groups') {
+    const { runGroups } = await import('./groups/simulation.ts');
+    return { kind, what: 'two groups', ...(await runGroups(seed, options)) };
+  }
   if (kind === 'transactions') {
+    const { runTransactions } = await import('./transactions/simulation.ts');
     const { plan, ...rest } = await runTransactions(seed, options);
     return { kind, what: `${plan.brokers} brokers, ${plan.durability}`, ...rest };
   }
+  const { runCluster } = await import('./cluster/simulation.ts');
   const { plan, records, ...rest } = await runCluster(seed, options);
   return { kind, what: `${plan.brokers} brokers, ${plan.durability}`, counts: { records }, ...rest };
 }

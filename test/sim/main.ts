@@ -5,7 +5,6 @@ import { simulateWith } from './fault-run.ts';
 import { KINDS, type Kind, type Played, play, SECONDS } from './kinds.ts';
 import { lookForFaults } from './planted-run.ts';
 import { runSeeds } from './seeds.ts';
-import { showWide } from './wide-run.ts';
 
 const LINES_SHOWN = 50;
 const PROGRESS_EVERY = 50;
@@ -27,6 +26,7 @@ A seed always gives the same run.
   --seconds T    simulated seconds of each run (default: ${SECONDS.quorum} for a quorum, ${SECONDS.cluster} for the others)
   --jobs N       threads (default: one for each core)
   --verbose      print a line for each seed
+  --brief        after a violation, do not replay the seed to print its last events
 
   --planted [PART...]  plant known faults into the product one by one, and print the first seed that finds each;
                  with PART only faults whose names contain one of these
@@ -41,6 +41,7 @@ interface SeedRange {
   readonly seconds: number | undefined;
   readonly jobs: number;
   readonly isVerbose: boolean;
+  readonly isBrief: boolean;
 }
 
 function wholeNumber(text: string, option: string): number {
@@ -70,6 +71,7 @@ async function main(): Promise<number> {
       seconds: { type: 'string' },
       jobs: { type: 'string', default: String(availableParallelism()) },
       verbose: { type: 'boolean', default: false },
+      brief: { type: 'boolean', default: false },
       planted: { type: 'boolean', default: false },
       fault: { type: 'string' },
       wide: { type: 'boolean', default: false },
@@ -93,7 +95,10 @@ async function main(): Promise<number> {
     return (await simulateWith(values.fault, args, write)).code ?? 1;
   }
   if (positionals.length > 0) throw new Error(`Unknown argument '${positionals[0]}'. See --help.`);
-  if (values.wide) return showWide(wholeNumber(values.brokers, 'brokers'), seconds ?? WIDE_SECONDS, print);
+  if (values.wide) {
+    const { showWide } = await import('./wide-run.ts');
+    return showWide(wholeNumber(values.brokers, 'brokers'), seconds ?? WIDE_SECONDS, print);
+  }
   if (values.seed !== undefined) return replay(only ?? 'cluster', wholeNumber(values.seed, 'seed'), seconds);
   const range: SeedRange = {
     first: wholeNumber(values.from, 'from'),
@@ -101,6 +106,7 @@ async function main(): Promise<number> {
     seconds,
     jobs: wholeNumber(values.jobs, 'jobs'),
     isVerbose: values.verbose,
+    isBrief: values.brief,
   };
   let code = 0;
   for (const kind of kinds) code = Math.max(code, await runAll(kind, range));
@@ -109,7 +115,7 @@ async function main(): Promise<number> {
 
 async function runAll(
   kind: Kind,
-  { first, count, seconds = SECONDS[kind], jobs, isVerbose }: SeedRange,
+  { first, count, seconds = SECONDS[kind], jobs, isVerbose, isBrief }: SeedRange,
 ): Promise<number> {
   const startedMs = performance.now();
   const isTerminal = process.stdout.isTTY === true;
@@ -125,7 +131,7 @@ async function runAll(
     },
   });
   if (isTerminal && !isVerbose) process.stdout.write('\r');
-  if (failed !== undefined) await show(failed, seconds);
+  if (failed !== undefined) await show(failed, seconds, isBrief);
   const wallS = (performance.now() - startedMs) / 1000;
   const counts = Object.entries(sums.counts).map(([name, sum]) => `${sum} ${name}`);
   print(
@@ -142,12 +148,13 @@ async function replay(kind: Kind, seed: number, seconds = SECONDS[kind]): Promis
   return result.violation === undefined ? 0 : 1;
 }
 
-/** Runs the seed again, and prints the events before the violation. */
-async function show({ kind, seed, violation }: Played, seconds: number): Promise<void> {
-  const lines: string[] = [];
-  await play(kind, seed, { seconds, trace: (line) => lines.push(line) });
+/** Prints the violation, and runs the seed again to print the events before it. */
+async function show({ kind, seed, violation }: Played, seconds: number, isBrief: boolean): Promise<void> {
   print(`Seed ${seed} violates an invariant at ${violation?.atMs.toFixed(3)} ms: ${violation?.invariant}.`);
   print(`  ${violation?.detail}`);
+  if (isBrief) return;
+  const lines: string[] = [];
+  await play(kind, seed, { seconds, trace: (line) => lines.push(line) });
   print(`The last ${LINES_SHOWN} events:`);
   for (const line of lines.slice(-LINES_SHOWN)) print(line);
   print(`For all events: npm run sim -- --only ${kind} --seed ${seed} --seconds ${seconds}`);
