@@ -3,15 +3,19 @@
 //   ready                               the cluster has started
 //   acked <partition> <offset> <hash>   a record is committed; the hash is hashOf its value
 // A record that was acknowledged just before the kill may be missing from the output.
-import { Cluster, type Durability } from '../../src/index.ts';
+
+import { packageModule } from '../../src/engine/common/package-files.ts';
+import type * as Tidemark from '../../src/index.ts';
 import { hashOf, PARTITIONS, TOPIC } from './crash-records.ts';
 
 const SENDERS = 4;
 const BATCH_MAX = 40;
 const VALUE_MAX = 2_000;
 
+// This process starts many times, and the bundle loads in a third of the time that its modules take.
+const { Cluster } = packageModule('./index.js') as typeof Tidemark;
 const [dataDir, run, durability = 'os'] = process.argv.slice(2);
-const cluster = await Cluster.start({ brokers: 3, dataDir, durability: durability as Durability });
+const cluster = await Cluster.start({ brokers: 3, dataDir, durability: durability as Tidemark.Durability });
 if (!cluster.status().topics.some(({ name }) => name === TOPIC)) {
   // Small segments, so that some kills hit a new segment.
   const config = { 'segment.bytes': 256 * 1024 };

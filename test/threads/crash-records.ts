@@ -1,10 +1,7 @@
-// Starts and kills the processes of the crash tests, and compares the records with what was acknowledged.
+// Starts and kills the processes of the crash tests. They import this module too, so it loads no other.
 import { type ChildProcess, spawn } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { fileURLToPath } from 'node:url';
-import { isAllCommitted, replicasEqual } from '../../bench/verify.ts';
-import { type Cluster, Cluster as Clusters } from '../../src/index.ts';
-import { until } from './fixtures.ts';
 
 export const TOPIC = 'crash';
 export const PARTITIONS = 3;
@@ -61,50 +58,4 @@ export async function runAndKill(
 
 function endOf(child: ChildProcess): Promise<NodeJS.Signals | null> {
   return new Promise((resolve) => child.on('close', (_, signal) => resolve(signal)));
-}
-
-/** Finds records that are lost, changed or duplicated, and replicas that differ. */
-export async function faultsOf(dataDir: string, acknowledged: Acknowledged): Promise<string[]> {
-  const cluster = await Clusters.start({ brokers: 3, dataDir });
-  try {
-    const faults = cluster.recovery
-      .filter(({ action }) => action !== 'cut')
-      .map(({ file, action, reason }) => `${file}: ${action}: ${reason}`);
-    // Records that were written before the last kill, and not committed, are committed soon after the start.
-    await until('all records are committed', () => isAllCommitted(cluster));
-    const seen = new Set<string>();
-    const missing = new Map(acknowledged);
-    let records = 0;
-    for (let partition = 0; partition < PARTITIONS; partition++)
-      records += await readAll(cluster, partition, missing, seen, faults);
-    for (const place of [...missing.keys()].slice(0, 5)) faults.push(`${place} is missing`);
-    if (!(await replicasEqual(cluster, TOPIC, records))) faults.push('the replicas differ');
-    return faults;
-  } finally {
-    await cluster.close();
-  }
-}
-
-async function readAll(
-  cluster: Cluster,
-  partition: number,
-  missing: Acknowledged,
-  seen: Set<string>,
-  faults: string[],
-): Promise<number> {
-  let next = 0;
-  for (;;) {
-    const { records, nextOffset, hwm } = await cluster.read(TOPIC, { partition, offset: next });
-    for (const { offset, value } of records) {
-      if (offset !== next++) faults.push(`${partition} ${next - 1} is followed by ${offset}`);
-      const hash = hashOf(value as Uint8Array);
-      if (seen.has(hash)) faults.push(`${partition} ${offset} holds a duplicate`);
-      seen.add(hash);
-      const place = `${partition} ${offset}`;
-      const expected = missing.get(place);
-      if (expected !== undefined && expected !== hash) faults.push(`${place} was changed`);
-      missing.delete(place);
-    }
-    if (nextOffset >= hwm) return next;
-  }
 }

@@ -4,13 +4,17 @@
 //   begun <topic> <change>                the change was requested, and may take place or not
 //   done <topic>                          it was acknowledged
 // Each topic has one change at a time, and several topics change at once.
-import { Cluster, type Durability } from '../../src/index.ts';
+
+import { packageModule } from '../../src/engine/common/package-files.ts';
+import type * as Tidemark from '../../src/index.ts';
 import { type Change, changeAfter, type State, stateAfter, topicOf } from './metadata-changes.ts';
 
+// This process starts many times, and the bundle loads in a third of the time that its modules take.
+const { Cluster } = packageModule('./index.js') as typeof Tidemark;
 const [dataDir, run, durability] = process.argv.slice(2);
 const TOPICS = 8;
 
-const cluster = await Cluster.start({ brokers: 3, dataDir, durability: durability as Durability });
+const cluster = await Cluster.start({ brokers: 3, dataDir, durability: durability as Tidemark.Durability });
 process.stdout.write('ready\n');
 
 async function apply(name: string, change: Change): Promise<void> {

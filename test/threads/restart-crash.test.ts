@@ -5,8 +5,11 @@ import { spawnSync } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { isAllCommitted, replicasEqual } from '../../bench/verify.ts';
+import { Cluster } from '../../src/index.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
-import { type Acknowledged, faultsOf, runAndKill } from './crash-records.ts';
+import { type Acknowledged, hashOf, PARTITIONS, runAndKill, TOPIC } from './crash-records.ts';
+import { until } from './fixtures.ts';
 
 const DELAY_MAX_MS = 100;
 const tidemark = fileURLToPath(new URL('../../package/cli.js', import.meta.url));
@@ -33,6 +36,52 @@ async function killRepeatedly(durability: string, kills: number): Promise<void> 
     });
     assert.is(status, 0, `${label}\n${stdout}${stderr}`);
   });
+}
+
+/** Finds records that are lost, changed or duplicated, and replicas that differ. */
+async function faultsOf(dataDir: string, acknowledged: Acknowledged): Promise<string[]> {
+  const cluster = await Cluster.start({ brokers: 3, dataDir });
+  try {
+    const faults = cluster.recovery
+      .filter(({ action }) => action !== 'cut')
+      .map(({ file, action, reason }) => `${file}: ${action}: ${reason}`);
+    // Records that were written before the last kill, and not committed, are committed soon after the start.
+    await until('all records are committed', () => isAllCommitted(cluster));
+    const seen = new Set<string>();
+    const missing = new Map(acknowledged);
+    let records = 0;
+    for (let partition = 0; partition < PARTITIONS; partition++)
+      records += await readAll(cluster, partition, missing, seen, faults);
+    for (const place of [...missing.keys()].slice(0, 5)) faults.push(`${place} is missing`);
+    if (!(await replicasEqual(cluster, TOPIC, records))) faults.push('the replicas differ');
+    return faults;
+  } finally {
+    await cluster.close();
+  }
+}
+
+async function readAll(
+  cluster: Cluster,
+  partition: number,
+  missing: Acknowledged,
+  seen: Set<string>,
+  faults: string[],
+): Promise<number> {
+  let next = 0;
+  for (;;) {
+    const { records, nextOffset, hwm } = await cluster.read(TOPIC, { partition, offset: next });
+    for (const { offset, value } of records) {
+      if (offset !== next++) faults.push(`${partition} ${next - 1} is followed by ${offset}`);
+      const hash = hashOf(value as Uint8Array);
+      if (seen.has(hash)) faults.push(`${partition} ${offset} holds a duplicate`);
+      seen.add(hash);
+      const place = `${partition} ${offset}`;
+      const expected = missing.get(place);
+      if (expected !== undefined && expected !== hash) faults.push(`${place} was changed`);
+      missing.delete(place);
+    }
+    if (nextOffset >= hwm) return next;
+  }
 }
 
 for (const part of ['first', 'second'])
