@@ -42,7 +42,9 @@ export async function installPackage(directory: string): Promise<void> {
 }
 
 function npm(args: readonly string[], directory: string): Promise<ProgramEnd> {
+  const certificates = process.env.TIDEMARK_EXTRA_CA_CERTS;
+  const restored = certificates === undefined ? [] : [`NODE_EXTRA_CA_CERTS=${certificates}`];
   // With this variable, which npm sets for its scripts, it would change the project that runs the tests.
-  const command = ['-u', 'npm_config_local_prefix', 'npm', ...args];
+  const command = ['-u', 'npm_config_local_prefix', ...restored, 'npm', ...args];
   return runProgram('env', command, INSTALL_LIMIT_MS, directory);
 }

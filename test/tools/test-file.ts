@@ -98,7 +98,15 @@ export function runTestFile(file: TestFile, options: TestFileOptions): Promise<T
       cwd: root,
       detached: true,
       stdio: ['ignore', 'pipe', 'pipe'],
-      env: { ...process.env, TIDEMARK_TESTS: isQuick ? 'quick' : 'all', TIDEMARK_TEST_NAME: name },
+      env: {
+        ...process.env,
+        TIDEMARK_TESTS: isQuick ? 'quick' : 'all',
+        TIDEMARK_TEST_NAME: name,
+        // With extra certificates, every process loads all root certificates when it starts, which doubles
+        // the start-up time of Node.js. Only installing.ts needs them.
+        NODE_EXTRA_CA_CERTS: undefined,
+        TIDEMARK_EXTRA_CA_CERTS: process.env.NODE_EXTRA_CA_CERTS,
+      },
     });
     running.add(child);
     let output = '';
