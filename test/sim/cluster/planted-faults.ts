@@ -11,7 +11,7 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'the HWM does not wait for a replica that is about to join the ISR',
-    seed: 5,
+    seed: 13,
     module: 'engine/core/replication/replica',
     find: 'if (!this.isAwaited(follower))',
     replace: 'if (false)',
@@ -160,7 +160,7 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a replica returns to the ISR with deleted records',
-    seed: 1,
+    seed: 2,
     module: 'engine/broker/replication/replica-roles',
     find: 'table.loadLogStartIn(epoch, partition) < replica.deletedTo',
     replace: 'false',

@@ -47,14 +47,14 @@ export const transactionFaults: readonly PlantedFault[] = [
   },
   {
     name: 'the offsets of an aborted transaction become valid',
-    seed: 1,
+    seed: 5,
     module: 'groups/core/offsets',
     find: 'if (isCommit)',
     replace: 'if (true)',
   },
   {
     name: 'a new coordinator of groups takes offsets as valid at once',
-    seed: 1,
+    seed: 22,
     module: 'rpc/broker/led-shards',
     find: 'isTransactional(readAttributes(bytes, at)) ? producerId : undefined',
     replace: 'undefined',
