@@ -47,8 +47,8 @@ export class Client {
   }
 
   /**
-   * Opens a queue, and creates it if it does not exist. Its jobs are processed once each, by any thread or
-   * process.
+   * Opens a queue, and creates it if it does not exist. Each job is delivered at least once, to a worker in
+   * any thread or process.
    */
   queue<V = unknown>(name: string, options: QueueOptions<V> = {}): Queue<V> {
     if (this.#closing !== undefined) throw closedError(this.#closed);

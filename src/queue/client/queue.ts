@@ -58,7 +58,10 @@ const TRIES_MAX = 3;
 /** How often idle() asks how many jobs there are. */
 const IDLE_LOOK_MS = 50;
 
-/** A queue of jobs. Any thread or process can send jobs and process them. Each job is processed once. */
+/**
+ * A queue of jobs. Any thread or process can send jobs and process them. Delivery is at least once, so
+ * handlers should be idempotent.
+ */
 export class Queue<V = unknown> {
   readonly name: string;
   /** Jobs that have failed for good. */
