@@ -2,24 +2,21 @@
 // only in test:all: it runs all examples of a page
 // What the guide to the commands shows is run here, in its order and on one cluster.
 import { execFile } from 'node:child_process';
-import { readFileSync } from 'node:fs';
 import { promisify } from 'node:util';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { tidemark } from '../cli/fixtures.ts';
 import { program, withServer } from '../cli/program-fixtures.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
-import { tableOf } from '../tools/examples.ts';
+import { examplesOf, readPage, tableOf } from '../tools/examples.ts';
 
-const page = ['cli.md', 'administration.md']
-  .map((name) => readFileSync(new URL(`../../../src/docs/reference/${name}`, import.meta.url), 'utf8'))
-  .join('\n');
+const page = readPage('reference/cli.md');
 
 test('the examples print what the guide says', () =>
   withServer([], async ({ bootstrap }) => {
-    const examples = [...page.matchAll(/^```sh\n((?:(?!```).*\n)+)```\n\n```text\n((?:(?!```).*\n)+)```$/gm)];
-    assert.ok(examples.length > 0);
-    for (const [, script, printed] of examples) {
+    const examples = examplesOf(page, 'sh');
+    assert.is(examples.length, 7);
+    for (const { program: script, output: printed } of examples) {
       const npx = `npx() { shift; "${process.execPath}" "${program}" "$@" --bootstrap ${bootstrap}; }`;
       const { stdout, stderr } = await promisify(execFile)('bash', ['-c', `${npx}\n${script}`]);
       assert.is(stderr, '');
@@ -32,10 +29,10 @@ const commandsIn = (help: string): string[] =>
     (name) => name !== 'help',
   );
 
-async function examplesOf(...command: string[]): Promise<string[]> {
+async function helpExamplesOf(...command: string[]): Promise<string[]> {
   const { out } = await tidemark(...command, '--help');
   const below: string[] = [];
-  for (const name of commandsIn(out)) below.push(...(await examplesOf(...command, name)));
+  for (const name of commandsIn(out)) below.push(...(await helpExamplesOf(...command, name)));
   const own = out.split('Examples:\n')[1]?.split('\n\n')[0] ?? '';
   return [...own.split('\n').filter((line) => line !== ''), ...below];
 }
@@ -44,7 +41,7 @@ test('the examples in the help work, in its order', () =>
   withServer([], ({ bootstrap }) =>
     withDirectory(async (cwd) => {
       // These two go on, or need another cluster.
-      const examples = (await examplesOf()).filter((line) => !line.includes('tidemark start'));
+      const examples = (await helpExamplesOf()).filter((line) => !line.includes('tidemark start'));
       assert.ok(examples.length > 10, examples.join('\n'));
       const script = [
         'set -e',
@@ -61,7 +58,7 @@ test('the examples in the help work, in its order', () =>
   ));
 
 for (const [header, command] of [
-  ['option', 'start'],
+  ['option of `start`', 'start'],
   ['option of `consume`', 'consume'],
   ['option of `groups reset`', 'groups reset'],
 ]) {

@@ -1,16 +1,8 @@
 // time limit: 400 s
 // only in test:all: it runs all examples of a page
-// Runs the examples of "How do I run more than one process?" with the tools that they are for.
+// Runs the examples of "Run several processes" with the tools that they are for.
 import { type ChildProcess, spawn } from 'node:child_process';
-import {
-  appendFileSync,
-  existsSync,
-  mkdirSync,
-  mkdtempSync,
-  readFileSync,
-  rmSync,
-  writeFileSync,
-} from 'node:fs';
+import { appendFileSync, existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { test } from 'uvu';
@@ -19,13 +11,13 @@ import { connect, type DirectoryClient } from '../../src/index.ts';
 import { CONTAINER, containerObstacle, testUnless } from '../cluster/processes/process-fixtures.ts';
 import { runProgram } from '../interop/programs.ts';
 import { freePorts, until } from '../threads/fixtures.ts';
-import { examplesOf, tableOf } from '../tools/examples.ts';
+import { examplesOf, readPage } from '../tools/examples.ts';
 import { install, installPackage } from '../tools/installing.ts';
 
 const LIMIT_MS = 90_000;
 const TOOLS = ['pm2@6', 'vite@7', 'vitest@4', 'jest@30', 'next@16', 'react@19', 'react-dom@19'];
 
-const page = readFileSync(new URL('../../../src/docs/operations/processes.md', import.meta.url), 'utf8');
+const page = readPage('operations/processes.md');
 /** Each example begins with the name of its file. */
 const examples = new Map(
   examplesOf(page).map((example) => [example.program.slice(3, example.program.indexOf('\n')), example]),
@@ -293,16 +285,19 @@ for (const [name, ...args] of [
     }),
   );
 
-test('the table of options names all of them', () => {
-  const declarations = readFileSync(
-    new URL('../../src/cluster/processes/directory-client.d.ts', import.meta.url),
-    'utf8',
-  );
-  const [, body] = /interface DirectoryOptions \{(.*?)\n\}/s.exec(declarations) ?? [];
-  const fields = Array.from(body.matchAll(/^ {4}readonly (\w+)/gm), ([, name]) => `\`${name}\``);
+test('the page has exactly the examples that run here', () => {
   assert.equal(
-    tableOf(page, 'option of `connect({ dataDir })`').map(([name]) => name),
-    fields,
+    [...examples.keys()],
+    [
+      'app.mjs',
+      'log.mjs',
+      'cluster.mjs',
+      'threads.mjs',
+      'emails.js',
+      'app/mail/route.js',
+      'next.config.mjs',
+      'emails.test.js',
+    ],
   );
 });
 

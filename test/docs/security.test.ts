@@ -2,15 +2,14 @@
 // time limit: 120 s
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { readFileSync } from 'node:fs';
 import { text } from 'node:stream/consumers';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { program } from '../cli/program-fixtures.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
-import { examplesOf, runExample } from '../tools/examples.ts';
+import { examplesOf, readPage } from '../tools/examples.ts';
 
-const page = readFileSync(new URL('../../../src/docs/kafka/security.md', import.meta.url), 'utf8');
+const page = readPage('kafka/security.md');
 const BETWEEN = '--- the next block ---\n';
 
 /** Lets a script call this build, with further arguments. */
@@ -25,27 +24,24 @@ function bash(cwd: string, extra: string, script: string) {
 
 test('the commands take a reader to TLS and SCRAM', () =>
   withDirectory(async (cwd) => {
-    const blocks = [
-      ...page.matchAll(/^```sh\n((?:(?!```).*\n)+)```\n(?:\n```text\n((?:(?!```).*\n)+)```$)?/gm),
-    ];
-    const [[, start], ...others] = blocks;
+    const blocks = examplesOf(page, 'sh');
+    assert.is(blocks.length, 4);
+    const [{ program: start }, ...others] = blocks;
     const server = bash(cwd, '--port 0 --json', start);
     try {
       const [line] = await once(server.stdout, 'data');
       const { bootstrap } = JSON.parse(line);
-      const script = others.map(([, lines]) => lines).join(`printf -- '${BETWEEN.replace('\n', '\\n')}'\n`);
+      const script = others
+        .map(({ program: lines }) => lines)
+        .join(`printf -- '${BETWEEN.replace('\n', '\\n')}'\n`);
       const commands = bash(cwd, `--bootstrap ${bootstrap}`, script);
       const [out, err] = await Promise.all([text(commands.stdout), text(commands.stderr)]);
       assert.is(err, '');
-      assert.is(out, others.map(([, , printed = '']) => printed).join(BETWEEN));
+      assert.is(out, others.map(({ output = '' }) => output).join(BETWEEN));
     } finally {
       server.kill('SIGINT');
       await once(server, 'exit');
     }
   }));
-
-test('the program prints what the page says', async () => {
-  for (const { program: example, output } of examplesOf(page)) assert.is(await runExample(example), output);
-});
 
 test.run();

@@ -3,7 +3,7 @@
 // The commands for people who run a service are tried as the page has them. Only systemd is played: `systemctl` runs the
 // command of the page's unit. All absolute paths lie below a temporary directory.
 import { execFile } from 'node:child_process';
-import { chmodSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { chmodSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
@@ -11,10 +11,9 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { program } from '../cli/program-fixtures.ts';
 import { freePorts } from '../threads/fixtures.ts';
+import { examplesOf, readPage } from '../tools/examples.ts';
 
-const page = ['service.md', 'changes.md']
-  .map((name) => readFileSync(new URL(`../../../src/docs/operations/${name}`, import.meta.url), 'utf8'))
-  .join('\n');
+const page = readPage('operations/service.md');
 const UNIT = '/etc/systemd/system/tidemark.service';
 const RECORDS = 'ada:two teapots\nbob:a cup\n';
 
@@ -48,7 +47,9 @@ npx tidemark consume orders --key-separator :
 function commandsOf(heading: string): string {
   const [, section] = page.split(`\n## ${heading}\n`);
   const [body] = section.split('\n## ');
-  return Array.from(body.matchAll(/^```sh\n(.*?)^```$/gms), ([, commands]) => commands).join('');
+  return examplesOf(body, 'sh')
+    .map((example) => example.program)
+    .join('');
 }
 
 /** Runs a script in which these absolute paths belong to the test alone. Resolves to what it prints. */
@@ -81,15 +82,15 @@ printf '${RECORDS.replaceAll('\n', '\\n')}' | npx tidemark produce orders --key-
 
 /** Maps each heading to what has happened before. */
 const SITUATIONS = {
-  'Look after it': SET_UP,
-  'Back up and restore': SET_UP,
+  'Check the service': SET_UP,
+  'Backup and restore': SET_UP,
   Upgrade: SET_UP,
-  'The disk is full': `${SET_UP}touch /var/lib/tidemark.reserve\n`,
-  'The directory of a broker is lost': `${SET_UP}rm -r /var/lib/tidemark/broker-2\n`,
-  'From one broker to three': `sed -i 's/start/start --brokers 1/' ${UNIT}
+  'Full disk': `${SET_UP}touch /var/lib/tidemark.reserve\n`,
+  'Lost broker directory': `${SET_UP}rm -r /var/lib/tidemark/broker-2\n`,
+  'Scale from one broker to three': `sed -i 's/start/start --brokers 1/' ${UNIT}
 ${SET_UP}sed -i 's/ --brokers 1//' ${UNIT}
 `,
-  'From three brokers to one': SET_UP,
+  'Scale from three brokers to one': SET_UP,
 };
 
 for (const [heading, before] of Object.entries(SITUATIONS)) {
@@ -104,14 +105,14 @@ for (const [heading, before] of Object.entries(SITUATIONS)) {
 }
 
 test('the unit starts a service, and its first commands work', async () => {
-  const { stdout } = await run(`${commandsOf('Set it up')}npx tidemark status\n`);
+  const { stdout } = await run(`${commandsOf('systemd')}npx tidemark status\n`);
   assert.match(stdout, /^ +3 +127\.0\.0\.1:\d+ +running/m);
 });
 
 test('every section with commands is tried', () => {
   const headings = Array.from(page.matchAll(/^## (.+)$/gm), ([, heading]) => heading);
   const withCommands = headings.filter((heading) => commandsOf(heading) !== '');
-  assert.equal(withCommands, ['Set it up', ...Object.keys(SITUATIONS)]);
+  assert.equal(withCommands, ['systemd', ...Object.keys(SITUATIONS)]);
 });
 
 test.run();

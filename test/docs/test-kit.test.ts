@@ -1,21 +1,23 @@
 // time limit: 300 s
 // only in test:all: it runs all examples of a page
 // Runs the guide's examples. vitest and jest are installed for that, because their many packages are needed nowhere else.
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type ProgramEnd, runProgram } from '../interop/programs.ts';
-import { examplesOf, runExample, tableOf } from '../tools/examples.ts';
+import { examplesOf, readPage, runExample } from '../tools/examples.ts';
 import { install, installPackage } from '../tools/installing.ts';
 
 const RUN_LIMIT_MS = 60_000;
 
 const root = fileURLToPath(new URL('../../../', import.meta.url));
-const page = readFileSync(join(root, 'src/docs/kafka/testing.md'), 'utf8');
-const [first, withNodeTest, withVitest, withJest] = examplesOf(page);
+const examples = examplesOf(readPage('kafka/testing.md'));
+const [first, withNodeTest, withJest, vitestImports] = examples;
+/** The page shows only the lines that replace the first two of the example for Jest. */
+const withVitest = vitestImports.program + withJest.program.split('\n').slice(2).join('\n');
 
 /** Jest's tests have classes Date, RegExp and Error of their own. */
 const QUEUE_IN_JEST = `
@@ -57,7 +59,7 @@ for (const { name, version, files, args } of [
   {
     name: 'vitest',
     version: 4,
-    files: { 'example.test.mjs': withVitest.program },
+    files: { 'example.test.mjs': withVitest },
     args: ['node_modules/vitest/vitest.mjs', 'run', '--reporter=json'],
   },
   {
@@ -81,19 +83,8 @@ for (const { name, version, files, args } of [
   test.after(() => rmSync(directory, { recursive: true, force: true }));
 }
 
-test('the tables name all options, and all that a test can use', () => {
-  const declarations = readFileSync(join(root, 'dist/src/test-kit/index.d.ts'), 'utf8');
-  for (const [header, declaration, member] of [
-    ['option of `startKafka`', 'interface KafkaOptions', /^ {4}readonly (\w+)\??:/gm],
-    ['on the result', 'class TestKafka', /^ {4}(?:readonly |get )?([a-z]\w+)[:(]/gm],
-  ] as const) {
-    const [, body] = new RegExp(`${declaration} \\{(.*?)\\n\\}`, 's').exec(declarations) ?? [];
-    const members = Array.from((body ?? '').matchAll(member), ([, name]) => name);
-    const named = tableOf(page, header).flatMap(([cell]) =>
-      Array.from(cell.matchAll(/`(\w+)/g), ([, name]) => name),
-    );
-    assert.equal(named.sort(), members.sort());
-  }
+test('the page has no example besides those that run here', () => {
+  assert.is(examples.length, 4);
 });
 
 test.run();

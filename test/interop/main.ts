@@ -30,7 +30,7 @@ async function main(): Promise<void> {
 
 const USAGE = `Usage: npm run interop [-- everywhere]
 
-Tries what Kafka clients can do with a cluster, and writes the table of them in src/docs/reference/cli.md. Lets them log in
+Tries what Kafka clients can do with a cluster, and writes the table of them in src/docs/kafka/README.md. Lets them log in
 in each way, and with each mistake. Then it lets Kafka's own tool read files that Tidemark has written. Clients and tools are fetched with Maven, pip and Go, and what
 this machine lacks is skipped.
 

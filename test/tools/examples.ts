@@ -1,15 +1,31 @@
 // Runs the examples of a Markdown page. Each ```js block is a program, and a ```text block after it its
 // expected output.
 import { execFile } from 'node:child_process';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { join, sep } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 
 const LIMIT_MS = 30_000;
+const FENCE = '```';
 
 /** Inside the package, so that the programs can import it by its name. */
 const dist = fileURLToPath(new URL('../../', import.meta.url));
+
+const DOCS = join(dist, '../src/docs');
+
+/** Reads a page by its path in src/docs. */
+export function readPage(path: string): string {
+  return readFileSync(join(DOCS, path), 'utf8');
+}
+
+/** The paths of all pages in src/docs, at any depth. */
+export function listPages(): string[] {
+  return readdirSync(DOCS, { recursive: true, encoding: 'utf8' })
+    .filter((path) => path.endsWith('.md'))
+    .map((path) => path.replaceAll(sep, '/'))
+    .sort();
+}
 
 interface Example {
   readonly program: string;
@@ -17,8 +33,10 @@ interface Example {
   readonly output: string | undefined;
 }
 
-export function examplesOf(page: string): Example[] {
-  const blocks = page.matchAll(/^```js\n(.*?)^```\n(?:\n```text\n(.*?)^```\n)?/gms);
+export function examplesOf(page: string, language: 'js' | 'sh' = 'js'): Example[] {
+  const blocks = page.matchAll(
+    new RegExp(`^${FENCE}${language}\\n(.*?)^${FENCE}\\n(?:\\n${FENCE}text\\n(.*?)^${FENCE}\\n)?`, 'gms'),
+  );
   return Array.from(blocks, ([, program, output]) => ({ program, output }));
 }
 

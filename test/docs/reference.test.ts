@@ -1,0 +1,217 @@
+// Compares the tables of the documentation with the source.
+import { readFileSync } from 'node:fs';
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { Admin } from '../../src/cluster/client/admin.ts';
+import { Client } from '../../src/cluster/client/client.ts';
+import { Cluster } from '../../src/cluster/cluster.ts';
+import { Faults } from '../../src/cluster/faults.ts';
+import { Producer } from '../../src/engine/client/producer.ts';
+import { clusterProperties } from '../../src/engine/common/cluster-config.ts';
+import { describeProperties } from '../../src/engine/common/config.ts';
+import { type ErrorCode, errorCodes } from '../../src/engine/common/errors.ts';
+import * as limits from '../../src/engine/common/limits.ts';
+import { Consumer } from '../../src/groups/client/consumer.ts';
+import { metricFamilies } from '../../src/monitor/metric-families.ts';
+import { DeadLetters } from '../../src/queue/client/dead-letters.ts';
+import { Job } from '../../src/queue/client/job.ts';
+import { Queue } from '../../src/queue/client/queue.ts';
+import { QueueWorker } from '../../src/queue/client/worker.ts';
+import { listPages, readPage, tableOf } from '../tools/examples.ts';
+
+const page = listPages().map(readPage).join('\n');
+
+/** public-types.test.ts keeps this file equal to the package's declarations. */
+const publicTypes = readFileSync(new URL('../../../src/build/public-types.txt', import.meta.url), 'utf8');
+
+/** Codes that brokers, the coordinator and clients use among themselves. */
+const INTERNAL_CODES: readonly ErrorCode[] = [
+  'BROKER_ID_NOT_REGISTERED',
+  'DUPLICATE_BROKER_REGISTRATION',
+  'DUPLICATE_RESOURCE',
+  'DUPLICATE_SEQUENCE_NUMBER',
+  'ELECTION_NOT_NEEDED',
+  'FENCED_MEMBER_EPOCH',
+  'FETCH_SESSION_ID_NOT_FOUND',
+  'INVALID_FETCH_SESSION_EPOCH',
+  'GROUP_SUBSCRIBED_TO_TOPIC',
+  'INELIGIBLE_REPLICA',
+  'INVALID_GROUP_ID',
+  'INVALID_PRODUCER_ID_MAPPING',
+  'INVALID_REGULAR_EXPRESSION',
+  'INVALID_REQUIRED_ACKS',
+  'INVALID_SESSION_TIMEOUT',
+  'INVALID_UPDATE_VERSION',
+  'MEMBER_ID_REQUIRED',
+  'NONE',
+  'OFFSET_METADATA_TOO_LARGE',
+  'OPERATION_NOT_ATTEMPTED',
+  'SECURITY_DISABLED',
+  'STALE_BROKER_EPOCH',
+  'STALE_MEMBER_EPOCH',
+  'TRANSACTIONAL_ID_NOT_FOUND',
+  'TRANSACTION_COORDINATOR_FENCED',
+  'UNKNOWN_TOPIC_ID',
+  'UNRELEASED_INSTANCE_ID',
+  'UNSUPPORTED_ASSIGNOR',
+  'UNSTABLE_OFFSET_COMMIT',
+  'UNSUPPORTED_FOR_MESSAGE_FORMAT',
+];
+
+const PUBLIC_CLASSES = [
+  Admin,
+  Client,
+  Cluster,
+  Consumer,
+  DeadLetters,
+  Faults,
+  Job,
+  Producer,
+  Queue,
+  QueueWorker,
+];
+
+/** The names that begin a code span in this cell. */
+function namesInCell(cell: string): string[] {
+  return Array.from(cell.matchAll(/`(\w+)[^`]*`/g), ([, name]) => name);
+}
+
+/** The names in a table's first column. */
+function namesIn(header: string): string[] {
+  return tableOf(page, header).flatMap(([cell]) => namesInCell(cell));
+}
+
+/** The names of the members of a public interface or class, without those that it inherits. */
+function membersOf(type: string): string[] {
+  const [, body] =
+    new RegExp(`(?:interface|class) ${type}\\b[^\\n]*\\{\\n(.*?)\\n\\}`, 's').exec(publicTypes) ?? [];
+  return Array.from(body.matchAll(/^ {4}(?:readonly |get )?(\w+)\??[:(]/gm), ([, name]) => name);
+}
+
+test('the index links to every page', () => {
+  const index = readPage('README.md');
+  assert.equal(
+    listPages().filter((path) => path !== 'README.md' && !index.includes(`](${path})`)),
+    [],
+  );
+});
+
+for (const [header, type] of [
+  ['option of `Cluster.start`', 'ClusterOptions'],
+  ['option of `connect({ dataDir })`', 'DirectoryOptions'],
+  ['option of `producer`', 'ProducerOptions'],
+  ['option of `read`', 'ReadOptions'],
+  ['option of `consumer`', 'ConsumerOptions'],
+  ['option of `run`', 'RunOptions'],
+  ['option of `openQueue`', 'OpenQueueOptions'],
+  ['option of a queue', 'QueueOptions'],
+  ['option of `send`', 'SendOptions'],
+  ['option of `process`', 'ProcessOptions'],
+  ['option of `startKafka`', 'KafkaOptions'],
+  ['member of the result', 'TestKafka'],
+  ['cluster event', 'ClusterEvents'],
+  ['consumer event', 'ConsumerEvents'],
+  ['worker event', 'WorkerEvents'],
+]) {
+  test(`the table "${header}" has every member of ${type}`, () => {
+    assert.equal(namesIn(header).sort(), membersOf(type).sort());
+  });
+}
+
+test('the tables of limits equal their definition', () => {
+  const units: Record<string, number> = { bytes: 1, MiB: 2 ** 20 };
+  const rows = [...tableOf(page, 'limit'), ...tableOf(page, 'client limit')].map(([name, value]) => {
+    const [number, unit] = value.replaceAll(',', '').split(' ');
+    return [name, Number(number) * (unit === undefined ? 1 : units[unit])];
+  });
+  assert.equal(Object.fromEntries(rows), {
+    Brokers: limits.BROKERS_A_PROCESS_MAX,
+    'Partitions per topic': limits.PARTITIONS_A_TOPIC_MAX,
+    'Partitions per cluster': limits.PARTITIONS_MAX,
+    'Batch size by default': limits.MESSAGE_DEFAULT_BYTES,
+    "Batch size, Tidemark's client": limits.MESSAGE_MAX_BYTES,
+    'Batch size, Kafka clients': limits.LARGE_MESSAGE_MAX_BYTES,
+    'Records waiting per producer': limits.PRODUCER_WAITING_RECORDS_MAX,
+    'Idempotent producers per partition': limits.PRODUCERS_A_PARTITION_MAX,
+    'Open log files per broker': limits.OPEN_FILES_MAX,
+    'Shared memory per broker': limits.TAIL_RING_BYTES,
+    'Shared memory per client thread and broker':
+      limits.REQUEST_CHANNEL_BYTES + limits.RESPONSE_CHANNEL_BYTES,
+    Connections: limits.CONNECTIONS_MAX,
+    'Request size, with records': limits.REQUEST_MAX_BYTES,
+    'Request size, without records': limits.PLAIN_REQUEST_MAX_BYTES,
+    'Topics, groups or partitions per request': limits.REQUEST_ELEMENTS_MAX,
+    'Length of a group or transactional id': limits.NAME_MAX_LENGTH,
+    'Decompressed size per request': limits.UNPACKED_MAX_BYTES,
+    'Unread responses per connection': limits.CONNECTION_BUFFER_BYTES,
+    'Unread responses in total': limits.LISTENER_BUFFER_BYTES,
+    'Partitions in waiting fetches': limits.WAITING_PARTITIONS_MAX,
+    'Group metadata per address': limits.GROUPS_A_HOST_MAX_BYTES,
+  });
+});
+
+test('the table of topic properties equals their definition', () => {
+  const expected = describeProperties().map((property) => [
+    `\`${property.name}\``,
+    property.default,
+    property.memoryDefault ?? '',
+    property.values.replaceAll('|', '\\|'),
+    property.help,
+  ]);
+  assert.equal(tableOf(page, 'topic property'), expected);
+});
+
+test('the table of cluster properties equals their definition', () => {
+  const expected = Object.entries(clusterProperties).map(([name, property]) => [
+    `\`${name}\``,
+    String(property.default),
+    property.help,
+  ]);
+  assert.equal(tableOf(page, 'cluster property'), expected);
+});
+
+test('the table of errors has every code that users meet, and whether it is retriable', () => {
+  const expected = (Object.keys(errorCodes) as ErrorCode[])
+    .filter((code) => !INTERNAL_CODES.includes(code))
+    .map((code) => [code, errorCodes[code].retriable ? 'yes' : '']);
+  const rows = tableOf(page, 'code').flatMap(([cell, retriable]) =>
+    namesInCell(cell).map((code) => [code, retriable]),
+  );
+  assert.equal(Object.fromEntries(rows), Object.fromEntries(expected));
+});
+
+test('the table of counters has all counters', () => {
+  const [, union] = /type CounterName = ([^;]+);/.exec(publicTypes) ?? [];
+  const counters = Array.from(union.matchAll(/'(\w+)'/g), ([, name]) => name);
+  assert.equal(namesIn('counter').sort(), counters.sort());
+});
+
+test('the table of metrics equals their definition', () => {
+  const expected = metricFamilies.map(({ name, labels, help }) => [
+    `\`${name}\``,
+    labels.map((label) => `\`${label}\``).join(', '),
+    help,
+  ]);
+  assert.equal(tableOf(page, 'metric'), expected);
+});
+
+test('the documentation mentions every public method', () => {
+  const internal = [
+    'constructor',
+    'abandon',
+    'isWorking',
+    'commitIn',
+    'endWork',
+    'lagHistograms',
+    'onClose',
+    'sendEncoded',
+    'sendIn',
+    'warn',
+  ];
+  for (const { prototype } of PUBLIC_CLASSES) {
+    for (const name of Object.getOwnPropertyNames(prototype))
+      if (!internal.includes(name)) assert.match(page, new RegExp(`\\b${name}\\b`), name);
+  }
+});
+
+test.run();
