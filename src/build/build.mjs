@@ -35,7 +35,7 @@ const PACKAGE = join('dist', 'package');
 const EXPORTED = { index: 'src/index.ts', test: 'src/test-kit/index.ts' };
 const MAIN_THREAD = { ...EXPORTED, cli: 'src/cli/main.ts' };
 /** The broker thread is one file, because each broker waits for its thread to load. */
-const BROKER_THREAD = { 'broker-thread': 'src/engine/broker/broker-thread.ts' };
+const BROKER_THREAD = { 'broker-thread': 'src/cluster/broker/thread.ts' };
 const LOADED_LATER = {
   'pool-thread': 'src/engine/pool/background-worker.ts',
   'job-thread': 'src/queue/client/module-thread.ts',

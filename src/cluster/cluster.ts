@@ -19,11 +19,11 @@ import type { ValueDecoder, ValueEncoder } from '../engine/client/serializers.ts
 import type { ClusterConfigDescription } from '../engine/common/cluster-config.ts';
 import { closedError, requireInteger, requireOptions, TidemarkError } from '../engine/common/errors.ts';
 import { BROKER_STOP_TIMEOUT_MS, BROKER_STORE_TIMEOUT_MS } from '../engine/common/limits.ts';
-import { findKernels } from '../engine/common/package-files.ts';
+import { findKernels, packageFile } from '../engine/common/package-files.ts';
 import type { BrokerMetrics, ClusterStatus, RecoveryReport } from '../engine/common/status-types.ts';
 import type { ReadResult, ReplicaBytes } from '../engine/common/types.ts';
 import { Coordinator } from '../engine/coordinator/coordinator.ts';
-import { processEnvironment, unrefEnvironment } from '../engine/coordinator/process-environment.ts';
+import { processEnvironment } from '../engine/coordinator/process-environment.ts';
 import { type DataDirectory, openDataDirectory } from '../engine/data-directory/data-directory.ts';
 import { storeSettings } from '../engine/data-directory/host-settings.ts';
 import { nowMs, systemClock } from '../engine/platform/clock.ts';
@@ -185,9 +185,9 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   ): Promise<Cluster> {
     const { config, deliveryTimeoutMs, listen, monitoring, isRef, stored } = options;
     findKernels();
+    const environment = processEnvironment(packageFile('./broker-thread.js'), isRef);
     const directory = await openDirectory();
     const processes = new ProcessServer(directory, options.coordinator.durability);
-    const environment = isRef ? processEnvironment : unrefEnvironment;
     const coordinator = await Coordinator.start({ ...options.coordinator, directory, environment });
     let cluster: Cluster;
     try {

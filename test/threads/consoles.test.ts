@@ -1,11 +1,11 @@
 // What a console and an exporter have asked a cluster, asked again: they must find topics, groups and lag.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { TIMESTAMP } from '../../src/engine/shared/client-requests.ts';
 import { describeGroups, listGroups, offsetFetch } from '../../src/groups/protocol/groups.ts';
 import type { Cluster } from '../../src/index.ts';
 import { listOffsets } from '../../src/kafka/protocol/records.ts';
 import { metadata } from '../../src/kafka/protocol/topics.ts';
-import { TIMESTAMP } from '../../src/rpc/protocol/numbers.ts';
 import { type Decoded, requestHeader, requestHeaderVersion } from '../../src/rpc/protocol/schema/message.ts';
 import { Reader } from '../../src/rpc/protocol/schema/reader.ts';
 import { apis, readVectors } from '../rpc/protocol/wire-fixtures.ts';

@@ -56,10 +56,7 @@ test.before(() => {
   symlinkSync(join(project, 'node_modules'), join(root, 'node_modules'));
   for (const path of ENTRIES) write(path, 'export {};\n');
   write('src/number.ts', 'export const number: number = 1;\n');
-  write(
-    'src/engine/broker/broker-thread.ts',
-    "import { number } from '../../number.ts';\nconsole.log(number);\n",
-  );
+  write('src/cluster/broker/thread.ts', "import { number } from '../../number.ts';\nconsole.log(number);\n");
   for (const name of ['main.ts', 'page.css']) write(`src/console/page/${name}`, '');
   write('src/console/page/index.html', '<style></style><script></script>');
   write('test/old.test.ts', 'export {};\n');

@@ -1,8 +1,18 @@
-import type { BrokerHost, InboundMessage, MessageSettings } from '../../engine/broker/broker-host.ts';
+import type {
+  BrokerExtension,
+  BrokerHost,
+  InboundMessage,
+  MessageSettings,
+} from '../../engine/broker/broker-host.ts';
+import type { TlsKeys } from '../../engine/platform/tcp-server.ts';
+import type { ListenAddress, ListenResult } from '../../engine/shared/cluster-view.ts';
+import { UNUSED_LIMITS } from '../../engine/shared/measurements.ts';
 import { GroupCoordinator } from '../../groups/broker/group-coordinator.ts';
+import type { Listener } from '../../kafka/broker/listener.ts';
 import { QueueCoordinator } from '../../queue/broker/queue-coordinator.ts';
 import { Turns } from '../../rpc/broker/request-parts.ts';
 import { type Services, serveRequest } from '../../rpc/broker/requests.ts';
+import { MalformedMessageError } from '../../rpc/protocol/schema/reader.ts';
 import { TransactionCoordinator } from '../../transactions/broker/transaction-coordinator.ts';
 import { commonHandlers } from './handlers.ts';
 
@@ -14,7 +24,7 @@ const LENGTH_BYTES = 4;
  * clients in other processes with the same coordinators. Records of clients in this process take a shorter way, through
  * shared memory.
  */
-export class MessageServer implements Services {
+export class MessageServer implements BrokerExtension, Services {
   readonly groups: GroupCoordinator;
   readonly queues: QueueCoordinator;
   readonly transactions: TransactionCoordinator;
@@ -23,14 +33,18 @@ export class MessageServer implements Services {
   readonly turns: Turns;
   /** Lets a pass follow. */
   readonly #wake: () => void;
+  readonly #newUuid: () => string;
+  #listener: Listener | undefined;
 
-  constructor(broker: BrokerHost, settings: MessageSettings, newMemberName: () => string, wake: () => void) {
+  constructor(broker: BrokerHost, settings: MessageSettings, newUuid: () => string, wake: () => void) {
     this.host = broker;
     this.turns = new Turns(broker.clock);
     this.#wake = wake;
-    this.groups = new GroupCoordinator(broker, settings, newMemberName);
+    this.#newUuid = newUuid;
+    this.groups = new GroupCoordinator(broker, settings, newUuid);
     this.queues = new QueueCoordinator(broker, this.groups, wake);
     this.transactions = new TransactionCoordinator(broker, settings, wake);
+    broker.attach(this.queues);
   }
 
   readonly metadata: Services['metadata'] = () => this.host.metadata();
@@ -39,11 +53,51 @@ export class MessageServer implements Services {
   serve(message: InboundMessage, clientHost: string, respond: (response: Buffer) => void): void {
     const { client, bytes, coordinatorPartition, waits } = message;
     const end = (): void => this.host.cut(client, 'Its request could not be served.');
-    serveRequest(bytes, this, { clientHost, coordinatorPartition, waits, end }, (pieces) => {
-      respond((pieces.length === 1 ? pieces[0] : Buffer.concat(pieces)).subarray(LENGTH_BYTES));
-      // Answers are sent by passes, and this one may come between two of them.
-      this.#wake();
-    });
+    try {
+      serveRequest(bytes, this, { clientHost, coordinatorPartition, waits, end }, (pieces) => {
+        respond((pieces.length === 1 ? pieces[0] : Buffer.concat(pieces)).subarray(LENGTH_BYTES));
+        // Answers are sent by passes, and this one may come between two of them.
+        this.#wake();
+      });
+    } catch (error) {
+      if (!(error instanceof MalformedMessageError)) throw error;
+      this.host.metrics.count('corruptRequests');
+      this.host.cut(client, error.message);
+    }
+  }
+
+  async listen(address: ListenAddress): Promise<ListenResult> {
+    // Most brokers never open a port, so the code for it is loaded only now.
+    const { Listener } = await import('../../kafka/broker/listener.ts');
+    const listener = new Listener(this.host, this, await this.host.metadata(), this.#newUuid, this.#wake);
+    const result = await listener.listen(address);
+    if ('failure' in result) listener.close();
+    else {
+      this.#listener = listener;
+      this.host.attach(listener);
+    }
+    return result;
+  }
+
+  renewKeys(keys: TlsKeys): void {
+    this.#listener?.renewKeys(keys);
+  }
+
+  get hasSockets(): boolean {
+    return this.#listener?.hasConnections === true;
+  }
+
+  clientClosed(clientHost: string): void {
+    this.groups.hostEnded(clientHost);
+    this.queues.hostEnded(clientHost);
+  }
+
+  async measure(): ReturnType<BrokerExtension['measure']> {
+    return {
+      groups: this.groups.measure(),
+      queues: await this.queues.measure(),
+      limits: { ...UNUSED_LIMITS, ...this.#listener?.limits, groups: this.groups.fullness },
+    };
   }
 
   /** Called a few times a second. Returns whether a pass has to follow, to write new records. */

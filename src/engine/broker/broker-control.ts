@@ -1,3 +1,4 @@
+import { isQueue } from '../common/config.ts';
 import type { ReplicaBytes } from '../common/types.ts';
 import { copyOf } from '../log/batch/copy.ts';
 import { batchBytes, nextOffset } from '../log/batch/record-batch.ts';
@@ -7,6 +8,7 @@ import type { TaskReply } from '../pool/background-tasks.ts';
 import type { ControlReply, ControlRequest } from '../shared/control-messages.ts';
 import { MemoryPipe } from '../shared/frame-pipe.ts';
 import type { Heartbeat } from '../shared/heartbeat.ts';
+import { type BrokerMeasurements, packReplicas, UNUSED_LIMITS } from '../shared/measurements.ts';
 import type { Broker } from './broker.ts';
 import { ClientLink } from './client-link.ts';
 
@@ -109,8 +111,7 @@ export class BrokerControl {
       case 'inspect':
         return inspectReplica(broker, request.partition, request.offset, request.maxBytes);
       case 'measure':
-        // A start does not wait for this code.
-        return import('./measuring.ts').then(({ measure }) => measure(broker, process.memoryUsage()));
+        return measure(broker, process.memoryUsage());
       case 'metadata':
         heartbeat.storeMetadata(request.offset);
         return undefined;
@@ -122,6 +123,23 @@ export class BrokerControl {
         return broker.close();
     }
   }
+}
+
+/** Collects the measurements that only this thread has in memory. */
+export async function measure(broker: Broker, memory: NodeJS.MemoryUsage): Promise<BrokerMeasurements> {
+  const { metrics, messages } = broker;
+  const held = broker.replicas.filter((replica) => replica !== undefined);
+  // Jobs have to be counted even if no worker has asked this leader for any yet.
+  const leadsQueue = held.some(({ isLeader, config }) => isLeader && isQueue(config));
+  const extension = leadsQueue ? await messages.prepare() : messages.extension;
+  return {
+    replicas: packReplicas(held.map(({ id, log, traffic }) => ({ id, logBytes: log.bytes, ...traffic }))),
+    requests: metrics.requests.read(),
+    loopDelays: metrics.loopDelays.snapshot(),
+    heapBytes: memory.heapUsed,
+    bufferBytes: memory.external,
+    ...((await extension?.measure()) ?? { groups: [], queues: [], limits: UNUSED_LIMITS }),
+  };
 }
 
 /** Reads a replica's raw batches, to compare them with its leader's. */

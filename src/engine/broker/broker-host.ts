@@ -4,16 +4,18 @@ import type { SteadyClock } from '../common/wall-time.ts';
 import type { Replica } from '../core/replication/replica.ts';
 import type { Disk } from '../log/files/disk.ts';
 import type { Clock } from '../platform/ports.ts';
+import type { TlsKeys } from '../platform/tcp-server.ts';
 import type { ArenaView } from '../shared/arena.ts';
 import type { ClusterHandle } from '../shared/attach-channel.ts';
 import type { RequestType } from '../shared/client-requests.ts';
-import type { CredentialRequest } from '../shared/cluster-view.ts';
+import type { CredentialRequest, ListenAddress, ListenResult } from '../shared/cluster-view.ts';
 import type {
   BrokerHome,
   BrokerNotice,
   BrokerThreadData,
   DeletedRecords,
 } from '../shared/control-messages.ts';
+import type { BrokerMeasurements } from '../shared/measurements.ts';
 import type { PartitionTable } from '../shared/partition-table.ts';
 import type { ClientConnection, HandlerHost } from './api/handler-host.ts';
 import type { MetadataCache } from './api/metadata-cache.ts';
@@ -54,6 +56,32 @@ export interface InboundMessage {
 }
 
 export type MessageSettings = Pick<BrokerThreadData, 'groups' | 'transactions' | 'startId'>;
+
+/**
+ * Everything that a broker serves on top of the log: consumer groups, transactions, queues and clients over TCP.
+ * It joins the broker loop with `host.attach()`.
+ */
+export interface BrokerExtension {
+  /** Serves a request of a client with a link, or of another broker. */
+  serve(message: InboundMessage, clientHost: string, respond: (response: Buffer) => void): void;
+  /** Runs a few times a second. Returns true if the broker loop has to run. */
+  tick(): boolean;
+  clientClosed(clientHost: string): void;
+  listen(address: ListenAddress): Promise<ListenResult>;
+  renewKeys(keys: TlsKeys): void;
+  measure(): Promise<Pick<BrokerMeasurements, 'groups' | 'queues' | 'limits'>>;
+  /** Whether clients wait for this thread's event loop. */
+  readonly hasSockets: boolean;
+  close(): void;
+}
+
+/** Loads the extension of a broker. `wake` schedules an iteration of the broker loop. */
+export type ExtensionLoader = (
+  host: BrokerHost,
+  settings: MessageSettings,
+  newUuid: () => string,
+  wake: () => void,
+) => Promise<BrokerExtension>;
 
 /** Options of a request to another broker. */
 export interface PeerRequestOptions {
@@ -148,6 +176,8 @@ export interface BrokerEnvironment {
   wake?(): void;
   /** Connects to the main thread. */
   openMetadata(cluster: ClusterHandle): Promise<BrokerMetadataCache>;
+  /** Called on first use. Without it, the broker serves only the log. */
+  readonly loadExtension?: ExtensionLoader | undefined;
 }
 
 /** The cluster as the main thread describes it to a broker. */

@@ -21,94 +21,97 @@ import type { BrokerThreadData } from '../shared/control-messages.ts';
 import { Heartbeat } from '../shared/heartbeat.ts';
 import { Broker } from './broker.ts';
 import { BrokerControl } from './broker-control.ts';
-import type { BrokerEnvironment } from './broker-host.ts';
+import type { BrokerEnvironment, ExtensionLoader } from './broker-host.ts';
 
-// A broker's thread: does passes while there is work, and otherwise sleeps until its bell rings. A pending
-// wait on shared memory does not keep a thread alive, but the listener on the parent's port does.
-if (parentPort === null) throw new Error('broker-thread.ts only runs as a worker thread of a cluster');
-const parent = parentPort;
-// An uncaught exception ends the thread.
-process.once('uncaughtExceptionMonitor', beforeEnd);
-const data = workerData as BrokerThreadData;
-const background = new BackgroundClient((message) => parent.postMessage(message));
-const lock = data.home?.lock && new HeldLock(data.home.lock);
-const own = data.brokers.find(({ id }) => id === data.id);
-if (own === undefined) throw new Error(`the list of brokers lacks broker ${data.id} itself`);
-const sleeper = new Sleeper(new ArenaView(data.memory).int32, own.bell / 4);
-let isWaking = false;
+/**
+ * Runs a broker in this worker thread until it is closed: iterates while there is work, and otherwise sleeps until its
+ * bell rings. A pending wait on shared memory does not keep a thread alive, but the listener on the parent's port does.
+ */
+export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<void> {
+  if (parentPort === null) throw new Error('a broker only runs in a worker thread of a cluster');
+  const parent = parentPort;
+  // An uncaught exception ends the thread.
+  process.once('uncaughtExceptionMonitor', beforeEnd);
+  const data = workerData as BrokerThreadData;
+  const background = new BackgroundClient((message) => parent.postMessage(message));
+  const lock = data.home?.lock && new HeldLock(data.home.lock);
+  const own = data.brokers.find(({ id }) => id === data.id);
+  if (own === undefined) throw new Error(`the list of brokers lacks broker ${data.id} itself`);
+  const sleeper = new Sleeper(new ArenaView(data.memory).int32, own.bell / 4);
+  let isWaking = false;
 
-/** Ends the sleep once the event loop has looked at all sockets, so that one pass serves them all. */
-function wake(): void {
-  if (isWaking || !sleeper.isAsleep) return;
-  isWaking = true;
-  void yieldToEventLoop().then(() => {
-    isWaking = false;
-    sleeper.ring();
+  /** Ends the sleep once the event loop has looked at all sockets, so that one pass serves them all. */
+  function wake(): void {
+    if (isWaking || !sleeper.isAsleep) return;
+    isWaking = true;
+    void yieldToEventLoop().then(() => {
+      isWaking = false;
+      sleeper.ring();
+    });
+  }
+
+  const environment: BrokerEnvironment = {
+    clock: systemClock,
+    wake,
+    // platform/uuid.ts would load node:crypto, which slows down the start of the thread.
+    newUuid: () => crypto.randomUUID(),
+    openDisk: (home) => {
+      if (home === undefined) return new MemoryDisk();
+      const { path, root, isTemporary } = home;
+      return new FileDisk(path, { root, isKept: !isTemporary, requireLock: lock?.require });
+    },
+    // Most brokers never need it, and a start does not wait for it.
+    openMetadata: async (cluster) => (await import('./metadata-cache.ts')).ThreadMetadataCache.open(cluster),
+    loadExtension,
+  };
+  const broker = new Broker(data, environment, (notice) => parent.postMessage(notice), background);
+  const heartbeat = new Heartbeat(broker.arena, data.heartbeat);
+  // Beats come from the event loop, so that the coordinator notices a thread that never gets back to it.
+  let beatAtMs = nowMs();
+  setInterval(() => {
+    const beforeMs = beatAtMs;
+    beatAtMs = nowMs();
+    broker.metrics.loopDelays.record(beatAtMs - beforeMs - HEARTBEAT_EVERY_MS);
+    heartbeat.beat(beatAtMs);
+  }, HEARTBEAT_EVERY_MS).unref();
+  let closing = false;
+  // Files that are open can still be written after their directory was deleted, so nothing else notices that
+  // soon.
+  const stopLooking = systemClock.every(HOME_LOOK_MS, () => {
+    const { home } = data;
+    if (closing || home === undefined) return;
+    if (leadsTo(home.path, home.root ?? home.path) && lock?.isOurs !== false) return;
+    stopLooking();
+    broker.logs.failed(new DiskError('find', home.path, 'ENOENT'));
   });
-}
 
-const environment: BrokerEnvironment = {
-  clock: systemClock,
-  wake,
-  // platform/uuid.ts would load node:crypto, which slows down the start of the thread.
-  newUuid: () => crypto.randomUUID(),
-  openDisk: (home) => {
-    if (home === undefined) return new MemoryDisk();
-    const { path, root, isTemporary } = home;
-    return new FileDisk(path, { root, isKept: !isTemporary, requireLock: lock?.require });
-  },
-  // Most brokers never need it, and a start does not wait for it.
-  openMetadata: async (cluster) => (await import('./metadata-cache.ts')).ThreadMetadataCache.open(cluster),
-};
-const broker = new Broker(data, environment, (notice) => parent.postMessage(notice), background);
-const heartbeat = new Heartbeat(broker.arena, data.heartbeat);
-// Beats come from the event loop, so that the coordinator notices a thread that never gets back to it.
-let beatAtMs = nowMs();
-setInterval(() => {
-  const beforeMs = beatAtMs;
-  beatAtMs = nowMs();
-  broker.metrics.loopDelays.record(beatAtMs - beforeMs - HEARTBEAT_EVERY_MS);
-  heartbeat.beat(beatAtMs);
-}, HEARTBEAT_EVERY_MS).unref();
-let closing = false;
-// Files that are open can still be written after their directory was deleted, so nothing else notices that
-// soon.
-const stopLooking = systemClock.every(HOME_LOOK_MS, () => {
-  const { home } = data;
-  if (closing || home === undefined) return;
-  if (leadsTo(home.path, home.root ?? home.path) && lock?.isOurs !== false) return;
-  stopLooking();
-  broker.logs.failed(new DiskError('find', home.path, 'ENOENT'));
-});
+  const control = new BrokerControl({
+    broker,
+    heartbeat,
+    background,
+    reply: (reply) => parent.postMessage(reply),
+    ring: () => sleeper.ring(),
+    closing: () => {
+      closing = true;
+    },
+    closed: () => parent.close(),
+  });
+  if (data.disk !== undefined) await broker.injectDiskFault(data.disk);
+  parent.on('message', (message) => control.take(message));
 
-const control = new BrokerControl({
-  broker,
-  heartbeat,
-  background,
-  reply: (reply) => parent.postMessage(reply),
-  ring: () => sleeper.ring(),
-  closing: () => {
-    closing = true;
-  },
-  closed: () => parent.close(),
-});
-if (data.disk !== undefined) await broker.injectDiskFault(data.disk);
-parent.on('message', (message) => control.take(message));
+  const hasWork = (): boolean => closing || heartbeat.isPaused || broker.hasWork();
 
-const hasWork = (): boolean => closing || heartbeat.isPaused || broker.hasWork();
+  /** Followers wake a throttled broker. If they do not, it continues without them after a while. */
+  async function sleep(): Promise<void> {
+    const patience = broker.isThrottled ? setTimeout(() => sleeper.ring(), THROTTLE_MAX_MS) : undefined;
+    await sleeper.sleep(hasWork);
+    clearTimeout(patience);
+  }
 
-/** Followers wake a throttled broker. If they do not, it continues without them after a while. */
-async function sleep(): Promise<void> {
-  const patience = broker.isThrottled ? setTimeout(() => sleeper.ring(), THROTTLE_MAX_MS) : undefined;
-  await sleeper.sleep(hasWork);
-  clearTimeout(patience);
-}
+  /** How long a busy broker runs passes before it returns to the event loop. */
+  const patienceMs = (): number =>
+    broker.isSyncing || broker.messages.hasSockets ? YIELD_SYNCING_MS : YIELD_EVERY_MS;
 
-/** How long a busy broker runs passes before it returns to the event loop. */
-const patienceMs = (): number =>
-  broker.isSyncing || broker.messages.hasSockets ? YIELD_SYNCING_MS : YIELD_EVERY_MS;
-
-async function run(): Promise<void> {
   let yieldedMs = nowMs();
   while (!closing) {
     if (heartbeat.isPaused) heartbeat.hold();
@@ -127,5 +130,3 @@ async function run(): Promise<void> {
     }
   }
 }
-
-await run();

@@ -1,5 +1,4 @@
 import { CorruptFrameError } from '../../../native-free/sharedarraybuffer-utils/index.ts';
-import { listOffsets } from '../../kafka/broker/api/offsets.ts';
 import type { ErrorCode } from '../common/errors.ts';
 import { PASS_BATCH_BYTES, PASS_BYTES, READ_MAX_BYTES } from '../common/limits.ts';
 import {
@@ -31,7 +30,7 @@ import {
 } from '../shared/client-frames.ts';
 import type { FetchAnswer, InboundBatch, ListOffsetsAnswer } from '../shared/client-requests.ts';
 import type { FramePipe, FrameReader, FrameWriter } from '../shared/frame-pipe.ts';
-import { countServed, type FetchedPartition, fetch, readRecords } from './api/fetch.ts';
+import { countServed, type FetchedPartition, fetch, listOffsets, readRecords } from './api/fetch.ts';
 import type { ClientConnection, FetchClient } from './api/handler-host.ts';
 import { produce } from './api/produce.ts';
 import type { BrokerHost } from './broker-host.ts';

@@ -1,13 +1,10 @@
-import type { MessageServer } from '../../cluster/broker/message-server.ts';
-import type { Listener } from '../../kafka/broker/listener.ts';
-import { MalformedMessageError } from '../../rpc/protocol/schema/reader.ts';
 import type { BrokerEndpoint } from '../common/types.ts';
 import type { TlsKeys } from '../platform/tcp-server.ts';
 import type { ClusterHandle } from '../shared/attach-channel.ts';
 import type { ListenAddress, ListenResult } from '../shared/cluster-view.ts';
-import type { ClientLimits } from '../shared/measurements.ts';
 import type {
   BrokerEnvironment,
+  BrokerExtension,
   BrokerHost,
   BrokerMetadataCache,
   InboundMessage,
@@ -15,20 +12,24 @@ import type {
 } from './broker-host.ts';
 import type { ProcessLinks } from './process-links.ts';
 
-/**
- * Serves messages of Kafka's protocol. The code for that is loaded with the first message, so that a start
- * does not wait for it.
- */
+const THREAD_HOST = 'thread ';
+const NO_EXTENSION = 'This broker serves only the log.';
+
+/** Whether a client host names a thread of an earlier start of the process. */
+export function isStaleHost(clientHost: string, startId: string): boolean {
+  return clientHost.startsWith(THREAD_HOST) && !clientHost.endsWith(startId);
+}
+
+/** Passes requests to the broker's extension, which is loaded on first use so that start-up does not wait for it. */
 export class Messages {
   readonly #broker: BrokerHost;
   readonly #settings: MessageSettings & { readonly cluster: ClusterHandle };
   readonly #environment: BrokerEnvironment;
   /** Lets a pass follow, which writes and sends what was done on the event loop. */
   readonly #wake: () => void;
-  #server: MessageServer | undefined;
-  #loading: Promise<MessageServer> | undefined;
+  #extension: BrokerExtension | undefined;
+  #loading: Promise<BrokerExtension | undefined> | undefined;
   #metadata: Promise<BrokerMetadataCache> | undefined;
-  #listener: Listener | undefined;
   #processes: ProcessLinks | undefined;
 
   constructor(
@@ -44,12 +45,13 @@ export class Messages {
   }
 
   serve(message: InboundMessage, respond: (response: Buffer) => void): void {
-    if (this.#server !== undefined) {
-      this.#serve(this.#server, message, respond);
+    if (this.#extension !== undefined) {
+      this.#extension.serve(message, message.clientHost ?? this.#hostOf(message.client), respond);
       return;
     }
-    void this.prepare().then((server) => {
-      this.#serve(server, message, respond);
+    void this.prepare().then((extension) => {
+      if (extension === undefined) this.#broker.cut(message.client, NO_EXTENSION);
+      else this.serve(message, respond);
       this.#wake();
     });
   }
@@ -63,19 +65,9 @@ export class Messages {
     return this.#metadata;
   }
 
-  /** Serves clients in other processes too. Loads the code for sockets first. */
+  /** Serves clients over TCP too. */
   async listen(address: ListenAddress): Promise<ListenResult> {
-    const { Listener } = await import('../../kafka/broker/listener.ts');
-    const [server, metadata] = await Promise.all([this.prepare(), this.metadata()]);
-    const newNonce = (): string => this.#environment.newUuid();
-    const listener = new Listener(this.#broker, server, metadata, newNonce, this.#wake);
-    const result = await listener.listen(address);
-    if ('failure' in result) listener.close();
-    else {
-      this.#listener = listener;
-      this.#broker.attach(listener);
-    }
-    return result;
+    return (await this.prepare())?.listen(address) ?? { failure: NO_EXTENSION };
   }
 
   /** Serves the processes that share the data directory. */
@@ -86,19 +78,12 @@ export class Messages {
   }
 
   renewKeys(keys: TlsKeys): void {
-    this.#listener?.renewKeys(keys);
+    this.#extension?.renewKeys(keys);
   }
 
   /** Whether clients in other processes wait for this thread's event loop. */
   get hasSockets(): boolean {
-    return this.#listener?.hasConnections === true || this.#processes?.hasSockets === true;
-  }
-
-  /** How much of its limits the port for other processes uses. */
-  get limits(): Omit<ClientLimits, 'groups'> {
-    return (
-      this.#listener?.limits ?? { connections: 0, buffers: 0, 'fetch sessions': 0, 'waiting fetches': 0 }
-    );
+    return this.#extension?.hasSockets === true || this.#processes?.hasSockets === true;
   }
 
   advertise(endpoints: readonly BrokerEndpoint[]): void {
@@ -107,53 +92,47 @@ export class Messages {
 
   close(): void {
     this.#processes?.close();
-    this.#server?.close();
+    this.#extension?.close();
     this.#withMetadata((metadata) => metadata.close());
   }
 
-  /**
-   * Loads the code in advance, because this broker has a part of an internal topic. So the first member does
-   * not wait for it.
-   */
-  prepare(): Promise<MessageServer> {
+  /** Loads the extension, once. Resolves to undefined if the broker has none. */
+  prepare(): Promise<BrokerExtension | undefined> {
     this.#loading ??= this.#load();
     return this.#loading;
   }
 
-  /** Undefined if the code for messages has not been needed yet. */
-  get server(): MessageServer | undefined {
-    return this.#server;
+  /** Undefined until the extension is loaded. */
+  get extension(): BrokerExtension | undefined {
+    return this.#extension;
   }
 
   /** Called a few times a second. */
   tick(): void {
-    if (this.#server?.tick() === true) this.#wake();
+    if (this.#extension?.tick() === true) this.#wake();
   }
 
   /** The members of groups of that client are gone, so the others need not wait until their sessions end. */
   clientEnded(client: number): void {
-    if (this.#server === undefined) return;
-    const host = this.#hostOf(this.#server, client);
-    this.#server.groups.hostEnded(host);
-    this.#server.queues.hostEnded(host);
+    if (this.#extension === undefined) return;
+    this.#extension.clientClosed(this.#hostOf(client));
     this.#wake();
   }
 
-  /** Returns the name under which groups and queues know a thread, or a process that shares the directory. */
-  #hostOf({ groups }: MessageServer, client: number): string {
-    return this.#processes?.nameOf(client) ?? groups.hostOf(client);
+  /** Returns the name under which the extension knows a thread, or a process that shares the directory. */
+  #hostOf(client: number): string {
+    return this.#processes?.nameOf(client) ?? `${THREAD_HOST}${client} of ${this.#settings.startId}`;
   }
 
-  async #load(): Promise<MessageServer> {
-    const { MessageServer } = await import('../../cluster/broker/message-server.ts');
-    this.#server = new MessageServer(
+  async #load(): Promise<BrokerExtension | undefined> {
+    const newUuid = (): string => this.#environment.newUuid();
+    this.#extension = await this.#environment.loadExtension?.(
       this.#broker,
       this.#settings,
-      () => this.#environment.newUuid(),
+      newUuid,
       this.#wake,
     );
-    this.#broker.attach(this.#server.queues);
-    return this.#server;
+    return this.#extension;
   }
 
   async #openMetadata(): Promise<BrokerMetadataCache> {
@@ -169,15 +148,5 @@ export class Messages {
   /** Ignores errors, because the caller that opened the metadata handles them. */
   #withMetadata(act: (metadata: BrokerMetadataCache) => void): void {
     void this.#metadata?.then(act, () => undefined);
-  }
-
-  #serve(server: MessageServer, message: InboundMessage, respond: (response: Buffer) => void): void {
-    try {
-      server.serve(message, message.clientHost ?? this.#hostOf(server, message.client), respond);
-    } catch (error) {
-      if (!(error instanceof MalformedMessageError)) throw error;
-      this.#broker.metrics.count('corruptRequests');
-      this.#broker.cut(message.client, error.message);
-    }
   }
 }

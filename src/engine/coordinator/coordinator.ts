@@ -31,7 +31,6 @@ import type { ClusterEnvironment } from './environment.ts';
 import { IsrChanges } from './isr-changes.ts';
 import { Metadata } from './metadata/metadata.ts';
 import { PartitionChanges } from './partition-changes.ts';
-import { processEnvironment } from './process-environment.ts';
 import { ProducerIds } from './producer-ids.ts';
 import { Reassignments } from './reassignments.ts';
 import { Rebalancing } from './rebalancing.ts';
@@ -68,8 +67,7 @@ export interface CoordinatorOptions {
   readonly sessionMs?: number | undefined;
   /** Whether brokers that have crashed, or whose disk was full or out of reach, start again by themselves. */
   readonly revivesBrokers?: boolean | undefined;
-  /** Default: this process, with a worker thread for each broker. */
-  readonly environment?: ClusterEnvironment | undefined;
+  readonly environment: ClusterEnvironment;
 }
 
 /**
@@ -112,7 +110,7 @@ export class Coordinator {
   #loss: string | undefined;
 
   private constructor(options: CoordinatorOptions) {
-    const { directory, durability, config, environment = processEnvironment } = options;
+    const { directory, durability, config, environment } = options;
     const { clock } = environment;
     this.#options = options;
     this.#environment = environment;

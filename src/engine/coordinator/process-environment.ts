@@ -16,7 +16,7 @@ import type { ClusterEnvironment } from './environment.ts';
 /** How many broker threads run in this process, over all clusters. */
 let running = 0;
 
-const BUNDLE_LOCATION = /file:\S*\/broker-thread\.js:(\d+):(\d+)/g;
+const BUNDLE_LOCATION = /file:\S*\/package\/broker-thread\.js:(\d+):(\d+)/g;
 let sourceMap: SourceMap | undefined;
 
 /**
@@ -39,8 +39,8 @@ function withSourceLocations(stack: string): string {
 }
 
 class BrokerWorker extends Worker {
-  constructor(data: BrokerThreadData) {
-    super(packageFile('./broker-thread.js'), {
+  constructor(script: string | URL, data: BrokerThreadData) {
+    super(script, {
       name: `tidemark broker ${data.id}`,
       workerData: { ...data, openFilesMax: openFilesPerBroker(data.brokers.length) },
       transferList: [...data.peers.values()] as unknown as MessagePort[],
@@ -69,33 +69,32 @@ class BrokerWorker extends Worker {
   }
 }
 
-/** The real environment: a worker thread for each broker, and the clock of the process. */
-export const processEnvironment: ClusterEnvironment = {
-  clock: systemClock,
-  sizes: {
-    tailRingBytes: TAIL_RING_BYTES,
-    requestChannelBytes: REQUEST_CHANNEL_BYTES,
-    responseChannelBytes: RESPONSE_CHANNEL_BYTES,
-  },
-  random: Math.random,
-  newUuid,
-  newArena: () => new Arena(),
-  roomAt: diskRoomOf,
-  connect: () => {
-    const { port1, port2 } = new MessageChannel();
-    return [port1, port2];
-  },
-  startThread: (data) => new BrokerWorker(data),
-};
-
-/** The real environment, but the broker threads do not keep the process alive. */
-export const unrefEnvironment: ClusterEnvironment = {
-  ...processEnvironment,
-  startThread: (data) => {
-    const thread = new BrokerWorker(data);
-    // This must wait for 'online', because the first listener for the thread's messages makes it keep the
-    // process alive again.
-    thread.once('online', () => thread.unref());
-    return thread;
-  },
-};
+/**
+ * The real environment: a worker thread for each broker, and the clock of the process. `script` has to call
+ * runBrokerThread(). Unless `isRef`, the threads do not keep the process alive.
+ */
+export function processEnvironment(script: string | URL, isRef = true): ClusterEnvironment {
+  return {
+    clock: systemClock,
+    sizes: {
+      tailRingBytes: TAIL_RING_BYTES,
+      requestChannelBytes: REQUEST_CHANNEL_BYTES,
+      responseChannelBytes: RESPONSE_CHANNEL_BYTES,
+    },
+    random: Math.random,
+    newUuid,
+    newArena: () => new Arena(),
+    roomAt: diskRoomOf,
+    connect: () => {
+      const { port1, port2 } = new MessageChannel();
+      return [port1, port2];
+    },
+    startThread: (data) => {
+      const thread = new BrokerWorker(script, data);
+      // This must wait for 'online', because the first listener for the thread's messages makes it keep the
+      // process alive again.
+      if (!isRef) thread.once('online', () => thread.unref());
+      return thread;
+    },
+  };
+}

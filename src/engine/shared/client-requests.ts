@@ -64,12 +64,22 @@ export interface FetchAnswer {
   readonly to: number;
 }
 
+/** Special timestamps in ListOffsets, which ask for a place in the log. */
+export const TIMESTAMP = {
+  latest: -1,
+  earliest: -2,
+  /** The place of the record with the largest timestamp. */
+  largest: -3,
+  /**
+   * The earliest record on the broker itself. Kafka can move older records to a remote store, which does not
+   * exist here.
+   */
+  earliestLocal: -4,
+} as const;
+
 export interface ListOffsetsRequest {
   readonly partitionId: number;
-  /**
-   * Asks for the first record that is not older than this. Negative numbers have other meanings in Kafka: see
-   * api/offsets.ts.
-   */
+  /** Asks for the first record that is not older than this. For negative numbers, see TIMESTAMP. */
   readonly timestamp: number;
   readonly fromAnyReplica: boolean;
   readonly epoch: number;

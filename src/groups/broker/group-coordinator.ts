@@ -1,16 +1,19 @@
-import type { GroupHost } from '../../engine/broker/api/handler-host.ts';
 import type { BrokerHost, MessageSettings } from '../../engine/broker/broker-host.ts';
+import { isStaleHost } from '../../engine/broker/messages.ts';
 import { GROUPS_A_HOST_MAX_BYTES, NEW_OFFSETS_BYTES_PER_SECOND } from '../../engine/common/limits.ts';
 import { OFFSETS_TOPIC } from '../../engine/core/coordinator-partition.ts';
+import type { MeasuredGroup } from '../../engine/shared/measurements.ts';
 import { LedShards } from '../../rpc/broker/led-shards.ts';
+import { byTopicName } from '../core/consumer/classic-members.ts';
+import { ConsumerGroup } from '../core/consumer/consumer-group.ts';
+import type { Group } from '../core/group.ts';
 import { GroupShard, type ShardHost } from '../core/group-shard.ts';
 import type { GroupError } from '../core/membership.ts';
+import { CONSUMER_PROTOCOL, decodeAssignment } from '../protocol/consumer-protocol.ts';
 import { consumerBytes } from './consumer-bytes.ts';
 import { decodeShardRecord, encodeShardRecord } from './shard-records.ts';
 import { matchTopics } from './topic-pattern.ts';
 
-/** Prefix of the client host of members in this process. */
-const THREAD_HOST = 'thread ';
 /** The longest pause of a client that commits offsets of ever new groups. */
 const PAUSE_MAX_MS = 30_000;
 /** A member takes about this much by itself. */
@@ -19,7 +22,7 @@ const MEMBER_BYTES = 1_000;
 const COUNT_INTERVAL_MS = 2_000;
 
 /** Coordinates the groups whose partition of __consumer_offsets this broker leads. */
-export class GroupCoordinator implements GroupHost {
+export class GroupCoordinator {
   readonly #settings: MessageSettings;
   readonly #shards: LedShards<GroupShard>;
   readonly #broker: BrokerHost;
@@ -63,10 +66,12 @@ export class GroupCoordinator implements GroupHost {
     });
   }
 
+  /** Returns the groups that a partition stores, or an error if this broker cannot serve them now. */
   shardOf(partitionId: number): GroupShard | GroupError {
     return this.#shards.of(partitionId);
   }
 
+  /** Like shardOf(), but also returns an error if another broker may already lead the partition. */
   shardToRead(partitionId: number): GroupShard | GroupError {
     return this.#shards.toRead(partitionId);
   }
@@ -75,6 +80,7 @@ export class GroupCoordinator implements GroupHost {
     return this.#shards.all();
   }
 
+  /** Whether a client of this host may keep so many more bytes in this broker's groups. Counts them if so. */
   hasRoomFor(clientHost: string, bytes: number): boolean {
     const held = (this.#heldByHost.get(clientHost) ?? 0) + bytes + MEMBER_BYTES;
     if (held > GROUPS_A_HOST_MAX_BYTES) return false;
@@ -82,6 +88,7 @@ export class GroupCoordinator implements GroupHost {
     return true;
   }
 
+  /** Returns for how many milliseconds a client of this host is muted after it has committed new offsets. */
   pauseAfter(clientHost: string, newBytes: number): number {
     const nowMs = this.#broker.clock.nowMs();
     const { atMs, bytes } = this.#offsetsByHost.get(clientHost) ?? { atMs: nowMs, bytes: 0 };
@@ -96,6 +103,7 @@ export class GroupCoordinator implements GroupHost {
     return Math.max(0, ...this.#heldByHost.values()) / GROUPS_A_HOST_MAX_BYTES;
   }
 
+  /** Applies a transaction marker that was committed in a partition of __consumer_offsets. */
   readonly offsetsEnded = (partitionId: number, producerId: number, isCommit: boolean): void =>
     this.#shards.transactionEnded(partitionId, producerId, isCommit);
 
@@ -117,14 +125,9 @@ export class GroupCoordinator implements GroupHost {
     return this.#shards.tick();
   }
 
-  /** Returns the client host of members in a thread of this process. */
-  hostOf(client: number): string {
-    return `${THREAD_HOST}${client} of ${this.#settings.startId}`;
-  }
-
   /** Whether a member or worker was a thread of an earlier start of the process. */
   isGone(host: string): boolean {
-    return host.startsWith(THREAD_HOST) && !host.endsWith(this.#settings.startId);
+    return isStaleHost(host, this.#settings.startId);
   }
 
   hostEnded(host: string): void {
@@ -132,7 +135,61 @@ export class GroupCoordinator implements GroupHost {
       shard.dropMembers((clientHost) => clientHost === host, this.#broker.steadyClock.nowMs());
   }
 
+  /** Leaves out groups that a new leader has not loaded yet. They are included in the next call. */
+  measure(): MeasuredGroup[] {
+    const nowMs = this.#broker.steadyClock.nowMs();
+    return this.#broker.replicas.flatMap((replica) => {
+      if (replica?.isLeader !== true || replica.info.topic !== OFFSETS_TOPIC) return [];
+      const shard = this.shardOf(replica.id);
+      return typeof shard === 'string' ? [] : shard.ids().map((id) => measureGroup(shard, id, nowMs));
+    });
+  }
+
   close(): void {
     this.#shards.close();
   }
+}
+
+function measureGroup(shard: GroupShard, id: string, nowMs: number): MeasuredGroup {
+  const group = shard.groups.get(id) ?? shard.consumers.get(id);
+  const numbers = new Map<string, number[]>();
+  const sinceMs = group?.sinceMs ?? 0;
+  const add = (topic: string, partition: number, offset: number, committedAtMs = sinceMs): void => {
+    const ofTopic = numbers.get(topic) ?? [];
+    numbers.set(topic, ofTopic);
+    ofTopic.push(partition, offset, nowMs - Math.max(sinceMs, committedAtMs));
+  };
+  const committed = shard.offsets.allCommitted(id);
+  for (const [topic, partitions] of committed)
+    for (const [partition, { offset, committedAtMs }] of partitions)
+      add(topic, partition, offset, committedAtMs);
+  // A group that has never committed an offset lags too.
+  for (const [topic, partitions] of assignedTo(group))
+    for (const partition of partitions)
+      if (committed.get(topic)?.has(partition) !== true) add(topic, partition, -1);
+  const offsets = new Map(Array.from(numbers, ([topic, values]) => [topic, Float64Array.from(values)]));
+  return { group: id, state: stateOf(group), members: group?.members.size ?? 0, offsets };
+}
+
+function assignedTo(group: Group | ConsumerGroup | undefined): (readonly [string, readonly number[]])[] {
+  if (group instanceof ConsumerGroup)
+    return [...group.members.values()].flatMap(({ progress }) => [
+      ...byTopicName(progress.assigned, group.topics),
+    ]);
+  if (group?.state !== 'stable' || group.protocolType !== CONSUMER_PROTOCOL) return [];
+  return [...group.members.values()].flatMap(({ assignment }) => {
+    try {
+      return decodeAssignment(assignment).assignedPartitions.map(
+        ({ topic, partitions }) => [topic, partitions] as const,
+      );
+    } catch {
+      // Only members have to be able to read an assignment, so it may be in any format.
+      return [];
+    }
+  });
+}
+
+function stateOf(group: Group | ConsumerGroup | undefined): MeasuredGroup['state'] {
+  if (group === undefined || group.state === 'empty' || group.state === 'dead') return 'empty';
+  return group.state === 'stable' ? 'stable' : 'rebalancing';
 }

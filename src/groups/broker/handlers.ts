@@ -1,4 +1,3 @@
-import type { GroupHost } from '../../engine/broker/api/handler-host.ts';
 import { type ErrorCode, errorNumber } from '../../engine/common/errors.ts';
 import { newUuid } from '../../engine/platform/random.ts';
 import type { RemoteClient, RemoteContext, RequestClient } from '../../rpc/broker/context.ts';
@@ -34,6 +33,7 @@ import {
   offsetFetch,
   syncGroup,
 } from '../protocol/groups.ts';
+import type { GroupCoordinator } from './group-coordinator.ts';
 
 /** Since this version, requests about offsets name topics by their ids. */
 const IDS_FROM = 10;
@@ -71,7 +71,7 @@ const OFFSET_BYTES = 250;
 
 /** Lets a client pause that fills the memory with offsets of ever new groups or partitions. */
 export function slowDown(
-  { client, groups }: { readonly client: RequestClient | RemoteClient; readonly groups: GroupHost },
+  { client, groups }: { readonly client: RequestClient | RemoteClient; readonly groups: GroupCoordinator },
   shard: GroupShard,
   group: string,
   offsets: readonly Omit<OffsetRecord, 'kind' | 'group'>[],

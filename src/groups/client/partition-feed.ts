@@ -4,7 +4,7 @@ import type { Session } from '../../engine/client/session.ts';
 import { TidemarkError, UnreadableBatchError } from '../../engine/common/errors.ts';
 import type { Isolation, ReadRecord, ReadResult } from '../../engine/common/types.ts';
 import { systemClock } from '../../engine/platform/clock.ts';
-import { TIMESTAMP } from '../../rpc/protocol/numbers.ts';
+import { TIMESTAMP } from '../../engine/shared/client-requests.ts';
 import { PartitionProgress } from './progress.ts';
 import type { StartPosition } from './types.ts';
 

@@ -1,7 +1,7 @@
 import { lacksRight } from '../../engine/client/common-errors.ts';
 import { didYouMean } from '../../engine/common/did-you-mean.ts';
 import { responseError, TidemarkError } from '../../engine/common/errors.ts';
-import { TIMESTAMP } from '../../rpc/protocol/numbers.ts';
+import { TIMESTAMP } from '../../engine/shared/client-requests.ts';
 import { describeLogDirs } from '../protocol/cluster.ts';
 import { listOffsets } from '../protocol/records.ts';
 import { metadata } from '../protocol/topics.ts';

@@ -7,7 +7,8 @@ import type {
   ListOffsetsRequest,
   RequestType,
 } from '../../engine/shared/client-requests.ts';
-import { isolationLevelOf, TIMESTAMP } from '../../rpc/protocol/numbers.ts';
+import { TIMESTAMP } from '../../engine/shared/client-requests.ts';
+import { isolationLevelOf } from '../../rpc/protocol/numbers.ts';
 import { listOffsets } from '../protocol/records.ts';
 import type { Address } from './address.ts';
 import { Connections } from './connections.ts';

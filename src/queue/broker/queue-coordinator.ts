@@ -3,6 +3,7 @@ import { type BrokerHost, CONNECTION_NUMBERS } from '../../engine/broker/broker-
 import { isQueue } from '../../engine/common/config.ts';
 import type { ErrorCode } from '../../engine/common/errors.ts';
 import { READ_MAX_BYTES } from '../../engine/common/limits.ts';
+import type { MeasuredQueue } from '../../engine/shared/measurements.ts';
 import type { JobState } from '../core/job-spans.ts';
 import type { Settlement } from '../core/settlement.ts';
 import type { Room } from './job-batches.ts';
@@ -117,6 +118,21 @@ export class QueueCoordinator implements ClientConnection, QueueHost, PartitionQ
           : queue.find(id, roomFor(1, JOBS_MAX_BYTES)),
       ),
     );
+  }
+
+  /** Counts the jobs of every queue partition that this broker leads. */
+  measure(): Promise<MeasuredQueue[]> {
+    const bounds = { fromOffset: 0, maxJobs: 0, maxBytes: 0 };
+    const counted = this.broker.replicas.flatMap((replica) => {
+      if (replica?.isLeader !== true || replica.state !== 'online' || !isQueue(replica.config)) return [];
+      const { topic, partition } = replica.info;
+      return new Promise<MeasuredQueue>((resolve) => {
+        this.list(topic, partition, 'waiting', bounds, ({ counts, activity }) =>
+          resolve({ topic, partition, ...counts, oldestWaitingMs: activity?.oldestWaitingMs ?? 0 }),
+        );
+      });
+    });
+    return Promise.all(counted);
   }
 
   isGone(host: string): boolean {

@@ -1,7 +1,8 @@
-import type { FetchClient, GroupHost, HandlerHost } from '../../engine/broker/api/handler-host.ts';
+import type { FetchClient, HandlerHost } from '../../engine/broker/api/handler-host.ts';
 import type { MetadataCache } from '../../engine/broker/api/metadata-cache.ts';
 import { type ErrorCode, TidemarkError } from '../../engine/common/errors.ts';
 import { coordinatorPartition, OFFSETS_TOPIC } from '../../engine/core/coordinator-partition.ts';
+import type { GroupCoordinator } from '../../groups/broker/group-coordinator.ts';
 import type { GroupShard } from '../../groups/core/group-shard.ts';
 import type { GroupError } from '../../groups/core/membership.ts';
 import type { FetchSession } from '../../kafka/broker/api/fetch-session.ts';
@@ -61,7 +62,7 @@ export interface RequestContext {
   metadata(): Promise<MetadataCache>;
   /** Undefined for clients in this process. They store the topic's id with their offsets themselves. */
   readonly cluster: MetadataCache | undefined;
-  readonly groups: GroupHost;
+  readonly groups: GroupCoordinator;
   /** Returns the shard that holds the group, or an error if this broker cannot serve the group now. */
   shardOf(group: string): GroupShard | GroupError;
   /** Does the same as shardOf(), but for requests that only read. */

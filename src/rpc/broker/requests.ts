@@ -1,6 +1,6 @@
 // Serves all requests of Kafka's protocol: from clients in this process, other brokers and remote clients.
 
-import type { GroupHost, HandlerHost } from '../../engine/broker/api/handler-host.ts';
+import type { HandlerHost } from '../../engine/broker/api/handler-host.ts';
 import type { MetadataCache } from '../../engine/broker/api/metadata-cache.ts';
 import {
   coordinatorPartition,
@@ -8,6 +8,7 @@ import {
   TRANSACTIONS_TOPIC,
 } from '../../engine/core/coordinator-partition.ts';
 import type { TopicInfo } from '../../engine/shared/client-messages.ts';
+import type { GroupCoordinator } from '../../groups/broker/group-coordinator.ts';
 import { elementsMax, requireLength, requireShortNames } from '../../kafka/broker/api/request-limits.ts';
 import type { QueueHost } from '../../queue/broker/queue-host.ts';
 import type { TransactionHost } from '../../transactions/broker/transaction-host.ts';
@@ -29,7 +30,7 @@ import { serveInTurn, slicesOf, type Turns, withoutRepeats } from './request-par
 export interface Services {
   readonly handlers: RequestHandlers;
   readonly host: HandlerHost;
-  readonly groups: GroupHost;
+  readonly groups: GroupCoordinator;
   readonly transactions: TransactionHost;
   readonly queues: QueueHost;
   readonly turns: Turns;

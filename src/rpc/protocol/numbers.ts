@@ -1,19 +1,6 @@
 // Special numbers in Kafka's messages.
 import type { Isolation } from '../../engine/common/types.ts';
 
-/** Special timestamps in ListOffsets, which ask for a place in the log. */
-export const TIMESTAMP = {
-  latest: -1,
-  earliest: -2,
-  /** The place of the record with the largest timestamp. */
-  largest: -3,
-  /**
-   * The earliest record on the broker itself. Kafka can move older records to a remote store, which does not
-   * exist here.
-   */
-  earliestLocal: -4,
-} as const;
-
 /** The types of resources that have properties. */
 export const RESOURCE = { topic: 2, broker: 4, group: 32 } as const;
 

@@ -2,7 +2,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { MessageServer } from '../../../src/cluster/broker/message-server.ts';
-import { measure } from '../../../src/engine/broker/measuring.ts';
+import { measure } from '../../../src/engine/broker/broker-control.ts';
 import type { BrokerLink } from '../../../src/engine/client/local/broker-link.ts';
 import { errorCode } from '../../../src/engine/common/errors.ts';
 import { OFFSETS_TOPIC } from '../../../src/engine/core/coordinator-partition.ts';
@@ -123,7 +123,7 @@ test('a handler that throws loses its client, and the broker goes on', () =>
   withBrokers({}, async (brokers) => {
     addOffsets(brokers);
     await commit(brokers, brokers.connect(1, CLIENT));
-    const { groups } = brokers.get(1).messages.server as MessageServer;
+    const { groups } = brokers.get(1).messages.extension as MessageServer;
     const { shardOf } = groups;
     groups.shardOf = () => {
       throw new Error('a fault of the group coordinator');

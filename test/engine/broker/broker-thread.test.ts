@@ -9,6 +9,8 @@ const ROOT = fileURLToPath(new URL('../../../../', import.meta.url));
 
 /** Modules that are loaded when they are first needed. */
 const LAZY_MODULES = [
+  'src/cluster/broker/message-server.ts',
+  'src/kafka/broker/listener.ts',
   'src/engine/log/compaction/compaction.ts',
   'src/engine/log/compaction/compaction-batch.ts',
   'src/engine/log/files/closed-logs.ts',
@@ -56,7 +58,7 @@ function loadedWith(entry: string): string[] {
 const THREAD = join(ROOT, 'dist/package/broker-thread.js');
 
 test('the thread of a broker loads only the modules that its start needs', () => {
-  const loaded = loadedWith('src/engine/broker/broker-thread.ts');
+  const loaded = loadedWith('src/cluster/broker/thread.ts');
   assert.ok(loaded.includes('src/engine/log/segments/segment-log.ts'));
   for (const path of LAZY_MODULES) {
     assert.ok(existsSync(join(ROOT, path)), `${path} has moved`);

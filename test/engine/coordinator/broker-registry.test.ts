@@ -1,10 +1,12 @@
 // Brokers that come and go, with new shared memory for every incarnation.
 // time limit: 90 s
+
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { topicDefaults } from '../../../src/engine/common/config.ts';
 import { Coordinator } from '../../../src/engine/coordinator/coordinator.ts';
 import { openDataDirectory } from '../../../src/engine/data-directory/data-directory.ts';
+import { clusterEnvironment } from './environment-fixtures.ts';
 
 async function withCoordinator(
   brokers: number,
@@ -13,6 +15,7 @@ async function withCoordinator(
   const directory = await openDataDirectory(undefined, 'memory', brokers);
   const config = topicDefaults('memory');
   const coordinator = await Coordinator.start({
+    environment: clusterEnvironment,
     durability: 'memory',
     directory,
     brokers,

@@ -1,11 +1,12 @@
 // Start and end of a cluster in a process that has nothing else to do.
+
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { topicDefaults } from '../../../src/engine/common/config.ts';
 import { Coordinator } from '../../../src/engine/coordinator/coordinator.ts';
-import { processEnvironment } from '../../../src/engine/coordinator/process-environment.ts';
 import { openDataDirectory } from '../../../src/engine/data-directory/data-directory.ts';
 import { systemClock } from '../../../src/engine/platform/clock.ts';
+import { clusterEnvironment } from './environment-fixtures.ts';
 
 test('a start keeps the process alive before there are brokers, and a close until its last step', async () => {
   /** Timers that keep the process alive. */
@@ -45,7 +46,7 @@ test('a start keeps the process alive before there are brokers, and a close unti
     brokers: 1,
     controllers: undefined,
     config: topicDefaults('memory'),
-    environment: { ...processEnvironment, clock },
+    environment: { ...clusterEnvironment, clock },
   });
   assert.ok(keptAtFirst > 0, 'the process could have ended during the start');
   await coordinator.close();

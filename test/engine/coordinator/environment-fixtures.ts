@@ -2,6 +2,7 @@ import { randomUUID } from 'node:crypto';
 import type { BrokerEnvironment } from '../../../src/engine/broker/broker-host.ts';
 import { ThreadMetadataCache } from '../../../src/engine/broker/metadata-cache.ts';
 import { SteadyClock, type WallTime, wallTime } from '../../../src/engine/common/wall-time.ts';
+import { processEnvironment } from '../../../src/engine/coordinator/process-environment.ts';
 import { MemoryDisk } from '../../../src/engine/log/files/memory-disk.ts';
 import { systemClock } from '../../../src/engine/platform/clock.ts';
 import { FileDisk } from '../../../src/engine/platform/file-disk.ts';
@@ -14,7 +15,16 @@ export const threadEnvironment: BrokerEnvironment = {
   openDisk: (home) =>
     home === undefined ? new MemoryDisk() : new FileDisk(home.path, { isKept: !home.isTemporary }),
   openMetadata: (cluster) => ThreadMetadataCache.open(cluster),
+  loadExtension: async (...args) => {
+    const { MessageServer } = await import('../../../src/cluster/broker/message-server.ts');
+    return new MessageServer(...args);
+  },
 };
+
+/** The environment of a coordinator whose brokers run in real threads. */
+export const clusterEnvironment = processEnvironment(
+  new URL('../../../package/broker-thread.js', import.meta.url),
+);
 
 /** For tests in which the wall clock is not set: times are stored as they are. */
 export const steadyClock = new SteadyClock(systemClock);

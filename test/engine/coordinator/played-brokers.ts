@@ -1,9 +1,9 @@
 // A coordinator whose brokers are played: their threads answer at once, except for what a test holds back.
+
 import { EventEmitter } from 'node:events';
 import { topicDefaults } from '../../../src/engine/common/config.ts';
 import { Coordinator } from '../../../src/engine/coordinator/coordinator.ts';
 import type { BrokerThread } from '../../../src/engine/coordinator/environment.ts';
-import { processEnvironment } from '../../../src/engine/coordinator/process-environment.ts';
 import { openDataDirectory } from '../../../src/engine/data-directory/data-directory.ts';
 import { systemClock } from '../../../src/engine/platform/clock.ts';
 import type { Clock } from '../../../src/engine/platform/ports.ts';
@@ -12,6 +12,7 @@ import type {
   ControlRequest,
   OpenedReplica,
 } from '../../../src/engine/shared/control-messages.ts';
+import { clusterEnvironment } from './environment-fixtures.ts';
 
 /** A request that a test can hold back, or the beginning or the end of the thread. */
 type Moment = ControlRequest['type'] | 'online' | 'exit';
@@ -129,7 +130,7 @@ export async function withPlayedBrokers(
     // Played threads send no heartbeats.
     sessionMs: 3_600_000,
     revivesBrokers: true,
-    environment: { ...processEnvironment, clock, startThread },
+    environment: { ...clusterEnvironment, clock, startThread },
   });
   try {
     await run({

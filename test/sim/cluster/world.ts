@@ -1,4 +1,5 @@
 // The simulated cluster: its process, brokers, disks and clients.
+import { MessageServer } from '../../../src/cluster/broker/message-server.ts';
 import { topicConfig, topicDefaults } from '../../../src/engine/common/config.ts';
 import { Coordinator } from '../../../src/engine/coordinator/coordinator.ts';
 import type { ClusterEnvironment } from '../../../src/engine/coordinator/environment.ts';
@@ -220,6 +221,8 @@ export class World implements WorldView, StorageUsers {
             ? new StrandDisk(new MemoryDisk(), thread.strand, this.storage)
             : this.storage.diskOf(thread.id, thread.strand),
         openMetadata: () => SimDirectory.open(this, thread.strand, threadWorld.newLine),
+        // The module is imported statically, because the time that an import takes would change the schedule.
+        loadExtension: async (...args) => new MessageServer(...args),
       }),
     };
     return {

@@ -1,5 +1,4 @@
 // Whole clusters with transactional producers. Some of them share a transactional id, and fence each other.
-import '../../../src/cluster/broker/message-server.ts';
 import { TidemarkError } from '../../../src/engine/common/errors.ts';
 import { OFFSETS_TOPIC, TRANSACTIONS_TOPIC } from '../../../src/engine/core/coordinator-partition.ts';
 import type { Replica } from '../../../src/engine/core/replication/replica.ts';

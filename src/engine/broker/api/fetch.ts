@@ -1,5 +1,11 @@
 import type { ErrorCode } from '../../common/errors.ts';
-import type { AbortedRecords, Extent, Isolation, PartitionLog } from '../../common/types.ts';
+import type {
+  AbortedRecords,
+  Extent,
+  Isolation,
+  PartitionLog,
+  TimestampedOffset,
+} from '../../common/types.ts';
 import { ANY_EPOCH, isEpochMismatch, leadershipError } from '../../core/replication/partition-leader.ts';
 import type { Replica } from '../../core/replication/replica.ts';
 import {
@@ -12,6 +18,7 @@ import {
   readRecordCount,
 } from '../../log/batch/record-batch.ts';
 import type { FetchAnswer, PartitionFetch } from '../../shared/client-requests.ts';
+import { type ListOffsetsAnswer, type ListOffsetsRequest, TIMESTAMP } from '../../shared/client-requests.ts';
 import type { FetchClient, HandlerHost } from './handler-host.ts';
 
 const NO_BYTES = new Uint8Array(0);
@@ -117,7 +124,7 @@ function readDecided(
  * Returns the offset up to which a client may read: the HWM, or the last stable offset. Throws if the log
  * cannot be read.
  */
-export function readableTo({ log, hwm }: Replica, isolation: Isolation): number {
+function readableTo({ log, hwm }: Replica, isolation: Isolation): number {
   if (isolation === 'read_uncommitted') return hwm;
   // The last stable offset may be below the log start, if the first records of a long transaction were
   // deleted.
@@ -190,7 +197,7 @@ export function missingReplica(partitionId: number): ErrorCode {
   return partitionId < 0 ? 'UNKNOWN_TOPIC_OR_PARTITION' : 'NOT_LEADER_OR_FOLLOWER';
 }
 
-export function countRefusedRead({ metrics }: HandlerHost, error: ErrorCode): void {
+function countRefusedRead({ metrics }: HandlerHost, error: ErrorCode): void {
   metrics.count('readsRefused');
   if (isEpochMismatch(error)) metrics.count('requestsFenced');
 }
@@ -251,4 +258,57 @@ function waitForRecords(
     replica.reads.add(read);
     host.readWaits(replica);
   }
+}
+
+/** Finds the first committed record of a partition that is not older than a timestamp. */
+export function listOffsets(host: HandlerHost, request: ListOffsetsRequest): ListOffsetsAnswer {
+  const replica = host.replicas[request.partitionId];
+  let error = admitReader(host, request);
+  if (error !== 'NONE') countRefusedRead(host, error);
+  let found: TimestampedOffset | undefined;
+  let hwm = replica?.hwm ?? -1;
+  if (replica !== undefined && error === 'NONE') {
+    error = readLog(host, replica, (log) => {
+      hwm = readableTo(replica, request.isolation);
+      found = findOffset(log, hwm, request.timestamp);
+    });
+  }
+  const { offset, timestamp } = found ?? { offset: -1, timestamp: -1 };
+  return { error, offset, timestamp, hwm };
+}
+
+function findOffset(log: PartitionLog, hwm: number, timestamp: number): TimestampedOffset | undefined {
+  switch (timestamp) {
+    case TIMESTAMP.latest:
+      return { offset: hwm, timestamp: -1 };
+    case TIMESTAMP.earliest:
+    case TIMESTAMP.earliestLocal:
+      return { offset: log.logStart, timestamp: -1 };
+    case TIMESTAMP.largest:
+      return findNewest(log, hwm);
+    default:
+      return timestamp < 0 ? undefined : log.offsetForTimestamp(timestamp, hwm);
+  }
+}
+
+/** How many batches a search for the newest record may decode. */
+const DECODED_MAX = 20;
+
+/**
+ * Finds the first record with the largest timestamp. Only if that record is not committed yet, this takes a binary
+ * search over time.
+ */
+function findNewest(log: PartitionLog, hwm: number): TimestampedOffset | undefined {
+  const budget = { batches: DECODED_MAX };
+  const last = log.offsetForTimestamp(log.maxTimestamp, hwm, budget);
+  if (last !== undefined) return last;
+  let newest = log.offsetForTimestamp(0, hwm, budget);
+  let end = Number.MAX_SAFE_INTEGER;
+  while (newest !== undefined && newest.timestamp < end) {
+    const middle = newest.timestamp + Math.ceil((end - newest.timestamp) / 2);
+    const later = log.offsetForTimestamp(middle, hwm, budget);
+    if (later === undefined) end = middle - 1;
+    else newest = later;
+  }
+  return newest;
 }

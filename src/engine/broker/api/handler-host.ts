@@ -1,5 +1,3 @@
-import type { GroupShard } from '../../../groups/core/group-shard.ts';
-import type { GroupError } from '../../../groups/core/membership.ts';
 import type { ErrorCode } from '../../common/errors.ts';
 import type { SteadyClock } from '../../common/wall-time.ts';
 import type { PendingBatch } from '../../core/replication/commit-queue.ts';
@@ -60,33 +58,6 @@ export interface HandlerHost {
    * must end.
    */
   requestFailed(api: string, error: unknown): void;
-}
-
-/** The consumer groups that this broker coordinates. */
-export interface GroupHost {
-  /**
-   * Returns the groups that a partition of __consumer_offsets stores, or an error if this broker cannot serve
-   * them now.
-   */
-  shardOf(partitionId: number): GroupShard | GroupError;
-  /**
-   * Like shardOf(), but for requests that only read. Returns an error if another broker may already lead the
-   * partition.
-   */
-  shardToRead(partitionId: number): GroupShard | GroupError;
-  allShards(): readonly GroupShard[] | GroupError;
-  /** Whether a client of this host may keep so much more in this broker's groups. Counts it if so. */
-  hasRoomFor(clientHost: string, bytes: number): boolean;
-  /**
-   * Returns for how many milliseconds a client of this host has to pause after it has committed offsets that take so
-   * much more room.
-   */
-  pauseAfter(clientHost: string, newBytes: number): number;
-  /**
-   * Tells the groups of a partition of __consumer_offsets that the end of a producer's transaction is
-   * committed there.
-   */
-  offsetsEnded(partitionId: number, producerId: number, isCommit: boolean): void;
 }
 
 /** A client that waits for its batches to be appended. */

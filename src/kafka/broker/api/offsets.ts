@@ -1,16 +1,10 @@
-import { admitReader, countRefusedRead, readableTo, readLog } from '../../../engine/broker/api/fetch.ts';
-import type { HandlerHost } from '../../../engine/broker/api/handler-host.ts';
+import { admitReader, listOffsets, readLog } from '../../../engine/broker/api/fetch.ts';
 import { errorNumber } from '../../../engine/common/errors.ts';
-import type {
-  EpochEnd,
-  PartitionLog,
-  ProducerState,
-  TimestampedOffset,
-} from '../../../engine/common/types.ts';
+import type { EpochEnd, PartitionLog, ProducerState } from '../../../engine/common/types.ts';
 import { isInternalTopic } from '../../../engine/core/coordinator-partition.ts';
 import { ANY_EPOCH } from '../../../engine/core/replication/partition-leader.ts';
 import { sequenceAfter } from '../../../engine/core/replication/producer-states.ts';
-import type { ListOffsetsAnswer, ListOffsetsRequest } from '../../../engine/shared/client-requests.ts';
+import { TIMESTAMP } from '../../../engine/shared/client-requests.ts';
 import {
   asyncHandler,
   handler,
@@ -18,7 +12,7 @@ import {
   partitionsInTurn,
   type RemoteContext,
 } from '../../../rpc/broker/context.ts';
-import { isolationOf, TIMESTAMP } from '../../../rpc/protocol/numbers.ts';
+import { isolationOf } from '../../../rpc/protocol/numbers.ts';
 import {
   deleteRecords,
   describeProducers,
@@ -26,59 +20,6 @@ import {
   offsetForLeaderEpoch,
 } from '../../protocol/records.ts';
 import { adminTimeout, failure, resultOf } from './admin-results.ts';
-
-/** Finds the first committed record of a partition that is not older than a timestamp. */
-export function listOffsets(host: HandlerHost, request: ListOffsetsRequest): ListOffsetsAnswer {
-  const replica = host.replicas[request.partitionId];
-  let error = admitReader(host, request);
-  if (error !== 'NONE') countRefusedRead(host, error);
-  let found: TimestampedOffset | undefined;
-  let hwm = replica?.hwm ?? -1;
-  if (replica !== undefined && error === 'NONE') {
-    error = readLog(host, replica, (log) => {
-      hwm = readableTo(replica, request.isolation);
-      found = find(log, hwm, request.timestamp);
-    });
-  }
-  const { offset, timestamp } = found ?? { offset: -1, timestamp: -1 };
-  return { error, offset, timestamp, hwm };
-}
-
-function find(log: PartitionLog, hwm: number, timestamp: number): TimestampedOffset | undefined {
-  switch (timestamp) {
-    case TIMESTAMP.latest:
-      return { offset: hwm, timestamp: -1 };
-    case TIMESTAMP.earliest:
-    case TIMESTAMP.earliestLocal:
-      return { offset: log.logStart, timestamp: -1 };
-    case TIMESTAMP.largest:
-      return findNewest(log, hwm);
-    default:
-      return timestamp < 0 ? undefined : log.offsetForTimestamp(timestamp, hwm);
-  }
-}
-
-/** How many batches a search for the newest record may decode. */
-const DECODED_MAX = 20;
-
-/**
- * Finds the first record with the largest timestamp. Only if that record is not committed yet, this takes a binary
- * search over time.
- */
-function findNewest(log: PartitionLog, hwm: number): TimestampedOffset | undefined {
-  const budget = { batches: DECODED_MAX };
-  const last = log.offsetForTimestamp(log.maxTimestamp, hwm, budget);
-  if (last !== undefined) return last;
-  let newest = log.offsetForTimestamp(0, hwm, budget);
-  let end = Number.MAX_SAFE_INTEGER;
-  while (newest !== undefined && newest.timestamp < end) {
-    const middle = newest.timestamp + Math.ceil((end - newest.timestamp) / 2);
-    const later = log.offsetForTimestamp(middle, hwm, budget);
-    if (later === undefined) end = middle - 1;
-    else newest = later;
-  }
-  return newest;
-}
 
 /** Finds offsets in many partitions. Clients with version 0 expect a list of offsets, and get at most one. */
 export const listOffsetsHandler = handler(

@@ -2,13 +2,12 @@
 // closed and shortened.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { fetch, readRecords } from '../../../../src/engine/broker/api/fetch.ts';
+import { fetch, listOffsets, readRecords } from '../../../../src/engine/broker/api/fetch.ts';
 import { decodeRecords } from '../../../../src/engine/client/record-decoding.ts';
 import type { PartitionLog } from '../../../../src/engine/common/types.ts';
 import type { Replica } from '../../../../src/engine/core/replication/replica.ts';
 import type { FetchAnswer } from '../../../../src/engine/shared/client-requests.ts';
-import { listOffsets } from '../../../../src/kafka/broker/api/offsets.ts';
-import { TIMESTAMP } from '../../../../src/rpc/protocol/numbers.ts';
+import { TIMESTAMP } from '../../../../src/engine/shared/client-requests.ts';
 import { FaultyDisk } from '../../log/files/faulty-disk.ts';
 import { openTestLog } from '../../log/log-fixtures.ts';
 import { type Random, seededRandom } from '../../log/seeded-random.ts';

@@ -1,9 +1,9 @@
 // The group APIs, from the bytes of a request to those of its response.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { GroupHost } from '../../../../src/engine/broker/api/handler-host.ts';
 import type { MetadataCache } from '../../../../src/engine/broker/api/metadata-cache.ts';
 import { errorCode, errorNumber } from '../../../../src/engine/common/errors.ts';
+import type { GroupCoordinator } from '../../../../src/groups/broker/group-coordinator.ts';
 import type { GroupShard } from '../../../../src/groups/core/group-shard.ts';
 import type { GroupError } from '../../../../src/groups/core/membership.ts';
 import { namingTopic } from '../../../../src/groups/core/offset-metadata.ts';
@@ -58,7 +58,7 @@ function call<Q extends Fields, A extends Fields>(
     hasRoomFor: () => true,
     pauseAfter: () => 0,
     allShards: () => (typeof target === 'string' ? target : [target.shard]),
-  } as unknown as GroupHost;
+  } as unknown as GroupCoordinator;
   const client = {
     nowMs: () => (typeof target === 'string' ? 0 : target.nowMs),
     ...(cluster && {

@@ -1,8 +1,8 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { listOffsets } from '../../../../src/engine/broker/api/fetch.ts';
 import type { Replica } from '../../../../src/engine/core/replication/replica.ts';
 import type { ListOffsetsAnswer, ListOffsetsRequest } from '../../../../src/engine/shared/client-requests.ts';
-import { listOffsets } from '../../../../src/kafka/broker/api/offsets.ts';
 import { EPOCH, replicaOf, TestHost } from '../../../engine/broker/api/fixtures.ts';
 
 const LOG_START = 2;

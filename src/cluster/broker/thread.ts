@@ -1,0 +1,7 @@
+// The entry of a broker's thread. The package has it as broker-thread.js.
+import { runBrokerThread } from '../../engine/broker/broker-thread.ts';
+
+await runBrokerThread(async (...args) => {
+  const { MessageServer } = await import('./message-server.ts');
+  return new MessageServer(...args);
+});
