@@ -1,5 +1,5 @@
-import type { Producer } from '../src/engine/client/producer.ts';
 import { type Acks, Cluster, type Durability, type TopicConfigInput } from '../src/index.ts';
+import type { Producer } from '../src/transactions/client/producer.ts';
 import type { Load } from './load.ts';
 import type { RoundResult, Scenario } from './scenario.ts';
 import { replicasEqual } from './verify.ts';

@@ -1,8 +1,8 @@
 import { setImmediate as turn } from 'node:timers/promises';
 import { Sleeper } from '../native-free/sharedarraybuffer-utils/index.ts';
-import type { Producer } from '../src/engine/client/producer.ts';
 import { BATCH_DEFAULT_BYTES } from '../src/engine/common/limits.ts';
 import { BatchWriter } from '../src/engine/log/batch/record-batch-writer.ts';
+import type { Producer } from '../src/transactions/client/producer.ts';
 import { RECORD_BYTES, type RoundResult } from './scenario.ts';
 
 /** Sends records for some time: as fast as possible, or at the given rate if the load is a paced one. */

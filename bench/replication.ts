@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { Producer } from '../src/engine/client/producer.ts';
 import { Cluster, type Durability } from '../src/index.ts';
+import type { Producer } from '../src/transactions/client/producer.ts';
 import { batchLoad, CALL_RECORDS, pacedLoad } from './load.ts';
 import { refuseArguments } from './options.ts';
 import { RECORD_BYTES } from './scenario.ts';

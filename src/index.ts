@@ -30,7 +30,6 @@ export type {
   Racks,
   RemoveBrokerOptions,
 } from './engine/client/argument-checks.ts';
-export type { Producer } from './engine/client/producer.ts';
 export type { ProducerOptions } from './engine/client/producer-options.ts';
 export type { ReadOptions } from './engine/client/read.ts';
 export { json, type Serializer, text } from './engine/client/serializers.ts';
@@ -132,4 +131,5 @@ export type {
   WorkerEvents,
 } from './queue/client/types.ts';
 export type { QueueWorker } from './queue/client/worker.ts';
+export type { Producer } from './transactions/client/producer.ts';
 export type { Transaction } from './transactions/client/transaction.ts';

@@ -1,7 +1,7 @@
 import { Command } from 'commander';
-import type { Producer } from '../engine/client/producer.ts';
 import { PRODUCER_WAITING_RECORDS_MAX } from '../engine/common/limits.ts';
 import type { RecordInput } from '../engine/common/types.ts';
+import type { Producer } from '../transactions/client/producer.ts';
 import { CommandError, examples, type Terminal } from './command-line.ts';
 import { decodeRecord } from './records.ts';
 import { BOOTSTRAP, type RemoteOptions, withCluster } from './remote.ts';

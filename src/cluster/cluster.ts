@@ -12,7 +12,6 @@ import {
 } from '../engine/client/argument-checks.ts';
 import { cutShortError } from '../engine/client/common-errors.ts';
 import { LocalSession } from '../engine/client/local/local-session.ts';
-import type { Producer } from '../engine/client/producer.ts';
 import type { ProducerOptions } from '../engine/client/producer-options.ts';
 import { type ReadOptions, read } from '../engine/client/read.ts';
 import type { ValueDecoder, ValueEncoder } from '../engine/client/serializers.ts';
@@ -44,6 +43,7 @@ import { statusOf, storageOf } from '../monitor/status.ts';
 import type { TrafficMeter } from '../monitor/traffic-meter.ts';
 import type { Queue } from '../queue/client/queue.ts';
 import type { QueueOptions } from '../queue/client/types.ts';
+import type { Producer } from '../transactions/client/producer.ts';
 import { AdminRequests, topicNames } from './admin-requests.ts';
 import { Admin } from './client/admin.ts';
 import type { ThreadAttachment } from './client/attach.ts';

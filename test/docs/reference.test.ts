@@ -6,7 +6,6 @@ import { Admin } from '../../src/cluster/client/admin.ts';
 import { Client } from '../../src/cluster/client/client.ts';
 import { Cluster } from '../../src/cluster/cluster.ts';
 import { Faults } from '../../src/cluster/faults.ts';
-import { Producer } from '../../src/engine/client/producer.ts';
 import { clusterProperties } from '../../src/engine/common/cluster-config.ts';
 import { describeProperties } from '../../src/engine/common/config.ts';
 import { type ErrorCode, errorCodes } from '../../src/engine/common/errors.ts';
@@ -17,6 +16,7 @@ import { DeadLetters } from '../../src/queue/client/dead-letters.ts';
 import { Job } from '../../src/queue/client/job.ts';
 import { Queue } from '../../src/queue/client/queue.ts';
 import { QueueWorker } from '../../src/queue/client/worker.ts';
+import { Producer } from '../../src/transactions/client/producer.ts';
 import { listPages, readPage, tableOf } from '../tools/examples.ts';
 
 const page = listPages().map(readPage).join('\n');

@@ -5,12 +5,6 @@ import { type SourceTree, type Violation, violation } from './tree.ts';
 /** Imports against the rules that are still to be removed. This list may only shrink. */
 const UPWARD_IMPORTS: readonly string[] = [
   'src/console/served-cluster.ts src/cluster/faults.ts',
-  'src/engine/client/partition-sender.ts src/transactions/client/transactional-id.ts',
-  'src/engine/client/producer-options.ts src/transactions/client/transactional-id.ts',
-  'src/engine/client/producer.ts src/transactions/client/transaction-runner.ts',
-  'src/engine/client/producer.ts src/transactions/client/transaction.ts',
-  'src/engine/client/producer.ts src/transactions/client/transactional-id.ts',
-  'src/engine/client/send-buffer.ts src/transactions/client/transactional-id.ts',
   'src/kafka/broker/api/remote-handlers.ts src/cluster/broker/handlers.ts',
   'src/kafka/broker/api/remote-handlers.ts src/queue/protocol/queues.ts',
   'src/kafka/client/connections.ts src/queue/protocol/queues.ts',

@@ -1,5 +1,4 @@
 import { type CloseOptions, checkClose } from '../../engine/client/argument-checks.ts';
-import type { Producer } from '../../engine/client/producer.ts';
 import type { ProducerOptions } from '../../engine/client/producer-options.ts';
 import { type ReadOptions, read } from '../../engine/client/read.ts';
 import type { ValueDecoder, ValueEncoder } from '../../engine/client/serializers.ts';
@@ -11,6 +10,7 @@ import type { Consumer } from '../../groups/client/consumer.ts';
 import type { ConsumerOptions } from '../../groups/client/consumer-options.ts';
 import type { Queue } from '../../queue/client/queue.ts';
 import type { QueueOptions } from '../../queue/client/types.ts';
+import type { Producer } from '../../transactions/client/producer.ts';
 import { Admin } from './admin.ts';
 import { SessionUsers } from './session-users.ts';
 

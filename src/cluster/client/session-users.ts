@@ -1,5 +1,4 @@
 import { type CloseOptions, checkClose } from '../../engine/client/argument-checks.ts';
-import { Producer } from '../../engine/client/producer.ts';
 import type { ProducerOptions } from '../../engine/client/producer-options.ts';
 import type { Session } from '../../engine/client/session.ts';
 import { systemClock } from '../../engine/platform/clock.ts';
@@ -7,6 +6,7 @@ import { Consumer } from '../../groups/client/consumer.ts';
 import type { ConsumerOptions } from '../../groups/client/consumer-options.ts';
 import { Queue } from '../../queue/client/queue.ts';
 import type { QueueOptions } from '../../queue/client/types.ts';
+import { Producer } from '../../transactions/client/producer.ts';
 import type { Admin } from './admin.ts';
 
 /** A close() with a limit waits this long for the last records and outcomes, after the handlers. */

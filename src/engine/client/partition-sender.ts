@@ -1,4 +1,3 @@
-import type { TransactionalId } from '../../transactions/client/transactional-id.ts';
 import type { TidemarkError } from '../common/errors.ts';
 import type { PartitionInfo } from '../common/types.ts';
 import type { BatchWriter } from '../log/batch/record-batch-writer.ts';
@@ -8,7 +7,7 @@ import { leaderStopped, noLeader } from './common-errors.ts';
 import { isHopeless, isRetried, undelivered } from './delivery-errors.ts';
 import type { BatchLink } from './link.ts';
 import { type BatchOwner, ProducerBatch } from './producer-batch.ts';
-import type { SendBuffer } from './send-buffer.ts';
+import type { SendBuffer, TransactionContext } from './send-buffer.ts';
 
 /** Sequence numbers start again at 0 after 2^31 - 1. */
 const SEQUENCE_MASK = 0x7fffffff;
@@ -332,7 +331,7 @@ export class PartitionSender implements BatchOwner {
   }
 
   /** Returns false if the partition does not belong to the transaction yet. */
-  #joinTransaction(batch: ProducerBatch, transaction: TransactionalId): boolean {
+  #joinTransaction(batch: ProducerBatch, transaction: TransactionContext): boolean {
     if (batch.isNumbered) return true;
     const identity = transaction.join(this.#info);
     if (identity === undefined) return false;

@@ -1,5 +1,4 @@
-import type { TransactionalId } from '../../transactions/client/transactional-id.ts';
-import { requireInteger, requireOneOf, requireOptions, show, TidemarkError } from '../common/errors.ts';
+import { requireInteger, requireOneOf, requireOptions, TidemarkError } from '../common/errors.ts';
 import {
   BATCH_DEFAULT_BYTES,
   IDEMPOTENT_DELIVERY_MAX_MS,
@@ -73,15 +72,7 @@ export interface SendSettings {
   readonly transactionalId: string | null;
 }
 
-export interface TransactionOptions {
-  readonly transactionalId: string | undefined;
-  readonly transactionTimeoutMs: number;
-}
-
 const ACKS_ON_THE_WIRE = { 0: 0, 1: 1, all: -1 } as const;
-
-/** Kafka's default is a minute. Readers would wait that long after a crash. */
-const TRANSACTION_TIMEOUT_DEFAULT_MS = 10_000;
 
 const OPTIONS = [
   'acks',
@@ -149,26 +140,10 @@ export function settingsOf(options: ProducerOptions<never>, deliveryDefaultMs: n
  *
  * @internal
  */
-export function transactionSettings(
-  settings: SendSettings,
-  { id, timeoutMs }: TransactionalId,
-): SendSettings {
+export function transactionSettings(settings: SendSettings, id: string, timeoutMs: number): SendSettings {
   const deliveryTimeoutMs = Math.min(settings.deliveryTimeoutMs, timeoutMs);
   const lingerMs = Math.min(settings.lingerMs, deliveryTimeoutMs - 1);
   return { ...settings, acks: -1, isIdempotent: true, deliveryTimeoutMs, lingerMs, transactionalId: id };
-}
-
-export function transactionOptionsOf({
-  transactionalId,
-  transactionTimeoutMs = TRANSACTION_TIMEOUT_DEFAULT_MS,
-}: ProducerOptions<never>): TransactionOptions {
-  if (transactionalId !== undefined && (typeof transactionalId !== 'string' || transactionalId === ''))
-    throw new TidemarkError(
-      'INVALID_ARGUMENT',
-      `transactionalId must be a text of at least one character; got ${show(transactionalId)}.`,
-    );
-  requireInteger('transactionTimeoutMs', transactionTimeoutMs, 1, TIME_MAX_MS);
-  return { transactionalId, transactionTimeoutMs };
 }
 
 function codecOf(compression: Compression): number {

@@ -1,21 +1,12 @@
-import type { Transaction } from '../../transactions/client/transaction.ts';
-import { TransactionRunner } from '../../transactions/client/transaction-runner.ts';
-import type { TransactionalId } from '../../transactions/client/transactional-id.ts';
 import { requireInteger, show, TidemarkError } from '../common/errors.ts';
 import { MAX_BLOCK_DEFAULT_MS } from '../common/limits.ts';
 import type { RecordInput, RecordPlace } from '../common/types.ts';
 import { nowMs } from '../platform/clock.ts';
 import { deletedTopic } from './common-errors.ts';
 import { BatchCall, type Resolve } from './producer-batch.ts';
-import {
-  type ProducerOptions,
-  settingsOf,
-  type TransactionOptions,
-  transactionOptionsOf,
-  transactionSettings,
-} from './producer-options.ts';
+import { type ProducerOptions, settingsOf, transactionSettings } from './producer-options.ts';
 import { ANY_TOPIC, checkFields, checkRecord, refuseCall, snapshotOf } from './record-check.ts';
-import { SendBuffer } from './send-buffer.ts';
+import { SendBuffer, type TransactionContext } from './send-buffer.ts';
 import { encodeValue, requireSerializer, type ValueEncoder } from './serializers.ts';
 import type { Session, SessionListener } from './session.ts';
 import { TopicSender } from './topic-sender.ts';
@@ -31,9 +22,9 @@ const capture = (resolve: (place: RecordPlace) => void): void => {
 
 /**
  * Writes records: gathers them into a batch for each partition, and sends each batch to the partition's
- * leader.
+ * leader. The public Producer adds transactions.
  */
-export class Producer<V = Uint8Array | string> {
+export class BaseProducer<V = Uint8Array | string> {
   /** @internal */
   readonly session: Session;
   readonly #encoder: ValueEncoder<V> | undefined;
@@ -45,10 +36,6 @@ export class Producer<V = Uint8Array | string> {
   readonly #onClosed: (() => void) | undefined;
   #closing: Promise<void> | undefined;
 
-  readonly #options: ProducerOptions<V>;
-  /** Undefined until the first transaction, unless they have a name. */
-  #transactions: TransactionRunner<V> | undefined;
-
   /**
    * `transaction` is set if the producer writes the records of transactions.
    *
@@ -58,10 +45,11 @@ export class Producer<V = Uint8Array | string> {
     session: Session,
     options: ProducerOptions<V>,
     onClosed?: () => void,
-    transaction?: TransactionalId,
+    transaction?: TransactionContext,
   ) {
     const given = settingsOf(options, session.deliveryTimeoutMs);
-    const settings = transaction === undefined ? given : transactionSettings(given, transaction);
+    const settings =
+      transaction === undefined ? given : transactionSettings(given, transaction.id, transaction.timeoutMs);
     const { maxBlockMs = MAX_BLOCK_DEFAULT_MS } = options;
     requireInteger('maxBlockMs', maxBlockMs, 0);
     requireSerializer(options.value, 'encode');
@@ -69,7 +57,6 @@ export class Producer<V = Uint8Array | string> {
     this.session = session;
     this.#onClosed = onClosed;
     this.#waiting = new WaitingSends(settings.bufferBytes, maxBlockMs);
-    this.#options = options;
     this.#buffer = new SendBuffer(session, settings, () => this.#waiting.resume(), transaction);
     this.#listener = {
       tick: () => this.#expire(),
@@ -77,12 +64,8 @@ export class Producer<V = Uint8Array | string> {
       ended: (error) => this.#end(error),
     };
     session.listen(this.#listener);
-    if (transaction !== undefined) return;
     // Requested early, so that the first send does not wait for it.
-    if (settings.isIdempotent) this.#buffer.identity.request();
-    const transactionOptions = transactionOptionsOf(options);
-    if (transactionOptions.transactionalId !== undefined)
-      this.#transactions = this.#openTransactions(transactionOptions);
+    if (settings.isIdempotent && transaction === undefined) this.#buffer.identity.request();
   }
 
   /** Bytes of records that are not acknowledged. */
@@ -114,7 +97,7 @@ export class Producer<V = Uint8Array | string> {
     const sender = this.#senderFor(topic);
     let record = input as RecordInput;
     try {
-      this.#requireOpen();
+      this.requireOpen();
       if (typeof topic !== 'string' || surplus !== undefined) refuseCall('send', topic, surplus);
       if (encoder !== undefined) record = encodeValue(encoder, topic, input);
       checkRecord(record, sender ?? ANY_TOPIC);
@@ -138,7 +121,7 @@ export class Producer<V = Uint8Array | string> {
     const sender = this.#senderFor(topic);
     let records = inputs as readonly RecordInput[];
     try {
-      this.#requireOpen();
+      this.requireOpen();
       if (typeof topic !== 'string' || surplus !== undefined) refuseCall('sendBatch', topic, surplus);
       if (!Array.isArray(inputs)) {
         throw new TidemarkError(
@@ -160,24 +143,6 @@ export class Producer<V = Uint8Array | string> {
       const next = sender.appendRun(records, 0, call);
       if (next < records.length) this.#waitWithRun(topic, records.slice(next), next, call);
     });
-  }
-
-  /**
-   * Writes records that readers see all or none of. Calls `work` once, with a transaction to write to, and
-   * commits that when `work` resolves; then it resolves to the same value. If `work` throws, or if a record
-   * cannot be written, the transaction is aborted, and the call rejects with that error. What is sent with
-   * the producer itself belongs to no transaction.
-   */
-  async transaction<T>(work: (transaction: Transaction<V>) => T | Promise<T>): Promise<T> {
-    this.#requireOpen();
-    if (typeof work !== 'function') {
-      throw new TidemarkError(
-        'INVALID_ARGUMENT',
-        `transaction takes a function that writes the records, such as async (tx) => { await tx.send('orders', { value: 'a' }); }; got ${show(work)}.`,
-      );
-    }
-    this.#transactions ??= this.#openTransactions(transactionOptionsOf(this.#options));
-    return this.#transactions.run(work);
   }
 
   /** Resolves when everything sent before is acknowledged or has failed. */
@@ -209,18 +174,20 @@ export class Producer<V = Uint8Array | string> {
     this.#end(error);
   }
 
+  /**
+   * Waits for the work that close() lets finish.
+   *
+   * @internal
+   */
+  protected drain(): Promise<void> {
+    return this.flush();
+  }
+
   async #close(): Promise<void> {
-    await this.#transactions?.close();
-    await this.flush();
+    await this.drain();
     this.session.unlisten(this.#listener);
     this.#topics.clear();
     this.#onClosed?.();
-  }
-
-  #openTransactions(options: TransactionOptions): TransactionRunner<V> {
-    const open = (id: TransactionalId): Producer<V> =>
-      new Producer(this.session, this.#options, undefined, id);
-    return new TransactionRunner(this.session, options, open);
   }
 
   #mustWait(): boolean {
@@ -322,7 +289,8 @@ export class Producer<V = Uint8Array | string> {
     this.#buffer.expire(nowMs());
   }
 
-  #requireOpen(): void {
+  /** @internal */
+  protected requireOpen(): void {
     this.session.requireOpen();
     if (this.#closing !== undefined) {
       throw new TidemarkError('CLOSED', 'The producer is closed. Create another one.');

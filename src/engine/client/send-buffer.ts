@@ -1,5 +1,5 @@
-import type { TransactionalId } from '../../transactions/client/transactional-id.ts';
 import type { TidemarkError } from '../common/errors.ts';
+import type { PartitionInfo } from '../common/types.ts';
 import { BATCH_HEADER_BYTES } from '../log/batch/record-batch.ts';
 import { BatchWriter } from '../log/batch/record-batch-writer.ts';
 import { queueMicrotask, systemClock } from '../platform/clock.ts';
@@ -8,6 +8,20 @@ import type { NewProducer } from '../shared/client-messages.ts';
 import type { ProducerBatch } from './producer-batch.ts';
 import type { SendSettings } from './producer-options.ts';
 import type { Session } from './session.ts';
+
+/** The transaction to which the records of a producer belong. */
+export interface TransactionContext {
+  readonly id: string;
+  readonly timeoutMs: number;
+  /** Returns the identity for batches to this partition, or undefined until it has joined the transaction. */
+  join(partition: PartitionInfo): NewProducer | undefined;
+  listener?: {
+    /** join() has an identity for more partitions now. */
+    joined(): void;
+    /** Partitions cannot join, so the transaction has to be aborted. */
+    failed(error: TidemarkError): void;
+  };
+}
 
 /** What the buffer needs of a partition's sender. */
 interface Sender {
@@ -25,7 +39,7 @@ export class SendBuffer {
   readonly session: Session;
   readonly identity: ProducerIdentity;
   /** Set if the records belong to transactions. Then their identity comes from here. */
-  readonly transaction: TransactionalId | undefined;
+  readonly transaction: TransactionContext | undefined;
   readonly writers: WriterPool;
   /** Batches that are sealed, and neither acknowledged nor given up. */
   readonly #sent = new Map<ProducerBatch, Sender>();
@@ -38,7 +52,7 @@ export class SendBuffer {
   readonly #alarm = new Alarm(systemClock, () => this.#endLinger());
 
   /** `freed` is called whenever a batch has left the buffer. */
-  constructor(session: Session, settings: SendSettings, freed: () => void, transaction?: TransactionalId) {
+  constructor(session: Session, settings: SendSettings, freed: () => void, transaction?: TransactionContext) {
     this.session = session;
     this.settings = settings;
     this.#freed = freed;

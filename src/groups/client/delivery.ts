@@ -1,9 +1,9 @@
-import { Producer } from '../../engine/client/producer.ts';
 import type { Session } from '../../engine/client/session.ts';
 import { messageOfThrown, TidemarkError } from '../../engine/common/errors.ts';
 import type { ReadRecord } from '../../engine/common/types.ts';
 import { systemClock } from '../../engine/platform/clock.ts';
 import { pause } from '../../engine/platform/timers.ts';
+import { Producer } from '../../transactions/client/producer.ts';
 import type { Assignment } from './assignment.ts';
 import type { CheckedOptions } from './consumer-options.ts';
 import { ExactlyOnce } from './exactly-once.ts';

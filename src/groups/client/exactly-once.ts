@@ -5,11 +5,11 @@
 // fails leaves nothing, and a slow one holds up no transaction. Then one transaction writes the output and
 // the offsets. If it is aborted, it is tried again without calling any handler.
 
-import type { Producer } from '../../engine/client/producer.ts';
 import { TidemarkError } from '../../engine/common/errors.ts';
 import type { ReadRecord, RecordInput } from '../../engine/common/types.ts';
 import { nowMs, systemClock } from '../../engine/platform/clock.ts';
 import { pause } from '../../engine/platform/timers.ts';
+import type { Producer } from '../../transactions/client/producer.ts';
 import type { Assignment } from './assignment.ts';
 import { isPromise } from './failure-policy.ts';
 import type { MemberIdentity } from './membership.ts';

@@ -1,7 +1,7 @@
 import type { Admin } from '../../cluster/client/admin.ts';
 import { type CloseOptions, checkClose } from '../../engine/client/argument-checks.ts';
 import { requireTopicName } from '../../engine/client/common-errors.ts';
-import { Producer } from '../../engine/client/producer.ts';
+import { BaseProducer } from '../../engine/client/producer.ts';
 import type { Session } from '../../engine/client/session.ts';
 import { isQueue } from '../../engine/common/config.ts';
 import { show, TidemarkError } from '../../engine/common/errors.ts';
@@ -69,7 +69,7 @@ export class Queue<V = unknown> {
   readonly #session: Session;
   readonly #admin: Admin;
   readonly #settings: QueueSettings<V>;
-  readonly #producer: Producer;
+  readonly #producer: BaseProducer;
   readonly #listing: JobBrowser;
   readonly #schedules: Schedules;
   readonly #replies: Replies;
@@ -106,7 +106,7 @@ export class Queue<V = unknown> {
     this.#admin = admin;
     this.#settings = settingsOf(options);
     this.#onClosed = [onClosed];
-    this.#producer = new Producer(session, {});
+    this.#producer = new BaseProducer(session, {});
     const ready = (): Promise<void> => this.ready();
     const listing = new JobBrowser(session, name, ready);
     this.#listing = listing;

@@ -1,5 +1,5 @@
 import type { Admin } from '../../cluster/client/admin.ts';
-import type { Producer } from '../../engine/client/producer.ts';
+import type { BaseProducer } from '../../engine/client/producer.ts';
 import { json } from '../../engine/client/serializers.ts';
 import type { Session } from '../../engine/client/session.ts';
 import { messageOfThrown, TidemarkError } from '../../engine/common/errors.ts';
@@ -28,7 +28,7 @@ interface Waiting {
 export interface RepliesHost {
   readonly session: Session;
   readonly admin: Admin;
-  readonly producer: Producer;
+  readonly producer: BaseProducer;
   readonly queue: string;
 }
 

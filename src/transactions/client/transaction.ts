@@ -1,4 +1,4 @@
-import type { Session } from '../../engine/client/session.ts';
+import type { BaseProducer } from '../../engine/client/producer.ts';
 import { show, TidemarkError } from '../../engine/common/errors.ts';
 import type { RecordInput, RecordPlace } from '../../engine/common/types.ts';
 import type { GroupReader, RecordPosition, TransactionPart } from '../../groups/client/transaction-part.ts';
@@ -9,11 +9,7 @@ import type { TransactionalId } from './transactional-id.ts';
  * What a queue needs of a producer.
  * @internal
  */
-export interface JobWriter {
-  readonly session: Session;
-  /** Writes a record whose value needs no serializer any more. */
-  sendEncoded(topic: string, record: RecordInput): Promise<RecordPlace>;
-}
+export type JobWriter = Pick<BaseProducer, 'session' | 'sendEncoded'>;
 
 /** What a transaction needs of a queue. */
 export interface JobQueue<J> {
@@ -22,21 +18,9 @@ export interface JobQueue<J> {
   sendIn(writer: JobWriter, value: J, options?: SendOptions): Promise<string>;
 }
 
-/**
- * The producer behind a transaction.
- * @internal
- */
-export interface TransactionWriter<V> extends JobWriter {
-  send(topic: string, record: RecordInput<V>): Promise<RecordPlace>;
-  sendBatch(topic: string, records: readonly RecordInput<V>[]): Promise<RecordPlace[]>;
-  flush(): Promise<void>;
-  /** Gives up everything that is not acknowledged. */
-  abandon(error: TidemarkError): void;
-}
-
 /** Writes the records of one transaction: readers of committed records see all of them, or none. */
 export class Transaction<V = Uint8Array | string> {
-  readonly #producer: TransactionWriter<V>;
+  readonly #producer: BaseProducer<V>;
   readonly #id: TransactionalId;
   readonly #parts: TransactionPart[] = [];
   /** Calls without an answer. */
@@ -47,7 +31,7 @@ export class Transaction<V = Uint8Array | string> {
   #state: 'open' | 'ended' = 'open';
 
   /** @internal */
-  constructor(producer: TransactionWriter<V>, id: TransactionalId) {
+  constructor(producer: BaseProducer<V>, id: TransactionalId) {
     this.#producer = producer;
     this.#id = id;
   }

@@ -1,3 +1,4 @@
+import type { TransactionContext } from '../../engine/client/send-buffer.ts';
 import type { Session } from '../../engine/client/session.ts';
 import { type ErrorCode, errorNumber, responseError, TidemarkError } from '../../engine/common/errors.ts';
 import type { PartitionInfo } from '../../engine/common/types.ts';
@@ -15,14 +16,6 @@ import {
   initProducerId,
   txnOffsetCommit,
 } from '../protocol/transactions.ts';
-
-/** Is told when partitions have joined a transaction, or cannot. */
-export interface MembershipListener {
-  /** join() has an identity for more partitions now. */
-  joined(): void;
-  /** Partitions cannot join: the transaction has to be aborted. */
-  failed(error: TidemarkError): void;
-}
 
 /** The offsets of a group, and the member that commits them, in the fields of a request. */
 export type TransactionOffsets = Omit<
@@ -52,10 +45,10 @@ const FENCING: ReadonlySet<ErrorCode> = new Set([
  * partitions of the transaction under way. Its requests go one after the other, because the coordinator
  * refuses two at once.
  */
-export class TransactionalId {
+export class TransactionalId implements TransactionContext {
   readonly id: string;
   readonly timeoutMs: number;
-  listener: MembershipListener = { joined: () => undefined, failed: () => undefined };
+  listener?: TransactionContext['listener'];
   readonly #client: CoordinatorClient;
   readonly #isShared: boolean;
   /** Each transaction has its own identity, unless the cluster is older than Apache Kafka 4.0. */
@@ -101,7 +94,6 @@ export class TransactionalId {
     });
   }
 
-  /** The identity for batches to this partition. Undefined until the partition belongs to the transaction. */
   join(partition: PartitionInfo): NewProducer | undefined {
     const state = this.#partitions.get(partition.id);
     if (state === 'joined') return this.#identity;
@@ -288,11 +280,11 @@ export class TransactionalId {
       );
       if (error !== 'NONE') throw this.#refused(error, 'cannot take records');
     } catch (error) {
-      this.listener.failed(error as TidemarkError);
+      this.listener?.failed(error as TidemarkError);
       return;
     }
     for (const { id } of partitions) this.#partitions.set(id, 'joined');
-    this.listener.joined();
+    this.listener?.joined();
   }
 
   /** Resolves to undefined if the cluster has forgotten the id, because it was not used for long. */

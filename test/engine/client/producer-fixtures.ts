@@ -1,7 +1,6 @@
 // A producer without threads: the test plays the brokers, and decides when and how they answer.
 
 import type { BatchLink, OutboundBatch } from '../../../src/engine/client/link.ts';
-import { Producer } from '../../../src/engine/client/producer.ts';
 import type { ProducerOptions } from '../../../src/engine/client/producer-options.ts';
 import { Retries } from '../../../src/engine/client/retries.ts';
 import type { Session, SessionListener } from '../../../src/engine/client/session.ts';
@@ -15,6 +14,7 @@ import {
   readProducerId,
 } from '../../../src/engine/log/batch/record-batch.ts';
 import type { NewProducer, TopicInfo } from '../../../src/engine/shared/client-messages.ts';
+import { Producer } from '../../../src/transactions/client/producer.ts';
 import { readBatch } from '../log/batch/record-batch-fixtures.ts';
 
 export interface BenchOptions extends ProducerOptions {

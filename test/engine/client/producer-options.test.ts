@@ -1,6 +1,5 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { Producer } from '../../../src/engine/client/producer.ts';
 import type { ProducerOptions } from '../../../src/engine/client/producer-options.ts';
 import { json, requireSerializer } from '../../../src/engine/client/serializers.ts';
 import { TidemarkError } from '../../../src/engine/common/errors.ts';
@@ -15,6 +14,7 @@ import {
   readBaseSequence,
   readRecordCount,
 } from '../../../src/engine/log/batch/record-batch.ts';
+import type { Producer } from '../../../src/transactions/client/producer.ts';
 import { readBatch } from '../log/batch/record-batch-fixtures.ts';
 import { seededRandom } from '../log/seeded-random.ts';
 import { ProducerBench, sleep, turn } from './producer-fixtures.ts';

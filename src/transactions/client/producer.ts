@@ -1,0 +1,152 @@
+import { TIME_MAX_MS } from '../../engine/client/argument-checks.ts';
+import { BaseProducer } from '../../engine/client/producer.ts';
+import type { ProducerOptions } from '../../engine/client/producer-options.ts';
+import type { Session } from '../../engine/client/session.ts';
+import { requireInteger, show, TidemarkError } from '../../engine/common/errors.ts';
+import { systemClock } from '../../engine/platform/clock.ts';
+import { newUuid } from '../../engine/platform/random.ts';
+import { pause } from '../../engine/platform/timers.ts';
+import { Transaction } from './transaction.ts';
+import { TransactionalId } from './transactional-id.ts';
+
+/** Kafka's default is a minute. Readers would wait that long after a crash. */
+const TRANSACTION_TIMEOUT_DEFAULT_MS = 10_000;
+
+/**
+ * Writes records: gathers them into a batch for each partition, and sends each batch to the partition's
+ * leader.
+ */
+export class Producer<V = Uint8Array | string> extends BaseProducer<V> {
+  readonly #options: ProducerOptions<V>;
+  readonly #transactionalId: string | undefined;
+  readonly #timeoutMs: number;
+  /** Without a transactionalId, concurrent transactions each take a generated id from this pool. */
+  readonly #idle: TransactionRunner<V>[] = [];
+  readonly #running = new Set<Promise<unknown>>();
+
+  /** @internal */
+  constructor(session: Session, options: ProducerOptions<V>, onClosed?: () => void) {
+    super(session, options, onClosed);
+    this.#options = options;
+    const { transactionalId, transactionTimeoutMs = TRANSACTION_TIMEOUT_DEFAULT_MS } = options;
+    if (transactionalId !== undefined && (typeof transactionalId !== 'string' || transactionalId === ''))
+      throw new TidemarkError(
+        'INVALID_ARGUMENT',
+        `transactionalId must be a text of at least one character; got ${show(transactionalId)}.`,
+      );
+    this.#transactionalId = transactionalId;
+    this.#timeoutMs = requireInteger('transactionTimeoutMs', transactionTimeoutMs, 1, TIME_MAX_MS);
+    if (transactionalId === undefined) return;
+    const runner = this.#newRunner(transactionalId);
+    this.#idle.push(runner);
+    // The previous producer of this id is fenced now, because a transaction that it has left open blocks readers.
+    runner.begin().catch(() => undefined);
+  }
+
+  /**
+   * Writes records that readers see all or none of. Calls `work` once, with a transaction to write to, and
+   * commits that when `work` resolves; then it resolves to the same value. If `work` throws, or if a record
+   * cannot be written, the transaction is aborted, and the call rejects with that error. What is sent with
+   * the producer itself belongs to no transaction.
+   */
+  async transaction<T>(work: (transaction: Transaction<V>) => T | Promise<T>): Promise<T> {
+    this.requireOpen();
+    if (typeof work !== 'function') {
+      throw new TidemarkError(
+        'INVALID_ARGUMENT',
+        `transaction takes a function that writes the records, such as async (tx) => { await tx.send('orders', { value: 'a' }); }; got ${show(work)}.`,
+      );
+    }
+    const transactionalId = this.#transactionalId;
+    if (transactionalId !== undefined && this.#idle.length === 0) {
+      const message = `A transaction of '${transactionalId}' is under way, and a transactionalId has one at a time. Await it first, and do not begin one inside another. Producers without a transactionalId run transactions side by side.`;
+      throw new TidemarkError('INVALID_TXN_STATE', message);
+    }
+    const runner = this.#idle.pop() ?? this.#newRunner(`tidemark-${newUuid()}`);
+    this.session.hold();
+    const running = runner.run(work);
+    this.#running.add(running);
+    try {
+      return await running;
+    } finally {
+      this.#running.delete(running);
+      this.session.release();
+      this.#idle.push(runner);
+    }
+  }
+
+  /**
+   * Also waits for running transactions, until they time out.
+   *
+   * @internal
+   */
+  protected override async drain(): Promise<void> {
+    if (this.#running.size > 0)
+      await Promise.race([Promise.allSettled(this.#running), pause(systemClock, this.#timeoutMs)]);
+    for (const runner of this.#idle) runner.close();
+    await super.drain();
+  }
+
+  #newRunner(id: string): TransactionRunner<V> {
+    const isShared = this.#transactionalId !== undefined;
+    const context = new TransactionalId(this.session, id, isShared, this.#timeoutMs);
+    return new TransactionRunner(
+      context,
+      () => new BaseProducer(this.session, this.#options, undefined, context),
+    );
+  }
+}
+
+/** Runs the transactions of one id, one after the other, on a producer whose batches carry that id. */
+class TransactionRunner<V> {
+  readonly #id: TransactionalId;
+  readonly #open: () => BaseProducer<V>;
+  /**
+   * The producer serves until a transaction is aborted. The next transaction begins with a new one, in which
+   * nothing of the aborted one is left.
+   */
+  #producer: BaseProducer<V> | undefined;
+
+  constructor(id: TransactionalId, open: () => BaseProducer<V>) {
+    this.#id = id;
+    this.#open = open;
+  }
+
+  begin(): Promise<void> {
+    return this.#id.begin();
+  }
+
+  async run<T>(work: (transaction: Transaction<V>) => T | Promise<T>): Promise<T> {
+    await this.#id.begin();
+    this.#producer ??= this.#open();
+    const transaction = new Transaction(this.#producer, this.#id);
+    try {
+      const result = await work(transaction);
+      await transaction.finish();
+      await this.#id.commit();
+      transaction.committed();
+      return result;
+    } catch (error) {
+      transaction.end();
+      const reason = await this.#id.explain(error);
+      await this.#abort();
+      throw reason;
+    }
+  }
+
+  close(): void {
+    this.#producer?.abandon(new TidemarkError('CLOSED', 'The producer is closed.'));
+    this.#producer = undefined;
+  }
+
+  /**
+   * Aborts the transaction. If the coordinator does not hear of this, it aborts the transaction itself when
+   * the time is up.
+   */
+  async #abort(): Promise<void> {
+    const sentence = 'The transaction was aborted: readers of committed records do not see this record.';
+    this.#producer?.abandon(new TidemarkError('INVALID_TXN_STATE', sentence));
+    this.#producer = undefined;
+    await this.#id.abort().catch(() => undefined);
+  }
+}
