@@ -16,16 +16,10 @@ import type {
   DeletedRecords,
 } from '../shared/control-messages.ts';
 import type { BrokerMeasurements } from '../shared/measurements.ts';
-import type { PartitionTable } from '../shared/partition-table.ts';
+import type { ReadonlyPartitionTable } from '../shared/partition-table.ts';
 import type { ClientConnection, HandlerHost } from './api/handler-host.ts';
 import type { MetadataCache } from './api/metadata-cache.ts';
-import type { Commits } from './commits.ts';
 import type { Meters } from './meters.ts';
-import type { CatchUp } from './replication/catch-up.ts';
-import type { Peers } from './replication/peers.ts';
-import type { TailRing } from './replication/tail-ring.ts';
-import type { DurableLogs } from './storage/durable-logs.ts';
-import type { LogKeeper } from './storage/log-keeper.ts';
 
 /**
  * Negative numbers stand for connections that are not links of clients. Client threads have numbers above 0, and
@@ -135,34 +129,18 @@ export interface BrokerHost extends HandlerHost {
   cut(client: number, why: string): void;
 }
 
-/**
- * The parts of a broker that replicate and store records. Each of them gets this object, and reaches the others
- * through it.
- */
-export interface BrokerParts extends BrokerHost {
+/** What all parts of a broker share. A part that calls other parts gets those in its constructor. */
+export interface BrokerContext
+  extends Pick<BrokerHost, 'id' | 'clock' | 'steadyClock' | 'arena' | 'metrics'> {
   readonly kernels: Kernels;
-  /** What this broker publishes about its replicas. Other brokers and clients read it. */
-  readonly table: PartitionTable;
-  readonly replicas: (Replica | undefined)[];
-  /** The ring to which this broker publishes as a leader. */
-  readonly ring: TailRing;
-  readonly peers: Peers;
-  readonly catchUp: CatchUp;
-  readonly commits: Commits;
-  readonly logs: DurableLogs;
-  readonly keeper: LogKeeper;
-  readonly isDiskFailed: boolean;
-  /** Whether a pass would find something to do. */
-  hasWork(): boolean;
-  /** Lets a pass follow. */
-  wake(): void;
-  /**
-   * Writes the staged batches, and publishes the new LEOs; with `fsync` only after the sync. Returns false if the
-   * ring had already overwritten some of them: their logs drop all that was staged.
-   */
-  flush(): boolean;
-  /** Tells the main thread. */
+  /** The replicas, indexed by partition id. Only ReplicaRoles adds and removes them. */
+  readonly replicas: readonly (Replica | undefined)[];
+  /** The offsets that this broker publishes. Only the owner of a field gets the methods that write it. */
+  readonly table: ReadonlyPartitionTable;
+  /** Posts a notification to the main thread. */
   notify(notice: BrokerNotice): void;
+  /** Schedules a pass of the broker loop. */
+  wake(): void;
 }
 
 /** What a broker's thread provides to the broker. The simulator provides its own. */

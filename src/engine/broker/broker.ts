@@ -1,8 +1,7 @@
-import type { Kernels } from '../../../native-free/kernels/index.ts';
 import { ringBell } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import type { TopicConfig } from '../common/config.ts';
 import type { ErrorCode } from '../common/errors.ts';
-import { RING_EVERY_BYTES, TICK_EVERY_MS } from '../common/limits.ts';
+import { TICK_EVERY_MS } from '../common/limits.ts';
 import type { DiskCondition } from '../common/status-types.ts';
 import type { PartitionInfo } from '../common/types.ts';
 import { SteadyClock } from '../common/wall-time.ts';
@@ -25,10 +24,10 @@ import type {
   OpenedReplica,
   PartitionAssignment,
 } from '../shared/control-messages.ts';
-import { PartitionTable } from '../shared/partition-table.ts';
+import { PartitionTable, type ReadonlyPartitionTable } from '../shared/partition-table.ts';
 import { ProgressRow } from '../shared/progress.ts';
 import type { ClientConnection } from './api/handler-host.ts';
-import type { BrokerEnvironment, BrokerHost, BrokerParts, InboundMessage } from './broker-host.ts';
+import type { BrokerContext, BrokerEnvironment, BrokerHost, InboundMessage } from './broker-host.ts';
 import { CallbackAppends } from './callback-appends.ts';
 import { Commits } from './commits.ts';
 import { Messages } from './messages.ts';
@@ -38,9 +37,10 @@ import { Peers } from './replication/peers.ts';
 import { ReplicaRoles } from './replication/replica-roles.ts';
 import { TailRing } from './replication/tail-ring.ts';
 import { DurableLogs } from './storage/durable-logs.ts';
-import { deleteRecords, LogKeeper } from './storage/log-keeper.ts';
+import { LogKeeper } from './storage/log-keeper.ts';
 import { ReplicaOpening } from './storage/replica-opening.ts';
 import { ReplicaRemoval } from './storage/replica-removal.ts';
+import { SegmentDamages } from './storage/segment-damages.ts';
 
 /** A complaint is not repeated within this time: a health check may cause one every second. */
 const COMPLAINT_EVERY_MS = 60_000;
@@ -50,36 +50,46 @@ const COMPLAINTS_MAX = 10;
 /**
  * One broker: its replicas, the ring that it publishes to, the rings that it follows, and its clients. It
  * does its work in passes on its own thread. A pass never blocks.
+ *
+ * A batch is validated in api/produce.ts. `append` publishes it to the TailRing and stages it in its log. In `pass`,
+ * DurableLogs writes it, and Commits raises the HWM once the ISR has it. Each piece of state has one owner:
+ *
+ *   ReplicaRoles   the list of replicas, and their leader epochs
+ *   DurableLogs    the published LEOs and log starts
+ *   Commits        a leader's HWM, and the produce requests that wait for it
+ *   Peers          the progress of followers, and which of them lag and have to leave an ISR
+ *   TailRing       the batches for followers, and when they are woken
+ *   CatchUp        the fetches of followers that cannot continue from a ring
+ *   LogKeeper      retention and checkpoints
  */
-export class Broker implements BrokerParts {
+export class Broker implements BrokerHost {
   readonly id: number;
   readonly home: string | undefined;
   readonly clock: Clock;
   readonly steadyClock: SteadyClock;
   readonly arena: ArenaView;
-  readonly kernels: Kernels;
-  readonly table: PartitionTable;
+  readonly table: ReadonlyPartitionTable;
   readonly metrics: Meters;
   /** The replicas, indexed by partition id. */
-  readonly replicas: (Replica | undefined)[] = [];
+  readonly replicas: BrokerContext['replicas'];
   readonly ring: TailRing;
   readonly logs: DurableLogs;
-  readonly keeper: LogKeeper;
   readonly notify: (notice: BrokerNotice) => void;
   readonly peers: Peers;
   readonly catchUp: CatchUp;
   readonly peerMessages: BrokerHost['peerMessages'];
-  readonly commits: Commits;
   readonly messages: Messages;
   readonly appendOwn: BrokerHost['appendOwn'];
   readonly produce: BrokerHost['produce'];
   readonly injectDiskFault: (condition: DiskCondition) => Promise<void>;
   readonly #wakeThread: () => void;
   readonly #connections = new Map<number, ClientConnection>();
+  readonly #commits: Commits;
+  readonly #damages: SegmentDamages;
+  readonly #keeper: LogKeeper;
   readonly #roles: ReplicaRoles;
   readonly #removal: ReplicaRemoval;
   readonly #endTicks: () => void;
-  #diskState: 'sound' | 'failed' = 'sound';
   /** Something was done on the event loop, and a pass has to write or send it. */
   #isPassDue = false;
   /** True while replication or a log is being changed. It stays true after an exception. */
@@ -96,52 +106,107 @@ export class Broker implements BrokerParts {
     notify: (notice: BrokerNotice) => void,
     background?: BackgroundClient,
   ) {
-    this.id = data.id;
-    this.home = data.home?.path;
-    this.clock = environment.clock;
-    this.steadyClock = new SteadyClock(environment.clock);
-    this.arena = new ArenaView(data.memory);
-    this.kernels = kernelsOver(this.arena, data.workspace, data.module);
-    const own = data.brokers.find(({ id }) => id === data.id) as BrokerAddresses;
-    this.#wakeThread = environment.wake ?? (() => ringBell(this.arena.int32, own.bell / 4));
-    this.ring = new TailRing(this.arena, this.kernels, this.clock, own);
-    this.table = new PartitionTable(this.arena, own.chunks);
-    this.logs = new DurableLogs(data.durability, this.table, {
+    const { id, home, maintenance } = data;
+    const { clock } = environment;
+    const own = data.brokers.find((addresses) => addresses.id === id) as BrokerAddresses;
+    const arena = new ArenaView(data.memory);
+    const replicas: (Replica | undefined)[] = [];
+    const table = new PartitionTable(arena, own.chunks);
+    const context: BrokerContext = {
+      id,
+      clock,
+      steadyClock: new SteadyClock(clock),
+      arena,
+      kernels: kernelsOver(arena, data.workspace, data.module),
+      metrics: new Meters(arena, own.metrics, clock),
+      replicas,
+      table,
+      notify,
+      wake: () => this.wake(),
+    };
+    this.id = id;
+    this.home = home?.path;
+    this.clock = clock;
+    this.steadyClock = context.steadyClock;
+    this.arena = arena;
+    this.metrics = context.metrics;
+    this.replicas = replicas;
+    this.table = table;
+    this.notify = notify;
+    this.#wakeThread = environment.wake ?? (() => ringBell(arena.int32, own.bell / 4));
+
+    // Each part gets the earlier parts that it uses, and callbacks for its calls to later ones.
+    const opening = new ReplicaOpening(data, environment, notify, background);
+    const logs = new DurableLogs(data.durability, table, {
       settled: this.#settled,
       synced: this.#synced,
       diskFailed: this.#diskFailed,
     });
-    this.notify = notify;
-    const opening = new ReplicaOpening(data, environment, notify, background);
-    this.#roles = new ReplicaRoles(this, opening);
-    this.injectDiskFault = (condition) => opening.injectDiskFault(condition);
-    this.keeper = new LogKeeper(this, opening, data, notify, background);
-    this.#removal = new ReplicaRemoval(this, opening);
-    this.#removal.sweep();
-    this.peers = new Peers(this, new ProgressRow(this.arena, own.progress), data.network);
-    const appends = new CallbackAppends(this, () => this.wake());
-    this.appendOwn = appends.appendOwn;
-    this.produce = appends.produce;
-    this.commits = new Commits(this, this.peers, (client) =>
+    const peers = new Peers(
+      context,
+      {
+        logs,
+        flush: () => this.flush(),
+        readLog: (replica) => this.catchUp.readLog(replica),
+        reconnected: (peer) => this.catchUp.reconnected(peer),
+      },
+      new ProgressRow(arena, own.progress),
+      data.network,
+    );
+    for (const addresses of data.brokers) if (addresses.id !== id) peers.add(addresses);
+    const ring = new TailRing(context, own, () => peers.ringFollowers());
+    const appends = new CallbackAppends(this, context.wake);
+    const commits = new Commits(context, table, logs, peers, (client) =>
       client === appends.client ? appends : this.#connections.get(client),
     );
-    this.metrics = new Meters(this.arena, own.metrics, this.clock);
-    for (const addresses of data.brokers) {
-      if (addresses.id !== data.id) this.peers.add(addresses);
-    }
+    const catchUp = new CatchUp(
+      context,
+      {
+        logs,
+        peers,
+        ring,
+        hasWork: this.hasWork,
+        serveMessage: this.serveMessage,
+        flush: () => this.flush(),
+        readFailed: (replica, error) => this.readFailed(replica, error),
+        validateLeo: (replica) => this.#roles.validateLeo(replica),
+        invalidateLeo: (replica) => this.#roles.invalidateLeo(replica),
+        followLogStarts: () => this.#keeper.followLogStarts(),
+      },
+      data.peers,
+    );
+    const damages = new SegmentDamages(context, logs, catchUp);
+    this.logs = logs;
+    this.peers = peers;
+    this.ring = ring;
+    this.catchUp = catchUp;
+    this.#commits = commits;
+    this.#damages = damages;
+    this.#roles = new ReplicaRoles(context, { replicas, table, opening, logs, peers, commits, catchUp });
+    this.#keeper = new LogKeeper(context, {
+      opening,
+      logs,
+      peers,
+      catchUp,
+      damages,
+      background,
+      home,
+      maintenance,
+    });
+    this.#removal = new ReplicaRemoval(logs, this.#keeper, opening);
+    this.#removal.sweep();
+
+    this.injectDiskFault = (condition) => opening.injectDiskFault(condition);
+    this.appendOwn = appends.appendOwn;
+    this.produce = appends.produce;
+    this.peerMessages = catchUp.messages;
     this.messages = new Messages(this, data, environment, () => this.wake());
-    this.catchUp = new CatchUp(this, data.peers);
-    this.peerMessages = this.catchUp.messages;
     this.#endTicks = this.clock.every(TICK_EVERY_MS, this.#tick);
   }
 
   /** Whether producers wait for a sync. Only the event loop can report its end. */
   get isSyncing(): boolean {
     return this.logs.isSyncing;
-  }
-
-  get isDiskFailed(): boolean {
-    return this.#diskState === 'failed';
   }
 
   readonly replicaOf = (topic: string, partition: number) => this.#roles.named(topic, partition);
@@ -152,7 +217,7 @@ export class Broker implements BrokerParts {
   peerJoined(addresses: BrokerAddresses, port: Port | undefined): void {
     this.peers.add(addresses);
     this.catchUp.connect(addresses.id, port);
-    this.commits.arePossible = true;
+    this.#commits.markDirty();
   }
 
   /** A broker was removed from the cluster: its memory must not be used any more. */
@@ -162,7 +227,7 @@ export class Broker implements BrokerParts {
   }
 
   readonly hasWork = (): boolean => {
-    if (this.#isPassDue || this.commits.arePossible || this.peers.hasNews()) return true;
+    if (this.#isPassDue || this.#commits.isDirty || this.peers.hasNews()) return true;
     if (!this.isThrottled)
       for (const connection of this.#connections.values()) if (connection.hasWork()) return true;
     return false;
@@ -182,7 +247,7 @@ export class Broker implements BrokerParts {
     this.#isPassDue = false;
     if (!this.isThrottled)
       for (const connection of this.#connections.values()) if (connection.serve()) worked = true;
-    if (this.ring.unrungBytes > 0) this.#ringFollowers();
+    this.ring.wakeFollowers();
     // Followers read the ring while the logs write. Nothing is answered or committed before it is written
     // here.
     this.flush();
@@ -221,7 +286,6 @@ export class Broker implements BrokerParts {
     const large = this.ring.publishLarge(replica, appendedAtMs);
     const bytes = large ?? this.arena.bytes;
     const batch = large === undefined ? this.ring.publish(replica, length, appendedAtMs) : 0;
-    if (this.ring.unrungBytes >= RING_EVERY_BYTES) this.#ringFollowers();
 
     // Add the request before the log appends: if that fails, this client gets the error together with all
     // others.
@@ -234,7 +298,7 @@ export class Broker implements BrokerParts {
       waitsFor,
       deadlineMs: appendedAtMs + timeoutMs,
     });
-    this.commits.watch(replica);
+    this.#commits.watch(replica);
     try {
       log.append(bytes, batch, length);
       this.metrics.appended(replica.traffic, log.leo - baseOffset, length);
@@ -250,6 +314,10 @@ export class Broker implements BrokerParts {
   readonly serveMessage = (message: InboundMessage, respond: (response: Buffer) => void): void =>
     this.messages.serve(message, respond);
 
+  /**
+   * Writes the staged batches, and publishes the new LEOs; with `fsync` only after the sync. Returns false if the
+   * ring had already overwritten some of them: their logs drop all that was staged.
+   */
   flush(): boolean {
     this.ring.written();
     return this.logs.flush();
@@ -257,7 +325,7 @@ export class Broker implements BrokerParts {
 
   readFailed(replica: Replica, error: unknown): ErrorCode {
     this.#isMidway = true;
-    const code = this.keeper.maintenance.readFailed(replica, error);
+    const code = this.#damages.readFailed(replica, error);
     this.#isMidway = false;
     return code;
   }
@@ -301,37 +369,34 @@ export class Broker implements BrokerParts {
   ): Promise<OpenedReplica[]> {
     for (const [brokerId, addresses] of chunks) this.peers.tableOf(brokerId).extendTo(addresses);
     if (partitions.some(({ info }) => isInternalTopic(info.topic))) void this.messages.prepare();
-    return this.#roles.assign(partitions, areAll).finally(() => this.keeper.saveForgotten());
+    return this.#roles.assign(partitions, areAll).finally(() => this.#keeper.saveForgotten());
   }
 
   lead(assignments: readonly LeaderAssignment[]): void {
     this.#roles.lead(assignments);
     this.peers.updateAwaited();
-    this.commits.arePossible = true;
+    this.#commits.markDirty();
   }
 
   /** Takes no more records for these partitions. Resolves when their next leaders have all of them. */
   handOver(partitions: readonly PartitionInfo[]): Promise<void> {
     this.wake();
-    return this.commits.handOver(partitions);
+    return this.#commits.handOver(partitions);
   }
 
   reform(partitions: readonly PartitionInfo[]): Promise<OpenedReplica[]> {
     const mended = this.#roles.reform(partitions);
     this.peers.updateAwaited();
-    this.commits.arePossible = true;
+    this.#commits.markDirty();
     return mended;
   }
 
   admit(partition: number, epoch: number, follower: number): boolean {
-    const isIn = this.#roles.admit(partition, epoch, follower);
-    const peer = this.peers.get(follower);
-    if (isIn && peer !== undefined) peer.isAwaited = true;
-    return isIn;
+    return this.#roles.admit(partition, epoch, follower);
   }
 
   add(partitions: readonly PartitionAssignment[]): Promise<OpenedReplica[]> {
-    return this.#roles.add(partitions).finally(() => this.keeper.saveForgotten());
+    return this.#roles.add(partitions).finally(() => this.#keeper.saveForgotten());
   }
 
   /** Resolves when a topic of the same name can be created. */
@@ -347,7 +412,7 @@ export class Broker implements BrokerParts {
 
   async configure(partitions: readonly number[], config: TopicConfig): Promise<void> {
     await this.#roles.configure(partitions, config);
-    this.commits.arePossible = true;
+    this.#commits.markDirty();
   }
 
   /**
@@ -355,12 +420,12 @@ export class Broker implements BrokerParts {
    * HWM.
    */
   deleteRecords(partition: number, offset: number, timeoutMs: number): Promise<DeletedRecords> {
-    return deleteRecords(this.keeper, this.replicas[partition], offset, timeoutMs);
+    return this.#keeper.deleteRecords(this.replicas[partition], offset, timeoutMs);
   }
 
   /** Sets a damaged segment aside, to fetch it from the leader again. This replica must not be in the ISR. */
   heal(partition: number): HealedSegment | undefined {
-    return this.keeper.maintenance.damages.heal(this.replicas[partition]);
+    return this.#damages.heal(this.replicas[partition]);
   }
 
   /** Releases everything that keeps the thread alive, and leaves the logs in order. */
@@ -375,7 +440,7 @@ export class Broker implements BrokerParts {
     this.catchUp.close();
     await this.#roles.close();
     await this.#removal.close();
-    await this.keeper.close();
+    await this.#keeper.close();
   }
 
   readonly refreshHwm = (replica: Replica): void => this.peers.refreshHwm(replica);
@@ -383,8 +448,8 @@ export class Broker implements BrokerParts {
   readonly readWaits = (replica: Replica): void => this.peers.readWaits(replica);
 
   #commit(): boolean {
-    if (this.peers.refresh(this.catchUp)) this.commits.arePossible = true;
-    return this.commits.advance();
+    if (this.peers.refresh()) this.#commits.markDirty();
+    return this.#commits.advance();
   }
 
   /** Runs a few times a second: fails requests that have timed out, and reports followers that lag. */
@@ -392,16 +457,14 @@ export class Broker implements BrokerParts {
     this.steadyClock.tick();
     this.messages.tick();
     const nowMs = this.clock.nowMs();
-    const led = this.commits.expire(nowMs);
-    this.peers.checkLag(nowMs, led, ({ id, info }, followers) =>
-      this.notify({ notice: 'lagging', partition: id, epoch: info.epoch, followers }),
-    );
+    const led = this.#commits.expire(nowMs);
+    this.peers.maybeShrinkIsrs(nowMs, led);
     this.#sendAnswers();
   };
 
   readonly #settled = (replica: Replica): void => {
     if (replica.isLeader) {
-      this.commits.becameDurable(replica);
+      this.#commits.becameDurable(replica);
       return;
     }
     this.#settledAtMs = this.clock.nowMs();
@@ -409,6 +472,7 @@ export class Broker implements BrokerParts {
     this.peers.noteProgress(replica.info.leader);
   };
 
+  /** Schedules a pass. */
   wake(): void {
     this.#isPassDue = true;
     this.#wakeThread();
@@ -429,9 +493,7 @@ export class Broker implements BrokerParts {
    * Fails all requests, and reports the error to the main thread, which removes the broker from every ISR.
    */
   readonly #diskFailed = (error: DiskError): void => {
-    if (this.#diskState === 'failed') return;
-    this.#diskState = 'failed';
-    this.commits.stop();
+    this.#commits.stop();
     this.#roles.takeOffline();
     this.#sendAnswers();
     const isLost = error.code === 'ENOENT';
@@ -443,10 +505,5 @@ export class Broker implements BrokerParts {
   /** Sends all answers since the last call, with one ring for each client. */
   #sendAnswers(): void {
     for (const connection of this.#connections.values()) connection.flush();
-  }
-
-  #ringFollowers(): void {
-    this.ring.unrungBytes = 0;
-    this.peers.ringFollowers();
   }
 }

@@ -3,9 +3,11 @@ import type { PartitionInfo } from '../common/types.ts';
 import { NO_CLIENT, type PendingBatch, type WaitingClient } from '../core/replication/commit-queue.ts';
 import { beginHandOver, isHandedOver } from '../core/replication/partition-leader.ts';
 import type { Replica } from '../core/replication/replica.ts';
+import type { PartitionTable } from '../shared/partition-table.ts';
 import type { AppendClient } from './api/handler-host.ts';
-import type { BrokerParts } from './broker-host.ts';
+import type { BrokerContext } from './broker-host.ts';
 import type { Peers } from './replication/peers.ts';
+import type { DurableLogs } from './storage/durable-logs.ts';
 
 interface HandOver {
   readonly replicas: readonly Replica[];
@@ -15,22 +17,44 @@ interface HandOver {
 /** Finds who waits for an append. Undefined if the client has gone. */
 type ClientOf = (client: number) => Partial<AppendClient> | undefined;
 
-/** Raises the HWMs of the partitions that a broker leads, and answers the clients that wait for it. */
+/**
+ * Raises the HWMs of the partitions that a broker leads, and responds to the clients that wait for them. Within a
+ * leader epoch, the leader's HWM changes only here.
+ */
 export class Commits {
-  /** An HWM may rise, because an LEO, a follower's progress or an ISR has changed. */
-  arePossible = false;
-  readonly #broker: BrokerParts;
+  readonly #context: BrokerContext;
+  readonly #table: Pick<PartitionTable, 'storeHwm'>;
+  readonly #logs: DurableLogs;
   readonly #peers: Peers;
   readonly #clientOf: ClientOf;
   /** The partitions led here that have records above the HWM. */
   #uncommitted: Replica[] = [];
   /** Partitions that other brokers will lead next, and what to call when those brokers have all records. */
   #handOvers: HandOver[] = [];
+  #isDirty = false;
 
-  constructor(broker: BrokerParts, peers: Peers, clientOf: ClientOf) {
-    this.#broker = broker;
+  constructor(
+    context: BrokerContext,
+    table: Pick<PartitionTable, 'storeHwm'>,
+    logs: DurableLogs,
+    peers: Peers,
+    clientOf: ClientOf,
+  ) {
+    this.#context = context;
+    this.#table = table;
+    this.#logs = logs;
     this.#peers = peers;
     this.#clientOf = clientOf;
+  }
+
+  /** Whether `advance` has to check the HWMs. */
+  get isDirty(): boolean {
+    return this.#isDirty;
+  }
+
+  /** An HWM may rise, because an LEO, a follower's progress or an ISR has changed. */
+  markDirty(): void {
+    this.#isDirty = true;
   }
 
   /** Call this for a partition led here that has records above its HWM. */
@@ -42,6 +66,7 @@ export class Commits {
 
   /** The disk has failed: no HWM rises any more. */
   stop(): void {
+    for (const replica of this.#uncommitted) replica.uncommitted = false;
     this.#uncommitted = [];
   }
 
@@ -49,17 +74,17 @@ export class Commits {
   handOver(partitions: readonly PartitionInfo[]): Promise<void> {
     const replicas: Replica[] = [];
     for (const info of partitions) {
-      const replica = this.#broker.replicas[info.id];
+      const replica = this.#context.replicas[info.id];
       if (replica !== undefined && beginHandOver(replica, info)) replicas.push(replica);
     }
-    this.arePossible = true;
+    this.#isDirty = true;
     return new Promise((done) => this.#handOvers.push({ replicas, done }));
   }
 
-  /** Raises HWMs as far as the followers' LEOs allow. Returns whether that was possible at all. */
+  /** Raises HWMs as far as the followers' LEOs allow. Returns false if nothing had changed. */
   advance(): boolean {
-    if (!this.arePossible) return false;
-    this.arePossible = false;
+    if (!this.#isDirty) return false;
+    this.#isDirty = false;
     const still: Replica[] = [];
     let isRisen = false;
     for (const replica of this.#uncommitted) {
@@ -92,7 +117,7 @@ export class Commits {
     const led = this.#uncommitted.filter((replica) => replica.state === 'online' && replica.isLeader);
     for (const replica of led) {
       for (const batch of replica.pending.expire(nowMs)) {
-        this.#broker.metrics.count('requestsTimedOut');
+        this.#context.metrics.count('requestsTimedOut');
         this.#answer(batch, batch.client, 'REQUEST_TIMED_OUT');
       }
     }
@@ -101,7 +126,7 @@ export class Commits {
 
   /** The leader's log has become durable up to `durableEnd`. Answers the clients that wait only for that. */
   becameDurable(replica: Replica): void {
-    this.arePossible = true;
+    this.#isDirty = true;
     replica.pending.takeDurable(replica.durableEnd, this.#answerDurable);
   }
 
@@ -119,12 +144,12 @@ export class Commits {
   }
 
   #raiseHwm(replica: Replica, hwm: number): true {
-    const { clock, metrics, table } = this.#broker;
+    const { clock, metrics } = this.#context;
     replica.hwm = hwm;
     replica.log.committed = hwm;
     // Publishes the HWM: every in-sync replica has published an LEO at or above it.
-    table.storeHwm(replica.id, hwm);
-    table.storeLogStart(replica.id, replica.log.logStart);
+    this.#table.storeHwm(replica.id, hwm);
+    this.#logs.publishLogStart(replica, replica.log.logStart);
     const committedAtMs = clock.nowMs();
     for (let batch = replica.pending.take(hwm); batch !== undefined; batch = replica.pending.take(hwm)) {
       metrics.lagHwm.record(committedAtMs - batch.appendedAtMs);
@@ -137,7 +162,7 @@ export class Commits {
   }
 
   readonly #answerDurable = (client: number, batch: PendingBatch): void => {
-    this.#time(batch, client, this.#broker.clock.nowMs());
+    this.#time(batch, client, this.#context.clock.nowMs());
     this.#answer(batch, client, 'NONE');
   };
 
@@ -146,7 +171,7 @@ export class Commits {
    * requests instead.
    */
   #time({ appendedAtMs }: PendingBatch, client: number, nowMs: number): void {
-    if (client > 0) this.#broker.metrics.requests.answered('Produce', nowMs - appendedAtMs);
+    if (client > 0) this.#context.metrics.requests.answered('Produce', nowMs - appendedAtMs);
   }
 
   #answer({ correlation, baseOffset }: WaitingClient, client: number, error: ErrorCode): void {

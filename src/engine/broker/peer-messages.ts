@@ -21,6 +21,8 @@ export interface PeerResponse {
   readonly bytes: Uint8Array<ArrayBuffer>;
 }
 
+export type PeerMessageHost = Pick<BrokerHost, 'id' | 'clock' | 'serveMessage'>;
+
 interface Unanswered {
   readonly peer: number;
   /** Undefined if there will be no answer. */
@@ -32,13 +34,13 @@ interface Unanswered {
  * handlers are the same as for clients. Answers to requests that have timed out are ignored.
  */
 export class PeerMessages implements PeerLink {
-  readonly #broker: BrokerHost;
+  readonly #broker: PeerMessageHost;
   /** Returns false if that broker cannot be reached now. */
   readonly #post: (peer: number, message: PeerRequest | PeerResponse) => boolean;
   readonly #unanswered = new Map<number, Unanswered>();
   #sequence = 0;
 
-  constructor(broker: BrokerHost, post: (peer: number, message: PeerRequest | PeerResponse) => boolean) {
+  constructor(broker: PeerMessageHost, post: (peer: number, message: PeerRequest | PeerResponse) => boolean) {
     this.#broker = broker;
     this.#post = post;
   }

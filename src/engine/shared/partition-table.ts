@@ -38,6 +38,9 @@ export interface LedHwm {
 export const PARTITION_CHUNK_BYTES = slot.bytes * PARTITIONS_PER_CHUNK;
 const SLOT_WORDS = slot.bytes / 4;
 
+/** A partition table without the methods that write to it. */
+export type ReadonlyPartitionTable = Omit<PartitionTable, `store${string}` | 'beginLeading'>;
+
 export class PartitionTable {
   readonly #arena: ArenaView;
   readonly #chunks: number[];

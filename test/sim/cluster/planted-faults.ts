@@ -75,10 +75,10 @@ export const clusterFaults: readonly PlantedFault[] = [
   {
     name: 'a leader uses a smaller ISR before the metadata has it',
     seed: 2,
-    module: 'engine/broker/broker',
-    find: '({ id, info }, followers) => this.notify',
+    module: 'engine/broker/replication/peers',
+    find: 'this.#context.notify({',
     replace:
-      '({ id, info }, followers) => this.replicas[id].become({ ...info, isr: info.isr.filter((each) => !followers.includes(each)) }) ?? this.notify',
+      'replica.become({ ...replica.info, isr: replica.info.isr.filter((each) => !followers.includes(each)) }); this.#context.notify({',
   },
   {
     name: 'a duplicate batch is appended again',
@@ -155,7 +155,7 @@ export const clusterFaults: readonly PlantedFault[] = [
     name: 'a deletion of records does not wait for the followers',
     seed: 1,
     module: 'engine/broker/storage/log-keeper',
-    find: 'answer(await keeper.followersBegin(replica, info.epoch, logStart, timeoutMs))',
+    find: 'answer(await this.#followersBegin(replica, info.epoch, logStart, timeoutMs))',
     replace: "answer('NONE')",
   },
   {

@@ -5,10 +5,12 @@ import type { ReplicaFetch } from '../../core/replication/partition-leader.ts';
 import type { Replica } from '../../core/replication/replica.ts';
 import { batchBytes, checkBatch, matchesCrc, readBaseOffset } from '../../log/batch/record-batch.ts';
 import type { Port } from '../../platform/ports.ts';
-import type { BrokerParts } from '../broker-host.ts';
+import type { BrokerContext, BrokerHost } from '../broker-host.ts';
 import { PeerMessages } from '../peer-messages.ts';
+import type { DurableLogs } from '../storage/durable-logs.ts';
 import {
   FetchServer,
+  type FetchServerHost,
   type Joined,
   type LogAnswer,
   type LogRequest,
@@ -42,6 +44,19 @@ type Outcome = 'wait' | 'done' | { readonly replica: Replica; readonly result: L
  */
 type Plan = ReadonlyMap<Replica, number | undefined>;
 
+/** The calls that CatchUp makes to its broker. */
+interface CatchUpHost extends FetchServerHost, Pick<BrokerHost, 'serveMessage'> {
+  readonly logs: DurableLogs;
+  /** Writes the staged batches. */
+  flush(): void;
+  /** Lets the replica's LEO count for its leader's HWM, because the leader has everything that the replica has. */
+  validateLeo(replica: Replica): void;
+  /** Stops the replica's LEO from counting for any leader's HWM. */
+  invalidateLeo(replica: Replica): void;
+  /** A leader has deleted records, and waits until the logs here start where its own do. */
+  followLogStarts(): void;
+}
+
 /**
  * Lets followers catch up over ports. As a follower, a broker reads its leaders' logs for partitions that
  * cannot continue from the ring, until they reach the ring again. As a leader, it answers such reads. One
@@ -51,7 +66,8 @@ type Plan = ReadonlyMap<Replica, number | undefined>;
 export class CatchUp {
   /** Other messages between brokers, which use the same ports. */
   readonly messages: PeerMessages;
-  readonly #broker: BrokerParts;
+  readonly #context: BrokerContext;
+  readonly #host: CatchUpHost;
   readonly #ports = new Map<number, Port>();
   readonly #server: FetchServer;
   /** Maps a leader to the replicas that read its log. */
@@ -77,11 +93,13 @@ export class CatchUp {
   /** Maps a leader to a buffer that goes back to it with the next request. */
   readonly #memory = new Map<number, ArrayBuffer>();
 
-  constructor(broker: BrokerParts, ports: ReadonlyMap<number, Port>) {
-    this.#broker = broker;
-    this.#server = new FetchServer(broker, this.#ports);
-    this.messages = new PeerMessages(broker, (peer, message) => {
-      const port = broker.peers.isLinked(peer) ? this.#ports.get(peer) : undefined;
+  constructor(context: BrokerContext, host: CatchUpHost, ports: ReadonlyMap<number, Port>) {
+    this.#context = context;
+    this.#host = host;
+    this.#server = new FetchServer(context, host, this.#ports);
+    const { id, clock } = context;
+    this.messages = new PeerMessages({ id, clock, serveMessage: host.serveMessage }, (peer, message) => {
+      const port = host.peers.isLinked(peer) ? this.#ports.get(peer) : undefined;
       port?.postMessage(message, [message.bytes.buffer]);
       return port !== undefined;
     });
@@ -99,14 +117,14 @@ export class CatchUp {
     this.#ports.set(peer, port);
     port.on('message', (received) => {
       // A network partition drops messages. Both sides ask again when it has healed.
-      if (this.#ports.get(peer) !== port || !this.#broker.peers.isLinked(peer)) return;
+      if (this.#ports.get(peer) !== port || !this.#host.peers.isLinked(peer)) return;
       const message = received as Message;
-      this.#busyUntilMs = this.#broker.clock.nowMs() + BUSY_MS;
+      this.#busyUntilMs = this.#context.clock.nowMs() + BUSY_MS;
       if (message.type === 'request') this.#server.serve(peer, port, message);
       else if (message.type === 'answer') this.#receive(peer, message);
-      else if (message.type === 'log-start-moved') this.#broker.keeper.followLogStarts();
+      else if (message.type === 'log-start-moved') this.#host.followLogStarts();
       else if (message.type !== 'joined') this.messages.take(peer, message);
-      else this.#broker.peers.rejoined(peer, message.count);
+      else this.#host.peers.rejoined(peer, message.count);
     });
     this.#request(peer);
   }
@@ -130,7 +148,7 @@ export class CatchUp {
   /** Whether messages from other brokers are likely to arrive soon. */
   get isBusy(): boolean {
     return (
-      this.#awaiting.size > 0 || this.messages.isWaiting || this.#broker.clock.nowMs() < this.#busyUntilMs
+      this.#awaiting.size > 0 || this.messages.isWaiting || this.#context.clock.nowMs() < this.#busyUntilMs
     );
   }
 
@@ -153,7 +171,7 @@ export class CatchUp {
     const { leader } = replica.info;
     const fetching = this.#fetching.get(leader);
     if (fetching === undefined) return;
-    if (!this.#isReading) this.#readingSinceMs = this.#broker.clock.nowMs();
+    if (!this.#isReading) this.#readingSinceMs = this.#context.clock.nowMs();
     this.#unread.add(leader);
     fetching.add(replica);
     this.#request(leader);
@@ -195,8 +213,8 @@ export class CatchUp {
     const fetching = this.#fetching.get(leader);
     if (fetching === undefined) return;
     for (const replica of fetching) if (replica.state !== 'online') fetching.delete(replica);
-    if (fetching.size === 0 || this.#awaiting.has(leader) || !this.#broker.peers.isLinked(leader)) return;
-    const waitMs = this.#throttledUntilMs - this.#broker.clock.nowMs();
+    if (fetching.size === 0 || this.#awaiting.has(leader) || !this.#host.peers.isLinked(leader)) return;
+    const waitMs = this.#throttledUntilMs - this.#context.clock.nowMs();
     const partitions: ReplicaFetch[] = [];
     for (const replica of fetching) {
       const rate = this.#throttleOf(replica);
@@ -212,10 +230,10 @@ export class CatchUp {
       return;
     }
     this.#awaiting.add(leader);
-    this.#broker.metrics.count('catchUps');
+    this.#context.metrics.count('catchUps');
     const memory = this.#memory.get(leader);
     this.#memory.delete(leader);
-    const readingMs = this.#broker.clock.nowMs() - this.#readingSinceMs;
+    const readingMs = this.#context.clock.nowMs() - this.#readingSinceMs;
     const mayRejoin = !this.#isReading || readingMs >= REJOIN_WAIT_MAX_MS;
     const request: LogRequest = { type: 'request', partitions, mayRejoin, memory };
     this.#ports.get(leader)?.postMessage(request, memory === undefined ? [] : [memory]);
@@ -230,7 +248,7 @@ export class CatchUp {
   #requestLater(leader: number, waitMs: number): void {
     if (this.#scheduled.has(leader)) return;
     this.#scheduled.add(leader);
-    this.#broker.clock.schedule(waitMs, () => {
+    this.#context.clock.schedule(waitMs, () => {
       this.#scheduled.delete(leader);
       this.#request(leader);
     });
@@ -258,16 +276,16 @@ export class CatchUp {
         if (this.#append(one.replica, one.result)) this.#damagedAnswers.delete(one.replica);
         else damaged.add(one.replica);
       } catch (error) {
-        this.#broker.readFailed(one.replica, error);
+        this.#host.readFailed(one.replica, error);
       }
     }
-    this.#broker.flush();
+    this.#host.flush();
     for (const one of outcomes) {
       if (typeof one === 'string') continue;
       this.#learnHwm(one.replica);
       this.#rejoin(one.replica, one.result);
     }
-    this.#broker.peers.reportProgress(leader);
+    this.#host.peers.reportProgress(leader);
     const granted = answer.results.filter(({ ringPosition }) => ringPosition !== undefined).length;
     if (granted > 0)
       this.#ports.get(leader)?.postMessage({ type: 'joined', count: granted } satisfies Joined);
@@ -278,14 +296,14 @@ export class CatchUp {
     const failures = madeProgress ? 0 : (this.#failures.get(leader) ?? 0) + 1;
     this.#failures.set(leader, failures);
     if (this.#isReading && answer.results.every(isHeldBack))
-      this.#broker.clock.schedule(HELD_BACK_MS, () => this.#request(leader));
+      this.#context.clock.schedule(HELD_BACK_MS, () => this.#request(leader));
     else if (madeProgress) this.#request(leader);
-    else this.#broker.clock.schedule(retryAfterMs(failures), () => this.#request(leader));
+    else this.#context.clock.schedule(retryAfterMs(failures), () => this.#request(leader));
   }
 
   /** Applies a result to the replica. If there are batches to append, `plan` gets the LEO after them. */
   #apply(leader: number, result: LogResult, plan: Map<Replica, number | undefined>): Outcome {
-    const replica = this.#broker.replicas[result.id];
+    const replica = this.#context.replicas[result.id];
     // The replica may have left the partition since it asked.
     if (replica?.info.replicas.includes(replica.brokerId) !== true) return 'done';
     try {
@@ -293,12 +311,13 @@ export class CatchUp {
       const step = takeAnswer(replica, leader, result);
       if (step === 'ignore') return 'done';
       // The published LEO no longer counts. Say so before the log is truncated.
-      if (!wasUnproven && replica.source === 'unproven') this.#broker.table.storeLeaderEpoch(replica.id, -1);
-      if (step === 'restarted' || (wasUnproven && replica.source !== 'unproven')) this.#publishLeo(replica);
+      if (!wasUnproven && replica.source === 'unproven') this.#host.invalidateLeo(replica);
+      if (step === 'restarted' || (wasUnproven && replica.source !== 'unproven'))
+        this.#host.validateLeo(replica);
       // The log may have been truncated. Publish its LEO, because an election without in-sync replicas
       // compares LEOs.
       if (step === 'refetch') {
-        this.#broker.logs.restarted(replica);
+        this.#host.logs.restarted(replica);
         return 'done';
       }
       // Move it to the end: a request has a limited number of replicas, and they must not all be waiting
@@ -309,7 +328,7 @@ export class CatchUp {
       plan.set(replica, step === 'append' && isSteady && result.bytes !== undefined ? result.end : undefined);
       return step === 'wait' ? 'wait' : { replica, result };
     } catch (error) {
-      this.#broker.readFailed(replica, error);
+      this.#host.readFailed(replica, error);
       return 'wait';
     }
   }
@@ -322,7 +341,7 @@ export class CatchUp {
     if (fetching?.delete(replica) !== true) return;
     const times = (this.#damagedAnswers.get(replica) ?? 0) + 1;
     this.#damagedAnswers.set(replica, times);
-    this.#broker.clock.schedule(retryAfterMs(times), () => {
+    this.#context.clock.schedule(retryAfterMs(times), () => {
       // Do nothing if the replica has changed its role since, or has received damaged batches again.
       if (this.#damagedAnswers.get(replica) === times) this.fetch(replica);
     });
@@ -331,20 +350,14 @@ export class CatchUp {
   #charge(replica: Replica, bytes: number): void {
     const rate = this.#throttleOf(replica);
     if (rate === undefined) return;
-    const fromMs = Math.max(this.#throttledUntilMs, this.#broker.clock.nowMs());
+    const fromMs = Math.max(this.#throttledUntilMs, this.#context.clock.nowMs());
     this.#throttledUntilMs = fromMs + (bytes / rate) * 1_000;
-  }
-
-  /** The leader has everything that this replica has, so its LEO counts from now on. */
-  #publishLeo(replica: Replica): void {
-    this.#broker.logs.restarted(replica);
-    this.#broker.table.storeLeaderEpoch(replica.id, replica.info.epoch);
   }
 
   /** Adopts the leader's HWM, as far as this replica has written its log. */
   #learnHwm(replica: Replica): void {
     const { leader, epoch } = replica.info;
-    replica.learnHwm(this.#broker.peers.tableOf(leader).loadHwmIn(epoch, replica.id));
+    replica.learnHwm(this.#host.peers.tableOf(leader).loadHwmIn(epoch, replica.id));
   }
 
   /** Returns false if a batch is damaged. The batches before it are staged. */
@@ -359,13 +372,13 @@ export class CatchUp {
       const length = sound ? batchBytes(bytes, at) : 0;
       const isAhead = sound && readBaseOffset(bytes, at) > log.leo && !isCompacted(replica.config);
       if (!sound || isAhead || !matchesCrc(bytes, at)) {
-        this.#broker.metrics.count('corruptFrames');
+        this.#context.metrics.count('corruptFrames');
         isSound = false;
         continue;
       }
       // A batch that begins below the LEO was requested from its middle: the replica already has all of it.
       if (readBaseOffset(bytes, at) >= log.leo) {
-        this.#broker.logs.add(replica);
+        this.#host.logs.add(replica);
         log.append(bytes, at, length);
       }
       at += length;
@@ -383,9 +396,9 @@ export class CatchUp {
       return;
     }
     replica.source = 'ring';
-    this.#broker.peers.rejoinRing(leader, ringPosition);
-    if (!replica.info.isr.includes(this.#broker.id))
-      this.#broker.notify({ notice: 'caught-up', partition: replica.id });
+    this.#host.peers.rejoinRing(leader, ringPosition);
+    if (!replica.info.isr.includes(this.#context.id))
+      this.#context.notify({ notice: 'caught-up', partition: replica.id });
   }
 }
 

@@ -8,8 +8,10 @@ import {
 } from '../../core/replication/partition-leader.ts';
 import { batchBytes, nextOffset, readBaseOffset } from '../../log/batch/record-batch.ts';
 import type { Port } from '../../platform/ports.ts';
-import type { BrokerParts } from '../broker-host.ts';
+import type { BrokerContext, BrokerHost } from '../broker-host.ts';
 import type { PeerRequest, PeerResponse } from '../peer-messages.ts';
+import type { Peers } from './peers.ts';
+import type { TailRing } from './tail-ring.ts';
 
 /** A follower's request to a leader. */
 export interface LogRequest {
@@ -70,9 +72,18 @@ interface Served {
   readonly untilMs: number;
 }
 
+/** The calls that a FetchServer makes to its broker. */
+export interface FetchServerHost extends Pick<BrokerHost, 'readFailed'> {
+  readonly peers: Peers;
+  readonly ring: Pick<TailRing, 'position'>;
+  /** Whether a pass would find something to do. */
+  hasWork(): boolean;
+}
+
 /** Answers followers that read this broker's logs, as the leader of their partitions. */
 export class FetchServer {
-  readonly #broker: BrokerParts;
+  readonly #context: BrokerContext;
+  readonly #host: FetchServerHost;
   /** Maps a follower to its port. The caller replaces the port of a follower that restarts. */
   readonly #ports: ReadonlyMap<number, Port>;
   /** Maps a follower to its last answer. */
@@ -80,8 +91,9 @@ export class FetchServer {
   /** A buffer for followers that sent none back. */
   #spare: ArrayBuffer | undefined;
 
-  constructor(broker: BrokerParts, ports: ReadonlyMap<number, Port>) {
-    this.#broker = broker;
+  constructor(context: BrokerContext, host: FetchServerHost, ports: ReadonlyMap<number, Port>) {
+    this.#context = context;
+    this.#host = host;
     this.#ports = ports;
   }
 
@@ -91,17 +103,19 @@ export class FetchServer {
 
   /** Answers at once if a commit waits for this follower. Otherwise busy producers go first for a moment. */
   serve(peer: number, port: Port, request: LogRequest): void {
-    const { clock } = this.#broker;
+    const { clock } = this.#context;
     const startedMs = clock.nowMs();
-    const isUrgent = request.partitions.some(({ id }) => this.#broker.replicas[id]?.isAwaited(peer) === true);
+    const isUrgent = request.partitions.some(
+      ({ id }) => this.#context.replicas[id]?.isAwaited(peer) === true,
+    );
     const restMs = (this.#served.get(peer)?.untilMs ?? 0) - startedMs;
-    if (!isUrgent && restMs > 0 && this.#broker.hasWork()) {
+    if (!isUrgent && restMs > 0 && this.#host.hasWork()) {
       clock.schedule(restMs, () => {
         if (this.#ports.get(peer) === port) this.serve(peer, port, request);
       });
       return;
     }
-    const position = this.#broker.ring.position;
+    const position = this.#host.ring.position;
     const last = this.#served.get(peer);
     const isLoaded = last !== undefined && position !== last.position;
     this.#answer(peer, port, request);
@@ -116,7 +130,7 @@ export class FetchServer {
     let used = 0;
     for (const fetch of request.partitions) {
       const result = this.#read(peer, fetch, room.subarray(used), request.mayRejoin);
-      if (result.ringPosition !== undefined) this.#broker.peers.expectRejoin(peer, result.ringPosition);
+      if (result.ringPosition !== undefined) this.#host.peers.expectRejoin(peer, result.ringPosition);
       results.push(result);
       this.#countRejection(result.error);
       used += result.bytes?.length ?? 0;
@@ -127,7 +141,7 @@ export class FetchServer {
 
   #read(peer: number, fetch: ReplicaFetch, room: Uint8Array<ArrayBuffer>, mayRejoin: boolean): LogResult {
     const { id, epoch, leo, maxBytes = CATCH_UP_BYTES } = fetch;
-    const replica = this.#broker.replicas[id];
+    const replica = this.#context.replicas[id];
     const answer = { id, epoch, leo, ...answerReplicaFetch(replica, fetch) };
     const isOutside = answer.error === 'OFFSET_OUT_OF_RANGE';
     // An empty log starts over too, because its end may lie in the middle of this log's first batch.
@@ -149,21 +163,21 @@ export class FetchServer {
         };
       copy = copyFrom(log, leo, room, maxBytes, fetch.wasDamaged);
     } catch (error) {
-      this.#broker.readFailed(replica, error);
+      this.#host.readFailed(replica, error);
       return { ...answer, error: 'NOT_READABLE' };
     }
     const { bytes, end } = copy;
     // Producers wait for a replica if nothing can be committed without it.
     const isNeeded = replica.isAwaited(peer) || !replica.hasEnoughInSync;
     // If the answer reaches the end of the leader's log, everything later is in the ring from here on.
-    const ringPosition = end === log.leo && (mayRejoin || isNeeded) ? this.#broker.ring.position : undefined;
+    const ringPosition = end === log.leo && (mayRejoin || isNeeded) ? this.#host.ring.position : undefined;
     return { ...answer, error: 'NONE', bytes, end, ringPosition };
   }
 
   #countRejection(error: LogResult['error']): void {
     // Divergence is a normal answer: followers ask where their logs diverge.
     if (error === 'NONE' || error === 'DIVERGED') return;
-    const { metrics } = this.#broker;
+    const { metrics } = this.#context;
     metrics.count('replicaFetchesRejected');
     if (isEpochMismatch(error)) metrics.count('replicaFetchesFenced');
   }

@@ -1,6 +1,5 @@
 import type { Replica } from '../../core/replication/replica.ts';
 import type { ProgressRow } from '../../shared/progress.ts';
-import type { BrokerParts } from '../broker-host.ts';
 
 /**
  * Reads that wait at followers for their leaders to commit. A leader does not normally tell its followers
@@ -10,15 +9,15 @@ import type { BrokerParts } from '../broker-host.ts';
  * other's change, and no wake-up is lost.
  */
 export class FollowedReads {
-  readonly #host: BrokerParts;
+  readonly #refreshHwm: (replica: Replica) => void;
   /** This broker's own progress as a follower. */
   readonly #progress: ProgressRow;
   readonly #replicas = new Set<Replica>();
   /** Leaders for which this broker has raised the flag. */
   readonly #flagged = new Set<number>();
 
-  constructor(host: BrokerParts, progress: ProgressRow) {
-    this.#host = host;
+  constructor(progress: ProgressRow, refreshHwm: (replica: Replica) => void) {
+    this.#refreshHwm = refreshHwm;
     this.#progress = progress;
   }
 
@@ -35,7 +34,7 @@ export class FollowedReads {
   /** Whether the leaders have committed what one of the reads waits for. */
   canAnswer(): boolean {
     for (const replica of this.#replicas) {
-      this.#host.peers.refreshHwm(replica);
+      this.#refreshHwm(replica);
       for (const { offset } of replica.reads) if (offset < replica.hwm) return true;
     }
     return false;
@@ -44,7 +43,7 @@ export class FollowedReads {
   /** Answers the reads whose records are committed by now. */
   answer(): void {
     for (const replica of this.#replicas) {
-      this.#host.peers.refreshHwm(replica);
+      this.#refreshHwm(replica);
       for (const read of replica.reads) if (read.offset < replica.hwm) read.answer('NONE');
       // A replica that has become the leader answers its reads itself.
       if (replica.isLeader || replica.reads.size === 0) this.#replicas.delete(replica);

@@ -5,16 +5,16 @@ import { IsrJudge } from '../../core/replication/isr-judge.ts';
 import type { Replica } from '../../core/replication/replica.ts';
 import type { BrokerAddresses } from '../../shared/control-messages.ts';
 import { NetworkPartitions } from '../../shared/heartbeat.ts';
-import { PartitionTable } from '../../shared/partition-table.ts';
+import { PartitionTable, type ReadonlyPartitionTable } from '../../shared/partition-table.ts';
 import { ProgressRow } from '../../shared/progress.ts';
-import type { BrokerParts } from '../broker-host.ts';
+import type { BrokerContext } from '../broker-host.ts';
 import { FollowedReads } from './followed-reads.ts';
-import { LeaderTail } from './tail-ring.ts';
+import { LeaderTail, type TailHost } from './tail-ring.ts';
 
 /** Another broker, with the shared memory to read and the bell to ring. */
-export interface Peer {
+interface Peer {
   readonly addresses: BrokerAddresses;
-  readonly table: PartitionTable;
+  readonly table: ReadonlyPartitionTable;
   /** Reads the peer's ring, for the partitions that it leads. */
   readonly tail: LeaderTail;
   readonly progress: ProgressRow;
@@ -36,7 +36,7 @@ export interface Peer {
   hasUnreportedProgress: boolean;
   /** Until this time, requests wait for the peer as if it were in sync, because it is about to be. */
   guardedUntilMs: number;
-  /** How far the peer is behind as a follower, in the partition where it lags most. Set by `checkLag`. */
+  /** How far the peer is behind as a follower, in the partition where it lags most. Set by `maybeShrinkIsrs`. */
   behindMs: number;
   behindRecords: number;
   /**
@@ -46,16 +46,19 @@ export interface Peer {
   isLinked: boolean;
 }
 
-/** Something with requests to peers in flight, which a network partition may have dropped. */
-interface Reconnectable {
+/** The calls that Peers makes to its broker, mostly for the readers of the peers' rings. */
+interface PeersHost extends Omit<TailHost, 'reportProgress'> {
+  /** The peer can be reached after a change of network partitions. Requests to it may have been dropped. */
   reconnected(peer: number): void;
 }
 
 /** The other brokers. A restarted one has new memory, so it is a new peer and starts from zero. */
 export class Peers {
   /** The same peers as an array, because every pass iterates over them. */
-  readonly all: Peer[] = [];
-  readonly #host: BrokerParts;
+  readonly #all: Peer[] = [];
+  readonly #context: BrokerContext;
+  readonly #host: PeersHost;
+  readonly #tailHost: TailHost;
   readonly #byId = new Map<number, Peer>();
   /** This broker's own progress as a follower. */
   readonly #progress: ProgressRow;
@@ -66,43 +69,50 @@ export class Peers {
   /** The state of the network partitions that each `isLinked` reflects. */
   #networkChanges: number;
 
-  constructor(host: BrokerParts, progress: ProgressRow, network: number) {
+  constructor(context: BrokerContext, host: PeersHost, progress: ProgressRow, network: number) {
+    this.#context = context;
     this.#host = host;
+    this.#tailHost = { ...host, reportProgress: (leader) => this.reportProgress(leader) };
     this.#progress = progress;
-    this.#network = new NetworkPartitions(host.arena, network);
+    this.#network = new NetworkPartitions(context.arena, network);
     this.#networkChanges = this.#network.changes;
   }
 
-  isLinked(id: number): boolean {
-    return this.#network.areLinked(this.#host.id, id);
+  get all(): readonly Readonly<Peer>[] {
+    return this.#all;
   }
 
-  get(id: number): Peer | undefined {
+  isLinked(id: number): boolean {
+    return this.#network.areLinked(this.#context.id, id);
+  }
+
+  get(id: number): Readonly<Peer> | undefined {
     return this.#byId.get(id);
   }
 
   /** What a broker has published about its replicas: this one, or a peer. */
-  tableOf(id: number): PartitionTable {
-    const table = id === this.#host.id ? this.#host.table : this.#byId.get(id)?.table;
-    if (table === undefined) throw new Error(`broker ${this.#host.id} does not know broker ${id}`);
+  tableOf(id: number): ReadonlyPartitionTable {
+    const table = id === this.#context.id ? this.#context.table : this.#byId.get(id)?.table;
+    if (table === undefined) throw new Error(`broker ${this.#context.id} does not know broker ${id}`);
     return table;
   }
 
   /** Returns the peer, unless a network partition separates the two. */
-  linked(id: number): Peer | undefined {
+  #linked(id: number): Peer | undefined {
     const peer = this.#byId.get(id);
     return peer?.isLinked === true ? peer : undefined;
   }
 
   /** A broker has joined or restarted. */
   add(addresses: BrokerAddresses): void {
-    const { id, arena, replicas } = this.#host;
+    const { id, arena, replicas } = this.#context;
     const isBack = this.#byId.has(addresses.id);
     this.remove(addresses.id);
+    const table = new PartitionTable(arena, addresses.chunks);
     const peer: Peer = {
       addresses,
-      table: new PartitionTable(arena, addresses.chunks),
-      tail: new LeaderTail(this.#host, addresses),
+      table,
+      tail: new LeaderTail(this.#context, this.#tailHost, addresses, table),
       progress: new ProgressRow(arena, addresses.progress),
       isFollower: replicas.some(
         (replica) => replica?.info.leader === id && replica.info.replicas.includes(addresses.id),
@@ -120,7 +130,7 @@ export class Peers {
     };
     this.#byId.set(addresses.id, peer);
     this.updateAwaited();
-    this.all.push(peer);
+    this.#all.push(peer);
     // The restarted broker's ring begins at zero, and so does this broker's cursor in it.
     if (isBack) this.#progress.advance(addresses.id, 0);
   }
@@ -129,7 +139,7 @@ export class Peers {
     const peer = this.#byId.get(id);
     if (peer === undefined) return;
     this.#byId.delete(id);
-    this.all.splice(this.all.indexOf(peer), 1);
+    this.#all.splice(this.#all.indexOf(peer), 1);
   }
 
   /** As a follower: the durable end of a partition has moved. The next report tells its leader. */
@@ -141,7 +151,7 @@ export class Peers {
 
   /** Reports to each leader with unreported progress. */
   reportAllProgress(): void {
-    for (const { addresses, hasUnreportedProgress } of this.all)
+    for (const { addresses, hasUnreportedProgress } of this.#all)
       if (hasUnreportedProgress) this.reportProgress(addresses.id);
   }
 
@@ -151,7 +161,7 @@ export class Peers {
     if (peer === undefined) return;
     peer.hasUnreportedProgress = false;
     this.#progress.advance(leader, peer.tail.cursor);
-    if (peer.isLinked) ringBell(this.#host.arena.int32, peer.addresses.bell / 4);
+    if (peer.isLinked) ringBell(this.#context.arena.int32, peer.addresses.bell / 4);
   }
 
   /**
@@ -159,7 +169,7 @@ export class Peers {
    * otherwise reads its leader's ring.
    */
   connectReplicas({ leader, replicas }: PartitionInfo): void {
-    if (leader !== this.#host.id) {
+    if (leader !== this.#context.id) {
       this.#byId.get(leader)?.tail.activate();
       return;
     }
@@ -171,10 +181,16 @@ export class Peers {
     }
   }
 
+  /** An HWM here has begun to wait for this follower, so requests wait for it too if it falls behind. */
+  markAwaited(follower: number): void {
+    const peer = this.#byId.get(follower);
+    if (peer !== undefined) peer.isAwaited = true;
+  }
+
   /** ISRs may have shrunk. Requests no longer wait for peers that no HWM waits for. */
   updateAwaited(): void {
-    for (const peer of this.all) peer.isAwaited = false;
-    for (const replica of this.#host.replicas) {
+    for (const peer of this.#all) peer.isAwaited = false;
+    for (const replica of this.#context.replicas) {
       if (replica?.isLeader !== true) continue;
       for (const id of replica.info.replicas) {
         const peer = this.#byId.get(id);
@@ -185,8 +201,8 @@ export class Peers {
 
   /** A follower's LEO, or -1 if it has not been published under the partition's current epoch. */
   readonly leoOf = (brokerId: number, partitionId: number): number => {
-    const { epoch } = (this.#host.replicas[partitionId] as Replica).info;
-    return this.linked(brokerId)?.table.loadLeoIn(epoch, partitionId) ?? -1;
+    const { epoch } = (this.#context.replicas[partitionId] as Replica).info;
+    return this.#linked(brokerId)?.table.loadLeoIn(epoch, partitionId) ?? -1;
   };
 
   /**
@@ -194,28 +210,33 @@ export class Peers {
    * late.
    */
   readonly mayHaveLeft = ({ id, info }: Replica): boolean =>
-    this.all.some(
+    this.#all.some(
       ({ addresses, isLinked, table }) =>
         info.isr.includes(addresses.id) && !(isLinked && table.loadLeoIn(info.epoch, id) !== -1),
     );
 
-  /** Checks partitions led here that have uncommitted records, and passes lagging ISR members to `onLag`. */
-  checkLag(
-    nowMs: number,
-    led: Iterable<Replica>,
-    onLag: (replica: Replica, followers: readonly number[]) => void,
-  ): void {
-    for (const peer of this.all) {
+  /**
+   * Asks the controller to remove lagging followers from the ISRs of `led`, the partitions with uncommitted records.
+   * The HWM still waits for such a follower until the smaller ISR is committed and reaches ReplicaRoles.
+   */
+  maybeShrinkIsrs(nowMs: number, led: Iterable<Replica>): void {
+    for (const peer of this.#all) {
       peer.behindMs = peer.behindRecords = 0;
       this.#endGuard(peer, nowMs);
     }
     this.#isrJudge.begin(nowMs);
     for (const replica of led) {
-      const lagging = this.#isrJudge.check(replica, this.leoOf, this.#noteLag);
-      if (lagging.length > 0) onLag(replica, lagging);
+      const followers = this.#isrJudge.check(replica, this.leoOf, this.#noteLag);
+      if (followers.length === 0) continue;
+      this.#context.notify({
+        notice: 'lagging',
+        partition: replica.id,
+        epoch: replica.info.epoch,
+        followers,
+      });
     }
-    for (const { addresses, isFollower, behindMs, behindRecords } of this.all)
-      if (isFollower) this.#host.metrics.storeLag(addresses.id, behindMs, behindRecords);
+    for (const { addresses, isFollower, behindMs, behindRecords } of this.#all)
+      if (isFollower) this.#context.metrics.storeLag(addresses.id, behindMs, behindRecords);
   }
 
   readonly #noteLag = (follower: number, behindMs: number, records: number): void => {
@@ -228,24 +249,21 @@ export class Peers {
   /** Whether there is something to read, a waiting read to answer, or new progress of a follower. */
   hasNews(): boolean {
     if (this.#network.changes !== this.#networkChanges || this.#reads?.canAnswer() === true) return true;
-    for (const { tail, progress, seenChanges, isLinked } of this.all)
-      if (isLinked && (tail.hasWork() || progress.loadChanges(this.#host.id) !== seenChanges)) return true;
+    for (const { tail, progress, seenChanges, isLinked } of this.#all)
+      if (isLinked && (tail.hasWork() || progress.loadChanges(this.#context.id) !== seenChanges)) return true;
     return false;
   }
 
-  /**
-   * Whether a follower has made progress since the last call. If network partitions have changed, `requester`
-   * is told which peers can be reached: what it asked them before may be lost.
-   */
-  refresh(requester: Reconnectable): boolean {
-    if (this.#network.changes !== this.#networkChanges) this.#relink(requester);
+  /** Applies changes of network partitions. Returns whether a follower has made progress since the last call. */
+  refresh(): boolean {
+    if (this.#network.changes !== this.#networkChanges) this.#relink();
     let hasProgress = false;
-    for (const peer of this.all) {
+    for (const peer of this.#all) {
       if (!peer.isLinked) continue;
-      const changes = peer.progress.loadChanges(this.#host.id);
+      const changes = peer.progress.loadChanges(this.#context.id);
       if (changes === peer.seenChanges) continue;
       peer.seenChanges = changes;
-      peer.seenAtMs = this.#host.clock.nowMs();
+      peer.seenAtMs = this.#context.clock.nowMs();
       hasProgress = true;
     }
     return hasProgress;
@@ -253,12 +271,12 @@ export class Peers {
 
   /** Whether this broker's ring, ending at `ringEnd`, is far ahead of an awaited follower that moves. */
   areFollowersBehind(ringEnd: number): boolean {
-    for (const peer of this.all) {
+    for (const peer of this.#all) {
       if (!peer.isLinked || !(peer.isAwaited || peer.guardedUntilMs > 0)) continue;
-      const cursor = peer.progress.loadCursor(this.#host.id);
+      const cursor = peer.progress.loadCursor(this.#context.id);
       const needed = peer.rejoining > 0 ? Math.min(cursor, peer.rejoinsAt) : cursor;
       if (ringEnd - needed <= AHEAD_MAX_BYTES) continue;
-      const nowMs = this.#host.clock.nowMs();
+      const nowMs = this.#context.clock.nowMs();
       const isGuarded = nowMs < peer.guardedUntilMs;
       if (isGuarded && peer.rejoining > 0) return true;
       if (!(peer.isAwaited || isGuarded) || ringEnd - cursor <= AHEAD_MAX_BYTES) continue;
@@ -273,7 +291,7 @@ export class Peers {
   rejoinRing(leader: number, position: number): void {
     this.#byId.get(leader)?.tail.rejoinAt(position);
     // The frames from there on have to be read again, but their leader has already rung for them.
-    this.#host.wake();
+    this.#context.wake();
   }
 
   /**
@@ -284,7 +302,7 @@ export class Peers {
   expectRejoin(id: number, position: number): void {
     const peer = this.#byId.get(id);
     if (peer === undefined) return;
-    const nowMs = this.#host.clock.nowMs();
+    const nowMs = this.#context.clock.nowMs();
     this.#endGuard(peer, nowMs);
     peer.rejoinsAt = peer.rejoining === 0 ? position : Math.min(peer.rejoinsAt, position);
     peer.rejoining++;
@@ -297,12 +315,12 @@ export class Peers {
   rejoined(id: number, count: number): void {
     const peer = this.#byId.get(id);
     if (peer === undefined) return;
-    const nowMs = this.#host.clock.nowMs();
+    const nowMs = this.#context.clock.nowMs();
     this.#endGuard(peer, nowMs);
     peer.rejoining = Math.max(0, peer.rejoining - count);
     peer.guardedUntilMs = nowMs + THROTTLE_MAX_MS;
     // Requests may have been throttled until now.
-    this.#host.wake();
+    this.#context.wake();
   }
 
   /** Stops expecting a follower that has not returned to the ring in time. */
@@ -312,13 +330,13 @@ export class Peers {
 
   /** Rings the brokers that follow partitions led here. For a broker that is awake this costs one load. */
   ringFollowers(): void {
-    for (const { isFollower, isLinked, addresses } of this.all)
-      if (isFollower && isLinked) ringBell(this.#host.arena.int32, addresses.bell / 4);
+    for (const { isFollower, isLinked, addresses } of this.#all)
+      if (isFollower && isLinked) ringBell(this.#context.arena.int32, addresses.bell / 4);
   }
 
   /** As a follower: takes over the HWM that the leader has published. */
   refreshHwm(replica: Replica): void {
-    const { id, table } = this.#host;
+    const { id, table } = this.#context;
     const { leader, epoch } = replica.info;
     if (leader === id || leader === -1 || !this.isLinked(leader)) return;
     // As long as the log has not been compared with the leader's, the leader's HWM says nothing about it.
@@ -329,7 +347,7 @@ export class Peers {
   /** A read has begun to wait for the next commit. */
   readWaits(replica: Replica): void {
     if (replica.isLeader) return;
-    this.#reads ??= new FollowedReads(this.#host, this.#progress);
+    this.#reads ??= new FollowedReads(this.#progress, (waiting) => this.refreshHwm(waiting));
     this.#reads.add(replica);
   }
 
@@ -341,16 +359,16 @@ export class Peers {
 
   /** An HWM has risen: rings the followers where reads wait for it. */
   ringReaders(): void {
-    const { id, arena } = this.#host;
-    for (const { isFollower, isLinked, progress, addresses } of this.all)
+    const { id, arena } = this.#context;
+    for (const { isFollower, isLinked, progress, addresses } of this.#all)
       if (isFollower && isLinked && progress.hasReaders(id)) ringBell(arena.int32, addresses.bell / 4);
   }
 
-  #relink(requester: Reconnectable): void {
+  #relink(): void {
     this.#networkChanges = this.#network.changes;
-    for (const peer of this.all) {
+    for (const peer of this.#all) {
       peer.isLinked = this.isLinked(peer.addresses.id);
-      if (peer.isLinked) requester.reconnected(peer.addresses.id);
+      if (peer.isLinked) this.#host.reconnected(peer.addresses.id);
     }
   }
 }

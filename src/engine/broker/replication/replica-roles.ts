@@ -6,18 +6,43 @@ import { admitFollower, beginLeaderEpoch, hwmAtStart } from '../../core/replicat
 import type { Replica } from '../../core/replication/replica.ts';
 import { partitionDirectory } from '../../log/files/file-names.ts';
 import type { LeaderAssignment, OpenedReplica, PartitionAssignment } from '../../shared/control-messages.ts';
-import type { BrokerParts } from '../broker-host.ts';
+import type { PartitionTable } from '../../shared/partition-table.ts';
+import type { BrokerContext } from '../broker-host.ts';
+import type { Commits } from '../commits.ts';
+import type { DurableLogs } from '../storage/durable-logs.ts';
 import {
   failedOpening,
   type Opening,
   type ReplicaOpening,
   segmentLogOf,
 } from '../storage/replica-opening.ts';
+import type { CatchUp } from './catch-up.ts';
+import type { Peers } from './peers.ts';
 
-/** Opens this broker's replicas, and makes them leaders or followers as the main thread announces. */
+interface ReplicaRolesOptions {
+  /** The same array as in the context, where it is read-only. */
+  readonly replicas: (Replica | undefined)[];
+  readonly table: Pick<PartitionTable, 'storeLeaderEpoch' | 'beginLeading'>;
+  readonly opening: ReplicaOpening;
+  readonly logs: DurableLogs;
+  readonly peers: Peers;
+  readonly commits: Commits;
+  readonly catchUp: CatchUp;
+}
+
+/**
+ * Opens this broker's replicas, and makes them leaders or followers as the main thread announces. Only this class
+ * changes the list of replicas, and writes leader epochs to the partition table.
+ */
 export class ReplicaRoles {
-  readonly #host: BrokerParts;
+  readonly #context: BrokerContext;
+  readonly #replicas: (Replica | undefined)[];
+  readonly #table: ReplicaRolesOptions['table'];
   readonly #opening: ReplicaOpening;
+  readonly #logs: DurableLogs;
+  readonly #peers: Peers;
+  readonly #commits: Commits;
+  readonly #catchUp: CatchUp;
   /** Maps the name of a directory to its replica. */
   readonly #named = new Map<string, Replica>();
   /** Maps a partition whose log is being opened or repaired to what the main thread has announced last. */
@@ -28,9 +53,18 @@ export class ReplicaRoles {
   readonly #openings = new Set<Promise<unknown>>();
   #isClosing = false;
 
-  constructor(host: BrokerParts, opening: ReplicaOpening) {
-    this.#host = host;
+  constructor(
+    context: BrokerContext,
+    { replicas, table, opening, logs, peers, commits, catchUp }: ReplicaRolesOptions,
+  ) {
+    this.#context = context;
+    this.#replicas = replicas;
+    this.#table = table;
     this.#opening = opening;
+    this.#logs = logs;
+    this.#peers = peers;
+    this.#commits = commits;
+    this.#catchUp = catchUp;
   }
 
   /** Returns this broker's replica of a partition, if there is one. */
@@ -60,17 +94,17 @@ export class ReplicaRoles {
   }
 
   async #assign(partitions: readonly PartitionAssignment[], areAll: boolean): Promise<OpenedReplica[]> {
-    const { id, replicas } = this.#host;
+    const { id } = this.#context;
     const own = partitions.filter(({ info }) => info.replicas.includes(id));
     this.#opening.expect(own.length);
     if (areAll && !this.#opening.disk.isVolatile)
-      await this.#opening.forgetAllBut(own).catch((error) => this.#host.logs.failed(error));
+      await this.#opening.forgetAllBut(own).catch((error) => this.#logs.failed(error));
     for (const { info } of own) this.#pending.set(info.id, info);
     this.#removeLeftovers(partitions.filter(({ isKept }) => !isKept));
     const openings: Opening[] = [];
     for (const assignment of partitions) {
       const { info } = assignment;
-      while (replicas.length <= info.id) replicas.push(undefined);
+      while (this.#replicas.length <= info.id) this.#replicas.push(undefined);
       if (!info.replicas.includes(id)) continue;
       this.#assertNotClosing();
       // A log in memory opens synchronously, so that the caller does not have to wait.
@@ -94,7 +128,7 @@ export class ReplicaRoles {
   add(partitions: readonly PartitionAssignment[]): Promise<OpenedReplica[]> {
     const missing = partitions.filter(({ info: { id } }) => {
       if (this.#ending.has(id)) return true;
-      return !this.#pending.has(id) && this.#host.replicas[id] === undefined && !this.#opening.isFaulty(id);
+      return !this.#pending.has(id) && this.#replicas[id] === undefined && !this.#opening.isFaulty(id);
     });
     for (const { info } of missing) this.#pending.set(info.id, info);
     // Another replica of the same partition may still be in the process of being removed.
@@ -103,13 +137,12 @@ export class ReplicaRoles {
   }
 
   async #add(partitions: readonly PartitionAssignment[]): Promise<OpenedReplica[]> {
-    const { replicas } = this.#host;
     this.#opening.expect(partitions.length);
     this.#removeLeftovers(partitions);
     const openings: Opening[] = [];
     for (const assignment of partitions) {
       const { id } = assignment.info;
-      while (replicas.length <= id) replicas.push(undefined);
+      while (this.#replicas.length <= id) this.#replicas.push(undefined);
       this.#assertNotClosing();
       // It is opened without a leader. `#installLatest` then announces the leader, as with every change of
       // leader.
@@ -125,7 +158,7 @@ export class ReplicaRoles {
     try {
       return this.#opening.openNow(assignment);
     } catch (error) {
-      this.#host.logs.failed(error);
+      this.#logs.failed(error);
       return failedOpening(assignment.info.id, error);
     }
   }
@@ -139,7 +172,7 @@ export class ReplicaRoles {
     try {
       return await open();
     } catch (error) {
-      this.#host.logs.failed(error);
+      this.#logs.failed(error);
       return failedOpening(id, error);
     }
   }
@@ -154,7 +187,7 @@ export class ReplicaRoles {
       await this.#opening.settle(openings.filter(({ opened }) => opened.state !== 'offline').length);
       return openings;
     } catch (error) {
-      this.#host.logs.failed(error);
+      this.#logs.failed(error);
       return openings.map(({ opened }) => failedOpening(opened.id, error));
     }
   }
@@ -172,7 +205,7 @@ export class ReplicaRoles {
   /** Makes this broker the leader of partitions after a start. Their followers are told afterwards. */
   lead(assignments: readonly LeaderAssignment[]): void {
     for (const { info, followers } of assignments) {
-      const replica = this.#host.replicas[info.id];
+      const replica = this.#replicas[info.id];
       if (replica === undefined) continue;
       replica.become(info);
       this.#beginLeading(replica, hwmAtStart(replica, followers));
@@ -188,7 +221,7 @@ export class ReplicaRoles {
     const faulty: number[] = [];
     for (const info of partitions) {
       const { id } = info;
-      const replica = this.#host.replicas[id];
+      const replica = this.#replicas[id];
       const isPending = this.#pending.has(id);
       // A replica that is being removed takes no part any more. The change is for its successor, if there is
       // one.
@@ -213,7 +246,7 @@ export class ReplicaRoles {
 
   /** Whether a leader can send this broker what a damaged replica has lost. */
   #canBeRefilled({ leader, replicas }: PartitionInfo): boolean {
-    return leader !== -1 && replicas.includes(this.#host.id);
+    return leader !== -1 && replicas.includes(this.#context.id);
   }
 
   /**
@@ -221,14 +254,27 @@ export class ReplicaRoles {
    * ISR yet.
    */
   admit(partition: number, epoch: number, follower: number): boolean {
-    const replica = this.#host.replicas[partition];
-    if (replica === undefined || !this.#host.peers.isLinked(follower)) return false;
-    const table = this.#host.peers.tableOf(follower);
+    const replica = this.#replicas[partition];
+    if (replica === undefined || !this.#peers.isLinked(follower)) return false;
+    const table = this.#peers.tableOf(follower);
     if (table.loadLogStartIn(epoch, partition) < replica.deletedTo) {
-      this.#host.catchUp.announceLogStart(follower);
+      this.#catchUp.announceLogStart(follower);
       return false;
     }
-    return admitFollower(replica, epoch, follower, table.loadLeoIn(epoch, partition));
+    if (!admitFollower(replica, epoch, follower, table.loadLeoIn(epoch, partition))) return false;
+    this.#peers.markAwaited(follower);
+    return true;
+  }
+
+  /** Publishes a follower's LEO under the current leader epoch, so that it counts for the leader's HWM. */
+  validateLeo(replica: Replica): void {
+    this.#logs.restarted(replica);
+    this.#table.storeLeaderEpoch(replica.id, replica.info.epoch);
+  }
+
+  /** Stops the replica's published LEO from counting for any leader. Call this before its log is truncated. */
+  invalidateLeo(replica: Replica): void {
+    this.#table.storeLeaderEpoch(replica.id, -1);
   }
 
   /**
@@ -258,14 +304,14 @@ export class ReplicaRoles {
       const ended: Replica[] = [];
       const faulty = new Map<string, string>();
       for (const id of partitions) {
-        const replica = this.#host.replicas[id];
+        const replica = this.#replicas[id];
         this.#ending.delete(id);
         this.#opening.forgetFault(id, faulty);
         if (replica === undefined) continue;
-        this.#host.commits.failRequests(replica, reason);
+        this.#commits.failRequests(replica, reason);
         this.#uninstall(replica);
         // Its LEO must not count for a later replica of the same partition.
-        this.#host.table.storeLeaderEpoch(id, -1);
+        this.invalidateLeo(replica);
         ended.push(replica);
       }
       await removeFiles(ended, faulty);
@@ -276,22 +322,21 @@ export class ReplicaRoles {
   async configure(partitions: readonly number[], config: TopicConfig): Promise<void> {
     await Promise.allSettled(this.#openings);
     for (const id of partitions) {
-      const replica = this.#host.replicas[id];
+      const replica = this.#replicas[id];
       if (replica === undefined) continue;
       replica.config = config;
       const log = segmentLogOf(replica);
       if (log !== undefined) log.config = config;
-      if (replica.isLeader && !replica.hasEnoughInSync) this.#host.commits.failUncommitted(replica);
+      if (replica.isLeader && !replica.hasEnoughInSync) this.#commits.failUncommitted(replica);
     }
   }
 
   /** The disk has failed. Answers all waiting requests, and accepts nothing more. */
   takeOffline(): void {
-    for (const replica of this.#host.replicas) {
+    for (const replica of this.#replicas) {
       if (replica === undefined) continue;
       replica.becomeOffline();
-      replica.uncommitted = false;
-      this.#host.commits.failRequests(replica, 'KAFKA_STORAGE_ERROR');
+      this.#commits.failRequests(replica, 'KAFKA_STORAGE_ERROR');
     }
   }
 
@@ -307,82 +352,81 @@ export class ReplicaRoles {
 
   #install(replica: Replica): void {
     const { info } = replica;
-    if (this.#host.isDiskFailed) replica.becomeOffline();
-    this.#host.replicas[info.id] = replica;
+    if (this.#logs.isDiskFailed) replica.becomeOffline();
+    this.#replicas[info.id] = replica;
     this.#named.set(partitionDirectory(info.topic, info.partition), replica);
-    this.#host.peers.connectReplicas(info);
+    this.#peers.connectReplicas(info);
     // This LEO does not count for commits yet, but an unclean election uses it to find the replica with the
     // most records.
-    this.#host.logs.restarted(replica);
+    this.#logs.restarted(replica);
     if (replica.isLeader) this.#beginLeading(replica, replica.hwm);
     // A new log is empty, so it cannot differ from its leader's.
-    else if (info.leader !== -1) this.#host.table.storeLeaderEpoch(info.id, info.epoch);
+    else if (info.leader !== -1) this.#table.storeLeaderEpoch(info.id, info.epoch);
   }
 
   /** Other lists may still contain the replica, such as that of staged logs. They skip offline replicas. */
   #uninstall(replica: Replica): void {
     const { id, topic, partition } = replica.info;
     replica.becomeOffline();
-    this.#host.catchUp.forget(replica);
-    this.#host.replicas[id] = undefined;
+    this.#catchUp.forget(replica);
+    this.#replicas[id] = undefined;
     this.#named.delete(partitionDirectory(topic, partition));
   }
 
   #become(replica: Replica, info: PartitionInfo): void {
     const { info: before, isLeader: wasLeader, successor } = replica;
-    const host = this.#host;
     // With an unchanged epoch this only confirms the role: the replica has just been opened, or its ISR has
     // changed.
-    const change = roleChange(before, info, host.id);
+    const change = roleChange(before, info, this.#context.id);
     if (change === 'outdated') return;
     if (change !== 'same epoch') {
       // Everything below the old leader's HWM is committed.
-      host.peers.refreshHwm(replica);
+      this.#peers.refreshHwm(replica);
       // From here on the old leader must not count this replica's LEO, whatever the log holds or receives.
-      host.table.storeLeaderEpoch(info.id, -1);
+      this.invalidateLeo(replica);
     }
     replica.become(info);
     if (replica.isLeader) this.#countMembers(before.isr, info.isr);
     // Clients that wait for a successor have to hear of the new epoch, even if this broker leads again.
     if (successor !== undefined || (wasLeader && !replica.isLeader))
-      host.commits.failRequests(replica, 'NOT_LEADER_OR_FOLLOWER');
+      this.#commits.failRequests(replica, 'NOT_LEADER_OR_FOLLOWER');
     if (change === 'leaves') {
       // The replica will be removed. If it went on taking records from the ring, they would follow records
       // that were never compared with the leader's log. Should it return to the partition, they would hide
       // where the two logs diverge.
-      host.catchUp.leave(replica);
+      this.#catchUp.leave(replica);
     } else if (change === 'same epoch') {
       // The partition may have new followers.
-      if (replica.isLeader) host.peers.connectReplicas(info);
-      else if (!info.isr.includes(host.id)) host.catchUp.reportAgain(replica);
+      if (replica.isLeader) this.#peers.connectReplicas(info);
+      else if (!info.isr.includes(this.#context.id)) this.#catchUp.reportAgain(replica);
     } else if (change === 'leads') {
-      host.catchUp.forget(replica);
+      this.#catchUp.forget(replica);
       replica.taken.clear();
       if (replica.state === 'online') this.#beginLeading(replica, replica.hwm);
     } else {
-      host.peers.connectReplicas(info);
-      host.catchUp.follow(replica);
+      this.#peers.connectReplicas(info);
+      this.#catchUp.follow(replica);
     }
-    if (replica.isLeader && !replica.hasEnoughInSync) host.commits.failUncommitted(replica);
+    if (replica.isLeader && !replica.hasEnoughInSync) this.#commits.failUncommitted(replica);
   }
 
   #countMembers(before: readonly number[], after: readonly number[]): void {
-    if (before.some((id) => !after.includes(id))) this.#host.metrics.count('isrShrinks');
-    if (after.some((id) => !before.includes(id))) this.#host.metrics.count('isrExpansions');
+    if (before.some((id) => !after.includes(id))) this.#context.metrics.count('isrShrinks');
+    if (after.some((id) => !before.includes(id))) this.#context.metrics.count('isrExpansions');
   }
 
   /** The log must have the new epoch before anything is published under it. */
   #beginLeading(replica: Replica, hwm: number): void {
     const { log, id, info } = replica;
-    this.#host.peers.connectReplicas(info);
+    this.#peers.connectReplicas(info);
     try {
       beginLeaderEpoch(replica, hwm);
     } catch (error) {
-      this.#host.logs.failed(error);
+      this.#logs.failed(error);
       return;
     }
-    this.#host.logs.restarted(replica);
-    this.#host.table.beginLeading(id, info.epoch, hwm);
-    if (hwm < log.leo) this.#host.commits.watch(replica);
+    this.#logs.restarted(replica);
+    this.#table.beginLeading(id, info.epoch, hwm);
+    if (hwm < log.leo) this.#commits.watch(replica);
   }
 }

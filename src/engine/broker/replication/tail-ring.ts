@@ -5,7 +5,7 @@ import {
   RingReader,
   RingWriter,
 } from '../../../../native-free/sharedarraybuffer-utils/index.ts';
-import { PASS_BATCH_BYTES, PASS_BYTES } from '../../common/limits.ts';
+import { PASS_BATCH_BYTES, PASS_BYTES, RING_EVERY_BYTES } from '../../common/limits.ts';
 import { sinceEpochMs } from '../../common/wall-time.ts';
 import { judgeFrame } from '../../core/replication/partition-follower.ts';
 import type { Replica } from '../../core/replication/replica.ts';
@@ -26,7 +26,9 @@ import {
 import type { Clock } from '../../platform/ports.ts';
 import type { ArenaView } from '../../shared/arena.ts';
 import type { BrokerAddresses } from '../../shared/control-messages.ts';
-import type { BrokerParts } from '../broker-host.ts';
+import type { ReadonlyPartitionTable } from '../../shared/partition-table.ts';
+import type { BrokerContext } from '../broker-host.ts';
+import type { DurableLogs } from '../storage/durable-logs.ts';
 
 // Both ends of a tail ring: TailRing publishes a leader's batches, LeaderTail reads them as a follower.
 
@@ -81,12 +83,11 @@ function mixed(check: number, word: number): number {
 
 /** The tail ring of one broker: every batch that it appends as a leader, in order, for its followers. */
 export class TailRing {
-  /** Bytes published since the followers' bells were last rung. */
-  unrungBytes = 0;
   readonly #arena: ArenaView;
   readonly #kernels: Kernels;
   readonly #clock: Clock;
   readonly #writer: RingWriter;
+  readonly #ringBells: () => void;
   /** How many staged bytes may lie in the ring before this broker's own logs must write them. */
   readonly #stagedMaxBytes: number;
   /** The frame that holds the staged batch. */
@@ -95,8 +96,16 @@ export class TailRing {
   #large: Uint8Array | undefined;
   /** Ring position of the first frame that this broker's own logs may not have written yet, or -1. */
   #unwrittenFrom = -1;
+  /** Bytes published since the followers' bells were last rung. */
+  #unrungBytes = 0;
 
-  constructor(arena: ArenaView, kernels: Kernels, clock: Clock, { ring, ringCapacity }: BrokerAddresses) {
+  /** `ringBells` wakes the followers. */
+  constructor(
+    { arena, kernels, clock }: BrokerContext,
+    { ring, ringCapacity }: BrokerAddresses,
+    ringBells: () => void,
+  ) {
+    this.#ringBells = ringBells;
     this.#arena = arena;
     this.#kernels = kernels;
     this.#clock = clock;
@@ -176,6 +185,13 @@ export class TailRing {
     return large;
   }
 
+  /** Wakes the followers, if anything was published since they were last woken. */
+  wakeFollowers(): void {
+    if (this.#unrungBytes === 0) return;
+    this.#unrungBytes = 0;
+    this.#ringBells();
+  }
+
   #publishFrame(replica: Replica, length: number, appendedAtMs: number): void {
     const { int32, float64 } = this.#arena;
     const frame = this.#prepared;
@@ -185,7 +201,8 @@ export class TailRing {
     if (this.#unwrittenFrom === -1) this.#unwrittenFrom = this.#writer.position;
     this.#writer.commit();
     this.#writer.publish();
-    this.unrungBytes += length;
+    this.#unrungBytes += length;
+    if (this.#unrungBytes >= RING_EVERY_BYTES) this.wakeFollowers();
   }
 
   /** Sets the append time, for topics with LogAppendTime. The CRC covers it and has to be computed again. */
@@ -196,23 +213,43 @@ export class TailRing {
   }
 }
 
+/** The calls that a reader of a tail ring makes to its own broker. */
+export interface TailHost {
+  readonly logs: DurableLogs;
+  /** Writes the staged batches. Returns false if the ring had already overwritten some of them. */
+  flush(): boolean;
+  /** Makes the replica fetch from its leader's log, because the ring lacks batches that it needs. */
+  readLog(replica: Replica): void;
+  /** Tells a leader how far its ring has been read, and that LEOs may have risen. */
+  reportProgress(leader: number): void;
+}
+
 /**
  * Follows one leader broker, with one cursor in its tail ring for all the partitions that it leads and this
  * broker follows. The logs write batches straight from the leader's ring.
  */
 export class LeaderTail {
   readonly leader: number;
-  readonly #broker: BrokerParts;
+  readonly #context: BrokerContext;
+  readonly #host: TailHost;
+  readonly #leaderTable: ReadonlyPartitionTable;
   readonly #reader: RingReader;
   /** Whether this broker follows any partition of that leader. If not, it does not read the ring. */
   #isActive = false;
   /** Whether the next frame is damaged. */
   #isDamaged = false;
 
-  constructor(broker: BrokerParts, leader: BrokerAddresses) {
-    this.#broker = broker;
+  constructor(
+    context: BrokerContext,
+    host: TailHost,
+    leader: BrokerAddresses,
+    leaderTable: ReadonlyPartitionTable,
+  ) {
+    this.#context = context;
+    this.#host = host;
+    this.#leaderTable = leaderTable;
     this.leader = leader.id;
-    this.#reader = new RingReader(broker.arena.buffer, leader.ring, leader.ringCapacity, 0);
+    this.#reader = new RingReader(context.arena.buffer, leader.ring, leader.ringCapacity, 0);
   }
 
   /** The position up to which this broker has read the ring. */
@@ -242,11 +279,11 @@ export class LeaderTail {
       if (!this.#take() && !reader.intact()) break;
     }
     // Write before the cursor moves elsewhere or is reported: the staged batches are still in the ring.
-    const isWhole = this.#broker.flush();
+    const isWhole = this.#host.flush();
     const isDamaged = this.#isDamaged;
     if (isDamaged) this.#recover('corruptFrames');
     else if (!isWhole || reader.lapped || (taken > 0 && !reader.intact())) this.#recover('laps');
-    if (taken > 0) this.#broker.peers.reportProgress(this.leader);
+    if (taken > 0) this.#host.reportProgress(this.leader);
     return taken > 0 || isDamaged;
   }
 
@@ -260,7 +297,7 @@ export class LeaderTail {
       this.#isDamaged = true;
       return false;
     }
-    const { int32 } = this.#broker.arena;
+    const { int32 } = this.#context.arena;
     const { offset, length } = reader;
     if (checkOfFrame(int32, offset, length) === int32[offset / 4 + RING_CHECK_WORD]) return true;
     // The check of an overwritten frame fails too. Then the reader is lapped, and nothing is damaged.
@@ -278,7 +315,7 @@ export class LeaderTail {
    * log.
    */
   #take(): boolean {
-    const { arena, kernels, metrics, replicas } = this.#broker;
+    const { arena, kernels, metrics, replicas } = this.#context;
     const { bytes } = arena;
     const frame = this.#reader.offset;
     const replica = replicas[arena.int32[frame / 4 + RING_PARTITION_WORD]];
@@ -291,7 +328,7 @@ export class LeaderTail {
     const place = judgeFrame(replica, readBaseOffset(bytes, at), readLeaderEpoch(bytes, at));
     if (place === 'known') return false;
     if (length === BATCH_HEADER_BYTES && batchBytes(bytes, at) > length) {
-      if (this.#reader.intact()) this.#broker.catchUp.readLog(replica);
+      if (this.#reader.intact()) this.#host.readLog(replica);
       return false;
     }
     const isSound =
@@ -302,11 +339,11 @@ export class LeaderTail {
     if (!isSound) {
       if (!this.#reader.intact()) return false;
       metrics.count(place === 'next' ? 'corruptFrames' : 'unfitFrames');
-      this.#broker.catchUp.readLog(replica);
+      this.#host.readLog(replica);
       return false;
     }
     const appendedAtMs = arena.float64[frame / 8 + RING_TIME_WORD];
-    replica.learnHwm(this.#broker.peers.tableOf(this.leader).loadHwmIn(replica.info.epoch, replica.id));
+    replica.learnHwm(this.#leaderTable.loadHwmIn(replica.info.epoch, replica.id));
     // If this reader was lapped, what it took is undone before it becomes visible: here, or at the next
     // flush.
     if (!this.#append(replica, at, length)) {
@@ -318,11 +355,11 @@ export class LeaderTail {
   }
 
   #append(replica: Replica, at: number, length: number): boolean {
-    this.#broker.logs.add(replica);
+    this.#host.logs.add(replica);
     try {
-      return replica.log.append(this.#broker.arena.bytes, at, length, this.#reader);
+      return replica.log.append(this.#context.arena.bytes, at, length, this.#reader);
     } catch (error) {
-      this.#broker.logs.failed(error);
+      this.#host.logs.failed(error);
       return false;
     }
   }
@@ -332,12 +369,11 @@ export class LeaderTail {
    * here may have missed a batch, so each reads its leader's log.
    */
   #recover(reason: 'laps' | 'corruptFrames'): void {
-    this.#broker.metrics.count(reason);
+    this.#context.metrics.count(reason);
     this.#isDamaged = false;
     this.#reader.seekToEnd();
-    for (const replica of this.#broker.replicas) {
-      if (replica?.info.leader === this.leader && replica.source === 'ring')
-        this.#broker.catchUp.readLog(replica);
+    for (const replica of this.#context.replicas) {
+      if (replica?.info.leader === this.leader && replica.source === 'ring') this.#host.readLog(replica);
     }
   }
 }

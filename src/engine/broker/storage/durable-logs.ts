@@ -4,6 +4,8 @@ import { DiskError } from '../../log/files/disk.ts';
 import type { PartitionTable } from '../../shared/partition-table.ts';
 import { GroupCommit } from './group-commit.ts';
 
+type LogOffsets = Pick<PartitionTable, 'storeEnd' | 'storeLogStart'>;
+
 /** The broker, which is notified about its logs. */
 interface LogsOwner {
   /** The replica's durable end has moved, and its LEO is published. */
@@ -13,22 +15,24 @@ interface LogsOwner {
    * pass.
    */
   synced(): void;
+  /** Called once, for the first error of the disk. */
   diskFailed(error: DiskError): void;
 }
 
 /**
  * Makes appended batches as durable as the cluster promises, for all logs of a broker: they are staged, then
  * written, with `fsync` also synced, and only then published as the replica's LEO. With `memory` and `os`
- * writing is enough.
+ * writing is enough. Only this class writes LEOs and log starts to the partition table.
  */
 export class DurableLogs {
-  readonly #table: PartitionTable;
+  readonly #table: LogOffsets;
   readonly #owner: LogsOwner;
   /** Undefined unless the durability is `fsync`. */
   readonly #groups: GroupCommit | undefined;
   readonly #staged: Replica[] = [];
+  #isDiskFailed = false;
 
-  constructor(durability: Durability, table: PartitionTable, owner: LogsOwner) {
+  constructor(durability: Durability, table: LogOffsets, owner: LogsOwner) {
     this.#table = table;
     this.#owner = owner;
     if (durability !== 'fsync') return;
@@ -42,6 +46,10 @@ export class DurableLogs {
   /** Whether a sync is in progress. It will end on the event loop. */
   get isSyncing(): boolean {
     return this.#groups?.isSyncing === true;
+  }
+
+  get isDiskFailed(): boolean {
+    return this.#isDiskFailed;
   }
 
   /** Call this after an append to the replica's log. */
@@ -71,8 +79,13 @@ export class DurableLogs {
   restarted(replica: Replica): void {
     replica.restart();
     // A follower publishes its log start only after the housekeeping has stored it.
-    this.#table.storeLogStart(replica.id, replica.isLeader ? replica.log.logStart : 0);
+    this.publishLogStart(replica, replica.isLeader ? replica.log.logStart : 0);
     this.#table.storeEnd(replica.id, replica.durableEnd, replica.log.lastEpoch);
+  }
+
+  /** Publishes where a log starts. A follower must have stored that offset in its checkpoint first. */
+  publishLogStart(replica: Replica, logStart: number): void {
+    this.#table.storeLogStart(replica.id, logStart);
   }
 
   /**
@@ -82,6 +95,8 @@ export class DurableLogs {
   failed(error: unknown): void {
     if (!(error instanceof DiskError)) throw error;
     this.close();
+    if (this.#isDiskFailed) return;
+    this.#isDiskFailed = true;
     this.#owner.diskFailed(error);
   }
 

@@ -12,23 +12,33 @@ import { HeldSegments } from '../../log/compaction/compaction-held.ts';
 import { type CompactionPlan, planCompaction } from '../../log/compaction/compaction-plan.ts';
 import { swapIn } from '../../log/compaction/compaction-swap.ts';
 import { DiskError } from '../../log/files/disk.ts';
+import type { OpenFiles } from '../../log/files/open-files.ts';
 import { DamagedSegmentError } from '../../log/segments/segment.ts';
 import type { SegmentLog } from '../../log/segments/segment-log.ts';
 import type { Clock } from '../../platform/ports.ts';
 import { pause } from '../../platform/timers.ts';
-import { AbortError } from '../../pool/background-client.ts';
+import { AbortError, type BackgroundClient } from '../../pool/background-client.ts';
 import type { MaintenanceSettings, SegmentFault } from '../../shared/control-messages.ts';
-import type { BrokerParts } from '../broker-host.ts';
-import type { MaintenanceTools } from './log-maintenance.ts';
+import type { BrokerContext } from '../broker-host.ts';
+import type { Peers } from '../replication/peers.ts';
+import type { DurableLogs } from './durable-logs.ts';
 import { segmentLogOf } from './replica-opening.ts';
 import type { SegmentDamages } from './segment-damages.ts';
 
 /** The shortest pause. Shorter ones cost more than they save. */
 const PAUSE_MIN_MS = 5;
 
-interface CompactorTools extends MaintenanceTools {
-  readonly settings: MaintenanceSettings;
+export interface CompactorTools {
+  readonly logs: Pick<DurableLogs, 'failed'>;
+  readonly peers: Pick<Peers, 'refreshHwm'>;
   readonly damages: SegmentDamages;
+  readonly files: OpenFiles;
+  /** Where the pool finds the files. Without it, or without a pool, compaction runs on this thread. */
+  readonly root: string | undefined;
+  readonly background: BackgroundClient | undefined;
+  readonly settings: MaintenanceSettings;
+  /** Saves the cleaner's checkpoint, after it has risen for a log. */
+  saveCleaned(): Promise<void>;
 }
 
 interface Candidate {
@@ -43,7 +53,7 @@ interface Candidate {
  * in the meantime. This thread then puts the new segments in place.
  */
 export class LogCompactor {
-  readonly #host: BrokerParts;
+  readonly #context: BrokerContext;
   readonly #tools: CompactorTools;
   readonly #closing = new AbortController();
   /**
@@ -59,8 +69,8 @@ export class LogCompactor {
   #compacting: Promise<void> = Promise.resolve();
   #releasing = new AbortController();
 
-  constructor(host: BrokerParts, tools: CompactorTools) {
-    this.#host = host;
+  constructor(context: BrokerContext, tools: CompactorTools) {
+    this.#context = context;
     this.#tools = tools;
   }
 
@@ -75,7 +85,7 @@ export class LogCompactor {
    */
   start(taking: (log: SegmentLog) => void): void {
     this.#running ??= this.#run(taking)
-      .catch((error) => this.#host.logs.failed(error))
+      .catch((error) => this.#tools.logs.failed(error))
       .finally(() => {
         this.#running = undefined;
       });
@@ -111,7 +121,7 @@ export class LogCompactor {
 
   #next(): Candidate | undefined {
     let dirtiest: Candidate | undefined;
-    for (const replica of this.#host.replicas) {
+    for (const replica of this.#context.replicas) {
       if (replica === undefined || !isSettled(replica)) continue;
       const log = segmentLogOf(replica);
       if (log === undefined || !isCompacted(log.config)) continue;
@@ -124,9 +134,9 @@ export class LogCompactor {
   }
 
   #plan(replica: Replica, log: SegmentLog): CompactionPlan | undefined {
-    this.#host.peers.refreshHwm(replica);
+    this.#tools.peers.refreshHwm(replica);
     const { cleanedTo } = log;
-    const { steadyClock } = this.#host;
+    const { steadyClock } = this.#context;
     const ageOf = (timestamp: number): number =>
       steadyClock.nowMs() - steadyClock.fromWall(wallTime(timestamp));
     const planTo = (decided: number): CompactionPlan | undefined =>
@@ -188,10 +198,10 @@ export class LogCompactor {
       aborted: log.producers.aborted(segments[0].baseOffset, uncleanableFrom),
     }));
     if (known === undefined) return undefined;
-    const job = jobOf(candidate, known, sinceEpochMs(this.#host.clock.wallClock()));
+    const job = jobOf(candidate, known, sinceEpochMs(this.#context.clock.wallClock()));
     try {
       if (root === undefined || background === undefined)
-        return await inSlices(this.#host.clock, compact(files.disk, job), bytesPerSecond, signal);
+        return await inSlices(this.#context.clock, compact(files.disk, job), bytesPerSecond, signal);
       return await background.run({ kind: 'compact', root, job, bytesPerSecond }, { signal });
     } catch (error) {
       if (error instanceof AbortError || signal.aborted) return undefined;
@@ -225,7 +235,7 @@ export class LogCompactor {
     if (this.#reported.get(log) === reason) return;
     this.#reported.set(log, reason);
     const { topic, partition } = replica.info;
-    this.#tools.notify({ notice: 'uncompacted', topic, partition, ...fault });
+    this.#context.notify({ notice: 'uncompacted', topic, partition, ...fault });
   }
 
   #giveUp(log: SegmentLog): void {

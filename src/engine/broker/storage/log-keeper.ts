@@ -13,16 +13,15 @@ import { partitionDirectory } from '../../log/files/file-names.ts';
 import type { SegmentLog } from '../../log/segments/segment-log.ts';
 import { pause } from '../../platform/timers.ts';
 import type { BackgroundClient } from '../../pool/background-client.ts';
-import type {
-  BrokerHome,
-  BrokerNotice,
-  BrokerThreadData,
-  DeletedRecords,
-} from '../../shared/control-messages.ts';
-import type { BrokerParts } from '../broker-host.ts';
+import type { BrokerHome, BrokerThreadData, DeletedRecords } from '../../shared/control-messages.ts';
+import type { BrokerContext } from '../broker-host.ts';
+import type { CatchUp } from '../replication/catch-up.ts';
+import type { Peers } from '../replication/peers.ts';
+import type { DurableLogs } from './durable-logs.ts';
 import { LogMaintenance } from './log-maintenance.ts';
 import { LostFiles } from './lost-files.ts';
 import { type ReplicaOpening, segmentLogOf } from './replica-opening.ts';
+import type { SegmentDamages } from './segment-damages.ts';
 
 /** After this many logs or stored segments, the event loop has its turn. They take a few dozen disk calls. */
 const TENDED_A_TURN = 4;
@@ -32,13 +31,26 @@ const TENDED_A_TURN = 4;
  */
 const LOG_STARTS_EVERY_MS = 10;
 
+interface LogKeeperOptions extends Pick<BrokerThreadData, 'home' | 'maintenance'> {
+  readonly opening: ReplicaOpening;
+  readonly logs: DurableLogs;
+  readonly peers: Peers;
+  readonly catchUp: Pick<CatchUp, 'announceLogStart'>;
+  readonly damages: SegmentDamages;
+  readonly background: BackgroundClient | undefined;
+}
+
 /**
  * A broker's housekeeping, every few seconds and when it closes: applies retention, brings sealed segments to
  * the device, and writes the checkpoints. The broker never waits for a device because of it.
  */
 export class LogKeeper {
   readonly maintenance: LogMaintenance;
-  readonly #host: BrokerParts;
+  readonly #context: BrokerContext;
+  readonly #logs: DurableLogs;
+  readonly #peers: Peers;
+  readonly #catchUp: LogKeeperOptions['catchUp'];
+  readonly #damages: SegmentDamages;
   readonly #opening: ReplicaOpening;
   readonly #home: BrokerHome | undefined;
   readonly #lost: LostFiles;
@@ -50,31 +62,34 @@ export class LogKeeper {
   #state: 'open' | 'failed' | 'closed' = 'open';
 
   constructor(
-    host: BrokerParts,
-    opening: ReplicaOpening,
-    { home, maintenance }: Pick<BrokerThreadData, 'home' | 'maintenance'>,
-    notify: (notice: BrokerNotice) => void,
-    background: BackgroundClient | undefined,
+    context: BrokerContext,
+    { opening, logs, peers, catchUp, damages, background, home, maintenance }: LogKeeperOptions,
   ) {
-    this.#host = host;
+    this.#context = context;
+    this.#logs = logs;
+    this.#peers = peers;
+    this.#catchUp = catchUp;
+    this.#damages = damages;
     this.#opening = opening;
     this.#home = home;
     this.#lost = new LostFiles(opening.disk);
-    this.maintenance = new LogMaintenance(host, {
+    this.maintenance = new LogMaintenance(context, {
+      logs,
+      peers,
+      damages,
       files: opening.files,
       root: home?.root ?? home?.path,
       background,
-      notify,
       settings: maintenance,
       saveCleaned: () => this.#saveCleaned(),
     });
-    this.#stopMaintenance = host.clock.every(CHECKPOINT_EVERY_MS, () => void this.maintain());
+    this.#stopMaintenance = context.clock.every(CHECKPOINT_EVERY_MS, () => void this.maintain());
   }
 
   /** Runs one round of housekeeping, or waits for the one in progress. */
   maintain(): Promise<void> {
     this.#maintaining ??= this.#maintain()
-      .catch((error) => this.failed(error))
+      .catch((error) => this.#failed(error))
       .finally(() => {
         this.#maintaining = undefined;
       });
@@ -87,14 +102,42 @@ export class LogKeeper {
   }
 
   /**
+   * Handles Kafka's DeleteRecords at a leader. Records below the HWM may be deleted, on all in-sync replicas.
+   * -1 stands for the HWM.
+   */
+  async deleteRecords(
+    replica: Replica | undefined,
+    offset: number,
+    timeoutMs: number,
+  ): Promise<DeletedRecords> {
+    if (replica === undefined || !replica.isLeader)
+      return { error: 'NOT_LEADER_OR_FOLLOWER', logStart: -1, hwm: -1 };
+    const { hwm, log, info } = replica;
+    // A later deletion may move the log's start while this one still waits for the followers.
+    let { logStart } = log;
+    const answer = (error: DeletedRecords['error']): DeletedRecords => ({ error, logStart, hwm });
+    if (replica.state !== 'online') return answer('KAFKA_STORAGE_ERROR');
+    if (offset > hwm) return answer('OFFSET_OUT_OF_RANGE');
+    // A replica that has left the ISR, but may still become the leader, would bring the records back.
+    if (!replica.hasEnoughInSync) return answer('NOT_ENOUGH_REPLICAS');
+    try {
+      logStart = await this.#deleteBefore(replica, offset === -1 ? hwm : offset);
+    } catch (error) {
+      this.#failed(error);
+      return answer('KAFKA_STORAGE_ERROR');
+    }
+    return answer(await this.#followersBegin(replica, info.epoch, logStart, timeoutMs));
+  }
+
+  /**
    * Moves the start of a partition led here to `offset`, unless it is already later. This also holds after a
    * restart. Returns the new log start.
    */
-  async deleteBefore(replica: Replica, offset: number): Promise<number> {
+  async #deleteBefore(replica: Replica, offset: number): Promise<number> {
     replica.log.deleteBefore(offset);
     const { logStart } = replica.log;
     replica.deletedTo = logStart;
-    this.#host.table.storeLogStart(replica.id, logStart);
+    this.#logs.publishLogStart(replica, logStart);
     await this.#storeProducers([replica]);
     await this.#saveLogStarts();
     return logStart;
@@ -104,24 +147,23 @@ export class LogKeeper {
    * Waits until the log of every replica that may lead next begins at `logStart` or later. As for the HWM,
    * these are the in-sync replicas, and those that are about to join the ISR.
    */
-  async followersBegin(
+  async #followersBegin(
     replica: Replica,
     epoch: number,
     logStart: number,
     timeoutMs: number,
   ): Promise<DeletedRecords['error']> {
-    const { clock, catchUp } = this.#host;
+    const { clock } = this.#context;
     const deadlineMs = clock.nowMs() + timeoutMs;
     const beginsEarlier = (id: number): boolean =>
-      !this.#host.peers.isLinked(id) ||
-      this.#host.peers.tableOf(id).loadLogStartIn(epoch, replica.id) < logStart;
+      !this.#peers.isLinked(id) || this.#peers.tableOf(id).loadLogStartIn(epoch, replica.id) < logStart;
     for (;;) {
       if (replica.state !== 'online') return 'KAFKA_STORAGE_ERROR';
       if (!replica.isLeader || replica.info.epoch !== epoch) return 'NOT_LEADER_OR_FOLLOWER';
       const late = replica.info.replicas.filter((id) => replica.isAwaited(id) && beginsEarlier(id));
       if (late.length === 0 && replica.hasEnoughInSync) return 'NONE';
       if (clock.nowMs() >= deadlineMs) return 'REQUEST_TIMED_OUT';
-      for (const id of late) catchUp.announceLogStart(id);
+      for (const id of late) this.#catchUp.announceLogStart(id);
       await pause(clock, LOG_STARTS_EVERY_MS);
     }
   }
@@ -132,7 +174,7 @@ export class LogKeeper {
    */
   followLogStarts(): void {
     this.#following ??= this.#followLogStarts()
-      .catch((error) => this.failed(error))
+      .catch((error) => this.#failed(error))
       .finally(() => {
         this.#following = undefined;
       });
@@ -143,7 +185,7 @@ export class LogKeeper {
    * name, whose log would then be reported as too short.
    */
   async saveForgotten(): Promise<void> {
-    await this.#opening.checkpoints.writeForgotten().catch((error) => this.failed(error));
+    await this.#opening.checkpoints.writeForgotten().catch((error) => this.#failed(error));
   }
 
   /** Makes everything durable, and then writes the marker of a clean end. Call this after the last append. */
@@ -152,7 +194,7 @@ export class LogKeeper {
     await this.maintenance.close();
     await this.#maintaining;
     if (this.#state === 'open' && this.#home?.isTemporary === false) {
-      await this.#store().catch((error) => this.failed(error));
+      await this.#store().catch((error) => this.#failed(error));
     }
     this.#state = 'closed';
     this.#opening.files.closeAll();
@@ -170,16 +212,16 @@ export class LogKeeper {
         const close = async (): Promise<void> => {
           closed.set(log.directory, await log.close());
         };
-        if (!(await this.maintenance.damages.guard(replica, close))) areSound = false;
+        if (!(await this.#damages.guard(replica, close))) areSound = false;
         if (this.#recoveryPointOf(replica, log) < log.recoveryPoint) areSound = false;
       }
     };
     await Promise.all(Array.from({ length: Math.min(SYNCS_MAX, kept.length) }, work));
-    for (const { replica } of kept) this.#host.peers.refreshHwm(replica);
+    for (const { replica } of kept) this.#peers.refreshHwm(replica);
     await this.#checkpoint();
     // A log that could not be opened, or was found damaged, must be checked by the next start.
     const { isSettled, hasFaults } = this.#opening;
-    if (!areSound || !isSettled || hasFaults || kept.length < this.#host.replicas.filter(Boolean).length)
+    if (!areSound || !isSettled || hasFaults || kept.length < this.#context.replicas.filter(Boolean).length)
       return;
     await this.#opening.checkpoints.writeCleanEnd(closed);
   }
@@ -188,18 +230,18 @@ export class LogKeeper {
     if (this.#state !== 'open') return;
     // Look for lost files first, because another cluster may already use the directory.
     this.#lost.check(this.#kept().map(({ log }) => log));
-    const { steadyClock } = this.#host;
+    const { steadyClock } = this.#context;
     const nowMs = steadyClock.nowMs();
     const ageOf = (timestamp: number): number => nowMs - steadyClock.fromWall(wallTime(timestamp));
-    for (const replica of this.#host.replicas) {
+    for (const replica of this.#context.replicas) {
       await this.#pace(1);
       if (replica?.state !== 'online') continue;
       this.#adopt(replica);
-      await this.maintenance.damages.guard(replica, () => segmentLogOf(replica)?.retain(nowMs, ageOf));
-      if (replica.isLeader) this.#host.table.storeLogStart(replica.id, replica.log.logStart);
+      await this.#damages.guard(replica, () => segmentLogOf(replica)?.retain(nowMs, ageOf));
+      if (replica.isLeader) this.#logs.publishLogStart(replica, replica.log.logStart);
     }
     for (const { log, replica } of this.#kept())
-      await this.maintenance.damages.guard(replica, () => this.#storeSealed(replica, log));
+      await this.#damages.guard(replica, () => this.#storeSealed(replica, log));
     await this.#checkpoint();
   }
 
@@ -223,7 +265,7 @@ export class LogKeeper {
     this.#steps += steps;
     if (this.#steps <= TENDED_A_TURN) return;
     this.#steps = steps;
-    await this.#host.clock.turn();
+    await this.#context.clock.turn();
   }
 
   /**
@@ -233,10 +275,10 @@ export class LogKeeper {
   #adopt(replica: Replica): boolean {
     const { info, log, id } = replica;
     const { logStart } = log;
-    if (replica.isLeader || info.leader === -1 || !this.#host.peers.isLinked(info.leader)) return false;
-    this.#host.peers.refreshHwm(replica);
+    if (replica.isLeader || info.leader === -1 || !this.#peers.isLinked(info.leader)) return false;
+    this.#peers.refreshHwm(replica);
     log.committed = Math.max(log.committed, replica.hwm);
-    log.deleteBefore(Math.min(this.#host.peers.tableOf(info.leader).loadLogStart(id), replica.hwm));
+    log.deleteBefore(Math.min(this.#peers.tableOf(info.leader).loadLogStart(id), replica.hwm));
     return log.logStart > logStart;
   }
 
@@ -246,13 +288,13 @@ export class LogKeeper {
    */
   async #storeProducers(replicas: readonly Replica[]): Promise<void> {
     for (const { replica, log } of this.#kept())
-      if (replicas.includes(replica)) await this.maintenance.damages.guard(replica, () => log.store([]));
+      if (replicas.includes(replica)) await this.#damages.guard(replica, () => log.store([]));
   }
 
   async #followLogStarts(): Promise<void> {
-    await pause(this.#host.clock, LOG_STARTS_EVERY_MS);
+    await pause(this.#context.clock, LOG_STARTS_EVERY_MS);
     if (this.#state !== 'open') return;
-    const begunLater = this.#host.replicas.filter(
+    const begunLater = this.#context.replicas.filter(
       (replica) => replica?.state === 'online' && this.#adopt(replica),
     ) as Replica[];
     await this.#storeProducers(begunLater);
@@ -264,21 +306,21 @@ export class LogKeeper {
    * restart.
    */
   async #saveLogStarts(): Promise<void> {
-    const { replicas, table } = this.#host;
+    const { replicas } = this.#context;
     const starts = replicas.map((replica) => ({ replica, logStart: replica?.log.logStart ?? 0 }));
     this.#note();
     await this.#opening.checkpoints.write('logStarts');
     for (const [id, { replica, logStart }] of starts.entries()) {
       if (replica === undefined || replica !== replicas[id] || replica.isLeader) continue;
       // The log may have been restarted at a lower offset meanwhile.
-      table.storeLogStart(id, Math.min(logStart, replica.log.logStart));
+      this.#logs.publishLogStart(replica, Math.min(logStart, replica.log.logStart));
     }
   }
 
   /** The replicas that are online and have files. */
   #kept(): { replica: Replica; log: SegmentLog }[] {
     if (this.#opening.disk.isVolatile) return [];
-    return this.#host.replicas.flatMap((replica) => {
+    return this.#context.replicas.flatMap((replica) => {
       const log = replica?.state === 'online' ? segmentLogOf(replica) : undefined;
       return replica === undefined || log === undefined ? [] : [{ replica, log }];
     });
@@ -300,7 +342,7 @@ export class LogKeeper {
    * damage.
    */
   #recoveryPointOf(replica: Replica, log: SegmentLog): number {
-    return Math.min(log.recoveryPoint, this.maintenance.damages.recoveryPointMax(replica));
+    return Math.min(log.recoveryPoint, this.#damages.recoveryPointMax(replica));
   }
 
   /** Copies the state of all open logs into the checkpoints. Other entries stay as they are. */
@@ -316,39 +358,10 @@ export class LogKeeper {
     }
   }
 
-  failed(error: unknown): void {
+  #failed(error: unknown): void {
     if (this.#state === 'open') this.#state = 'failed';
-    this.#host.logs.failed(error);
+    this.#logs.failed(error);
   }
-}
-
-/**
- * Handles Kafka's DeleteRecords at a leader. Records below the HWM may be deleted, on all in-sync replicas.
- * -1 stands for the HWM.
- */
-export async function deleteRecords(
-  keeper: LogKeeper,
-  replica: Replica | undefined,
-  offset: number,
-  timeoutMs: number,
-): Promise<DeletedRecords> {
-  if (replica === undefined || !replica.isLeader)
-    return { error: 'NOT_LEADER_OR_FOLLOWER', logStart: -1, hwm: -1 };
-  const { hwm, log, info } = replica;
-  // A later deletion may move the log's start while this one still waits for the followers.
-  let { logStart } = log;
-  const answer = (error: DeletedRecords['error']): DeletedRecords => ({ error, logStart, hwm });
-  if (replica.state !== 'online') return answer('KAFKA_STORAGE_ERROR');
-  if (offset > hwm) return answer('OFFSET_OUT_OF_RANGE');
-  // A replica that has left the ISR, but may still become the leader, would bring the records back.
-  if (!replica.hasEnoughInSync) return answer('NOT_ENOUGH_REPLICAS');
-  try {
-    logStart = await keeper.deleteBefore(replica, offset === -1 ? hwm : offset);
-  } catch (error) {
-    keeper.failed(error);
-    return answer('KAFKA_STORAGE_ERROR');
-  }
-  return answer(await keeper.followersBegin(replica, info.epoch, logStart, timeoutMs));
 }
 
 /**

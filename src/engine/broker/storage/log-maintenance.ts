@@ -1,20 +1,14 @@
-import type { ErrorCode } from '../../common/errors.ts';
 import {
   COMPACTION_BYTES_PER_SECOND,
   MAINTENANCE_EVERY_MS,
   SCRUB_BYTES_PER_SECOND,
   SCRUB_INTERVAL_MS,
 } from '../../common/limits.ts';
-import type { Replica } from '../../core/replication/replica.ts';
-import type { OpenFiles } from '../../log/files/open-files.ts';
-import { DamagedSegmentError } from '../../log/segments/segment.ts';
 import type { SegmentLog } from '../../log/segments/segment-log.ts';
-import type { BackgroundClient } from '../../pool/background-client.ts';
-import type { BrokerNotice, MaintenanceSettings } from '../../shared/control-messages.ts';
-import type { BrokerParts } from '../broker-host.ts';
-import type { LogCompactor } from './log-compactor.ts';
-import type { LogScrubber } from './log-scrubber.ts';
-import { SegmentDamages } from './segment-damages.ts';
+import type { MaintenanceSettings } from '../../shared/control-messages.ts';
+import type { BrokerContext } from '../broker-host.ts';
+import type { CompactorTools, LogCompactor } from './log-compactor.ts';
+import type { LogScrubber, ScrubberTools } from './log-scrubber.ts';
 
 const defaults: MaintenanceSettings = {
   everyMs: MAINTENANCE_EVERY_MS,
@@ -23,20 +17,10 @@ const defaults: MaintenanceSettings = {
   scrubBytesPerSecond: SCRUB_BYTES_PER_SECOND,
 };
 
-/** What the compactor and the scrubber work with. */
-export interface MaintenanceTools {
-  readonly files: OpenFiles;
-  /**
-   * Where the pool finds the files. Without it, or without a pool, compaction runs on this thread and nothing
-   * is scrubbed.
-   */
-  readonly root: string | undefined;
-  readonly background: BackgroundClient | undefined;
-  readonly notify: (notice: BrokerNotice) => void;
+/** What the compactor and the scrubber work with. Settings that are left out get their defaults. */
+type MaintenanceTools = Omit<CompactorTools & ScrubberTools, 'settings'> & {
   readonly settings: Partial<MaintenanceSettings> | undefined;
-  /** Call this when the cleaner's checkpoint of a log has risen. */
-  saveCleaned(): Promise<void>;
-}
+};
 
 interface Workers {
   readonly compactor: LogCompactor;
@@ -44,38 +28,23 @@ interface Workers {
 }
 
 /**
- * Works on a broker's sealed segments in the background: compacts them, checks them again, and heals damaged
- * ones. The code of the compactor and the scrubber is large. It is loaded with the first round, so that a
+ * Works on a broker's sealed segments in the background: compacts them, and checks them for corruption.
+ * The code of the compactor and the scrubber is large. It is loaded with the first round, so that a
  * start does not wait for it.
  */
 export class LogMaintenance {
-  readonly damages: SegmentDamages;
-  readonly #host: BrokerParts;
+  readonly #context: BrokerContext;
   readonly #tools: MaintenanceTools;
   readonly #settings: MaintenanceSettings;
   readonly #stopTicking: () => void;
   #workers: Promise<Workers> | undefined;
   #isClosing = false;
 
-  constructor(host: BrokerParts, tools: MaintenanceTools) {
-    this.#host = host;
+  constructor(context: BrokerContext, tools: MaintenanceTools) {
+    this.#context = context;
     this.#tools = tools;
     this.#settings = { ...defaults, ...tools.settings };
-    this.damages = new SegmentDamages(host, tools.notify);
-    this.#stopTicking = host.clock.every(this.#settings.everyMs, () => void this.#tick());
-  }
-
-  /**
-   * Handles an error that a read has thrown. Damage concerns only one segment, and another in-sync replica
-   * soon leads. Anything else takes the broker's replicas offline.
-   */
-  readFailed(replica: Replica, error: unknown): ErrorCode {
-    if (error instanceof DamagedSegmentError) {
-      this.damages.reportError(replica, error);
-      return replica.isLeader && replica.info.isr.length > 1 ? 'NOT_LEADER_OR_FOLLOWER' : 'CORRUPT_MESSAGE';
-    }
-    this.#host.logs.failed(error);
-    return 'KAFKA_STORAGE_ERROR';
+    this.#stopTicking = context.clock.every(this.#settings.everyMs, () => void this.#tick());
   }
 
   /**
@@ -108,10 +77,10 @@ export class LogMaintenance {
       import('./log-compactor.ts'),
       import('./log-scrubber.ts'),
     ]);
-    const tools = { ...this.#tools, settings: this.#settings, damages: this.damages };
+    const tools = { ...this.#tools, settings: this.#settings };
     return {
-      compactor: new LogCompactor(this.#host, tools),
-      scrubber: new LogScrubber(this.#host, tools),
+      compactor: new LogCompactor(this.#context, tools),
+      scrubber: new LogScrubber(this.#context, tools),
     };
   }
 }

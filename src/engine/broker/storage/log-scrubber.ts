@@ -4,19 +4,23 @@ import { DiskError } from '../../log/files/disk.ts';
 import type { ScrubFault } from '../../log/recovery/scrub.ts';
 import type { Segment } from '../../log/segments/segment.ts';
 import type { SegmentLog } from '../../log/segments/segment-log.ts';
-import { AbortError } from '../../pool/background-client.ts';
+import { AbortError, type BackgroundClient } from '../../pool/background-client.ts';
 import type { MaintenanceSettings } from '../../shared/control-messages.ts';
-import type { BrokerParts } from '../broker-host.ts';
-import type { MaintenanceTools } from './log-maintenance.ts';
+import type { BrokerContext } from '../broker-host.ts';
+import type { DurableLogs } from './durable-logs.ts';
 import { segmentLogOf } from './replica-opening.ts';
 import type { SegmentDamages } from './segment-damages.ts';
 
 /** The pause between two segments, so that many small ones do not keep a broker busy. */
 const REST_MS = 50;
 
-interface ScrubberTools extends MaintenanceTools {
-  readonly settings: MaintenanceSettings;
+export interface ScrubberTools {
+  readonly logs: Pick<DurableLogs, 'failed'>;
   readonly damages: SegmentDamages;
+  /** Where the pool finds the files. Without it, or without a pool, nothing is checked. */
+  readonly root: string | undefined;
+  readonly background: BackgroundClient | undefined;
+  readonly settings: MaintenanceSettings;
 }
 
 interface Candidate {
@@ -27,7 +31,7 @@ interface Candidate {
 
 /** Checks a broker's sealed segments again, one at a time, in the pool. Logs in memory are not checked. */
 export class LogScrubber {
-  readonly #host: BrokerParts;
+  readonly #context: BrokerContext;
   readonly #tools: ScrubberTools;
   readonly #schedule: ScrubSchedule<Segment>;
   /** The segments that were due when the schedule was last asked. The one that has waited longest is last. */
@@ -37,8 +41,8 @@ export class LogScrubber {
   #stopResting: (() => void) | undefined;
   #state: 'open' | 'closed' = 'open';
 
-  constructor(host: BrokerParts, tools: ScrubberTools) {
-    this.#host = host;
+  constructor(context: BrokerContext, tools: ScrubberTools) {
+    this.#context = context;
     this.#tools = tools;
     this.#schedule = new ScrubSchedule(tools.settings.scrubIntervalMs);
   }
@@ -50,7 +54,7 @@ export class LogScrubber {
     if (this.#running !== undefined || this.#stopResting !== undefined || this.#state === 'closed') return;
     this.#running = this.#checkNext(busy)
       .catch((error) => {
-        this.#host.logs.failed(error);
+        this.#tools.logs.failed(error);
         return false;
       })
       .then((isMore) => {
@@ -72,7 +76,7 @@ export class LogScrubber {
   }
 
   #rest(busy: (log: SegmentLog) => boolean): void {
-    this.#stopResting = this.#host.clock.schedule(REST_MS, () => {
+    this.#stopResting = this.#context.clock.schedule(REST_MS, () => {
       this.#stopResting = undefined;
       this.start(busy);
     });
@@ -95,7 +99,7 @@ export class LogScrubber {
       const fault = await background
         .run({ kind: 'scrub', root, segment: scrubbed, bytesPerSecond }, { signal: abort.signal })
         .catch((error: unknown) => faultOf(error, candidate));
-      this.#schedule.checked(segment, this.#host.clock.nowMs());
+      this.#schedule.checked(segment, this.#context.clock.nowMs());
       const isUnchanged = log.segmentAt(path) === segment && segment.bytes === bytes;
       if (fault === undefined || !isUnchanged || replica.state !== 'online') return true;
       const { position, offset: fromOffset, sentence } = fault;
@@ -132,12 +136,16 @@ export class LogScrubber {
 
   #findDue(): Candidate[] {
     const candidates = new Map<Segment, Candidate>();
-    for (const replica of this.#host.replicas) {
+    for (const replica of this.#context.replicas) {
       const log = replica?.state === 'online' ? segmentLogOf(replica) : undefined;
       if (replica === undefined || log === undefined) continue;
       for (const segment of log.sealed) candidates.set(segment, { replica, log, segment });
     }
-    const due = this.#schedule.due(candidates.keys(), this.#host.clock.nowMs(), ({ isRecent }) => isRecent);
+    const due = this.#schedule.due(
+      candidates.keys(),
+      this.#context.clock.nowMs(),
+      ({ isRecent }) => isRecent,
+    );
     return due.map((segment) => candidates.get(segment) as Candidate).reverse();
   }
 }

@@ -6,24 +6,26 @@ import {
 } from '../../log/files/checkpoint-files.ts';
 import { DiskError } from '../../log/files/disk.ts';
 import { partitionDirectory, REMOVED_SUFFIX } from '../../log/files/file-names.ts';
-import type { BrokerParts } from '../broker-host.ts';
-import type { ReplicaOpening } from './replica-opening.ts';
-import { segmentLogOf } from './replica-opening.ts';
+import type { DurableLogs } from './durable-logs.ts';
+import type { LogKeeper } from './log-keeper.ts';
+import { type ReplicaOpening, segmentLogOf } from './replica-opening.ts';
 
 /**
  * Removes the files of deleted replicas. The directory is renamed to `...-delete` at once, so that a new
  * topic can use the name, and is emptied in the background. After a crash, the next start empties it.
  */
 export class ReplicaRemoval {
-  readonly #host: BrokerParts;
+  readonly #logs: DurableLogs;
+  readonly #keeper: LogKeeper;
   readonly #opening: ReplicaOpening;
   /** Directories to empty, one after the other. */
   readonly #waiting: string[] = [];
   #emptying: Promise<void> | undefined;
   #state: 'open' | 'closed' = 'open';
 
-  constructor(host: BrokerParts, opening: ReplicaOpening) {
-    this.#host = host;
+  constructor(logs: DurableLogs, keeper: LogKeeper, opening: ReplicaOpening) {
+    this.#logs = logs;
+    this.#keeper = keeper;
     this.#opening = opening;
   }
 
@@ -70,17 +72,17 @@ export class ReplicaRemoval {
     // First end everything that works on the files: a missing file would be mistaken for a fault of the disk.
     for (const replica of replicas) {
       const log = segmentLogOf(replica);
-      if (log !== undefined) await this.#host.keeper.maintenance.release(log);
+      if (log !== undefined) await this.#keeper.maintenance.release(log);
     }
-    await this.#host.keeper.rested();
-    await this.#host.logs.rested();
-    if (this.#host.isDiskFailed) return;
+    await this.#keeper.rested();
+    await this.#logs.rested();
+    if (this.#logs.isDiskFailed) return;
     this.discard(faulty);
     try {
       for (const { info } of replicas) this.#rename(partitionDirectory(info.topic, info.partition));
-      await this.#host.keeper.saveForgotten();
+      await this.#keeper.saveForgotten();
     } catch (error) {
-      this.#host.logs.failed(error);
+      this.#logs.failed(error);
     }
   }
 

@@ -1,9 +1,12 @@
+import type { ErrorCode } from '../../common/errors.ts';
 import type { Extent } from '../../common/types.ts';
 import type { Replica } from '../../core/replication/replica.ts';
 import { DamagedSegmentError, type Segment } from '../../log/segments/segment.ts';
-import type { BrokerNotice, HealedSegment } from '../../shared/control-messages.ts';
+import type { HealedSegment } from '../../shared/control-messages.ts';
 import type { HandlerHost } from '../api/handler-host.ts';
-import type { BrokerParts } from '../broker-host.ts';
+import type { BrokerContext } from '../broker-host.ts';
+import type { CatchUp } from '../replication/catch-up.ts';
+import type { DurableLogs } from './durable-logs.ts';
 import { segmentLogOf } from './replica-opening.ts';
 
 /**
@@ -40,15 +43,34 @@ interface Damage {
  * again. If this broker leads, another one takes over first. If none can, the segment stays as it is.
  */
 export class SegmentDamages {
-  readonly #host: BrokerParts;
-  readonly #notify: (notice: BrokerNotice) => void;
+  readonly #context: BrokerContext;
+  readonly #logs: Pick<DurableLogs, 'failed' | 'restarted'>;
+  readonly #catchUp: Pick<CatchUp, 'follow'>;
   readonly #known = new WeakSet<Segment>();
   /** Maps a partition id to its damaged segment with the lowest offsets, until that is healed. */
   readonly #first = new Map<number, Segment>();
 
-  constructor(host: BrokerParts, notify: (notice: BrokerNotice) => void) {
-    this.#host = host;
-    this.#notify = notify;
+  constructor(
+    context: BrokerContext,
+    logs: Pick<DurableLogs, 'failed' | 'restarted'>,
+    catchUp: Pick<CatchUp, 'follow'>,
+  ) {
+    this.#context = context;
+    this.#logs = logs;
+    this.#catchUp = catchUp;
+  }
+
+  /**
+   * Handles an error that a read has thrown, and returns the code for the client. Corruption concerns only one
+   * segment, and another in-sync replica soon leads. Anything else takes the broker's replicas offline.
+   */
+  readFailed(replica: Replica, error: unknown): ErrorCode {
+    if (error instanceof DamagedSegmentError) {
+      this.reportError(replica, error);
+      return replica.isLeader && replica.info.isr.length > 1 ? 'NOT_LEADER_OR_FOLLOWER' : 'CORRUPT_MESSAGE';
+    }
+    this.#logs.failed(error);
+    return 'KAFKA_STORAGE_ERROR';
   }
 
   isKnown(segment: Segment): boolean {
@@ -70,10 +92,10 @@ export class SegmentDamages {
     const { id } = replica;
     const first = this.#presentFirst(replica);
     if (first === undefined || segment.baseOffset < first.baseOffset) this.#first.set(id, segment);
-    this.#host.metrics.count('damagedSegments');
+    this.#context.metrics.count('damagedSegments');
     const { topic, partition } = replica.info;
     const { path: file, bytes } = segment;
-    this.#notify({
+    this.#context.notify({
       notice: 'damaged',
       id,
       topic,
@@ -106,7 +128,7 @@ export class SegmentDamages {
    * and lets another in-sync replica lead. Unlimited if no other is in sync.
    */
   recoveryPointMax(replica: Replica): number {
-    const hasPeers = replica.info.isr.some((broker) => broker !== this.#host.id);
+    const hasPeers = replica.info.isr.some((broker) => broker !== this.#context.id);
     return (hasPeers ? this.#presentFirst(replica)?.baseOffset : undefined) ?? Number.POSITIVE_INFINITY;
   }
 
@@ -118,8 +140,8 @@ export class SegmentDamages {
   heal(replica: Replica | undefined): HealedSegment | undefined {
     if (replica === undefined || replica.state !== 'online' || replica.isLeader) return undefined;
     const { replicas, isr } = replica.info;
-    if (isr.includes(this.#host.id)) return undefined;
-    if (!replicas.includes(this.#host.id)) {
+    if (isr.includes(this.#context.id)) return undefined;
+    if (!replicas.includes(this.#context.id)) {
       // The replica has moved to another broker, so it fetches nothing. If it comes back, the damage may be
       // reported again.
       const segment = this.#presentFirst(replica);
@@ -131,10 +153,10 @@ export class SegmentDamages {
     try {
       healed = this.#setAside(replica);
     } catch (error) {
-      this.#host.logs.failed(error);
+      this.#logs.failed(error);
       return undefined;
     }
-    this.#host.catchUp.follow(replica);
+    this.#catchUp.follow(replica);
     return healed;
   }
 
@@ -146,7 +168,7 @@ export class SegmentDamages {
     const { bytes, baseOffset: fromOffset } = segment;
     const file = log.setAside(segment);
     replica.hwm = Math.min(replica.hwm, log.leo);
-    this.#host.logs.restarted(replica);
+    this.#logs.restarted(replica);
     return { file, bytes, fromOffset };
   }
 

@@ -3,6 +3,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { produce } from '../../../../src/engine/broker/api/produce.ts';
 import type { PartitionInfo } from '../../../../src/engine/common/types.ts';
+import type { PartitionTable } from '../../../../src/engine/shared/partition-table.ts';
 import { encodeBatch } from '../../log/batch/record-batch-fixtures.ts';
 import { TestConnection } from '../api/fixtures.ts';
 import { type Brokers, withBrokers } from '../broker-fixtures.ts';
@@ -167,7 +168,7 @@ test('a follower ignores an HWM of another leader epoch', () =>
     await brokers.settle();
     brokers.append(partition, 2);
     // The leader has been through another epoch, of which the follower has not heard.
-    const { table } = brokers.get(1);
+    const table = brokers.get(1).table as PartitionTable;
     table.storeLeaderEpoch(partition, FIRST + 2);
     table.storeHwm(partition, 6);
     brokers.get(2).pass();

@@ -3,7 +3,7 @@
 
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { BrokerParts } from '../../../../src/engine/broker/broker-host.ts';
+import type { BrokerContext } from '../../../../src/engine/broker/broker-host.ts';
 import { LogCompactor } from '../../../../src/engine/broker/storage/log-compactor.ts';
 import { SegmentDamages } from '../../../../src/engine/broker/storage/segment-damages.ts';
 import type { TopicConfigInput } from '../../../../src/engine/common/config.ts';
@@ -82,28 +82,25 @@ async function benchOn(
   replica.hwm = log.leo;
   log.committed = log.leo;
   const failures: unknown[] = [];
+  const notices: BrokerNotice[] = [];
   const host = {
     id: 1,
     clock: systemClock,
     steadyClock,
     replicas: [replica],
     metrics: { count: () => {} },
-    peers: { refreshHwm: () => {} },
-    logs: {
-      restarted: () => replica.restart(),
-      failed: (error: unknown) => failures.push(error),
-    },
-  } as unknown as BrokerParts;
-  const notices: BrokerNotice[] = [];
-  const notify = (notice: BrokerNotice): unknown => notices.push(notice);
+    notify: (notice: BrokerNotice) => notices.push(notice),
+  } as unknown as BrokerContext;
+  const logs = { restarted: () => replica.restart(), failed: (error: unknown) => failures.push(error) };
   let saves = 0;
   const compactor = new LogCompactor(host, {
     files: new OpenFiles(disk, 100),
     root: more.background === undefined ? undefined : '/nowhere',
     background: more.background,
-    notify,
+    logs,
+    peers: { refreshHwm: () => {} },
     settings,
-    damages: new SegmentDamages(host, notify),
+    damages: new SegmentDamages(host, logs, { follow: () => {} }),
     saveCleaned: async () => {
       saves += 1;
     },

@@ -1,8 +1,9 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { BrokerParts } from '../../../../src/engine/broker/broker-host.ts';
+import type { BrokerContext } from '../../../../src/engine/broker/broker-host.ts';
 import { LogMaintenance } from '../../../../src/engine/broker/storage/log-maintenance.ts';
+import type { SegmentDamages } from '../../../../src/engine/broker/storage/segment-damages.ts';
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
 import { OpenFiles } from '../../../../src/engine/log/files/open-files.ts';
 import { systemClock } from '../../../../src/engine/platform/clock.ts';
@@ -24,11 +25,13 @@ function maintenanceOf(everyMs: number): Bench {
       return [];
     },
   };
-  const maintenance = new LogMaintenance(host as unknown as BrokerParts, {
+  const maintenance = new LogMaintenance(host as unknown as BrokerContext, {
     files: new OpenFiles(new MemoryDisk(), 10),
     root: undefined,
     background: undefined,
-    notify: () => {},
+    logs: { failed: assert.unreachable },
+    peers: { refreshHwm: () => {} },
+    damages: {} as SegmentDamages,
     settings: { everyMs },
     saveCleaned: () => Promise.resolve(),
   });

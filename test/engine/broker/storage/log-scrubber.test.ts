@@ -1,8 +1,7 @@
 // Which segments are checked, and when. The pool is a fake that records its requests.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { BrokerParts } from '../../../../src/engine/broker/broker-host.ts';
-import type { MaintenanceTools } from '../../../../src/engine/broker/storage/log-maintenance.ts';
+import type { BrokerContext } from '../../../../src/engine/broker/broker-host.ts';
 import { LogScrubber } from '../../../../src/engine/broker/storage/log-scrubber.ts';
 import { segmentLogOf } from '../../../../src/engine/broker/storage/replica-opening.ts';
 import type { SegmentDamages } from '../../../../src/engine/broker/storage/segment-damages.ts';
@@ -51,8 +50,7 @@ async function withScrubber(run: (scene: Scene) => Promise<void>): Promise<void>
         id: 1,
         clock,
         replicas: [replica],
-        logs: { failed: assert.unreachable },
-      } as unknown as BrokerParts;
+      } as unknown as BrokerContext;
       const settings = {
         everyMs: 1,
         compactionBytesPerSecond: 1,
@@ -60,8 +58,8 @@ async function withScrubber(run: (scene: Scene) => Promise<void>): Promise<void>
         scrubIntervalMs: INTERVAL_MS,
       };
       const damages = { isKnown: () => false } as unknown as SegmentDamages;
-      const tools = { root: path, background, settings, damages };
-      const scrubber = new LogScrubber(host, tools as unknown as MaintenanceTools & typeof tools);
+      const tools = { logs: { failed: assert.unreachable }, root: path, background, settings, damages };
+      const scrubber = new LogScrubber(host, tools);
       const scene: Scene = {
         clock,
         log,
