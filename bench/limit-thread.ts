@@ -23,7 +23,7 @@ const batch = Buffer.from(template.bytes);
 const { length } = batch;
 
 /** How many batches a follower may lag: half a ring, so that the leader never overtakes it. */
-const BEHIND_MAX = Math.floor(LIMIT_RING_BYTES / 2 / length);
+const MAX_LAG_BATCHES = Math.floor(LIMIT_RING_BYTES / 2 / length);
 
 function ring(bell: number): void {
   ringBell(int32, bell / 4);
@@ -45,7 +45,7 @@ function slowest(): number {
 
 function check(at: number): void {
   if (kernels.crc32c(at + CRC_FROM, length - CRC_FROM) !== readCrc(bytes, at))
-    throw new Error('a batch is damaged');
+    throw new Error('a batch is corrupt');
 }
 
 /** Copies the values from separate arrays, as a producer does with those of its caller. */
@@ -64,7 +64,7 @@ function produce(): void {
     const first = sent;
     const startedMs = performance.now();
     while (performance.now() - startedMs < durationMs) {
-      sleeper.sleepSync(() => channel.hasRoom(length));
+      sleeper.sleepSync(() => channel.hasCapacity(length));
       const at = channel.reserve(length);
       gather();
       copyBytes(bytes, at, batch);
@@ -86,7 +86,7 @@ function lead(): void {
   const sleeper = new Sleeper(int32, own / 4);
   const followersKeepUp = (): boolean => {
     for (let replica = 1; replica < addresses.taken.length; replica++) {
-      if (taken(replica) < count - BEHIND_MAX) return false;
+      if (taken(replica) < count - MAX_LAG_BATCHES) return false;
     }
     return true;
   };

@@ -1,15 +1,15 @@
-/** CRC-32C (Castagnoli) by a WebAssembly kernel, over a copy in a small private memory per thread. */
+/** CRC-32C (Castagnoli). A WebAssembly kernel checksums a copy of the input in a small per-thread memory. */
 import { Buffer } from 'node:buffer';
 import { Kernels, WORKSPACE_BYTES } from '../kernels/index.ts';
 import { crc32cByTable } from './table.ts';
 
 export { crc32cByTable } from './table.ts';
 
-/** Below this length copying into the kernel's memory costs more than it saves. */
-const KERNEL_FROM_BYTES = 128;
+/** Below this length, copying into the kernel's memory costs more than it saves. */
+const MIN_KERNEL_BYTES = 128;
 
-/** Pieces of this size stay in the second-level cache between copying and checking. */
-const PIECE_BYTES = 65_536;
+/** Chunks of this size stay in the L2 cache between the copy and the checksum. */
+const CHUNK_BYTES = 65_536;
 const PAGE_BYTES = 65_536;
 
 /**
@@ -19,48 +19,50 @@ const PAGE_BYTES = 65_536;
  */
 const WORD_BYTES = 8;
 
-/** From this length on one Buffer.fill with a source of the same length, a plain memory copy, is faster. */
-const FILL_FROM_BYTES = 4096;
+/**
+ * From this length on, Buffer.fill with a source of the same length (a plain memcpy) is faster than set().
+ */
+const MIN_FILL_BYTES = 4096;
 
-interface Bench {
+interface Scratch {
   readonly kernels: Kernels;
-  readonly pieces: readonly Buffer[];
+  readonly views: readonly Buffer[];
 }
 
-let bench: Bench | undefined;
+let scratch: Scratch | undefined;
 
-function openBench(): Bench {
-  const pages = Math.ceil((WORKSPACE_BYTES + PIECE_BYTES + WORD_BYTES) / PAGE_BYTES);
+function createScratch(): Scratch {
+  const pages = Math.ceil((WORKSPACE_BYTES + CHUNK_BYTES + WORD_BYTES) / PAGE_BYTES);
   const memory = new WebAssembly.Memory({ initial: pages, maximum: pages, shared: true });
-  const pieces: Buffer[] = [];
+  const views: Buffer[] = [];
   for (let shift = 0; shift < WORD_BYTES; shift++) {
-    pieces.push(Buffer.from(memory.buffer, WORKSPACE_BYTES + shift, PIECE_BYTES));
+    views.push(Buffer.from(memory.buffer, WORKSPACE_BYTES + shift, CHUNK_BYTES));
   }
-  return { kernels: new Kernels(memory, 0), pieces };
+  return { kernels: new Kernels(memory, 0), views };
 }
 
-/** CRC-32C of bytes. `seed` is the checksum of the bytes before them. */
+/** `seed` is the checksum of the preceding bytes. */
 export function crc32c(bytes: Uint8Array, seed = 0): number {
   const length = bytes.length;
-  if (length < KERNEL_FROM_BYTES) return crc32cByTable(bytes, seed);
-  bench ??= openBench();
-  const { kernels, pieces } = bench;
+  if (length < MIN_KERNEL_BYTES) return crc32cByTable(bytes, seed);
+  scratch ??= createScratch();
+  const { kernels, views } = scratch;
   const shift = bytes.byteOffset % WORD_BYTES;
-  const piece = pieces[shift] as Buffer;
-  if (length <= PIECE_BYTES) {
-    copyTo(piece, bytes);
+  const view = views[shift] as Buffer;
+  if (length <= CHUNK_BYTES) {
+    copyTo(view, bytes);
     return kernels.crc32c(WORKSPACE_BYTES + shift, length, seed);
   }
   let checksum = seed;
-  for (let at = 0; at < length; at += PIECE_BYTES) {
-    const part = bytes.subarray(at, at + PIECE_BYTES);
-    copyTo(piece, part);
-    checksum = kernels.crc32c(WORKSPACE_BYTES + shift, part.length, checksum);
+  for (let at = 0; at < length; at += CHUNK_BYTES) {
+    const chunk = bytes.subarray(at, at + CHUNK_BYTES);
+    copyTo(view, chunk);
+    checksum = kernels.crc32c(WORKSPACE_BYTES + shift, chunk.length, checksum);
   }
   return checksum;
 }
 
-function copyTo(piece: Buffer, bytes: Uint8Array): void {
-  if (bytes.length < FILL_FROM_BYTES) piece.set(bytes);
-  else piece.fill(bytes, 0, bytes.length);
+function copyTo(view: Buffer, bytes: Uint8Array): void {
+  if (bytes.length < MIN_FILL_BYTES) view.set(bytes);
+  else view.fill(bytes, 0, bytes.length);
 }

@@ -1,28 +1,28 @@
-/** CRC-32C by tables in plain TypeScript: the reference for the kernel, and faster for a few bytes. */
+/** Table-driven CRC-32C in plain TypeScript: the reference for the kernel, and faster for short inputs. */
 
 const POLYNOMIAL_REVERSED = 0x82f63b78;
 const TABLE_WORDS = 256;
 
-/** Eight tables in one: entry 256 * t + b is the register after byte b and t zero bytes. */
+/** Slicing-by-8: entry 256 * t + b is the register after byte b and t zero bytes. */
 const tables = makeTables();
 
 function makeTables(): Int32Array {
-  const made = new Int32Array(8 * TABLE_WORDS);
+  const entries = new Int32Array(8 * TABLE_WORDS);
   for (let byte = 0; byte < TABLE_WORDS; byte++) {
     let register = byte;
     for (let bit = 0; bit < 8; bit++) {
       register = (register >>> 1) ^ (POLYNOMIAL_REVERSED & -(register & 1));
     }
-    made[byte] = register;
+    entries[byte] = register;
   }
-  for (let at = TABLE_WORDS; at < made.length; at++) {
-    const register = made[at - TABLE_WORDS] as number;
-    made[at] = (made[register & 0xff] as number) ^ (register >>> 8);
+  for (let at = TABLE_WORDS; at < entries.length; at++) {
+    const register = entries[at - TABLE_WORDS] as number;
+    entries[at] = (entries[register & 0xff] as number) ^ (register >>> 8);
   }
-  return made;
+  return entries;
 }
 
-/** CRC-32C of bytes by tables. `seed` is the checksum of the bytes before them. */
+/** `seed` is the checksum of the preceding bytes. */
 export function crc32cByTable(bytes: Uint8Array, seed = 0): number {
   const length = bytes.length;
   let register = ~seed;

@@ -1,4 +1,3 @@
-/** Why a codec rejected its input. */
 export type CodecErrorCode = 'CORRUPT' | 'TOO_LARGE' | 'TRUNCATED';
 
 /** Thrown by all codecs for input that they cannot decode. */

@@ -35,19 +35,19 @@ interface KernelExports {
   checkRecords(address: number, length: number, count: number): number;
 }
 
-/** What the decompressing kernels return instead of a length. */
+/** The error codes that the decompression kernels return instead of a length. */
 export const KernelFault = {
   corrupt: -1,
   tooLarge: -2,
   truncated: -3,
 } as const;
 
-/** The largest output of lz4CompressBlock for an input of `length` bytes. */
+/** The worst-case output size of lz4CompressBlock for an input of `length` bytes. */
 export function lz4BoundBytes(length: number): number {
   return length + Math.ceil(length / 255) + 16;
 }
 
-/** The space that snappyCompress needs for an input of `length` bytes. */
+/** The capacity that snappyCompress needs for an input of `length` bytes. */
 export function snappyBoundBytes(length: number): number {
   return length + Math.ceil(length / 6) + 32;
 }
@@ -56,7 +56,7 @@ let compiled: WebAssembly.Module | undefined;
 
 let location: string | URL | undefined;
 
-/** Tells where kernels.wasm is, which is beside this module unless a bundler has moved the module. */
+/** Sets the path of kernels.wasm. By default it is next to this module, but a bundler may move the module. */
 export function locateKernels(file: string): void {
   location = file;
 }
@@ -68,9 +68,7 @@ export function compileKernels(): WebAssembly.Module {
   return compiled;
 }
 
-/**
- * The kernels compare addresses and return signed lengths. So a range must not wrap, nor have 2 GiB or more.
- */
+/** The kernels compare addresses and return signed lengths, so a range must not wrap or reach 2 GiB. */
 function assertRange(address: number, length: number): void {
   if (!(address >= 0 && length >= 0 && length <= 0x7fff_ffff && address + length <= 0xffff_ffff)) {
     throw new RangeError(`A kernel cannot work on ${length} bytes at address ${address}.`);
@@ -100,19 +98,16 @@ export class Kernels {
     this.#kernels.prepare(workspace);
   }
 
-  /** CRC-32C of a range of the memory. `seed` is the checksum of the bytes before it. */
+  /** `seed` is the checksum of the preceding bytes. */
   crc32c(address: number, length: number, seed = 0): number {
     return ~this.#kernels.crc32c(this.#workspace, ~seed, address, length) >>> 0;
   }
 
-  /**
-   * Copies the range to `copy` as well, which must not overlap it. For longer ranges this is a single pass.
-   */
+  /** Also copies the range to `copy`, which must not overlap it. Long ranges take a single pass. */
   crc32cCopy(address: number, length: number, copy: number, seed = 0): number {
     return ~this.#kernels.crc32cCopy(this.#workspace, ~seed, address, length, copy) >>> 0;
   }
 
-  /** xxHash32 of a range of the memory. */
   xxhash32(address: number, length: number, seed = 0): number {
     return this.#kernels.xxhash32(address, length, seed) >>> 0;
   }
@@ -159,8 +154,8 @@ export class Kernels {
   }
 
   /**
-   * Checks that a range contains exactly `count` records of a Kafka batch, numbered from 0 on, whose fields
-   * fill them. Returns how many of them have no key, or -1.
+   * Checks that a range contains exactly `count` records of a Kafka batch, with offset deltas from 0, each
+   * exactly filled by its fields. Returns the number of records without a key, or -1 if the range is invalid.
    */
   checkRecords(address: number, length: number, count: number): number {
     return this.#kernels.checkRecords(address, length, count);

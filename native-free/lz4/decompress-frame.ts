@@ -1,7 +1,7 @@
 import { CodecError } from '../kernels/codec-error.ts';
 import { KernelFault } from '../kernels/index.ts';
-import type { UseOfOutput, Workbench } from '../kernels/workbench.ts';
-import { alignToWord, assertLimit, copied, withWorkbench } from '../kernels/workbench.ts';
+import type { OutputConsumer, ScratchMemory } from '../kernels/workbench.ts';
+import { alignToWord, assertLimit, copyOutput, withScratchMemory } from '../kernels/workbench.ts';
 import {
   DESCRIPTOR_RESERVED,
   FLAG_BLOCK_CHECKSUMS,
@@ -13,10 +13,10 @@ import {
   FLAG_VERSION,
   FLAG_VERSION_MASK,
   FRAME_MAGIC,
+  MIN_BLOCK_BYTES,
+  MIN_BLOCK_CODE,
   SKIPPABLE_MAGIC,
   SKIPPABLE_MAGIC_MASK,
-  SMALLEST_BLOCK_BYTES,
-  SMALLEST_BLOCK_CODE,
   STORED,
 } from './frame-format.ts';
 
@@ -26,36 +26,36 @@ interface FrameHeader {
   readonly contentBytes: number | undefined;
 }
 
-/** Decodes frames in the workbench, and writes their contents after them. */
+/** Decodes frames in the scratch memory, and writes the output after the input. */
 class FrameDecoder {
-  readonly #bench: Workbench;
+  readonly #scratch: ScratchMemory;
   readonly #limitBytes: number;
   readonly #end: number;
   readonly #output: number;
   #at: number;
-  /** Bytes decoded so far from all frames. Never more than the limit. */
-  #given = 0;
+  /** The total for all frames so far. It never exceeds the limit. */
+  #decodedBytes = 0;
 
-  constructor(bench: Workbench, input: Uint8Array, limitBytes: number) {
-    this.#bench = bench;
+  constructor(scratch: ScratchMemory, input: Uint8Array, limitBytes: number) {
+    this.#scratch = scratch;
     this.#limitBytes = limitBytes;
-    this.#at = bench.put(input);
+    this.#at = scratch.copyIn(input);
     this.#end = this.#at + input.length;
     this.#output = alignToWord(this.#end);
   }
 
-  run<Result>(use: UseOfOutput<Result>): Result {
+  run<Result>(use: OutputConsumer<Result>): Result {
     do {
       const magic = this.#word('magic number');
       if (magic === FRAME_MAGIC) this.#frame();
       else if ((magic & SKIPPABLE_MAGIC_MASK) >>> 0 === SKIPPABLE_MAGIC) this.#skip();
       else throw new CodecError('CORRUPT', 'The input is not an LZ4 frame: its magic number is wrong.');
     } while (this.#at < this.#end);
-    return use(this.#bench, this.#output, this.#given);
+    return use(this.#scratch, this.#output, this.#decodedBytes);
   }
 
-  /** Skips the next bytes, all of which must be there. Returns their address. */
-  #step(length: number, what: string): number {
+  /** Consumes `length` bytes of the input, and returns their address. */
+  #consume(length: number, what: string): number {
     const at = this.#at;
     if (length > this.#end - at) throw new CodecError('TRUNCATED', `The LZ4 frame ends within its ${what}.`);
     this.#at = at + length;
@@ -63,8 +63,8 @@ class FrameDecoder {
   }
 
   #word(what: string): number {
-    const at = this.#step(4, what);
-    const bytes = this.#bench.bytes;
+    const at = this.#consume(4, what);
+    const bytes = this.#scratch.bytes;
     return (
       ((bytes[at] as number) |
         ((bytes[at + 1] as number) << 8) |
@@ -75,16 +75,16 @@ class FrameDecoder {
   }
 
   #skip(): void {
-    this.#step(this.#word('skippable frame'), 'skippable frame');
+    this.#consume(this.#word('skippable frame'), 'skippable frame');
   }
 
   #frame(): void {
     const header = this.#header();
-    const start = this.#given;
+    const start = this.#decodedBytes;
     for (let mark = this.#word('block length'); mark !== 0; mark = this.#word('block length')) {
       this.#block(mark, header, start);
     }
-    const contentBytes = this.#given - start;
+    const contentBytes = this.#decodedBytes - start;
     if (header.contentBytes !== undefined && header.contentBytes !== contentBytes) {
       throw new CodecError('CORRUPT', 'The length of the LZ4 frame does not match its header.');
     }
@@ -94,9 +94,9 @@ class FrameDecoder {
   }
 
   #header(): FrameHeader {
-    const start = this.#step(2, 'header');
-    const flags = this.#bench.bytes[start] as number;
-    const descriptor = this.#bench.bytes[start + 1] as number;
+    const start = this.#consume(2, 'header');
+    const flags = this.#scratch.bytes[start] as number;
+    const descriptor = this.#scratch.bytes[start + 1] as number;
     if ((flags & FLAG_VERSION_MASK) !== FLAG_VERSION) {
       throw new CodecError('CORRUPT', 'The LZ4 frame has an unknown version.');
     }
@@ -104,7 +104,7 @@ class FrameDecoder {
     if ((flags & FLAG_RESERVED) !== 0 || (descriptor & DESCRIPTOR_RESERVED) !== 0) {
       throw new CodecError('CORRUPT', 'The LZ4 frame has reserved bits set.');
     }
-    if (blockCode < SMALLEST_BLOCK_CODE) {
+    if (blockCode < MIN_BLOCK_CODE) {
       throw new CodecError('CORRUPT', 'The LZ4 frame has an unknown block size.');
     }
     let contentBytes: number | undefined;
@@ -112,19 +112,20 @@ class FrameDecoder {
       const low = this.#word('header');
       contentBytes = this.#word('header') * 2 ** 32 + low;
     }
-    if ((flags & FLAG_DICTIONARY) !== 0) this.#step(4, 'header');
-    const checkAt = this.#step(1, 'header');
-    const check = (this.#bench.kernels.xxhash32(start, checkAt - start) >>> 8) & 0xff;
-    if (this.#bench.bytes[checkAt] !== check) {
+    if ((flags & FLAG_DICTIONARY) !== 0) this.#consume(4, 'header');
+    const checkAt = this.#consume(1, 'header');
+    const check = (this.#scratch.kernels.xxhash32(start, checkAt - start) >>> 8) & 0xff;
+    if (this.#scratch.bytes[checkAt] !== check) {
       throw new CodecError('CORRUPT', 'The header of the LZ4 frame does not match its checksum.');
     }
     if ((flags & FLAG_DICTIONARY) !== 0) {
       throw new CodecError('CORRUPT', 'The LZ4 frame needs a dictionary. Dictionaries are not supported.');
     }
-    if (contentBytes !== undefined && contentBytes > this.#limitBytes - this.#given) throw this.#tooLarge();
+    if (contentBytes !== undefined && contentBytes > this.#limitBytes - this.#decodedBytes)
+      throw this.#tooLarge();
     return {
       flags,
-      blockBytes: SMALLEST_BLOCK_BYTES << (2 * (blockCode - SMALLEST_BLOCK_CODE)),
+      blockBytes: MIN_BLOCK_BYTES << (2 * (blockCode - MIN_BLOCK_CODE)),
       contentBytes,
     };
   }
@@ -135,30 +136,30 @@ class FrameDecoder {
     if (length > header.blockBytes) {
       throw new CodecError('CORRUPT', 'A block of the LZ4 frame is larger than its header allows.');
     }
-    const source = this.#step(length, 'block');
+    const source = this.#consume(length, 'block');
     if ((header.flags & FLAG_BLOCK_CHECKSUMS) !== 0) this.#checkHash(source, length, 'block');
-    const room = this.#limitBytes - this.#given;
-    const capacity = Math.min(header.blockBytes, room);
-    const destination = this.#output + this.#given;
-    this.#bench.reserve(destination + capacity);
+    const remaining = this.#limitBytes - this.#decodedBytes;
+    const capacity = Math.min(header.blockBytes, remaining);
+    const destination = this.#output + this.#decodedBytes;
+    this.#scratch.reserve(destination + capacity);
     if (stored) {
-      if (length > room) throw this.#tooLarge();
-      this.#bench.bytes.copyWithin(destination, source, source + length);
-      this.#given += length;
+      if (length > remaining) throw this.#tooLarge();
+      this.#scratch.bytes.copyWithin(destination, source, source + length);
+      this.#decodedBytes += length;
       return;
     }
-    const history = (header.flags & FLAG_INDEPENDENT) !== 0 ? 0 : this.#given - frameStart;
-    const given = this.#bench.kernels.lz4DecompressBlock(source, length, destination, capacity, history);
-    if (given >= 0) {
-      this.#given += given;
+    const history = (header.flags & FLAG_INDEPENDENT) !== 0 ? 0 : this.#decodedBytes - frameStart;
+    const decoded = this.#scratch.kernels.lz4DecompressBlock(source, length, destination, capacity, history);
+    if (decoded >= 0) {
+      this.#decodedBytes += decoded;
       return;
     }
-    if (given === KernelFault.tooLarge && capacity === room) throw this.#tooLarge();
+    if (decoded === KernelFault.tooLarge && capacity === remaining) throw this.#tooLarge();
     throw new CodecError('CORRUPT', 'A block of the LZ4 frame is corrupt.');
   }
 
   #checkHash(address: number, length: number, what: string): void {
-    if (this.#word(`${what} checksum`) !== this.#bench.kernels.xxhash32(address, length)) {
+    if (this.#word(`${what} checksum`) !== this.#scratch.kernels.xxhash32(address, length)) {
       throw new CodecError('CORRUPT', `The ${what} of the LZ4 frame does not match its checksum.`);
     }
   }
@@ -166,26 +167,26 @@ class FrameDecoder {
   #tooLarge(): CodecError {
     return new CodecError(
       'TOO_LARGE',
-      `The LZ4 frame gives more than the ${this.#limitBytes} bytes allowed.`,
+      `The LZ4 frame decompresses to more than the ${this.#limitBytes} bytes allowed.`,
     );
   }
 }
 
 /**
  * Decompresses one or more LZ4 frames, of any legal form, to at most `limitBytes`. The output is copied,
- * unless `use` takes it in place.
+ * unless `use` consumes it in place.
  */
 export function lz4DecompressFrame(input: Uint8Array, limitBytes: number): Uint8Array;
 export function lz4DecompressFrame<Result>(
   input: Uint8Array,
   limitBytes: number,
-  use: UseOfOutput<Result>,
+  use: OutputConsumer<Result>,
 ): Result;
 export function lz4DecompressFrame(
   input: Uint8Array,
   limitBytes: number,
-  use: UseOfOutput<unknown> = copied,
+  use: OutputConsumer<unknown> = copyOutput,
 ): unknown {
   assertLimit(limitBytes);
-  return withWorkbench((bench) => new FrameDecoder(bench, input, limitBytes).run(use));
+  return withScratchMemory((scratch) => new FrameDecoder(scratch, input, limitBytes).run(use));
 }

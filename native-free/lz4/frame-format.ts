@@ -19,7 +19,8 @@
 export const FRAME_MAGIC = 0x184d2204;
 
 /**
- * Frames with application data, to be skipped: sixteen magic numbers from this one on, then a 4-byte length.
+ * Skippable frames carry application data: one of sixteen magic numbers from this one on, then a 4-byte
+ * length.
  */
 export const SKIPPABLE_MAGIC = 0x184d2a50;
 export const SKIPPABLE_MAGIC_MASK = 0xfffffff0;
@@ -39,7 +40,7 @@ export const DESCRIPTOR_RESERVED = 0x8f;
 /**
  * The codes of block sizes in BD go from this one (64 KiB) to 7. Each size is four times the previous one.
  */
-export const SMALLEST_BLOCK_CODE = 4;
-export const SMALLEST_BLOCK_BYTES = 65_536;
+export const MIN_BLOCK_CODE = 4;
+export const MIN_BLOCK_BYTES = 65_536;
 
 export const STORED = 0x8000_0000;

@@ -4,10 +4,10 @@
 //
 //   sleeper                                 ringer
 //   1  word := ASLEEP                       1  publish the work (an Atomics.store)
-//   2  look for work: some? word := AWAKE   2  word is ASLEEP?
+//   2  has work? then word := AWAKE         2  word is ASLEEP?
 //   3  wait while the word is ASLEEP        3  exchange it for AWAKE, and notify if it was ASLEEP
 //
-// Each side writes before it looks, with sequentially consistent operations. So at least one of them sees
+// Each side writes before it reads, with sequentially consistent operations. So at least one of them sees
 // what the other wrote, and no wake-up is lost. Ringing a thread that is awake costs one load.
 //
 // The word of a bell is the only one in this package with several writers. An exchange is enough for it: only
@@ -35,7 +35,7 @@ export function ringBell(int32: Int32Array, index: number): boolean {
 }
 
 /**
- * Wakes the sleeper whatever the flag says. To be called when a thread has died: it may have lowered the flag
+ * Wakes the sleeper regardless of the flag. Call it when a thread has died: it may have cleared the flag
  * without notifying, and then no ringBell() would notify any more.
  */
 export function forceRing(int32: Int32Array, index: number): void {
@@ -47,15 +47,14 @@ export function forceRing(int32: Int32Array, index: number): void {
 export class Sleeper {
   readonly #int32: Int32Array;
   readonly #index: number;
-  /** True during sleep(). */
   #asleep = false;
   /**
-   * Whether a wait of sleep() is still to be notified. There is one at a time, so that none can be left behind: after
-   * a ring() of this thread, the next sleep goes on with it.
+   * Whether an Atomics.waitAsync() is pending. There is only one at a time, so that none leaks: after ring(),
+   * the next sleep reuses it.
    */
   #isWaiting = false;
   #wake: () => void = () => undefined;
-  /** Whether this thread called ring(): the sleep ends, even without work. */
+  /** Whether this thread called ring(), which ends the sleep even without work. */
   #rung = false;
 
   constructor(int32: Int32Array, index: number) {
@@ -78,11 +77,11 @@ export class Sleeper {
    */
   sleep(hasWork: () => boolean): Promise<void> {
     this.#checkAwake();
-    if (hasWork() || this.#settleDown(hasWork)) return DONE;
+    if (hasWork() || this.#recheckBeforeWait(hasWork)) return DONE;
     return this.#waitAsync(hasWork);
   }
 
-  /** Blocks until hasWork() returns true or timeoutMs is over. Returns the last result of hasWork(). */
+  /** Blocks until hasWork() returns true or timeoutMs has elapsed. Returns the last result of hasWork(). */
   sleepSync(hasWork: () => boolean, timeoutMs = Number.POSITIVE_INFINITY): boolean {
     this.#checkAwake();
     if (!(timeoutMs >= 0)) throw new RangeError(`A timeout must be 0 ms or more, not ${timeoutMs}.`);
@@ -91,8 +90,8 @@ export class Sleeper {
     // biome-ignore lint/plugin/effects: A wait that is woken early needs its remaining time.
     const deadlineMs = timed ? performance.now() + timeoutMs : timeoutMs;
     let remainingMs = timeoutMs;
-    while (!this.#settleDown(hasWork)) {
-      // Returns at once if a ringer's exchange came after the flag was raised.
+    while (!this.#recheckBeforeWait(hasWork)) {
+      // Returns at once if a ringer's exchange came after the flag was set.
       Atomics.wait(this.#int32, this.#index, ASLEEP, remainingMs);
       // biome-ignore lint/plugin/effects: A wait that is woken early needs its remaining time.
       if (timed) remainingMs = Math.max(0, deadlineMs - performance.now());
@@ -104,14 +103,14 @@ export class Sleeper {
     return hasWork();
   }
 
-  /** Whether a sleep() goes on. */
+  /** Whether a sleep() is pending. */
   get isAsleep(): boolean {
     return this.#asleep;
   }
 
   /**
-   * Ends the present sleep(), if there is one, even without work. For the sleeper's own thread, for example when a
-   * socket has received something. This needs no system call, as a notification would.
+   * Ends the pending sleep(), if any, even without work. Only the sleeper's own thread may call it, for
+   * example when a socket has received data. Unlike a notification, it needs no system call.
    */
   ring(): void {
     if (!this.#asleep) return;
@@ -123,8 +122,8 @@ export class Sleeper {
   readonly #wait = (wake: () => void): void => {
     this.#wake = wake;
     if (this.#isWaiting) return;
-    // Ends at once if a ringer's exchange came after the flag was raised. There is no timeout, because the
-    // timer of a waiter with a timeout outlives the notification.
+    // Returns at once if a ringer's exchange came after the flag was set. There is no timeout, because a
+    // waiter's timer would outlive the notification.
     const waiting = Atomics.waitAsync(this.#int32, this.#index, ASLEEP);
     if (!waiting.async) {
       wake();
@@ -141,9 +140,11 @@ export class Sleeper {
     if (this.#asleep) throw new Error('This sleeper is already sleeping. Wait for its promise first.');
   }
 
-  /** Raises the flag and looks for work once more. If there is some, lowers it again and returns true. */
-  #settleDown(hasWork: () => boolean): boolean {
-    // Orders the flag before the check: a thread that publishes work after the check finds the flag raised.
+  /**
+   * Sets the flag and checks for work once more. If there is some, clears the flag again and returns true.
+   */
+  #recheckBeforeWait(hasWork: () => boolean): boolean {
+    // Orders the flag before the check: a thread that publishes work after the check finds the flag set.
     Atomics.store(this.#int32, this.#index, ASLEEP);
     let found = true;
     try {
@@ -158,7 +159,7 @@ export class Sleeper {
     this.#asleep = true;
     try {
       do await new Promise<void>(this.#wait);
-      while (!this.#settleDown(hasWork));
+      while (!this.#recheckBeforeWait(hasWork));
     } finally {
       this.#asleep = false;
       this.#rung = false;

@@ -16,8 +16,8 @@ import {
   FRAME_HEADER_BYTES,
   FRAME_MASK,
   FRAME_ROUNDING,
+  firstFrameOffset,
   framedRegionBytes,
-  framesBegin,
   frameTooLong,
   messageTooLong,
   PADDING,
@@ -32,9 +32,9 @@ export const CHANNEL_LAYOUT = defineLayout('channel', [
 
 const PUBLISHED = CHANNEL_LAYOUT.index.published;
 const RELEASED = CHANNEL_LAYOUT.index.released;
-const FRAMES = framesBegin(CHANNEL_LAYOUT.bytes);
+const FRAMES = firstFrameOffset(CHANNEL_LAYOUT.bytes);
 
-/** The size of a channel. Its memory has to be zero and begin at a multiple of 64 bytes. */
+/** The size of a channel. Its memory must be zeroed and 64-byte aligned. */
 export function channelBytes(capacity: number): number {
   checkCapacity('channel', capacity);
   return framedRegionBytes(CHANNEL_LAYOUT.bytes, capacity);
@@ -70,7 +70,6 @@ function attach(
 
 /** The writing side. A channel has one writer at a time. */
 export class ChannelWriter {
-  /** The longest message that the channel takes. */
   readonly maxMessageBytes: number;
   readonly #words: Int32Array<SharedArrayBuffer>;
   /** Byte offset in the buffer of the first frame of a lap. */
@@ -100,8 +99,8 @@ export class ChannelWriter {
 
   /**
    * Reserves space for a message of up to `length` bytes, and returns the payload's byte offset in the
-   * buffer, a multiple of 16. Returns -1 if there is no room now. A reservation that was not committed is
-   * replaced by the next.
+   * buffer, a multiple of 16. Returns -1 if the channel is too full. An uncommitted reservation is replaced
+   * by the next.
    */
   reserve(length: number, kind = 0): number {
     if (length >>> 0 !== length || length > this.maxMessageBytes) {
@@ -113,11 +112,11 @@ export class ChannelWriter {
     const at = committed & (capacity - 1);
     const rest = capacity - at;
     const skipped = bytes > rest ? rest : 0;
-    const most = capacity - bytes - skipped;
-    if (((committed - this.#released) | 0) > most) {
+    const maxInFlight = capacity - bytes - skipped;
+    if (((committed - this.#released) | 0) > maxInFlight) {
       // Orders the reader's reads of those frames before the writes that will replace them.
       this.#released = Atomics.load(this.#words, RELEASED);
-      if (((committed - this.#released) | 0) > most) {
+      if (((committed - this.#released) | 0) > maxInFlight) {
         this.#reserved = -1;
         return -1;
       }
@@ -148,14 +147,14 @@ export class ChannelWriter {
     Atomics.store(this.#words, PUBLISHED, this.#committed);
   }
 
-  /** Whether reserve(length) would find room now. For a writer that sleeps until then. */
-  hasRoom(length: number): boolean {
+  /** Whether reserve(length) would succeed now. A writer can sleep on this condition. */
+  hasCapacity(length: number): boolean {
     const bytes = (length + FRAME_ROUNDING) & FRAME_MASK;
     const rest = this.#capacity - (this.#committed & (this.#capacity - 1));
     return bytes + (bytes > rest ? rest : 0) <= this.freeBytes;
   }
 
-  /** Bytes that no frame takes. A message of this size may still not fit, because frames do not wrap. */
+  /** A message of this size may still not fit, because frames do not wrap. */
   get freeBytes(): number {
     return this.#capacity - ((this.#committed - Atomics.load(this.#words, RELEASED)) | 0);
   }
@@ -197,7 +196,7 @@ export class ChannelReader {
 
   /**
    * Moves to the next frame. Returns false if none is published. The bytes of a frame do not change until
-   * release(). Throws a CorruptFrameError, without moving, if there cannot be a frame here.
+   * release(). Throws a CorruptFrameError, without moving, if the frame header is invalid.
    */
   next(): boolean {
     const capacity = this.#capacity;
@@ -221,7 +220,7 @@ export class ChannelReader {
         this.kind = this.#words[header + 1];
         return true;
       }
-      // A padding is always followed by a frame, so it is never the last thing published.
+      // Padding is always followed by a frame, so it is never the last thing published.
       if (length !== PADDING || at === 0 || available !== capacity - at) {
         throw corruptFrame('channel', at, length);
       }

@@ -18,12 +18,12 @@ const ARCHITECTURE_KEEPS_ORDER = process.arch === 'x64' || process.arch === 'ia3
 
 const word = new Int32Array(1);
 
-/** To be called between an announcing Atomics.store and the plain writes that it announces. */
+/** Call this between an announcing Atomics.store and the plain writes that it announces. */
 export function fenceStoreBeforeWrites(): void {
   if (!ARCHITECTURE_KEEPS_ORDER) Atomics.load(word, 0);
 }
 
-/** To be called between plain reads and the Atomics.load that says whether they can be trusted. */
+/** Call this between plain reads and the Atomics.load that validates them. */
 export function fenceReadsBeforeLoad(): void {
   if (!ARCHITECTURE_KEEPS_ORDER) Atomics.store(word, 0, 0);
 }

@@ -12,25 +12,25 @@
 // fit before the end, a header of length PADDING marks the rest of the lap as empty, and the frame begins the
 // next lap.
 
-/** Regions begin at a multiple of 64 bytes, so that their lines are the processor's cache lines. */
+/** Regions are aligned to the processor's cache lines. */
 export const REGION_ALIGNMENT = 64;
 
-const CAPACITY_MIN_BYTES = 64;
-const CAPACITY_MAX_BYTES = 2 ** 30;
+const MIN_CAPACITY_BYTES = 64;
+const MAX_CAPACITY_BYTES = 2 ** 30;
 
 export function checkCapacity(what: string, capacity: number): void {
   if (!Number.isInteger(capacity) || !Number.isInteger(Math.log2(capacity))) {
     throw new RangeError(`The capacity of a ${what} must be a power of two, not ${capacity}.`);
   }
-  if (capacity < CAPACITY_MIN_BYTES || capacity > CAPACITY_MAX_BYTES) {
+  if (capacity < MIN_CAPACITY_BYTES || capacity > MAX_CAPACITY_BYTES) {
     throw new RangeError(
-      `The capacity of a ${what} must be between ${CAPACITY_MIN_BYTES} and ${CAPACITY_MAX_BYTES} bytes, ` +
+      `The capacity of a ${what} must be between ${MIN_CAPACITY_BYTES} and ${MAX_CAPACITY_BYTES} bytes, ` +
         `not ${capacity}.`,
     );
   }
 }
 
-/** The words of a region, after checking its position. */
+/** Validates a region's position and returns an Int32 view of it. */
 export function regionWords(
   what: string,
   buffer: SharedArrayBuffer,
@@ -56,19 +56,19 @@ export function regionWords(
 export const FRAME_ALIGNMENT = 16;
 export const FRAME_HEADER_BYTES = 8;
 
-/** Instead of a length: there are no more frames in this lap. */
+/** The length value that marks the rest of the lap as empty. */
 export const PADDING = -1;
 
 /** A frame takes (payload length + FRAME_ROUNDING) & FRAME_MASK bytes. */
 export const FRAME_ROUNDING = FRAME_HEADER_BYTES + FRAME_ALIGNMENT - 1;
 export const FRAME_MASK = ~(FRAME_ALIGNMENT - 1);
 
-/** Where the frames begin in a region whose state takes `stateBytes`. */
-export function framesBegin(stateBytes: number): number {
+/** The offset of the first frame in a region whose state takes `stateBytes`. */
+export function firstFrameOffset(stateBytes: number): number {
   return stateBytes + FRAME_HEADER_BYTES;
 }
 
-/** Size of the region: its state, the frames, and the rest up to a multiple of 64. */
+/** The size of a region: its state, the frames, and padding to a multiple of 64. */
 export function framedRegionBytes(stateBytes: number, capacity: number): number {
   return stateBytes + capacity + 64;
 }

@@ -1,6 +1,6 @@
 // Shared memory as a table: each field has a type, an offset and one writing thread. Offsets are computed so
-// that fields of different writers never share a cache line. Fields with a fixed offset are checked for the
-// same. A layout is defined when its module loads, so that a mistake shows at once.
+// that fields of different writers never share a cache line, and fixed offsets are checked for that. A layout
+// is defined when its module loads, so that a mistake shows at once.
 
 import { POSITION_BYTES } from './position.ts';
 
@@ -32,8 +32,8 @@ export interface PlacedField {
 
 export interface LayoutOptions {
   /**
-   * Each writer's fields begin at a multiple of it, and the total size is a multiple of it. Default:
-   * LINE_BYTES. 64, the minimum, suits a table with many rows that only one thread writes.
+   * The alignment of each writer's fields and of the total size. Default: LINE_BYTES. 64, the minimum, suits
+   * a table with many rows that only one thread writes.
    */
   alignBytes?: number;
 }
@@ -43,7 +43,7 @@ export interface Layout<Name extends string = string> {
   /** Total size, a multiple of alignBytes, so that instances can follow each other. */
   bytes: number;
   alignBytes: number;
-  /** The fields, in the order of their offsets. */
+  /** Sorted by offset. */
   fields: readonly PlacedField[];
   /** The index of each field, in an Int32Array that begins where the layout begins. */
   index: Readonly<Record<Name, number>>;
@@ -51,7 +51,7 @@ export interface Layout<Name extends string = string> {
 
 const SIZES: Readonly<Record<FieldType, number>> = { int32: 4, position: POSITION_BYTES };
 
-/** Computes the offsets and checks the result. Throws if the layout cannot work. */
+/** Computes the offsets. Throws if the layout is invalid. */
 export function defineLayout<const Specs extends readonly FieldSpec[]>(
   name: string,
   specs: Specs,
@@ -82,9 +82,9 @@ export function describe(layout: Layout): string {
   const lines = [`${layout.name}, ${layout.bytes} bytes, in lines of ${layout.alignBytes}`];
   let line = -1;
   for (const placed of layout.fields) {
-    const itsLine = Math.floor(placed.byteOffset / layout.alignBytes);
-    if (itsLine !== line) lines.push('+'.padEnd(width + 32, '-'));
-    line = itsLine;
+    const fieldLine = Math.floor(placed.byteOffset / layout.alignBytes);
+    if (fieldLine !== line) lines.push('+'.padEnd(width + 32, '-'));
+    line = fieldLine;
     const offset = String(placed.byteOffset).padStart(6);
     lines.push(
       `|${offset}  ${placed.field.padEnd(width)}  ${placed.type.padEnd(8)}  writer: ${placed.writer}`,
@@ -116,7 +116,7 @@ function place(name: string, specs: readonly FieldSpec[], alignBytes: number): P
   return fields.sort((one, other) => one.byteOffset - other.byteOffset);
 }
 
-/** The fields without a fixed offset, grouped by what may share cache lines, in their original order. */
+/** Groups the fields without a fixed offset into sets that may share cache lines, keeping their order. */
 function groupsOf(specs: readonly FieldSpec[]): Iterable<FieldSpec[]> {
   const groups = new Map<string, FieldSpec[]>();
   for (const spec of specs) {
@@ -141,28 +141,37 @@ function checkPlacement(
 ): void {
   const alone = new Set(specs.filter((spec) => spec.alone === true).map((spec) => spec.field));
   const names = new Set<string>();
-  let before: PlacedField | undefined;
-  for (const here of fields) {
-    if (names.has(here.field)) throw new RangeError(`${name}: the field ${here.field} is defined twice.`);
-    names.add(here.field);
-    if (!Number.isInteger(here.byteOffset) || here.byteOffset < 0 || here.byteOffset % here.bytes !== 0) {
+  let previous: PlacedField | undefined;
+  for (const current of fields) {
+    if (names.has(current.field))
+      throw new RangeError(`${name}: the field ${current.field} is defined twice.`);
+    names.add(current.field);
+    if (
+      !Number.isInteger(current.byteOffset) ||
+      current.byteOffset < 0 ||
+      current.byteOffset % current.bytes !== 0
+    ) {
       throw new RangeError(
-        `${name}: ${here.field} at byte ${here.byteOffset} is not aligned to its ${here.bytes} bytes.`,
+        `${name}: ${current.field} at byte ${current.byteOffset} is not aligned to its ${current.bytes} bytes.`,
       );
     }
-    if (before !== undefined) {
-      const beforeEnd = before.byteOffset + before.bytes;
-      if (here.byteOffset < beforeEnd) {
-        throw new RangeError(`${name}: ${here.field} overlaps ${before.field}.`);
+    if (previous !== undefined) {
+      const previousEnd = previous.byteOffset + previous.bytes;
+      if (current.byteOffset < previousEnd) {
+        throw new RangeError(`${name}: ${current.field} overlaps ${previous.field}.`);
       }
-      const apart = before.writer !== here.writer || alone.has(before.field) || alone.has(here.field);
-      if (apart && Math.floor((beforeEnd - 1) / alignBytes) === Math.floor(here.byteOffset / alignBytes)) {
+      const apart =
+        previous.writer !== current.writer || alone.has(previous.field) || alone.has(current.field);
+      if (
+        apart &&
+        Math.floor((previousEnd - 1) / alignBytes) === Math.floor(current.byteOffset / alignBytes)
+      ) {
         throw new RangeError(
-          `${name}: ${here.field} (${here.writer}) shares a cache line with ${before.field} (${before.writer}).`,
+          `${name}: ${current.field} (${current.writer}) shares a cache line with ${previous.field} (${previous.writer}).`,
         );
       }
     }
-    before = here;
+    previous = current;
   }
 }
 

@@ -21,13 +21,13 @@
 /** The size of a position. Aligned to it, a position never crosses a cache line. */
 export const POSITION_BYTES = 16;
 
-/** The first value that a position cannot hold. */
+/** The exclusive upper bound of a position. */
 export const POSITION_END = 2 ** 53;
 
 const HIGH_STEP = 2 ** 32;
 const HIGH_MASK = 0x1f_ffff;
 const VERSION_STEP = HIGH_MASK + 1;
-/** Added to the version, this flips its top bit, which selects the slot. */
+/** The top bit of the version, which selects the slot. */
 const SLOT_FLIP = 1 << 31;
 
 /** Stores a position and publishes all earlier writes of this thread. Only the single writer may call it. */
@@ -40,7 +40,7 @@ export function storePosition(int32: Int32Array, index: number, value: number): 
     // Publishes: all earlier writes of this thread are ordered before the new low bits.
     Atomics.store(int32, index + 1 + (tag >>> 31), value | 0);
   } else {
-    storeFarPosition(int32, index, value | 0, nextTag(tag, high));
+    storeWithNewTag(int32, index, value | 0, nextTag(tag, high));
   }
 }
 
@@ -49,8 +49,8 @@ export function loadPosition(int32: Int32Array, index: number): number {
   for (;;) {
     const tag = Atomics.load(int32, index);
     const low = Atomics.load(int32, index + 1 + (tag >>> 31));
-    // If the tag has not changed, the slot belonged to it all the time. This loop repeats only if the high
-    // bits have changed in between, never because a writer has died.
+    // If the tag has not changed, the slot belonged to it throughout. This loop repeats only if the high bits
+    // have changed in between, never because a writer has died.
     if (Atomics.load(int32, index) === tag) return (tag & HIGH_MASK) * HIGH_STEP + (low >>> 0);
   }
 }
@@ -63,9 +63,9 @@ function nextTag(tag: number, high: number): number {
   return counted | high;
 }
 
-function storeFarPosition(int32: Int32Array, index: number, low: number, tag: number): void {
-  // No reader of the current tag looks at this slot. The store is atomic, so that it becomes visible after
-  // the previous tag, which still used the slot.
+function storeWithNewTag(int32: Int32Array, index: number, low: number, tag: number): void {
+  // No reader of the current tag reads this slot. The store is atomic, so that it becomes visible after the
+  // previous tag, which still used the slot.
   Atomics.store(int32, index + 1 + (tag >>> 31), low);
   // Publishes: the low bits and all earlier writes of this thread are ordered before the tag that selects
   // them.

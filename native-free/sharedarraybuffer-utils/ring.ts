@@ -1,5 +1,5 @@
 // A broadcast ring: one thread writes, and any number of threads read at their own pace. The writer never
-// waits. A reader that falls behind by nearly the capacity is lapped, notices it, and continues elsewhere.
+// waits. A reader that falls behind by nearly the capacity is lapped, detects it, and continues elsewhere.
 //
 //   byte 0      published   position up to which frames may be read        writer: the ring's writer
 //   byte 128    claimed     stride up to which the writer may be writing   writer: the ring's writer
@@ -14,7 +14,7 @@
 //            |              claimed - capacity: where intact frames begin
 //
 // The writer announces which bytes it will overwrite, writes them, and publishes. A reader uses the bytes in
-// place and asks afterwards whether they were intact: it reads `claimed` after the bytes, and if that has not
+// place and checks afterwards that they were intact: it reads `claimed` after the bytes, and if that has not
 // reached them, nothing was written over them in the meantime. fence.ts explains why this order holds.
 // `claimed` moves in strides of up to 64 KiB, so that announcing costs one store and one fence for many
 // frames. It is counted in strides to fit into one word. It is ambiguous only for a reader that was suspended
@@ -33,8 +33,8 @@ import {
   FRAME_HEADER_BYTES,
   FRAME_MASK,
   FRAME_ROUNDING,
+  firstFrameOffset,
   framedRegionBytes,
-  framesBegin,
   frameTooLong,
   messageTooLong,
   PADDING,
@@ -45,18 +45,18 @@ import { loadPosition, storePosition } from './position.ts';
 
 export const RING_LAYOUT = defineLayout('ring', [
   { field: 'published', type: 'position', writer: "the ring's writer" },
-  // Readers load it for every frame, but it changes rarely. So it is kept apart from what changes with every
-  // publish.
+  // Readers load this for every frame, but it changes rarely, so it does not share a cache line with
+  // `published`.
   { field: 'claimed', type: 'int32', writer: "the ring's writer", alone: true },
 ]);
 
 const PUBLISHED = RING_LAYOUT.index.published;
 const CLAIMED = RING_LAYOUT.index.claimed;
-const FRAMES = framesBegin(RING_LAYOUT.bytes);
+const FRAMES = firstFrameOffset(RING_LAYOUT.bytes);
 
-const STRIDE_MAX_BYTES = 64 * 1024;
+const MAX_STRIDE_BYTES = 64 * 1024;
 
-/** The size of a ring. Its memory has to be zero and begin at a multiple of 64 bytes. */
+/** The size of a ring. Its memory must be zeroed and 64-byte aligned. */
 export function ringBytes(capacity: number): number {
   checkCapacity('ring', capacity);
   return framedRegionBytes(RING_LAYOUT.bytes, capacity);
@@ -75,7 +75,7 @@ function maxMessageBytesOf(capacity: number): number {
 }
 
 function strideBytesOf(capacity: number): number {
-  return Math.max(FRAME_ALIGNMENT, Math.min(STRIDE_MAX_BYTES, capacity / 16));
+  return Math.max(FRAME_ALIGNMENT, Math.min(MAX_STRIDE_BYTES, capacity / 16));
 }
 
 function attach(
@@ -94,7 +94,6 @@ function attach(
 
 /** The writing side. A ring has one writer at a time. */
 export class RingWriter {
-  /** The longest message that the ring takes. */
   readonly maxMessageBytes: number;
   readonly #words: Int32Array<SharedArrayBuffer>;
   /** Byte offset in the buffer of the first frame of a lap. */
@@ -142,7 +141,7 @@ export class RingWriter {
 
   /**
    * Reserves space for a message of up to `length` bytes, and returns the payload's byte offset in the
-   * buffer, a multiple of 16. A reservation that was not committed is replaced by the next.
+   * buffer, a multiple of 16. An uncommitted reservation is replaced by the next.
    */
   reserve(length: number, kind = 0): number {
     if (length >>> 0 !== length || length > this.maxMessageBytes) {
@@ -246,21 +245,21 @@ export class RingReader {
 
   /**
    * Moves to the next frame. Returns false if none is published or the reader is lapped. The frame's length,
-   * offset and kind are then certain. Whether its payload is, intact() says after it was used. Throws a
-   * CorruptFrameError, without moving, if there cannot be a frame here.
+   * offset and kind are then valid; check intact() after using the payload. Throws a CorruptFrameError,
+   * without moving, if the frame header is invalid.
    */
   next(): boolean {
     const capacity = this.#capacity;
     if (this.lapped) return false;
     for (;;) {
-      if (this.#at === this.#publishedAt && !this.#lookForMore()) return false;
+      if (this.#at === this.#publishedAt && !this.#pollPublished()) return false;
       if (this.#at === capacity) this.#beginLap();
       const at = this.#at;
       const header = (FRAMES + at) >> 2;
       const length = this.#words[header];
       const kind = this.#words[header + 1];
       const stride = (this.#lapStrides + (at >> this.#strideShift)) | 0;
-      if (!this.#unclaimed(stride)) return false;
+      if (!this.#isUnclaimed(stride)) return false;
       const available = Math.min(this.#publishedAt, capacity) - at;
       if (length >= 0 && length <= this.#maxMessageBytes) {
         const bytes = (length + FRAME_ROUNDING) & FRAME_MASK;
@@ -273,7 +272,7 @@ export class RingReader {
         this.kind = kind;
         return true;
       }
-      // A padding is always followed by a frame, so it is never the last thing published.
+      // Padding is always followed by a frame, so it is never the last thing published.
       if (length !== PADDING || at === 0 || this.#publishedAt <= capacity)
         throw corruptFrame('ring', at, length);
       this.#at = capacity;
@@ -281,19 +280,19 @@ export class RingReader {
   }
 
   /**
-   * To be called after the bytes of the current frame were used. False if they may have been overwritten:
-   * then everything derived from them must be undone, and the reader is lapped.
+   * Call this after using the bytes of the current frame. False if they may have been overwritten: then
+   * everything derived from them must be undone, and the reader is lapped.
    */
   intact(): boolean {
-    return this.#unclaimed(this.#frameStride);
+    return this.#isUnclaimed(this.#frameStride);
   }
 
   /** Like intact(), but for all frames since the one at `framePosition`, with a single check. */
   intactSince(framePosition: number): boolean {
-    return this.#unclaimed(Math.floor(framePosition / this.#strideBytes) | 0);
+    return this.#isUnclaimed(Math.floor(framePosition / this.#strideBytes) | 0);
   }
 
-  /** Goes to a position where a frame begins. If it is too old, next() finds the reader lapped. */
+  /** Moves to a position where a frame begins. If it is too old, next() finds the reader lapped. */
   seek(position: number): void {
     const published = loadPosition(this.#words, PUBLISHED);
     if (!Number.isSafeInteger(position) || position < 0 || position % FRAME_ALIGNMENT !== 0) {
@@ -302,20 +301,20 @@ export class RingReader {
     if (position > published) {
       throw new RangeError(`Position ${position} is after the end of the ring, which is ${published}.`);
     }
-    this.#become(position);
+    this.#moveTo(position);
   }
 
-  /** Goes to the end of what is published. The next frame is the next one to be published. */
+  /** Skips all frames that are already published. */
   seekToEnd(): void {
-    this.#become(loadPosition(this.#words, PUBLISHED));
+    this.#moveTo(loadPosition(this.#words, PUBLISHED));
   }
 
-  /** Whether there is a frame to read, or a lap to handle. */
+  /** Whether there is a frame to read, or the reader is lapped. */
   hasWork(): boolean {
     return this.lapped || loadPosition(this.#words, PUBLISHED) !== this.#lap + this.#at;
   }
 
-  #become(position: number): void {
+  #moveTo(position: number): void {
     this.#at = position % this.#capacity;
     this.#lap = position - this.#at;
     this.#lapStrides = (this.#lap / this.#strideBytes) | 0;
@@ -334,20 +333,20 @@ export class RingReader {
   }
 
   /** Checks for newly published frames. False if there are none, or so many that this reader is lapped. */
-  #lookForMore(): boolean {
+  #pollPublished(): boolean {
     // Orders the writer's bytes before our reads of them.
-    const behind = loadPosition(this.#words, PUBLISHED) - this.#lap - this.#at;
-    if (behind === 0) return false;
-    if (behind < 0 || behind > this.#capacity) {
+    const lag = loadPosition(this.#words, PUBLISHED) - this.#lap - this.#at;
+    if (lag === 0) return false;
+    if (lag < 0 || lag > this.#capacity) {
       this.lapped = true;
       return false;
     }
-    this.#publishedAt = this.#at + behind;
+    this.#publishedAt = this.#at + lag;
     return true;
   }
 
-  /** Whether no byte from this stride on had been claimed when the earlier reads were done. */
-  #unclaimed(stride: number): boolean {
+  /** Whether the bytes from this stride on were still unclaimed when the preceding reads completed. */
+  #isUnclaimed(stride: number): boolean {
     fenceReadsBeforeLoad();
     // With the fence, this load is ordered after the reads that it confirms.
     const ahead = (Atomics.load(this.#words, CLAIMED) - stride) >>> 0;

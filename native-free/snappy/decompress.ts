@@ -1,47 +1,47 @@
 import { CodecError } from '../kernels/codec-error.ts';
 import { KernelFault } from '../kernels/index.ts';
-import type { UseOfOutput, Workbench } from '../kernels/workbench.ts';
-import { alignToWord, assertLimit, copied, withWorkbench } from '../kernels/workbench.ts';
+import type { OutputConsumer, ScratchMemory } from '../kernels/workbench.ts';
+import { alignToWord, assertLimit, copyOutput, withScratchMemory } from '../kernels/workbench.ts';
 import { XERIAL_HEADER_BYTES, XERIAL_MAGIC } from './xerial-format.ts';
 
-/** The densest element copies 64 bytes and takes three. So no byte of a body gives more than this. */
-const MOST_BYTES_PER_BYTE = 22;
+/** The densest element takes three bytes and copies 64, so no body expands by more than this factor. */
+const MAX_EXPANSION = 22;
 
-/** Decodes blocks in the workbench, and writes their contents after them. */
+/** Decodes blocks in the scratch memory, and writes the output after the input. */
 class SnappyDecoder {
-  readonly #bench: Workbench;
+  readonly #scratch: ScratchMemory;
   readonly #limitBytes: number;
   readonly #start: number;
   readonly #end: number;
   readonly #output: number;
-  /** Bytes decoded so far from all blocks. Never more than the limit. */
-  #given = 0;
+  /** The total for all blocks so far. It never exceeds the limit. */
+  #decodedBytes = 0;
 
-  constructor(bench: Workbench, input: Uint8Array, limitBytes: number) {
-    this.#bench = bench;
+  constructor(scratch: ScratchMemory, input: Uint8Array, limitBytes: number) {
+    this.#scratch = scratch;
     this.#limitBytes = limitBytes;
-    this.#start = bench.put(input);
+    this.#start = scratch.copyIn(input);
     this.#end = this.#start + input.length;
     this.#output = alignToWord(this.#end);
   }
 
-  run<Result>(use: UseOfOutput<Result>): Result {
+  run<Result>(use: OutputConsumer<Result>): Result {
     if (this.#hasMagic(this.#start)) this.#frame();
     else this.#raw(this.#start, this.#end);
-    return use(this.#bench, this.#output, this.#given);
+    return use(this.#scratch, this.#output, this.#decodedBytes);
   }
 
   #hasMagic(at: number): boolean {
     return (
       this.#end - at >= XERIAL_MAGIC.length &&
-      XERIAL_MAGIC.every((byte, i) => this.#bench.bytes[at + i] === byte)
+      XERIAL_MAGIC.every((byte, i) => this.#scratch.bytes[at + i] === byte)
     );
   }
 
   #frame(): void {
     let at = this.#start;
     while (at < this.#end) {
-      // Streams can be joined by appending one to another, so there may be a header between two blocks.
+      // Streams can be concatenated, so there may be a header between two blocks.
       if (this.#hasMagic(at)) {
         if (this.#end - at < XERIAL_HEADER_BYTES) {
           throw new CodecError('TRUNCATED', 'The Snappy stream ends within its header.');
@@ -62,7 +62,7 @@ class SnappyDecoder {
   }
 
   #word(at: number): number {
-    const bytes = this.#bench.bytes;
+    const bytes = this.#scratch.bytes;
     return (
       ((bytes[at] as number) << 24) |
       ((bytes[at + 1] as number) << 16) |
@@ -76,49 +76,49 @@ class SnappyDecoder {
     let at = start;
     for (let scale = 1; ; scale *= 128) {
       if (at === end) throw new CodecError('TRUNCATED', 'The Snappy block ends within its length.');
-      const byte = this.#bench.bytes[at++] as number;
+      const byte = this.#scratch.bytes[at++] as number;
       size += (byte & 0x7f) * scale;
       if (size > 0xffff_ffff)
         throw new CodecError('CORRUPT', 'The length of the Snappy block exceeds 32 bits.');
       if (byte < 0x80) break;
       if (at - start === 5) throw new CodecError('CORRUPT', 'The length of the Snappy block is too long.');
     }
-    if (size > this.#limitBytes - this.#given) {
+    if (size > this.#limitBytes - this.#decodedBytes) {
       throw new CodecError(
         'TOO_LARGE',
-        `The Snappy block gives more than the ${this.#limitBytes} bytes allowed.`,
+        `The Snappy block decompresses to more than the ${this.#limitBytes} bytes allowed.`,
       );
     }
     // Check before allocating, so that a few bytes cannot claim all the memory that the limit allows.
-    if (size > (end - at) * MOST_BYTES_PER_BYTE) {
+    if (size > (end - at) * MAX_EXPANSION) {
       throw new CodecError('TRUNCATED', 'The Snappy block is too short for the length in its header.');
     }
-    const destination = this.#output + this.#given;
-    this.#bench.reserve(destination + size);
-    const fault = this.#bench.kernels.snappyDecompress(at, end - at, destination, size);
+    const destination = this.#output + this.#decodedBytes;
+    this.#scratch.reserve(destination + size);
+    const fault = this.#scratch.kernels.snappyDecompress(at, end - at, destination, size);
     if (fault === KernelFault.truncated) {
       throw new CodecError('TRUNCATED', 'The Snappy block ends in the middle of its data.');
     }
     if (fault !== 0) throw new CodecError('CORRUPT', 'The Snappy block is corrupt.');
-    this.#given += size;
+    this.#decodedBytes += size;
   }
 }
 
 /**
  * Decompresses a raw Snappy block, or blocks in xerial's framing, to at most `limitBytes`. The output is
- * copied, unless `use` takes it in place.
+ * copied, unless `use` consumes it in place.
  */
 export function snappyDecompress(input: Uint8Array, limitBytes: number): Uint8Array;
 export function snappyDecompress<Result>(
   input: Uint8Array,
   limitBytes: number,
-  use: UseOfOutput<Result>,
+  use: OutputConsumer<Result>,
 ): Result;
 export function snappyDecompress(
   input: Uint8Array,
   limitBytes: number,
-  use: UseOfOutput<unknown> = copied,
+  use: OutputConsumer<unknown> = copyOutput,
 ): unknown {
   assertLimit(limitBytes);
-  return withWorkbench((bench) => new SnappyDecoder(bench, input, limitBytes).run(use));
+  return withScratchMemory((scratch) => new SnappyDecoder(scratch, input, limitBytes).run(use));
 }

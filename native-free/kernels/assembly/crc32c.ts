@@ -24,14 +24,14 @@ const POLYNOMIAL_REVERSED: u32 = 0x82f63b78;
 const TABLE_BYTES: usize = 1024;
 
 /**
- * The fold with 16-byte words pays from about 12 KiB on. The others pay as soon as they are possible: when
- * the first words are completely removed before the last 209 begin (measured in bench/kit/codecs).
+ * The fold with 16-byte words pays off from about 12 KiB. The others pay off as soon as they are possible:
+ * when the first words are completely removed before the last 209 begin (measured in bench/kit/codecs).
  */
 const FOLD_OF_16_FROM: usize = 12288;
 const FOLD_OF_4_FROM: usize = 1680;
 const FOLD_OF_1_FROM: usize = 432;
 
-/** The fold with 16-byte words works in blocks, so that history and block stay in the first-level cache. */
+/** The fold with 16-byte words works in blocks, so that history and block stay in the L1 cache. */
 const HISTORY_BYTES: usize = 209 * 16;
 const BLOCK_BYTES: usize = 16384;
 
@@ -53,7 +53,8 @@ export function prepareCrc(workspace: usize): void {
 }
 
 /**
- * Returns the address of a byte's entry in the first table. `shift` moves the byte to the end of its word.
+ * Returns the address of a byte's entry in the first table. `shift` moves the byte to the low end of its
+ * word.
  */
 // @ts-expect-error: decorator
 @inline
@@ -107,14 +108,14 @@ function completeRun<Word>(source: usize, base: usize, vectors: usize, first: i3
   }
 }
 
-/** The first vector for which a distance counts: a part of it has a completed byte that far before it. */
+/** The first vector to which a distance applies: part of it has a completed byte that far before it. */
 // @ts-expect-error: decorator
 @inline
 function reached<Word>(distance: usize): usize {
   return (distance * sizeof<Word>()) >> 4;
 }
 
-/** The first vector of the tail for which a distance no longer counts. */
+/** The first vector of the tail to which a distance no longer applies. */
 // @ts-expect-error: decorator
 @inline
 function passed<Word>(distance: usize): usize {
@@ -122,9 +123,9 @@ function passed<Word>(distance: usize): usize {
 }
 
 /**
- * Completes the first vectors of a message, up to where all five distances count. Returns how many bytes
- * these are. The register of the bytes before the message is added to its first four bytes, before any other
- * vector uses them.
+ * Completes the first vectors of a message, until all five distances apply, and returns their length in
+ * bytes. The register of the preceding bytes is added to the first four bytes, before any other vector uses
+ * them.
  */
 // @ts-expect-error: decorator
 @inline
@@ -162,7 +163,7 @@ function foldMiddle<Word>(source: usize, target: usize, bytes: usize): void {
   completeRun<Word>(source, base, (bytes & 63) >> 4, 1, 5);
 }
 
-/** Like the previous function, but also copies the words, which are in registers anyway. */
+/** Like foldMiddle(), but also copies the words, which are in registers anyway. */
 function copyMiddle(source: usize, target: usize, bytes: usize, copy: usize): void {
   let base = target - HISTORY_BYTES;
   for (let end = source + (bytes & ~63); source != end; source += 64, base += 64, copy += 64) {
@@ -191,9 +192,7 @@ function gatherRun<Word>(source: usize, base: usize, tail: usize, from: usize, t
   }
 }
 
-/**
- * Adds to the last bytes of a message what was removed from the bytes before them. Returns how many they are.
- */
+/** Adds to the last bytes of a message what was removed from the bytes before them. Returns their length. */
 // @ts-expect-error: decorator
 @inline
 function foldTail<Word>(source: usize, target: usize, tail: usize): usize {
@@ -216,7 +215,7 @@ function foldOnce<Word>(workspace: usize, register: u32, source: usize, bytes: u
   return foldTail<Word>(source + taken, target + taken, tail);
 }
 
-/** Folds whole vectors block by block, with a moving history. Also copies them, unless `copy` is 0. */
+/** Folds whole vectors block by block, with a sliding history. Also copies them, unless `copy` is 0. */
 function foldBlocks(workspace: usize, register: u32, source: usize, bytes: usize, tail: usize, copy: usize): usize {
   const history = workspace + FOLD;
   const block = history + HISTORY_BYTES;
@@ -242,7 +241,7 @@ function foldBlocks(workspace: usize, register: u32, source: usize, bytes: usize
   return foldTail<v128>(source + left, block + left, tail);
 }
 
-/** Returns the register after whole vectors, given the one before them. Neither is complemented here. */
+/** Advances the register over whole vectors. It is not complemented on entry or exit. */
 function throughFolds(workspace: usize, register: u32, address: usize, length: usize, copy: usize): u32 {
   let source = address;
   let bytes = length;
@@ -267,7 +266,7 @@ function throughFolds(workspace: usize, register: u32, address: usize, length: u
   return throughTables(workspace + CRC_TABLES, register, source, bytes);
 }
 
-/** Returns the register after `length` bytes, given the one before them. Neither is complemented here. */
+/** Advances the register over `length` bytes. It is not complemented on entry or exit. */
 export function crc32c(workspace: usize, register: u32, address: usize, length: usize): u32 {
   const whole = length & ~15;
   register = throughFolds(workspace, register, address, whole, 0);

@@ -15,9 +15,9 @@ const SHORTEST_MATCH: usize = 4;
 const LAST_LITERALS: usize = 5;
 const LAST_MATCH_START: usize = 12;
 const FARTHEST: usize = 65535;
-/** Lengths are not added up beyond this, so that they cannot wrap. */
+/** The limit for summing up a length, so that it cannot overflow. */
 const LONGEST: usize = 0x7fffff00;
-/** After this many failures in a row, as a power of two, each step of the search gets one byte longer. */
+/** The search step grows by one byte after every 2^PATIENCE consecutive misses. */
 const PATIENCE: u32 = 6;
 
 /** Writes the part of a length above the 15 in its token. */
@@ -32,7 +32,7 @@ function putLength(to: usize, rest: usize): usize {
   return to + 1;
 }
 
-/** Writes the last sequence. Returns 0 if there is no room. */
+/** Writes the last sequence. Returns 0 if it does not fit. */
 function putLast(to: usize, end: usize, anchor: usize, literals: usize): usize {
   if (end - to < 1 + literals + (literals >= 15 ? (literals - 15) / 255 + 1 : 0)) return 0;
   store<u8>(to, <u8>(min<usize>(literals, 15) << 4));
@@ -72,7 +72,7 @@ function compress<Entry>(workspace: usize, source: usize, length: usize, to: usi
       }
       const literals = at - anchor;
       const extra = alike(match + SHORTEST_MATCH, at + SHORTEST_MATCH, matchEnd);
-      // Token, distance, both lengths, and the seven bytes that copying eight at a time may write too many.
+      // Token, distance, both lengths, and the seven bytes by which copyByEights() may overrun.
       if (end - to < literals + literals / 255 + extra / 255 + 12) return 0;
       const token = to++;
       if (literals >= 15) to = putLength(to, literals - 15);
@@ -110,7 +110,8 @@ export function lz4Decompress(source: usize, length: usize, destination: usize, 
     const token = <usize>load<u8>(source++);
     let literals = token >> 4;
     if (literals < 15 && sourceEnd - source >= 32 && end - to >= 64) {
-      // Most sequences are short: literals and match take one vector each, if there is room for that.
+      // Most sequences are short: literals and match take one vector each, if the buffers have space for
+      // that.
       v128.store(to, v128.load(source));
       to += literals;
       source += literals;

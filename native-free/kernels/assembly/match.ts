@@ -1,14 +1,16 @@
-/* Finding earlier occurrences, and copies that may write too much. Shared by all codecs. */
+/** Match finding, and fast copies that may overrun. Shared by all codecs. */
 import { MATCH_TABLE } from './workspace';
 
-/** Errors of the decompressors. They are negative, because lengths are not. */
+/** Error codes of the decompressors. They are negative to distinguish them from lengths. */
 export const CORRUPT: i32 = -1;
 export const TOO_LARGE: i32 = -2;
 export const TRUNCATED: i32 = -3;
 
 export const MATCH_TABLE_BYTES: usize = 16384;
 
-/** Forgets earlier positions. 0 may look like a position, but comparing the bytes shows that it is none. */
+/**
+ * Clears the match table. A 0 entry looks like a position, but comparing the bytes rules out false matches.
+ */
 export function clearMatches(workspace: usize): void {
   memory.fill(workspace + MATCH_TABLE, 0, MATCH_TABLE_BYTES);
 }
@@ -21,7 +23,7 @@ export function slotOf<Entry>(table: usize, word: u32): usize {
   return table + ((<usize>((word * 0x9e3779b1) >> shift)) << (sizeof<Entry>() == 2 ? 1 : 2));
 }
 
-/** How many bytes from `a` and from `b` on are equal. `b` is the later address, and `end` its limit. */
+/** Returns the length of the common prefix at `a` and `b`. `b` is the later address, and `end` its limit. */
 // @ts-ignore: decorator
 @inline
 export function alike(a: usize, b: usize, end: usize): usize {
@@ -39,7 +41,7 @@ export function alike(a: usize, b: usize, end: usize): usize {
   return b - start;
 }
 
-/** Copies eight bytes at a time, at least once. May read and write up to seven bytes too many. */
+/** Copies eight bytes at a time, at least once. Reads and writes may overrun by up to seven bytes. */
 // @ts-ignore: decorator
 @inline
 export function copyByEights(to: usize, from: usize, length: usize): void {
@@ -51,7 +53,7 @@ export function copyByEights(to: usize, from: usize, length: usize): void {
   } while (to < end);
 }
 
-/** Copies sixteen bytes at a time, at least once. May read and write up to fifteen bytes too many. */
+/** Copies sixteen bytes at a time, at least once. Reads and writes may overrun by up to fifteen bytes. */
 // @ts-ignore: decorator
 @inline
 export function copyBySixteens(to: usize, from: usize, length: usize): void {
@@ -65,7 +67,8 @@ export function copyBySixteens(to: usize, from: usize, length: usize): void {
 
 /**
  * Repeats the bytes that begin `distance` before `to`. A distance shorter than the length makes a pattern, as
- * the formats define it. Copies vectors as long as `room` allows writing up to 15 bytes too many.
+ * the formats define it. Copies vectors as long as the output capacity, `room`, allows an overrun of 15
+ * bytes.
  */
 // @ts-ignore: decorator
 @inline
@@ -78,7 +81,7 @@ export function repeat(to: usize, distance: usize, length: usize, room: usize): 
   for (let at = to + wide, end = to + length; at < end; at++) store<u8>(at, load<u8>(at - distance));
 }
 
-/** For patterns shorter than a vector: doubles the pattern until whole vectors can be copied from it. */
+/** Handles patterns shorter than a vector: doubles the pattern until whole vectors can be copied from it. */
 function repeatPattern(to: usize, distance: usize, length: usize): void {
   const end = to + length;
   if (distance == 1) {

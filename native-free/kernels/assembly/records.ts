@@ -13,12 +13,10 @@
  */
 
 const UNSOUND: i32 = -1;
-/** Stands for an integer that does not end within its record, or does not fit its type. */
+/** Marks a varint that does not end within its record, or overflows its type. */
 const NO_INTEGER: i64 = 0;
 
-/**
- * Reads a 32-bit integer. Returns how many bytes it takes in the upper half, and the value in the lower half.
- */
+/** Reads a 32-bit varint. Returns its size in bytes in the upper half, and its value in the lower half. */
 // @ts-expect-error: decorator
 @inline
 function read(at: usize, end: usize): i64 {
@@ -48,7 +46,7 @@ function packed(size: u32, zigzag: u32): i64 {
   return (<i64>size << 32) | <i64>((zigzag >> 1) ^ (0 - (zigzag & 1)));
 }
 
-/** Returns the position after a 64-bit integer, or 0. */
+/** Returns the position after a 64-bit varint, or 0 if it is invalid. */
 // @ts-expect-error: decorator
 @inline
 function skipLong(at: usize, end: usize): usize {
@@ -60,7 +58,7 @@ function skipLong(at: usize, end: usize): usize {
   return 0;
 }
 
-/** Returns the position after a field whose length was read at `at`, or 0. */
+/** Returns the position after a field whose length was read at `at`, or 0 if it is invalid. */
 // @ts-expect-error: decorator
 @inline
 function behind(length: i64, at: usize, end: usize, lengthMin: i32): usize {
@@ -72,8 +70,8 @@ function behind(length: i64, at: usize, end: usize, lengthMin: i32): usize {
 }
 
 /**
- * Checks that a range contains exactly `count` records, numbered from 0 on, whose fields fill them. Returns
- * how many of them have no key, or UNSOUND.
+ * Checks that a range contains exactly `count` records with offset deltas from 0, each exactly filled by its
+ * fields. Returns the number of records without a key, or -1 if the range is invalid.
  */
 export function checkRecords(address: usize, length: usize, count: i32): i32 {
   const end = address + length;
@@ -82,8 +80,8 @@ export function checkRecords(address: usize, length: usize, count: i32): i32 {
     const size = read(address, end);
     let at = behind(size, address, end, 1);
     if (at === 0) return UNSOUND;
-    // The next record begins where this one's length says, not where its fields end. So processors can check
-    // several records at once.
+    // The next record's position comes from this record's length, not from the end of its fields, so the CPU
+    // can check several records in parallel.
     const recordEnd = at;
     at -= <usize><i32>size;
     at = skipLong(at + 1, recordEnd);

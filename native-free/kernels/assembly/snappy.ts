@@ -103,7 +103,7 @@ function compressFragment(workspace: usize, source: usize, length: usize, to: us
   return to + (end - anchor);
 }
 
-/** Compresses to an address with room for length + length / 6 + 32 bytes. Returns the length of the body. */
+/** The destination needs a capacity of length + length / 6 + 32 bytes. Returns the length of the body. */
 export function snappyCompress(workspace: usize, source: usize, length: usize, destination: usize): usize {
   let to = destination;
   while (length > 0) {
@@ -140,7 +140,7 @@ export function snappyDecompress(source: usize, length: usize, destination: usiz
         }
         source += lengthBytes;
       }
-      // Compare before adding one, because the length less one may use all 32 bits.
+      // Compare before adding one, because length - 1 may use all 32 bits.
       if (length >= sourceEnd - source) return TRUNCATED;
       if (length >= end - to) return CORRUPT;
       length++;

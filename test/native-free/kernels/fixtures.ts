@@ -58,7 +58,7 @@ export function assertSameBytes(actual: Uint8Array, expected: Uint8Array, what: 
 }
 
 /** The code of the CodecError that the call has to throw. */
-export function refusalOf(call: () => unknown): CodecErrorCode {
+export function rejectionOf(call: () => unknown): CodecErrorCode {
   try {
     call();
   } catch (error) {

@@ -8,7 +8,7 @@ import {
   contentOf,
   corrupted,
   numbersFrom,
-  refusalOf,
+  rejectionOf,
   rowsOf,
   sha256,
 } from '../kernels/fixtures.ts';
@@ -119,7 +119,7 @@ test('decompression never writes beyond its capacity, and fails if that is too s
       assert.is(length, capacity < content.length ? KernelFault.tooLarge : content.length);
     }
     assert.is(
-      refusalOf(() => lz4DecompressBlock(block, content.length - 1)),
+      rejectionOf(() => lz4DecompressBlock(block, content.length - 1)),
       'TOO_LARGE',
     );
   }
@@ -133,7 +133,7 @@ test('a truncated block is rejected, or gives a prefix', () => {
     const naive = naiveLz4(part, content.length);
     if (naive === undefined)
       assert.is(
-        refusalOf(() => lz4DecompressBlock(part, content.length)),
+        rejectionOf(() => lz4DecompressBlock(part, content.length)),
         'TRUNCATED',
       );
     else assertSameBytes(lz4DecompressBlock(part, content.length), naive, `${length} bytes`);
@@ -221,7 +221,7 @@ test('a length of more than 32 bits is rejected and does not wrap', () => {
     Uint8Array.from(fiveLiterals),
   ]);
   assert.is(
-    refusalOf(() => lz4DecompressBlock(literals, 1000)),
+    rejectionOf(() => lz4DecompressBlock(literals, 1000)),
     'TRUNCATED',
   );
   const match = Buffer.concat([
@@ -230,7 +230,7 @@ test('a length of more than 32 bits is rejected and does not wrap', () => {
     Uint8Array.of(0x50, ...fiveLiterals),
   ]);
   assert.is(
-    refusalOf(() => lz4DecompressBlock(match, 1000)),
+    rejectionOf(() => lz4DecompressBlock(match, 1000)),
     'TOO_LARGE',
   );
 });

@@ -10,7 +10,7 @@ import {
   lines,
   noise,
   numbersFrom,
-  refusalOf,
+  rejectionOf,
   rowsOf,
   sha256,
 } from '../kernels/fixtures.ts';
@@ -58,7 +58,7 @@ test('a result may have exactly the limit, but not a byte more', () => {
   for (const row of rows.filter(({ bytes }) => bytes > 0)) {
     const frame = Buffer.from(row.frame, 'base64');
     assert.is(
-      refusalOf(() => lz4DecompressFrame(frame, row.bytes - 1)),
+      rejectionOf(() => lz4DecompressFrame(frame, row.bytes - 1)),
       'TOO_LARGE',
       row.source,
     );
@@ -69,7 +69,7 @@ test('the limit counts all frames of the input together', () => {
   const two = Buffer.concat([lz4CompressFrame(lines(600)), lz4CompressFrame(lines(500))]);
   assert.is(lz4DecompressFrame(two, 1100).length, 1100);
   assert.is(
-    refusalOf(() => lz4DecompressFrame(two, 1099)),
+    rejectionOf(() => lz4DecompressFrame(two, 1099)),
     'TOO_LARGE',
   );
 });
@@ -84,7 +84,7 @@ test('a truncated frame is rejected, unless it ends between two frames', () => {
       whole++;
     } catch {
       assert.is(
-        refusalOf(() => lz4DecompressFrame(part, LIMIT_BYTES)),
+        rejectionOf(() => lz4DecompressFrame(part, LIMIT_BYTES)),
         'TRUNCATED',
         `${length} bytes`,
       );
@@ -97,7 +97,7 @@ test('a header with an unknown version, reserved bits, a wrong checksum or a dic
   const end = [0, 0, 0, 0];
   const refused = (frame: Uint8Array): void => {
     assert.is(
-      refusalOf(() => lz4DecompressFrame(frame, LIMIT_BYTES)),
+      rejectionOf(() => lz4DecompressFrame(frame, LIMIT_BYTES)),
       'CORRUPT',
     );
   };
@@ -118,11 +118,11 @@ test('a wrong content size is rejected, and one above the limit before decoding'
   const stored = [2, 0, 0, 0x80, 0x61, 0x62, 0, 0, 0, 0];
   assert.is(lz4DecompressFrame(frameWith(0x68, 0x40, [2, 0, 0, 0, 0, 0, 0, 0], stored), 10).length, 2);
   assert.is(
-    refusalOf(() => lz4DecompressFrame(frameWith(0x68, 0x40, [3, 0, 0, 0, 0, 0, 0, 0], stored), 10)),
+    rejectionOf(() => lz4DecompressFrame(frameWith(0x68, 0x40, [3, 0, 0, 0, 0, 0, 0, 0], stored), 10)),
     'CORRUPT',
   );
   assert.is(
-    refusalOf(() => lz4DecompressFrame(frameWith(0x68, 0x40, [2, 0, 0, 0, 0, 0, 0, 1], stored), 10)),
+    rejectionOf(() => lz4DecompressFrame(frameWith(0x68, 0x40, [2, 0, 0, 0, 0, 0, 0, 1], stored), 10)),
     'TOO_LARGE',
   );
 });
@@ -130,14 +130,14 @@ test('a wrong content size is rejected, and one above the limit before decoding'
 test('a block that is larger than its header allows is rejected', () => {
   const stored = [1, 0, 1, 0x80, ...noise(65_537), 0, 0, 0, 0];
   assert.is(
-    refusalOf(() => lz4DecompressFrame(frameWith(0x60, 0x40, [], stored), LIMIT_BYTES)),
+    rejectionOf(() => lz4DecompressFrame(frameWith(0x60, 0x40, [], stored), LIMIT_BYTES)),
     'CORRUPT',
   );
   // A block of 300 bytes that gives 70,000: one literal, repeated.
   const bomb = [0x1f, 0x61, 1, 0, ...new Array<number>(275).fill(255), 0, 0x50, 1, 2, 3, 4, 5];
   const block = [bomb.length & 0xff, bomb.length >> 8, 0, 0, ...bomb, 0, 0, 0, 0];
   assert.is(
-    refusalOf(() => lz4DecompressFrame(frameWith(0x60, 0x40, [], block), LIMIT_BYTES)),
+    rejectionOf(() => lz4DecompressFrame(frameWith(0x60, 0x40, [], block), LIMIT_BYTES)),
     'CORRUPT',
   );
   assert.ok(lz4DecompressFrame(frameWith(0x60, 0x50, [], block), LIMIT_BYTES).length > 70_000);
@@ -151,12 +151,12 @@ test('only a linked block may refer to the one before it, and never to another f
   assert.equal([...lz4DecompressFrame(linked, 100)], [1, 2, 3, 4, 1, 2, 3, 4, 5, 6, 7, 8, 9]);
   const independent = frameWith(0x60, 0x40, [], [...first, ...second]);
   assert.is(
-    refusalOf(() => lz4DecompressFrame(independent, 100)),
+    rejectionOf(() => lz4DecompressFrame(independent, 100)),
     'CORRUPT',
   );
   const apart = Buffer.concat([linked, frameWith(0x40, 0x40, [], second)]);
   assert.is(
-    refusalOf(() => lz4DecompressFrame(apart, 100)),
+    rejectionOf(() => lz4DecompressFrame(apart, 100)),
     'CORRUPT',
   );
 });
@@ -168,7 +168,7 @@ test('every flipped bit in a frame with checksums is detected', () => {
   for (let bit = 0; bit < checked.length * 8; bit += 7) {
     const flipped = Uint8Array.from(checked);
     flipped[bit >> 3] = (flipped[bit >> 3] as number) ^ (1 << (bit & 7));
-    refusalOf(() => lz4DecompressFrame(flipped, LIMIT_BYTES));
+    rejectionOf(() => lz4DecompressFrame(flipped, LIMIT_BYTES));
   }
   assertSameBytes(lz4DecompressFrame(checked, LIMIT_BYTES), content, 'the whole one');
   assert.is(lz4DecompressFrame(frame, 40).length, 40);
@@ -192,7 +192,7 @@ test('20,000 damaged frames give bytes within the limit or an error with a known
     try {
       assert.ok(lz4DecompressFrame(input, 1400).length <= 1400);
     } catch {
-      outcome = refusalOf(() => lz4DecompressFrame(input, 1400));
+      outcome = rejectionOf(() => lz4DecompressFrame(input, 1400));
     }
     outcomes.set(outcome, (outcomes.get(outcome) ?? 0) + 1);
   }

@@ -100,14 +100,14 @@ test('a full channel has no room until the reader has released frames', () => {
   while (send(writer, int32, 56, sent)) sent += 1;
   assert.is(sent, CAPACITY / 64);
   assert.is(writer.freeBytes, 0);
-  assert.is(writer.hasRoom(0), false);
+  assert.is(writer.hasCapacity(0), false);
   writer.publish();
   assert.ok(reader.next());
   assert.is(writer.reserve(0), -1);
   assert.throws(() => writer.commit(), isRangeError);
   reader.release();
-  assert.is(writer.hasRoom(56), true);
-  assert.is(writer.hasRoom(57), false);
+  assert.is(writer.hasCapacity(56), true);
+  assert.is(writer.hasCapacity(57), false);
   assert.is(writer.isEmpty(), false);
   assert.ok(send(writer, int32, 56, sent));
   writer.publish();
@@ -127,7 +127,7 @@ test('the longest message fits into an empty channel at any point of a lap', () 
       assert.ok(reader.next());
       reader.release();
     }
-    assert.is(writer.hasRoom(writer.maxMessageBytes), true);
+    assert.is(writer.hasCapacity(writer.maxMessageBytes), true);
     assert.ok(send(writer, int32, writer.maxMessageBytes, 9));
     writer.publish();
     assert.ok(reader.next());
@@ -147,7 +147,7 @@ test('any mixture of sends, publishes, reads and releases keeps order and conten
       const choice = random.below(8);
       if (choice < 4) {
         const length = messageLength(random) % (writer.maxMessageBytes + 1);
-        const room = writer.hasRoom(length);
+        const room = writer.hasCapacity(length);
         assert.is(send(writer, int32, length, sent), room);
         if (room) lengths[sent++] = length;
       } else if (choice === 4) {

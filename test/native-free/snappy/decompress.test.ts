@@ -10,7 +10,7 @@ import {
   lines,
   noise,
   numbersFrom,
-  refusalOf,
+  rejectionOf,
   rowsOf,
   sha256,
 } from '../kernels/fixtures.ts';
@@ -46,7 +46,7 @@ test('a result one byte above the limit is rejected', () => {
   for (const row of rows.filter(({ bytes }) => bytes > 0)) {
     const stream = Buffer.from(row.stream, 'base64');
     assert.is(
-      refusalOf(() => snappyDecompress(stream, row.bytes - 1)),
+      rejectionOf(() => snappyDecompress(stream, row.bytes - 1)),
       'TOO_LARGE',
       row.source,
     );
@@ -57,7 +57,7 @@ test('a truncated raw block is rejected', () => {
   const block = snappyCompress(lines(900));
   for (let length = 0; length < block.length; length++) {
     assert.is(
-      refusalOf(() => snappyDecompress(block.subarray(0, length), 1000)),
+      rejectionOf(() => snappyDecompress(block.subarray(0, length), 1000)),
       'TRUNCATED',
       `${length} bytes`,
     );
@@ -72,7 +72,7 @@ test('a truncated stream is rejected, unless it ends between two blocks', () => 
       whole.push(snappyDecompress(stream.subarray(0, length), 100_000).length);
     } catch {
       assert.is(
-        refusalOf(() => snappyDecompress(stream.subarray(0, length), 100_000)),
+        rejectionOf(() => snappyDecompress(stream.subarray(0, length), 100_000)),
         'TRUNCATED',
         `${length} bytes`,
       );
@@ -166,7 +166,8 @@ test('copies with short distances are right at every length, with and without ro
 });
 
 test('a length without an end, or of more than 32 bits, is rejected', () => {
-  const codeOf = (bytes: number[]): string => refusalOf(() => snappyDecompress(Uint8Array.from(bytes), 100));
+  const codeOf = (bytes: number[]): string =>
+    rejectionOf(() => snappyDecompress(Uint8Array.from(bytes), 100));
   assert.is(codeOf([0x80, 0x80, 0x80, 0x80, 0x80, 0x80]), 'CORRUPT');
   assert.is(codeOf([0xff, 0xff, 0xff, 0xff, 0x7f]), 'CORRUPT');
   assert.is(codeOf([0xff, 0xff, 0xff, 0xff, 0x0f]), 'TOO_LARGE');
@@ -179,7 +180,7 @@ test('a length without an end, or of more than 32 bits, is rejected', () => {
 test('a few bytes that claim a large size are rejected before memory is allocated', () => {
   const claim = Uint8Array.of(0x80, 0x80, 0x80, 0x80, 0x02, 0, 0x61, 0xfe, 1, 0);
   assert.is(
-    refusalOf(() => snappyDecompress(claim, 2 ** 30)),
+    rejectionOf(() => snappyDecompress(claim, 2 ** 30)),
     'TRUNCATED',
   );
 });
@@ -224,7 +225,7 @@ test('20,000 damaged streams give bytes within the limit or an error with a know
     try {
       assert.ok(snappyDecompress(input, 1000).length <= 1000);
     } catch {
-      outcome = refusalOf(() => snappyDecompress(input, 1000));
+      outcome = rejectionOf(() => snappyDecompress(input, 1000));
     }
     outcomes.set(outcome, (outcomes.get(outcome) ?? 0) + 1);
   }

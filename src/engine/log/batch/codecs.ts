@@ -1,4 +1,4 @@
-import type { UseOfOutput } from '../../../../native-free/kernels/workbench.ts';
+import type { OutputConsumer } from '../../../../native-free/kernels/workbench.ts';
 import { packageModule } from '../../common/package-files.ts';
 import {
   BATCH_HEADER_BYTES,
@@ -79,12 +79,14 @@ export function checkRecords(bytes: Uint8Array, at: number, unpacked = { bytes: 
   const codec = codecOf(readAttributes(bytes, at));
   const count = readRecordCount(bytes, at);
   const section = bytes.subarray(at + BATCH_HEADER_BYTES, at + batchBytes(bytes, at));
-  const { withWorkbench } = workbench();
+  const { withScratchMemory } = workbench();
   const check = (records: Uint8Array): number =>
-    withWorkbench((bench) => bench.kernels.checkRecords(bench.put(records), records.length, count));
+    withScratchMemory((scratch) =>
+      scratch.kernels.checkRecords(scratch.copyIn(records), records.length, count),
+    );
   if (codec === CODECS.none) return check(section);
   const limitBytes = DECOMPRESSED_BYTES_MAX;
-  const checkInPlace: UseOfOutput<number> = ({ kernels }, address, length) => {
+  const checkInPlace: OutputConsumer<number> = ({ kernels }, address, length) => {
     unpacked.bytes += length - limitBytes;
     return kernels.checkRecords(address, length, count);
   };
