@@ -15,7 +15,7 @@ export function jobChangesIn(key: Buffer | null, value: Buffer | null): Changes 
 }
 
 /** Returns a line for each change. */
-export function describeChanges({ worker, leaseMs, jobs, ids, judgedTo }: Changes): string[] {
+export function describeChanges({ worker, leaseMs, jobs, ids, checkedTo }: Changes): string[] {
   const lines = jobs.map((job) => {
     const {
       firstOffset,
@@ -50,6 +50,6 @@ export function describeChanges({ worker, leaseMs, jobs, ids, judgedTo }: Change
       : `the first with the dedupe id ${name}, until ${new Date(sinceEpochMs(untilMs)).toISOString()}`;
     lines.push(`job ${offset}: ${what}`);
   }
-  if (judgedTo >= 0) lines.push(`jobs before ${judgedTo}: checked for repetitions`);
+  if (checkedTo >= 0) lines.push(`jobs before ${checkedTo}: checked for repetitions`);
   return lines;
 }

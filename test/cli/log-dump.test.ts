@@ -329,7 +329,7 @@ test('what the leader of a queue has logged is said in words', async () => {
           { id: 'x', offset: 13, untilMs: nowMs },
           { id: 'y', offset: 9, untilMs: 0 },
         ],
-        judgedTo: 14,
+        checkedTo: 14,
       },
       new SteadyClock({ nowMs: () => 0, wallClock: () => wallTime(nowMs) }),
     );

@@ -169,11 +169,11 @@ export const queueFaults: readonly PlantedFault[] = [
     replace: "{ this.#log({ jobs: changes, holder }); if (jobs.length > 0) done('NONE'); }",
   },
   {
-    name: 'an outcome is answered before it is committed',
+    name: 'an outcome is acknowledged before it is committed',
     seed: 1,
     module: 'queue/broker/partition-queue',
-    find: "this.#log({ jobs: changes, holder: extended, ids }, (error) => answer(error, error === 'NONE' ? errors : []));",
-    replace: "{ this.#log({ jobs: changes, holder: extended, ids }); answer('NONE', errors); }",
+    find: "this.#log({ jobs: changes, holder: extended, ids }, (error) => respond(error, error === 'NONE' ? errors : []));",
+    replace: "{ this.#log({ jobs: changes, holder: extended, ids }); respond('NONE', errors); }",
   },
   {
     name: 'a new leader ends all leases',
@@ -186,7 +186,7 @@ export const queueFaults: readonly PlantedFault[] = [
     name: 'a longer lease is not logged',
     seed: 1,
     module: 'queue/broker/partition-queue',
-    find: "if (isNews || change.state !== 'running')",
+    find: "if (mustLog || change.state !== 'running')",
     replace: "if (change.state !== 'running')",
   },
   {
@@ -207,8 +207,8 @@ export const queueFaults: readonly PlantedFault[] = [
     name: 'each leader judges anew which jobs are repetitions',
     seed: 17,
     module: 'queue/broker/partition-queue',
-    find: 'judgedTo: this.#scanned',
-    replace: 'judgedTo: -1',
+    find: 'checkedTo: this.#scanned',
+    replace: 'checkedTo: -1',
   },
   {
     name: 'the attempt of a settlement is not compared',

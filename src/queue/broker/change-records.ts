@@ -10,7 +10,7 @@ import type { SentId, SentIds } from '../core/sent-ids.ts';
 import { controlKey, JOB_CHANGES_TYPE, JobState as JobStates, jobChanges } from '../protocol/queues.ts';
 
 const STATES = Object.keys(JobStates).map((name) => name.toLowerCase()) as (JobState | 'done')[];
-const NOBODY: Holder = { worker: '', host: '', leaseMs: 0 };
+const NO_HOLDER: Holder = { worker: '', host: '', leaseMs: 0 };
 
 /** The content of a control batch. */
 export interface Changes {
@@ -18,17 +18,17 @@ export interface Changes {
   /** The worker that holds the jobs which are now running. */
   readonly holder?: Holder | undefined;
   readonly ids?: readonly SentId[];
-  readonly judgedTo?: number;
+  readonly checkedTo?: number;
 }
 
 /** Encodes changes as a control batch, or as several if they do not fit into one. */
 export function encodeChanges(changes: Changes, clock: SteadyClock): Uint8Array[] {
-  const { jobs, holder = NOBODY, ids = [], judgedTo = -1 } = changes;
+  const { jobs, holder = NO_HOLDER, ids = [], checkedTo = -1 } = changes;
   const value = jobChanges.encode({
     ...holder,
     jobs: jobs.map((job) => encodeChange(job, clock)),
     ids: ids.map((each) => ({ ...each, untilMs: clock.toWall(each.untilMs) })),
-    judgedTo,
+    checkedTo,
   });
   const timestamp = sinceEpochMs(clock.toWall(clock.nowMs()));
   const writer = new BatchWriter(MESSAGE_DEFAULT_BYTES);
@@ -38,9 +38,9 @@ export function encodeChanges(changes: Changes, clock: SteadyClock): Uint8Array[
     return [writer.bytesView()];
   }
   const [job, id] = [jobs.length >>> 1, ids.length >>> 1];
-  // Only the last batch says that all are judged.
+  // Only the last batch marks the jobs as checked for duplicates.
   const first = { jobs: jobs.slice(0, job), holder, ids: ids.slice(0, id) };
-  const second = { jobs: jobs.slice(job), holder, ids: ids.slice(id), judgedTo };
+  const second = { jobs: jobs.slice(job), holder, ids: ids.slice(id), checkedTo };
   return [...encodeChanges(first, clock), ...encodeChanges(second, clock)];
 }
 
@@ -64,11 +64,11 @@ export function applyChanges(
 ): void {
   const apply = (offset: number, timestamp: number, key: Buffer | null, value: Buffer | null): void => {
     if (key === null || value === null || controlKey.decode(key).type !== JOB_CHANGES_TYPE) return;
-    const { jobs, ids: sent, judgedTo, ...holder } = jobChanges.decode(value);
+    const { jobs, ids: sent, checkedTo, ...holder } = jobChanges.decode(value);
     const timeOf = (until: WallTime): number => clock.fromWall(until, wallTime(timestamp));
     ids.learn(
       sent.map((each) => ({ ...each, untilMs: timeOf(each.untilMs) })),
-      judgedTo,
+      checkedTo,
       offset,
     );
     for (const {

@@ -11,37 +11,37 @@ import type { FoundJob, JobListing, JobRange, PartitionJobs } from './queue-host
 const OUTCOMES = Object.entries(JobOutcome).map(([name]) => name.toLowerCase()) as Settlement['outcome'][];
 const STATES = Object.entries(JobStates).map(([name]) => name.toLowerCase()) as (JobState | 'done')[];
 /** Limits the size of responses: a reason is stored with its job, and one response may list many jobs. */
-const REASON_LENGTH_MAX = 1_000;
+const MAX_REASON_LENGTH = 1_000;
 
-/** Hands out jobs to a worker. Answers once their assignment is committed. */
-export const receiveJobsHandler = handler(receiveJobs, (context, request, answer) => {
+/** Hands out jobs to a worker. Responds once their assignment is committed. */
+export const receiveJobsHandler = handler(receiveJobs, (context, request, respond) => {
   const { worker, leaseMs, limitJobs: jobs, limitPerMs: perMs, ...rest } = request;
   const holder = { worker, host: context.client.clientHost, leaseMs };
   if (worker !== '' && rest.maxJobs === 0) {
     context.queues.endWaits(worker);
-    answer({});
+    respond({});
     return;
   }
   if (worker === '' || leaseMs < 1 || rest.maxJobs < 0) {
     const errorCode = errorNumber('INVALID_ARGUMENT');
-    answer({ partitions: rest.partitions.map((partition) => ({ partition, errorCode })) });
+    respond({ partitions: rest.partitions.map((partition) => ({ partition, errorCode })) });
     return;
   }
   const limit = jobs > 0 ? { jobs, perMs } : undefined;
   context.queues.receive({ ...rest, holder, limit }, context.client.waits, (partitions) =>
-    answer({ partitions: partitions.map(jobsOf) }),
+    respond({ partitions: partitions.map(jobsOf) }),
   );
 });
 
-/** Stores the outcomes of jobs. Answers once all of them are committed. */
-export const settleJobsHandler = handler(settleJobs, ({ queues }, { topic, worker, partitions }, answer) => {
+/** Stores the outcomes of jobs. Responds once all of them are committed. */
+export const settleJobsHandler = handler(settleJobs, ({ queues }, { topic, worker, partitions }, respond) => {
   const results = partitions.map(({ partition }) => ({
     partition,
     errorCode: 0,
     jobErrorCodes: [] as number[],
   }));
-  let unanswered = partitions.length;
-  if (unanswered === 0) answer({});
+  let pending = partitions.length;
+  if (pending === 0) respond({});
   for (const [index, { partition, jobs }] of partitions.entries()) {
     const settlements = jobs.map(
       ({
@@ -58,25 +58,25 @@ export const settleJobsHandler = handler(settleJobs, ({ queues }, { topic, worke
         attempts,
         outcome: OUTCOMES[outcome],
         delayMs: Math.min(Math.max(-1, delayMs), JOB_DELAY_MAX_MS),
-        reason: reason?.slice(0, REASON_LENGTH_MAX),
+        reason: reason?.slice(0, MAX_REASON_LENGTH),
         priority: priority < 0 ? undefined : Math.min(priority, JOB_PRIORITY_MAX),
       }),
     );
     queues.settle(topic, partition, worker, settlements, (error, errors) => {
       results[index] = { partition, errorCode: errorNumber(error), jobErrorCodes: errors.map(errorNumber) };
-      if (--unanswered === 0) answer({ partitions: results });
+      if (--pending === 0) respond({ partitions: results });
     });
   }
 });
 
-export const listJobsHandler = handler(listJobs, ({ queues }, request, answer) => {
+export const listJobsHandler = handler(listJobs, ({ queues }, request, respond) => {
   const { topic, state, partitions, ...bounds } = request;
   const listings: (JobListing | FoundJob)[] = [];
-  if (partitions.length === 0) answer({});
+  if (partitions.length === 0) respond({});
   const listed = (listing: JobListing | FoundJob): void => {
     listings.push(listing);
     if (listings.length < partitions.length) return;
-    answer({
+    respond({
       partitions: listings.map((each) => ({
         ...jobsOf(each),
         ...each.counts,

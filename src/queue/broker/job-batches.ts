@@ -147,11 +147,11 @@ interface OpenBatch {
   readonly ends: Uint32Array;
 }
 
-/** The room that is left in an answer. */
-export interface Room {
+/** The capacity that is left in a response. */
+export interface Capacity {
   jobs: number;
   bytes: number;
-  /** The first batch may exceed the room. Otherwise a large job could never be read. */
+  /** The first batch may exceed the capacity. Otherwise a large job could never be read. */
   isEmpty: boolean;
 }
 
@@ -170,20 +170,21 @@ export class JobReader {
   }
 
   /**
-   * Adds batches with the jobs from `from` up to `to` to `pieces`, as far as they are committed and there is
-   * room. Returns the offset at which it stopped.
+   * Adds batches with the jobs from `from` up to `to` to `pieces`, as far as they are committed and fit.
+   * Returns the offset at which it stopped.
    */
-  read(from: number, to: number, room: Room, pieces: Uint8Array[]): number {
-    const end = Math.min(to, from + room.jobs);
+  read(from: number, to: number, capacity: Capacity, pieces: Uint8Array[]): number {
+    const end = Math.min(to, from + capacity.jobs);
     let at = from;
-    while (at < end && (room.bytes > 0 || room.isEmpty)) {
+    while (at < end && (capacity.bytes > 0 || capacity.isEmpty)) {
       const piece =
-        (this.#hasOpen(at) ? undefined : this.#readWhole(at, end, room)) ?? this.#readPart(at, end, room);
+        (this.#hasOpen(at) ? undefined : this.#readWhole(at, end, capacity)) ??
+        this.#readPart(at, end, capacity);
       if (piece === undefined) break;
       pieces.push(piece.bytes);
-      room.bytes -= piece.bytes.length;
-      room.jobs -= piece.next - at;
-      room.isEmpty = false;
+      capacity.bytes -= piece.bytes.length;
+      capacity.jobs -= piece.next - at;
+      capacity.isEmpty = false;
       at = piece.next;
     }
     return at;
@@ -225,13 +226,13 @@ export class JobReader {
   /**
    * Copies the batches that contain only these jobs. If there are none, opens the batch with the first job.
    */
-  #readWhole(from: number, to: number, room: Room): Piece | undefined {
+  #readWhole(from: number, to: number, capacity: Capacity): Piece | undefined {
     const { log, hwm, id } = this.#replica;
     // The job is a copy that is not committed yet.
     if (from >= hwm) return undefined;
     const expectedBytes = Math.ceil(((to - from) * log.bytes) / Math.max(1, log.leo - log.logStart));
-    const maxBytes = Math.max(1, Math.min(room.bytes, expectedBytes));
-    // Check the records: a worker would treat damaged jobs as failed ones.
+    const maxBytes = Math.max(1, Math.min(capacity.bytes, expectedBytes));
+    // Check the records: a worker would treat corrupt jobs as failed ones.
     const extent = readSound(this.#broker, this.#replica, from, maxBytes, hwm);
     if (extent === undefined) throw new Error(`partition ${id} has no job at offset ${from}`);
     const { bytes } = extent;
@@ -239,8 +240,8 @@ export class JobReader {
     let next = from;
     while (end < extent.to && readBaseOffset(bytes, end) === next && nextOffset(bytes, end) <= to) {
       const length = batchBytes(bytes, end);
-      const isLone = room.isEmpty && next === from && readRecordCount(bytes, end) === 1;
-      if (end + length - extent.from > room.bytes && !isLone) break;
+      const isLone = capacity.isEmpty && next === from && readRecordCount(bytes, end) === 1;
+      if (end + length - extent.from > capacity.bytes && !isLone) break;
       next = nextOffset(bytes, end);
       end += length;
     }
@@ -258,21 +259,21 @@ export class JobReader {
    * Returns a batch with some records of the open one. It keeps the base offset, and ends with the last of
    * these records.
    */
-  #readPart(from: number, to: number, room: Room): Piece | undefined {
+  #readPart(from: number, to: number, capacity: Capacity): Piece | undefined {
     if (this.#open === undefined || !this.#hasOpen(from)) return undefined;
     const { base, next, header, records, ends } = this.#open;
     const first = from - base;
     const begin = ends[first];
     const sizeTo = (last: number): number => BATCH_HEADER_BYTES + ends[last] - begin;
     let last = Math.min(to, next) - base;
-    while (last > first + 1 && sizeTo(last) > room.bytes) last--;
+    while (last > first + 1 && sizeTo(last) > capacity.bytes) last--;
     const size = sizeTo(last);
-    if (size > room.bytes && !room.isEmpty) return undefined;
+    if (size > capacity.bytes && !capacity.isEmpty) return undefined;
     const bytes = new Uint8Array(size);
     const timestamps = [readBaseTimestamp(header, 0), readMaxTimestamp(header, 0)] as const;
     writeBatchHeader(bytes, 0, size, last - first, ...timestamps);
     writeBaseOffset(bytes, 0, base);
-    // Kafka clients accept the following batches of the same answer, unless an earlier batch claims their
+    // Kafka clients accept the following batches of the same response, unless an earlier batch claims their
     // offsets.
     writeLastOffsetDelta(bytes, 0, last - 1);
     writeLeaderEpoch(bytes, 0, readLeaderEpoch(header, 0));
@@ -298,7 +299,7 @@ interface Piece {
 }
 
 /**
- * Returns undefined if the batch cannot be divided: it is damaged, its records are invalid, or they are too
+ * Returns undefined if the batch cannot be divided: it is corrupt, its records are invalid, or they are too
  * large when decompressed.
  */
 function openBatch(bytes: Uint8Array, at: number): OpenBatch | undefined {

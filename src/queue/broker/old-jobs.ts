@@ -10,32 +10,32 @@ import type { JobSpan } from '../core/job-spans.ts';
 import type { JobReader } from './job-batches.ts';
 
 /**
- * A deletion costs a file and a round to the followers. So it has to free at least this much, or this part of
- * a segment.
+ * A deletion costs a file write and a round trip to the followers, so it has to free at least this much, or
+ * this fraction of a segment.
  */
-const DELETE_FROM_BYTES = 1 << 20;
-const DELETE_FROM_PART = 1 / 16;
+const MIN_DELETE_BYTES = 1 << 20;
+const MIN_DELETE_FRACTION = 1 / 16;
 /** Jobs are only copied if the log has more than this many segments. */
-const SEGMENTS_MIN = 2;
-/** The part of a log, from its start, whose jobs are copied together. */
-const PART = 1 / 4;
+const MIN_SEGMENTS = 2;
+/** The fraction of a log, from its start, whose jobs are copied together. */
+const OLD_FRACTION = 1 / 4;
 /**
- * Jobs are only copied if at most this share of the part is unfinished. So copies are few compared with new
- * jobs.
+ * Jobs are only copied if at most this share of that fraction is unfinished, so copies are few compared with
+ * new jobs.
  */
-const LIVING_MAX = 1 / 8;
-const COPIES_MAX = 1_000;
+const MAX_UNFINISHED_SHARE = 1 / 8;
+const MAX_COPIES = 1_000;
 
 /** Whether deleting the log up to this offset frees enough. */
 export function isWorthDeleting({ log, config }: Replica, end: number): boolean {
   const bytes = ((end - log.logStart) / Math.max(1, log.leo - log.logStart)) * log.bytes;
-  return bytes >= Math.min(DELETE_FROM_BYTES, DELETE_FROM_PART * config['segment.bytes']);
+  return bytes >= Math.min(MIN_DELETE_BYTES, MIN_DELETE_FRACTION * config['segment.bytes']);
 }
 
 /** Returns where the oldest part of a log ends, or -1 if the log is short. */
 export function endOfOldPart({ log, config }: Replica): number {
-  if (log.bytes < SEGMENTS_MIN * config['segment.bytes']) return -1;
-  return log.logStart + (log.leo - log.logStart) * PART;
+  if (log.bytes < MIN_SEGMENTS * config['segment.bytes']) return -1;
+  return log.logStart + (log.leo - log.logStart) * OLD_FRACTION;
 }
 
 /**
@@ -44,13 +44,13 @@ export function endOfOldPart({ log, config }: Replica): number {
  */
 export function jobsToMove(queue: JobQueue, logStart: number, end: number): JobSpan[] {
   const found: JobSpan[] = [];
-  let living = 0;
+  let unfinished = 0;
   for (let span = queue.oldest; span !== undefined && span.from < end; span = queue.since(span.to)) {
     // copyJobs() takes as many of the last ones as fit.
-    if (living < COPIES_MAX) found.push(span);
-    living += Math.min(span.to, end) - span.from;
+    if (unfinished < MAX_COPIES) found.push(span);
+    unfinished += Math.min(span.to, end) - span.from;
     // A running job cannot move, because its worker knows it by its offset.
-    if (span.state === 'running' || living > (end - logStart) * LIVING_MAX) return [];
+    if (span.state === 'running' || unfinished > (end - logStart) * MAX_UNFINISHED_SHARE) return [];
   }
   return found;
 }
@@ -67,11 +67,11 @@ export function copyJobs(
   const writer = new BatchWriter(MESSAGE_DEFAULT_BYTES);
   writer.setAttributes(BatchAttribute.JOB_COPIES);
   const moves: JobMove[] = [];
-  const room = { jobs: COPIES_MAX, bytes: MESSAGE_DEFAULT_BYTES, isEmpty: true };
+  const capacity = { jobs: MAX_COPIES, bytes: MESSAGE_DEFAULT_BYTES, isEmpty: true };
   let isFull = false;
   for (const { from, to, state, attempts, untilMs, reason, priority, maxAttempts, idShift } of spans) {
     const pieces: Uint8Array[] = [];
-    const end = reader.read(from, to, room, pieces);
+    const end = reader.read(from, to, capacity, pieces);
     for (const bytes of pieces) {
       for (let at = 0; at < bytes.length; at += batchBytes(bytes, at)) {
         readRecords(

@@ -20,7 +20,7 @@ import { BegunJobs, MinuteCount } from '../core/rates.ts';
 import { type SentId, SentIds } from '../core/sent-ids.ts';
 import { outcomeOf, type Settlement } from '../core/settlement.ts';
 import { applyChanges, type Changes, encodeChanges } from './change-records.ts';
-import { addJobs, JobReader, type Room } from './job-batches.ts';
+import { addJobs, type Capacity, JobReader } from './job-batches.ts';
 import { copyJobs, endOfOldPart, isWorthDeleting, jobsToMove } from './old-jobs.ts';
 import type {
   FoundJob,
@@ -34,10 +34,10 @@ import type {
 import { TransactionJobs } from './transaction-jobs.ts';
 
 /** How many dedupe ids are logged again at a time. */
-const IDS_MOVED_MAX = 2_000;
+const MAX_IDS_MOVED = 2_000;
 /** How many jobs a worker skips in one attempt, because other jobs with their keys are running. */
-const PARKED_MAX = 1_000;
-/** After this time without a tick, the broker has stood still. */
+const MAX_PARKED = 1_000;
+/** After this time without a tick, the broker counts as stalled. */
 const STALL_MS = 2 * TICK_EVERY_MS;
 
 /** What the queue of a partition needs from its coordinator. */
@@ -82,7 +82,7 @@ export class PartitionQueue {
   #isDeleting = false;
   /** When the broker was last seen to run. */
   #ranAtMs = 0;
-  /** Whether the queue was paused at the last tend(). */
+  /** Whether the queue was paused at the last freeSpace(). */
   #wasPaused = false;
   /** A pending read that ends when more of the log is committed. */
   #expected: WaitingRead | undefined;
@@ -122,11 +122,11 @@ export class PartitionQueue {
     return Math.min(this.#jobs.dueMs, this.#begun.dueMs);
   }
 
-  /** Returns the priority of the next job, or -1 if none is available. Looks for new jobs first. */
+  /** Returns the priority of the next job, or -1 if none is available. Scans for new jobs first. */
   nextPriority(): number {
     if (this.#state !== 'active') return -1;
     this.#scanCommitted();
-    this.#judge();
+    this.#deduplicate();
     this.#tick();
     return this.#isPaused ? -1 : (this.#jobs.next?.priority ?? -1);
   }
@@ -146,7 +146,7 @@ export class PartitionQueue {
    */
   take(
     { holder, maxAttempts, byKey, limit }: Pick<JobRequest, 'holder' | 'maxAttempts' | 'byKey' | 'limit'>,
-    room: Room,
+    capacity: Capacity,
     done: (error: ErrorCode) => void,
   ): PartitionJobs {
     const { partition } = this.replica.info;
@@ -159,15 +159,16 @@ export class PartitionQueue {
     };
     const nowMs = this.#clock.nowMs();
     const untilMs = nowMs + holder.leaseMs;
-    // Another partition may use the room that the limit leaves over.
-    const heldBack = limit === undefined ? 0 : Math.max(0, room.jobs - this.#begun.room(limit, nowMs));
-    room.jobs -= heldBack;
+    // Another partition may use the capacity that the rate limit leaves over.
+    const heldBack =
+      limit === undefined ? 0 : Math.max(0, capacity.jobs - this.#begun.capacity(limit, nowMs));
+    capacity.jobs -= heldBack;
     let error: ErrorCode = this.replica.hasEnoughInSync ? 'NONE' : 'NOT_ENOUGH_REPLICAS';
     const keyOf = (offset: number): number | undefined => this.#reader.keyOf(offset);
     let parked = 0;
     try {
       if (byKey) this.#jobs.orderByKey(keyOf);
-      while (error === 'NONE' && room.jobs > 0 && parked < PARKED_MAX) {
+      while (error === 'NONE' && capacity.jobs > 0 && parked < MAX_PARKED) {
         const span = this.#jobs.next;
         if (span === undefined) break;
         const { from, attempts } = span;
@@ -176,34 +177,34 @@ export class PartitionQueue {
           continue;
         }
         const firstId = from + span.idShift;
-        const end = this.#jobs.admit(span, Math.min(span.to, from + room.jobs), keyOf);
+        const end = this.#jobs.admit(span, Math.min(span.to, from + capacity.jobs), keyOf);
         if (end === from) {
           parked++;
           continue;
         }
-        const to = this.#reader.read(from, end, room, records);
+        const to = this.#reader.read(from, end, capacity, records);
         if (to === from) break;
         change({ from, to, state: 'running', attempts: attempts + 1, untilMs });
         jobs.push({ from, to, firstId, attempts: attempts + 1 });
         this.#begun.add(to - from);
       }
     } catch (cause) {
-      // The jobs that were read before the error are sound.
+      // The jobs that were read before the error are valid.
       error = this.#host.broker.readFailed(this.replica, cause);
     }
-    room.jobs += heldBack;
+    capacity.jobs += heldBack;
     if (changes.length > 0) this.#log({ jobs: changes, holder }, jobs.length > 0 ? done : undefined);
-    if (parked === PARKED_MAX) this.#host.changed(this);
+    if (parked === MAX_PARKED) this.#host.changed(this);
     return { partition, error: jobs.length > 0 ? 'NONE' : error, jobs, records };
   }
 
   settle(
     worker: string,
     settlements: readonly Settlement[],
-    answer: (error: ErrorCode, errors: readonly ErrorCode[]) => void,
+    respond: (error: ErrorCode, errors: readonly ErrorCode[]) => void,
   ): void {
     if (!this.replica.hasEnoughInSync) {
-      answer('NOT_ENOUGH_REPLICAS', []);
+      respond('NOT_ENOUGH_REPLICAS', []);
       return;
     }
     const nowMs = this.#clock.nowMs();
@@ -228,41 +229,46 @@ export class PartitionQueue {
       if (holder !== undefined && (outcome === 'retry' || outcome === 'reject'))
         this.#failed.add(nowMs, to - from);
       // A new leader renews the lease of each running job anyway. So an extension is only logged if it is
-      // longer than the lease, or revives a dead letter.
-      const isNews =
+      // longer than the lease, or makes a dead letter run again.
+      const mustLog =
         holder !== undefined &&
         change.state === 'running' &&
         (wasDead || settlement.delayMs > holder.leaseMs);
-      if (isNews) {
+      if (mustLog) {
         const leaseMs = Math.max(settlement.delayMs, holder.leaseMs, extended?.leaseMs ?? 0);
         extended = { ...holder, leaseMs };
       }
-      if (isNews || change.state !== 'running') changes.push(change);
-      this.#jobs.change(change, change.state === 'running' ? (isNews ? extended : holder) : undefined);
+      if (mustLog || change.state !== 'running') changes.push(change);
+      this.#jobs.change(change, change.state === 'running' ? (mustLog ? extended : holder) : undefined);
       return 'NONE';
     });
-    if (changes.length === 0) answer('NONE', errors);
+    if (changes.length === 0) respond('NONE', errors);
     else
       this.#log({ jobs: changes, holder: extended, ids }, (error) =>
-        answer(error, error === 'NONE' ? errors : []),
+        respond(error, error === 'NONE' ? errors : []),
       );
     // The end of a job may also allow the next job with its key to begin.
     if (this.waiting.size > 0) this.#host.changed(this);
   }
 
-  list(state: JobState, fromOffset: number, room: Room, dedupeIds: readonly string[] = []): JobListing {
+  list(
+    state: JobState,
+    fromOffset: number,
+    capacity: Capacity,
+    dedupeIds: readonly string[] = [],
+  ): JobListing {
     const jobs: ListedJobs[] = [];
     const records: Uint8Array[] = [];
     let error = this.isCurrent || this.#error !== 'NONE' ? this.#error : 'NOT_LEADER_OR_FOLLOWER';
     let activity: QueueActivity | undefined;
     try {
-      if (room.jobs === 0) activity = this.#activity();
-      for (let span = this.#jobs.since(fromOffset); span !== undefined && room.jobs > 0; ) {
+      if (capacity.jobs === 0) activity = this.#activity();
+      for (let span = this.#jobs.since(fromOffset); span !== undefined && capacity.jobs > 0; ) {
         if (span.state === state) {
           const { attempts, holder, idShift, priority } = span;
           const untilMs = this.#clock.toWall(span.untilMs);
           const from = Math.max(span.from, fromOffset);
-          const to = this.#reader.read(from, span.to, room, records);
+          const to = this.#reader.read(from, span.to, capacity, records);
           if (to === from) break;
           const worker = state === 'running' ? (holder?.worker ?? '') : '';
           const unsettled = `It was begun ${attempts} times, and its worker never settled it.`;
@@ -279,11 +285,14 @@ export class PartitionQueue {
     return { partition: this.replica.info.partition, error, jobs, records, counts, activity, firstIds };
   }
 
-  find(id: number, room: Room): FoundJob {
+  find(id: number, capacity: Capacity): FoundJob {
     const found = this.#jobs.find(id);
     const hasBeen = id < this.#scanned && !this.#transactions.has(id);
     const state = found?.state ?? (hasBeen ? 'done' : undefined);
-    return { ...this.list(found?.state ?? 'dead', found?.offset ?? Number.POSITIVE_INFINITY, room), state };
+    return {
+      ...this.list(found?.state ?? 'dead', found?.offset ?? Number.POSITIVE_INFINITY, capacity),
+      state,
+    };
   }
 
   #activity(): QueueActivity {
@@ -353,10 +362,10 @@ export class PartitionQueue {
         });
     }
     this.#moveOld();
-    // Old jobs may have been copied behind others that were not read yet.
+    // Old jobs may have been copied to offsets after others that were not read yet.
     const known = Math.min(this.#scanned, this.#transactions.oldest);
     const oldest = Math.min(known, this.#jobs.oldest?.from ?? known);
-    if (this.#scanned >= hwm) this.#ids.forget(this.#clock.nowMs());
+    if (this.#scanned >= hwm) this.#ids.evictExpired(this.#clock.nowMs());
     this.#doneBefore = { offset: Math.min(oldest, this.#ids.oldest), knownAt: log.leo };
   }
 
@@ -367,7 +376,7 @@ export class PartitionQueue {
     const end = endOfOldPart(replica);
     // The jobs after `scanned` are not known yet.
     if (end === -1 || end > this.#scanned || !replica.hasEnoughInSync) return;
-    const ids = this.#ids.loggedBefore(end, IDS_MOVED_MAX);
+    const ids = this.#ids.loggedBefore(end, MAX_IDS_MOVED);
     if (ids.length > 0) this.#log({ jobs: [], ids });
     const old = jobsToMove(this.#jobs, log.logStart, end);
     if (old.length === 0) return;
@@ -382,20 +391,20 @@ export class PartitionQueue {
     }
   }
 
-  /** Drops jobs that were sent before. Any later change of the other jobs is logged after this decision. */
-  #judge(): void {
-    const { first: ids, repeated } = this.#ids.judge();
+  /** Drops duplicate jobs. Any later change of the other jobs is logged after this decision. */
+  #deduplicate(): void {
+    const { first: ids, repeated } = this.#ids.check();
     if (ids.length + repeated.length === 0) return;
     const jobs = repeated.map(
       (from) => ({ from, to: from + 1, state: 'done', attempts: 0, untilMs: 0 }) as const,
     );
     for (const change of jobs) this.#jobs.change(change);
-    this.#log({ jobs, ids, judgedTo: this.#scanned });
+    this.#log({ jobs, ids, checkedTo: this.#scanned });
   }
 
   /**
-   * Lets delays and leases end, and wakes waiting workers if any did. The timer does not notice them again
-   * afterwards.
+   * Expires delays and leases, and wakes waiting workers if any expired: the timer will not fire for them
+   * again.
    */
   #tick(): void {
     const nowMs = this.#clock.nowMs();
@@ -404,7 +413,7 @@ export class PartitionQueue {
     if (this.#jobs.tick(nowMs) && this.waiting.size > 0) this.#host.changed(this);
   }
 
-  /** Leases do not run while the broker stands still, because workers cannot renew them then. */
+  /** Leases do not run while the broker is stalled, because workers cannot renew them then. */
   #allowForStall(nowMs: number): void {
     const stalledMs = nowMs - this.#ranAtMs;
     this.#ranAtMs = nowMs;
@@ -435,7 +444,7 @@ export class PartitionQueue {
     const end = replica.log.leo;
     try {
       while (this.#scanned < end && this.isCurrent) {
-        // Old records may have been deleted during the last turn of the event loop.
+        // Old records may have been deleted during the last event loop iteration.
         this.#scanned = Math.max(this.#scanned, replica.log.logStart);
         this.#scan(replica.log.written, true);
         await this.#host.broker.clock.turn();
@@ -444,7 +453,7 @@ export class PartitionQueue {
       this.#fail(this.#host.broker.readFailed(replica, error));
       return;
     }
-    // Waiting requests then look again for the leader. It may still be this broker, in another epoch.
+    // Waiting requests then look up the leader again. It may still be this broker, in another epoch.
     if (!this.isCurrent) this.#fail('NONE');
     else
       replica.whenCommitted((error) => {
@@ -468,7 +477,7 @@ export class PartitionQueue {
     this.#host.changed(this);
   }
 
-  /** Reads only a part of the new batches at a time, so that other partitions have their turn. */
+  /** Reads only a slice of the new batches at a time, so that other partitions do not starve. */
   #scanCommitted(): void {
     const { hwm, log } = this.replica;
     // A user may have deleted records, and jobs with them.

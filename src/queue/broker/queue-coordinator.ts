@@ -6,17 +6,16 @@ import { READ_MAX_BYTES } from '../../engine/common/limits.ts';
 import type { MeasuredQueue } from '../../engine/shared/measurements.ts';
 import type { JobState } from '../core/job-spans.ts';
 import type { Settlement } from '../core/settlement.ts';
-import type { Room } from './job-batches.ts';
+import type { Capacity } from './job-batches.ts';
 import { PartitionQueue, type PartitionQueueHost } from './partition-queue.ts';
 import type { FoundJob, JobListing, JobRequest, ListBounds, PartitionJobs, QueueHost } from './queue-host.ts';
 
 /** A timer cannot wait for longer than 24 days, so this one fires earlier and is set again. */
-const TIMER_MAX_MS = 3_600_000;
+const MAX_TIMER_MS = 3_600_000;
 /** How long a worker may take to come back after its connection has ended. */
 const MISSING_MS = 5_000;
-/** The most jobs in one answer. */
-const JOBS_MAX = 10_000;
-const JOBS_MAX_BYTES = READ_MAX_BYTES / 2;
+const MAX_JOBS_PER_RESPONSE = 10_000;
+const MAX_RESPONSE_BYTES = READ_MAX_BYTES / 2;
 
 /** What the queues share with the consumer groups of their broker. */
 export interface WorkerHosts {
@@ -25,8 +24,8 @@ export interface WorkerHosts {
 }
 
 /**
- * Hands out the jobs of the partitions that this broker leads. It works in the broker's passes. A partition
- * is loaded when a worker first asks for it.
+ * Hands out the jobs of the partitions that this broker leads. It runs in the broker loop. A partition is
+ * loaded at the first request of a worker.
  */
 export class QueueCoordinator implements ClientConnection, QueueHost, PartitionQueueHost {
   readonly client = CONNECTION_NUMBERS.queues;
@@ -46,7 +45,7 @@ export class QueueCoordinator implements ClientConnection, QueueHost, PartitionQ
   readonly #missing = new Map<string, number>();
   #timer = { atMs: Number.POSITIVE_INFINITY, cancel: (): void => undefined };
 
-  /** `wake` requests a pass. */
+  /** `wake` schedules an iteration of the broker loop. */
   constructor(broker: BrokerHost, hosts: WorkerHosts, wake: () => void) {
     this.broker = broker;
     this.#hosts = hosts;
@@ -56,11 +55,11 @@ export class QueueCoordinator implements ClientConnection, QueueHost, PartitionQ
   receive(
     request: JobRequest,
     waits: Set<() => void>,
-    answer: (partitions: readonly PartitionJobs[]) => void,
+    respond: (partitions: readonly PartitionJobs[]) => void,
   ): void {
     const deadlineMs = this.broker.steadyClock.nowMs() + request.maxWaitMs;
     const attempt = (): void => {
-      if (!this.#take(request, answer)) this.#wait(request, deadlineMs, waits, attempt, answer);
+      if (!this.#take(request, respond)) this.#wait(request, deadlineMs, waits, attempt, respond);
     };
     let hasGone = false;
     const cancel = (): void => {
@@ -86,11 +85,11 @@ export class QueueCoordinator implements ClientConnection, QueueHost, PartitionQ
     partition: number,
     worker: string,
     settlements: readonly Settlement[],
-    answer: (error: ErrorCode, errors: readonly ErrorCode[]) => void,
+    respond: (error: ErrorCode, errors: readonly ErrorCode[]) => void,
   ): void {
     this.#whenLoaded(topic, partition, (queue) => {
-      if (typeof queue === 'string') answer(queue, []);
-      else queue.settle(worker, settlements, answer);
+      if (typeof queue === 'string') respond(queue, []);
+      else queue.settle(worker, settlements, respond);
     });
   }
 
@@ -99,23 +98,23 @@ export class QueueCoordinator implements ClientConnection, QueueHost, PartitionQ
     partition: number,
     state: JobState,
     { fromOffset, maxJobs, maxBytes, dedupeIds }: ListBounds,
-    answer: (listing: JobListing) => void,
+    respond: (listing: JobListing) => void,
   ): void {
     this.#whenComplete(topic, partition, (queue) =>
-      answer(
+      respond(
         typeof queue === 'string'
           ? noJobs(partition, queue)
-          : queue.list(state, fromOffset, roomFor(maxJobs, maxBytes), dedupeIds),
+          : queue.list(state, fromOffset, responseCapacity(maxJobs, maxBytes), dedupeIds),
       ),
     );
   }
 
-  find(topic: string, partition: number, id: number, answer: (found: FoundJob) => void): void {
+  find(topic: string, partition: number, id: number, respond: (found: FoundJob) => void): void {
     this.#whenComplete(topic, partition, (queue) =>
-      answer(
+      respond(
         typeof queue === 'string'
           ? { ...noJobs(partition, queue), state: undefined }
-          : queue.find(id, roomFor(1, JOBS_MAX_BYTES)),
+          : queue.find(id, responseCapacity(1, MAX_RESPONSE_BYTES)),
       ),
     );
   }
@@ -164,7 +163,7 @@ export class QueueCoordinator implements ClientConnection, QueueHost, PartitionQ
     return running;
   }
 
-  /** Called a few times a second. Returns whether a pass has to follow, to write new records. */
+  /** Called a few times a second. Returns whether the broker loop has to run, to write new records. */
   tick(): boolean {
     this.#dropMissing();
     for (const [name, queue] of this.#led) {
@@ -214,7 +213,7 @@ export class QueueCoordinator implements ClientConnection, QueueHost, PartitionQ
   }
 
   flush(): void {
-    // The answers go through the workers' own connections.
+    // The responses go through the workers' own connections.
   }
 
   close(): void {
@@ -259,7 +258,10 @@ export class QueueCoordinator implements ClientConnection, QueueHost, PartitionQ
     });
   }
 
-  /** Calls `serve` once the queue has found all jobs before `end`. Each pass finds some of them. */
+  /**
+   * Calls `serve` once the queue has found all jobs before `end`. Each iteration of the broker loop finds
+   * some.
+   */
   #whenKnown(queue: PartitionQueue, end: number, serve: () => void): void {
     queue.nextPriority();
     if (queue.knownTo >= end || !queue.isCurrent) {
@@ -271,9 +273,10 @@ export class QueueCoordinator implements ClientConnection, QueueHost, PartitionQ
   }
 
   /**
-   * Takes jobs from the partitions, the most urgent first. Returns false if there is nothing to answer yet.
+   * Takes jobs from the partitions, the most urgent first. Returns false if there is nothing to respond with
+   * yet.
    */
-  #take(request: JobRequest, answer: (partitions: readonly PartitionJobs[]) => void): boolean {
+  #take(request: JobRequest, respond: (partitions: readonly PartitionJobs[]) => void): boolean {
     const { topic } = request;
     const results: PartitionJobs[] = [];
     const ready: { readonly queue: PartitionQueue; readonly priority: number }[] = [];
@@ -282,12 +285,12 @@ export class QueueCoordinator implements ClientConnection, QueueHost, PartitionQ
       if (typeof queue === 'string') results.push({ partition, error: queue, jobs: [], records: [] });
       else ready.push({ queue, priority: queue.nextPriority() });
     }
-    const room = roomFor(request.maxJobs, request.maxBytes);
+    const capacity = responseCapacity(request.maxJobs, request.maxBytes);
     const failed = new Map<number, ErrorCode>();
     let uncommitted = 1;
     const committed = (): void => {
       if (--uncommitted > 0) return;
-      answer(
+      respond(
         results.map((each) => {
           const error = failed.get(each.partition);
           return error === undefined ? each : { ...each, error, jobs: [], records: [] };
@@ -295,13 +298,13 @@ export class QueueCoordinator implements ClientConnection, QueueHost, PartitionQ
       );
     };
     for (const { queue, priority } of ready.sort((one, other) => other.priority - one.priority)) {
-      if (priority === -1 || room.jobs <= 0 || (room.bytes <= 0 && !room.isEmpty)) break;
+      if (priority === -1 || capacity.jobs <= 0 || (capacity.bytes <= 0 && !capacity.isEmpty)) break;
       uncommitted++;
       const done = (error: ErrorCode): void => {
         if (error !== 'NONE') failed.set(queue.replica.info.partition, error);
         committed();
       };
-      const taken = queue.take(request, room, done);
+      const taken = queue.take(request, capacity, done);
       if (taken.jobs.length === 0) uncommitted--;
       if (taken.jobs.length > 0 || taken.error !== 'NONE') results.push(taken);
     }
@@ -315,11 +318,11 @@ export class QueueCoordinator implements ClientConnection, QueueHost, PartitionQ
     deadlineMs: number,
     waits: Set<() => void>,
     attempt: () => void,
-    answer: (partitions: readonly PartitionJobs[]) => void,
+    respond: (partitions: readonly PartitionJobs[]) => void,
   ): void {
     const leftMs = deadlineMs - this.broker.steadyClock.nowMs();
     if (leftMs <= 0) {
-      answer([]);
+      respond([]);
       return;
     }
     const queues = request.partitions
@@ -327,7 +330,7 @@ export class QueueCoordinator implements ClientConnection, QueueHost, PartitionQ
       .filter((queue) => typeof queue !== 'string');
     const end = (): void => {
       stop();
-      answer([]);
+      respond([]);
       this.#wake();
     };
     const stop = (): void => {
@@ -368,7 +371,7 @@ export class QueueCoordinator implements ClientConnection, QueueHost, PartitionQ
     this.#timer.cancel();
     this.#timer = { atMs, cancel: () => undefined };
     if (atMs === Number.POSITIVE_INFINITY) return;
-    const delayMs = Math.min(Math.max(1, atMs - this.broker.steadyClock.nowMs()), TIMER_MAX_MS);
+    const delayMs = Math.min(Math.max(1, atMs - this.broker.steadyClock.nowMs()), MAX_TIMER_MS);
     this.#timer.cancel = this.broker.clock.schedule(delayMs, () => {
       this.#timer = { atMs: Number.POSITIVE_INFINITY, cancel: () => undefined };
       const nowMs = this.broker.steadyClock.nowMs();
@@ -388,7 +391,11 @@ function noJobs(partition: number, error: ErrorCode): JobListing {
   return { partition, error, jobs: [], records: [], counts, activity: undefined };
 }
 
-/** Limits an answer so that it fits a thread's channel, together with the list of jobs. */
-function roomFor(jobs: number, bytes: number): Room {
-  return { jobs: Math.min(jobs, JOBS_MAX), bytes: Math.min(bytes, JOBS_MAX_BYTES), isEmpty: true };
+/** Limits a response so that it fits a thread's channel, together with the list of jobs. */
+function responseCapacity(jobs: number, bytes: number): Capacity {
+  return {
+    jobs: Math.min(jobs, MAX_JOBS_PER_RESPONSE),
+    bytes: Math.min(bytes, MAX_RESPONSE_BYTES),
+    isEmpty: true,
+  };
 }

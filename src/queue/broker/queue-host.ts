@@ -78,30 +78,30 @@ export interface FoundJob extends JobListing {
 /** The queue partitions that a broker leads. */
 export interface QueueHost {
   /**
-   * Calls `answer` once there are jobs or an error, or after `maxWaitMs` at the latest. Adds a function to
+   * Calls `respond` once there are jobs or an error, or after `maxWaitMs` at the latest. Adds a function to
    * `waits` that cancels the wait.
    */
   receive(
     request: JobRequest,
     waits: Set<() => void>,
-    answer: (partitions: readonly PartitionJobs[]) => void,
+    respond: (partitions: readonly PartitionJobs[]) => void,
   ): void;
-  /** Answers the requests in which this worker waits for jobs. */
+  /** Responds to the requests in which this worker waits for jobs. */
   endWaits(worker: string): void;
-  /** Calls `answer` once the outcomes are committed, with one error for all of them or one for each. */
+  /** Calls `respond` once the outcomes are committed, with one error for all of them or one for each. */
   settle(
     topic: string,
     partition: number,
     worker: string,
     settlements: readonly Settlement[],
-    answer: (error: ErrorCode, errors: readonly ErrorCode[]) => void,
+    respond: (error: ErrorCode, errors: readonly ErrorCode[]) => void,
   ): void;
   list(
     topic: string,
     partition: number,
     state: JobState,
     bounds: ListBounds,
-    answer: (listing: JobListing) => void,
+    respond: (listing: JobListing) => void,
   ): void;
-  find(topic: string, partition: number, id: number, answer: (found: FoundJob) => void): void;
+  find(topic: string, partition: number, id: number, respond: (found: FoundJob) => void): void;
 }

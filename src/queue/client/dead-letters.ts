@@ -2,7 +2,7 @@ import type { Serializer } from '../../engine/client/serializers.ts';
 import { requireInteger, requireOptions } from '../../engine/common/errors.ts';
 import { JobOutcome, JobState } from '../protocol/queues.ts';
 import type { JobBrowser } from './listing.ts';
-import { PEEK_MAX } from './queue-options.ts';
+import { DEFAULT_PEEK_JOBS } from './queue-options.ts';
 import type { StoredJob } from './types.ts';
 
 /** The jobs of a queue that have failed for good. They stay until they are sent again or dropped. */
@@ -19,7 +19,7 @@ export class DeadLetters<V = unknown> {
   /** Lists the oldest dead letters, at most `max`. Default: 100. */
   async list(options: { readonly max?: number } = {}): Promise<StoredJob<V>[]> {
     requireOptions('list options', options, ['max']);
-    const max = requireInteger('max', options.max ?? PEEK_MAX, 1);
+    const max = requireInteger('max', options.max ?? DEFAULT_PEEK_JOBS, 1);
     return this.#jobs.peek(JobState.DEAD, max, this.#value);
   }
 

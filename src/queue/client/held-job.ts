@@ -12,14 +12,14 @@ export interface Settlement {
   readonly delayMs: number;
   readonly reason: string | null;
   /** Called once it is committed, or has failed. */
-  readonly answer?: (error?: TidemarkError) => void;
-  /** The leader may know of the outcome already, because an answer was lost. */
+  readonly onSettled?: (error?: TidemarkError) => void;
+  /** The leader may know of the outcome already, because a response was lost. */
   isRepeated?: boolean;
-  /** Sent without others, because the leader has refused it together with them. */
+  /** Sent separately, because the leader has rejected it together with others. */
   isAlone?: boolean;
 }
 
-/** Jobs that came with one answer. */
+/** Jobs that came with one response. */
 export interface Grant {
   readonly settlements: { add(settlement: Settlement): void };
   readonly jobs: HeldJob[];
@@ -96,13 +96,13 @@ export class HeldJob {
     return this.#abort.signal;
   }
 
-  /** Aborts the handler's signal, because nobody waits for the handler any more. */
+  /** Aborts the handler's signal, because its result is no longer awaited. */
   abort(reason: TidemarkError): void {
     this.#abortReason ??= reason;
     this.#abort?.abort(reason);
   }
 
-  /** Decides the outcome of the job. Nobody is told when it is committed. */
+  /** Decides the outcome of the job, without waiting for the commit. */
   decide(outcome: number, delayMs = 0, reason: string | null = null): void {
     if (this.#state !== 'held') return;
     this.#state = 'settled';
@@ -119,16 +119,16 @@ export class HeldJob {
     this.#outcome = outcome;
     this.#reason = reason;
     this.#delayMs = delayMs;
-    return this.#ask(outcome, delayMs, reason);
+    return this.#request(outcome, delayMs, reason);
   }
 
   extend(milliseconds: number): Promise<void> {
     if (this.#state !== 'held') return Promise.reject(this.#notHeld());
     this.extendedUntilMs = nowMs() + milliseconds;
-    return this.#ask(JobOutcome.EXTEND, milliseconds, null);
+    return this.#request(JobOutcome.EXTEND, milliseconds, null);
   }
 
-  /** Renews the lease. Nobody waits for the answer, because the worker goes on in any case. */
+  /** Renews the lease without waiting for the response, because the worker goes on in any case. */
   renew(milliseconds: number): void {
     this.grant.settlements.add({
       job: this,
@@ -145,15 +145,15 @@ export class HeldJob {
     this.abort(this.#notHeld());
   }
 
-  #ask(outcome: number, delayMs: number, reason: string | null): Promise<void> {
+  #request(outcome: number, delayMs: number, reason: string | null): Promise<void> {
     return new Promise((resolve, reject) => {
-      const answer = (error?: TidemarkError): void => (error === undefined ? resolve() : reject(error));
-      this.grant.settlements.add({ job: this, outcome, delayMs, reason, answer });
+      const onSettled = (error?: TidemarkError): void => (error === undefined ? resolve() : reject(error));
+      this.grant.settlements.add({ job: this, outcome, delayMs, reason, onSettled });
     });
   }
 
   #notHeld(): TidemarkError {
-    const why = this.#state === 'settled' ? 'its outcome was decided before' : 'its lease has ended';
-    return new TidemarkError('INVALID_RECORD_STATE', `Job ${this.id} is not held any more: ${why}.`);
+    const reason = this.#state === 'settled' ? 'its outcome was decided before' : 'its lease has ended';
+    return new TidemarkError('INVALID_RECORD_STATE', `Job ${this.id} is not held any more: ${reason}.`);
   }
 }

@@ -10,7 +10,7 @@ import type { Message } from '../../rpc/protocol/schema/types.ts';
 import { JobOutcome, receiveJobs } from '../protocol/queues.ts';
 import { type Grant, HeldJob } from './held-job.ts';
 import { partitionsByLeader, requireServed, visitJobs } from './leaders.ts';
-import { LostAnswers } from './lost-answers.ts';
+import { LostResponses } from './lost-answers.ts';
 import type { QueueSettings } from './queue-options.ts';
 import { Settlements } from './settlements.ts';
 import type { RateLimit } from './types.ts';
@@ -25,22 +25,20 @@ interface HolderHost {
   warn(error: TidemarkError): void;
 }
 
-type PartitionAnswer = Message<typeof receiveJobs.response.fields>['partitions'][number];
+type PartitionResponse = Message<typeof receiveJobs.response.fields>['partitions'][number];
 
-/** A leader that hangs cannot hand out jobs either. */
+/** The timeout can be short: a leader that hangs cannot hand out jobs either. */
 const END_WAIT_MS = 2_000;
 const END_TRIES = 10;
 const END_PAUSE_MS = 50;
+/** How long a keep-alive request waits at a leader, and the pause after a failed one. */
+const KEEP_ALIVE_MS = 60_000;
+const KEEP_ALIVE_RETRY_MS = 500;
 /**
- * How long a request lasts that shows a leader that the worker is there, and the pause after a failed one.
+ * How often leases are checked, and the remaining share below which one is renewed. So one renewal may be
+ * late.
  */
-const STAY_MS = 60_000;
-const STAY_PAUSE_MS = 500;
-/**
- * How often leases are looked at, and how much of a lease may be left when it is renewed. So one renewal may
- * be late.
- */
-const LOOKS_A_LEASE = 4;
+const CHECKS_PER_LEASE = 4;
 const RENEWED_BELOW = 0.6;
 
 /** Outcomes after which the job does not come again. */
@@ -55,18 +53,18 @@ export class JobHolder {
   /** The grants with jobs that are held. */
   readonly #grants = new Set<Grant>();
   #stopRenewals: (() => void) | undefined;
-  /** Leaders at which the worker waits for nothing: see #stay(). */
-  readonly #stays = new Map<number, Promise<void>>();
+  /** The keep-alive request at each leader: see #keepAlive(). */
+  readonly #keepAlives = new Map<number, Promise<void>>();
   #isClosed = false;
   /** Finds the jobs that this worker holds without knowing it. */
-  readonly #lostAnswers: LostAnswers;
+  readonly #lostResponses: LostResponses;
 
   constructor(host: HolderHost) {
     const { session, topic, settings, lost, warn } = host;
     this.#host = host;
     const over = (job: HeldJob): void => this.#over(job);
     const known = (partition: number): ReadonlySet<string> => this.#known(partition);
-    this.#lostAnswers = new LostAnswers({ session, topic, worker: this.#worker, known });
+    this.#lostResponses = new LostResponses({ session, topic, worker: this.#worker, known });
     this.#settlements = new Settlements({
       session,
       topic,
@@ -80,8 +78,8 @@ export class JobHolder {
 
   /** Renews the leases of all jobs until their outcomes are decided. */
   renew(): void {
-    const everyMs = this.#host.settings.leaseMs / LOOKS_A_LEASE;
-    this.#stopRenewals ??= systemClock.every(everyMs, () => this.#extend());
+    const intervalMs = this.#host.settings.leaseMs / CHECKS_PER_LEASE;
+    this.#stopRenewals ??= systemClock.every(intervalMs, () => this.#extend());
   }
 
   /** Waits for up to `waitMs` for the first job. */
@@ -91,28 +89,28 @@ export class JobHolder {
     max: number,
     waitMs: number,
   ): Promise<HeldJob[]> {
-    await this.#lostAnswers.check();
-    this.#forget();
-    // If this thread was blocked, the leader must hear what is done before it looks for free jobs.
+    await this.#lostResponses.check();
+    this.#evictExpired();
+    // If this thread was blocked, the leader must learn which jobs are done before it hands out more.
     if (this.#isLate) this.#settlements.resume();
     const { settings } = this.#host;
     const { leaseMs } = settings;
     const untilMs = nowMs() + leaseMs;
     const grant = { settlements: this.#settlements, jobs: [], held: 0, untilMs, settings };
-    const answers = await this.#ask(leader, partitions, max, waitMs);
+    const responses = await this.#request(leader, partitions, max, waitMs);
     let error: unknown;
-    for (const answer of answers) {
+    for (const response of responses) {
       try {
-        requireServed(this.#host.topic, answer);
-        this.#take(partitions, answer, grant);
-      } catch (refusal) {
-        // A leader that is replaced while it stores who holds the jobs does not know whether that counts.
-        this.#lostAnswers.suspect([answer.partition]);
-        error = refusal;
+        requireServed(this.#host.topic, response);
+        this.#take(partitions, response, grant);
+      } catch (rejection) {
+        // A leader that is replaced while it logs the assignment does not know whether it was committed.
+        this.#lostResponses.suspect([response.partition]);
+        error = rejection;
       }
     }
     const { jobs } = grant;
-    if (jobs.length > 0) this.#stay(leader);
+    if (jobs.length > 0) this.#keepAlive(leader);
     if (jobs.length === 0 && error !== undefined) throw error;
     // The leases have begun when the leader found the jobs.
     grant.untilMs = nowMs() + leaseMs;
@@ -124,11 +122,11 @@ export class JobHolder {
   /** Ends the requests that wait at these leaders. They may still return jobs. */
   async endWaits(waits: ReadonlyMap<number, Promise<void>>): Promise<void> {
     const request = { topic: this.#host.topic, worker: this.#worker, maxJobs: 0 };
-    const ended = Array.from(waits, async ([leader, answered]) => {
+    const ended = Array.from(waits, async ([leader, responded]) => {
       // Over TCP, such a request may overtake the one that it is to end.
-      for (let tries = 0; tries < END_TRIES && waits.get(leader) === answered; tries++) {
+      for (let tries = 0; tries < END_TRIES && waits.get(leader) === responded; tries++) {
         await this.#host.session.link(leader)?.request(receiveJobs, request, { timeoutMs: END_WAIT_MS });
-        await Promise.race([answered, pause(systemClock, END_PAUSE_MS)]);
+        await Promise.race([responded, pause(systemClock, END_PAUSE_MS)]);
       }
     });
     await Promise.allSettled(ended);
@@ -143,37 +141,39 @@ export class JobHolder {
   async close(): Promise<void> {
     this.#isClosed = true;
     this.#stopRenewals?.();
-    this.#lostAnswers.close();
+    this.#lostResponses.close();
     this.#grants.clear();
-    await Promise.all([this.#settlements.settled(), this.endWaits(this.#stays)]);
+    await Promise.all([this.#settlements.settled(), this.endWaits(this.#keepAlives)]);
   }
 
   /**
-   * Keeps a request at a leader that waits for no job. If the connection ends with it, and the worker does
-   * not come back, its process has ended: others get its jobs before its leases end.
+   * Keeps a request without partitions waiting at a leader. If its connection closes and the worker does not
+   * come back, its process has ended: other workers get its jobs before its leases end.
    */
-  #stay(leader: number): void {
-    if (this.#stays.has(leader) || this.#stopRenewals === undefined) return;
+  #keepAlive(leader: number): void {
+    if (this.#keepAlives.has(leader) || this.#stopRenewals === undefined) return;
     const { session, topic } = this.#host;
-    const request = { topic, worker: this.#worker, maxWaitMs: STAY_MS, partitions: [] };
-    const options = { timeoutMs: STAY_MS + REQUEST_TIMEOUT_DEFAULT_MS };
-    const stay = async (): Promise<void> => {
+    const request = { topic, worker: this.#worker, maxWaitMs: KEEP_ALIVE_MS, partitions: [] };
+    const options = { timeoutMs: KEEP_ALIVE_MS + REQUEST_TIMEOUT_DEFAULT_MS };
+    const keepAlive = async (): Promise<void> => {
       while (!this.#isClosed && session.isOpen) {
         const link = session.link(leader);
         if (link === undefined) break;
-        await link.request(receiveJobs, request, options).catch(() => pause(systemClock, STAY_PAUSE_MS));
+        await link
+          .request(receiveJobs, request, options)
+          .catch(() => pause(systemClock, KEEP_ALIVE_RETRY_MS));
       }
-      this.#stays.delete(leader);
+      this.#keepAlives.delete(leader);
     };
-    this.#stays.set(leader, stay());
+    this.#keepAlives.set(leader, keepAlive());
   }
 
-  async #ask(
+  async #request(
     leader: number,
     partitions: readonly PartitionInfo[],
     maxJobs: number,
     maxWaitMs: number,
-  ): Promise<readonly PartitionAnswer[]> {
+  ): Promise<readonly PartitionResponse[]> {
     const { session, topic, settings, rateLimit } = this.#host;
     const request = {
       topic,
@@ -190,30 +190,30 @@ export class JobHolder {
     const link = session.link(leader);
     if (link === undefined) throw leaderStopped(partitions[0]);
     const timeoutMs = maxWaitMs + REQUEST_TIMEOUT_DEFAULT_MS;
-    const asked = this.#lostAnswers.watch(
+    const pending = this.#lostResponses.watch(
       request.partitions,
       link.request(receiveJobs, request, { timeoutMs }),
     );
-    return (await asked).partitions;
+    return (await pending).partitions;
   }
 
-  #take(partitions: readonly PartitionInfo[], answer: PartitionAnswer, grant: Grant): void {
-    const info = partitions.find(({ partition }) => partition === answer.partition);
+  #take(partitions: readonly PartitionInfo[], response: PartitionResponse, grant: Grant): void {
+    const info = partitions.find(({ partition }) => partition === response.partition);
     if (info === undefined) return;
     let inHand: ReadonlyMap<string, HeldJob> | undefined;
-    const missing = visitJobs(info, answer, (record, id, { attempt }) => {
+    const missing = visitJobs(info, response, (record, id, { attempt }) => {
       if (attempt > 1) inHand ??= this.#inHand();
       const same = inHand?.get(id);
       if (same === undefined) grant.jobs.push(new HeldJob(record, id, attempt, grant));
       else same.attempt = attempt;
     });
     if (missing === 0) return;
-    const sentence = `${missing} jobs of partition ${info.partition} of '${info.topic}' are damaged. They become dead letters once they have been tried ${this.#host.settings.attempts} times.`;
-    this.#host.warn(new TidemarkError('CORRUPT_MESSAGE', sentence));
+    const message = `${missing} jobs of partition ${info.partition} of '${info.topic}' are corrupt. They become dead letters once they have been tried ${this.#host.settings.attempts} times.`;
+    this.#host.warn(new TidemarkError('CORRUPT_MESSAGE', message));
   }
 
-  /** Forgets leases that have ended because nobody renews them, even if their jobs were never settled. */
-  #forget(): void {
+  /** Evicts grants whose leases have expired without renewal, even if their jobs were never settled. */
+  #evictExpired(): void {
     if (this.#stopRenewals !== undefined) return;
     const now = nowMs();
     for (const grant of this.#grants) {
@@ -262,7 +262,7 @@ export class JobHolder {
     // Leaders may have changed since the jobs came.
     const { session, topic } = this.#host;
     if (this.#grants.size > 0)
-      for (const leader of partitionsByLeader(session, topic).keys()) this.#stay(leader);
+      for (const leader of partitionsByLeader(session, topic).keys()) this.#keepAlive(leader);
     for (const grant of this.#grants) {
       if (grant.untilMs - now > leaseMs * RENEWED_BELOW) continue;
       grant.untilMs = now + leaseMs;

@@ -69,10 +69,10 @@ export function idOf({ partition, offset }: RecordPlace): string {
   return `${partition}-${offset}`;
 }
 
-/** Replaces the advice in the error MESSAGE_TOO_LARGE, which is meant for records. */
-export function refuseJob(error: TidemarkError): never {
+/** Rethrows the error. Replaces the hint in MESSAGE_TOO_LARGE, which is meant for records. */
+export function rethrowForJob(error: TidemarkError): never {
   if (error.code !== 'MESSAGE_TOO_LARGE') throw error;
-  const sentence =
+  const message =
     'The job is too large: by default a queue takes up to 1 MB. Store what is large elsewhere, for example in a file, and send its path.';
-  throw new TidemarkError('MESSAGE_TOO_LARGE', sentence, { cause: error });
+  throw new TidemarkError('MESSAGE_TOO_LARGE', message, { cause: error });
 }

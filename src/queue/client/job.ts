@@ -73,9 +73,9 @@ export function openJob<V>(held: HeldJob, serializer: Serializer<V>): Job<V> {
   try {
     return new Job(held, serializer.decode(held.record.value));
   } catch (cause) {
-    const why = messageOfThrown(cause);
-    const sentence = `The value of job ${held.id} cannot be decoded: ${why}`;
-    held.decide(JobOutcome.REJECT, 0, sentence);
-    throw new TidemarkError('INVALID_RECORD', sentence, { cause });
+    const reason = messageOfThrown(cause);
+    const message = `The value of job ${held.id} cannot be decoded: ${reason}`;
+    held.decide(JobOutcome.REJECT, 0, message);
+    throw new TidemarkError('INVALID_RECORD', message, { cause });
   }
 }

@@ -28,14 +28,14 @@ export function partitionsByLeader(
 }
 
 /**
- * Asks the leader of a partition, again while leaders change, until `timeoutMs` are over. Rejects at once if
- * the partition has none because of its disks, as `send` does.
+ * Sends a request to the leader of a partition, and retries during leader changes until `timeoutMs` has
+ * elapsed. Rejects at once if disk failures have left the partition without a leader, as `send` does.
  */
-export async function askLeader<T>(
+export async function requestFromLeader<T>(
   session: Session,
   queue: string,
   partition: number,
-  ask: (link: Link, info: PartitionInfo) => Promise<T>,
+  send: (link: Link, info: PartitionInfo) => Promise<T>,
   timeoutMs: number,
 ): Promise<T> {
   const endMs = nowMs() + timeoutMs;
@@ -44,7 +44,7 @@ export async function askLeader<T>(
     for (;;) {
       session.requireOpen();
       try {
-        return await ask(...linkTo(session, queue, partition));
+        return await send(...linkTo(session, queue, partition));
       } catch (error) {
         const isLasting = session.metadata.known(queue)?.partitions[partition]?.failure !== undefined;
         if (!(error instanceof TidemarkError) || !error.retriable || isLasting || nowMs() >= endMs)
@@ -73,7 +73,7 @@ export function noQueue(topic: string): TidemarkError {
   );
 }
 
-/** Throws the error with which a leader has answered for a partition. */
+/** Throws the error that a leader's response has for a partition. */
 export function requireServed(
   queue: string,
   { partition, errorCode }: { readonly partition: number; readonly errorCode: number },
@@ -123,7 +123,7 @@ export function visitJobs<R extends JobRun>(
 /** Reads the records from `offset` on, up to the first corrupt batch. */
 function recordsFrom(info: PartitionInfo, offset: number, bytes: Uint8Array | null): readonly ReadRecord[] {
   const bounds = { hwm: -1, logStart: -1, from: 0, to: bytes?.length ?? 0 };
-  const answer = { error: 'NONE', ...bounds, aborted: [], bytes: bytes ?? NO_BYTES } as const;
-  const decoded = decodeRecords(info, offset, answer);
+  const response = { error: 'NONE', ...bounds, aborted: [], bytes: bytes ?? NO_BYTES } as const;
+  const decoded = decodeRecords(info, offset, response);
   return decoded === 'corrupt' ? [] : decoded.records;
 }

@@ -6,7 +6,7 @@ import type { ReadRecord, RecordPlace } from '../../engine/common/types.ts';
 import { sinceEpochMs } from '../../engine/common/wall-time.ts';
 import type { Message, Partially } from '../../rpc/protocol/schema/types.ts';
 import { JobOutcome, JobState, listJobs, settleJobs } from '../protocol/queues.ts';
-import { askLeader, requireServed, visitJobs } from './leaders.ts';
+import { requestFromLeader, requireServed, visitJobs } from './leaders.ts';
 import type { JobStatus, QueueStats, RescheduleOptions, StoredJob } from './types.ts';
 
 /** A job that no worker of this client holds. */
@@ -22,26 +22,26 @@ export interface ListedJob {
 }
 
 type PartitionJobs = Message<typeof listJobs.response.fields>['partitions'][number];
-type AskedPartition = Partially<Message<typeof listJobs.request.fields>['partitions'][number]> & {
+type RequestedPartition = Partially<Message<typeof listJobs.request.fields>['partitions'][number]> & {
   readonly partition: number;
 };
 
 /** How many jobs one request lists. */
 const PAGE_JOBS = 1_000;
-/** Single jobs that are looked for at the same time. */
-const FOUND_JOBS = 100;
+/** How many single jobs are looked up concurrently. */
+const MAX_CONCURRENT_LOOKUPS = 100;
 const LIVE_STATES = ['waiting', 'delayed', 'running', 'dead'] as const;
-const PATIENCE = { timeoutMs: REQUEST_TIMEOUT_DEFAULT_MS };
+const REQUEST_OPTIONS = { timeoutMs: REQUEST_TIMEOUT_DEFAULT_MS };
 
-/** Shows the jobs of a queue in any state, and changes those that nobody holds. */
+/** Shows the jobs of a queue in any state, and changes those that no worker holds. */
 export class JobBrowser {
   readonly #session: Session;
   readonly #queue: string;
   readonly #ready: () => Promise<void>;
   /** Maps each partition to the dedupe ids that the next request asks for. */
-  readonly #asked = new Map<
+  readonly #pendingLookups = new Map<
     number,
-    { readonly dedupeIds: string[]; readonly answer: Promise<PartitionJobs> }
+    { readonly dedupeIds: string[]; readonly response: Promise<PartitionJobs> }
   >();
 
   /** `ready` resolves when the queue exists. */
@@ -56,7 +56,7 @@ export class JobBrowser {
     let oldestWaitingMs = 0;
     let isPaused = false;
     for (const partition of await this.#partitions()) {
-      const found = await this.#ask({ partition, fromOffset: 0 }, JobState.WAITING, 0);
+      const found = await this.#request({ partition, fromOffset: 0 }, JobState.WAITING, 0);
       for (const name of Object.keys(total) as (keyof typeof total)[]) total[name] += found[name];
       oldestWaitingMs = Math.max(oldestWaitingMs, found.oldestWaitingMs);
       isPaused ||= found.isPaused;
@@ -70,35 +70,33 @@ export class JobBrowser {
    */
   async firstOf(place: RecordPlace, dedupeId: string): Promise<RecordPlace> {
     const { partition, offset } = place;
-    let asked = this.#asked.get(partition);
-    if (asked === undefined) {
+    let pending = this.#pendingLookups.get(partition);
+    if (pending === undefined) {
       const dedupeIds: string[] = [];
-      const answer = Promise.resolve().then(() => {
-        this.#asked.delete(partition);
+      const response = Promise.resolve().then(() => {
+        this.#pendingLookups.delete(partition);
         const from = { partition, fromOffset: Number.MAX_SAFE_INTEGER, dedupeIds };
-        return this.#ask(from, JobState.WAITING, 1);
+        return this.#request(from, JobState.WAITING, 1);
       });
-      asked = { dedupeIds, answer };
-      this.#asked.set(partition, asked);
+      pending = { dedupeIds, response };
+      this.#pendingLookups.set(partition, pending);
     }
-    const index = asked.dedupeIds.push(dedupeId) - 1;
-    // A client without the right to read does not learn the first id.
-    const { firstIds } = await asked.answer.catch(() => ({ firstIds: [-1] }));
+    const index = pending.dedupeIds.push(dedupeId) - 1;
+    // A client without read permission does not learn the first id.
+    const { firstIds } = await pending.response.catch(() => ({ firstIds: [-1] }));
     const first = firstIds[index] ?? -1;
     // A later job may have got the same dedupeId meanwhile.
     return first === -1 || first > offset ? place : { ...place, offset: first };
   }
 
-  /**
-   * All jobs in a state, one of JobState, some at a time: those of a partition in the order of their offsets.
-   */
+  /** Lists all jobs in a state (one of JobState) page by page, in offset order within each partition. */
   async *pages(state: number): AsyncGenerator<ListedJob[], void, undefined> {
     for (const partition of await this.#partitions()) {
       for (let from = 0; from !== -1; ) {
-        const answer = await this.#ask({ partition, fromOffset: from }, state, PAGE_JOBS);
-        const page = this.#jobsIn(answer);
+        const response = await this.#request({ partition, fromOffset: from }, state, PAGE_JOBS);
+        const page = this.#jobsIn(response);
         if (page.length > 0) yield page;
-        from = Math.max(-1, ...answer.jobs.map(({ lastOffset }) => lastOffset + 1));
+        from = Math.max(-1, ...response.jobs.map(({ lastOffset }) => lastOffset + 1));
       }
     }
   }
@@ -126,8 +124,8 @@ export class JobBrowser {
   }
 
   /**
-   * Gives these jobs an outcome, which is one of JobOutcome. Resolves to the number of jobs that nobody had
-   * begun or changed meanwhile.
+   * Gives these jobs an outcome, which is one of JobOutcome. Resolves to the number of jobs that had not been
+   * started or changed meanwhile.
    */
   async settle(
     jobs: readonly ListedJob[],
@@ -143,12 +141,12 @@ export class JobBrowser {
         return { firstOffset: offset, lastOffset: offset, attempt, outcome, reason: kept, ...plan };
       });
       const request = { topic: this.#queue, partitions: [{ partition, jobs: runs }] };
-      settled += await askLeader(
+      settled += await requestFromLeader(
         this.#session,
         this.#queue,
         partition,
         async (link) => {
-          const { partitions } = await link.request(settleJobs, request, PATIENCE);
+          const { partitions } = await link.request(settleJobs, request, REQUEST_OPTIONS);
           requireServed(this.#queue, partitions[0]);
           return partitions[0].jobErrorCodes.filter((code) => code === 0).length;
         },
@@ -181,7 +179,7 @@ export class JobBrowser {
     }
     const wanted = [...new Set(ids)];
     while (wanted.length > 0) {
-      const found = await Promise.all(wanted.splice(0, FOUND_JOBS).map((id) => this.#lookUp(id)));
+      const found = await Promise.all(wanted.splice(0, MAX_CONCURRENT_LOOKUPS).map((id) => this.#lookUp(id)));
       const chosen = found.flatMap(({ state, job }) =>
         job === undefined || !states.includes(state) ? [] : [job],
       );
@@ -198,15 +196,15 @@ export class JobBrowser {
     const [partition, number] = /^\d+-\d+$/.test(id) ? id.split('-').map(Number) : [-1, -1];
     if (!(await this.#partitions()).includes(partition) || !Number.isSafeInteger(number))
       return { state: -1, job: undefined };
-    const answer = await this.#ask({ partition, fromOffset: 0, id: number }, JobState.WAITING, 1);
-    return { state: answer.state, job: this.#jobsIn(answer)[0] };
+    const response = await this.#request({ partition, fromOffset: 0, id: number }, JobState.WAITING, 1);
+    return { state: response.state, job: this.#jobsIn(response)[0] };
   }
 
-  #jobsIn(answer: PartitionJobs): ListedJob[] {
-    const info = this.#session.metadata.known(this.#queue)?.partitions[answer.partition];
+  #jobsIn(response: PartitionJobs): ListedJob[] {
+    const info = this.#session.metadata.known(this.#queue)?.partitions[response.partition];
     const jobs: ListedJob[] = [];
     if (info !== undefined)
-      visitJobs(info, answer, (record, id, { attempt, reason, untilMs, priority }) =>
+      visitJobs(info, response, (record, id, { attempt, reason, untilMs, priority }) =>
         jobs.push({ id, record, attempt, reason, untilMs: sinceEpochMs(untilMs), priority }),
       );
     return jobs;
@@ -218,14 +216,14 @@ export class JobBrowser {
     return partitions.map(({ partition }) => partition);
   }
 
-  #ask(asked: AskedPartition, state: number, maxJobs: number): Promise<PartitionJobs> {
-    const request = { topic: this.#queue, state, maxJobs, partitions: [asked] };
-    return askLeader(
+  #request(pending: RequestedPartition, state: number, maxJobs: number): Promise<PartitionJobs> {
+    const request = { topic: this.#queue, state, maxJobs, partitions: [pending] };
+    return requestFromLeader(
       this.#session,
       this.#queue,
-      asked.partition,
+      pending.partition,
       async (link) => {
-        const { partitions } = await link.request(listJobs, request, PATIENCE);
+        const { partitions } = await link.request(listJobs, request, REQUEST_OPTIONS);
         requireServed(this.#queue, partitions[0]);
         return partitions[0];
       },

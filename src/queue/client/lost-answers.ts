@@ -6,7 +6,7 @@ import type { Message } from '../../rpc/protocol/schema/types.ts';
 import { JobOutcome, JobState, listJobs, settleJobs } from '../protocol/queues.ts';
 import { requireServed } from './leaders.ts';
 
-export interface LostAnswersHost {
+export interface LostResponsesHost {
   readonly session: Session;
   readonly topic: string;
   readonly worker: string;
@@ -17,10 +17,9 @@ export interface LostAnswersHost {
   known(partition: number): ReadonlySet<string>;
 }
 
-const LOOK_EVERY_MS = 500;
-/** How many jobs one request lists. */
-const LISTED_MAX = 10_000;
-const PATIENCE = { timeoutMs: REQUEST_TIMEOUT_DEFAULT_MS };
+const CHECK_INTERVAL_MS = 500;
+const MAX_JOBS_PER_REQUEST = 10_000;
+const REQUEST_OPTIONS = { timeoutMs: REQUEST_TIMEOUT_DEFAULT_MS };
 
 type ListedRun = Message<typeof listJobs.response.fields>['partitions'][number]['jobs'][number];
 
@@ -32,72 +31,72 @@ interface Run {
 }
 
 /**
- * Gives back the jobs that a worker holds without knowing it, because the answer with them was lost. Others
- * would get them only at the end of their leases.
+ * Releases the jobs that a worker holds without knowing it, because the response with them was lost. Other
+ * workers would get them only at the end of their leases.
  */
-export class LostAnswers {
-  readonly #host: LostAnswersHost;
-  /** Partitions for which an answer was lost. It may have contained jobs. */
+export class LostResponses {
+  readonly #host: LostResponsesHost;
+  /** Partitions for which a response was lost. It may have contained jobs. */
   readonly #partitions = new Set<number>();
-  /** Jobs that the worker did not know at the last look. Their answer may still have been on its way. */
+  /** Jobs that the worker did not know at the last check. Their response may still have been in flight. */
   #unknown = new Set<string>();
-  /** Requests for jobs that are under way now, and their number since the start. */
-  #asking = 0;
-  #asked = 0;
-  #isLooking = false;
+  /** Requests for jobs that are in flight, and their total since the start. */
+  #inFlight = 0;
+  #requestCount = 0;
+  #isChecking = false;
   #isClosed = false;
   #stop: (() => void) | undefined;
 
-  constructor(host: LostAnswersHost) {
+  constructor(host: LostResponsesHost) {
     this.#host = host;
   }
 
   /** Watches a request for jobs. Every such request has to be passed to this. */
-  async watch<T>(partitions: readonly number[], answer: Promise<T>): Promise<T> {
-    this.#asking++;
-    this.#asked++;
+  async watch<T>(partitions: readonly number[], response: Promise<T>): Promise<T> {
+    this.#inFlight++;
+    this.#requestCount++;
     try {
-      return await answer;
+      return await response;
     } catch (error) {
       this.suspect(partitions);
       throw error;
     } finally {
-      this.#asking--;
+      this.#inFlight--;
     }
   }
 
   suspect(partitions: readonly number[]): void {
     for (const partition of partitions) this.#partitions.add(partition);
     if (this.#isClosed) return;
-    // Looks by itself too, because the next request may wait for long.
-    this.#stop ??= systemClock.every(LOOK_EVERY_MS, () => void this.check().catch(() => undefined));
+    // Also checks periodically, because the next request may wait for long.
+    this.#stop ??= systemClock.every(CHECK_INTERVAL_MS, () => void this.check().catch(() => undefined));
   }
 
-  /** Rejects while the leader of a suspected partition does not answer. */
+  /** Rejects while the leader of a suspected partition does not respond. */
   async check(): Promise<void> {
-    if (this.#partitions.size === 0 || this.#isLooking) return;
-    this.#isLooking = true;
+    if (this.#partitions.size === 0 || this.#isChecking) return;
+    this.#isChecking = true;
     try {
       const before = this.#unknown;
       this.#unknown = new Set();
-      for (const partition of [...this.#partitions]) await this.#lookAt(partition, before);
-      if (this.#partitions.size === 0) this.#rest();
+      for (const partition of [...this.#partitions]) await this.#checkPartition(partition, before);
+      if (this.#partitions.size === 0) this.#stopTimer();
     } finally {
-      this.#isLooking = false;
+      this.#isChecking = false;
     }
   }
 
   close(): void {
     this.#isClosed = true;
-    this.#rest();
+    this.#stopTimer();
   }
 
-  #rest(): void {
+  #stopTimer(): void {
     this.#stop?.();
     this.#stop = undefined;
   }
 
-  async #lookAt(partition: number, before: ReadonlySet<string>): Promise<void> {
+  async #checkPartition(partition: number, before: ReadonlySet<string>): Promise<void> {
     const { session, topic, worker } = this.#host;
     const info = session.metadata.known(topic)?.partitions[partition];
     if (info === undefined) {
@@ -105,11 +104,11 @@ export class LostAnswers {
       return;
     }
     const link = session.requireLink(info.leader);
-    const isAsking = this.#asking > 0;
-    const asked = this.#asked;
+    const hadInFlight = this.#inFlight > 0;
+    const requestCount = this.#requestCount;
     const running = await this.#listRunning(link, partition);
-    // The worker may not know jobs yet whose answer has come meanwhile.
-    const isQuiet = !isAsking && this.#asked === asked;
+    // The worker may not know the jobs of a response that has arrived meanwhile.
+    const isQuiet = !hadInFlight && this.#requestCount === requestCount;
     const known = this.#host.known(partition);
     const released: Run[] = [];
     let isSure = true;
@@ -127,21 +126,21 @@ export class LostAnswers {
       }
     }
     const release = { topic, worker, partitions: [{ partition, jobs: released }] };
-    if (released.length > 0) await link.request(settleJobs, release, PATIENCE);
+    if (released.length > 0) await link.request(settleJobs, release, REQUEST_OPTIONS);
     if (isSure) this.#partitions.delete(partition);
   }
 
-  /** An answer has room for some jobs only, because it has their records too. */
+  /** Lists page by page: a response holds only some jobs, because it has their records too. */
   async #listRunning(link: Link, partition: number): Promise<ListedRun[]> {
     const { topic } = this.#host;
     const found: ListedRun[] = [];
     for (let fromOffset = 0; ; fromOffset = (found.at(-1) as ListedRun).lastOffset + 1) {
       const partitions = [{ partition, fromOffset }];
-      const request = { topic, state: JobState.RUNNING, maxJobs: LISTED_MAX, partitions };
-      const [answer] = (await link.request(listJobs, request, PATIENCE)).partitions;
-      requireServed(topic, answer);
-      if (answer.jobs.length === 0) return found;
-      found.push(...answer.jobs);
+      const request = { topic, state: JobState.RUNNING, maxJobs: MAX_JOBS_PER_REQUEST, partitions };
+      const [response] = (await link.request(listJobs, request, REQUEST_OPTIONS)).partitions;
+      requireServed(topic, response);
+      if (response.jobs.length === 0) return found;
+      found.push(...response.jobs);
     }
   }
 }

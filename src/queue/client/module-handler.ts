@@ -43,9 +43,9 @@ export class ModuleHandler {
     try {
       await this.#pool.run({ module: this.#module });
     } catch (cause) {
-      const why = messageOfThrown(cause);
-      const sentence = `The module ${this.#module}, which is to process jobs, cannot be loaded: ${why.replace(/\.?$/, '.')} Mend it, and start the worker again: its jobs wait.`;
-      throw new TidemarkError('INVALID_ARGUMENT', sentence, { cause });
+      const reason = messageOfThrown(cause);
+      const message = `The module ${this.#module}, which is to process jobs, cannot be loaded: ${reason.replace(/\.?$/, '.')} Fix it, and start the worker again: its jobs wait.`;
+      throw new TidemarkError('INVALID_ARGUMENT', message, { cause });
     }
   }
 
@@ -66,8 +66,8 @@ export class ModuleHandler {
   #warnOf(result: string): void {
     if (this.#hasWarned) return;
     this.#hasWarned = true;
-    const sentence = `The module ${this.#module} has done a job, but what it has returned cannot be copied between threads, and is lost: ${result}. Return plain data, or nothing.`;
-    this.#warn(new TidemarkError('INVALID_ARGUMENT', sentence));
+    const message = `The module ${this.#module} has done a job, but what it has returned cannot be copied between threads, and is lost: ${result}. Return plain data, or nothing.`;
+    this.#warn(new TidemarkError('INVALID_ARGUMENT', message));
   }
 
   async close(): Promise<void> {

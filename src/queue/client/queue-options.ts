@@ -33,20 +33,20 @@ import type {
 
 const ATTEMPTS = 5;
 const BACKOFF_BASE_MS = 1_000;
-const BACKOFF_MAX_MS = 300_000;
+const DEFAULT_MAX_BACKOFF_MS = 300_000;
 const LEASE_MS = 30_000;
 /** Leases are renewed when half of their time is over, and a busy event loop may be late. */
-const LEASE_MIN_MS = 1_000;
+const MIN_LEASE_MS = 1_000;
 const TIMEOUT_MS = 3_600_000;
 /** Leaders remember a dedupeId for this long at most. */
-const DEDUPE_MAX_MS = 24 * 3_600_000;
+const MAX_DEDUPE_MS = 24 * 3_600_000;
 /** How many jobs peek() returns by default. */
-export const PEEK_MAX = 100;
+export const DEFAULT_PEEK_JOBS = 100;
 /** How long request() waits for a result. */
 const REQUEST_MS = 30_000;
-const CONCURRENCY_MAX = 100_000;
-/** How many jobs fit the answer to one receive(). */
-const RECEIVE_MAX = 10_000;
+const MAX_CONCURRENCY = 100_000;
+/** How many jobs fit the response to one receive(). */
+const MAX_JOBS_PER_RECEIVE = 10_000;
 
 export interface QueueSettings<V> extends AttemptSettings {
   readonly leaseMs: number;
@@ -80,7 +80,7 @@ export function settingsOf<V>(options: QueueOptions<V>): QueueSettings<V> {
   }
   return {
     ...(attemptSettingsOf({ attempts, backoff, timeoutMs }) as AttemptSettings),
-    leaseMs: requireInteger('leaseMs', leaseMs, LEASE_MIN_MS, JOB_LEASE_MAX_MS),
+    leaseMs: requireInteger('leaseMs', leaseMs, MIN_LEASE_MS, JOB_LEASE_MAX_MS),
     isOrdered: requireOneOf('orderBy', orderBy, ['key', 'none'] as const) === 'key',
     value,
   };
@@ -106,7 +106,7 @@ function backoffOf(backoff: BackoffOptions): Pick<AttemptSettings, 'backoffBaseM
     type: 'The pause always doubles, from baseMs to maxMs. Let both be the same for a fixed one.',
     delay: 'Use baseMs.',
   });
-  const { baseMs = BACKOFF_BASE_MS, maxMs = Math.max(baseMs, BACKOFF_MAX_MS) } = backoff;
+  const { baseMs = BACKOFF_BASE_MS, maxMs = Math.max(baseMs, DEFAULT_MAX_BACKOFF_MS) } = backoff;
   return {
     backoffBaseMs: requireInteger('backoff.baseMs', baseMs, 0, JOB_DELAY_MAX_MS),
     backoffMaxMs: requireInteger('backoff.maxMs', maxMs, baseMs, JOB_DELAY_MAX_MS),
@@ -183,7 +183,7 @@ function checkSendFields(options: SendOptions): void {
       `dedupeId may have ${JOB_DEDUPE_ID_MAX_BYTES} bytes; got ${Buffer.byteLength(dedupeId)}. Send a hash of it instead.`,
     );
   if (dedupeMs === undefined) return;
-  requireInteger('dedupeMs', dedupeMs, 1, DEDUPE_MAX_MS);
+  requireInteger('dedupeMs', dedupeMs, 1, MAX_DEDUPE_MS);
   if (dedupeId === undefined)
     throw new TidemarkError(
       'INVALID_ARGUMENT',
@@ -211,7 +211,7 @@ export function checkProcessOptions(handler: unknown, options: ProcessOptions): 
   const { concurrency = 1, rateLimit, name } = options;
   if (name !== undefined && (typeof name !== 'string' || name === ''))
     throw new TidemarkError('INVALID_ARGUMENT', `The name of a worker must be a text; got ${show(name)}.`);
-  requireInteger('concurrency', concurrency, 1, CONCURRENCY_MAX);
+  requireInteger('concurrency', concurrency, 1, MAX_CONCURRENCY);
   if (rateLimit === undefined) return { concurrency, rateLimit };
   requireOptions('rateLimit', rateLimit, ['jobs', 'perMs']);
   return {
@@ -226,14 +226,14 @@ export function checkProcessOptions(handler: unknown, options: ProcessOptions): 
 export function checkReceiveOptions(options: ReceiveOptions): { max: number; waitMs: number } {
   requireOptions('receive options', options, ['max', 'waitMs']);
   return {
-    max: requireInteger('max', options.max ?? 1, 1, RECEIVE_MAX),
+    max: requireInteger('max', options.max ?? 1, 1, MAX_JOBS_PER_RECEIVE),
     waitMs: requireInteger('waitMs', options.waitMs ?? 0, 0, JOB_LEASE_MAX_MS),
   };
 }
 
 export function checkPeekOptions(options: PeekOptions): { state: number; max: number } {
   requireOptions('peek options', options, ['state', 'max']);
-  const { state = 'waiting', max = PEEK_MAX } = options;
+  const { state = 'waiting', max = DEFAULT_PEEK_JOBS } = options;
   requireOneOf('state', state, ['waiting', 'delayed', 'running', 'dead'] as const);
   const number = JobState[state.toUpperCase() as keyof typeof JobState];
   return { state: number, max: requireInteger('max', max, 1) };

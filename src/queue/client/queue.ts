@@ -13,7 +13,7 @@ import type { JobWriter } from '../../transactions/client/transaction.ts';
 import { JobOutcome, JobState, receiveJobs } from '../protocol/queues.ts';
 import { DeadLetters } from './dead-letters.ts';
 import type { Job } from './job.ts';
-import { encodeJob, idOf, placeJob, refuseJob } from './job-record.ts';
+import { encodeJob, idOf, placeJob, rethrowForJob } from './job-record.ts';
 import { noQueue } from './leaders.ts';
 import { JobBrowser } from './listing.ts';
 import { ModuleHandler } from './module-handler.ts';
@@ -53,10 +53,9 @@ import { QueueWorker } from './worker.ts';
 const TOPIC_CONFIG = { 'cleanup.policy': 'queue', 'segment.bytes': 16 << 20 } as const;
 /** The states of jobs that no worker holds. */
 const UNHELD = [JobState.DELAYED, JobState.WAITING, JobState.DEAD];
-/** How often to look for the topic, or create it, if brokers end meanwhile. */
-const TRIES_MAX = 3;
-/** How often idle() asks how many jobs there are. */
-const IDLE_LOOK_MS = 50;
+/** How many times to try to find or create the topic, if brokers fail meanwhile. */
+const MAX_OPEN_TRIES = 3;
+const IDLE_POLL_INTERVAL_MS = 50;
 
 /**
  * A queue of jobs. Any thread or process can send jobs and process them. Delivery is at least once, so
@@ -205,7 +204,7 @@ export class Queue<V = unknown> {
     });
     await this.ready();
     const placed = records.map((record, n) => this.#placed(record, jobs[n]));
-    const places = await this.#producer.sendBatch(this.name, placed).catch(refuseJob);
+    const places = await this.#producer.sendBatch(this.name, placed).catch(rethrowForJob);
     if (jobs.every(({ dedupeId }) => dedupeId === undefined)) return places.map(idOf);
     return Promise.all(places.map((place, n) => this.#idOf(place, jobs[n].dedupeId)));
   }
@@ -307,7 +306,7 @@ export class Queue<V = unknown> {
       for (;;) {
         const { waiting, running } = await this.stats();
         if (waiting + running === 0) return;
-        await pause(systemClock, IDLE_LOOK_MS);
+        await pause(systemClock, IDLE_POLL_INTERVAL_MS);
       }
     } finally {
       this.#session.release();
@@ -358,7 +357,7 @@ export class Queue<V = unknown> {
     return this.#listing.settleSome(UNHELD, JobOutcome.REMOVE, ids);
   }
 
-  /** Closes the workers, waits for what was sent, and refuses further calls. */
+  /** Closes the workers, waits for what was sent, and rejects further calls. */
   close(options: CloseOptions = {}): Promise<void> {
     const timeoutMs = checkClose(options);
     if (this.#closing === undefined) this.#onClosing?.(options);
@@ -418,13 +417,13 @@ export class Queue<V = unknown> {
     return new TidemarkError('CLOSED', `The queue '${this.name}' is closed. Open it again.`);
   }
 
-  /** Tries again if a broker ends before it answers. Asking twice does no harm. */
+  /** Retries if a broker fails before it responds. The requests are idempotent. */
   async #open(): Promise<void> {
     for (let tries = 1; ; tries++) {
       try {
         return await this.#findOrCreate();
       } catch (error) {
-        if ((error as TidemarkError).code !== 'BROKER_FAILED' || tries === TRIES_MAX) throw error;
+        if ((error as TidemarkError).code !== 'BROKER_FAILED' || tries === MAX_OPEN_TRIES) throw error;
       }
     }
   }
@@ -446,8 +445,8 @@ export class Queue<V = unknown> {
   }
 
   /**
-   * Whether the topic is an ordinary one. It may have become that of a queue since the last look. A client
-   * without the right to see the topic's config asks its leaders.
+   * Whether the topic is an ordinary one. It may have become a queue since the last check. A client without
+   * permission to see the topic's config finds out from its leaders.
    */
   async #isOrdinary(): Promise<boolean> {
     try {
@@ -470,7 +469,7 @@ export class Queue<V = unknown> {
     const dedupeId = writer === this.#producer ? options?.dedupeId : undefined;
     const idOfSent = dedupeId === undefined ? idOf : (place: RecordPlace) => this.#idOf(place, dedupeId);
     const store = (): Promise<string> =>
-      writer.sendEncoded(this.name, this.#placed(record, options)).then(idOfSent, refuseJob);
+      writer.sendEncoded(this.name, this.#placed(record, options)).then(idOfSent, rethrowForJob);
     return this.#isReady ? store() : this.ready().then(store);
   }
 

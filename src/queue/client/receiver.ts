@@ -9,8 +9,8 @@ import { partitionsByLeader } from './leaders.ts';
 import type { QueueSettings } from './queue-options.ts';
 
 const RETRY_MS = 20;
-/** How often several leaders are asked. */
-const LOOK_EVERY_MS = 20;
+/** How often to poll when the queue has several leaders. */
+const POLL_INTERVAL_MS = 20;
 
 export interface ReceiverHost<V> {
   readonly session: Session;
@@ -48,11 +48,11 @@ export class Receiver<V> {
     const leaders = [...partitionsByLeader(this.#host.session, this.#host.queue).keys()];
     const ended = Array.from(this.#receiving, async (received) => {
       const waits = new Map<number, Promise<void>>();
-      const answered = received.then(
+      const responded = received.then(
         () => waits.clear(),
         () => waits.clear(),
       );
-      for (const leader of leaders) waits.set(leader, answered);
+      for (const leader of leaders) waits.set(leader, responded);
       await this.#holder?.endWaits(waits);
     });
     await Promise.all(ended);
@@ -79,7 +79,8 @@ export class Receiver<V> {
   }
 
   /**
-   * Asks once for jobs. A single leader waits for a job. Several leaders are asked in turn, and soon again.
+   * Polls once for jobs. A single leader waits for a job. Several leaders are polled one by one, without
+   * waiting.
    */
   async #poll(max: number, waitMs: number): Promise<Job<V>[]> {
     const { session, queue, settings } = this.#host;
@@ -94,8 +95,8 @@ export class Receiver<V> {
       if (jobs.length === max) break;
       await holder.receive(leader, partitions, max - jobs.length, isAlone ? waitMs : 0).then(
         (received) => jobs.push(...received),
-        (refusal) => {
-          error = refusal;
+        (rejection) => {
+          error = rejection;
         },
       );
     }
@@ -103,7 +104,7 @@ export class Receiver<V> {
       if (error instanceof Error && (error as TidemarkError).retriable !== true) throw error;
       await pause(systemClock, RETRY_MS);
     }
-    if (jobs.length === 0 && waitMs > 0 && !isAlone) await pause(systemClock, LOOK_EVERY_MS);
+    if (jobs.length === 0 && waitMs > 0 && !isAlone) await pause(systemClock, POLL_INTERVAL_MS);
     if (!this.#isOpen) holder.release(jobs.splice(0));
     return jobs.flatMap((held) => {
       try {

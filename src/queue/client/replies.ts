@@ -10,7 +10,7 @@ import { Consumer } from '../../groups/client/consumer.ts';
 
 /** This header says that the job's sender waits for its result, under the id in the header. */
 export const REPLY_HEADER = 'tidemark-reply-to';
-/** Replies are deleted after an hour, even if nobody has taken them. */
+/** Replies are deleted after an hour, even if they were never read. */
 const TOPIC_CONFIG = { 'retention.ms': 3_600_000, 'segment.bytes': 4 << 20 };
 /**
  * The consumer begins this far back, because clocks of machines differ, and a reply may overtake the
@@ -58,8 +58,8 @@ export class Replies {
     let cancel: () => void = () => undefined;
     const reply = new Promise((resolve, reject) => {
       this.#waiting.set(id, { resolve, reject });
-      const sentence = `No worker of the queue '${this.#host.queue}' has answered within ${timeoutMs} ms. The job may still be done.`;
-      const late = (): void => reject(new TidemarkError('REQUEST_TIMED_OUT', sentence));
+      const message = `No worker of the queue '${this.#host.queue}' has replied within ${timeoutMs} ms. The job may still be done.`;
+      const late = (): void => reject(new TidemarkError('REQUEST_TIMED_OUT', message));
       cancel = systemClock.scheduleKept(timeoutMs, late);
     });
     try {
@@ -71,7 +71,7 @@ export class Replies {
     }
   }
 
-  async answer(id: string, reply: Reply): Promise<void> {
+  async reply(id: string, reply: Reply): Promise<void> {
     await this.#host.producer.send(this.#topic, { key: id, value: encode(reply) });
   }
 
@@ -91,11 +91,11 @@ export class Replies {
     });
     const options = { topics: this.#topic, from: new Date(sinceEpochMs(wallClock()) - BACK_MS), value: json };
     const consumer = new Consumer<Reply>(session, options, () => undefined);
-    void consumer.run(({ key, value }) => this.#take(String(key), value)).catch(() => undefined);
+    void consumer.run(({ key, value }) => this.#onReply(String(key), value)).catch(() => undefined);
     return consumer;
   }
 
-  #take(id: string, reply: Reply): void {
+  #onReply(id: string, reply: Reply): void {
     const waiting = this.#waiting.get(id);
     if ('error' in reply) waiting?.reject(new TidemarkError('HANDLER_FAILED', reply.error));
     else waiting?.resolve(reply.result);

@@ -1,11 +1,11 @@
 import type { Clock } from '../../engine/platform/ports.ts';
 import { Alarm } from '../../engine/platform/timers.ts';
 
-/** How long handlers that return at once may keep the event loop, which also takes the answers of brokers. */
-const TURN_MS = 5;
+/** How long synchronous handlers may block the event loop, which also receives the brokers' responses. */
+const SLICE_MS = 5;
 
-/** How much work is prefetched: more than a round trip to a broker takes, and less than anybody notices. */
-const AHEAD_MS = 50;
+/** How much work is prefetched: more than a round trip to a broker takes, and too little to be noticeable. */
+const PREFETCH_MS = 50;
 
 export interface RunnerOptions {
   readonly concurrency: number;
@@ -20,15 +20,15 @@ export interface RunnerHost<T> {
   failed(task: T, error: unknown): void;
   /** The task's time is up. What its handler returns from now on is ignored. */
   expired(task: T): void;
-  /** There is room for more tasks: see `room`. */
-  hungry(): void;
+  /** The runner can take more tasks: see `capacity`. */
+  onCapacity(): void;
 }
 
 /**
  * Runs tasks side by side, up to `concurrency` at a time. There is no promise for a task whose handler makes
  * none.
  *
- *   running   tasks are begun as soon as there is room
+ *   running   tasks start as soon as there is capacity
  *   paused    tasks that were begun go on
  *   closed    paused for good
  */
@@ -37,14 +37,14 @@ export class Runner<T> {
   readonly #host: RunnerHost<T>;
   readonly #clock: Clock;
   readonly #pace = new Pace();
-  readonly #alarm: Alarm;
+  readonly #timer: Alarm;
   #state: 'running' | 'paused' | 'closed' = 'running';
   /** Tasks that wait, from #next on. */
   #tasks: T[] = [];
   #next = 0;
   /** Tasks whose handlers have returned promises, with the time at which each has to be done. */
   readonly #unfinished = new Map<T, number>();
-  /** A loop begins tasks, now or after the event loop has had its turn. */
+  /** Whether a loop is starting tasks, now or after yielding to the event loop. */
   #isBeginning = false;
   #onIdle: (() => void) | undefined;
 
@@ -52,7 +52,7 @@ export class Runner<T> {
     this.#options = options;
     this.#host = host;
     this.#clock = clock;
-    this.#alarm = new Alarm(clock, () => this.#expire());
+    this.#timer = new Alarm(clock, () => this.#expire());
   }
 
   get running(): number {
@@ -64,7 +64,7 @@ export class Runner<T> {
   }
 
   /** How many tasks it would take now. */
-  get room(): number {
+  get capacity(): number {
     if (this.#state !== 'running') return 0;
     const ahead = this.#pace.measure(this.#clock.nowMs(), this.#options.concurrency);
     return Math.max(0, this.#options.concurrency + ahead - this.running - this.waiting);
@@ -91,7 +91,7 @@ export class Runner<T> {
   resume(): void {
     if (this.#state === 'paused') this.#state = 'running';
     this.#begin();
-    this.#host.hungry();
+    this.#host.onCapacity();
   }
 
   /** Returns the tasks that were not begun. Those that were begun go on: see idle(). */
@@ -134,13 +134,13 @@ export class Runner<T> {
     if (this.#isBeginning) return;
     this.#isBeginning = true;
     let nowMs = this.#clock.nowMs();
-    const untilMs = nowMs + TURN_MS;
+    const untilMs = nowMs + SLICE_MS;
     while (this.#canBegin && nowMs < untilMs) {
       const task = this.#tasks[this.#next];
       // Drops the reference, so that the memory of tasks that are done is free.
       this.#tasks[this.#next++] = undefined as T;
       this.#run(task, nowMs);
-      if (this.waiting === this.#pace.ahead >> 1) this.#host.hungry();
+      if (this.waiting === this.#pace.ahead >> 1) this.#host.onCapacity();
       nowMs = this.#clock.nowMs();
     }
     if (this.#canBegin) {
@@ -149,7 +149,7 @@ export class Runner<T> {
     }
     this.#isBeginning = false;
     if (this.waiting === 0 && this.running === 0) this.#rest();
-    if (this.running < this.#options.concurrency) this.#host.hungry();
+    if (this.running < this.#options.concurrency) this.#host.onCapacity();
   }
 
   readonly #continue = (): void => {
@@ -173,7 +173,7 @@ export class Runner<T> {
     }
     const deadlineMs = nowMs + this.#host.timeoutMs(task);
     this.#unfinished.set(task, deadlineMs);
-    this.#alarm.set(deadlineMs);
+    this.#timer.set(deadlineMs);
     result.then(
       (value) => {
         if (this.#finish(task)) this.#host.done(task, value);
@@ -202,7 +202,7 @@ export class Runner<T> {
   #expire(): void {
     const nowMs = this.#clock.nowMs();
     for (const [task, deadlineMs] of this.#unfinished) {
-      if (deadlineMs > nowMs) this.#alarm.set(deadlineMs);
+      if (deadlineMs > nowMs) this.#timer.set(deadlineMs);
       else {
         this.#unfinished.delete(task);
         this.#host.expired(task);
@@ -216,7 +216,7 @@ function isPromise(value: unknown): value is PromiseLike<unknown> {
   return typeof (value as { then?: unknown } | null | undefined)?.then === 'function';
 }
 
-const AHEAD_MAX = 10_000;
+const MAX_PREFETCH = 10_000;
 /** After this much working time, earlier measurements are forgotten. */
 const MEMORY_MS = 100;
 
@@ -262,7 +262,7 @@ class Pace {
   measure(nowMs: number, concurrency: number): number {
     const busyMs = this.#busyMs + (this.#busySinceMs === -1 ? 0 : nowMs - this.#busySinceMs);
     if (this.#ended === 0 || busyMs <= 0) return this.#ahead;
-    const inTime = Math.min(AHEAD_MAX, Math.floor((this.#ended / busyMs) * AHEAD_MS));
+    const inTime = Math.min(MAX_PREFETCH, Math.floor((this.#ended / busyMs) * PREFETCH_MS));
     if (inTime <= this.#ahead) {
       this.#ahead = inTime;
     } else if (this.#endedInAll - this.#grownAt >= this.#ahead) {

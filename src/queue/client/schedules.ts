@@ -27,17 +27,17 @@ import type { ScheduleOptions, ScheduleRule, SendOptions } from './types.ts';
 /** Headers with the name of a job's schedule, and with the time for which the job was sent. */
 const SCHEDULE_HEADER = 'tidemark-schedule';
 const DUE_HEADER = 'tidemark-due';
-const EVERY_MIN_MS = 1_000;
+const MIN_INTERVAL_MS = 1_000;
 /** The largest value of a timer. Later times take several. */
-const TIMER_MAX_MS = 2 ** 31 - 1;
-/** How soon it is noticed that the wall clock was set. */
-const LOOK_EVERY_MS = 1_000;
+const MAX_TIMER_MS = 2 ** 31 - 1;
+/** How often to check whether the wall clock was set. */
+const CLOCK_CHECK_INTERVAL_MS = 1_000;
 /** A schedule may be late by this much because the wall clock was set. */
-const OFF_MAX_MS = 500;
+const MAX_CLOCK_DRIFT_MS = 500;
 const RETRY_MS = 5_000;
 /** How late another process may send the job. */
-const LATE_MAX_MS = 300_000;
-/** A job that is due so soon may begin while this process looks at it. */
+const MAX_LATE_MS = 300_000;
+/** A job that is due so soon may begin while this process examines it. */
 const IMMINENT_MS = 2_000;
 
 export interface SchedulesHost {
@@ -93,7 +93,7 @@ export class Schedules {
     this.#stop(name);
     if (this.#schedules.size === 0) {
       this.#steadyClock.tick();
-      this.#endTicks = this.#clock.every(LOOK_EVERY_MS, () => this.#tick());
+      this.#endTicks = this.#clock.every(CLOCK_CHECK_INTERVAL_MS, () => this.#tick());
     }
     this.#schedules.set(name, schedule);
     // Another object of this queue may have an older form of it, such as that of a module that was reloaded since.
@@ -143,7 +143,7 @@ export class Schedules {
   /** Waits until the job is due, and sends the next one. */
   #wait(schedule: Schedule, due: WallTime): void {
     if (this.#schedules.get(schedule.name) !== schedule) return;
-    const delayMs = Math.min(TIMER_MAX_MS, Math.max(0, msBetween(this.#clock.wallClock(), due)));
+    const delayMs = Math.min(MAX_TIMER_MS, Math.max(0, msBetween(this.#clock.wallClock(), due)));
     schedule.cancelTimer = this.#clock.schedule(delayMs, () => {
       if (this.#clock.wallClock() < due) this.#wait(schedule, due);
       else schedule.following = this.#follow(schedule, due);
@@ -173,7 +173,7 @@ export class Schedules {
    */
   #tick(): void {
     this.#offMs += this.#steadyClock.tick();
-    if (Math.abs(this.#offMs) < OFF_MAX_MS) return;
+    if (Math.abs(this.#offMs) < MAX_CLOCK_DRIFT_MS) return;
     this.#offMs = 0;
     for (const schedule of this.#schedules.values()) {
       schedule.cancelTimer();
@@ -204,7 +204,7 @@ export class Schedules {
   #send({ name, value, options: ofJob }: Schedule, due: WallTime): Promise<unknown> {
     const delayMs = Math.max(0, msBetween(this.#clock.wallClock(), due));
     const dueMs = sinceEpochMs(due);
-    const options = { ...ofJob, delayMs, dedupeId: `${name}@${dueMs}`, dedupeMs: delayMs + LATE_MAX_MS };
+    const options = { ...ofJob, delayMs, dedupeId: `${name}@${dueMs}`, dedupeMs: delayMs + MAX_LATE_MS };
     return this.#host.send(value, options, { [SCHEDULE_HEADER]: name, [DUE_HEADER]: String(dueMs) });
   }
 
@@ -261,7 +261,7 @@ function nextOf(rule: ScheduleRule): Schedule['next'] {
     );
   }
   if (everyMs !== undefined) {
-    requireInteger('everyMs', everyMs, EVERY_MIN_MS);
+    requireInteger('everyMs', everyMs, MIN_INTERVAL_MS);
     // Rounds up to a multiple of the interval, so that all processes mean the same times.
     return (after) => wallTime((Math.floor(sinceEpochMs(after) / everyMs) + 1) * everyMs);
   }
@@ -278,10 +278,10 @@ function cronOf(pattern: unknown, timeZone: unknown): Cron {
   try {
     return new Cron(pattern as string, { paused: true, ...timezone });
   } catch (cause) {
-    const why = messageOfThrown(cause);
+    const reason = messageOfThrown(cause);
     throw new TidemarkError(
       'INVALID_ARGUMENT',
-      `cron must be a pattern such as '0 3 * * *', for three o'clock each night; got ${show(pattern)}. ${why.replace(/\.?$/, '.')}`,
+      `cron must be a pattern such as '0 3 * * *', for three o'clock each night; got ${show(pattern)}. ${reason.replace(/\.?$/, '.')}`,
       { cause },
     );
   }

@@ -16,7 +16,7 @@ export interface SettlementsHost {
   readonly worker: string;
   /** Whether other jobs wait until one is done. */
   readonly isOrdered: boolean;
-  /** A leader has refused a settlement that nobody waits for: the lease had ended. */
+  /** A leader has rejected a settlement that no caller awaits: the lease had ended. */
   lost(job: HeldJob): void;
   /** The leader does not count the job as held any more. */
   over(job: HeldJob): void;
@@ -41,32 +41,30 @@ interface Run {
   readonly reason: string | null;
 }
 
-/** How many outcomes fit one request. */
-const SETTLEMENTS_MAX = 20_000;
+const MAX_SETTLEMENTS_PER_REQUEST = 20_000;
 /**
- * How long jobs that are done wait for others, if nobody waits for them: each request costs as much as some
- * hundred jobs.
+ * How long completed jobs are batched if no caller awaits them: each request costs as much as some hundred
+ * jobs.
  */
 const LINGER_MS = 5;
-const LINGERING_MAX = 1_000;
+const MAX_LINGERING = 1_000;
 
 /**
- * Tells leaders what becomes of jobs. What is decided while a request to a leader is under way goes with the
- * next one. While a partition has no leader, it waits.
+ * Sends the outcomes of jobs to their leaders. Outcomes that are decided while a request to a leader is in
+ * flight go with the next one. They wait while their partition has no leader.
  */
 export class Settlements {
   readonly #host: SettlementsHost;
   /** Maps each partition to its outcomes, in the order in which they were decided. */
   readonly #waiting = new Map<number, Settlement[]>();
-  /** Brokers with a request under way. */
-  readonly #asked = new Set<number>();
-  /** The end of this turn sends what is waiting. */
-  #isMarked = false;
-  /** Something waits for the answer to the request under way. */
-  #isHeldUp = false;
+  /** Brokers with a request in flight. */
+  readonly #inFlight = new Set<number>();
+  #isFlushScheduled = false;
+  /** Whether settlements wait for the response to a request in flight. */
+  #isBlocked = false;
   /** Jobs that wait for others, since the last request. */
   #lingering = 0;
-  readonly #alarm = new Alarm(systemClock, () => this.#endTurn());
+  readonly #timer = new Alarm(systemClock, () => this.#flush());
   #failures = 0;
   #failingSinceMs = Number.POSITIVE_INFINITY;
   #open = 0;
@@ -80,24 +78,24 @@ export class Settlements {
 
   add(settlement: Settlement): void {
     if (this.#over !== undefined) {
-      settlement.answer?.(this.#over);
+      settlement.onSettled?.(this.#over);
       return;
     }
     if (this.#open++ === 0) this.#host.session.hold();
     this.#wait(settlement);
-    if (this.#isMarked) return;
-    if (this.#mayLinger(settlement) && this.#lingering++ < LINGERING_MAX) {
-      if (this.#lingering === 1) this.#alarm.set(nowMs() + LINGER_MS);
+    if (this.#isFlushScheduled) return;
+    if (this.#mayLinger(settlement) && this.#lingering++ < MAX_LINGERING) {
+      if (this.#lingering === 1) this.#timer.set(nowMs() + LINGER_MS);
       return;
     }
-    this.#isMarked = true;
-    queueMicrotask(this.#endTurn);
+    this.#isFlushScheduled = true;
+    queueMicrotask(this.#flush);
   }
 
   /** Resolves when all that was decided is committed, or has failed. */
   async settled(): Promise<void> {
     if (this.#open === 0) return;
-    this.#endTurn();
+    this.#flush();
     await new Promise<void>((resolve) => this.#onEmpty.push(resolve));
   }
 
@@ -109,23 +107,23 @@ export class Settlements {
 
   /** Sends what waits, after a pause or a change of leaders. */
   resume(): void {
-    this.#endTurn();
+    this.#flush();
   }
 
   /**
    * Whether the outcome may wait for others. It may not if the job was tried before: its leader may hold
    * other jobs back until it is done.
    */
-  #mayLinger({ job, outcome, answer }: Settlement): boolean {
-    const isAwaited = answer !== undefined || job.attempt > 1 || this.#host.isOrdered;
+  #mayLinger({ job, outcome, onSettled }: Settlement): boolean {
+    const isAwaited = onSettled !== undefined || job.attempt > 1 || this.#host.isOrdered;
     return outcome === JobOutcome.DONE && !isAwaited;
   }
 
-  readonly #endTurn = (): void => {
-    this.#isMarked = false;
-    this.#isHeldUp = false;
+  readonly #flush = (): void => {
+    this.#isFlushScheduled = false;
+    this.#isBlocked = false;
     this.#lingering = 0;
-    this.#alarm.clear();
+    this.#timer.clear();
     const { session, topic } = this.#host;
     const infos = session.isOpen ? (session.metadata.known(topic)?.partitions ?? []) : [];
     // A topic that was created again may have fewer partitions.
@@ -142,35 +140,35 @@ export class Settlements {
       else partitions.push(partition);
     }
     for (const [leader, partitions] of byLeader) {
-      if (this.#asked.has(leader)) this.#isHeldUp = true;
+      if (this.#inFlight.has(leader)) this.#isBlocked = true;
       else void this.#send(leader, partitions, infos);
     }
   };
 
   async #send(leader: number, partitions: number[], infos: readonly PartitionInfo[]): Promise<void> {
     const sent = new Map(partitions.map((partition) => [partition, runsOf(this.#takeSome(partition))]));
-    this.#asked.add(leader);
+    this.#inFlight.add(leader);
     try {
       requireLeader(infos[partitions[0]]);
       const runs = Array.from(sent, ([partition, jobs]) => ({ partition, jobs }));
-      const answers = await this.#ask(leader, runs);
-      this.#asked.delete(leader);
-      for (const answer of answers) this.#answered(sent.get(answer.partition) ?? [], answer);
+      const responses = await this.#request(leader, runs);
+      this.#inFlight.delete(leader);
+      for (const response of responses) this.#onResponse(sent.get(response.partition) ?? [], response);
     } catch (error) {
-      this.#asked.delete(leader);
+      this.#inFlight.delete(leader);
       for (const runs of sent.values()) this.#failed(runs, error as TidemarkError);
     }
-    if (this.#isHeldUp && this.#failures === 0) this.#endTurn();
+    if (this.#isBlocked && this.#failures === 0) this.#flush();
   }
 
-  async #ask(leader: number, partitions: RunsOfPartition[]): Promise<readonly SettledPartition[]> {
+  async #request(leader: number, partitions: RunsOfPartition[]): Promise<readonly SettledPartition[]> {
     const { session, topic, worker } = this.#host;
     const options = { timeoutMs: REQUEST_TIMEOUT_DEFAULT_MS };
     const request = { topic, worker, partitions };
     return (await session.requireLink(leader).request(settleJobs, request, options)).partitions;
   }
 
-  #answered(runs: readonly Run[], { errorCode, jobErrorCodes }: SettledPartition): void {
+  #onResponse(runs: readonly Run[], { errorCode, jobErrorCodes }: SettledPartition): void {
     if (errorCode !== 0) {
       const code = responseError(errorCode);
       this.#failed(runs, new TidemarkError(code, `The outcome of a job was not taken: ${code}.`));
@@ -184,39 +182,42 @@ export class Settlements {
         if (code === 0) this.#end(settlement);
         else if (run.settlements.length > 1 || settlement.job.attempt !== run.attempt)
           this.#sendAlone(settlement);
-        else this.#refused(settlement, responseError(code));
+        else this.#onRejected(settlement, responseError(code));
       }
     }
   }
 
   /**
-   * Sends an outcome again, without others, after the leader has refused it together with them, or as that of
-   * an earlier attempt. The leader accepts it if the worker still holds the job.
+   * Sends an outcome again, without others, after the leader has rejected it together with them, or as that
+   * of an earlier attempt. The leader accepts it if the worker still holds the job.
    */
   #sendAlone(settlement: Settlement): void {
     this.#wait({ ...settlement, isAlone: true });
-    this.#isHeldUp = true;
+    this.#isBlocked = true;
   }
 
-  #refused(settlement: Settlement, code: ErrorCode): void {
-    const { job, outcome, answer, isRepeated } = settlement;
-    // The leader has already done what it refuses now.
+  #onRejected(settlement: Settlement, code: ErrorCode): void {
+    const { job, outcome, onSettled, isRepeated } = settlement;
+    // The leader has already done what it rejects now.
     if (isRepeated && outcome !== JobOutcome.EXTEND) {
       this.#end(settlement);
       return;
     }
     // A renewal may come after the outcome, if it had to be sent again.
-    if (outcome === JobOutcome.EXTEND && answer === undefined && !job.isHeld) {
+    if (outcome === JobOutcome.EXTEND && onSettled === undefined && !job.isHeld) {
       this.#end(settlement);
       return;
     }
     job.lose();
-    if (answer === undefined) this.#host.lost(job);
-    const sentence = `Job ${job.id} does not belong to this worker any more: its lease has ended, and another worker may process it.`;
-    this.#end(settlement, new TidemarkError(code, sentence));
+    if (onSettled === undefined) this.#host.lost(job);
+    const message = `Job ${job.id} does not belong to this worker any more: its lease has ended, and another worker may process it.`;
+    this.#end(settlement, new TidemarkError(code, message));
   }
 
-  /** Nobody knows whether the leader has got them: they are sent again, until the time is up. */
+  /**
+   * The leader may or may not have received these outcomes, so they are sent again until the delivery
+   * timeout.
+   */
   #failed(runs: readonly Run[], error: TidemarkError): void {
     const { session, topic, warn } = this.#host;
     const settlements = runs.flatMap((run) => run.settlements);
@@ -233,9 +234,9 @@ export class Settlements {
       return;
     }
     for (const settlement of settlements) this.#end(settlement, error);
-    if (session.isOpen && settlements.some(({ answer }) => answer === undefined)) {
-      const sentence = `The outcomes of ${settlements.length} jobs of '${topic}' could not be stored; these jobs will come again.`;
-      warn(new TidemarkError(error.code ?? 'UNKNOWN_SERVER_ERROR', sentence, { cause: error }));
+    if (session.isOpen && settlements.some(({ onSettled }) => onSettled === undefined)) {
+      const message = `The outcomes of ${settlements.length} jobs of '${topic}' could not be stored; these jobs will come again.`;
+      warn(new TidemarkError(error.code ?? 'UNKNOWN_SERVER_ERROR', message, { cause: error }));
     }
   }
 
@@ -254,13 +255,14 @@ export class Settlements {
 
   #takeSome(partition: number): Settlement[] {
     const taken = this.#take([partition]);
-    if (taken.length > SETTLEMENTS_MAX) this.#waiting.set(partition, taken.splice(SETTLEMENTS_MAX));
+    if (taken.length > MAX_SETTLEMENTS_PER_REQUEST)
+      this.#waiting.set(partition, taken.splice(MAX_SETTLEMENTS_PER_REQUEST));
     return taken;
   }
 
-  #end({ job, outcome, answer }: Settlement, error?: TidemarkError): void {
+  #end({ job, outcome, onSettled }: Settlement, error?: TidemarkError): void {
     if (outcome !== JobOutcome.EXTEND || error !== undefined) this.#host.over(job);
-    answer?.(error);
+    onSettled?.(error);
     if (--this.#open > 0) return;
     this.#host.session.release();
     for (const resolve of this.#onEmpty.splice(0)) resolve();

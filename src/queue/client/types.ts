@@ -170,7 +170,7 @@ export interface StoredJob<V = unknown> {
   readonly timestamp: number;
   /** How many attempts have begun. */
   readonly attempts: number;
-  /** Why its last attempt has failed; empty if none has, or if nobody knows. */
+  /** Why its last attempt has failed; empty if none has, or if the reason is unknown. */
   readonly reason: string;
   readonly priority: number;
   /** When a delayed job may begin, in milliseconds since 1970. */

@@ -22,13 +22,12 @@ import { REPLY_HEADER, type Replies } from './replies.ts';
 import { Runner } from './runner.ts';
 import type { WorkerEvents } from './types.ts';
 
-/** How long a leader waits for a job before it answers. */
+/** How long a leader waits for a job before it responds. */
 const WAIT_MS = 10_000;
 /** After this time close() warns that it is still waiting. */
-const CLOSE_PATIENCE_MS = 2_000;
-const REASON_LENGTH_MAX = 1_000;
-/** How many jobs come with one request at most. */
-const JOBS_MAX = 10_000;
+const CLOSE_WARNING_MS = 2_000;
+const MAX_REASON_LENGTH = 1_000;
+const MAX_JOBS_PER_REQUEST = 10_000;
 /** Up to this many requests fail in a row while a leader changes. */
 const FAILURES_EXPECTED = 10;
 
@@ -37,7 +36,7 @@ export interface WorkerHost<V> {
   readonly session: Session;
   readonly queue: string;
   readonly settings: QueueSettings<V>;
-  readonly replies: Pick<Replies, 'answer'>;
+  readonly replies: Pick<Replies, 'reply'>;
   /** Whether the topic is that of a queue. */
   isReady(): boolean;
   /** Resolves when the queue exists, and the handler can be called. */
@@ -54,8 +53,8 @@ export class QueueWorker<V = unknown, R = unknown> extends EventEmitter<WorkerEv
   readonly #listener: SessionListener;
   /** Maps each leader to its partitions. */
   #leaders: ReadonlyMap<number, readonly PartitionInfo[]> = new Map();
-  /** Leaders that look for jobs for this worker now. */
-  readonly #asked = new Map<number, Promise<void>>();
+  /** The request for jobs that is in flight at each leader. */
+  readonly #inFlight = new Map<number, Promise<void>>();
   #state: 'open' | 'closing' | 'closed' = 'open';
   #isPaused = false;
   /** The error of the last request, so that each trouble is reported once. */
@@ -89,7 +88,7 @@ export class QueueWorker<V = unknown, R = unknown> extends EventEmitter<WorkerEv
       done: (held: HeldJob, result: unknown) => this.#done(held, result),
       failed: (held: HeldJob, error: unknown) => this.#failed(held, error),
       expired: (held: HeldJob) => this.#expired(held),
-      hungry: () => this.#ask(),
+      onCapacity: () => this.#requestJobs(),
     };
     this.#runner = new Runner({ concurrency: options.concurrency }, runnerHost, systemClock);
     this.#listener = {
@@ -111,7 +110,7 @@ export class QueueWorker<V = unknown, R = unknown> extends EventEmitter<WorkerEv
   pause(): void {
     this.#isPaused = true;
     this.#holder.release(this.#runner.pause());
-    void this.#holder.endWaits(this.#asked);
+    void this.#holder.endWaits(this.#inFlight);
   }
 
   resume(): void {
@@ -136,12 +135,12 @@ export class QueueWorker<V = unknown, R = unknown> extends EventEmitter<WorkerEv
   async #close(timeoutMs: number): Promise<void> {
     const { session, closed } = this.#host;
     this.#state = 'closing';
-    const ended = this.#holder.endWaits(this.#asked);
+    const ended = this.#holder.endWaits(this.#inFlight);
     this.#holder.release(this.#runner.close());
     // A handler that calls close() before its first await counts as running only after that.
     await null;
     const late = (): Error => new Error('late');
-    const remind = systemClock.schedule(CLOSE_PATIENCE_MS, () => this.#remind());
+    const remind = systemClock.schedule(CLOSE_WARNING_MS, () => this.#remind());
     await timeLimit(systemClock, this.#runner.idle(), timeoutMs, late).catch(() => this.#abandon(timeoutMs));
     remind();
     await ended;
@@ -158,21 +157,21 @@ export class QueueWorker<V = unknown, R = unknown> extends EventEmitter<WorkerEv
       await this.#host.ready();
       this.#locate();
     } catch (error) {
-      this.#refused(error as TidemarkError);
+      this.#onRejected(error as TidemarkError);
     }
   }
 
   /** Warns of handlers that await close(), because that would wait for its own end. */
   #remind(): void {
-    const sentence = `The worker of the queue '${this.#host.queue}' closes once ${this.running} jobs are done. Do not await close() in a handler.`;
-    this.warn(new TidemarkError('REQUEST_TIMED_OUT', sentence));
+    const message = `The worker of the queue '${this.#host.queue}' closes once ${this.running} jobs are done. Do not await close() in a handler.`;
+    this.warn(new TidemarkError('REQUEST_TIMED_OUT', message));
   }
 
   /** Gives up the jobs that are still being processed. */
   #abandon(afterMs: number): void {
     const jobs = this.#runner.abandon();
-    const sentence = `The worker of the queue '${this.#host.queue}' closed while ${jobs.length} jobs were still being processed after ${afterMs} ms; they will come again.`;
-    const error = new TidemarkError('REQUEST_TIMED_OUT', sentence);
+    const message = `The worker of the queue '${this.#host.queue}' closed while ${jobs.length} jobs were still being processed after ${afterMs} ms; they will come again.`;
+    const error = new TidemarkError('REQUEST_TIMED_OUT', message);
     for (const held of jobs) {
       held.decide(JobOutcome.RETRY);
       held.abort(error);
@@ -188,44 +187,44 @@ export class QueueWorker<V = unknown, R = unknown> extends EventEmitter<WorkerEv
 
   #locate(): void {
     const leaders = partitionsByLeader(this.#host.session, this.#host.queue);
-    // An idle worker gets few answers, so the failures of several changes of leaders would add up.
+    // An idle worker gets few responses, so the failures of several leader changes would add up.
     if (this.#leaders.size === 0 && leaders.size > 0) this.#failures = 0;
     this.#leaders = leaders;
-    this.#ask();
+    this.#requestJobs();
   }
 
-  /** Asks each leader for jobs, unless it looks for some already, or there is no room. */
-  #ask(): void {
-    if (this.#state !== 'open' || this.#asked.size >= this.#leaders.size) return;
+  /** Requests jobs from each leader, unless a request is in flight there or the runner is full. */
+  #requestJobs(): void {
+    if (this.#state !== 'open' || this.#inFlight.size >= this.#leaders.size) return;
     for (const [leader, partitions] of this.#leaders)
-      if (!this.#asked.has(leader)) this.#receive(leader, partitions);
+      if (!this.#inFlight.has(leader)) this.#receive(leader, partitions);
   }
 
   readonly #retried = {
     resume: (): void => {
       if (this.#leaders.size === 0) void this.#prepare();
-      else this.#ask();
+      else this.#requestJobs();
     },
   };
 
   #receive(leader: number, partitions: readonly PartitionInfo[]): void {
-    const room = Math.min(this.#runner.room, JOBS_MAX);
-    if (room === 0) return;
-    const received = this.#holder.receive(leader, partitions, room, WAIT_MS).then(
+    const capacity = Math.min(this.#runner.capacity, MAX_JOBS_PER_REQUEST);
+    if (capacity === 0) return;
+    const received = this.#holder.receive(leader, partitions, capacity, WAIT_MS).then(
       (jobs) => {
-        this.#asked.delete(leader);
+        this.#inFlight.delete(leader);
         this.#failures = 0;
         this.#lastError = undefined;
         this.#take(jobs);
-        this.#ask();
+        this.#requestJobs();
       },
       (error) => {
-        this.#asked.delete(leader);
+        this.#inFlight.delete(leader);
         // A leader may hear later than this client that the topic has become that of a queue.
-        this.#refused(error as TidemarkError, error.code === 'INVALID_ARGUMENT' && this.#host.isReady());
+        this.#onRejected(error as TidemarkError, error.code === 'INVALID_ARGUMENT' && this.#host.isReady());
       },
     );
-    this.#asked.set(leader, received);
+    this.#inFlight.set(leader, received);
   }
 
   #take(jobs: HeldJob[]): void {
@@ -233,13 +232,13 @@ export class QueueWorker<V = unknown, R = unknown> extends EventEmitter<WorkerEv
       this.#holder.release(jobs);
       return;
     }
-    // Several leaders may have found jobs for the same room. Other workers may have time for them.
-    if (this.#leaders.size > 1) this.#holder.release(jobs.splice(this.#runner.room));
+    // Several leaders may have found jobs for the same capacity. Other workers may have time for them.
+    if (this.#leaders.size > 1) this.#holder.release(jobs.splice(this.#runner.capacity));
     this.#runner.add(jobs);
   }
 
-  /** Tries again after a refused request, because leaders change and partitions have to be loaded. */
-  #refused(error: TidemarkError, mayPass = false): void {
+  /** Retries after a rejected request, because leaders change and partitions have to be loaded. */
+  #onRejected(error: TidemarkError, mayPass = false): void {
     const { session } = this.#host;
     if (this.#state !== 'open' || !session.isOpen) return;
     const isRetriable = mayPass || (error instanceof TidemarkError && error.retriable);
@@ -248,7 +247,7 @@ export class QueueWorker<V = unknown, R = unknown> extends EventEmitter<WorkerEv
       this.#lastError = error.code;
       this.warn(error);
     }
-    // Trying again would not mend a wrong argument.
+    // A retry would not fix an invalid argument.
     if (mayPass || error.code !== 'INVALID_ARGUMENT')
       session.retries.waitAfter(++this.#failures, this.#retried);
   }
@@ -267,17 +266,17 @@ export class QueueWorker<V = unknown, R = unknown> extends EventEmitter<WorkerEv
     else if (outcome === JobOutcome.RETRY)
       this.#report(held, new Error('The handler wants the job to be tried again.'));
     else if (outcome === JobOutcome.DONE) {
-      if (held.record.headers.length > 0) this.#answer(held, { result });
+      if (held.record.headers.length > 0) this.#reply(held, { result });
       if (this.listenerCount('completed') > 0)
-        this.#tell(() => this.emit('completed', { job: jobOf<V>(held) as Job<V>, result: result as R }));
+        this.#notify(() => this.emit('completed', { job: jobOf<V>(held) as Job<V>, result: result as R }));
     }
   }
 
   /** Sends the result to the job's sender, if it waits for one. */
-  #answer({ record }: HeldJob, reply: { readonly result: unknown } | { readonly error: string }): void {
+  #reply({ record }: HeldJob, reply: { readonly result: unknown } | { readonly error: string }): void {
     const id = record.headers.find(([name]) => name === REPLY_HEADER)?.[1];
     if (id !== undefined)
-      this.#host.replies.answer(String(id), reply).catch((error) => this.warn(error as TidemarkError));
+      this.#host.replies.reply(String(id), reply).catch((error) => this.warn(error as TidemarkError));
   }
 
   #failed(held: HeldJob, error: unknown): void {
@@ -297,24 +296,24 @@ export class QueueWorker<V = unknown, R = unknown> extends EventEmitter<WorkerEv
   #report(held: HeldJob, error: unknown): void {
     const { id, attempt, delayMs: retryInMs } = held;
     const isLast = held.outcome === JobOutcome.REJECT;
-    if (isLast) this.#answer(held, { error: `Job ${id} has failed for good: ${sentenceOf(error)}` });
+    if (isLast) this.#reply(held, { error: `Job ${id} has failed for good: ${reasonWithPeriod(error)}` });
     const job = jobOf<V>(held);
     const failure = { id, job, error, attempt, isLast, retryInMs };
     if (isLast) this.#warnOfFailure(held, error);
-    this.#tell(() => this.emit('failed', failure));
+    this.#notify(() => this.emit('failed', failure));
   }
 
   #expired(held: HeldJob): void {
-    const sentence = `Job ${held.id} has taken longer than ${held.settings.timeoutMs} ms.`;
-    const error = new TidemarkError('REQUEST_TIMED_OUT', sentence);
+    const message = `Job ${held.id} has taken longer than ${held.settings.timeoutMs} ms.`;
+    const error = new TidemarkError('REQUEST_TIMED_OUT', message);
     this.#failed(held, error);
     held.abort(error);
   }
 
-  /** Reports a lost job, unless its handler was not called: nobody misses such a job. */
+  /** Reports a lost job, unless its handler was never called. */
   #lost(held: HeldJob): void {
     const job = jobOf<V>(held);
-    if (job !== undefined) this.#tell(() => this.emit('lost', job));
+    if (job !== undefined) this.#notify(() => this.emit('lost', job));
   }
 
   /** Warns only once of each kind, because a faulty handler may fail with every job. */
@@ -326,15 +325,15 @@ export class QueueWorker<V = unknown, R = unknown> extends EventEmitter<WorkerEv
     const next = isLast
       ? 'It is a dead letter now: queue.deadLetters.list() shows such jobs.'
       : `It is tried again in ${delayMs} ms.`;
-    const sentence = `Job ${id} of the queue '${this.#host.queue}' has failed in attempt ${attempt}: ${sentenceOf(error)} ${next} Listen to the event 'failed' to hear of each failure.`;
-    this.warn(new TidemarkError('HANDLER_FAILED', sentence, { cause: error }));
+    const message = `Job ${id} of the queue '${this.#host.queue}' has failed in attempt ${attempt}: ${reasonWithPeriod(error)} ${next} Listen to the event 'failed' to hear of each failure.`;
+    this.warn(new TidemarkError('HANDLER_FAILED', message, { cause: error }));
   }
 
   /**
    * Calls a listener. What it throws is an uncaught exception. If the process survives that, the worker goes
    * on.
    */
-  #tell(emit: () => void): void {
+  #notify(emit: () => void): void {
     try {
       emit();
     } catch (error) {
@@ -344,7 +343,7 @@ export class QueueWorker<V = unknown, R = unknown> extends EventEmitter<WorkerEv
 
   /** @internal */
   warn(error: TidemarkError): void {
-    if (this.listenerCount('warning') > 0) this.#tell(() => this.emit('warning', error));
+    if (this.listenerCount('warning') > 0) this.#notify(() => this.emit('warning', error));
     else process.emitWarning(error.message, { code: error.code });
   }
 }
@@ -362,12 +361,12 @@ export function backoffMs(attempt: number, baseMs: number, maxMs: number, random
   return Math.round(Math.min(maxMs, baseMs * 2 ** (attempt - 1)) * (1 - random / 2));
 }
 
-function sentenceOf(error: unknown): string {
+function reasonWithPeriod(error: unknown): string {
   return reasonOf(error).replace(/\.?$/, '.');
 }
 
 function reasonOf(error: unknown): string {
   if (error === undefined) return 'The handler has failed without an error.';
   const text = isUnrecoverable(error) ? messageOfThrown(error) : textOfThrown(error);
-  return text.length > REASON_LENGTH_MAX ? `${text.slice(0, REASON_LENGTH_MAX)}...` : text;
+  return text.length > MAX_REASON_LENGTH ? `${text.slice(0, MAX_REASON_LENGTH)}...` : text;
 }

@@ -197,8 +197,8 @@ export class JobQueue {
   }
 
   /**
-   * Whether all jobs at these offsets are at this attempt, and the worker holds them. An empty name asks
-   * whether nobody holds them.
+   * Whether all jobs at these offsets are at this attempt, and the worker holds them. An empty name checks
+   * that no worker holds them.
    */
   isHeld(from: number, to: number, worker: string, attempts: number): boolean {
     let at = from;
@@ -212,8 +212,8 @@ export class JobQueue {
   }
 
   /**
-   * A worker that was blocked holds its jobs again after their leases have ended, if nobody has taken them
-   * since. They may have become dead letters meanwhile, if that was their last attempt.
+   * A worker that was blocked holds its jobs again after their leases have ended, if no other worker has
+   * taken them since. They may have become dead letters meanwhile, if that was their last attempt.
    */
   holdAgain(from: number, to: number, worker: string, attempts: number, nowMs: number): boolean {
     const { holder, state } = this.#spans.since(from) ?? {};
@@ -260,7 +260,7 @@ export class JobQueue {
     this.#leave(span);
     if (span.state === 'running') {
       span.isSuspect = span.attempts >= SUSPECT_ATTEMPTS;
-      // Nobody knows why this attempt has failed.
+      // The reason for this failure is unknown.
       span.reason = undefined;
     }
     span.state = 'waiting';
@@ -311,7 +311,7 @@ export class JobQueue {
 
 /**
  * Lets the jobs of each key run one after the other. One job has the key until it is done or dead, and the
- * others that were looked at are parked. Only these cost memory for each job.
+ * others that were examined are parked. Only these cost memory for each job.
  */
 class KeyLocks {
   /** Maps a key to the offset of the job that has it. `#keys` maps that offset to the key. */

@@ -1,5 +1,5 @@
-// A span has the jobs of a queue that have consecutive offsets and share their state. A million jobs that
-// nobody has touched are one span.
+// A span has the jobs of a queue that have consecutive offsets and share their state. A million untouched
+// jobs are one span.
 
 /** Who works on a job. */
 export interface Holder {
@@ -78,7 +78,7 @@ export function comesFirst(one: JobSpan, other: JobSpan): boolean {
   return one.from + one.idShift < other.from + other.idShift;
 }
 
-const BLOCK_SPANS_MAX = 512;
+const MAX_SPANS_PER_BLOCK = 512;
 
 /** Spans in the order of their offsets. They do not overlap. An array of blocks keeps insertions cheap. */
 export class SpanList {
@@ -105,13 +105,14 @@ export class SpanList {
     }
     const index = Math.min(this.#blockOf(span.from), this.#blocks.length - 1);
     const block = this.#blocks[index];
-    if (block.length === BLOCK_SPANS_MAX && block[block.length - 1].to <= span.from) {
+    if (block.length === MAX_SPANS_PER_BLOCK && block[block.length - 1].to <= span.from) {
       // Most spans come at the end.
       this.#blocks.splice(index + 1, 0, [span]);
       return;
     }
     block.splice(indexOf(block, span.from), 0, span);
-    if (block.length > BLOCK_SPANS_MAX) this.#blocks.splice(index + 1, 0, block.splice(BLOCK_SPANS_MAX / 2));
+    if (block.length > MAX_SPANS_PER_BLOCK)
+      this.#blocks.splice(index + 1, 0, block.splice(MAX_SPANS_PER_BLOCK / 2));
   }
 
   remove(span: JobSpan): void {

@@ -4,7 +4,7 @@ const SLOTS = 60;
 
 /** How often something has happened within the last minute. */
 export class MinuteCount {
-  /** One slot for each second, used in turn. */
+  /** A ring buffer with one slot for each second. */
   readonly #slots = new Float64Array(SLOTS);
   /** The second that was counted last. */
   #latest = 0;
@@ -46,7 +46,7 @@ export class BegunJobs {
   }
 
   /** How many jobs may begin now. */
-  room({ jobs, perMs }: RateLimit, nowMs: number): number {
+  capacity({ jobs, perMs }: RateLimit, nowMs: number): number {
     if (nowMs >= this.#periodFromMs + perMs) {
       this.#periodFromMs = nowMs;
       this.#begun = 0;

@@ -18,40 +18,39 @@ interface KnownId extends SentId {
   readonly loggedAt: number;
 }
 
-/** How often old ids are forgotten. */
-const FORGET_EVERY_MS = 1_000;
+const EVICT_INTERVAL_MS = 1_000;
 /** How late a job may arrive after the time at which it says it was sent. */
-const LATE_MAX_MS = 10_000;
+const MAX_LATE_MS = 10_000;
 
 /**
- * Recognises jobs that were sent before. Each job is judged once, and the verdicts are logged: a later leader
- * may not have the first job with an id any more, and would judge differently.
+ * Detects duplicate jobs. Each job is checked once, and the results are logged: a later leader may no longer
+ * have the first job with an id, and would decide differently.
  */
 export class SentIds {
   readonly #ids = new Map<string, KnownId>();
   /** Maps the offset at which a job was sent to the job's id. */
   readonly #byOffset = new Map<number, string>();
-  #unjudged: IdentifiedJob[] = [];
-  #forgottenAtMs = Number.NEGATIVE_INFINITY;
+  #unchecked: IdentifiedJob[] = [];
+  #evictedAtMs = Number.NEGATIVE_INFINITY;
   #oldest = Number.POSITIVE_INFINITY;
 
-  /** Takes a job that was found in the log, to judge it later. */
+  /** Adds a job that was found in the log, to check it later. */
   found(job: IdentifiedJob): void {
-    this.#unjudged.push(job);
+    this.#unchecked.push(job);
   }
 
-  /** Judges the jobs that were found. The caller logs the verdicts, and calls learn(). */
-  judge(): { readonly first: readonly SentId[]; readonly repeated: readonly number[] } {
+  /** Checks the jobs that were found for duplicates. The caller logs the results, and calls learn(). */
+  check(): { readonly first: readonly SentId[]; readonly repeated: readonly number[] } {
     const first = new Map<string, SentId>();
     const repeated: number[] = [];
-    for (const { id, offset, sentMs, forMs } of this.#unjudged) {
+    for (const { id, offset, sentMs, forMs } of this.#unchecked) {
       const known = first.get(id) ?? this.#ids.get(id);
-      // A part of the verdicts may have been logged before a failover.
+      // Some of the results may have been logged before a failover.
       if (known === undefined || known.offset === offset || sentMs >= known.untilMs)
         first.set(id, { id, offset, untilMs: sentMs + forMs });
       else repeated.push(offset);
     }
-    this.#unjudged = [];
+    this.#unchecked = [];
     return { first: [...first.values()], repeated };
   }
 
@@ -61,17 +60,18 @@ export class SentIds {
   }
 
   /**
-   * The log says at `loggedAt` that these jobs were the first with their ids, and that all before `judgedTo`
-   * were judged.
+   * The log says at `loggedAt` that these jobs were the first with their ids, and that all before `checkedTo`
+   * were checked.
    */
-  learn(ids: readonly SentId[], judgedTo: number, loggedAt: number): void {
+  learn(ids: readonly SentId[], checkedTo: number, loggedAt: number): void {
     for (const each of ids) {
       this.#byOffset.delete(this.#ids.get(each.id)?.offset ?? -1);
       this.#byOffset.set(each.offset, each.id);
       this.#ids.set(each.id, { ...each, loggedAt });
     }
     if (ids.length > 0) this.#oldest = Math.min(this.#oldest, loggedAt);
-    if (this.#unjudged.length > 0) this.#unjudged = this.#unjudged.filter(({ offset }) => offset >= judgedTo);
+    if (this.#unchecked.length > 0)
+      this.#unchecked = this.#unchecked.filter(({ offset }) => offset >= checkedTo);
   }
 
   /** Frees the ids of deleted jobs for other jobs. The caller logs the result, and calls learn(). */
@@ -91,15 +91,15 @@ export class SentIds {
   }
 
   /**
-   * Forgets ids that do not count any more. All jobs that were sent before `nowMs` are judged by now, except
-   * for those that are still on their way.
+   * Evicts expired ids. All jobs that were sent before `nowMs` are checked by now, except for those that are
+   * still in flight.
    */
-  forget(nowMs: number): void {
-    if (nowMs - this.#forgottenAtMs < FORGET_EVERY_MS) return;
-    this.#forgottenAtMs = nowMs;
+  evictExpired(nowMs: number): void {
+    if (nowMs - this.#evictedAtMs < EVICT_INTERVAL_MS) return;
+    this.#evictedAtMs = nowMs;
     this.#oldest = Number.POSITIVE_INFINITY;
     for (const [id, { offset, loggedAt, untilMs }] of this.#ids) {
-      if (untilMs + LATE_MAX_MS <= nowMs) {
+      if (untilMs + MAX_LATE_MS <= nowMs) {
         this.#ids.delete(id);
         this.#byOffset.delete(offset);
       } else this.#oldest = Math.min(this.#oldest, loggedAt);

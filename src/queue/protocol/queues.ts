@@ -45,7 +45,8 @@ export const JobOutcome = {
 export const JobState = { WAITING: 0, DELAYED: 1, RUNNING: 2, DEAD: 3, DONE: 4 } as const;
 
 /**
- * Asks the leader of partitions for jobs. It answers once it has one, and after `maxWaitMs` at the latest.
+ * Requests jobs from the leader of partitions. It responds once it has one, and after `maxWaitMs` at the
+ * latest.
  */
 export const receiveJobs = api({
   key: 10_000,
@@ -61,7 +62,7 @@ export const receiveJobs = api({
     maxWaitMs: int32(),
     /**
      * The limit for all partitions together. 0: the worker wants no more jobs, and its waiting requests at
-     * this broker are answered.
+     * this broker are completed.
      */
     maxJobs: int32({ default: 1 }),
     maxBytes: int32({ default: 1_048_576 }),
@@ -100,7 +101,7 @@ export const receiveJobs = api({
   },
 });
 
-/** Reports the outcomes of jobs. Answered once they are committed. */
+/** Reports the outcomes of jobs. The leader responds once they are committed. */
 export const settleJobs = api({
   key: 10_001,
   name: 'SettleJobs',
@@ -256,7 +257,7 @@ export const jobChanges = new VersionedSchema(
     /** The first jobs with these dedupe ids. Until `untilMs`, other jobs with them are repetitions. */
     ids: array(struct({ id: string(), offset: int64(), untilMs: timestamp() }), { tag: 0 }),
     /** All jobs before this offset have been checked for repetitions. */
-    judgedTo: int64({ tag: 1, default: -1 }),
+    checkedTo: int64({ tag: 1, default: -1 }),
   },
   { versions: [0, 0], flexibleFrom: 0 },
 );

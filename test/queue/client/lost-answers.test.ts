@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Session } from '../../../src/engine/client/session.ts';
-import { LostAnswers } from '../../../src/queue/client/lost-answers.ts';
+import { LostResponses } from '../../../src/queue/client/lost-answers.ts';
 import { type listJobs, settleJobs } from '../../../src/queue/protocol/queues.ts';
 
 /** Workers hold the jobs 4 and 5, at their first attempts. The leader lists one at a time. */
@@ -33,7 +33,7 @@ function played() {
     metadata: { known: () => ({ partitions: [{ leader: 1 }] }) },
     requireLink: () => link,
   } as unknown as Session;
-  const answers = new LostAnswers({ session, topic: 'q', worker: 'w', known: () => known });
+  const answers = new LostResponses({ session, topic: 'q', worker: 'w', known: () => known });
   return { answers, known, requests, list };
 }
 

@@ -15,7 +15,7 @@ function played(handler: Handler, { concurrency = 1, timeoutMs = 1_000 } = {}) {
     done: (task: string, result: unknown) => reports.push(`${task} done ${result}`),
     failed: (task: string, error: unknown) => reports.push(`${task} failed ${error}`),
     expired: (task: string) => reports.push(`${task} expired`),
-    hungry: () => undefined,
+    onCapacity: () => undefined,
   };
   return {
     runner: new Runner<string>({ concurrency }, host, clock),
@@ -89,7 +89,7 @@ test('a paused runner gives back what it has not begun', async () => {
   const { runner } = played(handler);
   runner.add(['a', 'b', 'c']);
   assert.equal(runner.pause(), ['b', 'c']);
-  assert.is(runner.room, 0);
+  assert.is(runner.capacity, 0);
   resolve.get('a')?.();
   await turn();
   runner.add(['d']);
@@ -118,18 +118,18 @@ test('idle() waits for the handlers that are running', async () => {
 test('slow handlers get no job ahead, fast ones more and more', async () => {
   const slow = held();
   const one = played(slow.handler, { concurrency: 4 });
-  assert.is(one.runner.room, 4);
+  assert.is(one.runner.capacity, 4);
   one.runner.add(['a', 'b', 'c', 'd']);
   one.clock.pass(900);
   for (const resolve of slow.resolve.values()) resolve();
   await turn();
-  assert.is(one.runner.room, 4);
+  assert.is(one.runner.capacity, 4);
 
   const other = played(() => other.clock.pass(0.01), { concurrency: 4, timeoutMs: 1_000 });
   const rooms: number[] = [];
   for (let n = 0; n < 5; n++) {
-    rooms.push(other.runner.room);
-    other.runner.add(Array.from({ length: other.runner.room }, String));
+    rooms.push(other.runner.capacity);
+    other.runner.add(Array.from({ length: other.runner.capacity }, String));
   }
   assert.equal(rooms, [4, 8, 16, 32, 64]);
 });

@@ -17,15 +17,15 @@ test('what is older than a minute does not count', () => {
 test('no more jobs begin in a period than the limit allows', () => {
   const begun = new BegunJobs();
   const limit = { jobs: 3, perMs: 100 };
-  assert.is(begun.room(limit, 1_000), 3);
+  assert.is(begun.capacity(limit, 1_000), 3);
   begun.add(2);
-  assert.is(begun.room(limit, 1_050), 1);
+  assert.is(begun.capacity(limit, 1_050), 1);
   assert.is(begun.dueMs, Number.POSITIVE_INFINITY);
   begun.add(1);
-  assert.is(begun.room(limit, 1_099), 0);
+  assert.is(begun.capacity(limit, 1_099), 0);
   assert.is(begun.dueMs, 1_100);
   begun.tick(1_100);
-  assert.equal([begun.dueMs, begun.room(limit, 1_100)], [Number.POSITIVE_INFINITY, 3]);
+  assert.equal([begun.dueMs, begun.capacity(limit, 1_100)], [Number.POSITIVE_INFINITY, 3]);
 });
 
 test.run();

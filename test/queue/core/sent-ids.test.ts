@@ -12,21 +12,21 @@ function find(ids: SentIds, ...jobs: readonly (readonly [offset: number, sentMs:
 test('an id counts from the first job with it, for as long as that says', () => {
   const ids = new SentIds();
   find(ids, [0, 1_000], [1, 1_400]);
-  const { first, repeated } = ids.judge();
+  const { first, repeated } = ids.check();
   assert.equal([first, repeated], [[{ id: 'a', offset: 0, untilMs: 1_500 }], [1]]);
   ids.learn(first, 2, 2);
   find(ids, [3, 1_499], [4, 1_500], [5, 1_999]);
-  assert.equal(ids.judge(), { first: [{ id: 'a', offset: 4, untilMs: 2_000 }], repeated: [3, 5] });
+  assert.equal(ids.check(), { first: [{ id: 'a', offset: 4, untilMs: 2_000 }], repeated: [3, 5] });
 });
 
 test('the id of a deleted job is free', () => {
   const ids = new SentIds();
   find(ids, [3, 1_000]);
-  ids.learn(ids.judge().first, 4, 4);
+  ids.learn(ids.check().first, 4, 4);
   assert.equal(ids.free(0, 3), []);
   ids.learn(ids.free(3, 4), -1, 5);
   find(ids, [6, 1_100], [7, 1_200]);
-  assert.equal(ids.judge(), { first: [{ id: 'a', offset: 6, untilMs: 1_600 }], repeated: [7] });
+  assert.equal(ids.check(), { first: [{ id: 'a', offset: 6, untilMs: 1_600 }], repeated: [7] });
 });
 
 test('a new leader judges only jobs of which the log does not say it', () => {
@@ -35,14 +35,14 @@ test('a new leader judges only jobs of which the log does not say it', () => {
   find(ids, [1, 1_400], [3, 1_600]);
   ids.learn([{ id: 'a', offset: 3, untilMs: 2_100 }], 4, 4);
   find(ids, [5, 1_700]);
-  assert.equal(ids.judge(), { first: [], repeated: [5] });
+  assert.equal(ids.check(), { first: [], repeated: [5] });
 });
 
 test('a job is no repetition of itself, if only a part of the verdicts was logged', () => {
   const ids = new SentIds();
   find(ids, [0, 1_000], [1, 1_100]);
   ids.learn([{ id: 'a', offset: 0, untilMs: 1_500 }], -1, 2);
-  assert.equal(ids.judge(), { first: [{ id: 'a', offset: 0, untilMs: 1_500 }], repeated: [1] });
+  assert.equal(ids.check(), { first: [{ id: 'a', offset: 0, untilMs: 1_500 }], repeated: [1] });
 });
 
 test('the log is kept from the first id that still counts, unless that is logged again', () => {
@@ -56,9 +56,9 @@ test('the log is kept from the first id that still counts, unless that is logged
   ids.learn([b], 20, 20);
   assert.equal([ids.oldest, ids.loggedBefore(15, 9).map(({ id }) => id)], [10, ['a']]);
   ids.learn([a], -1, 30);
-  ids.forget(1_000);
+  ids.evictExpired(1_000);
   assert.is(ids.oldest, 20);
-  ids.forget(100_000);
+  ids.evictExpired(100_000);
   assert.is(ids.oldest, NEVER);
 });
 
