@@ -30,10 +30,10 @@ export interface GuardedRequest {
 }
 
 /**
- * Says why a request is refused, in words for the reader of the answer. Undefined if the request may pass.
- * `ownHost` is where the server listens, and `advertised` the name by which clients know the brokers.
+ * Returns the message with which a request is rejected, or undefined if it may pass. `ownHost` is where the
+ * server listens, and `advertised` the name by which clients know the brokers.
  */
-export function refusalOf(
+export function rejectionOf(
   { method, path, headers }: GuardedRequest,
   ownHost: string,
   advertised = ownHost,
@@ -44,27 +44,27 @@ export function refusalOf(
   // Every browser names the host. Simple health checks do not.
   const isNamed = headers.host !== undefined && !isMonitoring;
   if (isNamed && !isOurName(parseAddress(host)?.host.toLowerCase(), [ownHost, advertised])) {
-    return `Requests for the host '${host}' are refused, because a foreign page could have sent them. Open this page by the IP address of the machine, as localhost, or by the name in listen.advertise (--advertise).`;
+    return `Requests for the host '${host}' are rejected, because a foreign page could have sent them. Open this page by the IP address of the machine, as localhost, or by the name in listen.advertise (--advertise).`;
   }
   if (origin !== undefined && hostOf(origin) !== host.toLowerCase())
-    return `Requests of pages from ${origin} are refused.`;
+    return `Requests of pages from ${origin} are rejected.`;
   const isNavigation =
     isReading && headers['sec-fetch-mode'] === 'navigate' && headers['sec-fetch-dest'] === 'document';
   if (/^(cross|same)-site$/.test(String(headers['sec-fetch-site'])) && !isNavigation)
-    return 'Requests of pages from other sites are refused.';
+    return 'Requests of pages from other sites are rejected.';
   if (!isReading && headers[CHANGE_HEADER] === undefined)
     return `A request that changes something needs the header ${CHANGE_HEADER}, with any value.`;
   return undefined;
 }
 
 /**
- * Whether a name is one of this machine. The owner of a DNS name can let it point to this machine, and
- * browsers then take their page for ours. In a local network everybody can claim names such as `nas` or
- * `nas.local`. So only addresses count, and the names that the cluster was told.
+ * Whether a name is one of this machine. The owner of a DNS name can point it to this machine, and browsers
+ * then take their page for ours. In a local network any device can claim names such as `nas` or `nas.local`.
+ * So only addresses and the configured names count.
  */
-function isOurName(name: string | undefined, told: readonly string[]): boolean {
+function isOurName(name: string | undefined, configured: readonly string[]): boolean {
   if (name === undefined) return false;
-  return isIP(name) !== 0 || OWN_NAMES.test(name) || told.some((each) => each.toLowerCase() === name);
+  return isIP(name) !== 0 || OWN_NAMES.test(name) || configured.some((each) => each.toLowerCase() === name);
 }
 
 function hostOf(origin: string): string | undefined {

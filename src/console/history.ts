@@ -8,8 +8,8 @@ const MOMENT_MS = 1_000;
 /** The page shows five minutes. */
 const MOMENTS_KEPT = 300;
 const EVENTS_KEPT = 500;
-/** A page that has not asked for this long is closed or hidden. */
-const LOOK_MS = 10_000;
+/** A page that has not polled for this long is closed or hidden. */
+const PAGE_TIMEOUT_MS = 10_000;
 
 /**
  * Keeps what has happened lately, for pages that open later. Brokers are asked for their traffic only while a
@@ -21,11 +21,11 @@ export class History {
   readonly #events: Numbered<PageEvent>[] = [];
   readonly #stop: () => void;
   #last = 0;
-  #lookedAtMs = Number.NEGATIVE_INFINITY;
-  /** Created when a page looks. Its first reading counts from then. */
+  #polledAtMs = Number.NEGATIVE_INFINITY;
+  /** Created when a page starts to poll. Its first reading counts from then. */
   #meter: Meter | undefined;
   #isMeasuring = false;
-  /** The latest answer of the brokers. `#fresh` has it until a moment shows it. */
+  /** The brokers' latest measurement. `#fresh` has it until a moment shows it. */
   #traffic: Traffic | undefined;
   #fresh: MomentTraffic | undefined;
 
@@ -49,12 +49,12 @@ export class History {
   }
 
   /**
-   * Returns the traffic of the last second or two. Asking for it keeps the brokers measuring. Only the first
-   * call waits for their answer.
+   * Returns the traffic of the last second or two. Calling this keeps the brokers measuring. Only the first
+   * call waits for their response.
    */
   async sample(): Promise<Traffic | undefined> {
-    const isFirst = nowMs() - this.#lookedAtMs > LOOK_MS;
-    this.#lookedAtMs = nowMs();
+    const isFirst = nowMs() - this.#polledAtMs > PAGE_TIMEOUT_MS;
+    this.#polledAtMs = nowMs();
     if (isFirst) {
       this.#traffic = undefined;
       this.#meter = this.#cluster.meter();
@@ -86,12 +86,12 @@ export class History {
     const moment = { atMs: sinceEpochMs(wallClock()), leads, ...(traffic !== undefined && { traffic }) };
     this.#moments.push({ n: ++this.#last, is: moment });
     if (this.#moments.length > MOMENTS_KEPT) this.#moments.shift();
-    if (this.#meter !== undefined && !this.#isMeasuring && nowMs() - this.#lookedAtMs <= LOOK_MS)
+    if (this.#meter !== undefined && !this.#isMeasuring && nowMs() - this.#polledAtMs <= PAGE_TIMEOUT_MS)
       void this.#measure(this.#meter);
   }
 
   /**
-   * Asks the brokers for their traffic. A broker that hangs delays the answer, and the next one then covers
+   * Asks the brokers for their traffic. A broker that hangs delays the response, and the next one then covers
    * more than a second.
    */
   async #measure(meter: Meter): Promise<void> {

@@ -13,8 +13,8 @@ import { FAILURE_AFTER_MS, FailedLogins } from '../kafka/security/failed-logins.
 import { isPassword } from '../kafka/security/scram.ts';
 
 /** Browsers send the password with each request. It is checked again after this time. */
-const REMEMBERED_MS = 60_000;
-const REMEMBERED_MAX = 1_000;
+const LOGIN_CACHE_MS = 60_000;
+const MAX_CACHED_LOGINS = 1_000;
 
 /** What logins need from their cluster. */
 export interface HttpLoginHost {
@@ -52,10 +52,10 @@ export class HttpLogin {
   }
 
   /**
-   * Whether a reader may see all records and stop brokers, as the page does. Everybody may who may alter the
-   * cluster.
+   * Whether a reader may see all records and stop brokers, as the page does. That takes permission to alter
+   * the cluster.
    */
-  mayGovern(principal: string, address: string): boolean {
+  mayAdminister(principal: string, address: string): boolean {
     const authorizer = new Authorizer(this.#host.acls(), authorizerSettings(this.#host.config));
     // Access rules name hosts without the prefix that IPv6 puts before an IPv4 address.
     const host = address.replace(/^::ffff:(?=\d+\.)/, '');
@@ -73,8 +73,8 @@ export class HttpLogin {
     const who = `${address} ${user}`;
     if (user !== undefined && !this.#failures.areTooMany(who, beganAtMs)) {
       if (await isPassword(await this.#host.credentialOf(user), password)) {
-        if (this.#known.size >= REMEMBERED_MAX) this.#known.clear();
-        this.#known.set(hash, beganAtMs + REMEMBERED_MS);
+        if (this.#known.size >= MAX_CACHED_LOGINS) this.#known.clear();
+        this.#known.set(hash, beganAtMs + LOGIN_CACHE_MS);
         this.#failures.succeeded(who);
         return user;
       }

@@ -7,7 +7,7 @@ import { TidemarkError } from '../engine/common/errors.ts';
 import { contextOf, type TlsKeys } from '../engine/platform/tcp-server.ts';
 import { METRICS_CONTENT_TYPE } from '../monitor/exposition.ts';
 import type { HealthAnswer } from '../monitor/health.ts';
-import { refusalOf } from './guard.ts';
+import { rejectionOf } from './guard.ts';
 import type { HttpLogin } from './http-login.ts';
 import type { HttpSettings } from './http-options.ts';
 import { loadPage } from './page.ts';
@@ -15,7 +15,7 @@ import { PageApi } from './page-api.ts';
 import type { PageError } from './page-data.ts';
 import type { ServedCluster } from './served-cluster.ts';
 
-interface Answer {
+interface HttpResponse {
   readonly status: number;
   readonly type: string;
   readonly body: string;
@@ -25,14 +25,14 @@ interface Answer {
 const JSON_TYPE = 'application/json; charset=utf-8';
 const TEXT_TYPE = 'text/plain; charset=utf-8';
 
-const LOGIN_NEEDED: Answer = {
+const LOGIN_NEEDED: HttpResponse = {
   status: 401,
   type: TEXT_TYPE,
   body: 'Log in as a user of the cluster.\n',
   headers: { 'www-authenticate': 'Basic realm="Tidemark", charset="UTF-8"' },
 };
 
-const CERTIFICATE_NEEDED: Answer = {
+const CERTIFICATE_NEEDED: HttpResponse = {
   status: 403,
   type: TEXT_TYPE,
   body: 'Show a certificate with which the brokers let you in.\n',
@@ -40,7 +40,7 @@ const CERTIFICATE_NEEDED: Answer = {
 
 const FORBIDDEN: PageError = {
   code: 'CLUSTER_AUTHORIZATION_FAILED',
-  message: "This page shows all records, and stops brokers. You lack the right 'alter' on the cluster.",
+  message: "This page shows all records, and stops brokers. You lack the permission 'alter' on the cluster.",
 };
 
 const COMMON_HEADERS = {
@@ -51,8 +51,8 @@ const COMMON_HEADERS = {
 };
 
 /**
- * Serves HTTP. It listens before the cluster starts, so that a port in use is noticed first, and health
- * checks get an answer.
+ * Serves HTTP. It listens before the cluster starts, so that a port in use is detected first, and health
+ * checks get a response.
  */
 export class HttpServer {
   /** The server's address, such as http://127.0.0.1:8080. */
@@ -119,7 +119,10 @@ export class HttpServer {
     this.#server.closeAllConnections();
   }
 
-  /** Serves the requests of a connection one after the other: each once the client has read the answer before. */
+  /**
+   * Serves the requests of a connection one after the other: each once the client has read the previous
+   * response.
+   */
   async #serve(request: IncomingMessage, response: ServerResponse): Promise<void> {
     // No request has a body that matters.
     request.resume();
@@ -128,7 +131,7 @@ export class HttpServer {
     this.#last.set(socket, new Promise((resolve) => response.once('close', resolve)));
     await before;
     if (socket.destroyed) return;
-    const { status, type, body, headers } = await this.#answer(request).catch(failed);
+    const { status, type, body, headers } = await this.#route(request).catch(failed);
     response.writeHead(status, {
       ...COMMON_HEADERS,
       'content-type': type,
@@ -138,19 +141,20 @@ export class HttpServer {
     response.end(request.method === 'HEAD' ? undefined : body);
   }
 
-  async #answer(request: IncomingMessage): Promise<Answer> {
+  async #route(request: IncomingMessage): Promise<HttpResponse> {
     const { method = '', url = '', headers, socket } = request;
     const [path, query] = url.split('?');
-    const refusal = refusalOf({ method, path, headers }, this.#host, this.#advertised);
-    if (refusal !== undefined) return { status: 403, type: TEXT_TYPE, body: `${refusal}\n` };
+    const rejection = rejectionOf({ method, path, headers }, this.#host, this.#advertised);
+    if (rejection !== undefined) return { status: 403, type: TEXT_TYPE, body: `${rejection}\n` };
     const login = this.#login;
     const principal = await login?.principalOf(request);
-    const isStranger = login !== undefined && principal === undefined;
+    const isUnauthenticated = login !== undefined && principal === undefined;
     // Monitoring tools have no password. They learn only yes or no.
-    if (isStranger && !path.startsWith('/health/'))
+    if (isUnauthenticated && !path.startsWith('/health/'))
       return login.asksForLogin ? LOGIN_NEEDED : CERTIFICATE_NEEDED;
-    const mayGovern = principal === undefined || login?.mayGovern(principal, socket.remoteAddress ?? '');
-    if (path.startsWith('/api/') && !mayGovern) return json(403, FORBIDDEN);
+    const mayAdminister =
+      principal === undefined || login?.mayAdminister(principal, socket.remoteAddress ?? '');
+    if (path.startsWith('/api/') && !mayAdminister) return json(403, FORBIDDEN);
     const route = `${method === 'HEAD' ? 'GET' : method} ${path}`;
     const cluster = this.#cluster;
     switch (route) {
@@ -162,13 +166,13 @@ export class HttpServer {
           headers: this.#page.headers,
         };
       case 'GET /health/live':
-        return health(cluster?.health().live ?? { ok: true, problems: [] }, isStranger);
+        return health(cluster?.health().live ?? { ok: true, problems: [] }, isUnauthenticated);
       case 'GET /health/ready':
-        return health(cluster?.health().ready ?? STARTING, isStranger);
+        return health(cluster?.health().ready ?? STARTING, isUnauthenticated);
       case 'GET /health/problems': {
-        if (cluster === undefined) return health(STARTING, isStranger);
+        if (cluster === undefined) return health(STARTING, isUnauthenticated);
         const problems = await cluster.problems();
-        return health({ ok: problems.length === 0, problems }, isStranger);
+        return health({ ok: problems.length === 0, problems }, isUnauthenticated);
       }
       case 'GET /metrics':
         if (cluster === undefined) return starting();
@@ -187,28 +191,28 @@ export class HttpServer {
 
 const STARTING: HealthAnswer = { ok: false, problems: ['The cluster is starting.'] };
 
-function json(status: number, body: object): Answer {
+function json(status: number, body: object): HttpResponse {
   return { status, type: JSON_TYPE, body: JSON.stringify(body) };
 }
 
-function health({ ok, problems }: HealthAnswer, isStranger: boolean): Answer {
-  return json(ok ? 200 : 503, isStranger ? { ok } : { ok, problems });
+function health({ ok, problems }: HealthAnswer, isUnauthenticated: boolean): HttpResponse {
+  return json(ok ? 200 : 503, isUnauthenticated ? { ok } : { ok, problems });
 }
 
 /**
- * Returns the TLS context. Readers without a certificate are refused with a sentence, and health checks need
- * none.
+ * Returns the TLS context. The handshake needs no certificate, so that readers without one get an error
+ * message, and health checks work.
  */
 function contextFor(keys: TlsKeys): ReturnType<typeof contextOf> {
   return { ...contextOf(keys), rejectUnauthorized: false };
 }
 
-function starting(): Answer {
+function starting(): HttpResponse {
   const error: PageError = { code: 'STARTING', message: 'The cluster is starting.' };
   return json(503, error);
 }
 
-function failed(error: Error): Answer {
+function failed(error: Error): HttpResponse {
   if (!(error instanceof TidemarkError)) return json(500, { code: 'UNKNOWN', message: String(error) });
   const { code, message, retriable } = error;
   const status =
@@ -217,9 +221,9 @@ function failed(error: Error): Answer {
 }
 
 function unavailable(host: string, port: number, { code, message }: NodeJS.ErrnoException): TidemarkError {
-  const sentence =
+  const text =
     code === 'EADDRINUSE'
       ? `Port ${port} on ${host} is in use, and the page was to be there. Set http.port to another port, or to 0 for a free one.`
       : `The page cannot listen on ${host}, port ${port}: ${code ?? message}. Check http.host.`;
-  return new TidemarkError('ADDRESS_UNAVAILABLE', sentence);
+  return new TidemarkError('ADDRESS_UNAVAILABLE', text);
 }

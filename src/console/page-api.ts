@@ -9,11 +9,11 @@ import { presentState } from './page-state.ts';
 import type { ServedCluster } from './served-cluster.ts';
 
 const RECORDS_DEFAULT = 50;
-const RECORDS_MAX = 500;
+const MAX_RECORDS = 500;
 
 type Handler = (query: URLSearchParams) => Promise<object>;
 
-/** Answers the live page's requests, by method and path. All arguments are in the query. */
+/** Handles the live page's requests, by method and path. All arguments are in the query. */
 export class PageApi {
   readonly handlers: Readonly<Record<string, Handler>> = {
     'GET /api/state': (query) => this.#state(query),
@@ -56,12 +56,12 @@ export class PageApi {
       partition: numberOf(query, 'partition'),
       offset: numberOf(query, 'offset'),
       timestamp: numberOf(query, 'timestamp'),
-      count: Math.min(numberOf(query, 'count') ?? RECORDS_DEFAULT, RECORDS_MAX),
+      count: Math.min(numberOf(query, 'count') ?? RECORDS_DEFAULT, MAX_RECORDS),
     });
   }
 
   async #jobs(query: URLSearchParams): Promise<PageJobs> {
-    const jobs = await this.#withQueue(query, (queue) => queue.deadLetters.list({ max: RECORDS_MAX }));
+    const jobs = await this.#withQueue(query, (queue) => queue.deadLetters.list({ max: MAX_RECORDS }));
     return { jobs: jobs.map((job) => ({ ...job, value: JSON.stringify(job.value) ?? 'undefined' })) };
   }
 
@@ -94,7 +94,7 @@ export class PageApi {
     return {};
   }
 
-  /** Runs `act` with a queue that exists. Opening a queue would create it. */
+  /** Runs `use` with a queue that exists. Opening a queue would create it. */
   async #withQueue<T>(
     query: URLSearchParams,
     use: (queue: ReturnType<ServedCluster['queue']>) => Promise<T>,

@@ -1,7 +1,7 @@
 // The data that the server sends to the live page, as JSON. Both are compiled with these types, and the page
 // runs in a browser, so this file imports nothing.
 
-/** The answer to GET /api/state. The page asks for it about once a second. */
+/** The response to GET /api/state. The page polls it about once a second. */
 export interface PageState {
   /** Changes with each start of the cluster. Then everything that the page knows is out of date. */
   readonly run: string;
@@ -102,7 +102,7 @@ export interface Moment {
   readonly atMs: number;
   /** How many partitions each broker leads, by its id. -1 if the broker does not run. */
   readonly leads: Readonly<Record<number, number>>;
-  /** Undefined while the brokers have not answered yet. */
+  /** Undefined while the brokers have not responded yet. */
   readonly traffic?: MomentTraffic;
 }
 
@@ -131,7 +131,7 @@ export type PageEvent = { readonly atMs: number } & (
 /** What a click can do to a broker. */
 export type BrokerAction = 'kill' | 'stop' | 'start' | 'pause' | 'resume' | 'isolate' | 'heal';
 
-/** The answer to GET /api/records. */
+/** The response to GET /api/records. */
 export interface PageRecords {
   readonly records: readonly PageRecord[];
   /** The first offset of the requested partition. */
@@ -157,7 +157,7 @@ export type PageBytes = {
   readonly isBinary: boolean;
 } | null;
 
-/** The answer to GET /api/jobs: dead letters of a queue. */
+/** The response to GET /api/jobs: dead letters of a queue. */
 export interface PageJobs {
   readonly jobs: readonly PageJob[];
 }
@@ -171,7 +171,7 @@ export interface PageJob {
   readonly reason: string;
 }
 
-/** The answer to a request that has failed. */
+/** The response to a request that has failed. */
 export interface PageError {
   readonly code: string;
   readonly message: string;

@@ -14,13 +14,13 @@ export interface RecordsRequest {
   readonly count: number;
 }
 
-/** The time limit is short, because people rather see why there is no leader. */
+/** The timeout is short, because a user would rather see why there is no leader than wait. */
 const READ_TIMEOUT_MS = 3_000;
 /** How much is read at a time, from all partitions together. */
 const READ_BYTES = 4 << 20;
 /** How much of a key, a value or a header is shown. */
-const TEXT_BYTES_MAX = 16 << 10;
-const BINARY_BYTES_MAX = 256;
+const MAX_TEXT_BYTES = 16 << 10;
+const MAX_BINARY_BYTES = 256;
 
 /** Reads records for the page. Those of several partitions are in the order of their times. */
 export async function pageRecords(cluster: ServedCluster, request: RecordsRequest): Promise<PageRecords> {
@@ -79,7 +79,7 @@ function pageBytes(bytes: Buffer | null): PageBytes {
   const isBinary = !isUtf8(bytes);
   // A character may be cut in two at the end.
   const text = isBinary
-    ? bytes.toString('hex', 0, BINARY_BYTES_MAX)
-    : bytes.toString('utf8', 0, TEXT_BYTES_MAX).replace(/\ufffd$/, '');
+    ? bytes.toString('hex', 0, MAX_BINARY_BYTES)
+    : bytes.toString('utf8', 0, MAX_TEXT_BYTES).replace(/\ufffd$/, '');
   return { text, size: bytes.length, isBinary };
 }

@@ -1,12 +1,12 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { refusalOf } from '../../src/console/guard.ts';
+import { rejectionOf } from '../../src/console/guard.ts';
 
 const OWN = '127.0.0.1';
 const HOST = { host: '127.0.0.1:8080' };
 
 function passes(method: string, headers: Record<string, string>, ownHost = OWN, path = '/'): boolean {
-  return refusalOf({ method, path, headers: { ...HOST, ...headers } }, ownHost) === undefined;
+  return rejectionOf({ method, path, headers: { ...HOST, ...headers } }, ownHost) === undefined;
 }
 
 test('addresses and the names that the cluster was told pass as hosts, names that others can claim do not', () => {
@@ -32,8 +32,8 @@ test('addresses and the names that the cluster was told pass as hosts, names tha
   ])
     assert.not.ok(passes('GET', { host }), host);
   const named = { method: 'GET', path: '/', headers: { host: 'tidemark.example:8080' } };
-  assert.is(refusalOf(named, 'Tidemark.example'), undefined);
-  assert.is(refusalOf(named, '0.0.0.0', 'tidemark.example'), undefined);
+  assert.is(rejectionOf(named, 'Tidemark.example'), undefined);
+  assert.is(rejectionOf(named, '0.0.0.0', 'tidemark.example'), undefined);
 });
 
 test('monitoring reads a server for other machines by any name', () => {
@@ -49,10 +49,10 @@ test('monitoring reads a server for other machines by any name', () => {
 });
 
 test('a request without a host passes, because no browser sends it', () => {
-  assert.is(refusalOf({ method: 'GET', path: '/', headers: {} }, OWN), undefined);
-  assert.ok(refusalOf({ method: 'GET', path: '/', headers: { origin: 'http://evil.example' } }, OWN));
-  assert.ok(refusalOf({ method: 'GET', path: '/', headers: { origin: 'null' } }, OWN));
-  assert.ok(refusalOf({ method: 'POST', path: '/', headers: {} }, OWN));
+  assert.is(rejectionOf({ method: 'GET', path: '/', headers: {} }, OWN), undefined);
+  assert.ok(rejectionOf({ method: 'GET', path: '/', headers: { origin: 'http://evil.example' } }, OWN));
+  assert.ok(rejectionOf({ method: 'GET', path: '/', headers: { origin: 'null' } }, OWN));
+  assert.ok(rejectionOf({ method: 'POST', path: '/', headers: {} }, OWN));
 });
 
 test('pages of other origins are refused, also those of another port of this machine', () => {

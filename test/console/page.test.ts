@@ -175,7 +175,7 @@ inBrowser('a page that stays open over a restart shows the new cluster', async (
   await page.goto(first.httpAddress ?? '');
   await shown(page, 'before');
   await first.close();
-  await shown(page, 'The cluster does not answer.');
+  await shown(page, 'The cluster does not respond.');
   const second = await Cluster.start({ durability: 'memory', http: { port } });
   await second.admin.createTopic('after');
   await shown(page, 'after');

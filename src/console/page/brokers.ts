@@ -64,14 +64,14 @@ function lane(id: number, refresh: () => void): Part<Lane> {
         levels.map((point) => ({ ...point, level: point.level < 0 ? 1 : 0 })),
         nowMs,
       );
-      const times = events.filter((event) => isBlow(event, id)).map(({ atMs }) => atMs);
+      const times = events.filter((event) => isOutage(event, id)).map(({ atMs }) => atMs);
       plot.draw(below(down), below(level), level, marks(times, nowMs));
     },
   };
 }
 
 /** Whether an event takes this broker away. */
-function isBlow(event: PageEvent, id: number): boolean {
+function isOutage(event: PageEvent, id: number): boolean {
   if (event.what === 'action') return event.broker === id && /^(kill|stop|pause|isolate)$/.test(event.action);
   return event.what === 'broker' && event.broker === id && /^(failed|fenced|offline)$/.test(event.state);
 }
@@ -96,8 +96,8 @@ const STATES: Readonly<Record<string, string>> = {
 
 function noteOf({ state, isPaused, isIsolated, leads }: PageBroker): string {
   const fault = isPaused ? 'paused' : isIsolated ? 'cut off' : '';
-  const standing = STATES[state] ?? `leads ${counted(leads, 'partition')}`;
-  return fault === '' ? standing : `${fault}, ${state === 'fenced' ? 'others lead' : standing}`;
+  const stateText = STATES[state] ?? `leads ${counted(leads, 'partition')}`;
+  return fault === '' ? stateText : `${fault}, ${state === 'fenced' ? 'others lead' : stateText}`;
 }
 
 /** Each place has one button whose meaning follows the state, so that nothing moves under the pointer. */

@@ -3,7 +3,7 @@ import { byId, element, List, type Part, setText } from './dom.ts';
 import { counted, duration, someOf, time } from './format.ts';
 
 /**
- * Events within this time after another belong to the same story. A broker that hangs is only noticed after
+ * Events within this time after another belong to the same story. A broker that hangs is only detected after
  * two seconds.
  */
 const SAME_STORY_MS = 5_000;
@@ -82,10 +82,7 @@ const STATES: Readonly<Record<string, string>> = {
   removed: 'Broker # was removed',
 };
 
-/**
- * Returns what events that are told together have in common: their sentence, with '@' in place of the
- * partitions.
- */
+/** Returns what grouped events have in common: their message, with '@' in place of the partitions. */
 function kindOf(event: PageEvent): string {
   switch (event.what) {
     case 'action':

@@ -24,17 +24,17 @@ let run = '';
 let last = 0;
 let moments: Moment[] = [];
 let happened: PageEvent[] = [];
-let answeredAt = performance.now();
+let respondedAt = performance.now();
 let timer: number | undefined;
-let isAsking = false;
-/** Whether something has changed during a request, whose answer may not show it. */
+let isPolling = false;
+/** Whether something has changed during a request, whose response may not show it. */
 let isStale = false;
 
 async function poll(): Promise<void> {
-  isAsking = true;
+  isPolling = true;
   isStale = false;
   const state = await read<PageState>('state', { run, after: last, topic: topics.open }).catch(showSilence);
-  isAsking = false;
+  isPolling = false;
   // A hidden page asks for nothing.
   if (!document.hidden) timer = setTimeout(poll, isStale ? 0 : POLL_MS);
   if (state !== undefined) show(state);
@@ -42,7 +42,7 @@ async function poll(): Promise<void> {
 
 function refresh(): void {
   isStale = true;
-  if (isAsking) return;
+  if (isPolling) return;
   clearTimeout(timer);
   void poll();
 }
@@ -55,9 +55,9 @@ function show(state: PageState): void {
   last = state.last;
   moments = [...moments, ...state.moments].slice(-MOMENTS_KEPT);
   happened = [...happened, ...state.events].slice(-EVENTS_KEPT);
-  answeredAt = performance.now();
+  respondedAt = performance.now();
   setText(byId('connection'), '');
-  showVerdict(state);
+  showSummary(state);
   showAddresses(state);
   timeline.update(state, moments, happened);
   events.update(happened);
@@ -65,21 +65,21 @@ function show(state: PageState): void {
   work.update(state);
 }
 
-function showVerdict({ topics: all, hasQuorum }: PageState): void {
+function showSummary({ topics: all, hasQuorum }: PageState): void {
   const leaders = all.flatMap(({ leaders }) => leaders);
   const lost = leaders.filter((leader) => leader === 0).length;
   const reduced = leaders.filter((leader) => leader < 0).length;
-  const verdict = byId('verdict');
-  verdict.classList.toggle('trouble', lost + reduced > 0 || !hasQuorum);
+  const summary = byId('summary');
+  summary.classList.toggle('trouble', lost + reduced > 0 || !hasQuorum);
   const are = (n: number, one: string, many: string): string =>
     `${counted(n, 'partition')} ${n === 1 ? one : many}`;
-  if (!hasQuorum) setText(verdict, 'Too few brokers run to choose leaders. Start another one.');
-  else if (lost > 0) setText(verdict, `${are(lost, 'has', 'have')} no leader.`);
-  else if (reduced > 0) setText(verdict, `${are(reduced, 'lacks', 'lack')} a replica.`);
-  else if (leaders.length === 0) setText(verdict, 'Ready for the first topic.');
+  if (!hasQuorum) setText(summary, 'Too few brokers run to choose leaders. Start another one.');
+  else if (lost > 0) setText(summary, `${are(lost, 'has', 'have')} no leader.`);
+  else if (reduced > 0) setText(summary, `${are(reduced, 'lacks', 'lack')} a replica.`);
+  else if (leaders.length === 0) setText(summary, 'Ready for the first topic.');
   else
     setText(
-      verdict,
+      summary,
       leaders.length === 1
         ? 'The partition is in sync.'
         : `All ${count(leaders.length)} partitions are in sync.`,
@@ -96,9 +96,9 @@ function showAddresses({ addresses }: PageState): void {
 }
 
 function showSilence({ name, message }: Error): void {
-  const seconds = Math.round((performance.now() - answeredAt) / 1_000);
+  const seconds = Math.round((performance.now() - respondedAt) / 1_000);
   // The browser's own messages about connections differ, and say less.
-  const reason = name === 'TypeError' || name === 'TimeoutError' ? 'The cluster does not answer.' : message;
+  const reason = name === 'TypeError' || name === 'TimeoutError' ? 'The cluster does not respond.' : message;
   setText(byId('connection'), `${reason} Last news ${seconds} s ago; trying again.`);
 }
 

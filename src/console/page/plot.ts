@@ -91,6 +91,6 @@ function x(atMs: number, nowMs: number): number {
 }
 
 function y(level: number): number {
-  // This leaves some room above, and half a line's width below.
+  // This leaves a margin above, and half a line's width below.
   return Math.round(10 + (HEIGHT - 11) * (1 - level));
 }

@@ -51,7 +51,7 @@ export class Records {
   }
 
   update(partitions: readonly PagePartition[]): void {
-    // The last answer may have been about another topic.
+    // The last response may have been about another topic.
     this.#partition.length = Math.min(this.#partition.length, partitions.length + 1);
     for (let n = this.#partition.length - 1; n < partitions.length; n++)
       this.#partition.append(element('option', { value: String(n) }, `Partition ${n}`));

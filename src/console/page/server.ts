@@ -9,13 +9,13 @@ const CHANGE_LIMIT_MS = 120_000;
 const FAILURE_SHOWN_MS = 15_000;
 
 export async function read<T>(path: string, query: Query): Promise<T> {
-  return ask('GET', path, query, READ_LIMIT_MS);
+  return request('GET', path, query, READ_LIMIT_MS);
 }
 
 /** Asks the server for a change, and shows why if it fails. Resolves to whether it was made. */
 export async function change(path: string, query: Query): Promise<boolean> {
   try {
-    await ask('POST', path, query, CHANGE_LIMIT_MS);
+    await request('POST', path, query, CHANGE_LIMIT_MS);
     say('');
     return true;
   } catch (error) {
@@ -32,14 +32,14 @@ function say(failure: string): void {
   silence = setTimeout(setText, FAILURE_SHOWN_MS, byId('failure'), '');
 }
 
-async function ask<T>(method: string, path: string, query: Query, limitMs: number): Promise<T> {
+async function request<T>(method: string, path: string, query: Query, limitMs: number): Promise<T> {
   const given = Object.entries(query).filter(([, value]) => value !== undefined);
   const response = await fetch(`/api/${path}?${new URLSearchParams(given as [string, string][])}`, {
     method,
     headers: { 'x-tidemark': 'page' },
     signal: AbortSignal.timeout(limitMs),
   });
-  const answer: unknown = await response.json();
-  if (!response.ok) throw new Error((answer as PageError).message);
-  return answer as T;
+  const body: unknown = await response.json();
+  if (!response.ok) throw new Error((body as PageError).message);
+  return body as T;
 }

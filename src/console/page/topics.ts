@@ -95,8 +95,8 @@ function leaderPart(): Part<{ leader: number; n: number }> {
     update: ({ leader, n }) => {
       setText(root, leader === 0 ? '–' : String(Math.abs(leader)));
       root.className = leader === 0 ? 'lost' : leader < 0 ? 'reduced' : '';
-      const standing = leader === 0 ? 'has no leader' : `is led by broker ${Math.abs(leader)}`;
-      const title = `Partition ${n} ${standing}${leader < 0 ? ', and replicas are out of sync' : ''}`;
+      const leaderText = leader === 0 ? 'has no leader' : `is led by broker ${Math.abs(leader)}`;
+      const title = `Partition ${n} ${leaderText}${leader < 0 ? ', and replicas are out of sync' : ''}`;
       if (root.title !== title) root.title = title;
     },
   };

@@ -5,7 +5,7 @@ import { count, counted, dateTime, duration } from './format.ts';
 import { change, read } from './server.ts';
 
 /** How often the page reloads the failed jobs of an open queue. */
-const JOBS_EVERY_MS = 2_000;
+const JOBS_POLL_INTERVAL_MS = 2_000;
 
 export class Work {
   readonly #groups: List<PageGroup>;
@@ -101,7 +101,7 @@ function groupPart(name: string, refresh: () => void): Part<PageGroup> {
   return {
     root,
     update: (group) => {
-      setText(state, group.state === 'empty' ? 'nobody reads' : group.state);
+      setText(state, group.state === 'empty' ? 'no members' : group.state);
       setText(members, count(group.members));
       setText(lag, count(group.lag));
       if (isOpen()) partitions.update(group.partitions, ({ topic, partition }) => `${topic}-${partition}`);
@@ -151,7 +151,7 @@ class FailedJobs {
   }
 
   async loadIfOld(): Promise<void> {
-    if (performance.now() - this.#loadedAtMs > JOBS_EVERY_MS) await this.load();
+    if (performance.now() - this.#loadedAtMs > JOBS_POLL_INTERVAL_MS) await this.load();
   }
 
   async load(): Promise<void> {
