@@ -12,11 +12,11 @@ export function numberedRecords(first: number, count: number): RecordInput[] {
   });
 }
 
-/** Checks that each of so many numbered records arrives exactly once. */
+/** Checks that each numbered record arrives exactly once. */
 export class Arrivals {
   readonly #seen: Uint8Array;
   #count = 0;
-  #isSound = true;
+  #isValid = true;
 
   constructor(limit: number) {
     this.#seen = new Uint8Array(limit);
@@ -28,20 +28,20 @@ export class Arrivals {
   }
 
   /** False if a record has arrived twice, or one that was never sent. */
-  get isSound(): boolean {
-    return this.#isSound;
+  get isValid(): boolean {
+    return this.#isValid;
   }
 
   /** Returns the number of the record. */
   add(value: Uint8Array): number {
     const number = value[0] | (value[1] << 8) | (value[2] << 16) | (value[3] << 24);
     if (this.#seen[number] === 0) this.#count++;
-    else this.#isSound = false;
+    else this.#isValid = false;
     this.#seen[number] = 1;
     return number;
   }
 
-  /** All of them are to arrive again. */
+  /** Expects every record to arrive once more. */
   restart(): void {
     this.#seen.fill(0);
     this.#count = 0;

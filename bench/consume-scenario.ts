@@ -5,23 +5,23 @@ import { ClusterScenario, TOPIC } from './cluster-scenario.ts';
 import { CALL_RECORDS } from './load.ts';
 import type { RoundResult, Scenario } from './scenario.ts';
 
-/** More than the caches of a processor hold. */
+/** The records must not fit into the processor's caches. */
 const RECORDS = 200 * CALL_RECORDS;
 const LOG_BYTES = 64 << 20;
 /** A record that is lost must not keep the bench waiting. */
 const LATE_MS = 20_000;
 
-type Take = (record: { readonly value: Uint8Array | null }) => void;
+type OnRecord = (record: { readonly value: Uint8Array | null }) => void;
 
 /** The ways to read a topic. */
 const WAYS = {
-  records: async (consumer: Consumer, take: Take) => {
-    for await (const record of consumer) take(record);
+  records: async (consumer: Consumer, onRecord: OnRecord) => {
+    for await (const record of consumer) onRecord(record);
   },
-  batches: async (consumer: Consumer, take: Take) => {
-    for await (const { records } of consumer.batches()) for (const record of records) take(record);
+  batches: async (consumer: Consumer, onRecord: OnRecord) => {
+    for await (const { records } of consumer.batches()) for (const record of records) onRecord(record);
   },
-  run: (consumer: Consumer, take: Take) => consumer.run(take),
+  run: (consumer: Consumer, onRecord: OnRecord) => consumer.run(onRecord),
 } as const;
 
 /** A consumer of a group reads the same records again and again. */
@@ -29,7 +29,7 @@ export class ConsumeScenario implements Scenario {
   readonly #way: keyof typeof WAYS;
   readonly #cluster: ClusterScenario;
   #groups = 0;
-  #isSound = true;
+  #isValid = true;
 
   constructor(way: keyof typeof WAYS) {
     this.#way = way;
@@ -52,7 +52,7 @@ export class ConsumeScenario implements Scenario {
     const startedMs = performance.now();
     let records = 0;
     let elapsedMs = 0;
-    const take: Take = ({ value }) => {
+    const onRecord: OnRecord = ({ value }) => {
       arrivals.add(value as Uint8Array);
       if (arrivals.count < RECORDS) return;
       records += RECORDS;
@@ -63,18 +63,18 @@ export class ConsumeScenario implements Scenario {
         for (const { topic, partition } of consumer.assignment) consumer.seek(topic, partition, 'earliest');
     };
     const late = setTimeout(() => void consumer.close(), durationMs + LATE_MS);
-    await WAYS[this.#way](consumer, take);
+    await WAYS[this.#way](consumer, onRecord);
     clearTimeout(late);
     await consumer.close();
-    if (!arrivals.isSound || arrivals.count > 0 || records === 0) {
-      this.#isSound = false;
+    if (!arrivals.isValid || arrivals.count > 0 || records === 0) {
+      this.#isValid = false;
       console.error(`bench: the consumer did not get every record exactly once`);
     }
     return { records, failed: 0, elapsedMs, latenciesMs: [] };
   }
 
   async verify(): Promise<boolean> {
-    return (await this.#cluster.verify()) && this.#isSound;
+    return (await this.#cluster.verify()) && this.#isValid;
   }
 
   close(): Promise<void> {

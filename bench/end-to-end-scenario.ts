@@ -5,17 +5,20 @@ import { ClusterScenario, TOPIC } from './cluster-scenario.ts';
 import { keepPace } from './load.ts';
 import type { RoundResult, Scenario } from './scenario.ts';
 
-/** As many latencies are enough, and all would take longer to report than to measure. */
+/** Latencies are sampled, because reporting all of them would take longer than measuring them. */
 const SAMPLE_EVERY = 16;
 const LATE_MS = 10_000;
 
-/** From the moment that a record is to be sent to the handler of a group's consumer in the same thread, at a given rate. */
+/**
+ * Measures, at a given rate, the time from when a record is due until it reaches the handler of a group's
+ * consumer in the same thread.
+ */
 export class EndToEndScenario implements Scenario {
   readonly #cluster: ClusterScenario;
   #consumer: Consumer | undefined;
   #reading: Promise<void> | undefined;
-  #take: (value: Uint8Array) => void = () => undefined;
-  #isSound = true;
+  #onRecord: (value: Uint8Array) => void = () => undefined;
+  #isValid = true;
 
   constructor() {
     const load = this.#round.bind(this);
@@ -25,7 +28,7 @@ export class EndToEndScenario implements Scenario {
   async start(): Promise<void> {
     await this.#cluster.start();
     this.#consumer = this.#cluster.cluster.consumer({ group: 'bench', topics: TOPIC });
-    this.#reading = this.#consumer.run(({ value }) => this.#take(value as Uint8Array));
+    this.#reading = this.#consumer.run(({ value }) => this.#onRecord(value as Uint8Array));
   }
 
   round(durationMs: number, recordsPerSecond: number): Promise<RoundResult> {
@@ -35,7 +38,7 @@ export class EndToEndScenario implements Scenario {
   async verify(): Promise<boolean> {
     await this.#consumer?.close();
     await this.#reading;
-    return (await this.#cluster.verify()) && this.#isSound;
+    return (await this.#cluster.verify()) && this.#isValid;
   }
 
   close(): Promise<void> {
@@ -52,7 +55,7 @@ export class EndToEndScenario implements Scenario {
     const arrivals = new Arrivals(limit);
     const dueFromMs = new Float64Array(limit);
     const latenciesMs: number[] = [];
-    this.#take = (value) => {
+    this.#onRecord = (value) => {
       const number = arrivals.add(value);
       if (number % SAMPLE_EVERY === 0) latenciesMs.push(performance.now() - dueFromMs[number]);
     };
@@ -70,8 +73,8 @@ export class EndToEndScenario implements Scenario {
     const elapsedMs = performance.now() - startedMs;
     const acknowledged = sent - failed;
     for (let waitedMs = 0; arrivals.count < acknowledged && waitedMs < LATE_MS; waitedMs++) await sleep(1);
-    if (!arrivals.isSound || arrivals.count !== acknowledged) {
-      this.#isSound = false;
+    if (!arrivals.isValid || arrivals.count !== acknowledged) {
+      this.#isValid = false;
       console.error(`bench: ${acknowledged} records were acknowledged, and ${arrivals.count} have arrived`);
     }
     return { records: acknowledged, failed, elapsedMs, latenciesMs };

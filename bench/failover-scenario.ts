@@ -15,7 +15,7 @@ const PARTITIONS = 3;
 /** Shorter than the default, which would only make the benchmark longer. */
 const HANG_SESSION_MS = 1_000;
 /** The pause between two records that the background load sends to a partition. */
-const LOAD_EVERY_MS = 1;
+const LOAD_INTERVAL_MS = 1;
 /** How long the load runs before the fault, and after the failover. */
 const LOAD_AROUND_MS = 30;
 const IN_SYNC_LIMIT_MS = 20_000;
@@ -27,7 +27,7 @@ export class FailoverScenario implements Scenario {
   #producer: Producer | undefined;
   /** Maps each partition to a key that goes there. */
   #keys: string[] = [];
-  #turn = 0;
+  #faultCount = 0;
   readonly #failovers: FailoverTimeline[] = [];
   #acknowledged = 0;
   #failed = 0;
@@ -51,13 +51,16 @@ export class FailoverScenario implements Scenario {
     }
   }
 
-  /** The partitions take turns, so that every third fault also hits the leader of the metadata quorum. */
+  /**
+   * The faults rotate over the partitions, so that every third one also hits the leader of the metadata
+   * quorum.
+   */
   async round(durationMs: number): Promise<RoundResult> {
     const begunMs = performance.now();
     const acknowledged = this.#acknowledged;
     const failed = this.#failed;
     const latenciesMs: number[] = [];
-    do latenciesMs.push(await this.#failover(this.#turn++ % PARTITIONS));
+    do latenciesMs.push(await this.#failover(this.#faultCount++ % PARTITIONS));
     while (performance.now() - begunMs < durationMs);
     const elapsedMs = performance.now() - begunMs;
     return {
@@ -68,7 +71,7 @@ export class FailoverScenario implements Scenario {
     };
   }
 
-  forget(): void {
+  endWarmUp(): void {
     this.#failovers.length = 0;
   }
 
@@ -130,7 +133,7 @@ export class FailoverScenario implements Scenario {
       const acknowledgedMs: number[] = [];
       while (!isOver) {
         if (await this.#send(key)) acknowledgedMs.push(performance.now());
-        await sleep(LOAD_EVERY_MS);
+        await sleep(LOAD_INTERVAL_MS);
       }
       return acknowledgedMs;
     };

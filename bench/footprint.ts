@@ -6,10 +6,10 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import { Cluster } from '../src/index.ts';
-import { refuseArguments } from './options.ts';
+import { rejectArguments } from './options.ts';
 import { median } from './statistics.ts';
 
-refuseArguments(`npm run bench -- footprint
+rejectArguments(`npm run bench -- footprint
 
 Measures what a cluster costs apart from its load: the time to the first committed record, the processor time
 while idle, the time and memory for a thousand partitions, the time of a restart, and the cost of metadata
@@ -88,7 +88,7 @@ async function inDirectory(measure: (directory: string) => Promise<void>): Promi
 }
 
 /** Deletes the recovery points, so that the next start scans every byte. */
-function forgetRecoveryPoints(directory: string): void {
+function deleteRecoveryPoints(directory: string): void {
   for (const broker of readdirSync(directory).filter((name) => name.startsWith('broker-')))
     rmSync(join(directory, broker, 'recovery-point-offset-checkpoint'), { force: true });
 }
@@ -107,7 +107,7 @@ console.log(
 
 await inDirectory(async (directory) => {
   await child('write-gigabyte', directory);
-  forgetRecoveryPoints(directory);
+  deleteRecoveryPoints(directory);
   console.log(
     `start after a kill with a log of 1 GiB, one partition, one broker: ${await child('recover', directory)}`,
   );

@@ -5,8 +5,8 @@ import type { Details, Lags, RoundResult, Scenario } from './scenario.ts';
 
 type Histograms = Readonly<Record<'hwm' | 'follower', readonly number[]>>;
 
-/** The pieces of `lagOverTime`. */
-const PIECE_MS = 50;
+/** The sampling interval of `lagOverTime`. */
+const SAMPLE_INTERVAL_MS = 50;
 
 /** Replication lag at a share of the highest rate that the same kind of cluster reached in this run. */
 export class LagScenario implements Scenario {
@@ -27,13 +27,13 @@ export class LagScenario implements Scenario {
     const startedMs = performance.now();
     const first = this.#read();
     let last = first;
-    const takePiece = (): void => {
+    const takeSample = (): void => {
       const now = this.#read();
       const atMs = this.#measuredMs + performance.now() - startedMs;
       this.#overTime.push({ atMs: Math.round(atMs), ...lagsOf(subtract(now.hwm, last.hwm)) });
       last = now;
     };
-    const timer = setInterval(takePiece, PIECE_MS);
+    const timer = setInterval(takeSample, SAMPLE_INTERVAL_MS);
     const result = await this.#cluster.round(durationMs, recordsPerSecond);
     clearInterval(timer);
     this.#measuredMs += result.elapsedMs;
@@ -46,7 +46,7 @@ export class LagScenario implements Scenario {
     return result;
   }
 
-  forget(): void {
+  endWarmUp(): void {
     this.#total = undefined;
     this.#overTime.length = 0;
     this.#measuredMs = 0;

@@ -15,7 +15,7 @@ import type { RoundResult, Scenario } from './scenario.ts';
 // The producer copies values of 256 bytes from separate arrays into a batch, copies that into the channel and
 // computes its CRC. The leader checks it and copies it into its ring. Each follower checks it there and
 // copies it into a ring of its own. The kernels, channels, rings and bells are those of the product. The
-// waits block, and there is nothing else: no encoding, offsets, promises, partitions or answers.
+// waits block, and there is nothing else: no encoding, offsets, promises, partitions or responses.
 
 /** About as large as a replica of the cluster scenarios. A smaller ring would fit into faster caches. */
 export const LIMIT_RING_BYTES = 16 << 20;

@@ -46,14 +46,14 @@ export function templateBatch(): TemplateBatch {
 /** The records of one sendBatch() call, as in a program that aims at throughput. */
 export const CALL_RECORDS = 512;
 
-/** Calls from so many loops, until the time is over. Each loop awaits its call before the next one. */
+/** Runs `callers` loops until the time is over. Each loop awaits its call before the next one. */
 export async function callInLoops(
   callers: number,
   durationMs: number,
   callRecords: number,
   call: (caller: number) => Promise<unknown>,
 ): Promise<RoundResult> {
-  // As many latencies are enough, and all would take longer to report than to measure.
+  // Latencies are sampled, because reporting all of them would take longer than measuring them.
   const sampleEvery = callRecords === 1 ? Math.min(64, callers) : 1;
   const latenciesMs: number[] = [];
   let acknowledged = 0;
@@ -69,13 +69,13 @@ export async function callInLoops(
         acknowledged += callRecords;
       } catch {
         failed += callRecords;
-        // A client that is closed refuses at once, and nothing else would get its turn.
+        // A closed client rejects at once, so the loop must yield or it starves the event loop.
         await turn();
       }
       if (!isSampled) continue;
-      const answeredMs = performance.now();
-      latenciesMs.push(answeredMs - calledMs);
-      isOver = answeredMs - startedMs >= durationMs;
+      const respondedMs = performance.now();
+      latenciesMs.push(respondedMs - calledMs);
+      isOver = respondedMs - startedMs >= durationMs;
     }
   };
   await Promise.all(Array.from({ length: callers }, loop));
@@ -88,13 +88,13 @@ const BATCH_CALLERS = 64;
 export const batchLoad = batchesOf(RECORD_BYTES);
 
 export function batchesOf(recordBytes: number, callers = BATCH_CALLERS) {
-  const bytesMax = CALL_RECORDS * RECORD_BYTES;
-  const records = sampleRecords(Math.max(1, Math.min(CALL_RECORDS, bytesMax / recordBytes)), recordBytes);
+  const maxBytes = CALL_RECORDS * RECORD_BYTES;
+  const records = sampleRecords(Math.max(1, Math.min(CALL_RECORDS, maxBytes / recordBytes)), recordBytes);
   return (producer: Producer, topic: string, durationMs: number): Promise<RoundResult> =>
     callInLoops(callers, durationMs, records.length, () => producer.sendBatch(topic, records));
 }
 
-/** Calls send() for each record, from so many loops. */
+/** Calls send() for each record, from `callers` loops. */
 export function singleLoad(callers: number, recordBytes = RECORD_BYTES): Load {
   const records = sampleRecords(Math.min(callers, 512), recordBytes);
   return (producer, topic, durationMs) =>
@@ -103,22 +103,23 @@ export function singleLoad(callers: number, recordBytes = RECORD_BYTES): Load {
 
 const pacer = new Sleeper(new Int32Array(new SharedArrayBuffer(4)), 0);
 const TICK_MS = 0.05;
-/** How long the thread may block. An answer waits for no longer than this. */
-const PAUSE_MAX_MS = 0.5;
-const PACED_CALL_RECORDS_MAX = 2_048;
+/** How long the thread may block. A response waits for no longer than this. */
+const MAX_PAUSE_MS = 0.5;
+const MAX_PACED_CALL_RECORDS = 2_048;
 
 /**
  * Blocks for a fraction of a millisecond, and yields. A timer's whole milliseconds would turn the load into
  * bursts.
  */
 function pause(ms: number): Promise<void> {
-  pacer.sleepSync(() => false, Math.min(Math.max(TICK_MS, ms), PAUSE_MAX_MS));
+  pacer.sleepSync(() => false, Math.min(Math.max(TICK_MS, ms), MAX_PAUSE_MS));
   return new Promise((resolve) => setImmediate(resolve));
 }
 
 /**
- * Calls for as many records as the rate asks for, at least `callRecords` at a time, spread evenly. The load does not
- * wait for answers: `dueMs` is when the first record of the call had to be sent, even if this thread stood still then.
+ * Calls for as many records as the rate requires, at least `callRecords` at a time, spread evenly. The load
+ * does not wait for responses: `dueMs` is when the first record of the call had to be sent, even if this
+ * thread was stalled then.
  */
 export async function keepPace(
   durationMs: number,
@@ -132,7 +133,7 @@ export async function keepPace(
   for (let elapsedMs = 0; elapsedMs < durationMs; elapsedMs = performance.now() - startedMs) {
     const target = Math.floor((elapsedMs * recordsPerSecond) / 1000);
     // After a stall of this thread the load catches up, in calls of limited size, to keep the rate.
-    const count = Math.min(target - due, PACED_CALL_RECORDS_MAX);
+    const count = Math.min(target - due, MAX_PACED_CALL_RECORDS);
     if (count >= callRecords) {
       calls.push(call(count, startedMs + (due / recordsPerSecond) * 1000));
       due += count;
@@ -150,7 +151,7 @@ export async function pacedLoad(
   recordsPerSecond: number,
   callRecords?: number,
 ): Promise<RoundResult> {
-  const records = sampleRecords(PACED_CALL_RECORDS_MAX);
+  const records = sampleRecords(MAX_PACED_CALL_RECORDS);
   const latenciesMs: number[] = [];
   let acknowledged = 0;
   let failed = 0;

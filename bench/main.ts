@@ -2,18 +2,18 @@ import { closeSync, existsSync, mkdirSync, openSync, readFileSync, rmSync, write
 import { writeProfileText } from '../src/cli/profile.ts';
 import { comparisonOf, costOf, isTooSlow } from './compare.ts';
 import {
-  type AskedBench,
   type BenchOptions,
   benchmarkModule,
   benchOptions,
+  type CustomBench,
   chosenScenarios,
-  questionOf,
   UsageError,
+  workloadOf,
 } from './options.ts';
 import { pageOf } from './page.ts';
 import { withPeers } from './peers/index.ts';
 import { Progress } from './progress.ts';
-import { answerTo, scenarioNameOf } from './question.ts';
+import { scenarioNameOf, workloadTable } from './question.ts';
 import { hostFacts, type Report, ratiosOf } from './report.ts';
 import { Bench, type Pace } from './run.ts';
 import { PACED_BY, SCENARIOS, scenarioNamed } from './scenarios.ts';
@@ -24,7 +24,7 @@ const STANDARD: Pace = {
   rounds: 5,
   roundMs: 700,
   runInMs: 250,
-  warmUpTurnMs: 400,
+  warmUpRoundMs: 400,
   warmUpMaxMs: 4_000,
   fillMaxMs: 60_000,
   limitMs: 105_000,
@@ -33,7 +33,7 @@ const QUICK: Pace = {
   rounds: 5,
   roundMs: 200,
   runInMs: 50,
-  warmUpTurnMs: 200,
+  warmUpRoundMs: 200,
   warmUpMaxMs: 1_000,
   fillMaxMs: 3_000,
   limitMs: 45_000,
@@ -51,9 +51,9 @@ const THOROUGH: Pace = {
 const BESIDE_PEERS: Pace = {
   rounds: 5,
   roundMs: 3_000,
-  aroundTurnMs: 3_000,
+  roundOverheadMs: 3_000,
   runInMs: 0,
-  warmUpTurnMs: 2_000,
+  warmUpRoundMs: 2_000,
   warmUpMaxMs: 10_000,
   fillMaxMs: 60_000,
   limitMs: Number.POSITIVE_INFINITY,
@@ -103,21 +103,21 @@ function checkCost({ results }: Report): void {
   if (isTooSlow(results)) process.exitCode = TOO_SLOW;
 }
 
-const ASKED_ROUNDS_MIN = 5;
+const MIN_CUSTOM_ROUNDS = 5;
 
 /** Rounds of a second, so that an interrupted run has measured most of its time. */
-function paceFor({ seconds }: AskedBench): Pace {
-  const rounds = Math.max(ASKED_ROUNDS_MIN, seconds);
+function paceFor({ seconds }: CustomBench): Pace {
+  const rounds = Math.max(MIN_CUSTOM_ROUNDS, seconds);
   return { ...STANDARD, rounds, roundMs: (1_000 * seconds) / rounds, limitMs: Number.POSITIVE_INFINITY };
 }
 
 async function measure(
   options: BenchOptions,
-  question: AskedBench | undefined,
+  workload: CustomBench | undefined,
   earlier: Report | undefined,
 ): Promise<Report> {
   const chosen =
-    question?.brokers.map((brokers) => scenarioNameOf(question, brokers)) ??
+    workload?.brokers.map((brokers) => scenarioNameOf(workload, brokers)) ??
     chosenScenarios(options, SCENARIOS);
   const isKnown = (name: string): boolean =>
     earlier?.results.some(({ scenario }) => scenario === name) === true;
@@ -130,7 +130,7 @@ async function measure(
   const interrupt = new AbortController();
   for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => interrupt.abort());
   const progress = new Progress();
-  const pace = question === undefined ? paceOf(options, chosen) : paceFor(question);
+  const pace = workload === undefined ? paceOf(options, chosen) : paceFor(workload);
   try {
     const bench = new Bench(pace, progress, interrupt.signal, options.profile);
     const { results, skipped, isPartial } = await withPeers(
@@ -169,10 +169,10 @@ async function main(): Promise<void> {
   for (const path of [html, save]) if (path !== undefined) checkWritable(path);
   if (profile !== undefined) mkdirSync(profile, { recursive: true });
   const earlier = compare === undefined ? undefined : savedReport(compare, options.quick);
-  const question = questionOf(options);
-  const report = await measure(options, question, earlier);
+  const workload = workloadOf(options);
+  const report = await measure(options, workload, earlier);
   if (all || only !== undefined || peers) console.log(`${tableOf(report)}\n`);
-  console.log(summaryOf(report, question && answerTo(report.results, question)));
+  console.log(summaryOf(report, workload && workloadTable(report.results, workload)));
   if (earlier !== undefined) console.log(`\n${comparisonOf(report, earlier)}`);
   if (profile !== undefined) showProfiles(profile);
   if (save !== undefined) writeFileSync(save, `${JSON.stringify(report)}\n`);

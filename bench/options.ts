@@ -1,7 +1,7 @@
 import { Command, CommanderError, InvalidArgumentError, Option } from 'commander';
 import { didYouMean } from '../src/engine/common/did-you-mean.ts';
 import type { Acks } from '../src/index.ts';
-import { type Question, whyTooMany } from './question.ts';
+import { checkWorkload, type Workload } from './question.ts';
 import { RECORD_BYTES, type ScenarioEntry } from './scenario.ts';
 
 export interface BenchOptions {
@@ -15,7 +15,7 @@ export interface BenchOptions {
   readonly save?: string;
   readonly compare?: string;
   readonly profile?: string;
-  /** The options of a question. Those that are left out have a usual value. */
+  /** The options of a custom workload. Omitted ones have defaults. */
   readonly callers?: number;
   readonly size?: number;
   readonly seconds?: number;
@@ -24,8 +24,8 @@ export interface BenchOptions {
   readonly over?: 'memory' | 'tcp';
 }
 
-/** What a reader wants to know of their own load. */
-export interface AskedBench extends Question {
+/** A run with the user's own workload. */
+export interface CustomBench extends Workload {
   readonly seconds: number;
   readonly brokers: readonly number[];
 }
@@ -60,9 +60,9 @@ export function benchmarkModule(name: string): string {
 }
 
 /** The largest cluster that the benchmark starts. */
-const BROKERS_MAX = 20;
+const MAX_BROKERS = 20;
 
-function asks(flags: string, what: string, parse?: (text: string) => unknown): Option {
+function workloadOption(flags: string, what: string, parse?: (text: string) => unknown): Option {
   const option = new Option(flags, what).conflicts(['quick', 'all', 'only', 'peers', 'html', 'guard']);
   return parse === undefined ? option : option.argParser(parse);
 }
@@ -75,7 +75,7 @@ function count(max: number) {
   };
 }
 
-const counts = (text: string): number[] => [...new Set(text.split(',').map(count(BROKERS_MAX)))];
+const counts = (text: string): number[] => [...new Set(text.split(',').map(count(MAX_BROKERS)))];
 
 function acksOf(text: string): Acks {
   if (text === 'all') return 'all';
@@ -83,11 +83,11 @@ function acksOf(text: string): Acks {
   throw new InvalidArgumentError('Allowed are all, 1 and 0.');
 }
 
-/** The question that the options ask, or undefined if they ask none. */
-export function questionOf(options: BenchOptions): AskedBench | undefined {
+/** Returns the custom workload that the options describe, if any. */
+export function workloadOf(options: BenchOptions): CustomBench | undefined {
   const { callers, size, seconds, brokers, acks, over } = options;
   if ([callers, size, seconds, brokers, acks, over].every((value) => value === undefined)) return undefined;
-  const question = {
+  const workload = {
     callers: callers ?? 128,
     size: size ?? RECORD_BYTES,
     seconds: seconds ?? 10,
@@ -95,9 +95,9 @@ export function questionOf(options: BenchOptions): AskedBench | undefined {
     acks: acks ?? 'all',
     over: over ?? 'memory',
   } as const;
-  const refusal = whyTooMany(question);
-  if (refusal !== undefined) throw new UsageError(refusal);
-  return question;
+  const rejection = checkWorkload(workload);
+  if (rejection !== undefined) throw new UsageError(rejection);
+  return workload;
 }
 
 function commandLine(): Command {
@@ -126,22 +126,29 @@ function commandLine(): Command {
         'measure only other systems beside Tidemark: Redis Streams, BullMQ, and Apache Kafka, which needs Java and Maven; ten minutes',
       ).conflicts(['quick', 'all', 'html', 'guard']),
     )
-    .optionsGroup('Your own question, instead of all these:')
+    .optionsGroup('Your own workload, instead of the scenarios:')
     .addOption(
-      asks('--callers <number>', 'callers, each with one record at a time (default: 128)', count(1e6)),
+      workloadOption(
+        '--callers <number>',
+        'callers, each with one record at a time (default: 128)',
+        count(1e6),
+      ),
     )
-    .addOption(asks('--size <bytes>', 'size of a record (default: 256)', count(1_000_000)))
+    .addOption(workloadOption('--size <bytes>', 'size of a record (default: 256)', count(1_000_000)))
     .addOption(
-      asks(
+      workloadOption(
         '--seconds <number>',
         'how long to measure each cluster, besides its warm-up (default: 10)',
         count(3_600),
       ),
     )
-    .addOption(asks('--brokers <numbers>', 'clusters to compare (default: 1,3)', counts))
-    .addOption(asks('--acks <level>', 'all, 1 or 0 (default: all)', acksOf))
+    .addOption(workloadOption('--brokers <numbers>', 'clusters to compare (default: 1,3)', counts))
+    .addOption(workloadOption('--acks <level>', 'all, 1 or 0 (default: all)', acksOf))
     .addOption(
-      asks('--over <way>', 'from the process of the brokers, or over sockets').choices(['memory', 'tcp']),
+      workloadOption('--over <way>', 'from the process of the brokers, or over sockets').choices([
+        'memory',
+        'tcp',
+      ]),
     )
     .optionsGroup('Options:')
     .option('--guard', 'exit with 3 if three brokers need much more processor time than they should')
@@ -188,7 +195,7 @@ export function chosenScenarios(
 }
 
 /** For commands that take no arguments: if there are any, prints this text and ends the process. */
-export function refuseArguments(usage: string): void {
+export function rejectArguments(usage: string): void {
   const args = process.argv.slice(2);
   if (args.length === 0) return;
   const isHelp = args.includes('--help');

@@ -3,7 +3,7 @@ import { type Bar, barChart, escaped, laneChart, lineChart, type Series } from '
 import { noiseOf, type Report, resultOf } from './report.ts';
 import type { Result } from './scenario.ts';
 import { SCENARIOS } from './scenarios.ts';
-import { answersOf, hostText } from './summary.ts';
+import { findingsOf, hostText } from './summary.ts';
 import { tableOf } from './table.ts';
 import { rounded } from './text.ts';
 
@@ -110,7 +110,7 @@ function figuresOf(results: readonly Result[]): Figure[] {
     figure('Throughput', 'Records per second. The thin line is the range of the rounds.', (title) =>
       bars(results, title, [...named('standalone.'), ...named('cluster.')]),
     ),
-    figure('Latency', 'How many calls with acks=all were answered within a time.', (title) =>
+    figure('Latency', 'How many calls with acks=all were acknowledged within a time.', (title) =>
       latencies(results, title),
     ),
     figure(
@@ -142,8 +142,8 @@ function figuresOf(results: readonly Result[]): Figure[] {
 
 export function pageOf(report: Report): string {
   const noise = noiseOf(report);
-  const answers = answersOf(report).map(
-    ([label, answer]) => `<div><dt>${escaped(label)}</dt><dd>${escaped(answer)}</dd></div>`,
+  const findings = findingsOf(report).map(
+    ([label, finding]) => `<div><dt>${escaped(label)}</dt><dd>${escaped(finding)}</dd></div>`,
   );
   const figures = figuresOf(report.results).flatMap(({ title, note, chart }) =>
     chart === undefined ? [] : [`<figure><h2>${escaped(title)}</h2><p>${escaped(note)}</p>${chart}</figure>`],
@@ -157,7 +157,7 @@ export function pageOf(report: Report): string {
 <h1>How fast is Tidemark?</h1>
 <p>${escaped(hostText(report))}</p>
 ${noise.length === 0 ? '' : `<p class="noise">${escaped(noise.join(' '))}</p>`}
-<dl>${answers.join('')}</dl>
+<dl>${findings.join('')}</dl>
 <main>${figures.join('\n')}</main>
 <details><summary>All scenarios</summary><pre>${escaped(tableOf(report))}</pre></details>
 </html>

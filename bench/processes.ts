@@ -8,7 +8,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { connect, type DirectoryClient } from '../src/index.ts';
 import { TOPIC, TOPIC_CONFIG } from './cluster-scenario.ts';
 import { batchLoad, callInLoops, singleLoad } from './load.ts';
-import { refuseArguments } from './options.ts';
+import { rejectArguments } from './options.ts';
 import { median } from './statistics.ts';
 
 const ROUNDS = 5;
@@ -16,7 +16,7 @@ const ROUND_MS = 1_000;
 const TAKEOVERS = 5;
 const DIRECTORY_BYTES = 2 ** 30;
 const VALUE_BYTES = 1_024;
-/** Brokers sync their logs and note that every five seconds. */
+/** Brokers sync their logs and write a checkpoint every five seconds. */
 const SETTLE_MS = 12_000;
 const LIMIT_MS = 600_000;
 
@@ -42,7 +42,7 @@ interface Figures {
 
 async function measure(client: DirectoryClient, load: LoadName): Promise<Figures> {
   const { records, failed, elapsedMs, latenciesMs = [] } = await LOADS[load](client);
-  if (failed > 0) throw new Error(`${failed} records were refused`);
+  if (failed > 0) throw new Error(`${failed} records were rejected`);
   return { rate: (records / elapsedMs) * 1_000, p50Ms: median(latenciesMs) };
 }
 
@@ -68,7 +68,7 @@ async function withHost<T>(dataDir: string, use: (child: ChildProcess) => Promis
   }
 }
 
-async function ask<T>(child: ChildProcess, message: string): Promise<T> {
+async function request<T>(child: ChildProcess, message: string): Promise<T> {
   child.send(message);
   return (await once(child, 'message'))[0];
 }
@@ -76,12 +76,12 @@ async function ask<T>(child: ChildProcess, message: string): Promise<T> {
 async function compareLoads(dataDir: string, child: ChildProcess): Promise<void> {
   const client = await connect({ dataDir });
   await client.admin.createTopic(TOPIC, { config: TOPIC_CONFIG });
-  const loop = () => ask<{ idle: number; active: number }>(child, 'loop');
+  const loop = () => request<{ idle: number; active: number }>(child, 'loop');
   for (const load of Object.keys(LOADS) as LoadName[]) {
     const rounds: { own: Figures; other: Figures; busy: number }[] = [];
     // The first round warms up.
     for (let round = 0; round <= ROUNDS; round++) {
-      const own = await ask<Figures>(child, load);
+      const own = await request<Figures>(child, load);
       const before = await loop();
       const other = await measure(client, load);
       const { idle, active } = await loop();
@@ -137,7 +137,7 @@ async function inDirectory<T>(use: (dataDir: string) => Promise<T>): Promise<T> 
 }
 
 async function main(): Promise<void> {
-  refuseArguments(`npm run bench -- processes
+  rejectArguments(`npm run bench -- processes
 
 Compares a connected process with the host of a directory, and measures how long a takeover takes after SIGKILL.
 It takes no arguments, about three minutes, and 1 GiB in the temporary directory.`);

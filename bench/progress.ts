@@ -10,7 +10,7 @@ export class Progress {
   #what = '';
   #rate = '';
 
-  /** The run will end in about so many milliseconds. */
+  /** Sets the estimated time until the run ends. */
   expect(leftMs: number): void {
     // Without a terminal, one line tells that the benchmark is running.
     if (!this.#isLive && this.#endMs === 0)

@@ -1,4 +1,4 @@
-// The reader's own question: `--callers 128 --size 256 --seconds 30 --brokers 1,3 --acks all --over tcp`.
+// A custom workload: `--callers 128 --size 256 --seconds 30 --brokers 1,3 --acks all --over tcp`.
 import { totalmem } from 'node:os';
 import { type Acks, type Client, connect, type Producer } from '../src/index.ts';
 import { ClusterScenario, TOPIC_CONFIG } from './cluster-scenario.ts';
@@ -9,7 +9,7 @@ import type { Result, RoundResult, Scenario, ScenarioEntry } from './scenario.ts
 import type { Spread } from './statistics.ts';
 import { aligned, percent, rangeOf } from './text.ts';
 
-export interface Question {
+export interface Workload {
   readonly callers: number;
   readonly size: number;
   readonly acks: Acks;
@@ -25,12 +25,12 @@ const CLOSE_MS = 500;
 const callerBytes = (size: number): number => 2_000 + 4 * size;
 
 /** The name of a scenario says all that its process needs to know. */
-export function scenarioNameOf({ callers, size, acks, over }: Question, brokers: number): string {
+export function scenarioNameOf({ callers, size, acks, over }: Workload, brokers: number): string {
   return `brokers=${brokers} callers=${callers} size=${size} acks=${acks} over=${over}`;
 }
 
 /** Returns undefined for other names. */
-export function askedScenario(name: string): ScenarioEntry | undefined {
+export function customScenario(name: string): ScenarioEntry | undefined {
   const found = /^brokers=(\d+) callers=(\d+) size=(\d+) acks=(all|0|1) over=(memory|tcp)$/.exec(name);
   if (found === null) return undefined;
   const [brokers, callers, size] = found.slice(1, 4).map(Number);
@@ -45,13 +45,13 @@ export function askedScenario(name: string): ScenarioEntry | undefined {
   };
 }
 
-/** Each has two connections to a broker or more, and a broker takes 2,000. */
-const TCP_CALLERS_MAX = 500;
+/** Each caller has at least two connections to a broker, and a broker accepts 2,000. */
+const MAX_TCP_CALLERS = 500;
 
-/** Returns a sentence if that is more than this machine, or the brokers, can serve. */
-export function whyTooMany({ callers, size, over }: Question): string | undefined {
-  if (over === 'tcp' && callers > TCP_CALLERS_MAX)
-    return `${callers} callers would need more connections than a broker takes. Over TCP, --callers can be ${TCP_CALLERS_MAX} at most.`;
+/** Returns an error message if the workload is more than this machine, or the brokers, can serve. */
+export function checkWorkload({ callers, size, over }: Workload): string | undefined {
+  if (over === 'tcp' && callers > MAX_TCP_CALLERS)
+    return `${callers} callers would need more connections than a broker takes. Over TCP, --callers can be ${MAX_TCP_CALLERS} at most.`;
   const needed = callers * (callerBytes(size) + (over === 'tcp' ? TCP_CALLER_BYTES : 0));
   if (needed < totalmem() / 2) return undefined;
   const gib = (bytes: number): string => `${(bytes / 2 ** 30).toFixed(1)} GiB`;
@@ -130,7 +130,7 @@ function comparedWithFirst(ratio: Spread): string {
 }
 
 /** A row for each number of brokers. */
-export function answerTo(results: readonly Result[], { callers, size, acks, over }: Question): string {
+export function workloadTable(results: readonly Result[], { callers, size, acks, over }: Workload): string {
   const first = results[0]?.scenario;
   const rows = results.map((result) => {
     const { scenario, records, failed, recordsPerSecond, latencyMs } = result;

@@ -4,7 +4,7 @@ import { RECORD_BYTES, type RoundResult, type Scenario } from './scenario.ts';
 const CALLERS = 8;
 const CALL_JOBS = 512;
 const CONCURRENCY = 50;
-/** What JSON adds, and the number. */
+/** Leaves 32 bytes for the JSON syntax and the number. */
 const TEXT = '.'.repeat(RECORD_BYTES - 32);
 
 interface Value {
@@ -24,7 +24,7 @@ export class QueueScenario implements Scenario {
   async start(): Promise<void> {
     this.#cluster = await Cluster.start({ brokers: 1, durability: 'os' });
     this.#queue = this.#cluster.queue<Value>('jobs');
-    this.#queue.process(async ({ value: { n } }) => this.#take(n), { concurrency: CONCURRENCY });
+    this.#queue.process(async ({ value: { n } }) => this.#handle(n), { concurrency: CONCURRENCY });
   }
 
   async round(durationMs: number): Promise<RoundResult> {
@@ -64,7 +64,7 @@ export class QueueScenario implements Scenario {
     await this.#cluster?.close();
   }
 
-  #take(n: number): void {
+  #handle(n: number): void {
     if (this.#done.has(n)) this.#repeated++;
     this.#done.add(n);
     if (n === this.#sent - 1 || this.#done.size % CALL_JOBS === 0) this.#onDone();

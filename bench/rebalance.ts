@@ -2,10 +2,10 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { consumerGroupHeartbeat, findCoordinator } from '../src/groups/protocol/groups.ts';
 import { Cluster } from '../src/index.ts';
 import { WireClient } from '../test/threads/wire-client.ts';
-import { refuseArguments } from './options.ts';
+import { rejectArguments } from './options.ts';
 import { median } from './statistics.ts';
 
-refuseArguments(`npm run bench -- rebalance
+rejectArguments(`npm run bench -- rebalance
 
 Measures how long 100 consumers take to share out 1,000 partitions again when one of them leaves or joins: with
 Tidemark's consumers, which use the classic protocol, and with members that send the heartbeats of the newer one.
@@ -17,7 +17,7 @@ const ROUNDS = 9;
 const LIMIT_MS = 60_000;
 const TOPIC = 'shared';
 const PAUSE_MS = 1_000;
-/** While there is no coordinator yet. */
+/** The pause between retries while there is no coordinator yet. */
 const RETRY_MS = 20;
 
 interface Member {

@@ -2,13 +2,13 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { Cluster, type Durability } from '../src/index.ts';
 import type { Producer } from '../src/transactions/client/producer.ts';
 import { batchLoad, CALL_RECORDS, pacedLoad } from './load.ts';
-import { refuseArguments } from './options.ts';
+import { rejectArguments } from './options.ts';
 import { RECORD_BYTES } from './scenario.ts';
 import { median, percentilesOf } from './statistics.ts';
 import { Toucher } from './toucher.ts';
 import { replicasEqual } from './verify.ts';
 
-refuseArguments(`npm run bench -- replication
+rejectArguments(`npm run bench -- replication
 
 Measures how fast a replica catches up that has missed a gigabyte, and what very many replicas cost. It takes
 no arguments.`);
@@ -20,8 +20,8 @@ const LOAD_MS = 2_000;
 const WARM_UP_MS = 500;
 const PIECE_MS = 250;
 const PIECES = 4;
-const MEMORY_RECORDS_A_SECOND = 1_000_000;
-const FILES_RECORDS_A_SECOND = 400_000;
+const MEMORY_RECORDS_PER_SECOND = 1_000_000;
+const FILES_RECORDS_PER_SECOND = 400_000;
 /** The median of several passes, because other load on the machine may slow down one of them. */
 const READ_PASSES = 3;
 const RETURNS = 3;
@@ -214,9 +214,9 @@ function committed(cluster: Cluster, topic: string): number {
 
 const toucher = new Toucher();
 try {
-  await catchUp('memory', MEMORY_RECORDS_A_SECOND);
+  await catchUp('memory', MEMORY_RECORDS_PER_SECOND);
   await catchUp('memory');
-  await catchUp('os', FILES_RECORDS_A_SECOND);
+  await catchUp('os', FILES_RECORDS_PER_SECOND);
 } finally {
   toucher.close();
 }

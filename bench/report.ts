@@ -31,7 +31,7 @@ export interface Report {
   readonly results: readonly Result[];
   /** Why scenarios did not run, by their names. */
   readonly skipped: Readonly<Record<string, string>>;
-  /** Medians over the rounds of one rate by another's. */
+  /** The ratios of two scenarios' rates, each the median over the rounds. */
   readonly ratios: Readonly<Record<string, number>>;
 }
 
@@ -67,8 +67,8 @@ export function resultOf(results: readonly Result[], name: string): Result | und
 }
 
 /**
- * One scenario's rate by another's, round by round: both ran next to each other, so that a change of the machine's speed
- * hits both. Undefined if one of them was not measured.
+ * The ratio of two scenarios' rates, round by round: they ran next to each other, so that a change of the
+ * machine's speed hits both. Undefined if one of them was not measured.
  */
 export function ratioOf(results: readonly Result[], one: string, other: string): Spread | undefined {
   const mine = resultOf(results, one)?.rates;
@@ -90,17 +90,19 @@ export function ratiosOf(results: readonly Result[]): Record<string, number> {
   return found;
 }
 
-const BUSY_SHARE_MAX = 0.15;
-const VARIATION_MAX = 1.3;
+const MAX_BUSY_SHARE = 0.15;
+const MAX_VARIATION = 1.3;
 
-/** Sentences that say why the figures of this run are less certain than usual; none on a quiet machine. */
+/**
+ * Returns messages that say why the figures of this run are less certain than usual; none on a quiet machine.
+ */
 export function noiseOf({ host, results }: Pick<Report, 'host' | 'results'>): string[] {
   const reasons: string[] = [];
-  if (host.busyShare > BUSY_SHARE_MAX)
+  if (host.busyShare > MAX_BUSY_SHARE)
     reasons.push(`Other programs used ${Math.round(host.busyShare * 100)} % of its processors.`);
   const variations = results.map(({ rates }) => Math.max(...rates) / Math.min(...rates));
   const variation = variations.length === 0 ? 1 : median(variations);
-  if (variation > VARIATION_MAX)
+  if (variation > MAX_VARIATION)
     reasons.push(
       `Between rounds, the speed of the same work changed by a factor of ${variation.toFixed(1)}.`,
     );

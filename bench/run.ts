@@ -1,5 +1,5 @@
-// Each scenario runs in a process of its own. Scenarios of a group take turns, round by round: on a noisy machine only
-// rates that were measured next to each other can be compared.
+// Each scenario runs in a process of its own. The scenarios of a group alternate round by round: on a noisy
+// machine only rates that were measured next to each other can be compared.
 import { join } from 'node:path';
 import type { Progress } from './progress.ts';
 import {
@@ -18,27 +18,26 @@ import { median } from './statistics.ts';
 export interface Pace {
   readonly rounds: number;
   readonly roundMs: number;
-  /** What a turn takes besides, for example to start another program. */
-  readonly aroundTurnMs?: number;
+  /** The overhead of each round, for example to start another program. */
+  readonly roundOverheadMs?: number;
   /**
    * How long a scenario runs before its round counts. Periodic work, such as housekeeping every few seconds,
    * is due at once when a stopped cluster continues, and would else fall into every round.
    */
   readonly runInMs: number;
-  /** The warm-up ends when the rate no longer rises from turn to turn, or after this time. */
-  readonly warmUpTurnMs: number;
+  /** The warm-up ends when the rate no longer rises from round to round, or after `warmUpMaxMs`. */
+  readonly warmUpRoundMs: number;
   readonly warmUpMaxMs: number;
-  /** How long it lasts at most for scenarios that must write a certain number of records. */
+  /** The longest warm-up for scenarios that must write a certain number of records. */
   readonly fillMaxMs: number;
   /** On a slow machine a run leaves out rounds to end in this time. */
   readonly limitMs: number;
 }
 
-/** As many rounds are always measured. */
-const ROUNDS_MIN = 3;
-/** To start a scenario and to compare its replicas. */
-const AROUND_MS = 900;
-const STEADY_TURNS = 3;
+const MIN_ROUNDS = 3;
+/** The time to start a scenario and to compare its replicas. */
+const SCENARIO_OVERHEAD_MS = 900;
+const STEADY_ROUNDS = 3;
 const STEADY_GAIN = 1.05;
 
 export interface Run {
@@ -87,9 +86,9 @@ export class Bench {
   }
 
   #expectedMs(group: readonly string[], rounds = this.#pace.rounds): number {
-    const { warmUpTurnMs, runInMs, roundMs, aroundTurnMs = 0 } = this.#pace;
-    const turnsMs = 4 * (warmUpTurnMs + aroundTurnMs) + rounds * (runInMs + roundMs + aroundTurnMs);
-    return group.length * (AROUND_MS + turnsMs);
+    const { warmUpRoundMs, runInMs, roundMs, roundOverheadMs = 0 } = this.#pace;
+    const roundsMs = 4 * (warmUpRoundMs + roundOverheadMs) + rounds * (runInMs + roundMs + roundOverheadMs);
+    return group.length * (SCENARIO_OVERHEAD_MS + roundsMs);
   }
 
   async #measure(names: readonly string[], laterMs: number): Promise<void> {
@@ -100,9 +99,9 @@ export class Bench {
         const profileDir = this.#profileDir && join(this.#profileDir, name);
         const scenario = { name, process: new ScenarioProcess(name, profileDir), rounds: [] };
         running.push(scenario);
-        if (!(await this.#begin(scenario))) running.pop();
+        if (!(await this.#start(scenario))) running.pop();
       }
-      await this.#takeTurns(running, laterMs);
+      await this.#runRounds(running, laterMs);
       for (const { name, process, rounds } of running) {
         this.#progress.now(`compares replicas: ${scenarioNamed(name).what}`);
         const { isVerified, details } = await this.#orInterrupt(process.finish());
@@ -124,8 +123,8 @@ export class Bench {
   }
 
   /** Starts a scenario and warms it up. Returns false if this machine lacks what it needs. */
-  async #begin({ name, process }: Running): Promise<boolean> {
-    const { warmUpTurnMs, warmUpMaxMs, fillMaxMs } = this.#pace;
+  async #start({ name, process }: Running): Promise<boolean> {
+    const { warmUpRoundMs, warmUpMaxMs, fillMaxMs } = this.#pace;
     const { what, warmUpRecords = 0 } = scenarioNamed(name);
     this.#progress.now(`starts: ${what}`);
     try {
@@ -139,40 +138,40 @@ export class Bench {
     const startedMs = performance.now();
     let records = 0;
     let best = 0;
-    let steadyTurns = 0;
+    let steadyRounds = 0;
     for (;;) {
-      const round = await this.#orInterrupt(process.round(warmUpTurnMs, this.#rateFor(name)));
+      const round = await this.#orInterrupt(process.round(warmUpRoundMs, this.#rateFor(name)));
       const elapsedMs = performance.now() - startedMs;
       records += round.records;
-      steadyTurns = rateOf(round) > best * STEADY_GAIN ? 0 : steadyTurns + 1;
+      steadyRounds = rateOf(round) > best * STEADY_GAIN ? 0 : steadyRounds + 1;
       best = Math.max(best, rateOf(round));
-      const isSteady = steadyTurns >= STEADY_TURNS || elapsedMs >= warmUpMaxMs;
+      const isSteady = steadyRounds >= STEADY_ROUNDS || elapsedMs >= warmUpMaxMs;
       if (isSteady && (records >= warmUpRecords || elapsedMs >= fillMaxMs)) break;
       this.#progress.now(`warms up: ${what}`, rateOf(round));
     }
-    await process.forget();
+    await process.endWarmUp();
     return true;
   }
 
-  async #takeTurns(running: readonly Running[], laterMs: number): Promise<void> {
+  async #runRounds(running: readonly Running[], laterMs: number): Promise<void> {
     const { rounds, roundMs, runInMs } = this.#pace;
-    let turnMs = 0;
-    for (let turn = 0; turn < rounds; turn++) {
+    let lastRoundMs = 0;
+    for (let completed = 0; completed < rounds; completed++) {
       const beganMs = performance.now();
       // With fewer rounds the spreads are wider, but the run keeps its time.
-      if (turn >= ROUNDS_MIN && beganMs + turnMs + laterMs > this.#endMs) break;
-      this.#progress.expect(running.length * (rounds - turn) * (roundMs + runInMs) + laterMs);
+      if (completed >= MIN_ROUNDS && beganMs + lastRoundMs + laterMs > this.#endMs) break;
+      this.#progress.expect(running.length * (rounds - completed) * (roundMs + runInMs) + laterMs);
       const measured: MeasuredRound[] = [];
       for (const { name, process } of running) {
         const round = await this.#orInterrupt(process.round(roundMs, this.#rateFor(name), runInMs));
         measured.push(round);
         this.#progress.now(scenarioNamed(name).what, rateOf(round));
       }
-      // Only complete turns count, so that the rounds of all scenarios belong together.
+      // A round counts only once all scenarios have run it, so that their rounds stay aligned.
       running.forEach((scenario, index) => {
         scenario.rounds.push(measured[index]);
       });
-      turnMs = performance.now() - beganMs;
+      lastRoundMs = performance.now() - beganMs;
     }
   }
 

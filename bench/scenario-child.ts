@@ -32,13 +32,13 @@ async function perform(task: Task): Promise<Partial<Reply>> {
       const before = process.cpuUsage();
       const round = await scenario.round(task.durationMs, task.recordsPerSecond);
       const { user, system } = process.cpuUsage(before);
-      // The observer is called in a later turn.
+      // The observer is called in a later event loop iteration.
       await turn();
       const cpuMs = round.serverCpuMs ?? (user + system) / 1000;
       return { round: { ...round, cpuMs, gcMs: collectionsMs - collectedMs } };
     }
-    case 'forget':
-      scenario.forget?.();
+    case 'endWarmUp':
+      scenario.endWarmUp?.();
       return {};
     case 'finish':
       return { isVerified: await scenario.verify(), details: scenario.details };

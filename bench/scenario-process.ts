@@ -7,7 +7,7 @@ import { type Details, type MeasuredRound, Missing } from './scenario.ts';
 const HAS_STOP = process.platform !== 'win32';
 
 export type Task =
-  | { readonly do: 'start' | 'forget' | 'finish' | 'close' }
+  | { readonly do: 'start' | 'endWarmUp' | 'finish' | 'close' }
   | {
       readonly do: 'round';
       readonly durationMs: number;
@@ -43,28 +43,27 @@ export class ScenarioProcess {
       stdio: ['ignore', 'inherit', 'inherit', 'ipc'],
       execArgv: [...process.execArgv, ...flags],
     });
-    // #ask() reports the error.
+    // #request() reports the error.
     this.#child.on('error', () => undefined);
   }
 
   async start(): Promise<void> {
-    await this.#ask({ do: 'start' });
+    await this.#request({ do: 'start' });
   }
 
   async round(durationMs: number, recordsPerSecond: number, runInMs = 0): Promise<MeasuredRound> {
-    const { round } = await this.#ask({ do: 'round', durationMs, recordsPerSecond, runInMs });
+    const { round } = await this.#request({ do: 'round', durationMs, recordsPerSecond, runInMs });
     this.#pause();
     return round as MeasuredRound;
   }
 
-  /** The rounds so far were warm-up. */
-  async forget(): Promise<void> {
-    await this.#ask({ do: 'forget' });
+  async endWarmUp(): Promise<void> {
+    await this.#request({ do: 'endWarmUp' });
     this.#pause();
   }
 
   async finish(): Promise<{ isVerified: boolean; details: Details | undefined }> {
-    const { isVerified, details } = await this.#ask({ do: 'finish' });
+    const { isVerified, details } = await this.#request({ do: 'finish' });
     return { isVerified: isVerified === true, details };
   }
 
@@ -91,7 +90,7 @@ export class ScenarioProcess {
     if (HAS_STOP) this.#child.kill('SIGCONT');
   }
 
-  async #ask(task: Task): Promise<Reply> {
+  async #request(task: Task): Promise<Reply> {
     if (!this.#isAlive) throw new Error(`the process of ${this.name} has ended`);
     this.#resume();
     const ended = new AbortController();
@@ -99,16 +98,16 @@ export class ScenarioProcess {
     const died = once(this.#child, 'exit', { signal }).then(([code, killedBy]) => {
       throw new Error(`the process of ${this.name} ended unexpectedly (${killedBy ?? `exit code ${code}`})`);
     });
-    const answered = once(this.#child, 'message', { signal });
+    const responded = once(this.#child, 'message', { signal });
     this.#child.send(task);
     try {
-      const [reply] = (await Promise.race([answered, died])) as [Reply];
+      const [reply] = (await Promise.race([responded, died])) as [Reply];
       if (reply.missing !== undefined) throw new Missing(reply.missing);
       if (reply.error !== undefined) throw new Error(`${this.name}: ${reply.error}`);
       return reply;
     } finally {
       ended.abort();
-      await Promise.allSettled([answered, died]);
+      await Promise.allSettled([responded, died]);
     }
   }
 }

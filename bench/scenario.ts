@@ -28,8 +28,8 @@ export interface Scenario {
   start(): Promise<void>;
   /** Runs for some time. Only paced loads use the rate. */
   round(durationMs: number, recordsPerSecond: number): Promise<RoundResult>;
-  /** The rounds so far were warm-up. */
-  forget?(): void;
+  /** Discards what the warm-up rounds have measured. */
+  endWarmUp?(): void;
   readonly details?: Details;
   /** Compares every follower's bytes with the leader's. */
   verify(): Promise<boolean>;
@@ -49,7 +49,7 @@ export interface ScenarioEntry {
   readonly warmUpRecords?: number;
 }
 
-/** Scenarios by name that run in turns. */
+/** Scenarios, by name, that alternate round by round. */
 export type Group = Readonly<Record<string, ScenarioEntry>>;
 
 /** The scenario is skipped, and its message says why. */
@@ -96,7 +96,7 @@ export interface Result extends Details {
   /** The median latency in each round. */
   readonly medianLatenciesMs: readonly number[];
   readonly latencyMs: Percentiles | null;
-  /** 101 times: 0 %, 1 %, ... 100 % of the samples were not slower. */
+  /** The 101 percentiles of the latency, from 0 % to 100 %. */
   readonly latencyCurveMs: readonly number[];
   readonly latencySamples: number;
   /** Processor time of all threads for one record, in each round. */

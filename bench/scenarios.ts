@@ -6,7 +6,7 @@ import { LagScenario } from './lag-scenario.ts';
 import { LimitScenario } from './limit.ts';
 import { batchesOf, batchLoad, singleLoad } from './load.ts';
 import { PEERS } from './peers/index.ts';
-import { askedScenario } from './question.ts';
+import { customScenario } from './question.ts';
 import { QueueScenario } from './queue-scenario.ts';
 import { type Group, RECORD_BYTES, type Scenario, type ScenarioEntry } from './scenario.ts';
 
@@ -60,9 +60,9 @@ function lag(load: string, pace: number): ScenarioEntry {
 }
 
 /**
- * All scenarios, in the order of the report. Those of a group run in turns, round by round: on a shared machine only
- * rates that were measured next to each other compare. Only one group runs at a time, because in a larger one the
- * files of a scenario might leave the page cache between its rounds.
+ * All scenarios, in the order of the report. Those of a group alternate round by round: on a shared machine
+ * only rates that were measured next to each other compare. Only one group runs at a time, because in a
+ * larger one the files of a scenario might leave the page cache between its rounds.
  */
 export const GROUPS: readonly Group[] = [
   {
@@ -174,12 +174,12 @@ export const GROUPS: readonly Group[] = [
 export const SCENARIOS: Readonly<Record<string, ScenarioEntry>> = Object.assign({}, ...GROUPS);
 
 export function scenarioNamed(name: string): ScenarioEntry {
-  const entry = SCENARIOS[name] ?? askedScenario(name);
+  const entry = SCENARIOS[name] ?? customScenario(name);
   if (entry === undefined) throw new Error(`there is no scenario '${name}'`);
   return entry;
 }
 
-/** Splits names into groups. Those of a question form one of their own. */
+/** Splits names into groups. The scenarios of a custom workload form one of their own. */
 export function groupsOf(names: readonly string[]): string[][] {
   const known = GROUPS.map((group) => Object.keys(group).filter((name) => names.includes(name)));
   return [...known, names.filter((name) => SCENARIOS[name] === undefined)];

@@ -36,7 +36,7 @@ export function spreadOf(values: readonly number[]): Spread {
   return { median: median(sorted), low: sorted[left], high: sorted[count - 1 - left] };
 }
 
-/** The share of the samples, between 0 and 1, that `at` returns a bound for. The samples must be sorted. */
+/** Returns the quantile at `share`, between 0 and 1. The samples must be sorted. */
 export function quantile(sorted: Float64Array | readonly number[], share: number): number {
   const index = Math.min(sorted.length - 1, Math.max(0, Math.ceil(sorted.length * share) - 1));
   return Math.round(sorted[index] * 1000) / 1000;

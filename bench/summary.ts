@@ -42,7 +42,7 @@ function throughput(results: readonly Result[]): string[] {
   return [
     'Records written per second, 512 in each call',
     ...lines,
-    '  acks=0 waits for no answer, acks=1 until the leader has the record, acks=all until all in-sync replicas have it.',
+    '  acks=0 waits for no response, acks=1 until the leader has the record, acks=all until all in-sync replicas have it.',
     '',
   ];
 }
@@ -91,7 +91,7 @@ function failover(results: readonly Result[]): string | undefined {
     : undefined;
 }
 
-/** Only records are counted here: a single broker, bare threads, and other systems. */
+/** These scenarios only count records: a single broker, bare threads, and other systems. */
 const WITHOUT_REPLICAS = /^(standalone|limit|streams|jobs|tcp|kafkajs|java\w*)\.|over=tcp$|^brokers=1 /;
 
 function checks({ results, config }: Report): string | undefined {
@@ -103,11 +103,11 @@ function checks({ results, config }: Report): string | undefined {
   return `no acknowledged record is missing${hasReplicas ? ', and all replicas hold the same bytes' : ''}`;
 }
 
-/** The answers of this run, as pairs of a question and its answer. What was not measured is left out. */
-export function answersOf(report: Report): (readonly [string, string])[] {
+/** The findings of this run, as pairs of a label and a text. What was not measured is left out. */
+export function findingsOf(report: Report): (readonly [string, string])[] {
   const { results, skipped } = report;
   const oneCall = resultOf(results, 'callers.1')?.latencyMs;
-  const answers: readonly (readonly [string, string | undefined])[] = [
+  const findings: readonly (readonly [string, string | undefined])[] = [
     ['Limit of this machine', copying(results)],
     ['128 callers, a record a call, acks=all', singleSends(results)],
     ['One caller, a record a call, acks=all', oneCall ? times(oneCall) : undefined],
@@ -122,7 +122,7 @@ export function answersOf(report: Report): (readonly [string, string])[] {
     ['Checked', checks(report)],
     ...Object.entries(skipped).map(([name, reason]) => [`Skipped ${name}`, reason] as const),
   ];
-  return answers.flatMap(([label, answer]) => (answer === undefined ? [] : [[label, answer] as const]));
+  return findings.flatMap(([label, finding]) => (finding === undefined ? [] : [[label, finding] as const]));
 }
 
 export function hostText(
@@ -132,18 +132,18 @@ export function hostText(
   return `${cores} cores (${cpu}), Node ${node}. ${records}, a replica on each broker.`;
 }
 
-/** With the answer to a question, the summary begins with it. */
-export function summaryOf(report: Report, answer?: string): string {
-  const answers = answersOf(report);
-  const width = Math.max(0, ...answers.map(([label]) => label.length));
+/** The summary begins with the table of a custom workload, if there is one. */
+export function summaryOf(report: Report, workloadTable?: string): string {
+  const findings = findingsOf(report);
+  const width = Math.max(0, ...findings.map(([label]) => label.length));
   return [
     ...(report.config.isPartial ? ['Interrupted: this is what was measured until then.', ''] : []),
-    ...(answer === undefined ? [] : [answer, '']),
+    ...(workloadTable === undefined ? [] : [workloadTable, '']),
     ...throughput(report.results),
     ...comparedWithKafka(report.results),
-    ...answers.map(([label, answer]) => `${label.padEnd(width)}   ${answer}`),
+    ...findings.map(([label, finding]) => `${label.padEnd(width)}   ${finding}`),
     '',
-    hostText(report, answer && 'Logs in memory'),
+    hostText(report, workloadTable && 'Logs in memory'),
     ...noiseOf(report),
   ].join('\n');
 }

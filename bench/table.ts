@@ -48,14 +48,14 @@ function lagText({ p50, p99, max }: Lags): string {
 }
 
 /** An interrupted run has not compared the replicas of its last scenarios. */
-function verdictOn({ verified }: Result, { isPartial }: Report['config']): string {
+function verifiedText({ verified }: Result, { isPartial }: Report['config']): string {
   return verified ? 'yes' : isPartial ? '-' : 'NO';
 }
 
 export function tableOf({ results, config }: Pick<Report, 'results' | 'config'>): string {
   const lines = aligned([
     [...COLUMNS.map(([name]) => name), 'verified'],
-    ...results.map((result) => [...COLUMNS.map(([, cell]) => cell(result)), verdictOn(result, config)]),
+    ...results.map((result) => [...COLUMNS.map(([, cell]) => cell(result)), verifiedText(result, config)]),
   ]);
   lines.push(NOTES);
   for (const { scenario, lagMs, followerLagMs } of results) {
@@ -67,8 +67,8 @@ export function tableOf({ results, config }: Pick<Report, 'results' | 'config'>)
     const ratio = ratioOf(results, one, other);
     if (ratio === undefined) return [];
     const range = `${ratio.low.toFixed(2)} to ${ratio.high.toFixed(2)}`;
-    const verdict = isDifference(ratio) ? '' : '   no difference';
-    return [`  ${`${one} / ${other}`.padEnd(44)} ${ratio.median.toFixed(2)}   ${range}${verdict}`];
+    const remark = isDifference(ratio) ? '' : '   no difference';
+    return [`  ${`${one} / ${other}`.padEnd(44)} ${ratio.median.toFixed(2)}   ${range}${remark}`];
   });
   if (ratios.length > 0) lines.push('\nRates compared, round by round: the median, and its range', ...ratios);
   return lines.join('\n');

@@ -1,7 +1,7 @@
 import { execFileSync } from 'node:child_process';
 import { freemem } from 'node:os';
 
-// Each time another process, because memory is only given back when a process ends.
+// Each request starts a new process, because memory is only given back when a process ends.
 const TOUCHED_AT_ONCE = 1e8;
 /** More than one run of the benchmark needs. */
 const TOUCHED_BYTES = 6e9;

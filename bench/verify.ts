@@ -75,7 +75,7 @@ async function replicaEquals(
 }
 
 /** A broker with a very slow disk may be fenced for a while. Then the comparison starts again. */
-const TRIES_MAX = 5;
+const MAX_TRIES = 5;
 
 /**
  * Whether every follower holds, byte for byte, what its leader holds (as far back as both keep records), and
@@ -86,7 +86,7 @@ export async function replicasEqual(cluster: Cluster, topic: string, acknowledge
     try {
       return await compareReplicas(cluster, topic, acknowledged);
     } catch (error) {
-      if (!(error instanceof TidemarkError && error.retriable) || tries === TRIES_MAX) throw error;
+      if (!(error instanceof TidemarkError && error.retriable) || tries === MAX_TRIES) throw error;
       await sleep(1_000 * tries);
     }
   }

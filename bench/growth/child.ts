@@ -8,19 +8,21 @@ import { DIMENSIONS } from './dimensions.ts';
 
 export interface Point {
   readonly size: number;
-  /** From nothing until the first record is acknowledged, and all consumers have their partitions. */
+  /**
+   * The time from the start until the first record is acknowledged, and all consumers have their partitions.
+   */
   readonly readyMs: number;
-  /** What the process needs more than before. */
+  /** The growth of the process's resident memory. */
   readonly megabytes: number;
   /** Processor time without load, in percent of one core. */
   readonly idlePercent: number;
   /** Acknowledged records, 16 callers with 512 records in each call. */
   readonly writtenPerSecond: number;
-  /** By all consumers together, meanwhile. */
+  /** The rate of all consumers together, during the same load. */
   readonly consumedPerSecond: number | undefined;
-  /** One record after the other. */
+  /** The latency of sending one record at a time. */
   readonly sendMs: { readonly p50: number; readonly p99: number };
-  /** From the crash of a broker until all partitions that it led take records again. */
+  /** The time from the crash of a broker until all partitions that it led accept records again. */
   readonly failoverMs: number | undefined;
   readonly failed: number;
 }

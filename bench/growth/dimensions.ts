@@ -7,7 +7,7 @@ export interface Grown {
   readonly cluster: Cluster;
   /** Where the load writes to. */
   readonly topic: string;
-  /** So far consumed records, if there are consumers. */
+  /** Returns the number of records consumed so far, if there are consumers. */
   readonly consumed?: () => number;
   readonly close: () => Promise<void>;
 }

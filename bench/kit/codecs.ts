@@ -65,17 +65,17 @@ async function compare(
 ): Promise<void> {
   const bench = new Bench({ time: TASK_MS, warmupTime: TASK_MS });
   // Short tasks are repeated, so that the clock's resolution does not matter.
-  const turns = Math.max(1, Math.ceil(BLOCK_BYTES / (bytes + 64)));
+  const repeats = Math.max(1, Math.ceil(BLOCK_BYTES / (bytes + 64)));
   for (const [name, task] of Object.entries(tasks)) {
     bench.add(name, () => {
-      for (let turn = 0; turn < turns; turn++) task();
+      for (let n = 0; n < repeats; n++) task();
     });
   }
   await bench.run();
   console.log(title);
   for (const { name, result } of bench.tasks) {
     if (result.state !== 'completed') throw new Error(`${title}: ${name} did not complete.`);
-    const nanoseconds = (result.latency.p50 * 1e6) / turns;
+    const nanoseconds = (result.latency.p50 * 1e6) / repeats;
     const speed = (bytes / nanoseconds).toFixed(2).padStart(7);
     console.log(`  ${name.padEnd(36)}${nanoseconds.toFixed(0).padStart(10)} ns ${speed} GB/s`);
   }

@@ -27,13 +27,13 @@ function sendThroughChannel({ buffer, rounds, size }: WorkerTask): void {
   const int32 = new Int32Array(buffer);
   const writer = new ChannelWriter(buffer, AT, CAPACITY);
   const sleeper = new Sleeper(int32, THEIR_BELL);
-  const hasRoom = (): boolean => writer.freeBytes >= CAPACITY / 2;
+  const hasCapacity = (): boolean => writer.freeBytes >= CAPACITY / 2;
   for (let round = 1; round <= rounds; round += 1) {
     let offset = writer.reserve(size, round);
     while (offset === -1) {
       writer.publish();
       ringBell(int32, OUR_BELL);
-      sleeper.sleepSync(hasRoom);
+      sleeper.sleepSync(hasCapacity);
       offset = writer.reserve(size, round);
     }
     int32[offset / 4] = round;
@@ -62,15 +62,15 @@ function sendThroughRing({ buffer, rounds, size }: WorkerTask): void {
   }
 }
 
-async function answerBells({ buffer, role, rounds }: WorkerTask): Promise<void> {
+async function echoBells({ buffer, role, rounds }: WorkerTask): Promise<void> {
   const int32 = new Int32Array(buffer);
   const sleeper = new Sleeper(int32, THEIR_BELL);
   const keepAlive = setInterval(() => {}, 1000);
   let round = 1;
-  const asked = (): boolean => Atomics.load(int32, THEIR_COUNTER) === round;
+  const isRequested = (): boolean => Atomics.load(int32, THEIR_COUNTER) === round;
   for (; round <= rounds; round += 1) {
-    if (role === 'bell sync') sleeper.sleepSync(asked);
-    else await sleeper.sleep(asked);
+    if (role === 'bell sync') sleeper.sleepSync(isRequested);
+    else await sleeper.sleep(isRequested);
     Atomics.store(int32, OUR_COUNTER, round);
     ringBell(int32, OUR_BELL);
   }
@@ -83,5 +83,5 @@ if (!isMainThread && parentPort !== null) {
   parentPort.postMessage('ready');
   if (task.role === 'channel') sendThroughChannel(task);
   else if (task.role === 'ring') sendThroughRing(task);
-  else await answerBells(task);
+  else await echoBells(task);
 }

@@ -160,13 +160,13 @@ async function measureCrossing(role: 'channel' | 'ring', size: number): Promise<
   let received = 0;
   while (received < CROSSINGS) {
     sleeper.sleepSync(hasWork);
-    let turn = 0;
-    for (; turn < 512 && reader.next(); turn += 1) {
+    let count = 0;
+    for (; count < 512 && reader.next(); count += 1) {
       sink += int32[reader.offset / 4] as number;
       if (reader instanceof RingReader && !reader.intact())
         throw new Error('the writer has overtaken the reader');
     }
-    received += turn;
+    received += count;
     if (reader instanceof ChannelReader) reader.release();
     else storePosition(int32, THEIR_COUNTER, reader.position);
     ringBell(int32, THEIR_BELL);
@@ -186,13 +186,13 @@ async function measureBells(role: 'bell sync' | 'bell async'): Promise<void> {
   const worker = await startWorker({ buffer, role, rounds: ROUND_TRIPS, size: 0 });
   const microseconds = new Float64Array(ROUND_TRIPS);
   let round = 1;
-  const answered = (): boolean => Atomics.load(int32, OUR_COUNTER) === round;
+  const hasResponded = (): boolean => Atomics.load(int32, OUR_COUNTER) === round;
   for (; round <= ROUND_TRIPS; round += 1) {
     const startedMs = performance.now();
     Atomics.store(int32, THEIR_COUNTER, round);
     ringBell(int32, THEIR_BELL);
-    if (role === 'bell sync') sleeper.sleepSync(answered);
-    else await sleeper.sleep(answered);
+    if (role === 'bell sync') sleeper.sleepSync(hasResponded);
+    else await sleeper.sleep(hasResponded);
     microseconds[round - 1] = (performance.now() - startedMs) * 1000;
   }
   microseconds.sort();

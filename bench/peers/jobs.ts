@@ -56,7 +56,7 @@ export class JobScenario implements Scenario {
   readonly #waiting = new Map<number, () => void>();
   #jobs: Jobs | undefined;
   #added = 0;
-  #isSound = true;
+  #isValid = true;
 
   constructor(open: OpenJobs) {
     this.#open = open;
@@ -66,7 +66,7 @@ export class JobScenario implements Scenario {
     this.#jobs = await this.#open((number) => {
       const done = this.#waiting.get(number);
       // Handled twice, or never added.
-      if (done === undefined) this.#isSound = false;
+      if (done === undefined) this.#isValid = false;
       this.#waiting.delete(number);
       done?.();
     });
@@ -82,7 +82,7 @@ export class JobScenario implements Scenario {
   }
 
   async verify(): Promise<boolean> {
-    return this.#isSound && this.#waiting.size === 0;
+    return this.#isValid && this.#waiting.size === 0;
   }
 
   async close(): Promise<void> {

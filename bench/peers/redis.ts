@@ -19,8 +19,8 @@ export async function optionalPackage(name: string): Promise<any> {
 }
 
 /**
- * A Redis of its own with an append-only file. It answers after it has written to the file, and syncs every second:
- * what it acknowledges survives the kill of the process, as with Tidemark's durability 'os'.
+ * A private Redis with an append-only file. It responds after it has written to the file, and syncs every
+ * second: what it acknowledges survives the kill of the process, as with Tidemark's durability 'os'.
  */
 export class RedisServer {
   readonly port: number;
@@ -74,7 +74,7 @@ export class RedisServer {
 
 const STREAM = 'bench';
 /** Older entries are removed, as in the logs of the other scenarios. */
-const ENTRIES_MAX = 10_000;
+const MAX_ENTRIES = 10_000;
 
 interface RedisClient {
   xadd(...parts: readonly (string | number | Uint8Array)[]): Promise<string>;
@@ -82,7 +82,7 @@ interface RedisClient {
   quit(): Promise<unknown>;
 }
 
-/** One XADD for each record. The client puts the commands of one turn of the event loop into one packet. */
+/** One XADD for each record. The client puts the commands of one event loop iteration into one packet. */
 export class RedisStreams implements Scenario {
   #server: RedisServer | undefined;
   #client: RedisClient | undefined;
@@ -101,7 +101,7 @@ export class RedisStreams implements Scenario {
       durationMs,
       1,
       async (caller) =>
-        await this.#client?.xadd(STREAM, 'MAXLEN', '~', ENTRIES_MAX, '*', 'value', records[caller]),
+        await this.#client?.xadd(STREAM, 'MAXLEN', '~', MAX_ENTRIES, '*', 'value', records[caller]),
     );
     this.#acknowledged += result.records;
     return result;

@@ -104,9 +104,9 @@ async function openNodeClient(
 const kafkaOf = (brokers: readonly string[]): Kafka =>
   new Kafka({ clientId: 'tidemark-bench', brokers: [...brokers], logLevel: logLevel.ERROR });
 
-/** A Java program needs a second before it works, so each round has at least so many records. */
-const JAVA_RECORDS_MIN = 200_000;
-const JAVA_RECORDS_MAX = 1_500_000;
+/** A Java program takes a second to start, so each round needs enough records. */
+const MIN_JAVA_RECORDS = 200_000;
+const MAX_JAVA_RECORDS = 1_500_000;
 /** The first records of a producer do not count for its rate. */
 const JAVA_WARM_UP_SHARE = 0.2;
 
@@ -128,7 +128,7 @@ class JavaClient implements Client {
 
   async run(durationMs: number): Promise<RoundResult> {
     const wanted = Math.round((this.#rate * durationMs) / 1000);
-    const count = Math.min(JAVA_RECORDS_MAX, Math.max(JAVA_RECORDS_MIN, wanted));
+    const count = Math.min(MAX_JAVA_RECORDS, Math.max(MIN_JAVA_RECORDS, wanted));
     const { records, rate } = await (this.isConsumer ? this.#consume(count) : this.#produce(count));
     this.#rate = rate;
     return { records, failed: 0, elapsedMs: (records / rate) * 1000, latenciesMs: [] };
@@ -179,7 +179,7 @@ export async function recordsIn(brokers: readonly string[], topic: string): Prom
   }
 }
 
-/** Recycles its files. A consumer needs all records. */
+/** Producer scenarios recycle their files. The consumer scenario keeps all records. */
 const PRODUCED = { 'retention.bytes': 64 << 20, 'segment.bytes': 16 << 20 };
 
 /** Three partitions with three replicas each, and acks=all. */
@@ -214,7 +214,7 @@ export class TcpScenario implements Scenario {
     else {
       const client = new JavaClient(name, jars, brokers, this.#topic);
       this.#client = client;
-      if (client.isConsumer) await client.fill(JAVA_RECORDS_MAX);
+      if (client.isConsumer) await client.fill(MAX_JAVA_RECORDS);
     }
   }
 
@@ -235,7 +235,7 @@ export class TcpScenario implements Scenario {
   /** Only the count: a client cannot read single replicas. */
   async verify(): Promise<boolean> {
     const written = await recordsIn(this.#server?.brokers ?? [], this.#topic);
-    return written === (this.#client?.isConsumer ? JAVA_RECORDS_MAX : this.#acknowledged);
+    return written === (this.#client?.isConsumer ? MAX_JAVA_RECORDS : this.#acknowledged);
   }
 
   async close(): Promise<void> {

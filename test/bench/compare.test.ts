@@ -20,27 +20,27 @@ function run(limit: number, brokers: number, failoverMs = 10): Report {
   ]);
 }
 
-const verdicts = (now: Report, then: Report): string[] => changesOf(now, then).map(({ verdict }) => verdict);
+const outcomes = (now: Report, then: Report): string[] => changesOf(now, then).map(({ outcome }) => outcome);
 
 test('a regression is told from noise', () => {
   const then = run(1000, 600);
-  assert.equal(verdicts(run(1000, 580), then), ['no difference', 'no difference']);
-  assert.equal(verdicts(run(1000, 400), then), ['slower', 'no difference']);
-  assert.equal(verdicts(run(1000, 900), then), ['faster', 'no difference']);
-  assert.equal(verdicts(run(1000, 600, 30), then), ['no difference', 'slower']);
+  assert.equal(outcomes(run(1000, 580), then), ['no difference', 'no difference']);
+  assert.equal(outcomes(run(1000, 400), then), ['slower', 'no difference']);
+  assert.equal(outcomes(run(1000, 900), then), ['faster', 'no difference']);
+  assert.equal(outcomes(run(1000, 600, 30), then), ['no difference', 'slower']);
 });
 
 test('a slower machine is no regression', () => {
-  assert.equal(verdicts(run(500, 300, 20), run(1000, 600)), ['no difference', 'no difference']);
-  assert.equal(verdicts(run(2000, 600, 5), run(1000, 600)), ['slower', 'no difference']);
+  assert.equal(outcomes(run(500, 300, 20), run(1000, 600)), ['no difference', 'no difference']);
+  assert.equal(outcomes(run(2000, 600, 5), run(1000, 600)), ['slower', 'no difference']);
 });
 
 test('on a noisy machine only what ran next to bare copying is judged', () => {
   const then = run(1000, 600);
   const now = run(1000, 400, 30);
   const busy = { ...now, host: { ...now.host, busyShare: 0.9 } };
-  assert.equal(verdicts(busy, then), ['slower', 'too noisy to tell']);
-  assert.equal(verdicts(then, busy), ['faster', 'too noisy to tell']);
+  assert.equal(outcomes(busy, then), ['slower', 'too noisy to tell']);
+  assert.equal(outcomes(then, busy), ['faster', 'too noisy to tell']);
 });
 
 const slowFollowers: PlantedFault = {

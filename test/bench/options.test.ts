@@ -8,8 +8,8 @@ import {
   type BenchOptions,
   benchmarkModule,
   chosenScenarios,
-  questionOf,
   UsageError,
+  workloadOf,
 } from '../../bench/options.ts';
 import { scenarioNameOf } from '../../bench/question.ts';
 import { groupsOf, SCENARIOS, scenarioNamed } from '../../bench/scenarios.ts';
@@ -54,18 +54,18 @@ test('an unknown benchmark is a usage error that suggests the nearest name', () 
 });
 
 test('a question needs only what is unusual', () => {
-  assert.is(questionOf({}), undefined);
+  assert.is(workloadOf({}), undefined);
   const usual = { callers: 128, size: 256, seconds: 10, brokers: [1, 3], acks: 'all', over: 'memory' };
-  assert.equal(questionOf({ callers: 128 }), usual);
-  assert.equal(questionOf({ over: 'tcp', brokers: [3] }), { ...usual, over: 'tcp', brokers: [3] });
+  assert.equal(workloadOf({ callers: 128 }), usual);
+  assert.equal(workloadOf({ over: 'tcp', brokers: [3] }), { ...usual, over: 'tcp', brokers: [3] });
   assert.throws(
-    () => questionOf({ callers: 1_000_000, over: 'tcp' }),
+    () => workloadOf({ callers: 1_000_000, over: 'tcp' }),
     (error: Error) => error instanceof UsageError && /--callers/.test(error.message),
   );
 });
 
 test('each cluster of a question is a scenario that its name describes', () => {
-  const question = questionOf({ callers: 5, size: 10 });
+  const question = workloadOf({ callers: 5, size: 10 });
   const names = question?.brokers.map((brokers) => scenarioNameOf(question, brokers)) ?? [];
   assert.equal(
     names.map((name) => scenarioNamed(name).recordBytes),

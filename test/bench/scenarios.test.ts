@@ -10,7 +10,7 @@ const SHORT = {
   rounds: 1,
   roundMs: 50,
   runInMs: 0,
-  warmUpTurnMs: 20,
+  warmUpRoundMs: 20,
   warmUpMaxMs: 0,
   fillMaxMs: 0,
   limitMs: 60_000,

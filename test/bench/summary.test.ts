@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { answerTo, scenarioNameOf } from '../../bench/question.ts';
-import { answersOf, summaryOf } from '../../bench/summary.ts';
+import { scenarioNameOf, workloadTable } from '../../bench/question.ts';
+import { findingsOf, summaryOf } from '../../bench/summary.ts';
 import { report, result } from './report-fixtures.ts';
 
 const latencyMs = { p50: 9.1, p95: 15, p99: 19.45, p999: 30, max: 31 };
@@ -41,7 +41,7 @@ test('each answer comes from the scenario that it is about', () => {
     result('lag.half', { lagMs: { p50: 0.271, p99: 4.607, max: 20 }, latencyMs }),
     result('failover.kill', { latencyMs, latencySamples: 14 }),
   ];
-  const numbers = answersOf(report(results)).map(([, answer]) => answer.match(/[\d.,]*\d/g));
+  const numbers = findingsOf(report(results)).map(([, answer]) => answer.match(/[\d.,]*\d/g));
   assert.equal(numbers, [
     ['50', '50', '50'],
     ['50,000', '99', '19', '62,000'],
@@ -53,13 +53,13 @@ test('each answer comes from the scenario that it is about', () => {
 });
 
 test('what was not measured is left out', () => {
-  assert.equal(answersOf(report([])), []);
-  assert.is(answersOf(report([result('cluster.acks1')])).length, 1);
+  assert.equal(findingsOf(report([])), []);
+  assert.is(findingsOf(report([result('cluster.acks1')])).length, 1);
 });
 
 test('scenarios whose replicas differ are named, and those of an interrupted run are not called equal', () => {
   const results = [result('cluster.acks1'), result('cluster.acksAll', { verified: false })];
-  assert.match(answersOf(report(results))[0][1], /^WRONG\b.*cluster\.acksAll$/);
+  assert.match(findingsOf(report(results))[0][1], /^WRONG\b.*cluster\.acksAll$/);
   const config = { quick: true, roundMs: 100, isPartial: true };
   assert.match(summaryOf(report(results, { config })), /^Interrupted/);
   assert.not.match(summaryOf(report(results, { config })), /WRONG|the same bytes/);
@@ -84,7 +84,7 @@ test('the answer to a question compares its clusters, and tells how much was ack
     result(one, { rates: steady(200), latencyMs }),
     result(three, { rates: steady(100), records: 999, failed: 1 }),
   ];
-  const [, , , first, second] = answerTo(results, question).split('\n');
+  const [, , , first, second] = workloadTable(results, question).split('\n');
   assert.match(first, /1 +200 +9\.10 +19\.45 +100 %$/);
   assert.match(second, /3 +100 .* 99\.9 % +round by round 50 % of the first row/);
 });

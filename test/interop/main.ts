@@ -1,6 +1,6 @@
 // `npm run interop`: other implementations use our clusters and read our files. Checks whose programs are not installed are
 // skipped by name.
-import { refuseArguments } from '../../bench/options.ts';
+import { rejectArguments } from '../../bench/options.ts';
 import { Checks } from './checks.ts';
 import { documentFeatures } from './client-features.ts';
 import { dumpLogChecks } from './dump-log.ts';
@@ -40,6 +40,6 @@ if (process.argv[2] === 'everywhere') {
   process.argv.splice(2, 1);
   await import('../everywhere/main.ts');
 } else {
-  refuseArguments(USAGE);
+  rejectArguments(USAGE);
   await main();
 }
