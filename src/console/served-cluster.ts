@@ -1,4 +1,3 @@
-import type { Faults } from '../cluster/faults.ts';
 import type { ReadOptions } from '../engine/client/read.ts';
 import type { ClusterStatus } from '../engine/common/status-types.ts';
 import type { ReadResult } from '../engine/common/types.ts';
@@ -10,7 +9,13 @@ import type { Queue } from '../queue/client/queue.ts';
 /** What the HTTP server needs from the Cluster that starts it. */
 export interface ServedCluster {
   readonly addresses: readonly string[];
-  readonly faults: Pick<Faults, 'kill' | 'pause' | 'resume' | 'isolate' | 'heal'>;
+  readonly faults: {
+    kill(broker: number): Promise<void>;
+    pause(broker: number): Promise<void>;
+    resume(broker: number): Promise<void>;
+    isolate(brokers: readonly number[]): Promise<void>;
+    heal(): Promise<void>;
+  };
   startBroker(id: number): Promise<void>;
   stopBroker(id: number): Promise<void>;
   status(): ClusterStatus;

@@ -4,12 +4,8 @@ import { type SourceTree, type Violation, violation } from './tree.ts';
 
 /** Imports against the rules that are still to be removed. This list may only shrink. */
 const UPWARD_IMPORTS: readonly string[] = [
-  'src/console/served-cluster.ts src/cluster/faults.ts',
   'src/kafka/broker/api/remote-handlers.ts src/cluster/broker/handlers.ts',
   'src/kafka/broker/api/remote-handlers.ts src/queue/protocol/queues.ts',
-  'src/kafka/client/connections.ts src/queue/protocol/queues.ts',
-  'src/queue/client/queue.ts src/cluster/client/admin.ts',
-  'src/queue/client/replies.ts src/cluster/client/admin.ts',
   'src/rpc/broker/context.ts src/groups/broker/group-coordinator.ts',
   'src/rpc/broker/requests.ts src/groups/broker/group-coordinator.ts',
   'src/rpc/broker/context.ts src/groups/core/group-shard.ts',
@@ -24,8 +20,6 @@ const UPWARD_IMPORTS: readonly string[] = [
   'src/rpc/broker/requests.ts src/queue/broker/queue-host.ts',
   'src/rpc/broker/requests.ts src/transactions/broker/transaction-host.ts',
   'src/transactions/broker/handlers.ts src/groups/broker/handlers.ts',
-  'src/transactions/client/transaction.ts src/groups/client/transaction-part.ts',
-  'src/transactions/client/transaction.ts src/queue/client/types.ts',
 ];
 
 const TO_GROUPS = ['engine', 'rpc', 'transactions', 'groups'];

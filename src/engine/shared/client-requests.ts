@@ -109,6 +109,8 @@ export interface RequestType<Request, Response> {
   readonly name: string;
   readonly minVersion: number;
   readonly maxVersion: number;
+  /** Whether the broker may delay the response. Over TCP, such a request needs a connection of its own. */
+  readonly isDelayed: boolean;
   /** Encodes the header and the body. */
   encodeRequest(request: Request, version: number, options?: EncodeOptions): Buffer;
   decodeResponse(response: Buffer, version: number): Response;

@@ -5,6 +5,7 @@ import { show, TidemarkError } from '../../engine/common/errors.ts';
 import { systemClock } from '../../engine/platform/clock.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import { CoordinatorClient } from '../../rpc/client/coordinator-client.ts';
+import type { RecordPosition } from '../../transactions/client/transaction.ts';
 import type { TransactionalId } from '../../transactions/client/transactional-id.ts';
 import type { TopicPartitions } from '../core/assignors/assignor.ts';
 import { assignorsByName } from '../core/assignors/by-name.ts';
@@ -18,7 +19,7 @@ import type { PartitionFeed } from './partition-feed.ts';
 import { RecordLoop } from './record-loop.ts';
 import { finished } from './record-runner.ts';
 import { TopicWatch } from './topic-watch.ts';
-import { type RecordPosition, TransactionPart } from './transaction-part.ts';
+import { TransactionPart } from './transaction-part.ts';
 import type {
   ConsumedBatch,
   ConsumedRecord,

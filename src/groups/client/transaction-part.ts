@@ -1,23 +1,10 @@
 import { show, TidemarkError } from '../../engine/common/errors.ts';
+import type { RecordPosition } from '../../transactions/client/transaction.ts';
 import type { TransactionalId } from '../../transactions/client/transactional-id.ts';
 import type { MemberIdentity } from './membership.ts';
 import type { OffsetStore } from './offsets.ts';
 import type { PartitionFeed } from './partition-feed.ts';
 import type { PartitionProgress } from './progress.ts';
-
-/** The place of a record, which is all that the commit of an offset needs. */
-export interface RecordPosition {
-  readonly topic: string;
-  readonly partition: number;
-  readonly offset: number;
-}
-
-/** What a transaction needs of a consumer. */
-export interface GroupReader {
-  commit(): Promise<void>;
-  /** @internal */
-  commitIn(id: TransactionalId, records: readonly RecordPosition[]): Promise<TransactionPart>;
-}
 
 interface End {
   readonly feed: PartitionFeed;

@@ -169,6 +169,7 @@ export const findCoordinator = api({
 export const joinGroup = api({
   key: 11,
   name: 'JoinGroup',
+  isDelayed: true,
   versions: [0, 9],
   flexibleFrom: 6,
   request: {
@@ -256,6 +257,7 @@ export const leaveGroup = api({
 export const syncGroup = api({
   key: 14,
   name: 'SyncGroup',
+  isDelayed: true,
   versions: [0, 5],
   flexibleFrom: 4,
   request: {

@@ -1,41 +1,14 @@
 import type { RequestLink, RequestOptions } from '../../engine/client/link.ts';
 import { TidemarkError } from '../../engine/common/errors.ts';
 import type { RequestType } from '../../engine/shared/client-requests.ts';
-import { joinGroup, syncGroup } from '../../groups/protocol/groups.ts';
-import { receiveJobs, settleJobs } from '../../queue/protocol/queues.ts';
-import type { Api } from '../../rpc/protocol/schema/message.ts';
 import { apiVersions } from '../protocol/cluster.ts';
-import { deleteRecords, fetch } from '../protocol/records.ts';
-import {
-  alterPartitionReassignments,
-  createPartitions,
-  createTopics,
-  deleteTopics,
-  electLeaders,
-  incrementalAlterConfigs,
-} from '../protocol/topics.ts';
 import type { Address } from './address.ts';
 import { BrokerConnection, type ConnectionHost } from './connection.ts';
 import type { ConnectionsHost } from './hosts.ts';
 import type { Security } from './security.ts';
 import type { ServedVersions } from './versions.ts';
 
-/** Requests that a broker may answer late. Others would wait behind them, even those that end the wait. */
-const LATE: ReadonlySet<Api> = new Set<Api>([
-  fetch,
-  joinGroup,
-  syncGroup,
-  receiveJobs,
-  settleJobs,
-  createTopics,
-  deleteTopics,
-  deleteRecords,
-  createPartitions,
-  electLeaders,
-  incrementalAlterConfigs,
-  alterPartitionReassignments,
-]);
-/** All others are answered within this time, or the broker hangs. */
+/** A request that is not delayed gets its response within this time, or the broker hangs. */
 const SOON_MS = 5_000;
 /** After this time without an answer the broker is asked whether it still runs. */
 const SILENCE_MS = 1_000;
@@ -68,7 +41,7 @@ export class Connections implements RequestLink, ConnectionHost {
   }
 
   async request<Q, A>(api: RequestType<Q, A>, request: NoInfer<Q>, options: RequestOptions): Promise<A> {
-    if (!LATE.has(api as unknown as Api)) {
+    if (!api.isDelayed) {
       if (this.#shared?.isOpen !== true) this.#shared = this.#connect();
       const connection = this.#shared;
       await connection.opened;

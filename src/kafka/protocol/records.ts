@@ -82,6 +82,7 @@ export const produce = api({
 export const fetch = api({
   key: 1,
   name: 'Fetch',
+  isDelayed: true,
   versions: [0, 18],
   flexibleFrom: 12,
   request: {
@@ -235,6 +236,7 @@ export const listOffsets = api({
 export const deleteRecords = api({
   key: 21,
   name: 'DeleteRecords',
+  isDelayed: true,
   versions: [0, 2],
   flexibleFrom: 2,
   request: {

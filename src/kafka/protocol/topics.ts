@@ -70,6 +70,7 @@ export const metadata = api({
 export const createTopics = api({
   key: 19,
   name: 'CreateTopics',
+  isDelayed: true,
   versions: [0, 7],
   flexibleFrom: 5,
   request: {
@@ -124,6 +125,7 @@ export const createTopics = api({
 export const deleteTopics = api({
   key: 20,
   name: 'DeleteTopics',
+  isDelayed: true,
   versions: [0, 6],
   flexibleFrom: 4,
   request: {
@@ -153,6 +155,7 @@ export const deleteTopics = api({
 export const createPartitions = api({
   key: 37,
   name: 'CreatePartitions',
+  isDelayed: true,
   versions: [0, 3],
   flexibleFrom: 2,
   request: {
@@ -315,6 +318,7 @@ export const alterConfigs = api({
 export const incrementalAlterConfigs = api({
   key: 44,
   name: 'IncrementalAlterConfigs',
+  isDelayed: true,
   versions: [0, 1],
   flexibleFrom: 1,
   request: {
@@ -349,6 +353,7 @@ export const incrementalAlterConfigs = api({
 export const electLeaders = api({
   key: 43,
   name: 'ElectLeaders',
+  isDelayed: true,
   versions: [0, 2],
   flexibleFrom: 2,
   request: {
@@ -382,6 +387,7 @@ export const electLeaders = api({
 export const alterPartitionReassignments = api({
   key: 45,
   name: 'AlterPartitionReassignments',
+  isDelayed: true,
   versions: [0, 1],
   flexibleFrom: 0,
   request: {

@@ -1,4 +1,3 @@
-import type { Admin } from '../../cluster/client/admin.ts';
 import { type CloseOptions, checkClose } from '../../engine/client/argument-checks.ts';
 import { requireTopicName } from '../../engine/client/common-errors.ts';
 import { BaseProducer } from '../../engine/client/producer.ts';
@@ -30,7 +29,7 @@ import {
   settingsOf,
 } from './queue-options.ts';
 import { Receiver } from './receiver.ts';
-import { REPLY_HEADER, Replies } from './replies.ts';
+import { REPLY_HEADER, Replies, type TopicAdmin } from './replies.ts';
 import { Schedules } from './schedules.ts';
 import type {
   JobInput,
@@ -66,7 +65,7 @@ export class Queue<V = unknown> {
   /** Jobs that have failed for good. */
   readonly deadLetters: DeadLetters<V>;
   readonly #session: Session;
-  readonly #admin: Admin;
+  readonly #admin: TopicAdmin;
   readonly #settings: QueueSettings<V>;
   readonly #producer: BaseProducer;
   readonly #listing: JobBrowser;
@@ -88,7 +87,7 @@ export class Queue<V = unknown> {
   /** @internal */
   constructor(
     session: Session,
-    admin: Admin,
+    admin: TopicAdmin,
     name: string,
     options: QueueOptions<V>,
     onClosed: () => unknown,

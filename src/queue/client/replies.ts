@@ -1,11 +1,12 @@
-import type { Admin } from '../../cluster/client/admin.ts';
 import type { BaseProducer } from '../../engine/client/producer.ts';
 import { json } from '../../engine/client/serializers.ts';
 import type { Session } from '../../engine/client/session.ts';
+import type { TopicConfigInput } from '../../engine/common/config.ts';
 import { messageOfThrown, TidemarkError } from '../../engine/common/errors.ts';
 import { sinceEpochMs } from '../../engine/common/wall-time.ts';
 import { systemClock, wallClock } from '../../engine/platform/clock.ts';
 import { newUuid } from '../../engine/platform/random.ts';
+import type { TopicConfigDescription } from '../../engine/shared/admin-requests.ts';
 import { Consumer } from '../../groups/client/consumer.ts';
 
 /** This header says that the job's sender waits for its result, under the id in the header. */
@@ -25,9 +26,16 @@ interface Waiting {
   reject(error: TidemarkError): void;
 }
 
+/** What a queue needs of the Admin. */
+export interface TopicAdmin {
+  createTopic(name: string, options: { readonly config: TopicConfigInput }): Promise<void>;
+  describeTopicConfig(name: string): Promise<TopicConfigDescription>;
+  alterTopicConfig(name: string, options: { readonly set: TopicConfigInput }): Promise<void>;
+}
+
 export interface RepliesHost {
   readonly session: Session;
-  readonly admin: Admin;
+  readonly admin: TopicAdmin;
   readonly producer: BaseProducer;
   readonly queue: string;
 }

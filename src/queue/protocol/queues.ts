@@ -51,6 +51,7 @@ export const JobState = { WAITING: 0, DELAYED: 1, RUNNING: 2, DEAD: 3, DONE: 4 }
 export const receiveJobs = api({
   key: 10_000,
   name: 'ReceiveJobs',
+  isDelayed: true,
   versions: [0, 0],
   flexibleFrom: 0,
   request: {
@@ -105,6 +106,7 @@ export const receiveJobs = api({
 export const settleJobs = api({
   key: 10_001,
   name: 'SettleJobs',
+  isDelayed: true,
   versions: [0, 0],
   flexibleFrom: 0,
   request: {

@@ -1,8 +1,6 @@
 import type { BaseProducer } from '../../engine/client/producer.ts';
 import { show, TidemarkError } from '../../engine/common/errors.ts';
 import type { RecordInput, RecordPlace } from '../../engine/common/types.ts';
-import type { GroupReader, RecordPosition, TransactionPart } from '../../groups/client/transaction-part.ts';
-import type { SendOptions } from '../../queue/client/types.ts';
 import type { TransactionalId } from './transactional-id.ts';
 
 /**
@@ -11,18 +9,32 @@ import type { TransactionalId } from './transactional-id.ts';
  */
 export type JobWriter = Pick<BaseProducer, 'session' | 'sendEncoded'>;
 
-/** What a transaction needs of a queue. */
-export interface JobQueue<J> {
-  send(value: J, options?: SendOptions): Promise<string>;
+/** The place of a record, which is all that the commit of an offset needs. */
+export interface RecordPosition {
+  readonly topic: string;
+  readonly partition: number;
+  readonly offset: number;
+}
+
+/** What a transaction needs of a consumer. */
+export interface GroupReader {
+  commit(): Promise<void>;
   /** @internal */
-  sendIn(writer: JobWriter, value: J, options?: SendOptions): Promise<string>;
+  commitIn(id: TransactionalId, records: readonly RecordPosition[]): Promise<{ committed(): void }>;
+}
+
+/** What a transaction needs of a queue. */
+export interface JobQueue<J, Options> {
+  send(value: J, options?: Options): Promise<string>;
+  /** @internal */
+  sendIn(writer: JobWriter, value: J, options?: Options): Promise<string>;
 }
 
 /** Writes the records of one transaction: readers of committed records see all of them, or none. */
 export class Transaction<V = Uint8Array | string> {
   readonly #producer: BaseProducer<V>;
   readonly #id: TransactionalId;
-  readonly #parts: TransactionPart[] = [];
+  readonly #parts: { committed(): void }[] = [];
   /** Calls without an answer. */
   #unanswered = 0;
   #answered: () => void = () => undefined;
@@ -53,7 +65,11 @@ export class Transaction<V = Uint8Array | string> {
    * Sends a job, with the options of `queue.send`. Resolves to its id. Workers get the job once the
    * transaction is committed. A delay counts from this call.
    */
-  sendJob<J>(queue: JobQueue<J>, value: J, options?: SendOptions): Promise<string> {
+  sendJob<J, Options = object>(
+    queue: JobQueue<J, Options>,
+    value: J,
+    options?: Readonly<Options>,
+  ): Promise<string> {
     return this.#call(async () => {
       if (typeof queue?.sendIn !== 'function')
         throw new TidemarkError(

@@ -66,17 +66,19 @@ export function api<Q extends Fields, A extends Fields>(
   declaration: Versions & {
     readonly key: number;
     readonly name: string;
+    readonly isDelayed?: boolean;
     readonly request: Q;
     readonly response: A;
   },
 ): Api<Q, A> {
-  const { key, name } = declaration;
+  const { key, name, isDelayed = false } = declaration;
   const request = new Schema(declaration.request, declaration);
   const response = new Schema(declaration.response, declaration);
   const { minVersion, maxVersion, flexibleFrom } = request;
   return {
     key,
     name,
+    isDelayed,
     minVersion,
     maxVersion,
     flexibleFrom,
