@@ -11,11 +11,10 @@ import { pause } from '../platform/timers.ts';
 import type { BrokerAvailability } from './broker-availability.ts';
 import type { BrokerHandle } from './broker-handle.ts';
 import type { BrokerRegistry } from './broker-registry.ts';
-import { BrokerStart } from './broker-start.ts';
+import { BrokerStart, type StartNeeds } from './broker-start.ts';
 import { HeartbeatWatch } from './heartbeat-watch.ts';
 import type { Metadata } from './metadata/metadata.ts';
 import type { PartitionChanges } from './partition-changes.ts';
-import type { Parts } from './parts.ts';
 
 /** How often to check whether a stopping broker still leads partitions. */
 const SHUT_DOWN_LOOK_MS = 50;
@@ -26,20 +25,10 @@ const REVIVE_PAUSE_MAX_MS = 60_000;
 /** After this time without an attempt, the pauses are short again. */
 const REVIVE_FORGET_MS = 600_000;
 
-type Needs = Pick<
-  Parts,
-  | 'clock'
-  | 'directory'
-  | 'metadata'
-  | 'topics'
-  | 'brokers'
-  | 'availability'
-  | 'changes'
-  | 'listeners'
-  | 'opened'
-  | 'joined'
-  | 'sessionMs'
->;
+interface Needs extends StartNeeds {
+  /** A broker without a heartbeat for this long is fenced. */
+  readonly sessionMs: number;
+}
 
 /** What callers want from one broker, and what is under way for it. */
 interface Life {

@@ -1,27 +1,35 @@
 import { isUndecided } from '../common/errors.ts';
 import { CONTROL_TIMEOUT_MS } from '../common/limits.ts';
 import type { BrokerIntroduction } from '../core/metadata/commands.ts';
+import type { DataDirectory } from '../data-directory/data-directory.ts';
+import type { Clock } from '../platform/ports.ts';
 import type { OpenedReplica, PartitionAssignment } from '../shared/control-messages.ts';
+import type { BrokerAvailability } from './broker-availability.ts';
 import type { BrokerHandle } from './broker-handle.ts';
-import type { Parts } from './parts.ts';
+import type { BrokerRegistry } from './broker-registry.ts';
+import type { ClusterListener } from './cluster-listener.ts';
+import type { Metadata } from './metadata/metadata.ts';
+import type { PartitionChanges } from './partition-changes.ts';
 import { reasonFor } from './reopening.ts';
+import type { TopicRegistry } from './topic-registry.ts';
 
 /** How long one attempt to register a broker may take. */
 const REGISTER_TRY_MS = 1_000;
 
-type Needs = Pick<
-  Parts,
-  | 'clock'
-  | 'directory'
-  | 'metadata'
-  | 'topics'
-  | 'brokers'
-  | 'availability'
-  | 'changes'
-  | 'listeners'
-  | 'opened'
-  | 'joined'
->;
+export interface StartNeeds {
+  readonly clock: Clock;
+  readonly directory: DataDirectory;
+  readonly metadata: Metadata;
+  readonly topics: TopicRegistry;
+  readonly brokers: BrokerRegistry;
+  readonly availability: BrokerAvailability;
+  readonly changes: PartitionChanges;
+  readonly listeners: ReadonlySet<ClusterListener>;
+  /** A broker has repaired its logs of these partitions, so that they match those of the other replicas. */
+  opened(broker: number, replicas: readonly OpenedReplica[]): void;
+  /** A broker has joined the others, or is back. */
+  joined(): void;
+}
 
 export interface StartOptions {
   /** Default: the rack that the broker had. */
@@ -38,9 +46,9 @@ export interface StartOptions {
  * missing. But each of these steps ends when the thread does.
  */
 export class BrokerStart {
-  readonly #cluster: Needs;
+  readonly #cluster: StartNeeds;
 
-  constructor(cluster: Needs) {
+  constructor(cluster: StartNeeds) {
     this.#cluster = cluster;
   }
 

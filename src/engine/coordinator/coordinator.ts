@@ -136,26 +136,54 @@ export class Coordinator {
       diskErrorOf,
       (id, partition) => availability.hasLog(id, partition),
     );
-    const parts = { clock, brokers, availability, metadata, topics, listeners: this.#listeners };
+    const listeners = this.#listeners;
 
-    const moves = new ReplicaMoves(parts);
-    const changes = new PartitionChanges({ ...parts, moves, opened });
-    const isr = new IsrChanges({ ...parts, changes });
+    const moves = new ReplicaMoves({ clock, topics, brokers, availability });
+    const changes = new PartitionChanges({ clock, metadata, topics, brokers, listeners, moves, opened });
+    const isr = new IsrChanges({ clock, topics, brokers, availability, changes });
     const turns = new TurnQueue(clock);
     const { sessionMs = BROKER_SESSION_MS } = options;
     const joined = (): void => {
       this.#showLoss(undefined);
       this.#completeReplicas();
     };
-    const lifecycle = new BrokerLifecycle({ ...parts, directory, changes, sessionMs, opened, joined });
+    const lifecycle = new BrokerLifecycle({
+      clock,
+      metadata,
+      topics,
+      brokers,
+      availability,
+      listeners,
+      directory,
+      changes,
+      sessionMs,
+      opened,
+      joined,
+    });
 
     this.brokers = brokers;
     this.lifecycle = lifecycle;
-    this.topicChanges = new TopicChanges({ ...parts, changes, lifecycle, turns });
+    this.topicChanges = new TopicChanges({
+      clock,
+      metadata,
+      topics,
+      brokers,
+      availability,
+      listeners,
+      changes,
+      lifecycle,
+      turns,
+    });
     const { topicCreation = clusterConfig(undefined).topicCreation } = options;
     this.provision = new TopicProvision(topicCreation, topics, this.topicChanges, brokers);
-    this.reassignments = new Reassignments({ ...parts, changes });
-    this.rebalancing = new Rebalancing({ ...parts, changes, reassignments: this.reassignments });
+    this.reassignments = new Reassignments({ clock, metadata, brokers, availability, changes });
+    this.rebalancing = new Rebalancing({
+      metadata,
+      brokers,
+      availability,
+      changes,
+      reassignments: this.reassignments,
+    });
     this.attachments = new Attachments(this.arena, brokers, environment.sizes, (id) => this.rackOf(id));
     this.#availability = availability;
     this.#metadata = metadata;
@@ -164,7 +192,9 @@ export class Coordinator {
     this.#changes = changes;
     this.#isr = isr;
     this.#damages = new DamageReports({
-      ...parts,
+      clock,
+      topics,
+      brokers,
       changes,
       isr,
       homeOf,

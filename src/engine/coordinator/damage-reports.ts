@@ -2,9 +2,13 @@ import { join } from 'node:path';
 import type { RecoveryReport } from '../common/status-types.ts';
 import type { PartitionInfo } from '../common/types.ts';
 import { partitionDirectory } from '../log/files/file-names.ts';
+import type { Clock } from '../platform/ports.ts';
 import { pause } from '../platform/timers.ts';
 import type { BrokerNotice, HealedSegment } from '../shared/control-messages.ts';
-import type { Parts } from './parts.ts';
+import type { BrokerRegistry } from './broker-registry.ts';
+import type { IsrChanges } from './isr-changes.ts';
+import type { PartitionChanges } from './partition-changes.ts';
+import type { TopicRegistry } from './topic-registry.ts';
 
 type Damage = Extract<BrokerNotice, { notice: 'damaged' }>;
 type Uncompacted = Extract<BrokerNotice, { notice: 'uncompacted' }>;
@@ -13,9 +17,16 @@ type Uncompacted = Extract<BrokerNotice, { notice: 'uncompacted' }>;
 const ELECTION_LIMIT_MS = 5_000;
 const RETRY_MS = 500;
 
-type Needs = Pick<Parts, 'clock' | 'changes' | 'isr' | 'topics' | 'brokers' | 'homeOf'> & {
+interface Needs {
+  readonly clock: Clock;
+  readonly changes: PartitionChanges;
+  readonly isr: IsrChanges;
+  readonly topics: TopicRegistry;
+  readonly brokers: BrokerRegistry;
+  /** Returns a broker's directory, or '' if it keeps no files. */
+  homeOf(broker: number): string;
   report(report: RecoveryReport): void;
-};
+}
 
 /**
  * Handles damage that brokers find in their files. A damaged segment is replaced from another replica. The

@@ -1,16 +1,24 @@
 import { TidemarkError } from '../common/errors.ts';
 import type { AlterIsr } from '../core/metadata/commands.ts';
 import type { MetadataPartition } from '../core/metadata/image.ts';
+import type { Clock } from '../platform/ports.ts';
 import { pause } from '../platform/timers.ts';
+import type { BrokerAvailability } from './broker-availability.ts';
 import type { BrokerHandle } from './broker-handle.ts';
+import type { BrokerRegistry } from './broker-registry.ts';
 import type { PartitionChanges } from './partition-changes.ts';
-import type { Parts } from './parts.ts';
 import type { TopicRegistry } from './topic-registry.ts';
 
 /** The pause before a leader is asked again whether a follower may join the ISR. */
 const ADMIT_RETRY_MS = 20;
 
-type Needs = Pick<Parts, 'clock' | 'topics' | 'brokers' | 'availability' | 'changes'>;
+interface Needs {
+  readonly clock: Clock;
+  readonly topics: TopicRegistry;
+  readonly brokers: BrokerRegistry;
+  readonly availability: BrokerAvailability;
+  readonly changes: PartitionChanges;
+}
 
 /** Lets followers leave the ISR and join it again, as their leaders ask. */
 export class IsrChanges {

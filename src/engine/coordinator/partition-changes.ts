@@ -3,10 +3,15 @@ import type { PartitionInfo } from '../common/types.ts';
 import type { AnswerTo, Command } from '../core/metadata/commands.ts';
 import type { MetadataImage } from '../core/metadata/image.ts';
 import type { MetadataRecord } from '../core/metadata/records.ts';
+import type { Clock } from '../platform/ports.ts';
 import { pause, timeLimit } from '../platform/timers.ts';
 import type { OpenedReplica } from '../shared/control-messages.ts';
 import type { BrokerHandle } from './broker-handle.ts';
-import type { Parts } from './parts.ts';
+import type { BrokerRegistry } from './broker-registry.ts';
+import type { ClusterListener } from './cluster-listener.ts';
+import type { Metadata } from './metadata/metadata.ts';
+import type { ReplicaMoves } from './replica-moves.ts';
+import type { TopicRegistry } from './topic-registry.ts';
 
 /** How long one attempt to commit a change may take, and the pause before the next. */
 const TRY_LIMIT_MS = 1_000;
@@ -16,7 +21,16 @@ const HAND_OVER_LIMIT_MS = 500;
 /** How long followers and clients wait for a new leader to confirm that it is ready. */
 const LEADER_READY_MS = 1_000;
 
-type Needs = Pick<Parts, 'clock' | 'metadata' | 'topics' | 'brokers' | 'moves' | 'listeners' | 'opened'>;
+interface Needs {
+  readonly clock: Clock;
+  readonly metadata: Metadata;
+  readonly topics: TopicRegistry;
+  readonly brokers: BrokerRegistry;
+  readonly moves: ReplicaMoves;
+  readonly listeners: ReadonlySet<ClusterListener>;
+  /** A broker has repaired its logs of these partitions, so that they match those of the other replicas. */
+  opened(broker: number, replicas: readonly OpenedReplica[]): void;
+}
 
 /** What has become of a command. Empty until that is known. */
 interface Outcome {

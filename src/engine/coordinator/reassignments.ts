@@ -6,15 +6,25 @@ import { unavailable } from '../core/metadata/decide-partitions.ts';
 import { isMoving } from '../core/metadata/decide-reassignment.ts';
 import type { MetadataImage, MetadataPartition } from '../core/metadata/image.ts';
 import { Replacement } from '../core/metadata/replacement.ts';
+import type { Clock } from '../platform/ports.ts';
 import type { ElectionRequest } from '../shared/admin-requests.ts';
-import type { Parts } from './parts.ts';
+import type { BrokerAvailability } from './broker-availability.ts';
+import type { BrokerRegistry } from './broker-registry.ts';
+import type { Metadata } from './metadata/metadata.ts';
+import type { PartitionChanges } from './partition-changes.ts';
 
 /** The controller refuses a command with these codes if its move has ended or its topic is deleted. */
 const ENDED_CODES: readonly ErrorCode[] = ['NO_REASSIGNMENT_IN_PROGRESS', 'UNKNOWN_TOPIC_OR_PARTITION'];
 /** How often to check whether a drained broker is empty. */
 const DRAIN_LOOK_MS = 50;
 
-type Needs = Pick<Parts, 'clock' | 'metadata' | 'brokers' | 'availability' | 'changes'>;
+interface Needs {
+  readonly clock: Clock;
+  readonly metadata: Metadata;
+  readonly brokers: BrokerRegistry;
+  readonly availability: BrokerAvailability;
+  readonly changes: PartitionChanges;
+}
 
 /**
  * Serves what administrators ask for about replicas and leaders: reassignments, elections, and draining a

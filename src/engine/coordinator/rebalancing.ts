@@ -5,8 +5,11 @@ import { describeRebalance, rebalanceUnderWay } from '../core/balance/plan.ts';
 import { isMoving } from '../core/metadata/decide-reassignment.ts';
 import type { RebalanceRequest } from '../shared/admin-requests.ts';
 import { type BrokerMeasurements, unpackReplicas } from '../shared/measurements.ts';
-import type { HostedBroker } from './broker-registry.ts';
-import type { Parts } from './parts.ts';
+import type { BrokerAvailability } from './broker-availability.ts';
+import type { BrokerRegistry, HostedBroker } from './broker-registry.ts';
+import type { Metadata } from './metadata/metadata.ts';
+import type { PartitionChanges } from './partition-changes.ts';
+import type { Reassignments } from './reassignments.ts';
 
 /**
  * A broker that does not report the sizes of its replicas in this time is left out: other brokers have the
@@ -14,7 +17,13 @@ import type { Parts } from './parts.ts';
  */
 const SIZES_LIMIT_MS = 2_000;
 
-type Needs = Pick<Parts, 'metadata' | 'brokers' | 'availability' | 'changes' | 'reassignments'>;
+interface Needs {
+  readonly metadata: Metadata;
+  readonly brokers: BrokerRegistry;
+  readonly availability: BrokerAvailability;
+  readonly changes: PartitionChanges;
+  readonly reassignments: Reassignments;
+}
 
 /** Spreads partitions evenly over the brokers. */
 export class Rebalancing {

@@ -1,5 +1,6 @@
 // The start of a cluster with its data: brokers open their logs, and leaders are elected from what they
 // found.
+
 import { join } from 'node:path';
 import type { RecoveryReport } from '../common/status-types.ts';
 import type { PartitionInfo } from '../common/types.ts';
@@ -7,7 +8,10 @@ import type { BrokerIntroduction } from '../core/metadata/commands.ts';
 import type { FoundReplica, LogEnd } from '../core/metadata/reopening.ts';
 import { partitionDirectory } from '../log/files/file-names.ts';
 import type { LeaderAssignment, OpenedReplica, PartitionAssignment } from '../shared/control-messages.ts';
-import type { Parts } from './parts.ts';
+import type { BrokerAvailability } from './broker-availability.ts';
+import type { BrokerRegistry } from './broker-registry.ts';
+import type { Metadata } from './metadata/metadata.ts';
+import type { TopicRegistry } from './topic-registry.ts';
 
 /** How long it may take to commit the start of many thousands of partitions. */
 const START_LIMIT_MS = 600_000;
@@ -15,14 +19,22 @@ const START_LIMIT_MS = 600_000;
 /** What each broker found of its replicas. Maps a broker, and then a partition id, to the replica. */
 type Findings = ReadonlyMap<number, ReadonlyMap<number, OpenedReplica>>;
 
-type Needs = Pick<Parts, 'metadata' | 'topics' | 'brokers' | 'availability' | 'homeOf' | 'opened'> & {
+interface Needs {
+  readonly metadata: Metadata;
+  readonly topics: TopicRegistry;
+  readonly brokers: BrokerRegistry;
+  readonly availability: BrokerAvailability;
+  /** Returns a broker's directory, or '' if it keeps no files. */
+  homeOf(broker: number): string;
+  /** A broker has repaired its logs of these partitions, so that they match those of the other replicas. */
+  opened(broker: number, replicas: readonly OpenedReplica[]): void;
   /** Receives reports of what brokers had to cut from their logs. */
   readonly recovery: RecoveryReport[];
   readonly introductions: readonly BrokerIntroduction[];
   /** Whether brokers may have files of an earlier run. */
   readonly hasRunBefore: boolean;
   readonly wasPowerLost: boolean;
-};
+}
 
 /** Opens all logs, elects leaders, commits the result, and announces it to the brokers. */
 export async function reopenTopics(cluster: Needs): Promise<void> {

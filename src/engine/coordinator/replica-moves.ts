@@ -1,14 +1,22 @@
 import type { PartitionInfo } from '../common/types.ts';
 import type { MetadataPartition } from '../core/metadata/image.ts';
 import type { PartitionChangeRecord } from '../core/metadata/records.ts';
+import type { Clock } from '../platform/ports.ts';
 import type { OpenedReplica, PartitionAssignment } from '../shared/control-messages.ts';
+import type { BrokerAvailability } from './broker-availability.ts';
 import type { BrokerHandle } from './broker-handle.ts';
-import type { Parts } from './parts.ts';
+import type { BrokerRegistry } from './broker-registry.ts';
+import type { TopicRegistry } from './topic-registry.ts';
 
 /** How long a broker keeps a replica that has moved away, to redirect clients that do not know yet. */
 const REMOVE_AFTER_MS = 500;
 
-type Needs = Pick<Parts, 'clock' | 'topics' | 'brokers' | 'availability'>;
+interface Needs {
+  readonly clock: Clock;
+  readonly topics: TopicRegistry;
+  readonly brokers: BrokerRegistry;
+  readonly availability: BrokerAvailability;
+}
 
 /** Maps a broker to the partitions that have left it. */
 type Left = ReadonlyMap<number, readonly number[]>;

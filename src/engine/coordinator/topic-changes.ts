@@ -7,10 +7,17 @@ import type { Command, CreatedTopic, CreateTopic } from '../core/metadata/comman
 import { nameTaken } from '../core/metadata/decide-topics.ts';
 import { requireBrokers } from '../core/metadata/placement.ts';
 import type { ConfigValues } from '../core/metadata/records.ts';
+import type { Clock } from '../platform/ports.ts';
 import { pause, timeLimit } from '../platform/timers.ts';
 import type { ControlRequest } from '../shared/control-messages.ts';
-import type { Parts } from './parts.ts';
-import type { KnownTopic } from './topic-registry.ts';
+import type { BrokerAvailability } from './broker-availability.ts';
+import type { BrokerLifecycle } from './broker-lifecycle.ts';
+import type { BrokerRegistry } from './broker-registry.ts';
+import type { ClusterListener } from './cluster-listener.ts';
+import type { Metadata } from './metadata/metadata.ts';
+import type { PartitionChanges } from './partition-changes.ts';
+import type { KnownTopic, TopicRegistry } from './topic-registry.ts';
+import type { TurnQueue } from './turn-queue.ts';
 
 /** How often to check the outcome of a change. */
 const LOOK_MS = 50;
@@ -19,18 +26,17 @@ const LOOK_MS = 50;
  */
 const CONTROLLER_ANSWER_MS = 100;
 
-type Needs = Pick<
-  Parts,
-  | 'clock'
-  | 'metadata'
-  | 'topics'
-  | 'brokers'
-  | 'availability'
-  | 'changes'
-  | 'lifecycle'
-  | 'listeners'
-  | 'turns'
->;
+interface Needs {
+  readonly clock: Clock;
+  readonly metadata: Metadata;
+  readonly topics: TopicRegistry;
+  readonly brokers: BrokerRegistry;
+  readonly availability: BrokerAvailability;
+  readonly changes: PartitionChanges;
+  readonly lifecycle: BrokerLifecycle;
+  readonly listeners: ReadonlySet<ClusterListener>;
+  readonly turns: TurnQueue;
+}
 
 export interface NewTopic {
   readonly partitions?: number | undefined;

@@ -3,7 +3,6 @@ import * as assert from 'uvu/assert';
 import { BrokerAvailability } from '../../../src/engine/coordinator/broker-availability.ts';
 import { BrokerLifecycle } from '../../../src/engine/coordinator/broker-lifecycle.ts';
 import type { BrokerRegistry } from '../../../src/engine/coordinator/broker-registry.ts';
-import type { Parts } from '../../../src/engine/coordinator/parts.ts';
 import type { Command } from '../../../src/engine/core/metadata/commands.ts';
 import { assertRefused, outcomeOf } from '../client/refusals.ts';
 import { settled, withPlayedBrokers } from './played-brokers.ts';
@@ -34,7 +33,7 @@ function registeredBroker(): {
     },
     sessionMs: 3_000,
   };
-  const lifecycle = new BrokerLifecycle(cluster as unknown as Parts);
+  const lifecycle = new BrokerLifecycle(cluster as never);
   availability.registered(1, 7);
   return {
     lifecycle,
@@ -281,7 +280,7 @@ function watchedBroker(): {
     listeners: new Set(),
     sessionMs: 1_000,
   };
-  const lifecycle = new BrokerLifecycle(cluster as unknown as Parts);
+  const lifecycle = new BrokerLifecycle(cluster as never);
   lifecycle.watch();
   return {
     look: (incarnation, beatMs) => {

@@ -1,7 +1,6 @@
 // Requests of administrators about reassignments that change meanwhile.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { Parts } from '../../../src/engine/coordinator/parts.ts';
 import { Reassignments } from '../../../src/engine/coordinator/reassignments.ts';
 import type { Command } from '../../../src/engine/core/metadata/commands.ts';
 import { systemClock } from '../../../src/engine/platform/clock.ts';
@@ -37,7 +36,7 @@ function movingPartitions(): { readonly metadata: TestCluster; readonly reassign
     clock: systemClock,
     changes: { ask },
     metadata,
-  } as unknown as Parts;
+  } as never;
   return { metadata, reassignments: new Reassignments(cluster) };
 }
 
@@ -51,7 +50,7 @@ test('partitions that were created while brokers were down get their other repli
     changes: { ask: async (command: Command) => metadata.run(command) },
     availability: { isLive, isDraining: () => false },
     metadata,
-  } as unknown as Parts;
+  } as never;
   const reassignments = new Reassignments(cluster);
   for (const [n, broker] of [3, 2].entries()) {
     metadata.unfence(broker);

@@ -3,7 +3,6 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type ErrorCode, TidemarkError } from '../../../src/engine/common/errors.ts';
 import type { BrokerState } from '../../../src/engine/common/status-types.ts';
-import type { Parts } from '../../../src/engine/coordinator/parts.ts';
 import { TopicChanges } from '../../../src/engine/coordinator/topic-changes.ts';
 import { TurnQueue } from '../../../src/engine/coordinator/turn-queue.ts';
 import type { Command } from '../../../src/engine/core/metadata/commands.ts';
@@ -36,7 +35,7 @@ function undecidedChanges(settled: (committed: Set<string>) => Promise<void>): {
     listeners: new Set([{ topicsChanged: (_: unknown, names: readonly string[]) => removed.push(...names) }]),
     turns: new TurnQueue(systemClock),
   };
-  return { changes: new TopicChanges(cluster as unknown as Parts), removed };
+  return { changes: new TopicChanges(cluster as never), removed };
 }
 
 test('a change that turns out to be committed is completed, however long its outcome was unknown', async () => {
@@ -121,7 +120,7 @@ function creationOn(assign: () => Promise<unknown>, refusal?: ErrorCode): Creati
     },
     turns: new TurnQueue(systemClock),
   };
-  return { changes: new TopicChanges(cluster as unknown as Parts), broker, requests };
+  return { changes: new TopicChanges(cluster as never), broker, requests };
 }
 
 const topic = { partitions: 1, replicationFactor: 1 };
