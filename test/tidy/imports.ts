@@ -19,7 +19,6 @@ const UPWARD_IMPORTS: readonly string[] = [
   'src/rpc/broker/requests.ts src/kafka/broker/api/request-limits.ts',
   'src/rpc/broker/requests.ts src/queue/broker/queue-host.ts',
   'src/rpc/broker/requests.ts src/transactions/broker/transaction-host.ts',
-  'src/transactions/broker/handlers.ts src/groups/broker/handlers.ts',
 ];
 
 const TO_GROUPS = ['engine', 'rpc', 'transactions', 'groups'];

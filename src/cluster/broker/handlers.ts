@@ -6,11 +6,14 @@ import {
   joinGroupHandler,
   leaveGroupHandler,
   listGroupsHandler,
+  syncGroupHandler,
+} from '../../groups/broker/handlers.ts';
+import {
   offsetCommitHandler,
   offsetDeleteHandler,
   offsetFetchHandler,
-  syncGroupHandler,
-} from '../../groups/broker/handlers.ts';
+  txnOffsetCommitHandler,
+} from '../../groups/broker/offset-handlers.ts';
 import { listJobsHandler, receiveJobsHandler, settleJobsHandler } from '../../queue/broker/handlers.ts';
 import type { RequestHandlers } from '../../rpc/broker/context.ts';
 import {
@@ -20,7 +23,6 @@ import {
   endTxnHandler,
   initProducerIdHandler,
   listTransactionsHandler,
-  txnOffsetCommitHandler,
   writeTxnMarkersHandler,
 } from '../../transactions/broker/handlers.ts';
 

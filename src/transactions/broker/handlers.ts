@@ -4,7 +4,6 @@ import { OFFSETS_TOPIC } from '../../engine/core/coordinator-partition.ts';
 import type { Replica } from '../../engine/core/replication/replica.ts';
 import { judgeMarker, type TransactionEnd } from '../../engine/core/replication/transactions.ts';
 import { encodeMarker } from '../../engine/log/batch/transaction-marker.ts';
-import { committedOffsets, namedTopics, outcomesOf, slowDown } from '../../groups/broker/handlers.ts';
 import {
   handler,
   offsetsPartitionOf,
@@ -24,7 +23,6 @@ import {
   endTxn,
   initProducerId,
   listTransactions,
-  txnOffsetCommit,
   writeTxnMarkers,
 } from '../protocol/transactions.ts';
 
@@ -303,47 +301,6 @@ function endTransaction(
     );
   }
 }
-
-/** From this version on, the request itself adds the group to the transaction. */
-const ADDS_FROM = 5;
-/** From this version on, requests name topics by their ids. */
-const IDS_FROM = 6;
-
-/** Stores offsets that become valid when the transaction commits. */
-export const txnOffsetCommitHandler = handler(txnOffsetCommit, (context, request, answer) => {
-  const { transactionalId, groupId, producerId, producerEpoch } = request;
-  const { memberId, groupInstanceId: instanceId, generationIdOrMemberEpoch: generation } = request;
-  const topics = namedTopics(context, request.topics, context.version >= IDS_FROM);
-  const producer = { producerId, producerEpoch };
-  const respond = (error: ErrorCode): void => answer({ topics: outcomesOf(topics, error) });
-  const commit = async (): Promise<void> => {
-    const topic = await offsetsPartitionOf(context, groupId);
-    if (topic === undefined) {
-      respond('COORDINATOR_NOT_AVAILABLE');
-      return;
-    }
-    const isNew = context.version >= ADDS_FROM;
-    const error = await context.transactions.join(transactionalId, producer, [topic], isNew);
-    if (error !== 'NONE') {
-      respond(error);
-      return;
-    }
-    const shard = context.shardOf(groupId);
-    if (typeof shard === 'string') {
-      respond(shard);
-      return;
-    }
-    const nowMs = context.nowMs();
-    const offsets = committedOffsets(context, topics, nowMs, shard, request);
-    slowDown(context, shard, groupId, offsets);
-    shard.commit({ group: groupId, memberId, instanceId, generation, offsets, producer }, nowMs, (outcome) =>
-      respond(outcome === 'GROUP_ID_NOT_FOUND' ? 'ILLEGAL_GENERATION' : outcome),
-    );
-  };
-  const shard = context.shardOf(groupId);
-  if (typeof shard === 'string') respond(shard);
-  else commit().catch(context.failed);
-});
 
 export const describeTransactionsHandler = handler(
   describeTransactions,
