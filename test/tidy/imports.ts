@@ -4,21 +4,7 @@ import { type SourceTree, type Violation, violation } from './tree.ts';
 
 /** Imports against the rules that are still to be removed. This list may only shrink. */
 const UPWARD_IMPORTS: readonly string[] = [
-  'src/kafka/broker/api/remote-handlers.ts src/cluster/broker/handlers.ts',
   'src/kafka/broker/api/remote-handlers.ts src/queue/protocol/queues.ts',
-  'src/rpc/broker/context.ts src/groups/broker/group-coordinator.ts',
-  'src/rpc/broker/requests.ts src/groups/broker/group-coordinator.ts',
-  'src/rpc/broker/context.ts src/groups/core/group-shard.ts',
-  'src/rpc/broker/context.ts src/groups/core/membership.ts',
-  'src/rpc/broker/context.ts src/kafka/broker/api/fetch-session.ts',
-  'src/rpc/broker/context.ts src/kafka/broker/api/login.ts',
-  'src/rpc/broker/context.ts src/queue/broker/queue-host.ts',
-  'src/rpc/broker/context.ts src/transactions/broker/transaction-host.ts',
-  'src/rpc/broker/context.ts src/transactions/core/transaction-shard.ts',
-  'src/rpc/broker/context.ts src/transactions/core/transaction.ts',
-  'src/rpc/broker/requests.ts src/kafka/broker/api/request-limits.ts',
-  'src/rpc/broker/requests.ts src/queue/broker/queue-host.ts',
-  'src/rpc/broker/requests.ts src/transactions/broker/transaction-host.ts',
 ];
 
 const TO_GROUPS = ['engine', 'rpc', 'transactions', 'groups'];

@@ -8,13 +8,17 @@ import type { TlsKeys } from '../../engine/platform/tcp-server.ts';
 import type { ListenAddress, ListenResult } from '../../engine/shared/cluster-view.ts';
 import { UNUSED_LIMITS } from '../../engine/shared/measurements.ts';
 import { GroupCoordinator } from '../../groups/broker/group-coordinator.ts';
+import { groupHandlers } from '../../groups/broker/handlers.ts';
+import { offsetHandlers } from '../../groups/broker/offset-handlers.ts';
 import type { Listener } from '../../kafka/broker/listener.ts';
+import { queueHandlers } from '../../queue/broker/handlers.ts';
 import { QueueCoordinator } from '../../queue/broker/queue-coordinator.ts';
+import type { RequestHandlers } from '../../rpc/broker/context.ts';
 import { Turns } from '../../rpc/broker/request-parts.ts';
 import { type Services, serveRequest } from '../../rpc/broker/requests.ts';
 import { MalformedMessageError } from '../../rpc/protocol/schema/reader.ts';
+import { transactionHandlers } from '../../transactions/broker/handlers.ts';
 import { TransactionCoordinator } from '../../transactions/broker/transaction-coordinator.ts';
-import { commonHandlers } from './handlers.ts';
 
 /** Responses of Kafka's protocol begin with their length. Here the frame has it. */
 const LENGTH_BYTES = 4;
@@ -29,7 +33,7 @@ export class MessageServer implements BrokerExtension, Services {
   readonly queues: QueueCoordinator;
   readonly transactions: TransactionCoordinator;
   readonly host: BrokerHost;
-  readonly handlers = commonHandlers;
+  readonly handlers: RequestHandlers;
   readonly turns: Turns;
   /** Lets a pass follow. */
   readonly #wake: () => void;
@@ -44,10 +48,9 @@ export class MessageServer implements BrokerExtension, Services {
     this.groups = new GroupCoordinator(broker, settings, newUuid);
     this.queues = new QueueCoordinator(broker, this.groups, wake);
     this.transactions = new TransactionCoordinator(broker, settings, wake);
+    this.handlers = commonHandlers(this);
     broker.attach(this.queues);
   }
-
-  readonly metadata: Services['metadata'] = () => this.host.metadata();
 
   /** Serves clients with a link, and other brokers. */
   serve(message: InboundMessage, clientHost: string, respond: (response: Buffer) => void): void {
@@ -69,7 +72,7 @@ export class MessageServer implements BrokerExtension, Services {
   async listen(address: ListenAddress): Promise<ListenResult> {
     // Most brokers never open a port, so the code for it is loaded only now.
     const { Listener } = await import('../../kafka/broker/listener.ts');
-    const listener = new Listener(this.host, this, await this.host.metadata(), this.#newUuid, this.#wake);
+    const listener = new Listener(this, await this.host.metadata(), this.#newUuid, this.#wake);
     const result = await listener.listen(address);
     if ('failure' in result) listener.close();
     else {
@@ -109,4 +112,19 @@ export class MessageServer implements BrokerExtension, Services {
     this.groups.close();
     this.transactions.close();
   }
+}
+
+/** Returns the handlers for consumer groups, transactions and queues, which all clients use. */
+export function commonHandlers({
+  groups,
+  transactions,
+  queues,
+}: Pick<MessageServer, 'groups' | 'transactions' | 'queues'>): RequestHandlers {
+  const handlers = [
+    ...groupHandlers(groups),
+    ...offsetHandlers(groups, transactions),
+    ...transactionHandlers(transactions, (...marker) => groups.offsetsEnded(...marker)),
+    ...queueHandlers(queues),
+  ];
+  return new Map(handlers.map((each) => [each.api.key, each]));
 }

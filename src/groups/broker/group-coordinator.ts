@@ -3,6 +3,7 @@ import { isStaleHost } from '../../engine/broker/messages.ts';
 import { GROUPS_A_HOST_MAX_BYTES, NEW_OFFSETS_BYTES_PER_SECOND } from '../../engine/common/limits.ts';
 import { OFFSETS_TOPIC } from '../../engine/core/coordinator-partition.ts';
 import type { MeasuredGroup } from '../../engine/shared/measurements.ts';
+import type { RequestContext } from '../../rpc/broker/context.ts';
 import { LedShards } from '../../rpc/broker/led-shards.ts';
 import { byTopicName } from '../core/consumer/classic-members.ts';
 import { ConsumerGroup } from '../core/consumer/consumer-group.ts';
@@ -66,14 +67,14 @@ export class GroupCoordinator {
     });
   }
 
-  /** Returns the groups that a partition stores, or an error if this broker cannot serve them now. */
-  shardOf(partitionId: number): GroupShard | GroupError {
-    return this.#shards.of(partitionId);
+  /** Returns the shard that holds a group, or an error if this broker cannot serve it now. */
+  shardOf(context: Pick<RequestContext, 'partitionFor'>, group: string): GroupShard | GroupError {
+    return this.#shards.of(context.partitionFor(OFFSETS_TOPIC, group));
   }
 
   /** Like shardOf(), but also returns an error if another broker may already lead the partition. */
-  shardToRead(partitionId: number): GroupShard | GroupError {
-    return this.#shards.toRead(partitionId);
+  shardToRead(context: Pick<RequestContext, 'partitionFor'>, group: string): GroupShard | GroupError {
+    return this.#shards.toRead(context.partitionFor(OFFSETS_TOPIC, group));
   }
 
   allShards(): readonly GroupShard[] | GroupError {
@@ -140,7 +141,7 @@ export class GroupCoordinator {
     const nowMs = this.#broker.steadyClock.nowMs();
     return this.#broker.replicas.flatMap((replica) => {
       if (replica?.isLeader !== true || replica.info.topic !== OFFSETS_TOPIC) return [];
-      const shard = this.shardOf(replica.id);
+      const shard = this.#shards.of(replica.id);
       return typeof shard === 'string' ? [] : shard.ids().map((id) => measureGroup(shard, id, nowMs));
     });
   }

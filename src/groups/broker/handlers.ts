@@ -1,18 +1,14 @@
-import { type ErrorCode, errorNumber } from '../../engine/common/errors.ts';
+import type { MetadataCache } from '../../engine/broker/api/metadata-cache.ts';
+import { type ErrorCode, errorNumber, TidemarkError } from '../../engine/common/errors.ts';
 import { newUuid } from '../../engine/platform/random.ts';
 import type { RemoteContext } from '../../rpc/broker/context.ts';
-import {
-  asyncHandler,
-  clusterOf,
-  handler,
-  type RequestContext,
-  shardOfMembers,
-} from '../../rpc/broker/context.ts';
+import { asyncHandler, handler, type RequestContext, type RequestHandler } from '../../rpc/broker/context.ts';
 import { operationsOn } from '../../rpc/broker/rights.ts';
 import type { Decoded } from '../../rpc/protocol/schema/message.ts';
 import type { ConsumerGroup, ConsumerGroupState, HeartbeatRequest } from '../core/consumer/consumer-group.ts';
 import type { Group, GroupState } from '../core/group.ts';
-import { type JoinAnswer, lengthOf, metadataOf } from '../core/membership.ts';
+import type { GroupShard } from '../core/group-shard.ts';
+import { type GroupError, type JoinAnswer, lengthOf, metadataOf } from '../core/membership.ts';
 import { CONSUMER_PROTOCOL } from '../protocol/consumer-protocol.ts';
 import {
   consumerGroupDescribe,
@@ -25,42 +21,67 @@ import {
   listGroups,
   syncGroup,
 } from '../protocol/groups.ts';
+import type { GroupCoordinator } from './group-coordinator.ts';
+
+/** Returns the handlers for the members and the state of groups. ConsumerGroupHeartbeat is served only over TCP. */
+export function groupHandlers(coordinator: GroupCoordinator): RequestHandler[] {
+  return [
+    joinGroupHandler,
+    heartbeatHandler,
+    leaveGroupHandler,
+    syncGroupHandler,
+    describeGroupsHandler,
+    listGroupsHandler,
+    deleteGroupsHandler,
+    consumerGroupDescribeHandler,
+  ].map((create) => create(coordinator));
+}
 
 /** Kafka's group.min.session.timeout.ms is 6 s. With a lower limit, tests can notice dead members sooner. */
 const SESSION_MIN_MS = 100;
 const SESSION_MAX_MS = 1_800_000;
 
 /** Answers once all members have joined, or the rebalance timeout is over. */
-export const joinGroupHandler = handler(joinGroup, (context, request, answer) => {
-  const { version, clientId } = context;
-  const { clientHost } = context.client;
-  const { groupId, memberId, protocolType, protocols, sessionTimeoutMs } = request;
-  const shard = shardOfMembers(context, groupId);
-  const refuse = (error: ErrorCode): void => answer({ errorCode: errorNumber(error), memberId });
-  if (shard === 'INVALID_GROUP_ID') {
-    refuse(shard);
-    return;
-  }
-  if (sessionTimeoutMs < SESSION_MIN_MS || sessionTimeoutMs > SESSION_MAX_MS) {
-    refuse('INVALID_SESSION_TIMEOUT');
-    return;
-  }
-  if (typeof shard === 'string') {
-    refuse(shard);
-    return;
-  }
-  const rebalanceTimeoutMs = version === 0 ? sessionTimeoutMs : request.rebalanceTimeoutMs;
-  // A view would keep the whole request in memory, for as long as the member stays.
-  const own = protocols.map(({ name, metadata }) => ({ name, metadata: new Uint8Array(metadata) }));
-  if (!context.groups.hasRoomFor(clientHost, lengthOf(own.map(({ metadata }) => metadata)))) {
-    refuse('GROUP_MAX_SIZE_REACHED');
-    return;
-  }
-  const identity = { memberId, instanceId: request.groupInstanceId, clientId, clientHost };
-  const timeouts = { sessionTimeoutMs, rebalanceTimeoutMs };
-  const join = { ...identity, ...timeouts, protocolType, protocols: own, needsKnownId: version >= 4 };
-  shard.join(groupId, join, context.nowMs(), (joined) => answer(responseOf(joined, version)));
-});
+const joinGroupHandler = (coordinator: GroupCoordinator) =>
+  handler(joinGroup, (context, request, answer) => {
+    const { version, clientId } = context;
+    const { clientHost } = context.client;
+    const { groupId, memberId, protocolType, protocols, sessionTimeoutMs } = request;
+    const shard = shardOfMembers(coordinator, context, groupId);
+    const refuse = (error: ErrorCode): void => answer({ errorCode: errorNumber(error), memberId });
+    if (shard === 'INVALID_GROUP_ID') {
+      refuse(shard);
+      return;
+    }
+    if (sessionTimeoutMs < SESSION_MIN_MS || sessionTimeoutMs > SESSION_MAX_MS) {
+      refuse('INVALID_SESSION_TIMEOUT');
+      return;
+    }
+    if (typeof shard === 'string') {
+      refuse(shard);
+      return;
+    }
+    const rebalanceTimeoutMs = version === 0 ? sessionTimeoutMs : request.rebalanceTimeoutMs;
+    // A view would keep the whole request in memory, for as long as the member stays.
+    const own = protocols.map(({ name, metadata }) => ({ name, metadata: new Uint8Array(metadata) }));
+    if (!coordinator.hasRoomFor(clientHost, lengthOf(own.map(({ metadata }) => metadata)))) {
+      refuse('GROUP_MAX_SIZE_REACHED');
+      return;
+    }
+    const identity = { memberId, instanceId: request.groupInstanceId, clientId, clientHost };
+    const timeouts = { sessionTimeoutMs, rebalanceTimeoutMs };
+    const join = { ...identity, ...timeouts, protocolType, protocols: own, needsKnownId: version >= 4 };
+    shard.join(groupId, join, context.nowMs(), (joined) => answer(responseOf(joined, version)));
+  });
+
+/** Returns the shard for a member's request. A group without a name can have offsets, but no members. */
+function shardOfMembers(
+  coordinator: GroupCoordinator,
+  context: RequestContext,
+  group: string,
+): GroupShard | GroupError | 'INVALID_GROUP_ID' {
+  return group === '' ? 'INVALID_GROUP_ID' : coordinator.shardOf(context, group);
+}
 
 function responseOf(joined: JoinAnswer, version: number) {
   const { memberId, generation: generationId, protocolType, protocol: protocolName, skipAssignment } = joined;
@@ -81,73 +102,80 @@ function responseOf(joined: JoinAnswer, version: number) {
   return { ...answered, leader: joined.leader, skipAssignment, members };
 }
 
-export const heartbeatHandler = handler(heartbeat, (context, request, answer) => {
-  const { groupId, generationId, memberId, groupInstanceId: instanceId } = request;
-  const shard = shardOfMembers(context, groupId);
-  if (typeof shard === 'string') {
-    // Clients do not expect COORDINATOR_LOAD_IN_PROGRESS here. Session timeouts start again once the groups
-    // are loaded.
-    answer({ errorCode: errorNumber(shard === 'COORDINATOR_LOAD_IN_PROGRESS' ? 'NONE' : shard) });
-    return;
-  }
-  const error = shard.heartbeat(groupId, { memberId, instanceId }, generationId, context.nowMs());
-  answer({ errorCode: errorNumber(error) });
-});
+const heartbeatHandler = (coordinator: GroupCoordinator) =>
+  handler(heartbeat, (context, request, answer) => {
+    const { groupId, generationId, memberId, groupInstanceId: instanceId } = request;
+    const shard = shardOfMembers(coordinator, context, groupId);
+    if (typeof shard === 'string') {
+      // Clients do not expect COORDINATOR_LOAD_IN_PROGRESS here. Session timeouts start again once the groups
+      // are loaded.
+      answer({ errorCode: errorNumber(shard === 'COORDINATOR_LOAD_IN_PROGRESS' ? 'NONE' : shard) });
+      return;
+    }
+    const error = shard.heartbeat(groupId, { memberId, instanceId }, generationId, context.nowMs());
+    answer({ errorCode: errorNumber(error) });
+  });
 
 /** Removes several members since version 3, each with its own error. */
-export const leaveGroupHandler = handler(leaveGroup, (context, request, answer) => {
-  const { groupId } = request;
-  const shard = shardOfMembers(context, groupId);
-  if (typeof shard === 'string') {
-    answer({ errorCode: errorNumber(shard) });
-    return;
-  }
-  const nowMs = context.nowMs();
-  if (context.version < 3) {
-    const leaving = [{ memberId: request.memberId, instanceId: null }];
-    shard.leave(groupId, leaving, nowMs, ([error]) => answer({ errorCode: errorNumber(error) }));
-    return;
-  }
-  const leaving = request.members.map(({ memberId, groupInstanceId: instanceId }) => ({
-    memberId,
-    instanceId,
-  }));
-  shard.leave(groupId, leaving, nowMs, (errors) =>
-    answer({
-      members: leaving.map(({ memberId, instanceId: groupInstanceId }, n) => ({
-        memberId,
-        groupInstanceId,
-        errorCode: errorNumber(errors[n]),
-      })),
-    }),
-  );
-});
+const leaveGroupHandler = (coordinator: GroupCoordinator) =>
+  handler(leaveGroup, (context, request, answer) => {
+    const { groupId } = request;
+    const shard = shardOfMembers(coordinator, context, groupId);
+    if (typeof shard === 'string') {
+      answer({ errorCode: errorNumber(shard) });
+      return;
+    }
+    const nowMs = context.nowMs();
+    if (context.version < 3) {
+      const leaving = [{ memberId: request.memberId, instanceId: null }];
+      shard.leave(groupId, leaving, nowMs, ([error]) => answer({ errorCode: errorNumber(error) }));
+      return;
+    }
+    const leaving = request.members.map(({ memberId, groupInstanceId: instanceId }) => ({
+      memberId,
+      instanceId,
+    }));
+    shard.leave(groupId, leaving, nowMs, (errors) =>
+      answer({
+        members: leaving.map(({ memberId, instanceId: groupInstanceId }, n) => ({
+          memberId,
+          groupInstanceId,
+          errorCode: errorNumber(errors[n]),
+        })),
+      }),
+    );
+  });
 
 /** Answers once the leader's assignments are committed. */
-export const syncGroupHandler = handler(syncGroup, (context, request, answer) => {
-  const { groupId, generationId: generation, memberId, groupInstanceId: instanceId, assignments } = request;
-  const { protocolType, protocolName: protocol } = request;
-  // Since version 5, members have to name their protocol.
-  const isComplete = context.version < 5 || (protocolType !== null && protocol !== null);
-  const shard = isComplete ? shardOfMembers(context, groupId) : 'INCONSISTENT_GROUP_PROTOCOL';
-  if (typeof shard === 'string') {
-    // Clients do not expect COORDINATOR_LOAD_IN_PROGRESS here. The rebalance was lost with the old
-    // coordinator, so the member has to join again.
-    answer({
-      errorCode: errorNumber(shard === 'COORDINATOR_LOAD_IN_PROGRESS' ? 'REBALANCE_IN_PROGRESS' : shard),
-    });
-    return;
-  }
-  const assigned = lengthOf(assignments.map(({ assignment }) => assignment));
-  if (assigned > 0 && !context.groups.hasRoomFor(context.client.clientHost, assigned)) {
-    answer({ errorCode: errorNumber('GROUP_MAX_SIZE_REACHED') });
-    return;
-  }
-  const sync = { memberId, instanceId, generation, protocolType, protocol, assignments };
-  shard.sync(groupId, sync, context.nowMs(), ({ error, protocolType, protocol: protocolName, assignment }) =>
-    answer({ errorCode: errorNumber(error), protocolType, protocolName, assignment }),
-  );
-});
+const syncGroupHandler = (coordinator: GroupCoordinator) =>
+  handler(syncGroup, (context, request, answer) => {
+    const { groupId, generationId: generation, memberId, groupInstanceId: instanceId, assignments } = request;
+    const { protocolType, protocolName: protocol } = request;
+    // Since version 5, members have to name their protocol.
+    const isComplete = context.version < 5 || (protocolType !== null && protocol !== null);
+    const shard = isComplete ? shardOfMembers(coordinator, context, groupId) : 'INCONSISTENT_GROUP_PROTOCOL';
+    if (typeof shard === 'string') {
+      // Clients do not expect COORDINATOR_LOAD_IN_PROGRESS here. The rebalance was lost with the old
+      // coordinator, so the member has to join again.
+      answer({
+        errorCode: errorNumber(shard === 'COORDINATOR_LOAD_IN_PROGRESS' ? 'REBALANCE_IN_PROGRESS' : shard),
+      });
+      return;
+    }
+    const assigned = lengthOf(assignments.map(({ assignment }) => assignment));
+    if (assigned > 0 && !coordinator.hasRoomFor(context.client.clientHost, assigned)) {
+      answer({ errorCode: errorNumber('GROUP_MAX_SIZE_REACHED') });
+      return;
+    }
+    const sync = { memberId, instanceId, generation, protocolType, protocol, assignments };
+    shard.sync(
+      groupId,
+      sync,
+      context.nowMs(),
+      ({ error, protocolType, protocol: protocolName, assignment }) =>
+        answer({ errorCode: errorNumber(error), protocolType, protocolName, assignment }),
+    );
+  });
 
 /** Kafka's names for the states of a group in the classic protocol. */
 const groupStateNames: Readonly<Record<GroupState, string>> = {
@@ -159,28 +187,29 @@ const groupStateNames: Readonly<Record<GroupState, string>> = {
 };
 
 /** Reports a missing group as an error since version 6, and as a group in the state Dead before. */
-export const describeGroupsHandler = handler(describeGroups, (context, request, answer) => {
-  const groups = request.groups.map((groupId) => {
-    const shard = context.shardOf(groupId);
-    if (typeof shard === 'string') return { groupId, errorCode: errorNumber(shard) };
-    const group = shard.groups.get(groupId);
-    const authorizedOperations = request.includeAuthorizedOperations
-      ? operationsOn(context.rights, 'group', groupId)
-      : undefined;
-    if (group !== undefined) return { groupId, ...describeClassic(group), authorizedOperations };
-    const isClassic = !shard.consumers.has(groupId);
-    if (shard.has(groupId) && isClassic)
-      return { groupId, groupState: groupStateNames.empty, authorizedOperations };
-    const missing = { groupId, groupState: groupStateNames.dead };
-    if (context.version < 6) return missing;
-    // The message omits the group's name, which may be almost as long as a string in the protocol can be.
-    const errorMessage = isClassic
-      ? 'The group does not exist.'
-      : 'The group is not in the classic protocol.';
-    return { ...missing, errorCode: errorNumber('GROUP_ID_NOT_FOUND'), errorMessage };
+const describeGroupsHandler = (coordinator: GroupCoordinator) =>
+  handler(describeGroups, (context, request, answer) => {
+    const groups = request.groups.map((groupId) => {
+      const shard = coordinator.shardOf(context, groupId);
+      if (typeof shard === 'string') return { groupId, errorCode: errorNumber(shard) };
+      const group = shard.groups.get(groupId);
+      const authorizedOperations = request.includeAuthorizedOperations
+        ? operationsOn(context.rights, 'group', groupId)
+        : undefined;
+      if (group !== undefined) return { groupId, ...describeClassic(group), authorizedOperations };
+      const isClassic = !shard.consumers.has(groupId);
+      if (shard.has(groupId) && isClassic)
+        return { groupId, groupState: groupStateNames.empty, authorizedOperations };
+      const missing = { groupId, groupState: groupStateNames.dead };
+      if (context.version < 6) return missing;
+      // The message omits the group's name, which may be almost as long as a string in the protocol can be.
+      const errorMessage = isClassic
+        ? 'The group does not exist.'
+        : 'The group is not in the classic protocol.';
+      return { ...missing, errorCode: errorNumber('GROUP_ID_NOT_FOUND'), errorMessage };
+    });
+    answer({ groups });
   });
-  answer({ groups });
-});
 
 /** Shows only the identities of members during a rebalance, because they have no valid assignments then. */
 function describeClassic(group: Group) {
@@ -200,51 +229,53 @@ function describeClassic(group: Group) {
 }
 
 /** Lists the groups that this broker coordinates. Clients ask every broker. */
-export const listGroupsHandler = handler(listGroups, (context, { statesFilter, typesFilter }, answer) => {
-  const shards = context.groups.allShards();
-  if (typeof shards === 'string') {
-    answer({ errorCode: errorNumber(shards) });
-    return;
-  }
-  const groups = shards.flatMap((shard) =>
-    shard.ids().map((groupId) => {
-      const group = shard.groups.get(groupId);
-      const consumers = shard.consumers.get(groupId);
-      if (consumers !== undefined) {
-        const groupState = consumerStateNames[consumers.state];
-        return { groupId, protocolType: CONSUMER_PROTOCOL, groupState, groupType: 'consumer' };
-      }
-      return {
-        groupId,
-        protocolType: group?.protocolType ?? '',
-        groupState: groupStateNames[group?.state ?? 'empty'],
-        groupType: 'classic',
-      };
-    }),
-  );
-  const isWanted = (filter: readonly string[], value: string): boolean =>
-    filter.length === 0 || filter.some((name) => name.toLowerCase() === value.toLowerCase());
-  answer({
-    groups: groups.filter(
-      (each) => isWanted(statesFilter, each.groupState) && isWanted(typesFilter, each.groupType),
-    ),
+const listGroupsHandler = (coordinator: GroupCoordinator) =>
+  handler(listGroups, (_context, { statesFilter, typesFilter }, answer) => {
+    const shards = coordinator.allShards();
+    if (typeof shards === 'string') {
+      answer({ errorCode: errorNumber(shards) });
+      return;
+    }
+    const groups = shards.flatMap((shard) =>
+      shard.ids().map((groupId) => {
+        const group = shard.groups.get(groupId);
+        const consumers = shard.consumers.get(groupId);
+        if (consumers !== undefined) {
+          const groupState = consumerStateNames[consumers.state];
+          return { groupId, protocolType: CONSUMER_PROTOCOL, groupState, groupType: 'consumer' };
+        }
+        return {
+          groupId,
+          protocolType: group?.protocolType ?? '',
+          groupState: groupStateNames[group?.state ?? 'empty'],
+          groupType: 'classic',
+        };
+      }),
+    );
+    const isWanted = (filter: readonly string[], value: string): boolean =>
+      filter.length === 0 || filter.some((name) => name.toLowerCase() === value.toLowerCase());
+    answer({
+      groups: groups.filter(
+        (each) => isWanted(statesFilter, each.groupState) && isWanted(typesFilter, each.groupType),
+      ),
+    });
   });
-});
 
 /** Deletes groups with all their offsets, but only groups without members. */
-export const deleteGroupsHandler = handler(deleteGroups, (context, { groupsNames }, answer) => {
-  const results: { groupId: string; errorCode: number }[] = [];
-  const add = (groupId: string, errorCode: number): void => {
-    results.push({ groupId, errorCode });
-    if (results.length === groupsNames.length) answer({ results });
-  };
-  if (groupsNames.length === 0) answer({ results });
-  for (const groupId of groupsNames) {
-    const shard = context.shardOf(groupId);
-    if (typeof shard === 'string') add(groupId, errorNumber(shard));
-    else shard.delete(groupId, (error) => add(groupId, errorNumber(error)));
-  }
-});
+const deleteGroupsHandler = (coordinator: GroupCoordinator) =>
+  handler(deleteGroups, (context, { groupsNames }, answer) => {
+    const results: { groupId: string; errorCode: number }[] = [];
+    const add = (groupId: string, errorCode: number): void => {
+      results.push({ groupId, errorCode });
+      if (results.length === groupsNames.length) answer({ results });
+    };
+    if (groupsNames.length === 0) answer({ results });
+    for (const groupId of groupsNames) {
+      const shard = coordinator.shardOf(context, groupId);
+      if (typeof shard === 'string') add(groupId, errorNumber(shard));
+      else shard.delete(groupId, (error) => add(groupId, errorNumber(error)));
+    }
+  });
 
 type Request = Decoded<typeof consumerGroupHeartbeat.request>;
 
@@ -252,20 +283,19 @@ type Request = Decoded<typeof consumerGroupHeartbeat.request>;
  * Handles the heartbeats of the new protocol, with which members also join, leave and get their partitions
  * (KIP-848).
  */
-export const consumerGroupHeartbeatHandler = handler(
-  consumerGroupHeartbeat,
-  (context: RemoteContext, request, answer) => {
+export const consumerGroupHeartbeatHandler = (coordinator: GroupCoordinator) =>
+  handler(consumerGroupHeartbeat, (context: RemoteContext, request, answer) => {
     const refuse = (error: ErrorCode, errorMessage: string | null = null): void =>
       answer({ errorCode: errorNumber(error), errorMessage });
     const fault = faultOf(request, context.version);
     if (fault !== undefined) return refuse('INVALID_ARGUMENT', fault);
     const { groupId } = request;
-    const shard = shardOfMembers(context, groupId);
+    const shard = shardOfMembers(coordinator, context, groupId);
     if (typeof shard === 'string') return refuse(shard);
     const heartbeat = heartbeatOf(context, request);
     if (
       heartbeat.topics !== undefined &&
-      !context.groups.hasRoomFor(heartbeat.clientHost, lengthOf(heartbeat.topics ?? []))
+      !coordinator.hasRoomFor(heartbeat.clientHost, lengthOf(heartbeat.topics ?? []))
     )
       return refuse('GROUP_MAX_SIZE_REACHED');
     shard.consumerHeartbeat(groupId, heartbeat, context.cluster.topics, context.nowMs(), (answered) => {
@@ -281,8 +311,7 @@ export const consumerGroupHeartbeatHandler = handler(
       const heartbeatIntervalMs = shard.heartbeatMsOf(groupId, memberId, context.nowMs());
       answer({ memberId, memberEpoch, heartbeatIntervalMs, assignment });
     });
-  },
-);
+  });
 
 function heartbeatOf({ clientId, client, rights }: RemoteContext, request: Request): HeartbeatRequest {
   const { memberEpoch: epoch, instanceId, rackId, rebalanceTimeoutMs, topicPartitions } = request;
@@ -331,27 +360,29 @@ const consumerStateNames: Readonly<Record<ConsumerGroupState, string>> = {
 };
 
 /** Describes groups in the new protocol, with the current and the target assignment of each member. */
-export const consumerGroupDescribeHandler = asyncHandler(
-  consumerGroupDescribe,
-  async (context: RequestContext, { groupIds, includeAuthorizedOperations }) => {
-    const cluster = await clusterOf(context);
-    const groups = groupIds.map((groupId) => {
-      const shard = cluster === undefined ? 'COORDINATOR_NOT_AVAILABLE' : context.shardOf(groupId);
-      if (typeof shard === 'string') return { groupId, errorCode: errorNumber(shard) };
-      const group = shard.consumers.get(groupId);
-      if (group !== undefined)
-        return {
-          ...describeConsumer(group, (topicId) => cluster?.topicById(topicId)?.name),
-          authorizedOperations: includeAuthorizedOperations
-            ? operationsOn(context.rights, 'group', groupId)
-            : undefined,
-        };
-      const errorMessage = 'There is no group with this id in the consumer protocol.';
-      return { groupId, errorCode: errorNumber('GROUP_ID_NOT_FOUND'), errorMessage };
-    });
-    return { groups };
-  },
-);
+const consumerGroupDescribeHandler = (coordinator: GroupCoordinator) =>
+  asyncHandler(
+    consumerGroupDescribe,
+    async (context: RequestContext, { groupIds, includeAuthorizedOperations }) => {
+      const cluster = await clusterOf(context);
+      const groups = groupIds.map((groupId) => {
+        const shard =
+          cluster === undefined ? 'COORDINATOR_NOT_AVAILABLE' : coordinator.shardOf(context, groupId);
+        if (typeof shard === 'string') return { groupId, errorCode: errorNumber(shard) };
+        const group = shard.consumers.get(groupId);
+        if (group !== undefined)
+          return {
+            ...describeConsumer(group, (topicId) => cluster?.topicById(topicId)?.name),
+            authorizedOperations: includeAuthorizedOperations
+              ? operationsOn(context.rights, 'group', groupId)
+              : undefined,
+          };
+        const errorMessage = 'There is no group with this id in the consumer protocol.';
+        return { groupId, errorCode: errorNumber('GROUP_ID_NOT_FOUND'), errorMessage };
+      });
+      return { groups };
+    },
+  );
 
 /** Leaves out deleted topics, because their names are not known any more. */
 function describeConsumer(group: ConsumerGroup, nameOf: (topicId: string) => string | undefined) {
@@ -381,4 +412,15 @@ function describeConsumer(group: ConsumerGroup, nameOf: (topicId: string) => str
       memberType: profile.classic === null ? 1 : 0,
     })),
   };
+}
+
+/** Returns what the broker knows of the cluster, or undefined if the main thread does not answer. */
+async function clusterOf(context: RequestContext): Promise<MetadataCache | undefined> {
+  if (context.cluster !== undefined) return context.cluster;
+  try {
+    return await context.host.metadata();
+  } catch (error) {
+    if (!(error instanceof TidemarkError)) throw error;
+    return undefined;
+  }
 }

@@ -2,9 +2,11 @@
 
 import { type ErrorCode, errorNumber } from '../../engine/common/errors.ts';
 import type { RemoteClient, RequestClient } from '../../rpc/broker/context.ts';
-import { handler, offsetsPartitionOf, type RequestContext } from '../../rpc/broker/context.ts';
+import { handler, type RequestContext, type RequestHandler } from '../../rpc/broker/context.ts';
 import { ZERO_UUID } from '../../rpc/protocol/schema/fields.ts';
 import { MalformedMessageError } from '../../rpc/protocol/schema/reader.ts';
+import { offsetsPartitionOf } from '../../transactions/broker/handlers.ts';
+import type { TransactionCoordinator } from '../../transactions/broker/transaction-coordinator.ts';
 import { txnOffsetCommit } from '../../transactions/protocol/transactions.ts';
 import type { Group } from '../core/group.ts';
 import type { GroupShard, OffsetCommit } from '../core/group-shard.ts';
@@ -19,31 +21,44 @@ const IDS_FROM = 10;
 /** Kafka's default for offset.metadata.max.bytes. Kafka, too, counts characters instead of bytes. */
 const METADATA_LENGTH_MAX = 4_096;
 
+export function offsetHandlers(
+  groups: GroupCoordinator,
+  transactions: TransactionCoordinator,
+): RequestHandler[] {
+  return [
+    offsetCommitHandler(groups),
+    txnOffsetCommitHandler(groups, transactions),
+    offsetFetchHandler(groups),
+    offsetDeleteHandler(groups),
+  ];
+}
+
 /** Writes all offsets of a request as one batch, so that either all of them are committed or none. */
-export const offsetCommitHandler = handler(offsetCommit, (context, request, answer) => {
-  const { groupId, memberId, groupInstanceId, generationIdOrMemberEpoch } = request;
-  const topics = namedTopics(context, request.topics, context.version >= IDS_FROM);
-  const respond = (error: ErrorCode): void => answer({ topics: outcomesOf(topics, error) });
-  const shard = context.shardOf(groupId);
-  if (typeof shard === 'string') {
-    respond(shard);
-    return;
-  }
-  const profile = shard.consumers.get(groupId)?.members.get(memberId)?.profile;
-  // Members in the new protocol (KIP-848) have to send their epoch, which older versions do not carry.
-  if (profile?.classic === null && context.version < 9) {
-    respond('UNSUPPORTED');
-    return;
-  }
-  const nowMs = context.nowMs();
-  const member = { memberId, instanceId: groupInstanceId, generation: generationIdOrMemberEpoch };
-  const offsets = committedOffsets(context, topics, nowMs, shard, request);
-  slowDown(context, shard, groupId, offsets);
-  shard.commit({ group: groupId, ...member, offsets }, nowMs, (error) => {
-    // Clients know GROUP_ID_NOT_FOUND only since version 9.
-    respond(error === 'GROUP_ID_NOT_FOUND' && context.version < 9 ? 'ILLEGAL_GENERATION' : error);
+const offsetCommitHandler = (coordinator: GroupCoordinator) =>
+  handler(offsetCommit, (context, request, answer) => {
+    const { groupId, memberId, groupInstanceId, generationIdOrMemberEpoch } = request;
+    const topics = namedTopics(context, request.topics, context.version >= IDS_FROM);
+    const respond = (error: ErrorCode): void => answer({ topics: outcomesOf(topics, error) });
+    const shard = coordinator.shardOf(context, groupId);
+    if (typeof shard === 'string') {
+      respond(shard);
+      return;
+    }
+    const profile = shard.consumers.get(groupId)?.members.get(memberId)?.profile;
+    // Members in the new protocol (KIP-848) have to send their epoch, which older versions do not carry.
+    if (profile?.classic === null && context.version < 9) {
+      respond('UNSUPPORTED');
+      return;
+    }
+    const nowMs = context.nowMs();
+    const member = { memberId, instanceId: groupInstanceId, generation: generationIdOrMemberEpoch };
+    const offsets = committedOffsets(context, topics, nowMs, shard, request);
+    slowDown(coordinator, context, shard, groupId, offsets);
+    shard.commit({ group: groupId, ...member, offsets }, nowMs, (error) => {
+      // Clients know GROUP_ID_NOT_FOUND only since version 9.
+      respond(error === 'GROUP_ID_NOT_FOUND' && context.version < 9 ? 'ILLEGAL_GENERATION' : error);
+    });
   });
-});
 
 /** From this version on, the request itself adds the group to the transaction. */
 const TXN_ADDS_FROM = 5;
@@ -51,47 +66,51 @@ const TXN_ADDS_FROM = 5;
 const TXN_IDS_FROM = 6;
 
 /** Stores offsets that become valid when the transaction commits. */
-export const txnOffsetCommitHandler = handler(txnOffsetCommit, (context, request, answer) => {
-  const { transactionalId, groupId, producerId, producerEpoch } = request;
-  const { memberId, groupInstanceId: instanceId, generationIdOrMemberEpoch: generation } = request;
-  const topics = namedTopics(context, request.topics, context.version >= TXN_IDS_FROM);
-  const producer = { producerId, producerEpoch };
-  const respond = (error: ErrorCode): void => answer({ topics: outcomesOf(topics, error) });
-  const commit = async (): Promise<void> => {
-    const topic = await offsetsPartitionOf(context, groupId);
-    if (topic === undefined) {
-      respond('COORDINATOR_NOT_AVAILABLE');
-      return;
-    }
-    const isNew = context.version >= TXN_ADDS_FROM;
-    const error = await context.transactions.join(transactionalId, producer, [topic], isNew);
-    if (error !== 'NONE') {
-      respond(error);
-      return;
-    }
-    const shard = context.shardOf(groupId);
-    if (typeof shard === 'string') {
-      respond(shard);
-      return;
-    }
-    const nowMs = context.nowMs();
-    const offsets = committedOffsets(context, topics, nowMs, shard, request);
-    slowDown(context, shard, groupId, offsets);
-    shard.commit({ group: groupId, memberId, instanceId, generation, offsets, producer }, nowMs, (outcome) =>
-      respond(outcome === 'GROUP_ID_NOT_FOUND' ? 'ILLEGAL_GENERATION' : outcome),
-    );
-  };
-  const shard = context.shardOf(groupId);
-  if (typeof shard === 'string') respond(shard);
-  else commit().catch(context.failed);
-});
+const txnOffsetCommitHandler = (coordinator: GroupCoordinator, transactions: TransactionCoordinator) =>
+  handler(txnOffsetCommit, (context, request, answer) => {
+    const { transactionalId, groupId, producerId, producerEpoch } = request;
+    const { memberId, groupInstanceId: instanceId, generationIdOrMemberEpoch: generation } = request;
+    const topics = namedTopics(context, request.topics, context.version >= TXN_IDS_FROM);
+    const producer = { producerId, producerEpoch };
+    const respond = (error: ErrorCode): void => answer({ topics: outcomesOf(topics, error) });
+    const commit = async (): Promise<void> => {
+      const topic = await offsetsPartitionOf(context, groupId);
+      if (topic === undefined) {
+        respond('COORDINATOR_NOT_AVAILABLE');
+        return;
+      }
+      const isNew = context.version >= TXN_ADDS_FROM;
+      const error = await transactions.join(transactionalId, producer, [topic], isNew);
+      if (error !== 'NONE') {
+        respond(error);
+        return;
+      }
+      const shard = coordinator.shardOf(context, groupId);
+      if (typeof shard === 'string') {
+        respond(shard);
+        return;
+      }
+      const nowMs = context.nowMs();
+      const offsets = committedOffsets(context, topics, nowMs, shard, request);
+      slowDown(coordinator, context, shard, groupId, offsets);
+      shard.commit(
+        { group: groupId, memberId, instanceId, generation, offsets, producer },
+        nowMs,
+        (outcome) => respond(outcome === 'GROUP_ID_NOT_FOUND' ? 'ILLEGAL_GENERATION' : outcome),
+      );
+    };
+    const shard = coordinator.shardOf(context, groupId);
+    if (typeof shard === 'string') respond(shard);
+    else commit().catch(context.failed);
+  });
 
 /** What an offset takes in memory, beside its metadata. */
 const OFFSET_BYTES = 250;
 
 /** Lets a client pause that fills the memory with offsets of ever new groups or partitions. */
 function slowDown(
-  { client, groups }: { readonly client: RequestClient | RemoteClient; readonly groups: GroupCoordinator },
+  coordinator: GroupCoordinator,
+  { client }: { readonly client: RequestClient | RemoteClient },
   shard: GroupShard,
   group: string,
   offsets: readonly Omit<OffsetRecord, 'kind' | 'group'>[],
@@ -103,7 +122,7 @@ function slowDown(
     if (before === undefined) bytes += OFFSET_BYTES;
     bytes += Math.max(0, (value?.metadata.length ?? 0) - (before?.metadata.length ?? 0));
   }
-  const pauseMs = bytes === 0 ? 0 : groups.pauseAfter(client.clientHost, bytes);
+  const pauseMs = bytes === 0 ? 0 : coordinator.pauseAfter(client.clientHost, bytes);
   if (pauseMs > 0) client.holdUp(pauseMs);
 }
 
@@ -196,34 +215,42 @@ interface FetchedTopic extends RequestedTopic {
 }
 
 /** Serves several groups since version 8. Returns all offsets of a group if its `topics` are null. */
-export const offsetFetchHandler = handler(offsetFetch, (context, request, answer) => {
-  const { requireStable } = request;
-  if (context.version >= 8) {
-    answer({
-      groups: request.groups.map(({ groupId, memberId, memberEpoch, topics }) => {
-        const shard = context.shardToRead(groupId);
-        const group = typeof shard === 'string' ? undefined : shard.consumers.get(groupId);
-        const error = group?.fetchError(memberId, memberEpoch) ?? 'NONE';
-        if (error !== 'NONE') return { groupId, errorCode: errorNumber(error) };
-        const named = topics && namedTopics(context, topics, context.version >= IDS_FROM);
-        return committedOf(context, groupId, named, requireStable);
-      }),
-    });
-    return;
-  }
-  const topics = request.topics?.map((topic) => ({ ...topic, topicId: NO_ID })) ?? null;
-  const { errorCode, topics: committed } = committedOf(context, request.groupId, topics, requireStable);
-  answer({ errorCode, topics: committed });
-});
+const offsetFetchHandler = (coordinator: GroupCoordinator) =>
+  handler(offsetFetch, (context, request, answer) => {
+    const { requireStable } = request;
+    if (context.version >= 8) {
+      answer({
+        groups: request.groups.map(({ groupId, memberId, memberEpoch, topics }) => {
+          const shard = coordinator.shardToRead(context, groupId);
+          const group = typeof shard === 'string' ? undefined : shard.consumers.get(groupId);
+          const error = group?.fetchError(memberId, memberEpoch) ?? 'NONE';
+          if (error !== 'NONE') return { groupId, errorCode: errorNumber(error) };
+          const named = topics && namedTopics(context, topics, context.version >= IDS_FROM);
+          return committedOf(coordinator, context, groupId, named, requireStable);
+        }),
+      });
+      return;
+    }
+    const topics = request.topics?.map((topic) => ({ ...topic, topicId: NO_ID })) ?? null;
+    const { errorCode, topics: committed } = committedOf(
+      coordinator,
+      context,
+      request.groupId,
+      topics,
+      requireStable,
+    );
+    answer({ errorCode, topics: committed });
+  });
 
 /** Returns committed offsets. With `isStable`, offsets that a pending transaction may change get an error. */
 function committedOf(
+  coordinator: GroupCoordinator,
   context: RequestContext,
   groupId: string,
   requested: readonly Named<FetchedTopic>[] | null,
   isStable: boolean,
 ) {
-  const shard = context.shardToRead(groupId);
+  const shard = coordinator.shardToRead(context, groupId);
   const isRefused = typeof shard === 'string';
   const errorCode = errorNumber(isRefused ? shard : 'NONE');
   // Versions 0 and 1 have no error for the whole response, so each partition carries it.
@@ -273,29 +300,33 @@ function shownTo({ cluster }: RequestContext, topic: string, committed?: Committ
 }
 
 /** Deletes a group's offsets for topics that none of its members subscribes to any more. */
-export const offsetDeleteHandler = handler(offsetDelete, (context, { groupId, topics }, answer) => {
-  const refuse = (error: ErrorCode): void => answer({ errorCode: errorNumber(error) });
-  const shard = context.shardOf(groupId);
-  if (typeof shard === 'string') return refuse(shard);
-  if (!shard.has(groupId)) return refuse('GROUP_ID_NOT_FOUND');
-  const group = shard.groups.get(groupId);
-  const consumers = shard.consumers.get(groupId);
-  const read = topics.map(({ name }) => name).filter((name) => consumers?.subscribesTo(name));
-  const subscribed = group === undefined ? new Set(read) : subscriptionOf(group);
-  if (subscribed === undefined) return refuse('NON_EMPTY_GROUP');
-  const deleted = topics.flatMap(({ name: topic, partitions }) =>
-    subscribed.has(topic) ? [] : partitions.map(({ partitionIndex: partition }) => ({ topic, partition })),
-  );
-  shard.deleteOffsets(groupId, deleted, (error) => {
-    if (error !== 'NONE') return refuse(error);
-    answer({
-      topics: topics.map(({ name, partitions }) => {
-        const errorCode = errorNumber(subscribed.has(name) ? 'GROUP_SUBSCRIBED_TO_TOPIC' : 'NONE');
-        return { name, partitions: partitions.map(({ partitionIndex }) => ({ partitionIndex, errorCode })) };
-      }),
+const offsetDeleteHandler = (coordinator: GroupCoordinator) =>
+  handler(offsetDelete, (context, { groupId, topics }, answer) => {
+    const refuse = (error: ErrorCode): void => answer({ errorCode: errorNumber(error) });
+    const shard = coordinator.shardOf(context, groupId);
+    if (typeof shard === 'string') return refuse(shard);
+    if (!shard.has(groupId)) return refuse('GROUP_ID_NOT_FOUND');
+    const group = shard.groups.get(groupId);
+    const consumers = shard.consumers.get(groupId);
+    const read = topics.map(({ name }) => name).filter((name) => consumers?.subscribesTo(name));
+    const subscribed = group === undefined ? new Set(read) : subscriptionOf(group);
+    if (subscribed === undefined) return refuse('NON_EMPTY_GROUP');
+    const deleted = topics.flatMap(({ name: topic, partitions }) =>
+      subscribed.has(topic) ? [] : partitions.map(({ partitionIndex: partition }) => ({ topic, partition })),
+    );
+    shard.deleteOffsets(groupId, deleted, (error) => {
+      if (error !== 'NONE') return refuse(error);
+      answer({
+        topics: topics.map(({ name, partitions }) => {
+          const errorCode = errorNumber(subscribed.has(name) ? 'GROUP_SUBSCRIBED_TO_TOPIC' : 'NONE');
+          return {
+            name,
+            partitions: partitions.map(({ partitionIndex }) => ({ partitionIndex, errorCode })),
+          };
+        }),
+      });
     });
   });
-});
 
 /** Returns the topics that the members subscribe to, or undefined if a subscription cannot be decoded. */
 function subscriptionOf({ members, protocolType }: Group): ReadonlySet<string> | undefined {

@@ -2,12 +2,20 @@ import type { Socket } from 'node:net';
 import type { MetadataCache } from '../../engine/broker/api/metadata-cache.ts';
 import {
   CONNECTION_BUFFER_BYTES,
+  ELEMENTS_A_PARTITION,
+  PLAIN_BYTES_A_PARTITION,
+  PLAIN_REQUEST_MAX_BYTES,
+  REQUEST_ELEMENTS_MAX,
   REQUEST_MAX_BYTES,
   REQUESTS_IN_FLIGHT_MAX,
 } from '../../engine/common/limits.ts';
-import type { RemoteClient } from '../../rpc/broker/context.ts';
+import { syncGroup } from '../../groups/protocol/groups.ts';
+import type { RemoteClient, RemoteContext, RequestLimits } from '../../rpc/broker/context.ts';
+import type { Api } from '../../rpc/protocol/schema/message.ts';
+import { MalformedMessageError } from '../../rpc/protocol/schema/reader.ts';
 import { FrameError, FrameReader, REQUEST_MIN_BYTES } from '../protocol/frames.ts';
-import { produce } from '../protocol/records.ts';
+import { fetch, produce } from '../protocol/records.ts';
+import { createPartitions, createTopics } from '../protocol/topics.ts';
 import { FetchSession, type SessionUsage } from './api/fetch-session.ts';
 import type { Login } from './api/login.ts';
 import type { Guest } from './guests.ts';
@@ -22,6 +30,25 @@ const LOGIN_MAX_BYTES = 64 << 10;
 const LINGER_MS = 500;
 const HTTP_ANSWER =
   'HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Type: text/plain\r\n\r\nThis port speaks the protocol of Kafka, not HTTP.\n';
+
+/**
+ * How many elements a request may have on top of those for existing partitions. Produce and Fetch need few more, and new
+ * topics may bring many partitions.
+ */
+const EXTRA_ELEMENTS: ReadonlyMap<number, number> = new Map([
+  [produce.key, 3_000],
+  [fetch.key, 3_000],
+  [createTopics.key, 40_000],
+  [createPartitions.key, 40_000],
+]);
+
+/** Records, and the assignments of a whole group, may be long. */
+const MAY_BE_LONG: ReadonlySet<number> = new Set([produce.key, syncGroup.key]);
+
+/** The context of handlers that use the client's login, fetch session or buffers. */
+export interface ConnectionContext extends RemoteContext {
+  readonly client: Connection;
+}
 
 /** What a connection tells its listener. */
 export interface ConnectionOwner {
@@ -138,6 +165,21 @@ export class Connection implements RemoteClient {
     return next;
   }
 
+  /** The limits grow with the cluster, so that requests that name only what exists stay far below them. */
+  admit(api: Api): RequestLimits {
+    const fault = this.login?.faultOf(api);
+    if (fault !== undefined) throw new MalformedMessageError(fault);
+    const { partitionCount } = this.cluster;
+    return {
+      maxBytes: MAY_BE_LONG.has(api.key)
+        ? Number.POSITIVE_INFINITY
+        : PLAIN_REQUEST_MAX_BYTES + PLAIN_BYTES_A_PARTITION * partitionCount,
+      maxElements:
+        (EXTRA_ELEMENTS.get(api.key) ?? REQUEST_ELEMENTS_MAX) + ELEMENTS_A_PARTITION * partitionCount,
+    };
+  }
+
+  /** Returns memory for a large part of a response. It is reused once the response is sent. */
   bufferFor(bytes: number): Buffer {
     return this.#owner.buffers.take(bytes);
   }

@@ -24,7 +24,7 @@ import { MalformedMessageError } from '../../rpc/protocol/schema/reader.ts';
 import type { FrameError } from '../protocol/frames.ts';
 import { FailedLogins } from '../security/failed-logins.ts';
 import { Login, type LoginHost } from './api/login.ts';
-import { remoteHandlers } from './api/remote-handlers.ts';
+import { remoteHandlers, type SharedServices } from './api/remote-handlers.ts';
 import { Connection, type ConnectionOwner, isProduceRequest } from './connection.ts';
 import { type Guest, Guests } from './guests.ts';
 import { ReusedBuffers } from './reused-buffers.ts';
@@ -60,23 +60,14 @@ export class Listener implements ClientConnection, ConnectionOwner {
   #logins: LoginHost | undefined;
 
   constructor(
-    broker: BrokerHost,
-    { groups, transactions, queues, turns, metadata }: Services,
+    shared: SharedServices,
     cluster: BrokerMetadataCache,
     newNonce: () => string,
     wake: () => void,
   ) {
-    this.#broker = broker;
+    this.#broker = shared.host;
     this.#newNonce = newNonce;
-    this.#services = {
-      handlers: remoteHandlers,
-      host: broker,
-      groups,
-      transactions,
-      queues,
-      turns,
-      metadata,
-    };
+    this.#services = { handlers: remoteHandlers(shared), host: shared.host, turns: shared.turns };
     this.cluster = cluster;
     this.#wake = wake;
   }

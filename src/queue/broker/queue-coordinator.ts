@@ -8,7 +8,7 @@ import type { JobState } from '../core/job-spans.ts';
 import type { Settlement } from '../core/settlement.ts';
 import type { Capacity } from './job-batches.ts';
 import { PartitionQueue, type PartitionQueueHost } from './partition-queue.ts';
-import type { FoundJob, JobListing, JobRequest, ListBounds, PartitionJobs, QueueHost } from './queue-host.ts';
+import type { FoundJob, JobListing, JobRequest, ListBounds, PartitionJobs } from './queue-host.ts';
 
 /** A timer cannot wait for longer than 24 days, so this one fires earlier and is set again. */
 const MAX_TIMER_MS = 3_600_000;
@@ -27,7 +27,7 @@ export interface WorkerHosts {
  * Hands out the jobs of the partitions that this broker leads. It runs in the broker loop. A partition is
  * loaded at the first request of a worker.
  */
-export class QueueCoordinator implements ClientConnection, QueueHost, PartitionQueueHost {
+export class QueueCoordinator implements ClientConnection, PartitionQueueHost {
   readonly client = CONNECTION_NUMBERS.queues;
   readonly broker: BrokerHost;
   readonly #hosts: WorkerHosts;
@@ -52,6 +52,10 @@ export class QueueCoordinator implements ClientConnection, QueueHost, PartitionQ
     this.#wake = wake;
   }
 
+  /**
+   * Calls `respond` once there are jobs or an error, or after `maxWaitMs` at the latest. Adds a function to
+   * `waits` that cancels the wait.
+   */
   receive(
     request: JobRequest,
     waits: Set<() => void>,
@@ -76,10 +80,12 @@ export class QueueCoordinator implements ClientConnection, QueueHost, PartitionQ
     loaded();
   }
 
+  /** Responds to the requests in which this worker waits for jobs. */
   endWaits(worker: string): void {
     for (const [end, name] of this.#waitingWorkers) if (name === worker) end();
   }
 
+  /** Calls `respond` once the outcomes are committed, with one error for all of them or one for each. */
   settle(
     topic: string,
     partition: number,

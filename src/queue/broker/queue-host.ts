@@ -3,7 +3,6 @@ import type { WallTime } from '../../engine/common/wall-time.ts';
 import type { JobCounts } from '../core/job-queue.ts';
 import type { Holder, JobState } from '../core/job-spans.ts';
 import type { RateLimit } from '../core/rates.ts';
-import type { Settlement } from '../core/settlement.ts';
 
 /** Jobs with consecutive offsets and ids. `to` is the offset after the last one. */
 export interface JobRange {
@@ -73,35 +72,4 @@ export interface ListBounds {
 export interface FoundJob extends JobListing {
   /** 'done' if the job no longer exists, and undefined if it never existed. */
   readonly state: JobState | 'done' | undefined;
-}
-
-/** The queue partitions that a broker leads. */
-export interface QueueHost {
-  /**
-   * Calls `respond` once there are jobs or an error, or after `maxWaitMs` at the latest. Adds a function to
-   * `waits` that cancels the wait.
-   */
-  receive(
-    request: JobRequest,
-    waits: Set<() => void>,
-    respond: (partitions: readonly PartitionJobs[]) => void,
-  ): void;
-  /** Responds to the requests in which this worker waits for jobs. */
-  endWaits(worker: string): void;
-  /** Calls `respond` once the outcomes are committed, with one error for all of them or one for each. */
-  settle(
-    topic: string,
-    partition: number,
-    worker: string,
-    settlements: readonly Settlement[],
-    respond: (error: ErrorCode, errors: readonly ErrorCode[]) => void,
-  ): void;
-  list(
-    topic: string,
-    partition: number,
-    state: JobState,
-    bounds: ListBounds,
-    respond: (listing: JobListing) => void,
-  ): void;
-  find(topic: string, partition: number, id: number, respond: (found: FoundJob) => void): void;
 }

@@ -1,17 +1,9 @@
 // Serves all requests of Kafka's protocol: from clients in this process, other brokers and remote clients.
 
-import type { HandlerHost } from '../../engine/broker/api/handler-host.ts';
-import type { MetadataCache } from '../../engine/broker/api/metadata-cache.ts';
-import {
-  coordinatorPartition,
-  OFFSETS_TOPIC,
-  TRANSACTIONS_TOPIC,
-} from '../../engine/core/coordinator-partition.ts';
+import type { BrokerHost } from '../../engine/broker/broker-host.ts';
+import { NAME_MAX_LENGTH } from '../../engine/common/limits.ts';
+import { coordinatorPartition } from '../../engine/core/coordinator-partition.ts';
 import type { TopicInfo } from '../../engine/shared/client-messages.ts';
-import type { GroupCoordinator } from '../../groups/broker/group-coordinator.ts';
-import { elementsMax, requireLength, requireShortNames } from '../../kafka/broker/api/request-limits.ts';
-import type { QueueHost } from '../../queue/broker/queue-host.ts';
-import type { TransactionHost } from '../../transactions/broker/transaction-host.ts';
 import {
   type Decoded,
   requestHeader,
@@ -29,13 +21,8 @@ import { serveInTurn, slicesOf, type Turns, withoutRepeats } from './request-par
 /** The parts of a broker that serve requests. */
 export interface Services {
   readonly handlers: RequestHandlers;
-  readonly host: HandlerHost;
-  readonly groups: GroupCoordinator;
-  readonly transactions: TransactionHost;
-  readonly queues: QueueHost;
+  readonly host: BrokerHost;
   readonly turns: Turns;
-  /** Returns the broker's copy of the metadata. Rejects if the main thread does not answer. */
-  metadata(): Promise<MetadataCache>;
 }
 
 /**
@@ -60,14 +47,13 @@ export function serveRequest(
   const key = start.int16();
   const version = start.int16();
   const correlationId = start.int32();
-  const reader = new Reader(request, 0, request.length, remote && elementsMax(key, remote.cluster));
-  const { host, groups, transactions } = services;
+  const { host } = services;
   const handler = services.handlers.get(key);
   if (handler === undefined)
     throw new MalformedMessageError(`It sent a request with the API key ${key}, which is not served.`);
   const { api, minVersion, maxVersion } = handler;
-  const fault = remote?.login?.faultOf(api);
-  if (fault !== undefined) throw new MalformedMessageError(fault);
+  const limits = remote?.admit(api);
+  const reader = new Reader(request, 0, request.length, limits?.maxElements);
 
   const stopTiming = host.metrics.requests.begin(api.name);
   const { answer, failed } = new Exchange(api, version, {
@@ -93,7 +79,10 @@ export function serveRequest(
   let head: Decoded<typeof requestHeader>;
   let body: Message<Fields>;
   try {
-    if (remote !== undefined) requireLength(key, request.length, remote.cluster);
+    if (limits !== undefined && request.length > limits.maxBytes)
+      throw new MalformedMessageError(
+        `It has ${request.length} bytes, and without records ${limits.maxBytes} are allowed.`,
+      );
     head = requestHeader.read(reader, requestHeaderVersion(api, version));
     body = withoutRepeats(api.name, api.request.read(reader, version));
     if (remote !== undefined) requireShortNames(body);
@@ -105,8 +94,6 @@ export function serveRequest(
   }
 
   const clientId = head.clientId ?? '';
-  const partitionFor = (topic: string, name: string): number =>
-    client.coordinatorPartition ?? partitionOf(name, remote?.cluster.topics.get(topic));
   const unpacked = { bytes: 0 };
   // Use one literal, because on Node.js 20 a spread takes a microsecond for each field that it adds.
   const context: RequestContext = {
@@ -117,13 +104,8 @@ export function serveRequest(
     host,
     nowMs: () => host.steadyClock.nowMs(),
     cluster: remote?.cluster,
-    metadata: () => services.metadata(),
-    groups,
-    shardOf: (group) => groups.shardOf(partitionFor(OFFSETS_TOPIC, group)),
-    shardToRead: (group) => groups.shardToRead(partitionFor(OFFSETS_TOPIC, group)),
-    transactions,
-    transactionsOf: (id) => transactions.shardOf(partitionFor(TRANSACTIONS_TOPIC, id)),
-    queues: services.queues,
+    partitionFor: (topic, name) =>
+      client.coordinatorPartition ?? partitionOf(name, remote?.cluster.topics.get(topic)),
     unpacked,
     failed,
     skipAnswer: () => {
@@ -145,4 +127,14 @@ export function serveRequest(
 /** Returns the id of the partition that stores a group or a transactional id, or -1 if there is none. */
 function partitionOf(name: string, topic: TopicInfo | undefined): number {
   return topic === undefined ? -1 : topic.partitions[coordinatorPartition(name, topic.partitions.length)].id;
+}
+
+function requireShortNames(body: Message<Fields>): void {
+  for (const field of ['groupId', 'memberId', 'transactionalId']) {
+    const { length = 0 } = (body[field] as string | null | undefined) ?? '';
+    if (length > NAME_MAX_LENGTH)
+      throw new MalformedMessageError(
+        `Its ${field} has ${length} characters, and ${NAME_MAX_LENGTH} are allowed.`,
+      );
+  }
 }

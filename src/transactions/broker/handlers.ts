@@ -1,14 +1,14 @@
 import { readLog } from '../../engine/broker/api/fetch.ts';
 import { type ErrorCode, errorNumber, TidemarkError } from '../../engine/common/errors.ts';
-import { OFFSETS_TOPIC } from '../../engine/core/coordinator-partition.ts';
+import { coordinatorPartition, OFFSETS_TOPIC } from '../../engine/core/coordinator-partition.ts';
 import type { Replica } from '../../engine/core/replication/replica.ts';
 import { judgeMarker, type TransactionEnd } from '../../engine/core/replication/transactions.ts';
 import { encodeMarker } from '../../engine/log/batch/transaction-marker.ts';
 import {
   handler,
-  offsetsPartitionOf,
   type RemoteClient,
   type RequestContext,
+  type RequestHandler,
 } from '../../rpc/broker/context.ts';
 import {
   type ProducerIdentity,
@@ -25,6 +25,25 @@ import {
   listTransactions,
   writeTxnMarkers,
 } from '../protocol/transactions.ts';
+import type { TransactionCoordinator } from './transaction-coordinator.ts';
+
+/** Called when the marker of a transaction is committed in a partition of __consumer_offsets. */
+type MarkerCallback = (partitionId: number, producerId: number, isCommit: boolean) => void;
+
+export function transactionHandlers(
+  coordinator: TransactionCoordinator,
+  onOffsetsMarker: MarkerCallback,
+): RequestHandler[] {
+  return [
+    initProducerIdHandler(coordinator),
+    addPartitionsToTxnHandler(coordinator),
+    addOffsetsToTxnHandler(coordinator),
+    endTxnHandler(coordinator),
+    describeTransactionsHandler(coordinator),
+    listTransactionsHandler(coordinator),
+    writeTxnMarkersHandler(onOffsetsMarker),
+  ];
+}
 
 /** Version 6 can keep a transaction open when its producer restarts (KIP-939), which is not supported. */
 const INIT_PRODUCER_ID_MAX = 5;
@@ -33,46 +52,51 @@ const INIT_PRODUCER_ID_MAX = 5;
  * Gives a new producer id to each producer without a transactional id. A producer with a transactional id
  * replaces the last one that had it, whose transaction is aborted.
  */
-export const initProducerIdHandler = handler(
-  initProducerId,
-  (context, { transactionalId, transactionTimeoutMs, producerId, producerEpoch }, answer) => {
-    const refuse = (error: ErrorCode): void =>
-      answer({ errorCode: errorNumber(error), producerId: -1, producerEpoch: -1 });
-    if (transactionalId === null) {
-      const allocated = context.metadata().then(async (metadata) => {
-        const producer = await metadata.newProducer();
-        noteOwner(context, producer.producerId);
-        return producer;
-      });
-      allocated.then(answer).catch((error) => {
-        // Clients retry after this error.
-        if (error instanceof TidemarkError) refuse('COORDINATOR_NOT_AVAILABLE');
-        else context.failed(error);
-      });
-      return;
-    }
-    const shard = context.transactionsOf(transactionalId);
-    if (typeof shard === 'string') {
-      refuse(shard);
-      return;
-    }
-    const expected = producerId < 0 ? undefined : { producerId, producerEpoch };
-    shard.initialize(
-      transactionalId,
-      expected,
-      transactionTimeoutMs,
-      context.nowMs(),
-      ({ error, ...identity }) =>
-        answer({ errorCode: errorNumber(fencingError(error, context.version, 4)), ...identity }),
-    );
-  },
-  INIT_PRODUCER_ID_MAX,
-);
+const initProducerIdHandler = (coordinator: TransactionCoordinator) =>
+  handler(
+    initProducerId,
+    (context, { transactionalId, transactionTimeoutMs, producerId, producerEpoch }, answer) => {
+      const refuse = (error: ErrorCode): void =>
+        answer({ errorCode: errorNumber(error), producerId: -1, producerEpoch: -1 });
+      if (transactionalId === null) {
+        const allocated = context.host.metadata().then(async (metadata) => {
+          const producer = await metadata.newProducer();
+          noteOwner(coordinator, context, producer.producerId);
+          return producer;
+        });
+        allocated.then(answer).catch((error) => {
+          // Clients retry after this error.
+          if (error instanceof TidemarkError) refuse('COORDINATOR_NOT_AVAILABLE');
+          else context.failed(error);
+        });
+        return;
+      }
+      const shard = coordinator.shardOf(context, transactionalId);
+      if (typeof shard === 'string') {
+        refuse(shard);
+        return;
+      }
+      const expected = producerId < 0 ? undefined : { producerId, producerEpoch };
+      shard.initialize(
+        transactionalId,
+        expected,
+        transactionTimeoutMs,
+        context.nowMs(),
+        ({ error, ...identity }) =>
+          answer({ errorCode: errorNumber(fencingError(error, context.version, 4)), ...identity }),
+      );
+    },
+    INIT_PRODUCER_ID_MAX,
+  );
 
 /** How many producers are remembered with their users. */
 const OWNERS_MAX = 10_000;
 
-function noteOwner({ client, transactions: { givenTo } }: RequestContext, producerId: number): void {
+function noteOwner(
+  { givenTo }: TransactionCoordinator,
+  { client }: RequestContext,
+  producerId: number,
+): void {
   const { principal } = client as Partial<RemoteClient>;
   if (principal === undefined) return;
   // The map is in the order of insertion, so the oldest comes first.
@@ -97,57 +121,59 @@ interface NamedPartitions {
  * Adds the partitions that a producer is about to write to. From version 4 on, only brokers send this
  * request, on behalf of producers (KIP-890).
  */
-export const addPartitionsToTxnHandler = handler(addPartitionsToTxn, (context, request, answer) => {
-  if (context.version < 4) {
-    const { v3AndBelowTopics: topics, v3AndBelowTransactionalId: transactionalId } = request;
-    const { v3AndBelowProducerId: producerId, v3AndBelowProducerEpoch: producerEpoch } = request;
-    const begin = (unknown: ReadonlySet<string>): void => {
-      const respond = (error: ErrorCode): void => {
-        const errorOf = (topic: string, partition: number): ErrorCode => {
-          if (unknown.size === 0) return fencingError(error, context.version, 2);
-          const isUnknown = unknown.has(`${partition} ${topic}`);
-          return isUnknown ? 'UNKNOWN_TOPIC_OR_PARTITION' : 'OPERATION_NOT_ATTEMPTED';
+const addPartitionsToTxnHandler = (coordinator: TransactionCoordinator) =>
+  handler(addPartitionsToTxn, (context, request, answer) => {
+    if (context.version < 4) {
+      const { v3AndBelowTopics: topics, v3AndBelowTransactionalId: transactionalId } = request;
+      const { v3AndBelowProducerId: producerId, v3AndBelowProducerEpoch: producerEpoch } = request;
+      const begin = (unknown: ReadonlySet<string>): void => {
+        const respond = (error: ErrorCode): void => {
+          const errorOf = (topic: string, partition: number): ErrorCode => {
+            if (unknown.size === 0) return fencingError(error, context.version, 2);
+            const isUnknown = unknown.has(`${partition} ${topic}`);
+            return isUnknown ? 'UNKNOWN_TOPIC_OR_PARTITION' : 'OPERATION_NOT_ATTEMPTED';
+          };
+          answer({ resultsByTopicV3AndBelow: resultsOf(topics, errorOf) });
         };
-        answer({ resultsByTopicV3AndBelow: resultsOf(topics, errorOf) });
+        if (unknown.size > 0) respond('NONE');
+        else add(coordinator, context, transactionalId, { producerId, producerEpoch }, topics, respond);
       };
-      if (unknown.size > 0) respond('NONE');
-      else add(context, transactionalId, { producerId, producerEpoch }, topics, respond);
+      unknownOf(context, topics).then(begin).catch(context.failed);
+      return;
+    }
+    const { transactions } = request;
+    const results = transactions.map(({ transactionalId }) => ({
+      transactionalId,
+      topicResults: [] as ReturnType<typeof resultsOf>,
+    }));
+    let unanswered = transactions.length + 1;
+    const finish = (): void => {
+      if (--unanswered === 0) answer({ resultsByTransaction: results });
     };
-    unknownOf(context, topics).then(begin).catch(context.failed);
-    return;
-  }
-  const { transactions } = request;
-  const results = transactions.map(({ transactionalId }) => ({
-    transactionalId,
-    topicResults: [] as ReturnType<typeof resultsOf>,
-  }));
-  let unanswered = transactions.length + 1;
-  const finish = (): void => {
-    if (--unanswered === 0) answer({ resultsByTransaction: results });
-  };
-  for (const [index, { transactionalId, verifyOnly, topics, ...producer }] of transactions.entries()) {
-    const respond = (errorOf: (topic: string, partition: number) => ErrorCode): void => {
-      results[index].topicResults = resultsOf(topics, errorOf);
-      finish();
-    };
-    const shard = context.transactionsOf(transactionalId);
-    if (verifyOnly && typeof shard !== 'string')
-      respond((topic, partition) =>
-        shard.verify(transactionalId, producer, { topic, partitions: [partition] }),
-      );
-    else add(context, transactionalId, producer, topics, (error) => respond(() => error));
-  }
-  finish();
-});
+    for (const [index, { transactionalId, verifyOnly, topics, ...producer }] of transactions.entries()) {
+      const respond = (errorOf: (topic: string, partition: number) => ErrorCode): void => {
+        results[index].topicResults = resultsOf(topics, errorOf);
+        finish();
+      };
+      const shard = coordinator.shardOf(context, transactionalId);
+      if (verifyOnly && typeof shard !== 'string')
+        respond((topic, partition) =>
+          shard.verify(transactionalId, producer, { topic, partitions: [partition] }),
+        );
+      else add(coordinator, context, transactionalId, producer, topics, (error) => respond(() => error));
+    }
+    finish();
+  });
 
 function add(
+  coordinator: TransactionCoordinator,
   context: RequestContext,
   transactionalId: string,
   producer: ProducerIdentity,
   topics: readonly NamedPartitions[],
   respond: (error: ErrorCode) => void,
 ): void {
-  const shard = context.transactionsOf(transactionalId);
+  const shard = coordinator.shardOf(context, transactionalId);
   if (typeof shard === 'string') respond(shard);
   else {
     const added: TopicPartitions[] = topics.map(({ name: topic, partitions }) => ({ topic, partitions }));
@@ -182,7 +208,7 @@ async function unknownOf(
     context.host.replicaOf(topic, partition) !== undefined;
   if (topics.every(({ name, partitions }) => partitions.every((each) => isHere(name, each)))) return unknown;
   try {
-    const metadata = await context.metadata();
+    const metadata = await context.host.metadata();
     for (const { name, partitions } of topics) {
       const known = (await metadata.find(name, Math.max(...partitions)))?.partitions ?? [];
       for (const partition of partitions)
@@ -195,40 +221,60 @@ async function unknownOf(
 }
 
 /** Adds the partition that stores a group's offsets. The producer is about to commit offsets there. */
-export const addOffsetsToTxnHandler = handler(addOffsetsToTxn, (context, request, answer) => {
-  const { transactionalId, producerId, producerEpoch, groupId } = request;
-  const respond = (error: ErrorCode): void =>
-    answer({ errorCode: errorNumber(fencingError(error, context.version, 2)) });
-  const begin = (topic: TopicPartitions | undefined): void => {
-    const shard = context.transactionsOf(transactionalId);
-    if (typeof shard === 'string') respond(shard);
-    else if (topic === undefined) respond('COORDINATOR_NOT_AVAILABLE');
-    else shard.add(transactionalId, { producerId, producerEpoch }, [topic], context.nowMs(), respond);
-  };
-  offsetsPartitionOf(context, groupId).then(begin).catch(context.failed);
-});
+const addOffsetsToTxnHandler = (coordinator: TransactionCoordinator) =>
+  handler(addOffsetsToTxn, (context, request, answer) => {
+    const { transactionalId, producerId, producerEpoch, groupId } = request;
+    const respond = (error: ErrorCode): void =>
+      answer({ errorCode: errorNumber(fencingError(error, context.version, 2)) });
+    const begin = (topic: TopicPartitions | undefined): void => {
+      const shard = coordinator.shardOf(context, transactionalId);
+      if (typeof shard === 'string') respond(shard);
+      else if (topic === undefined) respond('COORDINATOR_NOT_AVAILABLE');
+      else shard.add(transactionalId, { producerId, producerEpoch }, [topic], context.nowMs(), respond);
+    };
+    offsetsPartitionOf(context, groupId).then(begin).catch(context.failed);
+  });
+
+/**
+ * Returns the partition of __consumer_offsets that stores a group, or undefined if the topic cannot be
+ * created now.
+ */
+export async function offsetsPartitionOf(
+  context: RequestContext,
+  group: string,
+): Promise<TopicPartitions | undefined> {
+  try {
+    const partitions = (await (await context.host.metadata()).provide(OFFSETS_TOPIC))?.partitions;
+    if (partitions === undefined) return undefined;
+    return { topic: OFFSETS_TOPIC, partitions: [coordinatorPartition(group, partitions.length)] };
+  } catch (error) {
+    if (!(error instanceof TidemarkError)) throw error;
+    return undefined;
+  }
+}
 
 /** From this version on, a producer gets a new epoch with each transaction (KIP-890). */
 const NEW_EPOCH_FROM = 5;
 
-export const endTxnHandler = handler(endTxn, (context, request, answer) => {
-  const { transactionalId, producerId, producerEpoch, committed } = request;
-  const shard = context.transactionsOf(transactionalId);
-  if (typeof shard === 'string') {
-    answer({ errorCode: errorNumber(shard) });
-    return;
-  }
-  const transactionVersion = context.version >= NEW_EPOCH_FROM ? 2 : 0;
-  shard.finish(
-    transactionalId,
-    { producerId, producerEpoch },
-    committed,
-    transactionVersion,
-    context.nowMs(),
-    ({ error, ...identity }) =>
-      answer({ errorCode: errorNumber(fencingError(error, context.version, 2)), ...identity }),
-  );
-});
+const endTxnHandler = (coordinator: TransactionCoordinator) =>
+  handler(endTxn, (context, request, answer) => {
+    const { transactionalId, producerId, producerEpoch, committed } = request;
+    const shard = coordinator.shardOf(context, transactionalId);
+    if (typeof shard === 'string') {
+      answer({ errorCode: errorNumber(shard) });
+      return;
+    }
+    const transactionVersion = context.version >= NEW_EPOCH_FROM ? 2 : 0;
+    shard.finish(
+      transactionalId,
+      { producerId, producerEpoch },
+      committed,
+      transactionVersion,
+      context.nowMs(),
+      ({ error, ...identity }) =>
+        answer({ errorCode: errorNumber(fencingError(error, context.version, 2)), ...identity }),
+    );
+  });
 
 /** After these errors, the marker is in the log and may still be committed. */
 const UNDECIDED: readonly ErrorCode[] = ['REQUEST_TIMED_OUT', 'NOT_ENOUGH_REPLICAS_AFTER_APPEND'];
@@ -237,38 +283,39 @@ const UNDECIDED: readonly ErrorCode[] = ['REQUEST_TIMED_OUT', 'NOT_ENOUGH_REPLIC
  * Ends transactions in partitions that this broker leads, when their coordinator asks for it. Answers once
  * all markers are committed.
  */
-export const writeTxnMarkersHandler = handler(writeTxnMarkers, (context, { markers }, answer) => {
-  let unanswered = 1;
-  const finish = (): void => {
-    if (--unanswered === 0) answer({ markers: results });
-  };
-  const results = markers.map(({ producerId, topics, transactionResult: isCommit, ...rest }) => ({
-    producerId,
-    topics: topics.map(({ name, partitionIndexes }) => {
-      const partitions = partitionIndexes.map((partitionIndex) => {
-        const result = { partitionIndex, errorCode: 0 };
-        unanswered++;
-        const replica = context.host.replicaOf(name, partitionIndex);
-        endTransaction(context, replica, producerId, { ...rest, isCommit }, (error) => {
-          result.errorCode = errorNumber(error);
-          finish();
+export const writeTxnMarkersHandler = (onOffsetsMarker: MarkerCallback) =>
+  handler(writeTxnMarkers, (context, { markers }, answer) => {
+    let unanswered = 1;
+    const finish = (): void => {
+      if (--unanswered === 0) answer({ markers: results });
+    };
+    const results = markers.map(({ producerId, topics, transactionResult: isCommit, ...rest }) => ({
+      producerId,
+      topics: topics.map(({ name, partitionIndexes }) => {
+        const partitions = partitionIndexes.map((partitionIndex) => {
+          const result = { partitionIndex, errorCode: 0 };
+          unanswered++;
+          const replica = context.host.replicaOf(name, partitionIndex);
+          endTransaction(context, onOffsetsMarker, replica, producerId, { ...rest, isCommit }, (error) => {
+            result.errorCode = errorNumber(error);
+            finish();
+          });
+          return result;
         });
-        return result;
-      });
-      return { name, partitions };
-    }),
-  }));
-  finish();
-});
+        return { name, partitions };
+      }),
+    }));
+    finish();
+  });
 
 function endTransaction(
-  context: RequestContext,
+  { host }: RequestContext,
+  onOffsetsMarker: MarkerCallback,
   replica: Replica | undefined,
   producerId: number,
   end: TransactionEnd,
   done: (error: ErrorCode) => void,
 ): void {
-  const { host } = context;
   if (replica === undefined) {
     done('UNKNOWN_TOPIC_OR_PARTITION');
     return;
@@ -286,8 +333,7 @@ function endTransaction(
   else if (verdict !== 'next') done(verdict);
   else {
     const ended = (): void => {
-      if (replica.info.topic === OFFSETS_TOPIC)
-        context.groups.offsetsEnded(replica.id, producerId, end.isCommit);
+      if (replica.info.topic === OFFSETS_TOPIC) onOffsetsMarker(replica.id, producerId, end.isCommit);
     };
     host.appendOwn(
       replica,
@@ -302,12 +348,11 @@ function endTransaction(
   }
 }
 
-export const describeTransactionsHandler = handler(
-  describeTransactions,
-  (context, { transactionalIds }, answer) => {
+const describeTransactionsHandler = (coordinator: TransactionCoordinator) =>
+  handler(describeTransactions, (context, { transactionalIds }, answer) => {
     const transactionStates = transactionalIds.map((transactionalId) => {
       const refused = (error: ErrorCode) => ({ transactionalId, errorCode: errorNumber(error) });
-      const shard = context.transactionsOf(transactionalId);
+      const shard = coordinator.shardOf(context, transactionalId);
       if (typeof shard === 'string') return refused(shard);
       const transaction = shard.get(transactionalId);
       if (transaction === undefined) return refused('TRANSACTIONAL_ID_NOT_FOUND');
@@ -323,39 +368,39 @@ export const describeTransactionsHandler = handler(
       };
     });
     answer({ transactionStates });
-  },
-);
+  });
 
 /** Version 2 can filter ids by a pattern, whose syntax JavaScript does not have. */
 const LIST_TRANSACTIONS_MAX = 1;
 
 /** Lists the transactional ids that this broker coordinates. */
-export const listTransactionsHandler = handler(
-  listTransactions,
-  (context, { stateFilters, producerIdFilters, durationFilter }, answer) => {
-    const shards = context.transactions.allShards();
-    if (typeof shards === 'string') {
-      answer({ errorCode: errorNumber(shards) });
-      return;
-    }
-    const nowMs = context.nowMs();
-    const isWanted = ({ state, producerId, startedAtMs }: Transaction): boolean =>
-      (stateFilters.length === 0 || stateFilters.includes(state)) &&
-      (producerIdFilters.length === 0 || producerIdFilters.includes(producerId)) &&
-      (durationFilter < 0 || (startedAtMs >= 0 && nowMs - startedAtMs > durationFilter));
-    const states: readonly string[] = TRANSACTION_STATES;
-    answer({
-      unknownStateFilters: stateFilters.filter((state) => !states.includes(state)),
-      transactionStates: shards.flatMap((shard) =>
-        [...shard.transactions()]
-          .filter(([, transaction]) => isWanted(transaction))
-          .map(([transactionalId, { producerId, state }]) => ({
-            transactionalId,
-            producerId,
-            transactionState: state,
-          })),
-      ),
-    });
-  },
-  LIST_TRANSACTIONS_MAX,
-);
+const listTransactionsHandler = (coordinator: TransactionCoordinator) =>
+  handler(
+    listTransactions,
+    (context, { stateFilters, producerIdFilters, durationFilter }, answer) => {
+      const shards = coordinator.allShards();
+      if (typeof shards === 'string') {
+        answer({ errorCode: errorNumber(shards) });
+        return;
+      }
+      const nowMs = context.nowMs();
+      const isWanted = ({ state, producerId, startedAtMs }: Transaction): boolean =>
+        (stateFilters.length === 0 || stateFilters.includes(state)) &&
+        (producerIdFilters.length === 0 || producerIdFilters.includes(producerId)) &&
+        (durationFilter < 0 || (startedAtMs >= 0 && nowMs - startedAtMs > durationFilter));
+      const states: readonly string[] = TRANSACTION_STATES;
+      answer({
+        unknownStateFilters: stateFilters.filter((state) => !states.includes(state)),
+        transactionStates: shards.flatMap((shard) =>
+          [...shard.transactions()]
+            .filter(([, transaction]) => isWanted(transaction))
+            .map(([transactionalId, { producerId, state }]) => ({
+              transactionalId,
+              producerId,
+              transactionState: state,
+            })),
+        ),
+      });
+    },
+    LIST_TRANSACTIONS_MAX,
+  );

@@ -2,13 +2,13 @@ import type { BrokerHost, MessageSettings } from '../../engine/broker/broker-hos
 import { type ErrorCode, responseError } from '../../engine/common/errors.ts';
 import { coordinatorPartition, TRANSACTIONS_TOPIC } from '../../engine/core/coordinator-partition.ts';
 import { pause } from '../../engine/platform/timers.ts';
+import type { RequestContext } from '../../rpc/broker/context.ts';
 import { LedShards } from '../../rpc/broker/led-shards.ts';
 import type { ProducerIdentity, TopicPartitions } from '../core/transaction.ts';
 import { TransactionShard } from '../core/transaction-shard.ts';
 import { addPartitionsToTxn } from '../protocol/transactions.ts';
 import { writeMarkers } from './marker-writer.ts';
 import { decodeState, encodeState } from './state-records.ts';
-import type { TransactionHost } from './transaction-host.ts';
 
 /**
  * How long the first records of a transaction wait for its coordinator. After that, the client has to send
@@ -34,14 +34,16 @@ const PASSING: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
 ]);
 
 /** Coordinates the transactions whose partition of __transaction_state this broker leads. */
-export class TransactionCoordinator implements TransactionHost {
+export class TransactionCoordinator {
   readonly #broker: BrokerHost;
+  /** The result of the last batch that waits for join(), by partition and producer. NONE if it was appended. */
   readonly waitingBatches = new Map<string, Promise<ErrorCode>>();
   readonly #shards: LedShards<TransactionShard>;
   /** Maps a request's content to its pending answer. */
   readonly #joining = new Map<string, Promise<ErrorCode>>();
   /** Maps a producer id to its transactional id, which never changes. */
   readonly #owners = new Map<number, string>();
+  /** Maps the id of a producer without transactions to the principal that got it from this broker. */
   readonly givenTo = new Map<number, string>();
   /** Requests a pass, which sends what was answered on the event loop. */
   readonly #wake: () => void;
@@ -78,8 +80,12 @@ export class TransactionCoordinator implements TransactionHost {
     });
   }
 
-  shardOf(partitionId: number): TransactionShard | ErrorCode {
-    return this.#shards.of(partitionId);
+  /** Returns the shard that holds a transactional id, or an error if this broker cannot serve it now. */
+  shardOf(
+    context: Pick<RequestContext, 'partitionFor'>,
+    transactionalId: string,
+  ): TransactionShard | ErrorCode {
+    return this.#shards.of(context.partitionFor(TRANSACTIONS_TOPIC, transactionalId));
   }
 
   allShards(): readonly TransactionShard[] | ErrorCode {
@@ -87,8 +93,9 @@ export class TransactionCoordinator implements TransactionHost {
   }
 
   /**
-   * Equal requests at the same time share one answer, and keep their order: offsets must not overtake each
-   * other.
+   * Asks the coordinator whether these partitions belong to the producer's transaction, or with `isNew` adds
+   * them to it. A leader does this before it takes the first records of a transaction (KIP-890). Equal requests
+   * at the same time share one response and keep their order, because offsets must not overtake each other.
    */
   join(
     transactionalId: string,
@@ -110,6 +117,7 @@ export class TransactionCoordinator implements TransactionHost {
     return joined;
   }
 
+  /** Returns the transactional id for which this producer has joined a transaction through this broker. */
   ownerOf(producerId: number): string | undefined {
     return this.#owners.get(producerId);
   }

@@ -16,7 +16,7 @@ import {
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { commonHandlers } from '../../../src/cluster/broker/handlers.ts';
+import { commonHandlers } from '../../../src/cluster/broker/message-server.ts';
 import { describeThisProcess, encodeLine, PROTOCOL } from '../../../src/cluster/processes/host-protocol.ts';
 import {
   callHolder,
@@ -271,7 +271,7 @@ test('a host refuses another protocol with a sentence, and disconnects callers w
 
 test('the number of the protocol belongs to these versions of requests', () => {
   // Clients send the newest versions. If one changes here, an older host would refuse it: raise PROTOCOL.
-  const versions = [...commonHandlers.values()]
+  const versions = [...commonHandlers({} as never).values()]
     .map(({ api }) => `${api.key}:${api.maxVersion}`)
     .sort()
     .join(' ');

@@ -47,7 +47,7 @@ class Coordinators {
 
   /** The shard, or the error, that a request finds at a broker. */
   at(brokerId: number): GroupShard | GroupError {
-    return this.of(brokerId).shardOf(this.partition);
+    return this.of(brokerId).shardOf({ partitionFor: () => this.partition }, '');
   }
 
   async settled(brokerId: number): Promise<GroupShard> {
@@ -148,7 +148,7 @@ test('a broker that has not heard of its replacement yet does not answer with ou
     const { brokers, partition } = coordinators;
     commit(await coordinators.settled(1), 7);
     await brokers.settle();
-    const toRead = () => coordinators.of(1).shardToRead(partition);
+    const toRead = () => coordinators.of(1).shardToRead({ partitionFor: () => partition }, '');
     assert.is((toRead() as GroupShard).offsets.committed('g', 'orders', 0)?.offset, 7);
     const follow = coordinators.lead(2);
     assert.is(toRead(), 'NOT_COORDINATOR');
@@ -156,7 +156,7 @@ test('a broker that has not heard of its replacement yet does not answer with ou
     const answers = commit(await coordinators.settled(2), 8);
     await brokers.settle();
     assert.equal(answers, ['NONE']);
-    const next = coordinators.of(2).shardToRead(partition) as GroupShard;
+    const next = coordinators.of(2).shardToRead({ partitionFor: () => partition }, '') as GroupShard;
     assert.is(next.offsets.committed('g', 'orders', 0)?.offset, 8);
   }));
 

@@ -192,7 +192,8 @@ export class TransactionalProducer {
       };
       const serve = (broker: Broker | undefined): void => {
         const context = { host: broker, nowMs: () => 0 } as unknown as RequestContext;
-        if (broker !== undefined) writeTxnMarkersHandler.handle(context, { markers }, answer);
+        if (broker !== undefined)
+          writeTxnMarkersHandler(() => undefined).handle(context, { markers }, answer);
       };
       this.#toLeaders.send('a marker', () => thread.strand.run(() => serve(thread.broker)));
     });

@@ -19,7 +19,6 @@ import {
 import type { SegmentLog } from '../../../src/engine/log/segments/segment-log.ts';
 import type { Clock } from '../../../src/engine/platform/ports.ts';
 import { QueueCoordinator } from '../../../src/queue/broker/queue-coordinator.ts';
-import type { QueueHost } from '../../../src/queue/broker/queue-host.ts';
 import { newTestLog } from '../../engine/log/log-fixtures.ts';
 import type { Dice } from '../dice.ts';
 import { clockOf } from '../played-run.ts';
@@ -100,7 +99,7 @@ export class SimPartition {
   }
 
   /** The queues of the leader, if there is one. */
-  get queues(): QueueHost | undefined {
+  get queues(): QueueCoordinator | undefined {
     return this.#leader?.queues;
   }
 

@@ -44,13 +44,10 @@ class Scenario {
   /** Returns the error of each partition, once all have answered. */
   write(marker: Partial<typeof end> = {}, partitionIndexes = [0]): { errors: number[] } {
     const outcome: { errors: number[] } = { errors: [] };
-    const context = {
-      host: this.host,
-      nowMs: () => 0,
-      groups: { offsetsEnded: (...told: unknown[]) => this.ended.push(told) },
-    } as unknown as RequestContext;
+    const context = { host: this.host, nowMs: () => 0 } as unknown as RequestContext;
     const topics = [{ name: this.replica.info.topic, partitionIndexes }];
-    writeTxnMarkersHandler.handle(context, { markers: [{ ...end, ...marker, topics }] }, ({ markers }) => {
+    const handler = writeTxnMarkersHandler((...told) => this.ended.push(told));
+    handler.handle(context, { markers: [{ ...end, ...marker, topics }] }, ({ markers }) => {
       const [result] = markers as { topics: { partitions: { errorCode: number }[] }[] }[];
       outcome.errors = result.topics[0].partitions.map(({ errorCode }) => errorCode);
     });

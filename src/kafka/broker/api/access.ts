@@ -7,7 +7,7 @@ import type { ScramMechanism } from '../../../engine/common/types.ts';
 import { type Acl, checkAcl, checkAclFilter, matchesFilter } from '../../../engine/core/access/acl.ts';
 import { USER_NAME } from '../../../engine/core/metadata/patterns.ts';
 import type { UserDescription } from '../../../engine/shared/admin-requests.ts';
-import { asyncHandler, handler, inTurn, type RemoteContext } from '../../../rpc/broker/context.ts';
+import { asyncHandler, handler, type RemoteContext } from '../../../rpc/broker/context.ts';
 import { SCRAM_MECHANISM } from '../../../rpc/protocol/numbers.ts';
 import {
   alterUserScramCredentials,
@@ -20,12 +20,13 @@ import {
 } from '../../protocol/access.ts';
 import { aclOf, fieldsOf, filterOf } from '../../protocol/access-messages.ts';
 import { ITERATIONS_MAX, ITERATIONS_MIN, scramMechanisms } from '../../security/scram.ts';
-import { failure, resultOf } from './admin-results.ts';
+import type { ConnectionContext } from '../connection.ts';
+import { failure, inTurn, resultOf } from './admin-results.ts';
 import type { Login } from './login.ts';
 
-export const saslHandshakeHandler = handler(
+const saslHandshakeHandler = handler(
   saslHandshake,
-  ({ client: { login }, version }: RemoteContext, { mechanism }, answer) => {
+  ({ client: { login }, version }: ConnectionContext, { mechanism }, answer) => {
     const error = login === undefined ? 'ILLEGAL_SASL_STATE' : begin(login, mechanism, version);
     answer({ errorCode: errorNumber(error), mechanisms: [...(login?.mechanisms ?? [])] });
   },
@@ -40,9 +41,9 @@ function begin(login: Login, mechanism: string, version: number): ErrorCode {
 }
 
 /** Closes the connection if the login fails. */
-export const saslAuthenticateHandler = handler(
+const saslAuthenticateHandler = handler(
   saslAuthenticate,
-  ({ client, failed }: RemoteContext, { authBytes }, answer) => {
+  ({ client, failed }: ConnectionContext, { authBytes }, answer) => {
     const { login } = client;
     if (login === undefined) {
       const errorMessage = 'This broker has no users. Connect without SASL.';
@@ -69,7 +70,7 @@ export const saslAuthenticateHandler = handler(
 );
 
 /** Lists a resource once for each of its matching ACLs. */
-export const describeAclsHandler = asyncHandler(describeAcls, ({ cluster }: RemoteContext, request) =>
+const describeAclsHandler = asyncHandler(describeAcls, ({ cluster }: RemoteContext, request) =>
   resultOf(async () => {
     const filter = checkAclFilter(filterOf(request));
     const found = cluster.authorizer.acls.filter((acl) => matchesFilter(acl, filter)).map(fieldsOf);
@@ -78,33 +79,27 @@ export const describeAclsHandler = asyncHandler(describeAcls, ({ cluster }: Remo
 );
 
 /** Creates each ACL by itself: an error in one does not affect the others. */
-export const createAclsHandler = asyncHandler(
-  createAcls,
-  async ({ cluster }: RemoteContext, { creations }) => ({
-    results: await inTurn(creations, (creation) =>
-      resultOf(async () => {
-        const acls = [checkAcl(aclOf(creation, creation.resourcePatternType))];
-        await cluster.administer({ type: 'create-acls', acls, timeoutMs });
-        return {};
-      }),
-    ),
-  }),
-);
+const createAclsHandler = asyncHandler(createAcls, async ({ cluster }: RemoteContext, { creations }) => ({
+  results: await inTurn(creations, (creation) =>
+    resultOf(async () => {
+      const acls = [checkAcl(aclOf(creation, creation.resourcePatternType))];
+      await cluster.administer({ type: 'create-acls', acls, timeoutMs });
+      return {};
+    }),
+  ),
+}));
 
-export const deleteAclsHandler = asyncHandler(
-  deleteAcls,
-  async ({ cluster }: RemoteContext, { filters }) => ({
-    filterResults: await inTurn(filters, (fields) =>
-      resultOf(async () => {
-        const request = { type: 'delete-acls', filters: [filterOf(fields)], timeoutMs } as const;
-        const [deleted] = (await cluster.administer(request)) as Acl[][];
-        return { matchingAcls: deleted.map(fieldsOf) };
-      }),
-    ),
-  }),
-);
+const deleteAclsHandler = asyncHandler(deleteAcls, async ({ cluster }: RemoteContext, { filters }) => ({
+  filterResults: await inTurn(filters, (fields) =>
+    resultOf(async () => {
+      const request = { type: 'delete-acls', filters: [filterOf(fields)], timeoutMs } as const;
+      const [deleted] = (await cluster.administer(request)) as Acl[][];
+      return { matchingAcls: deleted.map(fieldsOf) };
+    }),
+  ),
+}));
 
-export const describeUserScramCredentialsHandler = asyncHandler(
+const describeUserScramCredentialsHandler = asyncHandler(
   describeUserScramCredentials,
   ({ cluster }: RemoteContext, { users }) =>
     resultOf(async () => {
@@ -129,7 +124,7 @@ function resultFor({ name: user, credentials }: UserDescription) {
 }
 
 /** Makes either all changes of a user or none. */
-export const alterUserScramCredentialsHandler = asyncHandler(
+const alterUserScramCredentialsHandler = asyncHandler(
   alterUserScramCredentials,
   async ({ cluster }: RemoteContext, { deletions, upsertions }) => {
     const byUser = new Map<string, { upserted: typeof upsertions; deleted: typeof deletions }>();
@@ -181,3 +176,13 @@ function checkIterations(iterations: number): void {
   const sentence = `A password needs ${ITERATIONS_MIN} to ${ITERATIONS_MAX} iterations; got ${iterations}.`;
   throw new TidemarkError('UNACCEPTABLE_CREDENTIAL', sentence);
 }
+
+export const accessHandlers = [
+  saslHandshakeHandler,
+  saslAuthenticateHandler,
+  describeAclsHandler,
+  createAclsHandler,
+  deleteAclsHandler,
+  describeUserScramCredentialsHandler,
+  alterUserScramCredentialsHandler,
+];

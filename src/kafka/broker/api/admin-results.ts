@@ -1,7 +1,6 @@
 // Helpers for admin requests. Each part of such a request succeeds or fails by itself.
 import { type ErrorCode, errorNumber, TidemarkError } from '../../../engine/common/errors.ts';
 import { ADMIN_TIMEOUT_DEFAULT_MS } from '../../../engine/common/limits.ts';
-import { inTurn } from '../../../rpc/broker/context.ts';
 
 interface Failure {
   readonly errorCode: number;
@@ -52,4 +51,36 @@ export function resultsOf<Part, Name extends object, T extends object>(
 /** Limits the timeout that a client asks for, which may be 0 or several days. */
 export function adminTimeout(timeoutMs: number): number {
   return Math.min(Math.max(timeoutMs, 1), ADMIN_TIMEOUT_DEFAULT_MS);
+}
+
+const PARTS_AT_ONCE = 100;
+
+/**
+ * Carries out each part of a request, when parts may have to ask the main thread. A request may have tens of
+ * thousands of parts, so other requests get their turn in between.
+ */
+export async function inTurn<Part, Result>(
+  parts: readonly Part[],
+  act: (part: Part) => Promise<Result>,
+): Promise<Result[]> {
+  const results: Result[] = [];
+  for (let from = 0; from < parts.length; from += PARTS_AT_ONCE)
+    results.push(...(await Promise.all(parts.slice(from, from + PARTS_AT_ONCE).map(act))));
+  return results;
+}
+
+/** Does the same as inTurn(), for each partition of the topics. */
+export async function partitionsInTurn<Partition, Result>(
+  topics: readonly { readonly name: string; readonly partitions: readonly Partition[] }[],
+  act: (topic: string, partition: Partition) => Promise<Result>,
+): Promise<{ readonly name: string; readonly partitions: Result[] }[]> {
+  const parts = topics.flatMap(({ name, partitions }) =>
+    partitions.map((partition) => ({ name, partition })),
+  );
+  const results = await inTurn(parts, ({ name, partition }) => act(name, partition));
+  let end = 0;
+  return topics.map(({ name, partitions: { length } }) => {
+    end += length;
+    return { name, partitions: results.slice(end - length, end) };
+  });
 }

@@ -70,7 +70,7 @@ const TOPICS: readonly (string | undefined)[] = [OFFSETS_TOPIC, TRANSACTIONS_TOP
  * Finds the coordinators of several keys since version 4, and of one key before. The first request creates
  * the topic that stores the groups or transactional ids.
  */
-export const findCoordinatorHandler = asyncHandler(
+const findCoordinatorHandler = asyncHandler(
   findCoordinator,
   async ({ cluster, version }: RemoteContext, { key, keyType, coordinatorKeys }) => {
     const topic = TOPICS[keyType];
@@ -112,7 +112,7 @@ const DESCRIBE_CLUSTER_MAX = 1;
 /** The endpoint type of brokers, the only one here. Kafka's clients can connect to controllers as well. */
 const BROKERS = 1;
 
-export const describeClusterHandler = handler(
+const describeClusterHandler = handler(
   describeCluster,
   ({ cluster, rights }: RemoteContext, { endpointType, includeClusterAuthorizedOperations }, answer) => {
     if (endpointType !== BROKERS) {
@@ -135,27 +135,24 @@ export const describeClusterHandler = handler(
   DESCRIBE_CLUSTER_MAX,
 );
 
-export const describeQuorumHandler = asyncHandler(
-  describeQuorum,
-  async ({ cluster }: RemoteContext, { topics }) => {
-    const quorum = await resultOf(
-      () => cluster.administer({ type: 'describe-quorum' }) as Promise<QuorumDescription>,
-    );
-    if ('errorCode' in quorum) return quorum;
-    return {
-      topics: topics.map(({ topicName, partitions }) => ({
-        topicName,
-        partitions: partitions.map(({ partitionIndex }) => ({
-          partitionIndex,
-          ...(topicName === METADATA_TOPIC && partitionIndex === 0
-            ? describe(quorum)
-            : { errorCode: errorNumber('UNKNOWN_TOPIC_OR_PARTITION') }),
-        })),
+const describeQuorumHandler = asyncHandler(describeQuorum, async ({ cluster }: RemoteContext, { topics }) => {
+  const quorum = await resultOf(
+    () => cluster.administer({ type: 'describe-quorum' }) as Promise<QuorumDescription>,
+  );
+  if ('errorCode' in quorum) return quorum;
+  return {
+    topics: topics.map(({ topicName, partitions }) => ({
+      topicName,
+      partitions: partitions.map(({ partitionIndex }) => ({
+        partitionIndex,
+        ...(topicName === METADATA_TOPIC && partitionIndex === 0
+          ? describe(quorum)
+          : { errorCode: errorNumber('UNKNOWN_TOPIC_OR_PARTITION') }),
       })),
-      nodes: quorum.voters.map((id) => nodeOf(cluster, id)),
-    };
-  },
-);
+    })),
+    nodes: quorum.voters.map((id) => nodeOf(cluster, id)),
+  };
+});
 
 function describe({ leaderId, term, offset, voters, logEnds }: QuorumDescription) {
   const states = Array.from(logEnds, ([replicaId, last]) => ({ replicaId, logEndOffset: last + 1 }));
@@ -180,7 +177,7 @@ const DESCRIBE_LOG_DIRS_MAX = 3;
 const MEMORY = 'memory';
 
 /** Describes the replicas that this broker holds. Clients ask every broker. */
-export const describeLogDirsHandler = handler(
+const describeLogDirsHandler = handler(
   describeLogDirs,
   ({ host }: RemoteContext, { topics }, answer) => {
     const wanted = topics && new Map(topics.map(({ topic, partitions }) => [topic, new Set(partitions)]));
@@ -205,3 +202,10 @@ export const describeLogDirsHandler = handler(
   },
   DESCRIBE_LOG_DIRS_MAX,
 );
+
+export const clusterHandlers = [
+  findCoordinatorHandler,
+  describeClusterHandler,
+  describeQuorumHandler,
+  describeLogDirsHandler,
+];

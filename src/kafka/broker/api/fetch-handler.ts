@@ -11,16 +11,12 @@ import type { EpochEnd } from '../../../engine/common/types.ts';
 import { ANY_EPOCH } from '../../../engine/core/replication/partition-leader.ts';
 import { copyBytes } from '../../../engine/log/batch/copy.ts';
 import type { PartitionFetch } from '../../../engine/shared/client-requests.ts';
-import {
-  currentLeaderOf,
-  endpointsOf,
-  handler,
-  partitionIdOf,
-  type RemoteContext,
-} from '../../../rpc/broker/context.ts';
+import { handler } from '../../../rpc/broker/context.ts';
 import { isolationOf } from '../../../rpc/protocol/numbers.ts';
 import { fetch as fetchApi } from '../../protocol/records.ts';
+import type { ConnectionContext } from '../connection.ts';
 import type { FetchSession, WantedPartition } from './fetch-session.ts';
+import { currentLeaderOf, endpointsOf, partitionIdOf } from './metadata.ts';
 import { epochEndOf } from './offsets.ts';
 
 /** Earlier versions have message sets instead of record batches. */
@@ -61,7 +57,7 @@ interface Asked {
  */
 export const fetchHandler = handler(
   fetchApi,
-  (context: RemoteContext, request, answer) => {
+  (context: ConnectionContext, request, answer) => {
     const { client, cluster, host, version } = context;
     const { session } = client;
     const { minBytes, rackId } = request;
@@ -168,7 +164,7 @@ export const fetchHandler = handler(
 
 /** Returns whether the client has read a deleted topic of this name, and the new topic is not known yet. */
 function isBetweenTopics(
-  { client, cluster, host }: RemoteContext,
+  { client, cluster, host }: ConnectionContext,
   { topic, partition, fetch }: Asked,
   error: ErrorCode,
 ): boolean {
@@ -182,7 +178,7 @@ function isBetweenTopics(
 }
 
 /** Calls `serve` again after a short while, unless the connection closes first. */
-function serveLater({ host, client }: RemoteContext, serve: () => void): void {
+function serveLater({ host, client }: ConnectionContext, serve: () => void): void {
   const cancel = (): void => {
     stop();
     client.waits.delete(cancel);
@@ -224,7 +220,7 @@ function byTopic(asked: readonly Asked[], isShown: (n: number) => boolean) {
 
 /** Returns an in-sync follower in the client's rack, if the leader is in another rack (KIP-392). */
 function nearerReplicaOf(
-  { host, cluster }: RemoteContext,
+  { host, cluster }: ConnectionContext,
   { partitionId }: PartitionFetch,
   rackId: string,
 ): number | undefined {
@@ -235,7 +231,7 @@ function nearerReplicaOf(
 }
 
 function divergenceOf(
-  { host }: RemoteContext,
+  { host }: ConnectionContext,
   { partitionId, offset }: PartitionFetch,
   lastFetchedEpoch: number,
 ): EpochEnd | undefined {
@@ -248,7 +244,11 @@ function divergenceOf(
 }
 
 /** Returns whether the response would have this many bytes, or an error to report. */
-function hasEnough({ host }: RemoteContext, partitions: readonly FetchedPartition[], bytes: number): boolean {
+function hasEnough(
+  { host }: ConnectionContext,
+  partitions: readonly FetchedPartition[],
+  bytes: number,
+): boolean {
   let found = 0;
   for (const partition of partitions) {
     const { error, from, to } = readRecords(host, partition);
@@ -263,7 +263,7 @@ function hasEnough({ host }: RemoteContext, partitions: readonly FetchedPartitio
  * exceed the limit, because a large batch could never be read otherwise.
  */
 function limitedReader(
-  context: RemoteContext,
+  context: ConnectionContext,
   asked: readonly Asked[],
   partitions: readonly FetchedPartition[],
   maxBytes: number,

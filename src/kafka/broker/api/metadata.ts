@@ -5,12 +5,13 @@ import { isInternalTopic } from '../../../engine/core/coordinator-partition.ts';
 import { checkNewTopicName } from '../../../engine/core/metadata/topic-name.ts';
 import type { TopicInfo } from '../../../engine/shared/client-messages.ts';
 import type { RemoteContext } from '../../../rpc/broker/context.ts';
-import { asyncHandler, inTurn } from '../../../rpc/broker/context.ts';
+import { asyncHandler } from '../../../rpc/broker/context.ts';
 import { operationsOn } from '../../../rpc/broker/rights.ts';
 import type { Decoded } from '../../../rpc/protocol/schema/message.ts';
 import { SharedStruct } from '../../../rpc/protocol/schema/struct.ts';
 import type { Partially } from '../../../rpc/protocol/schema/types.ts';
 import { metadata } from '../../protocol/topics.ts';
+import { inTurn } from './admin-results.ts';
 
 /** The number of topics that one request may create. Clients ask again for the others. */
 const TOPICS_CREATED_MAX = 100;
@@ -143,4 +144,45 @@ function describePartition({ brokers }: MetadataCache, info: PartitionInfo) {
     eligibleLeaderReplicas: [...(info.eligible ?? [])],
     lastKnownElr: [],
   };
+}
+
+/**
+ * Returns the id that brokers use for a partition. The replicas are searched too, because a broker may hold a
+ * new partition before its metadata cache has it.
+ */
+export function partitionIdOf(
+  { cluster, host }: Pick<RemoteContext, 'cluster' | 'host'>,
+  topic: string,
+  partition: number,
+): number | undefined {
+  return cluster.topics.get(topic)?.partitions[partition]?.id ?? host.replicaOf(topic, partition)?.id;
+}
+
+/**
+ * Returns the current leader if the client asked the wrong broker. This saves the client a metadata request
+ * (KIP-951).
+ */
+export function currentLeaderOf(
+  { cluster }: Pick<RemoteContext, 'cluster'>,
+  topic: string,
+  partition: number,
+  error: ErrorCode,
+): { readonly leaderId: number; readonly leaderEpoch: number } | undefined {
+  const info = cluster.topics.get(topic)?.partitions[partition];
+  const isOutdated = error === 'NOT_LEADER_OR_FOLLOWER' || error === 'FENCED_LEADER_EPOCH';
+  if (!isOutdated || info === undefined || !cluster.brokers.has(info.leader)) return undefined;
+  return { leaderId: info.leader, leaderEpoch: info.epoch };
+}
+
+/** Returns the addresses of the leaders that a response names. */
+export function endpointsOf(
+  { cluster }: Pick<RemoteContext, 'cluster'>,
+  leaders: Iterable<number>,
+): { readonly nodeId: number; readonly host: string; readonly port: number; readonly rack: string | null }[] {
+  return [...new Set(leaders)].flatMap((leader) => {
+    const broker = cluster.brokers.get(leader);
+    return broker === undefined
+      ? []
+      : [{ nodeId: leader, host: broker.host, port: broker.port, rack: broker.rack }];
+  });
 }

@@ -5,13 +5,7 @@ import { isInternalTopic } from '../../../engine/core/coordinator-partition.ts';
 import { ANY_EPOCH } from '../../../engine/core/replication/partition-leader.ts';
 import { sequenceAfter } from '../../../engine/core/replication/producer-states.ts';
 import { TIMESTAMP } from '../../../engine/shared/client-requests.ts';
-import {
-  asyncHandler,
-  handler,
-  partitionIdOf,
-  partitionsInTurn,
-  type RemoteContext,
-} from '../../../rpc/broker/context.ts';
+import { asyncHandler, handler, type RemoteContext } from '../../../rpc/broker/context.ts';
 import { isolationOf } from '../../../rpc/protocol/numbers.ts';
 import {
   deleteRecords,
@@ -19,12 +13,14 @@ import {
   listOffsets as listOffsetsApi,
   offsetForLeaderEpoch,
 } from '../../protocol/records.ts';
-import { adminTimeout, failure, resultOf } from './admin-results.ts';
+import type { ConnectionContext } from '../connection.ts';
+import { adminTimeout, failure, partitionsInTurn, resultOf } from './admin-results.ts';
+import { partitionIdOf } from './metadata.ts';
 
 /** Finds offsets in many partitions. Clients with version 0 expect a list of offsets, and get at most one. */
-export const listOffsetsHandler = handler(
+const listOffsetsHandler = handler(
   listOffsetsApi,
-  (context: RemoteContext, { topics, isolationLevel }, answer) => {
+  (context: ConnectionContext, { topics, isolationLevel }, answer) => {
     answer({
       topics: topics.map(({ name, partitions }) => ({
         name,
@@ -58,7 +54,7 @@ const ALL_COMMITTED = -1;
  * Deletes the records before an offset. Clients ask the leader of each partition, but any broker passes the
  * request on to it.
  */
-export const deleteRecordsHandler = asyncHandler(
+const deleteRecordsHandler = asyncHandler(
   deleteRecords,
   async ({ cluster }: RemoteContext, { topics, timeoutMs }) => {
     const deleted = async (topic: string, partition: number, offset: number) => {
@@ -81,7 +77,7 @@ export const deleteRecordsHandler = asyncHandler(
 );
 
 /** Returns where leader epochs ended. Consumers use this to detect that records they have read were lost. */
-export const offsetForLeaderEpochHandler = handler(
+const offsetForLeaderEpochHandler = handler(
   offsetForLeaderEpoch,
   (context: RemoteContext, { topics }, answer) => {
     const { host } = context;
@@ -121,32 +117,29 @@ export function epochEndOf(
 }
 
 /** Returns the idempotent producers that a replica knows, with their last batches and open transactions. */
-export const describeProducersHandler = handler(
-  describeProducers,
-  (context: RemoteContext, { topics }, answer) => {
-    const { host } = context;
-    answer({
-      topics: topics.map(({ name, partitionIndexes }) => ({
-        name,
-        partitions: partitionIndexes.map((partitionIndex) => {
-          const partitionId = partitionIdOf(context, name, partitionIndex) ?? -1;
-          const replica = host.replicas[partitionId];
-          let error = admitReader(host, { partitionId, epoch: ANY_EPOCH, fromAnyReplica: true });
-          let activeProducers: (ReturnType<typeof describe> & { currentTxnStartOffset: number })[] = [];
-          if (replica !== undefined && error === 'NONE') {
-            error = readLog(host, replica, ({ producers }) => {
-              activeProducers = Array.from(producers.entries(), ([id, state]) => ({
-                ...describe(id, state),
-                currentTxnStartOffset: producers.transactionStart(id),
-              }));
-            });
-          }
-          return { partitionIndex, errorCode: errorNumber(error), activeProducers };
-        }),
-      })),
-    });
-  },
-);
+const describeProducersHandler = handler(describeProducers, (context: RemoteContext, { topics }, answer) => {
+  const { host } = context;
+  answer({
+    topics: topics.map(({ name, partitionIndexes }) => ({
+      name,
+      partitions: partitionIndexes.map((partitionIndex) => {
+        const partitionId = partitionIdOf(context, name, partitionIndex) ?? -1;
+        const replica = host.replicas[partitionId];
+        let error = admitReader(host, { partitionId, epoch: ANY_EPOCH, fromAnyReplica: true });
+        let activeProducers: (ReturnType<typeof describe> & { currentTxnStartOffset: number })[] = [];
+        if (replica !== undefined && error === 'NONE') {
+          error = readLog(host, replica, ({ producers }) => {
+            activeProducers = Array.from(producers.entries(), ([id, state]) => ({
+              ...describe(id, state),
+              currentTxnStartOffset: producers.transactionStart(id),
+            }));
+          });
+        }
+        return { partitionIndex, errorCode: errorNumber(error), activeProducers };
+      }),
+    })),
+  });
+});
 
 function describe(producerId: number, { epoch, batches, coordinatorEpoch }: ProducerState) {
   const last = batches.at(-1);
@@ -159,3 +152,10 @@ function describe(producerId: number, { epoch, batches, coordinatorEpoch }: Prod
     coordinatorEpoch,
   };
 }
+
+export const partitionHandlers = [
+  listOffsetsHandler,
+  deleteRecordsHandler,
+  offsetForLeaderEpochHandler,
+  describeProducersHandler,
+];

@@ -13,14 +13,10 @@ import {
   readProducerEpoch,
   readProducerId,
 } from '../../../engine/log/batch/record-batch.ts';
-import {
-  currentLeaderOf,
-  endpointsOf,
-  handler,
-  partitionIdOf,
-  type RemoteContext,
-} from '../../../rpc/broker/context.ts';
+import { handler, type RemoteContext } from '../../../rpc/broker/context.ts';
+import type { TransactionCoordinator } from '../../../transactions/broker/transaction-coordinator.ts';
 import { produce } from '../../protocol/records.ts';
+import { currentLeaderOf, endpointsOf, partitionIdOf } from './metadata.ts';
 
 /** The format of record batches. Clients before Kafka 0.11 write message sets, which have format 0 or 1. */
 const BATCH_FORMAT = 2;
@@ -57,9 +53,8 @@ interface TopicAnswer {
 }
 
 /** Appends one batch to each partition. Each succeeds or fails by itself. */
-export const produceHandler = handler(
-  produce,
-  (context: RemoteContext, { acks, timeoutMs, transactionalId, topicData }, answer) => {
+export const produceHandler = (transactions: TransactionCoordinator) =>
+  handler(produce, (context: RemoteContext, { acks, timeoutMs, transactionalId, topicData }, answer) => {
     const { host, version } = context;
     let unanswered = 1;
     let responses: readonly TopicAnswer[] = [];
@@ -91,7 +86,7 @@ export const produceHandler = handler(
           response.logStartOffset = host.replicas[id]?.log.logStart ?? -1;
           finish();
         };
-        const fault = faultOf(context, topic, records);
+        const fault = faultOf(transactions, context, topic, records);
         // With acks 0, only the end of the connection makes the client look for the leader.
         const isLost = acks === 0 && (fault !== 'NONE' || host.replicas[id]?.isLeader !== true);
         if (isLost) context.client.end();
@@ -106,19 +101,19 @@ export const produceHandler = handler(
             );
           const batch: TransactionalBatch = { transactionalId, id, topic, index, records };
           if (!isTransactional(readAttributes(records, 0))) append(records);
-          else admitInTurn(context, batch, append, (error) => done(error, -1));
+          else admitInTurn(transactions, context, batch, append, (error) => done(error, -1));
         }
         return response;
       });
       return { name, topicId, partitionResponses };
     });
     finish();
-  },
-);
+  });
 
 /** Returns why the client may not write these records, whatever the state of their partition is. */
 function faultOf(
-  { client, transactions, version }: RemoteContext,
+  transactions: TransactionCoordinator,
+  { client, version }: RemoteContext,
   topic: string,
   records: Uint8Array | null,
 ): ErrorCode {
@@ -140,16 +135,17 @@ function faultOf(
  * overtakes it.
  */
 function admitInTurn(
+  transactions: TransactionCoordinator,
   context: RemoteContext,
   batch: TransactionalBatch,
   append: (records: Uint8Array) => void,
   refuse: (error: ErrorCode) => void,
 ): void {
-  const { waitingBatches } = context.transactions;
+  const { waitingBatches } = transactions;
   const { id, transactionalId, records } = batch;
   const key = `${id} ${readProducerId(records, 0)} ${readProducerEpoch(records, 0)} ${transactionalId}`;
   const before = waitingBatches.get(key);
-  if (before === undefined && !mustJoin(context, batch)) {
+  if (before === undefined && !mustJoin(transactions, context, batch)) {
     append(records);
     return;
   }
@@ -157,7 +153,7 @@ function admitInTurn(
   const copy = Uint8Array.from(records);
   const admit = async (): Promise<ErrorCode> => {
     try {
-      const error = await (before ?? joinTransaction(context, batch));
+      const error = await (before ?? joinTransaction(transactions, context, batch));
       if (error === 'NONE') append(copy);
       else refuse(error);
       return error;
@@ -177,7 +173,8 @@ function admitInTurn(
  * that id.
  */
 function mustJoin(
-  { host, transactions }: RemoteContext,
+  transactions: TransactionCoordinator,
+  { host }: RemoteContext,
   { transactionalId, id, records }: TransactionalBatch,
 ): boolean {
   const replica = host.replicas[id];
@@ -200,7 +197,8 @@ function mustJoin(
  * the batch is appended at once, so no marker can overtake it.
  */
 async function joinTransaction(
-  { transactions, version }: RemoteContext,
+  transactions: TransactionCoordinator,
+  { version }: RemoteContext,
   { transactionalId, topic, index, records }: TransactionalBatch,
 ): Promise<ErrorCode> {
   if (transactionalId === null) return 'INVALID_TXN_STATE';

@@ -1,91 +1,48 @@
-import { commonHandlers } from '../../../cluster/broker/handlers.ts';
+import type { GroupCoordinator } from '../../../groups/broker/group-coordinator.ts';
 import { consumerGroupHeartbeatHandler } from '../../../groups/broker/handlers.ts';
 import { receiveJobs } from '../../../queue/protocol/queues.ts';
 import type { RemoteContext, RequestHandler, RequestHandlers } from '../../../rpc/broker/context.ts';
+import type { Services } from '../../../rpc/broker/requests.ts';
 import { Rights } from '../../../rpc/broker/rights.ts';
 import type { Fields, Message, Partially } from '../../../rpc/protocol/schema/types.ts';
+import type { TransactionCoordinator } from '../../../transactions/broker/transaction-coordinator.ts';
 import { fetch } from '../../protocol/records.ts';
-import {
-  alterUserScramCredentialsHandler,
-  createAclsHandler,
-  deleteAclsHandler,
-  describeAclsHandler,
-  describeUserScramCredentialsHandler,
-  saslAuthenticateHandler,
-  saslHandshakeHandler,
-} from './access.ts';
-import {
-  apiVersionsHandler,
-  describeClusterHandler,
-  describeLogDirsHandler,
-  describeQuorumHandler,
-  findCoordinatorHandler,
-} from './cluster.ts';
+import { accessHandlers } from './access.ts';
+import { apiVersionsHandler, clusterHandlers } from './cluster.ts';
 import { fetchHandler } from './fetch-handler.ts';
 import { metadataHandler } from './metadata.ts';
-import {
-  deleteRecordsHandler,
-  describeProducersHandler,
-  listOffsetsHandler,
-  offsetForLeaderEpochHandler,
-} from './offsets.ts';
+import { partitionHandlers } from './offsets.ts';
 import { produceHandler } from './produce-handler.ts';
 import { authorize } from './required-rights.ts';
-import {
-  alterConfigsHandler,
-  alterPartitionReassignmentsHandler,
-  createPartitionsHandler,
-  createTopicsHandler,
-  deleteTopicsHandler,
-  describeConfigsHandler,
-  describeTopicPartitionsHandler,
-  electLeadersHandler,
-  incrementalAlterConfigsHandler,
-  listPartitionReassignmentsHandler,
-  rebalanceHandler,
-} from './topics.ts';
+import { topicHandlers } from './topics.ts';
 
 /** The APIs whose responses contain records. */
 const SENDS_RECORDS: ReadonlySet<number> = new Set([fetch.key, receiveJobs.key]);
 
-/** The handlers for clients in other processes. They serve only what the client has the rights for. */
-const handlers = new Map<number, RequestHandler>();
-export const remoteHandlers: RequestHandlers = handlers;
-const served: readonly RequestHandler[] = [
-  ...commonHandlers.values(),
-  produceHandler,
-  fetchHandler,
-  listOffsetsHandler,
-  metadataHandler,
-  findCoordinatorHandler,
-  saslHandshakeHandler,
-  apiVersionsHandler(handlers),
-  createTopicsHandler,
-  deleteTopicsHandler,
-  deleteRecordsHandler,
-  offsetForLeaderEpochHandler,
-  describeAclsHandler,
-  createAclsHandler,
-  deleteAclsHandler,
-  describeConfigsHandler,
-  alterConfigsHandler,
-  describeLogDirsHandler,
-  saslAuthenticateHandler,
-  createPartitionsHandler,
-  electLeadersHandler,
-  incrementalAlterConfigsHandler,
-  alterPartitionReassignmentsHandler,
-  listPartitionReassignmentsHandler,
-  describeUserScramCredentialsHandler,
-  alterUserScramCredentialsHandler,
-  describeQuorumHandler,
-  describeClusterHandler,
-  describeProducersHandler,
-  consumerGroupHeartbeatHandler,
-  describeTopicPartitionsHandler,
-  rebalanceHandler,
-];
-for (const each of served) handlers.set(each.api.key, withRights(each));
+/** What the listener shares with the clients in this process. */
+export interface SharedServices extends Services {
+  readonly groups: GroupCoordinator;
+  readonly transactions: TransactionCoordinator;
+}
+
+/** Returns the handlers for clients over TCP. They serve only what the client is authorized for. */
+export function remoteHandlers({ handlers: common, groups, transactions }: SharedServices): RequestHandlers {
+  const handlers = new Map<number, RequestHandler>();
+  const served = [
+    ...common.values(),
+    consumerGroupHeartbeatHandler(groups),
+    produceHandler(transactions),
+    fetchHandler,
+    metadataHandler,
+    apiVersionsHandler(handlers),
+    ...accessHandlers,
+    ...clusterHandlers,
+    ...partitionHandlers,
+    ...topicHandlers,
+  ];
+  for (const each of served) handlers.set(each.api.key, withRights(each));
+  return handlers;
+}
 
 /** Passes on only those parts of a request that the client has the rights for. */
 function withRights(handler: RequestHandler): RequestHandler {

@@ -8,7 +8,7 @@ import type {
   TopicConfigDescription,
   TopicCreated,
 } from '../../../engine/shared/admin-requests.ts';
-import { asyncHandler, inTurn, partitionsInTurn, type RemoteContext } from '../../../rpc/broker/context.ts';
+import { asyncHandler, type RemoteContext } from '../../../rpc/broker/context.ts';
 import { operationsOn } from '../../../rpc/broker/rights.ts';
 import { byTopic } from '../../../rpc/protocol/by-topic.ts';
 import { CONFIG_OPERATION, RESOURCE } from '../../../rpc/protocol/numbers.ts';
@@ -28,7 +28,7 @@ import {
   incrementalAlterConfigs,
   listPartitionReassignments,
 } from '../../protocol/topics.ts';
-import { adminTimeout, resultOf, resultsOf } from './admin-results.ts';
+import { adminTimeout, inTurn, partitionsInTurn, resultOf, resultsOf } from './admin-results.ts';
 import { brokerEntries, topicEntries } from './config-entries.ts';
 import { findTopic } from './metadata.ts';
 
@@ -41,7 +41,7 @@ interface Assignment {
 }
 
 /** Creates topics. An error in one of them does not keep the others from being created. */
-export const createTopicsHandler = asyncHandler(
+const createTopicsHandler = asyncHandler(
   createTopics,
   async ({ cluster }: RemoteContext, { topics, timeoutMs, validateOnly }) => ({
     topics: await resultsOf(
@@ -90,7 +90,7 @@ function configInput(
 }
 
 /** Deletes topics by name, and since version 6 also by id. */
-export const deleteTopicsHandler = asyncHandler(
+const deleteTopicsHandler = asyncHandler(
   deleteTopics,
   async ({ cluster, version }: RemoteContext, { topics, topicNames, timeoutMs }) => {
     const chosen = version < 6 ? topicNames.map((name) => ({ name, topicId: ZERO_UUID })) : topics;
@@ -117,7 +117,7 @@ function nameOf(cluster: MetadataCache, id: string): string {
   throw new TidemarkError('UNKNOWN_TOPIC_ID', `There is no topic with the id ${id}.`);
 }
 
-export const createPartitionsHandler = asyncHandler(
+const createPartitionsHandler = asyncHandler(
   createPartitions,
   async ({ cluster }: RemoteContext, { topics, timeoutMs, validateOnly }) => ({
     results: await resultsOf(
@@ -144,7 +144,7 @@ type DescribedTopic = Partially<Decoded<typeof describeTopicPartitions.response>
 const PARTITIONS_MAX = 2_000;
 
 /** Describes topics in pages, sorted by name. The cursor is the first partition of the next page. */
-export const describeTopicPartitionsHandler = asyncHandler(
+const describeTopicPartitionsHandler = asyncHandler(
   describeTopicPartitions,
   async ({ cluster, rights }: RemoteContext, { topics, responsePartitionLimit, cursor }) => {
     const asked = topics.length === 0 ? cluster.topics.keys() : topics.map(({ name }) => name);
@@ -174,7 +174,7 @@ export const describeTopicPartitionsHandler = asyncHandler(
 );
 
 /** Returns the properties of topics and brokers: those that the request names, or all. */
-export const describeConfigsHandler = asyncHandler(
+const describeConfigsHandler = asyncHandler(
   describeConfigs,
   async (context: RemoteContext, { resources, includeSynonyms, includeDocumentation }) => {
     const results = await inTurn(resources, async ({ resourceType, resourceName, configurationKeys }) => {
@@ -228,7 +228,7 @@ interface Resource {
  * Replaces all properties of a topic. Newer clients change single properties with
  * IncrementalAlterConfigs.
  */
-export const alterConfigsHandler = asyncHandler(
+const alterConfigsHandler = asyncHandler(
   alterConfigs,
   async (context: RemoteContext, { resources, validateOnly }) => ({
     responses: await resultsOf(resources, nameOfResource, async (resource) => {
@@ -288,7 +288,7 @@ interface Operation {
   readonly value: string | null;
 }
 
-export const incrementalAlterConfigsHandler = asyncHandler(
+const incrementalAlterConfigsHandler = asyncHandler(
   incrementalAlterConfigs,
   async (context: RemoteContext, { resources, validateOnly }) => ({
     responses: await resultsOf(resources, nameOfResource, async (resource) => {
@@ -337,7 +337,7 @@ async function editedList(cluster: MetadataCache, topic: string, operation: Oper
 const UNCLEAN = 1;
 
 /** Elects leaders. Null instead of partitions means all that need an election. */
-export const electLeadersHandler = asyncHandler(
+const electLeadersHandler = asyncHandler(
   electLeaders,
   async ({ cluster }: RemoteContext, { electionType, topicPartitions, timeoutMs }) => {
     const asked = topicPartitions?.flatMap(({ topic, partitions }) =>
@@ -381,7 +381,7 @@ function keyOf({ topic, partition }: PartitionName): string {
 const VERSION_MAX = 0;
 
 /** Begins to move partitions to other brokers. Null instead of brokers cancels a move. */
-export const alterPartitionReassignmentsHandler = asyncHandler(
+const alterPartitionReassignmentsHandler = asyncHandler(
   alterPartitionReassignments,
   async ({ cluster }: RemoteContext, { topics, timeoutMs: givenTimeoutMs }) => {
     const timeoutMs = adminTimeout(givenTimeoutMs);
@@ -404,7 +404,7 @@ export const alterPartitionReassignmentsHandler = asyncHandler(
   VERSION_MAX,
 );
 
-export const listPartitionReassignmentsHandler = asyncHandler(
+const listPartitionReassignmentsHandler = asyncHandler(
   listPartitionReassignments,
   async ({ cluster }: RemoteContext, { topics }) => {
     const moving = await resultOf(
@@ -430,7 +430,7 @@ export const listPartitionReassignmentsHandler = asyncHandler(
 );
 
 /** Plans an even distribution of the partitions, and begins to move them. */
-export const rebalanceHandler = asyncHandler(
+const rebalanceHandler = asyncHandler(
   rebalanceCluster,
   ({ cluster }: RemoteContext, { brokers, throttle, dryRun, timeoutMs }) =>
     resultOf(
@@ -478,3 +478,17 @@ async function limitReassignments(
     throw new TidemarkError('INVALID_CONFIG', `'${RATE}' must be a whole number from 1; got '${value}'.`);
   if (!validateOnly) await cluster.administer({ type: 'limit-reassignments', bytesPerSecond });
 }
+
+export const topicHandlers = [
+  createTopicsHandler,
+  deleteTopicsHandler,
+  createPartitionsHandler,
+  describeTopicPartitionsHandler,
+  describeConfigsHandler,
+  alterConfigsHandler,
+  incrementalAlterConfigsHandler,
+  electLeadersHandler,
+  alterPartitionReassignmentsHandler,
+  listPartitionReassignmentsHandler,
+  rebalanceHandler,
+];

@@ -1,7 +1,7 @@
 // Handlers without a broker: the host notes what they do, and the connection keeps their answers.
 
 import { crc32cByTable } from '../../../../native-free/crc32c/index.ts';
-import { commonHandlers } from '../../../../src/cluster/broker/handlers.ts';
+import { commonHandlers, type MessageServer } from '../../../../src/cluster/broker/message-server.ts';
 import type {
   ClientConnection,
   FetchClient,
@@ -138,7 +138,7 @@ export class TestHost implements HandlerHost {
  */
 export function serveWith(
   request: Buffer,
-  services: Partial<Services>,
+  coordinators: Partial<MessageServer>,
   answer: (response: Buffer) => void,
   { nowMs = () => 0, ...client }: Partial<RemoteClient> & { readonly nowMs?: () => number } = {},
 ): void {
@@ -152,7 +152,7 @@ export function serveWith(
   const from = { clientHost: '/127.0.0.1', waits: new Set<() => void>(), end: () => undefined, ...client };
   serveRequest(
     request,
-    { handlers: commonHandlers, host: host as unknown as HandlerHost, ...services } as Services,
+    { handlers: commonHandlers(coordinators as MessageServer), host } as unknown as Services,
     { coordinatorPartition: 0, ...from },
     (pieces) => answer(Buffer.concat(pieces).subarray(4)),
   );

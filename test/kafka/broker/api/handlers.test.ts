@@ -62,7 +62,8 @@ function call<Q extends Fields, A extends Fields>(
   const client = {
     nowMs: () => (typeof target === 'string' ? 0 : target.nowMs),
     ...(cluster && {
-      cluster: { ...cluster, partitionCount: 0 } as MetadataCache,
+      cluster,
+      admit: () => ({ maxBytes: 1 << 20, maxElements: 1_000 }),
     }),
   };
   const responses: Buffer[] = [];

@@ -4,7 +4,8 @@ import type { HandlerHost } from '../../../../src/engine/broker/api/handler-host
 import { type ErrorCode, errorNumber } from '../../../../src/engine/common/errors.ts';
 import { BatchAttribute } from '../../../../src/engine/log/batch/record-batch.ts';
 import { produceHandler } from '../../../../src/kafka/broker/api/produce-handler.ts';
-import type { RemoteContext } from '../../../../src/rpc/broker/context.ts';
+import type { RemoteContext, RequestHandler } from '../../../../src/rpc/broker/context.ts';
+import type { TransactionCoordinator } from '../../../../src/transactions/broker/transaction-coordinator.ts';
 import { replicaOf, TestHost } from '../../../engine/broker/api/fixtures.ts';
 import { encodeBatch } from '../../../engine/log/batch/record-batch-fixtures.ts';
 
@@ -18,6 +19,7 @@ class Leader {
   readonly joins: ((error: ErrorCode) => void)[] = [];
   owner: string | undefined;
   readonly #context: RemoteContext;
+  readonly #handler: RequestHandler;
 
   constructor() {
     const log = { producers: { hasOpenTransaction: () => true } } as never;
@@ -30,13 +32,13 @@ class Leader {
       version: 11,
       host,
       cluster: { topics: new Map(), brokers: new Map() },
-      transactions: {
-        waitingBatches: new Map(),
-        givenTo: new Map(),
-        ownerOf: () => this.owner,
-        join: () => new Promise<ErrorCode>((resolve) => this.joins.push(resolve)),
-      },
     } as unknown as RemoteContext;
+    this.#handler = produceHandler({
+      waitingBatches: new Map(),
+      givenTo: new Map(),
+      ownerOf: () => this.owner,
+      join: () => new Promise<ErrorCode>((resolve) => this.joins.push(resolve)),
+    } as unknown as TransactionCoordinator);
   }
 
   /** Returns the error code, once there is one. */
@@ -51,7 +53,7 @@ class Leader {
     const partitionData = [{ index: 0, records }];
     const topicData = [{ name: 't', topicId: '', partitionData }];
     const request = { transactionalId: 'id', acks: -1, timeoutMs: 1_000, topicData };
-    produceHandler.handle(this.#context, request as never, ({ responses }) => {
+    this.#handler.handle(this.#context, request as never, ({ responses }) => {
       outcome.errorCode = (
         responses as { partitionResponses: { errorCode: number }[] }[]
       )[0].partitionResponses[0].errorCode;

@@ -12,7 +12,7 @@ import {
 } from '../../../../src/kafka/protocol/records.ts';
 import type { RemoteClient } from '../../../../src/rpc/broker/context.ts';
 import { Turns } from '../../../../src/rpc/broker/request-parts.ts';
-import { type Services, serveRequest } from '../../../../src/rpc/broker/requests.ts';
+import { serveRequest } from '../../../../src/rpc/broker/requests.ts';
 import type { Api } from '../../../../src/rpc/protocol/schema/message.ts';
 import { withBrokers } from '../../../engine/broker/broker-fixtures.ts';
 import { until } from '../../../threads/fixtures.ts';
@@ -53,8 +53,9 @@ test('a broker does not look through its replicas for each unknown name', () =>
     const cluster = { topics: new Map(), brokers: new Map(), config, ...open };
     const session = new FetchSession({ begun: 0, partitions: 0, positions: 0, waiting: 0 });
     const turns = new Turns(systemClock);
-    const services = { handlers: remoteHandlers, host, turns } as unknown as Services;
-    const client = { cluster, session, waits: new Set() } as unknown as RemoteClient;
+    const services = { handlers: remoteHandlers({ handlers: new Map() } as never), host, turns };
+    const admit = () => ({ maxBytes: Number.POSITIVE_INFINITY, maxElements: Number.POSITIVE_INFINITY });
+    const client = { cluster, session, admit, waits: new Set() } as unknown as RemoteClient;
     // A broker may hold a partition before it hears that clients know it.
     assert.is(host.replicaOf('t', 1), brokers.replica(1, 1));
     for (const [api, version, request] of requests) {
