@@ -4,7 +4,6 @@ import { type SourceTree, type Violation, violation } from './tree.ts';
 
 /** Imports against the rules that are still to be removed. This list may only shrink. */
 const UPWARD_IMPORTS: readonly string[] = [
-  'src/kafka/broker/api/remote-handlers.ts src/queue/protocol/queues.ts',
 ];
 
 const TO_GROUPS = ['engine', 'rpc', 'transactions', 'groups'];

@@ -1,12 +1,10 @@
 import type { GroupCoordinator } from '../../../groups/broker/group-coordinator.ts';
 import { consumerGroupHeartbeatHandler } from '../../../groups/broker/handlers.ts';
-import { receiveJobs } from '../../../queue/protocol/queues.ts';
 import type { RemoteContext, RequestHandler, RequestHandlers } from '../../../rpc/broker/context.ts';
 import type { Services } from '../../../rpc/broker/requests.ts';
 import { Rights } from '../../../rpc/broker/rights.ts';
 import type { Fields, Message, Partially } from '../../../rpc/protocol/schema/types.ts';
 import type { TransactionCoordinator } from '../../../transactions/broker/transaction-coordinator.ts';
-import { fetch } from '../../protocol/records.ts';
 import { accessHandlers } from './access.ts';
 import { apiVersionsHandler, clusterHandlers } from './cluster.ts';
 import { fetchHandler } from './fetch-handler.ts';
@@ -17,7 +15,7 @@ import { authorize } from './required-rights.ts';
 import { topicHandlers } from './topics.ts';
 
 /** The APIs whose responses contain records. */
-const SENDS_RECORDS: ReadonlySet<number> = new Set([fetch.key, receiveJobs.key]);
+const SENDS_RECORDS: ReadonlySet<string> = new Set(['Fetch', 'ReceiveJobs']);
 
 /** What the listener shares with the clients in this process. */
 export interface SharedServices extends Services {
@@ -46,7 +44,7 @@ export function remoteHandlers({ handlers: common, groups, transactions }: Share
 
 /** Passes on only those parts of a request that the client has the rights for. */
 function withRights(handler: RequestHandler): RequestHandler {
-  const { key, name } = handler.api;
+  const { name } = handler.api;
   const handle: RequestHandler['handle'] = (context, body, respond) => {
     const { client, cluster, version } = context as RemoteContext;
     const { authorizer } = cluster;
@@ -57,7 +55,7 @@ function withRights(handler: RequestHandler): RequestHandler {
     // The client may have lost a right while its request waited for records.
     const answer = (response: Partially<Message<Fields>>): void => {
       const hasChanged = cluster.authorizer !== authorizer && !cluster.authorizer.isOpen;
-      const now = hasChanged && SENDS_RECORDS.has(key) ? ask() : undefined;
+      const now = hasChanged && SENDS_RECORDS.has(name) ? ask() : undefined;
       const refused = now?.isRestricted === true ? (now.response ?? now.amend({ responses: [] })) : {};
       const isRefused = now?.response !== undefined || ((refused.responses as unknown[]) ?? []).length > 0;
       respond(isRefused ? refused : response);
