@@ -17,8 +17,7 @@ import type {
 } from '../shared/control-messages.ts';
 import type { BrokerMeasurements } from '../shared/measurements.ts';
 import type { ReadonlyPartitionTable } from '../shared/partition-table.ts';
-import type { ClientConnection, HandlerHost } from './api/handler-host.ts';
-import type { MetadataCache } from './api/metadata-cache.ts';
+import type { ClientConnection, HandlerHost, MetadataCache } from './api/handler-host.ts';
 import type { Meters } from './meters.ts';
 
 /**

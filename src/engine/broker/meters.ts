@@ -2,8 +2,8 @@ import type { Traffic } from '../core/replication/replica.ts';
 import type { Clock } from '../platform/ports.ts';
 import type { ArenaView } from '../shared/arena.ts';
 import { Histogram } from '../shared/histogram.ts';
+import type { MeasuredRequests } from '../shared/measurements.ts';
 import { Metrics } from '../shared/metrics.ts';
-import { RequestTimes } from './api/request-times.ts';
 
 /**
  * Everything that a broker measures: the metrics in shared memory, and here those that it only reports on
@@ -24,5 +24,51 @@ export class Meters extends Metrics {
     this.count('batchesAppended');
     traffic.recordsIn += records;
     traffic.bytesIn += bytes;
+  }
+}
+
+interface Times {
+  count: number;
+  readonly histogram: Histogram;
+}
+
+/** Counts the requests that a broker gets for each API, and measures how long the answers take. */
+export class RequestTimes {
+  readonly #clock: Pick<Clock, 'nowMs'>;
+  readonly #byApi = new Map<string, Times>();
+
+  constructor(clock: Pick<Clock, 'nowMs'>) {
+    this.#clock = clock;
+  }
+
+  /** Counts a request. Returns a function that must be called when the request is answered. */
+  begin(api: string): () => void {
+    const startedAtMs = this.#clock.nowMs();
+    this.arrived(api);
+    return () => this.answered(api, this.#clock.nowMs() - startedAtMs);
+  }
+
+  /** Counts a request. With answered(), this replaces begin() for requests that come by the thousand. */
+  arrived(api: string): void {
+    this.#timesOf(api).count++;
+  }
+
+  answered(api: string, tookMs: number): void {
+    this.#timesOf(api).histogram.record(tookMs);
+  }
+
+  read(): MeasuredRequests[] {
+    return Array.from(this.#byApi, ([api, { count, histogram }]) => {
+      return { api, count, times: histogram.snapshot() };
+    });
+  }
+
+  #timesOf(api: string): Times {
+    let times = this.#byApi.get(api);
+    if (times === undefined) {
+      times = { count: 0, histogram: Histogram.own() };
+      this.#byApi.set(api, times);
+    }
+    return times;
   }
 }

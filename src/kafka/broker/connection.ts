@@ -1,5 +1,5 @@
 import type { Socket } from 'node:net';
-import type { MetadataCache } from '../../engine/broker/api/metadata-cache.ts';
+import type { MetadataCache } from '../../engine/broker/api/handler-host.ts';
 import {
   CONNECTION_BUFFER_BYTES,
   ELEMENTS_A_PARTITION,

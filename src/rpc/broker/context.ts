@@ -1,4 +1,4 @@
-import type { MetadataCache } from '../../engine/broker/api/metadata-cache.ts';
+import type { MetadataCache } from '../../engine/broker/api/handler-host.ts';
 import type { BrokerHost } from '../../engine/broker/broker-host.ts';
 import type { Api } from '../protocol/schema/message.ts';
 import type { Fields, Message, Partially } from '../protocol/schema/types.ts';

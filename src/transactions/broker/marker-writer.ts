@@ -1,4 +1,4 @@
-import type { MetadataCache } from '../../engine/broker/api/metadata-cache.ts';
+import type { MetadataCache } from '../../engine/broker/api/handler-host.ts';
 import type { BrokerHost } from '../../engine/broker/broker-host.ts';
 import { errorNumber } from '../../engine/common/errors.ts';
 import { pause } from '../../engine/platform/timers.ts';

@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { MetadataCache } from '../../../src/engine/broker/api/metadata-cache.ts';
+import type { MetadataCache } from '../../../src/engine/broker/api/handler-host.ts';
 import {
   CONNECTION_BUFFER_BYTES,
   REQUESTS_IN_FLIGHT_MAX,

@@ -1,11 +1,16 @@
+import type { ClusterConfigDescription } from '../../common/cluster-config.ts';
 import type { ErrorCode } from '../../common/errors.ts';
+import type { BrokerEndpoint } from '../../common/types.ts';
 import type { SteadyClock } from '../../common/wall-time.ts';
+import type { Authorizer } from '../../core/access/authorizer.ts';
 import type { PendingBatch } from '../../core/replication/commit-queue.ts';
 import type { Replica } from '../../core/replication/replica.ts';
 import type { Clock } from '../../platform/ports.ts';
+import type { AdminRequest } from '../../shared/admin-requests.ts';
+import type { NewProducer, TopicInfo } from '../../shared/client-messages.ts';
 import type { InboundBatch } from '../../shared/client-requests.ts';
 import type { Metrics } from '../../shared/metrics.ts';
-import type { RequestTimes } from './request-times.ts';
+import type { RequestTimes } from '../meters.ts';
 
 /** The parts of a broker that handlers use. */
 export interface HandlerHost {
@@ -94,4 +99,25 @@ export interface ClientConnection {
   /** Sends the answers given since the last call. The broker calls it at the end of each pass. */
   flush(): void;
   close(): void;
+}
+
+/** A broker's copy of the cluster's metadata. Changes go through the main thread. */
+export interface MetadataCache {
+  readonly clusterId: string;
+  readonly config: ClusterConfigDescription;
+  /** The running brokers, by id. */
+  readonly brokers: ReadonlyMap<number, BrokerEndpoint>;
+  readonly topics: ReadonlyMap<string, TopicInfo>;
+  /** The number of partitions of all topics. */
+  readonly partitionCount: number;
+  /** Decides what clients may do. Replaced when the ACLs change. */
+  readonly authorizer: Authorizer;
+  topicById(id: string): TopicInfo | undefined;
+  /** Finds a topic. Asks the main thread if this broker does not know the topic or the partition yet. */
+  find(name: string, partition?: number): Promise<TopicInfo | undefined>;
+  /** Finds a topic, or creates it if that is allowed. */
+  provide(name: string): Promise<TopicInfo | undefined>;
+  /** Sends a request to the main thread, which carries it out as for the Admin of the in-process client. */
+  administer(request: AdminRequest): Promise<unknown>;
+  newProducer(): Promise<NewProducer>;
 }

@@ -2,7 +2,7 @@
 // reach a handler. It removes the parts that the client has no right to, and adds their errors to the
 // response, so handlers need no checks of their own.
 
-import type { MetadataCache } from '../../../engine/broker/api/metadata-cache.ts';
+import type { MetadataCache } from '../../../engine/broker/api/handler-host.ts';
 import { type ErrorCode, errorNumber, show } from '../../../engine/common/errors.ts';
 import { CLUSTER_RESOURCE, type Operation, type ResourceType } from '../../../engine/core/access/acl.ts';
 import type { Rights } from '../../../rpc/broker/rights.ts';

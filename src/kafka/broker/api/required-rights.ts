@@ -1,7 +1,7 @@
 // The rights that each API needs, as Kafka's documentation lists them. An API that is missing here needs the
 // right to alter the cluster.
 
-import type { MetadataCache } from '../../../engine/broker/api/metadata-cache.ts';
+import type { MetadataCache } from '../../../engine/broker/api/handler-host.ts';
 import { errorNumber } from '../../../engine/common/errors.ts';
 import type { ResourceType } from '../../../engine/core/access/acl.ts';
 import type { Rights } from '../../../rpc/broker/rights.ts';

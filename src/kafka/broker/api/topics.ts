@@ -1,4 +1,4 @@
-import type { MetadataCache } from '../../../engine/broker/api/metadata-cache.ts';
+import type { MetadataCache } from '../../../engine/broker/api/handler-host.ts';
 import { type TopicConfigInput, topicProperties } from '../../../engine/common/config.ts';
 import { type ErrorCode, errorNumber, TidemarkError } from '../../../engine/common/errors.ts';
 import { ADMIN_TIMEOUT_DEFAULT_MS } from '../../../engine/common/limits.ts';

@@ -7,7 +7,7 @@ import type {
   FetchClient,
   HandlerHost,
 } from '../../../../src/engine/broker/api/handler-host.ts';
-import { RequestTimes } from '../../../../src/engine/broker/api/request-times.ts';
+import { RequestTimes } from '../../../../src/engine/broker/meters.ts';
 import { type TopicConfigInput, topicConfig } from '../../../../src/engine/common/config.ts';
 import type { ErrorCode } from '../../../../src/engine/common/errors.ts';
 import type { PartitionLog } from '../../../../src/engine/common/types.ts';

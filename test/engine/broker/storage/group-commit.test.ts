@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { GroupCommit } from '../../../../src/engine/broker/storage/group-commit.ts';
+import { GroupCommit } from '../../../../src/engine/broker/storage/durable-logs.ts';
 import { topicConfig } from '../../../../src/engine/common/config.ts';
 import { SYNCS_MAX } from '../../../../src/engine/common/limits.ts';
 import type { PartitionLog } from '../../../../src/engine/common/types.ts';

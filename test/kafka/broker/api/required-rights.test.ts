@@ -1,7 +1,7 @@
 // A request that names very much, of which its client may use a half. The broker serves nobody else meanwhile.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { MetadataCache } from '../../../../src/engine/broker/api/metadata-cache.ts';
+import type { MetadataCache } from '../../../../src/engine/broker/api/handler-host.ts';
 import { REQUEST_ELEMENTS_MAX } from '../../../../src/engine/common/limits.ts';
 import { Authorizer } from '../../../../src/engine/core/access/authorizer.ts';
 import { authorize, requiredRights } from '../../../../src/kafka/broker/api/required-rights.ts';
