@@ -9,8 +9,7 @@ import {
   Sleeper,
   storePosition,
 } from '../native-free/sharedarraybuffer-utils/index.ts';
-import { copyBytes } from '../src/engine/log/batch/copy.ts';
-import { CRC_FROM, readCrc, writeCrc } from '../src/engine/log/batch/record-batch.ts';
+import { CRC_FROM, copyBytes, readCrc, writeCrc } from '../src/engine/log/batch/record-batch.ts';
 import { ArenaView, kernelsOver } from '../src/engine/shared/arena.ts';
 import { LIMIT_CHANNEL_BYTES, LIMIT_RING_BYTES, type LimitThreadData } from './limit.ts';
 

@@ -4,13 +4,14 @@ import { crc32c } from '../../native-free/crc32c/index.ts';
 import { isProposal } from '../engine/core/raft/index.ts';
 import {
   batchBytes,
+  CorruptBatchError,
   CRC_FROM,
   checkBatch,
   readBaseOffset,
   readCrc,
   readLeaderEpoch,
+  UnsupportedCompressionError,
 } from '../engine/log/batch/record-batch.ts';
-import { CorruptBatchError, UnsupportedCompressionError } from '../engine/log/batch/record-batch-fault.ts';
 import { readRecords } from '../engine/log/batch/record-batch-reader.ts';
 import { decodeChecked } from '../engine/log/quorum-store.ts';
 import type { Output } from './output.ts';

@@ -1,7 +1,6 @@
 import { isQueue } from '../common/config.ts';
 import type { ReplicaBytes } from '../common/types.ts';
-import { copyOf } from '../log/batch/copy.ts';
-import { batchBytes, nextOffset } from '../log/batch/record-batch.ts';
+import { batchBytes, copyOf, nextOffset } from '../log/batch/record-batch.ts';
 import { DamagedSegmentError } from '../log/segments/segment.ts';
 import type { BackgroundClient } from '../pool/background-client.ts';
 import type { TaskReply } from '../pool/background-tasks.ts';

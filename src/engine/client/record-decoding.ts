@@ -1,10 +1,15 @@
 import { UnreadableBatchError } from '../common/errors.ts';
 import type { PartitionInfo, ReadRecord, ReadResult } from '../common/types.ts';
-import { AbortedBatches } from '../log/batch/aborted-batches.ts';
 import { decompressAny } from '../log/batch/codecs.ts';
-import { batchBytes, matchesCrc, nextOffset } from '../log/batch/record-batch.ts';
-import { CorruptBatchError, UnsupportedCompressionError } from '../log/batch/record-batch-fault.ts';
+import {
+  batchBytes,
+  CorruptBatchError,
+  matchesCrc,
+  nextOffset,
+  UnsupportedCompressionError,
+} from '../log/batch/record-batch.ts';
 import { DECOMPRESSED_BYTES_MAX, readRecords } from '../log/batch/record-batch-reader.ts';
+import { AbortedBatches } from '../log/batch/transaction-marker.ts';
 import type { FetchAnswer } from '../shared/client-requests.ts';
 
 /**

@@ -1,6 +1,6 @@
 import { channelBytes } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import { errorCode, errorNumber } from '../common/errors.ts';
-import { copyBytes } from '../log/batch/copy.ts';
+import { copyBytes } from '../log/batch/record-batch.ts';
 import type {
   FetchAnswer,
   FetchRequest,

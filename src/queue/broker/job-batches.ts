@@ -10,12 +10,13 @@ import {
 import { type SteadyClock, type WallTime, wallTime } from '../../engine/common/wall-time.ts';
 import type { Replica } from '../../engine/core/replication/replica.ts';
 import { decompressAny } from '../../engine/log/batch/codecs.ts';
-import { copyOf } from '../../engine/log/batch/copy.ts';
 import {
   BATCH_HEADER_BYTES,
   BatchAttribute,
   batchBytes,
+  CorruptBatchError,
   CRC_FROM,
+  copyOf,
   matchesCrc,
   nextOffset,
   readAttributes,
@@ -24,6 +25,7 @@ import {
   readLeaderEpoch,
   readMaxTimestamp,
   readRecordCount,
+  UnsupportedCompressionError,
   writeAttributes,
   writeBaseOffset,
   writeBatchHeader,
@@ -31,7 +33,6 @@ import {
   writeLastOffsetDelta,
   writeLeaderEpoch,
 } from '../../engine/log/batch/record-batch.ts';
-import { CorruptBatchError, UnsupportedCompressionError } from '../../engine/log/batch/record-batch-fault.ts';
 import { VarintReader } from '../../engine/log/batch/varint.ts';
 import { RecordWalker, sectionOf } from '../../engine/log/compaction/compaction-records.ts';
 import type { JobQueue } from '../core/job-queue.ts';

@@ -8,6 +8,7 @@ import type { Replica } from '../../core/replication/replica.ts';
 import { checkRecords, decompressAny } from '../../log/batch/codecs.ts';
 import {
   BATCH_HEADER_BYTES,
+  BatchFault,
   batchBytes,
   CODECS,
   checkProducedBatch,
@@ -17,8 +18,8 @@ import {
   readCrc,
   readProducerId,
   readRecordCount,
+  UnsupportedCompressionError,
 } from '../../log/batch/record-batch.ts';
-import { BatchFault, UnsupportedCompressionError } from '../../log/batch/record-batch-fault.ts';
 import { readRecords } from '../../log/batch/record-batch-reader.ts';
 import type { InboundBatch } from '../../shared/client-requests.ts';
 import { missingReplica } from './fetch.ts';

@@ -9,12 +9,12 @@ import { PASS_BATCH_BYTES, PASS_BYTES, RING_EVERY_BYTES } from '../../common/lim
 import { sinceEpochMs } from '../../common/wall-time.ts';
 import { judgeFrame } from '../../core/replication/partition-follower.ts';
 import type { Replica } from '../../core/replication/replica.ts';
-import { copyBytes } from '../../log/batch/copy.ts';
 import {
   BATCH_HEADER_BYTES,
   batchBytes,
   CRC_FROM,
   checkBatch,
+  copyBytes,
   readBaseOffset,
   readCrc,
   readLeaderEpoch,

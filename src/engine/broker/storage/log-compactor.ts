@@ -8,9 +8,8 @@ import {
   type CompactionResult,
   compact,
 } from '../../log/compaction/compaction.ts';
-import { HeldSegments } from '../../log/compaction/compaction-held.ts';
 import { type CompactionPlan, planCompaction } from '../../log/compaction/compaction-plan.ts';
-import { swapIn } from '../../log/compaction/compaction-swap.ts';
+import { HeldSegments, swapIn } from '../../log/compaction/compaction-swap.ts';
 import { DiskError } from '../../log/files/disk.ts';
 import type { OpenFiles } from '../../log/files/open-files.ts';
 import { DamagedSegmentError } from '../../log/segments/segment.ts';

@@ -5,11 +5,12 @@ import {
   batchBytes,
   CODEC_NAMES,
   CODECS,
+  CorruptBatchError,
   codecOf,
   readAttributes,
   readRecordCount,
+  UnsupportedCompressionError,
 } from './record-batch.ts';
-import { CorruptBatchError, UnsupportedCompressionError } from './record-batch-fault.ts';
 import { DECOMPRESSED_BYTES_MAX, type Decompress } from './record-batch-reader.ts';
 
 /** Available in zlib from Node 22.15 on. */

@@ -8,7 +8,9 @@ import {
   BATCH_HEADER_BYTES,
   BatchAttribute,
   batchBytes,
+  batchFaultSentence,
   CODEC_NAMES,
+  CorruptBatchError,
   checkBatch,
   codecOf,
   isControl,
@@ -20,8 +22,8 @@ import {
   readLastOffsetDelta,
   readMaxTimestamp,
   readRecordCount,
+  UnsupportedCompressionError,
 } from './record-batch.ts';
-import { batchFaultSentence, CorruptBatchError, UnsupportedCompressionError } from './record-batch-fault.ts';
 import { VarintReader } from './varint.ts';
 
 /** Called for each record, in the order of offsets. Plain arguments let the caller create the only object. */

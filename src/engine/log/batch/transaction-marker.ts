@@ -6,20 +6,21 @@
 
 import { Buffer } from 'node:buffer';
 import { crc32c } from '../../../../native-free/crc32c/index.ts';
-import type { TransactionMarker } from '../../common/types.ts';
+import type { AbortedRecords, TransactionMarker } from '../../common/types.ts';
 import { sinceEpochMs, type WallTime } from '../../common/wall-time.ts';
 import {
   BATCH_HEADER_BYTES,
   BatchAttribute,
   batchBytes,
+  CorruptBatchError,
   codecOf,
   isControl,
   isTransactional,
+  nextOffset,
   readAttributes,
   readProducerId,
   readRecordCount,
 } from './record-batch.ts';
-import { CorruptBatchError } from './record-batch-fault.ts';
 import { BatchWriter } from './record-batch-writer.ts';
 import { VarintReader } from './varint.ts';
 
@@ -84,4 +85,32 @@ export function readMarker(bytes: Uint8Array, at: number): TransactionMarker | u
 function int32(reader: VarintReader): number {
   const high = (reader.readByte() << 24) | (reader.readByte() << 16);
   return high | (reader.readByte() << 8) | reader.readByte();
+}
+
+/** Finds the batches of aborted transactions. */
+export class AbortedBatches {
+  /** The transactions that begin later, in reverse order: the next one is last. */
+  readonly #later: AbortedRecords[];
+  /** The producers whose present transaction is aborted. */
+  readonly #producers = new Set<number>();
+
+  constructor(aborted: readonly AbortedRecords[]) {
+    this.#later = [...aborted].sort((one, other) => other.firstOffset - one.firstOffset);
+  }
+
+  /** Whether the batch belongs to an aborted transaction. Call it for each batch in order. */
+  has(bytes: Uint8Array, at: number): boolean {
+    const attributes = readAttributes(bytes, at);
+    if (!isTransactional(attributes)) return false;
+    const end = nextOffset(bytes, at);
+    for (let last = this.#later.at(-1); last !== undefined && last.firstOffset < end; ) {
+      this.#producers.add(last.producerId);
+      this.#later.pop();
+      last = this.#later.at(-1);
+    }
+    const producerId = readProducerId(bytes, at);
+    // The marker ends the transaction. Later records of the producer belong to another one.
+    if (isControl(attributes)) return this.#producers.delete(producerId);
+    return this.#producers.has(producerId);
+  }
 }

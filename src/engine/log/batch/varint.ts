@@ -3,7 +3,7 @@
 //
 //   varint   a 32-bit value,  1 to 5 bytes    lengths, counts, offset deltas
 //   varlong  a 64-bit value,  1 to 10 bytes   timestamp deltas
-import { CorruptBatchError } from './record-batch-fault.ts';
+import { CorruptBatchError } from './record-batch.ts';
 
 /** Returns the size of a 32-bit integer as varint. */
 export function varintBytes(value: number): number {

@@ -1,14 +1,16 @@
 import { Buffer } from 'node:buffer';
 import { crc32c } from '../../../../native-free/crc32c/index.ts';
+import type { AbortedTransaction } from '../../common/types.ts';
 import { compress, decompress } from '../batch/codecs.ts';
-import { copyBytes } from '../batch/copy.ts';
 import {
   BATCH_HEADER_BYTES,
   BatchAttribute,
   batchBytes,
   CRC_FROM,
   codecOf,
+  copyBytes,
   isControl,
+  isTransactional,
   nextOffset,
   readAttributes,
   readBaseOffset,
@@ -29,9 +31,9 @@ import {
 } from '../batch/record-batch.ts';
 import { isMarkerHeader } from '../batch/transaction-marker.ts';
 import { varintBytes, varlongBytes, writeVarint, writeVarlong } from '../batch/varint.ts';
+import { firstEndingAt } from '../segments/aborted-index.ts';
 import type { KeyOffsets } from './compaction-keys.ts';
 import { RecordWalker, sectionOf } from './compaction-records.ts';
-import type { CompactedTransactions } from './compaction-transactions.ts';
 
 /** After 2^31 - 1 a producer's sequence numbers start again at 0. */
 const SEQUENCES = 2 ** 31;
@@ -319,5 +321,52 @@ export class BatchCleaner {
     writeAttributes(this.#out, 0, attributes);
     writeCrc(this.#out, 0, crc32c(this.#out.subarray(CRC_FROM, size)));
     take(this.#out, size);
+  }
+}
+
+/**
+ * The transactions in a log that is compacted. All of them have ended, because compaction stays below the
+ * last stable offset. Records of committed transactions are like any others, and those of aborted ones are
+ * removed. A marker stays as long as its transaction has records, and a while longer.
+ */
+export class CompactedTransactions {
+  /** Maps a producer id to its aborted transactions, in the order of their offsets. */
+  readonly #aborted = new Map<number, AbortedTransaction[]>();
+  /** Producers that have kept records since their last marker. */
+  #unended = new Set<number>();
+
+  constructor(aborted: readonly AbortedTransaction[]) {
+    for (const each of aborted) {
+      const known = this.#aborted.get(each.producerId);
+      if (known === undefined) this.#aborted.set(each.producerId, [each]);
+      else known.push(each);
+    }
+  }
+
+  isAborted(bytes: Uint8Array, at: number): boolean {
+    if (this.#aborted.size === 0 || !isTransactional(readAttributes(bytes, at))) return false;
+    const list = this.#aborted.get(readProducerId(bytes, at)) ?? [];
+    const offset = readBaseOffset(bytes, at);
+    const next = list.at(firstEndingAt(list, offset));
+    return next !== undefined && next.firstOffset <= offset;
+  }
+
+  /** Notes that some records of this batch stay. */
+  keeps(bytes: Uint8Array, at: number): void {
+    if (isTransactional(readAttributes(bytes, at))) this.#unended.add(readProducerId(bytes, at));
+  }
+
+  /** Handles a marker. Returns whether records of its transaction stay. */
+  ends(bytes: Uint8Array, at: number): boolean {
+    return this.#unended.delete(readProducerId(bytes, at));
+  }
+
+  /** Pass this to resume() to go through the same batches once more. */
+  get unended(): ReadonlySet<number> {
+    return new Set(this.#unended);
+  }
+
+  resume(unended: ReadonlySet<number>): void {
+    this.#unended = new Set(unended);
   }
 }

@@ -1,14 +1,15 @@
 import {
   BATCH_HEADER_BYTES,
   batchBytes,
+  CorruptBatchError,
   codecOf,
   RECORD_BYTES_MIN,
   readAttributes,
   readBaseOffset,
   readLastOffsetDelta,
   readRecordCount,
+  UnsupportedCompressionError,
 } from '../batch/record-batch.ts';
-import { CorruptBatchError, UnsupportedCompressionError } from '../batch/record-batch-fault.ts';
 import { DECOMPRESSED_BYTES_MAX, type Decompress } from '../batch/record-batch-reader.ts';
 import { VarintReader } from '../batch/varint.ts';
 

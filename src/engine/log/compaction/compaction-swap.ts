@@ -14,8 +14,11 @@
 // Journalling file systems bring changes of one directory to the device in their order.
 import type { Disk } from '../files/disk.ts';
 import { baseOffsetOf, INDEX_SUFFIXES, LOG_SUFFIX, segmentFile } from '../files/file-names.ts';
+import type { OpenFiles } from '../files/open-files.ts';
 import { scan } from '../segments/scan.ts';
-import { DamagedSegmentError } from '../segments/segment.ts';
+import { DamagedSegmentError, Segment } from '../segments/segment.ts';
+import type { SegmentLog } from '../segments/segment-log.ts';
+import type { SealedSegment } from './compaction.ts';
 
 export const CLEANED_SUFFIX = '.cleaned';
 export const SWAP_SUFFIX = '.swap';
@@ -156,5 +159,67 @@ async function syncFile(disk: Disk, path: string): Promise<void> {
     await file.sync();
   } finally {
     file.close();
+  }
+}
+
+/**
+ * The segments that a compaction reads. Until release() their files are not reused for other segments.
+ * Retention and truncation go on meanwhile, and may remove them from the log: then stillHas() is false.
+ */
+export class HeldSegments implements SwapOwner {
+  readonly #files: OpenFiles;
+  readonly #log: SegmentLog;
+  /** The size of each segment when the compaction began. */
+  readonly #bytes = new Map<Segment, number>();
+
+  constructor(files: OpenFiles, log: SegmentLog, segments: readonly SealedSegment[]) {
+    this.#files = files;
+    this.#log = log;
+    const bases = new Set(segments.map(({ baseOffset }) => baseOffset));
+    for (const segment of log.sealed) {
+      if (!bases.has(segment.baseOffset)) continue;
+      segment.holders += 1;
+      this.#bytes.set(segment, segment.bytes);
+    }
+  }
+
+  release(): void {
+    for (const segment of this.#bytes.keys()) segment.holders -= 1;
+  }
+
+  /** Whether the log still has all of these segments. */
+  get isWhole(): boolean {
+    const present = new Set(this.#log.sealed);
+    for (const segment of this.#bytes.keys())
+      if (!present.has(segment) || !this.#isUnchanged(segment)) return false;
+    return true;
+  }
+
+  stillHas(group: CleanedGroup): boolean {
+    const segments = this.#segmentsOf(group);
+    return (
+      segments.length === group.replaced.length &&
+      segments.every(
+        (segment, index) => segment.baseOffset === group.replaced[index] && this.#isUnchanged(segment),
+      )
+    );
+  }
+
+  swapped(group: CleanedGroup): void {
+    const replaced = this.#segmentsOf(group);
+    for (const segment of replaced) segment.release();
+    const { directory, config } = this.#log;
+    const cleaned = new Segment(this.#files, directory, group.baseOffset, config);
+    // The segment's indexes are on the device too.
+    cleaned.adopt(group.bytes, true, group.nextOffset);
+    this.#log.replace(replaced, cleaned);
+  }
+
+  #segmentsOf({ baseOffset: from, nextOffset }: CleanedGroup): Segment[] {
+    return this.#log.sealed.filter(({ baseOffset }) => baseOffset >= from && baseOffset < nextOffset);
+  }
+
+  #isUnchanged(segment: Segment): boolean {
+    return this.#bytes.get(segment) === segment.bytes && segment.damage === undefined;
   }
 }

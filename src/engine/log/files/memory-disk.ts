@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer';
-import { copyBytes } from '../batch/copy.ts';
+import { copyBytes } from '../batch/record-batch.ts';
 import { type Disk, DiskError, type DiskFile, requireInside } from './disk.ts';
 
 /** The size of a file's first buffer. Most of a partition's files hold a few dozen bytes. */

@@ -11,8 +11,7 @@ import type { AbortedTransaction } from '../../common/types.ts';
 import { readWhole, writeWhole } from '../files/checkpoint-files.ts';
 import type { Disk, DiskFile } from '../files/disk.ts';
 import { baseOffsetOf, TRANSACTION_INDEX_SUFFIX } from '../files/file-names.ts';
-import type { Segment } from './segment.ts';
-import { indexOfSegment } from './segment-list.ts';
+import { indexOfSegment, type Segment } from './segment.ts';
 
 const VERSION = 0;
 const ENTRY_BYTES = 34;

@@ -7,15 +7,20 @@ import type {
   SequenceVerdict,
 } from '../../common/types.ts';
 import { ProducerStates } from '../../core/replication/producer-states.ts';
-import { producedBatch } from '../batch/produced-batch.ts';
 import {
+  isControl,
   isTransactional,
+  nextOffset,
   readAttributes,
+  readBaseOffset,
   readBaseSequence,
   readLastOffsetDelta,
+  readMaxTimestamp,
   readProducerEpoch,
   readProducerId,
+  readRecordCount,
 } from '../batch/record-batch.ts';
+import { readMarker } from '../batch/transaction-marker.ts';
 import type { Disk } from '../files/disk.ts';
 import { AbortedIndex } from './aborted-index.ts';
 import { decodeProducers, encodeProducers } from './producer-snapshot.ts';
@@ -357,4 +362,23 @@ export class ProducerLog implements KnownProducers {
   #removeUnneeded(): void {
     this.#snapshots.removeOthers(new Set(this.#log.segments.map(({ baseOffset }) => baseOffset)));
   }
+}
+
+/** Returns what a partition remembers of the batch. Undefined if its producer is not idempotent. */
+export function producedBatch(bytes: Uint8Array, at: number): ProducedBatch | undefined {
+  const producerId = readProducerId(bytes, at);
+  if (producerId < 0 || !Number.isSafeInteger(producerId)) return undefined;
+  const batch = {
+    producerId,
+    producerEpoch: readProducerEpoch(bytes, at),
+    firstSequence: readBaseSequence(bytes, at),
+    baseOffset: readBaseOffset(bytes, at),
+    nextOffset: nextOffset(bytes, at),
+    timestamp: readMaxTimestamp(bytes, at),
+  };
+  const attributes = readAttributes(bytes, at);
+  // A batch is empty after compaction has removed its records. Its transaction has ended.
+  if (!isTransactional(attributes) || readRecordCount(bytes, at) === 0) return batch;
+  const transaction = isControl(attributes) ? readMarker(bytes, at) : 'records';
+  return transaction === undefined ? batch : { ...batch, transaction };
 }

@@ -7,12 +7,14 @@
 import { Buffer } from 'node:buffer';
 import { crc32c } from '../../../../native-free/crc32c/index.ts';
 import { Kernels, WORKSPACE_BYTES } from '../../../../native-free/kernels/index.ts';
-import { copyBytes } from '../batch/copy.ts';
 import {
   BATCH_HEADER_BYTES,
+  BatchFault,
   batchBytes,
+  batchFaultSentence,
   CRC_FROM,
   checkBatch,
+  copyBytes,
   nextOffset,
   readBaseOffset,
   readCrc,
@@ -20,7 +22,6 @@ import {
   readMaxTimestamp,
   readRecordCount,
 } from '../batch/record-batch.ts';
-import { BatchFault, batchFaultSentence } from '../batch/record-batch-fault.ts';
 import type { DiskFile } from '../files/disk.ts';
 
 export interface ScanOptions {

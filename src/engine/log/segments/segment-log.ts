@@ -1,19 +1,22 @@
 import { isCompacted, type TopicConfig } from '../../common/config.ts';
 import { WRITE_AT_ONCE_BYTES } from '../../common/limits.ts';
-import type { EpochEnd, Extent, Guard, PartitionLog, TimestampedOffset } from '../../common/types.ts';
-import { producedBatch } from '../batch/produced-batch.ts';
+import type {
+  EpochEnd,
+  Extent,
+  Guard,
+  PartitionLog,
+  ProducedBatch,
+  TimestampedOffset,
+} from '../../common/types.ts';
 import { nextOffset, readBaseOffset, readLeaderEpoch, readMaxTimestamp } from '../batch/record-batch.ts';
 import type { ClosedLog } from '../files/closed-logs.ts';
 import type { EpochList } from '../files/epoch-list.ts';
 import { DAMAGED_SUFFIX, INDEX_SUFFIXES, LOG_SUFFIX } from '../files/file-names.ts';
 import { LogDirectory, SpareFiles } from '../files/log-directory.ts';
 import type { OpenFiles } from '../files/open-files.ts';
-import type { LogState } from './log-state.ts';
-import { type ProducedLog, ProducerLog } from './producer-log.ts';
-import { Segment } from './segment.ts';
+import { type ProducedLog, ProducerLog, producedBatch, type ScannedProducers } from './producer-log.ts';
+import { indexOfSegment, limitIndexes, Segment, soundPart } from './segment.ts';
 import { OFFSETS_A_SEGMENT_MAX } from './segment-index.ts';
-import { indexOfSegment, limitIndexes, soundPart } from './segment-list.ts';
-import { StagedBatches } from './staged-batches.ts';
 import { firstRecordSince, type SearchBudget } from './timestamp-search.ts';
 
 /** A partition's log: batches in segment files, on a real disk or in memory. One thread owns it. */
@@ -509,5 +512,80 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     await Promise.all([this.producers.sync(), ...segments.map((segment) => segment.sync())]);
     await this.#directory.sync();
     for (const segment of segments) if (segment.syncedBytes >= segment.bytes) this.#unsynced.delete(segment);
+  }
+}
+
+/** The state in which a SegmentLog begins. It is found by opening the log's files, or empty for a new log. */
+interface LogState {
+  /** The segments in the order of their offsets. All but the last are sealed. */
+  readonly segments: Segment[];
+  readonly epochs: EpochList;
+  /** Whether the file of epochs differs from `epochs`, and has to be written again. */
+  readonly areEpochsStale: boolean;
+  readonly logStart: number;
+  readonly leo: number;
+  /** Everything below this offset is on the device. */
+  readonly recoveryPoint: number;
+  /** Whether the directory was just created, so that a power cut may still take it away. */
+  readonly isNew: boolean;
+  /** The paths of spare files. */
+  readonly spares: readonly string[];
+  /** The names of the files in the directory; undefined if it was not listed. */
+  readonly names: Iterable<string> | undefined;
+  /** The producers that scans have found in the segments. */
+  readonly scanned?: readonly ScannedProducers[];
+}
+
+/** Each batch has three numbers: its size, the offset after it, and its largest timestamp. */
+const NUMBERS = 3;
+
+/**
+ * Batches that were appended to a log and are not yet written: views of their bytes, and what the index will
+ * need.
+ */
+class StagedBatches {
+  readonly pieces: Uint8Array[] = [];
+  /** Batches of idempotent producers with a guard. They count only once they are written. */
+  readonly produced: ProducedBatch[] = [];
+  bytes = 0;
+  guard: Guard | undefined;
+  /** The position of the first batch in the guarded ring. */
+  guardFrom = 0;
+  /** The array is reused, because filling an emptied array allocates again. */
+  #numbers = new Float64Array(16 * NUMBERS);
+  #filled = 0;
+
+  add(batch: Uint8Array, nextOffset: number, timestamp: number, guard: Guard | undefined): void {
+    if (this.bytes === 0) {
+      this.guard = guard;
+      this.guardFrom = guard?.framePosition ?? 0;
+    }
+    if (this.#filled === this.#numbers.length) this.#grow();
+    const at = this.#filled;
+    this.#numbers[at] = batch.length;
+    this.#numbers[at + 1] = nextOffset;
+    this.#numbers[at + 2] = timestamp;
+    this.#filled += NUMBERS;
+    this.pieces.push(batch);
+    this.bytes += batch.length;
+  }
+
+  each(visit: (size: number, nextOffset: number, timestamp: number) => void): void {
+    const numbers = this.#numbers;
+    for (let at = 0; at < this.#filled; at += NUMBERS) visit(numbers[at], numbers[at + 1], numbers[at + 2]);
+  }
+
+  clear(): void {
+    this.pieces.length = 0;
+    this.#filled = 0;
+    this.produced.length = 0;
+    this.bytes = 0;
+    this.guard = undefined;
+  }
+
+  #grow(): void {
+    const grown = new Float64Array(2 * this.#numbers.length);
+    grown.set(this.#numbers);
+    this.#numbers = grown;
   }
 }

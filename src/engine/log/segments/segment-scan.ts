@@ -1,9 +1,9 @@
 import { Buffer } from 'node:buffer';
 import { ProducerStates } from '../../core/replication/producer-states.ts';
-import { producedBatch } from '../batch/produced-batch.ts';
 import { nextOffset, readBaseOffset, readLeaderEpoch, readMaxTimestamp } from '../batch/record-batch.ts';
 import type { EpochStart } from '../files/checkpoint-files.ts';
 import type { DiskFile } from '../files/disk.ts';
+import { producedBatch } from './producer-log.ts';
 import { encodeProducers } from './producer-snapshot.ts';
 import { findSoundBatch, type ScanFault, scan } from './scan.ts';
 import { SegmentIndex } from './segment-index.ts';

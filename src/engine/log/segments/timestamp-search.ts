@@ -3,16 +3,16 @@ import { decompress } from '../batch/codecs.ts';
 import {
   BatchAttribute,
   batchBytes,
+  CorruptBatchError,
   nextOffset,
   readAttributes,
   readBaseOffset,
   readBaseTimestamp,
   readMaxTimestamp,
+  UnsupportedCompressionError,
 } from '../batch/record-batch.ts';
-import { CorruptBatchError, UnsupportedCompressionError } from '../batch/record-batch-fault.ts';
 import { RecordWalker, sectionOf } from '../compaction/compaction-records.ts';
-import type { Segment } from './segment.ts';
-import { limitIndexes } from './segment-list.ts';
+import { limitIndexes, type Segment } from './segment.ts';
 
 /**
  * A search must not keep a broker from its other clients. So it decompresses only so much of a batch, and reads only so

@@ -9,7 +9,7 @@ import { type ErrorCode, errorNumber } from '../../../engine/common/errors.ts';
 import { FETCH_RESPONSE_BYTES } from '../../../engine/common/limits.ts';
 import type { EpochEnd } from '../../../engine/common/types.ts';
 import { ANY_EPOCH } from '../../../engine/core/replication/partition-leader.ts';
-import { copyBytes } from '../../../engine/log/batch/copy.ts';
+import { copyBytes } from '../../../engine/log/batch/record-batch.ts';
 import type { PartitionFetch } from '../../../engine/shared/client-requests.ts';
 import { handler } from '../../../rpc/broker/context.ts';
 import { isolationOf } from '../../../rpc/protocol/numbers.ts';

@@ -3,7 +3,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { crc32cByTable } from '../../../../native-free/crc32c/index.ts';
 import * as header from '../../../../src/engine/log/batch/record-batch.ts';
-import { BatchFault, batchFaultSentence } from '../../../../src/engine/log/batch/record-batch-fault.ts';
+import { BatchFault, batchFaultSentence } from '../../../../src/engine/log/batch/record-batch.ts';
 import { attributesOf, encodeBatch, goldenBatch, goldenBatches, readBatch } from './record-batch-fixtures.ts';
 
 const LARGE = 1 << 20;

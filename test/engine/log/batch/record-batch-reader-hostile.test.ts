@@ -3,7 +3,9 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { checkRecords } from '../../../../src/engine/log/batch/codecs.ts';
 import {
+  batchFaultSentence,
   CODECS,
+  CorruptBatchError,
   checkBatch,
   checkProducedBatch,
   codecOf,
@@ -11,10 +13,6 @@ import {
   readAttributes,
   readRecordCount,
 } from '../../../../src/engine/log/batch/record-batch.ts';
-import {
-  batchFaultSentence,
-  CorruptBatchError,
-} from '../../../../src/engine/log/batch/record-batch-fault.ts';
 import { type Decompress, readRecords } from '../../../../src/engine/log/batch/record-batch-reader.ts';
 import { writeVarint } from '../../../../src/engine/log/batch/varint.ts';
 import { goldenBatches } from './record-batch-fixtures.ts';

@@ -1,10 +1,11 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { BATCH_HEADER_BYTES, BatchAttribute } from '../../../../src/engine/log/batch/record-batch.ts';
 import {
+  BATCH_HEADER_BYTES,
+  BatchAttribute,
   CorruptBatchError,
   UnsupportedCompressionError,
-} from '../../../../src/engine/log/batch/record-batch-fault.ts';
+} from '../../../../src/engine/log/batch/record-batch.ts';
 import { type Decompress, readRecords } from '../../../../src/engine/log/batch/record-batch-reader.ts';
 import { encodeBatch, goldenBatch, type PlainRecord, readBatch } from './record-batch-fixtures.ts';
 

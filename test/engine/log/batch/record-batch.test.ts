@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import * as batch from '../../../../src/engine/log/batch/record-batch.ts';
-import { BatchFault, batchFaultSentence } from '../../../../src/engine/log/batch/record-batch-fault.ts';
+import { BatchFault, batchFaultSentence } from '../../../../src/engine/log/batch/record-batch.ts';
 import { encodeBatch } from './record-batch-fixtures.ts';
 
 const LARGE = 1 << 20;

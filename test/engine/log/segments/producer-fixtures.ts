@@ -2,7 +2,7 @@
 
 import type { ProducedBatch } from '../../../../src/engine/common/types.ts';
 import { ProducerStates } from '../../../../src/engine/core/replication/producer-states.ts';
-import { producedBatch } from '../../../../src/engine/log/batch/produced-batch.ts';
+import { producedBatch } from '../../../../src/engine/log/segments/producer-log.ts';
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
 import { append, batchAt, type ModelBatch } from '../log-fixtures.ts';
 import { type Random, seededRandom } from '../seeded-random.ts';
