@@ -81,7 +81,7 @@ export const plantedFaults: readonly PlantedFault[] = [
   {
     name: 'a majority is one too few',
     seed: 1,
-    module: 'engine/core/raft/quorum',
+    module: 'engine/core/raft/configuration',
     find: 'Math.floor(count / 2) + 1',
     replace: 'Math.ceil(count / 2)',
   },

@@ -19,7 +19,7 @@ import {
 import { ADMIN_TIMEOUT_DEFAULT_MS, PARTITIONS_A_TOPIC_MAX } from '../../engine/common/limits.ts';
 import type { ElectionResult, Reassignment, Rebalance } from '../../engine/common/status-types.ts';
 import { type Acl, type AclFilter, checkAcl, checkAclFilter } from '../../engine/core/access/acl.ts';
-import { USER_NAME } from '../../engine/core/metadata/patterns.ts';
+import { USER_NAME } from '../../engine/core/metadata/records.ts';
 import { checkNewTopicName, checkTopicName } from '../../engine/core/metadata/topic-name.ts';
 import { newSalt } from '../../engine/platform/random.ts';
 import type {

@@ -10,7 +10,7 @@ import {
   TidemarkError,
 } from '../common/errors.ts';
 import type { Isolation } from '../common/types.ts';
-import { RACK } from '../core/metadata/patterns.ts';
+import { RACK } from '../core/metadata/records.ts';
 import type { PartitionName, PartitionReplicas } from '../shared/admin-requests.ts';
 
 /** Maps broker ids to racks, or lists the racks of the brokers from 1 on. */

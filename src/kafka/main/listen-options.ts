@@ -6,7 +6,7 @@ import {
   show,
   TidemarkError,
 } from '../../engine/common/errors.ts';
-import { USER_NAME } from '../../engine/core/metadata/patterns.ts';
+import { USER_NAME } from '../../engine/core/metadata/records.ts';
 import type { TlsOptions } from '../security/certificates.ts';
 
 export interface ListenOptions {

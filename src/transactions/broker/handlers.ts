@@ -1,8 +1,8 @@
 import { readLog } from '../../engine/broker/api/fetch.ts';
 import { type ErrorCode, errorNumber, TidemarkError } from '../../engine/common/errors.ts';
 import { coordinatorPartition, OFFSETS_TOPIC } from '../../engine/core/coordinator-partition.ts';
+import { judgeMarker, type TransactionEnd } from '../../engine/core/replication/producer-states.ts';
 import type { Replica } from '../../engine/core/replication/replica.ts';
-import { judgeMarker, type TransactionEnd } from '../../engine/core/replication/transactions.ts';
 import { encodeMarker } from '../../engine/log/batch/transaction-marker.ts';
 import {
   handler,

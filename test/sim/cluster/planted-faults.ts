@@ -175,7 +175,7 @@ export const clusterFaults: readonly PlantedFault[] = [
   {
     name: 'a transaction counts as ended before its marker is committed',
     seed: 1,
-    module: 'engine/core/replication/transactions',
+    module: 'engine/core/replication/producer-states',
     find: 'if (markerOffset >= hwm && firstOffset < end)',
     replace: 'if (false)',
   },

@@ -1,5 +1,4 @@
 import { type Acl, keyOfAcl } from '../access/acl.ts';
-import { IdSet } from './id-set.ts';
 import {
   type BrokerRegistration,
   type ImageFields,
@@ -8,7 +7,7 @@ import {
   type MetadataPartition,
   type MetadataTopic,
 } from './image.ts';
-import type { Owner, PersistentMap } from './persistent-map.ts';
+import { IdSet, type Owner, type PersistentMap } from './persistent-map.ts';
 import type {
   AclRecord,
   BrokerConfigRecord,

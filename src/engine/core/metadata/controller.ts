@@ -12,7 +12,7 @@ import type {
   DecisionContext,
   Outcome,
 } from './commands.ts';
-import { createAcls, deleteAcls } from './decide-access.ts';
+import { alterUser, createAcls, deleteAcls } from './decide-access.ts';
 import {
   allocateProducerIds,
   fenceBroker,
@@ -26,11 +26,9 @@ import { alterBrokerConfig, alterTopicConfig } from './decide-configs.ts';
 import { alterIsr, balanceLeaders, electLeader } from './decide-partitions.ts';
 import { endReassignments, reassign } from './decide-reassignment.ts';
 import { createPartitions, createTopic, deleteTopic, removePartitions } from './decide-topics.ts';
-import { alterUser } from './decide-users.ts';
 import { decodeRecords } from './decode-records.ts';
 import type { MetadataImage } from './image.ts';
-import { CLUSTER_ID } from './patterns.ts';
-import { encodeRecords, METADATA_VERSION, type MetadataRecord } from './records.ts';
+import { CLUSTER_ID, encodeRecords, METADATA_VERSION, type MetadataRecord } from './records.ts';
 
 type Deciders = {
   readonly [Type in Command['type']]: (

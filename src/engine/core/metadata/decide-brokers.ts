@@ -14,13 +14,23 @@ import type {
   StartCluster,
   UnfenceBroker,
 } from './commands.ts';
-import { Electorate } from './election.ts';
-import type { BrokerRegistration, MetadataImage, MetadataPartition } from './image.ts';
-import { registeredBroker, registrationOf } from './lookups.ts';
-import { BROKER_ID_MAX, RACK, UUID } from './patterns.ts';
-import type { BrokerRecord, BrokerStateRecord, MetadataRecord } from './records.ts';
+import { changeOf, Electorate, type PartitionStanding, reassigned } from './election.ts';
+import {
+  type BrokerRegistration,
+  type MetadataImage,
+  type MetadataPartition,
+  registeredBroker,
+  registrationOf,
+} from './image.ts';
+import {
+  BROKER_ID_MAX,
+  type BrokerRecord,
+  type BrokerStateRecord,
+  type MetadataRecord,
+  RACK,
+  UUID,
+} from './records.ts';
 import { electAtStart, type FoundReplica } from './reopening.ts';
-import { changeOf, type PartitionStanding, reassigned } from './standing.ts';
 import { mayElectUnclean, minInSync } from './topic-config.ts';
 
 /**

@@ -3,8 +3,7 @@ import { TidemarkError } from '../../common/errors.ts';
 import { apply } from './apply.ts';
 import type { AlterBrokerConfig, AlterTopicConfig, AnswerTo, DecisionContext, Outcome } from './commands.ts';
 import { Electorate } from './election.ts';
-import type { MetadataImage, MetadataPartition } from './image.ts';
-import { existingTopic, registeredBroker } from './lookups.ts';
+import { existingTopic, type MetadataImage, type MetadataPartition, registeredBroker } from './image.ts';
 import { ALL_BROKERS, type ConfigValues, type MetadataRecord } from './records.ts';
 import { acceptConfig, alterConfig, clusterDefaults } from './topic-config.ts';
 

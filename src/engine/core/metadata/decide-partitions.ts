@@ -9,8 +9,7 @@ import type {
   Outcome,
 } from './commands.ts';
 import { Electorate } from './election.ts';
-import type { MetadataImage, MetadataPartition } from './image.ts';
-import { existingPartition, registrationOf } from './lookups.ts';
+import { existingPartition, type MetadataImage, type MetadataPartition, registrationOf } from './image.ts';
 import type { MetadataRecord } from './records.ts';
 
 export function alterIsr(

@@ -7,11 +7,9 @@ import type {
   Reassign,
   ReassignTarget,
 } from './commands.ts';
-import { Electorate } from './election.ts';
-import type { MetadataImage, MetadataPartition } from './image.ts';
-import { existingPartition } from './lookups.ts';
+import { Electorate, type PartitionStanding } from './election.ts';
+import { existingPartition, type MetadataImage, type MetadataPartition } from './image.ts';
 import type { PartitionChangeRecord } from './records.ts';
-import type { PartitionStanding } from './standing.ts';
 
 export function reassign(
   image: MetadataImage,

@@ -10,8 +10,7 @@ import type {
   RemovePartitions,
 } from './commands.ts';
 import { Electorate } from './election.ts';
-import type { MetadataImage, MetadataPartition } from './image.ts';
-import { existingTopic } from './lookups.ts';
+import { existingTopic, type MetadataImage, type MetadataPartition } from './image.ts';
 import { spreadReplicas, withRoom } from './placement.ts';
 import type { PartitionRecord } from './records.ts';
 import { acceptConfig, clusterDefaults } from './topic-config.ts';

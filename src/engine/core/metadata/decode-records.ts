@@ -2,8 +2,17 @@ import { isUtf8 } from 'node:buffer';
 import { show, TidemarkError } from '../../common/errors.ts';
 import { BROKERS_MAX, PARTITIONS_A_TOPIC_MAX, PARTITIONS_MAX } from '../../common/limits.ts';
 import { operations, patternTypes, permissions, resourceTypes } from '../access/acl.ts';
-import { BROKER_ID_MAX, CLUSTER_ID, RACK, USER_NAME, UUID } from './patterns.ts';
-import { ALL_BROKERS, METADATA_VERSION, type MetadataRecord, type PartitionRecord } from './records.ts';
+import {
+  ALL_BROKERS,
+  BROKER_ID_MAX,
+  CLUSTER_ID,
+  METADATA_VERSION,
+  type MetadataRecord,
+  type PartitionRecord,
+  RACK,
+  USER_NAME,
+  UUID,
+} from './records.ts';
 
 /** Returns what the value must be, in words, or undefined if it is valid. */
 type Check = (value: unknown) => string | undefined;

@@ -6,8 +6,7 @@ import {
 } from '../../common/config.ts';
 import { didYouMean } from '../../common/did-you-mean.ts';
 import { show, TidemarkError } from '../../common/errors.ts';
-import { inOrder, type MetadataImage } from './image.ts';
-import { existingTopic } from './lookups.ts';
+import { existingTopic, inOrder, type MetadataImage } from './image.ts';
 import { ALL_BROKERS, type ConfigValues } from './records.ts';
 
 type Given = { readonly [name: string]: unknown };

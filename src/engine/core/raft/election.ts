@@ -1,9 +1,8 @@
 // Campaigns and votes. A node asks in a pre-vote whether it would win, before it begins a term and a real
 // election.
-import { encodeConfiguration, isVoter } from './configuration.ts';
+import { encodeConfiguration, isVoter, majorityOf } from './configuration.ts';
 import type { RaftOutput } from './events.ts';
 import type { VoteRequest, VoteResponse } from './messages.ts';
-import { majorityOf } from './quorum.ts';
 import type { RaftState } from './raft-state.ts';
 import {
   becomeCandidate,

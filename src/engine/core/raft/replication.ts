@@ -1,9 +1,9 @@
 // What a leader sends to its peers, how it handles their answers, and what they allow it to commit.
 import { assert } from './assert.ts';
+import { reachedByMajority } from './configuration.ts';
 import type { RaftOutput } from './events.ts';
 import type { AppendRequest, AppendResponse, HeartbeatResponse } from './messages.ts';
 import type { Progress } from './progress.ts';
-import { reachedByMajority } from './quorum.ts';
 import type { RaftState } from './raft-state.ts';
 import { commitTo } from './storage.ts';
 import { type Entry, isSameMember, type Member } from './types.ts';

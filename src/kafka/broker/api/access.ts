@@ -5,7 +5,7 @@ import {
 } from '../../../engine/common/limits.ts';
 import type { ScramMechanism } from '../../../engine/common/types.ts';
 import { type Acl, checkAcl, checkAclFilter, matchesFilter } from '../../../engine/core/access/acl.ts';
-import { USER_NAME } from '../../../engine/core/metadata/patterns.ts';
+import { USER_NAME } from '../../../engine/core/metadata/records.ts';
 import type { UserDescription } from '../../../engine/shared/admin-requests.ts';
 import { asyncHandler, handler, type RemoteContext } from '../../../rpc/broker/context.ts';
 import { SCRAM_MECHANISM } from '../../../rpc/protocol/numbers.ts';

@@ -1,6 +1,5 @@
-import { IdSet } from '../../../../src/engine/core/metadata/id-set.ts';
 import type { ImageFields, MetadataImage } from '../../../../src/engine/core/metadata/image.ts';
-import { PersistentMap } from '../../../../src/engine/core/metadata/persistent-map.ts';
+import { IdSet, PersistentMap } from '../../../../src/engine/core/metadata/persistent-map.ts';
 
 /** Whether two images have the same content, however they were created. Shared parts are not compared. */
 export function isSameImage(one: MetadataImage, other: MetadataImage): boolean {

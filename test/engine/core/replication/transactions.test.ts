@@ -2,8 +2,11 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { PRODUCERS_A_PARTITION_MAX } from '../../../../src/engine/common/limits.ts';
 import type { ProducedBatch } from '../../../../src/engine/common/types.ts';
-import { ProducerStates } from '../../../../src/engine/core/replication/producer-states.ts';
-import { judgeMarker, Transactions } from '../../../../src/engine/core/replication/transactions.ts';
+import {
+  judgeMarker,
+  ProducerStates,
+  Transactions,
+} from '../../../../src/engine/core/replication/producer-states.ts';
 
 test('the last stable offset is the start of the first transaction that has not ended below the HWM', () => {
   const transactions = new Transactions();
