@@ -1,4 +1,4 @@
-import { percentiles } from '../src/engine/shared/histogram.ts';
+import { percentiles } from '../src/engine/shared/metrics.ts';
 import { ClusterScenario } from './cluster-scenario.ts';
 import { pacedLoad } from './load.ts';
 import type { Details, Lags, RoundResult, Scenario } from './scenario.ts';

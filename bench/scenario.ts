@@ -1,4 +1,4 @@
-import type { Percentiles } from '../src/engine/shared/histogram.ts';
+import type { Percentiles } from '../src/engine/shared/metrics.ts';
 import { median, percentilesOf, quantile } from './statistics.ts';
 
 export const RECORD_BYTES = 256;

@@ -1,4 +1,4 @@
-import type { Percentiles } from '../src/engine/shared/histogram.ts';
+import type { Percentiles } from '../src/engine/shared/metrics.ts';
 
 export function median(values: readonly number[]): number {
   const sorted = [...values].sort((one, other) => one - other);

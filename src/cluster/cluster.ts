@@ -31,7 +31,7 @@ import { keepProcess, timeLimit } from '../engine/platform/timers.ts';
 import type { AdminRequest } from '../engine/shared/admin-requests.ts';
 import { AttachServer, type ClusterHandle } from '../engine/shared/attach-channel.ts';
 import type { TopicAnswer } from '../engine/shared/client-messages.ts';
-import type { ClusterView, CredentialRequest } from '../engine/shared/cluster-view.ts';
+import type { ClusterView, CredentialRequest } from '../engine/shared/control-messages.ts';
 import type { Consumer } from '../groups/client/consumer.ts';
 import type { ConsumerOptions } from '../groups/client/consumer-options.ts';
 import { asksForCertificate, isLoopback, type ListenSettings } from '../kafka/main/listen-options.ts';

@@ -1,4 +1,4 @@
-import { bucketEnd, percentiles } from '../engine/shared/histogram.ts';
+import { bucketEnd, percentiles } from '../engine/shared/metrics.ts';
 import type { BrokerReading, ClusterReading, Labels, PartitionReading } from './reading.ts';
 import type { RecentCounts } from './recent-counts.ts';
 

@@ -1,4 +1,4 @@
-import { type Percentiles, percentiles } from '../engine/shared/histogram.ts';
+import { type Percentiles, percentiles } from '../engine/shared/metrics.ts';
 import {
   type BrokerReading,
   type ClusterReader,

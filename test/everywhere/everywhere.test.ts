@@ -6,7 +6,7 @@ import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { makeTemporaryDirectory } from '../../src/engine/data-directory/temporary-directory.ts';
+import { makeTemporaryDirectory } from '../../src/engine/data-directory/data-directory.ts';
 import { Cluster, connect } from '../../src/index.ts';
 import { connectAsToKafka } from '../threads/kafka-client.ts';
 import { checksOf, documentedAnswer, type Findings, type Place, tryAll } from './suite.ts';

@@ -3,7 +3,7 @@
 import { cpSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { makeTemporaryDirectory } from '../../src/engine/data-directory/temporary-directory.ts';
+import { makeTemporaryDirectory } from '../../src/engine/data-directory/data-directory.ts';
 import type { PlantedFault } from './planted-faults.ts';
 
 const BUILT = fileURLToPath(new URL('../../', import.meta.url));

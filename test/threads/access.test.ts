@@ -7,7 +7,7 @@ import kafkajs from 'kafkajs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { errorCode } from '../../src/engine/common/errors.ts';
-import { makeTemporaryDirectory } from '../../src/engine/data-directory/temporary-directory.ts';
+import { makeTemporaryDirectory } from '../../src/engine/data-directory/data-directory.ts';
 import { consumerGroupHeartbeat, findCoordinator } from '../../src/groups/protocol/groups.ts';
 import { type Acl, Cluster, connect } from '../../src/index.ts';
 import { createAcls } from '../../src/kafka/protocol/access.ts';

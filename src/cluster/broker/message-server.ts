@@ -5,7 +5,7 @@ import type {
   MessageSettings,
 } from '../../engine/broker/broker-host.ts';
 import type { TlsKeys } from '../../engine/platform/tcp-server.ts';
-import type { ListenAddress, ListenResult } from '../../engine/shared/cluster-view.ts';
+import type { ListenAddress, ListenResult } from '../../engine/shared/control-messages.ts';
 import { UNUSED_LIMITS } from '../../engine/shared/measurements.ts';
 import { GroupCoordinator } from '../../groups/broker/group-coordinator.ts';
 import { groupHandlers } from '../../groups/broker/handlers.ts';

@@ -8,12 +8,14 @@ import type { TlsKeys } from '../platform/tcp-server.ts';
 import type { ArenaView } from '../shared/arena.ts';
 import type { ClusterHandle } from '../shared/attach-channel.ts';
 import type { RequestType } from '../shared/client-requests.ts';
-import type { CredentialRequest, ListenAddress, ListenResult } from '../shared/cluster-view.ts';
 import type {
   BrokerHome,
   BrokerNotice,
   BrokerThreadData,
+  CredentialRequest,
   DeletedRecords,
+  ListenAddress,
+  ListenResult,
 } from '../shared/control-messages.ts';
 import type { BrokerMeasurements } from '../shared/measurements.ts';
 import type { ReadonlyPartitionTable } from '../shared/partition-table.ts';

@@ -1,7 +1,7 @@
 import type { BrokerEndpoint } from '../common/types.ts';
 import type { TlsKeys } from '../platform/tcp-server.ts';
 import type { ClusterHandle } from '../shared/attach-channel.ts';
-import type { ListenAddress, ListenResult } from '../shared/cluster-view.ts';
+import type { ListenAddress, ListenResult } from '../shared/control-messages.ts';
 import type {
   BrokerEnvironment,
   BrokerExtension,

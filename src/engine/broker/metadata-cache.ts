@@ -10,7 +10,7 @@ import {
   type TopicNotice,
   withChange,
 } from '../shared/client-messages.ts';
-import type { AccessRules, ClusterView, CredentialRequest } from '../shared/cluster-view.ts';
+import type { AccessRules, ClusterView, CredentialRequest } from '../shared/control-messages.ts';
 import type { BrokerMetadataCache } from './broker-host.ts';
 
 /**

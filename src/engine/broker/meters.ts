@@ -1,9 +1,8 @@
 import type { Traffic } from '../core/replication/replica.ts';
 import type { Clock } from '../platform/ports.ts';
 import type { ArenaView } from '../shared/arena.ts';
-import { Histogram } from '../shared/histogram.ts';
 import type { MeasuredRequests } from '../shared/measurements.ts';
-import { Metrics } from '../shared/metrics.ts';
+import { Histogram, Metrics } from '../shared/metrics.ts';
 
 /**
  * Everything that a broker measures: the metrics in shared memory, and here those that it only reports on

@@ -1,6 +1,6 @@
 import type { ScramCredential } from '../common/types.ts';
 import type { AlterUser, AnswerTo, CreateAcls, DeleteAcls } from '../core/metadata/commands.ts';
-import type { AccessRules } from '../shared/cluster-view.ts';
+import type { AccessRules } from '../shared/control-messages.ts';
 import type { Metadata } from './metadata/metadata.ts';
 
 /** The users and access rules in the metadata: who may log in, and do what. */

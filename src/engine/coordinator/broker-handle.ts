@@ -11,7 +11,7 @@ import { remedyOf } from '../log/files/disk.ts';
 import type { Clock } from '../platform/ports.ts';
 import { timeLimit } from '../platform/timers.ts';
 import type { Background } from '../pool/background.ts';
-import type { TaskMessage, TaskReply } from '../pool/background-tasks.ts';
+import type { TaskMessage, TaskReply } from '../pool/background-client.ts';
 import type {
   BrokerNotice,
   BrokerThreadData,

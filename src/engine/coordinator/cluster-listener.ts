@@ -1,6 +1,6 @@
 import type { BrokerChange, RecoveryReport } from '../common/status-types.ts';
 import type { TopicInfo } from '../shared/client-messages.ts';
-import type { AccessRules } from '../shared/cluster-view.ts';
+import type { AccessRules } from '../shared/control-messages.ts';
 
 /**
  * Tells clients what they have to know about brokers and topics, and operators what needs their attention.

@@ -5,8 +5,13 @@ import { scanSegment } from '../log/segments/segment-scan.ts';
 import { nowMs } from '../platform/clock.ts';
 import { FileDisk } from '../platform/file-disk.ts';
 import { beforeEnd } from '../platform/thread-end.ts';
-import { AbortError, failureOf } from './background-client.ts';
-import type { BackgroundAnswer, BackgroundRequest, BackgroundResult } from './background-tasks.ts';
+import {
+  AbortError,
+  type BackgroundAnswer,
+  type BackgroundRequest,
+  type BackgroundResult,
+  failureOf,
+} from './background-client.ts';
 
 /** Shorter sleeps would cost more than they save. */
 const SLEEP_MIN_MS = 10;

@@ -7,15 +7,16 @@ import { systemClock } from '../platform/clock.ts';
 import { profileFlags } from '../platform/profile-flags.ts';
 import { endingThreads } from '../platform/thread-end.ts';
 import { timeLimit } from '../platform/timers.ts';
-import { errorOf, failureOf } from './background-client.ts';
-import type {
-  BackgroundAnswer,
-  BackgroundProgress,
-  BackgroundRequest,
-  BackgroundResult,
-  TaskMessage,
-  TaskReply,
-} from './background-tasks.ts';
+import {
+  type BackgroundAnswer,
+  type BackgroundProgress,
+  type BackgroundRequest,
+  type BackgroundResult,
+  errorOf,
+  failureOf,
+  type TaskMessage,
+  type TaskReply,
+} from './background-client.ts';
 import type { run } from './background-worker.ts';
 
 /** The pool calls the worker's function by its name. */

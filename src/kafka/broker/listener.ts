@@ -17,7 +17,7 @@ import {
 } from '../../engine/common/limits.ts';
 import { queueMicrotask } from '../../engine/platform/clock.ts';
 import { listenOnTcp, type TcpServer, type TlsKeys } from '../../engine/platform/tcp-server.ts';
-import type { ListenAddress, ListenResult } from '../../engine/shared/cluster-view.ts';
+import type { ListenAddress, ListenResult } from '../../engine/shared/control-messages.ts';
 import type { ClientLimits } from '../../engine/shared/measurements.ts';
 import { type Services, serveRequest } from '../../rpc/broker/requests.ts';
 import { MalformedMessageError } from '../../rpc/protocol/schema/reader.ts';

@@ -8,7 +8,7 @@ import { systemClock } from '../../engine/platform/clock.ts';
 import { connectionsPerBroker } from '../../engine/platform/descriptors.ts';
 import type { TlsKeys } from '../../engine/platform/tcp-server.ts';
 import { timeLimit } from '../../engine/platform/timers.ts';
-import type { ListenResult } from '../../engine/shared/cluster-view.ts';
+import type { ListenResult } from '../../engine/shared/control-messages.ts';
 import type { Certificates } from '../security/certificates.ts';
 import { isForAll, type ListenSettings } from './listen-options.ts';
 

@@ -4,7 +4,7 @@ import { TidemarkError } from '../../engine/common/errors.ts';
 import type { ScramCredential, ScramMechanism } from '../../engine/common/types.ts';
 import type { Coordinator } from '../../engine/coordinator/coordinator.ts';
 import type { UserChange, UserDescription } from '../../engine/shared/admin-requests.ts';
-import type { CredentialRequest } from '../../engine/shared/cluster-view.ts';
+import type { CredentialRequest } from '../../engine/shared/control-messages.ts';
 import { credentialOf, ITERATIONS_MIN, saltPassword, scramMechanisms } from '../security/scram.ts';
 
 const SALT_BYTES = 16;

@@ -10,8 +10,12 @@ import { LOG_SUFFIX, segmentFile } from '../../../src/engine/log/files/file-name
 import { scanSegment } from '../../../src/engine/log/segments/segment-scan.ts';
 import { FileDisk } from '../../../src/engine/platform/file-disk.ts';
 import { Background } from '../../../src/engine/pool/background.ts';
-import { BackgroundClient } from '../../../src/engine/pool/background-client.ts';
-import type { CompactRequest, ScrubRequest, TaskReply } from '../../../src/engine/pool/background-tasks.ts';
+import {
+  BackgroundClient,
+  type CompactRequest,
+  type ScrubRequest,
+  type TaskReply,
+} from '../../../src/engine/pool/background-client.ts';
 import {
   batchOf,
   checkIndexes,

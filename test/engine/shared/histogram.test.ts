@@ -7,7 +7,7 @@ import {
   HISTOGRAM_BYTES,
   Histogram,
   percentiles,
-} from '../../../src/engine/shared/histogram.ts';
+} from '../../../src/engine/shared/metrics.ts';
 
 const AT = 128;
 

@@ -11,7 +11,7 @@ import {
   REQUEST_MAX_BYTES,
 } from '../../../src/engine/common/limits.ts';
 import { AttachServer, newClusterHandle } from '../../../src/engine/shared/attach-channel.ts';
-import type { ListenResult } from '../../../src/engine/shared/cluster-view.ts';
+import type { ListenResult } from '../../../src/engine/shared/control-messages.ts';
 import { type Cluster, connect as connectTo } from '../../../src/index.ts';
 import { apiVersions } from '../../../src/kafka/protocol/cluster.ts';
 import { fetch, produce } from '../../../src/kafka/protocol/records.ts';

@@ -1,6 +1,6 @@
 // One partition with a replica on each of a hundred brokers: their lag, and the failover when the leader
 // dies.
-import { percentiles } from '../../../src/engine/shared/histogram.ts';
+import { percentiles } from '../../../src/engine/shared/metrics.ts';
 import { Dice } from '../dice.ts';
 import { Scheduler } from '../scheduler.ts';
 import { IdempotentProducer } from './idempotent-producer.ts';

@@ -10,8 +10,7 @@ import { type OpenedLog, openLog } from '../../../../src/engine/log/recovery/ope
 import { systemClock } from '../../../../src/engine/platform/clock.ts';
 import { FileDisk } from '../../../../src/engine/platform/file-disk.ts';
 import { Background } from '../../../../src/engine/pool/background.ts';
-import { BackgroundClient } from '../../../../src/engine/pool/background-client.ts';
-import type { TaskMessage } from '../../../../src/engine/pool/background-tasks.ts';
+import { BackgroundClient, type TaskMessage } from '../../../../src/engine/pool/background-client.ts';
 import { withDirectory } from '../../data-directory/directory-fixtures.ts';
 import { append, batchAt, DIRECTORY, readAll } from '../../log/log-fixtures.ts';
 
