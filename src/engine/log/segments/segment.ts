@@ -513,8 +513,6 @@ function isCut(bytes: Buffer, at: number): boolean {
   return left < BATCH_HEADER_BYTES || (isMarkerHeader(bytes, at) && left < batchBytes(bytes, at));
 }
 
-// Functions on the list of a log's segments.
-
 /** How many stored indexes of sealed segments a log keeps in memory. */
 const LOADED_INDEXES_MAX = 4;
 
