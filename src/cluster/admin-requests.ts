@@ -14,7 +14,7 @@ import { type ErrorCode, TidemarkError } from '../engine/common/errors.ts';
 import type { PartitionInfo } from '../engine/common/types.ts';
 import type { Coordinator } from '../engine/coordinator/coordinator.ts';
 import { matchesFilter } from '../engine/core/access/acl.ts';
-import { isInternalTopic, TRANSACTIONS_TOPIC } from '../engine/core/coordinator-partition.ts';
+import { TRANSACTIONS_TOPIC } from '../engine/core/coordinator-partition.ts';
 import type {
   AdminRequest,
   ConfigChange,
@@ -30,11 +30,6 @@ import type { Users } from '../kafka/main/users.ts';
 
 /** How much longer to wait than the leader does. Its answer says more than a timeout here. */
 const ANSWER_MS = 1_000;
-
-/** The names of the users' topics, sorted. */
-export function topicNames({ topics }: Coordinator): string[] {
-  return [...topics.keys()].filter((name) => !isInternalTopic(name)).sort();
-}
 
 /** Carries out the requests of Admin, which may come from any thread. */
 export class AdminRequests {
@@ -108,7 +103,7 @@ export class AdminRequests {
       case 'describe-users':
         return this.users().then((users) => users.describe(request.names));
       case 'list-topics':
-        return Promise.resolve(topicNames(this.#coordinator));
+        return Promise.resolve(this.#coordinator.topicNames);
       case 'delete-records':
         return this.#deleteRecords(request);
     }

@@ -1,4 +1,5 @@
 // The Cluster that a user starts: the coordinator with its brokers, and a client to them in this thread.
+
 import { EventEmitter } from 'node:events';
 import type { HttpServer } from '../console/http-server.ts';
 import {
@@ -11,20 +12,22 @@ import {
   type RemoveBrokerOptions,
 } from '../engine/client/argument-checks.ts';
 import { cutShortError } from '../engine/client/common-errors.ts';
-import { LocalSession } from '../engine/client/local/local-session.ts';
+import type { LocalSession } from '../engine/client/local/local-session.ts';
 import type { ProducerOptions } from '../engine/client/producer-options.ts';
 import { type ReadOptions, read } from '../engine/client/read.ts';
 import type { ValueDecoder, ValueEncoder } from '../engine/client/serializers.ts';
 import type { ClusterConfigDescription } from '../engine/common/cluster-config.ts';
 import { closedError, requireInteger, requireOptions, TidemarkError } from '../engine/common/errors.ts';
 import { BROKER_STOP_TIMEOUT_MS, BROKER_STORE_TIMEOUT_MS } from '../engine/common/limits.ts';
-import { findKernels, packageFile } from '../engine/common/package-files.ts';
+import { packageFile } from '../engine/common/package-files.ts';
 import type { BrokerMetrics, ClusterStatus, RecoveryReport } from '../engine/common/status-types.ts';
 import type { ReadResult, ReplicaBytes } from '../engine/common/types.ts';
+import { clusterNotices } from '../engine/coordinator/cluster-listener.ts';
 import { Coordinator } from '../engine/coordinator/coordinator.ts';
 import { processEnvironment } from '../engine/coordinator/process-environment.ts';
 import { type DataDirectory, openDataDirectory } from '../engine/data-directory/data-directory.ts';
 import { storeSettings } from '../engine/data-directory/host-settings.ts';
+import { attachSession, openLocalSession } from '../engine/open-session.ts';
 import { nowMs, systemClock } from '../engine/platform/clock.ts';
 import { watchThreads } from '../engine/platform/thread-end.ts';
 import { keepProcess, timeLimit } from '../engine/platform/timers.ts';
@@ -44,11 +47,10 @@ import type { TrafficMeter } from '../monitor/traffic-meter.ts';
 import type { Queue } from '../queue/client/queue.ts';
 import type { QueueOptions } from '../queue/client/types.ts';
 import type { Producer } from '../transactions/client/producer.ts';
-import { AdminRequests, topicNames } from './admin-requests.ts';
+import { AdminRequests } from './admin-requests.ts';
 import { Admin } from './client/admin.ts';
 import type { ThreadAttachment } from './client/attach.ts';
 import { SessionUsers, STORE_LIMIT_MS } from './client/session-users.ts';
-import { attachSession, clusterNotices } from './cluster-events.ts';
 import { type CheckedOptions, type ClusterOptions, checkedOptions } from './cluster-options.ts';
 import { Faults } from './faults.ts';
 import { ProcessServer } from './processes/process-server.ts';
@@ -184,7 +186,6 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     openDirectory: () => Promise<DataDirectory>,
   ): Promise<Cluster> {
     const { config, deliveryTimeoutMs, listen, monitoring, isRef, stored } = options;
-    findKernels();
     const environment = processEnvironment(packageFile('./broker-thread.js'), isRef);
     const directory = await openDirectory();
     const processes = new ProcessServer(directory, options.coordinator.durability);
@@ -192,19 +193,9 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     let cluster: Cluster;
     try {
       if (directory.isKept) await storeSettings(directory.path as string, stored);
-      const metadata = {
-        known: (name: string) => coordinator.topics.get(name),
-        find: async (name: string) => coordinator.topics.get(name),
-        provide: (name: string) => coordinator.provision.provide(name),
-        names: async () => topicNames(coordinator),
-        newProducerId: () => coordinator.newProducerId(),
-        processes: () => (directory.isKept ? processes.processes : undefined),
-      };
-      const session = new LocalSession(metadata, { deliveryTimeoutMs });
-      await attachSession(coordinator, session).catch(async (error) => {
-        await session.close('cluster');
-        throw error;
-      });
+      const session = await openLocalSession(coordinator, deliveryTimeoutMs, () =>
+        directory.isKept ? processes.processes : undefined,
+      );
       cluster = new Cluster(coordinator, session, processes, config, monitoring);
       if (isRef) cluster.#letProcessEnd = keepProcess();
     } catch (error) {
@@ -350,8 +341,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
         `Broker ${broker} holds no replica of partition ${partition} of '${topic}'.`,
       );
     }
-    const request = { type: 'inspect', partition: info.id, offset, maxBytes } as const;
-    return (await this.#coordinator.ask(broker, request)) as ReplicaBytes;
+    return this.#coordinator.inspect(broker, info.id, offset, maxBytes);
   }
 
   /** Adds a broker, which gets replicas of new topics. Resolves to its id when it is ready. */

@@ -54,6 +54,8 @@ function mayImport(path: string, target: string): boolean {
   if (top === 'native-free' || targetTop !== 'src') return false;
   if (subject !== targetSubject && !SUBJECTS[subject]?.includes(targetSubject)) return false;
   if (folder in THREADS && targetFolder in THREADS) return THREADS[folder] === THREADS[targetFolder];
+  if (path === 'src/engine/open-session.ts') return targetFolder !== 'broker';
+  if (target === 'src/engine/open-session.ts') return subject !== 'engine';
   if (subject === 'engine') return LAYERS.indexOf(targetFolder) <= LAYERS.indexOf(folder);
   return !(['core', 'protocol'].includes(folder) && targetFolder in THREADS);
 }

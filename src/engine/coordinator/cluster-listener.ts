@@ -1,5 +1,5 @@
-import type { BrokerChange, RecoveryReport } from '../common/status-types.ts';
-import type { TopicInfo } from '../shared/client-messages.ts';
+import type { BrokerChange, QuorumStatus, RecoveryReport } from '../common/status-types.ts';
+import type { BrokerEvent, TopicChange, TopicInfo, TopicNotice } from '../shared/client-messages.ts';
 import type { AccessRules } from '../shared/control-messages.ts';
 
 /**
@@ -24,4 +24,45 @@ export interface ClusterListener {
   damaged?(report: RecoveryReport): void;
   /** Something else has happened that the user should know. */
   warned?(sentence: string): void;
+}
+
+/** Turns events of brokers and topics into notices for other threads and processes. */
+export function clusterNotices(
+  coordinator: { readonly topicsVersion: number; readonly quorum: QuorumStatus },
+  notify: (name: string, argument: unknown) => void,
+): Required<Omit<ClusterListener, 'brokerChanged' | 'damaged' | 'warned'>> {
+  /** The topics as they were last announced. */
+  const announced = new Map<string, TopicInfo>();
+  const changeOf = (topic: TopicInfo): TopicChange => {
+    const { partitions, ...rest } = topic;
+    const before = announced.get(topic.name)?.partitions ?? [];
+    announced.set(topic.name, topic);
+    // A partition's info is never modified, only replaced, so comparing references finds the changes.
+    return { ...rest, changed: partitions.filter((info, n) => info !== before[n]) };
+  };
+  const announce = (event: BrokerEvent): void => notify('broker', event);
+  return {
+    brokerEnded(broker, incarnation, cause) {
+      announce({ what: 'ended', broker, incarnation, message: cause.message });
+    },
+    brokerHangs(broker, incarnation, cause) {
+      announce({ what: 'hangs', broker, incarnation, message: cause.message });
+    },
+    brokerStarted(broker) {
+      announce({ what: 'started', broker, incarnation: 0, message: '' });
+    },
+    linkCut(whose, broker, incarnation, cause) {
+      announce({ what: 'cut', broker, incarnation, message: cause.message, client: whose });
+    },
+    accessChanged(rules) {
+      notify('access', rules);
+    },
+    topicsChanged(changed, removed) {
+      const version = coordinator.topicsVersion;
+      const { offset } = coordinator.quorum;
+      for (const name of removed) announced.delete(name);
+      const notice: TopicNotice = { version, offset, changed: changed.map(changeOf), removed };
+      notify('topics', notice);
+    },
+  };
 }

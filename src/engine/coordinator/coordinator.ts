@@ -1,11 +1,17 @@
 import { compileKernels } from '../../../native-free/kernels/index.ts';
-import type { TopicCreation } from '../common/cluster-config.ts';
-import { clusterConfig } from '../common/cluster-config.ts';
+import { clusterConfig, type TopicCreation } from '../common/cluster-config.ts';
 import type { TopicConfig } from '../common/config.ts';
 import { TidemarkError } from '../common/errors.ts';
 import { BROKER_SESSION_MS } from '../common/limits.ts';
 import type { QuorumStatus, RecoveryProgress, RecoveryReport } from '../common/status-types.ts';
-import type { Durability, GroupSettings, PartitionInfo, TransactionSettings } from '../common/types.ts';
+import type {
+  Durability,
+  GroupSettings,
+  PartitionInfo,
+  ReplicaBytes,
+  TransactionSettings,
+} from '../common/types.ts';
+import { isInternalTopic } from '../core/coordinator-partition.ts';
 import type { BrokerIntroduction } from '../core/metadata/commands.ts';
 import { isMoving } from '../core/metadata/decide-reassignment.ts';
 import { type DataDirectory, refuseOtherBrokers } from '../data-directory/data-directory.ts';
@@ -50,7 +56,7 @@ export interface CoordinatorOptions {
   /** Default: as many as the directory has, or one if it is new. */
   readonly brokers: number | undefined;
   /** The most brokers that may have a vote on the metadata. */
-  readonly controllers: number | undefined;
+  readonly controllers?: number | undefined;
   /** New racks of brokers. All other brokers keep theirs. */
   readonly racks?: ReadonlyMap<number, string> | undefined;
   /** How often preferred leaders that are in sync get their partitions back. Default: never. */
@@ -227,6 +233,11 @@ export class Coordinator {
     return this.#topics.visible;
   }
 
+  /** The sorted names of those topics, without the internal ones. */
+  get topicNames(): string[] {
+    return [...this.topics.keys()].filter((name) => !isInternalTopic(name)).sort();
+  }
+
   /** The configuration of topics for which nothing else was set. */
   get topicDefaults(): TopicConfig {
     return this.#topics.base;
@@ -285,6 +296,11 @@ export class Coordinator {
   /** Sends a request to a broker's thread. */
   ask(broker: number, request: ControlRequest, limitMs?: number): Promise<unknown> {
     return this.brokers.get(broker).handle.request(request, limitMs);
+  }
+
+  /** Reads raw batches of one replica, committed or not. `partition` is the id of the partition. */
+  inspect(broker: number, partition: number, offset: number, maxBytes: number): Promise<ReplicaBytes> {
+    return this.ask(broker, { type: 'inspect', partition, offset, maxBytes }) as Promise<ReplicaBytes>;
   }
 
   /** Ends all isolation of brokers. */

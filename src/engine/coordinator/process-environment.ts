@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs';
 import { SourceMap } from 'node:module';
 import { isMainThread, MessageChannel, type MessagePort, Worker } from 'node:worker_threads';
 import { REQUEST_CHANNEL_BYTES, RESPONSE_CHANNEL_BYTES, TAIL_RING_BYTES } from '../common/limits.ts';
-import { packageFile } from '../common/package-files.ts';
+import { findKernels, packageFile } from '../common/package-files.ts';
 import { systemClock } from '../platform/clock.ts';
 import { openFilesPerBroker } from '../platform/descriptors.ts';
 import { diskRoomOf } from '../platform/disk-room.ts';
@@ -74,6 +74,7 @@ class BrokerWorker extends Worker {
  * runBrokerThread(). Unless `isRef`, the threads do not keep the process alive.
  */
 export function processEnvironment(script: string | URL, isRef = true): ClusterEnvironment {
+  findKernels();
   return {
     clock: systemClock,
     sizes: {

@@ -1,11 +1,11 @@
 // Notices about changed topics, and how attached threads apply them.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { clusterNotices } from '../../src/cluster/cluster-events.ts';
-import { KnownTopics } from '../../src/engine/client/local/known-topics.ts';
-import { topicDefaults } from '../../src/engine/common/config.ts';
-import type { PartitionInfo } from '../../src/engine/common/types.ts';
-import type { TopicInfo, TopicNotice } from '../../src/engine/shared/client-messages.ts';
+import { KnownTopics } from '../../../src/engine/client/local/known-topics.ts';
+import { topicDefaults } from '../../../src/engine/common/config.ts';
+import type { PartitionInfo } from '../../../src/engine/common/types.ts';
+import { clusterNotices } from '../../../src/engine/coordinator/cluster-listener.ts';
+import type { TopicInfo, TopicNotice } from '../../../src/engine/shared/client-messages.ts';
 
 const config = topicDefaults('os');
 

@@ -1,0 +1,56 @@
+// Joins the two halves of the engine that run on the main thread: the coordinator, and a client's session.
+import { LocalSession } from './client/local/local-session.ts';
+import type { ClientMetadata } from './client/session.ts';
+import type { Coordinator } from './coordinator/coordinator.ts';
+
+/** Opens a session for producers and reads on the coordinator's thread. Close it before the coordinator. */
+export async function openLocalSession(
+  coordinator: Coordinator,
+  deliveryTimeoutMs: number,
+  processes: NonNullable<ClientMetadata['processes']> = () => undefined,
+): Promise<LocalSession> {
+  const metadata: ClientMetadata = {
+    known: (name) => coordinator.topics.get(name),
+    find: async (name) => coordinator.topics.get(name),
+    provide: (name) => coordinator.provision.provide(name),
+    names: async () => coordinator.topicNames,
+    newProducerId: () => coordinator.newProducerId(),
+    processes,
+  };
+  const session = new LocalSession(metadata, { deliveryTimeoutMs });
+  try {
+    await attachSession(coordinator, session);
+    return session;
+  } catch (error) {
+    await session.close('cluster');
+    throw error;
+  }
+}
+
+/** Links a session of this thread to the brokers, and passes the cluster's events on to it. */
+export async function attachSession(coordinator: Coordinator, session: LocalSession): Promise<void> {
+  const { attachments, arena, module, brokers } = coordinator;
+  const attachment = await attachments.attach();
+  const { client } = attachment;
+  session.useMemory(arena, module, attachment);
+  coordinator.listen({
+    brokerEnded: (broker, incarnation, cause) => session.brokerEnded(broker, incarnation, cause),
+    brokerHangs: (broker, incarnation, cause) => session.brokerHangs(broker, incarnation, cause),
+    brokerStarted(broker) {
+      // If the broker ends meanwhile, another event reports it, and so does its next start.
+      attachments.link(client, broker).then(
+        (endpoint) => session.brokerStarted(endpoint),
+        () => undefined,
+      );
+    },
+    linkCut(whose, broker, incarnation, cause) {
+      if (whose === client) session.brokerEnded(broker, incarnation, cause);
+    },
+    topicsChanged: () => session.topicsChanged(),
+  });
+  // A broker that ended before the session listened was not reported.
+  for (const { handle } of brokers.all) {
+    if (!handle.hasEnded) continue;
+    session.brokerEnded(handle.id, handle.incarnation, new Error('its thread ended during the start'));
+  }
+}
