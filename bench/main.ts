@@ -13,12 +13,12 @@ import {
 import { pageOf } from './page.ts';
 import { withPeers } from './peers/index.ts';
 import { Progress } from './progress.ts';
-import { scenarioNameOf, workloadTable } from './question.ts';
 import { hostFacts, type Report, ratiosOf } from './report.ts';
 import { Bench, type Pace } from './run.ts';
 import { PACED_BY, SCENARIOS, scenarioNamed } from './scenarios.ts';
 import { summaryOf } from './summary.ts';
 import { tableOf } from './table.ts';
+import { scenarioNameOf, workloadTable } from './workload.ts';
 
 const STANDARD: Pace = {
   rounds: 5,

@@ -1,8 +1,8 @@
 import { Command, CommanderError, InvalidArgumentError, Option } from 'commander';
 import { didYouMean } from '../src/engine/common/did-you-mean.ts';
 import type { Acks } from '../src/index.ts';
-import { checkWorkload, type Workload } from './question.ts';
 import { RECORD_BYTES, type ScenarioEntry } from './scenario.ts';
+import { checkWorkload, type Workload } from './workload.ts';
 
 export interface BenchOptions {
   readonly quick?: true;

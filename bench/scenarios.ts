@@ -6,9 +6,9 @@ import { LagScenario } from './lag-scenario.ts';
 import { LimitScenario } from './limit.ts';
 import { batchesOf, batchLoad, singleLoad } from './load.ts';
 import { PEERS } from './peers/index.ts';
-import { customScenario } from './question.ts';
 import { QueueScenario } from './queue-scenario.ts';
 import { type Group, RECORD_BYTES, type Scenario, type ScenarioEntry } from './scenario.ts';
+import { customScenario } from './workload.ts';
 
 const MIB = 1 << 20;
 

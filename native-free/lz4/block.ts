@@ -1,6 +1,6 @@
 import { CodecError } from '../kernels/codec-error.ts';
 import { KernelFault, lz4BoundBytes } from '../kernels/index.ts';
-import { alignToWord, assertLimit, withScratchMemory } from '../kernels/workbench.ts';
+import { alignToWord, assertLimit, withScratchMemory } from '../kernels/scratch-memory.ts';
 
 /** Compresses bytes to one LZ4 block. The block does not contain its own length. */
 export function lz4CompressBlock(input: Uint8Array): Uint8Array {

@@ -1,5 +1,5 @@
-import type { ScratchMemory } from '../kernels/workbench.ts';
-import { alignToWord, withScratchMemory } from '../kernels/workbench.ts';
+import type { ScratchMemory } from '../kernels/scratch-memory.ts';
+import { alignToWord, withScratchMemory } from '../kernels/scratch-memory.ts';
 import { xxhash32 } from '../xxhash32/index.ts';
 import {
   FLAG_INDEPENDENT,

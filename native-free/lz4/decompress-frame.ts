@@ -1,7 +1,7 @@
 import { CodecError } from '../kernels/codec-error.ts';
 import { KernelFault } from '../kernels/index.ts';
-import type { OutputConsumer, ScratchMemory } from '../kernels/workbench.ts';
-import { alignToWord, assertLimit, copyOutput, withScratchMemory } from '../kernels/workbench.ts';
+import type { OutputConsumer, ScratchMemory } from '../kernels/scratch-memory.ts';
+import { alignToWord, assertLimit, copyOutput, withScratchMemory } from '../kernels/scratch-memory.ts';
 import {
   DESCRIPTOR_RESERVED,
   FLAG_BLOCK_CHECKSUMS,

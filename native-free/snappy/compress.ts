@@ -1,6 +1,6 @@
 import { snappyBoundBytes } from '../kernels/index.ts';
-import type { ScratchMemory } from '../kernels/workbench.ts';
-import { alignToWord, withScratchMemory } from '../kernels/workbench.ts';
+import type { ScratchMemory } from '../kernels/scratch-memory.ts';
+import { alignToWord, withScratchMemory } from '../kernels/scratch-memory.ts';
 import { XERIAL_HEADER_BYTES, XERIAL_MAGIC, XERIAL_VERSION } from './xerial-format.ts';
 
 /** The block size of Kafka's Java client. */

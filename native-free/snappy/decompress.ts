@@ -1,7 +1,7 @@
 import { CodecError } from '../kernels/codec-error.ts';
 import { KernelFault } from '../kernels/index.ts';
-import type { OutputConsumer, ScratchMemory } from '../kernels/workbench.ts';
-import { alignToWord, assertLimit, copyOutput, withScratchMemory } from '../kernels/workbench.ts';
+import type { OutputConsumer, ScratchMemory } from '../kernels/scratch-memory.ts';
+import { alignToWord, assertLimit, copyOutput, withScratchMemory } from '../kernels/scratch-memory.ts';
 import { XERIAL_HEADER_BYTES, XERIAL_MAGIC } from './xerial-format.ts';
 
 /** The densest element takes three bytes and copies 64, so no body expands by more than this factor. */

@@ -41,7 +41,7 @@ const LOADED_LATER = {
   'job-thread': 'src/queue/client/module-thread.ts',
   lz4: 'native-free/lz4/index.ts',
   snappy: 'native-free/snappy/index.ts',
-  workbench: 'native-free/kernels/workbench.ts',
+  'scratch-memory': 'native-free/kernels/scratch-memory.ts',
 };
 /** The files of the live page, which become one file. */
 const PAGE = join('src', 'console', 'page');

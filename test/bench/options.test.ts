@@ -11,8 +11,8 @@ import {
   UsageError,
   workloadOf,
 } from '../../bench/options.ts';
-import { scenarioNameOf } from '../../bench/question.ts';
 import { groupsOf, SCENARIOS, scenarioNamed } from '../../bench/scenarios.ts';
+import { scenarioNameOf } from '../../bench/workload.ts';
 
 const chosen = (options: BenchOptions): string[] => chosenScenarios(options, SCENARIOS);
 

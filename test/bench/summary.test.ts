@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { scenarioNameOf, workloadTable } from '../../bench/question.ts';
 import { findingsOf, summaryOf } from '../../bench/summary.ts';
+import { scenarioNameOf, workloadTable } from '../../bench/workload.ts';
 import { report, result } from './report-fixtures.ts';
 
 const latencyMs = { p50: 9.1, p95: 15, p99: 19.45, p999: 30, max: 31 };

@@ -10,7 +10,7 @@ import type { Message } from '../../rpc/protocol/schema/types.ts';
 import { JobOutcome, receiveJobs } from '../protocol/queues.ts';
 import { type Grant, HeldJob } from './held-job.ts';
 import { partitionsByLeader, requireServed, visitJobs } from './leaders.ts';
-import { LostResponses } from './lost-answers.ts';
+import { LostResponses } from './lost-responses.ts';
 import type { QueueSettings } from './queue-options.ts';
 import { Settlements } from './settlements.ts';
 import type { RateLimit } from './types.ts';

@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Session } from '../../../src/engine/client/session.ts';
-import { LostResponses } from '../../../src/queue/client/lost-answers.ts';
+import { LostResponses } from '../../../src/queue/client/lost-responses.ts';
 import { type listJobs, settleJobs } from '../../../src/queue/protocol/queues.ts';
 
 /** Workers hold the jobs 4 and 5, at their first attempts. The leader lists one at a time. */

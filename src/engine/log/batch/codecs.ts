@@ -1,4 +1,4 @@
-import type { OutputConsumer } from '../../../../native-free/kernels/workbench.ts';
+import type { OutputConsumer } from '../../../../native-free/kernels/scratch-memory.ts';
 import { packageModule } from '../../common/package-files.ts';
 import {
   BATCH_HEADER_BYTES,
@@ -32,8 +32,8 @@ export const ZSTD_MISSING = `zstd needs Node.js 22.15 or newer; this is ${proces
 const zlib = (): typeof import('node:zlib') => process.getBuiltinModule('node:zlib');
 const lz4 = () => packageModule('./lz4.js') as typeof import('../../../../native-free/lz4/index.ts');
 const snappy = () => packageModule('./snappy.js') as typeof import('../../../../native-free/snappy/index.ts');
-const workbench = () =>
-  packageModule('./workbench.js') as typeof import('../../../../native-free/kernels/workbench.ts');
+const scratchMemory = () =>
+  packageModule('./scratch-memory.js') as typeof import('../../../../native-free/kernels/scratch-memory.ts');
 
 /**
  * Decompresses for the log. It reads no zstd, because what compaction can clean must not depend on the
@@ -80,7 +80,7 @@ export function checkRecords(bytes: Uint8Array, at: number, unpacked = { bytes: 
   const codec = codecOf(readAttributes(bytes, at));
   const count = readRecordCount(bytes, at);
   const section = bytes.subarray(at + BATCH_HEADER_BYTES, at + batchBytes(bytes, at));
-  const { withScratchMemory } = workbench();
+  const { withScratchMemory } = scratchMemory();
   const check = (records: Uint8Array): number =>
     withScratchMemory((scratch) =>
       scratch.kernels.checkRecords(scratch.copyIn(records), records.length, count),
