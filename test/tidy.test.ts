@@ -1,37 +1,21 @@
-// Checks the style rules of test/tidy/ on all sources.
+// Checks the rules of test/tidy/ for files and pages. Those for code run in `npm run lint`.
 import { readdirSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { test } from 'uvu';
-import * as assert from 'uvu/assert';
 import { deadReferences } from './tidy/documents.ts';
 import { largeFiles, leftoversInText, listFiles, lockedAddresses, topLevelNames } from './tidy/house.ts';
-import { importCircles, importDirections, importExtensions } from './tidy/imports.ts';
-import { loadTree, type Violation } from './tidy/tree.ts';
 
 const root = dirname(dirname(dirname(fileURLToPath(import.meta.url))));
-const tree = loadTree(root);
 const paths = listFiles(root);
 
-function assertNone(violations: readonly Violation[]): void {
+function assertNone(violations: readonly string[]): void {
   if (violations.length === 0) return;
   const error = new Error(`${violations.length} found:\n    ${violations.join('\n    ')}`);
   // The stack would only repeat where this function is called.
   error.stack = '';
   throw error;
 }
-
-test('all folders are checked', () => {
-  for (const path of ['src/index.ts', 'test/run.ts', 'test/tidy/tree.ts', 'bench/kit/main.ts']) {
-    assert.ok(tree.files.has(path), path);
-  }
-});
-
-test('rooms import only what they may', () => assertNone(importDirections(tree)));
-
-test('files do not import each other in circles', () => assertNone(importCircles(tree)));
-
-test('imports have the extension .ts or the prefix node:', () => assertNone(importExtensions(tree)));
 
 test('there are no notes about unfinished work', () => {
   const texts = paths.filter(

@@ -1,17 +1,13 @@
 // Documentation names files and links to pages: files are moved and renamed, and nobody notices what that breaks.
 import { posix } from 'node:path';
-import type { Violation } from './tree.ts';
 
 /** Sources that the text names, by as much of their path as it gives. NN-name.ts stands for the files of a folder. */
 const SOURCE = /(?<![\w./-])(?![\w./]*NN-)[\w./-]*\w\.ts\b/g;
 const LINK = /\]\(([^)\s]+)\)/g;
 
 /** `documents` has the text of each page by its path; `paths` are all files of the project. */
-export function deadReferences(
-  documents: ReadonlyMap<string, string>,
-  paths: readonly string[],
-): Violation[] {
-  const found: Violation[] = [];
+export function deadReferences(documents: ReadonlyMap<string, string>, paths: readonly string[]): string[] {
+  const found: string[] = [];
   for (const [page, text] of documents) {
     for (const [index, line] of withoutCode(text).split('\n').entries()) {
       const report = (what: string): number => found.push(`${page}:${index + 1}: ${what}`);

@@ -1,7 +1,6 @@
 // Rules for files: the top level, their size, notes about unfinished work, and the lock file.
 import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { join, relative, sep } from 'node:path';
-import type { Violation } from './tree.ts';
 
 const TOP_LEVEL = [
   'LICENSE',
@@ -20,7 +19,7 @@ const NOT_OURS = /^(node_modules|dist|coverage|\.git)$|\.(tgz|log|cpuprofile)$/;
 
 const FILE_BYTES_MAX = 1_000_000;
 
-export function topLevelNames(names: readonly string[]): Violation[] {
+export function topLevelNames(names: readonly string[]): string[] {
   return names
     .filter((name) => !NOT_OURS.test(name) && !name.startsWith('.') && !TOP_LEVEL.includes(name))
     .map((name) => `${name}: does not belong at the top level`);
@@ -41,7 +40,7 @@ export function listFiles(root: string): string[] {
   return files.sort();
 }
 
-export function largeFiles(root: string, paths: readonly string[]): Violation[] {
+export function largeFiles(root: string, paths: readonly string[]): string[] {
   return paths
     .map((path) => ({ path, size: statSync(join(root, path)).size }))
     .filter(({ size }) => size > FILE_BYTES_MAX)
@@ -51,7 +50,7 @@ export function largeFiles(root: string, paths: readonly string[]): Violation[] 
 /** The brackets keep this file from containing the words itself. */
 const LEFTOVERS = /\b(TO[D]O|FIX[M]E|XX[X])\b/;
 
-export function leftoversInText(path: string, text: string): Violation[] {
+export function leftoversInText(path: string, text: string): string[] {
   return text.split('\n').flatMap((line, index) => {
     const match = LEFTOVERS.exec(line);
     return match === null
@@ -61,7 +60,7 @@ export function leftoversInText(path: string, text: string): Violation[] {
 }
 
 /** Addresses in the lock file would tie every installation to one registry. Local paths do not. */
-export function lockedAddresses(root: string): Violation[] {
+export function lockedAddresses(root: string): string[] {
   const lock = readFileSync(join(root, 'package-lock.json'), 'utf8');
   return lock
     .split('\n')

@@ -74,6 +74,49 @@ function foldersIn(path: string): string[] {
   return [...new Set(files.flatMap((file) => /^([^/]+)\/.*\.ts$/.exec(file)?.[1] ?? []))].sort();
 }
 
+test('a subject imports only the subjects below it', () => {
+  const toGroups = ['engine', 'rpc', 'transactions', 'groups'];
+  const toCluster = [...toGroups, 'queue', 'kafka', 'monitor', 'console', 'cluster'];
+  const allowed: Record<string, string[]> = {
+    engine: [],
+    rpc: ['engine'],
+    transactions: ['engine', 'rpc'],
+    groups: toGroups,
+    queue: toGroups,
+    kafka: toGroups,
+    monitor: ['engine'],
+    console: ['engine', 'queue', 'kafka', 'monitor'],
+    cluster: toCluster,
+    'test-kit': toCluster,
+    cli: toCluster,
+  };
+  const subjects = Object.keys(allowed).sort();
+  assert.equal(foldersIn('src'), subjects);
+  const native = 'native-free/lz4/a.ts';
+  assertBiome(/noRestrictedImports/, [
+    ...subjects.flatMap((subject) => {
+      const path = `src/${subject}/a.ts`;
+      const others = subjects.filter((other) => other !== subject);
+      return [
+        ...others.map((other) => importOf(path, `src/${other}/b.ts`, !allowed[subject].includes(other))),
+        importOf(path, 'src/index.ts', subject !== 'cli'),
+        importOf(path, 'native-free/lz4/index.ts', false),
+        importOf(path, 'test/b.ts', true),
+        importOf(path, 'bench/b.ts', true),
+      ];
+    }),
+    ['src/engine/broker/api/a.ts', "await import('../../../queue/broker/b.ts');", true],
+    importOf('src/engine/broker/api/a.ts', 'src/index.ts', true),
+    importOf('bench/a.ts', 'src/cli/b.ts', false),
+    importOf(native, 'src/engine/common/b.ts', true),
+    importOf(native, 'native-free/kernels/b.ts', false),
+    [native, "import 'crc-32';", true],
+    [native, "import 'crc-32/crc32c.js';", true],
+    [native, "import 'node:util/types';", false],
+    [native, "import './b.ts';", false],
+  ]);
+});
+
 test('a folder imports neither a higher layer nor code of another thread', () => {
   const lower = ['common', 'core', 'log', 'platform', 'shared', 'pool', 'data-directory'];
   const allowed: Record<string, string[]> = {
@@ -162,6 +205,8 @@ test('import cycles, incomplete imports, skipped tests and syntax that cannot be
   assertBiome(rules, [
     ['src/cli/a.ts', "import { b } from './b.ts'; export const a = b;", true],
     ['src/cli/b.ts', "import { a } from './a.ts'; export const b = a;", true],
+    ['src/cli/c.ts', "import type { D } from './d.ts'; export type C = D[];", true],
+    ['src/cli/d.ts', "import type { C } from './c.ts'; export type D = C[];", true],
     ['src/cli/e.ts', "import { a } from './a.ts';", false],
     ['src/cli/e.ts', "import { b } from './b';", true],
     ['src/cli/e.ts', "import { join } from 'path';", true],
