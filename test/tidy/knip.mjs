@@ -5,7 +5,7 @@
 export default ({ production }) => ({
   entry: [
     'src/{index,test-kit/index,cli/main,console/page/main}.ts!',
-    'src/**/{broker-thread,background-worker,module-thread}.ts!',
+    'src/**/{broker/thread,background-worker,module-thread}.ts!',
     'native-free/*/index.ts',
     'test/**/*.test.ts',
     // Programs, child processes and worker threads are started by their paths.
