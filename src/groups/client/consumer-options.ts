@@ -11,7 +11,7 @@ import {
 import { READ_MAX_BYTES } from '../../engine/common/limits.ts';
 import type { Isolation } from '../../engine/common/types.ts';
 import { checkTopicName } from '../../engine/core/metadata/topic-name.ts';
-import { assignorsByName } from '../core/assignors/by-name.ts';
+import { assignorsByName } from '../core/assignors/built-in.ts';
 import type { StartPosition } from './types.ts';
 
 export interface ConsumerOptions<V = Buffer | null> {

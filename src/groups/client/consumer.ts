@@ -8,7 +8,7 @@ import { CoordinatorClient } from '../../rpc/client/coordinator-client.ts';
 import type { RecordPosition } from '../../transactions/client/transaction.ts';
 import type { TransactionalId } from '../../transactions/client/transactional-id.ts';
 import type { TopicPartitions } from '../core/assignors/assignor.ts';
-import { assignorsByName } from '../core/assignors/by-name.ts';
+import { assignorsByName } from '../core/assignors/built-in.ts';
 import { Assignment } from './assignment.ts';
 import { type CheckedOptions, type ConsumerOptions, checkOptions, positionFor } from './consumer-options.ts';
 import { Delivery, type DeliveryHost, type RunHandler } from './delivery.ts';

@@ -3,7 +3,7 @@
 
 import { MalformedMessageError } from '../../rpc/protocol/schema/reader.ts';
 import type { Subscriber, TopicPartitions } from '../core/assignors/assignor.ts';
-import { kafkajsRoundRobin } from '../core/assignors/round-robin.ts';
+import { kafkajsRoundRobin } from '../core/assignors/built-in.ts';
 import { cooperativeSticky, sticky } from '../core/assignors/sticky.ts';
 import {
   type ConsumerSubscription,

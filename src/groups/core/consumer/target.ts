@@ -1,5 +1,5 @@
 import type { Assignments, Assignor, Subscriber, TopicPartitions } from '../assignors/assignor.ts';
-import { range } from '../assignors/range.ts';
+import { range } from '../assignors/built-in.ts';
 import { sticky } from '../assignors/sticky.ts';
 import type { ConsumerMember } from './consumer-members.ts';
 import type { MemberProfile } from './records.ts';

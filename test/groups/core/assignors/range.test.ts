@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { range } from '../../../../src/groups/core/assignors/range.ts';
+import { range } from '../../../../src/groups/core/assignors/built-in.ts';
 import { namesOf, rebalancesOf } from './rebalances.ts';
 
 test('range gives every member the partitions that the Java client gives it', () => {

@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { kafkajsRoundRobin, roundRobin } from '../../../../src/groups/core/assignors/round-robin.ts';
+import { kafkajsRoundRobin, roundRobin } from '../../../../src/groups/core/assignors/built-in.ts';
 import { namesOf, rebalancesOf } from './rebalances.ts';
 
 test('roundrobin gives every member the partitions that the Java client gives it', () => {

@@ -1,6 +1,6 @@
+import type { Assignor } from './assignor.ts';
 import {
   type Assignments,
-  type Assignor,
   byInstanceId,
   byMemberId,
   emptyDraft,
@@ -8,6 +8,32 @@ import {
   type Subscriber,
   subscribersOf,
 } from './assignor.ts';
+import { cooperativeSticky, sticky } from './sticky.ts';
+
+/**
+ * Cuts each topic into one run of partitions for every subscriber. Topics with the same number of partitions
+ * and the same subscribers are cut alike, so that records with the same key reach the same member.
+ */
+export const range: Assignor = {
+  name: 'range',
+  isCooperative: false,
+  assign(partitionCounts, members) {
+    const draft = emptyDraft(members);
+    const sorted = [...members].sort(byInstanceId);
+    for (const topic of [...partitionCounts.keys()].sort()) {
+      const count = partitionCounts.get(topic) ?? 0;
+      const subscribers = subscribersOf(topic, sorted);
+      const each = Math.floor(count / subscribers.length);
+      const withOneMore = count % subscribers.length;
+      let partition = 0;
+      subscribers.forEach(({ memberId }, n) => {
+        const end = partition + each + (n < withOneMore ? 1 : 0);
+        for (; partition < end; partition++) give(draft, memberId, topic, partition);
+      });
+    }
+    return draft;
+  },
+};
 
 export const roundRobin: Assignor = {
   name: 'roundrobin',
@@ -37,3 +63,10 @@ function dealOut(partitionCounts: ReadonlyMap<string, number>, members: readonly
   }
   return draft;
 }
+
+export const assignorsByName: ReadonlyMap<string, Assignor> = new Map(
+  [cooperativeSticky, sticky, range, roundRobin, kafkajsRoundRobin].map((assignor) => [
+    assignor.name,
+    assignor,
+  ]),
+);
