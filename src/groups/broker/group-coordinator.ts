@@ -5,13 +5,12 @@ import { OFFSETS_TOPIC } from '../../engine/core/coordinator-partition.ts';
 import type { MeasuredGroup } from '../../engine/shared/measurements.ts';
 import type { RequestContext } from '../../rpc/broker/context.ts';
 import { LedShards } from '../../rpc/broker/led-shards.ts';
-import { byTopicName } from '../core/consumer/classic-members.ts';
+import { byTopicName, readAssignment } from '../core/consumer/classic-members.ts';
 import { ConsumerGroup } from '../core/consumer/consumer-group.ts';
 import type { Group } from '../core/group.ts';
 import { GroupShard, type ShardHost } from '../core/group-shard.ts';
 import type { GroupError } from '../core/membership.ts';
-import { CONSUMER_PROTOCOL, decodeAssignment } from '../protocol/consumer-protocol.ts';
-import { consumerBytes } from './consumer-bytes.ts';
+import { CONSUMER_PROTOCOL } from '../protocol/consumer-protocol.ts';
 import { decodeShardRecord, encodeShardRecord } from './shard-records.ts';
 import { matchTopics } from './topic-pattern.ts';
 
@@ -42,7 +41,6 @@ export class GroupCoordinator {
       create: (append) => {
         const host: ShardHost = {
           ...settings.groups,
-          consumerBytes,
           matchTopics: (pattern, names) => matchTopics(pattern, names, () => steadyClock.nowMs()),
           newMemberName,
           append: (records, done, producer) =>
@@ -178,16 +176,7 @@ function assignedTo(group: Group | ConsumerGroup | undefined): (readonly [string
       ...byTopicName(progress.assigned, group.topics),
     ]);
   if (group?.state !== 'stable' || group.protocolType !== CONSUMER_PROTOCOL) return [];
-  return [...group.members.values()].flatMap(({ assignment }) => {
-    try {
-      return decodeAssignment(assignment).assignedPartitions.map(
-        ({ topic, partitions }) => [topic, partitions] as const,
-      );
-    } catch {
-      // Only members have to be able to read an assignment, so it may be in any format.
-      return [];
-    }
-  });
+  return [...group.members.values()].flatMap(({ assignment }) => [...readAssignment(assignment)]);
 }
 
 function stateOf(group: Group | ConsumerGroup | undefined): MeasuredGroup['state'] {

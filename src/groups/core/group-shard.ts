@@ -1,7 +1,6 @@
 import type { GroupSettings } from '../../engine/common/types.ts';
+import { CONSUMER_PROTOCOL } from '../protocol/consumer-protocol.ts';
 import {
-  CONSUMER_PROTOCOL,
-  type ConsumerBytes,
   heartbeatClassic,
   joinClassic,
   leaveClassic,
@@ -50,7 +49,6 @@ export interface GroupRecord {
 export type ShardRecord = OffsetRecord | GroupRecord | ConsumerRecord;
 
 export interface ShardHost extends GroupSettings {
-  readonly consumerBytes: ConsumerBytes;
   readonly matchTopics: TopicMatcher;
   newMemberName(): string;
   /**
@@ -236,7 +234,7 @@ export class GroupShard {
     const group = this.#groups.get(id);
     const consumers = this.#consumers.get(id);
     if (consumers !== undefined && consumers.state !== 'empty') {
-      joinClassic(consumers, this.#host.consumerBytes, request, this.#host.newMemberName(), nowMs, answer);
+      joinClassic(consumers, request, this.#host.newMemberName(), nowMs, answer);
       return;
     }
     if (consumers !== undefined) {
@@ -252,7 +250,7 @@ export class GroupShard {
   sync(id: string, request: SyncRequest, nowMs: number, answer: (answer: SyncAnswer) => void): void {
     const group = this.#groups.get(id);
     const consumers = this.#consumers.get(id);
-    if (consumers !== undefined) answer(syncClassic(consumers, this.#host.consumerBytes, request));
+    if (consumers !== undefined) answer(syncClassic(consumers, request));
     else if (group === undefined) answer(refusedSync('UNKNOWN_MEMBER_ID'));
     else group.sync(request, nowMs, answer);
   }
@@ -382,9 +380,9 @@ export class GroupShard {
    */
   #upgrade(group: Group, topics: GroupTopics, nowMs: number): boolean {
     const { id, generation } = group;
-    const members = Array.from(group.members.values(), (each) =>
-      toConsumer(each, this.#host.consumerBytes, topics),
-    ).filter((each) => each !== undefined);
+    const members = Array.from(group.members.values(), (each) => toConsumer(each, topics)).filter(
+      (each) => each !== undefined,
+    );
     const isConsumer = group.members.size === 0 || group.protocolType === CONSUMER_PROTOCOL;
     if (!isConsumer || members.length < group.members.size) return false;
     group.end('REBALANCE_IN_PROGRESS', nowMs);
@@ -397,7 +395,7 @@ export class GroupShard {
   /** Moves a group back to the classic protocol once all of its members use that. They join again. */
   #downgrade(id: string, nowMs: number): void {
     const consumers = this.#consumers.get(id);
-    const members = consumers && toClassic(consumers, this.#host.consumerBytes);
+    const members = consumers && toClassic(consumers);
     if (consumers === undefined || members === undefined) return;
     this.#consumers.delete(id);
     const group = this.#groupOf(id, nowMs);

@@ -1,6 +1,5 @@
 // The groups of one partition without a broker: the test commits the records, and moves the time.
 
-import { consumerBytes } from '../../../src/groups/broker/consumer-bytes.ts';
 import { decodeShardRecord, encodeShardRecord } from '../../../src/groups/broker/shard-records.ts';
 import { matchTopics } from '../../../src/groups/broker/topic-pattern.ts';
 import type { Group } from '../../../src/groups/core/group.ts';
@@ -203,7 +202,6 @@ export class TestCoordinator {
       consumerHeartbeatMs: 500,
       consumerAssignmentMs: 0,
       consumerSessionMs: 45_000,
-      consumerBytes,
       matchTopics: (pattern, names) => matchTopics(pattern, names, () => 0),
       ...this.#options,
       newMemberName: () => String(++this.#names),

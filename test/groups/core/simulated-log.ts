@@ -1,5 +1,4 @@
 import type { Clock } from '../../../src/engine/platform/ports.ts';
-import { consumerBytes } from '../../../src/groups/broker/consumer-bytes.ts';
 import { decodeShardRecord, encodeShardRecord } from '../../../src/groups/broker/shard-records.ts';
 import { matchTopics } from '../../../src/groups/broker/topic-pattern.ts';
 import { GroupShard, type ShardRecord } from '../../../src/groups/core/group-shard.ts';
@@ -73,7 +72,6 @@ export class SimulatedLog {
       consumerHeartbeatMs: 500,
       consumerAssignmentMs: 20,
       consumerSessionMs: PLAYED_SESSION_MS,
-      consumerBytes,
       matchTopics: (pattern, names) => matchTopics(pattern, names, () => 0),
       newMemberName: () => String(++this.#names),
       append: (records, done) => this.#append(records, done),

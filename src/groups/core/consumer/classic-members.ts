@@ -1,6 +1,13 @@
 // Members in the classic protocol can take part in a group of the newer one, so that a group can change its
 // protocol one member after the other. Their JoinGroup does what a heartbeat does in the newer protocol.
 // SyncGroup fetches the partitions, and heartbeats tell them when to join again.
+import { MalformedMessageError } from '../../../rpc/protocol/schema/reader.ts';
+import {
+  CONSUMER_PROTOCOL,
+  consumerAssignment,
+  decodeAssignment,
+  decodeSubscription,
+} from '../../protocol/consumer-protocol.ts';
 import type { TopicPartitions } from '../assignors/assignor.ts';
 import {
   type GroupError,
@@ -18,25 +25,8 @@ import type { ConsumerMember } from './consumer-members.ts';
 import type { HeldPartitions, MemberProfile } from './records.ts';
 import type { GroupTopics } from './target.ts';
 
-/** The protocol type of groups whose members are consumers. */
-export const CONSUMER_PROTOCOL = 'consumer';
-
-/**
- * Reads and writes what consumers in the classic protocol send each other. These messages name topics, and do
- * not use topic ids.
- */
-export interface ConsumerBytes {
-  /** Returns undefined if the bytes are not a subscription. */
-  readSubscription(
-    metadata: Uint8Array,
-  ): { readonly topics: readonly string[]; readonly owned: TopicPartitions } | undefined;
-  readAssignment(assignment: Uint8Array): TopicPartitions;
-  writeAssignment(partitions: TopicPartitions): Uint8Array;
-}
-
 export function joinClassic(
   group: ConsumerGroup,
-  bytes: ConsumerBytes,
   request: JoinRequest,
   newId: string,
   nowMs: number,
@@ -46,7 +36,7 @@ export function joinClassic(
   const isUnnamed = request.memberId === '';
   const memberId = isUnnamed ? newId : request.memberId;
   const refuse = (error: GroupError): void => answer(refusedJoin(error, memberId));
-  const subscription = protocols.length > 0 ? bytes.readSubscription(protocols[0].metadata) : undefined;
+  const subscription = protocols.length > 0 ? readSubscription(protocols[0].metadata) : undefined;
   if (request.protocolType !== CONSUMER_PROTOCOL || subscription === undefined) {
     refuse('INCONSISTENT_GROUP_PROTOCOL');
     return;
@@ -83,7 +73,7 @@ export function joinClassic(
   });
 }
 
-export function syncClassic(group: ConsumerGroup, bytes: ConsumerBytes, request: SyncRequest): SyncAnswer {
+export function syncClassic(group: ConsumerGroup, request: SyncRequest): SyncAnswer {
   const member = memberOf(group, request, request.generation);
   if (typeof member === 'string') return refusedSync(member);
   const { epoch, phase, assigned } = member.progress;
@@ -91,7 +81,7 @@ export function syncClassic(group: ConsumerGroup, bytes: ConsumerBytes, request:
   // keep them from the others.
   const isEarly = group.topics.size === 0 || (epoch < group.epoch && phase !== 'revoking');
   if (isEarly) return refusedSync('REBALANCE_IN_PROGRESS');
-  const assignment = bytes.writeAssignment(byTopicName(assigned, group.topics));
+  const assignment = writeAssignment(byTopicName(assigned, group.topics));
   const protocol = member.profile.classic?.protocols[0].name ?? null;
   return { error: 'NONE', protocolType: CONSUMER_PROTOCOL, protocol, assignment };
 }
@@ -134,10 +124,9 @@ export function leaveClassic(
 /** Converts a member of a classic group for the newer protocol. Returns undefined if it is not a consumer. */
 export function toConsumer(
   { id, assignment, sessionTimeoutMs, protocols, ...member }: Member,
-  bytes: ConsumerBytes,
   topics: GroupTopics,
 ): { readonly id: string; readonly profile: MemberProfile; readonly assigned: TopicPartitions } | undefined {
-  const subscription = bytes.readSubscription(protocols[0].metadata);
+  const subscription = readSubscription(protocols[0].metadata);
   if (subscription === undefined) return undefined;
   const { instanceId, clientId, clientHost, rebalanceTimeoutMs } = member;
   const profile: MemberProfile = {
@@ -151,19 +140,19 @@ export function toConsumer(
     assignor: null,
     classic: { sessionTimeoutMs, protocols },
   };
-  return { id, profile, assigned: byTopicId(bytes.readAssignment(assignment), topics) };
+  return { id, profile, assigned: byTopicId(readAssignment(assignment), topics) };
 }
 
 /**
  * Converts the members for a classic group. Returns undefined if one still uses the newer protocol, or if
  * there are none.
  */
-export function toClassic(group: ConsumerGroup, bytes: ConsumerBytes): Member[] | undefined {
+export function toClassic(group: ConsumerGroup): Member[] | undefined {
   const members: Member[] = [];
   for (const { id, profile, progress, sessionEndsMs } of group.members.values()) {
     const { classic, instanceId, clientId, clientHost, rebalanceTimeoutMs } = profile;
     if (classic === null) return undefined;
-    const assignment = bytes.writeAssignment(byTopicName(progress.assigned, group.topics));
+    const assignment = writeAssignment(byTopicName(progress.assigned, group.topics));
     const identity = { id, instanceId, clientId, clientHost, rebalanceTimeoutMs, assignment, sessionEndsMs };
     members.push({ ...identity, ...classic, joining: undefined, syncing: undefined });
   }
@@ -200,4 +189,35 @@ export function byTopicName(held: HeldPartitions, topics: GroupTopics): TopicPar
       return name === undefined ? [] : [[name, [...partitions.keys()]]];
     }),
   );
+}
+
+/** Returns undefined if the bytes are not a subscription. Unlike the newer protocol, they name topics, not ids. */
+function readSubscription(metadata: Uint8Array) {
+  const subscription = unlessMalformed(() => decodeSubscription(metadata));
+  return subscription && { topics: subscription.topics, owned: byTopic(subscription.ownedPartitions) };
+}
+
+/** Returns no partitions for a malformed assignment. Only members have to be able to read one. */
+export function readAssignment(assignment: Uint8Array): TopicPartitions {
+  return byTopic(unlessMalformed(() => decodeAssignment(assignment))?.assignedPartitions ?? []);
+}
+
+export function writeAssignment(byName: TopicPartitions): Uint8Array {
+  const assignedPartitions = Array.from(byName, ([topic, numbers]) => ({ topic, partitions: [...numbers] }));
+  return consumerAssignment.encode({ assignedPartitions });
+}
+
+function byTopic(
+  list: readonly { readonly topic: string; readonly partitions: readonly number[] }[],
+): TopicPartitions {
+  return new Map(list.map(({ topic, partitions }) => [topic, partitions]));
+}
+
+function unlessMalformed<T>(read: () => T): T | undefined {
+  try {
+    return read();
+  } catch (error) {
+    if (error instanceof MalformedMessageError) return undefined;
+    throw error;
+  }
 }

@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { consumerBytes } from '../../../../src/groups/broker/consumer-bytes.ts';
+import { writeAssignment } from '../../../../src/groups/core/consumer/classic-members.ts';
 import type { GroupError } from '../../../../src/groups/core/membership.ts';
 import { consumerSubscription, decodeAssignment } from '../../../../src/groups/protocol/consumer-protocol.ts';
 import { GROUP, TestCoordinator } from '../group-fixtures.ts';
@@ -69,7 +69,7 @@ function classicGroup(): { coordinator: TestCoordinator; classic: ClassicClient 
   const assignment = coordinator.shard.groups.get(GROUP);
   assert.ok(assignment);
   const member = { memberId: classic.id, instanceId: null, generation: classic.generation };
-  const bytes = consumerBytes.writeAssignment(new Map([['t', classic.owned]]));
+  const bytes = writeAssignment(new Map([['t', classic.owned]]));
   const request = { ...member, protocolType: null, protocol: null };
   const assignments = [{ memberId: classic.id, assignment: bytes }];
   coordinator.shard.sync(GROUP, { ...request, assignments }, coordinator.nowMs, ({ error }) =>
