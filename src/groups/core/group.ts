@@ -1,17 +1,23 @@
-import { answerJoin, answerSync, isWaiting, keepAlive, Members, refuse, update } from './members.ts';
 import {
+  answerJoin,
+  answerSync,
   electProtocol,
   type GroupError,
   haveSameProtocols,
+  isWaiting,
   type JoinAnswer,
   type JoinRequest,
+  keepAlive,
   type Member,
   type MemberIdentity,
+  Members,
   metadataOf,
+  refuse,
   refusedJoin,
   refusedSync,
   type SyncAnswer,
   type SyncRequest,
+  update,
 } from './membership.ts';
 
 /**
