@@ -1,15 +1,34 @@
 import type { SteadyClock } from '../../engine/common/wall-time.ts';
-import { MalformedMessageError } from '../../rpc/protocol/schema/reader.ts';
+import { type Decoded, type VersionedSchema } from '../../rpc/protocol/schema/message.ts';
+import { MalformedMessageError, Reader } from '../../rpc/protocol/schema/reader.ts';
+import {
+  type ConsumerRecord,
+  type HeldPartitions,
+  type MemberPhase,
+  type MemberProfile,
+  type MemberProgress,
+  type PartName,
+  type PartValue,
+} from '../core/consumer/records.ts';
 import type { ShardRecord } from '../core/group-shard.ts';
 import { metadataOf } from '../core/membership.ts';
 import {
+  consumerGroupKey,
+  consumerGroupValue,
+  consumerMemberKey,
+  consumerMemberValue,
   decodeGroupRecordKey,
   groupKey,
   groupValue,
+  memberStateKey,
+  memberStateValue,
   offsetKey,
   offsetValue,
+  targetEpochKey,
+  targetEpochValue,
+  targetKey,
+  targetValue,
 } from '../protocol/group-records.ts';
-import { decodeConsumerRecord, encodeConsumerRecord } from './consumer-records.ts';
 
 /** Encodes a record of a group as Kafka stores it in __consumer_offsets. */
 export function encodeShardRecord(
@@ -102,4 +121,158 @@ function decode(key: Uint8Array, value: Uint8Array | null, clock: SteadyClock): 
 /** The bytes are a view of memory that is shared with many other records. */
 function copyOf(bytes: Uint8Array): Uint8Array {
   return new Uint8Array(bytes);
+}
+
+/** How one part of a group is stored. */
+interface PartCodec<Value> {
+  readonly key: typeof consumerGroupKey | typeof consumerMemberKey;
+  encode(value: Value, clock: SteadyClock): Buffer;
+  decode(bytes: Uint8Array, clock: SteadyClock): Value;
+}
+
+const codecs: { readonly [Part in PartName]: PartCodec<PartValue<Part>> } = {
+  group: {
+    key: consumerGroupKey,
+    encode: ({ epoch, topicsHash: metadataHash }) => consumerGroupValue.encode({ epoch, metadataHash }),
+    decode(bytes) {
+      const { epoch, metadataHash: topicsHash } = consumerGroupValue.decode(bytes);
+      return { epoch, topicsHash };
+    },
+  },
+  targetEpoch: {
+    key: targetEpochKey,
+    encode: ({ epoch, atMs }, clock) =>
+      targetEpochValue.encode({ assignmentEpoch: epoch, assignmentTimestamp: clock.toWall(atMs) }),
+    decode(bytes, clock) {
+      const { assignmentEpoch: epoch, assignmentTimestamp } = targetEpochValue.decode(bytes);
+      return { epoch, atMs: clock.fromWall(assignmentTimestamp) };
+    },
+  },
+  target: {
+    key: targetKey,
+    encode: (target) =>
+      targetValue.encode({
+        topicPartitions: Array.from(target, ([topicId, partitions]) => ({ topicId, partitions })),
+      }),
+    decode: (bytes) =>
+      new Map(targetValue.decode(bytes).topicPartitions.map((each) => [each.topicId, each.partitions])),
+  },
+  profile: { key: consumerMemberKey, encode: encodeProfile, decode: decodeProfile },
+  progress: { key: memberStateKey, encode: encodeProgress, decode: decodeProgress },
+};
+
+/** Encodes a record of a group in the newer protocol as Kafka stores it. */
+function encodeConsumerRecord(
+  record: ConsumerRecord,
+  clock: SteadyClock,
+): { key: Buffer; value: Buffer | null } {
+  const { part, group: groupId, member: memberId, value } = record;
+  const codec = codecs[part] as PartCodec<typeof value>;
+  const schema = codec.key as VersionedSchema<(typeof consumerMemberKey)['fields']>;
+  return {
+    key: schema.encode({ groupId, memberId }),
+    value: value === null ? null : codec.encode(value, clock),
+  };
+}
+
+/** Returns undefined for the records of other kinds of groups. */
+function decodeConsumerRecord(
+  key: Uint8Array,
+  value: Uint8Array | null,
+  clock: SteadyClock,
+): ConsumerRecord | undefined {
+  const version = Reader.of(key).int16();
+  const found = Object.entries(codecs).find(([, codec]) => codec.key.maxVersion === version);
+  if (found === undefined) return undefined;
+  const [part, codec] = found;
+  const { groupId: group, memberId: member = '' } = codec.key.decode(key) as Decoded<
+    typeof consumerMemberKey
+  >;
+  const decoded = value === null ? null : codec.decode(value, clock);
+  return { kind: 'consumer', group, part, member, value: decoded } as ConsumerRecord;
+}
+
+function encodeProfile(profile: MemberProfile): Buffer {
+  const { topics: subscribedTopicNames, pattern: subscribedTopicRegex, assignor: serverAssignor } = profile;
+  const { classic } = profile;
+  return consumerMemberValue.encode({
+    ...profile,
+    subscribedTopicNames,
+    subscribedTopicRegex,
+    serverAssignor,
+    classicMemberMetadata: classic && {
+      sessionTimeoutMs: classic.sessionTimeoutMs,
+      supportedProtocols: classic.protocols,
+    },
+  });
+}
+
+function decodeProfile(bytes: Uint8Array): MemberProfile {
+  const { instanceId, rackId, clientId, clientHost, rebalanceTimeoutMs, ...rest } =
+    consumerMemberValue.decode(bytes);
+  const classic = rest.classicMemberMetadata;
+  return {
+    instanceId,
+    rackId,
+    clientId,
+    clientHost,
+    rebalanceTimeoutMs,
+    topics: rest.subscribedTopicNames,
+    pattern: rest.subscribedTopicRegex,
+    assignor: rest.serverAssignor,
+    classic: classic?.supportedProtocols.length
+      ? {
+          sessionTimeoutMs: classic.sessionTimeoutMs,
+          // The bytes are a view of memory that is shared with many other records.
+          protocols: classic.supportedProtocols.map(({ name, metadata }) => ({
+            name,
+            metadata: new Uint8Array(metadata),
+          })),
+        }
+      : null,
+  };
+}
+
+const PHASES: readonly MemberPhase[] = ['stable', 'revoking', 'waiting'];
+
+function encodeProgress({ epoch, previousEpoch, phase, assigned, revoking }: MemberProgress): Buffer {
+  return memberStateValue.encode({
+    memberEpoch: epoch,
+    previousMemberEpoch: previousEpoch,
+    state: PHASES.indexOf(phase),
+    assignedPartitions: heldMessage(assigned),
+    partitionsPendingRevocation: heldMessage(revoking),
+  });
+}
+
+function decodeProgress(bytes: Uint8Array): MemberProgress {
+  const { memberEpoch, previousMemberEpoch, state, ...partitions } = memberStateValue.decode(bytes);
+  return {
+    epoch: memberEpoch,
+    previousEpoch: previousMemberEpoch,
+    phase: PHASES[state] ?? 'waiting',
+    assigned: heldPartitions(partitions.assignedPartitions, memberEpoch),
+    revoking: heldPartitions(partitions.partitionsPendingRevocation, memberEpoch),
+  };
+}
+
+function heldMessage(held: HeldPartitions) {
+  return Array.from(held, ([topicId, partitions]) => ({
+    topicId,
+    partitions: [...partitions.keys()],
+    assignmentEpochs: [...partitions.values()],
+  }));
+}
+
+/** Kafka before 4.4 does not store an epoch for each partition. */
+function heldPartitions(
+  message: Decoded<typeof memberStateValue>['assignedPartitions'],
+  memberEpoch: number,
+): HeldPartitions {
+  return new Map(
+    message.map(({ topicId, partitions, assignmentEpochs }) => [
+      topicId,
+      new Map(partitions.map((partition, n) => [partition, assignmentEpochs?.[n] ?? memberEpoch])),
+    ]),
+  );
 }
