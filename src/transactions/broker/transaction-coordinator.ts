@@ -6,9 +6,9 @@ import type { RequestContext } from '../../rpc/broker/context.ts';
 import { LedShards } from '../../rpc/broker/led-shards.ts';
 import type { ProducerIdentity, TopicPartitions } from '../core/transaction.ts';
 import { TransactionShard } from '../core/transaction-shard.ts';
+import { decodeState, encodeState } from '../protocol/transaction-records.ts';
 import { addPartitionsToTxn } from '../protocol/transactions.ts';
 import { writeMarkers } from './marker-writer.ts';
-import { decodeState, encodeState } from './state-records.ts';
 
 /**
  * How long the first records of a transaction wait for its coordinator. After that, the client has to send

@@ -1,11 +1,11 @@
 import type { ErrorCode } from '../../../src/engine/common/errors.ts';
-import { decodeState, encodeState } from '../../../src/transactions/broker/state-records.ts';
 import type { ProducerIdentity, Transaction } from '../../../src/transactions/core/transaction.ts';
 import {
   type Marker,
   type ProducerAnswer,
   TransactionShard,
 } from '../../../src/transactions/core/transaction-shard.ts';
+import { decodeState, encodeState } from '../../../src/transactions/protocol/transaction-records.ts';
 import { steadyClock } from '../../engine/coordinator/environment-fixtures.ts';
 
 export const ID = 'orders-1';
