@@ -1,4 +1,3 @@
-import { assignment } from '../../rpc/protocol/common-fields.ts';
 import {
   array,
   bool,
@@ -424,6 +423,11 @@ export const consumerGroupHeartbeat = api({
     heartbeatIntervalMs: int32(),
     assignment: nullableStruct({ topicPartitions: array(topicPartitions) }),
   },
+});
+
+/** The partitions of a member, in descriptions of groups. */
+const assignment = struct({
+  topicPartitions: array(struct({ topicId: uuid(), topicName: string(), partitions: array(int32()) })),
 });
 
 export const consumerGroupDescribe = api({

@@ -1,4 +1,3 @@
-import { aclFilter, aclResource, permission } from '../../rpc/protocol/common-fields.ts';
 import {
   array,
   bytes,
@@ -37,6 +36,25 @@ export const saslAuthenticate = api({
     sessionLifetimeMs: int64({ from: 1 }),
   },
 });
+
+/** The filter that selects access rules. */
+const aclFilter = {
+  resourceTypeFilter: int8(),
+  resourceNameFilter: nullableString(),
+  patternTypeFilter: int8({ from: 1, default: 3 }),
+  principalFilter: nullableString(),
+  hostFilter: nullableString(),
+  operation: int8(),
+  permissionType: int8(),
+};
+
+/** The resource of an access rule. */
+const aclResource = {
+  resourceType: int8(),
+  resourceName: string(),
+  patternType: int8({ from: 1, default: 3 }),
+};
+const permission = { principal: string(), host: string(), operation: int8(), permissionType: int8() };
 
 export const describeAcls = api({
   key: 29,
