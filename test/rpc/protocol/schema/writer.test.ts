@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { RESPONSE_MAX_BYTES } from '../../../../src/engine/common/limits.ts';
-import { stringCodec } from '../../../../src/rpc/protocol/schema/codecs.ts';
+import { stringCodec } from '../../../../src/rpc/protocol/schema/fields.ts';
 import {
   MalformedMessageError,
   Reader,
