@@ -1,10 +1,12 @@
 // Serves all requests of Kafka's protocol: from clients in this process, other brokers and remote clients.
 
 import type { BrokerHost } from '../../engine/broker/broker-host.ts';
+import { type ErrorCode, errorNumber } from '../../engine/common/errors.ts';
 import { NAME_MAX_LENGTH } from '../../engine/common/limits.ts';
 import { coordinatorPartition } from '../../engine/core/coordinator-partition.ts';
 import type { TopicInfo } from '../../engine/shared/client-messages.ts';
 import {
+  type Api,
   type Decoded,
   requestHeader,
   requestHeaderVersion,
@@ -13,9 +15,9 @@ import {
 } from '../protocol/schema/message.ts';
 import { MalformedMessageError, Reader } from '../protocol/schema/reader.ts';
 import type { Fields, Message } from '../protocol/schema/types.ts';
+import { type Partially } from '../protocol/schema/types.ts';
 import { ResponseWriter } from '../protocol/schema/writer.ts';
 import type { RemoteClient, RequestClient, RequestContext, RequestHandlers } from './context.ts';
-import { Exchange, refusal } from './exchange.ts';
 import { serveInTurn, slicesOf, type Turns, withoutRepeats } from './request-parts.ts';
 
 /** The parts of a broker that serve requests. */
@@ -56,20 +58,34 @@ export function serveRequest(
   const reader = new Reader(request, 0, request.length, limits?.maxElements);
 
   const stopTiming = host.metrics.requests.begin(api.name);
-  const { answer, failed } = new Exchange(api, version, {
-    encode: (response, as) => {
+  let state: 'open' | 'failed' | 'answered' = 'open';
+  const answer = (response: Partially<Message<Fields>>, responseVersion = version): void => {
+    if (state === 'answered') return;
+    let pieces: readonly Buffer[];
+    try {
       const writer = new ResponseWriter();
-      responseHeader.write(writer, { correlationId }, responseHeaderVersion(api, as));
-      api.response.write(writer, response, as);
-      return writer.finish();
-    },
-    respond: (pieces) => {
-      respond(pieces);
-      stopTiming();
-    },
-    disconnect: () => client.end(),
-    failed: (name, error) => host.requestFailed(name, error),
-  });
+      responseHeader.write(writer, { correlationId }, responseHeaderVersion(api, responseVersion));
+      api.response.write(writer, response, responseVersion);
+      pieces = writer.finish();
+    } catch (error) {
+      failed(error);
+      return;
+    }
+    state = 'answered';
+    respond(pieces);
+    stopTiming();
+  };
+  // An exception fails only this request: the client gets an error or loses its connection, and the broker goes on.
+  const failed = (error: unknown): void => {
+    host.requestFailed(api.name, error);
+    if (state !== 'open') return;
+    state = 'failed';
+    try {
+      answer(refusal(api, version, 'UNKNOWN_SERVER_ERROR', 'The broker has failed to serve it.'));
+    } catch {
+      client.end();
+    }
+  };
   if (version < minVersion || version > maxVersion) {
     const sentence = `It sent ${api.name} in version ${version}, and versions ${minVersion} to ${maxVersion} are served.`;
     if (handler.unsupported !== undefined) answer(handler.unsupported(), 0);
@@ -137,4 +153,16 @@ function requireShortNames(body: Message<Fields>): void {
         `Its ${field} has ${length} characters, and ${NAME_MAX_LENGTH} are allowed.`,
       );
   }
+}
+
+/**
+ * Returns a response that contains only an error. Throws if this version of the response has no error field.
+ */
+function refusal(api: Api, version: number, error: ErrorCode, sentence: string): Partially<Message<Fields>> {
+  const { from = 0, to = api.maxVersion } = api.response.fields.errorCode ?? {
+    from: Number.POSITIVE_INFINITY,
+  };
+  const isDeclared = version >= api.minVersion && version <= api.maxVersion;
+  if (isDeclared && version >= from && version <= to) return { errorCode: errorNumber(error) };
+  throw new MalformedMessageError(sentence);
 }

@@ -1,22 +1,30 @@
 // What a handler throws, at any moment between a request and its answer.
+
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { errorNumber } from '../../../src/engine/common/errors.ts';
 import { describeGroups, heartbeat, joinGroup } from '../../../src/groups/protocol/groups.ts';
-import { Exchange } from '../../../src/rpc/broker/exchange.ts';
+import { handler } from '../../../src/rpc/broker/context.ts';
+import { type Services, serveRequest } from '../../../src/rpc/broker/requests.ts';
 import type { Api } from '../../../src/rpc/protocol/schema/message.ts';
-import { Writer } from '../../../src/rpc/protocol/schema/writer.ts';
 
-function open(api: Api): { exchange: Exchange<unknown>; events: unknown[] } {
+/** Serves a request whose handler does nothing, so that the test can respond or fail in its place. */
+function open(api: Api) {
   const events: unknown[] = [];
-  const exchange = new Exchange<unknown>(api, api.maxVersion, {
-    encode: (response, version) => {
-      api.response.write(new Writer(), response, version);
-      return response;
-    },
-    respond: (response) => events.push(response),
-    disconnect: () => events.push('disconnected'),
-    failed: (name, error) => events.push(`${name}: ${(error as Error).message}`),
+  const version = api.maxVersion;
+  let exchange!: { answer(response: object): void; failed(error: unknown): void };
+  const served = handler(api, ({ failed }, _request, answer) => {
+    exchange = { answer, failed };
+  });
+  const host = {
+    metrics: { requests: { begin: () => () => undefined } },
+    requestFailed: (name: string, error: Error) => events.push(`${name}: ${error.message}`),
+  };
+  const services = { handlers: new Map([[api.key, served]]), host } as unknown as Services;
+  const client = { clientHost: '', waits: new Set<() => void>(), end: () => events.push('disconnected') };
+  serveRequest(api.encodeRequest({}, version), services, client, (pieces) => {
+    const { errorCode } = api.decodeResponse(Buffer.concat(pieces).subarray(4), version);
+    events.push({ errorCode });
   });
   return { exchange, events };
 }
