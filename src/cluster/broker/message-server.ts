@@ -4,6 +4,7 @@ import type {
   InboundMessage,
   MessageSettings,
 } from '../../engine/broker/broker-host.ts';
+import { isStaleHost } from '../../engine/broker/messages.ts';
 import type { TlsKeys } from '../../engine/platform/tcp-server.ts';
 import type { ListenAddress, ListenResult } from '../../engine/shared/control-messages.ts';
 import { UNUSED_LIMITS } from '../../engine/shared/measurements.ts';
@@ -46,7 +47,11 @@ export class MessageServer implements BrokerExtension, Services {
     this.#wake = wake;
     this.#newUuid = newUuid;
     this.groups = new GroupCoordinator(broker, settings, newUuid);
-    this.queues = new QueueCoordinator(broker, this.groups, wake);
+    this.queues = new QueueCoordinator(
+      broker,
+      { isGone: (host) => isStaleHost(host, settings.startId) },
+      wake,
+    );
     this.transactions = new TransactionCoordinator(broker, settings, wake);
     this.handlers = commonHandlers(this);
     broker.attach(this.queues);

@@ -23,7 +23,6 @@ const COUNT_INTERVAL_MS = 2_000;
 
 /** Coordinates the groups whose partition of __consumer_offsets this broker leads. */
 export class GroupCoordinator {
-  readonly #settings: MessageSettings;
   readonly #shards: LedShards<GroupShard>;
   readonly #broker: BrokerHost;
   /** How many bytes the clients of each host keep here. */
@@ -33,7 +32,6 @@ export class GroupCoordinator {
   #countedAtMs = 0;
 
   constructor(broker: BrokerHost, settings: MessageSettings, newMemberName: () => string) {
-    this.#settings = settings;
     this.#broker = broker;
     const { steadyClock } = broker;
     this.#shards = new LedShards<GroupShard>(broker, {
@@ -55,7 +53,7 @@ export class GroupCoordinator {
       begin: (shard, nowMs) => {
         shard.begin(nowMs);
         // Members of an earlier start were threads of a process that has ended.
-        shard.dropMembers((host) => this.isGone(host), nowMs);
+        shard.dropMembers((host) => isStaleHost(host, settings.startId), nowMs);
       },
       replay: (shard, key, value, producerId) => {
         const record = decodeShardRecord(key, value, steadyClock);
@@ -122,11 +120,6 @@ export class GroupCoordinator {
           this.#heldByHost.set(host, (this.#heldByHost.get(host) ?? 0) + bytes + MEMBER_BYTES);
     }
     return this.#shards.tick();
-  }
-
-  /** Whether a member or worker was a thread of an earlier start of the process. */
-  isGone(host: string): boolean {
-    return isStaleHost(host, this.#settings.startId);
   }
 
   hostEnded(host: string): void {

@@ -17,7 +17,6 @@ const MISSING_MS = 5_000;
 const MAX_JOBS_PER_RESPONSE = 10_000;
 const MAX_RESPONSE_BYTES = READ_MAX_BYTES / 2;
 
-/** What the queues share with the consumer groups of their broker. */
 export interface WorkerHosts {
   /** Whether a client was a thread of an earlier start of the process. */
   isGone(host: string): boolean;
