@@ -97,14 +97,14 @@ function refused(part: Part, error: ErrorCode): Body {
       index: part,
     };
   const { name, topic, topicName, topicId, groupId, transactionalId, producerId } = part;
-  const { resourceType, resourceName, entity } = part;
+  const { resourceType, resourceName } = part;
   const list = PARTITIONS.map((field) => part[field]).find(Array.isArray) as Part[] | undefined;
   const partitions = list?.map((each) => refused(numberOf(each), error));
   const topics = (part.topics as Part[] | null | undefined)?.map((each) => refused(each, error));
   return {
     errorCode,
     ...{ name, topic, topicName, topicId, groupId, transactionalId, producerId },
-    ...{ resourceType, resourceName, entity },
+    ...{ resourceType, resourceName },
     user: name,
     topics,
     partitions,

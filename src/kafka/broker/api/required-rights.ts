@@ -316,9 +316,6 @@ export const requiredRights: { readonly [api: string]: readonly Check[] } = {
   SettleJobs: [whole(READ_TOPIC, topicOf, ['partitions'])],
   ListJobs: [whole(READ_TOPIC, topicOf, ['partitions'])],
   RebalanceCluster: [whole(ALTER_CLUSTER)],
-  FreezeCluster: [whole(ALTER_CLUSTER)],
-  UnfreezeCluster: [whole(ALTER_CLUSTER)],
-  MoveClients: [whole(ALTER_CLUSTER)],
 };
 
 /** The parts of a request that the client has the rights for, or the response if it has no right to any. */
