@@ -84,8 +84,8 @@ export type {
 export type { ClusterHandle } from './engine/shared/attach-channel.ts';
 export type { Consumer } from './groups/client/consumer.ts';
 export type { ConsumerOptions } from './groups/client/consumer-options.ts';
+export type { RecordOutput } from './groups/client/exactly-once.ts';
 export type { RunOptions } from './groups/client/failure-policy.ts';
-export type { RecordOutput } from './groups/client/record-output.ts';
 export type {
   ConsumedBatch,
   ConsumedRecord,

@@ -1,6 +1,8 @@
 import { isUtf8 } from 'node:buffer';
 import { dirname } from 'node:path';
 import { Command, Option } from 'commander';
+import type { TransactionMarker } from '../engine/common/types.ts';
+import { sinceEpochMs } from '../engine/common/wall-time.ts';
 import { decompressAny } from '../engine/log/batch/codecs.ts';
 import {
   BatchAttribute,
@@ -38,24 +40,30 @@ import {
   readWhole,
 } from '../engine/log/files/checkpoint-files.ts';
 import type { Disk } from '../engine/log/files/disk.ts';
-import { EPOCHS_FILE, INDEX_SUFFIX, LOG_SUFFIX, segmentFile } from '../engine/log/files/file-names.ts';
+import {
+  baseOffsetOf,
+  EPOCHS_FILE,
+  INDEX_SUFFIX,
+  LOG_SUFFIX,
+  SNAPSHOT_SUFFIX,
+  segmentFile,
+  TRANSACTION_INDEX_SUFFIX,
+} from '../engine/log/files/file-names.ts';
 import { segmentBases } from '../engine/log/recovery/inspection.ts';
+import { decodeAborted } from '../engine/log/segments/aborted-index.ts';
 import { offsetEntries, timeEntries } from '../engine/log/segments/index-check.ts';
+import { decodeProducers } from '../engine/log/segments/producer-snapshot.ts';
 import { type Damage, walkSegment } from '../engine/log/segments/segment-walk.ts';
 import { FileDisk } from '../engine/platform/file-disk.ts';
+import { controlKey, JOB_CHANGES_TYPE, JobState, jobChanges } from '../queue/protocol/queues.ts';
+import type { Message } from '../rpc/protocol/schema/types.ts';
 import { wholeNumber } from './arguments.ts';
 import { CommandError, ExitCode, type Terminal } from './command-line.ts';
 import { dumpChecked, dumpEntry, dumpSnapshot, isCheckedFile, isSnapshotFile } from './log-dump-metadata.ts';
-import {
-  describeMarker,
-  dumpAborted,
-  dumpProducers,
-  isAbortedFile,
-  isProducersFile,
-} from './log-dump-producers.ts';
-import { describeChanges, jobChangesIn } from './log-dump-queues.ts';
 import { classify, type FilePath, type GivenDirectory, isMetadataLog } from './log-paths.ts';
 import { Output } from './output.ts';
+
+const STATES: readonly string[] = Object.keys(JobState).map((name) => name.toLowerCase());
 
 interface DumpOptions {
   readonly from: number;
@@ -362,4 +370,118 @@ function field(name: string, data: Uint8Array | null): object {
   if (data === null) return { [name]: null };
   if (isUtf8(data)) return { [name]: Buffer.from(data).toString('utf8') };
   return { [`${name}Base64`]: Buffer.from(data).toString('base64') };
+}
+
+type Changes = Message<typeof jobChanges.fields>;
+
+/** Returns undefined if the control record does not belong to a queue. */
+function jobChangesIn(key: Buffer | null, value: Buffer | null): Changes | undefined {
+  if (key === null || value === null || controlKey.decode(key).type !== JOB_CHANGES_TYPE) return undefined;
+  return jobChanges.decode(value);
+}
+
+/** Returns a line for each change. */
+function describeChanges({ worker, leaseMs, jobs, ids, checkedTo }: Changes): string[] {
+  const lines = jobs.map((job) => {
+    const {
+      firstOffset,
+      lastOffset,
+      state,
+      attempts,
+      untilMs,
+      reason,
+      copyOffset,
+      id,
+      priority,
+      newPriority,
+      maxAttempts,
+    } = job;
+    const who = firstOffset === lastOffset ? `job ${firstOffset}` : `jobs ${firstOffset} to ${lastOffset}`;
+    const what = [STATES[state] ?? `state ${state}`];
+    if (state === JobState.RUNNING)
+      what.push(`attempt ${attempts}`, `worker ${worker}`, `lease ${leaseMs} ms`);
+    else if (attempts > 0) what.push(`after ${attempts} attempts`);
+    if (state === JobState.DELAYED) what.push(`until ${new Date(sinceEpochMs(untilMs)).toISOString()}`);
+    if (copyOffset >= 0) what.push(`copied to offset ${copyOffset}`, `id ${id}`, `priority ${priority}`);
+    if (maxAttempts > 0) what.push(`${maxAttempts} attempts at most`);
+    if (newPriority >= 0) what.push(`priority ${newPriority}`);
+    if (reason !== null) what.push(JSON.stringify(reason));
+    return `${who}: ${what.join(', ')}`;
+  });
+  for (const { id, offset, untilMs } of ids) {
+    const name = JSON.stringify(id);
+    const isFree = sinceEpochMs(untilMs) === 0;
+    const what = isFree
+      ? `deleted, and its dedupe id ${name} is free`
+      : `the first with the dedupe id ${name}, until ${new Date(sinceEpochMs(untilMs)).toISOString()}`;
+    lines.push(`job ${offset}: ${what}`);
+  }
+  if (checkedTo >= 0) lines.push(`jobs before ${checkedTo}: checked for repetitions`);
+  return lines;
+}
+
+function isProducersFile(name: string): boolean {
+  return baseOffsetOf(name, SNAPSHOT_SUFFIX) !== undefined;
+}
+
+/**
+ * Prints a line for each producer, with the batches that the partition would recognize as duplicates. Returns
+ * false if the file is damaged.
+ */
+function dumpProducers(path: string, bytes: Buffer, output: Output): boolean {
+  const found = decodeProducers(bytes);
+  if (found === undefined) {
+    const damage = `${path} is damaged, or not a snapshot of producers: its checksum or its numbers are wrong.`;
+    output.line(damage, { damage });
+    return false;
+  }
+  for (const [producerId, { epoch, batches }] of found.states.entries()) {
+    const shown = batches.map(({ firstSequence, baseOffset, nextOffset }) => ({
+      firstSequence,
+      baseOffset,
+      lastOffset: nextOffset - 1,
+    }));
+    const text = shown.map(
+      ({ firstSequence, baseOffset, lastOffset }) =>
+        `  offsets ${baseOffset} to ${lastOffset} from sequence ${firstSequence}`,
+    );
+    const transactionStart = found.states.transactions.open.get(producerId);
+    const open = transactionStart === undefined ? '' : `  transaction since offset ${transactionStart}`;
+    output.line(`producer ${producerId}/${epoch}${text.join('')}${open}`, {
+      producerId,
+      producerEpoch: epoch,
+      batches: shown,
+      transactionStart,
+    });
+  }
+  return true;
+}
+
+function describeMarker({ isCommit, coordinatorEpoch }: TransactionMarker): string {
+  return `${isCommit ? 'commits' : 'aborts'} the transaction, coordinator epoch ${coordinatorEpoch}`;
+}
+
+function isAbortedFile(name: string): boolean {
+  return baseOffsetOf(name, TRANSACTION_INDEX_SUFFIX) !== undefined;
+}
+
+/**
+ * Prints a line for each aborted transaction whose marker is in the segment. Returns false if the file is
+ * damaged.
+ */
+function dumpAborted(path: string, bytes: Buffer, output: Output): boolean {
+  const found = decodeAborted(bytes, { baseOffset: 0, nextOffset: Number.POSITIVE_INFINITY });
+  if (found === undefined) {
+    const damage = `${path} is damaged, or not an index of aborted transactions: its numbers are wrong.`;
+    output.line(damage, { damage });
+    return false;
+  }
+  for (const aborted of found) {
+    const { producerId, firstOffset, lastOffset, lastStableOffset } = aborted;
+    output.line(
+      `producer ${producerId}  offsets ${firstOffset} to ${lastOffset}  last stable offset ${lastStableOffset}`,
+      aborted,
+    );
+  }
+  return true;
 }

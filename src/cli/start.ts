@@ -1,9 +1,11 @@
 import { existsSync } from 'node:fs';
 import { hostname } from 'node:os';
 import { join, resolve } from 'node:path';
+import type { ReadStream } from 'node:tty';
 import { Command, Option } from 'commander';
 import { Cluster } from '../cluster/cluster.ts';
 import { TidemarkError } from '../engine/common/errors.ts';
+import { packageVersion } from '../engine/common/package-files.ts';
 import type { RecoveryProgress, RecoveryReport, TopicStatus } from '../engine/common/status-types.ts';
 import type { Durability } from '../engine/common/types.ts';
 import { CLUSTER_FILE } from '../engine/data-directory/cluster-file.ts';
@@ -13,11 +15,18 @@ import { CommandError, examples, exitCodeOf, type Terminal } from './command-lin
 import { recordProfiles, writeProfileText } from './profile.ts';
 import { ProgressLine } from './progress.ts';
 import { readUsers } from './security-options.ts';
-import { KEYS_HELP, press, readKeys } from './start-keys.ts';
-import { startText } from './start-text.ts';
+import { statusText } from './status-text.ts';
 import { StopSignals } from './stop-signals.ts';
+import { table } from './table.ts';
 
 const BROKERS_DEFAULT = 3;
+const STOP_KEYS = ['q', '\u0003', '\u0004'];
+const KEYS_HELP = 'Keys: 1 to 9 kill and restart a broker, s shows the status, q or Ctrl-C stops all.';
+const SURVIVES: Readonly<Record<Durability, string>> = {
+  memory: 'acknowledged records survive the crash of brokers',
+  os: 'acknowledged records survive the crash of brokers and the kill of this process',
+  fsync: 'acknowledged records survive the crash of brokers, the kill of this process and a power cut',
+};
 
 interface StartOptions {
   readonly port: number;
@@ -287,4 +296,129 @@ function logLines(least: LogLevel, write: (line: string) => void): Logger {
       write(`${JSON.stringify({ level: LEVELS[level], time: Date.now(), ...place, ...fields, msg })}\n`);
     };
   return { info: at('info'), warn: at('warn'), error: at('error') };
+}
+
+/** Carries out the command of a single key while a server runs. */
+export async function press(
+  key: string,
+  cluster: Pick<Cluster, 'status' | 'faults'>,
+  terminal: Terminal,
+  stop: () => void,
+): Promise<void> {
+  if (STOP_KEYS.includes(key)) stop();
+  else if (key === 's') terminal.err(`\n${statusText(cluster.status()).join('\n')}\n\n`);
+  else if (/^[1-9]$/.test(key)) terminal.err(`${await killOrRestart(Number(key), cluster)}\n`);
+  else terminal.err(`${KEYS_HELP}\n`);
+}
+
+/** Resolves to a sentence about what has happened. */
+async function killOrRestart(id: number, cluster: Pick<Cluster, 'status' | 'faults'>): Promise<string> {
+  const state = cluster.status().brokers.find((broker) => broker.id === id)?.state;
+  if (state === undefined) return `There is no broker ${id}.`;
+  const isDown = state === 'failed' || state === 'closed';
+  try {
+    if (isDown) await cluster.faults.restart(id);
+    else await cluster.faults.kill(id);
+    return isDown ? `Broker ${id} is back.` : `Broker ${id} was killed. Press ${id} again to restart it.`;
+  } catch (error) {
+    return (error as Error).message;
+  }
+}
+
+/** Passes on each key at once. Returns a function that restores the terminal. */
+function readKeys(input: ReadStream, press: (key: string) => void): () => void {
+  const read = (text: string): void => {
+    for (const key of text) press(key);
+  };
+  input.setRawMode(true).setEncoding('utf8').on('data', read);
+  return () => {
+    input.off('data', read).setRawMode(false).pause();
+  };
+}
+
+interface StartedSecurity {
+  readonly hasTls: boolean;
+  /** Undefined if the certificate is the user's own. */
+  readonly certificatePath: string | undefined;
+  readonly hasUsers: boolean;
+  /** Whether only some users may grant rights to others. */
+  readonly hasSuperUsers: boolean;
+}
+
+interface StartedServer {
+  readonly addresses: readonly string[];
+  /** Undefined without the live page. */
+  readonly httpAddress: string | undefined;
+  readonly security: StartedSecurity;
+  /** Undefined if the directory is a temporary one. */
+  readonly data: string | undefined;
+  readonly durability: Durability;
+  readonly topics: readonly string[];
+}
+
+/** Returns all that the user of a new server needs to know, with lines to paste. */
+function startText(
+  { addresses, httpAddress, security, data, durability, topics }: StartedServer,
+  { hasColours }: Pick<Terminal, 'hasColours'>,
+): string {
+  const bold = (text: string): string => (hasColours ? `\u001b[1m${text}\u001b[22m` : text);
+  // Clients learn about the other brokers from the first one.
+  const [first] = addresses;
+  const topic = topics[0] ?? 'orders';
+  const isSecure = security.hasTls || security.hasUsers;
+  const page = httpAddress && `${httpAddress}${security.hasUsers ? ' (log in as a user)' : ''}`;
+  /** Returns the option that a program needs to connect to a secure server. */
+  const secure = (option: string): string => (isSecure ? ` ${option}` : '');
+  const kept = data ?? 'in a temporary directory; --data DIRECTORY keeps it';
+  return [
+    bold(`Tidemark ${packageVersion()} is ready for Kafka clients`),
+    '',
+    ...table([['broker', 'address'], ...addresses.map((address, n) => [n + 1, address])]),
+    '',
+    `data        ${durability === 'memory' ? 'in memory' : kept}`,
+    `durability  ${durability}: ${SURVIVES[durability]}`,
+    `live page   ${page ?? 'none; --http shows the cluster in the browser'}`,
+    '',
+    ...(isSecure ? securityLines(security, bold) : []),
+    bold('Write and read'),
+    `  kcat        kcat -b ${first} -t ${topic} -P${secure('-F client.properties')}`,
+    `              kcat -b ${first} -t ${topic} -C${secure('-F client.properties')}`,
+    `  kafkajs     new Kafka({ brokers: ['${first}']${isSecure ? ', ssl, sasl' : ''} })`,
+    `  Java tools  kafka-console-producer.sh --bootstrap-server ${first} --topic ${topic}${secure('--producer.config client.properties')}`,
+    `              kafka-console-consumer.sh --bootstrap-server ${first} --topic ${topic} --from-beginning${secure('--consumer.config client.properties')}`,
+    '',
+    '',
+  ].join('\n');
+}
+
+/** Returns lines to paste into the file that the commands below name. */
+function securityLines(
+  { hasTls, certificatePath = 'CERTIFICATE', hasUsers, hasSuperUsers }: StartedSecurity,
+  bold: (text: string) => string,
+): string[] {
+  const protocol = `security.protocol=${hasUsers ? 'SASL_' : ''}${hasTls ? 'SSL' : 'PLAINTEXT'}`;
+  const mechanism = 'sasl.mechanism=SCRAM-SHA-256';
+  const jaas =
+    'sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required username="USER" password="PASSWORD";';
+  const ofLibrdkafka = [
+    protocol,
+    ...(hasTls ? [`ssl.ca.location=${certificatePath}`] : []),
+    ...(hasUsers ? [mechanism, 'sasl.username=USER', 'sasl.password=PASSWORD'] : []),
+  ];
+  const ofJava = [
+    protocol,
+    ...(hasTls ? ['ssl.truststore.type=PEM', `ssl.truststore.location=${certificatePath}`] : []),
+    ...(hasUsers ? [mechanism, jaas] : []),
+  ];
+  return [
+    ...(hasUsers && !hasSuperUsers
+      ? ['Each user may change the rights of all. --config super.users=User:NAME leaves that to one.', '']
+      : []),
+    bold('client.properties for kcat, and for others with librdkafka'),
+    ...ofLibrdkafka.map((line) => `  ${line}`),
+    '',
+    bold('client.properties for Java'),
+    ...ofJava.map((line) => `  ${line}`),
+    '',
+  ];
 }

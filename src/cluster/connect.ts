@@ -9,9 +9,8 @@ import {
 import { DELIVERY_TIMEOUT_DEFAULT_MS } from '../engine/common/limits.ts';
 import type { ClusterHandle } from '../engine/shared/attach-channel.ts';
 import type { SecurityOptions } from '../kafka/client/security.ts';
-import { attach } from './client/attach.ts';
 import type { Client } from './client/client.ts';
-import type { ThreadClient } from './client/thread-client.ts';
+import { attach, type ThreadClient } from './client/thread-client.ts';
 import {
   checkDirectoryOptions,
   DirectoryClient,

@@ -8,7 +8,7 @@ import { Kafka, logLevel } from 'kafkajs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Terminal } from '../../src/cli/command-line.ts';
-import { press } from '../../src/cli/start-keys.ts';
+import { press } from '../../src/cli/start.ts';
 import { Cluster } from '../../src/cluster/cluster.ts';
 import { launch, program, runOn, startServer, withServer } from './program-fixtures.ts';
 

@@ -1,7 +1,4 @@
-import {
-  MetadataMachine,
-  type PublishedImage,
-} from '../../src/engine/coordinator/metadata/metadata-machine.ts';
+import { MetadataMachine, type PublishedImage } from '../../src/engine/coordinator/metadata/controller.ts';
 import type { Machine } from '../../src/engine/coordinator/metadata/voter.ts';
 import type { MetadataImage } from '../../src/engine/core/metadata/image.ts';
 import type { Entry, Snapshot } from '../../src/engine/core/raft/index.ts';

@@ -1,4 +1,4 @@
-import { PublishedImage } from '../../src/engine/coordinator/metadata/metadata-machine.ts';
+import { PublishedImage } from '../../src/engine/coordinator/metadata/controller.ts';
 import type { Quorum, QuorumClock } from '../../src/engine/coordinator/metadata/quorum.ts';
 import type { Scheduler } from './scheduler.ts';
 import type { SimMachine } from './sim-machine.ts';

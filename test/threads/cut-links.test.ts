@@ -2,7 +2,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { ChannelWriter, ringBell } from '../../native-free/sharedarraybuffer-utils/index.ts';
-import type { ThreadAttachment } from '../../src/cluster/client/attach.ts';
+import type { ThreadAttachment } from '../../src/cluster/client/thread-client.ts';
 import { ArenaView } from '../../src/engine/shared/arena.ts';
 import { AttachClient } from '../../src/engine/shared/attach-channel.ts';
 import { channelsOf } from '../../src/engine/shared/client-frames.ts';

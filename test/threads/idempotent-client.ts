@@ -1,7 +1,6 @@
 // A minimal idempotent producer. It repeats each batch unchanged until the batch is acknowledged.
 import * as assert from 'uvu/assert';
-import type { ThreadAttachment } from '../../src/cluster/client/attach.ts';
-import { KnownTopics } from '../../src/engine/client/local/known-topics.ts';
+import { KnownTopics, type ThreadAttachment } from '../../src/cluster/client/thread-client.ts';
 import { LocalSession } from '../../src/engine/client/local/local-session.ts';
 import type { ErrorCode } from '../../src/engine/common/errors.ts';
 import { ArenaView } from '../../src/engine/shared/arena.ts';

@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { partitionOfKey } from '../../src/engine/client/partitioner.ts';
+import { partitionOfKey } from '../../src/engine/client/topic-sender.ts';
 import type { Cluster, ReadRecord, RecordInput } from '../../src/index.ts';
 import { assertRefused } from '../engine/client/refusals.ts';
 import { assertReplicated, numbered, partitionOf, sleep, text, until, withCluster } from './fixtures.ts';

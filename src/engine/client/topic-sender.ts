@@ -1,3 +1,4 @@
+import { murmur2, toPositive } from '../../../native-free/murmur2/index.ts';
 import { isCompacted, type TopicConfig } from '../common/config.ts';
 import type { TidemarkError } from '../common/errors.ts';
 import { MESSAGE_MAX_BYTES } from '../common/limits.ts';
@@ -6,7 +7,6 @@ import { sinceEpochMs } from '../common/wall-time.ts';
 import { wallClock } from '../platform/clock.ts';
 import type { TopicInfo } from '../shared/client-messages.ts';
 import { PartitionSender, type SendLimits } from './partition-sender.ts';
-import { partitionOfKey } from './partitioner.ts';
 import type { BatchCall, Resolve } from './producer-batch.ts';
 import { chosenPartition } from './record-check.ts';
 import type { SendBuffer } from './send-buffer.ts';
@@ -158,4 +158,12 @@ function limitsOf(config: TopicConfig): SendLimits {
     maxBytes: Math.min(config['max.message.bytes'], MESSAGE_MAX_BYTES),
     minInSync: config['min.insync.replicas'],
   };
+}
+
+const encoder = new TextEncoder();
+
+/** Where a record with a key goes: the same partition as with every Kafka client, for the same key. */
+export function partitionOfKey(key: Uint8Array | string, partitions: number): number {
+  if (partitions === 1) return 0;
+  return toPositive(murmur2(typeof key === 'string' ? encoder.encode(key) : key)) % partitions;
 }

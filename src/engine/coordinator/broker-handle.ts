@@ -19,7 +19,6 @@ import type {
   ControlRequest,
 } from '../shared/control-messages.ts';
 import type { BrokerThread } from './environment.ts';
-import { HeldMessages } from './held-messages.ts';
 
 /**
  * Requests of clients and administrators. They reach a broker even while it is cut off from the coordinator.
@@ -369,5 +368,38 @@ export class BrokerHandle {
     for (const pending of this.#pending.values()) pending.reject(error);
     this.#pending.clear();
     if (!isExpected) this.#owner.failed(this, error);
+  }
+}
+
+/**
+ * Messages between the coordinator and a broker. While the two are cut off from each other, they wait here,
+ * in order.
+ */
+export class HeldMessages {
+  #waiting: (() => void)[] | undefined;
+
+  get areHeld(): boolean {
+    return this.#waiting !== undefined;
+  }
+
+  /** Delivers a message now, or after release(). */
+  pass(deliver: () => void): void {
+    if (this.#waiting === undefined) deliver();
+    else this.#waiting.push(deliver);
+  }
+
+  hold(): void {
+    this.#waiting ??= [];
+  }
+
+  release(): void {
+    const waiting = this.#waiting;
+    this.#waiting = undefined;
+    for (const deliver of waiting ?? []) deliver();
+  }
+
+  /** Drops the waiting messages of a broker that has ended. */
+  drop(): void {
+    if (this.#waiting !== undefined) this.#waiting = [];
   }
 }

@@ -25,7 +25,6 @@ import type {
   MaintenanceSettings,
   OpenedReplica,
 } from '../shared/control-messages.ts';
-import { Access } from './access.ts';
 import { Attachments } from './attachments.ts';
 import { BrokerAvailability } from './broker-availability.ts';
 import type { BrokerHandle } from './broker-handle.ts';
@@ -35,20 +34,19 @@ import type { ClusterListener } from './cluster-listener.ts';
 import { DamageReports } from './damage-reports.ts';
 import type { ClusterEnvironment } from './environment.ts';
 import { IsrChanges } from './isr-changes.ts';
-import { Metadata } from './metadata/metadata.ts';
-import { PartitionChanges } from './partition-changes.ts';
-import { ProducerIds } from './producer-ids.ts';
+import { Access, Metadata } from './metadata/metadata.ts';
+import { PartitionChanges, ReplicaMoves } from './partition-changes.ts';
 import { Reassignments } from './reassignments.ts';
 import { Rebalancing } from './rebalancing.ts';
 import { reopenTopics, reportsOf } from './reopening.ts';
-import { ReplicaMoves } from './replica-moves.ts';
-import { TopicChanges } from './topic-changes.ts';
-import { TopicProvision } from './topic-provision.ts';
+import { TopicChanges, TopicProvision } from './topic-changes.ts';
 import { type KnownTopic, TopicRegistry } from './topic-registry.ts';
-import { TurnQueue } from './turn-queue.ts';
 
 /** How long a start or an end keeps the process alive. Each step has a shorter limit of its own. */
 const HELD_MS = 600_000;
+const FIRST_EPOCH = 0;
+/** An allocation is refused if its broker has been registered again meanwhile. */
+const TRIES_MAX = 5;
 
 export interface CoordinatorOptions {
   readonly durability: Durability;
@@ -147,7 +145,6 @@ export class Coordinator {
     const moves = new ReplicaMoves({ clock, topics, brokers, availability });
     const changes = new PartitionChanges({ clock, metadata, topics, brokers, listeners, moves, opened });
     const isr = new IsrChanges({ clock, topics, brokers, availability, changes });
-    const turns = new TurnQueue(clock);
     const { sessionMs = BROKER_SESSION_MS } = options;
     const joined = (): void => {
       this.#showLoss(undefined);
@@ -178,7 +175,6 @@ export class Coordinator {
       listeners,
       changes,
       lifecycle,
-      turns,
     });
     const { topicCreation = clusterConfig(undefined).topicCreation } = options;
     this.provision = new TopicProvision(topicCreation, topics, this.topicChanges, brokers);
@@ -542,6 +538,50 @@ export class Coordinator {
       }
       default:
         this.#damages.take(id, notice);
+    }
+  }
+}
+
+interface IdBlock {
+  readonly first: number;
+  readonly count: number;
+}
+
+/**
+ * Hands out ids for idempotent producers. Each id is given once, also across restarts: the metadata log
+ * commits whole blocks, and the rest of a block is lost when the process ends.
+ */
+export class ProducerIds {
+  readonly #allocate: () => Promise<IdBlock>;
+  #next = 0;
+  #end = 0;
+  #allocating: Promise<void> | undefined;
+
+  constructor(allocate: () => Promise<IdBlock>) {
+    this.#allocate = allocate;
+  }
+
+  async next(): Promise<NewProducer> {
+    while (this.#next === this.#end) {
+      this.#allocating ??= this.#renew().finally(() => {
+        this.#allocating = undefined;
+      });
+      await this.#allocating;
+    }
+    return { producerId: this.#next++, producerEpoch: FIRST_EPOCH };
+  }
+
+  async #renew(): Promise<void> {
+    for (let tries = 1; ; tries++) {
+      try {
+        const { first, count } = await this.#allocate();
+        this.#next = first;
+        this.#end = first + count;
+        return;
+      } catch (error) {
+        const isStale = error instanceof TidemarkError && error.code === 'STALE_BROKER_EPOCH';
+        if (!isStale || tries === TRIES_MAX) throw error;
+      }
     }
   }
 }

@@ -1,14 +1,17 @@
+import type { TopicCreation } from '../common/cluster-config.ts';
 import { isCompacted, type PropertyName, type TopicConfigInput, topicConfig } from '../common/config.ts';
 import { isUndecided, TidemarkError } from '../common/errors.ts';
 import { ADMIN_TIMEOUT_DEFAULT_MS, CONTROL_TIMEOUT_MS } from '../common/limits.ts';
 import type { BrokerState } from '../common/status-types.ts';
 import type { PartitionInfo } from '../common/types.ts';
+import { isInternalTopic, OFFSETS_TOPIC } from '../core/coordinator-partition.ts';
 import type { Command, CreatedTopic, CreateTopic } from '../core/metadata/commands.ts';
 import { nameTaken } from '../core/metadata/decide-topics.ts';
 import { requireBrokers } from '../core/metadata/placement.ts';
 import type { ConfigValues } from '../core/metadata/records.ts';
 import type { Clock } from '../platform/ports.ts';
 import { pause, timeLimit } from '../platform/timers.ts';
+import type { TopicInfo } from '../shared/client-messages.ts';
 import type { ControlRequest } from '../shared/control-messages.ts';
 import type { BrokerAvailability } from './broker-availability.ts';
 import type { BrokerLifecycle } from './broker-lifecycle.ts';
@@ -17,7 +20,6 @@ import type { ClusterListener } from './cluster-listener.ts';
 import type { Metadata } from './metadata/metadata.ts';
 import type { PartitionChanges } from './partition-changes.ts';
 import type { KnownTopic, TopicRegistry } from './topic-registry.ts';
-import type { TurnQueue } from './turn-queue.ts';
 
 /** How often to check the outcome of a change. */
 const LOOK_MS = 50;
@@ -25,6 +27,11 @@ const LOOK_MS = 50;
  * The controller gets this much less time than the caller, because its error says more than a timeout would.
  */
 const CONTROLLER_ANSWER_MS = 100;
+const INTERNAL_CONFIG: TopicConfigInput = { 'cleanup.policy': 'compact', 'segment.bytes': 16 << 20 };
+/**
+ * Offsets must not depend on a single broker only because the others are down when the first group begins.
+ */
+const INTERNAL_REPLICAS_MIN = 2;
 
 interface Needs {
   readonly clock: Clock;
@@ -35,7 +42,6 @@ interface Needs {
   readonly changes: PartitionChanges;
   readonly lifecycle: BrokerLifecycle;
   readonly listeners: ReadonlySet<ClusterListener>;
-  readonly turns: TurnQueue;
 }
 
 export interface NewTopic {
@@ -72,9 +78,11 @@ interface GrowthOptions extends ChangeOptions {
  */
 export class TopicChanges {
   readonly #cluster: Needs;
+  readonly #turns: TurnQueue;
 
   constructor(cluster: Needs) {
     this.#cluster = cluster;
+    this.#turns = new TurnQueue(cluster.clock);
   }
 
   create(name: string, topic: NewTopic, limitMs?: number): Promise<CreatedTopic> {
@@ -257,7 +265,7 @@ export class TopicChanges {
     act: (deadlineMs: number) => Promise<T>,
     late = unfinished,
   ): Promise<T> {
-    const { clock, turns } = this.#cluster;
+    const { clock } = this.#cluster;
     const deadlineMs = clock.nowMs() + limitMs;
     return new Promise((resolve, reject) => {
       const begin = async (): Promise<void> => {
@@ -265,7 +273,7 @@ export class TopicChanges {
         timeLimit(clock, done, deadlineMs - clock.nowMs(), late).then(resolve, reject);
         await done.catch(() => undefined);
       };
-      turns.run(begin, limitMs).catch(reject);
+      this.#turns.run(begin, limitMs).catch(reject);
     });
   }
 
@@ -391,4 +399,104 @@ function creationUnfinished(name: string): TidemarkError {
     'REQUEST_TIMED_OUT',
     `Topic '${name}' was not created in time. Its creation goes on, and either completes or is undone: too few brokers with a vote on the metadata may be running, or one of them hangs. Check the status, and create the topic again; TOPIC_ALREADY_EXISTS then means that it is there.`,
   );
+}
+
+/** Runs changes of topics one after the other. Each one is decided on the result of the one before. */
+class TurnQueue {
+  readonly #clock: Clock;
+  #last: Promise<unknown> = Promise.resolve();
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+  }
+
+  /**
+   * Runs `act` in its turn. Rejects without having begun if the turn does not come in time. Once begun, it
+   * has no time limit.
+   */
+  run<T>(act: () => Promise<T>, limitMs = ADMIN_TIMEOUT_DEFAULT_MS): Promise<T> {
+    let state: 'waiting' | 'begun' | 'refused' = 'waiting';
+    return new Promise((resolve, reject) => {
+      const cancel = this.#clock.scheduleKept(limitMs, () => {
+        state = 'refused';
+        reject(notBegun());
+      });
+      this.#last = this.#last.then(async () => {
+        if (state === 'refused') return;
+        state = 'begun';
+        cancel();
+        await act().then(resolve, reject);
+      });
+    });
+  }
+}
+
+function notBegun(): TidemarkError {
+  return new TidemarkError(
+    'NOT_CONTROLLER',
+    'Nothing was changed, because earlier changes have not finished: too few brokers with a vote on the metadata may be running, or one of them hangs. Check the status, and try again.',
+  );
+}
+
+/**
+ * Creates topics when they are first used: the callers' topics, unless that is switched off, and the internal
+ * ones.
+ */
+export class TopicProvision {
+  readonly #settings: TopicCreation;
+  readonly #topics: TopicRegistry;
+  readonly #changes: TopicChanges;
+  readonly #brokers: BrokerRegistry;
+  /** Topics that are being created. Callers who use the same new topic at once wait for one creation. */
+  readonly #creating = new Map<string, Promise<void>>();
+
+  constructor(
+    settings: TopicCreation,
+    topics: TopicRegistry,
+    changes: TopicChanges,
+    brokers: BrokerRegistry,
+  ) {
+    this.#settings = settings;
+    this.#topics = topics;
+    this.#changes = changes;
+    this.#brokers = brokers;
+  }
+
+  /** Returns the topic. If it does not exist, it is created first, where that is allowed. */
+  async provide(name: string): Promise<TopicInfo | undefined> {
+    const known = this.#topics.visible.get(name);
+    if (known !== undefined || (!isInternalTopic(name) && !this.#settings.isAutomatic)) return known;
+    let creation = this.#creating.get(name);
+    if (creation === undefined) {
+      creation = this.#create(name).finally(() => this.#creating.delete(name));
+      this.#creating.set(name, creation);
+    }
+    await creation;
+    return this.#topics.visible.get(name);
+  }
+
+  /** What a new topic gets if its creator does not set it. */
+  defaults(): NewTopic {
+    const { partitions, replicationFactor } = this.#settings;
+    return { partitions, replicasMax: replicationFactor };
+  }
+
+  async #create(name: string): Promise<void> {
+    try {
+      await this.#changes.create(name, isInternalTopic(name) ? this.#internalTopic(name) : this.defaults());
+    } catch (error) {
+      if (!(error instanceof TidemarkError)) throw error;
+      if (error.code === 'TOPIC_ALREADY_EXISTS') return;
+      const isShortOfBrokers = isInternalTopic(name) && error.code === 'INVALID_REPLICATION_FACTOR';
+      // Nobody has asked for a number of replicas, so consumers wait until enough brokers run.
+      throw isShortOfBrokers ? new TidemarkError('COORDINATOR_NOT_AVAILABLE', error.message) : error;
+    }
+  }
+
+  #internalTopic(name: string): NewTopic {
+    const { offsetsPartitions, transactionsPartitions } = this.#settings;
+    const partitions = name === OFFSETS_TOPIC ? offsetsPartitions : transactionsPartitions;
+    const replicasMin = Math.min(INTERNAL_REPLICAS_MIN, this.#brokers.ids.length);
+    return { partitions, replicasMin, config: INTERNAL_CONFIG };
+  }
 }

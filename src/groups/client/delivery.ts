@@ -6,7 +6,7 @@ import { pause } from '../../engine/platform/timers.ts';
 import { Producer } from '../../transactions/client/producer.ts';
 import type { Assignment } from './assignment.ts';
 import type { CheckedOptions } from './consumer-options.ts';
-import { ExactlyOnce } from './exactly-once.ts';
+import { ExactlyOnce, type RecordOutput } from './exactly-once.ts';
 import {
   type CheckedRunOptions,
   checkRunOptions,
@@ -16,7 +16,6 @@ import {
 import type { MemberIdentity } from './membership.ts';
 import type { OffsetStore } from './offsets.ts';
 import type { FetchedBatch } from './partition-feed.ts';
-import type { RecordOutput } from './record-output.ts';
 import { RecordRunner } from './record-runner.ts';
 import type { ConsumedBatch, ConsumedRecord, FailedAttempt } from './types.ts';
 

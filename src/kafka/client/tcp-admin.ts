@@ -8,6 +8,7 @@ import {
 import type { RequestLink } from '../../engine/client/link.ts';
 import { type Property, type TopicConfigInput, topicProperties } from '../../engine/common/config.ts';
 import { responseError, TidemarkError } from '../../engine/common/errors.ts';
+import type { Acl, AclFilter } from '../../engine/core/access/acl.ts';
 import type {
   AdminRequest,
   ConfigChange,
@@ -17,7 +18,14 @@ import type {
   UserDescription,
 } from '../../engine/shared/admin-requests.ts';
 import { CONFIG_OPERATION, CONFIG_SOURCE, RESOURCE, SCRAM_MECHANISM } from '../../rpc/protocol/numbers.ts';
-import { alterUserScramCredentials, describeUserScramCredentials } from '../protocol/access.ts';
+import {
+  alterUserScramCredentials,
+  createAcls,
+  deleteAcls,
+  describeAcls,
+  describeUserScramCredentials,
+} from '../protocol/access.ts';
+import { aclOf, fieldsOf, filterFieldsOf } from '../protocol/access-messages.ts';
 import { deleteRecords } from '../protocol/records.ts';
 import {
   createPartitions,
@@ -26,13 +34,13 @@ import {
   describeConfigs,
   incrementalAlterConfigs,
 } from '../protocol/topics.ts';
-import { AccessAdmin } from './access-admin.ts';
 import { ClusterChanges } from './cluster-changes.ts';
 import { ReplicaAdmin } from './replica-admin.ts';
 import type { TcpLink } from './tcp-link.ts';
 import type { TcpSession } from './tcp-session.ts';
 
 const DESCRIBE_TIMEOUT_MS = 10_000;
+const LIST_TIMEOUT_MS = 10_000;
 
 /** Carries out the requests of Admin in the protocol of Kafka. */
 export class TcpAdmin {
@@ -250,4 +258,71 @@ function typed(name: string, value: string | null): number | string | null {
   const isNumber = property?.kind === 'whole number' || property?.kind === 'fraction';
   // The largest 64-bit number stands for no bound.
   return isNumber && value !== null ? Math.min(Number(value), Number.MAX_SAFE_INTEGER) : value;
+}
+
+type AccessRequest = Extract<AdminRequest, { type: 'create-acls' | 'delete-acls' | 'list-acls' }>;
+
+/** The part of Admin that is about access rules. */
+class AccessAdmin {
+  readonly #session: TcpSession;
+  readonly #changes: ClusterChanges;
+
+  constructor(session: TcpSession, changes: ClusterChanges) {
+    this.#session = session;
+    this.#changes = changes;
+  }
+
+  async answer(request: AccessRequest): Promise<unknown> {
+    switch (request.type) {
+      case 'create-acls': {
+        const creations = request.acls.map(fieldsOf).map(({ patternType, ...fields }) => ({
+          ...fields,
+          resourcePatternType: patternType,
+        }));
+        await this.#changes.request(createAcls, { creations }, request.timeoutMs, ({ results }) => results);
+        return this.#seen(request.acls.at(-1), true, request.timeoutMs);
+      }
+      case 'delete-acls': {
+        const filters = request.filters.map(filterFieldsOf);
+        const { filterResults } = await this.#changes.request(
+          deleteAcls,
+          { filters },
+          request.timeoutMs,
+          (response) => response.filterResults,
+        );
+        const deleted = filterResults.map(({ matchingAcls }) =>
+          matchingAcls.map((acl) => aclOf(acl, acl.patternType)),
+        );
+        await this.#seen(deleted.flat().at(-1), false, request.timeoutMs);
+        return deleted;
+      }
+      case 'list-acls':
+        return this.#list(request.filter);
+    }
+  }
+
+  /** Waits until a rule is there, or has gone. Changes are seen in their order, so the last one is enough. */
+  async #seen(acl: Acl | undefined, isThere: boolean, timeoutMs: number): Promise<void> {
+    if (acl === undefined) return;
+    const isSeen = async (): Promise<boolean> => {
+      try {
+        return (await this.#list(acl)).length > 0 === isThere;
+      } catch (error) {
+        // A client that may change rules may see them. So the change has just taken both rights from this
+        // client.
+        if (error instanceof TidemarkError && error.code === 'CLUSTER_AUTHORIZATION_FAILED') return true;
+        throw error;
+      }
+    };
+    await this.#changes.seen('The access rule', timeoutMs, isSeen);
+  }
+
+  async #list(filter: AclFilter): Promise<Acl[]> {
+    const options = { timeoutMs: LIST_TIMEOUT_MS };
+    const response = await this.#session.cluster.request(describeAcls, filterFieldsOf(filter), options);
+    requireSuccess(response);
+    return response.resources.flatMap(({ acls, patternType, ...resource }) =>
+      acls.map((acl) => aclOf({ ...resource, ...acl }, patternType)),
+    );
+  }
 }

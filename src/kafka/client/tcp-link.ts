@@ -1,20 +1,32 @@
-import type { Link, OutboundBatch, Patience, RequestOptions } from '../../engine/client/link.ts';
+import { crc32c } from '../../../native-free/crc32c/index.ts';
+import { produceError } from '../../engine/client/delivery-errors.ts';
+import type { BatchLink, Link, OutboundBatch, Patience, RequestOptions } from '../../engine/client/link.ts';
 import { responseError, type TidemarkError } from '../../engine/common/errors.ts';
-import type {
-  FetchAnswer,
-  FetchRequest,
-  ListOffsetsAnswer,
-  ListOffsetsRequest,
-  RequestType,
+import { REQUEST_GRACE_MS } from '../../engine/common/limits.ts';
+import { CRC_FROM, writeCrc } from '../../engine/log/batch/record-batch.ts';
+import { queueMicrotask } from '../../engine/platform/clock.ts';
+import {
+  type FetchAnswer,
+  type FetchRequest,
+  type ListOffsetsAnswer,
+  type ListOffsetsRequest,
+  type RequestType,
+  TIMESTAMP,
 } from '../../engine/shared/client-requests.ts';
-import { TIMESTAMP } from '../../engine/shared/client-requests.ts';
+import { byTopic } from '../../rpc/protocol/by-topic.ts';
 import { isolationLevelOf } from '../../rpc/protocol/numbers.ts';
-import { listOffsets } from '../protocol/records.ts';
+import type { Decoded } from '../../rpc/protocol/schema/message.ts';
+import { listOffsets, produce } from '../protocol/records.ts';
 import type { Address } from './address.ts';
+import type { BrokerConnection } from './connection.ts';
 import { Connections } from './connections.ts';
 import { FetchRequests } from './fetch-requests.ts';
 import type { LinkHost } from './hosts.ts';
-import { ProduceRequests } from './produce-requests.ts';
+
+/** Batches are combined up to this size: Kafka's max.request.size. One larger batch is sent alone. */
+const REQUEST_BYTES = 1 << 20;
+/** Room for the names and lengths in a request. */
+const OVERHEAD_BYTES = 512;
 
 /** The link to a broker that speaks the protocol of Kafka. */
 export class TcpLink implements Link {
@@ -136,5 +148,173 @@ export class TcpLink implements Link {
     const error = found === undefined ? 'UNKNOWN_SERVER_ERROR' : responseError(found.errorCode);
     this.#host.refused(error);
     return { error, offset: found?.offset ?? -1, timestamp: found?.timestamp ?? -1, hwm: -1 };
+  }
+}
+
+/**
+ * Sends the batches for one broker. Those of different partitions are combined into one request, as many as
+ * there are when the connection has room. Kafka accepts one batch of a partition in a request, and serves one
+ * request after the other.
+ */
+class ProduceRequests implements BatchLink {
+  readonly #connections: Connections;
+  readonly #host: LinkHost;
+  /** Batches that were not sent yet, in order. */
+  #queue: OutboundBatch[] = [];
+  /** Batches without an answer, with the number of the request that has taken them last. */
+  readonly #sent = new Map<OutboundBatch, number>();
+  #requests = 0;
+  #connection: BrokerConnection | undefined;
+  #state: 'idle' | 'due' | 'connecting' = 'idle';
+
+  constructor(connections: Connections, host: LinkHost) {
+    this.#connections = connections;
+    this.#host = host;
+  }
+
+  get outstanding(): number {
+    return this.#queue.length + this.#sent.size;
+  }
+
+  produce(batch: OutboundBatch): void {
+    this.#queue.push(batch);
+    if (this.#state !== 'idle') return;
+    this.#state = 'due';
+    // Other partitions may have batches at the end of this turn too.
+    queueMicrotask(() => {
+      this.#state = 'idle';
+      this.#flush();
+    });
+  }
+
+  abandon(batch: OutboundBatch): void {
+    this.#sent.delete(batch);
+    const index = this.#queue.indexOf(batch);
+    if (index !== -1) this.#queue.splice(index, 1);
+  }
+
+  /** Batches that were sent fail with their connection. */
+  fail(error: TidemarkError): void {
+    this.#failQueue(error);
+  }
+
+  #flush(): void {
+    if (this.#state !== 'idle' || this.#queue.length === 0) return;
+    const connection = this.#connection;
+    if (connection?.isOpen !== true) {
+      this.#state = 'connecting';
+      void this.#connect();
+      return;
+    }
+    while (this.#queue.length > 0 && connection.isOpen && !connection.isFull)
+      this.#send(connection, this.#next());
+  }
+
+  async #connect(): Promise<void> {
+    try {
+      const connection = await this.#connections.take();
+      connection.onDrain = () => this.#flush();
+      // Batches that were not sent yet fail too: none must overtake one that has failed.
+      connection.onClose = (error) => this.#failQueue(error);
+      this.#connection = connection;
+      this.#state = 'idle';
+      this.#flush();
+    } catch (error) {
+      this.#state = 'idle';
+      this.#failQueue(error as TidemarkError);
+    }
+  }
+
+  #failQueue(error: TidemarkError): void {
+    for (const batch of this.#queue.splice(0)) batch.fail(error);
+  }
+
+  /** The batches of the next request. */
+  #next(): OutboundBatch[] {
+    const [{ acks, timeoutMs, transactionalId }] = this.#queue;
+    const partitions = new Set<number>();
+    let bytes = 0;
+    let count = 0;
+    for (const batch of this.#queue) {
+      bytes += batch.bytes.length;
+      const fits = count === 0 || bytes <= REQUEST_BYTES;
+      const isAlike =
+        batch.acks === acks && batch.timeoutMs === timeoutMs && batch.transactionalId === transactionalId;
+      if (!fits || !isAlike || partitions.has(batch.partitionId)) break;
+      partitions.add(batch.partitionId);
+      count++;
+    }
+    return this.#queue.splice(0, count);
+  }
+
+  #send(connection: BrokerConnection, batches: readonly OutboundBatch[]): void {
+    const number = ++this.#requests;
+    const [{ acks, timeoutMs, transactionalId }] = batches;
+    let bytes = OVERHEAD_BYTES;
+    const contents = batches.map((batch) => {
+      const { topic, partition: index } = this.#host.partition(batch.partitionId);
+      const { bytes: records } = batch;
+      writeCrc(records, 0, crc32c(records.subarray(CRC_FROM)));
+      bytes += records.length;
+      this.#sent.set(batch, number);
+      return { topic, index, records };
+    });
+    const topicData = Array.from(byTopic(contents), ([name, partitionData]) => ({ name, partitionData }));
+    const fail = (error: TidemarkError): void => {
+      for (const batch of batches) this.#fail(batch, number, error);
+    };
+    const options = { timeoutMs: timeoutMs + REQUEST_GRACE_MS };
+    const take = (response: Decoded<typeof produce.response>): void => this.#take(batches, number, response);
+    try {
+      connection.send(
+        produce,
+        { transactionalId, acks, timeoutMs, topicData },
+        options,
+        acks === 0 ? undefined : take,
+        fail,
+        bytes,
+      );
+    } catch (error) {
+      fail(error as TidemarkError);
+      return;
+    }
+    for (const batch of batches) {
+      batch.sent();
+      if (acks !== 0) continue;
+      this.#sent.delete(batch);
+      batch.settle(-1);
+    }
+  }
+
+  #take(
+    batches: readonly OutboundBatch[],
+    number: number,
+    { responses }: Decoded<typeof produce.response>,
+  ): void {
+    const answers = new Map(
+      responses.flatMap(({ name, partitionResponses }) =>
+        partitionResponses.map((each) => [`${name} ${each.index}`, each] as const),
+      ),
+    );
+    for (const batch of batches) {
+      const { topic, partition } = this.#host.partition(batch.partitionId);
+      const answer = answers.get(`${topic} ${partition}`);
+      const code = answer === undefined ? 'UNKNOWN_SERVER_ERROR' : responseError(answer.errorCode);
+      if (code !== 'NONE' && code !== 'DUPLICATE_SEQUENCE_NUMBER') {
+        this.#host.refused(code);
+        this.#fail(batch, number, produceError(code, answer?.errorMessage));
+      } else if (this.#sent.get(batch) === number) {
+        this.#sent.delete(batch);
+        // Otherwise this is a duplicate, and too old for the broker to know its offset.
+        batch.settle(code === 'NONE' ? (answer?.baseOffset ?? -1) : -1);
+      }
+    }
+  }
+
+  /** Fails a batch, unless it was abandoned or sent again meanwhile. */
+  #fail(batch: OutboundBatch, number: number, error: TidemarkError): void {
+    if (this.#sent.get(batch) !== number) return;
+    this.#sent.delete(batch);
+    batch.fail(error);
   }
 }

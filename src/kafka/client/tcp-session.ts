@@ -1,7 +1,6 @@
 import { lacksRight } from '../../engine/client/common-errors.ts';
 import type { RequestLink, RequestOptions } from '../../engine/client/link.ts';
-import { backoffMs } from '../../engine/client/retries.ts';
-import { type CoordinatedKind, Session } from '../../engine/client/session.ts';
+import { backoffMs, type CoordinatedKind, Session } from '../../engine/client/session.ts';
 import { type ErrorCode, responseError, TidemarkError } from '../../engine/common/errors.ts';
 import { nowMs, systemClock } from '../../engine/platform/clock.ts';
 import { randomFraction } from '../../engine/platform/random.ts';

@@ -1,8 +1,8 @@
 // How a job is stored: as a record, whose headers say what its sender wants. The leader of the partition
 // reads them.
 
-import { partitionOfKey } from '../../engine/client/partitioner.ts';
 import { encodeValue, type ValueEncoder } from '../../engine/client/serializers.ts';
+import { partitionOfKey } from '../../engine/client/topic-sender.ts';
 import { TidemarkError } from '../../engine/common/errors.ts';
 import type { ReadRecord, RecordInput, RecordPlace } from '../../engine/common/types.ts';
 import { ATTEMPT_HEADERS, attemptHeaders } from './attempt-settings.ts';

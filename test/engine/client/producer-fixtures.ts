@@ -2,8 +2,7 @@
 
 import type { BatchLink, OutboundBatch } from '../../../src/engine/client/link.ts';
 import type { ProducerOptions } from '../../../src/engine/client/producer-options.ts';
-import { Retries } from '../../../src/engine/client/retries.ts';
-import type { Session, SessionListener } from '../../../src/engine/client/session.ts';
+import { Retries, type Session, type SessionListener } from '../../../src/engine/client/session.ts';
 import { type TopicConfigInput, topicConfig } from '../../../src/engine/common/config.ts';
 import { closedError, TidemarkError } from '../../../src/engine/common/errors.ts';
 import { BATCHES_IN_FLIGHT_MAX } from '../../../src/engine/common/limits.ts';

@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { partitionOfKey } from '../../../src/engine/client/partitioner.ts';
 import type { ProducerOptions } from '../../../src/engine/client/producer-options.ts';
+import { partitionOfKey } from '../../../src/engine/client/topic-sender.ts';
 import { TidemarkError } from '../../../src/engine/common/errors.ts';
 import type { RecordInput } from '../../../src/engine/common/types.ts';
 import { ProducerBench, sleep, turn, valuesOf } from './producer-fixtures.ts';

@@ -2,7 +2,7 @@ import { EventEmitter, once } from 'node:events';
 import { MessageChannel, type TransferListItem } from 'node:worker_threads';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { BrokerHandle } from '../../../src/engine/coordinator/broker-handle.ts';
+import { BrokerHandle, HeldMessages } from '../../../src/engine/coordinator/broker-handle.ts';
 import type { BrokerThread } from '../../../src/engine/coordinator/environment.ts';
 import { systemClock } from '../../../src/engine/platform/clock.ts';
 import { Background } from '../../../src/engine/pool/background.ts';
@@ -125,6 +125,27 @@ test('a port whose other end has closed does not hold up the other messages to a
     { sequence: 2, request: { type: 'peer-left', broker: 4 } },
   ]);
   thread.close();
+});
+
+test('held messages are delivered in their order, and dropped ones never', () => {
+  const messages = new HeldMessages();
+  const heard: number[] = [];
+  const send = (n: number): void => messages.pass(() => heard.push(n));
+  send(1);
+  messages.hold();
+  send(2);
+  messages.hold();
+  send(3);
+  assert.equal(heard, [1]);
+  messages.release();
+  send(4);
+  assert.equal(heard, [1, 2, 3, 4]);
+  messages.hold();
+  send(5);
+  messages.drop();
+  send(6);
+  messages.release();
+  assert.equal(heard, [1, 2, 3, 4, 6]);
 });
 
 test.run();

@@ -1,7 +1,7 @@
 // Notices about changed topics, and how attached threads apply them.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { KnownTopics } from '../../../src/engine/client/local/known-topics.ts';
+import { KnownTopics } from '../../../src/cluster/client/thread-client.ts';
 import { topicDefaults } from '../../../src/engine/common/config.ts';
 import type { PartitionInfo } from '../../../src/engine/common/types.ts';
 import { clusterNotices } from '../../../src/engine/coordinator/cluster-listener.ts';

@@ -7,8 +7,7 @@ import type { BrokerHandle } from '../../../src/engine/coordinator/broker-handle
 import type { BrokerRegistry } from '../../../src/engine/coordinator/broker-registry.ts';
 import { IsrChanges } from '../../../src/engine/coordinator/isr-changes.ts';
 import type { Metadata } from '../../../src/engine/coordinator/metadata/metadata.ts';
-import { PartitionChanges } from '../../../src/engine/coordinator/partition-changes.ts';
-import { ReplicaMoves } from '../../../src/engine/coordinator/replica-moves.ts';
+import { PartitionChanges, ReplicaMoves } from '../../../src/engine/coordinator/partition-changes.ts';
 import { TopicRegistry } from '../../../src/engine/coordinator/topic-registry.ts';
 import type { Command } from '../../../src/engine/core/metadata/commands.ts';
 import { systemClock } from '../../../src/engine/platform/clock.ts';

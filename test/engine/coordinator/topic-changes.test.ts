@@ -4,7 +4,6 @@ import * as assert from 'uvu/assert';
 import { type ErrorCode, TidemarkError } from '../../../src/engine/common/errors.ts';
 import type { BrokerState } from '../../../src/engine/common/status-types.ts';
 import { TopicChanges } from '../../../src/engine/coordinator/topic-changes.ts';
-import { TurnQueue } from '../../../src/engine/coordinator/turn-queue.ts';
 import type { Command } from '../../../src/engine/core/metadata/commands.ts';
 import { systemClock } from '../../../src/engine/platform/clock.ts';
 import { assertRefused } from '../client/refusals.ts';
@@ -33,7 +32,6 @@ function undecidedChanges(settled: (committed: Set<string>) => Promise<void>): {
       settled: () => settled(committed),
     },
     listeners: new Set([{ topicsChanged: (_: unknown, names: readonly string[]) => removed.push(...names) }]),
-    turns: new TurnQueue(systemClock),
   };
   return { changes: new TopicChanges(cluster as never), removed };
 }
@@ -118,7 +116,6 @@ function creationOn(assign: () => Promise<unknown>, refusal?: ErrorCode): Creati
         return Promise.resolve();
       },
     },
-    turns: new TurnQueue(systemClock),
   };
   return { changes: new TopicChanges(cluster as never), broker, requests };
 }

@@ -1,6 +1,6 @@
 import * as zlib from 'node:zlib';
 import * as assert from 'uvu/assert';
-import { partitionOfKey } from '../../../src/engine/client/partitioner.ts';
+import { partitionOfKey } from '../../../src/engine/client/topic-sender.ts';
 import { json, type TidemarkError } from '../../../src/index.ts';
 import { assertRefused, outcomeOf } from '../../engine/client/refusals.ts';
 import { numbered } from '../../threads/fixtures.ts';

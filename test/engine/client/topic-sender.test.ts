@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { partitionOfKey } from '../../../src/engine/client/partitioner.ts';
+import { partitionOfKey } from '../../../src/engine/client/topic-sender.ts';
 import { rowsOf } from '../../native-free/kernels/fixtures.ts';
 
 test("a key gets the same partition as with Kafka's own clients", () => {

@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { RecordLoop } from '../../../src/groups/client/record-loop.ts';
+import { RecordLoop } from '../../../src/groups/client/consumer.ts';
 
 /** Two batches, and a list of what happens to them. */
 function loopOf(batches: readonly (readonly number[])[]): { loop: RecordLoop<number>; log: string[] } {
