@@ -1,4 +1,5 @@
-import { groupSegments, type SealedSegment } from './compaction.ts';
+import { groupSegments } from './compaction.ts';
+import type { SealedSegment } from './compaction-swap.ts';
 
 /** A sealed segment with its timestamps. */
 export interface AgedSegment extends SealedSegment {

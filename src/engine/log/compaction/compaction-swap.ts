@@ -18,13 +18,19 @@ import type { OpenFiles } from '../files/open-files.ts';
 import { scan } from '../segments/scan.ts';
 import { DamagedSegmentError, Segment } from '../segments/segment.ts';
 import type { SegmentLog } from '../segments/segment-log.ts';
-import type { SealedSegment } from './compaction.ts';
 
 export const CLEANED_SUFFIX = '.cleaned';
 export const SWAP_SUFFIX = '.swap';
 
 /** The log comes last, because its name decides whether the swap counts. */
 const SUFFIXES = [...INDEX_SUFFIXES, LOG_SUFFIX];
+
+export interface SealedSegment {
+  readonly baseOffset: number;
+  /** The offset after the segment's last batch. */
+  readonly nextOffset: number;
+  readonly bytes: number;
+}
 
 /** A compacted segment, and the segments that it replaces. */
 export interface CleanedGroup {

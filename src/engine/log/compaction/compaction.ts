@@ -42,17 +42,10 @@ import { OFFSETS_A_SEGMENT_MAX, SegmentIndex } from '../segments/segment-index.t
 import { BatchCleaner, CompactedTransactions } from './compaction-batch.ts';
 import { KeyOffsets } from './compaction-keys.ts';
 import { RecordWalker, sectionOf } from './compaction-records.ts';
-import { CLEANED_SUFFIX, type CleanedGroup, dropCleaned } from './compaction-swap.ts';
+import { CLEANED_SUFFIX, type CleanedGroup, dropCleaned, type SealedSegment } from './compaction-swap.ts';
 
 /** Bytes that are read in one step. */
 const SLICE_BYTES = 256 * 1024;
-
-export interface SealedSegment {
-  readonly baseOffset: number;
-  /** The offset after the segment's last batch. */
-  readonly nextOffset: number;
-  readonly bytes: number;
-}
 
 /** Describes a compaction. It is plain data, because it goes to another thread. */
 export interface CompactionJob {

@@ -17,8 +17,8 @@ import {
   type CompactionJob,
   type CompactionResult,
   compact,
-  type SealedSegment,
 } from '../../../../src/engine/log/compaction/compaction.ts';
+import type { SealedSegment } from '../../../../src/engine/log/compaction/compaction-swap.ts';
 import {
   type CleanedGroup,
   type SwapOwner,
