@@ -82,14 +82,14 @@ export class AdminRequests {
         return reassignments.elect(request);
       case 'create-acls': {
         const { timeoutMs, ...command } = request;
-        return this.#coordinator.access.change(command, timeoutMs);
+        return this.#coordinator.changeAccess(command, timeoutMs);
       }
       case 'delete-acls': {
         const { timeoutMs, ...command } = request;
-        return this.#coordinator.access.change(command, timeoutMs).then(({ deleted }) => deleted);
+        return this.#coordinator.changeAccess(command, timeoutMs).then(({ deleted }) => deleted);
       }
       case 'list-acls': {
-        const { acls } = this.#coordinator.access.rules;
+        const acls = this.#coordinator.image.acls();
         return Promise.resolve(acls.filter((acl) => matchesFilter(acl, request.filter)));
       }
       case 'describe-config':

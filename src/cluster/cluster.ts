@@ -412,7 +412,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
       config: this.#config,
       credentialOf: async (user) =>
         (await this.#requests.users()).credentialOf({ user, mechanism: undefined }),
-      acls: () => this.#coordinator.access.rules.acls,
+      acls: () => this.#coordinator.image.acls(),
     });
     server.serve(this, login);
   }
@@ -490,12 +490,12 @@ export class Cluster extends EventEmitter<ClusterEvents> {
 
   /** The information that brokers give to clients in other processes. */
   get #view(): ClusterView {
-    const { clusterId, topics, topicsVersion: version, access } = this.#coordinator;
+    const { clusterId, topics, topicsVersion: version, image } = this.#coordinator;
     return {
       clusterId,
       version,
       config: this.#config,
-      access: access.rules,
+      access: { acls: image.acls() },
       brokers: this.#listeners?.endpoints ?? [],
       topics: [...topics.values()],
     };

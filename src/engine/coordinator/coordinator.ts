@@ -12,7 +12,13 @@ import type {
   TransactionSettings,
 } from '../common/types.ts';
 import { isInternalTopic } from '../core/coordinator-partition.ts';
-import type { BrokerIntroduction } from '../core/metadata/commands.ts';
+import type {
+  AlterUser,
+  AnswerTo,
+  BrokerIntroduction,
+  CreateAcls,
+  DeleteAcls,
+} from '../core/metadata/commands.ts';
 import { isMoving } from '../core/metadata/decide-reassignment.ts';
 import { type DataDirectory, refuseOtherBrokers } from '../data-directory/data-directory.ts';
 import { Background } from '../pool/background.ts';
@@ -34,7 +40,7 @@ import type { ClusterListener } from './cluster-listener.ts';
 import { DamageReports } from './damage-reports.ts';
 import type { ClusterEnvironment } from './environment.ts';
 import { IsrChanges } from './isr-changes.ts';
-import { Access, Metadata } from './metadata/metadata.ts';
+import { Metadata } from './metadata/metadata.ts';
 import { PartitionChanges, ReplicaMoves } from './partition-changes.ts';
 import { Reassignments } from './reassignments.ts';
 import { Rebalancing } from './rebalancing.ts';
@@ -88,7 +94,6 @@ export class Coordinator {
   readonly recovery: RecoveryReport[] = [];
   /** The brokers' threads and their shared memory. */
   readonly brokers: BrokerRegistry;
-  readonly access: Access;
   readonly attachments: Attachments;
   readonly topicChanges: TopicChanges;
   readonly provision: TopicProvision;
@@ -189,7 +194,6 @@ export class Coordinator {
     this.attachments = new Attachments(this.arena, brokers, environment.sizes, (id) => this.rackOf(id));
     this.#availability = availability;
     this.#metadata = metadata;
-    this.access = new Access(this.#metadata);
     this.#topics = topics;
     this.#changes = changes;
     this.#isr = isr;
@@ -237,6 +241,11 @@ export class Coordinator {
   /** The configuration of topics for which nothing else was set. */
   get topicDefaults(): TopicConfig {
     return this.#topics.base;
+  }
+
+  /** The committed metadata. */
+  get image(): Metadata['image'] {
+    return this.#metadata.image;
   }
 
   get quorum(): QuorumStatus {
@@ -297,6 +306,13 @@ export class Coordinator {
   /** Reads raw batches of one replica, committed or not. `partition` is the id of the partition. */
   inspect(broker: number, partition: number, offset: number, maxBytes: number): Promise<ReplicaBytes> {
     return this.ask(broker, { type: 'inspect', partition, offset, maxBytes }) as Promise<ReplicaBytes>;
+  }
+
+  changeAccess<C extends AlterUser | CreateAcls | DeleteAcls>(
+    command: C,
+    timeoutMs: number,
+  ): Promise<AnswerTo<C>> {
+    return this.#metadata.submit(command, timeoutMs);
   }
 
   /** Ends all isolation of brokers. */
@@ -425,7 +441,7 @@ export class Coordinator {
       const { fields } = metadata.image;
       brokers.partitionCount = fields.nextPartition;
       if (fields.acls === before.fields.acls) return;
-      for (const listener of this.#listeners) listener.accessChanged?.(this.access.rules);
+      for (const listener of this.#listeners) listener.accessChanged?.({ acls: metadata.image.acls() });
     });
     return metadata;
   }

@@ -44,7 +44,7 @@ export class Users {
 
   /** Describes these users, or all by default. Users that do not exist have no credentials. */
   describe(names?: readonly string[]): UserDescription[] {
-    const all = names ?? [...new Set([...this.#given.keys(), ...this.#coordinator.access.userNames])].sort();
+    const all = names ?? [...new Set([...this.#given.keys(), ...this.#coordinator.image.userNames()])].sort();
     return all.map((name) => ({
       name,
       credentials: this.#credentialsOf(name).map(({ mechanism, iterations }) => ({ mechanism, iterations })),
@@ -59,11 +59,11 @@ export class Users {
     const credentials = set.map(({ mechanism, salt, iterations, saltedPassword }) =>
       credentialOf(mechanism, saltedPassword, salt, iterations),
     );
-    await this.#coordinator.access.change({ type: 'alter-user', name, set: credentials, remove }, timeoutMs);
+    await this.#coordinator.changeAccess({ type: 'alter-user', name, set: credentials, remove }, timeoutMs);
   }
 
   #credentialsOf(user: string): readonly ScramCredential[] {
-    return this.#given.get(user) ?? this.#coordinator.access.credentialsOf(user);
+    return this.#given.get(user) ?? this.#coordinator.image.user(user);
   }
 
   #decoy(user: string, mechanism: ScramMechanism): ScramCredential {

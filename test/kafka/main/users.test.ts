@@ -7,7 +7,7 @@ import { credentialOf, scramMechanisms } from '../../../src/kafka/security/scram
 
 test('whoever learns the secret of a cluster cannot log in as a user that does not exist', () => {
   const secret = 'of the cluster';
-  const coordinator = { secret, access: { userNames: [], credentialsOf: () => [] } };
+  const coordinator = { secret, image: { userNames: () => [], user: () => [] } };
   const users = new Users(coordinator as unknown as Coordinator);
   for (const mechanism of scramMechanisms) {
     const decoy = users.credentialOf({ user: 'root', mechanism });

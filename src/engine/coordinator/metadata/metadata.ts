@@ -1,14 +1,6 @@
 import { isUndecided, TidemarkError } from '../../common/errors.ts';
 import type { QuorumStatus } from '../../common/status-types.ts';
-import type { ScramCredential } from '../../common/types.ts';
-import type {
-  AlterUser,
-  AnswerTo,
-  Command,
-  CreateAcls,
-  DecisionContext,
-  DeleteAcls,
-} from '../../core/metadata/commands.ts';
+import type { AnswerTo, Command, DecisionContext } from '../../core/metadata/commands.ts';
 import type { MetadataImage } from '../../core/metadata/image.ts';
 import { nextQuorumChange, type VoterCandidate } from '../../core/metadata/quorum-shape.ts';
 import type { MetadataRecord } from '../../core/metadata/records.ts';
@@ -18,7 +10,6 @@ import { DiskError, helpFor } from '../../log/files/disk.ts';
 import { QuorumStoreError } from '../../log/quorum-store.ts';
 import type { Clock } from '../../platform/ports.ts';
 import { pause, timeLimit } from '../../platform/timers.ts';
-import type { AccessRules } from '../../shared/control-messages.ts';
 import type { NetworkPartitions } from '../../shared/heartbeat.ts';
 import { Controller } from './controller.ts';
 
@@ -386,32 +377,4 @@ function unwritten(cause: DiskError): TidemarkError {
     `The cluster is closed, but the final state of its metadata could not be written: ${cause.message}. Check that directory. The next start verifies the files in it.`,
     { cause },
   );
-}
-
-/** The users and access rules in the metadata: who may log in, and do what. */
-export class Access {
-  readonly #metadata: Metadata;
-
-  constructor(metadata: Metadata) {
-    this.#metadata = metadata;
-  }
-
-  get rules(): AccessRules {
-    return { acls: this.#metadata.image.acls() };
-  }
-
-  get userNames(): string[] {
-    return this.#metadata.image.userNames();
-  }
-
-  credentialsOf(user: string): readonly ScramCredential[] {
-    return this.#metadata.image.user(user);
-  }
-
-  change<Each extends AlterUser | CreateAcls | DeleteAcls>(
-    command: Each,
-    limitMs: number,
-  ): Promise<AnswerTo<Each>> {
-    return this.#metadata.submit(command, limitMs);
-  }
 }
