@@ -53,7 +53,7 @@ export const clients: Readonly<Record<string, Connect>> = {
       },
       async read(topic, groupId, count) {
         const found: string[] = [];
-        const consumer = kafka.consumer({ groupId });
+        const consumer = kafka.consumer({ groupId, maxWaitTimeInMs: 100 });
         await consumer.connect();
         await consumer.subscribe({ topic, fromBeginning: true });
         await consumer.run({ eachMessage: async ({ message }) => void found.push(String(message.value)) });
@@ -64,7 +64,7 @@ export const clients: Readonly<Record<string, Connect>> = {
       async work(topic, groupId) {
         const read = new Set<string>();
         const producer = kafka.producer();
-        const consumer = kafka.consumer({ groupId });
+        const consumer = kafka.consumer({ groupId, maxWaitTimeInMs: 100 });
         await Promise.all([producer.connect(), consumer.connect()]);
         await consumer.subscribe({ topic, fromBeginning: true });
         await consumer.run({ eachMessage: async ({ message }) => void read.add(String(message.value)) });

@@ -91,7 +91,7 @@ test('kafkajs gets the errors of Kafka where a right is missing, and works once 
       rule({ resourceType: 'group', patternType: 'prefixed', resourceName: 'g', operation: 'read' }),
       rule({ resourceType: 'cluster', resourceName: 'kafka-cluster', operation: 'alter' }),
     ]);
-    const reader = kafka.consumer({ groupId: 'g2' });
+    const reader = kafka.consumer({ groupId: 'g2', maxWaitTimeInMs: 100 });
     await reader.connect();
     await reader.subscribe({ topic: 't', fromBeginning: true });
     const read = await new Promise((resolve) => {

@@ -25,7 +25,7 @@ const clients: Readonly<Record<string, (cluster: Cluster) => Promise<AnyClient>>
       write: (values) => producer.send({ topic: 't', messages: values.map((value) => ({ value })) }),
       async read(count) {
         const found: string[] = [];
-        const consumer = kafka.consumer({ groupId: 'kafkajs' });
+        const consumer = kafka.consumer({ groupId: 'kafkajs', maxWaitTimeInMs: 100 });
         await consumer.connect();
         await consumer.subscribe({ topic: 't', fromBeginning: true });
         await consumer.run({ eachMessage: async ({ message }) => void found.push(String(message.value)) });

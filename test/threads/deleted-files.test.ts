@@ -70,7 +70,7 @@ test('a topic that is created in a deleted data directory leaves nothing there',
   withDirectory(async (dataDir) => {
     const { cluster } = await startFilled(dataDir, { brokers: 3 });
     rmSync(dataDir, { recursive: true });
-    const created = await cluster.admin.createTopic('u').then(
+    const created = await cluster.admin.createTopic('u', { timeoutMs: 3_000 }).then(
       () => true,
       () => false,
     );

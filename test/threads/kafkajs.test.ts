@@ -81,7 +81,7 @@ test('the metadata of committed offsets is given back', () =>
   withCluster(options, (cluster) =>
     withKafka(cluster, async (kafka) => {
       await cluster.producer().send('t', { value: 'a' });
-      const consumer = await connected(kafka.consumer({ groupId: 'g' }));
+      const consumer = await connected(kafka.consumer({ groupId: 'g', maxWaitTimeInMs: 100 }));
       const offsets = [{ topic: 't', partition: 0, offset: '1', metadata: 'mine, and no partition 7' }];
       await consumer.subscribe({ topic: 't' });
       await consumer.run({ autoCommit: false, eachMessage: async () => undefined });
