@@ -184,6 +184,16 @@ test('a run of everything has long files, and so has one that names them; others
   });
 });
 
+test('a quick run takes only those files of test/threads that opt in', async () => {
+  const files = { 'threads/in': `// also in npm test: it is short\n${PASSING}`, 'threads/out': PASSING };
+  await inFixture(files, async (root) => {
+    const { lines, text } = await runIn(root);
+    assert.is(lines.at(-1), '2 passed, 0 failed');
+    assert.match(text, 'threads/in');
+    assert.is((await runIn(root, { all: true })).lines.at(-1), '4 passed, 0 failed');
+  });
+});
+
 test('tests can be chosen by a part of their name', async () => {
   const files = {
     one: `${UVU}test('A leader leads', () => {}); test('b', () => { throw new Error(); }); test.run();\n`,

@@ -42,7 +42,7 @@ Builds, and runs the tests that most often find mistakes. With parts of paths, i
 
   --all                 run everything
   --name TEXT           run the tests whose names contain this text
-  --jobs N              how many files to run at a time (default: one more than there are cores)
+  --jobs N              how many files to run at a time (default: two more than there are cores)
   --time-limit SECONDS  for each file that does not state its own limit (default: 60)
   --help                show this text
 `;
@@ -55,9 +55,7 @@ export async function run(options: RunOptions): Promise<number> {
   const { root, only, name, print, showProgress } = options;
   const isQuick = !options.all && only.length === 0 && name === undefined;
   const files = findTestFiles(root, options.timeLimitMs);
-  const chosen = files.filter(
-    (file) => isChosen(file, options) && !(isQuick && file.onlyInAll !== undefined),
-  );
+  const chosen = files.filter((file) => isChosen(file, options) && (file.isQuick || !isQuick));
   if (chosen.length === 0) {
     if (only.length > 0 || name === undefined)
       print(`No test file matches ${only.join(', ') || 'test/**/*.test.ts'}.`);
@@ -168,7 +166,8 @@ function readArguments(): Arguments {
     options: {
       all: { type: 'boolean', default: false },
       name: { type: 'string' },
-      jobs: { type: 'string', default: String(availableParallelism() + 1) },
+      // Many files spend a third of their time waiting for timeouts.
+      jobs: { type: 'string', default: String(availableParallelism() + 2) },
       'time-limit': { type: 'string', default: '60' },
       help: { type: 'boolean', default: false },
     },

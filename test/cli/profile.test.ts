@@ -1,3 +1,4 @@
+// only in test:all: it profiles a cluster
 import { execFile } from 'node:child_process';
 import { mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';

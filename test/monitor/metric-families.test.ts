@@ -1,5 +1,6 @@
 // time limit: 120 s
 // Each metric is compared with a count that was made apart from it, under load and through failovers.
+// only in test:all: it starts a cluster for each test
 import { execFileSync } from 'node:child_process';
 import { tmpdir } from 'node:os';
 import { test } from 'uvu';

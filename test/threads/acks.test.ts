@@ -1,3 +1,4 @@
+// also in npm test: it covers replication
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { assertRefused } from '../engine/client/refusals.ts';

@@ -1,3 +1,4 @@
+// also in npm test: it covers the death of a broker
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { test } from 'uvu';

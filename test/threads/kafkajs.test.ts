@@ -1,5 +1,6 @@
 // kafkajs, a client that knows nothing of Tidemark, with its default settings.
 // time limit: 120 s
+// also in npm test: it covers Kafka clients
 import { type Consumer, Kafka, type KafkaMessage, logLevel, type Producer } from 'kafkajs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';

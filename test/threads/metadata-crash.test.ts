@@ -1,5 +1,4 @@
 // time limit: 240 s
-// only in test:all: it kills a process many times
 // The whole process is killed at random moments while topics are created, changed and deleted. The next start
 // must find every acknowledged change, and no change that took place only in part.
 import { cpSync, readdirSync, rmSync } from 'node:fs';

@@ -1,4 +1,5 @@
 // What becomes of a job, and of its worker, when a handler or a listener fails on purpose or by mistake.
+// also in npm test: it covers queues
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type Job, UnrecoverableError } from '../../src/index.ts';

@@ -1,4 +1,5 @@
 // Single jobs of a queue: where they are, when they begin, and what they are sent with.
+// also in npm test: it covers queues
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { connect, json } from '../../src/index.ts';

@@ -1,4 +1,5 @@
 // Jobs of a queue, from the producer to the settlement, with real brokers.
+// also in npm test: it covers queues
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { openSession } from '../../src/cluster/client/open.ts';

@@ -2,7 +2,6 @@
 // with acks=all is at its offset, and all replicas are equal. A failure prints its seed: set SEED to repeat
 // it.
 // time limit: 120 s
-// only in test:all: npm run chaos does the same for longer
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type Client, type Cluster, connect } from '../../src/index.ts';

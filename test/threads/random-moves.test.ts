@@ -2,7 +2,6 @@
 // every record that was acknowledged with acks=all is at its offset, and all replicas are equal. A failure
 // prints its seed: set SEED to repeat it.
 // time limit: 120 s
-// only in test:all: it moves replicas for many seconds
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Cluster } from '../../src/index.ts';

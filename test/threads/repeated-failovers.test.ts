@@ -1,6 +1,5 @@
 // Several failures in a row. After each one the new leader has every acknowledged record.
 // time limit: 180 s
-// only in test:all: it kills brokers many times
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Cluster } from '../../src/index.ts';

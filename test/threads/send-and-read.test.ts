@@ -1,3 +1,4 @@
+// also in npm test: it covers producing and reading
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { partitionOfKey } from '../../src/engine/client/topic-sender.ts';

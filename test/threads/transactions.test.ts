@@ -1,6 +1,7 @@
 // Transactions with real brokers, through the protocol of Kafka: what producers of different ages ask for, and clients that
 // know nothing of Tidemark.
 // time limit: 120 s
+// also in npm test: it covers transactions
 import { Kafka, logLevel } from 'kafkajs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';

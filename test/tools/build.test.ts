@@ -1,4 +1,5 @@
 // Runs src/build/build.mjs in a small tree with the tools of this project.
+// only in test:all: it runs the compilers ten times
 import { spawnSync } from 'node:child_process';
 import {
   cpSync,

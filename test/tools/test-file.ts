@@ -10,8 +10,8 @@ export type TestFile = {
   /** Path of the JavaScript that tsc made of it. */
   readonly script: string;
   readonly timeLimitMs: number;
-  /** Why only `npm run test:all` runs this file, if so. */
-  readonly onlyInAll: string | undefined;
+  /** Whether `npm test` runs this file. `npm run test:all` runs every file. */
+  readonly isQuick: boolean;
 };
 
 /** What the process of a test file gets to know, besides the file. */
@@ -54,7 +54,10 @@ export function findTestFiles(root: string, defaultTimeLimitMs: number): TestFil
       source,
       script: join(root, 'dist', source.replace(/\.ts$/, '.js')),
       timeLimitMs: Number(readHeader(text, /^time limit: (\d+) s$/) ?? 0) * 1000 || defaultTimeLimitMs,
-      onlyInAll: readHeader(text, /^only in test:all: (.+)$/),
+      // Each cluster costs half a second of CPU time, so files in test/threads have to opt in.
+      isQuick: source.startsWith('test/threads/')
+        ? readHeader(text, /^also in npm test: (.+)$/) !== undefined
+        : readHeader(text, /^only in test:all: (.+)$/) === undefined,
     });
   }
   return files.sort((a, b) => (a.source < b.source ? -1 : 1));

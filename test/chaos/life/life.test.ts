@@ -1,4 +1,5 @@
 // time limit: 120 s
+// only in test:all: it kills and restarts processes
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Life } from './life.ts';

@@ -1,5 +1,6 @@
 // time limit: 120 s
 // What a process can do while another one hosts the directory.
+// only in test:all: it starts several processes for each test
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';

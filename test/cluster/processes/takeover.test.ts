@@ -1,5 +1,6 @@
 // time limit: 120 s
 // What the other processes see when the host goes.
+// only in test:all: it kills and pauses processes
 import { once } from 'node:events';
 import { readdirSync, rmSync } from 'node:fs';
 import { type AddressInfo, createServer } from 'node:net';

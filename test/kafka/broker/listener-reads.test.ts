@@ -1,4 +1,5 @@
 // What Kafka promises to clients that read: limits, epochs, racks, and offsets by time.
+// only in test:all: it starts a cluster for each test
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { errorCode, errorNumber } from '../../../src/engine/common/errors.ts';

@@ -1,5 +1,6 @@
 // Compares what readers of committed transactions get with a simple look at all batches, over real logs that are cut, killed,
 // closed and shortened.
+// only in test:all: it searches many random cases
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { fetch, listOffsets, readRecords } from '../../../../src/engine/broker/api/fetch.ts';

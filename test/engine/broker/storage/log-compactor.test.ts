@@ -1,5 +1,6 @@
 // time limit: 60 s
 // A log that its owner changes while it is compacted, in every way and at every moment.
+// only in test:all: it interrupts a compaction at every step
 
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';

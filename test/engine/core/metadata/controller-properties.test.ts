@@ -1,3 +1,4 @@
+// only in test:all: it searches many random cases
 import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';

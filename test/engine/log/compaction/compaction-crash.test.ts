@@ -1,4 +1,5 @@
 // time limit: 60 s
+// only in test:all: it crashes at every disk operation
 import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';

@@ -2,6 +2,7 @@
 // Flips two thousand single bits of logs, indexes and epoch files. Damage may cost the
 // damaged records, but it must be noticed: no reader gets a wrong record or a wrong offset, and nothing
 // disappears silently.
+// only in test:all: it opens a log after each of many bit flips
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { crc32c } from '../../../../native-free/crc32c/index.ts';

@@ -1,6 +1,7 @@
 // time limit: 120 s
 // Runs a log under seeded load on a disk that fails, is killed, or loses power at every
 // operation. When the log is opened again, everything that it had promised must be there, and nothing else.
+// only in test:all: it injects a fault at every disk operation
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { DiskError } from '../../../../src/engine/log/files/disk.ts';

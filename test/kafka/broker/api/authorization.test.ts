@@ -1,6 +1,7 @@
 // What clients in other processes may do: the table of rights against Kafka's, and requests without any right.
 // RUNS=100 sends more requests of each version, SEED=... the same again.
 // time limit: 300 s
+// only in test:all: it sends thousands of requests
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Acl, Cluster, Operation } from '../../../../src/index.ts';
