@@ -6,7 +6,7 @@ import { isQuick } from '../../tools/quick.ts';
 import { runSoundSeeds } from '../seeds.ts';
 import { runQueue } from './simulation.ts';
 
-const SEEDS = isQuick ? 5 : 15;
+const SEEDS = isQuick ? 5 : 20;
 
 test('a seed always gives the same run', async () => {
   const first = await runQueue(7, { seconds: 5 });

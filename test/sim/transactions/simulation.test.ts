@@ -6,7 +6,7 @@ import { isQuick } from '../../tools/quick.ts';
 import { runSoundSeeds } from '../seeds.ts';
 import { runTransactions } from './simulation.ts';
 
-const SEEDS = isQuick ? 3 : 8;
+const SEEDS = isQuick ? 3 : 20;
 
 test('a seed always gives the same run', async () => {
   const first = await runTransactions(3, { seconds: 4 });
