@@ -1,14 +1,14 @@
 import type { SteadyClock } from '../../engine/common/wall-time.ts';
-import { type Decoded, type VersionedSchema } from '../../rpc/protocol/schema/message.ts';
+import type { Decoded, VersionedSchema } from '../../rpc/protocol/schema/message.ts';
 import { MalformedMessageError, Reader } from '../../rpc/protocol/schema/reader.ts';
-import {
-  type ConsumerRecord,
-  type HeldPartitions,
-  type MemberPhase,
-  type MemberProfile,
-  type MemberProgress,
-  type PartName,
-  type PartValue,
+import type {
+  ConsumerRecord,
+  HeldPartitions,
+  MemberPhase,
+  MemberProfile,
+  MemberProgress,
+  PartName,
+  PartValue,
 } from '../core/consumer/records.ts';
 import type { ShardRecord } from '../core/group-shard.ts';
 import { metadataOf } from '../core/membership.ts';

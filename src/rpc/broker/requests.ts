@@ -14,8 +14,7 @@ import {
   responseHeaderVersion,
 } from '../protocol/schema/message.ts';
 import { MalformedMessageError, Reader } from '../protocol/schema/reader.ts';
-import type { Fields, Message } from '../protocol/schema/types.ts';
-import { type Partially } from '../protocol/schema/types.ts';
+import type { Fields, Message, Partially } from '../protocol/schema/types.ts';
 import { ResponseWriter } from '../protocol/schema/writer.ts';
 import type { RemoteClient, RequestClient, RequestContext, RequestHandlers } from './context.ts';
 import { serveInTurn, slicesOf, type Turns, withoutRepeats } from './request-parts.ts';

@@ -1,6 +1,6 @@
 // Keys and values of the records in __transaction_state, as Kafka stores them.
 
-import { type SteadyClock } from '../../engine/common/wall-time.ts';
+import type { SteadyClock } from '../../engine/common/wall-time.ts';
 import {
   array,
   int8,
