@@ -114,7 +114,7 @@ export function metadataOf({ protocols }: Member, protocol: string | null): Uint
   return protocols.find(({ name }) => name === protocol)?.metadata ?? NOTHING;
 }
 
-export function isSupportedByAll(protocol: string, members: Iterable<Member>): boolean {
+function isSupportedByAll(protocol: string, members: Iterable<Member>): boolean {
   for (const { protocols } of members) if (!protocols.some(({ name }) => name === protocol)) return false;
   return true;
 }
