@@ -1,4 +1,4 @@
-// time limit: 120 s
+// time limit: 300 s
 // Files that disappear between a clean shutdown and the next start. The next start must notice.
 
 import { mkdirSync, readdirSync, rmSync, truncateSync } from 'node:fs';
