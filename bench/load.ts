@@ -1,6 +1,6 @@
 import { setImmediate as turn } from 'node:timers/promises';
 import { Sleeper } from '../native-free/sharedarraybuffer-utils/index.ts';
-import { BATCH_DEFAULT_BYTES } from '../src/engine/common/limits.ts';
+import { DEFAULT_BATCH_BYTES } from '../src/engine/common/limits.ts';
 import { BatchWriter } from '../src/engine/log/batch/record-batch-writer.ts';
 import type { Producer } from '../src/transactions/client/producer.ts';
 import { RECORD_BYTES, type RoundResult } from './scenario.ts';
@@ -31,10 +31,10 @@ export interface TemplateBatch {
 }
 
 export function templateBatch(): TemplateBatch {
-  const writer = new BatchWriter(2 * BATCH_DEFAULT_BYTES);
+  const writer = new BatchWriter(2 * DEFAULT_BATCH_BYTES);
   const values = sampleRecords(512).map(({ value }) => value);
   const valuesAt: number[] = [];
-  while (writer.bytes < BATCH_DEFAULT_BYTES) {
+  while (writer.bytes < DEFAULT_BATCH_BYTES) {
     writer.tryAppend(1_700_000_000_000, null, values[valuesAt.length % values.length]);
     // A record without headers ends with its value and one byte for their count.
     valuesAt.push(writer.bytes - 1 - RECORD_BYTES);

@@ -1,5 +1,5 @@
 import { Command } from 'commander';
-import { PRODUCER_WAITING_RECORDS_MAX } from '../engine/common/limits.ts';
+import { MAX_WAITING_RECORDS } from '../engine/common/limits.ts';
 import type { RecordInput } from '../engine/common/types.ts';
 import type { Producer } from '../transactions/client/producer.ts';
 import { CommandError, examples, type Terminal } from './command-line.ts';
@@ -53,7 +53,7 @@ async function writeLines(
     // A read has thousands of records if the lines are short.
     while (
       sending.length === SENDING_MAX ||
-      (sending.length > 0 && sendingRecords + records.length > PRODUCER_WAITING_RECORDS_MAX)
+      (sending.length > 0 && sendingRecords + records.length > MAX_WAITING_RECORDS)
     ) {
       const oldest = sending.shift();
       await oldest?.sent;

@@ -113,9 +113,7 @@ export function plan(
       const staying = before.filter((id) => places.some((place) => place.id === id));
       const count = wanted ?? before.length;
       const chosen =
-        staying.length < count
-          ? replacement.extended(staying, count)
-          : replacement.reduced(staying, isr, count);
+        staying.length < count ? replacement.extend(staying, count) : replacement.reduce(staying, isr, count);
       const after = chosen[0] === before[0] ? chosen : withLeader(chosen, leaderCounts);
       if (after.join() !== before.join()) moves.push({ topic, partition, before, after });
     }

@@ -116,7 +116,7 @@ export class AdminRequests {
     const topic = {
       partitions: request.partitions ?? defaults.partitions,
       replicationFactor: request.replicationFactor,
-      replicasMax: defaults.replicasMax,
+      maxReplicas: defaults.maxReplicas,
       assignments,
       config,
     };

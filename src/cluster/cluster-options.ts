@@ -15,7 +15,7 @@ import {
   show,
   TidemarkError,
 } from '../engine/common/errors.ts';
-import { BROKERS_A_PROCESS_MAX, DELIVERY_TIMEOUT_DEFAULT_MS } from '../engine/common/limits.ts';
+import { DEFAULT_DELIVERY_TIMEOUT_MS, MAX_BROKERS_PER_PROCESS } from '../engine/common/limits.ts';
 import type { RecoveryProgress } from '../engine/common/status-types.ts';
 import type { Durability } from '../engine/common/types.ts';
 import type { CoordinatorOptions } from '../engine/coordinator/coordinator.ts';
@@ -147,7 +147,7 @@ export function checkedOptions(options: ClusterOptions): CheckedOptions {
   ]);
   const { onRecovery, ref = true, durability = 'os' } = options;
   const dataDir = options.dataDir === undefined ? undefined : directoryPath(options.dataDir);
-  const { deliveryTimeoutMs = DELIVERY_TIMEOUT_DEFAULT_MS } = options;
+  const { deliveryTimeoutMs = DEFAULT_DELIVERY_TIMEOUT_MS } = options;
   requireOneOf('durability', durability, ['memory', 'os', 'fsync'] as const);
   if (dataDir !== undefined && durability === 'memory') {
     throw new TidemarkError(
@@ -177,7 +177,7 @@ export function checkedOptions(options: ClusterOptions): CheckedOptions {
       brokers:
         options.brokers === undefined
           ? undefined
-          : requireInteger('brokers', options.brokers, 1, BROKERS_A_PROCESS_MAX),
+          : requireInteger('brokers', options.brokers, 1, MAX_BROKERS_PER_PROCESS),
       durability,
       config,
       onRecovery,

@@ -6,7 +6,7 @@ import {
   show,
   TidemarkError,
 } from '../engine/common/errors.ts';
-import { DELIVERY_TIMEOUT_DEFAULT_MS } from '../engine/common/limits.ts';
+import { DEFAULT_DELIVERY_TIMEOUT_MS } from '../engine/common/limits.ts';
 import type { ClusterHandle } from '../engine/shared/attach-channel.ts';
 import type { SecurityOptions } from '../kafka/client/security.ts';
 import type { Client } from './client/client.ts';
@@ -82,7 +82,7 @@ const ELSEWHERE = {
 
 async function connectToBrokers(options: ConnectToBrokersOptions): Promise<Client> {
   requireOptions('connect options', options, BROKERS_OPTIONS, ELSEWHERE);
-  const { brokers, deliveryTimeoutMs = DELIVERY_TIMEOUT_DEFAULT_MS } = options;
+  const { brokers, deliveryTimeoutMs = DEFAULT_DELIVERY_TIMEOUT_MS } = options;
   requireInteger('deliveryTimeoutMs', deliveryTimeoutMs, 1);
   const rack = rackOf(options);
   // This code is loaded only here, because most programs never need it.

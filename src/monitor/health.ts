@@ -1,5 +1,5 @@
 import { requireInteger, requireOptions } from '../engine/common/errors.ts';
-import { BROKERS_A_PROCESS_MAX } from '../engine/common/limits.ts';
+import { MAX_BROKERS_PER_PROCESS } from '../engine/common/limits.ts';
 import type { Processes } from '../engine/common/status-types.ts';
 import type { PartitionInfo } from '../engine/common/types.ts';
 import type { BrokerHandle } from '../engine/coordinator/broker-handle.ts';
@@ -41,7 +41,7 @@ const IDLE_MS = 300_000;
 /** @internal */
 export function healthOf(coordinator: Coordinator, isOpen: boolean, options: HealthOptions = {}): Health {
   requireOptions('health options', options, ['brokersMin']);
-  const brokersMin = requireInteger('brokersMin', options.brokersMin ?? 1, 1, BROKERS_A_PROCESS_MAX);
+  const brokersMin = requireInteger('brokersMin', options.brokersMin ?? 1, 1, MAX_BROKERS_PER_PROCESS);
   if (!isOpen) return { live: answer(['The cluster is closed.']), ready: answer(['The cluster is closed.']) };
   const brokers = coordinator.brokers.all.map(({ handle }) => handle);
   const running = brokers.filter(({ state }) => state === 'running').length;

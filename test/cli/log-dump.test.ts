@@ -153,8 +153,8 @@ test('dump shows damage in its place and goes on behind it, and the exit code is
 function producersAt(offset: number): Buffer {
   const states = new ProducerStates();
   const of = { producerId: 4_000, producerEpoch: 3, timestamp: 1 };
-  states.note({ ...of, firstSequence: 7, baseOffset: 10, nextOffset: 13 });
-  states.note({ ...of, firstSequence: 10, baseOffset: 20, nextOffset: 21 });
+  states.apply({ ...of, firstSequence: 7, baseOffset: 10, nextOffset: 13 });
+  states.apply({ ...of, firstSequence: 10, baseOffset: 20, nextOffset: 21 });
   return encodeProducers(states, { offset, leaderEpoch: 2 });
 }
 

@@ -280,7 +280,7 @@ async function checkProducers(directory: string, tools: KafkaTools): Promise<voi
     offset += 2;
     const producerId = producers[n % 3];
     const of = { producerId, producerEpoch: n % 3, timestamp: T0 + n };
-    states.note({ ...of, firstSequence: 2 * Math.floor(n / 3), baseOffset, nextOffset: offset });
+    states.apply({ ...of, firstSequence: 2 * Math.floor(n / 3), baseOffset, nextOffset: offset });
   }
   mkdirSync(directory);
   const file = join(directory, `${String(offset).padStart(20, '0')}.snapshot`);

@@ -44,7 +44,7 @@ export function drawPlan(dice: Dice): Plan {
   const voters = dice.pick([1, 3, 3, 3, 3, 3, 5, 5]);
   const isDurable = dice.percent(90);
   const electionTimeoutMs = dice.pick([250, 500, 1_000]);
-  const appendMaxEntries = dice.pick([1, 3, 64]);
+  const maxAppendEntries = dice.pick([1, 3, 64]);
   const isCalm = dice.percent(30);
   const maybe = (share: number, meanMs: number): number =>
     dice.percent(share) ? meanMs * dice.between(0.6, 1.5) : Number.POSITIVE_INFINITY;
@@ -57,15 +57,15 @@ export function drawPlan(dice: Dice): Plan {
       electionTimeoutMs,
       heartbeatMs: electionTimeoutMs / dice.pick([3, 4]),
       lostLeaderDelayMs: 30,
-      appendMaxEntries,
-      appendMaxBytes: dice.pick([1, 400, 1 << 20]),
-      inFlightMaxEntries: appendMaxEntries * dice.pick([1, 2, 16]),
-      inFlightMaxBytes: 8 << 20,
-      uncommittedMaxEntries: dice.pick([2, 20, 4_096]),
-      uncommittedMaxBytes: dice.pick([600, 8 << 20]),
-      readsMax: dice.pick([2, 4_096]),
+      maxAppendEntries,
+      maxAppendBytes: dice.pick([1, 400, 1 << 20]),
+      maxInFlightEntries: maxAppendEntries * dice.pick([1, 2, 16]),
+      maxInFlightBytes: 8 << 20,
+      maxUncommittedEntries: dice.pick([2, 20, 4_096]),
+      maxUncommittedBytes: dice.pick([600, 8 << 20]),
+      maxPendingReads: dice.pick([2, 4_096]),
       tailEntries: dice.pick([0, 2, 20]),
-      catchUpLimitMs: 3_000,
+      catchUpTimeoutMs: 3_000,
     },
     snapshotEveryEntries: dice.pick([3, 10, 40, 10_000]),
     segmentBytes: dice.pick([16_384, 1 << 20]),

@@ -4,7 +4,7 @@ import { connect as connectSocket, type Socket } from 'node:net';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { errorCode as codeOf, errorNumber } from '../../src/engine/common/errors.ts';
-import { CONNECTIONS_MAX, GROUPS_A_HOST_MAX_BYTES } from '../../src/engine/common/limits.ts';
+import { MAX_CONNECTIONS, MAX_GROUP_BYTES_PER_HOST } from '../../src/engine/common/limits.ts';
 import { findCoordinator, joinGroup, offsetCommit } from '../../src/groups/protocol/groups.ts';
 import { type Cluster, connect } from '../../src/index.ts';
 import { deleteRecords, describeProducers, produce } from '../../src/kafka/protocol/records.ts';
@@ -23,7 +23,7 @@ test('connections that are silent, or stop in the middle of a TLS handshake, kee
   withCluster({ brokers: 1, listen: { port: 0, tls: true, users: { alice: 'secret' } } }, async (cluster) => {
     const security = { tls: { ca: cluster.certificate as string }, sasl };
     const earlier = await connect({ brokers: cluster.addresses, ...security });
-    const silent = Array.from({ length: CONNECTIONS_MAX + 100 }, () => silentSocket(cluster));
+    const silent = Array.from({ length: MAX_CONNECTIONS + 100 }, () => silentSocket(cluster));
     try {
       await until('the port is full', () => silent.filter(({ destroyed }) => destroyed).length >= 100);
       const client = await connect({ brokers: cluster.addresses, deliveryTimeoutMs: 5_000, ...security });
@@ -70,7 +70,7 @@ test('members that bring too much are refused, and others still join their group
     while (!errors.includes('GROUP_MAX_SIZE_REACHED') && errors.length < 200)
       errors.push(await join(`greedy-${errors.length}`, [{ name: 'range', metadata }]));
     const kept = errors.filter((error) => error === 'NONE').length * metadata.length;
-    assert.ok(kept > 0 && kept <= GROUPS_A_HOST_MAX_BYTES, `${kept} bytes`);
+    assert.ok(kept > 0 && kept <= MAX_GROUP_BYTES_PER_HOST, `${kept} bytes`);
     assert.is(await join('modest', [{ name: 'range', metadata: Buffer.alloc(100) }]), 'NONE');
     await client.close();
   }));
@@ -91,7 +91,7 @@ test('a client that commits offsets of ever new groups has to pause, and others 
     })().catch(() => undefined);
     await until(
       'the client has used up its limit',
-      () => answered * 1_600_000 > GROUPS_A_HOST_MAX_BYTES * 0.9,
+      () => answered * 1_600_000 > MAX_GROUP_BYTES_PER_HOST * 0.9,
     );
     await sleep(1_000);
     const after = answered;

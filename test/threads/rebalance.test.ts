@@ -2,7 +2,7 @@
 // time limit: 120 s
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { areEven, EVEN_ENOUGH } from '../../src/engine/core/balance/broker-loads.ts';
+import { isBalanced, MAX_IMBALANCE } from '../../src/engine/core/balance/broker-loads.ts';
 import { type Cluster, connect } from '../../src/index.ts';
 import { assertRefused } from '../engine/client/refusals.ts';
 import { oneIfQuick } from '../tools/quick.ts';
@@ -37,8 +37,8 @@ function assertEven(cluster: Cluster, brokers: readonly number[]): void {
   const records = brokers.map((id) =>
     partitions.reduce((sum, { leo, logStart }) => sum + (id in leo ? leo[id] - logStart : 0), 0),
   );
-  assert.ok(areEven(leaders, EVEN_ENOUGH, 1), `leaders: ${leaders}`);
-  assert.ok(areEven(records, EVEN_ENOUGH, 0), `records: ${records}`);
+  assert.ok(isBalanced(leaders, MAX_IMBALANCE, 1), `leaders: ${leaders}`);
+  assert.ok(isBalanced(records, MAX_IMBALANCE, 0), `records: ${records}`);
 }
 
 for (const durability of oneIfQuick(['os', 'memory'] as const)) {

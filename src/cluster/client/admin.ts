@@ -16,7 +16,7 @@ import {
   show,
   TidemarkError,
 } from '../../engine/common/errors.ts';
-import { ADMIN_TIMEOUT_DEFAULT_MS, PARTITIONS_A_TOPIC_MAX } from '../../engine/common/limits.ts';
+import { DEFAULT_ADMIN_TIMEOUT_MS, MAX_PARTITIONS_PER_TOPIC } from '../../engine/common/limits.ts';
 import type { ElectionResult, Reassignment, Rebalance } from '../../engine/common/status-types.ts';
 import { type Acl, type AclFilter, checkAcl, checkAclFilter } from '../../engine/core/access/acl.ts';
 import { USER_NAME } from '../../engine/core/metadata/records.ts';
@@ -126,7 +126,7 @@ export class Admin {
       configEntries: "Use config, such as { 'retention.ms': 3600000 }.",
     });
     const { assignments, partitions = 1, replicationFactor, config } = options;
-    requireInteger('partitions', partitions, 1, PARTITIONS_A_TOPIC_MAX);
+    requireInteger('partitions', partitions, 1, MAX_PARTITIONS_PER_TOPIC);
     if (replicationFactor !== undefined) requireInteger('replicationFactor', replicationFactor, 1);
     topicConfig(config);
     const timeoutMs = checkTimeout(options);
@@ -147,7 +147,7 @@ export class Admin {
   async createPartitions(name: string, total: number, options: TriedChangeOptions = {}): Promise<void> {
     checkTopicName(name);
     requireOptions('createPartitions options', options, ['validateOnly', 'timeoutMs']);
-    requireInteger('the number of partitions', total, 1, PARTITIONS_A_TOPIC_MAX);
+    requireInteger('the number of partitions', total, 1, MAX_PARTITIONS_PER_TOPIC);
     const validateOnly = checkValidateOnly(options);
     const timeoutMs = checkTimeout(options);
     await this.#ask({ type: 'create-partitions', name, total, validateOnly, timeoutMs });
@@ -296,7 +296,7 @@ export class Admin {
       throw new TidemarkError('INVALID_ARGUMENT', 'The password must be a string that is not empty.');
     const { saltedPasswords } = await import('../../kafka/security/scram.ts');
     const set = await saltedPasswords(password, newSalt());
-    await this.#ask({ type: 'alter-user', name, set, remove: [], timeoutMs: ADMIN_TIMEOUT_DEFAULT_MS });
+    await this.#ask({ type: 'alter-user', name, set, remove: [], timeoutMs: DEFAULT_ADMIN_TIMEOUT_MS });
   }
 
   /** Deletes a user, who cannot log in any more. Open connections stay open until their session ends. */
@@ -306,7 +306,7 @@ export class Admin {
     if (credentials.length === 0)
       throw new TidemarkError('RESOURCE_NOT_FOUND', `There is no user '${name}'.`);
     const remove = credentials.map(({ mechanism }) => mechanism);
-    await this.#ask({ type: 'alter-user', name, set: [], remove, timeoutMs: ADMIN_TIMEOUT_DEFAULT_MS });
+    await this.#ask({ type: 'alter-user', name, set: [], remove, timeoutMs: DEFAULT_ADMIN_TIMEOUT_MS });
   }
 
   /** The names of all users, sorted. */
@@ -361,7 +361,7 @@ function checkUser(name: unknown): void {
   throw new TidemarkError('INVALID_ARGUMENT', sentence);
 }
 
-function checkTimeout({ timeoutMs = ADMIN_TIMEOUT_DEFAULT_MS }: ChangeTopicOptions): number {
+function checkTimeout({ timeoutMs = DEFAULT_ADMIN_TIMEOUT_MS }: ChangeTopicOptions): number {
   return requireInteger('timeoutMs', timeoutMs, 1, ADMIN_TIMEOUT_MAX_MS);
 }
 

@@ -3,8 +3,8 @@ import { type CloseOptions, checkClose } from '../../engine/client/argument-chec
 import type { Session } from '../../engine/client/session.ts';
 import { requireInteger, requireOptions, show, TidemarkError } from '../../engine/common/errors.ts';
 import {
-  DELIVERY_TIMEOUT_DEFAULT_MS,
-  HOST_TIMEOUT_DEFAULT_MS,
+  DEFAULT_DELIVERY_TIMEOUT_MS,
+  DEFAULT_HOST_TIMEOUT_MS,
   REQUEST_GRACE_MS,
 } from '../../engine/common/limits.ts';
 import type { ClusterStatus } from '../../engine/common/status-types.ts';
@@ -136,8 +136,8 @@ export class DirectoryClient extends Client {
  * @internal
  */
 export function checkDirectoryOptions(options: DirectoryOptions, rack?: string): FinderSettings {
-  const { host = false, hostTimeoutMs = HOST_TIMEOUT_DEFAULT_MS } = options;
-  const { deliveryTimeoutMs = DELIVERY_TIMEOUT_DEFAULT_MS } = options;
+  const { host = false, hostTimeoutMs = DEFAULT_HOST_TIMEOUT_MS } = options;
+  const { deliveryTimeoutMs = DEFAULT_DELIVERY_TIMEOUT_MS } = options;
   const path = resolve(directoryPath(options.dataDir));
   if (typeof host !== 'boolean' && (typeof host !== 'object' || host === null)) {
     throw new TidemarkError(

@@ -1,6 +1,6 @@
 import type { Socket } from 'node:net';
 import { TidemarkError } from '../../engine/common/errors.ts';
-import { HELLO_MAX_BYTES, HOST_MESSAGES_MAX_BYTES } from '../../engine/common/limits.ts';
+import { MAX_HELLO_BYTES, MAX_HOST_MESSAGE_BYTES } from '../../engine/common/limits.ts';
 import type { Processes, ProcessInfo } from '../../engine/common/status-types.ts';
 import type { Durability } from '../../engine/common/types.ts';
 import type { ClusterListener } from '../../engine/coordinator/cluster-listener.ts';
@@ -98,7 +98,7 @@ export class ProcessServer implements ClusterListener {
       if (isKnown()) void this.#answer(socket, question, () => this.#ask(question));
       else void this.#answer(socket, question, () => this.#greet(socket, question));
     };
-    readLines(socket, take, () => (isKnown() ? HOST_MESSAGES_MAX_BYTES : HELLO_MAX_BYTES));
+    readLines(socket, take, () => (isKnown() ? MAX_HOST_MESSAGE_BYTES : MAX_HELLO_BYTES));
     socket.on('close', () => {
       this.#waiting.delete(socket);
       if (this.#connected.delete(socket)) this.notify('processes', this.processes);
@@ -199,6 +199,6 @@ export class ProcessServer implements ClusterListener {
 
 function send(socket: Socket, line: string): void {
   // A process that is paused reads nothing. It connects again when it wakes up.
-  if (socket.writableLength > HOST_MESSAGES_MAX_BYTES) socket.destroy();
+  if (socket.writableLength > MAX_HOST_MESSAGE_BYTES) socket.destroy();
   else if (socket.writable) socket.write(line);
 }

@@ -1,12 +1,12 @@
 import { parentPort, workerData } from 'node:worker_threads';
 import { Sleeper } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import {
-  HEARTBEAT_EVERY_MS,
-  HOME_LOOK_MS,
+  HEARTBEAT_INTERVAL_MS,
   HOT_WAIT_MS,
-  THROTTLE_MAX_MS,
-  YIELD_EVERY_MS,
-  YIELD_SYNCING_MS,
+  LOG_DIR_CHECK_INTERVAL_MS,
+  MAX_THROTTLE_MS,
+  SYNC_YIELD_INTERVAL_MS,
+  YIELD_INTERVAL_MS,
 } from '../common/limits.ts';
 import { DiskError } from '../log/files/disk.ts';
 import { MemoryDisk } from '../log/files/memory-disk.ts';
@@ -71,13 +71,13 @@ export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<
   setInterval(() => {
     const beforeMs = beatAtMs;
     beatAtMs = nowMs();
-    broker.metrics.loopDelays.record(beatAtMs - beforeMs - HEARTBEAT_EVERY_MS);
+    broker.metrics.loopDelays.record(beatAtMs - beforeMs - HEARTBEAT_INTERVAL_MS);
     heartbeat.beat(beatAtMs);
-  }, HEARTBEAT_EVERY_MS).unref();
+  }, HEARTBEAT_INTERVAL_MS).unref();
   let closing = false;
   // Files that are open can still be written after their directory was deleted, so nothing else notices that
   // soon.
-  const stopLooking = systemClock.every(HOME_LOOK_MS, () => {
+  const stopLooking = systemClock.every(LOG_DIR_CHECK_INTERVAL_MS, () => {
     const { home } = data;
     if (closing || home === undefined) return;
     if (leadsTo(home.path, home.root ?? home.path) && lock?.isOurs !== false) return;
@@ -103,14 +103,14 @@ export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<
 
   /** Followers wake a throttled broker. If they do not, it continues without them after a while. */
   async function sleep(): Promise<void> {
-    const patience = broker.isThrottled ? setTimeout(() => sleeper.ring(), THROTTLE_MAX_MS) : undefined;
+    const patience = broker.isThrottled ? setTimeout(() => sleeper.ring(), MAX_THROTTLE_MS) : undefined;
     await sleeper.sleep(hasWork);
     clearTimeout(patience);
   }
 
   /** How long a busy broker runs passes before it returns to the event loop. */
   const patienceMs = (): number =>
-    broker.isSyncing || broker.messages.hasSockets ? YIELD_SYNCING_MS : YIELD_EVERY_MS;
+    broker.isSyncing || broker.messages.hasSockets ? SYNC_YIELD_INTERVAL_MS : YIELD_INTERVAL_MS;
 
   let yieldedMs = nowMs();
   while (!closing) {

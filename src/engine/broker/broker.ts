@@ -1,7 +1,7 @@
 import { ringBell } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import type { TopicConfig } from '../common/config.ts';
 import type { ErrorCode } from '../common/errors.ts';
-import { TICK_EVERY_MS } from '../common/limits.ts';
+import { TICK_INTERVAL_MS } from '../common/limits.ts';
 import type { DiskCondition } from '../common/status-types.ts';
 import type { PartitionInfo } from '../common/types.ts';
 import { SteadyClock } from '../common/wall-time.ts';
@@ -201,7 +201,7 @@ export class Broker implements BrokerHost {
     this.produce = appends.produce;
     this.peerMessages = catchUp.messages;
     this.messages = new Messages(this, data, environment, () => this.wake());
-    this.#endTicks = this.clock.every(TICK_EVERY_MS, this.#tick);
+    this.#endTicks = this.clock.every(TICK_INTERVAL_MS, this.#tick);
   }
 
   /** Whether producers wait for a sync. Only the event loop can report its end. */
@@ -468,7 +468,7 @@ export class Broker implements BrokerHost {
       return;
     }
     this.#settledAtMs = this.clock.nowMs();
-    replica.taken.settle(replica.durableEnd, this.#recordLag);
+    replica.unpublished.drain(replica.durableEnd, this.#recordLag);
     this.peers.noteProgress(replica.info.leader);
   };
 

@@ -1,5 +1,5 @@
 import type { ErrorCode } from '../common/errors.ts';
-import { REQUEST_TIMEOUT_DEFAULT_MS } from '../common/limits.ts';
+import { DEFAULT_REQUEST_TIMEOUT_MS } from '../common/limits.ts';
 import { leadershipError } from '../core/replication/partition-leader.ts';
 import type { Replica } from '../core/replication/replica.ts';
 import { readProducerEpoch, readProducerId } from '../log/batch/record-batch.ts';
@@ -45,7 +45,7 @@ export class CallbackAppends implements AppendClient, Pick<HandlerHost, 'appendO
       return;
     }
     const correlation = this.#expect(done);
-    const timeoutMs = REQUEST_TIMEOUT_DEFAULT_MS;
+    const timeoutMs = DEFAULT_REQUEST_TIMEOUT_MS;
     this.#broker.append(replica, batch.length, this.client, correlation, 'committed', timeoutMs);
     this.#wake();
   };
@@ -67,7 +67,7 @@ export class CallbackAppends implements AppendClient, Pick<HandlerHost, 'appendO
     if (error !== 'NONE') return error;
     // This broker hands the partition over, and leads it only for a few more milliseconds.
     if (replica.successor !== undefined) return 'NOT_LEADER_OR_FOLLOWER';
-    if (!replica.hasEnoughInSync) return 'NOT_ENOUGH_REPLICAS';
+    if (!replica.hasMinIsr) return 'NOT_ENOUGH_REPLICAS';
     const producerId = readProducerId(batch, 0);
     let epoch = -1;
     const failure = readLog(this.#broker, replica, ({ producers }) => {

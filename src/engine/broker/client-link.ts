@@ -1,6 +1,6 @@
 import { CorruptFrameError } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import type { ErrorCode } from '../common/errors.ts';
-import { PASS_BATCH_BYTES, PASS_BYTES, READ_MAX_BYTES } from '../common/limits.ts';
+import { ITERATION_BYTES, MAX_READ_BYTES, MIN_BATCH_COST_BYTES } from '../common/limits.ts';
 import {
   coordinatorPartitionOf,
   copyOfMessage,
@@ -77,8 +77,8 @@ export class ClientLink implements ClientConnection, FetchClient {
     if (this.#backlog.length > 0 && !this.#drainBacklog()) return false;
     let taken = 0;
     try {
-      while (taken < PASS_BYTES && this.#backlog.length === 0 && this.#requests.next()) {
-        taken += Math.max(this.#requests.length, PASS_BATCH_BYTES);
+      while (taken < ITERATION_BYTES && this.#backlog.length === 0 && this.#requests.next()) {
+        taken += Math.max(this.#requests.length, MIN_BATCH_COST_BYTES);
         this.#handle(this.#requests);
       }
     } catch (error) {
@@ -137,7 +137,7 @@ export class ClientLink implements ClientConnection, FetchClient {
     const correlation = correlationOf(incoming, at);
     const asked = decodeFetch(incoming, at);
     // Limit the answer so that it fits the channel. Only a first batch that is too large may exceed it.
-    const request = { ...asked, maxBytes: Math.min(asked.maxBytes, READ_MAX_BYTES) };
+    const request = { ...asked, maxBytes: Math.min(asked.maxBytes, MAX_READ_BYTES) };
     const answered = this.#broker.metrics.requests.begin('Fetch');
     fetch(this.#broker, this, [request], request.waitMs, ([partition]) => {
       this.#respond(() => this.#writeFetched(correlation, partition));

@@ -1,7 +1,7 @@
 import type { ErrorCode } from '../common/errors.ts';
 import type { PartitionInfo } from '../common/types.ts';
 import { NO_CLIENT, type PendingBatch, type WaitingClient } from '../core/replication/commit-queue.ts';
-import { beginHandOver, isHandedOver } from '../core/replication/partition-leader.ts';
+import { isTransferDone, startTransfer } from '../core/replication/partition-leader.ts';
 import type { Replica } from '../core/replication/replica.ts';
 import type { PartitionTable } from '../shared/partition-table.ts';
 import type { AppendClient } from './api/handler-host.ts';
@@ -75,7 +75,7 @@ export class Commits {
     const replicas: Replica[] = [];
     for (const info of partitions) {
       const replica = this.#context.replicas[info.id];
-      if (replica !== undefined && beginHandOver(replica, info)) replicas.push(replica);
+      if (replica !== undefined && startTransfer(replica, info)) replicas.push(replica);
     }
     this.#isDirty = true;
     return new Promise((done) => this.#handOvers.push({ replicas, done }));
@@ -106,7 +106,7 @@ export class Commits {
   #endHandOvers(): void {
     const { leoOf } = this.#peers;
     this.#handOvers = this.#handOvers.filter(({ replicas, done }) => {
-      if (!replicas.every((replica) => isHandedOver(replica, leoOf))) return true;
+      if (!replicas.every((replica) => isTransferDone(replica, leoOf))) return true;
       done();
       return false;
     });
@@ -127,7 +127,7 @@ export class Commits {
   /** The leader's log has become durable up to `durableEnd`. Answers the clients that wait only for that. */
   becameDurable(replica: Replica): void {
     this.#isDirty = true;
-    replica.pending.takeDurable(replica.durableEnd, this.#answerDurable);
+    replica.pending.completeDurable(replica.durableEnd, this.#answerDurable);
   }
 
   /** Too few replicas are in sync: fails the requests that wait for a commit. */
@@ -140,7 +140,7 @@ export class Commits {
   failRequests(replica: Replica, error: ErrorCode): void {
     for (const batch of replica.pending.cancelAll()) this.#answer(batch, batch.client, error);
     // An answer may end other reads, or begin one that waits here for the next leader.
-    for (const read of [...replica.reads]) if (replica.reads.has(read)) read.answer(error);
+    for (const read of [...replica.reads]) if (replica.reads.has(read)) read.respond(error);
   }
 
   #raiseHwm(replica: Replica, hwm: number): true {
@@ -151,13 +151,17 @@ export class Commits {
     this.#table.storeHwm(replica.id, hwm);
     this.#logs.publishLogStart(replica, replica.log.logStart);
     const committedAtMs = clock.nowMs();
-    for (let batch = replica.pending.take(hwm); batch !== undefined; batch = replica.pending.take(hwm)) {
+    for (
+      let batch = replica.pending.takeCommitted(hwm);
+      batch !== undefined;
+      batch = replica.pending.takeCommitted(hwm)
+    ) {
       metrics.lagHwm.record(committedAtMs - batch.appendedAtMs);
       if (batch.client === NO_CLIENT) continue;
       this.#time(batch, batch.client, committedAtMs);
       this.#answer(batch, batch.client, 'NONE');
     }
-    for (const read of replica.reads) if (read.offset < hwm) read.answer('NONE');
+    for (const read of replica.reads) if (read.offset < hwm) read.respond('NONE');
     return true;
   }
 

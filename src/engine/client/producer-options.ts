@@ -1,10 +1,10 @@
 import { requireInteger, requireOneOf, requireOptions, TidemarkError } from '../common/errors.ts';
 import {
-  BATCH_DEFAULT_BYTES,
-  IDEMPOTENT_DELIVERY_MAX_MS,
-  MESSAGE_MAX_BYTES,
-  PRODUCER_BUFFER_DEFAULT_BYTES,
-  REQUEST_TIMEOUT_DEFAULT_MS,
+  DEFAULT_BATCH_BYTES,
+  DEFAULT_PRODUCER_BUFFER_BYTES,
+  DEFAULT_REQUEST_TIMEOUT_MS,
+  MAX_IDEMPOTENT_DELIVERY_MS,
+  MAX_MESSAGE_BYTES,
 } from '../common/limits.ts';
 import type { Acks, Compression } from '../common/types.ts';
 import { isCodecAvailable, ZSTD_MISSING } from '../log/batch/codecs.ts';
@@ -103,14 +103,14 @@ export function settingsOf(options: ProducerOptions<never>, deliveryDefaultMs: n
   }
   // The cluster's default may be longer than an idempotent producer can use.
   const defaultMs = isIdempotent
-    ? Math.min(deliveryDefaultMs, IDEMPOTENT_DELIVERY_MAX_MS)
+    ? Math.min(deliveryDefaultMs, MAX_IDEMPOTENT_DELIVERY_MS)
     : deliveryDefaultMs;
-  const { deliveryTimeoutMs = defaultMs, requestTimeoutMs = REQUEST_TIMEOUT_DEFAULT_MS } = options;
+  const { deliveryTimeoutMs = defaultMs, requestTimeoutMs = DEFAULT_REQUEST_TIMEOUT_MS } = options;
   requireInteger('deliveryTimeoutMs', deliveryTimeoutMs, 1);
-  if (isIdempotent && deliveryTimeoutMs > IDEMPOTENT_DELIVERY_MAX_MS) {
+  if (isIdempotent && deliveryTimeoutMs > MAX_IDEMPOTENT_DELIVERY_MS) {
     throw new TidemarkError(
       'INVALID_ARGUMENT',
-      `deliveryTimeoutMs must be at most ${IDEMPOTENT_DELIVERY_MAX_MS} for an idempotent producer, because partitions may forget it after that time; got ${deliveryTimeoutMs}. Lower it, or set idempotent to false.`,
+      `deliveryTimeoutMs must be at most ${MAX_IDEMPOTENT_DELIVERY_MS} for an idempotent producer, because partitions may forget it after that time; got ${deliveryTimeoutMs}. Lower it, or set idempotent to false.`,
     );
   }
   const { compression = 'none', lingerMs = 0 } = options;
@@ -121,13 +121,13 @@ export function settingsOf(options: ProducerOptions<never>, deliveryDefaultMs: n
       `lingerMs must be less than deliveryTimeoutMs, which is ${deliveryTimeoutMs}; got ${lingerMs}.`,
     );
   }
-  const { batchBytes = BATCH_DEFAULT_BYTES, bufferBytes = PRODUCER_BUFFER_DEFAULT_BYTES } = options;
+  const { batchBytes = DEFAULT_BATCH_BYTES, bufferBytes = DEFAULT_PRODUCER_BUFFER_BYTES } = options;
   return {
     acks: ACKS_ON_THE_WIRE[acks],
     isIdempotent,
     codec: codecOf(compression),
     lingerMs,
-    batchBytes: requireInteger('batchBytes', batchBytes, 1, MESSAGE_MAX_BYTES),
+    batchBytes: requireInteger('batchBytes', batchBytes, 1, MAX_MESSAGE_BYTES),
     bufferBytes: requireInteger('bufferBytes', bufferBytes, 1),
     deliveryTimeoutMs,
     requestTimeoutMs: requireInteger('requestTimeoutMs', requestTimeoutMs, 1, TIME_MAX_MS),

@@ -1,5 +1,5 @@
 import { requireInteger, show, TidemarkError } from '../common/errors.ts';
-import { MAX_BLOCK_DEFAULT_MS, PRODUCER_WAITING_RECORDS_MAX } from '../common/limits.ts';
+import { DEFAULT_MAX_BLOCK_MS, MAX_WAITING_RECORDS } from '../common/limits.ts';
 import type { RecordInput, RecordPlace } from '../common/types.ts';
 import { nowMs } from '../platform/clock.ts';
 import { Backlog } from './backlog.ts';
@@ -50,7 +50,7 @@ export class BaseProducer<V = Uint8Array | string> {
     const given = settingsOf(options, session.deliveryTimeoutMs);
     const settings =
       transaction === undefined ? given : transactionSettings(given, transaction.id, transaction.timeoutMs);
-    const { maxBlockMs = MAX_BLOCK_DEFAULT_MS } = options;
+    const { maxBlockMs = DEFAULT_MAX_BLOCK_MS } = options;
     requireInteger('maxBlockMs', maxBlockMs, 0);
     requireSerializer(options.value, 'encode');
     this.#encoder = options.value;
@@ -331,7 +331,7 @@ class WaitingSends {
 
   /** Waiting calls keep copies of their records: the queue has to be bounded too. */
   requireRoomFor(records: number): void {
-    if (this.#records === 0 || this.#records + records <= PRODUCER_WAITING_RECORDS_MAX) return;
+    if (this.#records === 0 || this.#records + records <= MAX_WAITING_RECORDS) return;
     throw new TidemarkError(
       'BUFFER_EXHAUSTED',
       `The producer has ${this.#records} records that wait for their topic, or for room in its buffer of ${this.#bufferBytes} bytes. Await earlier sends before sending more.`,

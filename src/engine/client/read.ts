@@ -1,5 +1,5 @@
 import { requireInteger, requireOptions, TidemarkError } from '../common/errors.ts';
-import { READ_MAX_BYTES } from '../common/limits.ts';
+import { MAX_READ_BYTES } from '../common/limits.ts';
 import type { Isolation, ReadResult } from '../common/types.ts';
 import { checkBroker, checkIsolation, checkRack, TIME_MAX_MS } from './argument-checks.ts';
 import { Reading } from './reading.ts';
@@ -66,7 +66,7 @@ export async function read(session: Session, topic: string, options: ReadOptions
     topic,
     ...startOf(options),
     partition: requireInteger('partition', options.partition, 0),
-    maxBytes: Math.min(requireInteger('maxBytes', maxBytes, 1), READ_MAX_BYTES),
+    maxBytes: Math.min(requireInteger('maxBytes', maxBytes, 1), MAX_READ_BYTES),
     waitMs: requireInteger('waitMs', waitMs, 0, TIME_MAX_MS),
     timeoutMs: requireInteger('timeoutMs', timeoutMs, 1),
     broker: options.broker === undefined ? undefined : checkBroker(options.broker, 'broker'),

@@ -1,5 +1,5 @@
 import { type ErrorCode, TidemarkError } from '../common/errors.ts';
-import { REQUEST_TIMEOUT_DEFAULT_MS } from '../common/limits.ts';
+import { DEFAULT_REQUEST_TIMEOUT_MS } from '../common/limits.ts';
 import type { Isolation, PartitionInfo, ReadResult } from '../common/types.ts';
 import { ANY_EPOCH } from '../core/replication/partition-leader.ts';
 import { nowMs } from '../platform/clock.ts';
@@ -266,7 +266,7 @@ export class Reading implements SessionListener {
     timeoutMs: number;
   } {
     const fromAnyReplica = this.#request.broker !== undefined || this.#isNear;
-    const timeoutMs = Math.min(REQUEST_TIMEOUT_DEFAULT_MS, Math.max(1, this.#deadlineMs - nowMs()));
+    const timeoutMs = Math.min(DEFAULT_REQUEST_TIMEOUT_MS, Math.max(1, this.#deadlineMs - nowMs()));
     const { isolation } = this.#request;
     return { fromAnyReplica, epoch: fromAnyReplica ? ANY_EPOCH : epoch, isolation, timeoutMs };
   }

@@ -1,7 +1,7 @@
 import { isUint8Array } from 'node:util/types';
 import { didYouMean } from '../common/did-you-mean.ts';
 import { isPlainObject, show, TidemarkError } from '../common/errors.ts';
-import { MESSAGE_MAX_BYTES, PARTITIONS_A_TOPIC_MAX } from '../common/limits.ts';
+import { MAX_MESSAGE_BYTES, MAX_PARTITIONS_PER_TOPIC } from '../common/limits.ts';
 import type { HeaderValueInput, ReadRecord, RecordInput } from '../common/types.ts';
 import { loneBatchBytes } from '../log/batch/record-batch-writer.ts';
 import { requireTopicName } from './common-errors.ts';
@@ -68,9 +68,9 @@ export interface RecordRules {
 
 /** The rules for checks that are possible before the topic is known. */
 export const ANY_TOPIC: RecordRules = {
-  maxBytes: MESSAGE_MAX_BYTES,
+  maxBytes: MAX_MESSAGE_BYTES,
   needsKey: false,
-  partitions: { length: PARTITIONS_A_TOPIC_MAX },
+  partitions: { length: MAX_PARTITIONS_PER_TOPIC },
 };
 
 const FIELDS = ['key', 'value', 'headers', 'timestamp', 'partition'];
@@ -166,7 +166,7 @@ export function checkRecord(record: RecordInput, { maxBytes, needsKey, partition
   if (exact <= maxBytes) return;
   throw new TidemarkError(
     'MESSAGE_TOO_LARGE',
-    `The record takes ${exact} bytes, more than the ${maxBytes} that the topic takes from this client. Split the record, or raise max.message.bytes, which counts up to ${MESSAGE_MAX_BYTES} here.`,
+    `The record takes ${exact} bytes, more than the ${maxBytes} that the topic takes from this client. Split the record, or raise max.message.bytes, which counts up to ${MAX_MESSAGE_BYTES} here.`,
   );
 }
 

@@ -1,7 +1,7 @@
 import { murmur2, toPositive } from '../../../native-free/murmur2/index.ts';
 import { isCompacted, type TopicConfig } from '../common/config.ts';
 import type { TidemarkError } from '../common/errors.ts';
-import { MESSAGE_MAX_BYTES } from '../common/limits.ts';
+import { MAX_MESSAGE_BYTES } from '../common/limits.ts';
 import type { RecordInput } from '../common/types.ts';
 import { sinceEpochMs } from '../common/wall-time.ts';
 import { wallClock } from '../platform/clock.ts';
@@ -155,7 +155,7 @@ export class TopicSender {
 
 function limitsOf(config: TopicConfig): SendLimits {
   return {
-    maxBytes: Math.min(config['max.message.bytes'], MESSAGE_MAX_BYTES),
+    maxBytes: Math.min(config['max.message.bytes'], MAX_MESSAGE_BYTES),
     minInSync: config['min.insync.replicas'],
   };
 }

@@ -1,7 +1,7 @@
 // Network addresses as users write them: 'host:port', with brackets around an IPv6 address.
 
 const ADDRESS = /^(?:\[([\da-fA-F:.]+)\]|([^\s:/[\]]+))(?::(\d{1,5}))?$/;
-const PORT_MAX = 65_535;
+const MAX_PORT = 65_535;
 
 export interface ParsedAddress {
   readonly host: string;
@@ -13,7 +13,7 @@ export function parseAddress(text: unknown): ParsedAddress | undefined {
   const parts = typeof text === 'string' ? ADDRESS.exec(text) : null;
   if (parts === null) return undefined;
   const port = parts[3] === undefined ? undefined : Number(parts[3]);
-  return port === 0 || (port ?? 1) > PORT_MAX ? undefined : { host: parts[1] ?? parts[2], port };
+  return port === 0 || (port ?? 1) > MAX_PORT ? undefined : { host: parts[1] ?? parts[2], port };
 }
 
 export function formatAddress(host: string, port: number): string {

@@ -1,15 +1,15 @@
-import { acceptProperty, type Property, type TopicConfig, type TopicConfigInput } from './config.ts';
+import { type Property, parseProperty, type TopicConfig, type TopicConfigInput } from './config.ts';
 import { isPlainObject } from './errors.ts';
-import { BROKER_SESSION_MIN_MS, BROKER_SESSION_MS, PARTITIONS_A_TOPIC_MAX } from './limits.ts';
+import { BROKER_SESSION_MS, MAX_PARTITIONS_PER_TOPIC, MIN_BROKER_SESSION_MS } from './limits.ts';
 import type { GroupSettings, TransactionSettings } from './types.ts';
 
-/** The properties of a whole cluster, with Kafka's names and defaults. */
+/** Cluster properties, with Kafka's names and defaults. */
 export const clusterProperties = {
   'allow.everyone.if.no.acl.found': {
     kind: 'choice',
     default: 'true',
     choices: ['true', 'false'],
-    help: 'Whether everyone may use a topic, a group or the cluster while no access rule is about it.',
+    help: 'Whether everyone may use a topic, a group or the cluster that has no access rules.',
   },
   'auto.create.topics.enable': {
     kind: 'choice',
@@ -21,15 +21,15 @@ export const clusterProperties = {
     kind: 'choice',
     default: 'true',
     choices: ['true', 'false'],
-    help: 'Whether preferred leaders lead again by themselves once they are in sync.',
+    help: 'Whether leadership returns to preferred leaders automatically once they are in sync.',
   },
   'broker.session.timeout.ms': {
     kind: 'whole number',
     unit: 'ms',
     default: BROKER_SESSION_MS,
-    min: BROKER_SESSION_MIN_MS,
+    min: MIN_BROKER_SESSION_MS,
     max: 86_400_000,
-    help: 'How long a broker may hang before others lead in its place.',
+    help: 'How long a broker may miss heartbeats before it is fenced.',
   },
   'connections.max.reauth.ms': {
     kind: 'whole number',
@@ -37,14 +37,14 @@ export const clusterProperties = {
     default: 0,
     min: 0,
     max: 0x7fff_ffff,
-    help: 'How long a client may stay connected before it has to log in again. With 0 it need not.',
+    help: 'How long a client may stay connected before it must reauthenticate. 0 disables reauthentication.',
   },
   'default.replication.factor': {
     kind: 'whole number',
     default: 3,
     min: 1,
     max: 100,
-    help: 'The replicas of topics that are created without this number. In a cluster with fewer brokers, one on each.',
+    help: 'The default replication factor of new topics, capped at the number of brokers.',
   },
   'fetch.max.wait.ms': {
     kind: 'whole number',
@@ -52,7 +52,7 @@ export const clusterProperties = {
     default: 0x7fff_ffff,
     min: 1,
     max: 0x7fff_ffff,
-    help: 'The longest time that a Kafka consumer waits for records in one request, whatever it asks for. Those of kafkajs disconnect only after their last request.',
+    help: 'Caps how long a Kafka consumer waits for records in one fetch. kafkajs consumers disconnect only after their last fetch returns.',
   },
   'group.consumer.assignment.interval.ms': {
     kind: 'whole number',
@@ -60,7 +60,7 @@ export const clusterProperties = {
     default: 100,
     min: 0,
     max: 0x7fff_ffff,
-    help: 'How long a group of consumers with group.protocol=consumer waits for others that join before it assigns its partitions. If they keep joining, it waits three times as long at most.',
+    help: 'How long a group of consumers with group.protocol=consumer waits for more members before it assigns partitions. If members keep joining, it waits at most three times as long.',
   },
   'group.consumer.heartbeat.interval.ms': {
     kind: 'whole number',
@@ -68,7 +68,7 @@ export const clusterProperties = {
     default: 500,
     min: 10,
     max: 0x7fff_ffff,
-    help: 'How often consumers with group.protocol=consumer send heartbeats. With them they hear of their new partitions.',
+    help: 'How often consumers with group.protocol=consumer send heartbeats. The responses carry their new assignments.',
   },
   'group.consumer.session.timeout.ms': {
     kind: 'whole number',
@@ -76,7 +76,7 @@ export const clusterProperties = {
     default: 45_000,
     min: 100,
     max: 0x7fff_ffff,
-    help: 'After how long without a heartbeat such a consumer loses its partitions.',
+    help: 'How long such a consumer may miss heartbeats before it loses its partitions.',
   },
   'group.initial.rebalance.delay.ms': {
     kind: 'whole number',
@@ -84,14 +84,14 @@ export const clusterProperties = {
     default: 0,
     min: 0,
     max: 600_000,
-    help: 'How long a new consumer group waits for further members before it begins.',
+    help: 'How long a new consumer group waits for more members before its first rebalance.',
   },
   'group.max.size': {
     kind: 'whole number',
     default: 0x7fff_ffff,
     min: 1,
     max: 0x7fff_ffff,
-    help: 'The most members that a consumer group may have.',
+    help: 'The maximum number of members in a consumer group.',
   },
   'leader.imbalance.check.interval.seconds': {
     kind: 'whole number',
@@ -105,14 +105,14 @@ export const clusterProperties = {
     default: 0x7fff_ffff,
     min: 1,
     max: 0x7fff_ffff,
-    help: 'The most connections that a broker takes from one IP address.',
+    help: 'The maximum number of connections to a broker from one IP address.',
   },
   'num.partitions': {
     kind: 'whole number',
     default: 1,
     min: 1,
-    max: PARTITIONS_A_TOPIC_MAX,
-    help: 'The partitions of topics that are created without this number.',
+    max: MAX_PARTITIONS_PER_TOPIC,
+    help: 'The default number of partitions of new topics.',
   },
   'offsets.retention.minutes': {
     kind: 'whole number',
@@ -125,15 +125,15 @@ export const clusterProperties = {
     kind: 'whole number',
     default: 8,
     min: 1,
-    max: PARTITIONS_A_TOPIC_MAX,
-    help: 'The partitions of the topic that holds committed offsets. It is created with the first group.',
+    max: MAX_PARTITIONS_PER_TOPIC,
+    help: 'The number of partitions of the topic that holds committed offsets. It is created with the first group.',
   },
   'super.users': {
     kind: 'text',
     default: '',
     pattern: /^([^:;]+:[^;]+(;|$))*$/,
     values: "principals with semicolons between them, such as 'User:alice;User:bob'",
-    help: 'Who may do everything, whatever the access rules say.',
+    help: 'The principals that bypass all access rules.',
   },
   'transaction.max.timeout.ms': {
     kind: 'whole number',
@@ -141,14 +141,14 @@ export const clusterProperties = {
     default: 900_000,
     min: 1,
     max: 0x7fff_ffff,
-    help: 'The longest time that a transactional producer may ask for to finish a transaction.',
+    help: 'The maximum transaction timeout that a producer may request.',
   },
   'transaction.state.log.num.partitions': {
     kind: 'whole number',
     default: 8,
     min: 1,
-    max: PARTITIONS_A_TOPIC_MAX,
-    help: 'The partitions of the topic that holds the state of transactions. It is created with the first transactional producer.',
+    max: MAX_PARTITIONS_PER_TOPIC,
+    help: 'The number of partitions of the topic that holds the state of transactions. It is created with the first transactional producer.',
   },
   'transactional.id.expiration.ms': {
     kind: 'whole number',
@@ -156,7 +156,7 @@ export const clusterProperties = {
     default: 604_800_000,
     min: 1,
     max: 0x7fff_ffff,
-    help: 'After how long without a transaction a transactional id is forgotten.',
+    help: 'How long a transactional id is kept without a transaction.',
   },
 } as const satisfies Record<string, Property>;
 
@@ -170,7 +170,7 @@ export type ClusterConfigInput = {
       : number | `${number}`;
 };
 
-/** The settings of new topics whose creator does not choose them. */
+/** Defaults for new topics. */
 export interface TopicCreation {
   /** Whether sending to an unknown topic creates it. */
   readonly isAutomatic: boolean;
@@ -181,8 +181,8 @@ export interface TopicCreation {
 }
 
 export interface ClusterConfig {
-  /** How often preferred leaders are elected. Undefined: never. */
-  readonly rebalanceEveryMs: number | undefined;
+  /** Interval between preferred leader elections. Undefined disables them. */
+  readonly rebalanceIntervalMs: number | undefined;
   /** A broker without a heartbeat for this long is fenced. */
   readonly sessionMs: number;
   readonly topicCreation: TopicCreation;
@@ -192,7 +192,7 @@ export interface ClusterConfig {
   readonly topics: TopicConfigInput | undefined;
 }
 
-/** The configuration of the whole cluster: its own properties, and its defaults for topics. */
+/** The cluster's properties and its defaults for topics. */
 export interface ClusterConfigDescription {
   readonly [name: string]: {
     readonly value: number | string;
@@ -203,16 +203,16 @@ export interface ClusterConfigDescription {
 
 /** Separates the cluster's own properties from the defaults for topics. */
 export function clusterConfig(given: unknown): ClusterConfig {
-  const settings = ownSettings(given);
+  const settings = clusterSettings(given);
   const isOn = (name: ClusterPropertyName): boolean => settings[name] === 'true';
   const numberOf = (name: ClusterPropertyName): number => Number(settings[name]);
-  const everyMs = numberOf('leader.imbalance.check.interval.seconds') * 1_000;
-  // Anything but an object is passed on. The check of the topic properties refuses it.
+  const intervalMs = numberOf('leader.imbalance.check.interval.seconds') * 1_000;
+  // A value that is not an object is passed on, so that topicConfig() rejects it.
   const topics = isPlainObject(given)
     ? Object.fromEntries(Object.entries(given).filter(([name]) => !Object.hasOwn(clusterProperties, name)))
     : given;
   return {
-    rebalanceEveryMs: isOn('auto.leader.rebalance.enable') ? everyMs : undefined,
+    rebalanceIntervalMs: isOn('auto.leader.rebalance.enable') ? intervalMs : undefined,
     sessionMs: numberOf('broker.session.timeout.ms'),
     topicCreation: {
       isAutomatic: isOn('auto.create.topics.enable'),
@@ -230,23 +230,23 @@ export function clusterConfig(given: unknown): ClusterConfig {
       consumerSessionMs: numberOf('group.consumer.session.timeout.ms'),
     },
     transactions: {
-      timeoutMaxMs: numberOf('transaction.max.timeout.ms'),
+      maxTimeoutMs: numberOf('transaction.max.timeout.ms'),
       idExpirationMs: numberOf('transactional.id.expiration.ms'),
     },
     topics: topics as TopicConfigInput | undefined,
   };
 }
 
-/** Describes the configuration. `topics` has the defaults for topics that follow from `given`. */
+/** `topics` holds the topic defaults that were derived from `given`. */
 export function describeClusterConfig(given: unknown, topics: TopicConfig): ClusterConfigDescription {
-  const rows = Object.entries({ ...ownSettings(given), ...topics });
+  const rows = Object.entries({ ...clusterSettings(given), ...topics });
   return Object.fromEntries(rows.map(([name, value]) => [name, { value, isGiven: isGiven(given, name) }]));
 }
 
-function ownSettings(given: unknown): Record<ClusterPropertyName, number | string> {
+function clusterSettings(given: unknown): Record<ClusterPropertyName, number | string> {
   const rows = Object.entries(clusterProperties).map(([name, property]) => [
     name,
-    isGiven(given, name) ? acceptProperty(name, property, given[name]) : property.default,
+    isGiven(given, name) ? parseProperty(name, property, given[name]) : property.default,
   ]);
   return Object.fromEntries(rows);
 }

@@ -1,14 +1,14 @@
 import { didYouMean } from './did-you-mean.ts';
 import { isPlainObject, show, TidemarkError } from './errors.ts';
 import {
-  LARGE_MESSAGE_MAX_BYTES,
-  MESSAGE_DEFAULT_BYTES,
-  PRODUCER_EXPIRATION_MIN_MS,
-  SEGMENT_MIN_BYTES,
+  DEFAULT_MESSAGE_BYTES,
+  MAX_LARGE_MESSAGE_BYTES,
+  MIN_PRODUCER_EXPIRATION_MS,
+  MIN_SEGMENT_BYTES,
 } from './limits.ts';
 import type { Durability } from './types.ts';
 
-/** One row of the table that yields validation, defaults, help and documentation. */
+/** Defines a property's validation, defaults, help text and documentation. */
 export type Property = WholeNumber | Fraction | Choice | Text;
 
 interface WholeNumber {
@@ -51,10 +51,10 @@ const KIB = 1024;
 const MIB = 1024 * KIB;
 const HOUR_MS = 3_600_000;
 const DAY_MS = 24 * HOUR_MS;
-/** Kafka uses 2^63 - 1 for "no bound", which a JavaScript number cannot represent. */
-const NO_BOUND = Number.MAX_SAFE_INTEGER;
+/** Kafka uses 2^63 - 1 for "unlimited", which a JavaScript number cannot represent. */
+const UNLIMITED = Number.MAX_SAFE_INTEGER;
 
-/** The properties of topics, under Kafka's names. Each also has a row in src/docs/reference/configuration.md. */
+/** Topic properties, with Kafka's names. Each has a row in src/docs/reference/configuration.md. */
 export const topicProperties = {
   'cleanup.policy': {
     kind: 'list',
@@ -73,8 +73,8 @@ export const topicProperties = {
     unit: 'ms',
     default: DAY_MS,
     min: 0,
-    max: NO_BOUND,
-    help: 'Compaction: how long a tombstone is kept, so that readers see it. While a replica is away, it is kept in any case.',
+    max: UNLIMITED,
+    help: 'Compaction: how long a tombstone is kept, so that readers see it. It is always kept while a replica is down.',
   },
   'index.interval.bytes': {
     kind: 'whole number',
@@ -87,19 +87,19 @@ export const topicProperties = {
   'max.compaction.lag.ms': {
     kind: 'whole number',
     unit: 'ms',
-    default: NO_BOUND,
+    default: UNLIMITED,
     min: 1,
-    max: NO_BOUND,
+    max: UNLIMITED,
     unlimited: 'no bound',
     help: 'Compaction: the longest time until a record is compacted, whatever the dirty ratio.',
   },
   'max.message.bytes': {
     kind: 'whole number',
     unit: 'bytes',
-    default: MESSAGE_DEFAULT_BYTES,
+    default: DEFAULT_MESSAGE_BYTES,
     min: 128,
-    max: LARGE_MESSAGE_MAX_BYTES,
-    help: 'The largest batch that a partition accepts, and so the largest record. Beyond 2093056 it counts only for other Kafka clients.',
+    max: MAX_LARGE_MESSAGE_BYTES,
+    help: 'The largest batch that a partition accepts, and so the largest record. Values above 2093056 apply only to other Kafka clients.',
   },
   'message.timestamp.type': {
     kind: 'choice',
@@ -117,8 +117,8 @@ export const topicProperties = {
     unit: 'ms',
     default: 0,
     min: 0,
-    max: NO_BOUND,
-    help: 'Compaction: how long every record is kept at least.',
+    max: UNLIMITED,
+    help: 'Compaction: the minimum time that every record is kept.',
   },
   'min.insync.replicas': {
     kind: 'whole number',
@@ -131,33 +131,33 @@ export const topicProperties = {
     kind: 'whole number',
     unit: 'ms',
     default: DAY_MS,
-    min: PRODUCER_EXPIRATION_MIN_MS,
+    min: MIN_PRODUCER_EXPIRATION_MS,
     max: 0x7fff_ffff,
-    help: 'How long a partition remembers an idempotent producer that writes nothing.',
+    help: 'How long a partition keeps the state of an idle idempotent producer.',
   },
   'queue.paused': {
     kind: 'choice',
     default: 'false',
     choices: ['true', 'false'],
-    help: 'Queues: whether jobs wait, and no worker gets any.',
+    help: 'Queues: whether delivery of jobs to workers is paused.',
   },
   'replica.lag.max.messages': {
     kind: 'whole number',
     default: -1,
     min: -1,
-    max: NO_BOUND,
+    max: UNLIMITED,
     unlimited: 'no bound',
-    help: 'How many records an in-sync replica may lag behind its leader for longer than a burst. It rejoins when it lags by less than half of that. -1 goes by time alone.',
+    help: 'How many records an in-sync replica may lag behind its leader for longer than a burst. It rejoins when it lags by less than half of that. With -1, only time counts.',
   },
   'replica.lag.time.max.ms': {
     kind: 'whole number',
     unit: 'ms',
-    // Kafka's default is 30 seconds, for networks. This is three broker sessions, so a broker that hangs is
-    // fenced first.
+    // Kafka's default of 30 seconds allows for networks. This is several broker sessions, so a broker that
+    // hangs is fenced first.
     default: 10_000,
     min: 500,
-    max: NO_BOUND,
-    help: 'A replica that has not caught up with its leader for this long leaves the in-sync replicas. It rejoins by itself.',
+    max: UNLIMITED,
+    help: 'A replica that has not caught up with its leader for this long leaves the in-sync replicas. It rejoins automatically.',
   },
   'retention.bytes': {
     kind: 'whole number',
@@ -165,7 +165,7 @@ export const topicProperties = {
     default: -1,
     memoryDefault: 64 * MIB,
     min: -1,
-    max: NO_BOUND,
+    max: UNLIMITED,
     unlimited: 'everything',
     help: 'How much of a partition each replica keeps at least before it deletes the oldest segments.',
   },
@@ -173,10 +173,10 @@ export const topicProperties = {
     kind: 'whole number',
     unit: 'ms',
     default: 7 * DAY_MS,
-    // Size bounds memory. A bound by time would delete new records that carry old timestamps.
+    // Memory is limited by size. A time limit would delete new records that carry old timestamps.
     memoryDefault: -1,
     min: -1,
-    max: NO_BOUND,
+    max: UNLIMITED,
     unlimited: 'for ever',
     help: 'How long records are kept at least, by their timestamps, before their segments are deleted.',
   },
@@ -185,17 +185,17 @@ export const topicProperties = {
     unit: 'bytes',
     default: 64 * MIB,
     memoryDefault: 4 * MIB,
-    min: SEGMENT_MIN_BYTES,
+    min: MIN_SEGMENT_BYTES,
     max: 1024 * MIB,
-    help: 'The size at which a partition begins a new segment. A larger batch gets a segment of its own.',
+    help: 'The size at which a partition rolls a new segment. A larger batch gets a segment of its own.',
   },
   'segment.ms': {
     kind: 'whole number',
     unit: 'ms',
     default: 7 * DAY_MS,
     min: 1,
-    max: NO_BOUND,
-    help: 'The age at which a partition begins a new segment, even if the old one is not full.',
+    max: UNLIMITED,
+    help: 'The age at which a partition rolls a new segment, even if the old one is not full.',
   },
   'unclean.leader.election.enable': {
     kind: 'choice',
@@ -210,8 +210,8 @@ export type PropertyName = keyof Table;
 
 type ValueOf<Row> = Row extends { readonly choices: readonly (infer Value)[] } ? Value : number;
 /**
- * The type that users may give. Numbers and booleans may be strings, as Kafka's clients send them. Lists may
- * be arrays, in any order.
+ * The accepted input. Numbers and booleans may be strings, as Kafka's clients send them. Lists may be arrays,
+ * in any order.
  */
 type InputOf<Row> = Row extends { readonly kind: 'list' }
   ? ValueOf<Row> | 'delete,compact' | readonly ('delete' | 'compact')[]
@@ -236,25 +236,22 @@ function memoryDefaultOf(property: Property): number | string {
   return property.kind === 'whole number' ? (property.memoryDefault ?? property.default) : property.default;
 }
 
-/**
- * Whether the topic is compacted, with or without deletion. Then its records need keys, and its offsets have
- * gaps.
- */
+/** A compacted topic needs record keys, and its offsets have gaps. */
 export function isCompacted(config: TopicConfig): boolean {
   return config['cleanup.policy'].includes('compact');
 }
 
-/** Whether the topic is a queue, whose leader deletes the jobs that are done. */
+/** The leader of a queue deletes finished jobs. */
 export function isQueue(config: TopicConfig): boolean {
   return config['cleanup.policy'] === 'queue';
 }
 
-/** Returns the defaults. Memory is bounded by size, and disks by time as in Kafka. */
+/** Retention is by size in memory, and by time on disk as in Kafka. */
 export function topicDefaults(durability: Durability): TopicConfig {
   return durability === 'memory' ? memoryDefaults : diskDefaults;
 }
 
-/** Checks a user's properties and merges them over `base`. */
+/** Validates a user's properties and merges them over `base`. */
 export function topicConfig(
   input: TopicConfigInput | undefined,
   base: TopicConfig = memoryDefaults,
@@ -270,11 +267,11 @@ export function topicConfig(
   for (const [name, value] of Object.entries(input)) {
     if (value === undefined) continue;
     if (!Object.hasOwn(properties, name)) {
-      const meant = didYouMean(name, Object.keys(properties));
-      const advice = meant === '' ? ' `npx tidemark topic-properties` lists all properties.' : meant;
-      throw new TidemarkError('INVALID_CONFIG', `Unknown property '${name}'.${advice}`);
+      const suggestion = didYouMean(name, Object.keys(properties));
+      const hint = suggestion === '' ? ' `npx tidemark topic-properties` lists all properties.' : suggestion;
+      throw new TidemarkError('INVALID_CONFIG', `Unknown property '${name}'.${hint}`);
     }
-    config[name] = acceptProperty(name, properties[name], value);
+    config[name] = parseProperty(name, properties[name], value);
   }
   const accepted = config as TopicConfig;
   if (accepted['min.compaction.lag.ms'] > accepted['max.compaction.lag.ms']) {
@@ -287,24 +284,27 @@ export function topicConfig(
   return accepted;
 }
 
-/** Returns the value in its stored form, or throws an error with the property's bounds. */
-export function acceptProperty(name: string, property: Property, value: unknown): number | string {
+/** Returns the value in its stored form. Throws INVALID_CONFIG if it is invalid. */
+export function parseProperty(name: string, property: Property, value: unknown): number | string {
   const accepted =
-    property.kind === 'whole number' ? acceptWhole(property, value) : acceptOther(property, value);
+    property.kind === 'whole number' ? parseInteger(property, value) : parseOther(property, value);
   if (accepted !== undefined) return accepted;
-  throw new TidemarkError('INVALID_CONFIG', `'${name}' must be ${bounds(property)}; got ${show(value)}.`);
+  throw new TidemarkError(
+    'INVALID_CONFIG',
+    `'${name}' must be ${expectedValues(property)}; got ${show(value)}.`,
+  );
 }
 
-function acceptWhole({ min, max }: WholeNumber, value: unknown): number | undefined {
+function parseInteger({ min, max }: WholeNumber, value: unknown): number | undefined {
   let number = value;
   if (typeof value === 'string' && /^\s*[+-]?\d+\s*$/.test(value)) {
-    number = max === NO_BOUND ? Math.min(Number(value), NO_BOUND) : Number(value);
+    number = max === UNLIMITED ? Math.min(Number(value), UNLIMITED) : Number(value);
   }
-  const isWithin = typeof number === 'number' && Number.isInteger(number) && number >= min && number <= max;
-  return isWithin ? (number as number) : undefined;
+  const isInRange = typeof number === 'number' && Number.isInteger(number) && number >= min && number <= max;
+  return isInRange ? (number as number) : undefined;
 }
 
-function acceptOther(property: Fraction | Choice | Text, value: unknown): number | string | undefined {
+function parseOther(property: Fraction | Choice | Text, value: unknown): number | string | undefined {
   if (property.kind === 'text')
     return typeof value === 'string' && property.pattern.test(value) ? value : undefined;
   if (property.kind === 'fraction') {
@@ -313,19 +313,19 @@ function acceptOther(property: Fraction | Choice | Text, value: unknown): number
     return typeof number === 'number' && number >= 0 && number <= 1 ? number : undefined;
   }
   const plain = typeof value === 'boolean' ? String(value) : value;
-  const parts = property.kind === 'list' ? partsOf(plain) : plain;
+  const parts = property.kind === 'list' ? normalizeList(plain) : plain;
   return property.choices.find((choice) => choice === parts);
 }
 
 /** Returns the sorted parts of a list, or undefined if one occurs twice. */
-function partsOf(value: unknown): string | undefined {
+function normalizeList(value: unknown): string | undefined {
   const parts = typeof value === 'string' ? value.split(',') : value;
   if (!Array.isArray(parts) || !parts.every((part) => typeof part === 'string')) return undefined;
   const trimmed = parts.map((part) => part.trim());
   return new Set(trimmed).size === trimmed.length ? trimmed.sort().join(',') : undefined;
 }
 
-function bounds(property: Property): string {
+function expectedValues(property: Property): string {
   if (property.kind === 'whole number') return `a whole number from ${property.min} to ${property.max}`;
   if (property.kind === 'fraction') return 'a number from 0 to 1';
   if (property.kind === 'text') return property.values;
@@ -337,7 +337,6 @@ function bounds(property: Property): string {
 export interface PropertyDescription {
   readonly name: string;
   readonly kind: Property['kind'];
-  /** The values that it accepts. */
   readonly values: string;
   readonly default: string;
   /** The default with durability 'memory', if it differs. */
@@ -364,26 +363,26 @@ function describeValues(property: Property): string {
   if (property.kind === 'text') return property.values;
   if (property.kind !== 'whole number') return property.choices.join(' | ');
   const { min, max } = property;
-  return max === NO_BOUND ? `from ${min}` : `${min} to ${max}`;
+  return max === UNLIMITED ? `from ${min}` : `${min} to ${max}`;
 }
 
-const sizes: readonly (readonly [string, number])[] = [
+const sizeUnits: readonly (readonly [string, number])[] = [
   ['GiB', 1024 * MIB],
   ['MiB', MIB],
   ['KiB', KIB],
 ];
-const spans: readonly (readonly [string, number])[] = [
+const timeUnits: readonly (readonly [string, number])[] = [
   ['days', DAY_MS],
   ['hours', HOUR_MS],
 ];
 
-/** Describes a value, followed by a larger unit if that is easier to read: `86400000 (24 hours)`. */
+/** Appends a larger unit if that is easier to read: `86400000 (24 hours)`. */
 function describeValue(property: Property, value: number | string): string {
   if (property.kind !== 'whole number' || typeof value === 'string') return String(value);
-  if (property.unlimited !== undefined && (value === -1 || value === NO_BOUND)) {
+  if (property.unlimited !== undefined && (value === -1 || value === UNLIMITED)) {
     return value === -1 ? `-1 (${property.unlimited})` : property.unlimited;
   }
-  const units = property.unit === 'bytes' ? sizes : property.unit === 'ms' ? spans : [];
+  const units = property.unit === 'bytes' ? sizeUnits : property.unit === 'ms' ? timeUnits : [];
   const unit = units.find(([, size]) => value > size && value % size === 0);
   return unit === undefined ? String(value) : `${value} (${value / unit[1]} ${unit[0]})`;
 }

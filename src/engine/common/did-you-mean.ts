@@ -1,4 +1,4 @@
-/** Returns how many letters must be changed, added, dropped or swapped to get from one word to the other. */
+/** The Levenshtein distance. */
 function editDistance(from: string, to: string): number {
   let previous = Array.from({ length: to.length + 1 }, (_, column) => column);
   for (let row = 1; row <= from.length; row++) {
@@ -12,10 +12,10 @@ function editDistance(from: string, to: string): number {
   return previous[to.length];
 }
 
-/** Returns ` Did you mean 'x'?` for the nearest known name, or '' if none is near. */
+/** Returns ` Did you mean 'x'?` for the closest known name, or '' if none is close. */
 export function didYouMean(name: string, known: Iterable<string>): string {
   let best = '';
-  // Without this limit, any short name would be near, because all of its letters could change.
+  // Without the cap at its length, a short name would be close to any other short name.
   let bestDistance = Math.min(Math.max(2, Math.floor(name.length / 3)) + 1, name.length);
   for (const candidate of known) {
     const distance = editDistance(name.toLowerCase(), candidate.toLowerCase());

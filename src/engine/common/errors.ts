@@ -3,8 +3,8 @@ import { isNativeError } from 'node:util/types';
 import { didYouMean } from './did-you-mean.ts';
 
 /**
- * All error codes. `kafka` is the number with which brokers answer, taken from Kafka's protocol; codes that
- * no broker answers with have -1. `retriable`: the same call may succeed later.
+ * All error codes. `kafka` is the error's number in Kafka's protocol, or -1 if brokers never return it.
+ * `retriable` means that the same call may succeed later.
  */
 export const errorCodes = {
   NONE: { kafka: 0, retriable: false },
@@ -112,7 +112,6 @@ for (const code of Object.keys(errorCodes) as ErrorCode[]) {
   if (errorCodes[code].kafka >= 0) codeByNumber.set(errorCodes[code].kafka, code);
 }
 
-/** Returns the number that stands for a code between a broker and a client. */
 export function errorNumber(code: ErrorCode): number {
   return errorCodes[code].kafka;
 }
@@ -124,18 +123,14 @@ export function errorCode(number: number): ErrorCode {
 }
 
 /**
- * Temporary errors of Apache Kafka, with errors above that a client handles in the same way:
- * REPLICA_NOT_AVAILABLE and OFFSET_NOT_AVAILABLE.
+ * Maps Kafka's REPLICA_NOT_AVAILABLE and OFFSET_NOT_AVAILABLE to codes that a client handles in the same way.
  */
 const similarCodes = new Map<number, ErrorCode>([
   [9, 'NOT_LEADER_OR_FOLLOWER'],
   [78, 'LEADER_NOT_AVAILABLE'],
 ]);
 
-/**
- * Returns the code for an error number in a response of Apache Kafka, which has more errors than the table
- * above.
- */
+/** Like errorCode(), for responses of Apache Kafka, which has more errors than the table above. */
 export function responseError(number: number): ErrorCode {
   return codeByNumber.get(number) ?? similarCodes.get(number) ?? 'UNKNOWN_SERVER_ERROR';
 }
@@ -157,8 +152,8 @@ export class TidemarkError extends Error {
 }
 
 /**
- * Thrown for a batch that is as its producer has sent it, but cannot be decoded. Trying again does not help,
- * but reading on at `nextOffset` does.
+ * Thrown for a batch that was stored intact but cannot be decoded. Retrying does not help: continue reading
+ * at `nextOffset`.
  */
 export class UnreadableBatchError extends TidemarkError {
   readonly topic: string;
@@ -173,8 +168,8 @@ export class UnreadableBatchError extends TidemarkError {
     nextOffset: number,
     cause: Error,
   ) {
-    const sentence = `The batch at offset ${offset} of partition ${partition} of '${topic}' cannot be decoded: ${cause.message} To skip it, read from offset ${nextOffset}, or give the consumer skipUnreadable: true.`;
-    super(code, sentence, { cause });
+    const message = `The batch at offset ${offset} of partition ${partition} of '${topic}' cannot be decoded: ${cause.message} To skip it, read from offset ${nextOffset}, or give the consumer skipUnreadable: true.`;
+    super(code, message, { cause });
     this.topic = topic;
     this.partition = partition;
     this.offset = offset;
@@ -183,8 +178,8 @@ export class UnreadableBatchError extends TidemarkError {
 }
 
 /**
- * Thrown by the handler of a job if trying again cannot help: the job becomes a dead letter at once, with
- * this message as the reason.
+ * Throw this from a job's handler if retrying cannot help. The job becomes a dead letter at once, with this
+ * message as the reason.
  */
 export class UnrecoverableError extends Error {
   override readonly name = 'UnrecoverableError';
@@ -193,24 +188,23 @@ export class UnrecoverableError extends Error {
 /** The object that was closed: the whole cluster, or one thread's connection to it. */
 export type Closed = 'cluster' | 'client';
 
-const AFTER_CLOSE: Readonly<Record<Closed, string>> = {
+const CLOSED_MESSAGES: Readonly<Record<Closed, string>> = {
   cluster: 'The cluster is closed. Start a new one.',
   client: 'The client is closed. Connect again.',
 };
 
-/** Returns the error for calls made after the close. */
 export function closedError(what: Closed): TidemarkError {
-  return new TidemarkError('CLOSED', AFTER_CLOSE[what]);
+  return new TidemarkError('CLOSED', CLOSED_MESSAGES[what]);
 }
 
-/** Whether a metadata change failed because no quorum decided on it, or because its outcome is unknown. */
+/** Whether a metadata change failed for lack of a quorum, or has an unknown outcome. */
 export function isUndecided(error: unknown): boolean {
   return (
     error instanceof TidemarkError && (error.code === 'NOT_CONTROLLER' || error.code === 'REQUEST_TIMED_OUT')
   );
 }
 
-/** Checks an argument of a public call. `what` names it in the error. */
+/** Validates an argument of a public call. `what` names it in the error. */
 export function requireInteger(
   what: string,
   value: unknown,
@@ -231,21 +225,21 @@ export function requireOneOf<T>(what: string, value: unknown, allowed: readonly 
 }
 
 /**
- * Refuses unknown options: a misspelt one would otherwise be ignored silently. `elsewhere` says what to use
- * instead of some of them.
+ * Rejects unknown options, so that a misspelt one is not silently ignored. `hints` says what to use instead
+ * of some of them.
  */
 export function requireOptions(
   what: string,
   options: unknown,
   known: readonly string[],
-  elsewhere: Readonly<Record<string, string>> = {},
+  hints: Readonly<Record<string, string>> = {},
 ): void {
   if (options === null || typeof options !== 'object' || Array.isArray(options)) {
     throw new TidemarkError('INVALID_ARGUMENT', `${what} must be an object; got ${show(options)}.`);
   }
   for (const name of Object.keys(options)) {
     if (known.includes(name)) continue;
-    const hint = Object.hasOwn(elsewhere, name) ? ` ${elsewhere[name]}` : didYouMean(name, known);
+    const hint = Object.hasOwn(hints, name) ? ` ${hints[name]}` : didYouMean(name, known);
     throw new TidemarkError(
       'INVALID_ARGUMENT',
       `${what}: unknown option '${name}'.${hint} Known: ${known.join(', ')}.`,
@@ -253,24 +247,20 @@ export function requireOptions(
   }
 }
 
-/**
- * Whether the value is an object literal, of this realm or another. A Map or a Date would pass for an object
- * without entries.
- */
+/** Whether the value is an object literal of any realm. A Map or a Date would look like an empty object. */
 export function isPlainObject(value: unknown): value is Record<string, unknown> {
   if (value === null || typeof value !== 'object' || Array.isArray(value)) return false;
   const prototype = Object.getPrototypeOf(value);
   return prototype === null || Object.getPrototypeOf(prototype) === null;
 }
 
-/** Whether the value is an Error of any realm. Jest's tests have a class Error of their own. */
+/** Also accepts errors of other realms: Jest gives tests their own Error class. */
 function isError(value: unknown): value is Error {
   return value instanceof Error || isNativeError(value);
 }
 
 /**
- * Returns the name and the message of what user code has thrown. That may be anything, and may throw when its
- * fields are read.
+ * Returns the name and message of a value thrown by user code. It may be anything, and its getters may throw.
  */
 export function textOfThrown(thrown: unknown): string {
   try {
@@ -281,17 +271,17 @@ export function textOfThrown(thrown: unknown): string {
   }
 }
 
-/** Returns the message of what user code has thrown, without the name. */
+/** Like textOfThrown(), without the name. */
 export function messageOfThrown(thrown: unknown): string {
   try {
     if (isError(thrown)) return `${thrown.message}`;
   } catch {
-    // textOfThrown() then says that it cannot be shown.
+    // textOfThrown() has a fallback.
   }
   return textOfThrown(thrown);
 }
 
-/** Whether the value is an UnrecoverableError, also of another copy of this package, or of BullMQ. */
+/** Also accepts the UnrecoverableError of BullMQ, or of another copy of this package. */
 export function isUnrecoverable(thrown: unknown): boolean {
   try {
     return isError(thrown) && thrown.name === 'UnrecoverableError';
@@ -300,15 +290,15 @@ export function isUnrecoverable(thrown: unknown): boolean {
   }
 }
 
-/** Shows control characters as they are written in programs. A terminal would obey them. */
+/** Escapes control characters, which a terminal would interpret. */
 export function printable(text: string): string {
-  // biome-ignore lint/suspicious/noControlCharactersInRegex: it looks for them.
+  // biome-ignore lint/suspicious/noControlCharactersInRegex: they are what it escapes.
   return text.replace(/[\x00-\x1f\x7f-\x9f]/g, (character) => {
     return `\\x${character.charCodeAt(0).toString(16).padStart(2, '0')}`;
   });
 }
 
-/** Describes a value in an error message: short, however large the value is. */
+/** Formats a value for an error message. The result is short, however large the value is. */
 export function show(value: unknown): string {
   if (typeof value === 'string')
     return printable(value.length > 60 ? `'${value.slice(0, 57)}...'` : `'${value}'`);

@@ -1,13 +1,12 @@
-// Finds the files that src/build/build.mjs puts into the package, and its dependencies, for code that a bundler may
-// have moved elsewhere.
+// Locates the package's built files and its dependencies, even if a bundler has moved this code.
 import { locateKernels } from '../../../native-free/kernels/index.ts';
 import { TidemarkError } from './errors.ts';
 
 /**
- * This module, or the bundle that contains it. A CommonJS bundle has no import.meta.url; in other modules of
- * a worker with `eval`, __filename is no path.
+ * The location of this module, or of the bundle that contains it. A CommonJS bundle has no import.meta.url,
+ * and in a worker started with `eval`, __filename is not a path.
  */
-const here: string = import.meta.url ?? __filename;
+const moduleLocation: string = import.meta.url ?? __filename;
 
 let loader: NodeJS.Require | undefined;
 
@@ -27,7 +26,7 @@ export function packageVersion(): string {
   return (packageModule('tidemark/package.json') as { version: string }).version;
 }
 
-/** Finds the kernels. Call it in each thread before anything uses them. */
+/** Must be called in each thread before the WebAssembly kernels are used. */
 export function findKernels(): void {
   locateKernels(packageFile('./kernels.wasm'));
 }
@@ -35,19 +34,19 @@ export function findKernels(): void {
 function newLoader(): NodeJS.Require {
   // Webpack would replace the calls of an imported createRequire().
   const { createRequire } = process.getBuiltinModule('node:module');
-  // Code in the package finds the package by its name, too.
-  const loaderFrom = (place: string): NodeJS.Require =>
-    createRequire(createRequire(place).resolve('tidemark'));
+  // A package can resolve itself by name.
+  const loaderFrom = (location: string): NodeJS.Require =>
+    createRequire(createRequire(location).resolve('tidemark'));
   try {
-    return loaderFrom(here);
+    return loaderFrom(moduleLocation);
   } catch (cause) {
     try {
-      // In a bundle of webpack, import.meta.url is the place where the bundle was built.
+      // In a webpack bundle, import.meta.url is the path at build time.
       return loaderFrom(process.argv[1]);
     } catch {
       throw new TidemarkError(
         'UNSUPPORTED',
-        `The bundle ${here} does not find the package 'tidemark', and needs its files to start threads. Install the package where the bundle runs, and exclude it from the bundle: with esbuild's option --external:tidemark, or with webpack's externals.`,
+        `The bundle ${moduleLocation} does not find the package 'tidemark', and needs its files to start threads. Install the package where the bundle runs, and exclude it from the bundle: with esbuild's option --external:tidemark, or with webpack's externals.`,
         { cause },
       );
     }

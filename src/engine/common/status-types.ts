@@ -1,11 +1,11 @@
-// The types that describe a cluster: its brokers, topics and partitions, counters, moves and elections.
 import type { ErrorCode } from './errors.ts';
 
 /**
- * The counters of a broker. `replicaFetchesRejected` counts fetches of followers that it refused as a leader,
- * and `replicaFetchesFenced` those among them that named another leader epoch. As a follower it counts bad
- * frames in a leader's ring: `corruptFrames`, and `unfitFrames`, which are intact but do not continue its
- * log. `requestsFenced` and `sequencesRefused` are also contained in the other counters of refusals.
+ * A broker's counters. As a leader, it counts the follower fetches that it rejected in
+ * `replicaFetchesRejected`, and those among them with the wrong leader epoch in `replicaFetchesFenced`. As a
+ * follower, it counts bad frames in a leader's ring: `corruptFrames`, and `unfitFrames`, which are intact but
+ * do not continue its log. `requestsFenced` and `sequencesRefused` are also included in the other rejection
+ * counters.
  */
 export type CounterName =
   | 'batchesAppended'
@@ -29,12 +29,12 @@ export type CounterName =
 /** How far a follower lags behind a leader, in the partition where it lags most. */
 export interface FollowerLag {
   readonly follower: number;
-  /** How long the follower has not been caught up, if it is in sync. Measured every 200 ms. */
+  /** Time since an in-sync follower was last caught up. Measured every 200 ms. */
   readonly behindMs: number;
   readonly records: number;
 }
 
-/** The time that batches took, in milliseconds. The percentiles are at most 6 % too high. */
+/** Batch latencies in milliseconds. The percentiles are at most 6 % too high. */
 export interface LagPercentiles {
   /** The number of batches. If it is 0, the percentiles are 0 too. */
   readonly count: number;
@@ -47,20 +47,18 @@ export interface LagPercentiles {
 export interface BrokerMetrics {
   readonly broker: number;
   readonly counters: Readonly<Record<CounterName, number>>;
-  /**
-   * The time from the append of this broker, as the leader, until the high watermark has passed the batch.
-   */
+  /** As a leader: the time from appending a batch until the high watermark passes it. */
   readonly lagHwm: LagPercentiles;
-  /** The time from the leader's append to the append of this broker, as a follower. */
+  /** As a follower: the time from the leader's append to this broker's. */
   readonly lagFollower: LagPercentiles;
   /** The followers of the partitions that the broker leads. */
   readonly followers: readonly FollowerLag[];
 }
 
 /**
- * Offline: the broker's thread runs, but its disk has failed. Fenced: the broker has sent no heartbeat for
- * a while, and leads nothing until it does again. Stopping: it hands its partitions over. Closing: its thread
- * ends.
+ * 'offline': the broker's thread runs, but its disk has failed. 'fenced': the broker has missed its
+ * heartbeats, and leads nothing until they resume. 'stopping': it is transferring its leaderships. 'closing':
+ * its thread is exiting.
  */
 export type BrokerState =
   | 'starting'
@@ -82,16 +80,16 @@ export interface BrokerChange {
 }
 
 /**
- * Faults of a broker's disk. Slow: each call takes 20 ms and blocks the broker. Full: files can be read and
- * overwritten, but not grow. Failing: every call fails. Wiped: replaced by an empty disk, once. Sound: the
- * end of the others.
+ * A simulated disk fault. 'slow': each call blocks the broker for 20 ms. 'full': files can be read and
+ * overwritten, but cannot grow. 'failing': every call fails. 'wiped': the disk is replaced by an empty one,
+ * once. 'sound': clears the fault.
  */
 export type DiskFault = 'slow' | 'full' | 'failing' | 'wiped' | 'sound';
 
-/** The lasting state of a disk. A wiped disk is sound. */
+/** The faults that persist. A wiped disk is healthy afterwards. */
 export type DiskCondition = Exclude<DiskFault, 'wiped'>;
 
-/** Torn or damaged bytes in a replica's files, which a start has removed or a check has found. */
+/** Torn or corrupt data in a replica's files, removed at startup or found by a check. */
 export interface RecoveryReport {
   readonly broker: number;
   readonly topic: string;
@@ -101,7 +99,7 @@ export interface RecoveryReport {
   readonly bytes: number;
   /** The first offset that is missing or cannot be read. */
   readonly fromOffset: number;
-  /** 'reported' changes nothing: `reason` says what to do. */
+  /** With 'reported' nothing was changed, and `reason` says what to do. */
   readonly action: 'cut' | 'removed' | 'set aside' | 'reported';
   readonly reason: string;
 }
@@ -122,17 +120,17 @@ export interface PlannedMove {
   /** The brokers that hold the partition, the preferred leader first. */
   readonly before: readonly number[];
   readonly after: readonly number[];
-  /** How many bytes are copied. */
+  /** The number of bytes to copy. */
   readonly bytes: number;
 }
 
 /** The plan of a rebalance. */
 export interface Rebalance {
-  /** Empty if the brokers are even enough. */
+  /** Empty if the brokers are already balanced. */
   readonly moves: readonly PlannedMove[];
-  /** How many bytes are copied in all. */
+  /** The total number of bytes to copy. */
   readonly bytes: number;
-  /** Each broker as it is now. `after` has each broker as it will be. */
+  /** The current load of each broker. `after` is the planned load. */
   readonly before: readonly BrokerLoad[];
   readonly after: readonly BrokerLoad[];
 }
@@ -141,9 +139,7 @@ export interface Rebalance {
 export interface Reassignment {
   readonly topic: string;
   readonly partition: number;
-  /**
-   * All present replicas: first the future ones, with the preferred leader at the head, then those to remove.
-   */
+  /** All current replicas: first the target ones, led by the preferred leader, then those to remove. */
   readonly replicas: readonly number[];
   readonly adding: readonly number[];
   readonly removing: readonly number[];
@@ -154,10 +150,10 @@ export interface Reassignment {
 
 export interface ReplicaProgress {
   readonly broker: number;
-  /** How many of the leader's present records the replica has. */
+  /** How many of the leader's records the replica has. */
   readonly doneRecords: number;
   readonly totalRecords: number;
-  /** Whether the replica is in sync, and waits for the other new ones. */
+  /** Whether the replica has caught up and is waiting for the other new ones. */
   readonly inSync: boolean;
 }
 
@@ -165,14 +161,14 @@ export interface ReplicaProgress {
 export interface ElectionResult {
   readonly topic: string;
   readonly partition: number;
-  /** The present leader, or -1 if there is none. */
+  /** The current leader, or -1 if there is none. */
   readonly leader: number;
   /** Why nothing was changed. */
   readonly code?: ErrorCode;
   readonly error?: string;
 }
 
-/** How far a start has checked the log of a replica. */
+/** The progress of a replica's log recovery at startup. */
 export interface RecoveryProgress {
   readonly broker: number;
   readonly topic: string;
@@ -181,22 +177,22 @@ export interface RecoveryProgress {
   readonly totalBytes: number;
 }
 
-/** The state of the quorum that keeps the metadata. */
+/** The state of the metadata quorum. */
 export interface QuorumStatus {
-  /** The broker whose voter leads. Undefined if none does. */
+  /** The broker that leads the quorum, or undefined if there is none. */
   readonly leaderId: number | undefined;
   readonly term: number;
   /** The last committed entry of the metadata log. */
   readonly offset: number;
-  /** Problems of voters since the start: files that were damaged, or could not be written. */
+  /** Problems that voters have had since startup: corrupt files and failed writes. */
   readonly notes: readonly string[];
-  /** Brokers with a vote. */
+  /** The ids of the brokers that vote. */
   readonly voters: readonly number[];
 }
 
 /** A process that uses a data directory. */
 export interface ProcessInfo {
-  /** The pid as the process sees it. Containers may have the same. */
+  /** The pid as the process sees it. Processes in different containers may have the same one. */
   readonly pid: number;
   /** 0 for the main thread. Each worker thread that opens the directory counts as a process. */
   readonly threadId: number;
@@ -229,7 +225,7 @@ export interface ClusterStatus {
     readonly metadataOffset: number;
     /** Why the broker has failed or is offline. */
     readonly error?: string;
-    /** Whether `faults.pause` or `faults.isolate` was called, until `resume` or `heal`. */
+    /** Set by `faults.pause` and `faults.isolate`; cleared by `resume` and `heal`. */
     readonly isPaused?: boolean;
     readonly isIsolated?: boolean;
   }[];
@@ -238,10 +234,7 @@ export interface ClusterStatus {
 
 export interface TopicStatus {
   readonly name: string;
-  /**
-   * True for the topics in which Tidemark keeps the offsets of consumer groups, and the state of
-   * transactions.
-   */
+  /** True for the topics that store consumer group offsets and transaction state. */
   readonly isInternal: boolean;
   readonly partitions: readonly PartitionStatus[];
 }

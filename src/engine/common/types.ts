@@ -1,8 +1,8 @@
 import type { Buffer } from 'node:buffer';
 
 /**
- * A record to send. Strings are written as UTF-8; a null value is a tombstone. Other fields are refused,
- * except that a record that was read may be sent on as it is: its key chooses the partition.
+ * A record to send. Strings are written as UTF-8; a null value is a tombstone. Other fields are rejected, but
+ * a record that was read may be forwarded as it is: its key then chooses the partition.
  */
 export interface RecordInput<V = Uint8Array | string> {
   readonly key?: Uint8Array | string | null;
@@ -22,7 +22,7 @@ export type HeadersInput =
   | { readonly [name: string]: HeaderValueInput }
   | readonly (readonly [string, HeaderValueInput])[];
 
-/** The place where a record was written. With acks 0 the offset is unknown: -1. */
+/** Where a record was written. With acks 0 the offset is unknown, and is -1. */
 export interface RecordPlace {
   readonly partition: number;
   readonly offset: number;
@@ -30,17 +30,14 @@ export interface RecordPlace {
 
 export type Acks = 0 | 1 | 'all';
 /**
- * The records of transactions that a reader gets. 'read_committed': only those of committed transactions, and
- * nothing behind one that is under way. 'read_uncommitted': all records, even aborted ones.
+ * Which transactional records a reader gets. 'read_committed': only those of committed transactions, and
+ * nothing after the start of an open one. 'read_uncommitted': all records, even aborted ones.
  */
 export type Isolation = 'read_committed' | 'read_uncommitted';
-/** The ways in which Kafka's clients prove that they know a password, without sending it. */
+/** SASL mechanisms in which a client proves that it knows a password without sending it. */
 export type ScramMechanism = 'SCRAM-SHA-256' | 'SCRAM-SHA-512';
 
-/**
- * The data that a server stores about a password: enough to check it, but not enough to log in. Bytes are in
- * base64.
- */
+/** What a server stores for a password: enough to verify it, but not to log in. Bytes are in base64. */
 export interface ScramCredential {
   readonly mechanism: ScramMechanism;
   readonly salt: string;
@@ -51,7 +48,7 @@ export interface ScramCredential {
 
 export type Durability = 'memory' | 'os' | 'fsync';
 
-/** A partition as the coordinator knows it; brokers and clients hold copies. */
+/** A partition's metadata. The coordinator owns it; brokers and clients hold copies. */
 export interface PartitionInfo {
   /**
    * The index of the partition's slot in every broker's partition table. Ids are dense over the whole
@@ -67,8 +64,8 @@ export interface PartitionInfo {
   readonly leader: number;
   readonly epoch: number;
   /**
-   * Replicas outside of the ISR that have every committed record. They left when the ISR was already too
-   * small for commits. While there are any, nothing is committed.
+   * Replicas outside the ISR that have every committed record, because they left when the ISR was already too
+   * small to commit. While there are any, nothing is committed.
    */
   readonly eligible?: readonly number[];
   /**
@@ -78,17 +75,11 @@ export interface PartitionInfo {
   readonly adding?: readonly number[];
   readonly removing?: readonly number[];
   readonly throttle?: number | null;
-  /**
-   * How many more replicas the partition gets, once brokers can take them. Too few were running when it was
-   * created.
-   */
+  /** Replicas still to be added, because too few brokers were running when the partition was created. */
   readonly missing?: number;
-  /** Why the partition has no leader, and what to do, in words for the user. */
+  /** A message for the user: why the partition has no leader, and what to do. */
   readonly unavailable?: string;
-  /**
-   * Set if the disks or the logs of all replicas that could lead the partition have failed. Only the user can
-   * repair that.
-   */
+  /** Set if the disk or log of every replica that could lead has failed. Only the user can repair that. */
   readonly failure?: 'KAFKA_STORAGE_ERROR' | 'DATA_DIRECTORY_INVALID';
 }
 
@@ -102,29 +93,28 @@ export interface Extent {
   readonly to: number;
 }
 
-/** A reader of a ring. After using bytes it can tell whether they were overwritten meanwhile. */
+/** Lets the reader of a ring check, after using bytes, whether they were overwritten meanwhile. */
 export interface Guard {
-  /** The position where the present frame begins, for intactSince(). */
+  /** The start of the current frame, for intactSince(). */
   readonly framePosition: number;
-  /** Whether the present frame has not been overwritten. */
+  /** Whether the current frame has not been overwritten. */
   intact(): boolean;
-  /** Whether no frame has been overwritten from the one that began at this position on. */
+  /** Whether no frame at or after this position has been overwritten. */
   intactSince(framePosition: number): boolean;
 }
 
-/** The end of a leader's epoch in a log: the offset after its last batch there. */
+/** The offset after the last batch of a leader epoch. */
 export interface EpochEnd {
   readonly epoch: number;
   readonly endOffset: number;
 }
 
-/** The result of a search by time: a record's offset and its timestamp. */
 export interface TimestampedOffset {
   readonly offset: number;
   readonly timestamp: number;
 }
 
-/** What a partition remembers of an idempotent producer's batch. */
+/** The metadata that a partition keeps for an idempotent producer's batch. */
 export interface ProducedBatch {
   readonly producerId: number;
   readonly producerEpoch: number;
@@ -134,21 +124,16 @@ export interface ProducedBatch {
   readonly nextOffset: number;
   /** The largest timestamp of the batch's records. */
   readonly timestamp: number;
-  /** 'records': the batch belongs to the producer's transaction, or begins it. A marker ends it. */
+  /** 'records' if the batch starts or continues a transaction. A marker ends it. */
   readonly transaction?: 'records' | TransactionMarker;
 }
 
-/** The end of a transaction. */
 export interface TransactionMarker {
   readonly isCommit: boolean;
-  /**
-   * The epoch of the transaction coordinator that has written the marker. A later coordinator has a higher
-   * one.
-   */
+  /** The epoch of the transaction coordinator that wrote the marker. */
   readonly coordinatorEpoch: number;
 }
 
-/** A transaction whose records in a partition do not count. */
 export interface AbortedTransaction {
   readonly producerId: number;
   /** The offset of the transaction's first batch in the partition. `lastOffset` is that of its marker. */
@@ -161,7 +146,6 @@ export interface AbortedTransaction {
 /** A transaction whose records a reader must skip, from this offset to the producer's next marker. */
 export type AbortedRecords = Pick<AbortedTransaction, 'producerId' | 'firstOffset'>;
 
-/** What a partition knows of one producer. */
 export interface ProducerState {
   readonly epoch: number;
   /** The producer's latest batches in this epoch, the oldest first. Empty if only its epoch is known. */
@@ -174,10 +158,10 @@ export interface ProducerState {
 }
 
 /**
- * How a batch of an idempotent producer continues its sequence. Only 'next' may be appended. 'outside
- * transaction': the producer has begun a transaction here, and the batch does not belong to it.
+ * The result of checking a batch's sequence number. Only 'next' may be appended. 'outside transaction': the
+ * producer has an open transaction, and the batch is not part of it.
  */
-export type SequenceVerdict =
+export type SequenceResult =
   | 'next'
   | 'duplicate'
   | 'gap'
@@ -187,76 +171,70 @@ export type SequenceVerdict =
 
 /** The idempotent producers of a log. */
 export interface KnownProducers {
-  /** Judges the batch at `at`. Staged batches count too. Loads the producer's state first if needed. */
-  judge(bytes: Uint8Array, at: number): SequenceVerdict;
-  /** Returns the batch of this log that the one at `at` repeats. */
-  original(bytes: Uint8Array, at: number): ProducedBatch | undefined;
   /**
-   * Returns the producers' state at an offset, in Kafka's snapshot format, for a replica whose log begins
+   * Checks the sequence of the batch at `at`, also against staged batches. Loads the state first if needed.
+   */
+  checkSequence(bytes: Uint8Array, at: number): SequenceResult;
+  /** Returns the batch in the log that the one at `at` duplicates. */
+  findDuplicate(bytes: Uint8Array, at: number): ProducedBatch | undefined;
+  /**
+   * Returns the producer state at an offset, in Kafka's snapshot format, for a replica whose log starts
    * there.
    */
   at(offset: number): Uint8Array;
   /** Returns all producers, by id. Loads their state first if needed. */
   entries(): Iterable<[producerId: number, state: ProducerState]>;
-  /** Returns the state of one producer. */
   get(producerId: number): ProducerState | undefined;
-  /**
-   * Returns the first offset of the producer's transaction that is under way here, or -1 if there is none.
-   */
+  /** Returns the first offset of the producer's open transaction, or -1 if there is none. */
   transactionStart(producerId: number): number;
-  /** Whether a transaction of the producer is under way here, in this epoch. */
   hasOpenTransaction(producerId: number, epoch: number): boolean;
-  /** Returns the last stable offset, if everything below `hwm` is committed. */
+  /** Returns the last stable offset for this high watermark. */
   stableEnd(hwm: number): number;
   /**
-   * Returns the aborted transactions that have records from `from` up to `to`, which is not above the last
-   * stable offset. This reads from the log, so extents of earlier reads are no longer valid.
+   * Returns the aborted transactions with records between `from` and `to`, which must not exceed the last
+   * stable offset. This reads the log, which invalidates the extents of earlier reads.
    */
   aborted(from: number, to: number): AbortedTransaction[];
 }
 
-/** A replica's log, as the replication logic sees it. Tests replace it with one without disk or threads. */
+/** A replica's log, as the replication logic sees it. Tests use a fake without disk or threads. */
 export interface PartitionLog {
   /** The first offset that can be read. */
   readonly logStart: number;
   /** The next offset to be assigned, staged batches included. */
   readonly leo: number;
-  /**
-   * The end of the batches that are written to the disk. Everything below can be read. Never above the LEO.
-   */
+  /** The end of the batches written to disk, which can be read. Never above the LEO. */
   readonly written: number;
   /** Retention deletes nothing at or above this offset. The owner of the log keeps it at the HWM. */
   committed: number;
-  /** The newest epoch that has begun here, or -1 if there is none. */
+  /** The latest leader epoch, or -1 if there is none. */
   readonly lastEpoch: number;
-  /** The size of all batches. */
   readonly bytes: number;
   readonly producers: KnownProducers;
   /**
-   * Stages a whole batch with its offsets set, which must begin at the LEO. `source` must not change until
-   * flush(). With a guard it may be overwritten meanwhile; then everything that is staged is dropped. Flushes
-   * by itself once enough is staged, so it returns and throws what flush() does.
+   * Stages a batch whose offsets are set and start at the LEO. `source` must not change until flush(), unless
+   * there is a guard: then an overwrite drops everything staged. Flushes once enough is staged, so it returns
+   * and throws what flush() does.
    */
   append(source: Uint8Array, at: number, length: number, guard?: Guard): boolean;
   /**
-   * Writes all staged batches, with one call if possible. Returns false if a guard found overwritten bytes.
-   * The log is then as it was before they were staged. Throws a DiskError.
+   * Writes all staged batches, with one call if possible. Returns false, and drops them all, if a guard
+   * detected overwritten bytes. Throws a DiskError.
    */
   flush(): boolean;
-  /** Syncs what was written before the call, and resolves to its end. Rejects with a DiskError. */
+  /** Syncs what was written before the call, and resolves to its end offset. Rejects with a DiskError. */
   sync(): Promise<number>;
   /**
    * Reads written batches below `endOffset`, from the one that holds `offset`: up to `maxBytes`, but at least
-   * one. Returns undefined if there is none. The caller has checked that logStart <= offset <= LEO. With
-   * `isChecked` the checksums are compared, which takes longer. That is for a reader that has got damaged
-   * batches, or will not check them.
+   * one. Returns undefined if there is none. Requires logStart <= offset <= LEO. `isChecked` verifies the
+   * checksums, which is slower; it is for readers that have received corrupt batches, or do not verify them.
    */
   read(offset: number, maxBytes: number, endOffset: number, isChecked?: boolean): Extent | undefined;
   /** The largest timestamp of a written batch, or -1. */
   readonly maxTimestamp: number;
   /**
-   * Finds the first record below `endOffset` that is not older than `timestamp`. Decodes at most `budget.batches`
-   * batches, and counts them down. After that, it may return an earlier record.
+   * Finds the first record below `endOffset` that is not older than `timestamp`. Each decoded batch
+   * decrements `budget.batches`; once that is spent, the result may be an earlier record.
    */
   offsetForTimestamp(
     timestamp: number,
@@ -266,13 +244,13 @@ export interface PartitionLog {
   /** Drops every batch with records at or above `offset`, so that LEO <= offset afterwards. */
   truncateTo(offset: number): void;
   /**
-   * Empties the log and begins it again at `offset`, for a replica whose leader has nothing older.
-   * `producers` is the leader's snapshot of its idempotent producers there.
+   * Empties the log and restarts it at `offset`, for a replica whose leader has nothing older. `producers` is
+   * the leader's producer snapshot at that offset.
    */
   restartAt(offset: number, producers?: Uint8Array): void;
   /** Moves the start of the log up to `offset`, at most to its end. Batches below may be deleted. */
   deleteBefore(offset: number): void;
-  /** Begins a leader epoch at the end of the log. The first batch of a newer epoch begins that by itself. */
+  /** Starts a leader epoch at the end of the log. Appending a batch of a newer epoch does this implicitly. */
   beginEpoch(epoch: number): void;
   /**
    * Returns the end of the newest epoch that is not above `epoch` (KIP-101), or epoch -1 if there is none.
@@ -308,38 +286,35 @@ export interface ReadResult {
   /** The offset for the next read. */
   readonly nextOffset: number;
   /**
-   * The end of the records that this reader may have. With 'read_committed' it is the first transaction that
-   * is under way.
+   * The end of the records visible to this reader. With 'read_committed' it is the start of the first open
+   * transaction.
    */
   readonly hwm: number;
 }
 
 export type DecodedHeader = readonly [name: string, value: Buffer | null];
 
-/** Settings with which brokers coordinate consumer groups. */
 export interface GroupSettings {
   /** How long the first rebalance of an empty group waits for further members. */
   readonly initialRebalanceDelayMs: number;
   readonly groupMaxSize: number;
   /** How long a group's offsets are kept after it has lost its last member. */
   readonly offsetsRetentionMs: number;
-  /** How often members in the newer protocol should send heartbeats. The answers tell them about changes. */
+  /** The heartbeat interval for group.protocol=consumer. Members learn of changes from the responses. */
   readonly consumerHeartbeatMs: number;
-  /** How long a group in the newer protocol waits for others that join before it assigns its partitions. */
+  /** With that protocol, how long a group waits for more members before it assigns partitions. */
   readonly consumerAssignmentMs: number;
-  /** A member in the newer protocol is removed after this time without a heartbeat. */
+  /** With that protocol, a member is removed after this time without a heartbeat. */
   readonly consumerSessionMs: number;
 }
 
-/** Settings with which brokers coordinate transactions. */
 export interface TransactionSettings {
-  /** The longest time that a transaction may take. */
-  readonly timeoutMaxMs: number;
-  /** A transactional id is forgotten after this time without a transaction. */
+  readonly maxTimeoutMs: number;
+  /** A transactional id expires after this time without a transaction. */
   readonly idExpirationMs: number;
 }
 
-/** The address under which clients in other processes reach a broker. */
+/** The address at which remote clients reach a broker. */
 export interface BrokerEndpoint {
   readonly id: number;
   readonly host: string;

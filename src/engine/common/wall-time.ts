@@ -1,15 +1,14 @@
 declare const isWallTime: unique symbol;
 
 /**
- * A time that is written down, as the wall clock says it: milliseconds since 1970. At run time it is a
- * number. The compiler refuses to compare it with a number, or to calculate with it, because the wall clock
- * may be set. Waiting code uses `Clock.nowMs` instead, which never goes back.
+ * A wall clock time in milliseconds since 1970, as it is stored. At run time it is a number, but the type
+ * forbids comparison and arithmetic, because the wall clock can jump. Timers use the monotonic `Clock.nowMs`
+ * instead.
  */
 export interface WallTime {
   readonly [isWallTime]: true;
 }
 
-/** Marks milliseconds since 1970 from a record, a file or a user as a wall time. */
 export function wallTime(sinceEpochMs: number): WallTime {
   return sinceEpochMs as unknown as WallTime;
 }
@@ -26,64 +25,62 @@ export function msBetween(from: WallTime, to: WallTime): number {
   return sinceEpochMs(to) - sinceEpochMs(from);
 }
 
-/** A smaller difference may come from reading two clocks one after the other. */
-const STEP_MIN_MS = 20;
-const READ_MAX_MS = 5;
-const STEPS_MAX = 32;
-/** How far the clocks of clients on other machines may differ from this one. */
-const SKEW_MS = 2_000;
+/** A smaller difference may come from reading the two clocks one after the other. */
+const MIN_STEP_MS = 20;
+const MAX_READ_MS = 5;
+const MAX_STEPS = 32;
+/** The tolerated clock skew of clients on other machines. */
+const MAX_SKEW_MS = 2_000;
 
-/** A time at which the wall clock was set, and how far it is ahead of the steady one since then. */
+/** A jump of the wall clock: when it happened, and the offset from the steady clock since then. */
 interface Step {
   readonly sinceMs: number;
   readonly aheadMs: number;
 }
 
 /**
- * Counts milliseconds from the wall clock's time at its start, and does not follow when that clock is set. It
- * turns times that were written down into times to wait for, and back. So a delay lasts as long as it should,
- * whatever happens to the wall clock.
+ * A monotonic clock that starts at the wall clock's time and ignores its later jumps. It converts stored
+ * times to deadlines and back, so that delays keep their length when the wall clock is set.
  */
 export class SteadyClock {
   readonly #clock: { nowMs(): number; wallClock(): WallTime };
   readonly #originMs: number;
-  /** The last step counts now. Earlier ones are needed to read times that were written before. */
+  /** The last step is current. Earlier ones are needed to convert times stored before it. */
   readonly #steps: Step[] = [{ sinceMs: Number.NEGATIVE_INFINITY, aheadMs: 0 }];
-  #tickedMs: number;
+  #lastTickMs: number;
 
   constructor(clock: { nowMs(): number; wallClock(): WallTime }) {
     this.#clock = clock;
     this.#originMs = sinceEpochMs(clock.wallClock()) - clock.nowMs();
-    this.#tickedMs = this.nowMs();
+    this.#lastTickMs = this.nowMs();
   }
 
   nowMs(): number {
     return Math.round(this.#originMs + this.#clock.nowMs());
   }
 
-  /** Returns how far the wall clock was set since the last call. Call it a few times a second. */
+  /** Returns how far the wall clock has jumped since the last call. Call it a few times a second. */
   tick(): number {
     const nowMs = this.nowMs();
     const aheadMs = sinceEpochMs(this.#clock.wallClock()) - nowMs;
-    // The thread may have been interrupted between the two clocks.
-    if (this.nowMs() - nowMs > READ_MAX_MS) return 0;
-    const setByMs = aheadMs - this.#aheadMs;
-    const sinceMs = this.#tickedMs;
-    this.#tickedMs = nowMs;
-    if (Math.abs(setByMs) < STEP_MIN_MS) return 0;
+    // The thread may have been preempted between reading the two clocks.
+    if (this.nowMs() - nowMs > MAX_READ_MS) return 0;
+    const jumpMs = aheadMs - this.#aheadMs;
+    const sinceMs = this.#lastTickMs;
+    this.#lastTickMs = nowMs;
+    if (Math.abs(jumpMs) < MIN_STEP_MS) return 0;
     this.#steps.push({ sinceMs, aheadMs });
-    if (this.#steps.length > STEPS_MAX) this.#steps.shift();
-    return setByMs;
+    if (this.#steps.length > MAX_STEPS) this.#steps.shift();
+    return jumpMs;
   }
 
-  /** Returns the time to write down. 0 and -1 stand for none, and stay as they are. */
+  /** Converts a time for storage. 0 and -1 mean none, and are returned unchanged. */
   toWall(ms: number): WallTime {
     return wallTime(ms <= 0 ? ms : ms + this.#aheadMs);
   }
 
   /**
-   * Reads a time that was written down at `writtenAt`. The time may lie in the future, but `writtenAt` may
-   * not.
+   * Converts a time that was stored at `writtenAt`. `time` may lie in the future, but `writtenAt` may not.
    */
   fromWall(time: WallTime, writtenAt = time): number {
     if (sinceEpochMs(time) <= 0) return sinceEpochMs(time);
@@ -99,7 +96,7 @@ export class SteadyClock {
     for (let index = this.#steps.length - 1; index >= 0; index--) {
       const { sinceMs, aheadMs } = this.#steps[index];
       const ms = wallMs - aheadMs;
-      if (ms >= sinceMs - SKEW_MS && ms <= nowMs + SKEW_MS) return Math.min(ms, nowMs);
+      if (ms >= sinceMs - MAX_SKEW_MS && ms <= nowMs + MAX_SKEW_MS) return Math.min(ms, nowMs);
     }
     return Math.min(wallMs - this.#aheadMs, nowMs);
   }

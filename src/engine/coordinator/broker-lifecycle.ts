@@ -1,10 +1,10 @@
 import { TidemarkError } from '../common/errors.ts';
 import {
-  BROKERS_A_PROCESS_MAX,
-  BROKERS_MAX,
-  HEARTBEAT_EVERY_MS,
-  REVIVE_ROOM_MIN_BYTES,
-  SHUT_DOWN_LIMIT_MS,
+  CONTROLLED_SHUTDOWN_TIMEOUT_MS,
+  HEARTBEAT_INTERVAL_MS,
+  MAX_BROKERS,
+  MAX_BROKERS_PER_PROCESS,
+  MIN_RESTART_FREE_BYTES,
 } from '../common/limits.ts';
 import { FailureDetector } from '../core/metadata/failure-detector.ts';
 import type { DataDirectory } from '../data-directory/data-directory.ts';
@@ -189,8 +189,11 @@ export class BrokerLifecycle {
     // Other brokers may be starting or leaving.
     const moving = [...this.#lives].filter(([, { steps }]) => steps > 0).map(([id]) => id);
     const ids = [...new Set([...this.#brokers.ids, ...moving])];
-    if (ids.length >= BROKERS_A_PROCESS_MAX)
-      throw new TidemarkError('INVALID_ARGUMENT', `A cluster has at most ${BROKERS_A_PROCESS_MAX} brokers.`);
+    if (ids.length >= MAX_BROKERS_PER_PROCESS)
+      throw new TidemarkError(
+        'INVALID_ARGUMENT',
+        `A cluster has at most ${MAX_BROKERS_PER_PROCESS} brokers.`,
+      );
     this.#requireQuorum();
     const id = freeId(ids);
     const life = this.#lifeOf(id);
@@ -326,7 +329,7 @@ export class BrokerLifecycle {
   #canBeRevived({ id, state, diskError }: BrokerHandle): boolean {
     if (state !== 'failed' && state !== 'offline') return false;
     if (!mayBeRevived(diskError) || this.#brokers.diskFaultOf(id) !== undefined) return false;
-    return this.#brokers.roomOf(id).freeBytes >= REVIVE_ROOM_MIN_BYTES;
+    return this.#brokers.roomOf(id).freeBytes >= MIN_RESTART_FREE_BYTES;
   }
 
   #requireLinked(id: number): void {
@@ -461,7 +464,7 @@ export class BrokerLifecycle {
   /** Lets other brokers lead this one's partitions, as far as they can within a time limit. */
   async #handOver(id: number): Promise<void> {
     const { clock } = this.#cluster;
-    const deadlineMs = clock.nowMs() + SHUT_DOWN_LIMIT_MS;
+    const deadlineMs = clock.nowMs() + CONTROLLED_SHUTDOWN_TIMEOUT_MS;
     for (let isDone = false; !isDone && clock.nowMs() < deadlineMs; ) {
       if (!this.#metadata.hasQuorum) return;
       const epoch = this.#availability.epochOf(id);
@@ -487,7 +490,7 @@ function closing(): TidemarkError {
 /** Returns one more than the highest id, or the lowest free id if that is too high. */
 function freeId(ids: readonly number[]): number {
   const next = Math.max(...ids) + 1;
-  if (next < BROKERS_MAX) return next;
+  if (next < MAX_BROKERS) return next;
   for (let id = 1; ; id++) if (!ids.includes(id)) return id;
 }
 
@@ -511,7 +514,7 @@ class HeartbeatWatch {
 
   constructor(setup: WatchSetup) {
     this.#setup = setup;
-    this.#detector = new FailureDetector(HEARTBEAT_EVERY_MS, setup.sessionMs);
+    this.#detector = new FailureDetector(HEARTBEAT_INTERVAL_MS, setup.sessionMs);
     this.#alarm = new Alarm(setup.clock, () => this.check());
   }
 
@@ -529,8 +532,8 @@ class HeartbeatWatch {
       beats.set(incarnation, isHeard ? heartbeat.lastBeatMs(nowMs) : this.#heard.get(incarnation));
     }
     this.#heard = beats;
-    const { suspected, back, nextLookMs } = this.#detector.check(beats, nowMs);
-    this.#alarm.set(nextLookMs);
+    const { suspected, recovered: back, nextCheckMs } = this.#detector.check(beats, nowMs);
+    this.#alarm.set(nextCheckMs);
     for (const incarnation of suspected) {
       const handle = handles.get(incarnation) as BrokerHandle;
       const reason = brokers.network.isWithCoordinator(handle.id)

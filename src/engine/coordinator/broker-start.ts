@@ -1,6 +1,6 @@
 import { isUndecided } from '../common/errors.ts';
 import { CONTROL_TIMEOUT_MS } from '../common/limits.ts';
-import type { BrokerIntroduction } from '../core/metadata/commands.ts';
+import type { BrokerIdentity } from '../core/metadata/commands.ts';
 import type { DataDirectory } from '../data-directory/data-directory.ts';
 import type { Clock } from '../platform/ports.ts';
 import type { OpenedReplica, PartitionAssignment } from '../shared/control-messages.ts';
@@ -135,7 +135,7 @@ export class BrokerStart {
   /**
    * Registers the broker, and retries while there is no quorum. With a quorum, the usual time limit holds.
    */
-  async #register(handle: BrokerHandle, introduction: BrokerIntroduction): Promise<void> {
+  async #register(handle: BrokerHandle, introduction: BrokerIdentity): Promise<void> {
     const { clock, metadata, availability, changes } = this.#cluster;
     const command = { type: 'register-broker', ...introduction } as const;
     let deadlineMs = clock.nowMs() + CONTROL_TIMEOUT_MS;

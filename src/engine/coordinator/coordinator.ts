@@ -14,12 +14,12 @@ import type {
 import { isInternalTopic } from '../core/coordinator-partition.ts';
 import type {
   AlterUser,
-  AnswerTo,
-  BrokerIntroduction,
+  BrokerIdentity,
   CreateAcls,
   DeleteAcls,
+  ResultOf,
 } from '../core/metadata/commands.ts';
-import { isMoving } from '../core/metadata/decide-reassignment.ts';
+import { isReassigning } from '../core/metadata/decide-reassignment.ts';
 import { type DataDirectory, refuseOtherBrokers } from '../data-directory/data-directory.ts';
 import { Background } from '../pool/background.ts';
 import type { Arena } from '../shared/arena.ts';
@@ -64,7 +64,7 @@ export interface CoordinatorOptions {
   /** New racks of brokers. All other brokers keep theirs. */
   readonly racks?: ReadonlyMap<number, string> | undefined;
   /** How often preferred leaders that are in sync get their partitions back. Default: never. */
-  readonly rebalanceEveryMs?: number | undefined;
+  readonly rebalanceIntervalMs?: number | undefined;
   /** Default: the settings of clusterConfig(). */
   readonly groups?: GroupSettings | undefined;
   readonly transactions?: TransactionSettings | undefined;
@@ -311,7 +311,7 @@ export class Coordinator {
   changeAccess<C extends AlterUser | CreateAcls | DeleteAcls>(
     command: C,
     timeoutMs: number,
-  ): Promise<AnswerTo<C>> {
+  ): Promise<ResultOf<C>> {
     return this.#metadata.submit(command, timeoutMs);
   }
 
@@ -359,7 +359,7 @@ export class Coordinator {
     const { brokers } = this;
     await this.#metadata.start();
     const ids = this.#brokersToStart();
-    const introductions: BrokerIntroduction[] = [];
+    const introductions: BrokerIdentity[] = [];
     for (const id of ids) {
       const rack = this.#options.racks?.get(id) ?? this.rackOf(id);
       introductions.push({ broker: id, directoryId: await this.#directory.prepare(id), rack });
@@ -385,10 +385,10 @@ export class Coordinator {
     // Also tells the brokers which entry of the metadata they have seen, whether a reassignment ends or not.
     this.#endReassignments();
     this.#completeReplicas();
-    const { rebalanceEveryMs, revivesBrokers } = this.#options;
+    const { rebalanceIntervalMs, revivesBrokers } = this.#options;
     this.lifecycle.watch(revivesBrokers);
-    if (rebalanceEveryMs !== undefined)
-      this.#stopBalancing = this.#environment.clock.every(rebalanceEveryMs, () => this.#balanceLeaders());
+    if (rebalanceIntervalMs !== undefined)
+      this.#stopBalancing = this.#environment.clock.every(rebalanceIntervalMs, () => this.#balanceLeaders());
   }
 
   #newBrokers(): BrokerRegistry {
@@ -480,7 +480,7 @@ export class Coordinator {
   /** Ends reassignments that only waited for a broker that can lead. */
   #endReassignments(): void {
     void this.#changes.change(() =>
-      this.#metadata.image.partitions().some(isMoving) ? { type: 'end-reassignments' } : undefined,
+      this.#metadata.image.partitions().some(isReassigning) ? { type: 'end-reassignments' } : undefined,
     );
   }
 

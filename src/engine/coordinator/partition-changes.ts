@@ -1,6 +1,6 @@
 import { isUndecided, TidemarkError } from '../common/errors.ts';
 import type { PartitionInfo } from '../common/types.ts';
-import type { AnswerTo, Command } from '../core/metadata/commands.ts';
+import type { Command, ResultOf } from '../core/metadata/commands.ts';
 import type { MetadataImage, MetadataPartition } from '../core/metadata/image.ts';
 import type { MetadataRecord, PartitionChangeRecord } from '../core/metadata/records.ts';
 import type { Clock } from '../platform/ports.ts';
@@ -96,7 +96,7 @@ export class PartitionChanges {
    * Commits a command and announces the change. Resolves to the answer, and rejects if the command is
    * refused.
    */
-  async ask<Each extends Command>(command: Each, limitMs: number): Promise<AnswerTo<Each>> {
+  async ask<Each extends Command>(command: Each, limitMs: number): Promise<ResultOf<Each>> {
     let isOver = false;
     const outcome: Outcome = {};
     const announced = this.#add(() => (isOver ? undefined : command), undefined, outcome);
@@ -107,7 +107,7 @@ export class PartitionChanges {
     }
     if (outcome.refusal !== undefined) throw outcome.refusal;
     if (!outcome.isCommitted) throw new TidemarkError('CLOSED', 'The cluster is closing.');
-    return outcome.answer as AnswerTo<Each>;
+    return outcome.answer as ResultOf<Each>;
   }
 
   /** Announces a partition in this turn, changed or not. Call it only in a turn's `begin`. */

@@ -2,8 +2,8 @@ import { type ErrorCode, TidemarkError } from '../common/errors.ts';
 import { CONTROL_TIMEOUT_MS } from '../common/limits.ts';
 import type { ElectionResult, Reassignment, ReplicaProgress } from '../common/status-types.ts';
 import type { ReassignTarget } from '../core/metadata/commands.ts';
-import { unavailable } from '../core/metadata/decide-partitions.ts';
-import { isMoving } from '../core/metadata/decide-reassignment.ts';
+import { noCandidateError } from '../core/metadata/decide-partitions.ts';
+import { isReassigning } from '../core/metadata/decide-reassignment.ts';
 import type { MetadataImage, MetadataPartition } from '../core/metadata/image.ts';
 import { Replacement } from '../core/metadata/replacement.ts';
 import type { Clock } from '../platform/ports.ts';
@@ -71,8 +71,8 @@ export class Reassignments {
       const staying = replicas.filter((broker) => !removing.includes(broker));
       const next =
         staying.length < replicationFactor
-          ? replacement.extended(staying, replicationFactor)
-          : replacement.reduced(staying, isr, replicationFactor);
+          ? replacement.extend(staying, replicationFactor)
+          : replacement.reduce(staying, isr, replicationFactor);
       return { topic, partition, replicas: next };
     });
     await this.reassign(targets, throttle, limitMs);
@@ -88,9 +88,9 @@ export class Reassignments {
     const replacement = this.#replacement();
     const targets = lacking.flatMap(({ topic, partition, replicas, removing, missing }): ReassignTarget[] => {
       const staying = replicas.filter((broker) => !removing.includes(broker));
-      const count = Math.min(missing, replacement.placesBeside(staying));
+      const count = Math.min(missing, replacement.countCandidates(staying));
       if (count === 0) return [];
-      const extended = replacement.extended(staying, staying.length + count);
+      const extended = replacement.extend(staying, staying.length + count);
       return [{ topic, partition, replicas: extended, missing: missing - count }];
     });
     if (targets.length > 0) await this.reassign(targets, undefined, CONTROL_TIMEOUT_MS);
@@ -176,7 +176,7 @@ export class Reassignments {
     const candidates = election === 'unclean' ? replicas : replicas.slice(0, 1);
     try {
       // This is refused without the controller: if all candidates are down, there may be no quorum either.
-      if (!candidates.some((id) => availability.isLive(id))) throw unavailable(which, election);
+      if (!candidates.some((id) => availability.isLive(id))) throw noCandidateError(which, election);
       const command = { type: 'elect-leader', topic, partition, election } as const;
       const answer = await changes.ask(command, limitMs);
       return { topic, partition, leader: answer.leader };
@@ -222,7 +222,7 @@ export class Reassignments {
         const replacement = this.#replacement();
         const targets = staying.map(({ topic, partition, replicas, removing }): ReassignTarget => {
           const remaining = replicas.filter((id) => !removing.includes(id));
-          return { topic, partition, replicas: replacement.replaced(remaining, broker) };
+          return { topic, partition, replicas: replacement.replace(remaining, broker) };
         });
         await this.reassign(targets, throttle, leftMs);
       }
@@ -234,7 +234,7 @@ export class Reassignments {
   }
 
   #moving(): MetadataPartition[] {
-    return this.#image.partitions().filter(isMoving);
+    return this.#image.partitions().filter(isReassigning);
   }
 
   /** Chooses replacements among the live brokers that are not being drained. */

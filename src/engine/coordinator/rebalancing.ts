@@ -1,8 +1,8 @@
 import { TidemarkError } from '../common/errors.ts';
 import type { Rebalance } from '../common/status-types.ts';
 import type { BalancedBroker } from '../core/balance/broker-loads.ts';
-import { describeRebalance, rebalanceUnderWay } from '../core/balance/plan.ts';
-import { isMoving } from '../core/metadata/decide-reassignment.ts';
+import { describeRebalance, rebalanceInProgress } from '../core/balance/plan.ts';
+import { isReassigning } from '../core/metadata/decide-reassignment.ts';
 import type { RebalanceRequest } from '../shared/admin-requests.ts';
 import { type BrokerMeasurements, unpackReplicas } from '../shared/measurements.ts';
 import type { BrokerAvailability } from './broker-availability.ts';
@@ -37,8 +37,8 @@ export class Rebalancing {
   /** Resolves when the moves have begun. They are reassignments like others. */
   async rebalance(request: Omit<RebalanceRequest, 'type'>): Promise<Rebalance> {
     const { metadata, reassignments, changes } = this.#cluster;
-    const moving = metadata.image.partitions().find(isMoving);
-    if (this.#isPlanning || moving !== undefined) throw rebalanceUnderWay(moving);
+    const moving = metadata.image.partitions().find(isReassigning);
+    if (this.#isPlanning || moving !== undefined) throw rebalanceInProgress(moving);
     this.#isPlanning = true;
     try {
       const plan = await this.#plan(request.brokers);
@@ -76,8 +76,8 @@ export class Rebalancing {
   #describe({ handle: { id, state } }: HostedBroker, chosen: readonly number[] | undefined): BalancedBroker {
     const { metadata, brokers, availability } = this.#cluster;
     const isUnwanted = chosen?.includes(id) === false || availability.isDraining(id);
-    const part = isUnwanted || state === 'offline' ? 'empties' : availability.isLive(id) ? 'shares' : 'rests';
-    return { id, rack: metadata.image.broker(id)?.rack ?? null, part, ...brokers.roomOf(id) };
+    const role = isUnwanted || state === 'offline' ? 'draining' : availability.isLive(id) ? 'active' : 'down';
+    return { id, rack: metadata.image.broker(id)?.rack ?? null, role, ...brokers.roomOf(id) };
   }
 
   #requireRunning(id: number): void {

@@ -4,8 +4,8 @@
 import { join } from 'node:path';
 import type { RecoveryReport } from '../common/status-types.ts';
 import type { PartitionInfo } from '../common/types.ts';
-import type { BrokerIntroduction } from '../core/metadata/commands.ts';
-import type { FoundReplica, LogEnd } from '../core/metadata/reopening.ts';
+import type { BrokerIdentity } from '../core/metadata/commands.ts';
+import type { LogEnd, RecoveredReplica } from '../core/metadata/reopening.ts';
 import { partitionDirectory } from '../log/files/file-names.ts';
 import type { LeaderAssignment, OpenedReplica, PartitionAssignment } from '../shared/control-messages.ts';
 import type { BrokerAvailability } from './broker-availability.ts';
@@ -30,7 +30,7 @@ interface Needs {
   opened(broker: number, replicas: readonly OpenedReplica[]): void;
   /** Receives reports of what brokers had to cut from their logs. */
   readonly recovery: RecoveryReport[];
-  readonly introductions: readonly BrokerIntroduction[];
+  readonly introductions: readonly BrokerIdentity[];
   /** Whether brokers may have files of an earlier run. */
   readonly hasRunBefore: boolean;
   readonly wasPowerLost: boolean;
@@ -80,8 +80,8 @@ export async function reopenTopics(cluster: Needs): Promise<void> {
 }
 
 /** Maps a partition to the replicas whose logs could be opened. */
-function foundIn(findings: Findings): Map<number, FoundReplica[]> {
-  const found = new Map<number, FoundReplica[]>();
+function foundIn(findings: Findings): Map<number, RecoveredReplica[]> {
+  const found = new Map<number, RecoveredReplica[]>();
   for (const [broker, opened] of findings) {
     for (const { id, state, leo, lastEpoch, hwm } of opened.values()) {
       if (state !== 'online') continue;

@@ -1,12 +1,12 @@
 import type { TopicCreation } from '../common/cluster-config.ts';
 import { isCompacted, type PropertyName, type TopicConfigInput, topicConfig } from '../common/config.ts';
 import { isUndecided, TidemarkError } from '../common/errors.ts';
-import { ADMIN_TIMEOUT_DEFAULT_MS, CONTROL_TIMEOUT_MS } from '../common/limits.ts';
+import { CONTROL_TIMEOUT_MS, DEFAULT_ADMIN_TIMEOUT_MS } from '../common/limits.ts';
 import type { BrokerState } from '../common/status-types.ts';
 import type { PartitionInfo } from '../common/types.ts';
 import { isInternalTopic, OFFSETS_TOPIC } from '../core/coordinator-partition.ts';
 import type { Command, CreatedTopic, CreateTopic } from '../core/metadata/commands.ts';
-import { nameTaken } from '../core/metadata/decide-topics.ts';
+import { topicExistsError } from '../core/metadata/decide-topics.ts';
 import { requireBrokers } from '../core/metadata/placement.ts';
 import type { ConfigValues } from '../core/metadata/records.ts';
 import type { Clock } from '../platform/ports.ts';
@@ -47,14 +47,14 @@ interface Needs {
 export interface NewTopic {
   readonly partitions?: number | undefined;
   /**
-   * Default: the number of brokers, up to `replicasMax`. Brokers that are down get their replicas when they
+   * Default: the number of brokers, up to `maxReplicas`. Brokers that are down get their replicas when they
    * run.
    */
   readonly replicationFactor?: number | undefined;
   /** Default: 3. */
-  readonly replicasMax?: number | undefined;
+  readonly maxReplicas?: number | undefined;
   /** How many replicas the running brokers must be able to take at once. Default: 1. */
-  readonly replicasMin?: number | undefined;
+  readonly minReplicas?: number | undefined;
   /** The replicas of each partition, the preferred leader first. If set, the numbers above are ignored. */
   readonly assignments?: readonly (readonly number[])[] | undefined;
   readonly config?: TopicConfigInput | undefined;
@@ -87,7 +87,7 @@ export class TopicChanges {
 
   create(name: string, topic: NewTopic, limitMs?: number): Promise<CreatedTopic> {
     const create = async (deadlineMs: number): Promise<CreatedTopic> => {
-      if (this.#cluster.topics.has(name)) throw nameTaken(name);
+      if (this.#cluster.topics.has(name)) throw topicExistsError(name);
       const created = await this.#grow(name, 0, () => this.#creationOf(name, topic), deadlineMs);
       const { topicId, given, partitions } = created;
       const config = given as ConfigValues;
@@ -131,13 +131,13 @@ export class TopicChanges {
   }
 
   /** Checks a topic without creating it: rejects as create() would, and resolves to what it would create. */
-  async tryCreate(name: string, topic: NewTopic, limitMs = ADMIN_TIMEOUT_DEFAULT_MS): Promise<CreatedTopic> {
+  async tryCreate(name: string, topic: NewTopic, limitMs = DEFAULT_ADMIN_TIMEOUT_MS): Promise<CreatedTopic> {
     const command = { ...this.#creationOf(name, topic), validateOnly: true };
     return this.#cluster.metadata.submit(command, limitMs);
   }
 
   #creationOf(name: string, topic: NewTopic): CreateTopic {
-    if (topic.assignments === undefined) this.#requireBrokers(topic.replicasMin ?? 1);
+    if (topic.assignments === undefined) this.#requireBrokers(topic.minReplicas ?? 1);
     return { type: 'create-topic', name, ...topic };
   }
 
@@ -261,7 +261,7 @@ export class TopicChanges {
    * the next one waits for it.
    */
   #change<T>(
-    limitMs = ADMIN_TIMEOUT_DEFAULT_MS,
+    limitMs = DEFAULT_ADMIN_TIMEOUT_MS,
     act: (deadlineMs: number) => Promise<T>,
     late = unfinished,
   ): Promise<T> {
@@ -414,7 +414,7 @@ class TurnQueue {
    * Runs `act` in its turn. Rejects without having begun if the turn does not come in time. Once begun, it
    * has no time limit.
    */
-  run<T>(act: () => Promise<T>, limitMs = ADMIN_TIMEOUT_DEFAULT_MS): Promise<T> {
+  run<T>(act: () => Promise<T>, limitMs = DEFAULT_ADMIN_TIMEOUT_MS): Promise<T> {
     let state: 'waiting' | 'begun' | 'refused' = 'waiting';
     return new Promise((resolve, reject) => {
       const cancel = this.#clock.scheduleKept(limitMs, () => {
@@ -478,7 +478,7 @@ export class TopicProvision {
   /** What a new topic gets if its creator does not set it. */
   defaults(): NewTopic {
     const { partitions, replicationFactor } = this.#settings;
-    return { partitions, replicasMax: replicationFactor };
+    return { partitions, maxReplicas: replicationFactor };
   }
 
   async #create(name: string): Promise<void> {
@@ -496,7 +496,7 @@ export class TopicProvision {
   #internalTopic(name: string): NewTopic {
     const { offsetsPartitions, transactionsPartitions } = this.#settings;
     const partitions = name === OFFSETS_TOPIC ? offsetsPartitions : transactionsPartitions;
-    const replicasMin = Math.min(INTERNAL_REPLICAS_MIN, this.#brokers.ids.length);
-    return { partitions, replicasMin, config: INTERNAL_CONFIG };
+    const minReplicas = Math.min(INTERNAL_REPLICAS_MIN, this.#brokers.ids.length);
+    return { partitions, minReplicas, config: INTERNAL_CONFIG };
   }
 }

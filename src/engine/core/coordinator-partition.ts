@@ -3,18 +3,17 @@ export const OFFSETS_TOPIC = '__consumer_offsets';
 /** The topic that stores the state of each transactional id. */
 export const TRANSACTIONS_TOPIC = '__transaction_state';
 
-/** Whether the cluster keeps a topic for itself. */
 export function isInternalTopic(name: string): boolean {
   return name === OFFSETS_TOPIC || name === TRANSACTIONS_TOPIC;
 }
 
 /**
- * The partition that stores a group, or a transactional id, computed as Kafka does. Its leader coordinates
- * that group or id.
+ * The partition that stores a group or a transactional id, computed as in Kafka. Its leader is the
+ * coordinator.
  */
 export function coordinatorPartition(key: string, partitions: number): number {
   let hash = 0;
   for (let n = 0; n < key.length; n++) hash = (Math.imul(hash, 31) + key.charCodeAt(n)) | 0;
-  // The lowest integer has no positive counterpart.
+  // The smallest int32 has no absolute value.
   return hash === -(2 ** 31) ? 0 : Math.abs(hash) % partitions;
 }

@@ -13,7 +13,7 @@ import { rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { show } from '../common/errors.ts';
-import { LOCK_TRUST_MS } from '../common/limits.ts';
+import { LOCK_CHECK_INTERVAL_MS } from '../common/limits.ts';
 import type { Durability } from '../common/types.ts';
 import { votersFor } from '../core/metadata/quorum-shape.ts';
 import type { Member } from '../core/raft/index.ts';
@@ -311,7 +311,7 @@ async function openKept(path: string, durability: Durability, count: number): Pr
     // If the lock was taken from a process that still runs, that process notices it meanwhile. Timers and clocks
     // may each be off by a millisecond.
     if (known !== undefined)
-      await new Promise<void>((wake) => systemClock.scheduleKept(LOCK_TRUST_MS + 2, wake));
+      await new Promise<void>((wake) => systemClock.scheduleKept(LOCK_CHECK_INTERVAL_MS + 2, wake));
     if (known?.isFounding === false) return new DataDirectory(known, false, place, durability);
     const origin = newOrigin(count, known);
     await found(place, origin);

@@ -5,7 +5,7 @@ import type { Socket } from 'node:net';
 import { hostname } from 'node:os';
 import { basename, dirname, join, resolve } from 'node:path';
 import { TidemarkError } from '../common/errors.ts';
-import { LOCK_SILENCE_MS } from '../common/limits.ts';
+import { LOCK_STALE_MS } from '../common/limits.ts';
 import { sinceEpochMs } from '../common/wall-time.ts';
 import { wallClock } from '../platform/clock.ts';
 import { PRIVATE_FILE } from '../platform/file-disk.ts';
@@ -103,7 +103,7 @@ export class DirectoryLock {
    * have run on another machine, or on this one before a reboot. In that case it must not have touched the
    * lock for `silenceMs`.
    */
-  static async acquire(path: string, silenceMs = LOCK_SILENCE_MS): Promise<DirectoryLock> {
+  static async acquire(path: string, silenceMs = LOCK_STALE_MS): Promise<DirectoryLock> {
     const directory = new OpenDirectory(path);
     const token = randomBytes(8).toString('hex');
     const socket = await listen(directory.root, token);
@@ -227,7 +227,7 @@ export async function lockHolder(path: string): Promise<Holder | undefined> {
     const lock = join(directory.root, LOCK_NAME);
     const seen = readLock(lock);
     const holder = seen && decodeHolder(seen.text);
-    const state = holder && (await stateOf(lock, seen, holder, LOCK_SILENCE_MS));
+    const state = holder && (await stateOf(lock, seen, holder, LOCK_STALE_MS));
     return state === 'listens' || state === 'out of reach' ? holder : undefined;
   } finally {
     directory.close();

@@ -1,5 +1,5 @@
 import { readFileSync } from 'node:fs';
-import { CONNECTIONS_MAX, OPEN_FILES_MAX } from '../common/limits.ts';
+import { MAX_CONNECTIONS, MAX_OPEN_FILES } from '../common/limits.ts';
 
 /**
  * Assumed if the system does not say how many descriptors it allows. Windows allows this many, and most other
@@ -23,12 +23,12 @@ const allowed = descriptorsAllowed();
 
 /** Returns how many log files each of this many brokers may keep open. */
 export function openFilesPerBroker(brokers: number, descriptors = allowed): number {
-  return shareOf(descriptors * LOGS_SHARE, brokers, OPEN_FILES_MAX);
+  return shareOf(descriptors * LOGS_SHARE, brokers, MAX_OPEN_FILES);
 }
 
 /** Returns how many clients may connect to each of this many brokers. */
 export function connectionsPerBroker(brokers: number, descriptors = allowed): number {
-  return shareOf(descriptors * CONNECTIONS_SHARE, brokers, CONNECTIONS_MAX);
+  return shareOf(descriptors * CONNECTIONS_SHARE, brokers, MAX_CONNECTIONS);
 }
 
 function shareOf(descriptors: number, brokers: number, max: number): number {

@@ -20,7 +20,7 @@ import {
   writevSync,
 } from 'node:fs';
 import { dirname, isAbsolute, join } from 'node:path';
-import { SETTLE_NAMES_MS } from '../common/limits.ts';
+import { DIRECTORY_SYNC_DELAY_MS } from '../common/limits.ts';
 import { type Disk, DiskError, type DiskFile, isShortage, requireInside } from '../log/files/disk.ts';
 import { systemClock } from './clock.ts';
 
@@ -478,6 +478,6 @@ function makeOne(location: string): void {
 
 function settling(): Promise<void> {
   return new Promise((resolve) => {
-    systemClock.schedule(SETTLE_NAMES_MS, resolve);
+    systemClock.schedule(DIRECTORY_SYNC_DELAY_MS, resolve);
   });
 }

@@ -1,5 +1,5 @@
 import { promises, readFileSync } from 'node:fs';
-import { LOCK_TOUCH_MS, LOCK_TRUST_MS } from '../common/limits.ts';
+import { LOCK_CHECK_INTERVAL_MS, LOCK_TOUCH_INTERVAL_MS } from '../common/limits.ts';
 import { sinceEpochMs } from '../common/wall-time.ts';
 import { DiskError } from '../log/files/disk.ts';
 import { systemClock } from './clock.ts';
@@ -29,7 +29,7 @@ export class HeldLock {
   constructor(file: LockFile, clock: Clock = systemClock) {
     this.#file = file;
     this.#clock = clock;
-    this.#stop = clock.every(LOCK_TOUCH_MS, () => void this.#touch());
+    this.#stop = clock.every(LOCK_TOUCH_INTERVAL_MS, () => void this.#touch());
   }
 
   /** False if the lock was deleted, or another process has taken it since. */
@@ -43,12 +43,12 @@ export class HeldLock {
 
   /**
    * Throws a DiskError if another process has taken the directory. Call it before each write, and again before
-   * the write counts. It reads the lock once in LOCK_TRUST_MS, and a new holder leaves the files alone for that
+   * the write counts. It reads the lock once in LOCK_CHECK_INTERVAL_MS, and a new holder leaves the files alone for that
    * long.
    */
   readonly require = (): void => {
     const nowMs = sinceEpochMs(this.#clock.wallClock());
-    if (Math.abs(nowMs - this.#checkedMs) < LOCK_TRUST_MS) return;
+    if (Math.abs(nowMs - this.#checkedMs) < LOCK_CHECK_INTERVAL_MS) return;
     if (!this.isOurs) throw new DiskError('find the lock', this.#file.path, 'ENOENT');
     this.#checkedMs = nowMs;
   };

@@ -332,7 +332,7 @@ export interface ListenAddress {
   readonly asksForLogin?: boolean;
   /** Undefined: connections are not encrypted. */
   readonly tls?: TlsKeys | undefined;
-  /** Default: CONNECTIONS_MAX. */
+  /** Default: MAX_CONNECTIONS. */
   readonly connectionsMax?: number;
 }
 

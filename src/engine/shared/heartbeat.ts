@@ -1,5 +1,5 @@
 import { defineLayout, ringBell, Sleeper } from '../../../native-free/sharedarraybuffer-utils/index.ts';
-import { BROKERS_MAX } from '../common/limits.ts';
+import { MAX_BROKERS } from '../common/limits.ts';
 import type { ArenaView } from './arena.ts';
 
 /**
@@ -71,7 +71,7 @@ export class Heartbeat {
 }
 
 /** There is one word for each broker id. No broker has id 0, so that word counts the changes. */
-export const NETWORK_PARTITIONS_BYTES = BROKERS_MAX * 4;
+export const NETWORK_PARTITIONS_BYTES = MAX_BROKERS * 4;
 const CHANGES = 0;
 /** The side of the coordinator, and of every broker that was not cut off. */
 export const COORDINATORS_SIDE = 0;

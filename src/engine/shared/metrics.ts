@@ -1,4 +1,4 @@
-import { BROKERS_MAX } from '../common/limits.ts';
+import { MAX_BROKERS } from '../common/limits.ts';
 import type { BrokerMetrics, CounterName, FollowerLag, LagPercentiles } from '../common/status-types.ts';
 import type { ArenaView } from './arena.ts';
 
@@ -108,7 +108,7 @@ const COUNTERS_BYTES = 128;
  */
 const LAG_BYTES = 8;
 const LAGS_AT = COUNTERS_BYTES + 2 * HISTOGRAM_BYTES;
-export const METRICS_BYTES = LAGS_AT + BROKERS_MAX * LAG_BYTES;
+export const METRICS_BYTES = LAGS_AT + MAX_BROKERS * LAG_BYTES;
 
 const INT32_MAX = 0x7fff_ffff;
 
@@ -143,7 +143,7 @@ export class Metrics {
 
   #loadLags(): FollowerLag[] {
     const lags: FollowerLag[] = [];
-    for (let follower = 0; follower < BROKERS_MAX; follower++) {
+    for (let follower = 0; follower < MAX_BROKERS; follower++) {
       const index = this.#base + (LAGS_AT + follower * LAG_BYTES) / 4;
       const behindMs = Atomics.load(this.#int32, index) - 1;
       if (behindMs >= 0) lags.push({ follower, behindMs, records: Atomics.load(this.#int32, index + 1) });

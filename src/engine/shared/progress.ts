@@ -3,7 +3,7 @@ import {
   loadPosition,
   storePosition,
 } from '../../../native-free/sharedarraybuffer-utils/index.ts';
-import { BROKERS_MAX } from '../common/limits.ts';
+import { MAX_BROKERS } from '../common/limits.ts';
 import type { ArenaView } from './arena.ts';
 
 /** A broker's progress as a follower of one leader. Only the follower writes it. */
@@ -18,7 +18,7 @@ const line = defineLayout(
   { alignBytes: 64 },
 );
 
-export const PROGRESS_BYTES = BROKERS_MAX * line.bytes;
+export const PROGRESS_BYTES = MAX_BROKERS * line.bytes;
 
 /**
  * One broker's progress as a follower, with a line for each possible leader: the position up to which it has

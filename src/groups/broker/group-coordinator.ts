@@ -1,6 +1,6 @@
 import type { BrokerHost, MessageSettings } from '../../engine/broker/broker-host.ts';
 import { isStaleHost } from '../../engine/broker/messages.ts';
-import { GROUPS_A_HOST_MAX_BYTES, NEW_OFFSETS_BYTES_PER_SECOND } from '../../engine/common/limits.ts';
+import { MAX_GROUP_BYTES_PER_HOST, NEW_OFFSETS_BYTES_PER_SECOND } from '../../engine/common/limits.ts';
 import { OFFSETS_TOPIC } from '../../engine/core/coordinator-partition.ts';
 import type { MeasuredGroup } from '../../engine/shared/measurements.ts';
 import type { RequestContext } from '../../rpc/broker/context.ts';
@@ -80,7 +80,7 @@ export class GroupCoordinator {
   /** Whether a client of this host may keep so many more bytes in this broker's groups. Counts them if so. */
   hasRoomFor(clientHost: string, bytes: number): boolean {
     const held = (this.#heldByHost.get(clientHost) ?? 0) + bytes + MEMBER_BYTES;
-    if (held > GROUPS_A_HOST_MAX_BYTES) return false;
+    if (held > MAX_GROUP_BYTES_PER_HOST) return false;
     this.#heldByHost.set(clientHost, held);
     return true;
   }
@@ -91,13 +91,13 @@ export class GroupCoordinator {
     const { atMs, bytes } = this.#offsetsByHost.get(clientHost) ?? { atMs: nowMs, bytes: 0 };
     const left = Math.max(0, bytes - ((nowMs - atMs) * NEW_OFFSETS_BYTES_PER_SECOND) / 1_000) + newBytes;
     this.#offsetsByHost.set(clientHost, { atMs: nowMs, bytes: left });
-    const excess = left - GROUPS_A_HOST_MAX_BYTES;
+    const excess = left - MAX_GROUP_BYTES_PER_HOST;
     return excess <= 0 ? 0 : Math.min((1_000 * excess) / NEW_OFFSETS_BYTES_PER_SECOND, PAUSE_MAX_MS);
   }
 
   /** How much of its limit the host with the most members uses, from 0 to 1. */
   get fullness(): number {
-    return Math.max(0, ...this.#heldByHost.values()) / GROUPS_A_HOST_MAX_BYTES;
+    return Math.max(0, ...this.#heldByHost.values()) / MAX_GROUP_BYTES_PER_HOST;
   }
 
   /** Applies a transaction marker that was committed in a partition of __consumer_offsets. */

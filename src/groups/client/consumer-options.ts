@@ -8,7 +8,7 @@ import {
   show,
   TidemarkError,
 } from '../../engine/common/errors.ts';
-import { READ_MAX_BYTES } from '../../engine/common/limits.ts';
+import { MAX_READ_BYTES } from '../../engine/common/limits.ts';
 import type { Isolation } from '../../engine/common/types.ts';
 import { checkTopicName } from '../../engine/core/metadata/topic-name.ts';
 import { assignorsByName } from '../core/assignors/built-in.ts';
@@ -155,7 +155,7 @@ export function checkOptions<V>(options: ConsumerOptions<V>): CheckedOptions<V> 
     heartbeatEveryMs: Math.min(HEARTBEAT_EVERY_MAX_MS, Math.ceil(sessionTimeoutMs / HEARTBEATS_A_SESSION)),
     rebalanceTimeoutMs: requireInteger('rebalanceTimeoutMs', rebalanceTimeoutMs, 1, TIME_MAX_MS),
     commitEveryMs: requireInteger('commitEveryMs', commitEveryMs, 1, TIME_MAX_MS),
-    maxBytes: Math.min(requireInteger('maxBytes', options.maxBytes ?? MAX_BYTES, 1), READ_MAX_BYTES),
+    maxBytes: Math.min(requireInteger('maxBytes', options.maxBytes ?? MAX_BYTES, 1), MAX_READ_BYTES),
     isolation: checkIsolation(options.isolation),
     skipUnreadable: requireOneOf('skipUnreadable', options.skipUnreadable ?? false, [true, false]),
     signal,

@@ -14,8 +14,8 @@ import {
   TidemarkError,
 } from '../../engine/common/errors.ts';
 import {
-  ADMIN_TIMEOUT_DEFAULT_MS,
-  ADMIN_TIMEOUT_DEFAULT_MS as timeoutMs,
+  DEFAULT_ADMIN_TIMEOUT_MS,
+  DEFAULT_ADMIN_TIMEOUT_MS as timeoutMs,
 } from '../../engine/common/limits.ts';
 import type { ReadResult } from '../../engine/common/types.ts';
 import { CoordinatorClient, retryTransient } from '../../rpc/client/coordinator-client.ts';
@@ -37,7 +37,7 @@ import type {
 type Target = StartPosition | { readonly shiftBy: number };
 
 const CLIENT_ID = 'tidemark-admin';
-const TIMEOUT_MS = ADMIN_TIMEOUT_DEFAULT_MS;
+const TIMEOUT_MS = DEFAULT_ADMIN_TIMEOUT_MS;
 /** How long to wait for the lag of a partition. A failover takes less. */
 const LAG_TIMEOUT_MS = 3_000;
 

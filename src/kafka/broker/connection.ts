@@ -2,12 +2,12 @@ import type { Socket } from 'node:net';
 import type { MetadataCache } from '../../engine/broker/api/handler-host.ts';
 import {
   CONNECTION_BUFFER_BYTES,
-  ELEMENTS_A_PARTITION,
-  PLAIN_BYTES_A_PARTITION,
-  PLAIN_REQUEST_MAX_BYTES,
-  REQUEST_ELEMENTS_MAX,
-  REQUEST_MAX_BYTES,
-  REQUESTS_IN_FLIGHT_MAX,
+  ELEMENTS_PER_PARTITION,
+  MAX_IN_FLIGHT_REQUESTS,
+  MAX_PLAIN_REQUEST_BYTES,
+  MAX_REQUEST_BYTES,
+  MAX_REQUEST_ELEMENTS,
+  PLAIN_BYTES_PER_PARTITION,
 } from '../../engine/common/limits.ts';
 import { syncGroup } from '../../groups/protocol/groups.ts';
 import type { RemoteClient, RemoteContext, RequestLimits } from '../../rpc/broker/context.ts';
@@ -120,7 +120,7 @@ export class Connection implements RemoteClient {
       this.#requests.push(frame);
       this.#requestBytes += frame.length;
     };
-    this.#frames = new FrameReader(REQUEST_MAX_BYTES, take, REQUEST_MIN_BYTES, owner.buffers);
+    this.#frames = new FrameReader(MAX_REQUEST_BYTES, take, REQUEST_MIN_BYTES, owner.buffers);
     socket.on('data', (bytes: Buffer) => this.#receive(bytes));
     socket.on('drain', () => {
       this.#measure();
@@ -173,9 +173,9 @@ export class Connection implements RemoteClient {
     return {
       maxBytes: MAY_BE_LONG.has(api.key)
         ? Number.POSITIVE_INFINITY
-        : PLAIN_REQUEST_MAX_BYTES + PLAIN_BYTES_A_PARTITION * partitionCount,
+        : MAX_PLAIN_REQUEST_BYTES + PLAIN_BYTES_PER_PARTITION * partitionCount,
       maxElements:
-        (EXTRA_ELEMENTS.get(api.key) ?? REQUEST_ELEMENTS_MAX) + ELEMENTS_A_PARTITION * partitionCount,
+        (EXTRA_ELEMENTS.get(api.key) ?? MAX_REQUEST_ELEMENTS) + ELEMENTS_PER_PARTITION * partitionCount,
     };
   }
 
@@ -249,13 +249,13 @@ export class Connection implements RemoteClient {
   /** Whether the client has to read answers before it gets more. */
   get #isBehind(): boolean {
     return (
-      this.#slots.length >= REQUESTS_IN_FLIGHT_MAX ||
+      this.#slots.length >= MAX_IN_FLIGHT_REQUESTS ||
       this.#answerBytes + this.#socket.writableLength >= this.#bufferBytes
     );
   }
 
   get #hasTooMuch(): boolean {
-    return this.#requestBytes >= this.#bufferBytes || this.#requests.length >= REQUESTS_IN_FLIGHT_MAX;
+    return this.#requestBytes >= this.#bufferBytes || this.#requests.length >= MAX_IN_FLIGHT_REQUESTS;
   }
 
   /** How many bytes may wait in each direction. */
@@ -270,7 +270,7 @@ export class Connection implements RemoteClient {
 
   #receive(bytes: Buffer): void {
     if (this.#state !== 'open') return;
-    this.#frames.maxBytes = this.isStranger ? LOGIN_MAX_BYTES : REQUEST_MAX_BYTES;
+    this.#frames.maxBytes = this.isStranger ? LOGIN_MAX_BYTES : MAX_REQUEST_BYTES;
     try {
       this.#frames.push(bytes);
     } catch (error) {

@@ -6,14 +6,14 @@ import {
   CONNECTION_NUMBERS,
 } from '../../engine/broker/broker-host.ts';
 import {
-  CONNECTIONS_MAX,
-  FETCH_SESSION_PARTITIONS_MAX,
+  DECOMPRESSED_BURST_BYTES,
+  DECOMPRESSED_BYTES_PER_SECOND,
+  ITERATION_BYTES,
   LISTENER_BUFFER_BYTES,
-  PASS_BATCH_BYTES,
-  PASS_BYTES,
-  UNPACKED_BYTES_PER_SECOND,
-  UNPACKED_FREE_BYTES,
-  WAITING_PARTITIONS_MAX,
+  MAX_CONNECTIONS,
+  MAX_FETCH_SESSION_PARTITIONS,
+  MAX_WAITING_PARTITIONS,
+  MIN_BATCH_COST_BYTES,
 } from '../../engine/common/limits.ts';
 import { queueMicrotask } from '../../engine/platform/clock.ts';
 import { listenOnTcp, type TcpServer, type TlsKeys } from '../../engine/platform/tcp-server.ts';
@@ -73,7 +73,7 @@ export class Listener implements ClientConnection, ConnectionOwner {
   }
 
   async listen(address: ListenAddress): Promise<ListenResult> {
-    const { host, port, asksForLogin, tls, connectionsMax = CONNECTIONS_MAX } = address;
+    const { host, port, asksForLogin, tls, connectionsMax = MAX_CONNECTIONS } = address;
     if (asksForLogin)
       this.#logins = {
         clock: this.#broker.clock,
@@ -125,8 +125,8 @@ export class Listener implements ClientConnection, ConnectionOwner {
     return {
       connections: this.#guests?.fullness ?? 0,
       buffers: this.#heldBytes / LISTENER_BUFFER_BYTES,
-      'fetch sessions': partitions / FETCH_SESSION_PARTITIONS_MAX,
-      'waiting fetches': waiting / WAITING_PARTITIONS_MAX,
+      'fetch sessions': partitions / MAX_FETCH_SESSION_PARTITIONS,
+      'waiting fetches': waiting / MAX_WAITING_PARTITIONS,
     };
   }
 
@@ -143,8 +143,8 @@ export class Listener implements ClientConnection, ConnectionOwner {
         const unpackedBytes = this.#serve(connection, request);
         // The memory of answers is free again only after the pass.
         const answerBytes = this.#heldBytes - before;
-        taken += Math.max(request.length + unpackedBytes, answerBytes, PASS_BATCH_BYTES);
-        if (taken < PASS_BYTES) continue;
+        taken += Math.max(request.length + unpackedBytes, answerBytes, MIN_BATCH_COST_BYTES);
+        if (taken < ITERATION_BYTES) continue;
         // The connections that were not served come first in the next pass.
         this.#ready.add(connection);
         return true;
@@ -246,8 +246,10 @@ export class Listener implements ClientConnection, ConnectionOwner {
       // Its records have been copied. Handlers of other requests may still read theirs.
       if (isProduceRequest(request)) this.buffers.giveBack(request);
       // A small request can take long to decompress, and this thread serves no other client meanwhile.
-      if (unpackedBytes > UNPACKED_FREE_BYTES)
-        connection.holdUp((1_000 * (unpackedBytes - UNPACKED_FREE_BYTES)) / UNPACKED_BYTES_PER_SECOND);
+      if (unpackedBytes > DECOMPRESSED_BURST_BYTES)
+        connection.holdUp(
+          (1_000 * (unpackedBytes - DECOMPRESSED_BURST_BYTES)) / DECOMPRESSED_BYTES_PER_SECOND,
+        );
       return unpackedBytes;
     } catch (error) {
       if (!(error instanceof MalformedMessageError)) throw error;

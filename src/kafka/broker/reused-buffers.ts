@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer';
-import { REUSED_BUFFER_BYTES, REUSED_BUFFERS_BYTES } from '../../engine/common/limits.ts';
+import { BUFFER_POOL_BYTES, MAX_POOLED_BUFFER_BYTES } from '../../engine/common/limits.ts';
 
 /** It is cheaper to allocate a smaller buffer than to look for one here. */
 const REUSED_MIN_BYTES = 16 << 10;
@@ -19,7 +19,7 @@ export class ReusedBuffers {
 
   /** Returns a buffer of this size, with any content. */
   take(bytes: number): Buffer {
-    if (bytes < REUSED_MIN_BYTES || bytes > REUSED_BUFFER_BYTES) return Buffer.allocUnsafe(bytes);
+    if (bytes < REUSED_MIN_BYTES || bytes > MAX_POOLED_BUFFER_BYTES) return Buffer.allocUnsafe(bytes);
     const power = 32 - Math.clz32(bytes - 1);
     let buffer = this.#free[power]?.pop();
     if (buffer === undefined) buffer = Buffer.allocUnsafeSlow(2 ** power);
@@ -35,7 +35,7 @@ export class ReusedBuffers {
 
   /** Takes back the whole buffer to which these bytes belong. Does nothing if it is not from here. */
   giveBack({ buffer }: Uint8Array): void {
-    if (!this.#used.delete(buffer) || this.#freeBytes + buffer.byteLength > REUSED_BUFFERS_BYTES) return;
+    if (!this.#used.delete(buffer) || this.#freeBytes + buffer.byteLength > BUFFER_POOL_BYTES) return;
     this.#freeBytes += buffer.byteLength;
     const power = Math.log2(buffer.byteLength);
     this.#free[power] ??= [];

@@ -1,7 +1,7 @@
 import type { Socket } from 'node:net';
 import type { RequestOptions } from '../../engine/client/link.ts';
 import { TidemarkError } from '../../engine/common/errors.ts';
-import { RESPONSE_MAX_BYTES, UNSENT_MAX_BYTES } from '../../engine/common/limits.ts';
+import { MAX_TCP_RESPONSE_BYTES, MAX_UNSENT_BYTES } from '../../engine/common/limits.ts';
 import { nowMs, systemClock } from '../../engine/platform/clock.ts';
 import { connectToTcp } from '../../engine/platform/tcp-client.ts';
 import type { RequestType } from '../../engine/shared/client-requests.ts';
@@ -67,7 +67,7 @@ export class BrokerConnection {
     this.address = address;
     this.#host = host;
     this.#socket = connectToTcp(address.host, address.port, host.security.tls);
-    const frames = new FrameReader(RESPONSE_MAX_BYTES, (frame) => this.#take(frame), RESPONSE_MIN_BYTES);
+    const frames = new FrameReader(MAX_TCP_RESPONSE_BYTES, (frame) => this.#take(frame), RESPONSE_MIN_BYTES);
     this.#socket.on('data', (bytes: Buffer) => {
       if (!this.isOpen) return;
       try {
@@ -104,7 +104,7 @@ export class BrokerConnection {
 
   /** Whether so much waits to be sent that more requests would only take memory. */
   get isFull(): boolean {
-    return this.#socket.writableLength >= UNSENT_MAX_BYTES;
+    return this.#socket.writableLength >= MAX_UNSENT_BYTES;
   }
 
   get outstanding(): number {

@@ -1,6 +1,6 @@
 import type { Patience } from '../../engine/client/link.ts';
 import { responseError, TidemarkError } from '../../engine/common/errors.ts';
-import { FETCH_RESPONSE_BYTES, REQUEST_TIMEOUT_DEFAULT_MS } from '../../engine/common/limits.ts';
+import { DEFAULT_REQUEST_TIMEOUT_MS, FETCH_RESPONSE_BYTES } from '../../engine/common/limits.ts';
 import { BATCH_HEADER_BYTES, batchBytes } from '../../engine/log/batch/record-batch.ts';
 import { nowMs, queueMicrotask } from '../../engine/platform/clock.ts';
 import type { FetchAnswer, FetchRequest } from '../../engine/shared/client-requests.ts';
@@ -110,7 +110,7 @@ export class FetchRequests {
     this.#underWay++;
     try {
       const request = this.#requestFor(reads);
-      const options = { timeoutMs: request.maxWaitMs + REQUEST_TIMEOUT_DEFAULT_MS };
+      const options = { timeoutMs: request.maxWaitMs + DEFAULT_REQUEST_TIMEOUT_MS };
       const hasIds = request.topics.every(({ topicId }) => topicId !== ZERO_UUID);
       const version = hasIds ? fetch.maxVersion : NAMES_TO;
       const response = await this.#connections.request(fetch, request, { ...options, version });

@@ -2,7 +2,7 @@ import { responseError, TidemarkError } from '../../engine/common/errors.ts';
 import type { ElectionResult, Reassignment, Rebalance } from '../../engine/common/status-types.ts';
 import type { PartitionInfo } from '../../engine/common/types.ts';
 import type { BalancedBroker } from '../../engine/core/balance/broker-loads.ts';
-import { describeRebalance, rebalanceUnderWay } from '../../engine/core/balance/plan.ts';
+import { describeRebalance, rebalanceInProgress } from '../../engine/core/balance/plan.ts';
 import { Replacement } from '../../engine/core/metadata/replacement.ts';
 import type {
   AdminRequest,
@@ -104,8 +104,8 @@ export class ReplicaAdmin {
       partition,
       replicas:
         replicas.length < replicationFactor
-          ? replacement.extended(replicas, replicationFactor)
-          : replacement.reduced(replicas, isr, replicationFactor),
+          ? replacement.extend(replicas, replicationFactor)
+          : replacement.reduce(replicas, isr, replicationFactor),
     }));
   }
 
@@ -121,7 +121,7 @@ export class ReplicaAdmin {
   /** Plans a rebalance here and begins its moves, for brokers that leave this to other programs. */
   async #planAndMove({ brokers, throttle, dryRun, timeoutMs }: RebalanceRequest): Promise<Rebalance> {
     const [moving] = await this.#list();
-    if (moving !== undefined) throw rebalanceUnderWay(moving);
+    if (moving !== undefined) throw rebalanceInProgress(moving);
     const plan = await planRebalanceFor(this.#session, brokers);
     if (dryRun) return plan;
     const targets = plan.moves.map(({ topic, partition, after: replicas }) => ({
@@ -212,13 +212,13 @@ async function planRebalanceFor(
       'INVALID_REPLICA_ASSIGNMENT',
       `Broker ${absent} cannot take replicas, because it is not running. Start it first, or leave it out.`,
     );
-  const partOf = (id: number): BalancedBroker['part'] => {
-    if (!racks.has(id)) return 'rests';
-    return failed.has(id) || chosen?.includes(id) === false ? 'empties' : 'shares';
+  const roleOf = (id: number): BalancedBroker['role'] => {
+    if (!racks.has(id)) return 'down';
+    return failed.has(id) || chosen?.includes(id) === false ? 'draining' : 'active';
   };
   const brokers = Array.from(ids, (id) => {
     const freeBytes = free.get(id) ?? Number.POSITIVE_INFINITY;
-    return { id, rack: racks.get(id) ?? null, part: partOf(id), disk: `${id}`, freeBytes };
+    return { id, rack: racks.get(id) ?? null, role: roleOf(id), disk: `${id}`, freeBytes };
   });
   return describeRebalance(brokers, partitions);
 }

@@ -1,5 +1,5 @@
 import { crc32c } from '../../../native-free/crc32c/index.ts';
-import { MESSAGE_DEFAULT_BYTES } from '../../engine/common/limits.ts';
+import { DEFAULT_MESSAGE_BYTES } from '../../engine/common/limits.ts';
 import { type SteadyClock, sinceEpochMs, type WallTime, wallTime } from '../../engine/common/wall-time.ts';
 import { BatchAttribute } from '../../engine/log/batch/record-batch.ts';
 import { readRecords } from '../../engine/log/batch/record-batch-reader.ts';
@@ -31,7 +31,7 @@ export function encodeChanges(changes: Changes, clock: SteadyClock): Uint8Array[
     checkedTo,
   });
   const timestamp = sinceEpochMs(clock.toWall(clock.nowMs()));
-  const writer = new BatchWriter(MESSAGE_DEFAULT_BYTES);
+  const writer = new BatchWriter(DEFAULT_MESSAGE_BYTES);
   writer.setAttributes(BatchAttribute.CONTROL);
   if (writer.tryAppend(timestamp, controlKey.encode({ type: JOB_CHANGES_TYPE }), value)) {
     writer.finishWithCrc(crc32c);

@@ -1,7 +1,7 @@
 // The handlers for queue workers. Clients in this process and in others use the same requests.
 
 import { errorNumber } from '../../engine/common/errors.ts';
-import { JOB_DELAY_MAX_MS, JOB_PRIORITY_MAX } from '../../engine/common/limits.ts';
+import { MAX_JOB_DELAY_MS, MAX_JOB_PRIORITY } from '../../engine/common/limits.ts';
 import { handler, type RequestHandler } from '../../rpc/broker/context.ts';
 import type { JobState } from '../core/job-spans.ts';
 import type { Settlement } from '../core/settlement.ts';
@@ -64,9 +64,9 @@ const settleJobsHandler = (queues: QueueCoordinator) =>
           to: lastOffset + 1,
           attempts,
           outcome: OUTCOMES[outcome],
-          delayMs: Math.min(Math.max(-1, delayMs), JOB_DELAY_MAX_MS),
+          delayMs: Math.min(Math.max(-1, delayMs), MAX_JOB_DELAY_MS),
           reason: reason?.slice(0, MAX_REASON_LENGTH),
-          priority: priority < 0 ? undefined : Math.min(priority, JOB_PRIORITY_MAX),
+          priority: priority < 0 ? undefined : Math.min(priority, MAX_JOB_PRIORITY),
         }),
       );
       queues.settle(topic, partition, worker, settlements, (error, errors) => {

@@ -2,10 +2,10 @@ import { crc32c } from '../../../native-free/crc32c/index.ts';
 import type { HandlerHost } from '../../engine/broker/api/handler-host.ts';
 import { readSound } from '../../engine/broker/storage/segment-damages.ts';
 import {
-  JOB_ATTEMPTS_MAX,
-  JOB_DEDUPE_ID_MAX_BYTES,
-  JOB_PRIORITY_MAX,
-  READ_MAX_BYTES,
+  MAX_JOB_ATTEMPTS,
+  MAX_JOB_DEDUPE_ID_BYTES,
+  MAX_JOB_PRIORITY,
+  MAX_READ_BYTES,
 } from '../../engine/common/limits.ts';
 import { type SteadyClock, type WallTime, wallTime } from '../../engine/common/wall-time.ts';
 import type { Replica } from '../../engine/core/replication/replica.ts';
@@ -128,11 +128,11 @@ function readJobHeaders(section: Uint8Array, from: number, end: number): JobHead
   for (let count = reader.readVarint(); count > 0; count--) {
     const name = read();
     const value = read();
-    if (name === ID_HEADER) headers.dedupeId = value.length <= JOB_DEDUPE_ID_MAX_BYTES ? value : '';
+    if (name === ID_HEADER) headers.dedupeId = value.length <= MAX_JOB_DEDUPE_ID_BYTES ? value : '';
     else if (!/^\d{1,15}$/.test(value)) continue;
     else if (name === DELAY_HEADER) headers.delayMs = Number(value);
-    else if (name === PRIORITY_HEADER) headers.priority = Math.min(Number(value), JOB_PRIORITY_MAX);
-    else if (name === ATTEMPTS_HEADER) headers.maxAttempts = Math.min(Number(value), JOB_ATTEMPTS_MAX);
+    else if (name === PRIORITY_HEADER) headers.priority = Math.min(Number(value), MAX_JOB_PRIORITY);
+    else if (name === ATTEMPTS_HEADER) headers.maxAttempts = Math.min(Number(value), MAX_JOB_ATTEMPTS);
     else if (name === ID_FOR_HEADER) headers.dedupeMs = Number(value);
   }
   return headers;
@@ -307,7 +307,7 @@ function openBatch(bytes: Uint8Array, at: number): OpenBatch | undefined {
   if (!matchesCrc(bytes, at)) return undefined;
   try {
     const records = new Uint8Array(sectionOf(bytes, at, decompressAny));
-    if (records.length > READ_MAX_BYTES) return undefined;
+    if (records.length > MAX_READ_BYTES) return undefined;
     const ends = new Uint32Array(readRecordCount(bytes, at) + 1);
     const walker = new RecordWalker(records, bytes, at);
     for (let index = 1; walker.next(); index++) ends[index] = walker.end;

@@ -1,5 +1,5 @@
 import { crc32c } from '../../../native-free/crc32c/index.ts';
-import { MESSAGE_DEFAULT_BYTES } from '../../engine/common/limits.ts';
+import { DEFAULT_MESSAGE_BYTES } from '../../engine/common/limits.ts';
 import type { Replica } from '../../engine/core/replication/replica.ts';
 import { decompressAny } from '../../engine/log/batch/codecs.ts';
 import { BatchAttribute, batchBytes } from '../../engine/log/batch/record-batch.ts';
@@ -64,10 +64,10 @@ export function copyJobs(
   reader: JobReader,
   base: number,
 ): { readonly batch: Uint8Array; readonly moves: readonly JobMove[] } | undefined {
-  const writer = new BatchWriter(MESSAGE_DEFAULT_BYTES);
+  const writer = new BatchWriter(DEFAULT_MESSAGE_BYTES);
   writer.setAttributes(BatchAttribute.JOB_COPIES);
   const moves: JobMove[] = [];
-  const capacity = { jobs: MAX_COPIES, bytes: MESSAGE_DEFAULT_BYTES, isEmpty: true };
+  const capacity = { jobs: MAX_COPIES, bytes: DEFAULT_MESSAGE_BYTES, isEmpty: true };
   let isFull = false;
   for (const { from, to, state, attempts, untilMs, reason, priority, maxAttempts, idShift } of spans) {
     const pieces: Uint8Array[] = [];

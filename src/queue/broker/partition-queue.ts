@@ -2,7 +2,7 @@ import type { BrokerHost } from '../../engine/broker/broker-host.ts';
 import { readSound } from '../../engine/broker/storage/segment-damages.ts';
 import { isQueue } from '../../engine/common/config.ts';
 import type { ErrorCode } from '../../engine/common/errors.ts';
-import { READ_MAX_BYTES, REQUEST_TIMEOUT_DEFAULT_MS, TICK_EVERY_MS } from '../../engine/common/limits.ts';
+import { DEFAULT_REQUEST_TIMEOUT_MS, MAX_READ_BYTES, TICK_INTERVAL_MS } from '../../engine/common/limits.ts';
 import type { SteadyClock } from '../../engine/common/wall-time.ts';
 import type { Replica, WaitingRead } from '../../engine/core/replication/replica.ts';
 import {
@@ -38,7 +38,7 @@ const MAX_IDS_MOVED = 2_000;
 /** How many jobs a worker skips in one attempt, because other jobs with their keys are running. */
 const MAX_PARKED = 1_000;
 /** After this time without a tick, the broker counts as stalled. */
-const STALL_MS = 2 * TICK_EVERY_MS;
+const STALL_MS = 2 * TICK_INTERVAL_MS;
 
 /** What the queue of a partition needs from its coordinator. */
 export interface PartitionQueueHost {
@@ -163,7 +163,7 @@ export class PartitionQueue {
     const heldBack =
       limit === undefined ? 0 : Math.max(0, capacity.jobs - this.#begun.capacity(limit, nowMs));
     capacity.jobs -= heldBack;
-    let error: ErrorCode = this.replica.hasEnoughInSync ? 'NONE' : 'NOT_ENOUGH_REPLICAS';
+    let error: ErrorCode = this.replica.hasMinIsr ? 'NONE' : 'NOT_ENOUGH_REPLICAS';
     const keyOf = (offset: number): number | undefined => this.#reader.keyOf(offset);
     let parked = 0;
     try {
@@ -203,7 +203,7 @@ export class PartitionQueue {
     settlements: readonly Settlement[],
     respond: (error: ErrorCode, errors: readonly ErrorCode[]) => void,
   ): void {
-    if (!this.replica.hasEnoughInSync) {
+    if (!this.replica.hasMinIsr) {
       respond('NOT_ENOUGH_REPLICAS', []);
       return;
     }
@@ -328,7 +328,7 @@ export class PartitionQueue {
       get offset() {
         return scanned();
       },
-      answer: () => {
+      respond: () => {
         this.end();
         this.#host.changed(this);
       },
@@ -356,7 +356,7 @@ export class PartitionQueue {
     if (!this.#isDeleting && isWorthDeleting(this.replica, doneBefore)) {
       this.#isDeleting = true;
       void this.#host.broker
-        .deleteRecords(this.replica.id, doneBefore, REQUEST_TIMEOUT_DEFAULT_MS)
+        .deleteRecords(this.replica.id, doneBefore, DEFAULT_REQUEST_TIMEOUT_MS)
         .finally(() => {
           this.#isDeleting = false;
         });
@@ -375,7 +375,7 @@ export class PartitionQueue {
     const { log } = replica;
     const end = endOfOldPart(replica);
     // The jobs after `scanned` are not known yet.
-    if (end === -1 || end > this.#scanned || !replica.hasEnoughInSync) return;
+    if (end === -1 || end > this.#scanned || !replica.hasMinIsr) return;
     const ids = this.#ids.loggedBefore(end, MAX_IDS_MOVED);
     if (ids.length > 0) this.#log({ jobs: [], ids });
     const old = jobsToMove(this.#jobs, log.logStart, end);
@@ -495,8 +495,8 @@ export class PartitionQueue {
   #scan(end: number, isReplay: boolean): void {
     const { replica } = this;
     const extent = isReplay
-      ? readSound(this.#host.broker, replica, this.#scanned, READ_MAX_BYTES, end)
-      : replica.log.read(this.#scanned, READ_MAX_BYTES, end);
+      ? readSound(this.#host.broker, replica, this.#scanned, MAX_READ_BYTES, end)
+      : replica.log.read(this.#scanned, MAX_READ_BYTES, end);
     if (extent === undefined) return;
     // The wall clock may have been set right before new jobs were sent.
     this.#clock.tick();

@@ -2,7 +2,7 @@ import type { ClientConnection } from '../../engine/broker/api/handler-host.ts';
 import { type BrokerHost, CONNECTION_NUMBERS } from '../../engine/broker/broker-host.ts';
 import { isQueue } from '../../engine/common/config.ts';
 import type { ErrorCode } from '../../engine/common/errors.ts';
-import { READ_MAX_BYTES } from '../../engine/common/limits.ts';
+import { MAX_READ_BYTES } from '../../engine/common/limits.ts';
 import type { MeasuredQueue } from '../../engine/shared/measurements.ts';
 import type { JobState } from '../core/job-spans.ts';
 import type { Settlement } from '../core/settlement.ts';
@@ -15,7 +15,7 @@ const MAX_TIMER_MS = 3_600_000;
 /** How long a worker may take to come back after its connection has ended. */
 const MISSING_MS = 5_000;
 const MAX_JOBS_PER_RESPONSE = 10_000;
-const MAX_RESPONSE_BYTES = READ_MAX_BYTES / 2;
+const MAX_RESPONSE_BYTES = MAX_READ_BYTES / 2;
 
 export interface WorkerHosts {
   /** Whether a client was a thread of an earlier start of the process. */

@@ -1,6 +1,6 @@
 // The settings for the attempts of a job. What the job's sender has set comes before the options of the
 // worker's queue.
-import { JOB_ATTEMPTS_MAX, JOB_DELAY_MAX_MS, JOB_LEASE_MAX_MS } from '../../engine/common/limits.ts';
+import { MAX_JOB_ATTEMPTS, MAX_JOB_DELAY_MS, MAX_JOB_LEASE_MS } from '../../engine/common/limits.ts';
 import type { ReadRecord } from '../../engine/common/types.ts';
 
 export interface AttemptSettings {
@@ -15,10 +15,10 @@ export interface AttemptSettings {
  * of the partition reads the first header too.
  */
 const HEADERS = [
-  ['attempts', 'tidemark-max-attempts', 1, JOB_ATTEMPTS_MAX],
-  ['backoffBaseMs', 'tidemark-backoff-base-ms', 0, JOB_DELAY_MAX_MS],
-  ['backoffMaxMs', 'tidemark-backoff-max-ms', 0, JOB_DELAY_MAX_MS],
-  ['timeoutMs', 'tidemark-timeout-ms', 1, JOB_LEASE_MAX_MS],
+  ['attempts', 'tidemark-max-attempts', 1, MAX_JOB_ATTEMPTS],
+  ['backoffBaseMs', 'tidemark-backoff-base-ms', 0, MAX_JOB_DELAY_MS],
+  ['backoffMaxMs', 'tidemark-backoff-max-ms', 0, MAX_JOB_DELAY_MS],
+  ['timeoutMs', 'tidemark-timeout-ms', 1, MAX_JOB_LEASE_MS],
 ] as const;
 
 export const ATTEMPT_HEADERS: readonly string[] = HEADERS.map(([, header]) => header);

@@ -1,7 +1,7 @@
 import { leaderStopped } from '../../engine/client/common-errors.ts';
 import type { Session } from '../../engine/client/session.ts';
 import { TidemarkError } from '../../engine/common/errors.ts';
-import { REQUEST_TIMEOUT_DEFAULT_MS } from '../../engine/common/limits.ts';
+import { DEFAULT_REQUEST_TIMEOUT_MS } from '../../engine/common/limits.ts';
 import type { PartitionInfo } from '../../engine/common/types.ts';
 import { nowMs, systemClock } from '../../engine/platform/clock.ts';
 import { newUuid } from '../../engine/platform/random.ts';
@@ -154,7 +154,7 @@ export class JobHolder {
     if (this.#keepAlives.has(leader) || this.#stopRenewals === undefined) return;
     const { session, topic } = this.#host;
     const request = { topic, worker: this.#worker, maxWaitMs: KEEP_ALIVE_MS, partitions: [] };
-    const options = { timeoutMs: KEEP_ALIVE_MS + REQUEST_TIMEOUT_DEFAULT_MS };
+    const options = { timeoutMs: KEEP_ALIVE_MS + DEFAULT_REQUEST_TIMEOUT_MS };
     const keepAlive = async (): Promise<void> => {
       while (!this.#isClosed && session.isOpen) {
         const link = session.link(leader);
@@ -189,7 +189,7 @@ export class JobHolder {
     };
     const link = session.link(leader);
     if (link === undefined) throw leaderStopped(partitions[0]);
-    const timeoutMs = maxWaitMs + REQUEST_TIMEOUT_DEFAULT_MS;
+    const timeoutMs = maxWaitMs + DEFAULT_REQUEST_TIMEOUT_MS;
     const pending = this.#lostResponses.watch(
       request.partitions,
       link.request(receiveJobs, request, { timeoutMs }),

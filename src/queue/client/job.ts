@@ -1,6 +1,6 @@
 import type { Serializer } from '../../engine/client/serializers.ts';
 import { messageOfThrown, requireInteger, show, TidemarkError } from '../../engine/common/errors.ts';
-import { JOB_DELAY_MAX_MS, JOB_LEASE_MAX_MS } from '../../engine/common/limits.ts';
+import { MAX_JOB_DELAY_MS, MAX_JOB_LEASE_MS } from '../../engine/common/limits.ts';
 import { JobOutcome } from '../protocol/queues.ts';
 import type { HeldJob } from './held-job.ts';
 
@@ -42,7 +42,7 @@ export class Job<V = unknown> {
    * becomes a dead letter.
    */
   retry({ delayMs = 0 }: { readonly delayMs?: number } = {}): Promise<void> {
-    requireInteger('delayMs', delayMs, 0, JOB_DELAY_MAX_MS);
+    requireInteger('delayMs', delayMs, 0, MAX_JOB_DELAY_MS);
     const { attempt, settings } = this.#held;
     if (attempt < settings.attempts) return this.#held.settle(JobOutcome.RETRY, delayMs);
     return this.#held.settle(
@@ -61,7 +61,7 @@ export class Job<V = unknown> {
 
   /** Holds the job for this long from now on. A handler of process() need not call this: its worker does. */
   extend(milliseconds: number): Promise<void> {
-    requireInteger('the time', milliseconds, 1, JOB_LEASE_MAX_MS);
+    requireInteger('the time', milliseconds, 1, MAX_JOB_LEASE_MS);
     return this.#held.extend(milliseconds);
   }
 }

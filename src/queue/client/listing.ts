@@ -1,7 +1,7 @@
 import type { Serializer } from '../../engine/client/serializers.ts';
 import type { Session } from '../../engine/client/session.ts';
 import { show, TidemarkError } from '../../engine/common/errors.ts';
-import { ADMIN_TIMEOUT_DEFAULT_MS, REQUEST_TIMEOUT_DEFAULT_MS } from '../../engine/common/limits.ts';
+import { DEFAULT_ADMIN_TIMEOUT_MS, DEFAULT_REQUEST_TIMEOUT_MS } from '../../engine/common/limits.ts';
 import type { ReadRecord, RecordPlace } from '../../engine/common/types.ts';
 import { sinceEpochMs } from '../../engine/common/wall-time.ts';
 import type { Message, Partially } from '../../rpc/protocol/schema/types.ts';
@@ -31,7 +31,7 @@ const PAGE_JOBS = 1_000;
 /** How many single jobs are looked up concurrently. */
 const MAX_CONCURRENT_LOOKUPS = 100;
 const LIVE_STATES = ['waiting', 'delayed', 'running', 'dead'] as const;
-const REQUEST_OPTIONS = { timeoutMs: REQUEST_TIMEOUT_DEFAULT_MS };
+const REQUEST_OPTIONS = { timeoutMs: DEFAULT_REQUEST_TIMEOUT_MS };
 
 /** Shows the jobs of a queue in any state, and changes those that no worker holds. */
 export class JobBrowser {
@@ -150,7 +150,7 @@ export class JobBrowser {
           requireServed(this.#queue, partitions[0]);
           return partitions[0].jobErrorCodes.filter((code) => code === 0).length;
         },
-        ADMIN_TIMEOUT_DEFAULT_MS,
+        DEFAULT_ADMIN_TIMEOUT_MS,
       );
     }
     return settled;
@@ -227,7 +227,7 @@ export class JobBrowser {
         requireServed(this.#queue, partitions[0]);
         return partitions[0];
       },
-      ADMIN_TIMEOUT_DEFAULT_MS,
+      DEFAULT_ADMIN_TIMEOUT_MS,
     );
   }
 }

@@ -1,6 +1,6 @@
 import type { Link } from '../../engine/client/link.ts';
 import type { Session } from '../../engine/client/session.ts';
-import { REQUEST_TIMEOUT_DEFAULT_MS } from '../../engine/common/limits.ts';
+import { DEFAULT_REQUEST_TIMEOUT_MS } from '../../engine/common/limits.ts';
 import { systemClock } from '../../engine/platform/clock.ts';
 import type { Message } from '../../rpc/protocol/schema/types.ts';
 import { JobOutcome, JobState, listJobs, settleJobs } from '../protocol/queues.ts';
@@ -19,7 +19,7 @@ export interface LostResponsesHost {
 
 const CHECK_INTERVAL_MS = 500;
 const MAX_JOBS_PER_REQUEST = 10_000;
-const REQUEST_OPTIONS = { timeoutMs: REQUEST_TIMEOUT_DEFAULT_MS };
+const REQUEST_OPTIONS = { timeoutMs: DEFAULT_REQUEST_TIMEOUT_MS };
 
 type ListedRun = Message<typeof listJobs.response.fields>['partitions'][number]['jobs'][number];
 

@@ -8,11 +8,11 @@ import {
   TidemarkError,
 } from '../../engine/common/errors.ts';
 import {
-  JOB_ATTEMPTS_MAX,
-  JOB_DEDUPE_ID_MAX_BYTES,
-  JOB_DELAY_MAX_MS,
-  JOB_LEASE_MAX_MS,
-  JOB_PRIORITY_MAX,
+  MAX_JOB_ATTEMPTS,
+  MAX_JOB_DEDUPE_ID_BYTES,
+  MAX_JOB_DELAY_MS,
+  MAX_JOB_LEASE_MS,
+  MAX_JOB_PRIORITY,
 } from '../../engine/common/limits.ts';
 import { JobState } from '../protocol/queues.ts';
 import type { AttemptSettings } from './attempt-settings.ts';
@@ -80,7 +80,7 @@ export function settingsOf<V>(options: QueueOptions<V>): QueueSettings<V> {
   }
   return {
     ...(attemptSettingsOf({ attempts, backoff, timeoutMs }) as AttemptSettings),
-    leaseMs: requireInteger('leaseMs', leaseMs, MIN_LEASE_MS, JOB_LEASE_MAX_MS),
+    leaseMs: requireInteger('leaseMs', leaseMs, MIN_LEASE_MS, MAX_JOB_LEASE_MS),
     isOrdered: requireOneOf('orderBy', orderBy, ['key', 'none'] as const) === 'key',
     value,
   };
@@ -93,10 +93,10 @@ export function attemptSettingsOf({
   timeoutMs,
 }: AttemptOptions): Partial<AttemptSettings> {
   return {
-    ...(attempts !== undefined && { attempts: requireInteger('attempts', attempts, 1, JOB_ATTEMPTS_MAX) }),
+    ...(attempts !== undefined && { attempts: requireInteger('attempts', attempts, 1, MAX_JOB_ATTEMPTS) }),
     ...(backoff !== undefined && backoffOf(backoff)),
     ...(timeoutMs !== undefined && {
-      timeoutMs: requireInteger('timeoutMs', timeoutMs, 1, JOB_LEASE_MAX_MS),
+      timeoutMs: requireInteger('timeoutMs', timeoutMs, 1, MAX_JOB_LEASE_MS),
     }),
   };
 }
@@ -108,8 +108,8 @@ function backoffOf(backoff: BackoffOptions): Pick<AttemptSettings, 'backoffBaseM
   });
   const { baseMs = BACKOFF_BASE_MS, maxMs = Math.max(baseMs, DEFAULT_MAX_BACKOFF_MS) } = backoff;
   return {
-    backoffBaseMs: requireInteger('backoff.baseMs', baseMs, 0, JOB_DELAY_MAX_MS),
-    backoffMaxMs: requireInteger('backoff.maxMs', maxMs, baseMs, JOB_DELAY_MAX_MS),
+    backoffBaseMs: requireInteger('backoff.baseMs', baseMs, 0, MAX_JOB_DELAY_MS),
+    backoffMaxMs: requireInteger('backoff.maxMs', maxMs, baseMs, MAX_JOB_DELAY_MS),
   };
 }
 
@@ -138,7 +138,7 @@ export function checkSendOptions(options: SendOptions): void {
 export function checkRequestOptions(options: RequestOptions): number {
   requireOptions('request options', options, SEND_OPTIONS, SEND_ELSEWHERE);
   checkSendFields(options);
-  return requireInteger('timeoutMs', options.timeoutMs ?? REQUEST_MS, 1, JOB_LEASE_MAX_MS);
+  return requireInteger('timeoutMs', options.timeoutMs ?? REQUEST_MS, 1, MAX_JOB_LEASE_MS);
 }
 
 export function checkReschedule(options: RescheduleOptions): void {
@@ -171,16 +171,16 @@ export function checkJobInput(job: JobInput<unknown>): void {
 function checkSendFields(options: SendOptions): void {
   const { delayMs, priority, key, dedupeId, dedupeMs } = options;
   attemptSettingsOf(options);
-  if (delayMs !== undefined) requireInteger('delayMs', delayMs, 0, JOB_DELAY_MAX_MS);
-  if (priority !== undefined) requireInteger('priority', priority, 0, JOB_PRIORITY_MAX);
+  if (delayMs !== undefined) requireInteger('delayMs', delayMs, 0, MAX_JOB_DELAY_MS);
+  if (priority !== undefined) requireInteger('priority', priority, 0, MAX_JOB_PRIORITY);
   if (key !== undefined && typeof key !== 'string')
     throw new TidemarkError('INVALID_ARGUMENT', `key must be a string; got ${show(key)}.`);
   if (dedupeId !== undefined && (typeof dedupeId !== 'string' || dedupeId === ''))
     throw new TidemarkError('INVALID_ARGUMENT', `dedupeId must be a text; got ${show(dedupeId)}.`);
-  if (dedupeId !== undefined && Buffer.byteLength(dedupeId) > JOB_DEDUPE_ID_MAX_BYTES)
+  if (dedupeId !== undefined && Buffer.byteLength(dedupeId) > MAX_JOB_DEDUPE_ID_BYTES)
     throw new TidemarkError(
       'INVALID_ARGUMENT',
-      `dedupeId may have ${JOB_DEDUPE_ID_MAX_BYTES} bytes; got ${Buffer.byteLength(dedupeId)}. Send a hash of it instead.`,
+      `dedupeId may have ${MAX_JOB_DEDUPE_ID_BYTES} bytes; got ${Buffer.byteLength(dedupeId)}. Send a hash of it instead.`,
     );
   if (dedupeMs === undefined) return;
   requireInteger('dedupeMs', dedupeMs, 1, MAX_DEDUPE_MS);
@@ -218,7 +218,7 @@ export function checkProcessOptions(handler: unknown, options: ProcessOptions): 
     concurrency,
     rateLimit: {
       jobs: requireInteger('rateLimit.jobs', rateLimit.jobs, 1),
-      perMs: requireInteger('rateLimit.perMs', rateLimit.perMs ?? 1_000, 1, JOB_LEASE_MAX_MS),
+      perMs: requireInteger('rateLimit.perMs', rateLimit.perMs ?? 1_000, 1, MAX_JOB_LEASE_MS),
     },
   };
 }
@@ -227,7 +227,7 @@ export function checkReceiveOptions(options: ReceiveOptions): { max: number; wai
   requireOptions('receive options', options, ['max', 'waitMs']);
   return {
     max: requireInteger('max', options.max ?? 1, 1, MAX_JOBS_PER_RECEIVE),
-    waitMs: requireInteger('waitMs', options.waitMs ?? 0, 0, JOB_LEASE_MAX_MS),
+    waitMs: requireInteger('waitMs', options.waitMs ?? 0, 0, MAX_JOB_LEASE_MS),
   };
 }
 

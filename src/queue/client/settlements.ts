@@ -1,7 +1,7 @@
 import { requireLeader } from '../../engine/client/common-errors.ts';
 import type { Session } from '../../engine/client/session.ts';
 import { type ErrorCode, responseError, TidemarkError } from '../../engine/common/errors.ts';
-import { REQUEST_TIMEOUT_DEFAULT_MS } from '../../engine/common/limits.ts';
+import { DEFAULT_REQUEST_TIMEOUT_MS } from '../../engine/common/limits.ts';
 import type { PartitionInfo } from '../../engine/common/types.ts';
 import { nowMs, queueMicrotask, systemClock } from '../../engine/platform/clock.ts';
 import { Alarm } from '../../engine/platform/timers.ts';
@@ -163,7 +163,7 @@ export class Settlements {
 
   async #request(leader: number, partitions: RunsOfPartition[]): Promise<readonly SettledPartition[]> {
     const { session, topic, worker } = this.#host;
-    const options = { timeoutMs: REQUEST_TIMEOUT_DEFAULT_MS };
+    const options = { timeoutMs: DEFAULT_REQUEST_TIMEOUT_MS };
     const request = { topic, worker, partitions };
     return (await session.requireLink(leader).request(settleJobs, request, options)).partitions;
   }

@@ -2,7 +2,7 @@ import { crc32c } from '../../../native-free/crc32c/index.ts';
 import type { BrokerHost } from '../../engine/broker/broker-host.ts';
 import { readSound } from '../../engine/broker/storage/segment-damages.ts';
 import type { ErrorCode } from '../../engine/common/errors.ts';
-import { MESSAGE_DEFAULT_BYTES, READ_MAX_BYTES } from '../../engine/common/limits.ts';
+import { DEFAULT_MESSAGE_BYTES, MAX_READ_BYTES } from '../../engine/common/limits.ts';
 import { sinceEpochMs } from '../../engine/common/wall-time.ts';
 import type { Replica } from '../../engine/core/replication/replica.ts';
 import { decompress } from '../../engine/log/batch/codecs.ts';
@@ -216,7 +216,7 @@ export class LedShards<S extends Shard> {
 
   /** Returns the offset after the records that were read. */
   #replay({ replica, shard }: LedShard<S>, offset: number): number {
-    const extent = readSound(this.#broker, replica, offset, READ_MAX_BYTES, replica.log.written);
+    const extent = readSound(this.#broker, replica, offset, MAX_READ_BYTES, replica.log.written);
     // The end of the log may be staged, and not written yet.
     if (extent === undefined) return offset;
     const { bytes, from, to } = extent;
@@ -256,7 +256,7 @@ export class LedShards<S extends Shard> {
       if (outcome === 'NONE') outcome = error;
       if (--unanswered === 0) done(outcome, this.#broker.steadyClock.nowMs());
     };
-    const writer = new BatchWriter(MESSAGE_DEFAULT_BYTES);
+    const writer = new BatchWriter(DEFAULT_MESSAGE_BYTES);
     const send = (): void => {
       if (writer.isEmpty) return;
       if (producer !== undefined) {

@@ -2,7 +2,7 @@
 
 import type { BrokerHost } from '../../engine/broker/broker-host.ts';
 import { type ErrorCode, errorNumber } from '../../engine/common/errors.ts';
-import { NAME_MAX_LENGTH } from '../../engine/common/limits.ts';
+import { MAX_NAME_LENGTH } from '../../engine/common/limits.ts';
 import { coordinatorPartition } from '../../engine/core/coordinator-partition.ts';
 import type { TopicInfo } from '../../engine/shared/client-messages.ts';
 import {
@@ -147,9 +147,9 @@ function partitionOf(name: string, topic: TopicInfo | undefined): number {
 function requireShortNames(body: Message<Fields>): void {
   for (const field of ['groupId', 'memberId', 'transactionalId']) {
     const { length = 0 } = (body[field] as string | null | undefined) ?? '';
-    if (length > NAME_MAX_LENGTH)
+    if (length > MAX_NAME_LENGTH)
       throw new MalformedMessageError(
-        `Its ${field} has ${length} characters, and ${NAME_MAX_LENGTH} are allowed.`,
+        `Its ${field} has ${length} characters, and ${MAX_NAME_LENGTH} are allowed.`,
       );
   }
 }

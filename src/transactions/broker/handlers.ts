@@ -1,7 +1,7 @@
 import { readLog } from '../../engine/broker/api/fetch.ts';
 import { type ErrorCode, errorNumber, TidemarkError } from '../../engine/common/errors.ts';
 import { coordinatorPartition, OFFSETS_TOPIC } from '../../engine/core/coordinator-partition.ts';
-import { judgeMarker, type TransactionEnd } from '../../engine/core/replication/producer-states.ts';
+import { checkMarker, type TransactionEnd } from '../../engine/core/replication/producer-states.ts';
 import type { Replica } from '../../engine/core/replication/replica.ts';
 import { encodeMarker } from '../../engine/log/batch/transaction-marker.ts';
 import {
@@ -324,9 +324,9 @@ function endTransaction(
     done('NOT_LEADER_OR_FOLLOWER');
     return;
   }
-  let verdict = 'next' as ReturnType<typeof judgeMarker>;
+  let verdict = 'next' as ReturnType<typeof checkMarker>;
   const failure = readLog(host, replica, ({ producers }) => {
-    verdict = judgeMarker(producers.get(producerId), end);
+    verdict = checkMarker(producers.get(producerId), end);
   });
   if (failure !== 'NONE') done(failure);
   else if (verdict === 'repeated') replica.whenCommitted(done);

@@ -27,7 +27,7 @@ export interface Marker extends ProducerIdentity {
 
 export interface TransactionShardHost {
   /** The longest time that a transaction may take. */
-  readonly timeoutMaxMs: number;
+  readonly maxTimeoutMs: number;
   /** An id is forgotten after this time without a transaction. */
   readonly idExpirationMs: number;
   /**
@@ -111,7 +111,7 @@ export class TransactionShard {
     answer: (answer: ProducerAnswer) => void,
   ): void {
     if (id === '') answer(refusal('INVALID_ARGUMENT'));
-    else if (timeoutMs <= 0 || timeoutMs > this.#host.timeoutMaxMs)
+    else if (timeoutMs <= 0 || timeoutMs > this.#host.maxTimeoutMs)
       answer(refusal('INVALID_TRANSACTION_TIMEOUT'));
     else {
       const entry = this.#entryOf(id);

@@ -1,6 +1,6 @@
 // Valid requests that ask for as much as the protocol lets them: long lists, long names, and the same name again and again.
 
-import { REQUEST_ELEMENTS_MAX } from '../../../src/engine/common/limits.ts';
+import { MAX_REQUEST_ELEMENTS } from '../../../src/engine/common/limits.ts';
 import type { Api } from '../../../src/rpc/protocol/schema/message.ts';
 import type { Fields } from '../../../src/rpc/protocol/schema/types.ts';
 import type { Random } from '../../engine/log/seeded-random.ts';
@@ -25,9 +25,9 @@ export interface Shape {
 }
 
 export const SHAPES: readonly Shape[] = [
-  { count: REQUEST_ELEMENTS_MAX, names: 'one' },
-  { count: REQUEST_ELEMENTS_MAX, names: 'known' },
-  { count: REQUEST_ELEMENTS_MAX, names: 'invented' },
+  { count: MAX_REQUEST_ELEMENTS, names: 'one' },
+  { count: MAX_REQUEST_ELEMENTS, names: 'known' },
+  { count: MAX_REQUEST_ELEMENTS, names: 'invented' },
   { count: 500, names: 'long' },
 ];
 

@@ -42,7 +42,7 @@ test('a failed write answers every waiting request once, and is reported to the 
     let reads = 0;
     brokers.replica(1, other).reads.add({
       offset: 9,
-      answer: (error) => {
+      respond: (error) => {
         assert.is(error, 'KAFKA_STORAGE_ERROR');
         reads++;
       },
@@ -178,7 +178,7 @@ test('a failure during a commit ends it: no other HWM rises', () =>
     let answered = 0;
     brokers.replica(1, partitions[0]).reads.add({
       offset: 0,
-      answer: () => {
+      respond: () => {
         if (answered++ === 0) brokers.get(1).logs.failed(diskFull());
       },
     });

@@ -11,7 +11,7 @@ import { LogKeeper } from '../../../src/engine/broker/storage/log-keeper.ts';
 import { BrokerLink } from '../../../src/engine/client/local/broker-link.ts';
 import { clusterConfig } from '../../../src/engine/common/cluster-config.ts';
 import { type TopicConfigInput, topicConfig } from '../../../src/engine/common/config.ts';
-import { CHECKPOINT_EVERY_MS } from '../../../src/engine/common/limits.ts';
+import { CHECKPOINT_INTERVAL_MS } from '../../../src/engine/common/limits.ts';
 import type { Durability, PartitionInfo } from '../../../src/engine/common/types.ts';
 import { NO_CLIENT, type PendingBatch } from '../../../src/engine/core/replication/commit-queue.ts';
 import type { Replica } from '../../../src/engine/core/replication/replica.ts';
@@ -275,7 +275,7 @@ export async function keepHouse(clock: PlayedClock): Promise<void> {
     return round;
   };
   try {
-    clock.pass(CHECKPOINT_EVERY_MS);
+    clock.pass(CHECKPOINT_INTERVAL_MS);
   } finally {
     LogKeeper.prototype.maintain = tend;
   }

@@ -1,7 +1,7 @@
 // Followers that lag, and requests that time out, on a clock that the test controls.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { TICK_EVERY_MS } from '../../../src/engine/common/limits.ts';
+import { TICK_INTERVAL_MS } from '../../../src/engine/common/limits.ts';
 import type { PartitionInfo } from '../../../src/engine/common/types.ts';
 import { PlayedClock } from '../coordinator/environment-fixtures.ts';
 import { type Brokers, type BrokersOptions, withBrokers } from './broker-fixtures.ts';
@@ -37,9 +37,9 @@ test('a follower that lags is reported, and the HWM waits for it until the small
     const partition = brokers.addPartition(config);
     brokers.append(partition, 3);
     brokers.get(2).pass();
-    clock.pass(LIMIT_MS + TICK_EVERY_MS);
+    clock.pass(LIMIT_MS + TICK_INTERVAL_MS);
     assert.equal(brokers.notices, []);
-    clock.pass(TICK_EVERY_MS);
+    clock.pass(TICK_INTERVAL_MS);
     assert.equal(brokers.notices, [{ notice: 'lagging', partition, epoch: 3, followers: [3] }]);
     // The report alone changes nothing: the controller decides on the ISR.
     brokers.get(1).pass();
@@ -69,7 +69,7 @@ test('a follower that keeps up is not reported, even if it never has the newest 
       brokers.get(3).pass();
       brokers.append(partition);
       brokers.get(1).pass();
-      clock.pass(TICK_EVERY_MS);
+      clock.pass(TICK_INTERVAL_MS);
     }
     assert.equal(brokers.notices, []);
     assert.is(hwmOf(brokers, partition), 99);
@@ -80,15 +80,15 @@ test('metrics show how far each follower is behind, in time and in records', () 
     const partition = brokers.addPartition(config);
     brokers.append(partition, 7);
     brokers.get(2).pass();
-    clock.pass(6 * TICK_EVERY_MS);
+    clock.pass(6 * TICK_INTERVAL_MS);
     const lags = () => brokers.get(1).metrics.read(1).followers;
     assert.equal(lags(), [
       { follower: 2, behindMs: 0, records: 0 },
-      { follower: 3, behindMs: 5 * TICK_EVERY_MS, records: 7 },
+      { follower: 3, behindMs: 5 * TICK_INTERVAL_MS, records: 7 },
     ]);
     assert.equal(brokers.get(2).metrics.read(2).followers, []);
     await brokers.settle();
-    clock.pass(TICK_EVERY_MS);
+    clock.pass(TICK_INTERVAL_MS);
     assert.equal(lags().at(-1), { follower: 3, behindMs: 0, records: 0 });
   }));
 
@@ -101,7 +101,7 @@ test('a batch that is not committed in time gets one REQUEST_TIMED_OUT, and is c
     brokers.get(1).pass();
     clock.pass(400);
     assert.equal(answers, []);
-    clock.pass(TICK_EVERY_MS);
+    clock.pass(TICK_INTERVAL_MS);
     assert.equal(answers, [{ correlation: 1, error: 'REQUEST_TIMED_OUT', baseOffset: 0 }]);
     assert.is(brokers.counters(1).requestsTimedOut, 1);
     assert.is(brokers.replica(1, partition).log.leo, 3);
@@ -124,7 +124,7 @@ test('an admitted follower that lags is reported, and the HWM waits until the IS
     brokers.get(1).pass();
     assert.is(hwmOf(brokers, partition), 0);
     brokers.notices.length = 0;
-    clock.pass(LIMIT_MS + 2 * TICK_EVERY_MS);
+    clock.pass(LIMIT_MS + 2 * TICK_INTERVAL_MS);
     assert.equal(brokers.notices, [{ notice: 'lagging', partition, epoch: 3, followers: [3] }]);
     announce(brokers, partition, {}, 1);
     brokers.get(1).pass();

@@ -13,7 +13,7 @@ test('a second close waits for buffered records too', async () => {
   });
   await turn();
   assert.is(closed, false);
-  await bench.settleAll();
+  await bench.reconcileAll();
   await Promise.all([second, last]);
 });
 
@@ -22,7 +22,7 @@ test('flush and close wait for a record whose topic is still being looked up', a
   bench.isKnown = false;
   const send = outcomeOf(bench.producer.send('t', { value: 'v' }));
   const closed = bench.producer.close();
-  await bench.settleAll();
+  await bench.reconcileAll();
   await closed;
   assert.equal(await send, { partition: 0, offset: 0 });
 });

@@ -5,7 +5,7 @@ import type { ProducerOptions } from '../../../src/engine/client/producer-option
 import { Retries, type Session, type SessionListener } from '../../../src/engine/client/session.ts';
 import { type TopicConfigInput, topicConfig } from '../../../src/engine/common/config.ts';
 import { closedError, TidemarkError } from '../../../src/engine/common/errors.ts';
-import { BATCHES_IN_FLIGHT_MAX } from '../../../src/engine/common/limits.ts';
+import { MAX_IN_FLIGHT_BATCHES } from '../../../src/engine/common/limits.ts';
 import type { PartitionInfo } from '../../../src/engine/common/types.ts';
 import {
   readBaseSequence,
@@ -63,7 +63,7 @@ export class ProducerBench {
       partitions = 1,
       brokers = 1,
       config,
-      firstBatchesInFlightMax = BATCHES_IN_FLIGHT_MAX,
+      firstBatchesInFlightMax = MAX_IN_FLIGHT_BATCHES,
       isRunning = true,
       newProducerId,
       ...producerOptions
@@ -84,7 +84,7 @@ export class ProducerBench {
         if (!bench.isOpen) throw closedError('cluster');
       },
       deliveryTimeoutMs: 60_000,
-      batchesInFlightMax: BATCHES_IN_FLIGHT_MAX,
+      batchesInFlightMax: MAX_IN_FLIGHT_BATCHES,
       firstBatchesInFlightMax,
       metadata: {
         known: (name: string) => (this.isKnown && name === topic.name ? this.#topic : undefined),
@@ -150,7 +150,7 @@ export class ProducerBench {
   }
 
   /** Acknowledges all batches, in the order of their partitions, until no more are sent. */
-  async settleAll(): Promise<SentBatch[]> {
+  async reconcileAll(): Promise<SentBatch[]> {
     const ends = new Map<number, number>();
     const settled: SentBatch[] = [];
     for (;;) {

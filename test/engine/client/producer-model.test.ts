@@ -5,7 +5,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { OutboundBatch } from '../../../src/engine/client/link.ts';
 import { type ErrorCode, TidemarkError } from '../../../src/engine/common/errors.ts';
-import { BATCHES_IN_FLIGHT_MAX } from '../../../src/engine/common/limits.ts';
+import { MAX_IN_FLIGHT_BATCHES } from '../../../src/engine/common/limits.ts';
 import {
   readBaseSequence,
   readProducerEpoch,
@@ -65,7 +65,7 @@ class PlayedPartition {
     const last = known.at(-1);
     if (last !== undefined && epoch < last.epoch) return 'INVALID_PRODUCER_EPOCH';
     const ofEpoch = known.filter((each) => each.epoch === epoch);
-    const original = ofEpoch.slice(-BATCHES_IN_FLIGHT_MAX).find((each) => each.sequence === sequence);
+    const original = ofEpoch.slice(-MAX_IN_FLIGHT_BATCHES).find((each) => each.sequence === sequence);
     if (original !== undefined) return original.base;
     const before = ofEpoch.at(-1);
     const expected = before === undefined ? 0 : before.sequence + before.values.length;

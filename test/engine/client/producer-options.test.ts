@@ -130,7 +130,7 @@ test('a batch that has lingered leaves as soon as the one before it is answered'
 test('a full buffer does not linger', async () => {
   const bench = new ProducerBench({ lingerMs: 50_000, bufferBytes: 50 });
   const sends = ['a', 'b', 'c'].map((value) => bench.producer.send('t', { value: value.repeat(60) }));
-  assert.is((await bench.settleAll()).length, 3);
+  assert.is((await bench.reconcileAll()).length, 3);
   await Promise.all(sends);
   await bench.producer.close();
 });
@@ -140,7 +140,7 @@ test('records go to the partition that they name', async () => {
   const records = [{ partition: 2 }, { partition: 0, key: 'k' }, { partition: 2 }, { partition: 1 }];
   const sent = bench.producer.sendBatch('t', records);
   const single = bench.producer.send('t', { value: 'one', partition: 1 });
-  await bench.settleAll();
+  await bench.reconcileAll();
   assert.equal(
     (await sent).map(({ partition }) => partition),
     [2, 0, 2, 1],
@@ -155,7 +155,7 @@ test('a topic that has to be looked up first gets the records in their partition
   const sent = bench.producer.send('t', { value: 'v', partition: 2 });
   const missing = bench.producer.send('t', { value: 'v', partition: 3 });
   const refusal = assertRefused(missing, 'UNKNOWN_TOPIC_OR_PARTITION');
-  await bench.settleAll();
+  await bench.reconcileAll();
   assert.is((await sent).partition, 2);
   await refusal;
 });
@@ -166,7 +166,7 @@ test('values are encoded by the serializer of the producer', async () => {
   void producer.send('t', { value: { n: 1 } });
   void producer.sendBatch('t', [{ value: [2] }, { value: null }]);
   await assertRefused(producer.send('t', { value: 5n }), 'INVALID_RECORD');
-  const [batch] = await bench.settleAll();
+  const [batch] = await bench.reconcileAll();
   assert.equal(batch.values, ['{"n":1}', '[2]', '']);
   for (const value of ['json', null, {}, JSON])
     assert.throws(() => requireSerializer(value, 'encode'), refusal('INVALID_ARGUMENT', /serializer/));

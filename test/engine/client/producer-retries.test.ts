@@ -89,7 +89,7 @@ test('no more than twenty batches of a partition are in flight, and sequences co
     namesOf(bench.sent),
     Array.from({ length: 20 }, (_, n) => n),
   );
-  const settled = await bench.settleAll();
+  const settled = await bench.reconcileAll();
   assert.equal(
     settled.map(({ producer }) => producer.sequence),
     Array.from({ length: 50 }, (_, n) => n),
@@ -158,7 +158,7 @@ test('a send that waits for a leader goes on as soon as there is one', async () 
   assert.is(bench.sent.length, 0);
   bench.announce(0, { leader: 1, epoch: 2, unavailable: undefined });
   assert.is(bench.sent[0].epoch, 2);
-  await bench.settleAll();
+  await bench.reconcileAll();
   assert.equal(await sends[0], { partition: 0, offset: 0 });
 });
 
@@ -170,7 +170,7 @@ test('records that were refused for too few replicas are sent again when one ret
     bench.announce(0, { isr: tries % 2 === 0 ? [1, 2] : [1] });
   }
   assert.is(bench.sent.length, 1);
-  await bench.settleAll();
+  await bench.reconcileAll();
 });
 
 test('a topic with fewer replicas than min.insync.replicas fails sends with acks all at once', async () => {
@@ -190,7 +190,7 @@ test('the pauses between attempts grow', async () => {
   }
   const least = [8, 16, 32, 64, 128];
   for (const [n, timeMs] of timesMs.entries()) assert.ok(timeMs >= least[n], `${n}: ${timeMs} ms`);
-  await bench.settleAll();
+  await bench.reconcileAll();
 });
 
 test('after deliveryTimeoutMs a record fails with the last error, which says whether it may be written', async () => {
@@ -250,7 +250,7 @@ test('after a batch was given up, later ones that may be written are sent with t
       [1, 1],
     ],
   );
-  await bench.settleAll();
+  await bench.reconcileAll();
 });
 
 test('a partition that has forgotten the producer gets its records in a new sequence', async () => {
@@ -339,7 +339,7 @@ test('batches of a producer that is not idempotent have no sequence numbers', as
   for (const options of [{ acks: 1 }, { idempotent: false }] as const) {
     const { bench } = await benchWith(1, options);
     assert.equal(bench.sent[0].producer, { id: -1, epoch: -1, sequence: -1 });
-    await bench.settleAll();
+    await bench.reconcileAll();
   }
   await assertRefusedOption({ acks: 1, idempotent: true });
   await assertRefusedOption({ acks: 0, idempotent: true });
@@ -419,7 +419,7 @@ test('batches that are given up make room in the buffer', async () => {
   bench.start(1);
   const late = sends.slice(0, 3);
   for (const outcome of await Promise.all(late)) assert.ok(refusal('BROKER_FAILED')(outcome));
-  const settled = await bench.settleAll();
+  const settled = await bench.reconcileAll();
   assert.equal(namesOf(settled), [3, 4, 5]);
 });
 

@@ -25,7 +25,7 @@ async function mixedAnswers(
   });
   const calls = numbered(12, 100).map((record) => bench.producer.sendBatch('t', [record, record, record]));
   const outcomes = Promise.all(calls.map(outcomeOf));
-  const slow = await bench.settleAll();
+  const slow = await bench.reconcileAll();
   return { bench, got: [...got, ...slow.flatMap(({ values }) => values)], outcomes: await outcomes };
 }
 

@@ -44,7 +44,7 @@ test('a batch with no room for another record within batchBytes is sent at once,
   for (const record of numbered(10, 100)) void bench.producer.send('t', record);
   await turn();
   assert.is(bench.sent.length, 3);
-  const settled = await bench.settleAll();
+  const settled = await bench.reconcileAll();
   assert.equal(
     settled.map(({ values }) => values.length),
     [3, 3, 3, 1],
@@ -54,7 +54,7 @@ test('a batch with no room for another record within batchBytes is sent at once,
 test('no batch is larger than max.message.bytes', async () => {
   const bench = new ProducerBench({ config: { 'max.message.bytes': 500 } });
   const places = bench.producer.sendBatch('t', numbered(40, 100));
-  const settled = await bench.settleAll();
+  const settled = await bench.reconcileAll();
   assert.is((await places).length, 40);
   assert.ok(settled.length >= 10);
   for (const { bytes } of settled) assert.ok(bytes <= 500);
@@ -93,14 +93,14 @@ test('the key chooses the partition; records without one stay in a partition unt
   const bench = new ProducerBench({ partitions: 3 });
   const keys = ['a', 'b', 'c', 'd', 'e', 'f'];
   const keyed = keys.map((key) => bench.producer.send('t', { key, value: key }));
-  await bench.settleAll();
+  await bench.reconcileAll();
   for (const [n, { partition }] of (await Promise.all(keyed)).entries()) {
     assert.is(partition, partitionOfKey(keys[n], 3), keys[n]);
   }
   const visited = new Set<number>();
   for (let n = 0; n < 9; n++) {
     const sends = numbered(3).map((record) => bench.producer.send('t', record));
-    await bench.settleAll();
+    await bench.reconcileAll();
     const partitions = new Set((await Promise.all(sends)).map(({ partition }) => partition));
     assert.is(partitions.size, 1, 'one batch, one partition');
     for (const partition of partitions) visited.add(partition);
@@ -117,7 +117,7 @@ test('a call resolves to the place of each record, also over several batches and
   const call = bench.producer.sendBatch('t', records);
   const written = new Map<string, string>();
   const ends = new Map<number, number>();
-  for (const batch of await bench.settleAll()) {
+  for (const batch of await bench.reconcileAll()) {
     const base = ends.get(batch.partition) ?? 0;
     ends.set(batch.partition, base + batch.values.length);
     for (const [n, value] of batch.values.entries()) written.set(`${batch.partition} ${base + n}`, value);
@@ -220,7 +220,7 @@ test('a call larger than the whole buffer is sent in parts', async () => {
   const after = bench.producer.send('t', { value: 'after' });
   await turn();
   assert.ok(bench.producer.bufferedBytes < 700);
-  const settled = await bench.settleAll();
+  const settled = await bench.reconcileAll();
   assert.equal(
     settled.flatMap(({ values }) => values).map((value) => Number.parseInt(value, 10)),
     [...Array.from({ length: 50 }, (_, n) => n), NaN],
@@ -244,7 +244,7 @@ test('a send that waits longer than maxBlockMs for room fails, and later ones go
   await assertRefused(lateCall, 'BUFFER_EXHAUSTED');
   const next = bench.producer.send('t', { value: 'next' });
   assert.equal(
-    (await bench.settleAll()).flatMap(({ values }) => values),
+    (await bench.reconcileAll()).flatMap(({ values }) => values),
     ['first', 'next'],
   );
   assert.equal(
@@ -309,7 +309,7 @@ test('close sends what is buffered, refuses further sends, and leaves the sessio
   const closed = bench.producer.close();
   await assertRefused(bench.producer.send('t', { value: 'late' }), 'CLOSED', /producer is closed/);
   await assertRefused(bench.producer.sendBatch('t', [{ value: 'late' }]), 'CLOSED');
-  await bench.settleAll();
+  await bench.reconcileAll();
   await closed;
   assert.equal(await last, { partition: 0, offset: 0 });
   assert.is(bench.listeners, 0);
@@ -369,7 +369,7 @@ test('a call without records resolves at once, also while others wait for room',
   const waiting = Array.from({ length: 5 }, () => bench.producer.send('t', { value: 'v'.repeat(100) }));
   assert.equal(await bench.producer.sendBatch('t', []), []);
   assert.equal(await bench.producer.sendBatch('unheard of', []), []);
-  await bench.settleAll();
+  await bench.reconcileAll();
   assert.is((await Promise.all(waiting)).length, 5);
 });
 

@@ -9,9 +9,9 @@ import {
   topicDefaults,
 } from '../../../src/engine/common/config.ts';
 import {
-  LARGE_MESSAGE_MAX_BYTES,
-  MESSAGE_DEFAULT_BYTES,
-  SEGMENT_MIN_BYTES,
+  DEFAULT_MESSAGE_BYTES,
+  MAX_LARGE_MESSAGE_BYTES,
+  MIN_SEGMENT_BYTES,
 } from '../../../src/engine/common/limits.ts';
 import { refusal } from '../client/refusals.ts';
 
@@ -21,7 +21,7 @@ const anything = (input: unknown): TopicConfigInput => input as TopicConfigInput
 test('without a configuration the defaults hold', () => {
   const config = topicConfig(undefined);
   assert.equal(config, topicConfig({}));
-  assert.is(config['max.message.bytes'], MESSAGE_DEFAULT_BYTES);
+  assert.is(config['max.message.bytes'], DEFAULT_MESSAGE_BYTES);
   assert.is(config['min.insync.replicas'], 1);
 });
 
@@ -40,7 +40,7 @@ test('every number has bounds, which the error names', () => {
     'delete.retention.ms': [0, any],
     'index.interval.bytes': [0, 2 ** 31 - 1],
     'max.compaction.lag.ms': [1, any],
-    'max.message.bytes': [128, LARGE_MESSAGE_MAX_BYTES],
+    'max.message.bytes': [128, MAX_LARGE_MESSAGE_BYTES],
     'min.compaction.lag.ms': [0, any],
     'min.insync.replicas': [1, 128],
     'producer.id.expiration.ms': [3_600_000, 2 ** 31 - 1],
@@ -48,7 +48,7 @@ test('every number has bounds, which the error names', () => {
     'replica.lag.time.max.ms': [500, any],
     'retention.bytes': [-1, any],
     'retention.ms': [-1, any],
-    'segment.bytes': [SEGMENT_MIN_BYTES, 1024 * 1024 * 1024],
+    'segment.bytes': [MIN_SEGMENT_BYTES, 1024 * 1024 * 1024],
     'segment.ms': [1, any],
   };
   const numbers = describeProperties().filter(({ kind }) => kind === 'whole number');

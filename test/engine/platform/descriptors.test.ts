@@ -5,17 +5,17 @@ import { once } from 'node:events';
 import { fileURLToPath } from 'node:url';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { CONNECTIONS_MAX, OPEN_FILES_MAX } from '../../../src/engine/common/limits.ts';
+import { MAX_CONNECTIONS, MAX_OPEN_FILES } from '../../../src/engine/common/limits.ts';
 import { connectionsPerBroker, openFilesPerBroker } from '../../../src/engine/platform/descriptors.ts';
 
 test('brokers share the descriptors of the process, and leave some for others', () => {
-  assert.is(openFilesPerBroker(3, 1_000_000), OPEN_FILES_MAX);
-  assert.is(openFilesPerBroker(3, Number.POSITIVE_INFINITY), OPEN_FILES_MAX);
+  assert.is(openFilesPerBroker(3, 1_000_000), MAX_OPEN_FILES);
+  assert.is(openFilesPerBroker(3, Number.POSITIVE_INFINITY), MAX_OPEN_FILES);
   assert.is(openFilesPerBroker(4, 4_096), 512);
   assert.is(openFilesPerBroker(8, 4_096), 256);
   assert.is(openFilesPerBroker(1, 3_000), 500, 'others may join');
   assert.is(openFilesPerBroker(100, 64), 1);
-  assert.is(connectionsPerBroker(3, 1_000_000), CONNECTIONS_MAX);
+  assert.is(connectionsPerBroker(3, 1_000_000), MAX_CONNECTIONS);
   assert.is(connectionsPerBroker(4, 4_096), 256);
 });
 

@@ -2,7 +2,11 @@ import { readFileSync, rmSync, statSync, utimesSync, writeFileSync } from 'node:
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { LOCK_SILENCE_MS, LOCK_TOUCH_MS, LOCK_TRUST_MS } from '../../../src/engine/common/limits.ts';
+import {
+  LOCK_CHECK_INTERVAL_MS,
+  LOCK_STALE_MS,
+  LOCK_TOUCH_INTERVAL_MS,
+} from '../../../src/engine/common/limits.ts';
 import { DiskError } from '../../../src/engine/log/files/disk.ts';
 import { FileDisk } from '../../../src/engine/platform/file-disk.ts';
 import { HeldLock } from '../../../src/engine/platform/held-lock.ts';
@@ -21,10 +25,10 @@ test('a holder that stood still writes nothing once another process has taken it
     const disk = new FileDisk(root, { requireLock: lock.require });
     const file = disk.open('file', 'create');
     file.write(0, [Buffer.from('before')]);
-    clock.lag(LOCK_SILENCE_MS);
+    clock.lag(LOCK_STALE_MS);
     file.write(0, [Buffer.from('still mine')]);
     writeFileSync(path, 'of another process');
-    clock.lag(LOCK_TRUST_MS);
+    clock.lag(LOCK_CHECK_INTERVAL_MS);
     assert.throws(() => file.write(0, [Buffer.from('lost')]), isGone);
     assert.throws(() => file.truncate(0), isGone);
     assert.throws(() => disk.open('new', 'create'), isGone);
@@ -54,7 +58,7 @@ test('a write does not count if the lock was taken while the holder stood still 
     const file = new FileDisk(root, { requireLock }).open('file', 'create');
     afterCheck = () => {
       writeFileSync(path, 'of another process');
-      clock.lag(LOCK_TRUST_MS);
+      clock.lag(LOCK_CHECK_INTERVAL_MS);
     };
     assert.throws(() => file.write(0, [Buffer.from('late')]), isGone);
     file.close();
@@ -68,7 +72,7 @@ test('a holder that runs touches its lock, and notices when it was taken or dele
     const clock = new PlayedClock();
     const lock = new HeldLock({ path, mark: 'mine' }, clock);
     utimesSync(path, 1, 1);
-    clock.pass(LOCK_TOUCH_MS);
+    clock.pass(LOCK_TOUCH_INTERVAL_MS);
     await until('the lock is touched', () => statSync(path).mtimeMs > 1_000);
     assert.ok(lock.isOurs);
     writeFileSync(path, 'of another process');

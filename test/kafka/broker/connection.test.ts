@@ -6,8 +6,8 @@ import * as assert from 'uvu/assert';
 import type { MetadataCache } from '../../../src/engine/broker/api/handler-host.ts';
 import {
   CONNECTION_BUFFER_BYTES,
-  REQUESTS_IN_FLIGHT_MAX,
-  REUSED_BUFFER_BYTES,
+  MAX_IN_FLIGHT_REQUESTS,
+  MAX_POOLED_BUFFER_BYTES,
 } from '../../../src/engine/common/limits.ts';
 import { heartbeat } from '../../../src/groups/protocol/groups.ts';
 import type { Login } from '../../../src/kafka/broker/api/login.ts';
@@ -205,17 +205,17 @@ test('a client that does not read its answers gets no more requests served', () 
 test('a client has a limited number of requests in flight', () =>
   withConnection(async (served) => {
     const { client, connection } = served;
-    const all = Array.from({ length: REQUESTS_IN_FLIGHT_MAX + 1 }, (_, n) => request(produce, n));
+    const all = Array.from({ length: MAX_IN_FLIGHT_REQUESTS + 1 }, (_, n) => request(produce, n));
     client.socket.write(Buffer.concat(all));
     const answers: ((pieces: readonly Buffer[]) => void)[] = [];
-    for (let n = 0; n < REQUESTS_IN_FLIGHT_MAX; n++) {
+    for (let n = 0; n < MAX_IN_FLIGHT_REQUESTS; n++) {
       await take(served);
       answers.push(connection.expectAnswer());
     }
     assert.is(connection.take(), undefined);
     answers[0]([]);
     connection.flush();
-    assert.is((await take(served)).readInt32BE(4), REQUESTS_IN_FLIGHT_MAX);
+    assert.is((await take(served)).readInt32BE(4), MAX_IN_FLIGHT_REQUESTS);
   }));
 
 test('the memory of an answer is used again only after it is sent', () =>
@@ -231,21 +231,21 @@ test('the memory of an answer is used again only after it is sent', () =>
     }
     const used = new Set<ArrayBufferLike>();
     for (const [n, answer] of answers.entries()) {
-      const records = connection.bufferFor(REUSED_BUFFER_BYTES).fill(n);
+      const records = connection.bufferFor(MAX_POOLED_BUFFER_BYTES).fill(n);
       assert.not(used.has(records.buffer));
       used.add(records.buffer);
       answer([Buffer.alloc(4), records]);
       connection.flush();
     }
     client.socket.on('data', (bytes) => parts.push(bytes)).resume();
-    await until('all has arrived', () => client.socket.bytesRead === 4 * (REUSED_BUFFER_BYTES + 4));
+    await until('all has arrived', () => client.socket.bytesRead === 4 * (MAX_POOLED_BUFFER_BYTES + 4));
     const all = Buffer.concat(parts);
     for (const n of answers.keys()) {
-      const end = (n + 1) * (REUSED_BUFFER_BYTES + 4);
-      const expected = Buffer.alloc(REUSED_BUFFER_BYTES, n);
-      assert.ok(all.subarray(end - REUSED_BUFFER_BYTES, end).equals(expected), `answer ${n}`);
+      const end = (n + 1) * (MAX_POOLED_BUFFER_BYTES + 4);
+      const expected = Buffer.alloc(MAX_POOLED_BUFFER_BYTES, n);
+      assert.ok(all.subarray(end - MAX_POOLED_BUFFER_BYTES, end).equals(expected), `answer ${n}`);
     }
-    assert.ok(used.has(connection.bufferFor(REUSED_BUFFER_BYTES).buffer));
+    assert.ok(used.has(connection.bufferFor(MAX_POOLED_BUFFER_BYTES).buffer));
   }));
 
 test('long polls end with their connection', () =>

@@ -3,7 +3,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { crc32cByTable } from '../../../native-free/crc32c/index.ts';
 import { type ErrorCode, errorNumber } from '../../../src/engine/common/errors.ts';
-import { REQUEST_ELEMENTS_MAX, REQUEST_MAX_BYTES } from '../../../src/engine/common/limits.ts';
+import { MAX_REQUEST_BYTES, MAX_REQUEST_ELEMENTS } from '../../../src/engine/common/limits.ts';
 import { BATCH_HEADER_BYTES, CRC_FROM, writeCrc } from '../../../src/engine/log/batch/record-batch.ts';
 import { Cluster } from '../../../src/index.ts';
 import { apiVersions } from '../../../src/kafka/protocol/cluster.ts';
@@ -60,7 +60,7 @@ test('a frame that is too short or too long ends the connection', async () => {
 });
 
 test('the same complaint is made only once a minute', async () => {
-  await refused(int32(REQUEST_MAX_BYTES + 1));
+  await refused(int32(MAX_REQUEST_BYTES + 1));
   await refused(int32(-1));
   assert.equal(warnings, []);
 });
@@ -92,7 +92,7 @@ test('an unknown version ends the connection, except that of ApiVersions', async
 });
 
 test('a request that names too many things ends the connection, before it keeps the broker busy', async () => {
-  const topics = Array.from({ length: 2 * REQUEST_ELEMENTS_MAX }, (_, n) => ({ name: `${n}` }));
+  const topics = Array.from({ length: 2 * MAX_REQUEST_ELEMENTS }, (_, n) => ({ name: `${n}` }));
   await refused(encodeRequest(metadata, 9, { topics }));
   await assertOneWarning(/1\d{4} are allowed/);
 });

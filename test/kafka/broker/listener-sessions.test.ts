@@ -2,7 +2,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { errorCode } from '../../../src/engine/common/errors.ts';
-import { FETCH_SESSION_PARTITIONS_MAX, WAITING_PARTITIONS_MAX } from '../../../src/engine/common/limits.ts';
+import { MAX_FETCH_SESSION_PARTITIONS, MAX_WAITING_PARTITIONS } from '../../../src/engine/common/limits.ts';
 import type { Cluster } from '../../../src/index.ts';
 import { FetchSession } from '../../../src/kafka/broker/api/fetch-session.ts';
 import { fetch } from '../../../src/kafka/protocol/records.ts';
@@ -132,7 +132,7 @@ test('all sessions together have a limited number of partitions', () => {
     >;
   };
   const [first, second, third] = Array.from({ length: 3 }, () => new FetchSession(usage));
-  first.take(request(0, 0, 0, FETCH_SESSION_PARTITIONS_MAX - 10));
+  first.take(request(0, 0, 0, MAX_FETCH_SESSION_PARTITIONS - 10));
   second.take(request(0, 0, 0, 10));
   assert.is(third.take(request(0, 0, 0, 1)).length, 1);
   assert.equal([first.id > 0, second.id > 0, third.id], [true, true, 0]);
@@ -146,7 +146,7 @@ test('all sessions together have a limited number of partitions', () => {
 test('requests for very many partitions wait only while there is room, and those for a few always', () => {
   const usage = { begun: 0, partitions: 0, positions: 0, waiting: 0 };
   const [first, second] = [new FetchSession(usage), new FetchSession(usage)];
-  assert.ok(first.beginWait(WAITING_PARTITIONS_MAX));
+  assert.ok(first.beginWait(MAX_WAITING_PARTITIONS));
   assert.equal([second.beginWait(1_000), second.beginWait(3)], [false, true]);
   first.close();
   assert.ok(second.beginWait(1_000));

@@ -5,10 +5,10 @@ import * as assert from 'uvu/assert';
 import type { Broker } from '../../../src/engine/broker/broker.ts';
 import { errorNumber } from '../../../src/engine/common/errors.ts';
 import {
+  ITERATION_BYTES,
   LISTENER_BUFFER_BYTES,
-  PASS_BATCH_BYTES,
-  PASS_BYTES,
-  REQUEST_MAX_BYTES,
+  MAX_REQUEST_BYTES,
+  MIN_BATCH_COST_BYTES,
 } from '../../../src/engine/common/limits.ts';
 import { AttachServer, newClusterHandle } from '../../../src/engine/shared/attach-channel.ts';
 import type { ListenResult } from '../../../src/engine/shared/control-messages.ts';
@@ -157,9 +157,9 @@ test('clients that hold too much memory altogether lose the largest connections'
     const ignore = (): void => undefined;
     process.on('warning', ignore);
     // Each sends most of a large request, and then nothing more.
-    const unfinished = Buffer.alloc(REQUEST_MAX_BYTES - 1000);
-    unfinished.writeInt32BE(REQUEST_MAX_BYTES);
-    const count = Math.ceil(LISTENER_BUFFER_BYTES / REQUEST_MAX_BYTES) + 2;
+    const unfinished = Buffer.alloc(MAX_REQUEST_BYTES - 1000);
+    unfinished.writeInt32BE(MAX_REQUEST_BYTES);
+    const count = Math.ceil(LISTENER_BUFFER_BYTES / MAX_REQUEST_BYTES) + 2;
     const clients = await Promise.all(Array.from({ length: count }, () => connect(cluster)));
     let ended = 0;
     for (const client of clients) {
@@ -201,7 +201,7 @@ test('a client with very many requests does not keep the others waiting', () =>
     const address = `127.0.0.1:${portOf(await listen(0))}`;
     const [busy, other] = [await WireClient.connect(address), await WireClient.connect(address)];
     const request = encodeRequest(apiVersions, 0, {});
-    const inPass = PASS_BYTES / PASS_BATCH_BYTES;
+    const inPass = ITERATION_BYTES / MIN_BATCH_COST_BYTES;
     busy.socket.write(Buffer.concat(Array.from({ length: 3 * inPass }, () => request)));
     await until('the busy client is heard', () => broker.hasWork());
     other.socket.write(request);

@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { REUSED_BUFFER_BYTES, REUSED_BUFFERS_BYTES } from '../../../src/engine/common/limits.ts';
+import { BUFFER_POOL_BYTES, MAX_POOLED_BUFFER_BYTES } from '../../../src/engine/common/limits.ts';
 import { ReusedBuffers } from '../../../src/kafka/broker/reused-buffers.ts';
 
 test('a buffer is used again once it was given back', () => {
@@ -19,7 +19,7 @@ test('a buffer is used again once it was given back', () => {
 test('memory from elsewhere is not taken', () => {
   const buffers = new ReusedBuffers();
   const tooSmall = buffers.take(100);
-  const tooLarge = buffers.take(REUSED_BUFFER_BYTES + 1);
+  const tooLarge = buffers.take(MAX_POOLED_BUFFER_BYTES + 1);
   for (const other of [Buffer.alloc(1 << 20), tooSmall, tooLarge]) assert.not(buffers.owns(other));
   const other = Buffer.alloc(1 << 20);
   buffers.giveBack(other);
@@ -28,11 +28,11 @@ test('memory from elsewhere is not taken', () => {
 
 test('only so many bytes are kept', () => {
   const buffers = new ReusedBuffers();
-  const count = REUSED_BUFFERS_BYTES / REUSED_BUFFER_BYTES;
-  const taken = Array.from({ length: 2 * count }, () => buffers.take(REUSED_BUFFER_BYTES));
+  const count = BUFFER_POOL_BYTES / MAX_POOLED_BUFFER_BYTES;
+  const taken = Array.from({ length: 2 * count }, () => buffers.take(MAX_POOLED_BUFFER_BYTES));
   const known = new Set(taken.map(({ buffer }) => buffer));
   for (const buffer of taken) buffers.giveBack(buffer);
-  const again = taken.map(() => buffers.take(REUSED_BUFFER_BYTES));
+  const again = taken.map(() => buffers.take(MAX_POOLED_BUFFER_BYTES));
   assert.is(again.filter(({ buffer }) => known.has(buffer)).length, count);
 });
 

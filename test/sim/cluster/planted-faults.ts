@@ -62,7 +62,7 @@ export const clusterFaults: readonly PlantedFault[] = [
     name: 'the HWM rises with fewer in-sync replicas than required',
     seed: 1,
     module: 'engine/core/replication/replica',
-    find: 'if (!this.hasEnoughInSync)\n            return this.hwm;',
+    find: 'if (!this.hasMinIsr)\n            return this.hwm;',
     replace: '',
   },
   {
@@ -78,7 +78,7 @@ export const clusterFaults: readonly PlantedFault[] = [
     module: 'engine/broker/replication/peers',
     find: 'this.#context.notify({',
     replace:
-      'replica.become({ ...replica.info, isr: replica.info.isr.filter((each) => !followers.includes(each)) }); this.#context.notify({',
+      'replica.update({ ...replica.info, isr: replica.info.isr.filter((each) => !followers.includes(each)) }); this.#context.notify({',
   },
   {
     name: 'a duplicate batch is appended again',
@@ -98,14 +98,14 @@ export const clusterFaults: readonly PlantedFault[] = [
     name: 'recovery ignores the producers that the scan of a segment found',
     seed: 1,
     module: 'engine/log/segments/producer-log',
-    find: 'found.goOn(later, scannedTo);',
+    find: 'found.merge(later, scannedTo);',
     replace: 'void later;',
   },
   {
     name: 'recovery ignores the batches after the last producer snapshot',
     seed: 1,
     module: 'engine/log/segments/producer-log',
-    find: 'found.note(batch);',
+    find: 'found.apply(batch);',
     replace: 'void batch;',
   },
   {
@@ -126,9 +126,9 @@ export const clusterFaults: readonly PlantedFault[] = [
     name: 'a follower truncates its log to the HWM instead of by epoch',
     seed: 1,
     module: 'engine/core/replication/partition-follower',
-    find: "    return {\n        id,\n        epoch: info.epoch,\n        leo: log.leo,\n        lastEpoch: source === 'unproven' ? log.lastEpoch : undefined,",
+    find: "    return {\n        id,\n        epoch: info.epoch,\n        leo: log.leo,\n        lastEpoch: source === 'unverified' ? log.lastEpoch : undefined,",
     replace:
-      "    if (source === 'unproven' && log.leo > replica.hwm) {\n        log.truncateTo(Math.max(log.logStart, replica.hwm));\n        replica.restart();\n    }\n    return {\n        id,\n        epoch: info.epoch,\n        leo: log.leo,\n        lastEpoch: undefined,",
+      "    if (source === 'unverified' && log.leo > replica.hwm) {\n        log.truncateTo(Math.max(log.logStart, replica.hwm));\n        replica.onTruncated();\n    }\n    return {\n        id,\n        epoch: info.epoch,\n        leo: log.leo,\n        lastEpoch: undefined,",
   },
   {
     name: 'a replica joins the ISR without the records before the leader epoch',

@@ -3,7 +3,7 @@ import { ASLEEP, AWAKE } from '../../../native-free/sharedarraybuffer-utils/inde
 import { Broker } from '../../../src/engine/broker/broker.ts';
 import { BrokerControl } from '../../../src/engine/broker/broker-control.ts';
 import type { BrokerEnvironment } from '../../../src/engine/broker/broker-host.ts';
-import { HEARTBEAT_EVERY_MS, THROTTLE_MAX_MS } from '../../../src/engine/common/limits.ts';
+import { HEARTBEAT_INTERVAL_MS, MAX_THROTTLE_MS } from '../../../src/engine/common/limits.ts';
 import type { BrokerThread } from '../../../src/engine/coordinator/environment.ts';
 import type {
   BrokerAddresses,
@@ -125,7 +125,7 @@ export class SimThread extends EventEmitter implements BrokerThread {
     const heartbeat = this.#heartbeat;
     this.strand.isBlocked = () => heartbeat.isPaused;
     const { clock } = this.strand;
-    clock.every(HEARTBEAT_EVERY_MS, () => heartbeat.beat(clock.nowMs()));
+    clock.every(HEARTBEAT_INTERVAL_MS, () => heartbeat.beat(clock.nowMs()));
     this.#control = new BrokerControl({
       broker: this.broker,
       heartbeat,
@@ -166,7 +166,7 @@ export class SimThread extends EventEmitter implements BrokerThread {
       Atomics.store(int32, this.#own.bell / 4, AWAKE);
       this.#schedulePass(this.#world.dice.between(...this.#world.plan.passMs), true);
     } else if (broker.isThrottled) {
-      this.strand.clock.schedule(THROTTLE_MAX_MS, () => this.#schedulePass(0, true));
+      this.strand.clock.schedule(MAX_THROTTLE_MS, () => this.#schedulePass(0, true));
     }
   }
 

@@ -136,9 +136,9 @@ export class SimPartition {
     }
     const leader = this.#dice.pick(BROKERS.filter((id) => id !== this.#info.leader));
     this.#info = { ...this.#info, leader, epoch: this.#info.epoch + 1 };
-    before.replica.become(this.#info);
+    before.replica.update(this.#info);
     for (const { done } of before.pending.splice(0)) done('NOT_LEADER_OR_FOLLOWER');
-    for (const read of [...before.replica.reads]) read.answer('NOT_LEADER_OR_FOLLOWER');
+    for (const read of [...before.replica.reads]) read.respond('NOT_LEADER_OR_FOLLOWER');
     before.queues.serve();
     this.#scheduler.note(`broker ${leader} takes over, from ${start} to ${end}; ${hwm} was committed`);
     this.#clock.schedule(this.#dice.below(300), () => this.#lead(batches, start, hwm));
@@ -221,7 +221,7 @@ export class SimPartition {
       replica.hwm = end;
       replica.log.committed = end;
       while (leader.pending.length > 0 && leader.pending[0].end <= end) leader.pending.shift()?.done('NONE');
-      for (const read of [...replica.reads]) if (read.offset < end) read.answer('NONE');
+      for (const read of [...replica.reads]) if (read.offset < end) read.respond('NONE');
     });
   }
 

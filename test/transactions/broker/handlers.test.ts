@@ -64,7 +64,7 @@ class Scenario {
 
   commit(): void {
     this.replica.hwm = this.log.leo;
-    for (const read of this.replica.reads) if (read.offset < this.replica.hwm) read.answer('NONE');
+    for (const read of this.replica.reads) if (read.offset < this.replica.hwm) read.respond('NONE');
   }
 }
 
@@ -107,7 +107,7 @@ test('unknown partitions, and those that another broker leads, are refused', () 
   const scenario = new Scenario();
   const unknown = errorNumber('UNKNOWN_TOPIC_OR_PARTITION');
   assert.equal(scenario.write({}, [1]).errors, [unknown]);
-  scenario.replica.become({ ...scenario.replica.info, leader: 2 });
+  scenario.replica.update({ ...scenario.replica.info, leader: 2 });
   assert.equal(scenario.write({}, [0, 1]).errors, [errorNumber('NOT_LEADER_OR_FOLLOWER'), unknown]);
 });
 

@@ -119,7 +119,7 @@ export class TestTransactions {
 
   #newShard(): TransactionShard {
     return new TransactionShard({
-      timeoutMaxMs: TIMEOUT_MAX_MS,
+      maxTimeoutMs: TIMEOUT_MAX_MS,
       idExpirationMs: EXPIRATION_MS,
       append: (id, transaction, done) => {
         this.#appends.push({ ...encodeState(id, transaction, steadyClock), done });

@@ -242,7 +242,7 @@ function waitForRecords(
     const read = {
       // The last stable offset can only advance when the HWM does.
       offset: Math.max(partition.request.offset, replica.hwm),
-      answer: (reason: ErrorCode) => {
+      respond: (reason: ErrorCode) => {
         if (reason === 'NONE' && !hasRecords(host, partition)) {
           read.offset = replica.hwm;
           return;

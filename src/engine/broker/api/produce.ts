@@ -1,6 +1,6 @@
 import { isCompacted } from '../../common/config.ts';
 import type { ErrorCode } from '../../common/errors.ts';
-import { UNPACKED_MAX_BYTES } from '../../common/limits.ts';
+import { MAX_DECOMPRESSED_BYTES } from '../../common/limits.ts';
 import type { KnownProducers, ProducedBatch } from '../../common/types.ts';
 import { NO_CLIENT } from '../../core/replication/commit-queue.ts';
 import { ANY_EPOCH, isEpochMismatch, leadershipError } from '../../core/replication/partition-leader.ts';
@@ -72,7 +72,7 @@ function admitBatch(host: HandlerHost, replica: Replica | undefined, batch: Inbo
   const fault = checkProducedBatch(bytes, at, length, length);
   if (fault !== 0) return codeOfFault(host, fault, batch);
   if (batchBytes(bytes, at) !== length) return 'CORRUPT_MESSAGE';
-  if (acks === -1 && !replica.hasEnoughInSync) return 'NOT_ENOUGH_REPLICAS';
+  if (acks === -1 && !replica.hasMinIsr) return 'NOT_ENOUGH_REPLICAS';
   // This comes after the cheap checks, because staging copies the batch.
   const staged = prepareBatch(host, replica, batch);
   if (staged !== 'NONE') return staged;
@@ -100,7 +100,7 @@ function prepareBatch(host: HandlerHost, replica: Replica, { bytes, at, length }
  * batch is appended at once, and the producer's next batch is compared with it.
  */
 function admitToSequence(producers: KnownProducers, { bytes, at, unpacked }: InboundBatch): ErrorCode {
-  switch (producers.judge(bytes, at)) {
+  switch (producers.checkSequence(bytes, at)) {
     case 'next':
       return 'NONE';
     case 'duplicate':
@@ -124,7 +124,7 @@ function admitToSequence(producers: KnownProducers, { bytes, at, unpacked }: Inb
  * them. Some clients encode a batch again before they repeat it, with other times.
  */
 function isRepetition({ log }: Replica, { bytes, at, length, unpacked }: InboundBatch): boolean {
-  const { baseOffset } = log.producers.original(bytes, at) as ProducedBatch;
+  const { baseOffset } = log.producers.findDuplicate(bytes, at) as ProducedBatch;
   const original = baseOffset < log.logStart ? undefined : log.read(baseOffset, 1, log.written);
   // Without the original, the batches cannot be compared. Compaction may have removed some of its records.
   if (original === undefined || readBaseOffset(original.bytes, original.from) !== baseOffset) return true;
@@ -213,7 +213,7 @@ function admitRecords({ config }: Replica, { bytes, at, unpacked }: InboundBatch
   const codec = codecOf(readAttributes(bytes, at));
   if (codec === CODECS.zstd && needsKeys) return 'UNSUPPORTED_COMPRESSION_TYPE';
   // This request has used up its limit for decompression. The producer retries with another request.
-  if (codec !== CODECS.none && unpacked !== undefined && unpacked.bytes >= UNPACKED_MAX_BYTES)
+  if (codec !== CODECS.none && unpacked !== undefined && unpacked.bytes >= MAX_DECOMPRESSED_BYTES)
     return 'REQUEST_TIMED_OUT';
   try {
     const withoutKey = checkRecords(bytes, at, unpacked);
@@ -237,7 +237,7 @@ function answerDuplicate(
 ): void {
   host.metrics.count('duplicateBatches');
   if (acks === 0) return;
-  const { baseOffset, nextOffset } = replica.log.producers.original(bytes, at) as ProducedBatch;
+  const { baseOffset, nextOffset } = replica.log.producers.findDuplicate(bytes, at) as ProducedBatch;
   if (nextOffset <= (acks === 1 ? replica.durableEnd : replica.hwm)) {
     connection.respondProduced(correlation, 'NONE', baseOffset);
     return;

@@ -1,6 +1,10 @@
 import { isCompacted } from '../../common/config.ts';
 import { CATCH_UP_BYTES } from '../../common/limits.ts';
-import { replicaFetchOf, retryAfterMs, takeAnswer } from '../../core/replication/partition-follower.ts';
+import {
+  handleFetchResponse,
+  replicaFetchOf,
+  retryAfterMs,
+} from '../../core/replication/partition-follower.ts';
 import type { ReplicaFetch } from '../../core/replication/partition-leader.ts';
 import type { Replica } from '../../core/replication/replica.ts';
 import { batchBytes, checkBatch, matchesCrc, readBaseOffset } from '../../log/batch/record-batch.ts';
@@ -196,7 +200,7 @@ export class CatchUp {
   /** This broker is leaving the partition. The replica takes no more records. */
   leave(replica: Replica): void {
     this.forget(replica);
-    replica.source = 'unproven';
+    replica.source = 'unverified';
   }
 
   /** This replica no longer follows, or another replica of the same partition has replaced it. */
@@ -221,8 +225,8 @@ export class CatchUp {
       const leo = plan?.has(replica) === true ? plan.get(replica) : replica.log.leo;
       if (leo === undefined || (rate !== undefined && waitMs > 0)) continue;
       const maxBytes = rate === undefined ? undefined : Math.ceil((rate * THROTTLED_MS) / 1_000);
-      const wasDamaged = this.#damagedAnswers.has(replica);
-      partitions.push({ ...replicaFetchOf(replica), leo, maxBytes, wasDamaged });
+      const wasCorrupt = this.#damagedAnswers.has(replica);
+      partitions.push({ ...replicaFetchOf(replica), leo, maxBytes, wasCorrupt });
       if (partitions.length === FETCHES_MAX) break;
     }
     if (partitions.length === 0) {
@@ -307,12 +311,12 @@ export class CatchUp {
     // The replica may have left the partition since it asked.
     if (replica?.info.replicas.includes(replica.brokerId) !== true) return 'done';
     try {
-      const wasUnproven = replica.source === 'unproven';
-      const step = takeAnswer(replica, leader, result);
+      const wasUnproven = replica.source === 'unverified';
+      const step = handleFetchResponse(replica, leader, result);
       if (step === 'ignore') return 'done';
       // The published LEO no longer counts. Say so before the log is truncated.
-      if (!wasUnproven && replica.source === 'unproven') this.#host.invalidateLeo(replica);
-      if (step === 'restarted' || (wasUnproven && replica.source !== 'unproven'))
+      if (!wasUnproven && replica.source === 'unverified') this.#host.invalidateLeo(replica);
+      if (step === 'restarted' || (wasUnproven && replica.source !== 'unverified'))
         this.#host.validateLeo(replica);
       // The log may have been truncated. Publish its LEO, because an election without in-sync replicas
       // compares LEOs.
@@ -357,7 +361,7 @@ export class CatchUp {
   /** Adopts the leader's HWM, as far as this replica has written its log. */
   #learnHwm(replica: Replica): void {
     const { leader, epoch } = replica.info;
-    replica.learnHwm(this.#host.peers.tableOf(leader).loadHwmIn(epoch, replica.id));
+    replica.updateHwm(this.#host.peers.tableOf(leader).loadHwmIn(epoch, replica.id));
   }
 
   /** Returns false if a batch is damaged. The batches before it are staged. */

@@ -1,8 +1,8 @@
 import { CATCH_UP_BYTES } from '../../common/limits.ts';
 import type { Extent, PartitionLog } from '../../common/types.ts';
-import type { LogAnswer as FetchAnswer } from '../../core/replication/partition-follower.ts';
+import type { LogResponse as FetchAnswer } from '../../core/replication/partition-follower.ts';
 import {
-  answerReplicaFetch,
+  handleReplicaFetch,
   isEpochMismatch,
   type ReplicaFetch,
 } from '../../core/replication/partition-leader.ts';
@@ -142,7 +142,7 @@ export class FetchServer {
   #read(peer: number, fetch: ReplicaFetch, room: Uint8Array<ArrayBuffer>, mayRejoin: boolean): LogResult {
     const { id, epoch, leo, maxBytes = CATCH_UP_BYTES } = fetch;
     const replica = this.#context.replicas[id];
-    const answer = { id, epoch, leo, ...answerReplicaFetch(replica, fetch) };
+    const answer = { id, epoch, leo, ...handleReplicaFetch(replica, fetch) };
     const isOutside = answer.error === 'OFFSET_OUT_OF_RANGE';
     // An empty log starts over too, because its end may lie in the middle of this log's first batch.
     const startsOver =
@@ -161,14 +161,14 @@ export class FetchServer {
           logStart: begin,
           producers: log.producers.at(begin),
         };
-      copy = copyFrom(log, leo, room, maxBytes, fetch.wasDamaged);
+      copy = copyFrom(log, leo, room, maxBytes, fetch.wasCorrupt);
     } catch (error) {
       this.#host.readFailed(replica, error);
       return { ...answer, error: 'NOT_READABLE' };
     }
     const { bytes, end } = copy;
     // Producers wait for a replica if nothing can be committed without it.
-    const isNeeded = replica.isAwaited(peer) || !replica.hasEnoughInSync;
+    const isNeeded = replica.isAwaited(peer) || !replica.hasMinIsr;
     // If the answer reaches the end of the leader's log, everything later is in the ring from here on.
     const ringPosition = end === log.leo && (mayRejoin || isNeeded) ? this.#host.ring.position : undefined;
     return { ...answer, error: 'NONE', bytes, end, ringPosition };

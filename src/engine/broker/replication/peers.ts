@@ -1,7 +1,7 @@
 import { ringBell } from '../../../../native-free/sharedarraybuffer-utils/index.ts';
-import { AHEAD_MAX_BYTES, THROTTLE_MAX_MS, TICK_EVERY_MS } from '../../common/limits.ts';
+import { MAX_AHEAD_BYTES, MAX_THROTTLE_MS, TICK_INTERVAL_MS } from '../../common/limits.ts';
 import type { PartitionInfo } from '../../common/types.ts';
-import { IsrJudge } from '../../core/replication/isr-judge.ts';
+import { IsrTracker } from '../../core/replication/isr-judge.ts';
 import type { Replica } from '../../core/replication/replica.ts';
 import type { BrokerAddresses } from '../../shared/control-messages.ts';
 import { NetworkPartitions } from '../../shared/heartbeat.ts';
@@ -63,7 +63,7 @@ export class Peers {
   readonly #progress: ProgressRow;
   /** Reads by clients that wait at this follower. Undefined if there are none. */
   #reads: FollowedReads | undefined;
-  readonly #isrJudge = new IsrJudge(TICK_EVERY_MS);
+  readonly #isrJudge = new IsrTracker(TICK_INTERVAL_MS);
   readonly #network: NetworkPartitions;
   /** The state of the network partitions that each `isLinked` reflects. */
   #networkChanges: number;
@@ -223,7 +223,7 @@ export class Peers {
       peer.behindMs = peer.behindRecords = 0;
       this.#endGuard(peer, nowMs);
     }
-    this.#isrJudge.begin(nowMs);
+    this.#isrJudge.startRound(nowMs);
     for (const replica of led) {
       const followers = this.#isrJudge.check(replica, this.leoOf, this.#noteLag);
       if (followers.length === 0) continue;
@@ -274,12 +274,12 @@ export class Peers {
       if (!peer.isLinked || !(peer.isAwaited || peer.guardedUntilMs > 0)) continue;
       const cursor = peer.progress.loadCursor(this.#context.id);
       const needed = peer.rejoining > 0 ? Math.min(cursor, peer.rejoinsAt) : cursor;
-      if (ringEnd - needed <= AHEAD_MAX_BYTES) continue;
+      if (ringEnd - needed <= MAX_AHEAD_BYTES) continue;
       const nowMs = this.#context.clock.nowMs();
       const isGuarded = nowMs < peer.guardedUntilMs;
       if (isGuarded && peer.rejoining > 0) return true;
-      if (!(peer.isAwaited || isGuarded) || ringEnd - cursor <= AHEAD_MAX_BYTES) continue;
-      if (nowMs - peer.seenAtMs < THROTTLE_MAX_MS) return true;
+      if (!(peer.isAwaited || isGuarded) || ringEnd - cursor <= MAX_AHEAD_BYTES) continue;
+      if (nowMs - peer.seenAtMs < MAX_THROTTLE_MS) return true;
     }
     return false;
   }
@@ -305,7 +305,7 @@ export class Peers {
     this.#endGuard(peer, nowMs);
     peer.rejoinsAt = peer.rejoining === 0 ? position : Math.min(peer.rejoinsAt, position);
     peer.rejoining++;
-    peer.guardedUntilMs = nowMs + THROTTLE_MAX_MS;
+    peer.guardedUntilMs = nowMs + MAX_THROTTLE_MS;
   }
 
   /**
@@ -317,7 +317,7 @@ export class Peers {
     const nowMs = this.#context.clock.nowMs();
     this.#endGuard(peer, nowMs);
     peer.rejoining = Math.max(0, peer.rejoining - count);
-    peer.guardedUntilMs = nowMs + THROTTLE_MAX_MS;
+    peer.guardedUntilMs = nowMs + MAX_THROTTLE_MS;
     // Requests may have been throttled until now.
     this.#context.wake();
   }
@@ -340,7 +340,7 @@ export class Peers {
     if (leader === id || leader === -1 || !this.isLinked(leader)) return;
     // As long as the log has not been compared with the leader's, the leader's HWM says nothing about it.
     if (table.loadLeoIn(epoch, replica.id) === -1) return;
-    replica.learnHwm(this.tableOf(leader).loadHwmIn(epoch, replica.id));
+    replica.updateHwm(this.tableOf(leader).loadHwmIn(epoch, replica.id));
   }
 
   /** A read has begun to wait for the next commit. */
@@ -415,7 +415,7 @@ class FollowedReads {
   answer(): void {
     for (const replica of this.#replicas) {
       this.#refreshHwm(replica);
-      for (const read of replica.reads) if (read.offset < replica.hwm) read.answer('NONE');
+      for (const read of replica.reads) if (read.offset < replica.hwm) read.respond('NONE');
       // A replica that has become the leader answers its reads itself.
       if (replica.isLeader || replica.reads.size === 0) this.#replicas.delete(replica);
     }

@@ -207,7 +207,7 @@ export class ReplicaRoles {
     for (const { info, followers } of assignments) {
       const replica = this.#replicas[info.id];
       if (replica === undefined) continue;
-      replica.become(info);
+      replica.update(info);
       this.#beginLeading(replica, hwmAtStart(replica, followers));
     }
   }
@@ -327,7 +327,7 @@ export class ReplicaRoles {
       replica.config = config;
       const log = segmentLogOf(replica);
       if (log !== undefined) log.config = config;
-      if (replica.isLeader && !replica.hasEnoughInSync) this.#commits.failUncommitted(replica);
+      if (replica.isLeader && !replica.hasMinIsr) this.#commits.failUncommitted(replica);
     }
   }
 
@@ -385,7 +385,7 @@ export class ReplicaRoles {
       // From here on the old leader must not count this replica's LEO, whatever the log holds or receives.
       this.invalidateLeo(replica);
     }
-    replica.become(info);
+    replica.update(info);
     if (replica.isLeader) this.#countMembers(before.isr, info.isr);
     // Clients that wait for a successor have to hear of the new epoch, even if this broker leads again.
     if (successor !== undefined || (wasLeader && !replica.isLeader))
@@ -401,13 +401,13 @@ export class ReplicaRoles {
       else if (!info.isr.includes(this.#context.id)) this.#catchUp.reportAgain(replica);
     } else if (change === 'leads') {
       this.#catchUp.forget(replica);
-      replica.taken.clear();
+      replica.unpublished.clear();
       if (replica.state === 'online') this.#beginLeading(replica, replica.hwm);
     } else {
       this.#peers.connectReplicas(info);
       this.#catchUp.follow(replica);
     }
-    if (replica.isLeader && !replica.hasEnoughInSync) this.#commits.failUncommitted(replica);
+    if (replica.isLeader && !replica.hasMinIsr) this.#commits.failUncommitted(replica);
   }
 
   #countMembers(before: readonly number[], after: readonly number[]): void {

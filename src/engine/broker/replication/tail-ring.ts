@@ -5,9 +5,9 @@ import {
   RingReader,
   RingWriter,
 } from '../../../../native-free/sharedarraybuffer-utils/index.ts';
-import { PASS_BATCH_BYTES, PASS_BYTES, RING_EVERY_BYTES } from '../../common/limits.ts';
+import { BELL_INTERVAL_BYTES, ITERATION_BYTES, MIN_BATCH_COST_BYTES } from '../../common/limits.ts';
 import { sinceEpochMs } from '../../common/wall-time.ts';
-import { judgeFrame } from '../../core/replication/partition-follower.ts';
+import { checkFrame } from '../../core/replication/partition-follower.ts';
 import type { Replica } from '../../core/replication/replica.ts';
 import {
   BATCH_HEADER_BYTES,
@@ -202,7 +202,7 @@ export class TailRing {
     this.#writer.commit();
     this.#writer.publish();
     this.#unrungBytes += length;
-    if (this.#unrungBytes >= RING_EVERY_BYTES) this.wakeFollowers();
+    if (this.#unrungBytes >= BELL_INTERVAL_BYTES) this.wakeFollowers();
   }
 
   /** Sets the append time, for topics with LogAppendTime. The CRC covers it and has to be computed again. */
@@ -273,8 +273,8 @@ export class LeaderTail {
     const reader = this.#reader;
     let taken = 0;
     if (!this.#isActive) return false;
-    while (taken < PASS_BYTES && this.#next()) {
-      taken += Math.max(reader.length, PASS_BATCH_BYTES);
+    while (taken < ITERATION_BYTES && this.#next()) {
+      taken += Math.max(reader.length, MIN_BATCH_COST_BYTES);
       // Nothing read from an overwritten frame can be trusted, not even that the frame could be skipped.
       if (!this.#take() && !reader.intact()) break;
     }
@@ -325,7 +325,7 @@ export class LeaderTail {
     const at = frame + RING_HEADER_BYTES;
     const length = this.#reader.length - RING_HEADER_BYTES;
     const { log } = replica;
-    const place = judgeFrame(replica, readBaseOffset(bytes, at), readLeaderEpoch(bytes, at));
+    const place = checkFrame(replica, readBaseOffset(bytes, at), readLeaderEpoch(bytes, at));
     if (place === 'known') return false;
     if (length === BATCH_HEADER_BYTES && batchBytes(bytes, at) > length) {
       if (this.#reader.intact()) this.#host.readLog(replica);
@@ -343,14 +343,14 @@ export class LeaderTail {
       return false;
     }
     const appendedAtMs = arena.float64[frame / 8 + RING_TIME_WORD];
-    replica.learnHwm(this.#leaderTable.loadHwmIn(replica.info.epoch, replica.id));
+    replica.updateHwm(this.#leaderTable.loadHwmIn(replica.info.epoch, replica.id));
     // If this reader was lapped, what it took is undone before it becomes visible: here, or at the next
     // flush.
     if (!this.#append(replica, at, length)) {
-      replica.taken.truncateTo(log.leo);
+      replica.unpublished.truncateTo(log.leo);
       return false;
     }
-    replica.taken.push(log.leo, appendedAtMs);
+    replica.unpublished.push(log.leo, appendedAtMs);
     return true;
   }
 

@@ -1,4 +1,4 @@
-import { SYNCS_MAX } from '../../common/limits.ts';
+import { MAX_CONCURRENT_SYNCS } from '../../common/limits.ts';
 import type { Durability } from '../../common/types.ts';
 import type { Replica } from '../../core/replication/replica.ts';
 import { DiskError } from '../../log/files/disk.ts';
@@ -77,7 +77,7 @@ export class DurableLogs {
 
   /** The log was opened, truncated, or restarted at another offset: publishes its start and LEO again. */
   restarted(replica: Replica): void {
-    replica.restart();
+    replica.onTruncated();
     // A follower publishes its log start only after the housekeeping has stored it.
     this.publishLogStart(replica, replica.isLeader ? replica.log.logStart : 0);
     this.#table.storeEnd(replica.id, replica.durableEnd, replica.log.lastEpoch);
@@ -118,7 +118,7 @@ export class DurableLogs {
       this.failed(error);
       return true;
     }
-    if (!isWhole) replica.taken.truncateTo(log.leo);
+    if (!isWhole) replica.unpublished.truncateTo(log.leo);
     if (this.#groups === undefined) this.#settle(replica, log.written);
     else if (log.written > replica.durableEnd) this.#groups.add(replica);
     return isWhole;
@@ -126,7 +126,7 @@ export class DurableLogs {
 
   #settle(replica: Replica, end: number): void {
     if (end === replica.durableEnd || replica.state !== 'online') return;
-    replica.settleTo(end);
+    replica.markDurable(end);
     // Publishes the batches. They must be durable before other threads can see the LEO.
     this.#table.storeEnd(replica.id, end, replica.log.lastEpoch);
     this.#owner.settled(replica);
@@ -183,7 +183,7 @@ export class GroupCommit {
     if (this.#state !== 'idle' || this.#waiting.size === 0) return;
     this.#state = 'syncing';
     const online = [...this.#waiting].filter(({ state }) => state === 'online');
-    const group = online.map((replica) => ({ replica, restarts: replica.restarts, end: 0 }));
+    const group = online.map((replica) => ({ replica, restarts: replica.truncations, end: 0 }));
     this.#waiting.clear();
     const synced = syncAll(group);
     this.#group = synced.catch(() => undefined);
@@ -211,7 +211,7 @@ export class GroupCommit {
     if (this.#state === 'ended') return;
     this.#state = 'idle';
     for (const { replica, restarts, end } of group) {
-      if (replica.restarts === restarts) this.#settled(replica, end);
+      if (replica.truncations === restarts) this.#settled(replica, end);
       // The log was truncated during the sync, which may therefore not cover what was written since.
       else if (replica.state === 'online' && replica.log.written > replica.durableEnd) this.add(replica);
     }
@@ -235,5 +235,5 @@ async function syncAll(group: Synced[]): Promise<void> {
       }
     }
   };
-  await Promise.all(Array.from({ length: Math.min(SYNCS_MAX, group.length) }, work));
+  await Promise.all(Array.from({ length: Math.min(MAX_CONCURRENT_SYNCS, group.length) }, work));
 }

@@ -163,7 +163,7 @@ export class LogCompactor {
   async #compact(candidate: Candidate): Promise<void> {
     const { log, plan, replica } = candidate;
     const { files } = this.#tools;
-    const { restarts } = replica;
+    const { truncations: restarts } = replica;
     const held = new HeldSegments(files, log, plan.segments);
     try {
       const result = await this.#perform(candidate, held);
@@ -171,7 +171,7 @@ export class LogCompactor {
       const isInPlace = await swapIn(files.disk, log.directory, result.groups, held);
       // If the log was truncated in the meantime, what was written since is dirty, though it may lie below
       // `cleanedTo`.
-      if (isInPlace && replica.restarts === restarts && result.cleanedTo > log.cleanedTo) {
+      if (isInPlace && replica.truncations === restarts && result.cleanedTo > log.cleanedTo) {
         log.cleanedTo = result.cleanedTo;
         await this.#tools.saveCleaned();
       }

@@ -1,10 +1,10 @@
 import { isCompacted } from '../../common/config.ts';
 import {
-  CHECKPOINT_EVERY_MS,
-  STORED_FROM_BYTES,
-  STORED_FROM_FULL,
-  STORED_FROM_SEGMENTS,
-  SYNCS_MAX,
+  CHECKPOINT_INTERVAL_MS,
+  INDEX_THRESHOLD_BYTES,
+  INDEX_THRESHOLD_FULL_SEGMENTS,
+  INDEX_THRESHOLD_SEGMENTS,
+  MAX_CONCURRENT_SYNCS,
 } from '../../common/limits.ts';
 import { wallTime } from '../../common/wall-time.ts';
 import type { Replica } from '../../core/replication/replica.ts';
@@ -84,7 +84,7 @@ export class LogKeeper {
       settings: maintenance,
       saveCleaned: () => this.#saveCleaned(),
     });
-    this.#stopMaintenance = context.clock.every(CHECKPOINT_EVERY_MS, () => void this.maintain());
+    this.#stopMaintenance = context.clock.every(CHECKPOINT_INTERVAL_MS, () => void this.maintain());
   }
 
   /** Runs one round of housekeeping, or waits for the one in progress. */
@@ -120,7 +120,7 @@ export class LogKeeper {
     if (replica.state !== 'online') return answer('KAFKA_STORAGE_ERROR');
     if (offset > hwm) return answer('OFFSET_OUT_OF_RANGE');
     // A replica that has left the ISR, but may still become the leader, would bring the records back.
-    if (!replica.hasEnoughInSync) return answer('NOT_ENOUGH_REPLICAS');
+    if (!replica.hasMinIsr) return answer('NOT_ENOUGH_REPLICAS');
     try {
       logStart = await this.#deleteBefore(replica, offset === -1 ? hwm : offset);
     } catch (error) {
@@ -162,7 +162,7 @@ export class LogKeeper {
       if (replica.state !== 'online') return 'KAFKA_STORAGE_ERROR';
       if (!replica.isLeader || replica.info.epoch !== epoch) return 'NOT_LEADER_OR_FOLLOWER';
       const late = replica.info.replicas.filter((id) => replica.isAwaited(id) && beginsEarlier(id));
-      if (late.length === 0 && replica.hasEnoughInSync) return 'NONE';
+      if (late.length === 0 && replica.hasMinIsr) return 'NONE';
       if (clock.nowMs() >= deadlineMs) return 'REQUEST_TIMED_OUT';
       for (const id of late) this.#catchUp.announceLogStart(id);
       await pause(clock, LOG_STARTS_EVERY_MS);
@@ -217,7 +217,7 @@ export class LogKeeper {
         if (this.#recoveryPointOf(replica, log) < log.recoveryPoint) areSound = false;
       }
     };
-    await Promise.all(Array.from({ length: Math.min(SYNCS_MAX, kept.length) }, work));
+    await Promise.all(Array.from({ length: Math.min(MAX_CONCURRENT_SYNCS, kept.length) }, work));
     for (const { replica } of kept) this.#peers.refreshHwm(replica);
     await this.#checkpoint();
     // A log that could not be opened, or was found damaged, must be checked by the next start.
@@ -371,8 +371,11 @@ export class LogKeeper {
  */
 function isWorthStoring({ unstored: waiting, config }: SegmentLog): boolean {
   const bytes = waiting.reduce((sum, segment) => sum + segment.bytes, 0);
-  const enoughBytes = Math.min(STORED_FROM_BYTES, STORED_FROM_FULL * config['segment.bytes']);
-  return bytes >= enoughBytes || waiting.length >= STORED_FROM_SEGMENTS;
+  const enoughBytes = Math.min(
+    INDEX_THRESHOLD_BYTES,
+    INDEX_THRESHOLD_FULL_SEGMENTS * config['segment.bytes'],
+  );
+  return bytes >= enoughBytes || waiting.length >= INDEX_THRESHOLD_SEGMENTS;
 }
 
 /**

@@ -1,6 +1,6 @@
 import {
   COMPACTION_BYTES_PER_SECOND,
-  MAINTENANCE_EVERY_MS,
+  MAINTENANCE_INTERVAL_MS,
   SCRUB_BYTES_PER_SECOND,
   SCRUB_INTERVAL_MS,
 } from '../../common/limits.ts';
@@ -11,7 +11,7 @@ import type { CompactorTools, LogCompactor } from './log-compactor.ts';
 import type { LogScrubber, ScrubberTools } from './log-scrubber.ts';
 
 const defaults: MaintenanceSettings = {
-  everyMs: MAINTENANCE_EVERY_MS,
+  everyMs: MAINTENANCE_INTERVAL_MS,
   compactionBytesPerSecond: COMPACTION_BYTES_PER_SECOND,
   scrubIntervalMs: SCRUB_INTERVAL_MS,
   scrubBytesPerSecond: SCRUB_BYTES_PER_SECOND,

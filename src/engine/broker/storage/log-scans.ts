@@ -1,4 +1,4 @@
-import { SCAN_HERE_MAX_BYTES } from '../../common/limits.ts';
+import { MAX_INLINE_SCAN_BYTES } from '../../common/limits.ts';
 import { DiskError } from '../../log/files/disk.ts';
 import type { OpenFiles } from '../../log/files/open-files.ts';
 import { type ScanFile, scanHere } from '../../log/recovery/open-log.ts';
@@ -48,7 +48,7 @@ export class LogScans {
     const bytes = this.#files.get(path).size;
     this.#totalBytes += bytes;
     await this.#clock.turn();
-    const found = await (this.#totalBytes > SCAN_HERE_MAX_BYTES
+    const found = await (this.#totalBytes > MAX_INLINE_SCAN_BYTES
       ? this.#scanInPool(path, options)
       : this.#scanHereNext(path, options));
     this.#doneBytes += bytes;

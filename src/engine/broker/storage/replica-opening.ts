@@ -1,4 +1,4 @@
-import { OPEN_FILES_MAX } from '../../common/limits.ts';
+import { MAX_OPEN_FILES } from '../../common/limits.ts';
 import type { DiskCondition } from '../../common/status-types.ts';
 import type { Durability } from '../../common/types.ts';
 import { Replica } from '../../core/replication/replica.ts';
@@ -82,7 +82,7 @@ export class ReplicaOpening {
     this.#notify = notify;
     this.#background = background;
     this.disk = environment.openDisk(data.home);
-    this.files = new OpenFiles(this.disk, data.openFilesMax ?? OPEN_FILES_MAX);
+    this.files = new OpenFiles(this.disk, data.openFilesMax ?? MAX_OPEN_FILES);
     this.checkpoints = new BrokerCheckpoints(this.disk, data.home);
   }
 

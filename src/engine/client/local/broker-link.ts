@@ -1,5 +1,5 @@
 import type { TidemarkError } from '../../common/errors.ts';
-import { REQUEST_GRACE_MS, RING_EVERY_BYTES } from '../../common/limits.ts';
+import { BELL_INTERVAL_BYTES, REQUEST_GRACE_MS } from '../../common/limits.ts';
 import { CRC_FROM, writeCrc } from '../../log/batch/record-batch.ts';
 import { queueMicrotask } from '../../platform/clock.ts';
 import {
@@ -298,7 +298,7 @@ export class BrokerLink implements Link {
     this.#requests.commit();
     this.#requests.publish();
     this.#unrungBytes += bytes;
-    if (this.#unrungBytes >= RING_EVERY_BYTES) this.#ring();
+    if (this.#unrungBytes >= BELL_INTERVAL_BYTES) this.#ring();
     else if (this.#unrungBytes === bytes) queueMicrotask(this.#ringLate);
   }
 

@@ -1,7 +1,7 @@
 import type { Kernels } from '../../../../native-free/kernels/index.ts';
 import { ringBell, Sleeper } from '../../../../native-free/sharedarraybuffer-utils/index.ts';
 import { TidemarkError } from '../../common/errors.ts';
-import { BATCHES_IN_FLIGHT_MAX, YIELD_EVERY_MS } from '../../common/limits.ts';
+import { MAX_IN_FLIGHT_BATCHES, YIELD_INTERVAL_MS } from '../../common/limits.ts';
 import { coordinatorPartition, OFFSETS_TOPIC, TRANSACTIONS_TOPIC } from '../../core/coordinator-partition.ts';
 import { nowMs, yieldToEventLoop } from '../../platform/clock.ts';
 import { type ArenaView, kernelsOver } from '../../shared/arena.ts';
@@ -62,7 +62,7 @@ export class LocalSession extends Session {
   }
 
   get batchesInFlightMax(): number {
-    return BATCHES_IN_FLIGHT_MAX;
+    return MAX_IN_FLIGHT_BATCHES;
   }
 
   link(broker: number): Link | undefined {
@@ -206,7 +206,7 @@ export class LocalSession extends Session {
       if (!this.#hasWork()) {
         await sleeper.sleep(this.#hasWork);
         turnStartedMs = nowMs();
-      } else if (nowMs() - turnStartedMs < YIELD_EVERY_MS) {
+      } else if (nowMs() - turnStartedMs < YIELD_INTERVAL_MS) {
         // Lets the callers' continuations run first: they may have more to send.
         await null;
       } else {

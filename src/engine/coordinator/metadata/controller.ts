@@ -1,7 +1,7 @@
 import { TidemarkError } from '../../common/errors.ts';
 import { CONTROL_TIMEOUT_MS } from '../../common/limits.ts';
 import { apply } from '../../core/metadata/apply.ts';
-import type { AnswerTo, Command, Decided, DecisionContext } from '../../core/metadata/commands.ts';
+import type { Command, Decided, DecisionContext, ResultOf } from '../../core/metadata/commands.ts';
 import { decideAll } from '../../core/metadata/controller.ts';
 import { decodeRecords } from '../../core/metadata/decode-records.ts';
 import { emptyImage, type MetadataImage, recordsOf } from '../../core/metadata/image.ts';
@@ -67,9 +67,9 @@ export class Controller {
   }
 
   /** Resolves when the change is committed and published. A refused command changes nothing. */
-  submit<Each extends Command>(command: Each, limitMs = CONTROL_TIMEOUT_MS): Promise<AnswerTo<Each>> {
+  submit<Each extends Command>(command: Each, limitMs = CONTROL_TIMEOUT_MS): Promise<ResultOf<Each>> {
     if (this.#isClosed) return Promise.reject(closedError());
-    const answered = new Promise<AnswerTo<Each>>((resolve, reject) => {
+    const answered = new Promise<ResultOf<Each>>((resolve, reject) => {
       const pending: Pending = { command, resolve, reject, isOver: false, cancel: () => undefined };
       pending.cancel = this.#setup.clock.schedule(limitMs, () => this.#expire(pending));
       this.#queue.push(pending);
@@ -203,8 +203,8 @@ function settle(pending: Pending, respond: () => void): void {
  */
 function answer(pending: Pending, decision: Decided): void {
   settle(pending, () => {
-    if (decision.refusal !== undefined) pending.reject(decision.refusal);
-    else pending.resolve(decision.answer as never);
+    if (decision.rejection !== undefined) pending.reject(decision.rejection);
+    else pending.resolve(decision.result as never);
   });
 }
 

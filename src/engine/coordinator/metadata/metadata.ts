@@ -1,6 +1,6 @@
 import { isUndecided, TidemarkError } from '../../common/errors.ts';
 import type { QuorumStatus } from '../../common/status-types.ts';
-import type { AnswerTo, Command, DecisionContext } from '../../core/metadata/commands.ts';
+import type { Command, DecisionContext, ResultOf } from '../../core/metadata/commands.ts';
 import type { MetadataImage } from '../../core/metadata/image.ts';
 import { nextQuorumChange, type VoterCandidate } from '../../core/metadata/quorum-shape.ts';
 import type { MetadataRecord } from '../../core/metadata/records.ts';
@@ -161,7 +161,7 @@ export class Metadata {
   }
 
   /** Resolves when the change is committed. A refused command changes nothing. */
-  submit<Each extends Command>(command: Each, limitMs?: number): Promise<AnswerTo<Each>> {
+  submit<Each extends Command>(command: Each, limitMs?: number): Promise<ResultOf<Each>> {
     return this.#controller.submit(command, limitMs);
   }
 

@@ -321,7 +321,7 @@ export class Voter {
     for (const { id, index } of reads) this.#settle(id)?.resolve({ index, term });
     for (const result of results) {
       if (result.kind === 'done') this.#settle(result.id)?.resolve({ index: this.#applied, term });
-      if (result.kind !== 'refused') continue;
+      if (result.kind !== 'rejected') continue;
       const { id, error } = result;
       this.#settle(id)?.reject(new ProposalError(error, error === 'LEADERSHIP_LOST'));
     }

@@ -1,4 +1,4 @@
-// Access rules as Kafka has them. Each name stands beside its number in Kafka's protocol.
+// Kafka's access control lists. Each name maps to its number in Kafka's protocol.
 import { requireOneOf, requireOptions, show, TidemarkError } from '../../common/errors.ts';
 
 export const resourceTypes = { topic: 2, group: 3, cluster: 4, transactionalId: 5 } as const;
@@ -25,19 +25,19 @@ export type Operation = keyof typeof operations;
 
 /** The only resource of the type 'cluster'. */
 export const CLUSTER_RESOURCE = 'kafka-cluster';
-/** Stands for every resource, host or user. */
+/** The wildcard for resources, hosts and users. */
 export const ANY = '*';
-/** The longest name that a rule may have. The metadata log has no longer ones. */
-const TEXT_LENGTH_MAX = 1_000;
+/** The metadata log does not accept longer names. */
+const MAX_TEXT_LENGTH = 1_000;
 
-/** One rule: it allows or denies a principal an operation on some resources. */
+/** An access rule: allows or denies a principal an operation on some resources. */
 export interface Acl {
   readonly resourceType: ResourceType;
-  /** '*' stands for all resources of the type. */
+  /** '*' matches all resources of the type. */
   readonly resourceName: string;
-  /** Whether `resourceName` is the whole name of one resource, or the beginning of many names. */
+  /** Whether `resourceName` is a full name or a prefix. */
   readonly patternType: PatternType;
-  /** The user that the rule is about, such as 'User:alice'. 'User:*' stands for everyone. */
+  /** The user to whom the rule applies, such as 'User:alice'. 'User:*' matches everyone. */
   readonly principal: string;
   /** The client's IP address, or '*'. */
   readonly host: string;
@@ -45,9 +45,9 @@ export interface Acl {
   readonly permission: Permission;
 }
 
-/** Finds the rules whose fields have these values. A field that is left out fits every rule. */
+/** Selects the rules whose fields have these values. An omitted field matches every rule. */
 export interface AclFilter extends Partial<Omit<Acl, 'patternType'>> {
-  /** 'match' finds all rules that count for the resource `resourceName`, also those with prefixes and '*'. */
+  /** 'match' selects all rules that apply to `resourceName`, including prefixes and '*'. */
   readonly patternType?: PatternType | 'match';
 }
 
@@ -61,7 +61,7 @@ const FIELDS = [
   'permission',
 ];
 
-/** The operations that each type of resource knows, as in Kafka. */
+/** The valid operations for each resource type, as in Kafka. */
 export const operationsOf: { readonly [type in ResourceType]: readonly Operation[] } = {
   topic: ['read', 'write', 'create', 'delete', 'alter', 'describe', 'describeConfigs', 'alterConfigs'],
   group: ['read', 'delete', 'describe', 'describeConfigs', 'alterConfigs'],
@@ -77,7 +77,7 @@ export const operationsOf: { readonly [type in ResourceType]: readonly Operation
   transactionalId: ['write', 'describe'],
 };
 
-/** Returns the rule with its fields in order, or throws an error that says what is wrong with it. */
+/** Validates a rule, and returns it with its fields in canonical order. */
 export function checkAcl(acl: Acl): Acl {
   requireOptions('an access rule', acl, FIELDS);
   const { resourceType, resourceName, patternType, principal, host, operation, permission } = acl;
@@ -89,15 +89,14 @@ export function checkAcl(acl: Acl): Acl {
   requireText('host', host);
   requireText('principal', principal);
   if (!/^[^:]+:./.test(principal))
-    throw refused(`principal must have the form 'User:alice'; got ${show(principal)}.`);
+    throw invalidArgument(`principal must have the form 'User:alice'; got ${show(principal)}.`);
   if (resourceType === 'cluster' && (resourceName !== CLUSTER_RESOURCE || patternType !== 'literal'))
-    throw refused(`The only cluster has the name '${CLUSTER_RESOURCE}'; got ${show(resourceName)}.`);
+    throw invalidArgument(`The only cluster has the name '${CLUSTER_RESOURCE}'; got ${show(resourceName)}.`);
   if (patternType === 'prefixed' && resourceName === ANY)
-    throw refused(`'${ANY}' is no prefix. As a literal name it stands for every ${resourceType}.`);
+    throw invalidArgument(`'${ANY}' cannot be a prefix. As a literal name it matches every ${resourceType}.`);
   return { resourceType, resourceName, patternType, principal, host, operation, permission };
 }
 
-/** Throws an error that says what is wrong with a filter. */
 export function checkAclFilter(filter: AclFilter): AclFilter {
   requireOptions('a filter for access rules', filter, FIELDS);
   const choices = {
@@ -113,22 +112,24 @@ export function checkAclFilter(filter: AclFilter): AclFilter {
   for (const name of ['resourceName', 'principal', 'host'] as const)
     if (filter[name] !== undefined) requireText(name, filter[name]);
   if (filter.patternType === 'match' && filter.resourceName === undefined)
-    throw refused("patternType 'match' finds the rules for one resource, and needs its resourceName.");
+    throw invalidArgument(
+      "patternType 'match' finds the rules for one resource, and needs its resourceName.",
+    );
   return filter;
 }
 
 export function matchesFilter(acl: Acl, filter: AclFilter): boolean {
   const { resourceName, patternType, ...rest } = filter;
-  const fits = Object.entries(rest).every(
+  const matches = Object.entries(rest).every(
     ([name, value]) => value === undefined || acl[name as keyof Acl] === value,
   );
-  if (!fits) return false;
+  if (!matches) return false;
   if (patternType === 'match') return covers(acl, resourceName as string);
   if (patternType !== undefined && acl.patternType !== patternType) return false;
   return resourceName === undefined || acl.resourceName === resourceName;
 }
 
-/** Whether the rule is about the resource with this name. */
+/** Whether the rule applies to the resource with this name. */
 export function covers({ patternType, resourceName }: Acl, name: string): boolean {
   if (patternType === 'prefixed') return name.startsWith(resourceName);
   return resourceName === name || resourceName === ANY;
@@ -140,10 +141,12 @@ export function keyOfAcl(acl: Acl): string {
 }
 
 function requireText(what: string, value: unknown): void {
-  if (typeof value !== 'string' || value === '' || value.length > TEXT_LENGTH_MAX)
-    throw refused(`${what} must be a string of 1 to ${TEXT_LENGTH_MAX} characters; got ${show(value)}.`);
+  if (typeof value !== 'string' || value === '' || value.length > MAX_TEXT_LENGTH)
+    throw invalidArgument(
+      `${what} must be a string of 1 to ${MAX_TEXT_LENGTH} characters; got ${show(value)}.`,
+    );
 }
 
-function refused(sentence: string): TidemarkError {
-  return new TidemarkError('INVALID_ARGUMENT', sentence);
+function invalidArgument(message: string): TidemarkError {
+  return new TidemarkError('INVALID_ARGUMENT', message);
 }

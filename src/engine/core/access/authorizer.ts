@@ -3,13 +3,12 @@ import { isInternalTopic } from '../coordinator-partition.ts';
 import { type Acl, ANY, covers, type Operation, operationsOf, type ResourceType } from './acl.ts';
 
 export interface AuthorizerSettings {
-  /** Principals that may do everything. */
   readonly superUsers: readonly string[];
-  /** Whether everyone may use a resource that no rule is about. */
+  /** Whether everyone may use a resource that has no rules. */
   readonly isOpenWithoutRules: boolean;
 }
 
-/** While the cluster's configuration is still unknown, only the broker's own threads may do anything. */
+/** Until the cluster's configuration is known, only the broker's own threads are authorized. */
 export function authorizerSettings(config: ClusterConfigDescription): AuthorizerSettings {
   const superUsers = String(config['super.users']?.value ?? '').split(';');
   return {
@@ -18,31 +17,31 @@ export function authorizerSettings(config: ClusterConfigDescription): Authorizer
   };
 }
 
-/** Maps an operation to those that include it: who may read a topic may also describe it. */
-const INCLUDED_IN: { readonly [operation in Operation]?: readonly Operation[] } = {
+/** Maps an operation to those that imply it: permission to read a topic includes describing it. */
+const IMPLIED_BY: { readonly [operation in Operation]?: readonly Operation[] } = {
   describe: ['read', 'write', 'delete', 'alter'],
   describeConfigs: ['alterConfigs'],
 };
 
 /**
- * What ordinary clients do with the cluster. The other operations show or change the rules, the users, or
- * what brokers do for each other.
+ * The cluster operations of ordinary clients. The others expose or change rules, users or inter-broker
+ * traffic.
  */
-const ORDINARY: readonly Operation[] = ['create', 'idempotentWrite'];
+const UNPRIVILEGED: readonly Operation[] = ['create', 'idempotentWrite'];
 
 /**
- * Whether this right would be a way around all rules. Internal topics count too, because they name groups,
- * topics and producers.
+ * Whether this permission could bypass all rules. Internal topics count too, because they name groups, topics
+ * and producers.
  */
-function governs(operation: Operation, type: ResourceType, name: string): boolean {
-  if (type === 'cluster') return !ORDINARY.includes(operation);
+function isPrivileged(operation: Operation, type: ResourceType, name: string): boolean {
+  if (type === 'cluster') return !UNPRIVILEGED.includes(operation);
   return type === 'topic' && isInternalTopic(name) && operation !== 'describe';
 }
 
 /**
- * Decides who may do what, as Kafka does. A rule that denies wins over one that allows. A resource without
- * any rule is only for super users, unless the settings say otherwise. If there are super users, only they
- * govern the cluster as long as no rule is about it.
+ * Authorizes operations as Kafka does. Deny wins over allow. A resource without rules is for super users
+ * only, unless the settings open it. If there are super users, privileged operations without rules are
+ * reserved for them.
  */
 export class Authorizer {
   readonly acls: readonly Acl[];
@@ -60,7 +59,7 @@ export class Authorizer {
     }
   }
 
-  /** Whether everyone may do everything, so that nothing has to be checked. */
+  /** Whether everything is allowed, so that checks can be skipped. */
   get isOpen(): boolean {
     const { superUsers, isOpenWithoutRules } = this.#settings;
     return this.acls.length === 0 && isOpenWithoutRules && superUsers.length === 0;
@@ -71,16 +70,16 @@ export class Authorizer {
     if (superUsers.includes(principal)) return true;
     const rules = this.#rulesFor(type, name);
     if (rules.length === 0) {
-      return isOpenWithoutRules && !(superUsers.length > 0 && governs(operation, type, name));
+      return isOpenWithoutRules && !(superUsers.length > 0 && isPrivileged(operation, type, name));
     }
-    const own = rules.filter((acl) => concerns(acl, principal, host));
-    if (own.some((acl) => acl.permission === 'deny' && isFor(acl, operation))) return false;
-    return own.some((acl) => acl.permission === 'allow' && includes(acl, operation));
+    const applicable = rules.filter((acl) => appliesTo(acl, principal, host));
+    if (applicable.some((acl) => acl.permission === 'deny' && matchesOperation(acl, operation))) return false;
+    return applicable.some((acl) => acl.permission === 'allow' && implies(acl, operation));
   }
 
   /** Whether the principal may do this with at least one resource of the type, existing or not. */
   allowsAny(principal: string, host: string, operation: Operation, type: ResourceType): boolean {
-    // No topic or group has an empty name, so only a rule for all of them applies to it.
+    // No topic or group has an empty name, so only a wildcard rule matches it.
     if (this.allows(principal, host, operation, type, '')) return true;
     return this.acls.some(
       ({ resourceType, resourceName }) =>
@@ -90,8 +89,7 @@ export class Authorizer {
     );
   }
 
-  /** All that the principal may do with a resource. */
-  allowed(principal: string, host: string, type: ResourceType, name: string): Operation[] {
+  allowedOperations(principal: string, host: string, type: ResourceType, name: string): Operation[] {
     return operationsOf[type].filter((operation) => this.allows(principal, host, operation, type, name));
   }
 
@@ -102,19 +100,19 @@ export class Authorizer {
   }
 }
 
-function concerns(acl: Acl, principal: string, host: string): boolean {
+function appliesTo(acl: Acl, principal: string, host: string): boolean {
   const everyone = `${principal.slice(0, principal.indexOf(':'))}:${ANY}`;
   return (
     (acl.principal === principal || acl.principal === everyone) && (acl.host === host || acl.host === ANY)
   );
 }
 
-function isFor(acl: Acl, operation: Operation): boolean {
+function matchesOperation(acl: Acl, operation: Operation): boolean {
   return acl.operation === operation || acl.operation === 'all';
 }
 
-function includes(acl: Acl, operation: Operation): boolean {
-  return isFor(acl, operation) || INCLUDED_IN[operation]?.includes(acl.operation) === true;
+function implies(acl: Acl, operation: Operation): boolean {
+  return matchesOperation(acl, operation) || IMPLIED_BY[operation]?.includes(acl.operation) === true;
 }
 
 function add<Key>(index: Map<Key, Acl[]>, key: Key, acl: Acl): void {

@@ -1,15 +1,14 @@
 import type { BrokerLoad } from '../../common/status-types.ts';
 
-/** A broker as the plan of a rebalance sees it. */
 export interface BalancedBroker {
   readonly id: number;
   readonly rack: string | null;
   /**
-   * 'shares': takes and gives replicas. 'empties': gives all away, because its disk has failed, or because
-   * the caller wants that. 'rests': it is down, and keeps those that it has.
+   * 'active': gains and loses replicas. 'draining': loses all of them, because its disk has failed or the
+   * caller asked for it. 'down': keeps the ones it has.
    */
-  readonly part: 'shares' | 'empties' | 'rests';
-  /** Brokers with the same name here share one disk, and its free bytes. */
+  readonly role: 'active' | 'draining' | 'down';
+  /** Brokers with the same value share one disk and its free space. */
   readonly disk: string;
   readonly freeBytes: number;
 }
@@ -25,22 +24,20 @@ export interface BalancedPartition {
 }
 
 /**
- * How far apart brokers may be: the most loaded has at most this many times what the least loaded has. A plan
- * begins beyond the first number, and then goes on to the second, so that the next one is not needed soon.
+ * Limits for the ratio between the most and the least loaded broker. A plan starts above the first, and
+ * continues down to the second so that the next one is not needed soon.
  */
-export const EVEN_ENOUGH = 1.2;
-export const EVEN_AGAIN = 1.1;
+export const MAX_IMBALANCE = 1.2;
+export const TARGET_IMBALANCE = 1.1;
 
-/**
- * Whether no number is more than `limit` times another one. `grain` is the difference that cannot be avoided.
- */
-export function areEven(numbers: readonly number[], limit: number, grain: number): boolean {
-  const least = Math.min(...numbers);
-  const most = Math.max(...numbers);
-  return most <= least * limit || most - least <= grain;
+/** Whether no number exceeds `limit` times another. `tolerance` is the unavoidable difference. */
+export function isBalanced(numbers: readonly number[], limit: number, tolerance: number): boolean {
+  const min = Math.min(...numbers);
+  const max = Math.max(...numbers);
+  return max <= min * limit || max - min <= tolerance;
 }
 
-/** Returns what each broker has, sorted by broker id. */
+/** Sorted by broker id. */
 export function loadsOf(
   brokers: readonly Pick<BalancedBroker, 'id'>[],
   partitions: readonly Pick<BalancedPartition, 'replicas' | 'leader' | 'bytes'>[],

@@ -1,68 +1,67 @@
 import { TidemarkError } from '../../common/errors.ts';
 import type { PlannedMove, Rebalance } from '../../common/status-types.ts';
 import {
-  areEven,
   type BalancedBroker,
   type BalancedPartition,
-  EVEN_AGAIN,
-  EVEN_ENOUGH,
+  isBalanced,
   loadsOf,
+  MAX_IMBALANCE,
+  TARGET_IMBALANCE,
 } from './broker-loads.ts';
 
-// Plans a rebalance: which replicas move, so that all brokers hold about as many bytes and lead about as many
-// partitions. It copies as few bytes as it can, and decides without I/O.
-/** The share of a disk's free room that a plan may use: the logs grow meanwhile. */
-const ROOM_SHARE = 0.9;
-/** The share of a broker's replicas that move before the best ones are chosen again. */
-const MOVED_TOGETHER = 0.01;
-/** Exchanges are tried between this many pairs of brokers, and with this many replicas of each. */
-const EXCHANGED_PAIRS_MAX = 20;
-const EXCHANGED_REPLICAS_MAX = 200;
+// Plans which replicas to move so that all brokers hold about as many bytes and lead about as many
+// partitions, while copying as few bytes as possible.
+/** The share of a disk's free space that a plan may use. The logs keep growing meanwhile. */
+const USABLE_SPACE_SHARE = 0.9;
+/** The share of a broker's replicas that move before the candidates are ranked again. */
+const MOVE_BATCH_SHARE = 0.01;
+/** Limits of the search for swaps. */
+const MAX_SWAP_PAIRS = 20;
+const MAX_SWAP_REPLICAS = 200;
 /** Smaller gains are rounding errors. */
-const GAIN_MIN = 1e-6;
+const MIN_GAIN = 1e-6;
 
-/** A partition with its planned replicas. */
-interface Placed {
+interface Placement {
   readonly source: BalancedPartition;
   replicas: readonly number[];
   /** How much the partition adds to `leads` of each broker that holds it. */
   readonly leads: number;
 }
 
-/** What a broker holds according to the plan so far. */
-interface Holder {
+/** A broker's load in the plan so far. */
+interface PlannedBroker {
   readonly broker: BalancedBroker;
-  readonly placed: Set<Placed>;
+  readonly placed: Set<Placement>;
   bytes: number;
   /**
-   * How many partitions it would lead if each replica led for the same part of the time. If brokers are even
-   * in this, leaders can be spread evenly without copying anything.
+   * The number of partitions that it would lead if each replica led for an equal share of the time. If this
+   * is balanced, leaders can be spread evenly without copying.
    */
   leads: number;
 }
 
-/** A replica that goes from one broker to another. */
+/** The move of one replica. */
 interface Step {
-  readonly placed: Placed;
-  readonly from: Holder;
-  readonly to: Holder;
+  readonly placed: Placement;
+  readonly from: PlannedBroker;
+  readonly to: PlannedBroker;
 }
 
 /** `moving` is a partition that is already moving. If it is undefined, another rebalance is being planned. */
-export function rebalanceUnderWay(
+export function rebalanceInProgress(
   moving: { readonly topic: string; readonly partition: number } | undefined,
 ): TidemarkError {
   const what =
     moving === undefined
       ? 'Another rebalance is being planned'
-      : `Partitions are moving already, for example partition ${moving.partition} of '${moving.topic}'`;
+      : `Partitions are already moving, for example partition ${moving.partition} of '${moving.topic}'`;
   return new TidemarkError(
     'REASSIGNMENT_IN_PROGRESS',
-    `${what}. Try again when admin.listReassignments() is empty, or end the moves with admin.cancelReassignments().`,
+    `${what}. Try again when admin.listReassignments() is empty, or cancel the moves with admin.cancelReassignments().`,
   );
 }
 
-/** Plans a rebalance, and says what each broker has before and after it. */
+/** Plans a rebalance, and adds each broker's load before and after it. */
 export function describeRebalance(
   brokers: readonly BalancedBroker[],
   partitions: readonly BalancedPartition[],
@@ -82,15 +81,15 @@ export function describeRebalance(
 }
 
 /**
- * Returns the partitions that change. Throws KAFKA_STORAGE_ERROR if the disks have too little room for what
- * has to be copied. A partition never gets more replicas into one rack than it has there.
+ * Returns the partitions that change. Throws KAFKA_STORAGE_ERROR if the disks lack the space for the copies.
+ * Never concentrates a partition's replicas further in one rack.
  */
 export function planRebalance(
   brokers: readonly BalancedBroker[],
   partitions: readonly BalancedPartition[],
 ): PlannedMove[] {
-  const sharing = brokers.filter(({ part }) => part === 'shares');
-  if (sharing.length === 0) return [];
+  const active = brokers.filter(({ role }) => role === 'active');
+  if (active.length === 0) return [];
   const all = partitions.map((source) => ({
     source,
     replicas: source.replicas,
@@ -99,14 +98,14 @@ export function planRebalance(
   // Without a leader there is nothing to copy from.
   const movable = all.filter(({ source }) => source.leader !== -1);
   const plan = new Plan(brokers, all);
-  for (const placed of movable) plan.empty(placed);
-  for (const placed of movable) plan.separate(placed);
-  plan.even();
+  for (const placed of movable) plan.drain(placed);
+  for (const placed of movable) plan.spreadOverRacks(placed);
+  plan.balance();
   // A broker that is down leads again when it comes back.
-  const resting = brokers.filter(({ part }) => part === 'rests').map(({ id }) => id);
+  const down = brokers.filter(({ role }) => role === 'down').map(({ id }) => id);
   spreadLeaders(
-    movable.filter(({ replicas }) => !resting.includes(replicas[0])),
-    sharing.map(({ id }) => id),
+    movable.filter(({ replicas }) => !down.includes(replicas[0])),
+    active.map(({ id }) => id),
   );
   return movable.flatMap(({ source, replicas }) => moveOf(source, replicas) ?? []);
 }
@@ -119,96 +118,93 @@ function moveOf(source: BalancedPartition, after: readonly number[]): PlannedMov
 }
 
 class Plan {
-  readonly #holders: ReadonlyMap<number, Holder>;
-  /** The brokers that may take replicas. */
-  readonly #sharing: readonly Holder[];
-  /** What each broker would have if all had the same. */
-  readonly #evenBytes: number;
-  readonly #evenLeads: number;
+  readonly #brokers: ReadonlyMap<number, PlannedBroker>;
+  readonly #active: readonly PlannedBroker[];
+  /** The load per broker in a perfect balance. */
+  readonly #meanBytes: number;
+  readonly #meanLeads: number;
   /** Maps a disk to the bytes that the plan may still copy there. */
-  readonly #room = new Map<string, number>();
-  /** A replica that found no room on any disk where it would have helped. */
+  readonly #freeBytes = new Map<string, number>();
+  /** A partition whose useful move failed for lack of disk space. */
   #unplaced: BalancedPartition | undefined;
 
-  constructor(brokers: readonly BalancedBroker[], partitions: readonly Placed[]) {
-    this.#holders = new Map(
-      brokers.map((broker) => [broker.id, { broker, placed: new Set<Placed>(), bytes: 0, leads: 0 }]),
+  constructor(brokers: readonly BalancedBroker[], partitions: readonly Placement[]) {
+    this.#brokers = new Map(
+      brokers.map((broker) => [broker.id, { broker, placed: new Set<Placement>(), bytes: 0, leads: 0 }]),
     );
-    for (const { disk, freeBytes } of brokers) this.#room.set(disk, freeBytes * ROOM_SHARE);
+    for (const { disk, freeBytes } of brokers) this.#freeBytes.set(disk, freeBytes * USABLE_SPACE_SHARE);
     for (const placed of partitions)
-      for (const id of placed.replicas) take(this.#holders.get(id), placed, placed.source.bytes);
-    const holders = [...this.#holders.values()];
-    this.#sharing = holders.filter(({ broker }) => broker.part === 'shares');
-    const moved = holders.filter(({ broker }) => broker.part !== 'rests');
-    const mean = (of: (holder: Holder) => number): number =>
-      moved.reduce((sum, holder) => sum + of(holder), 0) / this.#sharing.length;
-    this.#evenBytes = mean(({ bytes }) => bytes);
-    this.#evenLeads = mean(({ leads }) => leads);
+      for (const id of placed.replicas) addReplica(this.#brokers.get(id), placed, placed.source.bytes);
+    const holders = [...this.#brokers.values()];
+    this.#active = holders.filter(({ broker }) => broker.role === 'active');
+    const moved = holders.filter(({ broker }) => broker.role !== 'down');
+    const mean = (of: (holder: PlannedBroker) => number): number =>
+      moved.reduce((sum, holder) => sum + of(holder), 0) / this.#active.length;
+    this.#meanBytes = mean(({ bytes }) => bytes);
+    this.#meanLeads = mean(({ leads }) => leads);
   }
 
-  /** Moves the partition away from brokers that are to be empty, as far as others can take it. */
-  empty(placed: Placed): void {
+  /** Moves the partition off draining brokers, as far as others can take it. */
+  drain(placed: Placement): void {
     for (const id of placed.replicas) {
-      const from = this.#holders.get(id);
-      if (from?.broker.part !== 'empties') continue;
+      const from = this.#brokers.get(id);
+      if (from?.broker.role !== 'draining') continue;
       this.#unplaced = undefined;
-      const step = this.#mostApart(placed, [from]);
+      const step = this.#bestRackMove(placed, [from]);
       if (step !== undefined) this.#apply(step);
-      else if (this.#unplaced !== undefined) throw this.#noRoom(placed.source);
+      else if (this.#unplaced !== undefined) throw this.#noSpaceError(placed.source);
     }
   }
 
   /** Spreads the partition over as many racks as possible. */
-  separate(placed: Placed): void {
+  spreadOverRacks(placed: Placement): void {
     for (;;) {
-      const holders = this.#sharing.filter(({ broker }) => placed.replicas.includes(broker.id));
-      const step = this.#mostApart(placed, holders);
+      const holders = this.#active.filter(({ broker }) => placed.replicas.includes(broker.id));
+      const step = this.#bestRackMove(placed, holders);
       if (step === undefined || this.#crowding(step) >= 0) return;
       this.#apply(step);
     }
   }
 
-  /** Moves replicas until all brokers have about the same, or nothing helps any more. */
-  even(): void {
-    if (this.#isEven(EVEN_ENOUGH)) return;
+  /** Moves replicas until the brokers are balanced, or no move helps. */
+  balance(): void {
+    if (this.#isBalanced(MAX_IMBALANCE)) return;
     this.#unplaced = undefined;
-    // An exchange copies many bytes for a small gain, so it is only the last resort.
-    while (!this.#isEven(EVEN_AGAIN))
-      if (!this.#moveSome() && (this.#isEven(EVEN_ENOUGH) || !this.#exchange())) break;
-    if (this.#unplaced !== undefined && !this.#isEven(EVEN_ENOUGH)) throw this.#noRoom(this.#unplaced);
+    // A swap copies many bytes for a small gain, so it is the last resort.
+    while (!this.#isBalanced(TARGET_IMBALANCE))
+      if (!this.#moveSome() && (this.#isBalanced(MAX_IMBALANCE) || !this.#swap())) break;
+    if (this.#unplaced !== undefined && !this.#isBalanced(MAX_IMBALANCE))
+      throw this.#noSpaceError(this.#unplaced);
   }
 
-  #isEven(limit: number): boolean {
+  #isBalanced(limit: number): boolean {
     return (
-      areEven(
-        this.#sharing.map(({ bytes }) => bytes),
+      isBalanced(
+        this.#active.map(({ bytes }) => bytes),
         limit,
         0,
       ) &&
-      areEven(
-        this.#sharing.map(({ leads }) => leads),
+      isBalanced(
+        this.#active.map(({ leads }) => leads),
         limit,
         1,
       )
     );
   }
 
-  /**
-   * Moves the replica of one of these brokers so that the partition's replicas share as few racks as
-   * possible. The load decides between equals.
-   */
-  #mostApart(placed: Placed, sources: readonly Holder[]): Step | undefined {
+  /** Returns the move from one of `sources` that spreads the partition best over racks. Load breaks ties. */
+  #bestRackMove(placed: Placement, sources: readonly PlannedBroker[]): Step | undefined {
     let best: Step | undefined;
-    let least = Number.POSITIVE_INFINITY;
+    let minCrowding = Number.POSITIVE_INFINITY;
     let bestGain = 0;
     for (const from of sources) {
-      for (const to of this.#sharing) {
+      for (const to of this.#active) {
         const step = { placed, from, to };
-        if (to.placed.has(placed) || !this.#hasRoom(step)) continue;
+        if (to.placed.has(placed) || !this.#hasSpace(step)) continue;
         const crowding = this.#crowding(step);
         const gain = this.#gainOf([step]);
-        if (crowding > least || (crowding === least && gain <= bestGain)) continue;
-        [best, least, bestGain] = [step, crowding, gain];
+        if (crowding > minCrowding || (crowding === minCrowding && gain <= bestGain)) continue;
+        [best, minCrowding, bestGain] = [step, crowding, gain];
       }
     }
     return best;
@@ -218,61 +214,61 @@ class Plan {
    * How many more replicas of the partition the new rack has than the old one, without the one that moves.
    */
   #crowding({ placed, from, to }: Step): number {
-    const inRackOf = ({ broker: { rack } }: Holder): number =>
+    const inRackOf = ({ broker: { rack } }: PlannedBroker): number =>
       rack === null
         ? 0
-        : placed.replicas.filter((id) => id !== from.broker.id && this.#holders.get(id)?.broker.rack === rack)
+        : placed.replicas.filter((id) => id !== from.broker.id && this.#brokers.get(id)?.broker.rack === rack)
             .length;
     return inRackOf(to) - inRackOf(from);
   }
 
-  /** Whether the replica may go there. The disk's free room is checked separately. */
-  #isPossible(step: Step): boolean {
+  /** Disk space is checked separately. */
+  #isAllowed(step: Step): boolean {
     const { placed, to } = step;
     return placed.source.leader !== -1 && !to.placed.has(placed) && this.#crowding(step) <= 0;
   }
 
-  #hasRoom({ placed: { source }, to: { broker } }: Step): boolean {
+  #hasSpace({ placed: { source }, to: { broker } }: Step): boolean {
     if (source.replicas.includes(broker.id)) return true;
-    if (source.bytes <= (this.#room.get(broker.disk) ?? 0)) return true;
+    if (source.bytes <= (this.#freeBytes.get(broker.disk) ?? 0)) return true;
     this.#unplaced = source;
     return false;
   }
 
-  /** Moves the replicas that gain the most for each byte they copy, between one pair of brokers. */
+  /** Moves the replicas with the highest gain per copied byte, between one pair of brokers. */
   #moveSome(): boolean {
     for (const [from, to] of this.#pairs()) {
-      const worth = new Map<Step, number>();
+      const score = new Map<Step, number>();
       for (const placed of from.placed) {
         const step = { placed, from, to };
-        const each = this.#worthOf([step]);
-        if (each > 0 && this.#isPossible(step) && this.#hasRoom(step)) worth.set(step, each);
+        const each = this.#scoreOf([step]);
+        if (each > 0 && this.#isAllowed(step) && this.#hasSpace(step)) score.set(step, each);
       }
-      if (worth.size === 0) continue;
-      const best = [...worth].sort(([, one], [, other]) => other - one);
+      if (score.size === 0) continue;
+      const best = [...score].sort(([, one], [, other]) => other - one);
       // Moving only the best one each time would take seconds with thousands of partitions.
-      for (const [step] of best.slice(0, Math.ceil(from.placed.size * MOVED_TOGETHER)))
-        if (this.#worthOf([step]) > 0 && this.#hasRoom(step)) this.#apply(step);
+      for (const [step] of best.slice(0, Math.ceil(from.placed.size * MOVE_BATCH_SHARE)))
+        if (this.#scoreOf([step]) > 0 && this.#hasSpace(step)) this.#apply(step);
       return true;
     }
     return false;
   }
 
   /** Swaps two replicas. This helps where any single move would go too far. */
-  #exchange(): boolean {
+  #swap(): boolean {
     let pairs = 0;
     for (const [from, to] of this.#pairs()) {
-      if (++pairs > EXCHANGED_PAIRS_MAX) return false;
+      if (++pairs > MAX_SWAP_PAIRS) return false;
       let best: readonly Step[] = [];
-      let bestWorth = 0;
+      let bestScore = 0;
       const back = sample(to.placed).map((placed) => ({ placed, from: to, to: from }));
       for (const placed of sample(from.placed)) {
         const there = { placed, from, to };
-        if (!this.#isPossible(there)) continue;
+        if (!this.#isAllowed(there)) continue;
         for (const here of back) {
-          const worth = this.#worthOf([there, here]);
-          if (worth <= bestWorth || !this.#isPossible(here)) continue;
-          if (this.#hasRoom(there) && this.#hasRoom(here)) [best, bestWorth] = [[there, here], worth];
+          const score = this.#scoreOf([there, here]);
+          if (score <= bestScore || !this.#isAllowed(here)) continue;
+          if (this.#hasSpace(there) && this.#hasSpace(here)) [best, bestScore] = [[there, here], score];
         }
       }
       for (const step of best) this.#apply(step);
@@ -281,20 +277,18 @@ class Plan {
     return false;
   }
 
-  /** All pairs of brokers, beginning with the most and the least loaded one. */
-  *#pairs(): Generator<[Holder, Holder]> {
-    const load = ({ bytes, leads }: Holder): number =>
-      ratio(bytes, this.#evenBytes) + ratio(leads, this.#evenLeads);
-    const sorted = [...this.#sharing].sort((one, other) => load(other) - load(one));
+  /** Yields all pairs of brokers, starting with the most and the least loaded one. */
+  *#pairs(): Generator<[PlannedBroker, PlannedBroker]> {
+    const load = ({ bytes, leads }: PlannedBroker): number =>
+      ratio(bytes, this.#meanBytes) + ratio(leads, this.#meanLeads);
+    const sorted = [...this.#active].sort((one, other) => load(other) - load(one));
     for (const from of sorted) for (const to of sorted.toReversed()) if (from !== to) yield [from, to];
   }
 
-  /**
-   * The gain for each byte that the steps copy. A replica that goes back to where it is now copies nothing.
-   */
-  #worthOf(steps: readonly Step[]): number {
+  /** The gain per copied byte. A replica that returns to its original broker copies nothing. */
+  #scoreOf(steps: readonly Step[]): number {
     const gain = this.#gainOf(steps);
-    if (gain < GAIN_MIN) return 0;
+    if (gain < MIN_GAIN) return 0;
     let copied = 0;
     let leads = 0;
     for (const { placed, from, to } of steps) {
@@ -304,12 +298,10 @@ class Plan {
       if (!replicas.includes(from.broker.id)) copied -= bytes;
     }
     // If only the bytes counted, all small partitions would go to the same broker.
-    return gain / (Math.max(0, copied) / (this.#evenBytes || 1) + leads / this.#evenLeads);
+    return gain / (Math.max(0, copied) / (this.#meanBytes || 1) + leads / this.#meanLeads);
   }
 
-  /**
-   * How much closer these steps bring their brokers to an even load. All are between the same two brokers.
-   */
+  /** How much these steps reduce the imbalance. All of them must be between the same two brokers. */
   #gainOf(steps: readonly Step[]): number {
     const [{ from, to }] = steps;
     let bytes = 0;
@@ -320,15 +312,15 @@ class Plan {
       leads += sign * placed.leads;
     }
     return (
-      this.#strain(from.bytes, from.leads) +
-      this.#strain(to.bytes, to.leads) -
-      this.#strain(from.bytes - bytes, from.leads - leads) -
-      this.#strain(to.bytes + bytes, to.leads + leads)
+      this.#imbalance(from.bytes, from.leads) +
+      this.#imbalance(to.bytes, to.leads) -
+      this.#imbalance(from.bytes - bytes, from.leads - leads) -
+      this.#imbalance(to.bytes + bytes, to.leads + leads)
     );
   }
 
-  #strain(bytes: number, leads: number): number {
-    return (ratio(bytes, this.#evenBytes) - 1) ** 2 + (ratio(leads, this.#evenLeads) - 1) ** 2;
+  #imbalance(bytes: number, leads: number): number {
+    return (ratio(bytes, this.#meanBytes) - 1) ** 2 + (ratio(leads, this.#meanLeads) - 1) ** 2;
   }
 
   #apply({ placed, from, to }: Step): void {
@@ -337,62 +329,60 @@ class Plan {
     from.placed.delete(placed);
     from.bytes -= bytes;
     from.leads -= placed.leads;
-    take(to, placed, bytes);
+    addReplica(to, placed, bytes);
     const use = (broker: BalancedBroker, change: number): void => {
       if (!replicas.includes(broker.id))
-        this.#room.set(broker.disk, (this.#room.get(broker.disk) ?? 0) - change);
+        this.#freeBytes.set(broker.disk, (this.#freeBytes.get(broker.disk) ?? 0) - change);
     };
     use(from.broker, -bytes);
     use(to.broker, bytes);
   }
 
-  #noRoom({ topic, partition, bytes }: BalancedPartition): TidemarkError {
-    const free = Math.max(...this.#sharing.map(({ broker }) => broker.freeBytes));
+  #noSpaceError({ topic, partition, bytes }: BalancedPartition): TidemarkError {
+    const free = Math.max(...this.#active.map(({ broker }) => broker.freeBytes));
     return new TidemarkError(
       'KAFKA_STORAGE_ERROR',
-      `Nothing was moved, because the disks have too little room: partition ${partition} of '${topic}' has ${bytes} bytes, and the emptiest disk has ${free} free for all that would move there. Make room, or add a broker on another disk.`,
+      `Nothing was moved, because there is not enough disk space: partition ${partition} of '${topic}' has ${bytes} bytes, and the emptiest disk has ${free} free for all that would move there. Free up space, or add a broker on another disk.`,
     );
   }
 }
 
-function take(holder: Holder | undefined, placed: Placed, bytes: number): void {
+function addReplica(holder: PlannedBroker | undefined, placed: Placement, bytes: number): void {
   if (holder === undefined) return;
   holder.placed.add(placed);
   holder.bytes += bytes;
   holder.leads += placed.leads;
 }
 
-function ratio(value: number, even: number): number {
-  return even === 0 ? 1 : value / even;
+function ratio(value: number, mean: number): number {
+  return mean === 0 ? 1 : value / mean;
 }
 
-/** Some of the replicas, of all sizes. */
-function sample(placed: ReadonlySet<Placed>): Placed[] {
+/** Samples replicas of all sizes. */
+function sample(placed: ReadonlySet<Placement>): Placement[] {
   const sorted = [...placed].sort((one, other) => other.source.bytes - one.source.bytes);
-  const every = Math.ceil(sorted.length / EXCHANGED_REPLICAS_MAX);
-  return sorted.filter((_, n) => n % every === 0);
+  const stride = Math.ceil(sorted.length / MAX_SWAP_REPLICAS);
+  return sorted.filter((_, n) => n % stride === 0);
 }
 
-/** A partition whose leader may be any of its replicas. */
-export interface Led {
+export interface ReplicaOrder {
   /** The preferred leader comes first. */
   replicas: readonly number[];
 }
 
 /**
- * Spreads preferred leaders evenly over the brokers. Only the order of replicas changes, so nothing is
- * copied. If a broker with many leaders shares no partition with one that has few, leaders move over brokers
- * in between.
+ * Spreads preferred leaders evenly by reordering replicas, which copies nothing. If an overloaded broker
+ * shares no partition with an underloaded one, leaderships shift along a chain of brokers.
  */
-function spreadLeaders(partitions: readonly Led[], brokers: readonly number[]): void {
-  const led = new Map(brokers.map((id) => [id, new Set<Led>()]));
+function spreadLeaders(partitions: readonly ReplicaOrder[], brokers: readonly number[]): void {
+  const led = new Map(brokers.map((id) => [id, new Set<ReplicaOrder>()]));
   for (const partition of partitions) {
     const leader = partition.replicas.find((id) => led.has(id));
     if (leader !== undefined) lead(partition, leader, led);
   }
   const counts = (): number[] => brokers.map((id) => led.get(id)?.size ?? 0);
-  if (areEven(counts(), EVEN_ENOUGH, 1)) return;
-  while (!areEven(counts(), EVEN_AGAIN, 1)) {
+  if (isBalanced(counts(), MAX_IMBALANCE, 1)) return;
+  while (!isBalanced(counts(), TARGET_IMBALANCE, 1)) {
     const path = shortestPath(led);
     if (path === undefined) return;
     for (const { partition, from, to } of path) {
@@ -403,19 +393,19 @@ function spreadLeaders(partitions: readonly Led[], brokers: readonly number[]): 
 }
 
 interface LeaderStep {
-  readonly partition: Led;
+  readonly partition: ReplicaOrder;
   readonly from: number;
   readonly to: number;
 }
 
-function lead(partition: Led, leader: number, led: ReadonlyMap<number, Set<Led>>): void {
+function lead(partition: ReplicaOrder, leader: number, led: ReadonlyMap<number, Set<ReplicaOrder>>): void {
   led.get(leader)?.add(partition);
   if (partition.replicas[0] === leader) return;
   partition.replicas = [leader, ...partition.replicas.filter((id) => id !== leader)];
 }
 
 /** Finds the shortest path from a broker with many leaders to one that has at least two fewer. */
-function shortestPath(led: ReadonlyMap<number, ReadonlySet<Led>>): LeaderStep[] | undefined {
+function shortestPath(led: ReadonlyMap<number, ReadonlySet<ReplicaOrder>>): LeaderStep[] | undefined {
   const size = (id: number): number => led.get(id)?.size ?? 0;
   const sources = [...led.keys()].sort((one, other) => size(other) - size(one));
   for (const source of sources) {

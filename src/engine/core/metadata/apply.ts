@@ -2,10 +2,10 @@ import { type Acl, keyOfAcl } from '../access/acl.ts';
 import {
   type BrokerRegistration,
   type ImageFields,
-  inOrder,
   MetadataImage,
   type MetadataPartition,
   type MetadataTopic,
+  sortedConfig,
 } from './image.ts';
 import { IdSet, type Owner, type PersistentMap } from './persistent-map.ts';
 import type {
@@ -26,8 +26,8 @@ import { ALL_BROKERS } from './records.ts';
 const NONE: readonly number[] = [];
 
 /**
- * Applies the records of one log entry to an image. Throws if one of them does not fit: then it was decided
- * on another image, and nothing after it could be trusted.
+ * Applies the records of one log entry to an image. Throws if a record is inconsistent with the image: it was
+ * then decided on another one, and nothing after it can be trusted.
  */
 export function apply(
   image: MetadataImage,
@@ -35,29 +35,29 @@ export function apply(
   offset: number,
   term: number,
 ): MetadataImage {
-  if (offset < image.offset) misfit(`offset ${offset} comes after offset ${image.offset}`);
-  if (term < image.term) misfit(`term ${term} comes after term ${image.term}`);
+  if (offset < image.offset) invalidRecord(`offset ${offset} comes after offset ${image.offset}`);
+  if (term < image.term) invalidRecord(`term ${term} comes after term ${image.term}`);
   const draft = new Draft(image.fields);
   for (const record of records) draft.apply(record);
-  return draft.end(offset, term);
+  return draft.build(offset, term);
 }
 
-function misfit(what: string): never {
+function invalidRecord(what: string): never {
   throw new Error(`metadata: a record does not fit the image, because this does not hold: ${what}`);
 }
 
 type Index = Map<number, IdSet>;
 
-/** An image while it is being changed. */
+/** A mutable image. */
 class Draft {
   readonly fields: { -readonly [name in keyof ImageFields]: ImageFields[name] };
   readonly #owner: Owner = {};
   /**
-   * Partition lists created by this draft. They can grow in place, so that a large topic is not copied for
-   * each partition.
+   * Partition lists created by this draft. They grow in place, so that a large topic is not copied for each
+   * partition.
    */
   readonly #ownLists = new Set<readonly number[]>();
-  /** The changed parts of the two indexes by broker. end() merges them. */
+  /** Changes to the two per-broker indexes, which build() merges. */
   readonly #held: Index = new Map();
   readonly #led: Index = new Map();
 
@@ -67,10 +67,10 @@ class Draft {
 
   apply(record: MetadataRecord): void {
     if (record.type !== 'cluster' && this.fields.clusterId === undefined)
-      misfit(`${record.type} comes after the cluster`);
+      invalidRecord(`${record.type} comes after the cluster`);
     switch (record.type) {
       case 'cluster':
-        this.#beginCluster(record);
+        this.#createCluster(record);
         break;
       case 'broker':
         this.#register(record);
@@ -91,7 +91,7 @@ class Draft {
         this.#addTopic(record);
         break;
       case 'topic-config':
-        this.#setTopic({ ...this.#topic(record.topicId), config: inOrder(record.config) });
+        this.#setTopic({ ...this.#topic(record.topicId), config: sortedConfig(record.config) });
         break;
       case 'topic-removed':
         this.#removeTopic(this.#topic(record.topicId));
@@ -106,7 +106,7 @@ class Draft {
         this.#removePartitions(this.#topic(record.topicId), record.count);
         break;
       case 'producer-ids':
-        this.#giveProducerIds(record);
+        this.#allocateProducerIds(record);
         break;
       case 'acl':
         this.#addAcl(record);
@@ -120,7 +120,7 @@ class Draft {
     }
   }
 
-  end(offset: number, term: number): MetadataImage {
+  build(offset: number, term: number): MetadataImage {
     const held = this.#merge(this.fields.held, this.#held);
     const led = this.#merge(this.fields.led, this.#led);
     return new MetadataImage({ ...this.fields, held, led, offset, term });
@@ -134,14 +134,14 @@ class Draft {
     return merged;
   }
 
-  #beginCluster({ clusterId, version }: ClusterRecord): void {
-    if (this.fields.clusterId !== undefined) misfit(`cluster ${clusterId} is the first`);
+  #createCluster({ clusterId, version }: ClusterRecord): void {
+    if (this.fields.clusterId !== undefined) invalidRecord(`cluster ${clusterId} is the first`);
     this.fields.clusterId = clusterId;
     this.fields.version = version;
   }
 
   #register({ id, epoch, directoryId, rack, state }: BrokerRecord): void {
-    if (epoch < this.fields.nextBrokerEpoch) misfit(`epoch ${epoch} of broker ${id} is a new one`);
+    if (epoch < this.fields.nextBrokerEpoch) invalidRecord(`epoch ${epoch} of broker ${id} is a new one`);
     this.fields.nextBrokerEpoch = epoch + 1;
     this.#setBroker({ id, epoch, directoryId, rack, state });
   }
@@ -152,22 +152,22 @@ class Draft {
 
   #broker({ id, epoch }: { readonly id: number; readonly epoch: number }): BrokerRegistration {
     const broker = this.fields.brokers.get(id);
-    return broker?.epoch === epoch ? broker : misfit(`broker ${id} is registered with epoch ${epoch}`);
+    return broker?.epoch === epoch ? broker : invalidRecord(`broker ${id} is registered with epoch ${epoch}`);
   }
 
   #removeBroker({ id }: BrokerRegistration): void {
-    if (this.#idsOf(this.#held, 'held', id).size > 0) misfit(`broker ${id} has no replicas`);
+    if (this.#idsOf(this.#held, 'held', id).size > 0) invalidRecord(`broker ${id} has no replicas`);
     this.fields.brokers = this.fields.brokers.delete(id, this.#owner);
     this.fields.brokerConfigs = this.fields.brokerConfigs.delete(id, this.#owner);
   }
 
   #setBrokerConfig({ id, config }: BrokerConfigRecord): void {
-    if (id !== ALL_BROKERS && !this.fields.brokers.has(id)) misfit(`broker ${id} is registered`);
+    if (id !== ALL_BROKERS && !this.fields.brokers.has(id)) invalidRecord(`broker ${id} is registered`);
     const { brokerConfigs } = this.fields;
     this.fields.brokerConfigs =
       Object.keys(config).length === 0
         ? brokerConfigs.delete(id, this.#owner)
-        : brokerConfigs.set(id, inOrder(config), this.#owner);
+        : brokerConfigs.set(id, sortedConfig(config), this.#owner);
   }
 
   #setUser({ name, credentials }: UserRecord): void {
@@ -177,10 +177,10 @@ class Draft {
   }
 
   #addTopic({ name, topicId, config }: TopicRecord): void {
-    if (this.fields.topics.has(name)) misfit(`topic '${name}' is new`);
-    if (this.fields.namesById.has(topicId)) misfit(`topic id ${topicId} is new`);
+    if (this.fields.topics.has(name)) invalidRecord(`topic '${name}' is new`);
+    if (this.fields.namesById.has(topicId)) invalidRecord(`topic id ${topicId} is new`);
     this.fields.namesById = this.fields.namesById.set(topicId, name, this.#owner);
-    this.#setTopic({ name, topicId, config: inOrder(config), partitions: NONE });
+    this.#setTopic({ name, topicId, config: sortedConfig(config), partitions: NONE });
   }
 
   #setTopic(topic: MetadataTopic): void {
@@ -190,7 +190,7 @@ class Draft {
   #topic(topicId: string): MetadataTopic {
     const name = this.fields.namesById.get(topicId);
     const topic = name === undefined ? undefined : this.fields.topics.get(name);
-    return topic ?? misfit(`there is a topic ${topicId}`);
+    return topic ?? invalidRecord(`there is a topic ${topicId}`);
   }
 
   #removeTopic(topic: MetadataTopic): void {
@@ -203,8 +203,8 @@ class Draft {
   #removePartitions(topic: MetadataTopic, count: number): void {
     for (const id of topic.partitions.slice(count)) {
       const { replicas, leader } = this.#partition(id);
-      for (const broker of replicas) this.#drop(this.#held, 'held', broker, id);
-      this.#drop(this.#led, 'led', leader, id);
+      for (const broker of replicas) this.#removeFromIndex(this.#held, 'held', broker, id);
+      this.#removeFromIndex(this.#led, 'led', leader, id);
       this.fields.partitions = this.fields.partitions.delete(id, this.#owner);
     }
     this.#setTopic({ ...topic, partitions: topic.partitions.slice(0, count) });
@@ -214,8 +214,8 @@ class Draft {
     const { id, topicId, partition } = record;
     const topic = this.#topic(topicId);
     const number = topic.partitions.length;
-    if (id < this.fields.nextPartition) misfit(`partition id ${id} is a new one`);
-    if (partition !== number) misfit(`${partition} is the next partition of '${topic.name}'`);
+    if (id < this.fields.nextPartition) invalidRecord(`partition id ${id} is a new one`);
+    if (partition !== number) invalidRecord(`${partition} is the next partition of '${topic.name}'`);
     this.fields.nextPartition = id + 1;
     if (this.#ownLists.has(topic.partitions)) {
       (topic.partitions as number[]).push(id);
@@ -224,7 +224,7 @@ class Draft {
       this.#ownLists.add(partitions);
       this.#setTopic({ ...topic, partitions });
     }
-    const whole: MetadataPartition = {
+    const created: MetadataPartition = {
       id,
       topic: topic.name,
       topicId: topic.topicId,
@@ -241,16 +241,16 @@ class Draft {
       missing: record.missing ?? 0,
       lostDirectory: record.lostDirectory ?? null,
     };
-    this.#setPartition(whole, undefined);
+    this.#setPartition(created, undefined);
   }
 
   #changePartition(record: PartitionChangeRecord): void {
     const { id, partitionEpoch, lostDirectory, throttle } = record;
     const before = this.#partition(id);
     if (partitionEpoch !== before.partitionEpoch + 1)
-      misfit(`partition ${id} goes from epoch ${before.partitionEpoch} to ${partitionEpoch}`);
+      invalidRecord(`partition ${id} goes from epoch ${before.partitionEpoch} to ${partitionEpoch}`);
     const { leaderEpoch = before.epoch + (record.leader === undefined ? 0 : 1) } = record;
-    if (leaderEpoch < before.epoch) misfit(`partition ${id} had leader epoch ${before.epoch}`);
+    if (leaderEpoch < before.epoch) invalidRecord(`partition ${id} had leader epoch ${before.epoch}`);
     const after: MetadataPartition = {
       id,
       topic: before.topic,
@@ -272,52 +272,53 @@ class Draft {
   }
 
   #partition(id: number): MetadataPartition {
-    return this.fields.partitions.get(id) ?? misfit(`there is a partition ${id}`);
+    return this.fields.partitions.get(id) ?? invalidRecord(`there is a partition ${id}`);
   }
 
   #setPartition(partition: MetadataPartition, before: MetadataPartition | undefined): void {
     this.#check(partition);
     const { id, replicas, leader } = partition;
     if (replicas !== before?.replicas) {
-      for (const broker of before?.replicas ?? NONE) this.#drop(this.#held, 'held', broker, id);
-      for (const broker of replicas) this.#note(this.#held, 'held', broker, id);
+      for (const broker of before?.replicas ?? NONE) this.#removeFromIndex(this.#held, 'held', broker, id);
+      for (const broker of replicas) this.#addToIndex(this.#held, 'held', broker, id);
     }
     if (leader !== before?.leader) {
-      if (before !== undefined) this.#drop(this.#led, 'led', before.leader, id);
-      this.#note(this.#led, 'led', leader, id);
+      if (before !== undefined) this.#removeFromIndex(this.#led, 'led', before.leader, id);
+      this.#addToIndex(this.#led, 'led', leader, id);
     }
     this.fields.partitions = this.fields.partitions.set(id, partition, this.#owner);
   }
 
   #check(partition: MetadataPartition): void {
     const { id, isr, replicas, leader, eligible, adding, removing, lostDirectory } = partition;
-    if (isr.length === 0) misfit(`partition ${id} has a replica in sync`);
+    if (isr.length === 0) invalidRecord(`partition ${id} has a replica in sync`);
     if (eligible.length + adding.length + removing.length > 0) {
       for (const broker of [...eligible, ...adding, ...removing])
-        if (!replicas.includes(broker)) misfit(`broker ${broker} is a replica of partition ${id}`);
+        if (!replicas.includes(broker)) invalidRecord(`broker ${broker} is a replica of partition ${id}`);
       if (eligible.some((broker) => isr.includes(broker)))
-        misfit(`no replica in sync with partition ${id} is eligible`);
+        invalidRecord(`no replica in sync with partition ${id} is eligible`);
     }
     for (const broker of isr) {
-      if (!replicas.includes(broker)) misfit(`the ISR of partition ${id} consists of its replicas`);
+      if (!replicas.includes(broker)) invalidRecord(`the ISR of partition ${id} consists of its replicas`);
     }
     for (const broker of replicas) {
-      if (!this.fields.brokers.has(broker)) misfit(`broker ${broker}, which gets a replica, is registered`);
+      if (!this.fields.brokers.has(broker))
+        invalidRecord(`broker ${broker}, which gets a replica, is registered`);
     }
     if (leader === -1) return;
-    if (!isr.includes(leader)) misfit(`the leader of partition ${id} is in its ISR`);
-    if (lostDirectory !== null) misfit(`partition ${id} with a leader is not lost`);
+    if (!isr.includes(leader)) invalidRecord(`the leader of partition ${id} is in its ISR`);
+    if (lostDirectory !== null) invalidRecord(`partition ${id} with a leader is not lost`);
   }
 
   #idsOf(index: Index, name: 'held' | 'led', broker: number): IdSet {
     return index.get(broker) ?? this.fields[name].get(broker) ?? IdSet.empty;
   }
 
-  #note(index: Index, name: 'held' | 'led', broker: number, id: number): void {
+  #addToIndex(index: Index, name: 'held' | 'led', broker: number, id: number): void {
     index.set(broker, this.#idsOf(index, name, broker).add(id, this.#owner));
   }
 
-  #drop(index: Index, name: 'held' | 'led', broker: number, id: number): void {
+  #removeFromIndex(index: Index, name: 'held' | 'led', broker: number, id: number): void {
     index.set(broker, this.#idsOf(index, name, broker).delete(id, this.#owner));
   }
 
@@ -327,20 +328,22 @@ class Draft {
 
   #removeAcl(acl: Acl): void {
     const key = keyOfAcl(acl);
-    if (!this.fields.acls.has(key)) misfit(`there is an access rule ${key}`);
+    if (!this.fields.acls.has(key)) invalidRecord(`there is an access rule ${key}`);
     this.fields.acls = this.fields.acls.delete(key, this.#owner);
   }
 
-  #giveProducerIds({ first, count }: ProducerIdsRecord): void {
-    if (first < this.fields.nextProducerId) misfit(`no producer id from ${first} is taken`);
+  #allocateProducerIds({ first, count }: ProducerIdsRecord): void {
+    if (first < this.fields.nextProducerId) invalidRecord(`no producer id from ${first} is taken`);
     this.fields.nextProducerId = first + count;
   }
 
   #setCounters({ nextPartition, nextBrokerEpoch, nextProducerId }: IdsRecord): void {
     const { fields } = this;
-    if (nextPartition < fields.nextPartition) misfit(`no partition id from ${nextPartition} is taken`);
-    if (nextBrokerEpoch < fields.nextBrokerEpoch) misfit(`no broker epoch from ${nextBrokerEpoch} is taken`);
-    if (nextProducerId < fields.nextProducerId) misfit(`no producer id from ${nextProducerId} is taken`);
+    if (nextPartition < fields.nextPartition) invalidRecord(`no partition id from ${nextPartition} is taken`);
+    if (nextBrokerEpoch < fields.nextBrokerEpoch)
+      invalidRecord(`no broker epoch from ${nextBrokerEpoch} is taken`);
+    if (nextProducerId < fields.nextProducerId)
+      invalidRecord(`no producer id from ${nextProducerId} is taken`);
     Object.assign(fields, { nextPartition, nextBrokerEpoch, nextProducerId });
   }
 }

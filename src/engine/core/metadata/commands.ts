@@ -4,19 +4,18 @@ import type { ScramCredential, ScramMechanism } from '../../common/types.ts';
 import type { Acl, AclFilter } from '../access/acl.ts';
 import type { MetadataPartition } from './image.ts';
 import type { ConfigValues, MetadataRecord, RegistrationState } from './records.ts';
-import type { FoundReplica, LogEnd } from './reopening.ts';
+import type { LogEnd, RecoveredReplica } from './reopening.ts';
 
 /** What a decision needs besides the image. */
 export interface DecisionContext {
   /** Whether the broker runs with this registration. The host may know of a death before the log does. */
   isAlive(broker: number, epoch: number): boolean;
-  /** Whether all replicas of the broker are being moved away: it gets no new ones. */
+  /** Whether the broker's replicas are being moved away, so that it gets no new ones. */
   isDraining(broker: number): boolean;
   /** Whether the broker could open its log of this partition, and so could lead it. */
   hasLog(broker: number, partition: number): boolean;
   /** The end of that log, as last published. Used only where records will be lost anyway. */
   logEnd(broker: number, partition: number): LogEnd;
-  /** The free room on the broker's disk. */
   freeBytes(broker: number): number;
   newUuid(): string;
   /** The topic configuration where neither the topic nor the cluster sets anything. */
@@ -29,57 +28,55 @@ export interface CreateCluster {
   readonly clusterId: string;
 }
 
-/** What a broker says about itself when it registers. */
-export interface BrokerIntroduction {
+export interface BrokerIdentity {
   readonly broker: number;
   readonly directoryId: string;
   readonly rack: string | null;
 }
 
-/** A broker joins a running cluster, or returns. It stays fenced until its heartbeats arrive. */
-export interface RegisterBroker extends BrokerIntroduction {
+/** A broker joins or rejoins a running cluster. It stays fenced until its heartbeats arrive. */
+export interface RegisterBroker extends BrokerIdentity {
   readonly type: 'register-broker';
 }
 
 /**
- * A whole cluster starts with exactly these brokers. Leaders are elected from what they found of their logs.
- * Every partition with a leader begins a new leader epoch, because records may have been lost with the last
- * run.
+ * The cluster starts with exactly these brokers. Leaders are elected from the recovered logs. Every partition
+ * with a leader starts a new leader epoch, because the last run may have lost records.
  */
 export interface StartCluster {
   readonly type: 'start-cluster';
-  readonly brokers: readonly BrokerIntroduction[];
+  readonly brokers: readonly BrokerIdentity[];
   /** Maps a partition id to the replicas whose logs could be opened. */
-  readonly found: ReadonlyMap<number, readonly FoundReplica[]>;
-  /** Whether the metadata may lack the last changes of leaders. The logs may have batches of those epochs. */
+  readonly found: ReadonlyMap<number, readonly RecoveredReplica[]>;
+  /** Whether the metadata may lack the last leader changes, while the logs have batches of those epochs. */
   readonly wasPowerLost?: boolean;
 }
 
-interface OfBroker {
+interface BrokerWithEpoch {
   readonly broker: number;
   /** The epoch of its registration. */
   readonly epoch: number;
 }
 
 /**
- * A broker is dead or has missed its heartbeats. Can be repeated: a fenced broker may have got new partitions
- * since.
+ * A broker is dead or has missed its heartbeats. May be repeated: a fenced broker may have been assigned new
+ * partitions since.
  */
-export interface FenceBroker extends OfBroker {
+export interface FenceBroker extends BrokerWithEpoch {
   readonly type: 'fence-broker';
 }
 
-/** A broker sends heartbeats again, or has its logs back. It may lead partitions that have no leader. */
-export interface UnfenceBroker extends OfBroker {
+/** A broker's heartbeats have resumed, or its logs are back. It may take over leaderless partitions. */
+export interface UnfenceBroker extends BrokerWithEpoch {
   readonly type: 'unfence-broker';
 }
 
-/** A broker wants to stop. Repeat this until it is done, and then fence the broker. */
-export interface ShutDownBroker extends OfBroker {
+/** A controlled shutdown. Repeat it until it is done, and then fence the broker. */
+export interface ShutDownBroker extends BrokerWithEpoch {
   readonly type: 'shut-down-broker';
 }
 
-/** Removes a broker for good. */
+/** Removes a broker permanently. */
 export interface RemoveBroker {
   readonly type: 'remove-broker';
   readonly broker: number;
@@ -91,14 +88,14 @@ export interface CreateTopic {
   /** Default: 1. */
   readonly partitions?: number | undefined;
   /**
-   * Default: as many as there are brokers, up to `replicasMax`. Brokers that are down get their replicas when
-   * they run.
+   * Default: the number of brokers, up to `maxReplicas`. Brokers that are down get their replicas when they
+   * run.
    */
   readonly replicationFactor?: number | undefined;
   /** Default: 3. */
-  readonly replicasMax?: number | undefined;
+  readonly maxReplicas?: number | undefined;
   /** The replicas that the running brokers must be able to take at once. Default: 1. */
-  readonly replicasMin?: number | undefined;
+  readonly minReplicas?: number | undefined;
   /** The replicas of each partition, the preferred leader first. Replaces all these numbers. */
   readonly assignments?: readonly (readonly number[])[] | undefined;
   readonly config?: { readonly [name: string]: unknown } | undefined;
@@ -146,24 +143,23 @@ export interface AlterBrokerConfig extends ConfigChange {
   readonly broker: number;
 }
 
-/** A leader proposes a new ISR. The epochs name the state on which the leader has decided that. */
-export interface AlterIsr extends OfBroker {
+/** A leader proposes a new ISR. The epochs identify the state on which the proposal is based. */
+export interface AlterIsr extends BrokerWithEpoch {
   readonly type: 'alter-isr';
   readonly partition: number;
   readonly leaderEpoch: number;
   readonly partitionEpoch: number;
   /**
-   * Each follower with the registration epoch that the leader knows: a broker that has restarted since is
-   * refused.
+   * Each member with the broker epoch that the leader knows. A broker that has restarted since is rejected.
    */
-  readonly isr: readonly OfBroker[];
-  /** A broker that is about to lose records of its own. It cannot lead until it is in sync again. */
+  readonly isr: readonly BrokerWithEpoch[];
+  /** A broker that is about to lose records. It cannot lead until it is in sync again. */
   readonly losing?: number | undefined;
 }
 
 /**
- * Lets the preferred leader, the first of the replicas, lead a partition. An 'unclean' election is for
- * partitions without a leader: the replica with the longest log leads, and acknowledged records may be lost.
+ * Elects the preferred leader, which is the first replica. An 'unclean' election is for leaderless
+ * partitions: the replica with the longest log leads, and acknowledged records may be lost.
  */
 export interface ElectLeader {
   readonly type: 'elect-leader';
@@ -175,7 +171,6 @@ export interface ElectLeader {
   readonly insteadOf?: number | undefined;
 }
 
-/** New replicas for one partition. */
 export interface ReassignTarget {
   readonly topic: string;
   readonly partition: number;
@@ -186,8 +181,8 @@ export interface ReassignTarget {
 }
 
 /**
- * Gives partitions new replicas. Either all of the partitions change, or none. New replicas are added first,
- * and old ones leave once those are in sync. Replaces reassignments in progress.
+ * Reassigns all of these partitions or none, replacing reassignments in progress. New replicas are added
+ * first, and old ones are removed once those are in sync.
  */
 export interface Reassign {
   readonly type: 'reassign';
@@ -197,19 +192,18 @@ export interface Reassign {
 }
 
 /**
- * Completes reassignments whose new replicas are all in sync. Usually the change that brings the last one
- * into sync does this by itself, unless no new replica could lead at that moment.
+ * Completes reassignments whose new replicas are all in sync. The last ISR change normally does this, unless
+ * no new replica could lead at that moment.
  */
 export interface EndReassignments {
   readonly type: 'end-reassignments';
 }
 
-/** Gives all partitions back to their preferred leaders, where those are in sync. */
+/** Elects the preferred leader of every partition where it is in sync. */
 export interface BalanceLeaders {
   readonly type: 'balance-leaders';
 }
 
-/** Changes the stored credentials of a user. */
 export interface AlterUser {
   readonly type: 'alter-user';
   readonly name: string;
@@ -217,7 +211,7 @@ export interface AlterUser {
   readonly remove: readonly ScramMechanism[];
 }
 
-export interface AllocateProducerIds extends OfBroker {
+export interface AllocateProducerIds extends BrokerWithEpoch {
   readonly type: 'allocate-producer-ids';
 }
 
@@ -265,8 +259,8 @@ export interface CreatedTopic {
   readonly assignments: readonly (readonly number[])[];
 }
 
-/** The answer to each command, once its records are committed. */
-export interface Answers {
+/** The result of each command, returned once its records are committed. */
+export interface Results {
   'create-cluster': undefined;
   'register-broker': { readonly epoch: number };
   /** The epochs of the brokers, and the partitions without a leader. */
@@ -296,33 +290,32 @@ export interface Answers {
   'alter-user': undefined;
   'allocate-producer-ids': { readonly first: number; readonly count: number };
   'create-acls': undefined;
-  /** For each filter, the rules that it has deleted. */
+  /** The deleted rules, per filter. */
   'delete-acls': { readonly deleted: readonly (readonly Acl[])[] };
 }
 
-/** The result of a command: records to commit together, and the answer to give then. */
-export interface Outcome<Answer> {
+/** An accepted command: the records to commit atomically, and the result to return then. */
+export interface Outcome<Result> {
   /** Empty if nothing changes. */
   readonly records: readonly MetadataRecord[];
-  readonly answer: Answer;
-  readonly refusal?: undefined;
+  readonly result: Result;
+  readonly rejection?: undefined;
 }
 
-/** The command is refused, and nothing changes. */
-export interface Refused {
+export interface Rejected {
   readonly records: readonly [];
-  readonly answer?: undefined;
-  readonly refusal: TidemarkError;
+  readonly result?: undefined;
+  readonly rejection: TidemarkError;
 }
 
-/** The decision has failed because of a bug. Nothing changes, and other commands are not affected. */
+/** A command that hit a bug. Nothing changes, and other commands are not affected. */
 export interface Failed {
   readonly records: readonly [];
-  readonly answer?: undefined;
-  readonly refusal: unknown;
+  readonly result?: undefined;
+  readonly rejection: unknown;
 }
 
-export type Decision<Answer> = Outcome<Answer> | Refused;
-/** The result of one of several commands. */
+export type Decision<Result> = Outcome<Result> | Rejected;
+/** The decision on one command of a batch. */
 export type Decided = Decision<unknown> | Failed;
-export type AnswerTo<Each extends Command> = Answers[Each['type']];
+export type ResultOf<Each extends Command> = Results[Each['type']];

@@ -1,16 +1,16 @@
-// The metadata of a cluster as pure functions: decide() turns a command into records, and apply() turns
-// records into the next image. Everything else in this folder serves one of the two.
+// The controller as two pure functions: decide() turns a command into records, and apply() turns records into
+// the next image. Everything else in this folder serves one of them.
 import { show, TidemarkError } from '../../common/errors.ts';
 import { apply } from './apply.ts';
 import type {
-  Answers,
-  AnswerTo,
   Command,
   CreateCluster,
   Decided,
   Decision,
   DecisionContext,
   Outcome,
+  ResultOf,
+  Results,
 } from './commands.ts';
 import { alterUser, createAcls, deleteAcls } from './decide-access.ts';
 import {
@@ -35,7 +35,7 @@ type Deciders = {
     image: MetadataImage,
     command: Extract<Command, { readonly type: Type }>,
     context: DecisionContext,
-  ) => Outcome<Answers[Type]>;
+  ) => Outcome<Results[Type]>;
 };
 
 const deciders: Deciders = {
@@ -64,29 +64,29 @@ const deciders: Deciders = {
 };
 
 /**
- * Decides on a command: returns the records to commit in one entry, or a refusal with Kafka's error code.
- * Changes nothing by itself: the records take effect with apply().
+ * Returns the records to commit in one entry, or a rejection with Kafka's error code. The records take effect
+ * only with apply().
  */
 export function decide<Each extends Command>(
   image: MetadataImage,
   command: Each,
   context: DecisionContext,
-): Decision<AnswerTo<Each>> {
+): Decision<ResultOf<Each>> {
   try {
-    if (!Object.hasOwn(deciders, (command as Command | null)?.type ?? '')) throw noCommand(command);
+    if (!Object.hasOwn(deciders, (command as Command | null)?.type ?? '')) throw unknownCommand(command);
     if (image.clusterId === undefined && command.type !== 'create-cluster') throw noCluster();
-    // The type of the table makes sure that each function fits its command.
-    const decider = deciders[command.type] as (...args: unknown[]) => Outcome<AnswerTo<Each>>;
+    // The table's type guarantees that each function matches its command.
+    const decider = deciders[command.type] as (...args: unknown[]) => Outcome<ResultOf<Each>>;
     return decider(image, command, context);
   } catch (error) {
-    if (error instanceof TidemarkError) return { records: [], refusal: error };
+    if (error instanceof TidemarkError) return { records: [], rejection: error };
     throw error;
   }
 }
 
 /**
- * Decides on several commands in order, each on the image that the ones before leave. Their records go into
- * one entry.
+ * Decides on commands in order, each on the image that the previous ones produce. All records go into one
+ * entry.
  */
 export function decideAll(
   image: MetadataImage,
@@ -105,14 +105,14 @@ export function decideAll(
       }
       decisions.push(decision);
       for (const record of decision.records) records.push(record);
-    } catch (refusal) {
-      decisions.push({ records: [], refusal });
+    } catch (rejection) {
+      decisions.push({ records: [], rejection });
     }
   }
   return { records, decisions };
 }
 
-/** One record in the log that nobody can read would stop all brokers at the next start. */
+/** One undecodable record in the log would stop all brokers at the next start. */
 function requireReadable({ type }: Command, records: readonly MetadataRecord[]): void {
   try {
     decodeRecords(encodeRecords(records), `the records of '${type}'`);
@@ -132,17 +132,17 @@ function createCluster(image: MetadataImage, { clusterId }: CreateCluster): Outc
       `The id of a cluster must have 1 to 64 letters, digits, '_' or '-'; got ${show(clusterId)}.`,
     );
   }
-  if (image.clusterId === clusterId) return { records: [], answer: undefined };
+  if (image.clusterId === clusterId) return { records: [], result: undefined };
   if (image.clusterId !== undefined) {
     throw new TidemarkError(
       'INVALID_ARGUMENT',
-      `These metadata belong to cluster ${image.clusterId}, not to ${clusterId}. Use a separate directory for each cluster.`,
+      `This metadata belongs to cluster ${image.clusterId}, not to ${clusterId}. Use a separate directory for each cluster.`,
     );
   }
-  return { records: [{ type: 'cluster', clusterId, version: METADATA_VERSION }], answer: undefined };
+  return { records: [{ type: 'cluster', clusterId, version: METADATA_VERSION }], result: undefined };
 }
 
-function noCommand(command: unknown): TidemarkError {
+function unknownCommand(command: unknown): TidemarkError {
   const type = (command as { type?: unknown } | null)?.type;
   const known = Object.keys(deciders).join(', ');
   return new TidemarkError('INVALID_ARGUMENT', `There is no command ${show(type)}. Known: ${known}.`);

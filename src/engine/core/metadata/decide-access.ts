@@ -1,49 +1,49 @@
 import { show, TidemarkError } from '../../common/errors.ts';
 import type { ScramCredential } from '../../common/types.ts';
 import { type Acl, checkAcl, checkAclFilter, keyOfAcl, matchesFilter } from '../access/acl.ts';
-import type { AlterUser, AnswerTo, CreateAcls, DeleteAcls, Outcome } from './commands.ts';
+import type { AlterUser, CreateAcls, DeleteAcls, Outcome, ResultOf } from './commands.ts';
 import type { MetadataImage } from './image.ts';
 import { USER_NAME } from './records.ts';
 
-/** Adds access rules. Those that exist already stay as they are. */
+/** Existing rules are skipped. */
 export function createAcls(image: MetadataImage, { acls }: CreateAcls): Outcome<undefined> {
   const added = new Map(acls.map((acl) => [keyOfAcl(acl), checkAcl(acl)]));
   const isNew = ([key]: readonly [string, Acl]): boolean => !image.fields.acls.has(key);
   const records = [...added].filter(isNew).map(([, acl]) => ({ type: 'acl' as const, ...acl }));
-  return { records, answer: undefined };
+  return { records, result: undefined };
 }
 
-export function deleteAcls(image: MetadataImage, { filters }: DeleteAcls): Outcome<AnswerTo<DeleteAcls>> {
+export function deleteAcls(image: MetadataImage, { filters }: DeleteAcls): Outcome<ResultOf<DeleteAcls>> {
   const acls = image.acls();
   const deleted = filters.map((filter) => {
     checkAclFilter(filter);
     return acls.filter((acl) => matchesFilter(acl, filter));
   });
   const records = [...new Set(deleted.flat())].map((acl) => ({ type: 'acl-removed' as const, ...acl }));
-  return { records, answer: { deleted } };
+  return { records, result: { deleted } };
 }
 
-/** A salt in base64. A record without one could not be read again. */
+/** A record without a salt could not be decoded. */
 const SALT = /^.{1,1000}$/;
 
-/** Changes the stored credentials of a user. A user without any no longer exists. */
+/** Removing a user's last credential deletes the user. */
 export function alterUser(image: MetadataImage, { name, set, remove }: AlterUser): Outcome<undefined> {
   if (!USER_NAME.test(name) || !set.every(({ salt }) => SALT.test(salt))) {
-    const sentence = `A user needs a name of 1 to 255 characters, and each password a salt; got the name ${show(name)}.`;
-    throw new TidemarkError('UNACCEPTABLE_CREDENTIAL', sentence);
+    const message = `A user needs a name of 1 to 255 characters, and each password a salt; got the name ${show(name)}.`;
+    throw new TidemarkError('UNACCEPTABLE_CREDENTIAL', message);
   }
   const before = image.user(name);
   const missing = remove.find(
     (mechanism) => !before.some((credential) => credential.mechanism === mechanism),
   );
   if (missing !== undefined) {
-    const sentence = `The cluster keeps no password of ${show(name)} for ${missing}.`;
-    throw new TidemarkError('RESOURCE_NOT_FOUND', sentence);
+    const message = `The cluster keeps no password of ${show(name)} for ${missing}.`;
+    throw new TidemarkError('RESOURCE_NOT_FOUND', message);
   }
   const replaced = [...remove, ...set.map(({ mechanism }) => mechanism)];
   const kept = before.filter(({ mechanism }) => !replaced.includes(mechanism));
   const credentials = [...kept, ...set].sort(byMechanism);
-  return { records: [{ type: 'user', name, credentials }], answer: undefined };
+  return { records: [{ type: 'user', name, credentials }], result: undefined };
 }
 
 function byMechanism(one: ScramCredential, other: ScramCredential): number {

@@ -1,20 +1,25 @@
 import { crc32cByTable } from '../../../../native-free/crc32c/index.ts';
 import { requireInteger, show, TidemarkError } from '../../common/errors.ts';
-import { BROKERS_MAX, PRODUCER_ID_BLOCK, PRODUCER_ID_MIN, PRODUCER_ID_SPACING } from '../../common/limits.ts';
+import {
+  MAX_BROKERS,
+  MIN_PRODUCER_ID,
+  PRODUCER_ID_BLOCK_SIZE,
+  PRODUCER_ID_SPACING,
+} from '../../common/limits.ts';
 import type {
   AllocateProducerIds,
-  AnswerTo,
-  BrokerIntroduction,
+  BrokerIdentity,
   DecisionContext,
   FenceBroker,
   Outcome,
   RegisterBroker,
   RemoveBroker,
+  ResultOf,
   ShutDownBroker,
   StartCluster,
   UnfenceBroker,
 } from './commands.ts';
-import { changeOf, Electorate, type PartitionStanding, reassigned } from './election.ts';
+import { changeOf, completeReassignment, Eligibility, type PartitionUpdate } from './election.ts';
 import {
   type BrokerRegistration,
   type MetadataImage,
@@ -23,28 +28,28 @@ import {
   registrationOf,
 } from './image.ts';
 import {
-  BROKER_ID_MAX,
   type BrokerRecord,
   type BrokerStateRecord,
+  MAX_BROKER_ID,
   type MetadataRecord,
   RACK,
   UUID,
 } from './records.ts';
-import { electAtStart, type FoundReplica } from './reopening.ts';
-import { mayElectUnclean, minInSync } from './topic-config.ts';
+import { electAtStart, type RecoveredReplica } from './reopening.ts';
+import { mayElectUnclean, minIsrOf } from './topic-config.ts';
 
 /**
- * More leader epochs than can begin before the metadata reaches the device. An epoch must not begin twice:
- * the logs of two replicas would differ in it.
+ * More leader epochs than can start before the metadata is synced. An epoch must not start twice, or two
+ * replicas could have different records in it.
  */
-const LOST_EPOCHS_MAX = 1_000;
+const MAX_LOST_EPOCHS = 1_000;
 
 export function registerBroker(
   image: MetadataImage,
   command: RegisterBroker,
   context: DecisionContext,
-): Outcome<AnswerTo<RegisterBroker>> {
-  checkIntroduction(command);
+): Outcome<ResultOf<RegisterBroker>> {
+  checkIdentity(command);
   const { broker: id, directoryId, rack } = command;
   const before = image.broker(id);
   if (before !== undefined && before.state !== 'fenced' && context.isAlive(id, before.epoch)) {
@@ -53,33 +58,33 @@ export function registerBroker(
       `Broker ${id} is already running. Stop it first, or give the new broker another id.`,
     );
   }
-  const twin = image.brokers().find((other) => other.id !== id && other.directoryId === directoryId);
-  if (twin !== undefined) throw sharedDirectory(id, twin.id, directoryId);
+  const owner = image.brokers().find((other) => other.id !== id && other.directoryId === directoryId);
+  if (owner !== undefined) throw sharedDirectory(id, owner.id, directoryId);
   if (before === undefined) checkBrokerCount(image.brokers().length + 1);
   const epoch = image.fields.nextBrokerEpoch;
   const registration = { id, epoch, directoryId, rack, state: 'fenced' } as const;
-  const electorate = new Electorate(image, context, registration);
+  const eligibility = new Eligibility(image, context, registration);
   const records: (MetadataRecord | undefined)[] = [{ type: 'broker', ...registration }];
   for (const partition of image.partitionsOn(id)) {
     const found = withDirectory(partition, id, before?.directoryId, directoryId);
-    const settled = electorate.settle({ ...partition, ...found.standing });
-    const lost = [...found.lost, ...(settled.lost ?? [])];
-    records.push(electorate.change(partition, { ...found.standing, ...settled, lost }));
+    const reconciled = eligibility.reconcile({ ...partition, ...found.update });
+    const lost = [...found.lost, ...(reconciled.lost ?? [])];
+    records.push(eligibility.change(partition, { ...found.update, ...reconciled, lost }));
   }
-  return { records: present(records), answer: { epoch } };
+  return { records: defined(records), result: { epoch } };
 }
 
 export function startCluster(
   image: MetadataImage,
   command: StartCluster,
   { defaults }: DecisionContext,
-): Outcome<AnswerTo<StartCluster>> {
+): Outcome<ResultOf<StartCluster>> {
   checkStart(command);
   const { wasPowerLost = false } = command;
-  for (const introduction of command.brokers) checkIntroduction(introduction);
-  const introduced = [...command.brokers].sort((one, other) => one.broker - other.broker);
-  checkIntroductions(image, introduced);
-  const registrations = introduced.map(({ broker, directoryId, rack }, n): BrokerRecord => {
+  for (const identity of command.brokers) checkIdentity(identity);
+  const starting = [...command.brokers].sort((one, other) => one.broker - other.broker);
+  checkIdentities(image, starting);
+  const registrations = starting.map(({ broker, directoryId, rack }, n): BrokerRecord => {
     const epoch = image.fields.nextBrokerEpoch + n;
     return { type: 'broker', id: broker, epoch, directoryId, rack, state: 'active' };
   });
@@ -90,19 +95,19 @@ export function startCluster(
   for (const partition of image.partitions()) {
     const found = command.found.get(partition.id) ?? [];
     const isAllowed = mayElectUnclean(image, partition, defaults);
-    const elected = standingAtStart(image, partition, introduced, found, isAllowed);
+    const elected = updateAtStart(image, partition, starting, found, isAllowed);
     const { leader } = elected;
     if (leader === -1) leaderless.push(partition.id);
-    const least = minInSync(image, partition, defaults);
-    // A leader that is to lose its replica stays for now: which of the new ones can lead is known once all
-    // have started.
-    const standing = reassigned(partition, elected, { canLead: () => false, isUp: () => true });
-    // Replicas without a usable log are in `lost` already.
-    const change = changeOf(partition, standing, least, () => true, leader !== -1 || wasPowerLost);
-    const leaderEpoch = partition.epoch + LOST_EPOCHS_MAX;
+    const minIsr = minIsrOf(image, partition, defaults);
+    // A leader whose replica is being removed stays for now. Which new replica can lead is known only once
+    // all have started.
+    const update = completeReassignment(partition, elected, { canLead: () => false, isUp: () => true });
+    // Replicas without a usable log are already in `lost`.
+    const change = changeOf(partition, update, minIsr, () => true, leader !== -1 || wasPowerLost);
+    const leaderEpoch = partition.epoch + MAX_LOST_EPOCHS;
     records.push(change && wasPowerLost ? { ...change, leaderEpoch } : change);
   }
-  return { records: present(records), answer: { epochs, leaderless } };
+  return { records: defined(records), result: { epochs, leaderless } };
 }
 
 export function fenceBroker(
@@ -113,11 +118,11 @@ export function fenceBroker(
   const before = registrationOf(image, broker, epoch);
   const after = { ...before, state: 'fenced' } as const;
   return {
-    records: present([
+    records: defined([
       before.state === 'fenced' ? undefined : fenced(before),
-      ...settleAll(image.partitionsOn(broker), new Electorate(image, context, after)),
+      ...reconcileAll(image.partitionsOn(broker), new Eligibility(image, context, after)),
     ]),
-    answer: undefined,
+    result: undefined,
   };
 }
 
@@ -125,19 +130,19 @@ export function unfenceBroker(
   image: MetadataImage,
   { broker, epoch }: UnfenceBroker,
   context: DecisionContext,
-): Outcome<AnswerTo<UnfenceBroker>> {
+): Outcome<ResultOf<UnfenceBroker>> {
   const before = registrationOf(image, broker, epoch);
-  if (before.state === 'shutting-down') return { records: [], answer: { state: before.state } };
+  if (before.state === 'shutting-down') return { records: [], result: { state: before.state } };
   const after = { ...before, state: 'active' } as const;
-  const electorate = new Electorate(image, context, after);
+  const eligibility = new Eligibility(image, context, after);
   const changes = image.partitionsOn(broker).map((partition) => {
-    // A replica whose log was recreated is not eligible before it has the records of its leader.
-    const standing = partition.leader === -1 ? electorate.settle(partition) : {};
-    return electorate.change(partition, standing);
+    // A replica whose log was recreated is not eligible until it has its leader's records.
+    const update = partition.leader === -1 ? eligibility.reconcile(partition) : {};
+    return eligibility.change(partition, update);
   });
   return {
-    records: present([before.state === 'active' ? undefined : stateRecord(after), ...changes]),
-    answer: { state: after.state },
+    records: defined([before.state === 'active' ? undefined : stateRecord(after), ...changes]),
+    result: { state: after.state },
   };
 }
 
@@ -145,23 +150,23 @@ export function shutDownBroker(
   image: MetadataImage,
   { broker, epoch }: ShutDownBroker,
   context: DecisionContext,
-): Outcome<AnswerTo<ShutDownBroker>> {
+): Outcome<ResultOf<ShutDownBroker>> {
   const before = registrationOf(image, broker, epoch);
-  if (before.state === 'fenced') return { records: [], answer: { isDone: true, waitsFor: [] } };
+  if (before.state === 'fenced') return { records: [], result: { isDone: true, waitsFor: [] } };
   const after = { ...before, state: 'shutting-down' } as const;
-  const electorate = new Electorate(image, context, after);
+  const eligibility = new Eligibility(image, context, after);
   const partitions = image.partitionsOn(broker);
   const waitsFor: number[] = [];
   for (const partition of partitions) {
-    if (electorate.elect(partition) !== broker) continue;
-    if (partition.replicas.some((id) => electorate.canLead(id, partition))) waitsFor.push(partition.id);
+    if (eligibility.elect(partition) !== broker) continue;
+    if (partition.replicas.some((id) => eligibility.canLead(id, partition))) waitsFor.push(partition.id);
   }
   return {
-    records: present([
+    records: defined([
       before.state === 'shutting-down' ? undefined : stateRecord(after),
-      ...settleAll(partitions, electorate),
+      ...reconcileAll(partitions, eligibility),
     ]),
-    answer: { isDone: waitsFor.length === 0, waitsFor },
+    result: { isDone: waitsFor.length === 0, waitsFor },
   };
 }
 
@@ -176,104 +181,104 @@ export function removeBroker(image: MetadataImage, { broker }: RemoveBroker): Ou
   }
   return {
     records: [{ type: 'broker-removed', id: broker, epoch }],
-    answer: undefined,
+    result: undefined,
   };
 }
 
 export function allocateProducerIds(
   image: MetadataImage,
   { broker, epoch }: AllocateProducerIds,
-): Outcome<AnswerTo<AllocateProducerIds>> {
+): Outcome<ResultOf<AllocateProducerIds>> {
   registrationOf(image, broker, epoch);
   const { nextProducerId } = image.fields;
   const first = nextProducerId === 0 ? firstProducerId(image.clusterId ?? '') : nextProducerId;
-  const block = { first, count: PRODUCER_ID_BLOCK };
-  return { records: [{ type: 'producer-ids', broker, brokerEpoch: epoch, ...block }], answer: block };
+  const block = { first, count: PRODUCER_ID_BLOCK_SIZE };
+  return { records: [{ type: 'producer-ids', broker, brokerEpoch: epoch, ...block }], result: block };
 }
 
 /**
- * Each cluster begins with another producer id, far above those of Apache Kafka, which begin with 0. A new
- * cluster may take the place of another one at the same address, and clients may go on with their old ids. No
- * other producer must have one of these.
+ * Each cluster starts at a different producer id, far above those of Apache Kafka, which start at 0. When a
+ * new cluster replaces another at the same address, clients may keep using their old ids, and these must not
+ * collide with new ones.
  */
 function firstProducerId(clusterId: string): number {
-  return PRODUCER_ID_MIN + crc32cByTable(Buffer.from(clusterId)) * PRODUCER_ID_SPACING;
+  return MIN_PRODUCER_ID + crc32cByTable(Buffer.from(clusterId)) * PRODUCER_ID_SPACING;
 }
 
-interface WithDirectory {
-  readonly standing: Pick<MetadataPartition, 'isr' | 'lostDirectory'>;
-  /** Brokers that no longer have the records that they had. */
+interface DirectoryChange {
+  readonly update: Pick<MetadataPartition, 'isr' | 'lostDirectory'>;
+  /** Brokers that have lost their records. */
   readonly lost: readonly number[];
 }
 
 /**
- * A broker that comes back with another directory has lost its records. The last member of the ISR stays a
- * member all the same: the acknowledged records are in its old directory, and perhaps nowhere else.
+ * A broker that returns with another directory has lost its records. The last ISR member still stays in the
+ * ISR: the acknowledged records are in its old directory, and perhaps nowhere else.
  */
 function withDirectory(
   { isr, lostDirectory }: MetadataPartition,
   broker: number,
   before: string | undefined,
   now: string,
-): WithDirectory {
-  const isOther = before !== undefined && before !== now;
-  const lost = isOther ? [broker] : [];
-  if (!isr.includes(broker)) return { standing: { isr, lostDirectory }, lost };
+): DirectoryChange {
+  const isReplaced = before !== undefined && before !== now;
+  const lost = isReplaced ? [broker] : [];
+  if (!isr.includes(broker)) return { update: { isr, lostDirectory }, lost };
   if (lostDirectory !== null)
-    return { standing: { isr, lostDirectory: lostDirectory === now ? null : lostDirectory }, lost: [] };
-  if (!isOther) return { standing: { isr, lostDirectory }, lost };
-  if (isr.length === 1) return { standing: { isr, lostDirectory: before }, lost: [] };
-  return { standing: { isr: isr.filter((id) => id !== broker), lostDirectory }, lost };
+    return { update: { isr, lostDirectory: lostDirectory === now ? null : lostDirectory }, lost: [] };
+  if (!isReplaced) return { update: { isr, lostDirectory }, lost };
+  if (isr.length === 1) return { update: { isr, lostDirectory: before }, lost: [] };
+  return { update: { isr: isr.filter((id) => id !== broker), lostDirectory }, lost };
 }
 
-interface StandingAtStart extends PartitionStanding {
+interface UpdateAtStart extends PartitionUpdate {
   readonly leader: number;
 }
 
-/** Elects the leader of a partition after a start, from the logs that were found. */
-function standingAtStart(
+/** Elects a partition's leader at startup, from the recovered logs. */
+function updateAtStart(
   image: MetadataImage,
   partition: MetadataPartition,
-  introduced: readonly BrokerIntroduction[],
-  found: readonly FoundReplica[],
+  starting: readonly BrokerIdentity[],
+  found: readonly RecoveredReplica[],
   isUncleanAllowed: boolean,
-): StandingAtStart {
+): UpdateAtStart {
   let before = partition;
   const lost: number[] = [];
-  for (const { broker, directoryId } of introduced) {
+  for (const { broker, directoryId } of starting) {
     if (!partition.replicas.includes(broker)) continue;
-    const comes = withDirectory(before, broker, image.broker(broker)?.directoryId, directoryId);
-    before = { ...before, ...comes.standing };
-    lost.push(...comes.lost);
+    const change = withDirectory(before, broker, image.broker(broker)?.directoryId, directoryId);
+    before = { ...before, ...change.update };
+    lost.push(...change.lost);
   }
   const { leader, isr, lostDirectory } = before;
   const eligible = partition.eligible.filter((id) => !lost.includes(id));
-  const opened = found.filter(({ broker }) => introduced.some((other) => other.broker === broker));
+  const opened = found.filter(({ broker }) => starting.some((other) => other.broker === broker));
   const members = lostDirectory === null ? opened : opened.filter(({ broker }) => !isr.includes(broker));
   // These brokers run without their log, and get a new one from the leader.
-  const closed = introduced
+  const closed = starting
     .map(({ broker }) => broker)
     .filter((id) => !opened.some((other) => other.broker === id));
-  const usual = electAtStart({ leader, isr }, members);
-  if (usual.leader !== -1) {
-    const behind = isr.filter((id) => !usual.isr.includes(id) && !closed.includes(id));
-    return { ...usual, lostDirectory, lost: [...lost, ...closed, ...behind] };
+  const fromIsr = electAtStart({ leader, isr }, members);
+  if (fromIsr.leader !== -1) {
+    const lagging = isr.filter((id) => !fromIsr.isr.includes(id) && !closed.includes(id));
+    return { ...fromIsr, lostDirectory, lost: [...lost, ...closed, ...lagging] };
   }
   const other = electAtStart({ leader, isr: eligible }, members);
   const gone = lostDirectory === null ? [...lost, ...closed] : [...lost, ...closed, ...isr];
-  const behind = eligible.filter((id) => !other.isr.includes(id));
+  const lagging = eligible.filter((id) => !other.isr.includes(id));
   if (other.leader !== -1)
-    return { leader: other.leader, isr: [other.leader], lostDirectory: null, lost: [...gone, ...behind] };
-  const last = isUncleanAllowed ? electAtStart({ leader, isr: partition.replicas }, opened) : usual;
-  if (last.leader === -1) return { leader: -1, isr, lostDirectory, lost };
-  return { leader: last.leader, isr: [last.leader], lostDirectory: null, lost: partition.replicas };
+    return { leader: other.leader, isr: [other.leader], lostDirectory: null, lost: [...gone, ...lagging] };
+  const unclean = isUncleanAllowed ? electAtStart({ leader, isr: partition.replicas }, opened) : fromIsr;
+  if (unclean.leader === -1) return { leader: -1, isr, lostDirectory, lost };
+  return { leader: unclean.leader, isr: [unclean.leader], lostDirectory: null, lost: partition.replicas };
 }
 
-function* settleAll(
+function* reconcileAll(
   partitions: readonly MetadataPartition[],
-  electorate: Electorate,
+  eligibility: Eligibility,
 ): Generator<MetadataRecord | undefined, void> {
-  for (const partition of partitions) yield electorate.change(partition, electorate.settle(partition));
+  for (const partition of partitions) yield eligibility.change(partition, eligibility.reconcile(partition));
 }
 
 function fenced({ id, epoch }: BrokerRegistration): BrokerStateRecord {
@@ -284,7 +289,7 @@ function stateRecord({ id, epoch, state }: BrokerRegistration): BrokerStateRecor
   return { type: 'broker-state', id, epoch, state };
 }
 
-function present(records: readonly (MetadataRecord | undefined)[]): MetadataRecord[] {
+function defined(records: readonly (MetadataRecord | undefined)[]): MetadataRecord[] {
   return records.filter((record) => record !== undefined);
 }
 
@@ -296,11 +301,11 @@ function checkStart({ brokers, found }: { readonly brokers: unknown; readonly fo
   );
 }
 
-function checkIntroductions(image: MetadataImage, introduced: readonly BrokerIntroduction[]): void {
+function checkIdentities(image: MetadataImage, starting: readonly BrokerIdentity[]): void {
   const byDirectory = new Map<string, number>();
-  const ids = new Set(introduced.map(({ broker }) => broker));
+  const ids = new Set(starting.map(({ broker }) => broker));
   if (ids.size === 0) throw new TidemarkError('INVALID_ARGUMENT', 'A cluster needs at least one broker.');
-  if (ids.size !== introduced.length) {
+  if (ids.size !== starting.length) {
     throw new TidemarkError(
       'DUPLICATE_BROKER_REGISTRATION',
       'Two brokers have the same id. Every broker needs its own.',
@@ -308,17 +313,17 @@ function checkIntroductions(image: MetadataImage, introduced: readonly BrokerInt
   }
   const absent = image.brokers().filter(({ id }) => !ids.has(id));
   for (const { id, directoryId } of absent) byDirectory.set(directoryId, id);
-  for (const { broker, directoryId } of introduced) {
-    const twin = byDirectory.get(directoryId);
-    if (twin !== undefined) throw sharedDirectory(broker, twin, directoryId);
+  for (const { broker, directoryId } of starting) {
+    const owner = byDirectory.get(directoryId);
+    if (owner !== undefined) throw sharedDirectory(broker, owner, directoryId);
     byDirectory.set(directoryId, broker);
   }
   checkBrokerCount(ids.size + absent.length);
 }
 
-function checkIntroduction(introduction: BrokerIntroduction | null | undefined): void {
-  const { broker, directoryId, rack = null } = introduction ?? {};
-  requireInteger('the id of a broker', broker, 1, BROKER_ID_MAX);
+function checkIdentity(identity: BrokerIdentity | null | undefined): void {
+  const { broker, directoryId, rack = null } = identity ?? {};
+  requireInteger('the id of a broker', broker, 1, MAX_BROKER_ID);
   if (typeof directoryId !== 'string' || !UUID.test(directoryId)) {
     throw new TidemarkError(
       'INVALID_ARGUMENT',
@@ -328,16 +333,16 @@ function checkIntroduction(introduction: BrokerIntroduction | null | undefined):
   if (rack !== null && (typeof rack !== 'string' || !RACK.test(rack))) {
     throw new TidemarkError(
       'INVALID_ARGUMENT',
-      `The rack of broker ${broker} must be a text of 1 to 255 characters, or null; got ${show(rack)}.`,
+      `The rack of broker ${broker} must be a string of 1 to 255 characters, or null; got ${show(rack)}.`,
     );
   }
 }
 
 function checkBrokerCount(count: number): void {
-  if (count <= BROKERS_MAX) return;
+  if (count <= MAX_BROKERS) return;
   throw new TidemarkError(
     'INVALID_ARGUMENT',
-    `A cluster has at most ${BROKERS_MAX} brokers. Remove one that is no longer used.`,
+    `A cluster has at most ${MAX_BROKERS} brokers. Remove one that is no longer used.`,
   );
 }
 

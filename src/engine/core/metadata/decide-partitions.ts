@@ -2,13 +2,13 @@ import { requireInteger, show, TidemarkError } from '../../common/errors.ts';
 import { apply } from './apply.ts';
 import type {
   AlterIsr,
-  AnswerTo,
   BalanceLeaders,
   DecisionContext,
   ElectLeader,
   Outcome,
+  ResultOf,
 } from './commands.ts';
-import { Electorate } from './election.ts';
+import { Eligibility } from './election.ts';
 import { existingPartition, type MetadataImage, type MetadataPartition, registrationOf } from './image.ts';
 import type { MetadataRecord } from './records.ts';
 
@@ -16,7 +16,7 @@ export function alterIsr(
   image: MetadataImage,
   command: AlterIsr,
   context: DecisionContext,
-): Outcome<AnswerTo<AlterIsr>> {
+): Outcome<ResultOf<AlterIsr>> {
   registrationOf(image, command.broker, command.epoch);
   const partition = typeof command.partition === 'number' ? image.partition(command.partition) : undefined;
   if (partition === undefined) {
@@ -32,52 +32,49 @@ export function alterIsr(
   }
   const isr = partition.replicas.filter((id) => command.isr.some(({ broker }) => broker === id));
   const lost = command.losing === undefined ? [] : [command.losing];
-  const record = new Electorate(image, context).change(partition, { isr, lost });
-  if (record === undefined) return { records: [], answer: partition };
-  const answer = apply(image, [record], image.offset, image.term).partition(partition.id);
-  return { records: [record], answer: answer as MetadataPartition };
+  const record = new Eligibility(image, context).change(partition, { isr, lost });
+  if (record === undefined) return { records: [], result: partition };
+  const changed = apply(image, [record], image.offset, image.term).partition(partition.id);
+  return { records: [record], result: changed as MetadataPartition };
 }
 
-/**
- * A leader with older epochs must catch up with the metadata. One with newer epochs has them from a newer
- * controller.
- */
+/** A leader with older epochs must catch up with the metadata. Newer epochs come from a newer controller. */
 function checkEpochs(partition: MetadataPartition, command: AlterIsr): void {
   const { broker } = command;
   const leaderEpoch = requireInteger('a leader epoch', command.leaderEpoch, 0);
   const partitionEpoch = requireInteger('a partition epoch', command.partitionEpoch, 0);
-  const which = `partition ${partition.partition} of '${partition.topic}'`;
+  const label = `partition ${partition.partition} of '${partition.topic}'`;
   if (leaderEpoch > partition.epoch || partitionEpoch > partition.partitionEpoch) {
     throw new TidemarkError(
       'NOT_CONTROLLER',
-      `Broker ${broker} knows a later epoch of ${which} than this controller. Ask the current controller.`,
+      `Broker ${broker} knows a later epoch of ${label} than this controller. Send the request to the current controller.`,
     );
   }
   if (leaderEpoch !== partition.epoch) {
     throw new TidemarkError(
       'FENCED_LEADER_EPOCH',
-      `Broker ${broker} led ${which} in epoch ${show(leaderEpoch)}, but the epoch is now ${partition.epoch}. Wait for the newer metadata.`,
+      `Broker ${broker} led ${label} in epoch ${show(leaderEpoch)}, but the epoch is now ${partition.epoch}. Wait for the newer metadata.`,
     );
   }
   if (partition.leader !== broker) {
     throw new TidemarkError(
       'INVALID_ARGUMENT',
-      `Broker ${broker} does not lead ${which}. Only the leader, broker ${partition.leader}, can change the ISR.`,
+      `Broker ${broker} does not lead ${label}. Only the leader, broker ${partition.leader}, can change the ISR.`,
     );
   }
   if (partitionEpoch !== partition.partitionEpoch) {
     throw new TidemarkError(
       'INVALID_UPDATE_VERSION',
-      `Broker ${broker} has proposed an ISR for partition epoch ${show(partitionEpoch)} of ${which}, but the epoch is now ${partition.partitionEpoch}. Propose again with the newer metadata.`,
+      `Broker ${broker} has proposed an ISR for partition epoch ${show(partitionEpoch)} of ${label}, but the epoch is now ${partition.partitionEpoch}. Propose again with the newer metadata.`,
     );
   }
 }
 
 function checkMembers({ partition, topic, replicas, leader }: MetadataPartition, { isr }: AlterIsr): void {
   const ids = Array.isArray(isr) ? [...isr].map((member) => member?.broker) : [];
-  const isSound =
+  const isValid =
     new Set(ids).size === ids.length && ids.includes(leader) && ids.every((id) => replicas.includes(id));
-  if (isSound) return;
+  if (isValid) return;
   throw new TidemarkError(
     'INVALID_ARGUMENT',
     `The ISR of partition ${partition} of '${topic}' must contain its leader ${leader}, and only its replicas ${replicas.join(', ')}, each once; got ${ids.map(show).join(', ')}.`,
@@ -92,7 +89,7 @@ function checkEligible(
   context: DecisionContext,
 ): void {
   const isCurrent = image.broker(id)?.epoch === epoch;
-  if (isCurrent && new Electorate(image, context).isActive(id)) return;
+  if (isCurrent && new Eligibility(image, context).isActive(id)) return;
   const reason = isCurrent
     ? 'it is fenced, shutting down or dead'
     : 'it has restarted since the leader heard from it';
@@ -106,10 +103,10 @@ export function electLeader(
   image: MetadataImage,
   { topic, partition: index, election = 'preferred', insteadOf }: ElectLeader,
   context: DecisionContext,
-): Outcome<AnswerTo<ElectLeader>> {
+): Outcome<ResultOf<ElectLeader>> {
   const partition = existingPartition(image, topic, index);
-  const electorate = new Electorate(image, context);
-  if (election === 'unclean') return electUncleanly(partition, electorate);
+  const eligibility = new Eligibility(image, context);
+  if (election === 'unclean') return electUncleanly(partition, eligibility);
   if (election !== 'preferred') {
     throw new TidemarkError(
       'INVALID_ARGUMENT',
@@ -117,78 +114,78 @@ export function electLeader(
     );
   }
   const { leader, replicas, isr } = partition;
-  const which = `partition ${index} of '${topic}'`;
-  const heir =
+  const label = `partition ${index} of '${topic}'`;
+  const newLeader =
     insteadOf === undefined
       ? replicas[0]
-      : replicas.find((id) => id !== insteadOf && isr.includes(id) && electorate.canLead(id, partition));
-  if (leader === heir || (insteadOf !== undefined && leader !== insteadOf))
-    throw new TidemarkError('ELECTION_NOT_NEEDED', `Broker ${leader} already leads ${which}.`);
-  const record = heir === undefined ? undefined : electionOf(heir, partition, electorate);
-  if (heir === undefined || record === undefined) throw unavailable(partition, election);
-  return { records: [record], answer: { leader: heir } };
+      : replicas.find((id) => id !== insteadOf && isr.includes(id) && eligibility.canLead(id, partition));
+  if (leader === newLeader || (insteadOf !== undefined && leader !== insteadOf))
+    throw new TidemarkError('ELECTION_NOT_NEEDED', `Broker ${leader} already leads ${label}.`);
+  const record = newLeader === undefined ? undefined : electionOf(newLeader, partition, eligibility);
+  if (newLeader === undefined || record === undefined) throw noCandidateError(partition, election);
+  return { records: [record], result: { leader: newLeader } };
 }
 
-/** The refusal of an election that has no candidate. */
-export function unavailable(
+/** The error for an election without a candidate. */
+export function noCandidateError(
   { topic, partition, replicas }: MetadataPartition,
   election: 'preferred' | 'unclean',
 ): TidemarkError {
-  const which = `partition ${partition} of '${topic}'`;
+  const label = `partition ${partition} of '${topic}'`;
   return election === 'preferred'
     ? new TidemarkError(
         'PREFERRED_LEADER_NOT_AVAILABLE',
-        `Broker ${replicas[0]} cannot lead ${which}, because it is not running or not in sync; try again when it is.`,
+        `Broker ${replicas[0]} cannot lead ${label}, because it is not running or not in sync; try again when it is.`,
       )
     : new TidemarkError(
         'ELIGIBLE_LEADERS_NOT_AVAILABLE',
-        `None of the brokers ${replicas.join(', ')} that have ${which} is running with its log; start one, and try again.`,
+        `None of the brokers ${replicas.join(', ')} that have ${label} is running with its log; start one, and try again.`,
       );
 }
 
 function electUncleanly(
   partition: MetadataPartition,
-  electorate: Electorate,
-): Outcome<AnswerTo<ElectLeader>> {
+  eligibility: Eligibility,
+): Outcome<ResultOf<ElectLeader>> {
   const { leader: before, topic, partition: index } = partition;
-  const which = `partition ${index} of '${topic}'`;
+  const label = `partition ${index} of '${topic}'`;
   if (before !== -1) {
     throw new TidemarkError(
       'ELECTION_NOT_NEEDED',
-      `Broker ${before} already leads ${which}. An unclean election is only for partitions without a leader.`,
+      `Broker ${before} already leads ${label}. An unclean election is only for partitions without a leader.`,
     );
   }
-  // A replica that could lead without loss would be the leader already.
-  const standing = electorate.uncleanly(partition);
-  const record = standing && electorate.change(partition, standing);
-  if (standing?.leader === undefined || record === undefined) throw unavailable(partition, 'unclean');
-  return { records: [record], answer: { leader: record.leader ?? standing.leader } };
+  // A replica that could lead without loss would already be the leader.
+  const update = eligibility.electUnclean(partition);
+  const record = update && eligibility.change(partition, update);
+  if (update?.leader === undefined || record === undefined) throw noCandidateError(partition, 'unclean');
+  return { records: [record], result: { leader: record.leader ?? update.leader } };
 }
 
 export function balanceLeaders(
   image: MetadataImage,
   _: BalanceLeaders,
   context: DecisionContext,
-): Outcome<AnswerTo<BalanceLeaders>> {
-  const electorate = new Electorate(image, context);
+): Outcome<ResultOf<BalanceLeaders>> {
+  const eligibility = new Eligibility(image, context);
   const records: MetadataRecord[] = [];
   const moved: number[] = [];
   for (const partition of image.partitions()) {
     if (partition.leader === partition.replicas[0]) continue;
-    const record = electionOf(partition.replicas[0], partition, electorate);
+    const record = electionOf(partition.replicas[0], partition, eligibility);
     if (record === undefined) continue;
     records.push(record);
     moved.push(partition.id);
   }
-  return { records, answer: { moved } };
+  return { records, result: { moved } };
 }
 
-/** Lets this replica lead, if it is in sync. */
+/** Returns undefined unless the replica is in sync and can lead. */
 function electionOf(
-  heir: number,
+  newLeader: number,
   partition: MetadataPartition,
-  electorate: Electorate,
+  eligibility: Eligibility,
 ): MetadataRecord | undefined {
-  const isAble = partition.isr.includes(heir) && electorate.canLead(heir, partition);
-  return isAble ? electorate.change(partition, electorate.under(heir, partition)) : undefined;
+  const canLead = partition.isr.includes(newLeader) && eligibility.canLead(newLeader, partition);
+  return canLead ? eligibility.change(partition, eligibility.withLeader(newLeader, partition)) : undefined;
 }

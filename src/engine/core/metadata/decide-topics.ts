@@ -1,32 +1,32 @@
 import { requireInteger, show, TidemarkError } from '../../common/errors.ts';
-import { PARTITIONS_A_TOPIC_MAX, PARTITIONS_MAX } from '../../common/limits.ts';
+import { MAX_PARTITIONS, MAX_PARTITIONS_PER_TOPIC } from '../../common/limits.ts';
 import type {
-  AnswerTo,
   CreatePartitions,
   CreateTopic,
   DecisionContext,
   DeleteTopic,
   Outcome,
   RemovePartitions,
+  ResultOf,
 } from './commands.ts';
-import { Electorate } from './election.ts';
+import { Eligibility } from './election.ts';
 import { existingTopic, type MetadataImage, type MetadataPartition } from './image.ts';
-import { spreadReplicas, withRoom } from './placement.ts';
+import { spreadReplicas, withFreeSpace } from './placement.ts';
 import type { PartitionRecord } from './records.ts';
-import { acceptConfig, clusterDefaults } from './topic-config.ts';
+import { clusterDefaults, parseConfig } from './topic-config.ts';
 import { checkNewTopicName } from './topic-name.ts';
 
 type Assignments = readonly (readonly number[])[];
 
-/** The replicas of new partitions, and how many more each of them is to get. */
-interface Placed {
+/** The replicas of new partitions, and how many more each is to get later. */
+interface Placement {
   readonly assignments: Assignments;
   readonly missing: number;
 }
 
-const DEFAULT_REPLICAS_MAX = 3;
+const DEFAULT_MAX_REPLICAS = 3;
 
-export function nameTaken(name: string): TidemarkError {
+export function topicExistsError(name: string): TidemarkError {
   return new TidemarkError(
     'TOPIC_ALREADY_EXISTS',
     `Topic '${name}' exists already. Use it, or choose another name.`,
@@ -37,33 +37,33 @@ export function createTopic(
   image: MetadataImage,
   command: CreateTopic,
   context: DecisionContext,
-): Outcome<AnswerTo<CreateTopic>> {
+): Outcome<ResultOf<CreateTopic>> {
   const { name, validateOnly } = command;
   checkNewTopicName(name);
-  if (image.topic(name) !== undefined) throw nameTaken(name);
-  const config = acceptConfig(command.config, clusterDefaults(image, context.defaults));
-  const electorate = new Electorate(image, context);
-  const placed = placedBy(image, command, electorate);
-  const { assignments } = placed;
-  checkRoom(image, assignments.length);
+  if (image.topic(name) !== undefined) throw topicExistsError(name);
+  const config = parseConfig(command.config, clusterDefaults(image, context.defaults));
+  const eligibility = new Eligibility(image, context);
+  const placement = placementOf(image, command, eligibility);
+  const { assignments } = placement;
+  checkPartitionIds(image, assignments.length);
   const topicId = context.newUuid();
-  const partitions = partitionRecords(image, topicId, 0, placed, electorate);
+  const partitions = partitionRecords(image, topicId, 0, placement, eligibility);
   return {
     records: validateOnly === true ? [] : [{ type: 'topic', name, topicId, config }, ...partitions],
-    answer: { name, topicId, config, assignments },
+    result: { name, topicId, config, assignments },
   };
 }
 
-export function deleteTopic(image: MetadataImage, { name }: DeleteTopic): Outcome<AnswerTo<DeleteTopic>> {
+export function deleteTopic(image: MetadataImage, { name }: DeleteTopic): Outcome<ResultOf<DeleteTopic>> {
   const { topicId, partitions } = existingTopic(image, name);
-  return { records: [{ type: 'topic-removed', topicId }], answer: { topicId, partitions } };
+  return { records: [{ type: 'topic-removed', topicId }], result: { topicId, partitions } };
 }
 
 export function createPartitions(
   image: MetadataImage,
   { topic: name, count, assignments: given, validateOnly }: CreatePartitions,
   context: DecisionContext,
-): Outcome<AnswerTo<CreatePartitions>> {
+): Outcome<ResultOf<CreatePartitions>> {
   const { topicId, partitions } = existingTopic(image, name);
   const before = partitions.length;
   checkPartitions(count);
@@ -73,8 +73,8 @@ export function createPartitions(
       `Topic '${name}' has ${before} partitions, and the number can only grow; got ${count}.`,
     );
   }
-  const electorate = new Electorate(image, context);
-  // During a reassignment a partition has more replicas than it will have.
+  const eligibility = new Eligibility(image, context);
+  // A reassignment temporarily adds replicas.
   const { replicas, removing, missing } = image.partitionOf(name, 0) as MetadataPartition;
   const replicationFactor = replicas.length - removing.length;
   if (given !== undefined) {
@@ -86,13 +86,13 @@ export function createPartitions(
       );
     }
   }
-  const placed =
+  const placement =
     given === undefined
-      ? place(image, count - before, [1, replicationFactor + missing], electorate)
+      ? place(image, count - before, [1, replicationFactor + missing], eligibility)
       : { assignments: given, missing: 0 };
-  checkRoom(image, placed.assignments.length);
-  const records = partitionRecords(image, topicId, before, placed, electorate);
-  return { records: validateOnly === true ? [] : records, answer: { assignments: placed.assignments } };
+  checkPartitionIds(image, placement.assignments.length);
+  const records = partitionRecords(image, topicId, before, placement, eligibility);
+  return { records: validateOnly === true ? [] : records, result: { assignments: placement.assignments } };
 }
 
 export function removePartitions(
@@ -101,21 +101,21 @@ export function removePartitions(
 ): Outcome<undefined> {
   const { topicId, partitions } = existingTopic(image, name);
   const isLess = requireInteger('a number of partitions', count, 1) < partitions.length;
-  return { records: isLess ? [{ type: 'partitions-removed', topicId, count }] : [], answer: undefined };
+  return { records: isLess ? [{ type: 'partitions-removed', topicId, count }] : [], result: undefined };
 }
 
-function placedBy(image: MetadataImage, command: CreateTopic, electorate: Electorate): Placed {
+function placementOf(image: MetadataImage, command: CreateTopic, eligibility: Eligibility): Placement {
   const { assignments, partitions, replicationFactor } = command;
   if (assignments === undefined) {
-    const { replicasMin = 1, replicasMax = DEFAULT_REPLICAS_MAX } = command;
-    for (const number of [replicationFactor ?? 1, replicasMin, replicasMax]) checkFactor(number);
+    const { minReplicas = 1, maxReplicas = DEFAULT_MAX_REPLICAS } = command;
+    for (const number of [replicationFactor ?? 1, minReplicas, maxReplicas]) checkFactor(number);
     const brokers = image.brokers();
-    const places = brokers.filter(({ id }) => !electorate.isDraining(id)).length;
-    // A cluster with fewer brokers than that lacks nothing.
-    const wanted = replicationFactor ?? Math.max(replicasMin, Math.min(replicasMax, places));
-    if (wanted > places) throw tooFewBrokers(wanted, places, brokers.length - places);
+    const available = brokers.filter(({ id }) => !eligibility.isDraining(id)).length;
+    // A smaller cluster lowers the default, so no replicas count as missing.
+    const wanted = replicationFactor ?? Math.max(minReplicas, Math.min(maxReplicas, available));
+    if (wanted > available) throw tooFewBrokers(wanted, available, brokers.length - available);
     checkPartitions(partitions ?? 1);
-    return place(image, partitions ?? 1, [replicasMin, wanted], electorate);
+    return place(image, partitions ?? 1, [minReplicas, wanted], eligibility);
   }
   if (partitions !== undefined || replicationFactor !== undefined) {
     throw new TidemarkError(
@@ -128,38 +128,39 @@ function placedBy(image: MetadataImage, command: CreateTopic, electorate: Electo
   return { assignments, missing: 0 };
 }
 
-function tooFewBrokers(wanted: number, places: number, emptied: number): TidemarkError {
-  const others = emptied === 0 ? '' : `, and ${emptied} that ${emptied === 1 ? 'is' : 'are'} being emptied`;
+function tooFewBrokers(wanted: number, available: number, draining: number): TidemarkError {
+  const others =
+    draining === 0 ? '' : `, and ${draining} that ${draining === 1 ? 'is' : 'are'} being drained`;
   return new TidemarkError(
     'INVALID_REPLICATION_FACTOR',
-    `A replication factor of ${wanted} needs as many brokers; the cluster has ${places}${others}.`,
+    `A replication factor of ${wanted} needs as many brokers; the cluster has ${available}${others}.`,
   );
 }
 
 /**
- * Chooses the replicas that active brokers can take now: at least `least`, and at most `wanted`. The others
- * are missing until more brokers run.
+ * Chooses between `min` and `wanted` replicas among the active brokers. The rest are missing until more
+ * brokers run.
  */
 function place(
   image: MetadataImage,
   partitions: number,
-  [least, wanted]: readonly [number, number],
-  electorate: Electorate,
-): Placed {
-  const free = image.brokers().filter(({ id }) => electorate.isActive(id) && !electorate.isDraining(id));
-  const replicationFactor = Math.min(wanted, free.length);
-  if (replicationFactor < least) {
+  [min, wanted]: readonly [number, number],
+  eligibility: Eligibility,
+): Placement {
+  const active = image.brokers().filter(({ id }) => eligibility.isActive(id) && !eligibility.isDraining(id));
+  const replicationFactor = Math.min(wanted, active.length);
+  if (replicationFactor < min) {
     throw new TidemarkError(
       'INVALID_REPLICATION_FACTOR',
-      `A new partition needs at least ${least} running ${least === 1 ? 'broker' : 'brokers'}; ${free.length} are running.`,
+      `A new partition needs at least ${min} running ${min === 1 ? 'broker' : 'brokers'}; ${active.length} are running.`,
     );
   }
-  const places = free.map(({ id, rack }) => {
+  const available = active.map(({ id, rack }) => {
     const held = image.fields.held.get(id)?.size ?? 0;
-    return { id, rack, held, freeBytes: electorate.freeBytes(id) };
+    return { id, rack, held, freeBytes: eligibility.freeBytes(id) };
   });
-  const roomy = withRoom(places, replicationFactor);
-  const assignments = spreadReplicas(roomy, partitions, replicationFactor, image.fields.nextPartition);
+  const candidates = withFreeSpace(available, replicationFactor);
+  const assignments = spreadReplicas(candidates, partitions, replicationFactor, image.fields.nextPartition);
   return { assignments, missing: wanted - replicationFactor };
 }
 
@@ -172,42 +173,45 @@ function checkFactor(count: number): void {
 }
 
 function checkPartitions(count: number): void {
-  if (Number.isInteger(count) && count >= 1 && count <= PARTITIONS_A_TOPIC_MAX) return;
+  if (Number.isInteger(count) && count >= 1 && count <= MAX_PARTITIONS_PER_TOPIC) return;
   throw new TidemarkError(
     'INVALID_PARTITIONS',
-    `A topic has 1 to ${PARTITIONS_A_TOPIC_MAX} partitions; got ${show(count)}.`,
+    `A topic has 1 to ${MAX_PARTITIONS_PER_TOPIC} partitions; got ${show(count)}.`,
   );
 }
 
-/** Partition ids are never reused, so that remains of a deleted partition cannot be taken for another one. */
-function checkRoom(image: MetadataImage, partitions: number): void {
-  if (image.fields.nextPartition + partitions <= PARTITIONS_MAX) return;
+/**
+ * Partition ids are never reused, so that leftovers of a deleted partition cannot be mistaken for another
+ * one.
+ */
+function checkPartitionIds(image: MetadataImage, partitions: number): void {
+  if (image.fields.nextPartition + partitions <= MAX_PARTITIONS) return;
   throw new TidemarkError(
     'INVALID_PARTITIONS',
-    `A cluster can create ${PARTITIONS_MAX} partitions in total, deleted ones included, and ${PARTITIONS_MAX - image.fields.nextPartition} are left.`,
+    `A cluster can create ${MAX_PARTITIONS} partitions in total, deleted ones included, and ${MAX_PARTITIONS - image.fields.nextPartition} are left.`,
   );
 }
 
 function checkAssignments(image: MetadataImage, assignments: Assignments): void {
-  const refuse = (what: string): never => {
+  const reject = (what: string): never => {
     throw new TidemarkError('INVALID_REPLICA_ASSIGNMENT', what);
   };
   if (!Array.isArray(assignments) || ![...assignments].every((replicas) => Array.isArray(replicas))) {
-    refuse(`Assignments must be a list of brokers for each partition; got ${show(assignments)}.`);
+    reject(`Assignments must be a list of brokers for each partition; got ${show(assignments)}.`);
   }
   for (const [partition, replicas] of assignments.entries()) {
-    const which = `The assignment of partition ${partition}`;
-    if (replicas.length === 0) refuse(`${which} is empty; it needs at least one broker.`);
+    const label = `The assignment of partition ${partition}`;
+    if (replicas.length === 0) reject(`${label} is empty; it needs at least one broker.`);
     if (new Set(replicas).size !== replicas.length) {
-      refuse(`${which} names a broker twice: ${replicas.map(show).join(', ')}.`);
+      reject(`${label} names a broker twice: ${replicas.map(show).join(', ')}.`);
     }
     for (const id of replicas) {
       if (typeof id !== 'number' || image.broker(id) === undefined)
-        refuse(`${which} names broker ${show(id)}, which is not registered.`);
+        reject(`${label} names broker ${show(id)}, which is not registered.`);
     }
     if (replicas.length !== assignments[0].length) {
-      refuse(
-        `${which} has ${replicas.length} replicas, and that of partition 0 has ${assignments[0].length}; all need the same number.`,
+      reject(
+        `${label} has ${replicas.length} replicas, and that of partition 0 has ${assignments[0].length}; all need the same number.`,
       );
     }
   }
@@ -218,12 +222,12 @@ function partitionRecords(
   image: MetadataImage,
   topicId: string,
   first: number,
-  { assignments, missing }: Placed,
-  electorate: Electorate,
+  { assignments, missing }: Placement,
+  eligibility: Eligibility,
 ): PartitionRecord[] {
   return assignments.map((replicas, n): PartitionRecord => {
     const partition = first + n;
-    const isr = replicas.filter((id) => electorate.isActive(id));
+    const isr = replicas.filter((id) => eligibility.isActive(id));
     if (isr.length === 0) {
       throw new TidemarkError(
         'INVALID_REPLICA_ASSIGNMENT',

@@ -1,11 +1,11 @@
 import { isUtf8 } from 'node:buffer';
 import { show, TidemarkError } from '../../common/errors.ts';
-import { BROKERS_MAX, PARTITIONS_A_TOPIC_MAX, PARTITIONS_MAX } from '../../common/limits.ts';
+import { MAX_BROKERS, MAX_PARTITIONS, MAX_PARTITIONS_PER_TOPIC } from '../../common/limits.ts';
 import { operations, patternTypes, permissions, resourceTypes } from '../access/acl.ts';
 import {
   ALL_BROKERS,
-  BROKER_ID_MAX,
   CLUSTER_ID,
+  MAX_BROKER_ID,
   METADATA_VERSION,
   type MetadataRecord,
   type PartitionRecord,
@@ -14,18 +14,18 @@ import {
   UUID,
 } from './records.ts';
 
-/** Returns what the value must be, in words, or undefined if it is valid. */
+/** Returns a description of the expected value, or undefined if the value is valid. */
 type Check = (value: unknown) => string | undefined;
 type Fields = { readonly [name: string]: Check };
 
-const EPOCH_MAX = 2 ** 31 - 1;
+const MAX_EPOCH = 2 ** 31 - 1;
 const PROPERTY = /^[a-z0-9.-]{1,100}$/;
 
-const brokerId = integer(1, BROKER_ID_MAX);
+const brokerId = integer(1, MAX_BROKER_ID);
 const uuid = text(UUID);
 const counter = integer(0);
-const epoch = integer(0, EPOCH_MAX);
-const partitionId = integer(0, PARTITIONS_MAX - 1);
+const epoch = integer(0, MAX_EPOCH);
+const partitionId = integer(0, MAX_PARTITIONS - 1);
 const leader: Check = (value) => (value === -1 ? undefined : brokerId(value));
 const state = oneOf(['fenced', 'active', 'shutting-down']);
 
@@ -62,7 +62,7 @@ const fieldsByType: { readonly [type in MetadataRecord['type']]: Fields } = {
   partition: {
     id: partitionId,
     topicId: uuid,
-    partition: integer(0, PARTITIONS_A_TOPIC_MAX - 1),
+    partition: integer(0, MAX_PARTITIONS_PER_TOPIC - 1),
     replicas: brokers(1),
     isr: brokers(1),
     leader,
@@ -72,7 +72,7 @@ const fieldsByType: { readonly [type in MetadataRecord['type']]: Fields } = {
     adding: orAbsent(brokers(1)),
     removing: orAbsent(brokers(1)),
     throttle: orAbsent(integer(1)),
-    missing: orAbsent(integer(1, BROKERS_MAX)),
+    missing: orAbsent(integer(1, MAX_BROKERS)),
     lostDirectory: orAbsent(uuid),
   },
   'partition-change': {
@@ -86,51 +86,53 @@ const fieldsByType: { readonly [type in MetadataRecord['type']]: Fields } = {
     adding: orAbsent(brokers(0)),
     removing: orAbsent(brokers(0)),
     throttle: orAbsent(orNull(integer(1))),
-    missing: orAbsent(integer(0, BROKERS_MAX)),
+    missing: orAbsent(integer(0, MAX_BROKERS)),
     lostDirectory: orAbsent(orNull(uuid)),
   },
-  'partitions-removed': { topicId: uuid, count: integer(1, PARTITIONS_A_TOPIC_MAX) },
+  'partitions-removed': { topicId: uuid, count: integer(1, MAX_PARTITIONS_PER_TOPIC) },
   'producer-ids': {
     broker: brokerId,
     brokerEpoch: counter,
     first: counter,
-    count: integer(1, EPOCH_MAX),
+    count: integer(1, MAX_EPOCH),
   },
   acl,
   'acl-removed': acl,
-  ids: { nextPartition: integer(0, PARTITIONS_MAX), nextBrokerEpoch: counter, nextProducerId: counter },
+  ids: { nextPartition: integer(0, MAX_PARTITIONS), nextBrokerEpoch: counter, nextProducerId: counter },
 };
 
-/** Record types that earlier versions have written, and that mean nothing any more. */
+/** Record types of earlier versions, which are now skipped. */
 const RETIRED: ReadonlySet<unknown> = new Set(['cut-over', 'quota']);
 
 /**
- * Reads the output of encodeRecords, which may be damaged in any way. `where` names the file and the position
+ * Decodes the output of encodeRecords(), which may be corrupt in any way. `where` names the file and position
  * in errors.
  */
 export function decodeRecords(bytes: Uint8Array, where: string): MetadataRecord[] {
-  if (!isUtf8(bytes)) throw damaged(where, 'it is not UTF-8');
+  if (!isUtf8(bytes)) throw corruptError(where, 'it is not UTF-8');
   let parsed: unknown;
   try {
     parsed = JSON.parse(Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString());
   } catch (cause) {
-    throw damaged(where, `it is not JSON: ${(cause as Error).message}`, cause);
+    throw corruptError(where, `it is not JSON: ${(cause as Error).message}`, cause);
   }
-  if (!Array.isArray(parsed)) throw damaged(where, `it must be a list of records; it is ${show(parsed)}`);
+  if (!Array.isArray(parsed))
+    throw corruptError(where, `it must be a list of records; it is ${show(parsed)}`);
   return parsed.flatMap((value, n) => (RETIRED.has(value?.type) ? [] : [recordOf(where, n, value)]));
 }
 
 function recordOf(where: string, n: number, value: unknown): MetadataRecord {
-  if (!isObject(value)) throw damaged(where, `record ${n} must be an object; it is ${show(value)}`);
+  if (!isObject(value)) throw corruptError(where, `record ${n} must be an object; it is ${show(value)}`);
   const { type } = value;
   if (typeof type !== 'string') {
-    throw damaged(where, `the type of record ${n} must be a string; it is ${show(type)}`);
+    throw corruptError(where, `the type of record ${n} must be a string; it is ${show(type)}`);
   }
-  if (!Object.hasOwn(fieldsByType, type)) throw newer(where, `record ${n} is of type ${show(type)}`);
+  if (!Object.hasOwn(fieldsByType, type))
+    throw newerVersionError(where, `record ${n} is of type ${show(type)}`);
   const fields = fieldsByType[type as MetadataRecord['type']];
   for (const name of Object.keys(value)) {
     if (name !== 'type' && !Object.hasOwn(fields, name)) {
-      throw newer(where, `record ${n} (${type}) has a field ${show(name)}`);
+      throw newerVersionError(where, `record ${n} (${type}) has a field ${show(name)}`);
     }
   }
   const record: Record<string, unknown> = { type };
@@ -138,20 +140,20 @@ function recordOf(where: string, n: number, value: unknown): MetadataRecord {
     const field = value[name];
     const expected = fields[name](field);
     if (expected !== undefined) {
-      throw damaged(where, `${name} of record ${n} (${type}) must be ${expected}; it is ${show(field)}`);
+      throw corruptError(where, `${name} of record ${n} (${type}) must be ${expected}; it is ${show(field)}`);
     }
     if (field !== undefined) record[name] = field;
   }
   if (type === 'cluster' && (record.version as number) > METADATA_VERSION) {
-    throw newer(where, `record ${n} begins a cluster of version ${record.version}`);
+    throw newerVersionError(where, `record ${n} begins a cluster of version ${record.version}`);
   }
-  const fault = type === 'partition' ? partitionFault(record as unknown as PartitionRecord) : undefined;
-  if (fault !== undefined) throw damaged(where, `record ${n} (partition): ${fault}`);
+  const problem = type === 'partition' ? checkPartition(record as unknown as PartitionRecord) : undefined;
+  if (problem !== undefined) throw corruptError(where, `record ${n} (partition): ${problem}`);
   return record as unknown as MetadataRecord;
 }
 
 /** Checks fields against each other. */
-function partitionFault(record: PartitionRecord): string | undefined {
+function checkPartition(record: PartitionRecord): string | undefined {
   const { replicas, isr, leader: led, eligible = [], adding = [], removing = [] } = record;
   if (!isr.every((broker) => replicas.includes(broker))) return 'its ISR must be some of its replicas';
   if (led !== -1 && !isr.includes(led)) return 'its leader must be in its ISR';
@@ -164,9 +166,9 @@ function partitionFault(record: PartitionRecord): string | undefined {
   return undefined;
 }
 
-/** Does not say what is wrong, because an error must not show credentials. */
+/** Gives no details, because an error must not reveal credentials. */
 function credentials(value: unknown): string | undefined {
-  const isSound =
+  const isValid =
     Array.isArray(value) &&
     value.every(
       (each) =>
@@ -174,7 +176,7 @@ function credentials(value: unknown): string | undefined {
         Object.keys(each).length === Object.keys(credentialFields).length &&
         Object.entries(credentialFields).every(([name, check]) => check(each[name]) === undefined),
     );
-  return isSound ? undefined : 'a list of SCRAM credentials';
+  return isValid ? undefined : 'a list of SCRAM credentials';
 }
 
 function integer(min: number, max = Number.MAX_SAFE_INTEGER): Check {
@@ -203,12 +205,12 @@ function brokers(atLeast: number): Check {
 }
 
 function config(value: unknown): string | undefined {
-  const isSound =
+  const isValid =
     isObject(value) &&
     Object.entries(value).every(
       ([name, each]) => PROPERTY.test(name) && (typeof each === 'string' || Number.isFinite(each)),
     );
-  return isSound ? undefined : 'an object of property names with strings or numbers';
+  return isValid ? undefined : 'an object of property names with strings or numbers';
 }
 
 function orNull(check: Check): Check {
@@ -226,17 +228,17 @@ function isObject(value: unknown): value is Record<string, unknown> {
   return value !== null && typeof value === 'object' && !Array.isArray(value);
 }
 
-function damaged(where: string, what: string, cause?: unknown): TidemarkError {
+function corruptError(where: string, what: string, cause?: unknown): TidemarkError {
   return new TidemarkError(
     'DATA_DIRECTORY_INVALID',
-    `The metadata in ${where} are damaged: ${what}. Restore them from a copy. The records of topics are not affected.`,
+    `The metadata in ${where} is corrupt: ${what}. Restore it from a backup. The records of topics are not affected.`,
     { cause },
   );
 }
 
-function newer(where: string, what: string): TidemarkError {
+function newerVersionError(where: string, what: string): TidemarkError {
   return new TidemarkError(
     'DATA_DIRECTORY_INVALID',
-    `The metadata in ${where} were written by a newer version of Tidemark: ${what}, which this version does not know. Use the newer version, or another directory.`,
+    `The metadata in ${where} was written by a newer version of Tidemark: ${what}, which this version does not know. Use the newer version, or another directory.`,
   );
 }

@@ -1,8 +1,8 @@
 import type { DecisionContext } from './commands.ts';
 import type { BrokerRegistration, MetadataImage, MetadataPartition } from './image.ts';
 import type { PartitionChangeRecord } from './records.ts';
-import { furthestFirst } from './reopening.ts';
-import { mayElectUnclean, minInSync } from './topic-config.ts';
+import { longestFirst } from './reopening.ts';
+import { mayElectUnclean, minIsrOf } from './topic-config.ts';
 
 // What a broker may do for a partition with which it is in sync, by the state of the broker:
 //
@@ -18,10 +18,10 @@ import { mayElectUnclean, minInSync } from './topic-config.ts';
 // replica with a log.
 
 /**
- * Answers who can lead and who can be in sync. The broker that the present decision changes counts as changed
- * already.
+ * Decides which replicas may be leader or join the ISR. `changed` is a broker's registration as the current
+ * decision leaves it.
  */
-export class Electorate {
+export class Eligibility {
   readonly #image: MetadataImage;
   readonly #context: DecisionContext;
   readonly #changed: BrokerRegistration | undefined;
@@ -36,12 +36,10 @@ export class Electorate {
     return this.#changed?.id === id ? this.#changed : this.#image.broker(id);
   }
 
-  /** Whether the broker gets no replicas of new partitions, because its own are being moved away. */
   isDraining(id: number): boolean {
     return this.#context.isDraining(id);
   }
 
-  /** The free room on the broker's disk. */
   freeBytes(id: number): number {
     return this.#context.freeBytes(id);
   }
@@ -54,71 +52,72 @@ export class Electorate {
 
   /** Whether the broker can become the leader, if it is in sync. */
   canLead(id: number, partition: MetadataPartition): boolean {
-    return partition.lostDirectory === null && this.#isAble(id, partition);
+    return partition.lostDirectory === null && this.#isActiveWithLog(id, partition);
   }
 
-  #isAble(id: number, partition: MetadataPartition): boolean {
+  #isActiveWithLog(id: number, partition: MetadataPartition): boolean {
     return this.isActive(id) && this.#context.hasLog(id, partition.id);
   }
 
-  /** Whether the broker runs, if only to shut down. */
+  /** Whether the broker is running, even if it is shutting down. */
   isUp(id: number): boolean {
     const broker = this.#broker(id);
     return broker !== undefined && broker.state !== 'fenced' && this.#context.isAlive(id, broker.epoch);
   }
 
-  /** Whether a leader can stay. One that is shutting down stays until another one can lead. */
-  #leadsOn(id: number, partition: MetadataPartition): boolean {
+  /** A leader that is shutting down stays until another replica can lead. */
+  #canStayLeader(id: number, partition: MetadataPartition): boolean {
     return this.isUp(id) && this.#context.hasLog(id, partition.id);
   }
 
   /**
-   * Elects a leader. The present one stays, unless it is shutting down. Else it is the first replica that is
-   * in sync and can lead, or the first that is eligible. Returns -1 if there is none: any other replica may
-   * lack acknowledged records.
+   * Keeps the current leader, unless it is shutting down. Otherwise picks the first in-sync replica that can
+   * lead, or the first eligible one. Returns -1 if there is none: any other replica may lack acknowledged
+   * records.
    */
   elect(partition: MetadataPartition): number {
     const { leader, replicas, isr, eligible } = partition;
     if (this.canLead(leader, partition)) return leader;
     const other = replicas.find((id) => isr.includes(id) && this.canLead(id, partition));
     if (other !== undefined) return other;
-    if (this.#leadsOn(leader, partition)) return leader;
-    return replicas.find((id) => eligible.includes(id) && this.#isAble(id, partition)) ?? -1;
+    if (this.#canStayLeader(leader, partition)) return leader;
+    return replicas.find((id) => eligible.includes(id) && this.#isActiveWithLog(id, partition)) ?? -1;
   }
 
-  /** Returns how the partition stands under this leader. The ISR keeps its active members. */
-  under(leader: number, partition: MetadataPartition): PartitionStanding {
+  /** The ISR keeps its active members. */
+  withLeader(leader: number, partition: MetadataPartition): PartitionUpdate {
     const { isr, lostDirectory } = partition;
     if (isr.includes(leader)) return { leader, isr: isr.filter((id) => id === leader || this.isActive(id)) };
-    // All of the ISR is down. If its last member has lost its directory, what it has now does not count.
+    // The whole ISR is down. If its last member has lost its directory, that member's current log does not
+    // count.
     const lost = lostDirectory === null ? [] : isr;
     return { leader, isr: [leader], lostDirectory: null, lost };
   }
 
   /**
-   * Returns how the partition stands after brokers have changed. Without a leader nothing is committed, so no
-   * replica falls behind, and the ISR stays as it is: its first member that returns can lead.
+   * Updates the leader and the ISR after brokers have changed. Without a leader nothing is committed, so no
+   * replica falls behind and the ISR stays: the first member that returns can lead.
    */
-  settle(partition: MetadataPartition): PartitionStanding {
+  reconcile(partition: MetadataPartition): PartitionUpdate {
     const leader = this.elect(partition);
-    if (leader !== -1) return this.under(leader, partition);
+    if (leader !== -1) return this.withLeader(leader, partition);
     const isAllowed = mayElectUnclean(this.#image, partition, this.#context.defaults);
-    return (isAllowed ? this.uncleanly(partition) : undefined) ?? { leader };
+    return (isAllowed ? this.electUnclean(partition) : undefined) ?? { leader };
   }
 
   /**
-   * Returns how the partition stands under the replica with the longest log, by epoch and then by offset.
-   * That one may lack acknowledged records. Undefined if no replica can lead.
+   * Elects the replica with the longest log, by epoch and then by offset, which may lack acknowledged
+   * records. Returns undefined if no replica can lead.
    */
-  uncleanly(partition: MetadataPartition): PartitionStanding | undefined {
-    const { id: which, replicas, isr, eligible } = partition;
-    const able = replicas
-      .filter((id) => this.#isAble(id, partition))
-      .map((id) => ({ id, end: this.#context.logEnd(id, which) }));
-    if (able.length === 0) return undefined;
+  electUnclean(partition: MetadataPartition): PartitionUpdate | undefined {
+    const { id: partitionId, replicas, isr, eligible } = partition;
+    const candidates = replicas
+      .filter((id) => this.#isActiveWithLog(id, partition))
+      .map((id) => ({ id, end: this.#context.logEnd(id, partitionId) }));
+    if (candidates.length === 0) return undefined;
     // The sort is stable: among equals the first replica wins.
-    const [{ id: leader }] = able.sort((one, other) => furthestFirst(one.end, other.end));
-    // From now on the records of the new leader count. Other replicas lose what they have beyond that.
+    const [{ id: leader }] = candidates.sort((one, other) => longestFirst(one.end, other.end));
+    // The new leader's log is now authoritative. Other replicas lose what they have beyond it.
     return { leader, isr: [leader], lostDirectory: null, lost: [...isr, ...eligible] };
   }
 
@@ -126,18 +125,18 @@ export class Electorate {
    * Returns a record of the differences, or undefined if there are none. Also completes a reassignment whose
    * new replicas are all in sync.
    */
-  change(before: MetadataPartition, next: PartitionStanding): PartitionChangeRecord | undefined {
-    const least = minInSync(this.#image, before, this.#context.defaults);
-    const standing = reassigned(before, next, {
+  change(before: MetadataPartition, next: PartitionUpdate): PartitionChangeRecord | undefined {
+    const minIsr = minIsrOf(this.#image, before, this.#context.defaults);
+    const update = completeReassignment(before, next, {
       canLead: (id) => this.canLead(id, before),
       isUp: (id) => this.isUp(id),
     });
-    return changeOf(before, standing, least, (id) => this.#context.hasLog(id, before.id));
+    return changeOf(before, update, minIsr, (id) => this.#context.hasLog(id, before.id));
   }
 }
 
 /** The fields of a partition that a decision changes. */
-export interface PartitionStanding {
+export interface PartitionUpdate {
   readonly replicas?: readonly number[] | undefined;
   readonly isr?: readonly number[] | undefined;
   readonly leader?: number | undefined;
@@ -151,18 +150,18 @@ export interface PartitionStanding {
 }
 
 /**
- * Returns a record of the differences, or undefined if there are none. `least` is the min.insync.replicas of
- * the partition. `hasLog` says which replicas have a usable log; others get a new one from the leader.
+ * Returns a record of the differences, or undefined if there are none. `hasLog` says which replicas have a
+ * usable log; the others get a new one from the leader.
  */
 export function changeOf(
   before: MetadataPartition,
-  next: PartitionStanding,
-  least: number,
+  next: PartitionUpdate,
+  minIsr: number,
   hasLog: (broker: number) => boolean,
-  beginsEpoch = false,
+  startsEpoch = false,
 ): PartitionChangeRecord | undefined {
   const { leader = before.leader } = next;
-  const eligible = eligibleAfter(before, next, least, hasLog);
+  const eligible = eligibleAfter(before, next, minIsr, hasLog);
   const record: Draft = {
     type: 'partition-change',
     id: before.id,
@@ -173,25 +172,25 @@ export function changeOf(
     if (list !== undefined && !isSame(list, before[name])) record[name] = list;
   }
   if (!isSame(eligible, before.eligible)) record.eligible = eligible;
-  if (leader !== before.leader || beginsEpoch) record.leader = leader;
+  if (leader !== before.leader || startsEpoch) record.leader = leader;
   if (next.throttle !== undefined && next.throttle !== before.throttle) record.throttle = next.throttle;
   const { lostDirectory, missing } = next;
   if (missing !== undefined && missing !== before.missing) record.missing = missing;
   if (lostDirectory !== undefined && lostDirectory !== before.lostDirectory)
     record.lostDirectory = lostDirectory;
-  return Object.keys(record).length === IDENTITY ? undefined : record;
+  return Object.keys(record).length === KEY_FIELDS ? undefined : record;
 }
 
 /**
- * Completes a reassignment: if all new replicas are in sync and one of the final ones can lead, the others
- * are removed. The preferred leader leads from then on, if it can. Final replicas that were there before have
- * to be in sync too, unless their brokers are down: they may stay so for good.
+ * Completes a reassignment: if all new replicas are in sync and a target replica can lead, the others are
+ * removed, and the preferred leader takes over if it can. Existing target replicas must be in sync too,
+ * unless their brokers are down, perhaps permanently.
  */
-export function reassigned(
+export function completeReassignment(
   before: MetadataPartition,
-  next: PartitionStanding,
+  next: PartitionUpdate,
   { canLead, isUp }: { canLead(broker: number): boolean; isUp(broker: number): boolean },
-): PartitionStanding {
+): PartitionUpdate {
   const { adding = before.adding, removing = before.removing } = next;
   if (adding.length === 0 && removing.length === 0) return next;
   const { replicas = before.replicas, isr = before.isr, leader = before.leader } = next;
@@ -199,16 +198,24 @@ export function reassigned(
   const isReady = (id: number): boolean => isr.includes(id) || (!adding.includes(id) && !isUp(id));
   if (leader === -1 || !wanted.every(isReady)) return next;
   const [preferred] = wanted;
-  const heir = canLead(preferred) ? preferred : wanted.includes(leader) ? leader : wanted.find(canLead);
-  if (heir === undefined) return next;
+  const newLeader = canLead(preferred) ? preferred : wanted.includes(leader) ? leader : wanted.find(canLead);
+  if (newLeader === undefined) return next;
   const inSync = wanted.filter((id) => isr.includes(id));
-  return { ...next, replicas: wanted, isr: inSync, leader: heir, adding: [], removing: [], throttle: null };
+  return {
+    ...next,
+    replicas: wanted,
+    isr: inSync,
+    leader: newLeader,
+    adding: [],
+    removing: [],
+    throttle: null,
+  };
 }
 
 type Draft = { -readonly [name in keyof PartitionChangeRecord]: PartitionChangeRecord[name] };
 
-/** The number of fields of a record without changes. */
-const IDENTITY = 3;
+/** The number of fields in a record without changes. */
+const KEY_FIELDS = 3;
 
 /**
  * Replicas that left the ISR when it shrank below min.insync.replicas, or later. Nothing was committed since,
@@ -216,11 +223,11 @@ const IDENTITY = 3;
  */
 function eligibleAfter(
   before: MetadataPartition,
-  { replicas = before.replicas, isr = before.isr, leader = before.leader, lost = [] }: PartitionStanding,
-  least: number,
+  { replicas = before.replicas, isr = before.isr, leader = before.leader, lost = [] }: PartitionUpdate,
+  minIsr: number,
   hasLog: (broker: number) => boolean,
 ): readonly number[] {
-  if (isr.length >= least) return [];
+  if (isr.length >= minIsr) return [];
   const had = (id: number): boolean => before.isr.includes(id) || before.eligible.includes(id);
   return replicas.filter(
     (id) => had(id) && !isr.includes(id) && !lost.includes(id) && (leader === -1 || hasLog(id)),

@@ -1,25 +1,25 @@
-/** The result of a look: who has been silent for a session, who is back, and when to look next. */
-export interface Findings {
+/** The senders whose sessions have just expired, those that have recovered, and when to check next. */
+export interface CheckResult {
   readonly suspected: number[];
-  readonly back: number[];
-  readonly nextLookMs: number;
+  readonly recovered: number[];
+  readonly nextCheckMs: number;
 }
 
 interface Session {
-  /** The time of the last heartbeat, as the sender wrote it. Undefined before the first. */
-  signMs: number | undefined;
-  /** When the silence began: at the last heartbeat, or when the session restarted. */
+  /** The sender's timestamp of its last heartbeat. Undefined before the first. */
+  heartbeatMs: number | undefined;
+  /** The time of the last heartbeat, or of the session's restart. */
   sinceMs: number;
   isSuspected: boolean;
 }
 
-/** A look comes at least this often per session, to notice when the observer itself was blocked. */
-const LOOKS_A_SESSION = 4;
+/** Checks run at least this often, to detect that the observer itself was blocked. */
+const CHECKS_PER_SESSION = 4;
 
 /**
- * Finds out who hangs, from the times of heartbeats. The observer may be blocked too, or the whole process.
- * After such a pause, nobody is suspected because of it, and all sessions start anew. If all senders fall
- * silent together, the machine is probably overloaded, and nobody could take over: they get a second session.
+ * Detects hung senders from the times of their heartbeats. If the observer or the whole process was blocked,
+ * no sender is suspected for that pause, and all sessions restart. If all senders fall silent together, the
+ * machine is probably overloaded and none could take over, so they get a second session.
  */
 export class FailureDetector {
   readonly #intervalMs: number;
@@ -27,27 +27,26 @@ export class FailureDetector {
   readonly #sessions = new Map<number, Session>();
   #expectedMs = Number.POSITIVE_INFINITY;
 
-  /** A heartbeat is expected every `intervalMs`. Whoever sends none for `sessionMs` is suspected. */
+  /** A heartbeat is expected every `intervalMs`. A sender without one for `sessionMs` is suspected. */
   constructor(intervalMs: number, sessionMs: number) {
     this.#intervalMs = intervalMs;
     this.#sessionMs = sessionMs;
   }
 
   /**
-   * `signs` has the time of the last heartbeat of each incarnation that should be alive, or undefined before
-   * the first. Others are forgotten. A new incarnation starts a session of its own. The next look is due at
-   * `nextLookMs`, when a session may end.
+   * `heartbeats` maps each incarnation that should be alive to the time of its last heartbeat, or to
+   * undefined before the first. Other incarnations are dropped, and a new one starts its own session.
    */
-  check(signs: ReadonlyMap<number, number | undefined>, nowMs: number): Findings {
+  check(heartbeats: ReadonlyMap<number, number | undefined>, nowMs: number): CheckResult {
     const hasStalled = nowMs - this.#expectedMs > 2 * this.#intervalMs;
-    const found = { suspected: [] as number[], back: [] as number[] };
-    for (const id of [...this.#sessions.keys()]) if (!signs.has(id)) this.#sessions.delete(id);
-    for (const [id, signMs] of signs) {
+    const found = { suspected: [] as number[], recovered: [] as number[] };
+    for (const id of [...this.#sessions.keys()]) if (!heartbeats.has(id)) this.#sessions.delete(id);
+    for (const [id, heartbeatMs] of heartbeats) {
       const session = this.#sessions.get(id);
-      if (session === undefined) this.#sessions.set(id, { signMs, sinceMs: nowMs, isSuspected: false });
-      else if (signMs !== undefined && signMs !== session.signMs) {
-        session.signMs = signMs;
-        session.sinceMs = signMs;
+      if (session === undefined) this.#sessions.set(id, { heartbeatMs, sinceMs: nowMs, isSuspected: false });
+      else if (heartbeatMs !== undefined && heartbeatMs !== session.heartbeatMs) {
+        session.heartbeatMs = heartbeatMs;
+        session.sinceMs = heartbeatMs;
       }
     }
     const limitMs = this.#areAllSilent(nowMs) ? 2 * this.#sessionMs : this.#sessionMs;
@@ -57,31 +56,29 @@ export class FailureDetector {
       if (isSilent === session.isSuspected) continue;
       session.isSuspected = isSilent;
       if (isSilent) found.suspected.push(id);
-      else found.back.push(id);
+      else found.recovered.push(id);
     }
-    this.#expectedMs = this.#nextLookMs(nowMs);
-    return { ...found, nextLookMs: this.#expectedMs };
+    this.#expectedMs = this.#nextCheckMs(nowMs);
+    return { ...found, nextCheckMs: this.#expectedMs };
   }
 
-  /** Whether the last look found a whole session of silence. */
   isSuspected(id: number): boolean {
     return this.#sessions.get(id)?.isSuspected === true;
   }
 
-  /** Whether none of several senders was heard lately. */
+  /** Whether there are several senders, and none has sent a heartbeat recently. */
   #areAllSilent(nowMs: number): boolean {
     if (this.#sessions.size < 2) return false;
-    for (const { signMs } of this.#sessions.values())
-      if (signMs !== undefined && nowMs - signMs <= 2 * this.#intervalMs) return false;
+    for (const { heartbeatMs } of this.#sessions.values())
+      if (heartbeatMs !== undefined && nowMs - heartbeatMs <= 2 * this.#intervalMs) return false;
     return true;
   }
 
-  #nextLookMs(nowMs: number): number {
-    let nextMs = nowMs + this.#sessionMs / LOOKS_A_SESSION;
+  #nextCheckMs(nowMs: number): number {
+    let nextMs = nowMs + this.#sessionMs / CHECKS_PER_SESSION;
     for (const { sinceMs, isSuspected } of this.#sessions.values()) {
       const endMs = sinceMs + this.#sessionMs;
-      // A suspect is looked at often, so that it is back soon after its first heartbeat. So is one in its
-      // second session.
+      // Suspects and senders in their second session are checked often, so that a new heartbeat is seen soon.
       nextMs = Math.min(nextMs, isSuspected || endMs <= nowMs ? nowMs + this.#intervalMs : endMs);
     }
     return nextMs;

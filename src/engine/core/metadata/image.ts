@@ -19,11 +19,13 @@ export interface MetadataTopic {
   readonly topicId: string;
   /** The properties that were set for this topic. */
   readonly config: ConfigValues;
-  /** The id of each partition, at the index of its partition number. */
+  /** Partition ids, indexed by partition number. */
   readonly partitions: readonly number[];
 }
 
-/** `epoch` is the leader epoch. Without a leader, the ISR are the replicas that had all committed records. */
+/**
+ * `epoch` is the leader epoch. Without a leader, the ISR holds the replicas that had all committed records.
+ */
 export interface MetadataPartition extends PartitionInfo {
   readonly topicId: string;
   /** Grows by one with every change. */
@@ -41,8 +43,8 @@ export interface MetadataPartition extends PartitionInfo {
   readonly throttle: number | null;
   readonly missing: number;
   /**
-   * Set if the last member of the ISR came back with another directory. The acknowledged records are in the
-   * directory with this id, and no replica can lead until it is back.
+   * Set if the last ISR member returned with another directory. The acknowledged records are in the directory
+   * with this id, and no replica can lead until it is back.
    */
   readonly lostDirectory: string | null;
 }
@@ -55,13 +57,13 @@ export interface ImageFields {
   /** Undefined before the cluster is created. */
   readonly clusterId: string | undefined;
   readonly version: number;
-  /** Counters: all lower ids have been given out. */
+  /** All lower ids have been allocated. */
   readonly nextPartition: number;
   readonly nextBrokerEpoch: number;
   readonly nextProducerId: number;
   readonly brokers: PersistentMap<number, BrokerRegistration>;
   readonly brokerConfigs: PersistentMap<number, ConfigValues>;
-  /** Maps the name of a user to the stored credentials. */
+  /** Keyed by user name. */
   readonly users: PersistentMap<string, readonly ScramCredential[]>;
   /** Keyed by topic name. */
   readonly topics: PersistentMap<string, MetadataTopic>;
@@ -69,7 +71,7 @@ export interface ImageFields {
   readonly partitions: PersistentMap<number, MetadataPartition>;
   /** Keyed by keyOfAcl(). */
   readonly acls: PersistentMap<string, Acl>;
-  /** The partitions that each broker holds, and those that it leads. Those without a leader are under -1. */
+  /** The partitions that each broker holds, and those that it leads. Leaderless ones are under -1. */
   readonly held: PersistentMap<number, IdSet>;
   readonly led: PersistentMap<number, IdSet>;
 }
@@ -117,7 +119,7 @@ export class MetadataImage {
     return this.fields.brokerConfigs.get(id) ?? NO_CONFIG;
   }
 
-  /** The stored credentials of a user, one for each mechanism. */
+  /** Returns one credential per mechanism. */
   user(name: string): readonly ScramCredential[] {
     return this.fields.users.get(name) ?? [];
   }
@@ -145,7 +147,6 @@ export class MetadataImage {
     return this.fields.partitions.get(id);
   }
 
-  /** A partition by topic and partition number. */
   partitionOf(topic: string, partition: number): MetadataPartition | undefined {
     const id = this.fields.topics.get(topic)?.partitions[partition];
     return id === undefined ? undefined : this.fields.partitions.get(id);
@@ -161,12 +162,12 @@ export class MetadataImage {
     return inKeyOrder(this.fields.acls);
   }
 
-  /** The partitions of which a broker has a replica. */
+  /** The partitions with a replica on this broker. */
   partitionsOn(broker: number): MetadataPartition[] {
     return this.#partitionsIn(this.fields.held.get(broker));
   }
 
-  /** The partitions that a broker leads. With -1, those without a leader. */
+  /** With -1, returns the leaderless partitions. */
   partitionsLedBy(broker: number): MetadataPartition[] {
     return this.#partitionsIn(this.fields.led.get(broker));
   }
@@ -196,8 +197,8 @@ export const emptyImage = new MetadataImage({
 });
 
 /**
- * Returns a snapshot: these records, applied to the empty image, give an equal one. They are in the order in
- * which ids were given out.
+ * Returns a snapshot: the records that rebuild the image from the empty one, in the order in which ids were
+ * allocated.
  */
 export function recordsOf(image: MetadataImage): MetadataRecord[] {
   const { clusterId, version, brokerConfigs, nextPartition, nextBrokerEpoch, nextProducerId } = image.fields;
@@ -246,7 +247,7 @@ function inKeyOrder<T>(map: PersistentMap<string, T>): T[] {
 }
 
 /** Sorts properties by name, so that equal configurations have equal text. */
-export function inOrder(config: ConfigValues): ConfigValues {
+export function sortedConfig(config: ConfigValues): ConfigValues {
   return Object.fromEntries(Object.entries(config).sort(([one], [other]) => (one < other ? -1 : 1)));
 }
 
@@ -259,7 +260,7 @@ export function registeredBroker(image: MetadataImage, id: number): BrokerRegist
   );
 }
 
-/** Returns the broker's registration. Throws if it has another epoch. */
+/** Throws if the broker is registered with another epoch. */
 export function registrationOf(image: MetadataImage, id: number, epoch: number): BrokerRegistration {
   const registration = registeredBroker(image, id);
   if (registration.epoch === epoch) return registration;
@@ -270,7 +271,7 @@ export function registrationOf(image: MetadataImage, id: number, epoch: number):
 }
 
 export function existingTopic(image: MetadataImage, name: string): MetadataTopic {
-  // Checked first, because the error below would suggest to create such a topic.
+  // Checked first, because the error below would suggest creating such a topic.
   if (typeof name !== 'string') checkTopicName(name);
   const topic = image.topic(name);
   if (topic !== undefined) return topic;

@@ -1,4 +1,4 @@
-/** Marks the nodes that one series of changes has created, and may change in place. */
+/** Identifies a batch of changes, which may mutate the nodes that it has created. */
 export type Owner = object;
 
 const BITS = 5;
@@ -38,9 +38,9 @@ class Branch<K, V> {
 type Node<K, V> = Leaf<K, V> | Branch<K, V>;
 
 /**
- * An immutable map: set() and delete() return a new one, which shares all nodes but one path with this one.
- * Keys are strings or integers. For many changes in a row, pass the same owner each time: then each node is
- * copied only once, but the maps in between must not be used. The order of entries has no meaning.
+ * An immutable hash array mapped trie: set() and delete() return a new map that shares all nodes but one
+ * path. Keys are strings or integers, in no particular order. A batch of changes with the same owner copies
+ * each node only once, but its intermediate maps must not be used.
  */
 export class PersistentMap<K extends string | number, V> {
   readonly size: number;
@@ -73,7 +73,7 @@ export class PersistentMap<K extends string | number, V> {
 
   delete(key: K, owner?: Owner): PersistentMap<K, V> {
     if (this.#root === undefined || !this.has(key)) return this;
-    return new PersistentMap(this.size - 1, take(this.#root, 0, hashOf(key), key, owner));
+    return new PersistentMap(this.size - 1, remove(this.#root, 0, hashOf(key), key, owner));
   }
 
   *[Symbol.iterator](): Generator<readonly [K, V], void> {
@@ -102,10 +102,10 @@ function bitOf(hash: number, shift: number): number {
 }
 
 function indexOf(bitmap: number, bit: number): number {
-  return ones(bitmap & (bit - 1));
+  return popCount(bitmap & (bit - 1));
 }
 
-function ones(bits: number): number {
+function popCount(bits: number): number {
   let count = bits - ((bits >>> 1) & 0x55555555);
   count = (count & 0x33333333) + ((count >>> 2) & 0x33333333);
   return Math.imul((count + (count >>> 4)) & 0x0f0f0f0f, 0x01010101) >>> 24;
@@ -130,7 +130,7 @@ function put<K, V>(node: Node<K, V>, shift: number, leaf: Leaf<K, V>, owner: Own
   }
   const bit = bitOf(leaf.hash, shift);
   const index = indexOf(node.bitmap, bit);
-  const branch = own(node, owner);
+  const branch = editable(node, owner);
   if ((node.bitmap & bit) === 0) {
     branch.nodes.splice(index, 0, leaf);
     branch.bitmap |= bit;
@@ -150,16 +150,15 @@ function fork<K, V>(
   const oneBit = bitOf(one.hash, shift);
   const otherBit = bitOf(other.hash, shift);
   if (oneBit === otherBit) return new Branch(oneBit, [fork(one, other, shift + BITS, owner)], owner);
-  // Unsigned, because the highest bit is the last place.
+  // Compared unsigned, because the sign bit sorts last.
   const isFirst = oneBit >>> 0 < otherBit >>> 0;
   return new Branch<K, V>(oneBit | otherBit, isFirst ? [one, other] : [other, one], owner);
 }
 
 /**
- * Removes a key, which must be there. Returns what is left of the node. A branch with one leaf is replaced by
- * the leaf.
+ * Removes a key, which must exist, and returns the remaining node. A branch with one leaf collapses into it.
  */
-function take<K, V>(
+function remove<K, V>(
   node: Node<K, V>,
   shift: number,
   hash: number,
@@ -169,9 +168,9 @@ function take<K, V>(
   if (node instanceof Leaf) return without(node, key);
   const bit = bitOf(hash, shift);
   const index = indexOf(node.bitmap, bit);
-  const rest = take(node.nodes[index], shift + BITS, hash, key, owner);
+  const rest = remove(node.nodes[index], shift + BITS, hash, key, owner);
   if (rest === undefined && node.nodes.length === 1) return undefined;
-  const branch = own(node, owner);
+  const branch = editable(node, owner);
   if (rest === undefined) {
     branch.nodes.splice(index, 1);
     branch.bitmap &= ~bit;
@@ -187,7 +186,7 @@ function without<K, V>(leaf: Leaf<K, V>, key: K): Leaf<K, V> | undefined {
   return leaf.next === undefined ? leaf : new Leaf(leaf.hash, leaf.key, leaf.value, without(leaf.next, key));
 }
 
-function own<K, V>(branch: Branch<K, V>, owner: Owner | undefined): Branch<K, V> {
+function editable<K, V>(branch: Branch<K, V>, owner: Owner | undefined): Branch<K, V> {
   if (owner !== undefined && branch.owner === owner) return branch;
   return new Branch(branch.bitmap, [...branch.nodes], owner);
 }

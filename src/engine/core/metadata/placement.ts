@@ -1,6 +1,5 @@
 import { TidemarkError } from '../../common/errors.ts';
 
-/** A broker that may get replicas. */
 interface Candidate {
   readonly id: number;
   readonly state: string;
@@ -8,7 +7,7 @@ interface Candidate {
   readonly error: string | undefined;
 }
 
-/** Refuses a new topic if fewer brokers run than it needs at once, and says why the others do not. */
+/** Rejects a new topic if too few brokers are running, with the reason for each one that is not. */
 export function requireBrokers(replicas: number, candidates: readonly Candidate[]): void {
   const running = candidates.filter(({ state }) => state === 'running').length;
   if (replicas <= running) return;
@@ -23,8 +22,8 @@ export function requireBrokers(replicas: number, candidates: readonly Candidate[
 }
 
 /**
- * Places the replicas of new partitions. Leaders go round robin over the brokers. Followers of partitions
- * with the same leader are spread too, so that the load of a dead leader is shared.
+ * Assigns leaders round robin. The followers of partitions with the same leader are spread too, so that a
+ * dead leader's load is shared.
  */
 export function placeReplicas(
   brokers: readonly number[],
@@ -46,29 +45,28 @@ export function placeReplicas(
   return placed;
 }
 
-/** New replicas go to disks with at least this share of the free room on the emptiest one. */
-const ROOM_SHARE = 1 / 2;
+/** New replicas go to disks with at least this share of the emptiest disk's free space. */
+const MIN_FREE_SHARE = 1 / 2;
 
 /**
- * Leaves out brokers whose disk has much less room than others. If too few brokers or racks are left then,
- * all of them stay.
+ * Excludes brokers with much less free disk space than others, unless too few brokers or racks would remain.
  */
-export function withRoom<Place extends { readonly rack: string | null; readonly freeBytes: number }>(
-  places: readonly Place[],
+export function withFreeSpace<Broker extends { readonly rack: string | null; readonly freeBytes: number }>(
+  brokers: readonly Broker[],
   replicationFactor: number,
-): readonly Place[] {
-  const enough = Math.max(...places.map(({ freeBytes }) => freeBytes)) * ROOM_SHARE;
-  const roomy = places.filter(({ freeBytes }) => freeBytes >= enough);
-  const racks = (some: readonly Place[]): number => new Set(some.map((place) => place.rack ?? place)).size;
+): readonly Broker[] {
+  const minFreeBytes = Math.max(...brokers.map(({ freeBytes }) => freeBytes)) * MIN_FREE_SHARE;
+  const withSpace = brokers.filter(({ freeBytes }) => freeBytes >= minFreeBytes);
+  const racks = (some: readonly Broker[]): number =>
+    new Set(some.map((broker) => broker.rack ?? broker)).size;
   const isEnough =
-    roomy.length >= replicationFactor && racks(roomy) >= Math.min(replicationFactor, racks(places));
-  return isEnough ? roomy : places;
+    withSpace.length >= replicationFactor && racks(withSpace) >= Math.min(replicationFactor, racks(brokers));
+  return isEnough ? withSpace : brokers;
 }
 
 /**
- * Places replicas as placeReplicas does, but on as many racks as possible: each next replica goes to the
- * first rack in that order with the fewest replicas so far, and there to the broker that holds the fewest. A
- * broker without a rack counts as a rack of its own.
+ * Like placeReplicas(), but rack-aware: each replica goes to the first rack with the fewest replicas so far,
+ * and there to the least loaded broker. A broker without a rack counts as its own rack.
  */
 export function spreadReplicas(
   brokers: readonly { readonly id: number; readonly rack: string | null; readonly held: number }[],
@@ -82,34 +80,34 @@ export function spreadReplicas(
   }
   const racks = new Map<number, string | number>(brokers.map(({ id, rack }) => [id, rack ?? id]));
   const held = new Map(brokers.map((broker) => [broker.id, broker.held]));
-  return placeReplicas(ids, partitions, ids.length, first).map((line) => {
-    const replicas = pick(line, replicationFactor, racks, held);
+  return placeReplicas(ids, partitions, ids.length, first).map((order) => {
+    const replicas = pick(order, replicationFactor, racks, held);
     for (const id of replicas) held.set(id, (held.get(id) ?? 0) + 1);
     return replicas;
   });
 }
 
-/** Picks the first broker of the line, and those that suit it best. */
+/** Picks the first broker of `order` as the leader, and the best followers for it. */
 function pick(
-  line: readonly number[],
+  order: readonly number[],
   count: number,
   racks: ReadonlyMap<number, string | number>,
   held: ReadonlyMap<number, number>,
 ): number[] {
   const used = new Map<string | number, number>();
-  const neighbours = (id: number): number => used.get(racks.get(id) as string | number) ?? 0;
+  const inSameRack = (id: number): number => used.get(racks.get(id) as string | number) ?? 0;
   const load = (id: number): number => held.get(id) ?? 0;
-  let rest = line;
+  let rest = order;
   const picked: number[] = [];
   while (picked.length < count) {
-    const first = rest.reduce((best, id) => (neighbours(id) < neighbours(best) ? id : best));
+    const first = rest.reduce((best, id) => (inSameRack(id) < inSameRack(best) ? id : best));
     const next =
       picked.length === 0
         ? first
         : rest
             .filter((id) => racks.get(id) === racks.get(first))
             .reduce((best, id) => (load(id) < load(best) ? id : best));
-    used.set(racks.get(next) as string | number, neighbours(next) + 1);
+    used.set(racks.get(next) as string | number, inSameRack(next) + 1);
     picked.push(next);
     rest = rest.filter((id) => id !== next);
   }

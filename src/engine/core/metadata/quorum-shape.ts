@@ -1,27 +1,24 @@
 import { isSameMember, type Member } from '../raft/index.ts';
 
-/** More voters make every change slower, and two failures at the same time are rare enough. */
-const VOTERS_MAX = 5;
+/** More voters slow down every change, and more than two simultaneous failures are rare. */
+const MAX_VOTERS = 5;
 
-/** A broker as a possible voter. */
 export interface VoterCandidate extends Member {
-  /** A broker that does not run cannot catch up, and is not added. */
+  /** A broker that is down cannot catch up, and is not added. */
   readonly isUp: boolean;
 }
 
 export type QuorumChange = { readonly add: Member } | { readonly remove: Member };
 
-/**
- * The number of voters for this many brokers. It is odd, because one more would not survive more failures.
- */
-export function votersFor(brokers: number, wanted = VOTERS_MAX): number {
-  const most = Math.min(brokers, wanted, VOTERS_MAX);
-  return most % 2 === 1 ? most : Math.max(1, most - 1);
+/** The count is odd, because one more voter would not tolerate more failures. */
+export function votersFor(brokers: number, wanted = MAX_VOTERS): number {
+  const max = Math.min(brokers, wanted, MAX_VOTERS);
+  return max % 2 === 1 ? max : Math.max(1, max - 1);
 }
 
 /**
- * The next change towards the right set of voters, or undefined if it is reached. Voters that will not come
- * back are replaced first: those of removed brokers and of lost directories.
+ * Returns the next step toward the desired voters, or undefined if there is none. Voters of removed brokers
+ * and lost directories are replaced first.
  */
 export function nextQuorumChange(
   voters: readonly Member[],

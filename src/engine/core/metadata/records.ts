@@ -1,7 +1,7 @@
 import type { ScramCredential } from '../../common/types.ts';
 import type { Acl } from '../access/acl.ts';
 
-/** The newest known version of the records. A log with a newer one is refused rather than misread. */
+/** The latest record version. A log with a newer one is rejected rather than misread. */
 export const METADATA_VERSION = 1;
 
 /**
@@ -23,12 +23,12 @@ export interface ClusterRecord {
   readonly version: number;
 }
 
-/** A broker registers, each time with a new epoch. */
+/** Each registration has a new epoch. */
 export interface BrokerRecord {
   readonly type: 'broker';
   readonly id: number;
   readonly epoch: number;
-  /** The id of its data directory. Another id means other files. */
+  /** Changes when the broker's log directory is replaced. */
   readonly directoryId: string;
   readonly rack: string | null;
   readonly state: RegistrationState;
@@ -83,7 +83,7 @@ export interface TopicRemovedRecord {
   readonly topicId: string;
 }
 
-/** Removes the last partitions of a topic: their logs could not be created, and no client has seen them. */
+/** Removes the last partitions of a topic, whose logs could not be created. No client has seen them. */
 export interface PartitionsRemovedRecord {
   readonly type: 'partitions-removed';
   readonly topicId: string;
@@ -91,7 +91,7 @@ export interface PartitionsRemovedRecord {
   readonly count: number;
 }
 
-/** A whole partition. Ids ascend, and are never reused. */
+/** The full state of a partition. Ids ascend and are never reused. */
 export interface PartitionRecord {
   readonly type: 'partition';
   readonly id: number;
@@ -103,7 +103,7 @@ export interface PartitionRecord {
   readonly leader: number;
   readonly leaderEpoch: number;
   readonly partitionEpoch: number;
-  /** Left out if empty. See MetadataPartition. */
+  /** Omitted if empty. See MetadataPartition. */
   readonly eligible?: readonly number[];
   readonly adding?: readonly number[];
   readonly removing?: readonly number[];
@@ -120,7 +120,7 @@ export interface PartitionChangeRecord {
   readonly partitionEpoch: number;
   readonly replicas?: readonly number[];
   readonly isr?: readonly number[];
-  /** If present, a new leader epoch begins, also with the same leader. */
+  /** If present, a new leader epoch starts, even with the same leader. */
   readonly leader?: number;
   /** The new leader epoch, if it is not the next one. */
   readonly leaderEpoch?: number;
@@ -141,7 +141,6 @@ export interface ProducerIdsRecord {
   readonly count: number;
 }
 
-/** An access rule. */
 export interface AclRecord extends Acl {
   readonly type: 'acl';
 }
@@ -150,7 +149,7 @@ export interface AclRemovedRecord extends Acl {
   readonly type: 'acl-removed';
 }
 
-/** The counters. They end every snapshot, because the owners of the last ids may be gone. */
+/** The id counters. They end every snapshot, because the owners of the last ids may have been deleted. */
 export interface IdsRecord {
   readonly type: 'ids';
   readonly nextPartition: number;
@@ -158,7 +157,7 @@ export interface IdsRecord {
   readonly nextProducerId: number;
 }
 
-/** All changes of the metadata are such records. They are plain data, which tools can read. */
+/** Every metadata change is one of these records. They are plain JSON, which tools can read. */
 export type MetadataRecord =
   | ClusterRecord
   | BrokerRecord
@@ -181,11 +180,11 @@ export function encodeRecords(records: readonly MetadataRecord[]): Uint8Array {
   return Buffer.from(JSON.stringify(records));
 }
 
-// The valid forms of ids and texts, both in commands and in logs read from disk.
+// Valid ids and names, both in commands and in records read from disk.
 
 export const CLUSTER_ID = /^[\w-]{1,64}$/;
 /** 16 bytes as base64url. */
 export const UUID = /^[\w-]{22}$/;
 export const RACK = /^\P{Cc}{1,255}$/u;
 export const USER_NAME = /^\P{Cc}{1,255}$/u;
-export const BROKER_ID_MAX = 2 ** 31 - 1;
+export const MAX_BROKER_ID = 2 ** 31 - 1;

@@ -1,6 +1,6 @@
 import { TidemarkError } from '../../common/errors.ts';
 
-interface Place {
+interface RackedBroker {
   readonly id: number;
   readonly rack: string | null;
 }
@@ -10,22 +10,22 @@ interface Place {
  * replicas.
  */
 export class Replacement {
-  readonly #places: readonly Place[];
+  readonly #brokers: readonly RackedBroker[];
   readonly #load: Map<number, number>;
 
-  /** `load` is the number of replicas of each broker. Chosen ones are counted too. */
-  constructor(places: readonly Place[], load: ReadonlyMap<number, number>) {
-    this.#places = places;
+  /** `load` is the number of replicas on each broker. Each choice adds to it. */
+  constructor(brokers: readonly RackedBroker[], load: ReadonlyMap<number, number>) {
+    this.#brokers = brokers;
     this.#load = new Map(load);
   }
 
-  /** How many brokers could take another replica of a partition with these ones. */
-  placesBeside(replicas: readonly number[]): number {
-    return this.#places.filter(({ id }) => !replicas.includes(id)).length;
+  /** The number of brokers that could take another replica of this partition. */
+  countCandidates(replicas: readonly number[]): number {
+    return this.#brokers.filter(({ id }) => !replicas.includes(id)).length;
   }
 
-  /** Returns `count` replicas: those of `kept`, followed by new ones. */
-  extended(kept: readonly number[], count: number): number[] {
+  /** Returns `count` replicas: `kept`, followed by new ones. */
+  extend(kept: readonly number[], count: number): number[] {
     const replicas = [...kept];
     while (replicas.length < count) replicas.push(this.#next(replicas));
     return replicas;
@@ -34,23 +34,22 @@ export class Replacement {
   /**
    * Returns `count` of the replicas, in their order. Prefers those in sync, and among them different racks.
    */
-  reduced(replicas: readonly number[], isr: readonly number[], count: number): number[] {
-    const line = [
+  reduce(replicas: readonly number[], isr: readonly number[], count: number): number[] {
+    const candidates = [
       ...replicas.filter((id) => isr.includes(id)),
       ...replicas.filter((id) => !isr.includes(id)),
     ];
     const kept: number[] = [];
     while (kept.length < count) {
       let best = 0;
-      for (let n = 1; n < line.length && this.#neighbours(line[best], kept) > 0; n++)
-        if (this.#neighbours(line[n], kept) < this.#neighbours(line[best], kept)) best = n;
-      kept.push(...line.splice(best, 1));
+      for (let n = 1; n < candidates.length && this.#inSameRack(candidates[best], kept) > 0; n++)
+        if (this.#inSameRack(candidates[n], kept) < this.#inSameRack(candidates[best], kept)) best = n;
+      kept.push(...candidates.splice(best, 1));
     }
     return replicas.filter((id) => kept.includes(id));
   }
 
-  /** Puts another broker in the place of `leaving`. */
-  replaced(replicas: readonly number[], leaving: number): number[] {
+  replace(replicas: readonly number[], leaving: number): number[] {
     const next = this.#next(
       replicas.filter((id) => id !== leaving),
       leaving,
@@ -59,18 +58,18 @@ export class Replacement {
   }
 
   #next(replicas: readonly number[], leaving?: number): number {
-    const free = this.#places.filter(({ id }) => !replicas.includes(id) && id !== leaving);
-    const rank = ({ id }: Place): number => this.#load.get(id) ?? 0;
+    const free = this.#brokers.filter(({ id }) => !replicas.includes(id) && id !== leaving);
+    const rank = ({ id }: RackedBroker): number => this.#load.get(id) ?? 0;
     const [best] = free.sort(
       (one, other) =>
-        this.#neighbours(one.id, replicas) - this.#neighbours(other.id, replicas) ||
+        this.#inSameRack(one.id, replicas) - this.#inSameRack(other.id, replicas) ||
         rank(one) - rank(other) ||
         one.id - other.id,
     );
     if (best === undefined) {
       throw new TidemarkError(
         'INVALID_REPLICATION_FACTOR',
-        `There is no broker for replica ${replicas.length + 1} of a partition${leaving === undefined ? '' : `, besides broker ${leaving}`}: the number of brokers that can take replicas is ${this.#places.length}, and each takes one. Ask for fewer replicas, or add brokers.`,
+        `There is no broker for replica ${replicas.length + 1} of a partition${leaving === undefined ? '' : `, besides broker ${leaving}`}: the number of brokers that can take replicas is ${this.#brokers.length}, and each takes one. Use fewer replicas, or add brokers.`,
       );
     }
     this.#load.set(best.id, rank(best) + 1);
@@ -78,7 +77,7 @@ export class Replacement {
   }
 
   /** How many of these replicas share a rack with the broker. A broker without a rack shares none. */
-  #neighbours(id: number, replicas: readonly number[]): number {
+  #inSameRack(id: number, replicas: readonly number[]): number {
     const rack = this.#rackOf(id);
     return rack === null
       ? 0
@@ -86,6 +85,6 @@ export class Replacement {
   }
 
   #rackOf(id: number): string | null {
-    return this.#places.find((place) => place.id === id)?.rack ?? null;
+    return this.#brokers.find((broker) => broker.id === id)?.rack ?? null;
   }
 }

@@ -6,33 +6,30 @@ import {
 } from '../../common/config.ts';
 import { didYouMean } from '../../common/did-you-mean.ts';
 import { show, TidemarkError } from '../../common/errors.ts';
-import { existingTopic, inOrder, type MetadataImage } from './image.ts';
+import { existingTopic, type MetadataImage, sortedConfig } from './image.ts';
 import { ALL_BROKERS, type ConfigValues } from './records.ts';
 
-type Given = { readonly [name: string]: unknown };
-type Of = { readonly topic: string };
+type Overrides = { readonly [name: string]: unknown };
+type HasTopic = { readonly topic: string };
 
-/** The configuration of a topic: its own properties, over those of the cluster, over the defaults. */
+/** A topic's own properties override the cluster's, which override the defaults. */
 export function configOfTopic(image: MetadataImage, name: string, defaults: TopicConfig): TopicConfig {
   return checked(existingTopic(image, name).config, clusterDefaults(image, defaults));
 }
 
-/** The configuration of topics that set nothing themselves. */
 export function clusterDefaults(image: MetadataImage, defaults: TopicConfig): TopicConfig {
   return checked(image.brokerConfig(ALL_BROKERS), defaults);
 }
 
-/** How many replicas must be in sync for records to be committed. */
-export function minInSync(image: MetadataImage, { topic }: Of, defaults: TopicConfig): number {
+export function minIsrOf(image: MetadataImage, { topic }: HasTopic, defaults: TopicConfig): number {
   return Number(propertyOf(image, topic, 'min.insync.replicas', defaults));
 }
 
-/** Whether a replica that lacks acknowledged records may lead. */
-export function mayElectUnclean(image: MetadataImage, { topic }: Of, defaults: TopicConfig): boolean {
+export function mayElectUnclean(image: MetadataImage, { topic }: HasTopic, defaults: TopicConfig): boolean {
   return propertyOf(image, topic, 'unclean.leader.election.enable', defaults) === 'true';
 }
 
-/** One property, without validating the rest: some commands ask this for thousands of partitions. */
+/** Skips validation, because some commands call this for thousands of partitions. */
 function propertyOf(
   image: MetadataImage,
   topic: string,
@@ -43,17 +40,17 @@ function propertyOf(
   return given ?? image.brokerConfig(ALL_BROKERS)[name] ?? defaults[name];
 }
 
-/** Validates given properties, and normalizes them: a number becomes a number, however it was written. */
-export function acceptConfig(given: Given | undefined, base: TopicConfig): ConfigValues {
+/** Validates properties and normalizes their values, such as numeric strings to numbers. */
+export function parseConfig(given: Overrides | undefined, base: TopicConfig): ConfigValues {
   const accepted = checked(given, base);
   const names = Object.keys(given ?? {}).filter((name) => given?.[name] !== undefined);
-  return keptOf(names, accepted);
+  return pick(names, accepted);
 }
 
-/** The given properties after a change. Removing one that is not set is allowed. */
+/** Returns the overrides after a change. Removing a property that is not set is allowed. */
 export function alterConfig(
   before: ConfigValues,
-  set: Given | undefined,
+  set: Overrides | undefined,
   remove: readonly string[] | undefined,
   base: TopicConfig,
 ): ConfigValues {
@@ -68,23 +65,23 @@ export function alterConfig(
   // Validated before the spread below, which would accept a string or an array.
   if (set !== undefined) checked(set, undefined);
   const kept = Object.entries({ ...before, ...set }).filter(([name]) => !removed.has(name));
-  return acceptConfig(Object.fromEntries(kept), base);
+  return parseConfig(Object.fromEntries(kept), base);
 }
 
-function checkRemoved(name: string, set: Given | undefined, base: TopicConfig): void {
+function checkRemoved(name: string, set: Overrides | undefined, base: TopicConfig): void {
   if (!Object.hasOwn(base, name)) {
-    const advice = didYouMean(String(name), Object.keys(base));
-    throw new TidemarkError('INVALID_CONFIG', `Unknown configuration property ${show(name)}.${advice}`);
+    const hint = didYouMean(String(name), Object.keys(base));
+    throw new TidemarkError('INVALID_CONFIG', `Unknown configuration property ${show(name)}.${hint}`);
   }
   if (set?.[name] === undefined) return;
   throw new TidemarkError('INVALID_CONFIG', `'${name}' cannot be set and removed at the same time.`);
 }
 
-function checked(given: Given | undefined, base: TopicConfig | undefined): TopicConfig {
+function checked(given: Overrides | undefined, base: TopicConfig | undefined): TopicConfig {
   return topicConfig(given as TopicConfigInput | undefined, base);
 }
 
-function keptOf(names: readonly string[], accepted: TopicConfig): ConfigValues {
+function pick(names: readonly string[], accepted: TopicConfig): ConfigValues {
   const values: ConfigValues = accepted;
-  return inOrder(Object.fromEntries(names.map((name) => [name, values[name]])));
+  return sortedConfig(Object.fromEntries(names.map((name) => [name, values[name]])));
 }

@@ -1,4 +1,4 @@
-// The data of `config` entries, and which configuration applies at which index of a log.
+// The encoding of `config` entries, and which configuration applies at each log index.
 import { assert } from './assert.ts';
 import { type Configuration, type Entry, isSameMember, type Member } from './types.ts';
 
@@ -9,7 +9,7 @@ export function encodeConfiguration({ voters }: Configuration): Uint8Array {
   return new TextEncoder().encode(JSON.stringify({ voters: plain }));
 }
 
-/** Throws if the data is no configuration: a log that was read from a disk may contain anything. */
+/** Throws on invalid data: a log read from disk may contain anything. */
 export function decodeConfiguration(data: Uint8Array): Configuration {
   const text = new TextDecoder().decode(data);
   const voters = votersIn(text);
@@ -35,7 +35,7 @@ function votersIn(text: string): Member[] | undefined {
   return voters;
 }
 
-/** Sorted by id and frozen. Each id occurs once. */
+/** Returns the voters sorted by id and frozen. Asserts that the ids are unique. */
 export function checkedConfiguration({ voters }: Configuration): Configuration {
   const sorted = [...voters].sort((one, other) => one.id - other.id);
   for (let at = 1; at < sorted.length; at++) {
@@ -58,7 +58,7 @@ export function isVoter({ voters }: Configuration, member: Member): boolean {
 
 /** The configurations in one log: that of its snapshot, or the bootstrap, and those of later entries. */
 export class ConfigurationHistory {
-  /** All configurations, in the order of their indexes. The first is committed, the last applies. */
+  /** In index order. The first is committed, and the last is in effect. */
   #entries: { readonly index: number; readonly configuration: Configuration }[];
 
   constructor(index: number, base: Configuration) {
@@ -69,7 +69,6 @@ export class ConfigurationHistory {
     return this.#entries[this.#entries.length - 1].configuration;
   }
 
-  /** The index of the latest configuration. */
   get latestIndex(): number {
     return this.#entries[this.#entries.length - 1].index;
   }
@@ -98,7 +97,7 @@ export class ConfigurationHistory {
     while (this.latestIndex >= index) this.#entries.pop();
   }
 
-  /** Forgets configurations that applied only before `index`. */
+  /** Drops the configurations that applied only before `index`. */
   compact(index: number): void {
     const configuration = this.at(index);
     this.#entries = [{ index, configuration }, ...this.#entries.filter((entry) => entry.index > index)];
@@ -109,7 +108,6 @@ export class ConfigurationHistory {
   }
 }
 
-/** How many of `count` voters form a majority. Any two majorities share a voter. */
 export function majorityOf(count: number): number {
   return Math.floor(count / 2) + 1;
 }
@@ -117,6 +115,6 @@ export function majorityOf(count: number): number {
 /** The largest value that a majority has reached. `values` has one value for each voter. */
 export function reachedByMajority(values: readonly number[]): number {
   if (values.length === 0) return Number.NEGATIVE_INFINITY;
-  const falling = [...values].sort((one, other) => (one < other ? 1 : one > other ? -1 : 0));
-  return falling[majorityOf(values.length) - 1];
+  const descending = [...values].sort((one, other) => (one < other ? 1 : one > other ? -1 : 0));
+  return descending[majorityOf(values.length) - 1];
 }

@@ -1,5 +1,4 @@
-// Campaigns and votes. A node asks in a pre-vote whether it would win, before it begins a term and a real
-// election.
+// Leader election. A node runs a pre-vote to learn whether it would win before it starts a new term.
 import { encodeConfiguration, isVoter, majorityOf } from './configuration.ts';
 import type { RaftOutput } from './events.ts';
 import type { VoteRequest, VoteResponse } from './messages.ts';
@@ -10,18 +9,17 @@ import {
   becomeLeader,
   becomePreCandidate,
   campaignSoon,
-  giveVote,
+  castVote,
   restartElectionTimer,
 } from './roles.ts';
-import { appendOwn } from './storage.ts';
+import { appendAsLeader } from './storage.ts';
 import { isSameMember } from './types.ts';
 
-/** Whether this node may begin an election. */
 export function mayCampaign({ role, isClosing }: RaftState): boolean {
   return role !== 'observer' && role !== 'leader' && !isClosing;
 }
 
-/** Begins a pre-vote, so that a voter that was cut off does not depose a leader by a higher term. */
+/** Starts with a pre-vote, so that a partitioned voter does not depose a leader with a higher term. */
 export function campaign(state: RaftState, out: RaftOutput): void {
   becomePreCandidate(state);
   requestVotes(state, out);
@@ -55,11 +53,11 @@ function requestVotes(state: RaftState, out: RaftOutput): void {
 function tally(state: RaftState, out: RaftOutput): void {
   const { voters } = state.configuration;
   const granted = voters.filter(({ id }) => state.votes.get(id) === true).length;
-  const refused = voters.filter(({ id }) => state.votes.get(id) === false).length;
+  const rejected = voters.filter(({ id }) => state.votes.get(id) === false).length;
   if (granted >= majorityOf(voters.length)) {
     if (state.role === 'pre-candidate') startElection(state, false, out);
-    else lead(state, out);
-  } else if (refused >= majorityOf(voters.length)) {
+    else winElection(state, out);
+  } else if (rejected >= majorityOf(voters.length)) {
     becomeFollower(state, state.term, undefined, out);
   } else if (state.role === 'candidate' && isSplit(state)) {
     campaignSoon(state);
@@ -71,36 +69,38 @@ function isSplit({ configuration, votes, lostPeers }: RaftState): boolean {
   return configuration.voters.every(({ id }) => votes.has(id) || lostPeers.has(id));
 }
 
-/** A voter is dead. Nodes that followed it, or only waited for its vote, campaign without a timeout. */
-export function loseVoter(state: RaftState, id: number): void {
+/**
+ * Handles a voter's death. Nodes that followed it, or waited only for its vote, campaign without a timeout.
+ */
+export function onVoterLost(state: RaftState, id: number): void {
   const isLeader = state.leader?.id === id;
   if (isLeader) state.leader = undefined;
   if (isLeader || (state.role === 'candidate' && isSplit(state))) campaignSoon(state);
 }
 
-function lead(state: RaftState, out: RaftOutput): void {
+function winElection(state: RaftState, out: RaftOutput): void {
   becomeLeader(state);
-  // The first entry of a log is its configuration, so that every log is complete in itself.
+  // A log's first entry is its configuration, so that every log is self-contained.
   if (state.log.lastIndex === 0) {
-    appendOwn(state, 'config', encodeConfiguration(state.configuration), out);
+    appendAsLeader(state, 'config', encodeConfiguration(state.configuration), out);
   } else {
-    appendOwn(state, 'noop', new Uint8Array(0), out);
+    appendAsLeader(state, 'noop', new Uint8Array(0), out);
   }
 }
 
 /**
- * Answers any candidate, even one that is not a voter according to this node's log. That log may be behind,
- * and the candidate goes by its own.
+ * Responds even to a candidate that is not a voter according to this node's log, which may be behind the
+ * candidate's.
  */
 export function onVoteRequest(state: RaftState, message: VoteRequest, out: RaftOutput): void {
   if (message.isPreVote) {
-    answerPreVote(state, message, out);
+    onPreVoteRequest(state, message, out);
     return;
   }
   const hasOtherLeader = isLedByAnother(state, message) && !message.isTransfer;
   if (message.term > state.term) {
     if (hasOtherLeader) return;
-    finishOwnTransfer(state, message, out);
+    finishTransfer(state, message, out);
     becomeFollower(state, message.term, undefined, out);
   }
   const isCurrent = message.term === state.term;
@@ -109,22 +109,22 @@ export function onVoteRequest(state: RaftState, message: VoteRequest, out: RaftO
   const isGranted = isCurrent && isVoteFree && isUpToDate && !hasOtherLeader;
   if (isGranted) {
     if (state.role === 'pre-candidate') becomeFollower(state, state.term, undefined, out);
-    giveVote(state, message.from, out);
+    castVote(state, message.from, out);
     restartElectionTimer(state);
   }
   respond(state, message, isGranted, state.term, out);
 }
 
 /**
- * Whether a leader other than the candidate is alive. A leader that asks for votes of a later term has lost
- * its leadership, even if this node heard from it a moment ago. If it asks for votes of the current term, it
- * has won them already, and another vote changes nothing.
+ * Whether a leader other than the candidate is alive. A leader that requests votes for a later term has lost
+ * its leadership, even if this node just heard from it. If it requests votes for the current term, it has
+ * already won, and another vote changes nothing.
  */
 function isLedByAnother({ hasLiveLeader, leader }: RaftState, { from }: VoteRequest): boolean {
   return hasLiveLeader && leader !== undefined && !isSameMember(leader, from);
 }
 
-function answerPreVote(state: RaftState, message: VoteRequest, out: RaftOutput): void {
+function onPreVoteRequest(state: RaftState, message: VoteRequest, out: RaftOutput): void {
   const isNewer = message.term > state.term;
   const isUpToDate = state.log.isUpToDate(message.lastIndex, message.lastTerm);
   const isGranted = isNewer && isUpToDate && !isLedByAnother(state, message);
@@ -142,12 +142,8 @@ function respond(
   out.messages.push({ kind: 'vote-response', from: self, to: from, term, isPreVote, isGranted });
 }
 
-/** If the candidate is the target of this leader's transfer, the transfer has done its part. */
-function finishOwnTransfer(
-  { leadership }: RaftState,
-  { from, isTransfer }: VoteRequest,
-  out: RaftOutput,
-): void {
+/** A leadership transfer is done when its target requests votes. */
+function finishTransfer({ leadership }: RaftState, { from, isTransfer }: VoteRequest, out: RaftOutput): void {
   const transfer = leadership?.transfer;
   if (leadership === undefined || transfer === undefined) return;
   if (!isTransfer || !isSameMember(transfer.to, from)) return;
@@ -156,8 +152,8 @@ function finishOwnTransfer(
 }
 
 export function onVoteResponse(state: RaftState, message: VoteResponse, out: RaftOutput): void {
-  const asked = message.isPreVote ? 'pre-candidate' : 'candidate';
-  if (state.role !== asked || !isVoter(state.configuration, message.from)) return;
+  const expectedRole = message.isPreVote ? 'pre-candidate' : 'candidate';
+  if (state.role !== expectedRole || !isVoter(state.configuration, message.from)) return;
   const grantedTerm = message.isPreVote ? state.term + 1 : state.term;
   if (message.isGranted && message.term !== grantedTerm) return;
   state.votes.set(message.from.id, message.isGranted);

@@ -22,19 +22,19 @@ export type RaftEvent = { readonly nowMs: number } & (
   | { readonly kind: 'transfer'; readonly id: number; readonly to: number }
   /** The host's snapshot of its state machine after the entry `index`. */
   | { readonly kind: 'compact'; readonly index: number; readonly data: Uint8Array }
-  /** The host knows that this voter is dead. A later message from it shows that it is alive again. */
+  /** The host reports a voter dead. A later message from the voter shows that it is alive again. */
   | { readonly kind: 'peer-lost'; readonly peer: number }
-  /** The host itself was blocked, so the silence of others during that time means nothing. */
+  /** The host itself was blocked, so missing messages from that time are not a sign of failure. */
   | { readonly kind: 'resumed' }
-  /** Begins an election without waiting for a timeout, for example at the first start. */
+  /** Starts an election without waiting for a timeout, for example at the first start. */
   | { readonly kind: 'campaign' }
   /** From now on the node rejects requests and does not campaign. */
   | { readonly kind: 'close' }
 );
 
 /**
- * Why a request was rejected. It has changed nothing, except with LEADERSHIP_LOST: then the outcome of a
- * change of voters is unknown.
+ * Why a request was rejected. Nothing has changed, except that with LEADERSHIP_LOST the outcome of a
+ * membership change is unknown.
  */
 export type RaftError =
   | 'NOT_LEADER'
@@ -51,27 +51,27 @@ export type RaftError =
  *   this index and term. It has failed once `committed` contains an entry with this index and another term. A
  *   snapshot that covers the index, or the loss of leadership, leaves the outcome open.
  * - `done`: the change of voters is committed, or the target of a transfer campaigns.
- * - `refused`: with the id of the leader, if it is known and another node.
+ * - `rejected`: includes the leader's id, if the leader is known and is another node.
  */
 export type RaftResult =
   | { readonly kind: 'appended'; readonly id: number; readonly index: number; readonly term: number }
   | { readonly kind: 'done'; readonly id: number }
   | {
-      readonly kind: 'refused';
+      readonly kind: 'rejected';
       readonly id: number;
       readonly error: RaftError;
       readonly leader: number | undefined;
     };
 
-/** What has to be persisted first, in the order of the fields. Undefined or empty: nothing. */
+/** The writes of a step, in the order of the fields. Undefined or empty fields are skipped. */
 export interface Persist {
   /** 1. Replaces the term and the vote. */
   hardState: HardState | undefined;
   /** 2. Replaces the snapshot. */
   snapshot: Snapshot | undefined;
   /**
-   * 3. Empties the log, which then begins at this index, right after the snapshot. A store that stops
-   * between 2 and 3 does this when it is opened again: a log that lacks the snapshot's last entry is void.
+   * 3. Empties the log, which then starts at this index, right after the snapshot. A store that crashes
+   * between 2 and 3 does this when it reopens: a log that lacks the snapshot's last entry is invalid.
    */
   restartAt: number | undefined;
   /** 4. Removes the entries from this index on. */
@@ -90,7 +90,7 @@ export interface Persist {
  *    must not be stepped again, because its messages would no longer be true.
  * 2. Send `messages`, in order. None of them has to arrive.
  * 3. Replace the state machine by `snapshot`, if there is one, and then apply `committed`, in order.
- * 4. Answer `reads` and `results`. By now the state machine has applied the index of each read.
+ * 4. Resolve `reads` and `results`. By now the state machine has applied the index of each read.
  *
  * Then the host calls `clearOutput`, and only then steps the node again. Events that arrive in the meantime
  * wait, and are stepped together. The node counts its own entries and votes as persisted as soon as they are
@@ -103,7 +103,7 @@ export interface RaftOutput {
   readonly messages: Message[];
   snapshot: Snapshot | undefined;
   readonly committed: Entry[];
-  /** When the read was requested, the node was the leader and everything up to `index` was committed. */
+  /** Confirmed reads: at the time of each request, the node was the leader and `index` was committed. */
   readonly reads: { readonly id: number; readonly index: number }[];
   readonly results: RaftResult[];
 }
@@ -141,7 +141,7 @@ export function clearOutput(out: RaftOutput): void {
   out.results.length = 0;
 }
 
-/** Whether the host has to wait for a disk before it sends messages. */
+/** Whether the host has to wait for the disk before it sends messages. */
 export function hasToPersist({ persist }: RaftOutput): boolean {
   return (
     persist.hardState !== undefined ||
@@ -152,15 +152,15 @@ export function hasToPersist({ persist }: RaftOutput): boolean {
   );
 }
 
-/** Answers a request with an error, and with the leader's id if that is another node. */
-export function refuse(state: RaftState, out: RaftOutput, id: number, error: RaftError): void {
+/** The result includes the leader's id if that is another node. */
+export function reject(state: RaftState, out: RaftOutput, id: number, error: RaftError): void {
   const { leader, self } = state;
   const other = leader === undefined || leader.id === self.id ? undefined : leader.id;
-  out.results.push({ kind: 'refused', id, error, leader: other });
+  out.results.push({ kind: 'rejected', id, error, leader: other });
 }
 
-/** Why this node cannot take a request, or undefined if it can. */
-export function refusal({ role, isClosing }: RaftState): RaftError | undefined {
+/** Returns why this node cannot accept a request, or undefined if it can. */
+export function requestError({ role, isClosing }: RaftState): RaftError | undefined {
   if (isClosing) return 'SHUTTING_DOWN';
   if (role !== 'leader') return 'NOT_LEADER';
   return undefined;

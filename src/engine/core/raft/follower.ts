@@ -1,14 +1,14 @@
-// How a node handles messages from the leader of its term.
+// Handles messages from the leader of the current term.
 import { assert } from './assert.ts';
 import type { RaftOutput } from './events.ts';
 import type { AppendRequest, Heartbeat, SnapshotRequest } from './messages.ts';
 import type { RaftState } from './raft-state.ts';
 import { becomeFollower, restartElectionTimer } from './roles.ts';
-import { appendReceived, commitTo, install } from './storage.ts';
+import { appendAsFollower, commitTo, installSnapshot } from './storage.ts';
 import { isSameMember, type Member } from './types.ts';
 
-/** The sender was elected in this term, so no other node can have been. */
-function noteLeader(state: RaftState, leader: Member, out: RaftOutput): void {
+/** The sender won this term, so no other node can have. */
+function acceptLeader(state: RaftState, leader: Member, out: RaftOutput): void {
   assert(state.role !== 'leader', `${leader.id} and this node both lead in term ${state.term}`);
   assert(
     state.leader === undefined || isSameMember(state.leader, leader),
@@ -22,7 +22,7 @@ function noteLeader(state: RaftState, leader: Member, out: RaftOutput): void {
 
 export function onAppend(state: RaftState, message: AppendRequest, out: RaftOutput): void {
   const { log, self, term } = state;
-  noteLeader(state, message.from, out);
+  acceptLeader(state, message.from, out);
   const lastNew = message.prevIndex + message.entries.length;
   if (lastNew <= state.commit) {
     respond(state, message.from, state.commit, out);
@@ -46,14 +46,14 @@ export function onAppend(state: RaftState, message: AppendRequest, out: RaftOutp
     });
     return;
   }
-  appendReceived(state, entries, out);
-  // Entries after lastNew may not be the leader's, so they are not committed yet.
+  appendAsFollower(state, entries, out);
+  // Entries after lastNew may differ from the leader's, so they are not committed yet.
   const commit = Math.min(message.commit, lastNew);
   if (commit > state.commit) commitTo(state, commit, out);
   respond(state, message.from, lastNew, out);
 }
 
-/** Confirms that this log equals the leader's up to `index`. */
+/** Acknowledges that this log matches the leader's up to `index`. */
 function respond({ self, term }: RaftState, leader: Member, index: number, out: RaftOutput): void {
   out.messages.push({
     kind: 'append-response',
@@ -69,7 +69,7 @@ function respond({ self, term }: RaftState, leader: Member, index: number, out: 
 
 export function onHeartbeat(state: RaftState, message: Heartbeat, out: RaftOutput): void {
   const { self, term } = state;
-  noteLeader(state, message.from, out);
+  acceptLeader(state, message.from, out);
   if (message.commit > state.commit) commitTo(state, message.commit, out);
   out.messages.push({
     kind: 'heartbeat-response',
@@ -81,7 +81,7 @@ export function onHeartbeat(state: RaftState, message: Heartbeat, out: RaftOutpu
 }
 
 export function onSnapshot(state: RaftState, message: SnapshotRequest, out: RaftOutput): void {
-  noteLeader(state, message.from, out);
-  install(state, message.snapshot, out);
+  acceptLeader(state, message.from, out);
+  installSnapshot(state, message.snapshot, out);
   respond(state, message.from, state.commit, out);
 }

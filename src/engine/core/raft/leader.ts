@@ -1,61 +1,67 @@
-// What a leader does with requests, on a tick, and at the end of every step.
+// The leader's handling of requests, ticks and the end of each step.
 import { assert } from './assert.ts';
-import { type RaftEvent, type RaftOutput, refusal, refuse } from './events.ts';
-import { expireChange, settleChange } from './membership.ts';
+import { type RaftEvent, type RaftOutput, reject, requestError } from './events.ts';
+import { advanceChange, expireChange } from './membership.ts';
 import type { RaftState } from './raft-state.ts';
 import {
   advanceCommit,
+  advanceReads,
   hasQuorum,
   quorumLostMs,
   replicateToAll,
-  settleReads,
   startRound,
 } from './replication.ts';
 import { becomeFollower, campaignSoon } from './roles.ts';
-import { appendOwn } from './storage.ts';
+import { appendAsLeader } from './storage.ts';
 import { isSameMember } from './types.ts';
 
 type Proposal = Extract<RaftEvent, { kind: 'propose' }>;
 
 export function propose(state: RaftState, { id, data, as: kind = 'data' }: Proposal, out: RaftOutput): void {
-  const error = refusal(state) ?? (isFull(state, data.length) ? 'BUSY' : undefined);
+  const error = requestError(state) ?? (isFull(state, data.length) ? 'BUSY' : undefined);
   if (error !== undefined) {
-    refuse(state, out, id, error);
+    reject(state, out, id, error);
     return;
   }
-  const { index, term } = appendOwn(state, kind, data, out);
+  const { index, term } = appendAsLeader(state, kind, data, out);
   out.results.push({ kind: 'appended', id, index, term });
 }
 
-/** Rejects proposals during a transfer and while too much is uncommitted. A large one has to be alone. */
+/**
+ * Proposals are rejected during a transfer and while too much is uncommitted. An oversized one is accepted
+ * only alone.
+ */
 function isFull({ leadership, log, commit, options }: RaftState, bytes: number): boolean {
-  assert(leadership !== undefined, 'a node that does not lead takes a proposal');
-  if (leadership.transfer !== undefined || log.lastIndex - commit >= options.uncommittedMaxEntries)
+  assert(leadership !== undefined, 'a node that does not lead accepts a proposal');
+  if (leadership.transfer !== undefined || log.lastIndex - commit >= options.maxUncommittedEntries)
     return true;
-  return leadership.uncommittedBytes > 0 && leadership.uncommittedBytes + bytes > options.uncommittedMaxBytes;
+  return leadership.uncommittedBytes > 0 && leadership.uncommittedBytes + bytes > options.maxUncommittedBytes;
 }
 
 export function read(state: RaftState, id: number, out: RaftOutput): void {
   const { leadership, commit, options } = state;
-  const error = refusal(state) ?? ((leadership?.reads.length ?? 0) >= options.readsMax ? 'BUSY' : undefined);
+  const error =
+    requestError(state) ?? ((leadership?.reads.length ?? 0) >= options.maxPendingReads ? 'BUSY' : undefined);
   if (error !== undefined || leadership === undefined) {
-    refuse(state, out, id, error ?? 'NOT_LEADER');
+    reject(state, out, id, error ?? 'NOT_LEADER');
     return;
   }
   const index = commit >= leadership.termStart ? commit : undefined;
   leadership.reads.push({ id, index, round: leadership.round + 1 });
 }
 
-/** Hands the leadership to another voter, once that has the whole log, and all of it is committed. */
+/** Transfers leadership to another voter, once that has the whole log and all of it is committed. */
 export function transfer(state: RaftState, id: number, to: number, out: RaftOutput): void {
   const { leadership, configuration, nowMs, options, self } = state;
   const target = configuration.voters.find((voter) => voter.id === to && voter.id !== self.id);
   const isBusy =
     leadership !== undefined && (leadership.transfer !== undefined || leadership.change !== undefined);
   const error =
-    refusal(state) ?? (isBusy ? 'BUSY' : undefined) ?? (target === undefined ? 'VOTER_NOT_FOUND' : undefined);
+    requestError(state) ??
+    (isBusy ? 'BUSY' : undefined) ??
+    (target === undefined ? 'VOTER_NOT_FOUND' : undefined);
   if (error !== undefined || leadership === undefined || target === undefined) {
-    refuse(state, out, id, error ?? 'NOT_LEADER');
+    reject(state, out, id, error ?? 'NOT_LEADER');
     return;
   }
   leadership.transfer = { id, to: target, deadlineMs: nowMs + options.electionTimeoutMs, isSent: false };
@@ -66,35 +72,33 @@ function cancelTransfer(state: RaftState, out: RaftOutput): void {
   if (leadership?.transfer === undefined) return;
   const { id } = leadership.transfer;
   leadership.transfer = undefined;
-  refuse(state, out, id, 'TIMED_OUT');
+  reject(state, out, id, 'TIMED_OUT');
 }
 
-function settleTransfer({ leadership, log, commit, self, term }: RaftState, out: RaftOutput): void {
+function advanceTransfer({ leadership, log, commit, self, term }: RaftState, out: RaftOutput): void {
   const pending = leadership?.transfer;
   if (leadership === undefined || pending === undefined || pending.isSent) return;
-  // Otherwise those who proposed the last entries would not learn whether they were committed.
+  // Otherwise the proposers of the last entries would not learn whether they were committed.
   if (commit !== log.lastIndex) return;
   if (leadership.peers.get(pending.to.id)?.match !== log.lastIndex) return;
   out.messages.push({ kind: 'timeout-now', from: self, to: pending.to, term });
   pending.isSent = true;
 }
 
-/**
- * Draws all conclusions from what this step has changed. The order matters, because each can enable the next.
- */
-export function settleLeader(state: RaftState, out: RaftOutput): void {
+/** Runs at the end of every step. The order matters, because each action can enable the next. */
+export function advanceLeader(state: RaftState, out: RaftOutput): void {
   do advanceCommit(state, out);
-  while (settleChange(state, out));
+  while (advanceChange(state, out));
   if (!state.isVoter && state.configurations.latestIndex <= state.commit) {
     stepDown(state, out);
     return;
   }
-  settleTransfer(state, out);
-  settleReads(state, out);
+  advanceTransfer(state, out);
+  advanceReads(state, out);
   replicateToAll(state, out);
 }
 
-/** This leader is no longer a voter, and that is committed. The voter with the longest log takes over. */
+/** Called once this leader's removal is committed. The voter with the longest log takes over. */
 function stepDown(state: RaftState, out: RaftOutput): void {
   const { leadership, self, term } = state;
   assert(leadership !== undefined, 'a node that does not lead steps down');
@@ -127,23 +131,23 @@ export function leaderDueMs(state: RaftState): number {
   return Math.min(heartbeatDueMs, quorumLostMs(state), changeDueMs, transferDueMs);
 }
 
-/** A voter is dead, so its answer is no longer awaited. A majority is still one of all voters. */
-export function losePeer(state: RaftState, id: number, out: RaftOutput): void {
+/** Stops waiting for a dead voter. It still counts toward the size of a majority. */
+export function onPeerLost(state: RaftState, id: number, out: RaftOutput): void {
   const { leadership } = state;
   assert(leadership !== undefined, 'a node that does not lead loses a peer');
   const peer = leadership.peers.get(id);
   if (peer === undefined) return;
-  peer.lost();
+  peer.onLost();
   if (leadership.transfer !== undefined && isSameMember(leadership.transfer.to, peer.member)) {
     cancelTransfer(state, out);
   }
   if (hasQuorum(state)) return;
   becomeFollower(state, state.term, undefined, out);
-  // A dead voter may have restarted without having been heard yet.
+  // A dead voter may have restarted without sending anything yet.
   campaignSoon(state);
 }
 
-/** The host was blocked. The silence of others during that time means nothing, and deadlines are extended. */
+/** Extends all deadlines after the host was blocked, since it could not hear its peers meanwhile. */
 export function resumeLeader(state: RaftState, out: RaftOutput): void {
   const { leadership, nowMs, options } = state;
   assert(leadership !== undefined, 'a node that does not lead runs the leader’s timers');
@@ -155,7 +159,7 @@ export function resumeLeader(state: RaftState, out: RaftOutput): void {
     leadership.transfer = { ...pending, deadlineMs: nowMs + options.electionTimeoutMs };
   }
   if (change?.phase === 'catching-up') {
-    leadership.change = { ...change, deadlineMs: nowMs + options.catchUpLimitMs, roundBeganMs: nowMs };
+    leadership.change = { ...change, deadlineMs: nowMs + options.catchUpTimeoutMs, roundStartMs: nowMs };
   }
   startRound(state, out);
 }

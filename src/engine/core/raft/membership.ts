@@ -1,20 +1,19 @@
-// Adding and removing voters, one at a time, so that any majorities of two consecutive configurations share a
-// voter.
+// Adds and removes voters one at a time, so that the majorities of consecutive configurations overlap.
 import { assert } from './assert.ts';
 import { encodeConfiguration, isVoter, votersWith, votersWithout } from './configuration.ts';
-import { type RaftError, type RaftOutput, refusal, refuse } from './events.ts';
+import { type RaftError, type RaftOutput, reject, requestError } from './events.ts';
 import { Progress } from './progress.ts';
 import type { RaftState, VoterChange } from './raft-state.ts';
 import { replicateTo } from './replication.ts';
-import { appendOwn } from './storage.ts';
+import { appendAsLeader } from './storage.ts';
 import type { Configuration, Member } from './types.ts';
 
 export function addVoter(state: RaftState, id: number, voter: Member, out: RaftOutput): void {
   const { configuration, log, nowMs, options, leadership } = state;
   const isKnown = configuration.voters.some((other) => other.id === voter.id);
-  const error = changeRefusal(state) ?? (isKnown ? 'DUPLICATE_VOTER' : undefined);
+  const error = changeError(state) ?? (isKnown ? 'DUPLICATE_VOTER' : undefined);
   if (error !== undefined || leadership === undefined) {
-    refuse(state, out, id, error ?? 'NOT_LEADER');
+    reject(state, out, id, error ?? 'NOT_LEADER');
     return;
   }
   leadership.peers.set(voter.id, new Progress(voter, options, log.lastIndex, nowMs));
@@ -22,29 +21,29 @@ export function addVoter(state: RaftState, id: number, voter: Member, out: RaftO
     phase: 'catching-up',
     id,
     voter,
-    deadlineMs: nowMs + options.catchUpLimitMs,
+    deadlineMs: nowMs + options.catchUpTimeoutMs,
     roundTarget: log.lastIndex,
-    roundBeganMs: nowMs,
+    roundStartMs: nowMs,
   };
 }
 
 export function removeVoter(state: RaftState, id: number, voter: Member, out: RaftOutput): void {
   const { configuration } = state;
   const error =
-    changeRefusal(state) ??
+    changeError(state) ??
     (isVoter(configuration, voter) ? undefined : 'VOTER_NOT_FOUND') ??
     (configuration.voters.length === 1 ? 'LAST_VOTER' : undefined);
   if (error !== undefined) {
-    refuse(state, out, id, error);
+    reject(state, out, id, error);
     return;
   }
   changeVoters(state, id, votersWithout(configuration, voter), voter, out);
 }
 
-/** Why voters cannot be changed now, or undefined if they can. */
-function changeRefusal(state: RaftState): RaftError | undefined {
+/** Returns why the voters cannot be changed now, or undefined if they can. */
+function changeError(state: RaftState): RaftError | undefined {
   const { leadership, commit, configurations } = state;
-  const error = refusal(state);
+  const error = requestError(state);
   if (error !== undefined || leadership === undefined) return error ?? 'NOT_LEADER';
   const hasUncommittedChange = commit < leadership.termStart || configurations.latestIndex > commit;
   if (hasUncommittedChange || leadership.change !== undefined || leadership.transfer !== undefined)
@@ -60,22 +59,20 @@ function changeVoters(
   out: RaftOutput,
 ): void {
   assert(state.leadership !== undefined, 'a node that does not lead changes the voters');
-  const { index } = appendOwn(state, 'config', encodeConfiguration(configuration), out);
+  const { index } = appendAsLeader(state, 'config', encodeConfiguration(configuration), out);
   state.leadership.change = { phase: 'committing', id, index, leaving };
 }
 
-/**
- * Continues the current change. True if the configuration has changed, which may allow more to be committed.
- */
-export function settleChange(state: RaftState, out: RaftOutput): boolean {
+/** Returns true if the configuration has changed, which may allow more to be committed. */
+export function advanceChange(state: RaftState, out: RaftOutput): boolean {
   const change = state.leadership?.change;
   if (change === undefined) return false;
-  if (change.phase === 'catching-up') return settleCatchUp(state, change, out);
+  if (change.phase === 'catching-up') return advanceCatchUp(state, change, out);
   if (change.index <= state.commit) finishChange(state, change, out);
   return false;
 }
 
-function settleCatchUp(
+function advanceCatchUp(
   state: RaftState,
   change: VoterChange & { phase: 'catching-up' },
   out: RaftOutput,
@@ -84,8 +81,8 @@ function settleCatchUp(
   const peer = leadership?.peers.get(change.voter.id);
   assert(leadership !== undefined && peer !== undefined, 'the leader does not replicate to the new voter');
   if (peer.match < change.roundTarget) return false;
-  if (nowMs - change.roundBeganMs >= options.electionTimeoutMs) {
-    leadership.change = { ...change, roundTarget: log.lastIndex, roundBeganMs: nowMs };
+  if (nowMs - change.roundStartMs >= options.electionTimeoutMs) {
+    leadership.change = { ...change, roundTarget: log.lastIndex, roundStartMs: nowMs };
     return false;
   }
   changeVoters(state, change.id, votersWith(state.configuration, change.voter), undefined, out);
@@ -114,5 +111,5 @@ export function expireChange(state: RaftState, out: RaftOutput): void {
   if (leadership === undefined || change?.phase !== 'catching-up' || nowMs < change.deadlineMs) return;
   leadership.peers.delete(change.voter.id);
   leadership.change = undefined;
-  refuse(state, out, change.id, 'TIMED_OUT');
+  reject(state, out, change.id, 'TIMED_OUT');
 }

@@ -13,7 +13,7 @@ export interface VoteRequest extends Envelope {
   readonly kind: 'vote-request';
   /** Only asks whether the vote would be granted. No term or vote changes. */
   readonly isPreVote: boolean;
-  /** The leader itself asked for this election, so voters do not reject it because the leader is alive. */
+  /** The leader requested this election, so voters grant it although the leader is alive. */
   readonly isTransfer: boolean;
   readonly lastIndex: number;
   readonly lastTerm: number;
@@ -38,7 +38,9 @@ export interface AppendRequest extends Envelope {
 export interface AppendResponse extends Envelope {
   readonly kind: 'append-response';
   readonly isAccepted: boolean;
-  /** If accepted: the sender has persisted the leader's log to here. Otherwise the rejected `prevIndex`. */
+  /**
+   * If accepted, the sender has persisted the leader's log up to here. Otherwise the rejected `prevIndex`.
+   */
   readonly index: number;
   /** If rejected: the term that the sender has at `index`, or 0 if its log ends before. */
   readonly conflictTerm: number;
@@ -49,7 +51,7 @@ export interface AppendResponse extends Envelope {
 /** Announces the leader, and asks the peers to confirm it. */
 export interface Heartbeat extends Envelope {
   readonly kind: 'heartbeat';
-  /** Never above what the receiver is known to share with the leader. */
+  /** Never above the receiver's match index. */
   readonly commit: number;
   readonly round: number;
 }
@@ -59,13 +61,13 @@ export interface HeartbeatResponse extends Envelope {
   readonly round: number;
 }
 
-/** Answered by an append response. */
+/** Acknowledged with an AppendResponse. */
 export interface SnapshotRequest extends Envelope {
   readonly kind: 'snapshot';
   readonly snapshot: Snapshot;
 }
 
-/** Sent to the target of a transfer, which begins an election at once. */
+/** Makes the target of a leadership transfer start an election at once. */
 export interface TimeoutNow extends Envelope {
   readonly kind: 'timeout-now';
 }

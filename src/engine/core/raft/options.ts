@@ -5,46 +5,45 @@ export interface RaftOptions {
   readonly electionTimeoutMs: number;
   readonly heartbeatMs: number;
   /**
-   * After a death that leaves voters without a leader, they campaign within this time, at random, so that
-   * votes are not split. Messages have to be faster than that.
+   * When the leader is reported dead, voters campaign after a random delay of up to this time, to avoid split
+   * votes. Messages must be faster than that.
    */
   readonly lostLeaderDelayMs: number;
-  /** The limits of one append message. An entry that is larger travels alone. */
-  readonly appendMaxEntries: number;
-  readonly appendMaxBytes: number;
-  /** The limits for entries that were sent to one peer and not confirmed yet. */
-  readonly inFlightMaxEntries: number;
-  readonly inFlightMaxBytes: number;
-  /** The limits for uncommitted proposals. Beyond them the leader answers BUSY. */
-  readonly uncommittedMaxEntries: number;
-  readonly uncommittedMaxBytes: number;
+  /** Limits of one append message. An oversized entry is sent alone. */
+  readonly maxAppendEntries: number;
+  readonly maxAppendBytes: number;
+  /** Limits for unacknowledged entries, per peer. */
+  readonly maxInFlightEntries: number;
+  readonly maxInFlightBytes: number;
+  /** Limits for uncommitted proposals. Beyond them the leader returns BUSY. */
+  readonly maxUncommittedEntries: number;
+  readonly maxUncommittedBytes: number;
   /** How many reads may wait for a round of heartbeats. */
-  readonly readsMax: number;
-  /** How many entries below a snapshot are kept, for peers that are a little behind. */
+  readonly maxPendingReads: number;
+  /** How many entries below a snapshot are kept for slightly lagging peers. */
   readonly tailEntries: number;
   /** How long a new voter may take to catch up before it is rejected. */
-  readonly catchUpLimitMs: number;
+  readonly catchUpTimeoutMs: number;
 }
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
 
 export const defaultRaftOptions: RaftOptions = {
-  // A voter answers only after its disk has, so the timeout has to allow for slow syncs. Hundreds of
-  // milliseconds are not rare. Deaths do not wait for it, because the host reports them: the timeout is for
-  // voters that hang and for cut links.
+  // A voter responds only after a sync, which can take hundreds of milliseconds. The host reports deaths at
+  // once, so the timeout matters only for hung voters and disconnected links.
   electionTimeoutMs: 2_000,
   heartbeatMs: 200,
   lostLeaderDelayMs: 30,
-  appendMaxEntries: 256,
-  appendMaxBytes: MIB,
-  inFlightMaxEntries: 4_096,
-  inFlightMaxBytes: 8 * MIB,
-  uncommittedMaxEntries: 4_096,
-  uncommittedMaxBytes: 8 * MIB,
-  readsMax: 4_096,
+  maxAppendEntries: 256,
+  maxAppendBytes: MIB,
+  maxInFlightEntries: 4_096,
+  maxInFlightBytes: 8 * MIB,
+  maxUncommittedEntries: 4_096,
+  maxUncommittedBytes: 8 * MIB,
+  maxPendingReads: 4_096,
   tailEntries: 1_000,
-  catchUpLimitMs: 30_000,
+  catchUpTimeoutMs: 30_000,
 };
 
 export function checkedOptions(given: Partial<RaftOptions> | undefined): RaftOptions {
@@ -58,12 +57,15 @@ export function checkedOptions(given: Partial<RaftOptions> | undefined): RaftOpt
     'one lost heartbeat would end a leadership',
   );
   assert(options.lostLeaderDelayMs <= electionTimeoutMs, 'lostLeaderDelayMs is above electionTimeoutMs');
-  assert(options.appendMaxEntries >= 1 && options.appendMaxBytes >= 1, 'an append message has no room');
   assert(
-    options.appendMaxEntries <= options.inFlightMaxEntries,
-    'appendMaxEntries is above inFlightMaxEntries',
+    options.maxAppendEntries >= 1 && options.maxAppendBytes >= 1,
+    'an append message cannot hold an entry',
   );
-  assert(options.appendMaxBytes <= options.inFlightMaxBytes, 'appendMaxBytes is above inFlightMaxBytes');
-  assert(options.uncommittedMaxEntries >= 1, 'uncommittedMaxEntries is 0');
+  assert(
+    options.maxAppendEntries <= options.maxInFlightEntries,
+    'maxAppendEntries is above maxInFlightEntries',
+  );
+  assert(options.maxAppendBytes <= options.maxInFlightBytes, 'maxAppendBytes is above maxInFlightBytes');
+  assert(options.maxUncommittedEntries >= 1, 'maxUncommittedEntries is 0');
   return options;
 }

@@ -1,12 +1,12 @@
-// What a leader knows about one peer, and what it may send to it.
+// A leader's replication state and flow control for one peer.
 import { assert } from './assert.ts';
 import type { RaftOptions } from './options.ts';
 import type { Member } from './types.ts';
 
 /**
- * - `probe`: the leader looks for the point where the logs diverge. It sends one message at a time, and the
- *   next after an answer or a heartbeat response.
- * - `replicate`: that point is known. The leader sends without waiting for answers.
+ * - `probe`: the leader searches for the point where the logs diverge. It sends one message at a time, and the
+ *   next after an append or heartbeat response.
+ * - `replicate`: that point is known. The leader sends without waiting for responses.
  * - `snapshot`: a snapshot was sent, and nothing else is sent until it is confirmed.
  */
 type ProgressState = 'probe' | 'replicate' | 'snapshot';
@@ -15,7 +15,7 @@ export class Progress {
   readonly member: Member;
   readonly #options: RaftOptions;
   #state: ProgressState = 'probe';
-  /** Up to here the peer's log equals the leader's and is persisted. Never decreases. */
+  /** The peer has persisted the leader's log up to here. Never decreases. */
   #match = 0;
   /** The next entry to send. Entries between `match` and this one are in flight. Always above `match`. */
   #next: number;
@@ -24,12 +24,12 @@ export class Progress {
   /** The appends in flight, in order. Only in `replicate`. */
   #inFlight: { readonly lastIndex: number; readonly bytes: number }[] = [];
   #inFlightBytes = 0;
-  /** When the snapshot was sent, or the peer last confirmed something. Decides when to send again. */
-  #movedMs: number;
+  /** When the snapshot was sent, or the peer last acknowledged entries. Decides when to resend. */
+  #progressMs: number;
   #snapshotIndex = 0;
-  /** When the peer last answered in this term. -Infinity if the host has reported it dead. */
+  /** When the peer last responded in this term. -Infinity if the host has reported it dead. */
   heardMs: number;
-  /** The latest round of heartbeats that the peer has answered. */
+  /** The latest heartbeat round that the peer has acknowledged. */
   confirmedRound = 0;
   /** The commit index that the peer will know once it has everything that was sent. */
   sentCommit = 0;
@@ -38,7 +38,7 @@ export class Progress {
     this.member = member;
     this.#options = options;
     this.#next = lastIndex + 1;
-    this.#movedMs = nowMs;
+    this.#progressMs = nowMs;
     this.heardMs = nowMs;
   }
 
@@ -55,10 +55,10 @@ export class Progress {
   }
 
   /** How many entries may be sent now. */
-  get roomEntries(): number {
-    if (this.#state === 'probe') return this.#isPaused ? 0 : this.#options.appendMaxEntries;
-    if (this.#state === 'snapshot' || this.#inFlightBytes >= this.#options.inFlightMaxBytes) return 0;
-    return this.#options.inFlightMaxEntries - (this.#next - 1 - this.#match);
+  get sendableEntries(): number {
+    if (this.#state === 'probe') return this.#isPaused ? 0 : this.#options.maxAppendEntries;
+    if (this.#state === 'snapshot' || this.#inFlightBytes >= this.#options.maxInFlightBytes) return 0;
+    return this.#options.maxInFlightEntries - (this.#next - 1 - this.#match);
   }
 
   /** Whether to send a message without entries, as a probe or to announce a commit. */
@@ -82,7 +82,7 @@ export class Progress {
   becomeSnapshot(index: number, nowMs: number): void {
     this.#reset('snapshot');
     this.#snapshotIndex = index;
-    this.#movedMs = nowMs;
+    this.#progressMs = nowMs;
   }
 
   #reset(state: ProgressState): void {
@@ -93,14 +93,14 @@ export class Progress {
     this.#snapshotIndex = 0;
   }
 
-  sent(entries: number, bytes: number, commit: number, nowMs: number): void {
+  onSent(entries: number, bytes: number, commit: number, nowMs: number): void {
     assert(this.#state !== 'snapshot', 'an append is sent before the snapshot is confirmed');
     if (this.#state === 'probe') {
       this.#isPaused = true;
       return;
     }
     if (entries > 0) {
-      if (this.#inFlight.length === 0) this.#movedMs = nowMs;
+      if (this.#inFlight.length === 0) this.#progressMs = nowMs;
       this.#next += entries;
       this.#inFlight.push({ lastIndex: this.#next - 1, bytes });
       this.#inFlightBytes += bytes;
@@ -108,12 +108,12 @@ export class Progress {
     this.sentCommit = Math.max(this.sentCommit, Math.min(commit, this.#next - 1));
   }
 
-  /** The peer has everything up to `index`. Answers may arrive in any order, and more than once. */
-  matched(index: number, nowMs: number): void {
-    const hasMoved = index > this.#match;
-    // A peer keeps what it has persisted, so an older answer changes nothing.
-    if (hasMoved) this.#match = index;
-    if (hasMoved) this.#movedMs = nowMs;
+  /** The peer has everything up to `index`. Responses may be reordered and duplicated. */
+  onMatched(index: number, nowMs: number): void {
+    const hasAdvanced = index > this.#match;
+    // A peer keeps what it has persisted, so a stale response changes nothing.
+    if (hasAdvanced) this.#match = index;
+    if (hasAdvanced) this.#progressMs = nowMs;
     this.#next = Math.max(this.#next, this.#match + 1);
     if (this.#state === 'snapshot' && this.#match < this.#snapshotIndex) return;
     if (this.#state !== 'replicate') {
@@ -133,18 +133,18 @@ export class Progress {
     return this.#state === 'probe' && rejectedIndex === this.#next - 1;
   }
 
-  /**
-   * The peer is alive. What it has not confirmed for an election timeout counts as lost and is sent again.
-   */
-  answeredHeartbeat(nowMs: number): void {
+  /** Entries that a live peer has not acknowledged for an election timeout count as lost and are resent. */
+  onHeartbeatResponse(nowMs: number): void {
     this.#isPaused = false;
-    const isOverdue = nowMs - this.#movedMs >= this.#options.electionTimeoutMs;
+    const isOverdue = nowMs - this.#progressMs >= this.#options.electionTimeoutMs;
     const isWaiting = this.#state === 'snapshot' || this.#next - 1 > this.#match;
     if (isOverdue && isWaiting && this.#state !== 'probe') this.becomeProbe(this.#match + 1);
   }
 
-  /** The host has reported the peer dead: what was in flight is lost, and earlier answers no longer count. */
-  lost(): void {
+  /**
+   * The host has reported the peer dead: messages in flight are lost, and earlier responses no longer count.
+   */
+  onLost(): void {
     this.heardMs = Number.NEGATIVE_INFINITY;
     if (this.#state !== 'probe') this.becomeProbe(this.#match + 1);
   }

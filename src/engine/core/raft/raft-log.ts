@@ -1,4 +1,4 @@
-// The entries that a node keeps in memory. Most entries below its snapshot are gone.
+// A node's in-memory log. Most entries below the snapshot are dropped.
 import { assert } from './assert.ts';
 import type { Entry, Snapshot } from './types.ts';
 
@@ -48,7 +48,7 @@ export class RaftLog {
     return this.#entries.at(-1)?.term ?? this.snapshotTerm;
   }
 
-  /** The term of an entry, or undefined if the log does not have it, or no longer. */
+  /** Returns undefined if the entry is not in the log, or was compacted. */
   termAt(index: number): number | undefined {
     if (index === 0) return 0;
     const entry = this.#entries[index - this.#firstIndex];
@@ -62,22 +62,20 @@ export class RaftLog {
     return entry;
   }
 
-  /** The entries from `index` on, within the limits. At least one, if there is one. */
+  /** Returns the entries from `index` on, within the limits, but at least one if there is any. */
   slice(index: number, maxEntries: number, maxBytes: number): Entry[] {
-    const taken: Entry[] = [];
+    const entries: Entry[] = [];
     let bytes = 0;
-    for (let at = index; at <= this.lastIndex && taken.length < maxEntries; at++) {
+    for (let at = index; at <= this.lastIndex && entries.length < maxEntries; at++) {
       const entry = this.entryAt(at);
       bytes += entry.data.length;
-      if (taken.length > 0 && bytes > maxBytes) break;
-      taken.push(entry);
+      if (entries.length > 0 && bytes > maxBytes) break;
+      entries.push(entry);
     }
-    return taken;
+    return entries;
   }
 
-  /**
-   * Whether a log with this end contains everything that may have been committed with the help of this one.
-   */
+  /** Raft's election restriction: whether a log with this end is at least as up to date as this one. */
   isUpToDate(lastIndex: number, lastTerm: number): boolean {
     return lastTerm > this.lastTerm || (lastTerm === this.lastTerm && lastIndex >= this.lastIndex);
   }
@@ -115,7 +113,7 @@ export class RaftLog {
     this.#snapshot = snapshot;
   }
 
-  /** A follower's answer if an index does not match: the term there, and its first index in this log. */
+  /** A follower's hint after a mismatch: its term at `index`, and the first index of that term. */
   conflictAt(index: number): { readonly term: number; readonly index: number } {
     const term = this.termAt(index);
     if (term === undefined) return { term: 0, index: this.lastIndex + 1 };

@@ -1,25 +1,32 @@
 // One Raft node without clock, timers, randomness or I/O: it takes events and returns effects. RaftOutput in
-// events.ts says what the host has to do with them.
+// events.ts says what the host must do with them.
 import { assert } from './assert.ts';
-import { campaign, loseVoter, mayCampaign, onTimeoutNow, onVoteRequest, onVoteResponse } from './election.ts';
+import {
+  campaign,
+  mayCampaign,
+  onTimeoutNow,
+  onVoteRequest,
+  onVoteResponse,
+  onVoterLost,
+} from './election.ts';
 import { newOutput, type RaftEvent, type RaftOutput } from './events.ts';
 import { onAppend, onHeartbeat, onSnapshot } from './follower.ts';
 import {
+  advanceLeader,
   leaderDueMs,
-  losePeer,
+  onPeerLost,
   propose,
   read,
   resumeLeader,
-  settleLeader,
   tickLeader,
   transfer,
 } from './leader.ts';
 import { addVoter, removeVoter } from './membership.ts';
 import type { Message } from './messages.ts';
 import { checkedOptions, type RaftOptions } from './options.ts';
-import { assertSound, RaftState } from './raft-state.ts';
+import { assertInvariants, RaftState } from './raft-state.ts';
 import { onAppendResponse, onHeartbeatResponse } from './replication.ts';
-import { becomeFollower, followConfiguration, restartElectionTimer } from './roles.ts';
+import { applyConfiguration, becomeFollower, restartElectionTimer } from './roles.ts';
 import { compact } from './storage.ts';
 import {
   type Configuration,
@@ -34,17 +41,17 @@ import {
 export interface RaftNodeSetup {
   readonly self: Member;
   readonly options?: Partial<RaftOptions>;
-  /** Evenly distributed over [0, 1). The same numbers and events lead to the same behaviour. */
+  /** Uniform over [0, 1). The node is deterministic given these numbers and the events. */
   readonly random: () => number;
   readonly nowMs: number;
-  /** What was persisted, unchanged. Omit it for a new node. */
+  /** The persisted state. Omit it for a new node. */
   readonly hardState?: HardState | undefined;
   readonly snapshot?: Snapshot | undefined;
   readonly entries?: readonly Entry[];
   /**
-   * The voters with which the cluster was created. It applies until a snapshot or an entry contains a
-   * configuration. Only give it to directories that were created with the cluster. A directory that replaces
-   * a lost one has to be added as a voter instead.
+   * The initial voters, which apply until a snapshot or an entry contains a configuration. Pass it only for
+   * directories that were created with the cluster. A replacement directory must be added as a new voter
+   * instead.
    */
   readonly bootstrap?: Configuration | undefined;
 }
@@ -76,7 +83,7 @@ export class RaftNode {
       bootstrap: setup.bootstrap,
     });
     becomeFollower(this.#state, this.#state.term, undefined, newOutput());
-    assertSound(this.#state);
+    assertInvariants(this.#state);
   }
 
   /** Applies one event and adds its effects to `out`. See RaftOutput for how to carry them out. */
@@ -85,9 +92,9 @@ export class RaftNode {
     assert(event.nowMs >= state.nowMs, `the clock goes back from ${state.nowMs} to ${event.nowMs}`);
     state.nowMs = event.nowMs;
     dispatch(state, event, out);
-    if (state.leadership !== undefined) settleLeader(state, out);
-    followConfiguration(state, out);
-    assertSound(state);
+    if (state.leadership !== undefined) advanceLeader(state, out);
+    applyConfiguration(state, out);
+    assertInvariants(state);
   }
 
   /** When the node needs the next tick. May change with every step. */
@@ -139,7 +146,7 @@ export class RaftNode {
     return this.#state.isVoter;
   }
 
-  /** Undefined if the log does not have the entry, or no longer. */
+  /** Returns undefined if the entry is not in the log, or was compacted. */
   termAt(index: number): number | undefined {
     return this.#state.log.termAt(index);
   }
@@ -148,7 +155,7 @@ export class RaftNode {
     return this.#state.log.entryAt(index);
   }
 
-  /** What this leader knows about its peers. Empty on other nodes. */
+  /** Empty unless this node is the leader. */
   progress(): PeerProgress[] {
     const { leadership, configuration } = this.#state;
     return [...(leadership?.peers.values() ?? [])].map(({ member, state, match, next, heardMs }) => {
@@ -187,8 +194,8 @@ function dispatch(state: RaftState, event: RaftEvent, out: RaftOutput): void {
       return;
     case 'peer-lost':
       state.lostPeers.add(event.peer);
-      if (state.role === 'leader') losePeer(state, event.peer, out);
-      else loseVoter(state, event.peer);
+      if (state.role === 'leader') onPeerLost(state, event.peer, out);
+      else onVoterLost(state, event.peer);
       return;
     case 'resumed':
       resume(state, out);
@@ -219,7 +226,7 @@ function receive(state: RaftState, message: Message, out: RaftOutput): void {
     return;
   }
   if (message.term < state.term) {
-    answerStale(state, message, out);
+    onStaleMessage(state, message, out);
     return;
   }
   // A granted pre-vote carries a term that no node has entered yet.
@@ -234,8 +241,8 @@ function isFromLeader({ kind }: Message): boolean {
   return kind === 'append' || kind === 'heartbeat' || kind === 'snapshot';
 }
 
-/** Tells a leader of an earlier term that there is a later one. Other outdated messages are ignored. */
-function answerStale(state: RaftState, message: Message, out: RaftOutput): void {
+/** Notifies a stale leader of the current term. Other stale messages are ignored. */
+function onStaleMessage(state: RaftState, message: Message, out: RaftOutput): void {
   if (!isFromLeader(message)) return;
   const { self, term } = state;
   out.messages.push({ kind: 'heartbeat-response', from: self, to: message.from, term, round: 0 });

@@ -6,7 +6,7 @@ import type { Progress } from './progress.ts';
 import { RaftLog } from './raft-log.ts';
 import type { Configuration, Entry, HardState, Member, Role, Snapshot } from './types.ts';
 
-/** A change of voters that this leader is carrying out, one at a time. */
+/** The membership change in progress. There is at most one. */
 export type VoterChange =
   | {
       /** The new voter catches up. It has no vote, and is not in any configuration yet. */
@@ -14,9 +14,12 @@ export type VoterChange =
       readonly id: number;
       readonly voter: Member;
       readonly deadlineMs: number;
-      /** A round ends when the voter has what the log had when it began. A short round means it keeps up. */
+      /**
+       * A round ends when the voter has the entries that existed at its start. A short round means that it
+       * keeps up.
+       */
       readonly roundTarget: number;
-      readonly roundBeganMs: number;
+      readonly roundStartMs: number;
     }
   | {
       readonly phase: 'committing';
@@ -30,11 +33,11 @@ interface PendingRead {
   readonly id: number;
   /** The commit index at the request, or undefined until an entry of the leader's term is committed. */
   readonly index: number | undefined;
-  /** The read is answered when a majority has confirmed this round of heartbeats. */
+  /** The read completes when a majority has acknowledged this heartbeat round. */
   readonly round: number;
 }
 
-/** What a node has only while it leads. */
+/** State that exists only on the leader. */
 export interface Leadership {
   /**
    * The first entry of the term. Until it is committed, the leader does not know which earlier entries are.
@@ -45,7 +48,7 @@ export interface Leadership {
   heartbeatDueMs: number;
   /** The latest round of heartbeats. */
   round: number;
-  /** The reads that wait, in the order of their rounds. */
+  /** In the order of their rounds. */
   reads: PendingRead[];
   change: VoterChange | undefined;
   transfer:
@@ -58,7 +61,7 @@ export interface Leadership {
 export interface RaftSetup {
   readonly self: Member;
   readonly options: RaftOptions;
-  /** Evenly distributed over [0, 1). */
+  /** Uniform over [0, 1). */
   readonly random: () => number;
   readonly nowMs: number;
   readonly hardState: HardState | undefined;
@@ -73,22 +76,21 @@ export class RaftState {
   readonly random: () => number;
   readonly log: RaftLog;
   readonly configurations: ConfigurationHistory;
-  /** Changed only by roles.ts. */
   role: Role = 'observer';
-  /** The latest term that the node knows. It never decreases. Changed only by roles.ts, like the vote. */
+  /** Never decreases. */
   term: number;
   vote: Member | undefined;
   /** The leader of this term, if known. */
   leader: Member | undefined;
   /** When the node last received something from the leader. */
   leaderHeardMs = Number.NEGATIVE_INFINITY;
-  /** When a voter campaigns if it does not hear from a leader before. */
+  /** When the election timeout expires. */
   electionDueMs = Number.POSITIVE_INFINITY;
-  /** Everything up to here is committed, and was given to the host. Never decreases. */
+  /** Everything up to here is committed and has been passed to the host. Never decreases. */
   commit: number;
-  /** The answers to the current campaign. */
+  /** The votes received in the current campaign. */
   readonly votes = new Map<number, boolean>();
-  /** Whether the previous leader asked for the current campaign. */
+  /** Whether the current campaign is for a leadership transfer. */
   isTransfer = false;
   /** Set exactly while the role is `leader`. */
   leadership: Leadership | undefined;
@@ -124,8 +126,8 @@ export class RaftState {
   }
 
   /**
-   * Whether this node may lead. A removed voter still may until its removal is committed, because it may be
-   * the only one that has this entry. It does not count its own vote then.
+   * Whether this node may lead. A removed voter may until its removal is committed, because it may be the
+   * only one with that entry. It then does not count its own vote.
    */
   get isElectable(): boolean {
     return this.isVoter || this.configurations.isVoterSince(this.commit, this.self);
@@ -137,7 +139,7 @@ export class RaftState {
     return this.role === 'leader' || this.nowMs - this.leaderHeardMs < this.options.electionTimeoutMs;
   }
 
-  /** One value for each voter: `own` for this node, and `of` its progress for the others. */
+  /** Returns one value per voter: `own` for this node, and `of(progress)` for the others. */
   valuesOfVoters(own: number, of: (peer: Progress) => number): number[] {
     const counted = this.configuration.voters;
     return counted.map(({ id }) => {
@@ -149,13 +151,13 @@ export class RaftState {
   }
 }
 
-/** Checks what must hold between two steps. It is cheap, so it runs after each. */
-export function assertSound(state: RaftState): void {
+/** Cheap enough to run after every step. */
+export function assertInvariants(state: RaftState): void {
   const { log, commit, role, leadership } = state;
   assert(log.snapshotIndex <= commit && commit <= log.lastIndex, 'the commit index is outside the log');
   assert(log.lastTerm <= state.term, 'the log has an entry of a later term');
   assert((role === 'leader') === (leadership !== undefined), 'role and leadership disagree');
-  assert(role !== 'leader' || state.leader === state.self, 'the leader takes another node for the leader');
+  assert(role !== 'leader' || state.leader === state.self, 'the leader follows another node');
   assert(role !== 'leader' || log.lastTerm === state.term, 'the leader has no entry of its term');
   assert(role !== 'candidate' || state.vote === state.self, 'the candidate voted for another node');
   assert(

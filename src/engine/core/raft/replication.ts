@@ -1,4 +1,4 @@
-// What a leader sends to its peers, how it handles their answers, and what they allow it to commit.
+// Log replication on the leader: appends, their responses, commits and reads.
 import { assert } from './assert.ts';
 import { reachedByMajority } from './configuration.ts';
 import type { RaftOutput } from './events.ts';
@@ -8,8 +8,10 @@ import type { RaftState } from './raft-state.ts';
 import { commitTo } from './storage.ts';
 import { type Entry, isSameMember, type Member } from './types.ts';
 
-/** Notes that the peer is alive. Undefined if the leader does not send to it, or to another directory. */
-function notePeer(state: RaftState, from: Member): Progress | undefined {
+/**
+ * Records that the peer is alive. Returns undefined if the sender is not a peer, or has another directory.
+ */
+function markAlive(state: RaftState, from: Member): Progress | undefined {
   const peer = state.leadership?.peers.get(from.id);
   if (peer === undefined || !isSameMember(peer.member, from)) return undefined;
   peer.heardMs = state.nowMs;
@@ -17,11 +19,11 @@ function notePeer(state: RaftState, from: Member): Progress | undefined {
 }
 
 export function onAppendResponse(state: RaftState, message: AppendResponse): void {
-  const peer = notePeer(state, message.from);
+  const peer = markAlive(state, message.from);
   if (peer === undefined) return;
   if (message.isAccepted) {
     assert(message.index <= state.log.lastIndex, `node ${message.from.id} has more than its leader`);
-    peer.matched(message.index, state.nowMs);
+    peer.onMatched(message.index, state.nowMs);
     return;
   }
   if (!peer.isCurrent(message.index)) return;
@@ -31,10 +33,10 @@ export function onAppendResponse(state: RaftState, message: AppendResponse): voi
 }
 
 export function onHeartbeatResponse(state: RaftState, message: HeartbeatResponse): void {
-  const peer = notePeer(state, message.from);
+  const peer = markAlive(state, message.from);
   if (peer === undefined) return;
   peer.confirmedRound = Math.max(peer.confirmedRound, message.round);
-  peer.answeredHeartbeat(state.nowMs);
+  peer.onHeartbeatResponse(state.nowMs);
 }
 
 /** Commits what a majority of the voters has persisted. Nodes without a vote do not count. */
@@ -47,7 +49,7 @@ export function advanceCommit(state: RaftState, out: RaftOutput): void {
 }
 
 /**
- * Whether a majority has answered within an election timeout. If not, there may already be another leader.
+ * Whether a majority has responded within an election timeout. If not, there may already be another leader.
  */
 export function hasQuorum(state: RaftState): boolean {
   return state.nowMs < quorumLostMs(state);
@@ -75,13 +77,13 @@ export function startRound(state: RaftState, out: RaftOutput): void {
   }
 }
 
-/** Answers the reads that a majority has confirmed, and begins the next round for the others. */
-export function settleReads(state: RaftState, out: RaftOutput): void {
+/** Completes the reads that a majority has confirmed, and starts the next round for the others. */
+export function advanceReads(state: RaftState, out: RaftOutput): void {
   const { leadership } = state;
-  assert(leadership !== undefined, 'a node that does not lead answers reads');
+  assert(leadership !== undefined, 'a node that does not lead serves reads');
   if (leadership.reads.length === 0 || state.commit < leadership.termStart) return;
-  // Reads from before the first commit of the term come first in the list. From now on the commit index is
-  // known to be right.
+  // Reads from before the term's first commit come first in the list. The commit index is now known to be
+  // current.
   if (leadership.reads[0].index === undefined) {
     leadership.reads = leadership.reads.map(({ id }) => ({
       id,
@@ -89,17 +91,17 @@ export function settleReads(state: RaftState, out: RaftOutput): void {
       round: leadership.round + 1,
     }));
   }
-  answerReads(state, out);
+  completeReads(state, out);
   if (leadership.reads.length === 0 || confirmedRound(state) < leadership.round) return;
   startRound(state, out);
-  answerReads(state, out);
+  completeReads(state, out);
 }
 
 function confirmedRound(state: RaftState): number {
   return reachedByMajority(state.valuesOfVoters(state.leadership?.round ?? 0, (peer) => peer.confirmedRound));
 }
 
-function answerReads(state: RaftState, out: RaftOutput): void {
+function completeReads(state: RaftState, out: RaftOutput): void {
   const { leadership } = state;
   const confirmed = confirmedRound(state);
   while (leadership !== undefined && leadership.reads.length > 0) {
@@ -118,8 +120,8 @@ export function replicateToAll(state: RaftState, out: RaftOutput): void {
 export function replicateTo(state: RaftState, peer: Progress, out: RaftOutput): void {
   const { log, commit, options } = state;
   for (;;) {
-    const room = Math.min(peer.roomEntries, options.appendMaxEntries);
-    const hasEntries = room > 0 && peer.next <= log.lastIndex;
+    const maxEntries = Math.min(peer.sendableEntries, options.maxAppendEntries);
+    const hasEntries = maxEntries > 0 && peer.next <= log.lastIndex;
     if (!hasEntries && !peer.shouldSendEmpty(commit)) return;
     const prevIndex = peer.next - 1;
     const prevTerm = log.termAt(prevIndex);
@@ -127,9 +129,9 @@ export function replicateTo(state: RaftState, peer: Progress, out: RaftOutput): 
       sendSnapshot(state, peer, out);
       return;
     }
-    const entries = hasEntries ? log.slice(peer.next, room, options.appendMaxBytes) : [];
+    const entries = hasEntries ? log.slice(peer.next, maxEntries, options.maxAppendBytes) : [];
     sendAppend(state, peer.member, prevIndex, prevTerm, entries, out);
-    peer.sent(entries.length, bytesOf(entries), commit, state.nowMs);
+    peer.onSent(entries.length, bytesOf(entries), commit, state.nowMs);
   }
 }
 
@@ -145,12 +147,12 @@ function sendAppend(
   entries: readonly Entry[],
   out: RaftOutput,
 ): void {
-  // Entries from several events that are stepped together travel in one message.
+  // Entries from events that are stepped together are merged into one message.
   const at = out.messages.findLastIndex((message) => isSameMember(message.to, to));
   const last = out.messages[at];
   if (last?.kind === 'append' && last.term === term && last.prevIndex + last.entries.length === prevIndex) {
     const joined = [...last.entries, ...entries];
-    if (joined.length <= options.appendMaxEntries && bytesOf(joined) <= options.appendMaxBytes) {
+    if (joined.length <= options.maxAppendEntries && bytesOf(joined) <= options.maxAppendBytes) {
       out.messages[at] = { ...last, entries: joined, commit };
       return;
     }

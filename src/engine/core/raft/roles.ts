@@ -1,6 +1,6 @@
 // The only functions that change a node's role, term and vote.
 import { assert } from './assert.ts';
-import { type RaftOutput, refuse } from './events.ts';
+import { type RaftOutput, reject } from './events.ts';
 import { Progress } from './progress.ts';
 import type { RaftState } from './raft-state.ts';
 import { isSameMember, type Member } from './types.ts';
@@ -38,8 +38,10 @@ export function becomeFollower(
   restartElectionTimer(state);
 }
 
-/** Applies a configuration that added or removed this node. A removed leader leads until the commit. */
-export function followConfiguration(state: RaftState, out: RaftOutput): void {
+/**
+ * Applies a configuration that added or removed this node. A removed leader stays until that is committed.
+ */
+export function applyConfiguration(state: RaftState, out: RaftOutput): void {
   if (state.role === 'leader' || (state.role === 'observer') !== state.isElectable) return;
   becomeFollower(state, state.term, state.leader, out);
 }
@@ -52,14 +54,13 @@ function enterTerm(state: RaftState, term: number, out: RaftOutput): void {
   saveHardState(state, out);
 }
 
-/** Votes for a candidate, which is possible once in each term. */
-export function giveVote(state: RaftState, candidate: Member, out: RaftOutput): void {
+export function castVote(state: RaftState, candidate: Member, out: RaftOutput): void {
   assert(state.vote === undefined || isSameMember(state.vote, candidate), 'a node votes twice in a term');
   state.vote = candidate;
   saveHardState(state, out);
 }
 
-/** Begins a pre-vote, which changes neither term nor vote. */
+/** A pre-vote changes neither term nor vote. */
 export function becomePreCandidate(state: RaftState): void {
   assert(state.role === 'follower' || isCandidate(state), `a node goes from ${state.role} to pre-candidate`);
   assert(state.isElectable, 'a node that may not lead campaigns');
@@ -79,7 +80,7 @@ export function becomeCandidate(state: RaftState, isTransfer: boolean, out: Raft
   assert(state.role === 'follower' || isCandidate(state), `a node goes from ${state.role} to candidate`);
   assert(state.isElectable, 'a node that may not lead campaigns');
   enterTerm(state, state.term + 1, out);
-  giveVote(state, state.self, out);
+  castVote(state, state.self, out);
   state.role = 'candidate';
   state.leader = undefined;
   state.isTransfer = isTransfer;
@@ -96,7 +97,7 @@ export function becomeLeader(state: RaftState): void {
   for (const voter of state.configuration.voters) {
     if (isSameMember(voter, self)) continue;
     const peer = new Progress(voter, options, log.lastIndex, nowMs);
-    if (state.lostPeers.has(voter.id)) peer.lost();
+    if (state.lostPeers.has(voter.id)) peer.onLost();
     peers.set(voter.id, peer);
   }
   let uncommittedBytes = 0;
@@ -120,14 +121,14 @@ export function becomeLeader(state: RaftState): void {
   };
 }
 
-/** Ends the leadership and answers all requests that depend on it. */
+/** Rejects all requests that depend on the leadership. */
 function endLeadership(state: RaftState, out: RaftOutput): void {
   const { leadership } = state;
   assert(leadership !== undefined, 'a node that does not lead ends its leadership');
   state.leadership = undefined;
-  for (const { id } of leadership.reads) refuse(state, out, id, 'NOT_LEADER');
-  if (leadership.transfer !== undefined) refuse(state, out, leadership.transfer.id, 'NOT_LEADER');
+  for (const { id } of leadership.reads) reject(state, out, id, 'NOT_LEADER');
+  if (leadership.transfer !== undefined) reject(state, out, leadership.transfer.id, 'NOT_LEADER');
   const { change } = leadership;
   if (change === undefined) return;
-  refuse(state, out, change.id, change.phase === 'committing' ? 'LEADERSHIP_LOST' : 'NOT_LEADER');
+  reject(state, out, change.id, change.phase === 'committing' ? 'LEADERSHIP_LOST' : 'NOT_LEADER');
 }

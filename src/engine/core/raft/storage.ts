@@ -5,7 +5,7 @@ import type { RaftState } from './raft-state.ts';
 import type { Entry, EntryKind, Snapshot } from './types.ts';
 
 /** Appends an entry as the leader. It is replicated and committed at the end of the step. */
-export function appendOwn(state: RaftState, kind: EntryKind, data: Uint8Array, out: RaftOutput): Entry {
+export function appendAsLeader(state: RaftState, kind: EntryKind, data: Uint8Array, out: RaftOutput): Entry {
   assert(state.leadership !== undefined, 'a node that does not lead appends an entry');
   const entry: Entry = { index: state.log.lastIndex + 1, term: state.term, kind, data };
   append(state, entry, out);
@@ -20,7 +20,7 @@ function append({ log, configurations }: RaftState, entry: Entry, out: RaftOutpu
 }
 
 /** Appends a leader's entries after a matching one. Removes entries only if they conflict. */
-export function appendReceived(state: RaftState, entries: readonly Entry[], out: RaftOutput): void {
+export function appendAsFollower(state: RaftState, entries: readonly Entry[], out: RaftOutput): void {
   const { log } = state;
   for (const entry of entries) {
     const isConflict = entry.index <= log.lastIndex && log.termAt(entry.index) !== entry.term;
@@ -33,7 +33,7 @@ function truncateFrom(state: RaftState, index: number, out: RaftOutput): void {
   assert(index > state.commit, `entry ${index} is committed and would be removed`);
   state.log.truncateFrom(index);
   if (state.configurations.latestIndex >= index) state.configurations.truncateFrom(index);
-  // Entries in this output are not written yet, so they are simply taken out of it.
+  // Entries in this output are not written yet, so they can simply be removed from it.
   const { persist } = out;
   const pendingFrom = persist.entries[0]?.index ?? Number.POSITIVE_INFINITY;
   if (index > pendingFrom) {
@@ -55,8 +55,8 @@ export function commitTo(state: RaftState, index: number, out: RaftOutput): void
   state.commit = Math.max(state.commit, index);
 }
 
-/** Installs the leader's snapshot. A log that has its last entry has all of it, and keeps the rest. */
-export function install(state: RaftState, snapshot: Snapshot, out: RaftOutput): void {
+/** Installs the leader's snapshot. A log that already has its last entry is kept. */
+export function installSnapshot(state: RaftState, snapshot: Snapshot, out: RaftOutput): void {
   const { log, configurations } = state;
   if (snapshot.index <= state.commit) return;
   if (log.termAt(snapshot.index) === snapshot.term) {
@@ -77,7 +77,7 @@ export function install(state: RaftState, snapshot: Snapshot, out: RaftOutput): 
   out.snapshot = snapshot;
 }
 
-/** Takes the host's snapshot of what it has applied, and drops old entries. */
+/** Stores the host's snapshot, and drops old entries. */
 export function compact(state: RaftState, index: number, data: Uint8Array, out: RaftOutput): void {
   const { log, configurations } = state;
   if (index <= log.snapshotIndex) return;

@@ -1,12 +1,12 @@
-// The data of Raft. All of it is immutable, because the nodes of one process share these objects.
+// Raft's data types. All are immutable, because the nodes of one process share these objects.
 
-/** A voter: a broker with one particular directory. With a new directory a broker is no longer that voter. */
+/** A voter is a broker with one particular directory. With a new directory it is a different voter. */
 export interface Member {
   readonly id: number;
   readonly directoryId: string;
 }
 
-/** The voters. A node goes by the latest configuration in its log, committed or not. */
+/** A node uses the latest configuration in its log, committed or not. */
 export interface Configuration {
   readonly voters: readonly Member[];
 }
@@ -46,7 +46,7 @@ export interface Snapshot {
   readonly data: Uint8Array;
 }
 
-/** What a node must never forget. The term never decreases, and a vote never changes within its term. */
+/** What a node must persist. The term never decreases, and a vote never changes within its term. */
 export interface HardState {
   readonly term: number;
   readonly vote: Member | undefined;

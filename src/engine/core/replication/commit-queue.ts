@@ -1,37 +1,36 @@
-/** Stands for the client of a batch for which no client waits. Real clients count from 1. */
+/** The client of a batch that needs no response. Real clients count from 1. */
 export const NO_CLIENT = 0;
 
-/** A batch above the HWM, and the client to answer. One entry per batch, nothing per record. */
+/** A batch above the HWM, and the client that waits for it. */
 export interface PendingBatch {
   /** The offset after the batch. */
   readonly nextOffset: number;
   readonly baseOffset: number;
   readonly appendedAtMs: number;
-  /** NO_CLIENT with acks 0, and once the client has been answered. */
+  /** NO_CLIENT with acks 0, and once the response was sent. */
   client: number;
   readonly correlation: number;
   /**
-   * 'durable' with acks 1: the leader's log has the batch as durably as promised. 'committed' with acks all.
+   * With acks 1, 'durable': the leader has the batch at the configured durability. With acks all,
+   * 'committed'.
    */
   readonly waitsFor: 'durable' | 'committed';
-  /** When the client is answered with a timeout. */
   readonly deadlineMs: number;
 }
 
-/** Whom to answer about a batch, and with which offset. */
 export type WaitingClient = Pick<PendingBatch, 'client' | 'correlation' | 'baseOffset'>;
 
-const DROP_AFTER = 256;
+const DROP_BLOCK_SIZE = 256;
 
 /** The batches of one partition above the HWM, in offset order. Committed ones are removed in blocks. */
 export class CommitQueue {
   readonly #batches: PendingBatch[] = [];
   #head = 0;
   /** Index of the first batch that does not lie below the leader's durable end. */
-  #notDurable = 0;
+  #firstNotDurable = 0;
   /** A lower bound of the deadlines of all waiting clients. */
   #dueMs = Number.POSITIVE_INFINITY;
-  /** Clients whose batches came after this leader's last one, and are not in the log. */
+  /** Clients whose batches arrived after this leader stopped appending. */
   #late: WaitingClient[] = [];
 
   get size(): number {
@@ -40,52 +39,52 @@ export class CommitQueue {
 
   push(batch: PendingBatch): void {
     this.#batches.push(batch);
-    this.#expect(batch);
+    this.#trackDeadline(batch);
   }
 
   /**
-   * Adds another client that waits for a batch in the log: for a retry of a pending batch, or of one that
-   * this leader took as a follower. The entry comes after those that end no later.
+   * Adds a client that waits for a batch already in the log: it retries a pending batch, or one that this
+   * leader appended as a follower. The queue stays in offset order.
    */
   join(batch: PendingBatch): void {
     let index = this.#batches.length;
     while (index > this.#head && this.#batches[index - 1].nextOffset > batch.nextOffset) index--;
     this.#batches.splice(index, 0, batch);
-    if (index < this.#notDurable) this.#notDurable++;
-    this.#expect(batch);
+    if (index < this.#firstNotDurable) this.#firstNotDurable++;
+    this.#trackDeadline(batch);
   }
 
-  /** The batch was not written. Its client is answered by cancelAll(), when there is another leader. */
+  /** Adds a client whose batch was not written. cancelAll() releases it when there is a new leader. */
   pushLate(client: number, correlation: number): void {
     this.#late.push({ client, correlation, baseOffset: -1 });
   }
 
-  /** Answers clients that only wait for the leader, up to its durable end. Their batches stay queued. */
-  takeDurable(end: number, answer: (client: number, batch: PendingBatch) => void): void {
-    while (this.#notDurable < this.#batches.length) {
-      const batch = this.#batches[this.#notDurable];
+  /** Responds to acks=1 clients up to the leader's durable end. Their batches stay queued. */
+  completeDurable(end: number, respond: (client: number, batch: PendingBatch) => void): void {
+    while (this.#firstNotDurable < this.#batches.length) {
+      const batch = this.#batches[this.#firstNotDurable];
       if (batch.nextOffset > end) return;
-      this.#notDurable++;
+      this.#firstNotDurable++;
       const { client } = batch;
       if (client === NO_CLIENT || batch.waitsFor !== 'durable') continue;
       batch.client = NO_CLIENT;
-      answer(client, batch);
+      respond(client, batch);
     }
   }
 
   /** Removes and returns the oldest batch below `hwm`. */
-  take(hwm: number): PendingBatch | undefined {
+  takeCommitted(hwm: number): PendingBatch | undefined {
     const batch = this.#batches[this.#head];
     if (batch === undefined || batch.nextOffset > hwm) return undefined;
     this.#head++;
-    if (this.#notDurable < this.#head) this.#notDurable = this.#head;
+    if (this.#firstNotDurable < this.#head) this.#firstNotDurable = this.#head;
     if (this.#head === this.#batches.length) {
       this.#batches.length = 0;
-      this.#notDurable = 0;
+      this.#firstNotDurable = 0;
       this.#head = 0;
-    } else if (this.#head === DROP_AFTER) {
-      this.#batches.splice(0, DROP_AFTER);
-      this.#notDurable -= DROP_AFTER;
+    } else if (this.#head === DROP_BLOCK_SIZE) {
+      this.#batches.splice(0, DROP_BLOCK_SIZE);
+      this.#firstNotDurable -= DROP_BLOCK_SIZE;
       this.#head = 0;
     }
     return batch;
@@ -99,13 +98,13 @@ export class CommitQueue {
   /** Releases and returns the clients whose deadline has passed. Their batches stay in the queue. */
   expire(nowMs: number): readonly PendingBatch[] {
     if (nowMs < this.#dueMs) return [];
-    const late = this.#release(({ deadlineMs }) => deadlineMs <= nowMs);
+    const expired = this.#release(({ deadlineMs }) => deadlineMs <= nowMs);
     this.#dueMs = Number.POSITIVE_INFINITY;
     for (let index = this.#head; index < this.#batches.length; index++) {
       const { client, deadlineMs } = this.#batches[index];
       if (client !== NO_CLIENT && deadlineMs < this.#dueMs) this.#dueMs = deadlineMs;
     }
-    return late;
+    return expired;
   }
 
   /** Releases and returns all waiting clients, and empties the queue. */
@@ -114,19 +113,19 @@ export class CommitQueue {
     this.#late = [];
     this.#batches.length = 0;
     this.#head = 0;
-    this.#notDurable = 0;
+    this.#firstNotDurable = 0;
     return waiting;
   }
 
-  #expect({ client, deadlineMs }: PendingBatch): void {
+  #trackDeadline({ client, deadlineMs }: PendingBatch): void {
     if (client !== NO_CLIENT && deadlineMs < this.#dueMs) this.#dueMs = deadlineMs;
   }
 
-  #release(isMeant: (batch: PendingBatch) => boolean): PendingBatch[] {
+  #release(matches: (batch: PendingBatch) => boolean): PendingBatch[] {
     const released: PendingBatch[] = [];
     for (let index = this.#head; index < this.#batches.length; index++) {
       const batch = this.#batches[index];
-      if (batch.client === NO_CLIENT || !isMeant(batch)) continue;
+      if (batch.client === NO_CLIENT || !matches(batch)) continue;
       released.push({ ...batch });
       batch.client = NO_CLIENT;
     }
@@ -134,28 +133,27 @@ export class CommitQueue {
   }
 }
 
-/** The batches that a follower has staged and not published yet, for measuring the replication lag. */
-export class TakenBatches {
-  /** Pairs of an end and a time. The array is reused, so that a batch costs no allocation. */
+/** A follower's staged but unpublished batches, for measuring the replication lag. */
+export class UnpublishedBatches {
+  /** Pairs of end offset and time. The array is reused, so that a batch costs no allocation. */
   #numbers = new Float64Array(2 * 16);
   #head = 0;
   #tail = 0;
 
   push(nextOffset: number, appendedAtMs: number): void {
-    if (this.#tail === this.#numbers.length) this.#makeRoom();
+    if (this.#tail === this.#numbers.length) this.#ensureCapacity();
     this.#numbers[this.#tail] = nextOffset;
     this.#numbers[this.#tail + 1] = appendedAtMs;
     this.#tail += 2;
   }
 
-  /** Removes the batches that end at or below `end`, and passes the time when each was appended to `each`. */
-  settle(end: number, each: (appendedAtMs: number) => void): void {
+  /** Removes the batches that end at or below `end`, and passes the append time of each to `onBatch`. */
+  drain(end: number, onBatch: (appendedAtMs: number) => void): void {
     for (; this.#head < this.#tail && this.#numbers[this.#head] <= end; this.#head += 2)
-      each(this.#numbers[this.#head + 1]);
+      onBatch(this.#numbers[this.#head + 1]);
     if (this.#head === this.#tail) this.clear();
   }
 
-  /** The log now ends at `leo`: later batches were not kept. */
   truncateTo(leo: number): void {
     while (this.#tail > this.#head && this.#numbers[this.#tail - 2] > leo) this.#tail -= 2;
   }
@@ -165,7 +163,7 @@ export class TakenBatches {
     this.#tail = 0;
   }
 
-  #makeRoom(): void {
+  #ensureCapacity(): void {
     const waiting = this.#numbers.subarray(this.#head, this.#tail);
     if (2 * waiting.length > this.#numbers.length) {
       this.#numbers = new Float64Array(2 * this.#numbers.length);

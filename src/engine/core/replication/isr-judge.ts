@@ -1,45 +1,43 @@
-import type { Follower, Mark, Pace, Replica } from './replica.ts';
+import type { FollowerState, LagState, Mark, Replica } from './replica.ts';
 
-/** A burst of records is over within this many checks. */
-const CHECKS_BEHIND_MAX = 3;
+/** A burst of records is assumed to be over within this many checks. */
+const MAX_CHECKS_BEHIND = 3;
 
-/** How many earlier log ends are remembered within `replica.lag.time.max.ms`. */
+/** How many earlier log ends are kept per `replica.lag.time.max.ms`. */
 const MARKS = 16;
 
-/** Called for each follower: how long it has not been caught up, and how many records it lacks. */
+/** Reports how long a follower has not been caught up, and how many records it lacks. */
 export type OnFollower = (follower: number, behindMs: number, records: number) => void;
 
 /**
- * Decides for a leader which ISR members no longer keep up.
+ * Finds the ISR members that no longer keep up with their leader.
  *
- * At each check the leader remembers where its log ended. A follower that has reached such an end was caught
- * up at that check, whatever has been written since. So a follower that is always a little behind stays in
- * the ISR. One that has not been caught up with any check of the last `replica.lag.time.max.ms` is lagging.
- * (Kafka remembers a single fetch. A follower that waits for its disk would always be one check behind that.)
- * If `replica.lag.max.messages` is set, a follower that is further behind at several checks in a row is
- * lagging too. One check is not enough, because of bursts.
+ * Each check records the leader's log end. A follower that has reached such an end was caught up as of that
+ * check, so one that is always slightly behind stays in the ISR. One that has reached no end of the last
+ * `replica.lag.time.max.ms` is lagging. (Kafka remembers a single fetch. A follower that waits for its disk
+ * would always be one check behind that.) With `replica.lag.max.messages`, a follower that exceeds it at
+ * several consecutive checks is lagging too. One check is not enough, because of bursts.
  *
- * Checks are rare and only cover partitions with uncommitted records: in all others, every ISR member is
+ * Checks are rare and cover only partitions with uncommitted records: in all others, every ISR member is
  * caught up. The clock stops while the leader itself is blocked, because it cannot see followers catch up
  * then.
  */
-export class IsrJudge {
-  readonly #everyMs: number;
+export class IsrTracker {
+  readonly #intervalMs: number;
   #check = 0;
   #clockMs = 0;
-  #beganMs: number | undefined;
+  #roundStartMs: number | undefined;
 
-  /** `everyMs`: the intended time between two checks. */
-  constructor(everyMs: number) {
-    this.#everyMs = everyMs;
+  constructor(intervalMs: number) {
+    this.#intervalMs = intervalMs;
   }
 
-  /** Begins a round of checks, one for each partition with uncommitted records. */
-  begin(nowMs: number): void {
-    const passedMs = this.#beganMs === undefined ? 0 : nowMs - this.#beganMs;
-    this.#beganMs = nowMs;
+  /** Starts a round of checks, one for each partition with uncommitted records. */
+  startRound(nowMs: number): void {
+    const elapsedMs = this.#roundStartMs === undefined ? 0 : nowMs - this.#roundStartMs;
+    this.#roundStartMs = nowMs;
     this.#check += 1;
-    this.#clockMs += Math.min(passedMs, 2 * this.#everyMs);
+    this.#clockMs += Math.min(elapsedMs, 2 * this.#intervalMs);
   }
 
   /** Returns the lagging ISR members. `leoOf` returns a follower's LEO in this epoch, or -1 for none. */
@@ -49,9 +47,9 @@ export class IsrJudge {
     onFollower: OnFollower,
   ): readonly number[] {
     const { leo } = replica.log;
-    const pace = this.#paceOf(replica, leo);
+    const lag = this.#lagOf(replica, leo);
     const lagging: number[] = [];
-    for (const id of pace.followers.keys()) if (!replica.isAwaited(id)) pace.followers.delete(id);
+    for (const id of lag.followers.keys()) if (!replica.isAwaited(id)) lag.followers.delete(id);
     for (const id of replica.info.replicas) {
       if (id === replica.brokerId) continue;
       const followerLeo = leoOf(id, replica.id);
@@ -60,59 +58,59 @@ export class IsrJudge {
         onFollower(id, 0, records);
         continue;
       }
-      const follower = this.#update(pace, id, followerLeo, leo);
+      const follower = this.#update(lag, id, followerLeo, leo);
       onFollower(id, this.#clockMs - follower.caughtUpMs, records);
       if (this.#isLagging(replica, follower, records)) lagging.push(id);
     }
-    this.#mark(pace, { ms: this.#clockMs, leo }, replica.config['replica.lag.time.max.ms']);
+    this.#mark(lag, { ms: this.#clockMs, leo }, replica.config['replica.lag.time.max.ms']);
     return lagging;
   }
 
   /** Without a previous check everything was committed, so every follower starts as caught up. */
-  #paceOf(replica: Replica, leo: number): Pace {
-    const known = replica.pace;
+  #lagOf(replica: Replica, leo: number): LagState {
+    const known = replica.lag;
     if (known !== undefined && known.check === this.#check - 1) return known;
     const last = { ms: this.#clockMs, leo };
-    const pace = { check: this.#check, last, marks: [last], followers: new Map() };
-    replica.pace = pace;
-    return pace;
+    const lag = { check: this.#check, last, marks: [last], followers: new Map() };
+    replica.lag = lag;
+    return lag;
   }
 
-  #mark(pace: Pace, mark: Mark, timeMaxMs: number): void {
-    const { marks } = pace;
-    pace.check = this.#check;
-    pace.last = mark;
-    if (mark.ms - marks[marks.length - 1].ms < timeMaxMs / MARKS) return;
+  #mark(lag: LagState, mark: Mark, maxLagMs: number): void {
+    const { marks } = lag;
+    lag.check = this.#check;
+    lag.last = mark;
+    if (mark.ms - marks[marks.length - 1].ms < maxLagMs / MARKS) return;
     marks.push(mark);
     if (marks.length > MARKS + 1) marks.shift();
   }
 
-  #update(pace: Pace, id: number, followerLeo: number, leo: number): Follower {
-    let follower = pace.followers.get(id);
+  #update(lag: LagState, id: number, followerLeo: number, leo: number): FollowerState {
+    let follower = lag.followers.get(id);
     if (follower === undefined) {
       follower = { caughtUpMs: this.#clockMs, checksBehind: 0, reportedMs: Number.NEGATIVE_INFINITY };
-      pace.followers.set(id, follower);
+      lag.followers.set(id, follower);
     }
     if (followerLeo >= leo) follower.caughtUpMs = this.#clockMs;
-    else follower.caughtUpMs = Math.max(follower.caughtUpMs, lastReached(pace, followerLeo));
+    else follower.caughtUpMs = Math.max(follower.caughtUpMs, lastReached(lag, followerLeo));
     return follower;
   }
 
-  #isLagging({ config }: Replica, follower: Follower, records: number): boolean {
-    const timeMaxMs = config['replica.lag.time.max.ms'];
-    const messagesMax = config['replica.lag.max.messages'];
-    follower.checksBehind = messagesMax !== -1 && records > messagesMax ? follower.checksBehind + 1 : 0;
-    const isLate = this.#clockMs - follower.caughtUpMs > timeMaxMs;
-    if (!isLate && follower.checksBehind < CHECKS_BEHIND_MAX) return false;
-    // Report it once, and again only if it is still in the ISR after that time.
-    if (this.#clockMs - follower.reportedMs <= timeMaxMs) return false;
+  #isLagging({ config }: Replica, follower: FollowerState, records: number): boolean {
+    const maxLagMs = config['replica.lag.time.max.ms'];
+    const maxLagMessages = config['replica.lag.max.messages'];
+    follower.checksBehind = maxLagMessages !== -1 && records > maxLagMessages ? follower.checksBehind + 1 : 0;
+    const isLate = this.#clockMs - follower.caughtUpMs > maxLagMs;
+    if (!isLate && follower.checksBehind < MAX_CHECKS_BEHIND) return false;
+    // A follower is reported again only if it is still in the ISR after that time.
+    if (this.#clockMs - follower.reportedMs <= maxLagMs) return false;
     follower.reportedMs = this.#clockMs;
     return true;
   }
 }
 
 /** The last check at which the leader's log ended at or below `leo`. */
-function lastReached({ last, marks }: Pace, leo: number): number {
+function lastReached({ last, marks }: LagState, leo: number): number {
   if (leo >= last.leo) return last.ms;
   for (let n = marks.length - 1; n >= 0; n--) if (leo >= marks[n].leo) return marks[n].ms;
   return Number.NEGATIVE_INFINITY;

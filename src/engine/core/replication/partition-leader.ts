@@ -3,10 +3,10 @@ import type { EpochEnd, PartitionInfo, PartitionLog } from '../../common/types.t
 import type { LogEnd } from '../metadata/reopening.ts';
 import type { Replica } from './replica.ts';
 
-// The decisions of a leader: which fetches it answers, how its epoch begins and ends, and which followers its
-// HWM waits for. The caller provides ports, rings and timers.
+// A leader's decisions: which fetches it serves, how its epoch starts and ends, and which followers its HWM
+// waits for. The caller provides ports, rings and timers.
 
-/** A follower's request for what its log lacks, like Kafka's Fetch between replicas. */
+/** A follower's request for records, like Kafka's Fetch between replicas. */
 export interface ReplicaFetch {
   readonly id: number;
   /** The leader epoch that the follower knows. */
@@ -14,13 +14,13 @@ export interface ReplicaFetch {
   readonly leo: number;
   /** The newest epoch in the follower's log, if that has not been compared with this leader's log yet. */
   readonly lastEpoch: number | undefined;
-  /** Whether the batch that the leader last sent from here was damaged. */
-  readonly wasDamaged?: boolean;
+  /** Whether the last batch that the leader sent from this offset was corrupt. */
+  readonly wasCorrupt?: boolean;
   /** Set if the follower is throttled. */
   readonly maxBytes?: number;
 }
 
-/** 'DIVERGED': see `epochEnd`. 'NOT_READABLE': the leader's log is damaged there. */
+/** 'DIVERGED': see `epochEnd`. 'NOT_READABLE': the leader's log is corrupt at that offset. */
 export type ReplicaFetchError =
   | 'NONE'
   | 'FENCED_LEADER_EPOCH'
@@ -31,25 +31,22 @@ export type ReplicaFetchError =
   | 'DIVERGED'
   | 'NOT_READABLE';
 
-export interface ReplicaFetchAnswer {
+export interface ReplicaFetchResponse {
   readonly error: ReplicaFetchError;
-  /** The bounds of the leader's log; 0 if this broker does not answer as the leader. */
+  /** The bounds of the leader's log, or 0 if the fetch was rejected. */
   readonly logStart: number;
   readonly logEnd: number;
   /** With 'DIVERGED': the newest epoch of the leader that is not above the follower's, and where it ended. */
   readonly epochEnd?: EpochEnd;
-  /**
-   * If the follower has to begin at `logStart`: what the leader knew of idempotent producers at that offset.
-   */
+  /** The producer snapshot at `logStart`, if the follower has to restart there. */
   readonly producers?: Uint8Array;
 }
 
 type LeadershipError = 'NONE' | 'FENCED_LEADER_EPOCH' | 'UNKNOWN_LEADER_EPOCH' | 'NOT_LEADER_OR_FOLLOWER';
 
 /**
- * Whether this replica leads in the given epoch, with Kafka's errors. FENCED_LEADER_EPOCH: the caller has to
- * refresh its metadata. UNKNOWN_LEADER_EPOCH: this broker has not heard of that epoch yet, so the caller
- * should try again.
+ * Checks that this replica leads in the given epoch. After FENCED_LEADER_EPOCH the caller must refresh its
+ * metadata. After UNKNOWN_LEADER_EPOCH it should retry, because this broker's metadata is behind.
  */
 export function leadershipError(replica: Replica, epoch: number): LeadershipError {
   const { info } = replica;
@@ -65,49 +62,45 @@ export function isEpochMismatch(error: ErrorCode | ReplicaFetchError): boolean {
   );
 }
 
-/** Whether a follower can have batches from its LEO on, or what it has to do first. */
-export function answerReplicaFetch(replica: Replica | undefined, fetch: ReplicaFetch): ReplicaFetchAnswer {
-  if (replica === undefined) return refusal('NOT_LEADER_OR_FOLLOWER');
+/** Returns whether a follower can fetch from its LEO, or what it has to do first. */
+export function handleReplicaFetch(replica: Replica | undefined, fetch: ReplicaFetch): ReplicaFetchResponse {
+  if (replica === undefined) return errorResponse('NOT_LEADER_OR_FOLLOWER');
   const error = leadershipError(replica, fetch.epoch);
-  if (error !== 'NONE') return refusal(error);
-  if (replica.state !== 'online') return refusal('KAFKA_STORAGE_ERROR');
+  if (error !== 'NONE') return errorResponse(error);
+  if (replica.state !== 'online') return errorResponse('KAFKA_STORAGE_ERROR');
   const { log } = replica;
   const { logStart, leo: logEnd } = log;
   const { leo, lastEpoch } = fetch;
-  // A log without epochs is empty and cannot diverge. But it may begin elsewhere, under a leader whose
-  // records are gone. If it went on there, it would lack the earlier records of this log.
+  // A log without epochs is empty and cannot diverge. But it may start at another offset, set by a leader
+  // whose records are gone. If it continued there, it would lack the earlier records of this log.
   if (lastEpoch === -1 && leo !== logStart) return { error: 'OFFSET_OUT_OF_RANGE', logStart, logEnd };
   if (lastEpoch !== undefined && lastEpoch !== -1) {
     const epochEnd = log.endOfEpoch(lastEpoch);
     if (epochEnd.epoch !== lastEpoch || leo > epochEnd.endOffset)
       return { error: 'DIVERGED', logStart, logEnd, epochEnd };
   }
-  const isWithin = leo >= logStart && leo <= logEnd;
-  return { error: isWithin ? 'NONE' : 'OFFSET_OUT_OF_RANGE', logStart, logEnd };
+  const isInRange = leo >= logStart && leo <= logEnd;
+  return { error: isInRange ? 'NONE' : 'OFFSET_OUT_OF_RANGE', logStart, logEnd };
 }
 
-function refusal(error: ReplicaFetchError): ReplicaFetchAnswer {
+function errorResponse(error: ReplicaFetchError): ReplicaFetchResponse {
   return { error, logStart: 0, logEnd: 0 };
 }
 
-/**
- * Begins this replica's epoch as the leader. The epoch is in the log before any of its batches, even if none
- * ever follows. Throws what the disk throws.
- */
+/** The epoch is stored before any of its batches, even if none ever follows. Throws on disk errors. */
 export function beginLeaderEpoch(replica: Replica, hwm: number): void {
   const { log, info } = replica;
   log.beginEpoch(info.epoch);
   replica.hwm = hwm;
   replica.leaderEpochStart = log.leo;
   replica.deletedTo = log.logStart;
-  replica.pace = undefined;
+  replica.lag = undefined;
   log.committed = hwm;
 }
 
 /**
- * The HWM after a start: what the whole ISR has is committed, even if no such HWM was saved. That holds
- * with too few in-sync replicas too, unless a replica outside the ISR may lead later: it may lack some of
- * these records.
+ * At startup, what the whole ISR has is committed, even if no such HWM was saved. That also holds with too
+ * few in-sync replicas, unless a replica outside the ISR may lead later: it may lack some of these records.
  */
 export function hwmAtStart(replica: Replica, followers: readonly LogEnd[]): number {
   const { eligible = [] } = replica.info;
@@ -117,10 +110,10 @@ export function hwmAtStart(replica: Replica, followers: readonly LogEnd[]): numb
 }
 
 /**
- * Admits a follower: from now on the HWM waits for it, before the larger ISR is committed. The follower must
- * have reached the HWM and the end of the log at the start of this leader's epoch. `leo` is its LEO in this
- * epoch, or -1 if it has none. With replica.lag.max.messages set, it has to be within half of that, so that
- * it does not leave the ISR again at once.
+ * Adds a follower to the maximal ISR: the HWM waits for it even before the larger ISR is committed. The
+ * follower must have reached the HWM and the start of this leader's epoch. `leo` is its LEO in this epoch, or
+ * -1 if it has none. With replica.lag.max.messages set, it must be within half of that, so that it does not
+ * drop out again at once.
  */
 export function admitFollower(replica: Replica, epoch: number, follower: number, leo: number): boolean {
   if (leadershipError(replica, epoch) !== 'NONE' || replica.state !== 'online') return false;
@@ -129,27 +122,24 @@ export function admitFollower(replica: Replica, epoch: number, follower: number,
   if (leo === -1 || leo < replica.hwm) return false;
   // A new leader's HWM may lie below what the previous leader had committed and acknowledged.
   if (leo < replica.leaderEpochStart) return false;
-  const messagesMax = replica.config['replica.lag.max.messages'];
-  if (messagesMax !== -1 && replica.log.leo - leo > messagesMax / 2) return false;
+  const maxLagMessages = replica.config['replica.lag.max.messages'];
+  if (maxLagMessages !== -1 && replica.log.leo - leo > maxLagMessages / 2) return false;
   replica.propose(follower);
   return true;
 }
 
 /**
- * Another broker is to lead in a later epoch, though this one runs. From now on no producer's batch is taken,
- * so that the next leader can get them all. Commits and followers go on as before. False if there is nothing
- * to hand over.
+ * Starts a leadership transfer to the leader of a later epoch. Appends stop, so that the new leader can catch
+ * up; commits and replication continue. Returns false if there is nothing to transfer.
  */
-export function beginHandOver(replica: Replica, { leader, epoch }: PartitionInfo): boolean {
+export function startTransfer(replica: Replica, { leader, epoch }: PartitionInfo): boolean {
   if (!replica.isLeader || replica.state !== 'online' || epoch <= replica.info.epoch) return false;
   replica.successor = { id: leader, end: replica.log.leo };
   return true;
 }
 
-/**
- * Whether the next leader has every record that this one may have acknowledged, or the hand-over has ended.
- */
-export function isHandedOver(
+/** Whether the new leader has every record that this one may have acknowledged, or the transfer has ended. */
+export function isTransferDone(
   replica: Replica,
   leoOf: (brokerId: number, partitionId: number) => number,
 ): boolean {
@@ -163,5 +153,5 @@ export function commonEnd(log: Pick<PartitionLog, 'endOfEpoch'>, other: LogEnd):
   return epoch === other.lastEpoch ? Math.min(other.leo, endOffset) : 0;
 }
 
-/** The epoch in a request whose sender accepts any replica, or does not know the leader epoch. */
+/** Sent by a client that accepts any replica, or does not know the leader epoch. */
 export const ANY_EPOCH = -1;

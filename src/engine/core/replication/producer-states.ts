@@ -1,37 +1,30 @@
-import { BATCHES_IN_FLIGHT_MAX, PRODUCERS_A_PARTITION_MAX } from '../../common/limits.ts';
-import type {
-  AbortedTransaction,
-  ProducedBatch,
-  ProducerState,
-  SequenceVerdict,
-} from '../../common/types.ts';
+import { MAX_IN_FLIGHT_BATCHES, MAX_PRODUCERS_PER_PARTITION } from '../../common/limits.ts';
+import type { AbortedTransaction, ProducedBatch, ProducerState, SequenceResult } from '../../common/types.ts';
 
-/** Sequence numbers continue with 0 after 2^31 - 1. */
-const SEQUENCES = 2 ** 31;
-/**
- * Finding the producers that wrote longest ago means looking at all of them, so this many are found at once.
- */
-const FORGOTTEN_AT_ONCE = 500;
-/** The producer has written since the last call of `expire`, which has the clock. */
+/** Sequence numbers wrap to 0 after 2^31 - 1. */
+const SEQUENCE_MODULUS = 2 ** 31;
+/** Finding eviction candidates scans all producers, so this many are collected at once. */
+const EVICTION_BATCH_SIZE = 500;
+/** The producer has written since the last call of expire(), which supplies the time. */
 const JUST_NOW = -1;
 
 interface Producer extends ProducerState {
   epoch: number;
   batches: ProducedBatch[];
   coordinatorEpoch: number;
-  /** A copy of the states uses the same `batches`, which must not be changed then. */
+  /** Copy-on-write: a snapshot shares `batches`. */
   isShared: boolean;
-  heardMs: number;
+  lastWriteMs: number;
 }
 
 /**
- * The idempotent producers of one partition: the next sequence number of each, where its latest batches lie,
- * and its transaction. All of it follows from the log, so every replica has the same. A leader judges and
- * notes a batch without a pause in between.
+ * The idempotent producers of one partition: each one's next sequence number, latest batches and transaction.
+ * All of it is derived from the log, so every replica has the same. A leader checks and applies a batch
+ * without yielding in between.
  */
 export class ProducerStates {
   readonly #producers = new Map<number, Producer>();
-  /** The next producers to forget when there are too many. The last one goes first. */
+  /** The next producers to evict, last first. */
   #oldest: [producerId: number, lastOffset: number][] = [];
   #end = 0;
   #transactions = new Transactions();
@@ -44,12 +37,12 @@ export class ProducerStates {
     return this.#producers.size;
   }
 
-  /** The offset after the last batch that was noted. */
+  /** The offset after the last applied batch. */
   get end(): number {
     return this.#end;
   }
 
-  /** Says that the restored state is the one at this offset. Markers before it left no batch. */
+  /** Sets the offset of a restored state, which may end with markers that left no batch. */
   restoredAt(offset: number): void {
     this.#end = Math.max(this.#end, offset);
   }
@@ -69,7 +62,7 @@ export class ProducerStates {
     return false;
   }
 
-  /** A snapshot. It is cheap: a producer's batches are copied only when it writes again. */
+  /** Cheap, because a producer's batches are copied only when it writes again. */
   copy(): ProducerStates {
     const copy = new ProducerStates();
     for (const [producerId, producer] of this.#producers) {
@@ -81,19 +74,19 @@ export class ProducerStates {
     return copy;
   }
 
-  judge(producerId: number, epoch: number, firstSequence: number, records: number): SequenceVerdict {
+  checkSequence(producerId: number, epoch: number, firstSequence: number, records: number): SequenceResult {
     const known = this.#producers.get(producerId);
     if (known === undefined) return firstSequence === 0 ? 'next' : 'unknown producer';
     if (epoch < known.epoch) return 'stale epoch';
     if (epoch > known.epoch) return firstSequence === 0 ? 'next' : 'gap';
-    if (this.original(producerId, epoch, firstSequence, records) !== undefined) return 'duplicate';
+    if (this.findDuplicate(producerId, epoch, firstSequence, records) !== undefined) return 'duplicate';
     const last = known.batches.at(-1);
     const expected = last === undefined ? 0 : sequenceAfter(last.firstSequence, recordsOf(last));
     return firstSequence === expected ? 'next' : 'gap';
   }
 
-  /** The earlier batch that this one repeats, if it is among the producer's latest. */
-  original(
+  /** Returns the earlier batch that this one duplicates, if it is among the producer's latest. */
+  findDuplicate(
     producerId: number,
     epoch: number,
     firstSequence: number,
@@ -107,10 +100,10 @@ export class ProducerStates {
   }
 
   /**
-   * Notes a batch that is in the log and has been judged. Skips one that was noted before. Returns the
-   * transaction that it aborts.
+   * Applies a batch that is in the log, unless it was applied before. Returns the transaction that it aborts,
+   * if any.
    */
-  note(batch: ProducedBatch): AbortedTransaction | undefined {
+  apply(batch: ProducedBatch): AbortedTransaction | undefined {
     if (batch.nextOffset <= this.#end) return undefined;
     if (batch.transaction === undefined) {
       this.#add(batch);
@@ -118,55 +111,56 @@ export class ProducerStates {
     }
     const { transaction, ...plain } = batch;
     const { producerId, baseOffset } = batch;
-    // The transaction is noted first, so that its producer is not forgotten if there are too many.
-    if (transaction === 'records') this.#transactions.goOn(producerId, baseOffset);
+    // The transaction is added first, so that its producer is not evicted.
+    if (transaction === 'records') this.#transactions.addBatch(producerId, baseOffset);
     const producer = this.#add(plain);
     if (transaction === 'records') return undefined;
     producer.coordinatorEpoch = transaction.coordinatorEpoch;
     return this.#transactions.end(producerId, baseOffset, transaction.isCommit);
   }
 
-  /** Adds what a snapshot file says about a producer. */
+  /** Adds a producer from a snapshot file. */
   restore(
     producerId: number,
     state: Pick<ProducerState, 'epoch' | 'batches'> & Partial<ProducerState>,
   ): void {
-    const producer = this.#heard(producerId, state.epoch);
+    const producer = this.#touch(producerId, state.epoch);
     if (state.coordinatorEpoch !== undefined) producer.coordinatorEpoch = state.coordinatorEpoch;
     for (const batch of state.batches) this.#add(batch);
   }
 
-  /** Adds what was found in the next part of the log, which ends at `end`, and has no transactions. */
-  goOn(later: ProducerStates, end: number): void {
+  /** Merges the state of the next part of the log, which ends at `end` and has no transactions. */
+  merge(later: ProducerStates, end: number): void {
     for (const [producerId, { epoch, batches }] of later.entries())
       this.restore(producerId, { epoch, batches });
     this.#end = end;
   }
 
-  /** Forgets the producers that have not written for `afterMs`, except those with a transaction. */
+  /** Removes the producers that have not written for `afterMs`, except those with an open transaction. */
   expire(nowMs: number, afterMs: number): void {
     for (const [producerId, producer] of this.#producers) {
-      if (producer.heardMs === JUST_NOW || this.#transactions.open.has(producerId)) producer.heardMs = nowMs;
-      else if (nowMs - producer.heardMs >= afterMs) this.#producers.delete(producerId);
+      if (producer.lastWriteMs === JUST_NOW || this.#transactions.open.has(producerId))
+        producer.lastWriteMs = nowMs;
+      else if (nowMs - producer.lastWriteMs >= afterMs) this.#producers.delete(producerId);
     }
   }
 
   #add(batch: ProducedBatch): Producer {
-    const producer = this.#heard(batch.producerId, batch.producerEpoch);
+    const producer = this.#touch(batch.producerId, batch.producerEpoch);
     // Transaction markers only carry the producer's epoch.
-    if (batch.firstSequence >= 0) remember(producer, batch);
+    if (batch.firstSequence >= 0) cacheBatch(producer, batch);
     if (batch.nextOffset > this.#end) this.#end = batch.nextOffset;
-    if (this.#producers.size > PRODUCERS_A_PARTITION_MAX) this.#dropOldest();
+    if (this.#producers.size > MAX_PRODUCERS_PER_PARTITION) this.#evictOldest();
     return producer;
   }
 
-  #heard(producerId: number, epoch: number): Producer {
+  #touch(producerId: number, epoch: number): Producer {
     let producer = this.#producers.get(producerId);
     if (producer === undefined) {
-      producer = { epoch, batches: [], coordinatorEpoch: -1, isShared: false, heardMs: JUST_NOW };
+      producer = { epoch, batches: [], coordinatorEpoch: -1, isShared: false, lastWriteMs: JUST_NOW };
       this.#producers.set(producerId, producer);
     }
-    producer.heardMs = JUST_NOW;
+    producer.lastWriteMs = JUST_NOW;
     if (producer.epoch === epoch) return producer;
     producer.epoch = epoch;
     producer.batches = [];
@@ -175,10 +169,10 @@ export class ProducerStates {
   }
 
   /**
-   * Forgets the producer whose last batch has the lowest offset, unless it has a transaction. All replicas
-   * forget the same one.
+   * Evicts the producer whose last batch has the lowest offset, unless it has an open transaction. All
+   * replicas evict the same one.
    */
-  #dropOldest(): void {
+  #evictOldest(): void {
     const { open } = this.#transactions;
     for (;;) {
       const next = this.#oldest.pop();
@@ -189,7 +183,7 @@ export class ProducerStates {
       }
       const [producerId, offset] = next;
       const producer = this.#producers.get(producerId);
-      // The producer may have written again, or been forgotten, since the list was made.
+      // The producer may have written again, or expired, since the list was made.
       if (producer === undefined || lastOffsetOf(producer) !== offset || open.has(producerId)) continue;
       this.#producers.delete(producerId);
       return;
@@ -206,7 +200,7 @@ function oldestOf(
     .filter(([producerId]) => !kept.has(producerId))
     .map(([producerId, state]): [number, number] => [producerId, lastOffsetOf(state)])
     .sort(([, one], [, other]) => other - one)
-    .slice(-FORGOTTEN_AT_ONCE);
+    .slice(-EVICTION_BATCH_SIZE);
 }
 
 /** Returns -1 if only the producer's epoch is known. */
@@ -214,19 +208,18 @@ function lastOffsetOf({ batches }: ProducerState): number {
   return batches.length === 0 ? -1 : batches[batches.length - 1].baseOffset;
 }
 
-function remember(producer: Producer, batch: ProducedBatch): void {
+function cacheBatch(producer: Producer, batch: ProducedBatch): void {
   if (producer.isShared) producer.batches = producer.batches.slice();
   producer.isShared = false;
   producer.batches.push(batch);
-  if (producer.batches.length > BATCHES_IN_FLIGHT_MAX) producer.batches.shift();
+  if (producer.batches.length > MAX_IN_FLIGHT_BATCHES) producer.batches.shift();
 }
 
-/** The sequence number that follows `records` records after `sequence`. */
 export function sequenceAfter(sequence: number, records: number): number {
-  return (sequence + records) % SEQUENCES;
+  return (sequence + records) % SEQUENCE_MODULUS;
 }
 
-/** The number of records that the producer has counted. Compaction removes some, but keeps the offsets. */
+/** The producer's original record count. Compaction removes records, but keeps the offsets. */
 function recordsOf({ baseOffset, nextOffset }: ProducedBatch): number {
   return nextOffset - baseOffset;
 }
@@ -238,9 +231,8 @@ export interface EndedTransaction {
 }
 
 /**
- * The transactions of one partition that may be undecided. All of it follows from the log. A transaction
- * begins with the first batch that its producer writes to the partition, and ends with the marker of the
- * transaction coordinator.
+ * The transactions of one partition that may be undecided, derived from the log. A transaction starts with
+ * its producer's first batch in the partition, and ends with the coordinator's marker.
  */
 export class Transactions {
   /** Maps a producer id to the first offset of its open transaction. */
@@ -250,7 +242,7 @@ export class Transactions {
    * because another leader may lack it.
    */
   #ended: EndedTransaction[] = [];
-  /** The lowest first offset of all open transactions. Undefined if it has to be looked for. */
+  /** The lowest first offset of all open transactions. Undefined if it must be recomputed. */
   #firstOpen: number | undefined = Number.POSITIVE_INFINITY;
 
   get open(): ReadonlyMap<number, number> {
@@ -270,8 +262,8 @@ export class Transactions {
     return copy;
   }
 
-  /** Notes a batch of a transaction. Only the first batch changes anything. */
-  goOn(producerId: number, offset: number): void {
+  /** Only a transaction's first batch changes anything. */
+  addBatch(producerId: number, offset: number): void {
     if (this.#open.has(producerId)) return;
     this.#open.set(producerId, offset);
     if (this.#firstOpen !== undefined && offset < this.#firstOpen) this.#firstOpen = offset;
@@ -295,8 +287,8 @@ export class Transactions {
     this.#ended.push(ended);
   }
 
-  /** Forgets the transactions whose markers lie below `committed`, where everything is committed. */
-  settle(committed: number): void {
+  /** Drops the transactions whose markers are committed. */
+  dropCommitted(committed: number): void {
     if (this.#ended.length === 0 || this.#ended[0].markerOffset >= committed) return;
     this.#ended = this.#ended.filter(({ markerOffset }) => markerOffset >= committed);
   }
@@ -318,7 +310,7 @@ export class Transactions {
   }
 }
 
-/** The end of a transaction, as its coordinator asks a partition's leader to write it. */
+/** A coordinator's request to write a transaction marker. */
 export interface TransactionEnd {
   readonly producerEpoch: number;
   readonly isCommit: boolean;
@@ -330,10 +322,10 @@ export interface TransactionEnd {
 }
 
 /**
- * Whether the leader writes the marker. 'repeated': the log has it already, and perhaps the next transaction
- * of the same producer, which this marker would end.
+ * Whether the leader writes the marker. 'repeated': the log already has it, and perhaps the producer's next
+ * transaction, which this marker would wrongly end.
  */
-export function judgeMarker(
+export function checkMarker(
   known: ProducerState | undefined,
   { producerEpoch, coordinatorEpoch, transactionVersion }: TransactionEnd,
 ): 'next' | 'repeated' | 'INVALID_PRODUCER_EPOCH' | 'TRANSACTION_COORDINATOR_FENCED' {

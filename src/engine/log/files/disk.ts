@@ -1,5 +1,5 @@
 import type { Buffer } from 'node:buffer';
-import { REVIVE_ROOM_MIN_BYTES } from '../../common/limits.ts';
+import { MIN_RESTART_FREE_BYTES } from '../../common/limits.ts';
 
 /**
  * The disk under the logs. Paths are relative to a broker's directory, with '/' between names. Calls are
@@ -145,7 +145,7 @@ export function remedyOf(refused: { readonly code: string }, broker: number, isR
   if (!isRevived) return `${help}, then call cluster.startBroker(${broker}).`;
   if (!mayBeRevived(code)) return `${help}, then start this process again.`;
   const isFull = code === 'ENOSPC' || code === 'EDQUOT';
-  const room = isFull ? `: at least ${REVIVE_ROOM_MIN_BYTES >> 20} MiB` : '';
+  const room = isFull ? `: at least ${MIN_RESTART_FREE_BYTES >> 20} MiB` : '';
   return `${help}${room}. Then the broker goes on by itself within a minute.`;
 }
 

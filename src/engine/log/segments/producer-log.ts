@@ -4,7 +4,7 @@ import type {
   KnownProducers,
   ProducedBatch,
   ProducerState,
-  SequenceVerdict,
+  SequenceResult,
 } from '../../common/types.ts';
 import { ProducerStates } from '../../core/replication/producer-states.ts';
 import {
@@ -105,33 +105,38 @@ export class ProducerLog implements KnownProducers {
     return this.#states !== undefined && this.#isOwed(segments[0]?.baseOffset ?? written, 'synced');
   }
 
-  judge(bytes: Uint8Array, at: number): SequenceVerdict {
+  checkSequence(bytes: Uint8Array, at: number): SequenceResult {
     const id = readProducerId(bytes, at);
     // The cluster assigns ids in ascending order, and has never assigned one this large.
     if (!Number.isSafeInteger(id)) return 'unknown producer';
     const records = readLastOffsetDelta(bytes, at) + 1;
     const { states } = this;
-    const verdict = states.judge(id, readProducerEpoch(bytes, at), readBaseSequence(bytes, at), records);
+    const verdict = states.checkSequence(
+      id,
+      readProducerEpoch(bytes, at),
+      readBaseSequence(bytes, at),
+      records,
+    );
     const isOutside = states.transactions.open.has(id) && !isTransactional(readAttributes(bytes, at));
     return verdict === 'next' && isOutside ? 'outside transaction' : verdict;
   }
 
-  original(bytes: Uint8Array, at: number): ProducedBatch | undefined {
+  findDuplicate(bytes: Uint8Array, at: number): ProducedBatch | undefined {
     const id = readProducerId(bytes, at);
     const records = readLastOffsetDelta(bytes, at) + 1;
-    return this.states.original(id, readProducerEpoch(bytes, at), readBaseSequence(bytes, at), records);
+    return this.states.findDuplicate(id, readProducerEpoch(bytes, at), readBaseSequence(bytes, at), records);
   }
 
   /** Notes a batch that is appended. Call it for each one. */
   note(batch: ProducedBatch): void {
     try {
       const states = this.#load(Math.min(batch.baseOffset, this.#log.written));
-      const aborted = states.note(batch);
+      const aborted = states.apply(batch);
       if (batch.transaction === undefined) return;
-      states.transactions.settle(this.#log.committed);
+      states.transactions.dropCommitted(this.#log.committed);
       if (aborted !== undefined) this.abortedIndex.add(this.#log.segments.at(-1) as Segment, aborted);
     } catch (error) {
-      // A leader meets the same damage in judge(), and reports it. A follower needs no states.
+      // A leader meets the same damage in checkSequence(), and reports it. A follower needs no states.
       if (!(error instanceof DamagedSegmentError)) throw error;
     }
   }
@@ -282,7 +287,7 @@ export class ProducerLog implements KnownProducers {
     const states = this.#statesAt(segment.baseOffset);
     segment.eachHeader(segment.baseOffset, segment.nextOffset, (bytes, at) => {
       const batch = producedBatch(bytes, at);
-      const aborted = batch && states.note(batch);
+      const aborted = batch && states.apply(batch);
       if (aborted !== undefined) found.push(aborted);
     });
     return found;
@@ -299,7 +304,7 @@ export class ProducerLog implements KnownProducers {
     const active = segments.at(-1)?.baseOffset ?? written;
     const take = (bytes: Uint8Array, at: number): void => {
       const batch = producedBatch(bytes, at);
-      if (batch !== undefined) found.note(batch);
+      if (batch !== undefined) found.apply(batch);
     };
     for (const segment of segments) {
       const { baseOffset, nextOffset } = segment;
@@ -312,7 +317,7 @@ export class ProducerLog implements KnownProducers {
       const scanned = from <= baseOffset ? this.#scannedOf(baseOffset, Math.min(nextOffset, end)) : undefined;
       if (scanned !== undefined) {
         const { states: later, end: scannedTo } = scanned;
-        if (later !== undefined) found.goOn(later, scannedTo);
+        if (later !== undefined) found.merge(later, scannedTo);
         from = scannedTo;
       }
       if (nextOffset > from) segment.eachHeader(from, end, take);

@@ -93,7 +93,7 @@ export function decodeProducers(bytes: Buffer): ProducerSnapshot | undefined {
       coordinatorEpoch: bytes.readInt32BE(at + 34),
     });
     const transactionStart = readInt64(bytes, at + 38);
-    if (transactionStart >= 0) states.transactions.goOn(producerId, transactionStart);
+    if (transactionStart >= 0) states.transactions.addBatch(producerId, transactionStart);
   }
   if (!isOurs) return { states, place: undefined };
   const endedAt = trailerAt + TRAILER_BYTES + bytes.readInt32BE(trailerAt + TRAILER_BYTES - 4) * OLDER_BYTES;

@@ -1,5 +1,5 @@
 import { isCompacted, type TopicConfig } from '../../common/config.ts';
-import { WRITE_AT_ONCE_BYTES } from '../../common/limits.ts';
+import { FLUSH_THRESHOLD_BYTES } from '../../common/limits.ts';
 import type {
   EpochEnd,
   Extent,
@@ -140,7 +140,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     else if (produced !== undefined) this.#staged.produced.push(produced);
     this.#staged.add(source.subarray(at, at + length), next, maxTimestamp, guard);
     this.#leo = next;
-    return this.#staged.bytes < WRITE_AT_ONCE_BYTES || this.flush();
+    return this.#staged.bytes < FLUSH_THRESHOLD_BYTES || this.flush();
   }
 
   flush(): boolean {

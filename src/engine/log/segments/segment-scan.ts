@@ -65,7 +65,7 @@ export function scanSegment(file: DiskFile, options: SegmentScanOptions): Segmen
         epochs.push({ epoch, startOffset: readBaseOffset(bytes, at) });
       const produced = producedBatch(bytes, at);
       if (produced === undefined) return;
-      producers.note(produced);
+      producers.apply(produced);
       hasTransactions ||= produced.transaction !== undefined;
     },
   });

@@ -1,6 +1,6 @@
 // Helpers for admin requests. Each part of such a request succeeds or fails by itself.
 import { type ErrorCode, errorNumber, TidemarkError } from '../../../engine/common/errors.ts';
-import { ADMIN_TIMEOUT_DEFAULT_MS } from '../../../engine/common/limits.ts';
+import { DEFAULT_ADMIN_TIMEOUT_MS } from '../../../engine/common/limits.ts';
 
 interface Failure {
   readonly errorCode: number;
@@ -50,7 +50,7 @@ export function resultsOf<Part, Name extends object, T extends object>(
 
 /** Limits the timeout that a client asks for, which may be 0 or several days. */
 export function adminTimeout(timeoutMs: number): number {
-  return Math.min(Math.max(timeoutMs, 1), ADMIN_TIMEOUT_DEFAULT_MS);
+  return Math.min(Math.max(timeoutMs, 1), DEFAULT_ADMIN_TIMEOUT_MS);
 }
 
 const PARTS_AT_ONCE = 100;

@@ -1,5 +1,5 @@
 import type { ErrorCode } from '../../../engine/common/errors.ts';
-import { FETCH_SESSION_PARTITIONS_MAX, WAITING_PARTITIONS_MAX } from '../../../engine/common/limits.ts';
+import { MAX_FETCH_SESSION_PARTITIONS, MAX_WAITING_PARTITIONS } from '../../../engine/common/limits.ts';
 import type { Decoded } from '../../../rpc/protocol/schema/message.ts';
 import type { fetch } from '../../protocol/records.ts';
 
@@ -64,7 +64,7 @@ class ReadPositions {
     const isSame = before !== undefined && offset > 0 && offset >= before.from && offset <= before.to;
     if (isSame && before.refusals < REFUSALS_MAX) return true;
     if (this.#positions.delete(idBefore)) this.#usage.positions--;
-    if (this.#usage.positions >= FETCH_SESSION_PARTITIONS_MAX) return false;
+    if (this.#usage.positions >= MAX_FETCH_SESSION_PARTITIONS) return false;
     this.#usage.positions++;
     this.#ids.set(name, id);
     this.#positions.set(id, { from: offset, to: offset, refusals: 0 });
@@ -169,7 +169,7 @@ export class FetchSession {
     this.#isIncremental = sessionEpoch !== WITHOUT_SESSION && sessionEpoch !== FIRST_EPOCH;
     if (!this.#isIncremental) {
       this.close();
-      const hasRoom = this.#usage.partitions + named.length <= FETCH_SESSION_PARTITIONS_MAX;
+      const hasRoom = this.#usage.partitions + named.length <= MAX_FETCH_SESSION_PARTITIONS;
       if (sessionEpoch === WITHOUT_SESSION || named.length === 0 || !hasRoom) return named;
       this.#id = ++this.#usage.begun;
     } else if (this.#id === 0 || this.#id !== sessionId) return 'FETCH_SESSION_ID_NOT_FOUND';
@@ -189,7 +189,7 @@ export class FetchSession {
       this.#partitions.set(key, each);
     }
     this.#usage.partitions += this.#partitions.size - before;
-    if (this.#usage.partitions <= FETCH_SESSION_PARTITIONS_MAX) return [...this.#partitions.values()];
+    if (this.#usage.partitions <= MAX_FETCH_SESSION_PARTITIONS) return [...this.#partitions.values()];
     this.close();
     return 'FETCH_SESSION_ID_NOT_FOUND';
   }
@@ -221,7 +221,7 @@ export class FetchSession {
   beginWait(partitions: number): boolean {
     this.endWait();
     const isFew = partitions <= FEW_PARTITIONS;
-    if (!isFew && this.#usage.waiting + partitions > WAITING_PARTITIONS_MAX) return false;
+    if (!isFew && this.#usage.waiting + partitions > MAX_WAITING_PARTITIONS) return false;
     this.#waiting = partitions;
     this.#usage.waiting += partitions;
     return true;

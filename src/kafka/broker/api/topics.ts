@@ -1,7 +1,7 @@
 import type { MetadataCache } from '../../../engine/broker/api/handler-host.ts';
 import { type TopicConfigInput, topicProperties } from '../../../engine/common/config.ts';
 import { type ErrorCode, errorNumber, TidemarkError } from '../../../engine/common/errors.ts';
-import { ADMIN_TIMEOUT_DEFAULT_MS } from '../../../engine/common/limits.ts';
+import { DEFAULT_ADMIN_TIMEOUT_MS } from '../../../engine/common/limits.ts';
 import type { ElectionResult, Reassignment, Rebalance } from '../../../engine/common/status-types.ts';
 import type {
   PartitionName,
@@ -266,7 +266,7 @@ async function changeConfig(
       // Tools also reset properties that only Kafka has. They were never set, so nothing changes.
       remove: remove.filter((name) => Object.hasOwn(topicProperties, name)),
       validateOnly,
-      timeoutMs: ADMIN_TIMEOUT_DEFAULT_MS,
+      timeoutMs: DEFAULT_ADMIN_TIMEOUT_MS,
     });
   } else if (resourceType !== RESOURCE.broker) {
     throw new TidemarkError(

@@ -1,4 +1,4 @@
-import { RESPONSE_MAX_BYTES } from '../../../engine/common/limits.ts';
+import { MAX_TCP_RESPONSE_BYTES } from '../../../engine/common/limits.ts';
 
 const FIRST_BYTES = 256;
 const UUID_BYTES = 16;
@@ -6,8 +6,8 @@ const UUID_CHARACTERS = 22;
 
 /** Throws if a message is too long. A request may ask for more than there is memory for. */
 function requireRoom(bytes: number): void {
-  if (bytes > RESPONSE_MAX_BYTES)
-    throw new RangeError(`The message is longer than the ${RESPONSE_MAX_BYTES} bytes that are allowed.`);
+  if (bytes > MAX_TCP_RESPONSE_BYTES)
+    throw new RangeError(`The message is longer than the ${MAX_TCP_RESPONSE_BYTES} bytes that are allowed.`);
 }
 
 /** Writes the primitive types of Kafka's protocol into a buffer that grows. */

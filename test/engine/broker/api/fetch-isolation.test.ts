@@ -118,7 +118,7 @@ test('a reader waits until the transaction at its offset has ended, and its mark
   /** As the broker does when the HWM rises. */
   const commit = (hwm: number): void => {
     replica.hwm = hwm;
-    for (const waiting of replica.reads) if (waiting.offset < hwm) waiting.answer('NONE');
+    for (const waiting of replica.reads) if (waiting.offset < hwm) waiting.respond('NONE');
   };
   write(2, 'plain');
   commit(3);

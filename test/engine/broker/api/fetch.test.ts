@@ -134,7 +134,7 @@ function longPoll(fromAnyReplica = false): { fetch: Fetch; replicas: readonly Re
 
 function assertOver({ fetch, replicas }: ReturnType<typeof longPoll>, answers: number): void {
   fetch.host.clock.pass(2 * WAIT_MS);
-  for (const replica of replicas) for (const read of replica.reads) read.answer('NONE');
+  for (const replica of replicas) for (const read of replica.reads) read.respond('NONE');
   assert.is(fetch.answers.length, answers);
   assert.is(fetch.connection.waits.size, 0);
   for (const { reads } of replicas) assert.is(reads.size, 0);
@@ -146,7 +146,7 @@ test('a fetch waits until one of its partitions has records', () => {
   assert.is(fetch.answers.length, 0);
   assert.equal(fetch.host.readers, replicas);
   replicas[1].hwm = 25;
-  for (const read of replicas[1].reads) if (read.offset < 25) read.answer('NONE');
+  for (const read of replicas[1].reads) if (read.offset < 25) read.respond('NONE');
   assert.equal(
     fetch.read().map(({ error, hwm, to }) => [error, hwm, to]),
     [
@@ -177,7 +177,7 @@ test('a fetch is answered without records after its time, and sent at once', () 
 test('a replica that leads no more ends the wait, with an error for clients that want the leader', () => {
   for (const fromAnyReplica of [false, true]) {
     const poll = longPoll(fromAnyReplica);
-    for (const read of poll.replicas[0].reads) read.answer('NOT_LEADER_OR_FOLLOWER');
+    for (const read of poll.replicas[0].reads) read.respond('NOT_LEADER_OR_FOLLOWER');
     const errors = poll.fetch.read().map(({ error }) => error);
     assert.equal(errors, [fromAnyReplica ? 'NONE' : 'NOT_LEADER_OR_FOLLOWER', 'NONE']);
     assertOver(poll, 1);

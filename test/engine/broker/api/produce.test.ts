@@ -3,8 +3,8 @@ import * as assert from 'uvu/assert';
 import { crc32cByTable } from '../../../../native-free/crc32c/index.ts';
 import { produce } from '../../../../src/engine/broker/api/produce.ts';
 import type { ErrorCode } from '../../../../src/engine/common/errors.ts';
-import { UNPACKED_MAX_BYTES } from '../../../../src/engine/common/limits.ts';
-import type { KnownProducers, ProducedBatch, SequenceVerdict } from '../../../../src/engine/common/types.ts';
+import { MAX_DECOMPRESSED_BYTES } from '../../../../src/engine/common/limits.ts';
+import type { KnownProducers, ProducedBatch, SequenceResult } from '../../../../src/engine/common/types.ts';
 import { NO_CLIENT } from '../../../../src/engine/core/replication/commit-queue.ts';
 import { ANY_EPOCH } from '../../../../src/engine/core/replication/partition-leader.ts';
 import type { Replica } from '../../../../src/engine/core/replication/replica.ts';
@@ -238,7 +238,7 @@ test('a batch that another implementation has encoded is taken', () => {
 });
 
 test('a request whose batches decompress to very much is served in parts', () => {
-  const unpacked = { bytes: UNPACKED_MAX_BYTES - 1_500 };
+  const unpacked = { bytes: MAX_DECOMPRESSED_BYTES - 1_500 };
   const batch = compressed(encodeBatch([{ value: Buffer.alloc(1_000) }]), 1);
   const codes = [1, 2, 3].map(() => admit({ batch, unpacked }));
   assert.equal(codes, ['NONE', 'NONE', 'REQUEST_TIMED_OUT']);
@@ -254,22 +254,25 @@ test('producers in this process encode sound records, which are not checked', ()
 const original = { baseOffset: 10, nextOffset: 12 } as ProducedBatch;
 
 /** A partition whose log judges every batch of an idempotent producer like this. */
-function replicaWith(verdict: SequenceVerdict, durableEnd = 0, hwm = 0): Replica {
-  const producers = { judge: () => verdict, original: () => original } as unknown as KnownProducers;
+function replicaWith(verdict: SequenceResult, durableEnd = 0, hwm = 0): Replica {
+  const producers = {
+    checkSequence: () => verdict,
+    findDuplicate: () => original,
+  } as unknown as KnownProducers;
   return replicaOf({ log: { producers, written: durableEnd, logStart: 0, read: () => undefined }, hwm });
 }
 
 const idempotent = encodeBatch([{ value: key }], { producer: [7, 0, 4] });
 
 test('of an idempotent producer only the next batch is appended', () => {
-  const codes: Partial<Record<SequenceVerdict, ErrorCode>> = {
+  const codes: Partial<Record<SequenceResult, ErrorCode>> = {
     next: 'NONE',
     gap: 'OUT_OF_ORDER_SEQUENCE_NUMBER',
     'stale epoch': 'INVALID_PRODUCER_EPOCH',
     'unknown producer': 'UNKNOWN_PRODUCER_ID',
   };
   for (const [verdict, code] of Object.entries(codes)) {
-    const replica = replicaWith(verdict as SequenceVerdict);
+    const replica = replicaWith(verdict as SequenceResult);
     for (const acks of [1, -1]) assert.is(admit({ replica, batch: idempotent, acks }), code);
     assert.is(admit({ replica }), 'NONE', 'a batch without a producer id has no sequence');
   }
@@ -294,7 +297,7 @@ test('a duplicate is answered with the offset of its original, once that is as s
     const { host, connection } = send({ replica, batch: idempotent, acks });
     assert.equal([host.appended, connection.answers], [[], []]);
     assert.is(replica.pending.size, 1);
-    const pending = replica.pending.take(12);
+    const pending = replica.pending.takeCommitted(12);
     assert.equal([pending?.client, pending?.correlation], [connection.client, CORRELATION]);
   }
   const replica = replicaWith('duplicate');

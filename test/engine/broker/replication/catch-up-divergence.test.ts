@@ -55,8 +55,8 @@ function partingOf(one: PartitionLog, other: PartitionLog): number {
 function opened(brokers: Brokers, partition: number): Replica[] {
   const replicas = [1, 2].map((id) => brokers.replica(id, partition));
   for (const replica of replicas) {
-    replica.restart();
-    replica.settleTo(replica.log.written);
+    replica.onTruncated();
+    replica.markDurable(replica.log.written);
   }
   return replicas;
 }

@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { inspectReplica } from '../../../../src/engine/broker/broker-control.ts';
-import { CATCH_UP_BYTES, THROTTLE_MAX_MS } from '../../../../src/engine/common/limits.ts';
+import { CATCH_UP_BYTES, MAX_THROTTLE_MS } from '../../../../src/engine/common/limits.ts';
 import { yieldToEventLoop } from '../../../../src/engine/platform/clock.ts';
 import { until } from '../../../threads/fixtures.ts';
 import { PlayedClock } from '../../coordinator/environment-fixtures.ts';
@@ -59,7 +59,7 @@ test('a follower on its way back to the ring finds its position there not overwr
     // Broker 2 has left the ISR, so the leader does not wait for it.
     const partition = brokers.addPartition();
     const replica = brokers.replica(1, partition);
-    replica.become({ ...replica.info, isr: [1, 3] });
+    replica.update({ ...replica.info, isr: [1, 3] });
     brokers.get(1).reform([replica.info]);
     brokers.append(partition);
     await brokers.settle();
@@ -85,13 +85,13 @@ test('a follower that does not come back to the ring in time is not waited for, 
   return withBrokers({ ringCapacity: 8 << 20, clock }, async (brokers) => {
     const partition = brokers.addPartition();
     const replica = brokers.replica(1, partition);
-    replica.become({ ...replica.info, isr: [1] });
+    replica.update({ ...replica.info, isr: [1] });
     const leader = brokers.get(1);
     leader.reform([replica.info]);
     leader.peers.expectRejoin(2, leader.ring.position);
     for (let n = 0; n < 30; n++) brokers.append(partition, 1, 100_000);
     assert.is(leader.isThrottled, true);
-    clock.pass(THROTTLE_MAX_MS);
+    clock.pass(MAX_THROTTLE_MS);
     const before = { ...leader.peers.get(2) };
     assert.is(leader.isThrottled, false);
     assert.equal({ ...leader.peers.get(2) }, before);

@@ -10,7 +10,7 @@ function readAt(brokers: Brokers, partition: number, offset: number): ErrorCode[
   const replica = brokers.replica(2, partition);
   const read = {
     offset,
-    answer: (error: ErrorCode) => {
+    respond: (error: ErrorCode) => {
       replica.reads.delete(read);
       answers.push(error);
     },

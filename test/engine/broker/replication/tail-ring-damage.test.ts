@@ -35,7 +35,7 @@ for (const [name, { epoch, leo, isFenced }] of Object.entries(invalidFetches)) {
       const replica = brokers.replica(2, partition);
       brokers.append(partition, 2);
       replica.log.restartAt(leo);
-      replica.restart();
+      replica.onTruncated();
       replica.source = 'log';
       brokers.get(2).catchUp.readLog(replica);
       await brokers.settle();

@@ -2,7 +2,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { GroupCommit } from '../../../../src/engine/broker/storage/durable-logs.ts';
 import { topicConfig } from '../../../../src/engine/common/config.ts';
-import { SYNCS_MAX } from '../../../../src/engine/common/limits.ts';
+import { MAX_CONCURRENT_SYNCS } from '../../../../src/engine/common/limits.ts';
 import type { PartitionLog } from '../../../../src/engine/common/types.ts';
 import { Replica } from '../../../../src/engine/core/replication/replica.ts';
 import { diskFull } from '../../log/segments/staged-log.ts';
@@ -87,15 +87,15 @@ test('one group runs at a time, and logs added meanwhile go with the next', asyn
   assert.is(groups.isSyncing, false);
 });
 
-test('the syncs of a group run in parallel, but never more than SYNCS_MAX', async () => {
+test('the syncs of a group run in parallel, but never more than MAX_CONCURRENT_SYNCS', async () => {
   const { groups, events } = newGroups();
-  const all = Array.from({ length: 3 * SYNCS_MAX }, (_, id) => replicaOf(id));
+  const all = Array.from({ length: 3 * MAX_CONCURRENT_SYNCS }, (_, id) => replicaOf(id));
   for (const { replica } of all) groups.add(replica);
   groups.begin();
   let ended = 0;
   while (ended < all.length) {
     const running = all.filter(({ log }) => log.ends.length > 0);
-    assert.is(running.length, Math.min(all.length, ended + SYNCS_MAX));
+    assert.is(running.length, Math.min(all.length, ended + MAX_CONCURRENT_SYNCS));
     all[ended++].log.ends[0]();
     await turn();
   }
@@ -119,7 +119,7 @@ test('a log that was truncated during a sync is not settled by it, and the other
   }
   groups.begin();
   one.log.written = 4;
-  one.replica.restart();
+  one.replica.onTruncated();
   one.log.written = 12;
   one.log.ends[0]();
   two.log.ends[0]();
@@ -186,7 +186,7 @@ test('a log that was truncated during its sync is synced again, even without ano
   groups.begin();
   await turn();
   log.written = 7;
-  replica.restart();
+  replica.onTruncated();
   log.ends[0]();
   await turn();
   await turn();

@@ -92,7 +92,7 @@ async function benchOn(
     metrics: { count: () => {} },
     notify: (notice: BrokerNotice) => notices.push(notice),
   } as unknown as BrokerContext;
-  const logs = { restarted: () => replica.restart(), failed: (error: unknown) => failures.push(error) };
+  const logs = { restarted: () => replica.onTruncated(), failed: (error: unknown) => failures.push(error) };
   let saves = 0;
   const compactor = new LogCompactor(host, {
     files: new OpenFiles(disk, 100),
@@ -211,17 +211,17 @@ const changes: Record<string, (bench: Bench) => void> = {
   'drops all of them': ({ log }) => log.deleteBefore(log.leo),
   'restarts at another offset': ({ log, replica }) => {
     log.restartAt(10_000);
-    replica.restart();
+    replica.onTruncated();
     replica.hwm = 0;
   },
   'is truncated within a sealed segment': ({ log, replica }) => {
     log.truncateTo(log.sealed[1].baseOffset + 5);
-    replica.restart();
+    replica.onTruncated();
     replica.hwm = Math.min(replica.hwm, log.leo);
   },
   'sets a segment aside': ({ log, replica }) => {
     log.setAside(log.sealed[1] ?? log.sealed[0]);
-    replica.restart();
+    replica.onTruncated();
     replica.hwm = Math.min(replica.hwm, log.leo);
   },
   'grows, and seals more segments': (bench) => put(bench, 30, 3),
@@ -394,16 +394,16 @@ test("a follower that reads the leader's log, and a partition without a leader, 
     compactor.start(() => {
       begun += 1;
     });
-  replica.become({ ...replica.info, replicas: [1, 2], leader: 2 });
+  replica.update({ ...replica.info, replicas: [1, 2], leader: 2 });
   replica.source = 'log';
   start();
   await turn();
-  replica.become({ ...replica.info, leader: -1 });
+  replica.update({ ...replica.info, leader: -1 });
   replica.source = 'ring';
   start();
   await turn();
   assert.is(begun, 0);
-  replica.become({ ...replica.info, leader: 2 });
+  replica.update({ ...replica.info, leader: 2 });
   start();
   await untilIdle(bench);
   assert.ok(begun > 0);
@@ -433,7 +433,7 @@ test('tombstones stay while a replica is away that may lack them', async () => {
   for (const isr of [[1], [1, 2]]) {
     const bench = await benchOn(new MemoryDisk(), { config: { 'delete.retention.ms': 0 } });
     const { log, replica, model, compactor } = bench;
-    replica.become({ ...replica.info, replicas: [1, 2], isr });
+    replica.update({ ...replica.info, replicas: [1, 2], isr });
     const deleted = log.leo;
     // The second compaction finds that the time of the tombstones is up.
     for (const round of [1, 2]) {
@@ -446,7 +446,7 @@ test('tombstones stay while a replica is away that may lack them', async () => {
         append(log, { bytes: batchOf(log.leo, [record]), base: log.leo, next: log.leo + 1, timestamp: 0 });
       }
       log.flush();
-      replica.settleTo(log.written);
+      replica.markDurable(log.written);
       replica.hwm = log.leo;
       log.committed = log.leo;
       compactor.start(() => undefined);

@@ -4,7 +4,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { segmentLogOf } from '../../../../src/engine/broker/storage/replica-opening.ts';
 import { type TopicConfigInput, topicConfig } from '../../../../src/engine/common/config.ts';
-import { CHECKPOINT_EVERY_MS } from '../../../../src/engine/common/limits.ts';
+import { CHECKPOINT_INTERVAL_MS } from '../../../../src/engine/common/limits.ts';
 import { ProducerStates } from '../../../../src/engine/core/replication/producer-states.ts';
 import { encodeProducers } from '../../../../src/engine/log/segments/producer-snapshot.ts';
 import { yieldToEventLoop } from '../../../../src/engine/platform/clock.ts';
@@ -74,7 +74,7 @@ test('the producers that a replica took over from its leader survive a kill, eve
       await brokers.get(1).assign([{ ...assignment, isKept: false }], new Map());
       const producers = new ProducerStates();
       const batch = { producerId: 7, producerEpoch: 0, firstSequence: 0, baseOffset: 90, nextOffset: 91 };
-      producers.note({ ...batch, timestamp: 1 });
+      producers.apply({ ...batch, timestamp: 1 });
       brokers.replica(1, 0).log.restartAt(100, encodeProducers(producers, { offset: 100, leaderEpoch: 0 }));
       brokers.append(0, 3);
       await brokers.settle();
@@ -83,8 +83,8 @@ test('the producers that a replica took over from its leader survive a kill, eve
     await withBrokers({ count: 1, durability: 'os', homeOf }, async (brokers) => {
       await brokers.get(1).assign([{ ...assignment, isKept: true }], new Map());
       const { states } = segmentLogOf(brokers.replica(1, 0))?.producers ?? {};
-      assert.is(states?.judge(7, 0, 0, 1), 'duplicate');
-      assert.is(states?.judge(7, 0, 1, 1), 'next');
+      assert.is(states?.checkSequence(7, 0, 0, 1), 'duplicate');
+      assert.is(states?.checkSequence(7, 0, 1, 1), 'next');
     });
   }));
 
@@ -96,7 +96,7 @@ test('the producers whose last records are deleted are on the device before the 
       const { log } = brokers.replica(1, 0);
       const producers = new ProducerStates();
       const batch = { producerId: 7, producerEpoch: 0, firstSequence: 0, baseOffset: 90, nextOffset: 91 };
-      producers.note({ ...batch, timestamp: 1 });
+      producers.apply({ ...batch, timestamp: 1 });
       log.restartAt(100, encodeProducers(producers, { offset: 100, leaderEpoch: 0 }));
       brokers.append(0, 3);
       while (brokers.replica(1, 0).hwm < 103) {
@@ -146,7 +146,7 @@ test('records are kept for as long as they should be although the wall clock is 
         await keepHouse(clock);
         assert.is(log.logStart, 0);
       }
-      for (let passedMs = 0; passedMs < 60_000; passedMs += CHECKPOINT_EVERY_MS) await keepHouse(clock);
+      for (let passedMs = 0; passedMs < 60_000; passedMs += CHECKPOINT_INTERVAL_MS) await keepHouse(clock);
       assert.is(log.logStart, 1);
     });
   }));

@@ -2,7 +2,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { LogScans } from '../../../../src/engine/broker/storage/log-scans.ts';
 import { topicConfig } from '../../../../src/engine/common/config.ts';
-import { SCAN_HERE_MAX_BYTES } from '../../../../src/engine/common/limits.ts';
+import { MAX_INLINE_SCAN_BYTES } from '../../../../src/engine/common/limits.ts';
 import { DiskError } from '../../../../src/engine/log/files/disk.ts';
 import { OpenFiles } from '../../../../src/engine/log/files/open-files.ts';
 import { newLog } from '../../../../src/engine/log/recovery/known-log.ts';
@@ -73,14 +73,14 @@ function assertSame(one: OpenedLog, other: OpenedLog): void {
 test('a large log is scanned in the pool, with the same result as on this thread', () =>
   withDirectory((root) =>
     withPool(async (background) => {
-      leaveLog(root, SCAN_HERE_MAX_BYTES + (2 << 20));
+      leaveLog(root, MAX_INLINE_SCAN_BYTES + (2 << 20));
       const asked: TaskMessage[] = [];
       const progress: [number, number][] = [];
       const there = await open(root, clientOf(background, asked), (...step) => progress.push(step));
       assert.is(asked.length, 5, 'each of its five segments');
       assert.is(progress.length, 5);
       const total = progress[0][1];
-      assert.ok(total > SCAN_HERE_MAX_BYTES);
+      assert.ok(total > MAX_INLINE_SCAN_BYTES);
       assert.equal(progress.at(-1), [total, total]);
       const files = there.log?.sealed.map((segment) => [segment.maxTimestamp, segment.firstTimestamp]);
       const times = [0, 20, 60].map((at) => there.log?.offsetForTimestamp(1_700_000_000_000 + at, 1000));
@@ -124,7 +124,7 @@ test('a small log is scanned on the thread of its broker', () =>
 
 test('if the pool fails, a large log is scanned on the thread of its broker', () =>
   withDirectory(async (root) => {
-    leaveLog(root, SCAN_HERE_MAX_BYTES + (2 << 20));
+    leaveLog(root, MAX_INLINE_SCAN_BYTES + (2 << 20));
     let refused = 0;
     const client = new BackgroundClient(({ task }) => {
       refused++;
@@ -137,7 +137,7 @@ test('if the pool fails, a large log is scanned on the thread of its broker', ()
 
 test('a disk error in the pool fails the opening', () =>
   withDirectory(async (root) => {
-    leaveLog(root, SCAN_HERE_MAX_BYTES + (2 << 20));
+    leaveLog(root, MAX_INLINE_SCAN_BYTES + (2 << 20));
     const client = new BackgroundClient(({ task }) => {
       const failure = { message: 'the device failed', code: 'EIO', path: 't-0/0.log' };
       queueMicrotask(() => client.settle({ task, failure }));

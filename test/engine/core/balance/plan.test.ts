@@ -2,11 +2,11 @@ import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import {
-  areEven,
   type BalancedBroker,
   type BalancedPartition,
-  EVEN_ENOUGH,
+  isBalanced,
   loadsOf,
+  MAX_IMBALANCE,
 } from '../../../../src/engine/core/balance/broker-loads.ts';
 import { planRebalance } from '../../../../src/engine/core/balance/plan.ts';
 import { placeReplicas, spreadReplicas } from '../../../../src/engine/core/metadata/placement.ts';
@@ -15,7 +15,7 @@ import { refusal } from '../../client/refusals.ts';
 const ENDLESS = Number.POSITIVE_INFINITY;
 
 function broker(id: number, rest: Partial<BalancedBroker> = {}): BalancedBroker {
-  return { id, rack: null, part: 'shares', disk: 'one', freeBytes: ENDLESS, ...rest };
+  return { id, rack: null, role: 'active', disk: 'one', freeBytes: ENDLESS, ...rest };
 }
 
 function brokers(count: number, racks: readonly string[] = []): BalancedBroker[] {
@@ -49,8 +49,8 @@ function assertEven(all: readonly BalancedBroker[], partitions: readonly Balance
   const loads = loadsOf(all, partitions);
   const leaders = loads.map((load) => load.leaders);
   const bytes = loads.map((load) => load.bytes);
-  assert.ok(areEven(leaders, EVEN_ENOUGH, 1), `leaders: ${leaders}`);
-  assert.ok(areEven(bytes, EVEN_ENOUGH, 0), `bytes: ${bytes}`);
+  assert.ok(isBalanced(leaders, MAX_IMBALANCE, 1), `leaders: ${leaders}`);
+  assert.ok(isBalanced(bytes, MAX_IMBALANCE, 0), `bytes: ${bytes}`);
 }
 
 const racksOf = (all: readonly BalancedBroker[], replicas: readonly number[]): number =>
@@ -61,7 +61,7 @@ const anyCluster = fc.integer({ min: 1, max: 7 }).chain((count) => {
   const ids = Array.from({ length: count }, (_, n) => n + 1);
   const anyBroker = fc.record({
     rack: fc.constantFrom(null, 'a', 'b', 'c'),
-    part: fc.constantFrom('shares', 'shares', 'shares', 'empties', 'rests'),
+    part: fc.constantFrom('active', 'active', 'active', 'draining', 'down'),
   });
   const anyPartition = fc.record({
     replicas: fc.shuffledSubarray(ids, { minLength: 1 }),
@@ -87,20 +87,20 @@ const anyCluster = fc.integer({ min: 1, max: 7 }).chain((count) => {
 test('whatever the cluster is like, a plan keeps each partition whole and its racks apart', () => {
   fc.assert(
     fc.property(anyCluster, ({ all, partitions }) => {
-      const partOf = (id: number): string | undefined => all.find((each) => each.id === id)?.part;
-      const room = all.filter(({ part }) => part === 'shares').length;
+      const roleOf = (id: number): string | undefined => all.find((each) => each.id === id)?.role;
+      const room = all.filter(({ role }) => role === 'active').length;
       for (const { before, after, bytes, partition } of planRebalance(all, partitions)) {
         const source = partitions[partition];
         assert.is.not(source.leader, -1);
         assert.is(after.length, before.length);
         assert.is(new Set(after).size, after.length);
         const added = after.filter((id) => !before.includes(id));
-        for (const id of added) assert.is(partOf(id), 'shares');
+        for (const id of added) assert.is(roleOf(id), 'active');
         assert.is(bytes, added.length * source.bytes);
         // Brokers that are down keep what they have.
-        for (const id of before) if (partOf(id) === 'rests') assert.ok(after.includes(id));
-        if (room >= before.length) assert.not.ok(after.some((id) => partOf(id) === 'empties'));
-        if (before.every((id) => partOf(id) === 'shares'))
+        for (const id of before) if (roleOf(id) === 'down') assert.ok(after.includes(id));
+        if (room >= before.length) assert.not.ok(after.some((id) => roleOf(id) === 'draining'));
+        if (before.every((id) => roleOf(id) === 'active'))
           assert.ok(racksOf(all, after) >= racksOf(all, before));
       }
     }),
@@ -161,7 +161,7 @@ test('what a plan has spread is left alone by the next one', () => {
 test('a broker whose disk has failed gives its replicas away, and the others stay even', () => {
   const all = brokers(5);
   const partitions = partitionsOf(placeReplicas([1, 2, 3, 4, 5], 60, 3, 0), Array(60).fill(100));
-  all[1] = broker(2, { part: 'empties' });
+  all[1] = broker(2, { role: 'draining' });
   const after = carriedOut(all, partitions);
   assert.not.ok(after.some(({ replicas }) => replicas.includes(2)));
   assertEven(
@@ -222,7 +222,7 @@ test('a plan stays within the free room, and is refused if that is too little', 
   const copied = moves.reduce((sum, { bytes }) => sum + bytes, 0);
   assert.ok(copied > 0 && copied <= 3_000, `${copied}`);
   // A broker that has to be emptied needs room elsewhere too.
-  const full = [broker(1, { part: 'empties' }), broker(2), broker(3, { disk: 'three', freeBytes: 10 })];
+  const full = [broker(1, { role: 'draining' }), broker(2), broker(3, { disk: 'three', freeBytes: 10 })];
   assert.throws(() => planRebalance(full, partitions), refusal('KAFKA_STORAGE_ERROR'));
 });
 

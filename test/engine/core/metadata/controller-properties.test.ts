@@ -213,7 +213,7 @@ function play(moments: readonly Moment[], look: Look = () => undefined): Run {
     const command = makers[each.what](cluster.image, each);
     const decision = decide(cluster.image, command, world);
     assert.is(JSON.stringify(recordsOf(cluster.image)), before, 'a decision changed something');
-    if (decision.refusal !== undefined) {
+    if (decision.rejection !== undefined) {
       refused += 1;
       assert.equal(decision.records, [], 'what is refused has no records');
     }
@@ -222,7 +222,7 @@ function play(moments: readonly Moment[], look: Look = () => undefined): Run {
       images.push(cluster.image);
       assert.is.not(JSON.stringify(recordsOf(cluster.image)), before, 'records that change nothing');
     }
-    if (decision.refusal === undefined) look(cluster.image, command, world);
+    if (decision.rejection === undefined) look(cluster.image, command, world);
   }
   return { cluster, images, refused };
 }
@@ -277,13 +277,13 @@ test('the random commands of these tests include accepted and refused ones of ev
     for (const moment of sequence) {
       const { step: each } = moment;
       shape(cluster.world, moment);
-      const { records, refusal } = decide(
+      const { records, rejection } = decide(
         cluster.image,
         makers[each.what](cluster.image, each),
         cluster.world,
       );
       cluster.commit(records);
-      if (refusal !== undefined) refused.add(each.what);
+      if (rejection !== undefined) refused.add(each.what);
       else if (records.length > 0) taken.add(each.what);
     }
   }

@@ -22,7 +22,7 @@ test('a cluster is created once', () => {
 
 test('every other command is refused before the cluster exists', () => {
   const decision = decide(emptyImage, { type: 'create-topic', name: 't' }, new TestWorld());
-  assert.is(decision.refusal?.code, 'INVALID_ARGUMENT');
+  assert.is(decision.rejection?.code, 'INVALID_ARGUMENT');
   assert.equal(decision.records, []);
 });
 
@@ -37,7 +37,7 @@ test('commands of one group see the changes of those before them, and refused on
   ];
   const { records, decisions } = decideAll(cluster.image, commands, cluster.world);
   assert.equal(
-    decisions.map(({ refusal }) => (refusal as TidemarkError | undefined)?.code),
+    decisions.map(({ rejection }) => (rejection as TidemarkError | undefined)?.code),
     [undefined, 'TOPIC_ALREADY_EXISTS', undefined, 'UNKNOWN_TOPIC_OR_PARTITION', undefined],
   );
   assert.is(cluster.image.fields.topics.size, 0);
@@ -46,7 +46,7 @@ test('commands of one group see the changes of those before them, and refused on
   assert.equal(after.topic('b')?.partitions, [2]);
 });
 
-test('a bug is thrown, and not returned as a refusal', () => {
+test('a bug is thrown, and not returned as a rejection', () => {
   const world = new TestWorld();
   world.newUuid = () => {
     throw new RangeError('no more randomness');
@@ -69,8 +69,8 @@ test('a bug in one of several commands does not affect the others', () => {
     { type: 'create-topic', name: 'b' },
   ];
   const { records, decisions } = decideAll(image, commands, world);
-  assert.instance(decisions[0].refusal, RangeError);
-  assert.is(decisions[1].refusal, undefined);
+  assert.instance(decisions[0].rejection, RangeError);
+  assert.is(decisions[1].rejection, undefined);
   assert.equal(
     records.map(({ type }) => type),
     ['topic', 'partition'],
@@ -93,7 +93,7 @@ test('a record that nobody could read again is refused, and the other commands a
   });
   const { records, decisions } = decideAll(cluster.image, [alter('no base64!'), alter('aa')], cluster.world);
   assert.equal(
-    decisions.map(({ refusal }) => (refusal as TidemarkError | undefined)?.code),
+    decisions.map(({ rejection }) => (rejection as TidemarkError | undefined)?.code),
     ['INVALID_ARGUMENT', undefined],
   );
   assert.equal(decodeRecords(encodeRecords(records), 'a test'), records);
@@ -171,9 +171,9 @@ test('any malformed command is decided or refused with a code', () => {
   for (const command of mangled) {
     const label = `${(command as Command | null)?.type?.toString()} ${Object.entries(command ?? {}).map(([name, value]) => `${name} ${String(value)}`)}`;
     try {
-      const { refusal, records } = decide(cluster.image, command as Command, cluster.world);
-      if (refusal === undefined) continue;
-      assert.instance(refusal, TidemarkError);
+      const { rejection, records } = decide(cluster.image, command as Command, cluster.world);
+      if (rejection === undefined) continue;
+      assert.instance(rejection, TidemarkError);
       assert.equal(records, []);
       refused += 1;
     } catch (error) {

@@ -1,16 +1,16 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { StartCluster } from '../../../../src/engine/core/metadata/commands.ts';
-import type { FoundReplica } from '../../../../src/engine/core/metadata/reopening.ts';
+import type { RecoveredReplica } from '../../../../src/engine/core/metadata/reopening.ts';
 import { directoryOf, TestCluster, uuidOf } from './fixtures.ts';
 
 /** What a broker found of its replica: a log of epoch 0 that ends here, all of it committed. */
-function end(broker: number, leo: number, hwm = leo): FoundReplica {
+function end(broker: number, leo: number, hwm = leo): RecoveredReplica {
   return { broker, leo, lastEpoch: 0, hwm };
 }
 
 /** Starts the cluster with what these brokers found of the only partition. */
-function start(brokers: readonly number[], found: readonly FoundReplica[], changed = {}): StartCluster {
+function start(brokers: readonly number[], found: readonly RecoveredReplica[], changed = {}): StartCluster {
   const introduced = brokers.map((broker) => {
     const directoryId = (changed as Record<number, string>)[broker] ?? directoryOf(broker);
     return { broker, directoryId, rack: null };

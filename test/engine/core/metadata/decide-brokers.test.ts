@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { BROKERS_MAX } from '../../../../src/engine/common/limits.ts';
+import { MAX_BROKERS } from '../../../../src/engine/common/limits.ts';
 import type { Command } from '../../../../src/engine/core/metadata/commands.ts';
 import { directoryOf, TestCluster, uuidOf } from './fixtures.ts';
 
@@ -65,8 +65,8 @@ test('an invalid registration is refused', () => {
 });
 
 test('the number of brokers is limited', () => {
-  const cluster = new TestCluster(BROKERS_MAX);
-  const more = { ...introduction, broker: BROKERS_MAX + 1, directoryId: directoryOf(BROKERS_MAX + 1) };
+  const cluster = new TestCluster(MAX_BROKERS);
+  const more = { ...introduction, broker: MAX_BROKERS + 1, directoryId: directoryOf(MAX_BROKERS + 1) };
   cluster.refuses(more, 'INVALID_ARGUMENT', /at most 128 brokers/);
   cluster.refuses({ ...more, type: 'start-cluster', brokers: [more], found: new Map() }, 'INVALID_ARGUMENT');
   cluster.world.dead.add(1);

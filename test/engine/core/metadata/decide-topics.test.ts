@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { PARTITIONS_MAX } from '../../../../src/engine/common/limits.ts';
+import { MAX_PARTITIONS } from '../../../../src/engine/common/limits.ts';
 import type { Command, CreateTopic } from '../../../../src/engine/core/metadata/commands.ts';
 import { TestCluster } from './fixtures.ts';
 
@@ -49,11 +49,11 @@ test('a topic has the replicas that brokers can take now, and notes the others',
   assert.equal([cluster.partition().replicas, cluster.partition().missing], [[1, 4], 1]);
   cluster.run({ type: 'create-partitions', topic: 't', count: 2 });
   assert.is(cluster.partition('t', 1).missing, 1);
-  cluster.run(creation({ name: 'few', replicasMax: 2 }));
+  cluster.run(creation({ name: 'few', maxReplicas: 2 }));
   assert.is(cluster.partition('few').missing, 0);
   cluster.run(creation({ name: 'many', replicationFactor: 4 }));
   assert.equal([cluster.partition('many').replicas.length, cluster.partition('many').missing], [2, 2]);
-  cluster.refuses(creation({ name: 'u', replicasMin: 3 }), 'INVALID_REPLICATION_FACTOR', /2 are running/);
+  cluster.refuses(creation({ name: 'u', minReplicas: 3 }), 'INVALID_REPLICATION_FACTOR', /2 are running/);
   cluster.fence(1);
   cluster.run({ type: 'create-partitions', topic: 't', count: 3 });
   assert.equal([cluster.partition('t', 2).replicas, cluster.partition('t', 2).missing], [[4], 2]);
@@ -272,7 +272,7 @@ test('when all partition ids are used, no more partitions can be created', () =>
   const cluster = new TestCluster(1);
   cluster.run(creation({ partitions: 2 }));
   const { nextBrokerEpoch, nextProducerId } = cluster.image.fields;
-  const nextPartition = PARTITIONS_MAX - 1;
+  const nextPartition = MAX_PARTITIONS - 1;
   cluster.commit([{ type: 'ids', nextPartition, nextBrokerEpoch, nextProducerId }]);
   cluster.refuses(creation({ name: 'u', partitions: 2 }), 'INVALID_PARTITIONS', /and 1 are left/);
   const more: Command = { type: 'create-partitions', topic: 't', count: 4 };

@@ -2,12 +2,12 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { FailureDetector } from '../../../../src/engine/core/metadata/failure-detector.ts';
 
-type Signs = readonly (readonly [id: number, signMs: number | undefined])[];
+type Signs = readonly (readonly [id: number, heartbeatMs: number | undefined])[];
 
 /** The result of a look at these heartbeats. */
 function look(detector: FailureDetector, nowMs: number, ...signs: Signs): unknown[] {
-  const { suspected, back, nextLookMs } = detector.check(new Map(signs), nowMs);
-  return [suspected, back, nextLookMs];
+  const { suspected, recovered: back, nextCheckMs } = detector.check(new Map(signs), nowMs);
+  return [suspected, back, nextCheckMs];
 }
 
 test('a silent sender is suspected once, at the end of its session, and is back with its next heartbeat', () => {

@@ -3,7 +3,7 @@ import * as assert from 'uvu/assert';
 import { topicDefaults } from '../../../../src/engine/common/config.ts';
 import type { ErrorCode } from '../../../../src/engine/common/errors.ts';
 import { apply } from '../../../../src/engine/core/metadata/apply.ts';
-import type { AnswerTo, Command, DecisionContext } from '../../../../src/engine/core/metadata/commands.ts';
+import type { Command, DecisionContext, ResultOf } from '../../../../src/engine/core/metadata/commands.ts';
 import { decide } from '../../../../src/engine/core/metadata/controller.ts';
 import {
   emptyImage,
@@ -82,11 +82,11 @@ export class TestCluster {
   }
 
   /** Decides on a command and applies its records. */
-  run<Each extends Command>(command: Each): AnswerTo<Each> {
+  run<Each extends Command>(command: Each): ResultOf<Each> {
     const decision = decide(this.image, command, this.world);
-    if (decision.refusal !== undefined) throw decision.refusal;
+    if (decision.rejection !== undefined) throw decision.rejection;
     this.commit(decision.records);
-    return decision.answer;
+    return decision.result;
   }
 
   commit(records: readonly MetadataRecord[]): void {
@@ -99,8 +99,8 @@ export class TestCluster {
   refuses(command: Command, code: ErrorCode, sentence?: RegExp): void {
     const decision = decide(this.image, command, this.world);
     assert.ok(
-      refusal(code, sentence)(decision.refusal),
-      `expected ${code} ${sentence ?? ''}, got ${decision.refusal?.code} ${decision.refusal?.message}`,
+      refusal(code, sentence)(decision.rejection),
+      `expected ${code} ${sentence ?? ''}, got ${decision.rejection?.code} ${decision.rejection?.message}`,
     );
     assert.equal(decision.records, []);
   }
@@ -108,7 +108,7 @@ export class TestCluster {
   /** The records that a command would write. */
   recordsOf(command: Command): readonly MetadataRecord[] {
     const decision = decide(this.image, command, this.world);
-    if (decision.refusal !== undefined) throw decision.refusal;
+    if (decision.rejection !== undefined) throw decision.rejection;
     return decision.records;
   }
 

@@ -1,7 +1,11 @@
 import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { placeReplicas, spreadReplicas, withRoom } from '../../../../src/engine/core/metadata/placement.ts';
+import {
+  placeReplicas,
+  spreadReplicas,
+  withFreeSpace,
+} from '../../../../src/engine/core/metadata/placement.ts';
 
 const rack = fc.option(fc.constantFrom('a', 'b', 'c', 'd'), { nil: null });
 const cluster = fc.array(rack, { minLength: 1, maxLength: 9 }).chain((racks) =>
@@ -82,11 +86,11 @@ const places = (freeBytes: readonly number[], racks: readonly (string | null)[] 
 const idsOf = (some: readonly { readonly id: number }[]): number[] => some.map(({ id }) => id);
 
 test('a disk with much less room than others gets no new replicas, while the others suffice', () => {
-  assert.equal(idsOf(withRoom(places([100, 49, 51]), 2)), [1, 3]);
-  assert.equal(idsOf(withRoom(places([100, 49, 51]), 3)), [1, 2, 3]);
-  assert.equal(idsOf(withRoom(places([0, 0]), 1)), [1, 2]);
+  assert.equal(idsOf(withFreeSpace(places([100, 49, 51]), 2)), [1, 3]);
+  assert.equal(idsOf(withFreeSpace(places([100, 49, 51]), 3)), [1, 2, 3]);
+  assert.equal(idsOf(withFreeSpace(places([0, 0]), 1)), [1, 2]);
   // Different racks count for more.
-  assert.equal(idsOf(withRoom(places([100, 90, 10], ['a', 'a', 'b']), 2)), [1, 2, 3]);
+  assert.equal(idsOf(withFreeSpace(places([100, 90, 10], ['a', 'a', 'b']), 2)), [1, 2, 3]);
 });
 
 test.run();

@@ -1,9 +1,9 @@
 import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { electAtStart, type FoundReplica } from '../../../../src/engine/core/metadata/reopening.ts';
+import { electAtStart, type RecoveredReplica } from '../../../../src/engine/core/metadata/reopening.ts';
 
-const found = (broker: number, leo: number, lastEpoch = 0, hwm = 0): FoundReplica => ({
+const found = (broker: number, leo: number, lastEpoch = 0, hwm = 0): RecoveredReplica => ({
   broker,
   leo,
   lastEpoch,

@@ -10,12 +10,12 @@ test('a proposal is answered with its index and term', () => {
 });
 
 test('a leader is busy while too many entries or bytes are uncommitted', () => {
-  const lone = new LoneNode({ options: { uncommittedMaxEntries: 3, uncommittedMaxBytes: 10 } });
+  const lone = new LoneNode({ options: { maxUncommittedEntries: 3, maxUncommittedBytes: 10 } });
   lone.lead();
   lone.accept(2, 1);
   const propose = (bytesOfData: number): string => {
     const [result] = lone.step({ kind: 'propose', id: 1, data: new Uint8Array(bytesOfData) }).results;
-    return result.kind === 'refused' ? result.error : result.kind;
+    return result.kind === 'rejected' ? result.error : result.kind;
   };
   assert.equal(
     [propose(1), propose(1), propose(1), propose(1)],
@@ -29,10 +29,10 @@ test('a leader is busy while too many entries or bytes are uncommitted', () => {
 });
 
 test('uncommitted entries of earlier leaders count too', () => {
-  const lone = new LoneNode({ terms: [1, 1, 1], options: { uncommittedMaxEntries: 4 } });
+  const lone = new LoneNode({ terms: [1, 1, 1], options: { maxUncommittedEntries: 4 } });
   lone.lead();
   const [result] = lone.step({ kind: 'propose', id: 1, data: bytes('a') }).results;
-  assert.is(result.kind, 'refused');
+  assert.is(result.kind, 'rejected');
 });
 
 test('a leader that does not hear from a majority for an election timeout steps down', () => {
@@ -63,7 +63,7 @@ test('the target of a transfer first gets what it lacks, and nothing is proposed
   lone.lead();
   const begun = lone.step({ kind: 'transfer', id: 5, to: 2 }, { kind: 'propose', id: 6, data: bytes('a') });
   assert.not(begun.messages.some(({ kind }) => kind === 'timeout-now'));
-  assert.equal(begun.results, [{ kind: 'refused', id: 6, error: 'BUSY', leader: undefined }]);
+  assert.equal(begun.results, [{ kind: 'rejected', id: 6, error: 'BUSY', leader: undefined }]);
   assert.ok(lone.accept(2, 1).messages.some(({ kind, to }) => kind === 'timeout-now' && to.id === 2));
 });
 
@@ -85,7 +85,7 @@ test('a transfer is rejected if the target cannot lead, or during another transf
     peer: 2,
   });
   assert.equal(
-    out.results.map((result) => [result.id, result.kind === 'refused' && result.error]),
+    out.results.map((result) => [result.id, result.kind === 'rejected' && result.error]),
     [
       [1, 'VOTER_NOT_FOUND'],
       [2, 'VOTER_NOT_FOUND'],
@@ -102,8 +102,8 @@ test('a leader that loses its term answers all waiting requests', () => {
   lone.step({ kind: 'read', id: 1 }, { kind: 'remove-voter', id: 2, voter: member(3) });
   const out = lone.append(2, 2, [1, 1], [2]);
   assert.equal(out.results, [
-    { kind: 'refused', id: 1, error: 'NOT_LEADER', leader: 2 },
-    { kind: 'refused', id: 2, error: 'LEADERSHIP_LOST', leader: 2 },
+    { kind: 'rejected', id: 1, error: 'NOT_LEADER', leader: 2 },
+    { kind: 'rejected', id: 2, error: 'LEADERSHIP_LOST', leader: 2 },
   ]);
   assert.is(lone.node.configuration.voters.length, 3);
 });

@@ -35,7 +35,7 @@ test('a cluster can grow from one voter to three', () => {
 });
 
 test('a voter that does not catch up is not added', () => {
-  const cluster = new RaftCluster({ options: { catchUpLimitMs: 1_000 } }).start(1, 2, 3).elect(1);
+  const cluster = new RaftCluster({ options: { catchUpTimeoutMs: 1_000 } }).start(1, 2, 3).elect(1);
   cluster.step(1, { kind: 'add-voter', id: 9, voter: member(4) });
   cluster.pass(999);
   assert.equal(cluster.takeReports(), []);
@@ -62,7 +62,7 @@ test('a change of voters is rejected during another one, or before the first com
   lone.lead();
   const remove = (id: number, voter: number) => ({ kind: 'remove-voter', id, voter: member(voter) }) as const;
   const errors = (...events: ReturnType<typeof remove>[]) =>
-    lone.step(...events).results.map((result) => result.kind === 'refused' && result.error);
+    lone.step(...events).results.map((result) => result.kind === 'rejected' && result.error);
   assert.equal(errors(remove(1, 3)), ['BUSY']);
   lone.accept(2, 1);
   assert.equal(errors(remove(2, 3), remove(3, 2)), ['BUSY']);
@@ -158,7 +158,7 @@ test('the loss of the leader leaves a change open, unless the voter was still ca
   lone.accept(2, 1);
   lone.step({ kind: 'add-voter', id: 1, voter: member(4) });
   const out = lone.append(2, 2, [1, 1], [2]);
-  assert.equal(out.results, [{ kind: 'refused', id: 1, error: 'NOT_LEADER', leader: 2 }]);
+  assert.equal(out.results, [{ kind: 'rejected', id: 1, error: 'NOT_LEADER', leader: 2 }]);
 });
 
 test('a new voter can learn everything from a snapshot', () => {

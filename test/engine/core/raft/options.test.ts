@@ -12,8 +12,8 @@ test('options that contradict each other are rejected', () => {
   assert.throws(() => checkedOptions({ heartbeatMs: 1_001 }), isInvariantError);
   assert.throws(() => checkedOptions({ heartbeatMs: Number.NaN }), isInvariantError);
   assert.throws(() => checkedOptions({ lostLeaderDelayMs: 2_001 }), isInvariantError);
-  assert.throws(() => checkedOptions({ appendMaxEntries: 0 }), isInvariantError);
-  assert.throws(() => checkedOptions({ inFlightMaxEntries: 1 }), isInvariantError);
+  assert.throws(() => checkedOptions({ maxAppendEntries: 0 }), isInvariantError);
+  assert.throws(() => checkedOptions({ maxInFlightEntries: 1 }), isInvariantError);
 });
 
 test.run();

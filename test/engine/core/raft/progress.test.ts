@@ -5,10 +5,10 @@ import { Progress } from '../../../../src/engine/core/raft/progress.ts';
 import { isInvariantError, member } from './raft-cluster.ts';
 
 const options = checkedOptions({
-  appendMaxEntries: 3,
-  appendMaxBytes: 10,
-  inFlightMaxEntries: 5,
-  inFlightMaxBytes: 20,
+  maxAppendEntries: 3,
+  maxAppendBytes: 10,
+  maxInFlightEntries: 5,
+  maxInFlightBytes: 20,
 });
 
 function peerAt(lastIndex: number): Progress {
@@ -17,34 +17,34 @@ function peerAt(lastIndex: number): Progress {
 
 test('a probe is sent once, and again after the peer was heard', () => {
   const peer = peerAt(10);
-  assert.is(peer.roomEntries, 3);
-  peer.sent(1, 1, 0, 0);
-  assert.is(peer.roomEntries, 0);
+  assert.is(peer.sendableEntries, 3);
+  peer.onSent(1, 1, 0, 0);
+  assert.is(peer.sendableEntries, 0);
   assert.is(peer.shouldSendEmpty(10), false);
   assert.is(peer.next, 11);
-  peer.answeredHeartbeat(1);
-  assert.is(peer.roomEntries, 3);
+  peer.onHeartbeatResponse(1);
+  assert.is(peer.sendableEntries, 3);
 });
 
 test('entries in flight are limited in number and bytes, until they are confirmed', () => {
   const peer = peerAt(10);
-  peer.matched(10, 0);
-  peer.sent(3, 3, 0, 0);
-  assert.is(peer.roomEntries, 2);
-  peer.sent(2, 17, 0, 0);
-  assert.is(peer.roomEntries, 0);
-  peer.matched(13, 0);
-  assert.is(peer.roomEntries, 3);
-  peer.sent(1, 3, 0, 0);
-  assert.is(peer.roomEntries, 0);
-  peer.matched(16, 0);
-  assert.is(peer.roomEntries, 5);
+  peer.onMatched(10, 0);
+  peer.onSent(3, 3, 0, 0);
+  assert.is(peer.sendableEntries, 2);
+  peer.onSent(2, 17, 0, 0);
+  assert.is(peer.sendableEntries, 0);
+  peer.onMatched(13, 0);
+  assert.is(peer.sendableEntries, 3);
+  peer.onSent(1, 3, 0, 0);
+  assert.is(peer.sendableEntries, 0);
+  peer.onMatched(16, 0);
+  assert.is(peer.sendableEntries, 5);
 });
 
 test('an older answer does not lower what the peer has', () => {
   const peer = peerAt(10);
-  peer.matched(10, 0);
-  peer.matched(4, 0);
+  peer.onMatched(10, 0);
+  peer.onMatched(4, 0);
   assert.is(peer.match, 10);
   assert.is(peer.next, 11);
 });
@@ -53,8 +53,8 @@ test('an old rejection is ignored', () => {
   const peer = peerAt(10);
   assert.is(peer.isCurrent(9), false);
   assert.is(peer.isCurrent(10), true);
-  peer.matched(10, 0);
-  peer.sent(3, 3, 0, 0);
+  peer.onMatched(10, 0);
+  peer.onSent(3, 3, 0, 0);
   assert.equal(
     [10, 11, 13, 14].map((index) => peer.isCurrent(index)),
     [false, true, true, false],
@@ -63,45 +63,45 @@ test('an old rejection is ignored', () => {
 
 test('unconfirmed entries are sent again after an election timeout, and not earlier', () => {
   const peer = peerAt(10);
-  peer.matched(10, 0);
-  peer.sent(3, 3, 0, 50);
-  peer.answeredHeartbeat(50 + options.electionTimeoutMs - 1);
+  peer.onMatched(10, 0);
+  peer.onSent(3, 3, 0, 50);
+  peer.onHeartbeatResponse(50 + options.electionTimeoutMs - 1);
   assert.equal([peer.state, peer.next], ['replicate', 14]);
-  peer.answeredHeartbeat(50 + options.electionTimeoutMs);
+  peer.onHeartbeatResponse(50 + options.electionTimeoutMs);
   assert.equal([peer.state, peer.next], ['probe', 11]);
 });
 
 test('nothing is sent while a snapshot is in flight, until it is confirmed or overdue', () => {
   const peer = peerAt(10);
   peer.becomeSnapshot(8, 0);
-  assert.is(peer.roomEntries, 0);
-  peer.matched(5, 0);
+  assert.is(peer.sendableEntries, 0);
+  peer.onMatched(5, 0);
   assert.equal([peer.state, peer.match, peer.next], ['snapshot', 5, 11]);
-  peer.matched(8, 0);
+  peer.onMatched(8, 0);
   assert.equal([peer.state, peer.next], ['replicate', 9]);
   peer.becomeSnapshot(12, 0);
-  peer.answeredHeartbeat(options.electionTimeoutMs);
+  peer.onHeartbeatResponse(options.electionTimeoutMs);
   assert.equal([peer.state, peer.next], ['probe', 9]);
   peer.becomeSnapshot(12, 0);
-  assert.throws(() => peer.sent(1, 1, 0, 0), isInvariantError);
+  assert.throws(() => peer.onSent(1, 1, 0, 0), isInvariantError);
 });
 
 test('a commit is announced once, as far as the peer has the entries', () => {
   const peer = peerAt(10);
-  peer.matched(10, 0);
+  peer.onMatched(10, 0);
   assert.is(peer.shouldSendEmpty(12), true);
-  peer.sent(0, 0, 12, 0);
+  peer.onSent(0, 0, 12, 0);
   assert.is(peer.shouldSendEmpty(12), false);
-  peer.sent(2, 2, 12, 0);
+  peer.onSent(2, 2, 12, 0);
   assert.is(peer.shouldSendEmpty(12), false);
   assert.is(peer.shouldSendEmpty(13), false);
 });
 
 test('a dead peer counts as never heard, and starts with a probe', () => {
   const peer = peerAt(10);
-  peer.matched(10, 0);
-  peer.sent(3, 3, 0, 0);
-  peer.lost();
+  peer.onMatched(10, 0);
+  peer.onSent(3, 3, 0, 0);
+  peer.onLost();
   assert.equal([peer.state, peer.next, peer.heardMs], ['probe', 11, Number.NEGATIVE_INFINITY]);
 });
 

@@ -12,15 +12,15 @@ const NODES = [1, 2, 3, 4, 5];
 
 /** Small limits, so that schedules reach each of them. */
 const TIGHT: Partial<RaftOptions> = {
-  appendMaxEntries: 3,
-  appendMaxBytes: 40,
-  inFlightMaxEntries: 6,
-  inFlightMaxBytes: 80,
-  uncommittedMaxEntries: 12,
-  uncommittedMaxBytes: 200,
-  readsMax: 8,
+  maxAppendEntries: 3,
+  maxAppendBytes: 40,
+  maxInFlightEntries: 6,
+  maxInFlightBytes: 80,
+  maxUncommittedEntries: 12,
+  maxUncommittedBytes: 200,
+  maxPendingReads: 8,
   tailEntries: 4,
-  catchUpLimitMs: 2_000,
+  catchUpTimeoutMs: 2_000,
 };
 
 function show({ index, term, kind, data }: Entry): string {

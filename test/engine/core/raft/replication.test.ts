@@ -91,7 +91,7 @@ test('after a rejection the leader goes back by whole terms', () => {
 });
 
 test('a follower that is far behind gets messages of limited size, and a limited number at a time', () => {
-  const options = { appendMaxEntries: 3, inFlightMaxEntries: 7 };
+  const options = { maxAppendEntries: 3, maxInFlightEntries: 7 };
   const lone = new LoneNode({ terms: Array(20).fill(1), options });
   lone.lead();
   lone.receive(2, {
@@ -174,10 +174,10 @@ test('a leader that is cut off answers no reads', () => {
 });
 
 test('a leader rejects reads beyond the limit', () => {
-  const lone = new LoneNode({ options: { readsMax: 2 } });
+  const lone = new LoneNode({ options: { maxPendingReads: 2 } });
   lone.lead();
   const out = lone.step(...[1, 2, 3].map((id) => ({ kind: 'read', id }) as const));
-  assert.equal(out.results, [{ kind: 'refused', id: 3, error: 'BUSY', leader: undefined }]);
+  assert.equal(out.results, [{ kind: 'rejected', id: 3, error: 'BUSY', leader: undefined }]);
 });
 
 test('a single voter answers a read at once', () => {

@@ -1,6 +1,6 @@
 // Runs scenarios written as text: blocks of commands, a line of dashes, and the output of these commands.
 //
-// The first command may be `options appendMaxEntries=1`.
+// The first command may be `options maxAppendEntries=1`.
 //
 //    start 3               voters 1 to 3              deliver            all messages and their answers
 //    add 4  (add 4B)       a node without a log       deliver 1->2 3->2  the present messages of these links

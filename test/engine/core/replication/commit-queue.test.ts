@@ -7,7 +7,7 @@ import {
   CommitQueue,
   NO_CLIENT,
   type PendingBatch,
-  TakenBatches,
+  UnpublishedBatches,
 } from '../../../../src/engine/core/replication/commit-queue.ts';
 
 function batch(baseOffset: number, records: number, deadlineMs = 1_000): PendingBatch {
@@ -23,14 +23,14 @@ function batch(baseOffset: number, records: number, deadlineMs = 1_000): Pending
   };
 }
 
-function settled(batches: TakenBatches, end: number): number[] {
+function settled(batches: UnpublishedBatches, end: number): number[] {
   const times: number[] = [];
-  batches.settle(end, (time) => times.push(time));
+  batches.drain(end, (time) => times.push(time));
   return times;
 }
 
-function taken(): TakenBatches {
-  const batches = new TakenBatches();
+function taken(): UnpublishedBatches {
+  const batches = new UnpublishedBatches();
   for (const [end, time] of [
     [3, 100],
     [5, 101],
@@ -42,15 +42,16 @@ function taken(): TakenBatches {
 
 function takeAll(queue: CommitQueue, hwm: number): number[] {
   const taken: number[] = [];
-  for (let next = queue.take(hwm); next !== undefined; next = queue.take(hwm)) taken.push(next.baseOffset);
+  for (let next = queue.takeCommitted(hwm); next !== undefined; next = queue.takeCommitted(hwm))
+    taken.push(next.baseOffset);
   return taken;
 }
 
 test('a batch is found by its last offset and answered with its first', () => {
   const queue = new CommitQueue();
   queue.push(batch(10, 5));
-  assert.is(queue.take(14), undefined);
-  assert.is(queue.take(15)?.baseOffset, 10);
+  assert.is(queue.takeCommitted(14), undefined);
+  assert.is(queue.takeCommitted(15)?.baseOffset, 10);
 });
 
 test('an HWM within a batch does not commit it, one that passes several commits them in order', () => {
@@ -61,7 +62,7 @@ test('an HWM within a batch does not commit it, one that passes several commits 
   assert.is(queue.size, 2);
   assert.equal(takeAll(queue, 16), [8, 12]);
   assert.is(queue.size, 0);
-  assert.is(queue.take(1_000), undefined);
+  assert.is(queue.takeCommitted(1_000), undefined);
 });
 
 test('the queue behaves like a plain array', () => {
@@ -108,7 +109,7 @@ test('committed batches leave memory, even if the queue is never empty', () => {
   for (let n = 0; n < 10; n++) queue.push(batch(n, 1));
   for (let n = 10; n < 500_000; n++) {
     queue.push(batch(n, 1));
-    assert.is(queue.take(n - 9)?.baseOffset, n - 10);
+    assert.is(queue.takeCommitted(n - 9)?.baseOffset, n - 10);
   }
   collect();
   assert.is(queue.size, 10);
@@ -138,14 +139,16 @@ test('clients that wait only for the leader are answered once its log is durable
     assert.is(client, 1);
     answered.push(baseOffset);
   };
-  queue.takeDurable(7, answer);
+  queue.completeDurable(7, answer);
   assert.equal(answered, [0]);
   assert.is(queue.size, 5, 'answered batches stay in the queue');
-  queue.takeDurable(20, answer);
-  queue.takeDurable(20, answer);
+  queue.completeDurable(20, answer);
+  queue.completeDurable(20, answer);
   assert.equal(answered, [0, 4, 8]);
   assert.equal(
-    [queue.take(20), queue.take(20), queue.take(20), queue.take(20)].map((taken) => taken?.client),
+    [queue.takeCommitted(20), queue.takeCommitted(20), queue.takeCommitted(20), queue.takeCommitted(20)].map(
+      (taken) => taken?.client,
+    ),
     [NO_CLIENT, NO_CLIENT, NO_CLIENT, 1],
   );
 });
@@ -169,7 +172,7 @@ test('a client that waits only for the leader is answered once, however HWM and 
           for (let n = 0; n < each.push; n++) queue.push({ ...batch(end++, 1), waitsFor: 'durable' });
         } else if ('durableEnd' in each) {
           while (durableEnd < Math.min(end, hwm + each.durableEnd)) expected.push(durableEnd++);
-          queue.takeDurable(durableEnd, (_, { baseOffset }) => answered.push(baseOffset));
+          queue.completeDurable(durableEnd, (_, { baseOffset }) => answered.push(baseOffset));
         } else {
           hwm = Math.min(durableEnd, hwm + each.commit);
           takeAll(queue, hwm);
@@ -197,14 +200,14 @@ test('a client that joins a batch is answered with it, even if an earlier leader
   // This leader took everything up to 8 as a follower.
   queue.push(batch(8, 4));
   queue.push({ ...batch(12, 4), waitsFor: 'durable' });
-  queue.takeDurable(12, () => {});
+  queue.completeDurable(12, () => {});
   queue.join({ ...batch(4, 4), correlation: 100 });
   queue.join({ ...batch(8, 4), correlation: 101 });
   queue.join({ ...batch(12, 4), correlation: 102, waitsFor: 'durable' });
   const answered: number[] = [];
-  queue.takeDurable(16, (_, { correlation }) => answered.push(correlation));
+  queue.completeDurable(16, (_, { correlation }) => answered.push(correlation));
   assert.equal(answered, [12, 102]);
-  const taken = [8, 12, 12, 16, 16].map((hwm) => queue.take(hwm)?.correlation);
+  const taken = [8, 12, 12, 16, 16].map((hwm) => queue.takeCommitted(hwm)?.correlation);
   assert.equal(taken, [100, 8, 101, 12, 102]);
   assert.is(queue.size, 0);
 });
@@ -214,8 +217,8 @@ test('cancelling all returns each client that was not answered, and empties the 
   for (const base of [0, 1, 2]) queue.push({ ...batch(base, 1), waitsFor: 'durable' });
   for (const base of [3, 4]) queue.push(batch(base, 1));
   queue.push({ ...batch(5, 1), client: NO_CLIENT });
-  queue.takeDurable(2, () => {});
-  queue.take(1);
+  queue.completeDurable(2, () => {});
+  queue.takeCommitted(1);
   assert.equal(
     queue.cancelAll().map(({ baseOffset, client }) => [baseOffset, client]),
     [
@@ -241,7 +244,8 @@ test('a client times out once, and its batch stays in the queue', () => {
   assert.equal(late(899), [0]);
   assert.is(queue.size, 4);
   const answered: number[] = [];
-  for (let next = queue.take(4); next !== undefined; next = queue.take(4)) answered.push(next.client);
+  for (let next = queue.takeCommitted(4); next !== undefined; next = queue.takeCommitted(4))
+    answered.push(next.client);
   assert.equal(answered, [NO_CLIENT, NO_CLIENT, NO_CLIENT]);
   assert.equal(late(2_000), [4]);
 });
@@ -250,8 +254,8 @@ test('a client that was answered in time does not time out', () => {
   const queue = new CommitQueue();
   queue.push({ ...batch(0, 1, 100), waitsFor: 'durable' });
   queue.push(batch(1, 1, 100));
-  queue.takeDurable(1, () => {});
-  queue.take(1);
+  queue.completeDurable(1, () => {});
+  queue.takeCommitted(1);
   queue.push(batch(2, 1, 50));
   assert.equal(
     queue.expire(60).map(({ correlation }) => correlation),

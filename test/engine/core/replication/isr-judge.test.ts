@@ -1,7 +1,7 @@
 import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { IsrJudge } from '../../../../src/engine/core/replication/isr-judge.ts';
+import { IsrTracker } from '../../../../src/engine/core/replication/isr-judge.ts';
 import type { Replica } from '../../../../src/engine/core/replication/replica.ts';
 import { append, replicaOf } from './partition-fixtures.ts';
 
@@ -16,10 +16,10 @@ class CheckedPartition {
   readonly lags = new Map<number, readonly [behindMs: number, records: number]>();
   nowMs = 5_000;
   readonly #log;
-  readonly #judge = new IsrJudge(EVERY_MS);
+  readonly #judge = new IsrTracker(EVERY_MS);
 
-  constructor(messagesMax = -1, isr: readonly number[] = [1, 2, 3]) {
-    const config = { 'replica.lag.time.max.ms': LIMIT_MS, 'replica.lag.max.messages': messagesMax };
+  constructor(maxLagMessages = -1, isr: readonly number[] = [1, 2, 3]) {
+    const config = { 'replica.lag.time.max.ms': LIMIT_MS, 'replica.lag.max.messages': maxLagMessages };
     const { replica, log } = replicaOf({ config, isr });
     this.replica = replica;
     this.#log = log;
@@ -31,7 +31,7 @@ class CheckedPartition {
 
   check(afterMs = EVERY_MS): void {
     this.nowMs += afterMs;
-    this.#judge.begin(this.nowMs);
+    this.#judge.startRound(this.nowMs);
     const lagging = this.#judge.check(
       this.replica,
       (broker) => this.leos[broker],
@@ -43,7 +43,7 @@ class CheckedPartition {
   /** A round in which this partition has nothing uncommitted. */
   skip(): void {
     this.nowMs += EVERY_MS;
-    this.#judge.begin(this.nowMs);
+    this.#judge.startRound(this.nowMs);
   }
 }
 

@@ -4,17 +4,17 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { PartitionInfo } from '../../../../src/engine/common/types.ts';
 import {
-  judgeFrame,
-  type LogAnswer,
+  checkFrame,
+  handleFetchResponse,
+  type LogResponse,
   replicaFetchOf,
   retryAfterMs,
   roleChange,
-  takeAnswer,
 } from '../../../../src/engine/core/replication/partition-follower.ts';
 import {
   admitFollower,
-  answerReplicaFetch,
   beginLeaderEpoch,
+  handleReplicaFetch,
   type ReplicaFetch,
   type ReplicaFetchError,
 } from '../../../../src/engine/core/replication/partition-leader.ts';
@@ -31,13 +31,13 @@ const info: PartitionInfo = {
   epoch: 5,
 };
 
-function answerTo(leader: Replica | undefined, fetch: ReplicaFetch): LogAnswer {
-  return { epoch: fetch.epoch, leo: fetch.leo, ...answerReplicaFetch(leader, fetch) };
+function answerTo(leader: Replica | undefined, fetch: ReplicaFetch): LogResponse {
+  return { epoch: fetch.epoch, leo: fetch.leo, ...handleReplicaFetch(leader, fetch) };
 }
 
 function unproven(epoch: number): { replica: Replica; log: ReturnType<typeof replicaOf>['log'] } {
   const follower = replicaOf({ epoch, brokerId: 2 });
-  follower.replica.source = 'unproven';
+  follower.replica.source = 'unverified';
   return follower;
 }
 
@@ -65,7 +65,7 @@ test('with every new epoch a follower compares its log, even if the leader stays
   const { replica, log } = replicaOf({ epoch: 5, brokerId: 2 });
   append(log, 5, 2);
   assert.is(replicaFetchOf(replica).lastEpoch, undefined);
-  replica.source = 'unproven';
+  replica.source = 'unverified';
   assert.equal(replicaFetchOf(replica), { id: 4, epoch: 5, leo: 2, lastEpoch: 5 });
 });
 
@@ -73,14 +73,14 @@ test('a follower ignores answers for another epoch, log or leader, and late ones
   const { replica: leader } = replicaOf({ epoch: 5, records: 3 });
   const { replica, log } = unproven(5);
   const answer = answerTo(leader, replicaFetchOf(replica));
-  assert.is(takeAnswer(replica, 3, answer), 'ignore');
-  assert.is(takeAnswer(replica, 1, { ...answer, epoch: 4 }), 'ignore');
-  assert.is(takeAnswer(replica, 1, { ...answer, leo: 1 }), 'ignore');
-  assert.is(replica.source, 'unproven');
+  assert.is(handleFetchResponse(replica, 3, answer), 'ignore');
+  assert.is(handleFetchResponse(replica, 1, { ...answer, epoch: 4 }), 'ignore');
+  assert.is(handleFetchResponse(replica, 1, { ...answer, leo: 1 }), 'ignore');
+  assert.is(replica.source, 'unverified');
   append(log, 5, 1);
-  assert.is(takeAnswer(replica, 1, answer), 'ignore');
+  assert.is(handleFetchResponse(replica, 1, answer), 'ignore');
   replica.source = 'ring';
-  assert.is(takeAnswer(replica, 1, answerTo(leader, replicaFetchOf(replica))), 'ignore');
+  assert.is(handleFetchResponse(replica, 1, answerTo(leader, replicaFetchOf(replica))), 'ignore');
 });
 
 test('a follower truncates its log to where it diverges by epoch, and not to the HWM', () => {
@@ -96,7 +96,7 @@ test('a follower truncates its log to where it diverges by epoch, and not to the
   replica.hwm = 0;
   const steps: string[] = [];
   for (let step = ''; step !== 'append'; steps.push(step))
-    step = takeAnswer(replica, 1, answerTo(leader, replicaFetchOf(replica)));
+    step = handleFetchResponse(replica, 1, answerTo(leader, replicaFetchOf(replica)));
   assert.is(ours.leo, 3);
   assert.is(ours.lastEpoch, 1);
   assert.is(replica.source, 'log');
@@ -112,9 +112,9 @@ test('a follower below the leader’s log start empties its log and begins there
   append(log, 5, 3);
   replica.source = 'log';
   replica.hwm = 3;
-  assert.is(takeAnswer(replica, 1, answerTo(leader, replicaFetchOf(replica))), 'restarted');
+  assert.is(handleFetchResponse(replica, 1, answerTo(leader, replicaFetchOf(replica))), 'restarted');
   assert.equal([log.logStart, log.leo, replica.hwm], [20, 20, 3]);
-  assert.is(takeAnswer(replica, 1, answerTo(leader, replicaFetchOf(replica))), 'append');
+  assert.is(handleFetchResponse(replica, 1, answerTo(leader, replicaFetchOf(replica))), 'append');
 });
 
 test('a follower with a longer log than its leader keeps what both share by epoch', () => {
@@ -125,11 +125,11 @@ test('a follower with a longer log than its leader keeps what both share by epoc
   copyFrom(theirs, log, 3);
   append(log, 4, 2);
   replica.source = 'log';
-  assert.is(takeAnswer(replica, 1, answerTo(leader, replicaFetchOf(replica))), 'refetch');
-  assert.is(replica.source, 'unproven');
-  assert.is(takeAnswer(replica, 1, answerTo(leader, replicaFetchOf(replica))), 'refetch');
+  assert.is(handleFetchResponse(replica, 1, answerTo(leader, replicaFetchOf(replica))), 'refetch');
+  assert.is(replica.source, 'unverified');
+  assert.is(handleFetchResponse(replica, 1, answerTo(leader, replicaFetchOf(replica))), 'refetch');
   assert.is(log.leo, 3);
-  assert.is(takeAnswer(replica, 1, answerTo(leader, replicaFetchOf(replica))), 'append');
+  assert.is(handleFetchResponse(replica, 1, answerTo(leader, replicaFetchOf(replica))), 'append');
 });
 
 test('an empty log that began elsewhere begins again where its new leader’s log begins', () => {
@@ -140,10 +140,10 @@ test('an empty log that began elsewhere begins again where its new leader’s lo
     append(theirs, 6, more);
     const { replica, log } = replicaOf({ epoch: 6, isr: [1], brokerId: 2 });
     log.restartAt(more === 0 ? 100 : 70);
-    replica.source = 'unproven';
-    assert.is(takeAnswer(replica, 1, answerTo(leader, replicaFetchOf(replica))), 'restarted');
+    replica.source = 'unverified';
+    assert.is(handleFetchResponse(replica, 1, answerTo(leader, replicaFetchOf(replica))), 'restarted');
     assert.equal([log.logStart, log.leo, replica.source], [0, 0, 'log']);
-    assert.is(takeAnswer(replica, 1, answerTo(leader, replicaFetchOf(replica))), 'append');
+    assert.is(handleFetchResponse(replica, 1, answerTo(leader, replicaFetchOf(replica))), 'append');
     assert.is(admitFollower(leader, 6, 2, log.leo), false);
   }
 });
@@ -159,8 +159,8 @@ test('a follower waits after an answer without progress, each time longer, up to
   ];
   for (const error of refusals) {
     const answer = { epoch: 5, leo: 0, logStart: 7, logEnd: 9, error };
-    assert.is(takeAnswer(replica, 1, answer), 'wait', error);
-    assert.equal([replica.log.leo, replica.source], [0, 'unproven']);
+    assert.is(handleFetchResponse(replica, 1, answer), 'wait', error);
+    assert.equal([replica.log.leo, replica.source], [0, 'unverified']);
   }
   const pauses = [1, 2, 3, 4, 50].map(retryAfterMs);
   assert.equal(pauses, [50, 100, 200, 400, 1_000]);
@@ -168,11 +168,11 @@ test('a follower waits after an answer without progress, each time longer, up to
 
 test('a follower takes a batch from the ring only at the end of its log and in its leader epoch', () => {
   const { replica } = replicaOf({ epoch: 5, brokerId: 2, records: 3 });
-  assert.is(judgeFrame(replica, 2, 5), 'known');
-  assert.is(judgeFrame(replica, 3, 5), 'next');
-  assert.is(judgeFrame(replica, 4, 5), 'unfit');
-  assert.is(judgeFrame(replica, 3, 4), 'unfit');
-  assert.is(judgeFrame(replica, 3, 6), 'unfit');
+  assert.is(checkFrame(replica, 2, 5), 'known');
+  assert.is(checkFrame(replica, 3, 5), 'next');
+  assert.is(checkFrame(replica, 4, 5), 'unfit');
+  assert.is(checkFrame(replica, 3, 4), 'unfit');
+  assert.is(checkFrame(replica, 3, 6), 'unfit');
 });
 
 /** Three replicas of a partition. Announcements and messages arrive in random order and at random times. */
@@ -183,7 +183,7 @@ class Partition {
   /** Every batch that was ever committed, by offset. */
   readonly committed: Buffer[] = [];
   /** Answers that have not arrived yet. */
-  readonly #answers: { to: Replica; from: number; answer: LogAnswer; batches: Buffer[] }[] = [];
+  readonly #answers: { to: Replica; from: number; answer: LogResponse; batches: Buffer[] }[] = [];
 
   constructor() {
     for (const replica of this.replicas) this.announce(replica.brokerId);
@@ -198,12 +198,12 @@ class Partition {
     const replica = this.get(broker);
     const isFirst = replica.log.lastEpoch === -1 && this.info.epoch === 0;
     const change = roleChange(replica.info, this.info, broker);
-    replica.become(this.info);
+    replica.update(this.info);
     if (change === 'leads' || (isFirst && broker === this.info.leader)) {
-      replica.restart();
+      replica.onTruncated();
       beginLeaderEpoch(replica, replica.hwm);
     } else if (change === 'follows') {
-      replica.source = 'unproven';
+      replica.source = 'unverified';
     }
   }
 
@@ -219,7 +219,7 @@ class Partition {
     const replica = this.get(broker);
     if (!replica.isLeader) return;
     append(replica.log, replica.info.epoch);
-    replica.settleTo(replica.log.written);
+    replica.markDurable(replica.log.written);
   }
 
   /** A follower fetches from the broker that it takes for the leader. The answer arrives later. */
@@ -239,10 +239,10 @@ class Partition {
   deliver(pick: number): void {
     if (this.#answers.length === 0) return;
     const [{ to, from, answer, batches }] = this.#answers.splice(pick % this.#answers.length, 1);
-    if (takeAnswer(to, from, answer) !== 'append') return;
+    if (handleFetchResponse(to, from, answer) !== 'append') return;
     for (const batch of batches) to.log.append(batch, 0, batch.length);
     to.log.flush();
-    to.settleTo(to.log.written);
+    to.markDurable(to.log.written);
   }
 
   /** The leader raises its HWM, by the LEOs that count in its epoch. */
@@ -279,7 +279,7 @@ class Partition {
 
   #leoIn(epoch: number, broker: number): number {
     const replica = this.get(broker);
-    return replica.info.epoch === epoch && replica.source !== 'unproven' ? replica.durableEnd : -1;
+    return replica.info.epoch === epoch && replica.source !== 'unverified' ? replica.durableEnd : -1;
   }
 }
 

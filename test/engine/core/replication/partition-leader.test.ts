@@ -2,13 +2,13 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import {
   admitFollower,
-  answerReplicaFetch,
-  beginHandOver,
   beginLeaderEpoch,
   commonEnd,
+  handleReplicaFetch,
   hwmAtStart,
-  isHandedOver,
+  isTransferDone,
   type ReplicaFetch,
+  startTransfer,
 } from '../../../../src/engine/core/replication/partition-leader.ts';
 import type { Replica } from '../../../../src/engine/core/replication/replica.ts';
 import { newTestLog } from '../../log/log-fixtures.ts';
@@ -23,24 +23,24 @@ function fetch(change: Partial<ReplicaFetch> = {}): ReplicaFetch {
 test('a follower can read from its LEO on, up to the end of the leader’s log', () => {
   const { replica } = replicaOf({ epoch: EPOCH, records: 3 });
   for (const leo of [0, 1, 3])
-    assert.equal(answerReplicaFetch(replica, fetch({ leo })), { error: 'NONE', logStart: 0, logEnd: 3 });
+    assert.equal(handleReplicaFetch(replica, fetch({ leo })), { error: 'NONE', logStart: 0, logEnd: 3 });
 });
 
 test('a fetch with an older leader epoch is fenced, one with a newer epoch has to wait', () => {
   const { replica } = replicaOf({ epoch: EPOCH, records: 3 });
-  assert.is(answerReplicaFetch(replica, fetch({ epoch: EPOCH - 1 })).error, 'FENCED_LEADER_EPOCH');
-  assert.is(answerReplicaFetch(replica, fetch({ epoch: EPOCH + 1 })).error, 'UNKNOWN_LEADER_EPOCH');
+  assert.is(handleReplicaFetch(replica, fetch({ epoch: EPOCH - 1 })).error, 'FENCED_LEADER_EPOCH');
+  assert.is(handleReplicaFetch(replica, fetch({ epoch: EPOCH + 1 })).error, 'UNKNOWN_LEADER_EPOCH');
 });
 
 test('neither a follower nor a replica with a failed disk answers fetches', () => {
-  assert.is(answerReplicaFetch(undefined, fetch()).error, 'NOT_LEADER_OR_FOLLOWER');
+  assert.is(handleReplicaFetch(undefined, fetch()).error, 'NOT_LEADER_OR_FOLLOWER');
   assert.is(
-    answerReplicaFetch(replicaOf({ epoch: EPOCH, brokerId: 2 }).replica, fetch()).error,
+    handleReplicaFetch(replicaOf({ epoch: EPOCH, brokerId: 2 }).replica, fetch()).error,
     'NOT_LEADER_OR_FOLLOWER',
   );
   const { replica } = replicaOf({ epoch: EPOCH, records: 3 });
   replica.becomeOffline();
-  assert.is(answerReplicaFetch(replica, fetch()).error, 'KAFKA_STORAGE_ERROR');
+  assert.is(handleReplicaFetch(replica, fetch()).error, 'KAFKA_STORAGE_ERROR');
 });
 
 test('a fetch below the log start or above the log end is out of range', () => {
@@ -48,26 +48,26 @@ test('a fetch below the log start or above the log end is out of range', () => {
   log.restartAt(10);
   append(log, EPOCH, 2);
   const outside = { error: 'OFFSET_OUT_OF_RANGE', logStart: 10, logEnd: 12 };
-  assert.equal(answerReplicaFetch(replica, fetch({ leo: 9 })), outside);
-  assert.equal(answerReplicaFetch(replica, fetch({ leo: 13 })), outside);
-  assert.is(answerReplicaFetch(replica, fetch({ leo: 10 })).error, 'NONE');
+  assert.equal(handleReplicaFetch(replica, fetch({ leo: 9 })), outside);
+  assert.equal(handleReplicaFetch(replica, fetch({ leo: 13 })), outside);
+  assert.is(handleReplicaFetch(replica, fetch({ leo: 10 })).error, 'NONE');
 });
 
 test('a follower with more of an epoch than its leader learns where that epoch ended', () => {
   const { replica, log } = replicaOf({ epoch: EPOCH });
   append(log, 1, 4);
   append(log, 3, 2);
-  const first = answerReplicaFetch(replica, fetch({ leo: 9, lastEpoch: 1 }));
+  const first = handleReplicaFetch(replica, fetch({ leo: 9, lastEpoch: 1 }));
   assert.is(first.error, 'DIVERGED');
   assert.equal(first.epochEnd, { epoch: 1, endOffset: 4 });
   // The leader does not know the epoch, so it answers with the one before.
-  const unknown = answerReplicaFetch(replica, fetch({ leo: 5, lastEpoch: 2 }));
+  const unknown = handleReplicaFetch(replica, fetch({ leo: 5, lastEpoch: 2 }));
   assert.is(unknown.error, 'DIVERGED');
   assert.equal(unknown.epochEnd, { epoch: 1, endOffset: 4 });
-  assert.is(answerReplicaFetch(replica, fetch({ leo: 4, lastEpoch: 1 })).error, 'NONE');
-  assert.is(answerReplicaFetch(replica, fetch({ leo: 5, lastEpoch: 3 })).error, 'NONE');
+  assert.is(handleReplicaFetch(replica, fetch({ leo: 4, lastEpoch: 1 })).error, 'NONE');
+  assert.is(handleReplicaFetch(replica, fetch({ leo: 5, lastEpoch: 3 })).error, 'NONE');
   // A log without any epoch is empty, so it cannot diverge.
-  assert.is(answerReplicaFetch(replica, fetch({ leo: 0, lastEpoch: -1 })).error, 'NONE');
+  assert.is(handleReplicaFetch(replica, fetch({ leo: 0, lastEpoch: -1 })).error, 'NONE');
 });
 
 test('a leader’s log has the new epoch before any record, and followers can fetch by it', () => {
@@ -77,9 +77,9 @@ test('a leader’s log has the new epoch before any record, and followers can fe
   assert.is(log.lastEpoch, EPOCH);
   assert.equal(log.endOfEpoch(EPOCH), { epoch: EPOCH, endOffset: 4 });
   assert.is(log.committed, 4);
-  assert.is(answerReplicaFetch(replica, fetch({ leo: 4, lastEpoch: 1 })).error, 'NONE');
-  assert.is(answerReplicaFetch(replica, fetch({ leo: 4, lastEpoch: EPOCH })).error, 'NONE');
-  assert.is(answerReplicaFetch(replica, fetch({ leo: 6, lastEpoch: 1 })).error, 'DIVERGED');
+  assert.is(handleReplicaFetch(replica, fetch({ leo: 4, lastEpoch: 1 })).error, 'NONE');
+  assert.is(handleReplicaFetch(replica, fetch({ leo: 4, lastEpoch: EPOCH })).error, 'NONE');
+  assert.is(handleReplicaFetch(replica, fetch({ leo: 6, lastEpoch: 1 })).error, 'DIVERGED');
 });
 
 test('the HWM waits for an admitted follower until the next announcement of the ISR', () => {
@@ -93,16 +93,16 @@ test('the HWM waits for an admitted follower until the next announcement of the 
   assert.equal(replica.info.isr, [1, 2]);
   leos[3] = 2;
   assert.is(replica.committable(leoOf), 2);
-  replica.become(replica.info);
+  replica.update(replica.info);
   assert.is(replica.committable(leoOf), 3);
 });
 
 test('an admitted follower does not count for min.insync.replicas until the larger ISR is committed', () => {
   const { replica } = replicaOf({ epoch: EPOCH, isr: [1], config: { 'min.insync.replicas': 2 } });
   assert.is(admitFollower(replica, EPOCH, 2, 0), true);
-  assert.is(replica.hasEnoughInSync, false);
-  replica.become({ ...replica.info, isr: [1, 2] });
-  assert.is(replica.hasEnoughInSync, true);
+  assert.is(replica.hasMinIsr, false);
+  replica.update({ ...replica.info, isr: [1, 2] });
+  assert.is(replica.hasMinIsr, true);
 });
 
 test('a leader admits no follower below its HWM, or without an LEO in the same epoch', () => {
@@ -120,7 +120,7 @@ test('a leader admits no follower below its HWM, or without an LEO in the same e
 
 test('a leader admits no broker without a replica, since its lag would never be checked', () => {
   const { replica } = replicaOf({ epoch: EPOCH, records: 3, isr: [1, 2] });
-  replica.become({ ...replica.info, replicas: [1, 2] });
+  replica.update({ ...replica.info, replicas: [1, 2] });
   assert.is(admitFollower(replica, EPOCH, 3, 3), false);
   assert.is(replica.isAwaited(3), false);
 });
@@ -176,30 +176,30 @@ test('two logs agree up to where the newest epoch that both know ended first', (
 test('a leader hands over in a later epoch only, and until the next one has all that it had then', () => {
   const { replica, log } = replicaOf({ epoch: EPOCH, records: 3 });
   const next = { ...replica.info, leader: 2, epoch: EPOCH + 1 };
-  assert.is(beginHandOver(replica, { ...next, epoch: EPOCH }), false);
-  assert.is(beginHandOver(replicaOf({ epoch: EPOCH, brokerId: 3 }).replica, next), false);
-  assert.is(beginHandOver(replica, next), true);
+  assert.is(startTransfer(replica, { ...next, epoch: EPOCH }), false);
+  assert.is(startTransfer(replicaOf({ epoch: EPOCH, brokerId: 3 }).replica, next), false);
+  assert.is(startTransfer(replica, next), true);
   append(log, EPOCH);
   const leos = new Map([
     [2, 2],
     [3, 4],
   ]);
   const leoOf = (broker: number): number => leos.get(broker) ?? -1;
-  assert.is(isHandedOver(replica, leoOf), false);
+  assert.is(isTransferDone(replica, leoOf), false);
   leos.set(2, 3);
-  assert.is(isHandedOver(replica, leoOf), true);
+  assert.is(isTransferDone(replica, leoOf), true);
 });
 
 test('a hand-over ends with the next announcement, or with the disk', () => {
   for (const end of [
-    (replica: Replica) => replica.become(replica.info),
+    (replica: Replica) => replica.update(replica.info),
     (replica: Replica) => replica.becomeOffline(),
   ]) {
     const { replica } = replicaOf({ epoch: EPOCH, records: 3 });
-    beginHandOver(replica, { ...replica.info, leader: 2, epoch: EPOCH + 1 });
+    startTransfer(replica, { ...replica.info, leader: 2, epoch: EPOCH + 1 });
     end(replica);
     assert.is(
-      isHandedOver(replica, () => -1),
+      isTransferDone(replica, () => -1),
       true,
     );
   }

@@ -1,9 +1,9 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { PRODUCERS_A_PARTITION_MAX } from '../../../../src/engine/common/limits.ts';
+import { MAX_PRODUCERS_PER_PARTITION } from '../../../../src/engine/common/limits.ts';
 import type { ProducedBatch } from '../../../../src/engine/common/types.ts';
 import {
-  judgeMarker,
+  checkMarker,
   ProducerStates,
   Transactions,
 } from '../../../../src/engine/core/replication/producer-states.ts';
@@ -11,9 +11,9 @@ import {
 test('the last stable offset is the start of the first transaction that has not ended below the HWM', () => {
   const transactions = new Transactions();
   assert.is(transactions.stableEnd(9), 9);
-  transactions.goOn(7, 2);
-  transactions.goOn(8, 4);
-  transactions.goOn(7, 5);
+  transactions.addBatch(7, 2);
+  transactions.addBatch(8, 4);
+  transactions.addBatch(7, 5);
   assert.is(transactions.stableEnd(6), 2);
   assert.is(transactions.stableEnd(1), 1);
   transactions.end(7, 6, true);
@@ -22,14 +22,14 @@ test('the last stable offset is the start of the first transaction that has not 
   assert.is(transactions.stableEnd(7), 4);
   transactions.end(8, 7, false);
   assert.equal([transactions.stableEnd(7), transactions.stableEnd(8)], [4, 8]);
-  transactions.settle(8);
+  transactions.dropCommitted(8);
   assert.equal([transactions.ended, transactions.stableEnd(20)], [[], 20]);
 });
 
 test('an aborted transaction names what was decided when it ended', () => {
   const transactions = new Transactions();
-  transactions.goOn(7, 2);
-  transactions.goOn(8, 4);
+  transactions.addBatch(7, 2);
+  transactions.addBatch(8, 4);
   assert.equal(transactions.end(7, 6, false), {
     producerId: 7,
     firstOffset: 2,
@@ -42,7 +42,7 @@ test('an aborted transaction names what was decided when it ended', () => {
 
 test('a copy does not change with the original', () => {
   const transactions = new Transactions();
-  transactions.goOn(7, 2);
+  transactions.addBatch(7, 2);
   const copy = transactions.copy();
   transactions.end(7, 3, true);
   assert.equal([copy.stableEnd(9), transactions.stableEnd(9)], [2, 9]);
@@ -51,15 +51,15 @@ test('a copy does not change with the original', () => {
 test('a marker is written once for each transaction, and only by the latest coordinator', () => {
   const known = { epoch: 4, batches: [], coordinatorEpoch: 2 };
   const end = { isCommit: true, producerEpoch: 4, coordinatorEpoch: 2, transactionVersion: 1 };
-  assert.is(judgeMarker(undefined, end), 'next');
-  assert.is(judgeMarker(known, end), 'next');
-  assert.is(judgeMarker(known, { ...end, producerEpoch: 3 }), 'INVALID_PRODUCER_EPOCH');
-  assert.is(judgeMarker(known, { ...end, coordinatorEpoch: 1 }), 'TRANSACTION_COORDINATOR_FENCED');
+  assert.is(checkMarker(undefined, end), 'next');
+  assert.is(checkMarker(known, end), 'next');
+  assert.is(checkMarker(known, { ...end, producerEpoch: 3 }), 'INVALID_PRODUCER_EPOCH');
+  assert.is(checkMarker(known, { ...end, coordinatorEpoch: 1 }), 'TRANSACTION_COORDINATOR_FENCED');
   // With KIP-890 the next transaction has the epoch of the marker, which must not end it.
   const newer = { ...end, transactionVersion: 2 };
-  assert.is(judgeMarker(known, newer), 'repeated');
-  assert.is(judgeMarker(known, { ...newer, producerEpoch: 3 }), 'repeated');
-  assert.is(judgeMarker(known, { ...newer, producerEpoch: 5 }), 'next');
+  assert.is(checkMarker(known, newer), 'repeated');
+  assert.is(checkMarker(known, { ...newer, producerEpoch: 3 }), 'repeated');
+  assert.is(checkMarker(known, { ...newer, producerEpoch: 5 }), 'next');
 });
 
 test('a producer with a transaction is not forgotten, however old it is and however many there are', () => {
@@ -67,11 +67,11 @@ test('a producer with a transaction is not forgotten, however old it is and howe
   const note = (producerId: number, transaction?: ProducedBatch['transaction']): void => {
     const { end: baseOffset } = states;
     const batch = { producerId, producerEpoch: 0, firstSequence: 0, baseOffset, nextOffset: baseOffset + 1 };
-    states.note({ ...batch, timestamp: 0, ...(transaction && { transaction }) });
+    states.apply({ ...batch, timestamp: 0, ...(transaction && { transaction }) });
   };
   note(7, 'records');
   note(8);
-  for (let n = 0; n < PRODUCERS_A_PARTITION_MAX + 10; n++) note(100 + n);
+  for (let n = 0; n < MAX_PRODUCERS_PER_PARTITION + 10; n++) note(100 + n);
   assert.equal([states.get(7)?.epoch, states.get(8)], [0, undefined]);
   states.expire(0, 10);
   states.expire(11, 10);

@@ -1,8 +1,8 @@
 import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { BATCHES_IN_FLIGHT_MAX, PRODUCERS_A_PARTITION_MAX } from '../../../../src/engine/common/limits.ts';
-import type { ProducedBatch, SequenceVerdict } from '../../../../src/engine/common/types.ts';
+import { MAX_IN_FLIGHT_BATCHES, MAX_PRODUCERS_PER_PARTITION } from '../../../../src/engine/common/limits.ts';
+import type { ProducedBatch, SequenceResult } from '../../../../src/engine/common/types.ts';
 import { ProducerStates, sequenceAfter } from '../../../../src/engine/core/replication/producer-states.ts';
 
 const LAST_SEQUENCE = 2 ** 31 - 1;
@@ -20,8 +20,8 @@ class Partition {
   readonly log: ProducedBatch[] = [];
   leo = 0;
 
-  offer({ producerId = 7, epoch = 0, sequence, records = 1 }: Batch): SequenceVerdict {
-    const verdict = this.states.judge(producerId, epoch, sequence, records);
+  offer({ producerId = 7, epoch = 0, sequence, records = 1 }: Batch): SequenceResult {
+    const verdict = this.states.checkSequence(producerId, epoch, sequence, records);
     if (verdict !== 'next') return verdict;
     const batch: ProducedBatch = {
       producerId,
@@ -33,12 +33,12 @@ class Partition {
     };
     this.leo += records;
     this.log.push(batch);
-    this.states.note(batch);
+    this.states.apply(batch);
     return verdict;
   }
 
   originalOf({ producerId = 7, epoch = 0, sequence, records = 1 }: Batch): number | undefined {
-    return this.states.original(producerId, epoch, sequence, records)?.baseOffset;
+    return this.states.findDuplicate(producerId, epoch, sequence, records)?.baseOffset;
   }
 }
 
@@ -78,13 +78,13 @@ test('a copy does not change when producers write again', () => {
   });
   const written = (of: ProducerStates): number[] =>
     [...of.entries()].flatMap(([, { batches }]) => batches.map(({ baseOffset }) => baseOffset));
-  states.note(batch(0));
+  states.apply(batch(0));
   const first = states.copy();
-  states.note(batch(1));
+  states.apply(batch(1));
   const second = states.copy();
-  second.note(batch(2));
-  second.note(batch(3));
-  states.note({ ...batch(2, 1), firstSequence: 0 });
+  second.apply(batch(2));
+  second.apply(batch(3));
+  states.apply({ ...batch(2, 1), firstSequence: 0 });
   assert.equal([first, second, states].map(written), [[0], [0, 1, 2, 3], [2]]);
   assert.equal(
     [first, second, states].map(({ end }) => end),
@@ -115,9 +115,9 @@ test('sequence numbers continue with 0 after 2^31 - 1', () => {
     epoch: 0,
     batches: [{ ...of, firstSequence: LAST_SEQUENCE - 1, baseOffset: 10, nextOffset: 13 }],
   });
-  assert.is(states.judge(1, 0, 0, 1), 'gap');
-  assert.is(states.judge(1, 0, LAST_SEQUENCE - 1, 3), 'duplicate');
-  assert.is(states.judge(1, 0, 1, 1), 'next');
+  assert.is(states.checkSequence(1, 0, 0, 1), 'gap');
+  assert.is(states.checkSequence(1, 0, LAST_SEQUENCE - 1, 3), 'duplicate');
+  assert.is(states.checkSequence(1, 0, 1, 1), 'next');
 });
 
 test('a new producer epoch begins at 0, and the older one is rejected from then on', () => {
@@ -135,10 +135,10 @@ test('a transaction marker brings a new epoch without a sequence number', () => 
   const partition = new Partition();
   partition.offer({ sequence: 0 });
   const marker = { producerId: 7, firstSequence: -1, baseOffset: 1, nextOffset: 2, timestamp: 0 };
-  partition.states.note({ ...marker, producerEpoch: 0 });
+  partition.states.apply({ ...marker, producerEpoch: 0 });
   assert.is(partition.offer({ sequence: 0 }), 'duplicate');
   partition.leo = 3;
-  partition.states.note({ ...marker, producerEpoch: 4, baseOffset: 2, nextOffset: 3 });
+  partition.states.apply({ ...marker, producerEpoch: 4, baseOffset: 2, nextOffset: 3 });
   assert.is(partition.offer({ sequence: 1 }), 'stale epoch');
   assert.is(partition.offer({ epoch: 4, sequence: 1 }), 'gap');
   assert.is(partition.offer({ epoch: 4, sequence: 0 }), 'next');
@@ -147,7 +147,7 @@ test('a transaction marker brings a new epoch without a sequence number', () => 
 test('a batch that was noted before is skipped', () => {
   const partition = new Partition();
   for (const sequence of [0, 1, 2]) partition.offer({ sequence });
-  for (const batch of partition.log) partition.states.note(batch);
+  for (const batch of partition.log) partition.states.apply(batch);
   const [[, { batches }]] = partition.states.entries();
   assert.equal(batches, partition.log);
 });
@@ -170,11 +170,11 @@ test('a producer is forgotten when it has not written for long', () => {
 
 test('with too many producers, the one that wrote longest ago is forgotten', () => {
   const partition = new Partition();
-  for (let producerId = 0; producerId < PRODUCERS_A_PARTITION_MAX; producerId++)
+  for (let producerId = 0; producerId < MAX_PRODUCERS_PER_PARTITION; producerId++)
     partition.offer({ producerId, sequence: 0 });
   partition.offer({ producerId: 0, sequence: 1 });
-  partition.offer({ producerId: PRODUCERS_A_PARTITION_MAX, sequence: 0 });
-  assert.is(partition.states.size, PRODUCERS_A_PARTITION_MAX);
+  partition.offer({ producerId: MAX_PRODUCERS_PER_PARTITION, sequence: 0 });
+  assert.is(partition.states.size, MAX_PRODUCERS_PER_PARTITION);
   assert.is(partition.offer({ producerId: 1, sequence: 1 }), 'unknown producer');
   assert.is(partition.offer({ producerId: 0, sequence: 2 }), 'next');
   assert.is(partition.offer({ producerId: 2, sequence: 1 }), 'next');
@@ -213,10 +213,10 @@ function play(all: readonly Step[], failOver: (partition: Partition, step: numbe
     if (answer === 'comes') unanswered.splice(index, 1);
   };
   for (const [n, { pick, answer, more }] of all.entries()) {
-    for (let k = 0; k < more && unanswered.length < BATCHES_IN_FLIGHT_MAX; k++) {
+    for (let k = 0; k < more && unanswered.length < MAX_IN_FLIGHT_BATCHES; k++) {
       const records = 1 + ((n + k) % 3);
       // A producer has at most this many batches after its first unanswered one.
-      if (unanswered.length > 0 && sentSince(unanswered[0].sequence) >= BATCHES_IN_FLIGHT_MAX) break;
+      if (unanswered.length > 0 && sentSince(unanswered[0].sequence) >= MAX_IN_FLIGHT_BATCHES) break;
       unanswered.push({ sequence: next, records });
       next += records;
       sent.push(next - records);
@@ -258,7 +258,7 @@ test('the same holds across changes of leader, where each leader knows only its 
       const failOver = (partition: Partition, step: number): Partition => {
         if (step % 7 !== 0) return partition;
         const successor = new Partition();
-        for (const batch of partition.log) successor.states.note(batch);
+        for (const batch of partition.log) successor.states.apply(batch);
         successor.log.push(...partition.log);
         successor.leo = partition.leo;
         assert.equal([...successor.states.entries()], [...partition.states.entries()]);
@@ -291,10 +291,10 @@ test('the states of two parts of a log add up to those of the whole log', () => 
       }
       const [whole, first, second] = [log, log.slice(0, cut), log.slice(cut)].map((batches) => {
         const states = new ProducerStates();
-        for (const batch of batches) states.note(batch);
+        for (const batch of batches) states.apply(batch);
         return states;
       });
-      first.goOn(second, log.at(-1)?.nextOffset ?? 0);
+      first.merge(second, log.at(-1)?.nextOffset ?? 0);
       assert.is(first.end, whole.end);
       assert.equal(new Map(first.entries()), new Map(whole.entries()));
     }),
@@ -304,18 +304,18 @@ test('the states of two parts of a log add up to those of the whole log', () => 
 test('with very many producers, each new one replaces the one that wrote longest ago', () => {
   const partition = new Partition();
   const more = 1_300;
-  for (let producerId = 0; producerId < PRODUCERS_A_PARTITION_MAX; producerId++)
+  for (let producerId = 0; producerId < MAX_PRODUCERS_PER_PARTITION; producerId++)
     partition.offer({ producerId, sequence: 0 });
   // Every third producer of those that would be forgotten first writes again.
   for (let producerId = 0; producerId < more; producerId += 3) partition.offer({ producerId, sequence: 1 });
   for (let n = 0; n < more; n++) {
-    partition.offer({ producerId: PRODUCERS_A_PARTITION_MAX + n, sequence: 0 });
+    partition.offer({ producerId: MAX_PRODUCERS_PER_PARTITION + n, sequence: 0 });
     // One that would be forgotten soon writes again just in time.
     if (n === 400) partition.offer({ producerId: 1_000, sequence: 1 });
   }
-  assert.is(partition.states.size, PRODUCERS_A_PARTITION_MAX);
+  assert.is(partition.states.size, MAX_PRODUCERS_PER_PARTITION);
   const silent = (producerId: number): boolean => producerId % 3 !== 0 || producerId >= more;
-  const gone = Array.from({ length: PRODUCERS_A_PARTITION_MAX }, (_, producerId) => producerId)
+  const gone = Array.from({ length: MAX_PRODUCERS_PER_PARTITION }, (_, producerId) => producerId)
     .filter((producerId) => silent(producerId) && producerId !== 1_000)
     .slice(0, more);
   const left = new Set([...partition.states.entries()].map(([producerId]) => producerId));

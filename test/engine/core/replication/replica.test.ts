@@ -13,7 +13,7 @@ interface Ends {
 
 function settle(replica: Replica, log: Ends, end: number): void {
   log.written = end;
-  replica.settleTo(end);
+  replica.markDurable(end);
 }
 
 interface ReplicaOptions {
@@ -106,15 +106,15 @@ test('only the durable part of the leader’s log counts for the HWM', () => {
   const { replica, log } = replicaOf();
   log.written = 9;
   assert.is(replica.committable(leosOf({ 2: 9, 3: 9 })), 0);
-  replica.settleTo(4);
+  replica.markDurable(4);
   assert.is(replica.committable(leosOf({ 2: 9, 3: 9 })), 4);
 });
 
 test('the durable end cannot be moved back, or beyond what is written', () => {
   const { replica, log } = replicaOf();
   settle(replica, log, 9);
-  assert.throws(() => replica.settleTo(8));
-  assert.throws(() => replica.settleTo(10));
+  assert.throws(() => replica.markDurable(8));
+  assert.throws(() => replica.markDurable(10));
   assert.is(replica.durableEnd, 9);
 });
 
@@ -122,13 +122,13 @@ test('the durable end follows a log that is truncated or begins elsewhere', () =
   const { replica, log } = replicaOf();
   settle(replica, log, 9);
   log.written = 5;
-  replica.restart();
+  replica.onTruncated();
   assert.is(replica.durableEnd, 5);
   log.logStart = 20;
   log.written = 20;
-  replica.restart();
+  replica.onTruncated();
   assert.is(replica.durableEnd, 20);
-  assert.is(replica.restarts, 2);
+  assert.is(replica.truncations, 2);
 });
 
 test.run();

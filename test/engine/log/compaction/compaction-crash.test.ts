@@ -35,7 +35,7 @@ interface BatchInput {
 }
 
 interface Run {
-  readonly passedMs: number;
+  readonly elapsedMs: number;
   readonly uncleanedBatches: number;
   readonly mapBytesMax: number;
   readonly segmentBytes: number;
@@ -58,7 +58,7 @@ const batch = fc.record({
 });
 const segments = fc.array(fc.array(batch, { minLength: 1, maxLength: 4 }), { minLength: 1, maxLength: 4 });
 const run = fc.record({
-  passedMs: fc.constantFrom(0, 400, 1100),
+  elapsedMs: fc.constantFrom(0, 400, 1100),
   uncleanedBatches: fc.nat(3),
   mapBytesMax: fc.constantFrom(0, 1 << 20),
   segmentBytes: fc.constantFrom(0, 400, 4096),
@@ -95,7 +95,7 @@ class Scenario {
 
   /** Runs one compaction. True if it was not interrupted. */
   async compact(options: Run, fault?: Fault): Promise<boolean> {
-    this.#nowMs += options.passedMs;
+    this.#nowMs += options.elapsedMs;
     const { model } = this;
     const job = jobOf(this.disk, {
       firstDirtyOffset: model.cleanedTo,
@@ -186,7 +186,7 @@ function batches(text: string): BatchInput[] {
 async function secondRun(seed: number): Promise<{ scenario: Scenario; options: Run }> {
   const scenario = new Scenario(seed);
   const options: Run = {
-    passedMs: 0,
+    elapsedMs: 0,
     uncleanedBatches: 0,
     mapBytesMax: 1 << 20,
     segmentBytes: 300,
@@ -197,7 +197,7 @@ async function secondRun(seed: number): Promise<{ scenario: Scenario; options: R
   await scenario.append(['abc ab', 'aB cd', 'eA e', 'ff g'].map(batches));
   await scenario.compact(options);
   await scenario.append(['gh ab', 'hh f'].map(batches));
-  return { scenario, options: { ...options, passedMs: RETENTION_MS + 1 } };
+  return { scenario, options: { ...options, elapsedMs: RETENTION_MS + 1 } };
 }
 
 for (const losesPower of [false, true]) {

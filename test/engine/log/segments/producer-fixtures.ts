@@ -25,7 +25,7 @@ export function truth(batches: readonly ModelBatch[]): Known {
   const states = new ProducerStates();
   for (const { bytes } of batches) {
     const produced = producedBatch(bytes, 0);
-    if (produced !== undefined) states.note(produced);
+    if (produced !== undefined) states.apply(produced);
   }
   return known(states);
 }

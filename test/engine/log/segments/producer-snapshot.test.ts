@@ -30,7 +30,7 @@ function statesOf(
     const baseOffset = leo + gap;
     leo = baseOffset + records;
     const producerEpoch = producerId * 100;
-    states.note({ producerId, producerEpoch, firstSequence, baseOffset, nextOffset: leo, timestamp });
+    states.apply({ producerId, producerEpoch, firstSequence, baseOffset, nextOffset: leo, timestamp });
   }
   return states;
 }
@@ -86,7 +86,7 @@ test('inconsistent numbers are refused even if the checksum matches', () => {
 
 test('invalid numbers from a producer can be encoded', () => {
   const states = new ProducerStates();
-  states.note({
+  states.apply({
     producerId: Number.MAX_SAFE_INTEGER,
     producerEpoch: 2 ** 15 - 1,
     firstSequence: 2 ** 31 - 1,
@@ -95,7 +95,10 @@ test('invalid numbers from a producer can be encoded', () => {
     timestamp: 2 ** 63,
   });
   const found = decodeProducers(encodeProducers(states, { offset: 2 ** 31, leaderEpoch: 0 }));
-  assert.is(found?.states.judge(Number.MAX_SAFE_INTEGER, 2 ** 15 - 1, 2 ** 31 - 1, 2 ** 31), 'duplicate');
+  assert.is(
+    found?.states.checkSequence(Number.MAX_SAFE_INTEGER, 2 ** 15 - 1, 2 ** 31 - 1, 2 ** 31),
+    'duplicate',
+  );
 });
 
 test.run();

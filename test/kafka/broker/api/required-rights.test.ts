@@ -2,7 +2,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { MetadataCache } from '../../../../src/engine/broker/api/handler-host.ts';
-import { REQUEST_ELEMENTS_MAX } from '../../../../src/engine/common/limits.ts';
+import { MAX_REQUEST_ELEMENTS } from '../../../../src/engine/common/limits.ts';
 import { Authorizer } from '../../../../src/engine/core/access/authorizer.ts';
 import { authorize, requiredRights } from '../../../../src/kafka/broker/api/required-rights.ts';
 import { Rights } from '../../../../src/rpc/broker/rights.ts';
@@ -28,7 +28,7 @@ test('the time for refusals does not grow with the square of what a request name
   const authorizer = new Authorizer([acl], { superUsers: [], isOpenWithoutRules: false });
   const rights = new Rights({ authorizer }, 'User:alice', '/h');
   const cluster = { topics: new Map(), config: {} } as unknown as MetadataCache;
-  const topics = Array.from({ length: REQUEST_ELEMENTS_MAX }, (_, n) => ({
+  const topics = Array.from({ length: MAX_REQUEST_ELEMENTS }, (_, n) => ({
     name: `${n % 2 === 0 ? 'mine' : 'other'}-${n}`,
     partitions: [],
   }));
@@ -36,7 +36,7 @@ test('the time for refusals does not grow with the square of what a request name
     const before = process.cpuUsage();
     const { request, isRestricted } = authorize(api, 1, { topics }, { rights, cluster });
     const { user, system } = process.cpuUsage(before);
-    assert.is((request.topics as unknown[]).length, REQUEST_ELEMENTS_MAX / 2);
+    assert.is((request.topics as unknown[]).length, MAX_REQUEST_ELEMENTS / 2);
     assert.ok(isRestricted);
     assert.ok((user + system) / 1_000 < CPU_MAX_MS, `${api} took ${(user + system) / 1_000} ms`);
   }

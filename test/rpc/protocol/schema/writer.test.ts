@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { RESPONSE_MAX_BYTES } from '../../../../src/engine/common/limits.ts';
+import { MAX_TCP_RESPONSE_BYTES } from '../../../../src/engine/common/limits.ts';
 import { stringCodec } from '../../../../src/rpc/protocol/schema/fields.ts';
 import {
   MalformedMessageError,
@@ -65,10 +65,10 @@ test('an id that is not 16 bytes long is refused', () => {
 
 test('a message is refused before it takes more memory than a client would accept', () => {
   const writer = new Writer();
-  writer.reserve(RESPONSE_MAX_BYTES);
+  writer.reserve(MAX_TCP_RESPONSE_BYTES);
   assert.throws(() => writer.reserve(1), /longer/);
   // Nothing touches the pages of these bytes.
-  const half = new Uint8Array(RESPONSE_MAX_BYTES / 2 + 1);
+  const half = new Uint8Array(MAX_TCP_RESPONSE_BYTES / 2 + 1);
   const response = new ResponseWriter();
   response.raw(half);
   assert.throws(() => response.raw(half), /longer/);
