@@ -3,7 +3,7 @@ import { TidemarkError } from '../common/errors.ts';
 import { BROKER_STOP_TIMEOUT_MS, PARTITIONS_PER_CHUNK } from '../common/limits.ts';
 import type { DiskCondition } from '../common/status-types.ts';
 import type { Durability, GroupSettings, PartitionInfo, TransactionSettings } from '../common/types.ts';
-import type { LogEnd } from '../core/metadata/reopening.ts';
+import type { LogEnd } from '../core/metadata/startup-election.ts';
 import type { DiskRoom } from '../platform/disk-room.ts';
 import type { Port } from '../platform/ports.ts';
 import { timeLimit } from '../platform/timers.ts';

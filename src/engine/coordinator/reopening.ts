@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import type { RecoveryReport } from '../common/status-types.ts';
 import type { PartitionInfo } from '../common/types.ts';
 import type { BrokerIdentity } from '../core/metadata/commands.ts';
-import type { LogEnd, RecoveredReplica } from '../core/metadata/reopening.ts';
+import type { LogEnd, RecoveredReplica } from '../core/metadata/startup-election.ts';
 import { partitionDirectory } from '../log/files/file-names.ts';
 import type { LeaderAssignment, OpenedReplica, PartitionAssignment } from '../shared/control-messages.ts';
 import type { BrokerAvailability } from './broker-availability.ts';

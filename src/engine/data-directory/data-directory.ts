@@ -15,7 +15,7 @@ import { join, resolve } from 'node:path';
 import { show } from '../common/errors.ts';
 import { LOCK_CHECK_INTERVAL_MS } from '../common/limits.ts';
 import type { Durability } from '../common/types.ts';
-import { votersFor } from '../core/metadata/quorum-shape.ts';
+import { votersFor } from '../core/metadata/voter-set.ts';
 import type { Member } from '../core/raft/index.ts';
 import type { Disk } from '../log/files/disk.ts';
 import { MemoryDisk } from '../log/files/memory-disk.ts';

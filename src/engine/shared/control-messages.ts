@@ -11,7 +11,7 @@ import type {
   TransactionSettings,
 } from '../common/types.ts';
 import type { Acl } from '../core/access/acl.ts';
-import type { LogEnd } from '../core/metadata/reopening.ts';
+import type { LogEnd } from '../core/metadata/startup-election.ts';
 import type { RecoveryCut } from '../log/recovery/open-log.ts';
 import type { LockFile } from '../platform/held-lock.ts';
 import type { Port } from '../platform/ports.ts';

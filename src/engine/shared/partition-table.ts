@@ -4,7 +4,7 @@ import {
   storePosition,
 } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import { PARTITIONS_PER_CHUNK } from '../common/limits.ts';
-import type { LogEnd } from '../core/metadata/reopening.ts';
+import type { LogEnd } from '../core/metadata/startup-election.ts';
 import type { ArenaView } from './arena.ts';
 
 /**

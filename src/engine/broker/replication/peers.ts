@@ -1,7 +1,7 @@
 import { ringBell } from '../../../../native-free/sharedarraybuffer-utils/index.ts';
 import { MAX_AHEAD_BYTES, MAX_THROTTLE_MS, TICK_INTERVAL_MS } from '../../common/limits.ts';
 import type { PartitionInfo } from '../../common/types.ts';
-import { IsrTracker } from '../../core/replication/isr-judge.ts';
+import { IsrTracker } from '../../core/replication/isr-tracker.ts';
 import type { Replica } from '../../core/replication/replica.ts';
 import type { BrokerAddresses } from '../../shared/control-messages.ts';
 import { NetworkPartitions } from '../../shared/heartbeat.ts';

@@ -4,7 +4,7 @@ import type { ScramCredential, ScramMechanism } from '../../common/types.ts';
 import type { Acl, AclFilter } from '../access/acl.ts';
 import type { MetadataPartition } from './image.ts';
 import type { ConfigValues, MetadataRecord, RegistrationState } from './records.ts';
-import type { LogEnd, RecoveredReplica } from './reopening.ts';
+import type { LogEnd, RecoveredReplica } from './startup-election.ts';
 
 /** What a decision needs besides the image. */
 export interface DecisionContext {

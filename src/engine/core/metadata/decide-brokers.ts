@@ -35,7 +35,7 @@ import {
   RACK,
   UUID,
 } from './records.ts';
-import { electAtStart, type RecoveredReplica } from './reopening.ts';
+import { electAtStart, type RecoveredReplica } from './startup-election.ts';
 import { mayElectUnclean, minIsrOf } from './topic-config.ts';
 
 /**

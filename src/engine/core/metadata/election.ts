@@ -1,7 +1,7 @@
 import type { DecisionContext } from './commands.ts';
 import type { BrokerRegistration, MetadataImage, MetadataPartition } from './image.ts';
 import type { PartitionChangeRecord } from './records.ts';
-import { longestFirst } from './reopening.ts';
+import { longestFirst } from './startup-election.ts';
 import { mayElectUnclean, minIsrOf } from './topic-config.ts';
 
 // What a broker may do for a partition with which it is in sync, by the state of the broker:

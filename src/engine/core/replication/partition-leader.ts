@@ -1,6 +1,6 @@
 import type { ErrorCode } from '../../common/errors.ts';
 import type { EpochEnd, PartitionInfo, PartitionLog } from '../../common/types.ts';
-import type { LogEnd } from '../metadata/reopening.ts';
+import type { LogEnd } from '../metadata/startup-election.ts';
 import type { Replica } from './replica.ts';
 
 // A leader's decisions: which fetches it serves, how its epoch starts and ends, and which followers its HWM

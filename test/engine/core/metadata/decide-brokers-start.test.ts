@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { StartCluster } from '../../../../src/engine/core/metadata/commands.ts';
-import type { RecoveredReplica } from '../../../../src/engine/core/metadata/reopening.ts';
+import type { RecoveredReplica } from '../../../../src/engine/core/metadata/startup-election.ts';
 import { directoryOf, TestCluster, uuidOf } from './fixtures.ts';
 
 /** What a broker found of its replica: a log of epoch 0 that ends here, all of it committed. */

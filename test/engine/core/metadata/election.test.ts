@@ -2,7 +2,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Command } from '../../../../src/engine/core/metadata/commands.ts';
-import type { LogEnd } from '../../../../src/engine/core/metadata/reopening.ts';
+import type { LogEnd } from '../../../../src/engine/core/metadata/startup-election.ts';
 import { directoryOf, TestCluster, uuidOf } from './fixtures.ts';
 
 /** Partition 0 of 't' on brokers 1, 2 and 3, with this min.insync.replicas. */

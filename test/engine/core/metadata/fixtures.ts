@@ -11,7 +11,7 @@ import {
   type MetadataPartition,
 } from '../../../../src/engine/core/metadata/image.ts';
 import type { MetadataRecord } from '../../../../src/engine/core/metadata/records.ts';
-import type { LogEnd } from '../../../../src/engine/core/metadata/reopening.ts';
+import type { LogEnd } from '../../../../src/engine/core/metadata/startup-election.ts';
 import { refusal } from '../../client/refusals.ts';
 
 /** A recognizable id of 22 characters. */

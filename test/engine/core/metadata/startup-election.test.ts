@@ -1,7 +1,10 @@
 import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { electAtStart, type RecoveredReplica } from '../../../../src/engine/core/metadata/reopening.ts';
+import {
+  electAtStart,
+  type RecoveredReplica,
+} from '../../../../src/engine/core/metadata/startup-election.ts';
 
 const found = (broker: number, leo: number, lastEpoch = 0, hwm = 0): RecoveredReplica => ({
   broker,

@@ -4,7 +4,7 @@ import {
   nextQuorumChange,
   type VoterCandidate,
   votersFor,
-} from '../../../../src/engine/core/metadata/quorum-shape.ts';
+} from '../../../../src/engine/core/metadata/voter-set.ts';
 import { isSameMember, type Member } from '../../../../src/engine/core/raft/index.ts';
 
 function member(id: number, incarnation = 1): Member {

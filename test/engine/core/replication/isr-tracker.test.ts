@@ -1,7 +1,7 @@
 import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { IsrTracker } from '../../../../src/engine/core/replication/isr-judge.ts';
+import { IsrTracker } from '../../../../src/engine/core/replication/isr-tracker.ts';
 import type { Replica } from '../../../../src/engine/core/replication/replica.ts';
 import { append, replicaOf } from './partition-fixtures.ts';
 
