@@ -96,7 +96,7 @@ export class MessageServer implements BrokerExtension, Services {
   }
 
   clientClosed(clientHost: string): void {
-    this.groups.hostEnded(clientHost);
+    this.groups.onClientClosed(clientHost);
     this.queues.hostEnded(clientHost);
   }
 
@@ -104,7 +104,7 @@ export class MessageServer implements BrokerExtension, Services {
     return {
       groups: this.groups.measure(),
       queues: await this.queues.measure(),
-      limits: { ...UNUSED_LIMITS, ...this.#listener?.limits, groups: this.groups.fullness },
+      limits: { ...UNUSED_LIMITS, ...this.#listener?.limits, groups: this.groups.utilization },
     };
   }
 
@@ -128,7 +128,7 @@ export function commonHandlers({
   const handlers = [
     ...groupHandlers(groups),
     ...offsetHandlers(groups, transactions),
-    ...transactionHandlers(transactions, (...marker) => groups.offsetsEnded(...marker)),
+    ...transactionHandlers(transactions, (...marker) => groups.onTransactionMarker(...marker)),
     ...queueHandlers(queues),
   ];
   return new Map(handlers.map((each) => [each.api.key, each]));

@@ -14,21 +14,20 @@ import { CONSUMER_PROTOCOL } from '../protocol/consumer-protocol.ts';
 import { decodeShardRecord, encodeShardRecord } from './shard-records.ts';
 import { matchTopics } from './topic-pattern.ts';
 
-/** The longest pause of a client that commits offsets of ever new groups. */
-const PAUSE_MAX_MS = 30_000;
-/** A member takes about this much by itself. */
+/** The longest time for which a client is muted for committing too many new offsets. */
+const MAX_THROTTLE_MS = 30_000;
+/** The approximate memory overhead of a member. */
 const MEMBER_BYTES = 1_000;
-/** How often the memory that members use is counted. */
+/** How often the memory usage of members is recounted. */
 const COUNT_INTERVAL_MS = 2_000;
 
 /** Coordinates the groups whose partition of __consumer_offsets this broker leads. */
 export class GroupCoordinator {
   readonly #shards: LedShards<GroupShard>;
   readonly #broker: BrokerHost;
-  /** How many bytes the clients of each host keep here. */
-  #heldByHost = new Map<string, number>();
-  /** How many bytes of new offsets the clients of each host have committed, less what time has forgiven. */
-  readonly #offsetsByHost = new Map<string, { readonly atMs: number; readonly bytes: number }>();
+  #memberBytesByHost = new Map<string, number>();
+  /** The bytes of new offsets that each client host has committed. The count decays over time. */
+  readonly #offsetBytesByHost = new Map<string, { readonly atMs: number; readonly bytes: number }>();
   #countedAtMs = 0;
 
   constructor(broker: BrokerHost, settings: MessageSettings, newMemberName: () => string) {
@@ -51,8 +50,8 @@ export class GroupCoordinator {
         return new GroupShard(host);
       },
       begin: (shard, nowMs) => {
-        shard.begin(nowMs);
-        // Members of an earlier start were threads of a process that has ended.
+        shard.finishLoading(nowMs);
+        // Members from an earlier start were threads of a process that has exited.
         shard.dropMembers((host) => isStaleHost(host, settings.startId), nowMs);
       },
       replay: (shard, key, value, producerId) => {
@@ -77,57 +76,56 @@ export class GroupCoordinator {
     return this.#shards.all();
   }
 
-  /** Whether a client of this host may keep so many more bytes in this broker's groups. Counts them if so. */
-  hasRoomFor(clientHost: string, bytes: number): boolean {
-    const held = (this.#heldByHost.get(clientHost) ?? 0) + bytes + MEMBER_BYTES;
-    if (held > MAX_GROUP_BYTES_PER_HOST) return false;
-    this.#heldByHost.set(clientHost, held);
+  /** Reserves memory for a member of this client host. Returns false if the host would exceed its limit. */
+  tryReserve(clientHost: string, bytes: number): boolean {
+    const used = (this.#memberBytesByHost.get(clientHost) ?? 0) + bytes + MEMBER_BYTES;
+    if (used > MAX_GROUP_BYTES_PER_HOST) return false;
+    this.#memberBytesByHost.set(clientHost, used);
     return true;
   }
 
-  /** Returns for how many milliseconds a client of this host is muted after it has committed new offsets. */
-  pauseAfter(clientHost: string, newBytes: number): number {
+  /** Counts newly committed offsets, and returns how many milliseconds the client should be muted. */
+  throttleMs(clientHost: string, newBytes: number): number {
     const nowMs = this.#broker.clock.nowMs();
-    const { atMs, bytes } = this.#offsetsByHost.get(clientHost) ?? { atMs: nowMs, bytes: 0 };
-    const left = Math.max(0, bytes - ((nowMs - atMs) * NEW_OFFSETS_BYTES_PER_SECOND) / 1_000) + newBytes;
-    this.#offsetsByHost.set(clientHost, { atMs: nowMs, bytes: left });
-    const excess = left - MAX_GROUP_BYTES_PER_HOST;
-    return excess <= 0 ? 0 : Math.min((1_000 * excess) / NEW_OFFSETS_BYTES_PER_SECOND, PAUSE_MAX_MS);
+    const { atMs, bytes } = this.#offsetBytesByHost.get(clientHost) ?? { atMs: nowMs, bytes: 0 };
+    const outstanding =
+      Math.max(0, bytes - ((nowMs - atMs) * NEW_OFFSETS_BYTES_PER_SECOND) / 1_000) + newBytes;
+    this.#offsetBytesByHost.set(clientHost, { atMs: nowMs, bytes: outstanding });
+    const excess = outstanding - MAX_GROUP_BYTES_PER_HOST;
+    return excess <= 0 ? 0 : Math.min((1_000 * excess) / NEW_OFFSETS_BYTES_PER_SECOND, MAX_THROTTLE_MS);
   }
 
-  /** How much of its limit the host with the most members uses, from 0 to 1. */
-  get fullness(): number {
-    return Math.max(0, ...this.#heldByHost.values()) / MAX_GROUP_BYTES_PER_HOST;
+  /** The highest memory usage of any client host, as a fraction of the limit. */
+  get utilization(): number {
+    return Math.max(0, ...this.#memberBytesByHost.values()) / MAX_GROUP_BYTES_PER_HOST;
   }
 
   /** Applies a transaction marker that was committed in a partition of __consumer_offsets. */
-  readonly offsetsEnded = (partitionId: number, producerId: number, isCommit: boolean): void =>
+  readonly onTransactionMarker = (partitionId: number, producerId: number, isCommit: boolean): void =>
     this.#shards.transactionEnded(partitionId, producerId, isCommit);
 
-  /**
-   * Ends sessions and rebalances that have timed out. Returns whether a pass has to follow, to write new
-   * records.
-   */
+  /** Expires sessions and rebalances. Returns true if the broker loop has to run, to write new records. */
   tick(): boolean {
     const nowMs = this.#broker.clock.nowMs();
     if (nowMs >= this.#countedAtMs + COUNT_INTERVAL_MS) {
       this.#countedAtMs = nowMs;
-      this.#heldByHost = new Map();
-      for (const [host, { atMs, bytes }] of this.#offsetsByHost)
-        if (((nowMs - atMs) * NEW_OFFSETS_BYTES_PER_SECOND) / 1_000 > bytes) this.#offsetsByHost.delete(host);
+      this.#memberBytesByHost = new Map();
+      for (const [host, { atMs, bytes }] of this.#offsetBytesByHost)
+        if (((nowMs - atMs) * NEW_OFFSETS_BYTES_PER_SECOND) / 1_000 > bytes)
+          this.#offsetBytesByHost.delete(host);
       for (const shard of this.#shards.active())
-        for (const [host, bytes] of shard.held())
-          this.#heldByHost.set(host, (this.#heldByHost.get(host) ?? 0) + bytes + MEMBER_BYTES);
+        for (const [host, bytes] of shard.memberBytes())
+          this.#memberBytesByHost.set(host, (this.#memberBytesByHost.get(host) ?? 0) + bytes + MEMBER_BYTES);
     }
     return this.#shards.tick();
   }
 
-  hostEnded(host: string): void {
+  onClientClosed(host: string): void {
     for (const shard of this.#shards.active())
       shard.dropMembers((clientHost) => clientHost === host, this.#broker.steadyClock.nowMs());
   }
 
-  /** Leaves out groups that a new leader has not loaded yet. They are included in the next call. */
+  /** Omits groups that a new leader has not loaded yet. The next call includes them. */
   measure(): MeasuredGroup[] {
     const nowMs = this.#broker.steadyClock.nowMs();
     return this.#broker.replicas.flatMap((replica) => {
@@ -143,7 +141,7 @@ export class GroupCoordinator {
 }
 
 function measureGroup(shard: GroupShard, id: string, nowMs: number): MeasuredGroup {
-  const group = shard.groups.get(id) ?? shard.consumers.get(id);
+  const group = shard.classicGroups.get(id) ?? shard.consumerGroups.get(id);
   const numbers = new Map<string, number[]>();
   const sinceMs = group?.sinceMs ?? 0;
   const add = (topic: string, partition: number, offset: number, committedAtMs = sinceMs): void => {

@@ -8,7 +8,7 @@ import type { Decoded } from '../../rpc/protocol/schema/message.ts';
 import type { ConsumerGroup, ConsumerGroupState, HeartbeatRequest } from '../core/consumer/consumer-group.ts';
 import type { Group, GroupState } from '../core/group.ts';
 import type { GroupShard } from '../core/group-shard.ts';
-import { type GroupError, type JoinAnswer, lengthOf, metadataOf } from '../core/membership.ts';
+import { type GroupError, type JoinResult, lengthOf, metadataOf } from '../core/membership.ts';
 import { CONSUMER_PROTOCOL } from '../protocol/consumer-protocol.ts';
 import {
   consumerGroupDescribe,
@@ -23,7 +23,7 @@ import {
 } from '../protocol/groups.ts';
 import type { GroupCoordinator } from './group-coordinator.ts';
 
-/** Returns the handlers for the members and the state of groups. ConsumerGroupHeartbeat is served only over TCP. */
+/** Returns the handlers for group membership and state. ConsumerGroupHeartbeat is served only over TCP. */
 export function groupHandlers(coordinator: GroupCoordinator): RequestHandler[] {
   return [
     joinGroupHandler,
@@ -37,45 +37,45 @@ export function groupHandlers(coordinator: GroupCoordinator): RequestHandler[] {
   ].map((create) => create(coordinator));
 }
 
-/** Kafka's group.min.session.timeout.ms is 6 s. With a lower limit, tests can notice dead members sooner. */
-const SESSION_MIN_MS = 100;
-const SESSION_MAX_MS = 1_800_000;
+/** Kafka's group.min.session.timeout.ms is 6 s. A lower limit lets tests detect dead members sooner. */
+const MIN_SESSION_TIMEOUT_MS = 100;
+const MAX_SESSION_TIMEOUT_MS = 1_800_000;
 
-/** Answers once all members have joined, or the rebalance timeout is over. */
+/** Responds once all members have joined or the rebalance timeout has expired. */
 const joinGroupHandler = (coordinator: GroupCoordinator) =>
-  handler(joinGroup, (context, request, answer) => {
+  handler(joinGroup, (context, request, respond) => {
     const { version, clientId } = context;
     const { clientHost } = context.client;
     const { groupId, memberId, protocolType, protocols, sessionTimeoutMs } = request;
-    const shard = shardOfMembers(coordinator, context, groupId);
-    const refuse = (error: ErrorCode): void => answer({ errorCode: errorNumber(error), memberId });
+    const shard = shardForMember(coordinator, context, groupId);
+    const reject = (error: ErrorCode): void => respond({ errorCode: errorNumber(error), memberId });
     if (shard === 'INVALID_GROUP_ID') {
-      refuse(shard);
+      reject(shard);
       return;
     }
-    if (sessionTimeoutMs < SESSION_MIN_MS || sessionTimeoutMs > SESSION_MAX_MS) {
-      refuse('INVALID_SESSION_TIMEOUT');
+    if (sessionTimeoutMs < MIN_SESSION_TIMEOUT_MS || sessionTimeoutMs > MAX_SESSION_TIMEOUT_MS) {
+      reject('INVALID_SESSION_TIMEOUT');
       return;
     }
     if (typeof shard === 'string') {
-      refuse(shard);
+      reject(shard);
       return;
     }
     const rebalanceTimeoutMs = version === 0 ? sessionTimeoutMs : request.rebalanceTimeoutMs;
-    // A view would keep the whole request in memory, for as long as the member stays.
-    const own = protocols.map(({ name, metadata }) => ({ name, metadata: new Uint8Array(metadata) }));
-    if (!coordinator.hasRoomFor(clientHost, lengthOf(own.map(({ metadata }) => metadata)))) {
-      refuse('GROUP_MAX_SIZE_REACHED');
+    // Copy the metadata: a view would keep the whole request in memory for the member's lifetime.
+    const copies = protocols.map(({ name, metadata }) => ({ name, metadata: new Uint8Array(metadata) }));
+    if (!coordinator.tryReserve(clientHost, lengthOf(copies.map(({ metadata }) => metadata)))) {
+      reject('GROUP_MAX_SIZE_REACHED');
       return;
     }
     const identity = { memberId, instanceId: request.groupInstanceId, clientId, clientHost };
     const timeouts = { sessionTimeoutMs, rebalanceTimeoutMs };
-    const join = { ...identity, ...timeouts, protocolType, protocols: own, needsKnownId: version >= 4 };
-    shard.join(groupId, join, context.nowMs(), (joined) => answer(responseOf(joined, version)));
+    const join = { ...identity, ...timeouts, protocolType, protocols: copies, needsKnownId: version >= 4 };
+    shard.join(groupId, join, context.nowMs(), (joined) => respond(toJoinResponse(joined, version)));
   });
 
-/** Returns the shard for a member's request. A group without a name can have offsets, but no members. */
-function shardOfMembers(
+/** Returns the shard for a member's request. A group with an empty id can have offsets, but no members. */
+function shardForMember(
   coordinator: GroupCoordinator,
   context: RequestContext,
   group: string,
@@ -83,52 +83,51 @@ function shardOfMembers(
   return group === '' ? 'INVALID_GROUP_ID' : coordinator.shardOf(context, group);
 }
 
-function responseOf(joined: JoinAnswer, version: number) {
+function toJoinResponse(joined: JoinResult, version: number) {
   const { memberId, generation: generationId, protocolType, protocol: protocolName, skipAssignment } = joined;
-  const answered = {
+  const response = {
     errorCode: errorNumber(joined.error),
     memberId,
     generationId,
     protocolType,
     protocolName,
   };
-  // Before version 9, a leader cannot be told to keep the assignments. The response names no leader instead.
-  if (skipAssignment && version < 9) return answered;
+  // Versions before 9 have no skipAssignment, so the response names no leader instead.
+  if (skipAssignment && version < 9) return response;
   const members = joined.members.map(({ id, instanceId: groupInstanceId, metadata }) => ({
     memberId: id,
     groupInstanceId,
     metadata,
   }));
-  return { ...answered, leader: joined.leader, skipAssignment, members };
+  return { ...response, leader: joined.leader, skipAssignment, members };
 }
 
 const heartbeatHandler = (coordinator: GroupCoordinator) =>
-  handler(heartbeat, (context, request, answer) => {
+  handler(heartbeat, (context, request, respond) => {
     const { groupId, generationId, memberId, groupInstanceId: instanceId } = request;
-    const shard = shardOfMembers(coordinator, context, groupId);
+    const shard = shardForMember(coordinator, context, groupId);
     if (typeof shard === 'string') {
-      // Clients do not expect COORDINATOR_LOAD_IN_PROGRESS here. Session timeouts start again once the groups
-      // are loaded.
-      answer({ errorCode: errorNumber(shard === 'COORDINATOR_LOAD_IN_PROGRESS' ? 'NONE' : shard) });
+      // Clients do not expect COORDINATOR_LOAD_IN_PROGRESS here. Session timeouts restart after loading.
+      respond({ errorCode: errorNumber(shard === 'COORDINATOR_LOAD_IN_PROGRESS' ? 'NONE' : shard) });
       return;
     }
     const error = shard.heartbeat(groupId, { memberId, instanceId }, generationId, context.nowMs());
-    answer({ errorCode: errorNumber(error) });
+    respond({ errorCode: errorNumber(error) });
   });
 
-/** Removes several members since version 3, each with its own error. */
+/** Since version 3, a request can remove several members, each with its own error code. */
 const leaveGroupHandler = (coordinator: GroupCoordinator) =>
-  handler(leaveGroup, (context, request, answer) => {
+  handler(leaveGroup, (context, request, respond) => {
     const { groupId } = request;
-    const shard = shardOfMembers(coordinator, context, groupId);
+    const shard = shardForMember(coordinator, context, groupId);
     if (typeof shard === 'string') {
-      answer({ errorCode: errorNumber(shard) });
+      respond({ errorCode: errorNumber(shard) });
       return;
     }
     const nowMs = context.nowMs();
     if (context.version < 3) {
       const leaving = [{ memberId: request.memberId, instanceId: null }];
-      shard.leave(groupId, leaving, nowMs, ([error]) => answer({ errorCode: errorNumber(error) }));
+      shard.leave(groupId, leaving, nowMs, ([error]) => respond({ errorCode: errorNumber(error) }));
       return;
     }
     const leaving = request.members.map(({ memberId, groupInstanceId: instanceId }) => ({
@@ -136,7 +135,7 @@ const leaveGroupHandler = (coordinator: GroupCoordinator) =>
       instanceId,
     }));
     shard.leave(groupId, leaving, nowMs, (errors) =>
-      answer({
+      respond({
         members: leaving.map(({ memberId, instanceId: groupInstanceId }, n) => ({
           memberId,
           groupInstanceId,
@@ -146,25 +145,25 @@ const leaveGroupHandler = (coordinator: GroupCoordinator) =>
     );
   });
 
-/** Answers once the leader's assignments are committed. */
+/** Responds once the leader's assignments are committed. */
 const syncGroupHandler = (coordinator: GroupCoordinator) =>
-  handler(syncGroup, (context, request, answer) => {
+  handler(syncGroup, (context, request, respond) => {
     const { groupId, generationId: generation, memberId, groupInstanceId: instanceId, assignments } = request;
     const { protocolType, protocolName: protocol } = request;
     // Since version 5, members have to name their protocol.
     const isComplete = context.version < 5 || (protocolType !== null && protocol !== null);
-    const shard = isComplete ? shardOfMembers(coordinator, context, groupId) : 'INCONSISTENT_GROUP_PROTOCOL';
+    const shard = isComplete ? shardForMember(coordinator, context, groupId) : 'INCONSISTENT_GROUP_PROTOCOL';
     if (typeof shard === 'string') {
       // Clients do not expect COORDINATOR_LOAD_IN_PROGRESS here. The rebalance was lost with the old
-      // coordinator, so the member has to join again.
-      answer({
+      // coordinator, so the member has to rejoin.
+      respond({
         errorCode: errorNumber(shard === 'COORDINATOR_LOAD_IN_PROGRESS' ? 'REBALANCE_IN_PROGRESS' : shard),
       });
       return;
     }
     const assigned = lengthOf(assignments.map(({ assignment }) => assignment));
-    if (assigned > 0 && !coordinator.hasRoomFor(context.client.clientHost, assigned)) {
-      answer({ errorCode: errorNumber('GROUP_MAX_SIZE_REACHED') });
+    if (assigned > 0 && !coordinator.tryReserve(context.client.clientHost, assigned)) {
+      respond({ errorCode: errorNumber('GROUP_MAX_SIZE_REACHED') });
       return;
     }
     const sync = { memberId, instanceId, generation, protocolType, protocol, assignments };
@@ -173,12 +172,11 @@ const syncGroupHandler = (coordinator: GroupCoordinator) =>
       sync,
       context.nowMs(),
       ({ error, protocolType, protocol: protocolName, assignment }) =>
-        answer({ errorCode: errorNumber(error), protocolType, protocolName, assignment }),
+        respond({ errorCode: errorNumber(error), protocolType, protocolName, assignment }),
     );
   });
 
-/** Kafka's names for the states of a group in the classic protocol. */
-const groupStateNames: Readonly<Record<GroupState, string>> = {
+const classicStateNames: Readonly<Record<GroupState, string>> = {
   empty: 'Empty',
   joining: 'PreparingRebalance',
   syncing: 'CompletingRebalance',
@@ -186,36 +184,36 @@ const groupStateNames: Readonly<Record<GroupState, string>> = {
   dead: 'Dead',
 };
 
-/** Reports a missing group as an error since version 6, and as a group in the state Dead before. */
+/** A missing group is an error since version 6. Earlier versions report it in the state Dead. */
 const describeGroupsHandler = (coordinator: GroupCoordinator) =>
-  handler(describeGroups, (context, request, answer) => {
+  handler(describeGroups, (context, request, respond) => {
     const groups = request.groups.map((groupId) => {
       const shard = coordinator.shardOf(context, groupId);
       if (typeof shard === 'string') return { groupId, errorCode: errorNumber(shard) };
-      const group = shard.groups.get(groupId);
+      const group = shard.classicGroups.get(groupId);
       const authorizedOperations = request.includeAuthorizedOperations
         ? operationsOn(context.rights, 'group', groupId)
         : undefined;
       if (group !== undefined) return { groupId, ...describeClassic(group), authorizedOperations };
-      const isClassic = !shard.consumers.has(groupId);
+      const isClassic = !shard.consumerGroups.has(groupId);
       if (shard.has(groupId) && isClassic)
-        return { groupId, groupState: groupStateNames.empty, authorizedOperations };
-      const missing = { groupId, groupState: groupStateNames.dead };
+        return { groupId, groupState: classicStateNames.empty, authorizedOperations };
+      const missing = { groupId, groupState: classicStateNames.dead };
       if (context.version < 6) return missing;
-      // The message omits the group's name, which may be almost as long as a string in the protocol can be.
+      // The message omits the group id, which may be nearly as long as the protocol's string limit.
       const errorMessage = isClassic
         ? 'The group does not exist.'
         : 'The group is not in the classic protocol.';
       return { ...missing, errorCode: errorNumber('GROUP_ID_NOT_FOUND'), errorMessage };
     });
-    answer({ groups });
+    respond({ groups });
   });
 
-/** Shows only the identities of members during a rebalance, because they have no valid assignments then. */
+/** During a rebalance members have no valid assignments, so only their identities are returned. */
 function describeClassic(group: Group) {
   const isStable = group.state === 'stable';
   return {
-    groupState: groupStateNames[group.state],
+    groupState: classicStateNames[group.state],
     protocolType: group.protocolType ?? '',
     protocolData: isStable ? (group.protocol ?? '') : '',
     members: Array.from(group.members.values(), (member) => {
@@ -228,48 +226,48 @@ function describeClassic(group: Group) {
   };
 }
 
-/** Lists the groups that this broker coordinates. Clients ask every broker. */
+/** Lists the groups that this broker coordinates. Clients query every broker. */
 const listGroupsHandler = (coordinator: GroupCoordinator) =>
-  handler(listGroups, (_context, { statesFilter, typesFilter }, answer) => {
+  handler(listGroups, (_context, { statesFilter, typesFilter }, respond) => {
     const shards = coordinator.allShards();
     if (typeof shards === 'string') {
-      answer({ errorCode: errorNumber(shards) });
+      respond({ errorCode: errorNumber(shards) });
       return;
     }
     const groups = shards.flatMap((shard) =>
       shard.ids().map((groupId) => {
-        const group = shard.groups.get(groupId);
-        const consumers = shard.consumers.get(groupId);
-        if (consumers !== undefined) {
-          const groupState = consumerStateNames[consumers.state];
+        const group = shard.classicGroups.get(groupId);
+        const consumerGroup = shard.consumerGroups.get(groupId);
+        if (consumerGroup !== undefined) {
+          const groupState = consumerStateNames[consumerGroup.state];
           return { groupId, protocolType: CONSUMER_PROTOCOL, groupState, groupType: 'consumer' };
         }
         return {
           groupId,
           protocolType: group?.protocolType ?? '',
-          groupState: groupStateNames[group?.state ?? 'empty'],
+          groupState: classicStateNames[group?.state ?? 'empty'],
           groupType: 'classic',
         };
       }),
     );
-    const isWanted = (filter: readonly string[], value: string): boolean =>
+    const matchesFilter = (filter: readonly string[], value: string): boolean =>
       filter.length === 0 || filter.some((name) => name.toLowerCase() === value.toLowerCase());
-    answer({
+    respond({
       groups: groups.filter(
-        (each) => isWanted(statesFilter, each.groupState) && isWanted(typesFilter, each.groupType),
+        (each) => matchesFilter(statesFilter, each.groupState) && matchesFilter(typesFilter, each.groupType),
       ),
     });
   });
 
-/** Deletes groups with all their offsets, but only groups without members. */
+/** Deletes empty groups and their offsets. */
 const deleteGroupsHandler = (coordinator: GroupCoordinator) =>
-  handler(deleteGroups, (context, { groupsNames }, answer) => {
+  handler(deleteGroups, (context, { groupsNames }, respond) => {
     const results: { groupId: string; errorCode: number }[] = [];
     const add = (groupId: string, errorCode: number): void => {
       results.push({ groupId, errorCode });
-      if (results.length === groupsNames.length) answer({ results });
+      if (results.length === groupsNames.length) respond({ results });
     };
-    if (groupsNames.length === 0) answer({ results });
+    if (groupsNames.length === 0) respond({ results });
     for (const groupId of groupsNames) {
       const shard = coordinator.shardOf(context, groupId);
       if (typeof shard === 'string') add(groupId, errorNumber(shard));
@@ -279,28 +277,25 @@ const deleteGroupsHandler = (coordinator: GroupCoordinator) =>
 
 type Request = Decoded<typeof consumerGroupHeartbeat.request>;
 
-/**
- * Handles the heartbeats of the new protocol, with which members also join, leave and get their partitions
- * (KIP-848).
- */
+/** In the consumer protocol (KIP-848), members join, leave and get their partitions through heartbeats. */
 export const consumerGroupHeartbeatHandler = (coordinator: GroupCoordinator) =>
-  handler(consumerGroupHeartbeat, (context: RemoteContext, request, answer) => {
-    const refuse = (error: ErrorCode, errorMessage: string | null = null): void =>
-      answer({ errorCode: errorNumber(error), errorMessage });
-    const fault = faultOf(request, context.version);
-    if (fault !== undefined) return refuse('INVALID_ARGUMENT', fault);
+  handler(consumerGroupHeartbeat, (context: RemoteContext, request, respond) => {
+    const reject = (error: ErrorCode, errorMessage: string | null = null): void =>
+      respond({ errorCode: errorNumber(error), errorMessage });
+    const violation = validateHeartbeat(request, context.version);
+    if (violation !== undefined) return reject('INVALID_ARGUMENT', violation);
     const { groupId } = request;
-    const shard = shardOfMembers(coordinator, context, groupId);
-    if (typeof shard === 'string') return refuse(shard);
-    const heartbeat = heartbeatOf(context, request);
+    const shard = shardForMember(coordinator, context, groupId);
+    if (typeof shard === 'string') return reject(shard);
+    const heartbeat = toHeartbeatRequest(context, request);
     if (
       heartbeat.topics !== undefined &&
-      !coordinator.hasRoomFor(heartbeat.clientHost, lengthOf(heartbeat.topics ?? []))
+      !coordinator.tryReserve(heartbeat.clientHost, lengthOf(heartbeat.topics ?? []))
     )
-      return refuse('GROUP_MAX_SIZE_REACHED');
-    shard.consumerHeartbeat(groupId, heartbeat, context.cluster.topics, context.nowMs(), (answered) => {
-      const { error, epoch: memberEpoch, assigned } = answered;
-      if (error !== 'NONE') return refuse(error);
+      return reject('GROUP_MAX_SIZE_REACHED');
+    shard.consumerHeartbeat(groupId, heartbeat, context.cluster.topics, context.nowMs(), (result) => {
+      const { error, epoch: memberEpoch, assigned } = result;
+      if (error !== 'NONE') return reject(error);
       const assignment = assigned && {
         topicPartitions: Array.from(assigned, ([topicId, partitions]) => ({
           topicId,
@@ -308,12 +303,15 @@ export const consumerGroupHeartbeatHandler = (coordinator: GroupCoordinator) =>
         })),
       };
       const { memberId } = heartbeat;
-      const heartbeatIntervalMs = shard.heartbeatMsOf(groupId, memberId, context.nowMs());
-      answer({ memberId, memberEpoch, heartbeatIntervalMs, assignment });
+      const heartbeatIntervalMs = shard.heartbeatIntervalMs(groupId, memberId, context.nowMs());
+      respond({ memberId, memberEpoch, heartbeatIntervalMs, assignment });
     });
   });
 
-function heartbeatOf({ clientId, client, rights }: RemoteContext, request: Request): HeartbeatRequest {
+function toHeartbeatRequest(
+  { clientId, client, rights: permissions }: RemoteContext,
+  request: Request,
+): HeartbeatRequest {
   const { memberEpoch: epoch, instanceId, rackId, rebalanceTimeoutMs, topicPartitions } = request;
   return {
     // Before version 1, the coordinator chooses the id of a new member.
@@ -326,7 +324,7 @@ function heartbeatOf({ clientId, client, rights }: RemoteContext, request: Reque
     rebalanceTimeoutMs: rebalanceTimeoutMs < 0 ? undefined : rebalanceTimeoutMs,
     topics: request.subscribedTopicNames ?? undefined,
     pattern: request.subscribedTopicRegex ?? undefined,
-    maySee: rights && ((topic) => rights.may('describe', 'topic', topic)),
+    mayDescribe: permissions && ((topic) => permissions.may('describe', 'topic', topic)),
     assignor: request.serverAssignor ?? undefined,
     owned: topicPartitions
       ? new Map(topicPartitions.map((each) => [each.topicId, each.partitions]))
@@ -334,24 +332,23 @@ function heartbeatOf({ clientId, client, rights }: RemoteContext, request: Reque
   };
 }
 
-/** Returns what is wrong with a request, whatever the state of its group. */
-function faultOf(request: Request, version: number): string | undefined {
+/** Returns an error message if the request is invalid regardless of the group's state. */
+function validateHeartbeat(request: Request, version: number): string | undefined {
   const { memberId, memberEpoch, instanceId, rackId, rebalanceTimeoutMs, topicPartitions } = request;
   if (memberId === '' && (version > 0 || memberEpoch !== 0)) return 'The member id is missing.';
   if (instanceId === '') return 'The instance id is empty.';
   if (rackId === '') return 'The rack id is empty.';
-  if (memberEpoch < -2) return `There is no member epoch ${memberEpoch}.`;
-  if (memberEpoch === -2 && instanceId === null) return 'Only a static member can leave and return.';
+  if (memberEpoch < -2) return `The member epoch ${memberEpoch} is invalid.`;
+  if (memberEpoch === -2 && instanceId === null) return 'Only a static member can leave temporarily.';
   if (memberEpoch !== 0) return undefined;
-  if (rebalanceTimeoutMs < 0) return 'A member that joins has to give a rebalance timeout.';
+  if (rebalanceTimeoutMs < 0) return 'A joining member must set a rebalance timeout.';
   if (topicPartitions === null || topicPartitions.length > 0)
-    return 'A member that joins has to say that it has no partitions.';
+    return 'A joining member must send an empty list of owned partitions.';
   if (request.subscribedTopicNames === null && request.subscribedTopicRegex === null)
-    return 'A member that joins has to say which topics it reads.';
+    return 'A joining member must subscribe to topic names or a pattern.';
   return undefined;
 }
 
-/** Kafka's names for the states of a group in the new protocol. */
 const consumerStateNames: Readonly<Record<ConsumerGroupState, string>> = {
   empty: 'Empty',
   assigning: 'Assigning',
@@ -359,7 +356,6 @@ const consumerStateNames: Readonly<Record<ConsumerGroupState, string>> = {
   stable: 'Stable',
 };
 
-/** Describes groups in the new protocol, with the current and the target assignment of each member. */
 const consumerGroupDescribeHandler = (coordinator: GroupCoordinator) =>
   asyncHandler(
     consumerGroupDescribe,
@@ -369,7 +365,7 @@ const consumerGroupDescribeHandler = (coordinator: GroupCoordinator) =>
         const shard =
           cluster === undefined ? 'COORDINATOR_NOT_AVAILABLE' : coordinator.shardOf(context, groupId);
         if (typeof shard === 'string') return { groupId, errorCode: errorNumber(shard) };
-        const group = shard.consumers.get(groupId);
+        const group = shard.consumerGroups.get(groupId);
         if (group !== undefined)
           return {
             ...describeConsumer(group, (topicId) => cluster?.topicById(topicId)?.name),
@@ -384,7 +380,7 @@ const consumerGroupDescribeHandler = (coordinator: GroupCoordinator) =>
     },
   );
 
-/** Leaves out deleted topics, because their names are not known any more. */
+/** Omits deleted topics, because their names are no longer known. */
 function describeConsumer(group: ConsumerGroup, nameOf: (topicId: string) => string | undefined) {
   const assignment = (partitions: Iterable<readonly [string, Iterable<number>]>) => ({
     topicPartitions: [...partitions].flatMap(([topicId, numbers]) => {
@@ -414,7 +410,7 @@ function describeConsumer(group: ConsumerGroup, nameOf: (topicId: string) => str
   };
 }
 
-/** Returns what the broker knows of the cluster, or undefined if the main thread does not answer. */
+/** Returns the cluster metadata, or undefined if the main thread does not respond. */
 async function clusterOf(context: RequestContext): Promise<MetadataCache | undefined> {
   if (context.cluster !== undefined) return context.cluster;
   try {

@@ -1,5 +1,3 @@
-// The handlers that commit, fetch and delete the offsets of groups.
-
 import { type ErrorCode, errorNumber } from '../../engine/common/errors.ts';
 import type { RemoteClient, RequestClient } from '../../rpc/broker/context.ts';
 import { handler, type RequestContext, type RequestHandler } from '../../rpc/broker/context.ts';
@@ -16,10 +14,10 @@ import { CONSUMER_PROTOCOL, decodeSubscription } from '../protocol/consumer-prot
 import { offsetCommit, offsetDelete, offsetFetch } from '../protocol/groups.ts';
 import type { GroupCoordinator } from './group-coordinator.ts';
 
-/** Since this version, requests about offsets name topics by their ids. */
-const IDS_FROM = 10;
-/** Kafka's default for offset.metadata.max.bytes. Kafka, too, counts characters instead of bytes. */
-const METADATA_LENGTH_MAX = 4_096;
+/** Since this version, OffsetCommit and OffsetFetch identify topics by id. */
+const TOPIC_IDS_VERSION = 10;
+/** Kafka's default for offset.metadata.max.bytes. Like Kafka, this counts characters, not bytes. */
+const MAX_METADATA_LENGTH = 4_096;
 
 export function offsetHandlers(
   groups: GroupCoordinator,
@@ -33,82 +31,82 @@ export function offsetHandlers(
   ];
 }
 
-/** Writes all offsets of a request as one batch, so that either all of them are committed or none. */
+/** Writes all offsets of a request as one batch, so that they are committed atomically. */
 const offsetCommitHandler = (coordinator: GroupCoordinator) =>
-  handler(offsetCommit, (context, request, answer) => {
+  handler(offsetCommit, (context, request, respond) => {
     const { groupId, memberId, groupInstanceId, generationIdOrMemberEpoch } = request;
-    const topics = namedTopics(context, request.topics, context.version >= IDS_FROM);
-    const respond = (error: ErrorCode): void => answer({ topics: outcomesOf(topics, error) });
+    const topics = resolveTopicNames(context, request.topics, context.version >= TOPIC_IDS_VERSION);
+    const respondAll = (error: ErrorCode): void => respond({ topics: commitResults(topics, error) });
     const shard = coordinator.shardOf(context, groupId);
     if (typeof shard === 'string') {
-      respond(shard);
+      respondAll(shard);
       return;
     }
-    const profile = shard.consumers.get(groupId)?.members.get(memberId)?.profile;
-    // Members in the new protocol (KIP-848) have to send their epoch, which older versions do not carry.
+    const profile = shard.consumerGroups.get(groupId)?.members.get(memberId)?.profile;
+    // Members in the consumer protocol (KIP-848) must send their epoch, which older versions do not carry.
     if (profile?.classic === null && context.version < 9) {
-      respond('UNSUPPORTED');
+      respondAll('UNSUPPORTED');
       return;
     }
     const nowMs = context.nowMs();
     const member = { memberId, instanceId: groupInstanceId, generation: generationIdOrMemberEpoch };
     const offsets = committedOffsets(context, topics, nowMs, shard, request);
-    slowDown(coordinator, context, shard, groupId, offsets);
+    throttle(coordinator, context, shard, groupId, offsets);
     shard.commit({ group: groupId, ...member, offsets }, nowMs, (error) => {
       // Clients know GROUP_ID_NOT_FOUND only since version 9.
-      respond(error === 'GROUP_ID_NOT_FOUND' && context.version < 9 ? 'ILLEGAL_GENERATION' : error);
+      respondAll(error === 'GROUP_ID_NOT_FOUND' && context.version < 9 ? 'ILLEGAL_GENERATION' : error);
     });
   });
 
-/** From this version on, the request itself adds the group to the transaction. */
-const TXN_ADDS_FROM = 5;
-/** From this version on, requests name topics by their ids. */
-const TXN_IDS_FROM = 6;
+/** Since this version, TxnOffsetCommit itself adds the group to the transaction. */
+const TXN_IMPLICIT_ADD_VERSION = 5;
+/** Since this version, TxnOffsetCommit identifies topics by id. */
+const TXN_TOPIC_IDS_VERSION = 6;
 
-/** Stores offsets that become valid when the transaction commits. */
+/** Stores offsets that take effect when the transaction commits. */
 const txnOffsetCommitHandler = (coordinator: GroupCoordinator, transactions: TransactionCoordinator) =>
-  handler(txnOffsetCommit, (context, request, answer) => {
+  handler(txnOffsetCommit, (context, request, respond) => {
     const { transactionalId, groupId, producerId, producerEpoch } = request;
     const { memberId, groupInstanceId: instanceId, generationIdOrMemberEpoch: generation } = request;
-    const topics = namedTopics(context, request.topics, context.version >= TXN_IDS_FROM);
+    const topics = resolveTopicNames(context, request.topics, context.version >= TXN_TOPIC_IDS_VERSION);
     const producer = { producerId, producerEpoch };
-    const respond = (error: ErrorCode): void => answer({ topics: outcomesOf(topics, error) });
+    const respondAll = (error: ErrorCode): void => respond({ topics: commitResults(topics, error) });
     const commit = async (): Promise<void> => {
       const topic = await offsetsPartitionOf(context, groupId);
       if (topic === undefined) {
-        respond('COORDINATOR_NOT_AVAILABLE');
+        respondAll('COORDINATOR_NOT_AVAILABLE');
         return;
       }
-      const isNew = context.version >= TXN_ADDS_FROM;
-      const error = await transactions.join(transactionalId, producer, [topic], isNew);
+      const shouldAdd = context.version >= TXN_IMPLICIT_ADD_VERSION;
+      const error = await transactions.join(transactionalId, producer, [topic], shouldAdd);
       if (error !== 'NONE') {
-        respond(error);
+        respondAll(error);
         return;
       }
       const shard = coordinator.shardOf(context, groupId);
       if (typeof shard === 'string') {
-        respond(shard);
+        respondAll(shard);
         return;
       }
       const nowMs = context.nowMs();
       const offsets = committedOffsets(context, topics, nowMs, shard, request);
-      slowDown(coordinator, context, shard, groupId, offsets);
+      throttle(coordinator, context, shard, groupId, offsets);
       shard.commit(
         { group: groupId, memberId, instanceId, generation, offsets, producer },
         nowMs,
-        (outcome) => respond(outcome === 'GROUP_ID_NOT_FOUND' ? 'ILLEGAL_GENERATION' : outcome),
+        (outcome) => respondAll(outcome === 'GROUP_ID_NOT_FOUND' ? 'ILLEGAL_GENERATION' : outcome),
       );
     };
     const shard = coordinator.shardOf(context, groupId);
-    if (typeof shard === 'string') respond(shard);
+    if (typeof shard === 'string') respondAll(shard);
     else commit().catch(context.failed);
   });
 
-/** What an offset takes in memory, beside its metadata. */
+/** The memory usage of an offset, excluding its metadata. */
 const OFFSET_BYTES = 250;
 
-/** Lets a client pause that fills the memory with offsets of ever new groups or partitions. */
-function slowDown(
+/** Mutes a client that fills the memory by committing offsets for more and more groups or partitions. */
+function throttle(
   coordinator: GroupCoordinator,
   { client }: { readonly client: RequestClient | RemoteClient },
   shard: GroupShard,
@@ -122,8 +120,8 @@ function slowDown(
     if (before === undefined) bytes += OFFSET_BYTES;
     bytes += Math.max(0, (value?.metadata.length ?? 0) - (before?.metadata.length ?? 0));
   }
-  const pauseMs = bytes === 0 ? 0 : coordinator.pauseAfter(client.clientHost, bytes);
-  if (pauseMs > 0) client.holdUp(pauseMs);
+  const muteMs = bytes === 0 ? 0 : coordinator.throttleMs(client.clientHost, bytes);
+  if (muteMs > 0) client.holdUp(muteMs);
 }
 
 interface RequestedTopic {
@@ -131,11 +129,10 @@ interface RequestedTopic {
   readonly topicId: string;
 }
 
-/** A topic of a request. Its name is undefined if there is no topic with this id. */
+/** A requested topic. `name` is undefined if no topic has its id. */
 type Named<Topic> = Omit<Topic, 'name'> & { readonly name: string | undefined };
 
-/** Finds the names of topics that a request gives by their ids. */
-function namedTopics<Topic extends RequestedTopic>(
+function resolveTopicNames<Topic extends RequestedTopic>(
   { cluster }: RequestContext,
   topics: readonly Topic[],
   isById: boolean,
@@ -154,8 +151,8 @@ interface CommittedTopic extends RequestedTopic {
   }[];
 }
 
-/** Returns the topics for the response to a commit. Some partitions may have an error of their own. */
-function outcomesOf(topics: readonly Named<CommittedTopic>[], error: ErrorCode) {
+/** Builds the topics of a commit response. A partition may have an error of its own. */
+function commitResults(topics: readonly Named<CommittedTopic>[], error: ErrorCode) {
   const errorOf = (name: string | undefined, metadata: string | null): ErrorCode => {
     if (name === undefined) return 'UNKNOWN_TOPIC_ID';
     return error === 'NONE' && isTooLong(metadata) ? 'OFFSET_METADATA_TOO_LARGE' : error;
@@ -171,9 +168,9 @@ function outcomesOf(topics: readonly Named<CommittedTopic>[], error: ErrorCode) 
 }
 
 /**
- * Converts the offsets of a request to the form that groups store, and leaves out those that are refused.
- * Each offset is stored with the id of the topic that the member reads. If this broker knows no such topic
- * yet, the offset belongs to no topic: it is better for the group to read records twice than to skip some.
+ * Converts the offsets of a request to their stored form, omitting rejected ones. Each offset is stored with
+ * the id of the topic that the member reads. If this broker does not know the topic yet, the offset belongs
+ * to no topic: reading records twice is better than skipping some.
  */
 function committedOffsets(
   { cluster }: RequestContext,
@@ -205,7 +202,7 @@ function committedOffsets(
 }
 
 function isTooLong(metadata: string | null): boolean {
-  return metadata !== null && metadata.length > METADATA_LENGTH_MAX;
+  return metadata !== null && metadata.length > MAX_METADATA_LENGTH;
 }
 
 const NO_ID = '';
@@ -214,64 +211,64 @@ interface FetchedTopic extends RequestedTopic {
   readonly partitionIndexes: readonly number[];
 }
 
-/** Serves several groups since version 8. Returns all offsets of a group if its `topics` are null. */
+/** Since version 8, a request can name several groups. If `topics` is null, all offsets are returned. */
 const offsetFetchHandler = (coordinator: GroupCoordinator) =>
-  handler(offsetFetch, (context, request, answer) => {
+  handler(offsetFetch, (context, request, respond) => {
     const { requireStable } = request;
     if (context.version >= 8) {
-      answer({
+      respond({
         groups: request.groups.map(({ groupId, memberId, memberEpoch, topics }) => {
           const shard = coordinator.shardToRead(context, groupId);
-          const group = typeof shard === 'string' ? undefined : shard.consumers.get(groupId);
+          const group = typeof shard === 'string' ? undefined : shard.consumerGroups.get(groupId);
           const error = group?.fetchError(memberId, memberEpoch) ?? 'NONE';
           if (error !== 'NONE') return { groupId, errorCode: errorNumber(error) };
-          const named = topics && namedTopics(context, topics, context.version >= IDS_FROM);
-          return committedOf(coordinator, context, groupId, named, requireStable);
+          const named = topics && resolveTopicNames(context, topics, context.version >= TOPIC_IDS_VERSION);
+          return fetchCommitted(coordinator, context, groupId, named, requireStable);
         }),
       });
       return;
     }
     const topics = request.topics?.map((topic) => ({ ...topic, topicId: NO_ID })) ?? null;
-    const { errorCode, topics: committed } = committedOf(
+    const { errorCode, topics: committed } = fetchCommitted(
       coordinator,
       context,
       request.groupId,
       topics,
       requireStable,
     );
-    answer({ errorCode, topics: committed });
+    respond({ errorCode, topics: committed });
   });
 
-/** Returns committed offsets. With `isStable`, offsets that a pending transaction may change get an error. */
-function committedOf(
+/** Returns committed offsets. With `requireStable`, offsets that a pending transaction may change get an error. */
+function fetchCommitted(
   coordinator: GroupCoordinator,
   context: RequestContext,
   groupId: string,
   requested: readonly Named<FetchedTopic>[] | null,
-  isStable: boolean,
+  requireStable: boolean,
 ) {
   const shard = coordinator.shardToRead(context, groupId);
-  const isRefused = typeof shard === 'string';
-  const errorCode = errorNumber(isRefused ? shard : 'NONE');
-  // Versions 0 and 1 have no error for the whole response, so each partition carries it.
-  if (isRefused && context.version >= 2) return { groupId, errorCode, topics: [] };
+  const isRejected = typeof shard === 'string';
+  const errorCode = errorNumber(isRejected ? shard : 'NONE');
+  // Versions 0 and 1 have no top-level error code, so each partition carries it.
+  if (isRejected && context.version >= 2) return { groupId, errorCode, topics: [] };
   const committedAt = (name: string | undefined, partitionIndex: number) => {
     const nothing = { partitionIndex, committedOffset: -1, committedLeaderEpoch: -1, metadata: '' };
     if (name === undefined) return { ...nothing, errorCode: errorNumber('UNKNOWN_TOPIC_ID') };
-    if (isRefused) return { ...nothing, errorCode };
-    if (isStable && shard.offsets.isUnstable(groupId, name, partitionIndex))
+    if (isRejected) return { ...nothing, errorCode };
+    if (requireStable && shard.offsets.isUnstable(groupId, name, partitionIndex))
       return { ...nothing, errorCode: errorNumber('UNSTABLE_OFFSET_COMMIT') };
     const topic = context.cluster?.topics.get(name);
-    // Members name their partitions, while tools ask for all offsets of a group.
+    // Members list their partitions, while tools request all offsets of a group.
     const isMember = requested !== null && topic?.partitions[partitionIndex] !== undefined;
-    const isNext = isMember && shard.begins(groupId, name, partitionIndex, topic.topicId);
-    const found = shownTo(context, name, shard.offsets.committed(groupId, name, partitionIndex));
-    if (isNext && (found?.offset ?? -1) < 0) return { ...nothing, committedOffset: 0, errorCode };
+    const isRecreated = isMember && shard.startReading(groupId, name, partitionIndex, topic.topicId);
+    const found = toClientOffset(context, name, shard.offsets.committed(groupId, name, partitionIndex));
+    if (isRecreated && (found?.offset ?? -1) < 0) return { ...nothing, committedOffset: 0, errorCode };
     if (found === undefined) return { ...nothing, errorCode };
     const { offset: committedOffset, leaderEpoch: committedLeaderEpoch, metadata } = found;
     return { partitionIndex, committedOffset, committedLeaderEpoch, metadata, errorCode };
   };
-  const topics = (requested ?? (isRefused ? [] : allOf(context, shard, groupId))).map(
+  const topics = (requested ?? (isRejected ? [] : topicsWithOffsets(context, shard, groupId))).map(
     ({ name, topicId, partitionIndexes }) => ({
       name: name ?? '',
       topicId,
@@ -281,42 +278,46 @@ function committedOf(
   return { groupId, errorCode, topics };
 }
 
-/** Returns all topics with offsets. Where clients name topics by their ids, deleted topics are left out. */
-function allOf({ cluster, version }: RequestContext, shard: GroupShard, groupId: string): FetchedTopic[] {
+/** Returns all topics with offsets. Versions that identify topics by id omit deleted topics. */
+function topicsWithOffsets(
+  { cluster, version }: RequestContext,
+  shard: GroupShard,
+  groupId: string,
+): FetchedTopic[] {
   const all = Array.from(shard.offsets.allCommitted(groupId), ([name, offsets]) => ({
     name,
     topicId: cluster?.topics.get(name)?.topicId ?? NO_ID,
     partitionIndexes: [...offsets.keys()],
   }));
-  return version >= IDS_FROM ? all.filter(({ topicId }) => topicId !== NO_ID) : all;
+  return version >= TOPIC_IDS_VERSION ? all.filter(({ topicId }) => topicId !== NO_ID) : all;
 }
 
 /** Returns the offset without the topic id that the broker added, or undefined if the topic was deleted. */
-function shownTo({ cluster }: RequestContext, topic: string, committed?: CommittedOffset) {
+function toClientOffset({ cluster }: RequestContext, topic: string, committed?: CommittedOffset) {
   if (committed === undefined || cluster === undefined) return committed;
   const id = topicIdIn(committed.metadata);
   if (id !== undefined && id !== cluster.topics.get(topic)?.topicId) return undefined;
   return { ...committed, metadata: withoutAddedId(committed.metadata) };
 }
 
-/** Deletes a group's offsets for topics that none of its members subscribes to any more. */
+/** Deletes a group's offsets for topics that none of its members subscribes to. */
 const offsetDeleteHandler = (coordinator: GroupCoordinator) =>
-  handler(offsetDelete, (context, { groupId, topics }, answer) => {
-    const refuse = (error: ErrorCode): void => answer({ errorCode: errorNumber(error) });
+  handler(offsetDelete, (context, { groupId, topics }, respond) => {
+    const reject = (error: ErrorCode): void => respond({ errorCode: errorNumber(error) });
     const shard = coordinator.shardOf(context, groupId);
-    if (typeof shard === 'string') return refuse(shard);
-    if (!shard.has(groupId)) return refuse('GROUP_ID_NOT_FOUND');
-    const group = shard.groups.get(groupId);
-    const consumers = shard.consumers.get(groupId);
-    const read = topics.map(({ name }) => name).filter((name) => consumers?.subscribesTo(name));
+    if (typeof shard === 'string') return reject(shard);
+    if (!shard.has(groupId)) return reject('GROUP_ID_NOT_FOUND');
+    const group = shard.classicGroups.get(groupId);
+    const consumerGroup = shard.consumerGroups.get(groupId);
+    const read = topics.map(({ name }) => name).filter((name) => consumerGroup?.subscribesTo(name));
     const subscribed = group === undefined ? new Set(read) : subscriptionOf(group);
-    if (subscribed === undefined) return refuse('NON_EMPTY_GROUP');
+    if (subscribed === undefined) return reject('NON_EMPTY_GROUP');
     const deleted = topics.flatMap(({ name: topic, partitions }) =>
       subscribed.has(topic) ? [] : partitions.map(({ partitionIndex: partition }) => ({ topic, partition })),
     );
     shard.deleteOffsets(groupId, deleted, (error) => {
-      if (error !== 'NONE') return refuse(error);
-      answer({
+      if (error !== 'NONE') return reject(error);
+      respond({
         topics: topics.map(({ name, partitions }) => {
           const errorCode = errorNumber(subscribed.has(name) ? 'GROUP_SUBSCRIBED_TO_TOPIC' : 'NONE');
           return {
@@ -332,7 +333,7 @@ const offsetDeleteHandler = (coordinator: GroupCoordinator) =>
 function subscriptionOf({ members, protocolType }: Group): ReadonlySet<string> | undefined {
   if (members.size > 0 && protocolType !== CONSUMER_PROTOCOL) return undefined;
   try {
-    // A member names the same topics for each assignor.
+    // A member lists the same topics for every assignor.
     const topics = Array.from(
       members.values(),
       ({ protocols }) => decodeSubscription(protocols[0].metadata).topics,

@@ -64,9 +64,9 @@ export function encodeShardRecord(
 }
 
 /**
- * Returns undefined for a record of an unknown kind, and for a malformed one: any client can write to the
- * topic, and must not keep its groups from being loaded. The key versions 10000 and 10001 must stay unused:
- * older directories hold the states and properties of share groups under them.
+ * Returns undefined for an unknown or malformed record: any client can write to the topic, and that must not
+ * prevent groups from loading. The key versions 10000 and 10001 must stay unused: older data directories hold
+ * the states and properties of share groups under them.
  */
 export function decodeShardRecord(
   key: Uint8Array,
@@ -118,12 +118,11 @@ function decode(key: Uint8Array, value: Uint8Array | null, clock: SteadyClock): 
   };
 }
 
-/** The bytes are a view of memory that is shared with many other records. */
+/** Decoded bytes are a view of a buffer that many other records share. */
 function copyOf(bytes: Uint8Array): Uint8Array {
   return new Uint8Array(bytes);
 }
 
-/** How one part of a group is stored. */
 interface PartCodec<Value> {
   readonly key: typeof consumerGroupKey | typeof consumerMemberKey;
   encode(value: Value, clock: SteadyClock): Buffer;
@@ -161,7 +160,6 @@ const codecs: { readonly [Part in PartName]: PartCodec<PartValue<Part>> } = {
   progress: { key: memberStateKey, encode: encodeProgress, decode: decodeProgress },
 };
 
-/** Encodes a record of a group in the newer protocol as Kafka stores it. */
 function encodeConsumerRecord(
   record: ConsumerRecord,
   clock: SteadyClock,
@@ -223,7 +221,7 @@ function decodeProfile(bytes: Uint8Array): MemberProfile {
     classic: classic?.supportedProtocols.length
       ? {
           sessionTimeoutMs: classic.sessionTimeoutMs,
-          // The bytes are a view of memory that is shared with many other records.
+          // Copy the bytes: they are a view of a buffer that many other records share.
           protocols: classic.supportedProtocols.map(({ name, metadata }) => ({
             name,
             metadata: new Uint8Array(metadata),

@@ -1,5 +1,5 @@
-// Subscription patterns have RE2's syntax, as in Kafka. RE2 matches in linear time, whereas JavaScript's
-// regular expressions can backtrack for ever on a short name.
+// Subscription patterns use RE2 syntax, as in Kafka. RE2 matches in linear time, whereas JavaScript's regular
+// expressions can backtrack catastrophically even on a short name.
 import type { RE2JS } from 're2js';
 import { packageModule } from '../../engine/common/package-files.ts';
 

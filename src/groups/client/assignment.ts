@@ -1,60 +1,60 @@
 import type { TopicPartitions } from '../core/assignors/assignor.ts';
-import { type FeedHost, type FetchedBatch, offsetOf, PartitionFeed } from './partition-feed.ts';
+import { type FetchedBatch, type FetcherHost, offsetOf, PartitionFetcher } from './partition-feed.ts';
 import type { StartPosition } from './types.ts';
 
-/** The partitions that a consumer reads now. They take turns in handing out what they have fetched. */
+/** The partitions that a consumer currently reads. Their fetched records are delivered round-robin. */
 export class Assignment {
-  readonly #host: Omit<FeedHost, 'ready'>;
-  #feeds: PartitionFeed[] = [];
-  #turn = 0;
+  readonly #host: Omit<FetcherHost, 'onRecords'>;
+  #fetchers: PartitionFetcher[] = [];
+  #lastIndex = 0;
   #isPaused = false;
   #wake: () => void = () => undefined;
 
-  constructor(host: Omit<FeedHost, 'ready'>) {
+  constructor(host: Omit<FetcherHost, 'onRecords'>) {
     this.#host = host;
   }
 
-  get feeds(): readonly PartitionFeed[] {
-    return this.#feeds;
+  get fetchers(): readonly PartitionFetcher[] {
+    return this.#fetchers;
   }
 
-  /** `topicIds`: the topics for which the positions were found. */
+  /** `topicIds` identifies the topics that the start positions belong to. */
   add(
     partitions: TopicPartitions,
     topicIds: ReadonlyMap<string, string | undefined>,
     startOf: (topic: string, partition: number) => StartPosition,
   ): void {
-    const host: FeedHost = { ...this.#host, ready: () => this.wake() };
+    const host: FetcherHost = { ...this.#host, onRecords: () => this.wake() };
     for (const [topic, numbers] of partitions) {
       for (const partition of numbers) {
         if (this.find(topic, partition) !== undefined) continue;
         const start = startOf(topic, partition);
-        const feed = new PartitionFeed(host, { topic, partition, topicId: topicIds.get(topic) }, start);
-        feed.committed = offsetOf(start) ?? -1;
-        if (this.#isPaused) feed.pause();
-        this.#feeds.push(feed);
+        const fetcher = new PartitionFetcher(host, { topic, partition, topicId: topicIds.get(topic) }, start);
+        fetcher.committed = offsetOf(start) ?? -1;
+        if (this.#isPaused) fetcher.pause();
+        this.#fetchers.push(fetcher);
       }
     }
   }
 
-  find(topic: string, partition: number): PartitionFeed | undefined {
-    return this.#feeds.find((feed) => feed.topic === topic && feed.partition === partition);
+  find(topic: string, partition: number): PartitionFetcher | undefined {
+    return this.#fetchers.find((fetcher) => fetcher.topic === topic && fetcher.partition === partition);
   }
 
-  /** Removes these partitions, of which nothing more is handed out, and returns their feeds. */
-  remove(partitions: TopicPartitions): PartitionFeed[] {
-    const isRemoved = ({ topic, partition }: PartitionFeed): boolean =>
+  /** Stops delivering these partitions, and returns their closed fetchers. */
+  remove(partitions: TopicPartitions): PartitionFetcher[] {
+    const isRemoved = ({ topic, partition }: PartitionFetcher): boolean =>
       partitions.get(topic)?.includes(partition) === true;
-    const removed = this.#feeds.filter(isRemoved);
-    this.#feeds = this.#feeds.filter((feed) => !isRemoved(feed));
-    for (const feed of removed) feed.close();
+    const removed = this.#fetchers.filter(isRemoved);
+    this.#fetchers = this.#fetchers.filter((fetcher) => !isRemoved(fetcher));
+    for (const fetcher of removed) fetcher.close();
     return removed;
   }
 
-  clear(): PartitionFeed[] {
-    const all = this.#feeds;
-    this.#feeds = [];
-    for (const feed of all) feed.close();
+  clear(): PartitionFetcher[] {
+    const all = this.#fetchers;
+    this.#fetchers = [];
+    for (const fetcher of all) fetcher.close();
     this.wake();
     return all;
   }
@@ -62,28 +62,28 @@ export class Assignment {
   /** Pauses all partitions until resume(), including those that are added later. */
   pause(): void {
     this.#isPaused = true;
-    for (const feed of this.#feeds) feed.pause();
+    for (const fetcher of this.#fetchers) fetcher.pause();
   }
 
   resume(): void {
     this.#isPaused = false;
-    for (const feed of this.#feeds) feed.resume();
+    for (const fetcher of this.#fetchers) fetcher.resume();
   }
 
-  /** Returns what the next partition with records has fetched. */
+  /** Returns the next batch from the next partition that has one. */
   take(): FetchedBatch | undefined {
-    const { length } = this.#feeds;
+    const { length } = this.#fetchers;
     for (let n = 1; n <= length; n++) {
-      const index = (this.#turn + n) % length;
-      const batch = this.#feeds[index].take();
+      const index = (this.#lastIndex + n) % length;
+      const batch = this.#fetchers[index].take();
       if (batch === undefined) continue;
-      this.#turn = index;
+      this.#lastIndex = index;
       return batch;
     }
     return undefined;
   }
 
-  /** Resolves when there may be records again, or when `wake` is called. */
+  /** Resolves when records may be available, or when wake() is called. */
   changed(): Promise<void> {
     return new Promise((resolve) => {
       this.#wake = resolve;

@@ -16,22 +16,22 @@ import type { StartPosition } from './types.ts';
 
 export interface ConsumerOptions<V = Buffer | null> {
   /**
-   * The consumer group. Its members share the partitions, and commit their offsets. Without a group, the
-   * consumer reads all partitions, beginning at `from`.
+   * The consumer group. Its members share the partitions and commit their offsets. Without a group, the
+   * consumer reads all partitions, starting at `from`.
    */
   readonly group?: string;
-  /** Names or patterns. Topics that do not exist yet are read once they do. */
+  /** Topic names or patterns. A topic that does not exist yet is read once it is created. */
   readonly topics: string | RegExp | readonly (string | RegExp)[];
-  /** Where to begin in a partition for which the group has committed nothing. Default: 'earliest'. */
+  /** Where to start in a partition that has no committed offset. Default: 'earliest'. */
   readonly from?: 'earliest' | 'latest' | Date;
-  /** Decodes the values, for example `json`. Default: they stay Buffers. */
+  /** Decodes the values, for example `json`. Default: values are Buffers. */
   readonly value?: ValueDecoder<V>;
-  /** Names a static member: it gets its partitions back when it returns within the session timeout. */
+  /** Makes this a static member, which keeps its partitions if it rejoins within the session timeout. */
   readonly instanceId?: string;
   readonly clientId?: string;
   /**
-   * The assignors that may distribute the partitions, the preferred one first. All members of a group need
-   * one in common. Default: cooperative-sticky.
+   * The supported assignors, in order of preference. All members of a group need one in common. Default:
+   * cooperative-sticky.
    */
   readonly assignors?: readonly string[];
   /** The group removes a member that has sent no heartbeat for this long. */
@@ -40,15 +40,15 @@ export interface ConsumerOptions<V = Buffer | null> {
   readonly rebalanceTimeoutMs?: number;
   /** How often offsets are committed in the background. */
   readonly commitEveryMs?: number;
-  /** How many bytes are fetched at once from a partition. About three times as much is kept in memory. */
+  /** The maximum bytes per fetch from a partition. About three times as much is kept in memory. */
   readonly maxBytes?: number;
   /**
-   * Which records of transactions are read. Default: 'read_committed', only those of committed transactions.
+   * Which transactional records are read. Default: 'read_committed', only those of committed transactions.
    */
   readonly isolation?: Isolation;
   /** Skips batches that cannot be decoded, and emits a 'warning' for each. Default: the partition waits. */
   readonly skipUnreadable?: boolean;
-  /** Closes the consumer when it aborts. */
+  /** Closes the consumer when aborted. */
   readonly signal?: AbortSignal;
 }
 
@@ -62,7 +62,7 @@ export interface CheckedOptions<V> {
   readonly clientId: string;
   readonly assignors: readonly string[];
   readonly sessionTimeoutMs: number;
-  readonly heartbeatEveryMs: number;
+  readonly heartbeatIntervalMs: number;
   readonly rebalanceTimeoutMs: number;
   readonly commitEveryMs: number;
   readonly maxBytes: number;
@@ -88,34 +88,34 @@ const OPTIONS = [
   'signal',
 ];
 
-/** Options of other clients and of run(), with what to use instead. */
-const ELSEWHERE = {
+/** Hints for options that belong to other clients or to run(). */
+const OPTION_HINTS = {
   fromBeginning: "Use from: 'earliest', which is the default.",
-  autoCommit: 'Records are committed once they are done: when the loop asks for the next one.',
+  autoCommit: 'Records are committed once they are done: when the loop requests the next one.',
   concurrency: 'It is an option of run(handler, { concurrency }).',
   retries: 'It is an option of run(handler, { retries }).',
   orderBy: 'It is an option of run(handler, { orderBy }).',
   onFailure: 'It is an option of run(handler, { onFailure }).',
 };
 
-/** Kafka's defaults are 45 s and 5 min. A thread of this process that is silent for ten seconds hangs. */
+/** Kafka's defaults are 45 s and 5 min, but a thread of this process that is silent for 10 s is hung. */
 const SESSION_TIMEOUT_MS = 10_000;
 const REBALANCE_TIMEOUT_MS = 60_000;
-const COMMIT_EVERY_MS = 1_000;
+const COMMIT_INTERVAL_MS = 1_000;
 const MAX_BYTES = 1 << 20;
-const TEXT_LENGTH_MAX = 1_000;
-const HEARTBEATS_A_SESSION = 5;
-/** Members hear of a rebalance with a heartbeat, and within one process that costs little. */
-const HEARTBEAT_EVERY_MAX_MS = 250;
+const MAX_STRING_LENGTH = 1_000;
+const HEARTBEATS_PER_SESSION = 5;
+/** Members learn of a rebalance through heartbeats, which are cheap within one process. */
+const MAX_HEARTBEAT_INTERVAL_MS = 250;
 
 export function checkOptions<V>(options: ConsumerOptions<V>): CheckedOptions<V> {
-  requireOptions('consumer options', options, OPTIONS, ELSEWHERE);
+  requireOptions('consumer options', options, OPTIONS, OPTION_HINTS);
   const { group, instanceId, clientId = 'tidemark', value, signal } = options;
-  requireText('group', group);
-  requireText('instanceId', instanceId);
-  requireText('clientId', clientId);
+  checkOptionalString('group', group);
+  checkOptionalString('instanceId', instanceId);
+  checkOptionalString('clientId', clientId);
   if (instanceId !== undefined && group === undefined)
-    throw new TidemarkError('INVALID_ARGUMENT', 'instanceId names a member of a group: give group too.');
+    throw new TidemarkError('INVALID_ARGUMENT', 'instanceId identifies a member of a group: set group too.');
   requireSerializer(value, 'decode');
   if (signal !== undefined && typeof signal?.addEventListener !== 'function') {
     throw new TidemarkError(
@@ -124,14 +124,14 @@ export function checkOptions<V>(options: ConsumerOptions<V>): CheckedOptions<V> 
     );
   }
   const { topics } = options;
-  const asked = Array.isArray(topics) ? topics : [topics];
-  if (asked.length === 0 || !asked.every((topic) => isName(topic) || isRegExp(topic))) {
+  const requested = Array.isArray(topics) ? topics : [topics];
+  if (requested.length === 0 || !requested.every((topic) => isName(topic) || isRegExp(topic))) {
     throw new TidemarkError(
       'INVALID_ARGUMENT',
       `topics must be the name of a topic, a pattern, or an array of them; got ${show(topics)}.`,
     );
   }
-  for (const topic of asked) if (isName(topic)) checkTopicName(topic);
+  for (const topic of requested) if (isName(topic)) checkTopicName(topic);
   const { assignors = ['cooperative-sticky'], sessionTimeoutMs = SESSION_TIMEOUT_MS } = options;
   if (!Array.isArray(assignors) || assignors.length === 0) {
     throw new TidemarkError(
@@ -141,18 +141,21 @@ export function checkOptions<V>(options: ConsumerOptions<V>): CheckedOptions<V> 
   }
   for (const name of assignors) requireOneOf('assignors', name, [...assignorsByName.keys()]);
   requireInteger('sessionTimeoutMs', sessionTimeoutMs, 100, 1_800_000);
-  const { rebalanceTimeoutMs = REBALANCE_TIMEOUT_MS, commitEveryMs = COMMIT_EVERY_MS } = options;
+  const { rebalanceTimeoutMs = REBALANCE_TIMEOUT_MS, commitEveryMs = COMMIT_INTERVAL_MS } = options;
   return {
     group,
-    names: asked.filter(isName),
-    patterns: asked.filter((topic) => isRegExp(topic)),
+    names: requested.filter(isName),
+    patterns: requested.filter((topic) => isRegExp(topic)),
     from: startOf(options.from ?? 'earliest'),
     value,
     instanceId: instanceId ?? null,
     clientId,
     assignors,
     sessionTimeoutMs,
-    heartbeatEveryMs: Math.min(HEARTBEAT_EVERY_MAX_MS, Math.ceil(sessionTimeoutMs / HEARTBEATS_A_SESSION)),
+    heartbeatIntervalMs: Math.min(
+      MAX_HEARTBEAT_INTERVAL_MS,
+      Math.ceil(sessionTimeoutMs / HEARTBEATS_PER_SESSION),
+    ),
     rebalanceTimeoutMs: requireInteger('rebalanceTimeoutMs', rebalanceTimeoutMs, 1, TIME_MAX_MS),
     commitEveryMs: requireInteger('commitEveryMs', commitEveryMs, 1, TIME_MAX_MS),
     maxBytes: Math.min(requireInteger('maxBytes', options.maxBytes ?? MAX_BYTES, 1), MAX_READ_BYTES),
@@ -162,8 +165,8 @@ export function checkOptions<V>(options: ConsumerOptions<V>): CheckedOptions<V> 
   };
 }
 
-/** Checks the argument of seek(), which may also be an offset. */
-export function positionFor(to: unknown): StartPosition {
+/** Validates the argument of seek(), which may also be an offset. */
+export function checkSeekPosition(to: unknown): StartPosition {
   if (typeof to === 'number' && Number.isSafeInteger(to) && to >= 0) return { offset: to };
   if (typeof to === 'string' || isDate(to)) return startOf(to);
   throw new TidemarkError(
@@ -177,7 +180,7 @@ function startOf(from: unknown): StartPosition {
   if (isDate(from) && !Number.isNaN(from.getTime())) return { timestamp: from.getTime() };
   throw new TidemarkError(
     'INVALID_ARGUMENT',
-    `from must be 'earliest', 'latest' or a Date; got ${show(from)}. To begin at an offset, call seek.`,
+    `from must be 'earliest', 'latest' or a Date; got ${show(from)}. To start at an offset, call seek.`,
   );
 }
 
@@ -185,10 +188,10 @@ function isName(topic: unknown): topic is string {
   return typeof topic === 'string' && topic !== '';
 }
 
-function requireText(what: string, value: unknown): void {
-  if (value === undefined || (isName(value) && value.length <= TEXT_LENGTH_MAX)) return;
+function checkOptionalString(name: string, value: unknown): void {
+  if (value === undefined || (isName(value) && value.length <= MAX_STRING_LENGTH)) return;
   throw new TidemarkError(
     'INVALID_ARGUMENT',
-    `${what} must be a text of 1 to ${TEXT_LENGTH_MAX} characters; got ${show(value)}.`,
+    `${name} must be a string of 1 to ${MAX_STRING_LENGTH} characters; got ${show(value)}.`,
   );
 }

@@ -10,14 +10,19 @@ import type { TransactionalId } from '../../transactions/client/transactional-id
 import type { TopicPartitions } from '../core/assignors/assignor.ts';
 import { assignorsByName } from '../core/assignors/built-in.ts';
 import { Assignment } from './assignment.ts';
-import { type CheckedOptions, type ConsumerOptions, checkOptions, positionFor } from './consumer-options.ts';
+import {
+  type CheckedOptions,
+  type ConsumerOptions,
+  checkOptions,
+  checkSeekPosition,
+} from './consumer-options.ts';
 import { Delivery, type DeliveryHost, type RunHandler } from './delivery.ts';
 import type { RunOptions } from './failure-policy.ts';
 import { type MemberIdentity, Membership } from './membership.ts';
-import { OffsetStore, REBALANCING, whileRebalancing } from './offsets.ts';
-import type { PartitionFeed } from './partition-feed.ts';
+import { OffsetStore, REBALANCE_ERRORS, retryDuringRebalance } from './offsets.ts';
+import type { PartitionFetcher } from './partition-feed.ts';
 import type { PartitionProgress } from './progress.ts';
-import { finished } from './record-runner.ts';
+import { waitForIdle } from './record-runner.ts';
 import { TopicWatch } from './topic-watch.ts';
 import type {
   ConsumedBatch,
@@ -28,18 +33,17 @@ import type {
   StartPosition,
 } from './types.ts';
 
-const COMMIT_LIMIT_MS = 10_000;
-/** How long the commit for revoked partitions may take. The other members of the group wait meanwhile. */
-const REVOKE_LIMIT_MS = 1_000;
-/** After this time close() warns that it is still waiting. */
-const CLOSE_PATIENCE_MS = 2_000;
-/** How long a member of a group may leave fetched records unread before it warns. */
-const UNREAD_LIMIT_MS = 10_000;
+const COMMIT_TIMEOUT_MS = 10_000;
+/** Limits the commit for revoked partitions, during which the other members of the group wait. */
+const REVOKE_COMMIT_TIMEOUT_MS = 1_000;
+const CLOSE_WARNING_MS = 2_000;
+/** How long a group member may leave fetched records unread before it warns. */
+const UNREAD_WARNING_MS = 10_000;
 
 /**
- * Reads topics, as a member of a group or alone. A record is done once the loop asks for the next one, or
- * once its handler has resolved. What is done is committed in the background, and when the consumer closes or
- * gives a partition up.
+ * Reads topics, alone or as a member of a group. A record is done once the loop requests the next one, or
+ * once its handler has resolved. The offsets of done records are committed in the background, when the
+ * consumer closes, and when a partition is revoked.
  */
 export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
   readonly #session: Session;
@@ -49,17 +53,16 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
   readonly #membership: Membership | undefined;
   readonly #listener: SessionListener;
   readonly #onClosed: () => unknown;
-  readonly #abort = (): void => void this.close();
+  readonly #onAbort = (): void => void this.close();
   readonly #topics: TopicWatch;
   #state: 'open' | 'closing' | 'closed' = 'open';
   readonly #delivery: Delivery<V>;
   #error: TidemarkError | undefined;
-  #closeLimitMs = 0;
-  /** When fetched records began to wait without a reader. */
+  #closeTimeoutMs = 0;
   #unreadSinceMs: number | undefined;
   #closing: Promise<void> | undefined;
-  /** Partitions that are being given up: their last work is not committed yet. */
-  #givenUp: PartitionFeed[] = [];
+  /** Partitions that are being revoked. Their last offsets are not committed yet. */
+  #revoking: PartitionFetcher[] = [];
 
   /** @internal */
   constructor(session: Session, options: ConsumerOptions<V>, onClosed: () => unknown) {
@@ -75,14 +78,14 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
       skipUnreadable,
       from,
       startOf: async (topic, partition) =>
-        (await this.#startsOf(new Map([[topic, [partition]]])))(topic, partition),
-      reset: ({ topic, partition }, offset) => this.emit('reset', { topic, partition, offset }),
+        (await this.#startPositions(new Map([[topic, [partition]]])))(topic, partition),
+      onReset: ({ topic, partition }, offset) => this.emit('reset', { topic, partition, offset }),
       warn: (error) => this.#warn(error),
-      failed: (error) => this.#fail(error),
+      onError: (error) => this.#fail(error),
     });
     const { names, patterns } = this.#options;
     this.#topics = new TopicWatch(session, names, patterns, {
-      changed: () => this.#topicsChanged(),
+      onChange: () => this.#onTopicsChanged(),
       warn: (error) => this.#warn(error),
     });
     this.#listener = {
@@ -106,45 +109,45 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
           revoke: (partitions) => this.#revoke(partitions),
           lose: () => this.#lose(),
           assign: (partitions) => this.#assign(partitions),
-          failed: (error) => this.#fail(error),
+          onError: (error) => this.#fail(error),
         },
       );
     }
-    if (group !== undefined) void this.#commitRegularly();
-    signal?.addEventListener('abort', this.#abort, { once: true });
+    if (group !== undefined) void this.#autoCommit();
+    signal?.addEventListener('abort', this.#onAbort, { once: true });
     if (signal?.aborted === true) void this.close();
   }
 
-  /** The partitions that this consumer reads now. */
+  /** The partitions that are currently assigned to this consumer. */
   get assignment(): NamedPartition[] {
-    return namesOf(this.#assignment.feeds);
+    return namesOf(this.#assignment.fetchers);
   }
 
   /** How far this consumer is behind the end of its partitions, as of the last fetch of each. */
   get lag(): PartitionLag[] {
-    return this.#assignment.feeds.map(({ topic, partition, progress, hwm }) => {
+    return this.#assignment.fetchers.map(({ topic, partition, progress, hwm }) => {
       const offset = progress?.done ?? -1;
       return { topic, partition, offset, lag: offset < 0 || hwm < 0 ? 0 : Math.max(0, hwm - offset) };
     });
   }
 
   /**
-   * Records, one after the other. A record is done when the next one is asked for. `break` and a throw leave
-   * the present one undone, and the consumer open: the next loop begins with it.
+   * Iterates over the records. A record is done when the next one is requested. `break` or a throw leaves the
+   * current record unfinished and the consumer open: the next loop starts with that record.
    */
   [Symbol.asyncIterator](): AsyncIterableIterator<ConsumedRecord<V>> {
     return new RecordLoop(this.#delivery.recordsByBatch());
   }
 
-  /** Returns the records in batches. The records of a batch follow each other in one partition. */
+  /** Iterates over batches. A batch holds consecutive records of one partition. */
   batches(): AsyncGenerator<ConsumedBatch<V>, void, undefined> {
     return this.#delivery.batches();
   }
 
   /**
-   * Calls the handler for each record, up to `concurrency` at a time. Resolves once the consumer has closed,
-   * and rejects when a record has failed for good: the consumer stays open, and the next run begins with what
-   * is not done.
+   * Calls the handler for each record, up to `concurrency` at a time. Resolves once the consumer has closed.
+   * Rejects when a record has failed its last attempt: the consumer stays open, and the next run starts with
+   * the unfinished records.
    */
   run(handler: RunHandler<V>, options: RunOptions & { readonly exactlyOnce: true }): Promise<void>;
   run(handler: (record: ConsumedRecord<V>) => unknown, options?: RunOptions): Promise<void>;
@@ -152,46 +155,46 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
     return this.#delivery.run(handler, options);
   }
 
-  /** Commits what is done now, without waiting for the next commit in the background. */
+  /** Commits the offsets of done records now, without waiting for the next background commit. */
   async commit(): Promise<void> {
-    await this.#commit(() => this.#assignment.feeds, COMMIT_LIMIT_MS);
+    await this.#commit(() => this.#assignment.fetchers, COMMIT_TIMEOUT_MS);
   }
 
   /**
-   * Commits the offsets of these records in a transaction. When the transaction has succeeded, call
-   * committed() of the result.
+   * Commits the offsets of these records in a transaction. Call committed() on the result once the
+   * transaction has committed.
    *
    * @internal
    */
   async commitIn(id: TransactionalId, records: readonly RecordPosition[]): Promise<TransactionPart> {
     const { offsets, membership } = this.#requireGroup('commitOffsets');
-    const feeds = [...this.#assignment.feeds, ...this.#givenUp];
-    const part = new TransactionPart(offsets, records, feeds);
-    await whileRebalancing(() => part.commit(id, () => membership.identity), COMMIT_LIMIT_MS);
+    const fetchers = [...this.#assignment.fetchers, ...this.#revoking];
+    const part = new TransactionPart(offsets, records, fetchers);
+    await retryDuringRebalance(() => part.commit(id, () => membership.identity), COMMIT_TIMEOUT_MS);
     return part;
   }
 
-  /** Continues a partition at another position: an offset, 'earliest', 'latest' or a Date. */
+  /** Moves a partition to another position: an offset, 'earliest', 'latest' or a Date. */
   seek(topic: string, partition: number, to: number | 'earliest' | 'latest' | Date): void {
-    this.#feedOf(topic, partition).seek(positionFor(to));
+    this.#fetcherOf(topic, partition).seek(checkSeekPosition(to));
   }
 
   /**
-   * Stops fetching and handing out records of these partitions until resume(). Default: all partitions,
-   * including those that are assigned meanwhile. A run still processes the records that it has taken before.
+   * Stops fetching and delivering records of these partitions until resume(). Default: all partitions,
+   * including those that are assigned later. run() still processes the records that it has already taken.
    */
   pause(partitions?: readonly NamedPartition[]): void {
     if (partitions === undefined) this.#assignment.pause();
     else
       for (const { topic, partition } of checkPartitions('pause', partitions))
-        this.#feedOf(topic, partition).pause();
+        this.#fetcherOf(topic, partition).pause();
   }
 
   resume(partitions?: readonly NamedPartition[]): void {
     if (partitions === undefined) this.#assignment.resume();
     else
       for (const { topic, partition } of checkPartitions('resume', partitions))
-        this.#feedOf(topic, partition).resume();
+        this.#fetcherOf(topic, partition).resume();
   }
 
   /**
@@ -200,7 +203,7 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
    * @internal
    */
   get isWorking(): boolean {
-    return [...this.#assignment.feeds, ...this.#givenUp].some(({ inHand }) => inHand > 0);
+    return [...this.#assignment.fetchers, ...this.#revoking].some(({ inFlight }) => inFlight > 0);
   }
 
   /**
@@ -208,7 +211,7 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
    * loop or a handler: it would wait for that record.
    */
   close(options: CloseOptions = {}): Promise<void> {
-    this.#closeLimitMs = checkClose(options);
+    this.#closeTimeoutMs = checkClose(options);
     this.#closing ??= this.#close();
     return this.#closing;
   }
@@ -219,10 +222,10 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
 
   async #close(): Promise<void> {
     this.#state = 'closing';
-    this.#options.signal?.removeEventListener('abort', this.#abort);
+    this.#options.signal?.removeEventListener('abort', this.#onAbort);
     this.#assignment.wake();
     await this.#membership?.leave();
-    await this.#finish(this.#assignment.clear());
+    await this.#drain(this.#assignment.clear());
     this.#topics.close();
     this.#session.unlisten(this.#listener);
     this.#session.release();
@@ -249,27 +252,27 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
         const membership = consumer.#membership;
         return offsets && membership && { offsets, member: () => membership.identity };
       },
-      attemptFailed: (attempt) => this.emit('failed', attempt),
+      onAttemptFailed: (attempt) => this.emit('failed', attempt),
       warn: (error) => this.#warn(error),
     };
   }
 
-  #feedOf(topic: string, partition: number): PartitionFeed {
-    const feed = this.#assignment.find(topic, partition);
-    if (feed !== undefined) return feed;
+  #fetcherOf(topic: string, partition: number): PartitionFetcher {
+    const fetcher = this.#assignment.find(topic, partition);
+    if (fetcher !== undefined) return fetcher;
     throw new TidemarkError(
       'INVALID_ARGUMENT',
-      `This consumer does not read partition ${partition} of '${topic}' now; it reads those in its assignment, which an event 'assigned' announces.`,
+      `This consumer does not read partition ${partition} of '${topic}' now. Check its assignment, or listen to the 'assigned' event.`,
     );
   }
 
   /**
    * Commits the progress of these partitions. During a rebalance it waits for the next generation, and then
-   * commits only for partitions that this consumer still has.
+   * commits only the partitions that this consumer still owns.
    */
-  async #commit(feeds: () => readonly PartitionFeed[], limitMs: number): Promise<void> {
+  async #commit(fetchers: () => readonly PartitionFetcher[], timeoutMs: number): Promise<void> {
     const { offsets, membership } = this.#requireGroup('commit');
-    await whileRebalancing(() => offsets.commit(feeds, () => membership.identity), limitMs);
+    await retryDuringRebalance(() => offsets.commit(fetchers, () => membership.identity), timeoutMs);
   }
 
   #requireGroup(call: string): { offsets: OffsetStore; membership: Membership } {
@@ -286,42 +289,40 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
     this.#assignment.wake();
   }
 
-  async #commitRegularly(): Promise<void> {
+  async #autoCommit(): Promise<void> {
     while (this.#state === 'open' && this.#error === undefined) {
       await pause(systemClock, this.#options.commitEveryMs);
-      this.#lookForReader();
+      this.#warnIfUnread();
       await this.commit().catch((error) => {
-        // A member that the group has given up joins again, and an event tells what it has lost.
-        const isExpected = error.code === 'UNKNOWN_MEMBER_ID' || REBALANCING.has(error.code);
+        // A member that the group has removed rejoins, and the 'lost' event reports its partitions.
+        const isExpected = error.code === 'UNKNOWN_MEMBER_ID' || REBALANCE_ERRORS.has(error.code);
         if (!isExpected && this.#state === 'open' && this.#error === undefined) this.#warn(error);
       });
     }
   }
 
   /** Warns if fetched records stay unread for long, because another member could process them. */
-  #lookForReader(): void {
-    const isUnread = !this.#delivery.isActive && this.#assignment.feeds.some(({ hasRecords }) => hasRecords);
+  #warnIfUnread(): void {
+    const isUnread =
+      !this.#delivery.isActive && this.#assignment.fetchers.some(({ hasRecords }) => hasRecords);
     const nowMs = systemClock.nowMs();
     this.#unreadSinceMs = isUnread ? (this.#unreadSinceMs ?? nowMs) : undefined;
-    if (!isUnread || nowMs - (this.#unreadSinceMs ?? nowMs) < UNREAD_LIMIT_MS) return;
+    if (!isUnread || nowMs - (this.#unreadSinceMs ?? nowMs) < UNREAD_WARNING_MS) return;
     this.#unreadSinceMs = Number.POSITIVE_INFINITY;
-    const sentence = `Records of group '${this.#options.group}' wait at a consumer that no loop reads, and no other consumer gets them. Continue its loop, or close it.`;
-    this.#warn(new TidemarkError('REQUEST_TIMED_OUT', sentence));
+    const message = `Records of group '${this.#options.group}' are waiting at a consumer that no loop reads, and no other consumer gets them. Continue its loop, or close it.`;
+    this.#warn(new TidemarkError('REQUEST_TIMED_OUT', message));
   }
 
-  /**
-   * In a group, the leader distributes the partitions again. A consumer without a group takes new partitions
-   * itself.
-   */
-  #topicsChanged(): void {
+  /** In a group, the leader reassigns the partitions. A consumer without a group assigns them to itself. */
+  #onTopicsChanged(): void {
     if (this.#membership !== undefined) {
       this.#membership.rejoin();
       return;
     }
-    void this.#readAll().catch(() => undefined);
+    void this.#assignAll().catch(() => undefined);
   }
 
-  async #readAll(): Promise<void> {
+  async #assignAll(): Promise<void> {
     const counts = await this.#topics.partitionCounts(await this.#topics.topics());
     const added = new Map<string, number[]>();
     for (const [topic, count] of counts) {
@@ -329,28 +330,30 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
       const isNew = (partition: number): boolean => this.#assignment.find(topic, partition) === undefined;
       added.set(topic, numbers.filter(isNew));
     }
-    const deleted = this.#assignment.feeds.filter(({ topic }) => !counts.has(topic));
+    const deleted = this.#assignment.fetchers.filter(({ topic }) => !counts.has(topic));
     this.#assignment.remove(new Map(deleted.map(({ topic }) => [topic, numbersOf(deleted, topic)])));
     await this.#assign(added);
   }
 
   async #assign(partitions: TopicPartitions): Promise<void> {
-    // The ids are taken first: if a topic is replaced meanwhile, its partitions begin again.
+    // Read the ids first, so that the partitions restart if a topic is recreated in the meantime.
     const topicIds = new Map(
       Array.from(partitions.keys(), (topic) => [topic, this.#session.topicId(topic)] as const),
     );
-    const startOf = await this.#startsOf(partitions);
+    const startOf = await this.#startPositions(partitions);
     if (this.#state !== 'open') return;
     this.#assignment.add(partitions, topicIds, startOf);
     if (partitions.size > 0) this.emit('assigned', listOf(partitions));
   }
 
-  async #startsOf(partitions: TopicPartitions): Promise<(topic: string, partition: number) => StartPosition> {
+  async #startPositions(
+    partitions: TopicPartitions,
+  ): Promise<(topic: string, partition: number) => StartPosition> {
     const committed = partitions.size === 0 ? undefined : await this.#offsets?.fetch(partitions);
     return (topic, partition) => {
       const offset = committed?.get(topic)?.get(partition);
       if (offset !== undefined) return { offset };
-      // A partition that is newer than this consumer is read from its first record on, even with 'latest'.
+      // A partition created after this consumer started is read from its first record, even with 'latest'.
       const { from } = this.#options;
       return from === 'latest' && this.#topics.isNew(topic, partition) ? 'earliest' : from;
     };
@@ -359,42 +362,39 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
   async #revoke(partitions: TopicPartitions): Promise<void> {
     const removed = this.#assignment.remove(partitions);
     this.#assignment.wake();
-    this.#givenUp.push(...removed);
-    // If the consumer closes during a rebalance, it also waits for partitions that the rebalance has begun to
-    // revoke.
-    const feeds = [...this.#givenUp];
-    await this.#finish(feeds);
-    await this.#commit(() => feeds, REVOKE_LIMIT_MS).catch((error) => this.#warn(error));
-    this.#givenUp = this.#givenUp.filter((feed) => !feeds.includes(feed));
-    for (const feed of removed) feed.lose();
+    this.#revoking.push(...removed);
+    // A consumer that closes during a rebalance also waits for partitions that are already being revoked.
+    const fetchers = [...this.#revoking];
+    await this.#drain(fetchers);
+    await this.#commit(() => fetchers, REVOKE_COMMIT_TIMEOUT_MS).catch((error) => this.#warn(error));
+    this.#revoking = this.#revoking.filter((fetcher) => !fetchers.includes(fetcher));
+    for (const fetcher of removed) fetcher.lose();
     if (removed.length > 0) this.emit('revoked', namesOf(removed));
   }
 
   #lose(): void {
-    const feeds = this.#assignment.clear();
-    for (const feed of [...feeds, ...this.#givenUp]) feed.lose();
-    this.#givenUp = [];
-    if (feeds.length > 0) this.emit('lost', namesOf(feeds));
+    const fetchers = this.#assignment.clear();
+    for (const fetcher of [...fetchers, ...this.#revoking]) fetcher.lose();
+    this.#revoking = [];
+    if (fetchers.length > 0) this.emit('lost', namesOf(fetchers));
   }
 
-  /**
-   * Waits until the records in hand are done. If a loop or a handler awaits close(), one of these is its own.
-   */
-  async #finish(feeds: readonly PartitionFeed[]): Promise<void> {
+  /** Waits for in-flight records. A loop or a handler that awaits close() thus waits for its own record. */
+  async #drain(fetchers: readonly PartitionFetcher[]): Promise<void> {
     const { rebalanceTimeoutMs } = this.#options;
     const isClosing = (): boolean => this.#state !== 'open';
-    const limitMs = isClosing() ? Math.min(this.#closeLimitMs, rebalanceTimeoutMs) : rebalanceTimeoutMs;
-    if (await finished(feeds, Math.min(limitMs, CLOSE_PATIENCE_MS))) return;
-    if (isClosing() && limitMs > CLOSE_PATIENCE_MS) {
-      const why =
+    const timeoutMs = isClosing() ? Math.min(this.#closeTimeoutMs, rebalanceTimeoutMs) : rebalanceTimeoutMs;
+    if (await waitForIdle(fetchers, Math.min(timeoutMs, CLOSE_WARNING_MS))) return;
+    if (isClosing() && timeoutMs > CLOSE_WARNING_MS) {
+      const warning =
         'close() waits for a record that is still being processed. Do not await it inside a loop or a handler.';
-      this.#warn(new TidemarkError('REQUEST_TIMED_OUT', why));
+      this.#warn(new TidemarkError('REQUEST_TIMED_OUT', warning));
     }
-    if (await finished(feeds, limitMs - CLOSE_PATIENCE_MS)) return;
-    const sentence = isClosing()
-      ? `The consumer closed while a record was still being processed after ${limitMs} ms; the record will come again.`
-      : `A record was still being processed after ${limitMs} ms, and its partition was given up; another member may process it too. Raise rebalanceTimeoutMs.`;
-    this.#warn(new TidemarkError('REQUEST_TIMED_OUT', sentence));
+    if (await waitForIdle(fetchers, timeoutMs - CLOSE_WARNING_MS)) return;
+    const message = isClosing()
+      ? `The consumer closed while a record was still being processed after ${timeoutMs} ms; the record will be delivered again.`
+      : `A record was still being processed after ${timeoutMs} ms, and its partition was revoked; another member may process it too. Raise rebalanceTimeoutMs.`;
+    this.#warn(new TidemarkError('REQUEST_TIMED_OUT', message));
   }
 
   #warn(error: TidemarkError): void {
@@ -413,12 +413,12 @@ function checkPartitions(call: string, partitions: unknown): readonly NamedParti
   );
 }
 
-function namesOf(feeds: readonly PartitionFeed[]): NamedPartition[] {
-  return feeds.map(({ topic, partition }) => ({ topic, partition }));
+function namesOf(fetchers: readonly PartitionFetcher[]): NamedPartition[] {
+  return fetchers.map(({ topic, partition }) => ({ topic, partition }));
 }
 
-function numbersOf(feeds: readonly PartitionFeed[], ofTopic: string): number[] {
-  return feeds.filter(({ topic }) => topic === ofTopic).map(({ partition }) => partition);
+function numbersOf(fetchers: readonly PartitionFetcher[], ofTopic: string): number[] {
+  return fetchers.filter(({ topic }) => topic === ofTopic).map(({ partition }) => partition);
 }
 
 function listOf(partitions: TopicPartitions): NamedPartition[] {
@@ -426,13 +426,13 @@ function listOf(partitions: TopicPartitions): NamedPartition[] {
 }
 
 /**
- * Hands out the records of one batch after the other. An async generator with `yield*` would do the same, at
- * four times the cost: it makes several promises for each record, and this makes one.
+ * Flattens batches into records. An async generator with `yield*` would do the same at four times the cost:
+ * it creates several promises per record, and this creates one.
  */
 export class RecordLoop<T> implements AsyncIterableIterator<T, void, undefined> {
   readonly #batches: AsyncGenerator<Generator<T, void, undefined>, void, undefined>;
   #records: Generator<T, void, undefined> | undefined;
-  /** Set while a call waits for a batch: later calls come after it. */
+  /** Set while a call waits for a batch. Later calls queue behind it. */
   #waiting: Promise<IteratorResult<T, void>> | undefined;
 
   constructor(batches: AsyncGenerator<Generator<T, void, undefined>, void, undefined>) {
@@ -474,69 +474,69 @@ export class RecordLoop<T> implements AsyncIterableIterator<T, void, undefined> 
   }
 }
 
-interface End {
-  readonly feed: PartitionFeed;
-  /**
-   * The feed's progress when the records were named. The feed gets a new one once the partition is lost, or
-   * continues at another offset.
-   */
+interface EndOffset {
+  readonly fetcher: PartitionFetcher;
+  /** The fetcher's progress when the records were given. A seek or the loss of the partition replaces it. */
   readonly progress: PartitionProgress | undefined;
   /** The offset after the last record. */
   readonly offset: number;
 }
 
 /**
- * A consumer's part in a transaction of the user's: the offsets of records that the consumer's loop has
- * handed out.
+ * The offsets that a consumer's loop commits in a user's transaction.
  *
  * @internal
  */
 class TransactionPart {
   readonly #offsets: OffsetStore;
-  readonly #ends = new Map<PartitionFeed, End>();
+  readonly #ends = new Map<PartitionFetcher, EndOffset>();
 
-  /** `feeds` are all partitions for which the consumer may still commit. */
-  constructor(offsets: OffsetStore, records: readonly RecordPosition[], feeds: readonly PartitionFeed[]) {
+  /** `fetchers` are all partitions that the consumer may still commit. */
+  constructor(
+    offsets: OffsetStore,
+    records: readonly RecordPosition[],
+    fetchers: readonly PartitionFetcher[],
+  ) {
     this.#offsets = offsets;
     if (!isPositions(records)) {
-      const sentence = `commitOffsets takes an array of records that the consumer has handed out, such as [record] or batch.records; got ${show(records)}.`;
-      throw new TidemarkError('INVALID_ARGUMENT', sentence);
+      const message = `commitOffsets takes an array of records that the consumer has delivered, such as [record] or batch.records; got ${show(records)}.`;
+      throw new TidemarkError('INVALID_ARGUMENT', message);
     }
     for (const { topic, partition, offset } of records) {
-      const feed = feeds.find((each) => each.partition === partition && each.topic === topic);
-      if (feed === undefined) throw lost(topic, partition);
-      const known = this.#ends.get(feed)?.offset ?? 0;
-      this.#ends.set(feed, { feed, progress: feed.progress, offset: Math.max(known, offset + 1) });
+      const fetcher = fetchers.find((each) => each.partition === partition && each.topic === topic);
+      if (fetcher === undefined) throw partitionLost(topic, partition);
+      const known = this.#ends.get(fetcher)?.offset ?? 0;
+      this.#ends.set(fetcher, { fetcher, progress: fetcher.progress, offset: Math.max(known, offset + 1) });
     }
     for (const { topic, partition, progress } of this.#ends.keys()) {
       if (progress === undefined || progress.unfinished === 0) continue;
-      const sentence = `Handlers of run() have records of partition ${partition} of '${topic}' in any order, so none of them can commit an offset. Use the option exactlyOnce of run(), or a loop over batches().`;
-      throw new TidemarkError('INVALID_ARGUMENT', sentence);
+      const message = `Handlers of run() finish the records of partition ${partition} of '${topic}' in any order, so none of them can commit an offset. Use the option exactlyOnce of run(), or a loop over batches().`;
+      throw new TidemarkError('INVALID_ARGUMENT', message);
     }
   }
 
   /**
-   * Commits the offsets in the transaction. From now on only transactions may commit for these partitions,
-   * until one has succeeded: an earlier offset that arrived later would bring the records again.
+   * Commits the offsets in the transaction. Until one succeeds, only transactions may commit these
+   * partitions: a lower offset that arrived later would cause the records to be delivered again.
    */
   async commit(id: TransactionalId, member: () => MemberIdentity): Promise<void> {
     const ends = [...this.#ends.values()];
     if (ends.length === 0) return;
-    for (const { feed } of ends) feed.isInTransaction = true;
+    for (const { fetcher } of ends) fetcher.isInTransaction = true;
     const offsets = () =>
-      ends.map(({ feed: { topic, partition, topicId, progress }, offset, progress: before }) => {
-        if (progress === undefined || progress !== before) throw lost(topic, partition);
+      ends.map(({ fetcher: { topic, partition, topicId, progress }, offset, progress: before }) => {
+        if (progress === undefined || progress !== before) throw partitionLost(topic, partition);
         return { topic, partition, topicId, offset };
       });
     await this.#offsets.commitIn(id, offsets, member);
   }
 
   committed(): void {
-    for (const { feed, progress, offset } of this.#ends.values()) {
-      if (feed.progress !== progress) continue;
+    for (const { fetcher, progress, offset } of this.#ends.values()) {
+      if (fetcher.progress !== progress) continue;
       progress?.advance(offset);
-      feed.committed = offset;
-      feed.isInTransaction = false;
+      fetcher.committed = offset;
+      fetcher.isInTransaction = false;
     }
   }
 }
@@ -547,7 +547,7 @@ function isPositions(records: unknown): records is readonly RecordPosition[] {
   return Array.isArray(records) && records.every((each) => isPosition(each ?? {}));
 }
 
-function lost(topic: string, partition: number): TidemarkError {
-  const sentence = `The consumer does not read partition ${partition} of '${topic}' any more: whoever has it now gets these records again.`;
-  return new TidemarkError('UNKNOWN_MEMBER_ID', sentence);
+function partitionLost(topic: string, partition: number): TidemarkError {
+  const message = `The consumer does not read partition ${partition} of '${topic}' any more: its new owner gets these records again.`;
+  return new TidemarkError('UNKNOWN_MEMBER_ID', message);
 }

@@ -19,32 +19,28 @@ import type { FetchedBatch } from './partition-feed.ts';
 import { RecordRunner } from './record-runner.ts';
 import type { ConsumedBatch, ConsumedRecord, FailedAttempt } from './types.ts';
 
-const IDLE_LOOK_MS = 5;
+const IDLE_POLL_MS = 5;
 
-/** The handler of run(). It gets `output` only with the option exactlyOnce. */
+/** The handler of run(). It receives `output` only with the exactlyOnce option. */
 export type RunHandler<V> = (record: ConsumedRecord<V>, output: RecordOutput) => unknown;
 
-/**
- * What the delivery needs of its consumer.
- *
- * @internal
- */
+/** @internal */
 export interface DeliveryHost {
   readonly session: Session;
   readonly assignment: Assignment;
   readonly state: 'open' | 'closing' | 'closed';
-  /** The error that has ended the consumer. */
+  /** The fatal error that stopped the consumer. */
   readonly error: TidemarkError | undefined;
   /** Resolves once the consumer has left its group. Undefined while the consumer is open. */
   readonly closing: Promise<void> | undefined;
   readonly group: { readonly offsets: OffsetStore; member(): MemberIdentity } | undefined;
-  /** Reports that a handler has failed. Returns whether a listener has heard of it. */
-  attemptFailed(attempt: FailedAttempt): boolean;
+  /** Reports a handler failure. Returns whether the event had a listener. */
+  onAttemptFailed(attempt: FailedAttempt): boolean;
   warn(error: TidemarkError): void;
 }
 
 /**
- * Hands the records of a consumer to a loop or a handler. Only one of them can be active at a time.
+ * Delivers a consumer's records to a loop or a handler. Only one of them can be active at a time.
  *
  * @internal
  */
@@ -58,13 +54,12 @@ export class Delivery<V> {
     this.#options = options;
   }
 
-  /** Whether a loop or a run is under way. */
   get isActive(): boolean {
     return this.#isActive;
   }
 
   async *recordsByBatch(): AsyncGenerator<Generator<ConsumedRecord<V>, void, undefined>, void, undefined> {
-    this.#begin();
+    this.#activate();
     try {
       for (let batch = await this.#next(); batch !== undefined; batch = await this.#next())
         yield this.#recordsOf(batch);
@@ -75,20 +70,20 @@ export class Delivery<V> {
   }
 
   async *batches(): AsyncGenerator<ConsumedBatch<V>, void, undefined> {
-    this.#begin();
+    this.#activate();
     try {
       for (let batch = await this.#next(); batch !== undefined; batch = await this.#next()) {
-        const { feed, records, nextOffset } = batch;
-        const { topic, partition, progress } = feed;
+        const { fetcher, records, nextOffset } = batch;
+        const { topic, partition, progress } = fetcher;
         let isDone = false;
-        feed.inHand++;
+        fetcher.inFlight++;
         try {
           yield { topic, partition, records: records.map((record) => this.#decode(record)) };
           isDone = true;
           progress?.advance(nextOffset);
         } finally {
-          feed.inHand--;
-          if (!isDone && feed.progress === progress) feed.giveBack(batch);
+          fetcher.inFlight--;
+          if (!isDone && fetcher.progress === progress) fetcher.requeue(batch);
         }
       }
     } finally {
@@ -105,97 +100,98 @@ export class Delivery<V> {
       );
     const checked = checkRunOptions(options, this.#options);
     if (handler.length > 1 && !checked.exactlyOnce) {
-      const sentence =
+      const message =
         'The handler has a second parameter, the output, which it gets only with the option { exactlyOnce: true }.';
-      throw new TidemarkError('INVALID_ARGUMENT', sentence);
+      throw new TidemarkError('INVALID_ARGUMENT', message);
     }
-    this.#begin();
+    this.#activate();
     const { session, assignment } = this.#host;
     const { exactlyOnce, onFailure } = checked;
     const producer = exactlyOnce || typeof onFailure === 'object' ? new Producer(session, {}) : undefined;
-    const rounds = exactlyOnce ? this.#rounds(producer as Producer, checked) : undefined;
+    const rounds = exactlyOnce ? this.#createRounds(producer as Producer, checked) : undefined;
     const call = handler as (record: ConsumedRecord<V>, output?: RecordOutput) => unknown;
     const handle = (record: ReadRecord): unknown =>
       rounds === undefined
         ? call(this.#decode(record))
         : rounds.handle(record, (output) => call(this.#decode(record), output));
     const processor = new RecordProcessor(handle, checked, {
-      attemptFailed: (attempt) => this.#host.attemptFailed(attempt),
+      onAttemptFailed: (attempt) => this.#host.onAttemptFailed(attempt),
       warn: (error) => this.#host.warn(error),
       sendDeadLetter: async (topic, record, from) =>
         rounds === undefined ? producer?.send(topic, record) : rounds.write(from, topic, record),
     });
-    const work = new RecordRunner({
+    const runner = new RecordRunner({
       ...checked,
-      process: (record, isOver) => processor.process(record, isOver),
+      process: (record, isCancelled) => processor.process(record, isCancelled),
       changed: () => assignment.changed(),
       wake: () => assignment.wake(),
     });
     try {
       for (;;) {
-        const batch = await this.#next(() => work.isFailed);
+        const batch = await this.#next(() => runner.isFailed);
         if (batch === undefined) break;
-        await (rounds === undefined ? work.add(batch) : rounds.round(batch, work));
+        await (rounds === undefined ? runner.add(batch) : rounds.round(batch, runner));
       }
     } finally {
-      // A handler that never ends does not hold up the end of the run for longer than close().
-      while (work.isBusy && this.#host.state !== 'closed') await pause(systemClock, IDLE_LOOK_MS);
-      for (const feed of assignment.feeds) feed.rewind();
+      // A handler that never finishes delays the end of the run no longer than it delays close().
+      while (runner.isBusy && this.#host.state !== 'closed') await pause(systemClock, IDLE_POLL_MS);
+      for (const fetcher of assignment.fetchers) fetcher.rewind();
       await producer?.close();
       this.#isActive = false;
     }
-    work.throwError();
-    // The caller may end the process after this, and must not lose the last commit.
+    runner.throwIfFailed();
+    // The caller may exit the process after this, and must not lose the last commit.
     await this.#host.closing;
   }
 
-  #rounds(producer: Producer, { concurrency }: CheckedRunOptions): ExactlyOnce {
+  #createRounds(producer: Producer, { concurrency }: CheckedRunOptions): ExactlyOnce {
     const { assignment, group } = this.#host;
     if (group === undefined) throw new Error('checked before: there is a group');
-    const isOver = (): boolean => this.#host.state === 'closed' || this.#host.error !== undefined;
-    return new ExactlyOnce({ ...group, assignment, producer, concurrency, isOver });
+    const isCancelled = (): boolean => this.#host.state === 'closed' || this.#host.error !== undefined;
+    return new ExactlyOnce({ ...group, assignment, producer, concurrency, isCancelled });
   }
 
-  #begin(): void {
-    // An application may be told to end while it starts. That is no mistake, so its loop just ends at once.
+  #activate(): void {
+    // An application may be shut down while it starts. That is not an error, so its loop just ends.
     if (this.#host.state !== 'open' && this.#options.signal?.aborted !== true)
       throw new TidemarkError('CLOSED', 'The consumer is closed. Create another one.');
     if (this.#isActive) {
       throw new TidemarkError(
         'INVALID_ARGUMENT',
-        'This consumer is being read already. One loop or run at a time; more consumers of the group share the work.',
+        'This consumer is already being read. Use one loop or run at a time; to share the work, add consumers to the group.',
       );
     }
     this.#isActive = true;
   }
 
-  /**
-   * Waits for what any partition has fetched. Resolves to undefined when the consumer closes, or `isOver`
-   * says so.
-   */
-  async #next(isOver: () => boolean = () => false): Promise<FetchedBatch | undefined> {
+  /** Waits for a batch from any partition. Resolves to undefined once the consumer closes or is cancelled. */
+  async #next(isCancelled: () => boolean = () => false): Promise<FetchedBatch | undefined> {
     for (;;) {
       if (this.#host.error !== undefined) throw this.#host.error;
-      if (this.#host.state !== 'open' || isOver()) return undefined;
+      if (this.#host.state !== 'open' || isCancelled()) return undefined;
       const batch = this.#host.assignment.take();
       if (batch !== undefined) return batch;
       await this.#host.assignment.changed();
     }
   }
 
-  *#recordsOf({ feed, records, nextOffset }: FetchedBatch): Generator<ConsumedRecord<V>, void, undefined> {
-    const { progress } = feed;
+  *#recordsOf({ fetcher, records, nextOffset }: FetchedBatch): Generator<ConsumedRecord<V>, void, undefined> {
+    const { progress } = fetcher;
     let n = 0;
-    feed.inHand++;
+    fetcher.inFlight++;
     try {
-      for (; n < records.length && feed.isOpen && !feed.isPaused && feed.progress === progress; n++) {
+      for (
+        ;
+        n < records.length && fetcher.isOpen && !fetcher.isPaused && fetcher.progress === progress;
+        n++
+      ) {
         yield this.#decode(records[n]);
         progress?.advance(n === records.length - 1 ? nextOffset : records[n].offset + 1);
       }
     } finally {
-      feed.inHand--;
-      if (n < records.length && feed.progress === progress)
-        feed.giveBack({ feed, records: records.slice(n), nextOffset });
+      fetcher.inFlight--;
+      if (n < records.length && fetcher.progress === progress)
+        fetcher.requeue({ fetcher, records: records.slice(n), nextOffset });
     }
   }
 
@@ -206,10 +202,10 @@ export class Delivery<V> {
       return { ...record, value: value.decode(record.value as Buffer | null) };
     } catch (cause) {
       const { topic, partition, offset } = record;
-      const why = messageOfThrown(cause);
+      const reason = messageOfThrown(cause);
       throw new TidemarkError(
         'INVALID_RECORD',
-        `The value of the record at offset ${offset} in partition ${partition} of '${topic}' cannot be decoded: ${why}. To skip it, call seek('${topic}', ${partition}, ${offset + 1}).`,
+        `The value of the record at offset ${offset} in partition ${partition} of '${topic}' cannot be decoded: ${reason}. To skip it, call seek('${topic}', ${partition}, ${offset + 1}).`,
         { cause },
       );
     }

@@ -1,9 +1,8 @@
-// Exactly once: what a handler writes is committed in one transaction with the offsets of the records that it
-// has processed.
+// Exactly-once processing: a handler's output is committed in one transaction with the offsets of its input.
 //
-// The work comes in rounds. First handlers process records, and their output is kept here: a handler that
-// fails leaves nothing, and a slow one holds up no transaction. Then one transaction writes the output and
-// the offsets. If it is aborted, it is tried again without calling any handler.
+// Processing runs in rounds. First the handlers run and their output is buffered, so a failed handler leaves
+// nothing behind and a slow one keeps no transaction open. Then one transaction writes the output and the
+// offsets. An aborted transaction is retried without calling the handlers again.
 
 import {
   ANY_TOPIC,
@@ -21,20 +20,18 @@ import type { Assignment } from './assignment.ts';
 import { isPromise } from './failure-policy.ts';
 import type { MemberIdentity } from './membership.ts';
 import type { OffsetStore, PartitionOffset } from './offsets.ts';
-import type { FetchedBatch, PartitionFeed } from './partition-feed.ts';
+import type { FetchedBatch, PartitionFetcher } from './partition-feed.ts';
 import { PartitionProgress } from './progress.ts';
 import type { RecordRunner, WorkBatch } from './record-runner.ts';
 
-/**
- * A round ends after this time, so that output becomes visible soon. The commit takes some milliseconds more.
- */
+/** Limits a round, so that output becomes visible soon. The commit takes a few milliseconds more. */
 const ROUND_MS = 100;
-/** A round also ends with this many output records, because they are kept in memory. */
-const OUTPUT_MAX = 20_000;
+/** A round also ends at this many output records, because they are buffered in memory. */
+const MAX_OUTPUT_RECORDS = 20_000;
 const RETRY_MS = 50;
 
-/** After these errors the transaction is tried again, with the partitions that this member still has. */
-const REPEATED: ReadonlySet<string> = new Set([
+/** After these errors the transaction is retried with the partitions that this member still owns. */
+const REBALANCE_ERRORS: ReadonlySet<string> = new Set([
   'ILLEGAL_GENERATION',
   'REBALANCE_IN_PROGRESS',
   'UNKNOWN_MEMBER_ID',
@@ -46,15 +43,12 @@ export interface ExactlyOnceHost {
   member(): MemberIdentity;
   readonly producer: Producer;
   readonly concurrency: number;
-  /** Whether nobody waits for the outcome any more. */
-  isOver(): boolean;
+  isCancelled(): boolean;
 }
 
-/** Runs the rounds of a consumer. */
 export class ExactlyOnce {
   readonly #host: ExactlyOnceHost;
-  /** The partitions of this round, by name. */
-  readonly #parts = new Map<string, RoundPart>();
+  readonly #parts = new Map<string, RoundPartition>();
   readonly #output: { readonly from: ReadRecord; readonly topic: string; readonly record: RecordInput }[] =
     [];
 
@@ -62,7 +56,7 @@ export class ExactlyOnce {
     this.#host = host;
   }
 
-  /** Calls the handler for the record `from`. What it writes counts once it has succeeded. */
+  /** Calls the handler for the record `from`, and buffers its output if it succeeds. */
   handle(from: ReadRecord, handler: (output: RecordOutput) => unknown): unknown {
     const output = new RecordOutput();
     const succeeded = (): void => {
@@ -74,27 +68,27 @@ export class ExactlyOnce {
     return undefined;
   }
 
-  /** Writes a record that belongs to the record `from`. */
+  /** Buffers an output record of the input record `from`. */
   write(from: ReadRecord, topic: string, record: RecordInput): void {
     this.#output.push({ from, topic, record });
   }
 
   /** Processes these records and others that are ready, and commits what is done. */
-  async round(first: FetchedBatch, work: RecordRunner): Promise<void> {
+  async round(first: FetchedBatch, runner: RecordRunner): Promise<void> {
     const { assignment, concurrency } = this.#host;
     const endMs = nowMs() + ROUND_MS;
     try {
       let batch: FetchedBatch | undefined = first;
-      // Portions begin small and grow, because only now it shows how long a handler takes.
+      // Slices start small and grow, because the handler's duration is not known in advance.
       for (let size = concurrency; batch !== undefined; size *= 2) {
-        const part = this.#partOf(batch.feed);
+        const part = this.#partOf(batch.fetcher);
         if (!part.isCurrent) {
-          batch.feed.giveBack(batch);
+          batch.fetcher.requeue(batch);
           break;
         }
-        await work.add(part.take(batch, size));
-        await work.settled();
-        if (work.isFailed || nowMs() >= endMs || this.#output.length >= OUTPUT_MAX) break;
+        await runner.add(part.take(batch, size));
+        await runner.settled();
+        if (runner.isFailed || nowMs() >= endMs || this.#output.length >= MAX_OUTPUT_RECORDS) break;
         batch = assignment.take();
       }
       await this.#commit();
@@ -105,35 +99,36 @@ export class ExactlyOnce {
     }
   }
 
-  #partOf(feed: PartitionFeed): RoundPart {
-    const name = nameOf(feed);
-    const part = this.#parts.get(name) ?? new RoundPart(feed);
-    this.#parts.set(name, part);
+  #partOf(fetcher: PartitionFetcher): RoundPartition {
+    const key = keyOf(fetcher);
+    const part = this.#parts.get(key) ?? new RoundPartition(fetcher);
+    this.#parts.set(key, part);
     return part;
   }
 
   async #commit(): Promise<void> {
-    const { producer, offsets, member, isOver } = this.#host;
+    const { producer, offsets, member, isCancelled } = this.#host;
     for (;;) {
       const parts = [...this.#parts.values()].filter((part) => part.isCurrent && part.hasDone);
       if (parts.length === 0) return;
-      const present = (): PartitionOffset[] => {
+      const currentOffsets = (): PartitionOffset[] => {
         if (parts.every((part) => part.isCurrent)) return parts.map((part) => part.offset);
         throw new TidemarkError('REBALANCE_IN_PROGRESS', 'A partition of the transaction has another owner.');
       };
       try {
         await producer.transaction(async (transaction) => {
           for (const [topic, records] of this.#outputOf(parts)) void transaction.sendBatch(topic, records);
-          await transaction.addOffsets((id) => offsets.commitIn(id, present, member));
+          await transaction.addOffsets((id) => offsets.commitIn(id, currentOffsets, member));
         });
         for (const part of parts) part.committed();
         return;
       } catch (error) {
-        if (!(error instanceof TidemarkError) || !(error.retriable || REPEATED.has(error.code))) throw error;
-        if (isOver()) throw error;
+        if (!(error instanceof TidemarkError) || !(error.retriable || REBALANCE_ERRORS.has(error.code)))
+          throw error;
+        if (isCancelled()) throw error;
       }
       await pause(systemClock, RETRY_MS);
-      // If the answer was lost, the transaction may be committed all the same.
+      // If the response was lost, the transaction may have committed anyway.
       if (await this.#isCommitted(parts)) {
         for (const part of parts) part.committed();
         return;
@@ -142,10 +137,10 @@ export class ExactlyOnce {
   }
 
   /**
-   * Waits until no transaction is under way, and returns whether the offsets were committed. Looks only at
-   * partitions that this member still has: the next owner of another one may have committed more.
+   * Waits until no transaction is pending, and returns whether the offsets were committed. Checks only the
+   * partitions that this member still owns: the next owner of any other may have committed further.
    */
-  async #isCommitted(parts: readonly RoundPart[]): Promise<boolean> {
+  async #isCommitted(parts: readonly RoundPartition[]): Promise<boolean> {
     const partitions = new Map<string, number[]>();
     for (const { offset } of parts)
       partitions.set(offset.topic, [...(partitions.get(offset.topic) ?? []), offset.partition]);
@@ -157,21 +152,21 @@ export class ExactlyOnce {
           ({ offset: { topic, partition, offset } }) => found.get(topic)?.get(partition) === offset,
         );
       } catch (error) {
-        if (!(error instanceof TidemarkError) || !error.retriable || this.#host.isOver()) throw error;
+        if (!(error instanceof TidemarkError) || !error.retriable || this.#host.isCancelled()) throw error;
       }
       await pause(systemClock, RETRY_MS);
     }
   }
 
   /**
-   * Maps each topic to the output of records that are done. Records behind an unfinished one come again, so
-   * their output is left out.
+   * Groups the output of done records by topic. Records after an unfinished one are redelivered, so their
+   * output is dropped.
    */
-  #outputOf(parts: readonly RoundPart[]): ReadonlyMap<string, readonly RecordInput[]> {
-    const ends = new Map(parts.map(({ offset }) => [nameOf(offset), offset.offset]));
+  #outputOf(parts: readonly RoundPartition[]): ReadonlyMap<string, readonly RecordInput[]> {
+    const ends = new Map(parts.map(({ offset }) => [keyOf(offset), offset.offset]));
     const byTopic = new Map<string, RecordInput[]>();
     for (const { from, topic, record } of this.#output) {
-      if (from.offset >= (ends.get(nameOf(from)) ?? 0)) continue;
+      if (from.offset >= (ends.get(keyOf(from)) ?? 0)) continue;
       const records = byTopic.get(topic);
       if (records === undefined) byTopic.set(topic, [record]);
       else records.push(record);
@@ -181,34 +176,30 @@ export class ExactlyOnce {
 }
 
 /**
- * A partition's part in a round. The progress of the partition itself changes only when a transaction is
- * committed.
+ * A partition's state within a round. The partition's own progress advances only when a transaction commits.
  */
-class RoundPart {
-  readonly #feed: PartitionFeed;
-  /**
-   * The feed's progress when the round began. The feed gets a new one once the partition is lost, or
-   * continues at another offset.
-   */
+class RoundPartition {
+  readonly #fetcher: PartitionFetcher;
+  /** The fetcher's progress at the start of the round. A seek or the loss of the partition replaces it. */
   readonly #committed: PartitionProgress;
   readonly #done: PartitionProgress;
   readonly #start: number;
   /** The offset after the records that were taken. */
   #taken: number;
 
-  constructor(feed: PartitionFeed) {
-    if (feed.progress === undefined) throw new Error('a partition with records has no progress');
-    this.#feed = feed;
-    this.#committed = feed.progress;
-    this.#start = feed.progress.done;
+  constructor(fetcher: PartitionFetcher) {
+    if (fetcher.progress === undefined) throw new Error('a partition with records has no progress');
+    this.#fetcher = fetcher;
+    this.#committed = fetcher.progress;
+    this.#start = fetcher.progress.done;
     this.#taken = this.#start;
     this.#done = new PartitionProgress(this.#start);
-    feed.inHand++;
-    feed.isInTransaction = true;
+    fetcher.inFlight++;
+    fetcher.isInTransaction = true;
   }
 
   get isCurrent(): boolean {
-    return this.#feed.progress === this.#committed;
+    return this.#fetcher.progress === this.#committed;
   }
 
   get hasDone(): boolean {
@@ -216,53 +207,53 @@ class RoundPart {
   }
 
   get offset(): PartitionOffset {
-    const { topic, partition, topicId } = this.#feed;
+    const { topic, partition, topicId } = this.#fetcher;
     return { topic, partition, topicId, offset: this.#done.done };
   }
 
-  /** Takes the first records of the batch, and gives the others back to the partition. */
+  /** Takes the first `size` records of the batch, and returns the rest to the fetcher. */
   take(batch: FetchedBatch, size: number): WorkBatch {
-    const feed = this.#feed;
+    const fetcher = this.#fetcher;
     const records = batch.records.slice(0, size);
     const rest = batch.records.slice(size);
-    if (rest.length > 0) feed.giveBack({ ...batch, records: rest });
+    if (rest.length > 0) fetcher.requeue({ ...batch, records: rest });
     const nextOffset = rest[0]?.offset ?? batch.nextOffset;
     this.#taken = nextOffset;
     const part = this;
-    const { topic, partition } = feed;
+    const { topic, partition } = fetcher;
     const source = {
       topic,
       partition,
       progress: this.#done,
-      inHand: 0,
+      inFlight: 0,
       get isOpen() {
-        return feed.isOpen && part.isCurrent;
+        return fetcher.isOpen && part.isCurrent;
       },
     };
-    return { feed: source, records, nextOffset };
+    return { fetcher: source, records, nextOffset };
   }
 
   committed(): void {
     const { offset } = this.offset;
     this.#committed.advance(offset);
-    if (this.isCurrent) this.#feed.committed = offset;
+    if (this.isCurrent) this.#fetcher.committed = offset;
   }
 
-  /** Ends the round for this partition. Records that are not committed come again. */
+  /** Uncommitted records are delivered again. */
   end(): void {
-    const feed = this.#feed;
-    feed.inHand--;
-    feed.isInTransaction = false;
-    if (feed.isOpen && this.isCurrent && this.#committed.done < this.#taken)
-      feed.seek({ offset: this.#committed.done });
+    const fetcher = this.#fetcher;
+    fetcher.inFlight--;
+    fetcher.isInTransaction = false;
+    if (fetcher.isOpen && this.isCurrent && this.#committed.done < this.#taken)
+      fetcher.seek({ offset: this.#committed.done });
   }
 }
 
-function nameOf({ topic, partition }: { readonly topic: string; readonly partition: number }): string {
+function keyOf({ topic, partition }: { readonly topic: string; readonly partition: number }): string {
   return `${partition} ${topic}`;
 }
 
-/** Takes what a handler writes for one record, until it has succeeded. */
+/** Buffers the output of a handler for one record until the handler has succeeded. */
 export class RecordOutput {
   #records: [topic: string, record: RecordInput][] | undefined = [];
 
@@ -273,15 +264,15 @@ export class RecordOutput {
     checkRecord(record, ANY_TOPIC);
     checkFields(record);
     if (this.#records === undefined) {
-      const sentence =
+      const message =
         'The handler has ended: its output is complete. Await all your work inside the handler.';
-      throw new TidemarkError('INVALID_TXN_STATE', sentence);
+      throw new TidemarkError('INVALID_TXN_STATE', message);
     }
     this.#records.push([topic, snapshotOf(record)]);
   }
 
   /**
-   * Returns what was written, and refuses further records.
+   * Returns the buffered records, and rejects further ones.
    *
    * @internal
    */

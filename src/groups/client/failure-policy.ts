@@ -16,23 +16,22 @@ import { matches } from './topic-watch.ts';
 import type { FailedAttempt, OrderBy } from './types.ts';
 
 export interface RunOptions {
-  /** How many records may be processed at the same time. Default: 1. */
+  /** How many records may be processed concurrently. Default: 1. */
   readonly concurrency?: number;
   /**
-   * Which records are processed in their order: those with the same key (default), those of a partition, or
-   * none.
+   * Which records are processed in order: those with the same key (default), those of a partition, or none.
    */
   readonly orderBy?: OrderBy;
-  /** How often a record is tried again after its handler has failed. Default: 5. */
+  /** How many times a record is retried after its handler has failed. Default: 5. */
   readonly retries?: number;
   /**
-   * What happens after the last try: `run` rejects (default), the record is skipped, or it is sent to another
-   * topic.
+   * What happens after the last attempt: `run` rejects (default), the record is skipped, or it is sent to a
+   * dead-letter topic.
    */
   readonly onFailure?: 'stop' | 'skip' | { readonly deadLetterTopic: string };
   /**
-   * Whether each record counts once, whatever fails: what the handler writes to its second argument is
-   * committed together with the record's offset. Needs a group.
+   * Whether each record takes effect exactly once, even across failures: what the handler writes to its
+   * second argument is committed together with the record's offset. Requires a group.
    */
   readonly exactlyOnce?: boolean;
 }
@@ -40,9 +39,9 @@ export interface RunOptions {
 const OPTIONS = ['concurrency', 'orderBy', 'retries', 'onFailure', 'exactlyOnce'];
 const RETRIES = 5;
 const BACKOFF_MS = 100;
-const BACKOFF_MAX_MS = 10_000;
-/** How often a record that waits for its next try looks whether the consumer has closed. */
-const LOOK_EVERY_MS = 20;
+const MAX_BACKOFF_MS = 10_000;
+/** How often a record that waits for a retry checks whether the consumer has closed. */
+const POLL_INTERVAL_MS = 20;
 
 export interface CheckedRunOptions {
   readonly concurrency: number;
@@ -52,7 +51,7 @@ export interface CheckedRunOptions {
   readonly exactlyOnce: boolean;
 }
 
-/** The options of the consumer with which the options of a run have to agree. */
+/** The consumer options that the options of a run must be compatible with. */
 type RunningConsumer = Pick<CheckedOptions<unknown>, 'names' | 'patterns' | 'group' | 'isolation'>;
 
 export function checkRunOptions(options: RunOptions, consumer: RunningConsumer): CheckedRunOptions {
@@ -82,13 +81,13 @@ function requireExactlyOnce({ group, isolation }: RunningConsumer): void {
   if (group === undefined) {
     throw new TidemarkError(
       'INVALID_ARGUMENT',
-      'exactlyOnce needs a group, which remembers what is done: give the consumer one.',
+      'exactlyOnce needs a group to commit offsets to: set the group option of the consumer.',
     );
   }
   if (isolation === 'read_committed') return;
   throw new TidemarkError(
     'INVALID_ARGUMENT',
-    "exactlyOnce cannot read uncommitted records, which may be aborted later: leave the consumer's option isolation out.",
+    "exactlyOnce cannot read uncommitted records, which may be aborted later: remove the consumer's isolation option.",
   );
 }
 
@@ -97,22 +96,19 @@ function checkDeadLetterTopic(name: string, { names, patterns }: RunningConsumer
   if (!names.includes(name) && !patterns.some((pattern) => matches(pattern, name))) return;
   throw new TidemarkError(
     'INVALID_ARGUMENT',
-    `This consumer reads the topic '${name}' itself: its dead letters would come back for ever. Choose another deadLetterTopic.`,
+    `This consumer reads the topic '${name}' itself: its dead letters would loop forever. Choose another deadLetterTopic.`,
   );
 }
 
 export interface FailureHost {
-  /** Reports a failed attempt. Returns whether a listener has heard of it. */
-  attemptFailed(attempt: FailedAttempt): boolean;
+  /** Returns whether the event had a listener. */
+  onAttemptFailed(attempt: FailedAttempt): boolean;
   warn(error: TidemarkError): void;
-  /** `from` is the record as it was read. */
+  /** `from` is the original record. */
   sendDeadLetter(topic: string, record: RecordInput, from: ReadRecord): Promise<unknown>;
 }
 
-/**
- * Calls a handler for records, and again after a failure. Finally it does with the record what `onFailure`
- * says.
- */
+/** Calls the handler for a record, retries after failures, and finally applies `onFailure`. */
 export class RecordProcessor {
   readonly #handler: (record: ReadRecord) => unknown;
   readonly #options: CheckedRunOptions;
@@ -126,55 +122,54 @@ export class RecordProcessor {
   }
 
   /**
-   * Returns whether the record is done. It is not if it was given up because of `isOver`. If the handler's
-   * last error stops the run, throws it or rejects with it. Returns a promise only if the handler has made
-   * one, or has failed.
+   * Returns true if the record is done, and false if it was cancelled. Throws or rejects with the handler's
+   * last error if that stops the run. Returns a promise only if the handler returned one or failed.
    */
-  process(record: ReadRecord, isOver: () => boolean): boolean | Promise<boolean> {
+  process(record: ReadRecord, isCancelled: () => boolean): boolean | Promise<boolean> {
     try {
       const result = this.#handler(record);
       if (!isPromise(result)) return true;
-      return Promise.resolve(result).then(isDone, (error) => this.#failed(record, error, isOver));
+      return Promise.resolve(result).then(isDone, (error) => this.#retry(record, error, isCancelled));
     } catch (error) {
-      return this.#failed(record, error, isOver);
+      return this.#retry(record, error, isCancelled);
     }
   }
 
-  async #failed(record: ReadRecord, firstError: unknown, isOver: () => boolean): Promise<boolean> {
+  async #retry(record: ReadRecord, firstError: unknown, isCancelled: () => boolean): Promise<boolean> {
     const { retries, onFailure } = this.#options;
     let error = firstError;
-    let isHeard = this.#report(record, error, 1);
+    let hasListener = this.#report(record, error, 1);
     for (let n = 0; n < retries; n++) {
       const endMs = systemClock.nowMs() + backoffMs(n);
       while (systemClock.nowMs() < endMs) {
-        if (isOver()) return false;
-        await pause(systemClock, LOOK_EVERY_MS);
+        if (isCancelled()) return false;
+        await pause(systemClock, POLL_INTERVAL_MS);
       }
       try {
         await this.#handler(record);
         return true;
       } catch (newError) {
         error = newError;
-        isHeard = this.#report(record, error, n + 2);
+        hasListener = this.#report(record, error, n + 2);
       }
     }
     if (onFailure === 'stop') throw error ?? new Error('The handler has failed without an error.');
     if (onFailure !== 'skip')
       await this.#host.sendDeadLetter(onFailure.deadLetterTopic, deadLetterOf(record, error), record);
-    else if (!isHeard) this.#warnOfSkipped(record, error);
+    else if (!hasListener) this.#warnSkipped(record, error);
     return true;
   }
 
   #report(record: ReadRecord, error: unknown, attempt: number): boolean {
-    return this.#host.attemptFailed({ record, error, attempt, isLast: attempt > this.#options.retries });
+    return this.#host.onAttemptFailed({ record, error, attempt, isLast: attempt > this.#options.retries });
   }
 
-  /** Warns only once for each run, because a faulty handler may skip every record. */
-  #warnOfSkipped({ topic, partition, offset }: ReadRecord, error: unknown): void {
+  /** Warns only once per run, because a faulty handler may fail on every record. */
+  #warnSkipped({ topic, partition, offset }: ReadRecord, error: unknown): void {
     if (this.#hasWarned) return;
     this.#hasWarned = true;
-    const sentence = `The record at offset ${offset} in partition ${partition} of '${topic}' was skipped, because its handler failed: ${textOfThrown(error)}. Listen to the event 'failed' to hear of each failure.`;
-    this.#host.warn(new TidemarkError('HANDLER_FAILED', sentence, { cause: error }));
+    const message = `The record at offset ${offset} in partition ${partition} of '${topic}' was skipped, because its handler failed: ${textOfThrown(error)}. Listen to the 'failed' event to see every failure.`;
+    this.#host.warn(new TidemarkError('HANDLER_FAILED', message, { cause: error }));
   }
 }
 
@@ -185,13 +180,10 @@ export function isPromise(value: unknown): value is PromiseLike<unknown> {
 }
 
 function backoffMs(failures: number): number {
-  return Math.min(BACKOFF_MAX_MS, BACKOFF_MS * 2 ** failures) * (0.5 + randomFraction());
+  return Math.min(MAX_BACKOFF_MS, BACKOFF_MS * 2 ** failures) * (0.5 + randomFraction());
 }
 
-/**
- * The record for the dead-letter topic: the original, with headers that say where it comes from and what
- * failed.
- */
+/** Returns the original record with headers that describe its origin and the error. */
 function deadLetterOf(
   { topic, partition, offset, key, value, headers }: ReadRecord,
   error: unknown,

@@ -38,10 +38,10 @@ type Target = StartPosition | { readonly shiftBy: number };
 
 const CLIENT_ID = 'tidemark-admin';
 const TIMEOUT_MS = DEFAULT_ADMIN_TIMEOUT_MS;
-/** How long to wait for the lag of a partition. A failover takes less. */
+/** How long to wait for the lag of a partition: longer than a failover takes. */
 const LAG_TIMEOUT_MS = 3_000;
 
-/** The part of Admin that asks the coordinators of groups. */
+/** The group operations of Admin. */
 export class GroupAdmin {
   readonly #session: Session;
 
@@ -50,14 +50,14 @@ export class GroupAdmin {
   }
 
   list(): Promise<GroupListing[]> {
-    return this.#whileHeld(() => retryTransient(this.#session, () => this.#listOnce(), TIMEOUT_MS));
+    return this.#keepAliveDuring(() => retryTransient(this.#session, () => this.#listOnce(), TIMEOUT_MS));
   }
 
   describe(group: string): Promise<GroupDescription> {
-    return this.#whileHeld(async () => {
+    return this.#keepAliveDuring(async () => {
       const client = this.#client(group);
       const found = await this.#find(client);
-      if (found === undefined) throw await this.#unknown(group);
+      if (found === undefined) throw await this.#unknownGroupError(group);
       const committed = await fetchOffsets(client, 'all');
       const assigned = found.members.flatMap(({ partitions }) => partitions);
       const hiddenTopics: string[] = [];
@@ -73,7 +73,7 @@ export class GroupAdmin {
   }
 
   delete(group: string): Promise<void> {
-    return this.#whileHeld(async () => {
+    return this.#keepAliveDuring(async () => {
       const client = this.#client(group);
       if (!(await this.#hasGroups())) throw unknownGroup(group, []);
       const { error } = await client.send(
@@ -81,18 +81,18 @@ export class GroupAdmin {
         { groupsNames: [group] },
         { timeoutMs: TIMEOUT_MS, errorOf: ({ results }) => results[0].errorCode },
       );
-      if (error === 'GROUP_ID_NOT_FOUND') throw await this.#unknown(group);
+      if (error === 'GROUP_ID_NOT_FOUND') throw await this.#unknownGroupError(group);
       if (error === 'NON_EMPTY_GROUP') throw groupInUse(group, 'cannot be deleted');
       if (error !== 'NONE') throw new TidemarkError(error, `Group '${group}' was not deleted: ${error}.`);
     });
   }
 
   deleteOffsets(group: string, given: string | readonly string[]): Promise<void> {
-    return this.#whileHeld(async () => {
+    return this.#keepAliveDuring(async () => {
       const client = this.#client(group);
       const topics = checkNames('topics', 'topics', typeof given === 'string' ? [given] : given);
       const found = await this.#find(client);
-      if (found === undefined) throw await this.#unknown(group);
+      if (found === undefined) throw await this.#unknownGroupError(group);
       const committed = await fetchOffsets(client, 'all');
       const missing = topics.find((topic) => !committed.has(topic));
       if (missing !== undefined) throw noOffsets(group, missing, committed.keys());
@@ -105,12 +105,12 @@ export class GroupAdmin {
   }
 
   resetOffsets(group: string, options: ResetOffsetsOptions): Promise<OffsetReset[]> {
-    return this.#whileHeld(async () => {
+    return this.#keepAliveDuring(async () => {
       const client = this.#client(group);
       const { topics, partitions: named, target, dryRun } = checkReset(options);
       const isNamed = (topics ?? named) !== undefined;
       const found = await this.#find(client);
-      if (!dryRun && found !== undefined && found.state !== 'empty') throw groupInUse(group, RESET_REFUSED);
+      if (!dryRun && found !== undefined && found.state !== 'empty') throw groupInUse(group, RESET_CONFLICT);
       const committed = found === undefined ? new Map() : await fetchOffsets(client, 'all');
       const partitions = isNamed
         ? await this.#partitionsOf(topics, named)
@@ -122,19 +122,19 @@ export class GroupAdmin {
       const changes = (await Promise.all(resets)).filter((change) => change !== undefined);
       if (dryRun || changes.length === 0) return changes;
       const error = await commitOffsets(client, changes);
-      // A member has joined meanwhile.
-      if (error === 'UNKNOWN_MEMBER_ID') throw groupInUse(group, RESET_REFUSED);
+      // A member has joined in the meantime.
+      if (error === 'UNKNOWN_MEMBER_ID') throw groupInUse(group, RESET_CONFLICT);
       if (error === 'NONE') return changes;
       throw new TidemarkError(error, `The offsets of group '${group}' were not changed: ${error}.`);
     });
   }
 
   /** Keeps the event loop alive during a call. */
-  async #whileHeld<T>(act: () => Promise<T>): Promise<T> {
+  async #keepAliveDuring<T>(operation: () => Promise<T>): Promise<T> {
     this.#session.requireOpen();
     this.#session.hold();
     try {
-      return await act();
+      return await operation();
     } finally {
       this.#session.release();
     }
@@ -145,31 +145,28 @@ export class GroupAdmin {
       return new CoordinatorClient(this.#session, group, CLIENT_ID);
     throw new TidemarkError(
       'INVALID_ARGUMENT',
-      `The name of a group must be a text that is not empty; got ${show(group)}.`,
+      `The name of a group must be a non-empty string; got ${show(group)}.`,
     );
   }
 
-  /**
-   * Whether there may be groups. The first group creates the topic of the offsets; looking for groups does
-   * not.
-   */
+  /** Whether any group can exist. The first group creates the offsets topic; this check does not. */
   async #hasGroups(): Promise<boolean> {
-    // This fails if a coordinator cannot be reached now. So there is at least one.
+    // This fails if a coordinator is unreachable, in which case there is at least one.
     const coordinators = await this.#session.coordinators().catch(() => undefined);
     return coordinators?.length !== 0;
   }
 
-  /** Asks all coordinators, because each knows only its own groups. */
+  /** Queries all coordinators, because each knows only its own groups. */
   async #listOnce(): Promise<GroupListing[]> {
-    const answers = (await this.#session.coordinators()).map(async (coordinator) => {
+    const listings = (await this.#session.coordinators()).map(async (coordinator) => {
       const settings = { clientId: CLIENT_ID, timeoutMs: TIMEOUT_MS };
-      const answer = await coordinator.request(listGroups, {}, settings);
-      const error = responseError(answer.errorCode);
-      if (error === 'NONE') return answer.groups;
+      const response = await coordinator.request(listGroups, {}, settings);
+      const error = responseError(response.errorCode);
+      if (error === 'NONE') return response.groups;
       throw new TidemarkError(error, `A broker could not list its groups: ${error}.`);
     });
     return (
-      (await Promise.all(answers))
+      (await Promise.all(listings))
         .flat()
         // The share groups of Apache Kafka have no committed offsets, and need other requests.
         .filter(({ groupType }) => groupType.toLowerCase() !== 'share')
@@ -182,7 +179,7 @@ export class GroupAdmin {
     return (await this.#hasGroups()) ? findGroup(client) : undefined;
   }
 
-  async #unknown(group: string): Promise<TidemarkError> {
+  async #unknownGroupError(group: string): Promise<TidemarkError> {
     const groups = await this.list();
     return unknownGroup(
       group,
@@ -190,7 +187,7 @@ export class GroupAdmin {
     );
   }
 
-  /** All partitions of `topics`, and those of `named`. Rejects if one of them does not exist. */
+  /** Returns all partitions of `topics`, plus `named`. Rejects if one of them does not exist. */
   async #partitionsOf(
     topics: readonly string[] = [],
     named: readonly NamedPartition[] = [],
@@ -208,8 +205,8 @@ export class GroupAdmin {
   }
 
   /**
-   * Returns each partition once, in order. Offsets may outlive their topic: such partitions are left out.
-   * Topics that this client may not see are left out too, and are added to `hiddenTopics`.
+   * Sorts and deduplicates the partitions. Omits those of deleted topics, whose offsets may remain, and those
+   * of topics that this client may not describe, which are added to `hiddenTopics`.
    */
   async #existing(
     partitions: readonly NamedPartition[],
@@ -248,8 +245,8 @@ export class GroupAdmin {
   }
 
   /**
-   * Returns -1 if the partition has no leader, so that the others are shown all the same. Reads no records,
-   * so the right to describe the topic is enough to see the lag.
+   * Returns -1 if the partition has no leader, so that the others can still be shown. Reads no records, so
+   * permission to describe the topic is enough.
    */
   async #lagOf(where: NamedPartition, offset: number): Promise<number> {
     try {
@@ -330,12 +327,12 @@ function listOf(offsets: OffsetsByTopic): NamedPartition[] {
   );
 }
 
-const RESET_REFUSED = 'would overwrite new offsets with its own';
+const RESET_CONFLICT = 'would overwrite new offsets with its own';
 
 function groupInUse(group: string, consequence: string): TidemarkError {
   return new TidemarkError(
     'NON_EMPTY_GROUP',
-    `Group '${group}' has members, so it ${consequence}. Close its consumers first. Those that have crashed leave by themselves, after their session timeout.`,
+    `Group '${group}' has members, so it ${consequence}. Close its consumers first. Crashed consumers are removed after their session timeout.`,
   );
 }
 
@@ -362,7 +359,7 @@ function nothingToReset(group: string): TidemarkError {
 
 type FoundGroup = Pick<GroupDescription, 'state' | 'members'>;
 
-/** Asks the coordinator for its group. Resolves to undefined if there is no such group. */
+/** Describes the client's group. Resolves to undefined if it does not exist. */
 async function findGroup(client: CoordinatorClient): Promise<FoundGroup | undefined> {
   const { response, error } = await client.send(
     describeGroups,
@@ -372,15 +369,15 @@ async function findGroup(client: CoordinatorClient): Promise<FoundGroup | undefi
   if (error !== 'NONE' && error !== 'GROUP_ID_NOT_FOUND')
     throw new TidemarkError(error, `Group '${client.key}' could not be described: ${error}.`);
   const [{ groupState, protocolType, members }] = response.groups;
-  // Apache Kafka also answers like this if the group does not exist, or has another protocol.
-  if (error !== 'NONE' || groupState === 'Dead') return findNewer(client);
+  // Apache Kafka also responds this way if the group does not exist or uses another protocol.
+  if (error !== 'NONE' || groupState === 'Dead') return findConsumerGroup(client);
   return {
     state: stateOf(groupState),
     members: members.map(({ memberId, groupInstanceId, clientId, memberAssignment }) => ({
       memberId,
       instanceId: groupInstanceId,
       clientId,
-      // Other kinds of groups assign other things than partitions.
+      // Groups of other protocol types do not assign partitions.
       partitions:
         protocolType === CONSUMER_PROTOCOL
           ? decodeAssignment(memberAssignment).assignedPartitions.flatMap(({ topic, partitions }) =>
@@ -391,8 +388,8 @@ async function findGroup(client: CoordinatorClient): Promise<FoundGroup | undefi
   };
 }
 
-/** Looks among the groups in the newer protocol (KIP-848), which not all versions of Apache Kafka have. */
-async function findNewer(client: CoordinatorClient): Promise<FoundGroup | undefined> {
+/** Describes a group in the consumer protocol (KIP-848), which older versions of Apache Kafka lack. */
+async function findConsumerGroup(client: CoordinatorClient): Promise<FoundGroup | undefined> {
   const found = await client
     .send(
       consumerGroupDescribe,
@@ -420,7 +417,7 @@ async function findNewer(client: CoordinatorClient): Promise<FoundGroup | undefi
   };
 }
 
-/** Maps Kafka's states to ours. Kafka has more of them, which other clients see. */
+/** Maps Kafka's group states to the coarser ones of the public API. */
 function stateOf(kafkaState: string): GroupState {
   switch (kafkaState) {
     case 'Empty':

@@ -11,53 +11,43 @@ import { decodeAssignment, decodeSubscription, encodeAssignment, encodeSubscript
 export interface MembershipOptions {
   readonly instanceId: string | null;
   readonly sessionTimeoutMs: number;
-  /** How long the others wait for this member when a rebalance begins. */
+  /** How long the other members wait for this one to rejoin during a rebalance. */
   readonly rebalanceTimeoutMs: number;
-  readonly heartbeatEveryMs: number;
-  /** The assignors that this member supports, the preferred one first. */
+  readonly heartbeatIntervalMs: number;
+  /** In order of preference. */
   readonly assignors: readonly Assignor[];
   readonly rack: string | null;
 }
 
-/** What the membership needs of its consumer. */
 export interface MembershipHost {
-  /** Resolves to the topics that this member wants to read, once it has looked for them. */
+  /** Resolves to the subscribed topics, after the first metadata lookup. */
   topics(): Promise<readonly string[]>;
-  /** How many partitions these topics have; topics that do not exist are left out. */
+  /** Omits topics that do not exist. */
   partitionCounts(topics: readonly string[]): Promise<ReadonlyMap<string, number>>;
-  /**
-   * Resolves once the work on these partitions is finished and committed: another member may get them then.
-   */
+  /** Resolves once these partitions are drained and committed, so that another member can take them over. */
   revoke(partitions: TopicPartitions): Promise<void>;
-  /** The partitions belong to other members already: nothing can be committed any more. */
+  /** The partitions already belong to other members, so nothing more can be committed. */
   lose(): void;
   assign(partitions: TopicPartitions): Promise<void>;
-  /** The membership has ended with an error that does not pass by itself. */
-  failed(error: TidemarkError): void;
+  /** Called when a non-retriable error has ended the membership. */
+  onError(error: TidemarkError): void;
 }
 
-/** The member that commits offsets, and its generation. */
 export interface MemberIdentity {
   readonly memberId: string;
   readonly generation: number;
 }
 
-const NOTHING: TopicPartitions = new Map();
-/**
- * Added to the rebalance timeout, within which the coordinator answers. It covers the network and a failover.
- */
-const ANSWER_MS = 10_000;
+const NO_PARTITIONS: TopicPartitions = new Map();
+/** Added to the rebalance timeout, within which the coordinator responds, for the network and a failover. */
+const RESPONSE_MARGIN_MS = 10_000;
 const RETRY_MS = 100;
-/**
- * How long to try to leave the group: enough for a failover. Without the request, the other members wait for
- * the end of the session.
- */
-const LEAVE_MS = 3_000;
+/** Long enough for a failover. If LeaveGroup fails, the other members wait for the session to expire. */
+const LEAVE_TIMEOUT_MS = 3_000;
 
 /**
  * A consumer's membership in its group. It joins, gets its partitions, and sends heartbeats until the group
- * rebalances; then it joins again. Heartbeats do not depend on the handler: they go on while records are
- * being processed.
+ * rebalances; then it rejoins. Heartbeats continue while the handler is processing records.
  */
 export class Membership {
   readonly #client: CoordinatorClient;
@@ -65,12 +55,12 @@ export class Membership {
   readonly #host: MembershipHost;
   #memberId = '';
   #generation = -1;
-  #owned: TopicPartitions = NOTHING;
-  /** While 'leaving', it finishes its work, and is still a member. */
+  #owned: TopicPartitions = NO_PARTITIONS;
+  /** While 'leaving', the consumer drains its records and is still a member. */
   #state: 'joining' | 'stable' | 'leaving' | 'left' = 'joining';
-  /** Topics have changed since this member told the group about them. */
+  /** Whether topics have changed since this member last sent its subscription. */
   #isOutdated = false;
-  /** Ends the wait of #stable(). */
+  /** Resolves the promise of #waitForRebalance(). */
   #interrupt: (error: ErrorCode) => void = () => undefined;
 
   constructor(client: CoordinatorClient, options: MembershipOptions, host: MembershipHost) {
@@ -78,22 +68,22 @@ export class Membership {
     this.#options = options;
     this.#host = host;
     void this.#run();
-    void this.#beat();
+    void this.#sendHeartbeats();
   }
 
   get identity(): MemberIdentity {
     return { memberId: this.#memberId, generation: this.#generation };
   }
 
-  /** Topics or their partitions have changed: the group shares them out again. */
+  /** Triggers a rebalance after topics or their partition counts have changed. */
   rejoin(): void {
     this.#isOutdated = true;
     this.#interrupt('REBALANCE_IN_PROGRESS');
   }
 
   /**
-   * Gives up all partitions, and tells the coordinator, so that the others need not wait for the end of the
-   * session.
+   * Revokes all partitions and notifies the coordinator, so that the others need not wait for the session to
+   * expire.
    */
   async leave(): Promise<void> {
     if (this.#isLeaving) return;
@@ -101,15 +91,19 @@ export class Membership {
     this.#interrupt('NONE');
     await this.#host.revoke(this.#owned);
     this.#state = 'left';
-    await this.#signOff();
+    await this.#sendLeaveGroup();
   }
 
-  /** A static member keeps its partitions for its return, until its session ends. */
-  async #signOff(): Promise<void> {
+  /** A static member does not send it: it keeps its partitions until it returns or its session expires. */
+  async #sendLeaveGroup(): Promise<void> {
     if (this.#memberId === '' || this.#options.instanceId !== null) return;
     const members = [{ memberId: this.#memberId, groupInstanceId: null }];
     await this.#client
-      .send(leaveGroup, { groupId: this.#client.key, members }, { timeoutMs: LEAVE_MS, errorOf: leaveError })
+      .send(
+        leaveGroup,
+        { groupId: this.#client.key, members },
+        { timeoutMs: LEAVE_TIMEOUT_MS, errorOf: leaveError },
+      )
       .catch(() => undefined);
   }
 
@@ -126,14 +120,15 @@ export class Membership {
       try {
         const assignment = await this.#join();
         if (this.#isLeaving) return;
-        const isSettled = assignment !== undefined && (await this.#adopt(assignment));
-        if (isSettled && !this.#isLeaving && !this.#isOutdated) this.#react(await this.#stable());
+        const isSettled = assignment !== undefined && (await this.#applyAssignment(assignment));
+        if (isSettled && !this.#isLeaving && !this.#isOutdated)
+          this.#handleError(await this.#waitForRebalance());
       } catch (error) {
         if (this.#isLeaving) return;
         if (!(error instanceof TidemarkError) || !error.retriable) {
           this.#state = 'left';
           this.#host.lose();
-          this.#host.failed(error as TidemarkError);
+          this.#host.onError(error as TidemarkError);
           return;
         }
         await pause(systemClock, RETRY_MS);
@@ -141,8 +136,8 @@ export class Membership {
     }
   }
 
-  /** Resolves when the group rebalances, or has given this member up. */
-  #stable(): Promise<ErrorCode> {
+  /** Resolves when the group rebalances or has removed this member. */
+  #waitForRebalance(): Promise<ErrorCode> {
     this.#state = 'stable';
     return new Promise((resolve) => {
       this.#interrupt = (error) => {
@@ -153,32 +148,31 @@ export class Membership {
     });
   }
 
-  #react(error: ErrorCode): void {
+  #handleError(error: ErrorCode): void {
     switch (error) {
       case 'NONE':
       case 'REBALANCE_IN_PROGRESS':
         return;
       case 'UNKNOWN_MEMBER_ID':
       case 'ILLEGAL_GENERATION':
-        // The group went on without this member: its partitions have new owners.
+        // The group has moved on without this member: its partitions have new owners.
         this.#host.lose();
-        this.#owned = NOTHING;
+        this.#owned = NO_PARTITIONS;
         this.#generation = -1;
         if (error === 'UNKNOWN_MEMBER_ID') this.#memberId = '';
         return;
       default:
-        throw new TidemarkError(error, sentenceOf(error, this.#client.key, this.#options));
+        throw new TidemarkError(error, errorMessage(error, this.#client.key, this.#options));
     }
   }
 
-  async #beat(): Promise<void> {
-    const { heartbeatEveryMs, instanceId, sessionTimeoutMs } = this.#options;
+  async #sendHeartbeats(): Promise<void> {
+    const { heartbeatIntervalMs, instanceId, sessionTimeoutMs } = this.#options;
     for (;;) {
-      await pause(systemClock, heartbeatEveryMs);
+      await pause(systemClock, heartbeatIntervalMs);
       if (this.#state === 'left') return;
       const { memberId, generation } = this.identity;
-      // Heartbeats also go on during a rebalance, because a member may take longer than a session to finish
-      // its work.
+      // Heartbeats continue during a rebalance, because draining may take longer than the session timeout.
       if (generation < 0) continue;
       const request = {
         groupId: this.#client.key,
@@ -191,13 +185,13 @@ export class Membership {
         const { error } = await this.#client.send(heartbeat, request, options);
         if (error !== 'NONE' && generation === this.#generation) this.#interrupt(error);
       } catch {
-        // The next heartbeat tries again. If none gets through, the session ends, and the next answer says
+        // The next heartbeat retries. If none gets through, the session expires, and the next response says
         // so.
       }
     }
   }
 
-  /** Returns the new assignment, or undefined if this attempt came to nothing. */
+  /** Returns the new assignment, or undefined if the member has to join again. */
   async #join(): Promise<TopicPartitions | undefined> {
     const { assignors, instanceId, sessionTimeoutMs, rebalanceTimeoutMs, rack } = this.#options;
     if (!this.#isCooperative && this.#owned.size > 0) await this.#host.revoke(this.#owned);
@@ -222,16 +216,16 @@ export class Membership {
         protocolType: CONSUMER_PROTOCOL,
         protocols: assignors.map(({ name }) => ({ name, metadata: encodeSubscription(name, subscription) })),
       },
-      { timeoutMs: rebalanceTimeoutMs + ANSWER_MS, isOver: () => this.#isLeaving },
+      { timeoutMs: rebalanceTimeoutMs + RESPONSE_MARGIN_MS, isOver: () => this.#isLeaving },
     );
     if (error === 'MEMBER_ID_REQUIRED') {
       this.#memberId = response.memberId;
-      // The member left before it had an id. Without signing off, the group would wait for it to join.
-      if (this.#state === 'left') await this.#signOff();
+      // The member left before it had an id. Without LeaveGroup, the group would wait for it to join.
+      if (this.#state === 'left') await this.#sendLeaveGroup();
       return undefined;
     }
     if (error !== 'NONE') {
-      this.#react(error);
+      this.#handleError(error);
       return undefined;
     }
     this.#memberId = response.memberId;
@@ -248,18 +242,18 @@ export class Membership {
       groupInstanceId: this.#options.instanceId,
       protocolType: CONSUMER_PROTOCOL,
       protocolName: joined.protocolName,
-      assignments: isLeader ? await this.#shareOut(joined) : [],
+      assignments: isLeader ? await this.#computeAssignments(joined) : [],
     };
-    const timeoutMs = this.#options.rebalanceTimeoutMs + ANSWER_MS;
+    const timeoutMs = this.#options.rebalanceTimeoutMs + RESPONSE_MARGIN_MS;
     const options = { timeoutMs, isOver: () => this.#isLeaving };
     const { response, error } = await this.#client.send(syncGroup, request, options);
     if (error === 'NONE') return decodeAssignment(response.assignment);
-    this.#react(error);
+    this.#handleError(error);
     return undefined;
   }
 
-  /** Assigns the partitions to all members. Only the leader of the group does this. */
-  async #shareOut({ protocolName, members }: Decoded<typeof joinGroup.response>) {
+  /** Runs on the group's leader only. */
+  async #computeAssignments({ protocolName, members }: Decoded<typeof joinGroup.response>) {
     const assignor = this.#options.assignors.find(({ name }) => name === protocolName) as Assignor;
     const subscribers = members.map(({ memberId: id, groupInstanceId: instanceId, metadata }) =>
       decodeSubscription(assignor.name, { id, instanceId, metadata }),
@@ -268,38 +262,34 @@ export class Membership {
     const assigned = assignor.assign(await this.#host.partitionCounts([...topics]), subscribers);
     return members.map(({ memberId }) => ({
       memberId,
-      assignment: encodeAssignment(assignor.name, assigned.get(memberId) ?? NOTHING),
+      assignment: encodeAssignment(assignor.name, assigned.get(memberId) ?? NO_PARTITIONS),
     }));
   }
 
-  /**
-   * Takes over an assignment. Returns false if another rebalance has to follow, in which others get what was
-   * given up here.
-   */
-  async #adopt(assignment: TopicPartitions): Promise<boolean> {
+  /** Returns false if partitions were revoked: another rebalance has to assign them to other members. */
+  async #applyAssignment(assignment: TopicPartitions): Promise<boolean> {
     const removed = without(this.#owned, assignment);
     const added = this.#isCooperative ? without(assignment, this.#owned) : assignment;
-    const isGivingUp = this.#isCooperative && removed.size > 0;
-    if (isGivingUp) {
+    const isRevoking = this.#isCooperative && removed.size > 0;
+    if (isRevoking) {
       await this.#host.revoke(removed);
       this.#owned = without(this.#owned, removed);
     }
     await this.#host.assign(added);
-    // Set only now: if assign() has failed, the next assignment has to add these partitions again.
+    // Set last: if assign() fails, the next assignment has to add these partitions again.
     this.#owned = assignment;
-    return !isGivingUp;
+    return !isRevoking;
   }
 }
 
 /**
- * The error of the whole response, or of its only member. If the coordinator could not store the change, the
- * next one has to be told.
+ * Returns the error of the response or of its only member. If the coordinator could not store the change, the
+ * request has to be repeated at the next one.
  */
 function leaveError({ errorCode, members }: Decoded<typeof leaveGroup.response>): number {
   return errorCode || (members[0]?.errorCode ?? 0);
 }
 
-/** The partitions of `all` that are not in `others`. */
 function without(all: TopicPartitions, others: TopicPartitions): TopicPartitions {
   const rest = new Map<string, number[]>();
   for (const [topic, partitions] of all) {
@@ -309,7 +299,7 @@ function without(all: TopicPartitions, others: TopicPartitions): TopicPartitions
   return rest;
 }
 
-function sentenceOf(error: ErrorCode, group: string, { assignors, instanceId }: MembershipOptions): string {
+function errorMessage(error: ErrorCode, group: string, { assignors, instanceId }: MembershipOptions): string {
   switch (error) {
     case 'FENCED_INSTANCE_ID':
       return `Another member of group '${group}' has joined with the instanceId '${instanceId}'. Give each member an id of its own.`;

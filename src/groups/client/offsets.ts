@@ -4,30 +4,27 @@ import { pause } from '../../engine/platform/timers.ts';
 import type { CoordinatorClient } from '../../rpc/client/coordinator-client.ts';
 import type { TransactionalId } from '../../transactions/client/transactional-id.ts';
 import type { TopicPartitions } from '../core/assignors/assignor.ts';
-import { namingTopic, topicIdIn } from '../core/offset-metadata.ts';
+import { metadataForTopic, topicIdIn } from '../core/offset-metadata.ts';
 import { offsetCommit, offsetDelete, offsetFetch } from '../protocol/groups.ts';
 import type { MemberIdentity } from './membership.ts';
-import type { PartitionFeed } from './partition-feed.ts';
+import type { PartitionFetcher } from './partition-feed.ts';
 
 const TIMEOUT_MS = 10_000;
 const RETRY_MS = 20;
-/** Errors of a commit that belongs to the previous generation. */
-export const REBALANCING: ReadonlySet<string> = new Set([
+/** The errors of a commit from a previous generation. */
+export const REBALANCE_ERRORS: ReadonlySet<string> = new Set([
   'REBALANCE_IN_PROGRESS',
   'ILLEGAL_GENERATION',
   'GROUP_ID_NOT_FOUND',
 ]);
-/** The newest versions that name topics instead of giving their ids. */
+/** The last versions that identify topics by name. */
 const COMMIT_VERSION = 9;
 const FETCH_VERSION = 9;
 
 /** Maps topics and their partitions to the next offset to process. */
 export type OffsetsByTopic = ReadonlyMap<string, ReadonlyMap<number, number>>;
 
-/**
- * Fetches the offsets that a group has committed for these partitions, or for all. Leaves out partitions
- * without one.
- */
+/** Fetches a group's committed offsets. Omits partitions that have none. */
 export async function fetchOffsets(
   client: CoordinatorClient,
   partitions: TopicPartitions | 'all',
@@ -41,10 +38,10 @@ export async function fetchOffsets(
     { groups: [{ groupId: client.key, topics }], requireStable: true },
     { timeoutMs: TIMEOUT_MS, version: FETCH_VERSION, errorOf: ({ groups }) => errorOf(groups[0]) },
   );
-  // Without the committed offsets, a consumer would begin in the wrong place.
+  // Without the committed offsets, a consumer would start at the wrong position.
   if (error !== 'NONE') {
-    const sentence = `The committed offsets of group '${client.key}' cannot be read: ${error}.`;
-    throw new TidemarkError(error, sentence);
+    const message = `The committed offsets of group '${client.key}' cannot be read: ${error}.`;
+    throw new TidemarkError(error, message);
   }
   const offsets = new Map<string, ReadonlyMap<number, number>>();
   for (const { name, partitions: found } of response.groups[0].topics) {
@@ -58,7 +55,7 @@ export async function fetchOffsets(
   return offsets;
 }
 
-/** A partition has an error of its own while a transaction that commits its offset has not ended. */
+/** A partition has its own error while a pending transaction commits its offset. */
 function errorOf({
   errorCode,
   topics,
@@ -70,15 +67,15 @@ function errorOf({
   return errorCode || (partitions.find((partition) => partition.errorCode !== 0)?.errorCode ?? 0);
 }
 
-/** Tries a commit again during a rebalance, until the group has its next generation. */
-export async function whileRebalancing(commit: () => Promise<void>, limitMs: number): Promise<void> {
-  const endMs = systemClock.nowMs() + limitMs;
+/** Retries a commit during a rebalance, until the group reaches its next generation. */
+export async function retryDuringRebalance(commit: () => Promise<void>, timeoutMs: number): Promise<void> {
+  const endMs = systemClock.nowMs() + timeoutMs;
   for (;;) {
     try {
       await commit();
       return;
     } catch (error) {
-      const isRebalancing = error instanceof TidemarkError && REBALANCING.has(error.code);
+      const isRebalancing = error instanceof TidemarkError && REBALANCE_ERRORS.has(error.code);
       if (!isRebalancing || systemClock.nowMs() >= endMs) throw error;
       await pause(systemClock, RETRY_MS);
     }
@@ -95,9 +92,9 @@ export interface PartitionOffset {
   readonly topic: string;
   readonly partition: number;
   readonly offset: number;
-  /** The id of the topic that the offset belongs to. Default: the one that has this name now. */
+  /** The id of the topic that the offset belongs to. Default: the topic that currently has this name. */
   readonly topicId?: string | undefined;
-  /** What is stored with the offset. Default: the id of the topic. */
+  /** Default: the id of the topic. */
   readonly metadata?: string;
 }
 
@@ -108,15 +105,15 @@ function topicsOf(client: CoordinatorClient, offsets: readonly PartitionOffset[]
       {
         partitionIndex: partition,
         committedOffset: offset,
-        committedMetadata: metadata ?? namingTopic(topicId),
+        committedMetadata: metadata ?? metadataForTopic(topicId),
       },
     ],
   }));
 }
 
 /**
- * Commits offsets of a group. If no member is given, the group must have none. Tidemark commits all offsets
- * or none; Apache Kafka may refuse some of them.
+ * Commits offsets of a group. Without `member`, the group must be empty. Tidemark commits all offsets or
+ * none; Apache Kafka may reject some of them.
  */
 export async function commitOffsets(
   client: CoordinatorClient,
@@ -153,10 +150,7 @@ export async function deleteCommitted(
   return error;
 }
 
-/**
- * Reads and commits the offsets of a group. One commit is under way at a time, so that none overtakes a later
- * one.
- */
+/** Fetches and commits the offsets of a group. Commits run one at a time, so that they stay in order. */
 export class OffsetStore {
   readonly #client: CoordinatorClient;
   readonly #instanceId: string | null;
@@ -167,28 +161,26 @@ export class OffsetStore {
     this.#instanceId = instanceId;
   }
 
-  /** The committed offsets. Partitions without one are left out. */
   fetch(partitions: TopicPartitions): Promise<OffsetsByTopic> {
     return fetchOffsets(this.#client, partitions);
   }
 
   /**
-   * Commits the progress of these partitions, where it has changed. Asks for the partitions and the member
-   * only when it is this commit's turn: a member of a new generation must not commit for partitions that it
-   * has lost.
+   * Commits the progress of these partitions, where it has changed. The arguments are evaluated only when the
+   * commit starts: a member of a new generation must not commit partitions that it has lost.
    */
-  commit(feeds: () => readonly PartitionFeed[], member: () => MemberIdentity): Promise<void> {
-    return this.#inTurn(() => this.#commit(feeds(), this.#committerOf(member())));
+  commit(fetchers: () => readonly PartitionFetcher[], member: () => MemberIdentity): Promise<void> {
+    return this.#enqueue(() => this.#commit(fetchers(), this.#committerOf(member())));
   }
 
-  /** Commits offsets in a transaction: they count once it is committed. */
+  /** Commits offsets as part of a transaction. */
   commitIn(
     id: TransactionalId,
     offsets: () => readonly PartitionOffset[],
     member: () => MemberIdentity,
   ): Promise<void> {
     const client = this.#client;
-    return this.#inTurn(() =>
+    return this.#enqueue(() =>
       id.commitOffsets(client, () => ({
         ...this.#committerOf(member()),
         topics: topicsOf(client, offsets()),
@@ -196,7 +188,7 @@ export class OffsetStore {
     );
   }
 
-  #inTurn(commit: () => Promise<void>): Promise<void> {
+  #enqueue(commit: () => Promise<void>): Promise<void> {
     const committed = this.#committing.then(commit);
     this.#committing = committed.catch(() => undefined);
     return committed;
@@ -206,13 +198,15 @@ export class OffsetStore {
     return { memberId, groupInstanceId: this.#instanceId, generationIdOrMemberEpoch: generation };
   }
 
-  async #commit(feeds: readonly PartitionFeed[], member: Committer): Promise<void> {
-    const done = feeds.flatMap((feed) => {
-      const offset = feed.progress?.done ?? -1;
-      return offset >= 0 && offset !== feed.committed && !feed.isInTransaction ? [{ feed, offset }] : [];
+  async #commit(fetchers: readonly PartitionFetcher[], member: Committer): Promise<void> {
+    const done = fetchers.flatMap((fetcher) => {
+      const offset = fetcher.progress?.done ?? -1;
+      return offset >= 0 && offset !== fetcher.committed && !fetcher.isInTransaction
+        ? [{ fetcher, offset }]
+        : [];
     });
     if (done.length === 0) return;
-    const offsets = done.map(({ feed: { topic, partition, topicId }, offset }) => ({
+    const offsets = done.map(({ fetcher: { topic, partition, topicId }, offset }) => ({
       topic,
       partition,
       offset,
@@ -221,6 +215,6 @@ export class OffsetStore {
     const error = await commitOffsets(this.#client, offsets, member);
     if (error !== 'NONE')
       throw new TidemarkError(error, `Offsets of group '${this.#client.key}' were not committed: ${error}.`);
-    for (const { feed, offset } of done) feed.committed = offset;
+    for (const { fetcher, offset } of done) fetcher.committed = offset;
   }
 }

@@ -8,9 +8,9 @@ import { TIMESTAMP } from '../../engine/shared/client-requests.ts';
 import { PartitionProgress } from './progress.ts';
 import type { StartPosition } from './types.ts';
 
-/** Records that came with one fetch, or some of them. */
+/** Some or all of the records of one fetch. */
 export interface FetchedBatch {
-  readonly feed: PartitionFeed;
+  readonly fetcher: PartitionFetcher;
   readonly records: readonly ReadRecord[];
   /**
    * The offset after these records. Compaction may leave gaps, so it cannot be computed from the last record.
@@ -22,65 +22,59 @@ interface Fetched extends FetchedBatch {
   readonly rest?: RecordDecoder;
 }
 
-export interface FeedHost {
+export interface FetcherHost {
   readonly session: Session;
   readonly maxBytes: number;
   readonly isolation: Isolation;
   readonly skipUnreadable: boolean;
-  /** Where to continue a partition if retention has removed its next offset. */
+  /** Where to resume a partition if retention has deleted its next offset. */
   readonly from: StartPosition;
-  /**
-   * Resolves to where a partition begins: at the group's committed offset, or where the option `from` says.
-   */
+  /** Resolves to the start of a partition: the group's committed offset, or else the `from` option. */
   startOf(topic: string, partition: number): Promise<StartPosition>;
-  /** Records have arrived. */
-  ready(): void;
-  /** Retention has removed the records at `offset`. */
-  reset(feed: PartitionFeed, offset: number): void;
-  /** Reading has failed, and is tried again. */
+  onRecords(): void;
+  /** Called when retention has deleted the records at `offset`. */
+  onReset(fetcher: PartitionFetcher, offset: number): void;
+  /** Called when a fetch has failed and will be retried. */
   warn(error: TidemarkError): void;
-  failed(error: TidemarkError): void;
+  onError(error: TidemarkError): void;
 }
 
-/** The feed fetches ahead until this many answers wait here. One more fetch is under way. */
-const FETCHED_MAX = 1;
-/** Decoding this many records takes about a millisecond. Timers and I/O can run between such pieces. */
-const DECODED_AT_ONCE = 1_000;
-const WAIT_MS = 5_000;
+/** Prefetching stops once more than this many responses are buffered. */
+const MAX_PREFETCHED = 1;
+/** Decoding this many records takes about a millisecond. Timers and I/O can run between slices. */
+const RECORDS_PER_SLICE = 1_000;
+const FETCH_WAIT_MS = 5_000;
 const RETRY_MS = 100;
 
-/**
- * A partition that the consumer reads. It fetches ahead, so that a fast consumer does not wait for a round
- * trip.
- */
-export class PartitionFeed {
+/** Fetches one partition. It prefetches, so that a fast consumer does not wait for a round trip. */
+export class PartitionFetcher {
   readonly topic: string;
   readonly partition: number;
-  readonly #host: FeedHost;
+  readonly #host: FetcherHost;
   readonly #fetched: Fetched[] = [];
-  /** The fetch under way, or the search for the first offset. */
+  /** The in-flight fetch, or the lookup of the start offset. */
   #reading: Pick<Reading, 'cancel'> | undefined;
-  /** Where the next fetch begins. */
+  /** Where the next fetch starts. */
   #next: StartPosition;
   #isPaused = false;
-  /** The error of the last attempt, so that each trouble is reported once. */
+  /** The error code of the last attempt, so that a recurring error is reported once. */
   #lastError: string | undefined;
   #state: 'open' | 'closed' = 'open';
   /** Undefined until the first offset is known. */
   progress: PartitionProgress | undefined;
-  /** The offset that was committed last, or -1. */
+  /** The last committed offset, or -1. */
   committed = -1;
-  /** How many records of this partition a handler or a loop has at the moment. */
-  inHand = 0;
-  /** Set while a transaction commits the partition's offset. Nothing else may commit it meanwhile. */
+  /** How many records of this partition a handler or a loop is processing. */
+  inFlight = 0;
+  /** Set while a transaction commits the partition's offset, which excludes all other commits. */
   isInTransaction = false;
-  /** The topic that the offsets belong to. One that is deleted and created again has another id. */
+  /** The topic that the offsets belong to. A recreated topic has a different id. */
   topicId: string | undefined;
-  /** The high watermark, as the last fetch saw it. */
+  /** The high watermark as of the last fetch. */
   hwm = -1;
 
   constructor(
-    host: FeedHost,
+    host: FetcherHost,
     { topic, partition, topicId }: { topic: string; partition: number; topicId: string | undefined },
     start: StartPosition,
   ) {
@@ -113,11 +107,8 @@ export class PartitionFeed {
     return batch;
   }
 
-  /**
-   * Takes back records that were not processed, and hands them out before all others. Drops those that a
-   * transaction has committed meanwhile.
-   */
-  giveBack(batch: FetchedBatch): void {
+  /** Puts unprocessed records back at the front, except those that a transaction has since committed. */
+  requeue(batch: FetchedBatch): void {
     if (!this.isOpen) return;
     const done = this.progress?.done ?? 0;
     const records = batch.records.filter(({ offset }) => offset >= done);
@@ -125,7 +116,7 @@ export class PartitionFeed {
     else this.progress?.advance(batch.nextOffset);
   }
 
-  /** Continues at another position. Drops the records that were fetched before. */
+  /** Moves to another position, and drops the prefetched records. */
   seek(start: StartPosition): void {
     this.#reading?.cancel();
     this.#reading = undefined;
@@ -135,7 +126,7 @@ export class PartitionFeed {
     this.#fetch();
   }
 
-  /** Goes back to what is not done, after work was given up. */
+  /** Seeks back to the first unfinished record after processing was cancelled. */
   rewind(): void {
     if (this.progress !== undefined && this.progress.unfinished > 0)
       this.seek({ offset: this.progress.done });
@@ -147,11 +138,11 @@ export class PartitionFeed {
 
   resume(): void {
     this.#isPaused = false;
-    if (this.hasRecords) this.#host.ready();
+    if (this.hasRecords) this.#host.onRecords();
     this.#fetch();
   }
 
-  /** The partition belongs to another member: nothing of it may be committed any more. */
+  /** The partition now belongs to another member, so its progress must not be committed. */
   lose(): void {
     this.close();
     this.progress = undefined;
@@ -163,18 +154,18 @@ export class PartitionFeed {
     this.#fetched.length = 0;
   }
 
-  /** Decodes the next records of a fetch, from `offset` on. */
+  /** Decodes the next slice of a fetch, starting at `offset`. */
   #decode(decoder: RecordDecoder, offset: number): void {
     let from = offset;
     while (!decoder.isAtEnd) {
-      const piece = decodedPiece(decoder);
-      if (piece === undefined || piece.nextOffset === from) {
-        this.#fetchAgain(from);
+      const slice = decodeSlice(decoder);
+      if (slice === undefined || slice.nextOffset === from) {
+        this.#refetch(from);
         return;
       }
-      const { records, nextOffset } = piece;
+      const { records, nextOffset } = slice;
       if (records.length > 0) {
-        this.#fetched.unshift({ feed: this, records, nextOffset, rest: decoder });
+        this.#fetched.unshift({ fetcher: this, records, nextOffset, rest: decoder });
         return;
       }
       this.progress?.skip(from, nextOffset);
@@ -183,10 +174,10 @@ export class PartitionFeed {
   }
 
   /**
-   * Fetches again from a batch that is damaged or cannot be decoded. The next fetch says what is wrong, or
-   * gets the batch from another replica.
+   * Refetches from a batch that is corrupt or cannot be decoded. The next fetch reports the error, or gets
+   * the batch from another replica.
    */
-  #fetchAgain(offset: number): void {
+  #refetch(offset: number): void {
     this.#reading?.cancel();
     this.#reading = undefined;
     this.#fetched.length = 0;
@@ -194,12 +185,17 @@ export class PartitionFeed {
   }
 
   #fetch(): void {
-    if (!this.isOpen || this.#isPaused || this.#reading !== undefined || this.#fetched.length > FETCHED_MAX)
+    if (
+      !this.isOpen ||
+      this.#isPaused ||
+      this.#reading !== undefined ||
+      this.#fetched.length > MAX_PREFETCHED
+    )
       return;
     const { session, maxBytes, isolation } = this.#host;
     const { topic, partition } = this;
     if (this.#isReplaced()) {
-      this.#beginAgain();
+      this.#restart();
       return;
     }
     const offset = offsetOf(this.#next);
@@ -208,14 +204,14 @@ export class PartitionFeed {
       partition,
       ...positionOf(this.#next),
       maxBytes,
-      // The search for the first offset does not wait for records, so that the offset is known, and
-      // committed, before the first record arrives.
-      waitMs: offset === undefined ? 0 : WAIT_MS,
+      // The lookup of the start offset does not wait for records, so that the offset is known and committed
+      // before the first record arrives.
+      waitMs: offset === undefined ? 0 : FETCH_WAIT_MS,
       timeoutMs: session.deliveryTimeoutMs,
       broker: undefined,
       rack: session.rack,
       isolation,
-      decodeAtOnce: DECODED_AT_ONCE,
+      decodeAtOnce: RECORDS_PER_SLICE,
     });
     this.#reading = reading;
     reading.answer.then(
@@ -227,19 +223,19 @@ export class PartitionFeed {
         if (records.length === 0 && offset !== undefined) this.progress?.skip(offset, nextOffset);
         this.#next = { offset: rest?.endOffset ?? nextOffset };
         this.progress ??= new PartitionProgress(records[0]?.offset ?? nextOffset);
-        if (records.length > 0) this.#fetched.push({ feed: this, records, nextOffset, rest });
+        if (records.length > 0) this.#fetched.push({ fetcher: this, records, nextOffset, rest });
         this.#fetch();
-        if (records.length > 0) this.#host.ready();
+        if (records.length > 0) this.#host.onRecords();
       },
       (error) => {
         if (this.#reading !== reading) return;
         this.#reading = undefined;
-        this.#failed(error as TidemarkError);
+        this.#handleError(error as TidemarkError);
       },
     );
   }
 
-  /** Whether another topic has taken the place of the one that the offsets belong to. */
+  /** Whether the topic that the offsets belong to was deleted and recreated. */
   #isReplaced(): boolean {
     const { session } = this.#host;
     if (this.topicId !== undefined && session.isReplaced(this.topic, this.topicId)) return true;
@@ -248,32 +244,32 @@ export class PartitionFeed {
   }
 
   /**
-   * Begins the new topic. Progress in the old one does not count there, but the group may already have
-   * committed offsets of the new one.
+   * Starts on the recreated topic. The old progress does not apply, but the group may already have committed
+   * offsets for the new topic.
    */
-  #beginAgain(): void {
-    if (this.progress !== undefined) this.#host.reset(this, this.progress.done);
+  #restart(): void {
+    if (this.progress !== undefined) this.#host.onReset(this, this.progress.done);
     this.progress = undefined;
     this.#fetched.length = 0;
     const topicId = this.#host.session.topicId(this.topic);
-    const search = { cancel: () => undefined };
-    this.#reading = search;
+    const lookup = { cancel: () => undefined };
+    this.#reading = lookup;
     this.#host.startOf(this.topic, this.partition).then(
       (start) => {
-        if (this.#reading !== search) return;
+        if (this.#reading !== lookup) return;
         this.topicId = topicId;
         this.committed = offsetOf(start) ?? -1;
         this.seek(start);
       },
       (error) => {
-        if (this.#reading !== search) return;
+        if (this.#reading !== lookup) return;
         this.#reading = undefined;
-        this.#failed(error as TidemarkError);
+        this.#handleError(error as TidemarkError);
       },
     );
   }
 
-  #failed(error: TidemarkError): void {
+  #handleError(error: TidemarkError): void {
     const offset = offsetOf(this.#next);
     if (error instanceof UnreadableBatchError && this.#host.skipUnreadable) {
       this.#host.warn(error);
@@ -281,30 +277,30 @@ export class PartitionFeed {
       this.#next = { offset: error.nextOffset };
       this.#fetch();
     } else if (error.code === 'OFFSET_OUT_OF_RANGE' && offset !== undefined) {
-      this.#host.reset(this, offset);
+      this.#host.onReset(this, offset);
       this.seek(this.#host.from);
     } else if (error instanceof TidemarkError && error.retriable) {
-      // A topic that was deleted is left out of the next assignment, unless it is created again.
+      // A deleted topic is dropped from the next assignment, unless it is recreated.
       if (error.code !== 'UNKNOWN_TOPIC_OR_PARTITION' && error.code !== this.#lastError)
         this.#host.warn(error);
       this.#lastError = error.code;
       systemClock.schedule(RETRY_MS, () => this.#fetch());
     } else {
-      this.#host.failed(error);
+      this.#host.onError(error);
     }
   }
 }
 
-function decodedPiece(decoder: RecordDecoder): ReadResult | undefined {
+function decodeSlice(decoder: RecordDecoder): ReadResult | undefined {
   try {
-    const piece = decoder.next(DECODED_AT_ONCE);
-    return piece === 'corrupt' ? undefined : piece;
+    const slice = decoder.next(RECORDS_PER_SLICE);
+    return slice === 'corrupt' ? undefined : slice;
   } catch {
     return undefined;
   }
 }
 
-/** Returns undefined if the offset still has to be found. */
+/** Returns undefined if the offset has yet to be looked up. */
 export function offsetOf(start: StartPosition): number | undefined {
   return typeof start === 'object' && 'offset' in start ? start.offset : undefined;
 }

@@ -1,23 +1,23 @@
 import { Backlog } from '../../engine/client/backlog.ts';
 
-/** A piece of work on a partition: a record or a batch, from when it is handed out until it is done. */
+/** Tracks a record or a batch from its delivery until it is done. */
 export interface Ticket {
-  /** The offset to commit once this piece and everything before it is done. */
+  /** The offset to commit once this ticket and all earlier ones are done. */
   readonly nextOffset: number;
   isDone: boolean;
 }
 
 /**
- * The progress of a partition. Work is handed out in order and may end in any order, so the offset to commit
- * never passes unfinished work.
+ * Tracks the offset to commit for a partition. Records are delivered in order but may finish in any order,
+ * and the offset never passes an unfinished one.
  */
 export class PartitionProgress {
-  /** The tickets in the order in which they were handed out, beginning with the first that is not done. */
+  /** In delivery order, starting with the first unfinished ticket. */
   readonly #tickets = new Backlog<Ticket>();
   #done: number;
   /**
-   * The last range of offsets without records, such as the end of a transaction. Whoever has reached its
-   * start has also passed its end.
+   * The last range of offsets without records, such as a transaction marker. Reaching its start counts as
+   * reaching its end.
    */
   readonly #gap = { from: -1, to: -1 };
 
@@ -25,15 +25,15 @@ export class PartitionProgress {
     this.#done = offset;
   }
 
-  /** The offset at which the next reader of the partition begins. It never goes back. */
+  /** The offset at which the partition's next reader starts. It never decreases. */
   get done(): number {
     return this.#done === this.#gap.from ? this.#gap.to : this.#done;
   }
 
-  /** Notes that there are no records from `from` up to `to`. */
+  /** Marks the offsets from `from` up to `to` as having no records. */
   skip(from: number, to: number): void {
     if (from !== this.#gap.to) {
-      // The end of the last gap may already be committed, and must not be taken back.
+      // The end of the previous gap may already be committed, so `done` must not fall below it.
       this.#done = this.done;
       this.#gap.from = from;
     }
@@ -44,7 +44,7 @@ export class PartitionProgress {
     return this.#tickets.length;
   }
 
-  /** Marks everything before `offset` as done. For work that is done one piece after the other. */
+  /** Marks everything before `offset` as done. Only for sequential processing. */
   advance(offset: number): void {
     this.#done = Math.max(this.#done, offset);
   }

@@ -1,5 +1,5 @@
-// What the members of a group tell each other. The format is that of the Java client. Only the assignor of
-// kafkajs has a format of its own.
+// Encodes the subscriptions and assignments that group members exchange, in the format of the Java client.
+// Only the kafkajs assignor has a format of its own.
 
 import { MalformedMessageError } from '../../rpc/protocol/schema/reader.ts';
 import type { Subscriber, TopicPartitions } from '../core/assignors/assignor.ts';
@@ -17,16 +17,14 @@ import {
   encodeLastAssignment,
 } from '../protocol/consumer-protocol.ts';
 
-/** What a member tells the others when it joins. */
 export interface Subscription {
   readonly topics: readonly string[];
-  /**
-   * The partitions that it was assigned last, and the generation of that assignment. At first there are none,
-   * and it is -1.
-   */
+  /** The member's last assignment and its generation. Initially empty and -1. */
   readonly owned: TopicPartitions;
   readonly generation: number;
-  /** Whether it still has these partitions while it joins: only if all its assignors are cooperative. */
+  /**
+   * Whether the member keeps these partitions while it rejoins: only if all its assignors are cooperative.
+   */
   readonly keepsOwned: boolean;
   readonly rack: string | null;
 }
@@ -34,7 +32,6 @@ export interface Subscription {
 const KAFKAJS_VERSION = 0;
 const NO_BYTES = new Uint8Array(0);
 
-/** Encodes the metadata for the assignor with this name. */
 export function encodeSubscription(assignor: string, subscription: Subscription): Buffer {
   const { topics, owned, generation, keepsOwned, rack } = subscription;
   const message = {
@@ -64,7 +61,7 @@ function versionFor(assignor: string): number | undefined {
   return assignor === kafkajsRoundRobin.name ? KAFKAJS_VERSION : undefined;
 }
 
-/** A member as the answer to the leader's JoinGroup lists it. */
+/** A member as listed in the leader's JoinGroup response. */
 export interface JoinedMember {
   readonly id: string;
   readonly instanceId: string | null;
@@ -78,26 +75,25 @@ export function decodeSubscription(assignor: string, { id, instanceId, metadata 
 
 type Owned = Pick<Subscriber, 'owned' | 'generation'>;
 
-/** User data that cannot be read is ignored: the member then gets its partitions as a new one does. */
+/** Ignores malformed user data: the member is then assigned partitions like a new one. */
 function lastAssignment(assignor: string, subscription: ConsumerSubscription): Owned {
   const { userData, ownedPartitions, generationId } = subscription;
-  const told = { owned: mapOf(ownedPartitions), generation: generationId };
-  if (userData === null || userData.length === 0) return told;
+  const reported = { owned: mapOf(ownedPartitions), generation: generationId };
+  if (userData === null || userData.length === 0) return reported;
   try {
     if (assignor === sticky.name) {
       const { previousAssignment, generation } = decodeLastAssignment(userData);
       return { owned: mapOf(previousAssignment), generation };
     }
-    // Before version 2 the generation is in the user data alone.
+    // Before version 2, only the user data holds the generation.
     if (assignor === cooperativeSticky.name && generationId < 0)
-      return { ...told, generation: decodeGeneration(userData) };
+      return { ...reported, generation: decodeGeneration(userData) };
   } catch (error) {
     if (!(error instanceof MalformedMessageError)) throw error;
   }
-  return told;
+  return reported;
 }
 
-/** Encodes the partitions that the leader assigns to a member. */
 export function encodeAssignment(assignor: string, partitions: TopicPartitions): Buffer {
   const userData = assignor === kafkajsRoundRobin.name ? NO_BYTES : null;
   return consumerAssignment.encode(

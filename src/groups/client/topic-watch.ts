@@ -4,36 +4,36 @@ import { TidemarkError } from '../../engine/common/errors.ts';
 import { isInternalTopic } from '../../engine/core/coordinator-partition.ts';
 import { nowMs, systemClock } from '../../engine/platform/clock.ts';
 
-/** How often to look for topics that do not exist yet, or that a pattern may match. */
-const LOOK_EVERY_MS = 500;
+/** How often to poll for topics that do not exist yet, or that a pattern may match. */
+const POLL_INTERVAL_MS = 500;
 const WARN_AFTER_MS = 2_000;
 
 export interface TopicWatchHost {
-  /** Topics have appeared or gone, or have other partitions. */
-  changed(): void;
+  /** Called when topics were created or deleted, or their partition counts have changed. */
+  onChange(): void;
   warn(error: TidemarkError): void;
 }
 
-/** Knows which topics a consumer means, and how many partitions they have. */
+/** Tracks the topics that a consumer subscribes to, and their partition counts. */
 export class TopicWatch {
   readonly #session: Session;
   readonly #names: readonly string[];
   readonly #patterns: readonly RegExp[];
   readonly #host: TopicWatchHost;
   /**
-   * Maps each topic to its number of partitions at the last look, or to 0 if it is missing. The leader of a
-   * group also has the topics of other members here.
+   * The last known partition count of each topic, or 0 if it is missing. On a group's leader this includes
+   * the topics of the other members.
    */
   readonly #counts = new Map<string, number>();
   readonly #sinceMs = nowMs();
   readonly #stop: () => void;
-  /** The topics that existed when the consumer began. */
-  readonly #first = new Map<string, { readonly id: string; readonly partitions: number }>();
-  #hasBegun = false;
+  /** The topics that existed when the consumer started. */
+  readonly #initial = new Map<string, { readonly id: string; readonly partitions: number }>();
+  #hasStarted = false;
   #matched: readonly string[] = [];
   readonly #firstRefresh: Promise<void>;
-  #isLooking = false;
-  /** Topics have changed since the last look began. */
+  #isRefreshing = false;
+  /** Whether topics have changed since the last refresh started. */
   #isOutdated = false;
   #hasWarned = false;
 
@@ -43,7 +43,7 @@ export class TopicWatch {
     this.#patterns = patterns;
     this.#host = host;
     for (const name of names) this.#counts.set(name, 0);
-    this.#stop = systemClock.every(LOOK_EVERY_MS, () => {
+    this.#stop = systemClock.every(POLL_INTERVAL_MS, () => {
       if (this.#patterns.length > 0 || [...this.#counts.values()].includes(0)) void this.refresh();
     });
     this.#firstRefresh = this.refresh();
@@ -52,21 +52,21 @@ export class TopicWatch {
   /** Resolves to the names of the consumer's topics, including those that do not exist yet. */
   async topics(): Promise<readonly string[]> {
     await this.#firstRefresh;
-    return this.#wanted;
+    return this.#subscribed;
   }
 
-  get #wanted(): readonly string[] {
+  get #subscribed(): readonly string[] {
     return [...new Set([...this.#names, ...this.#matched])];
   }
 
-  /** Whether the partition was created after the consumer began. */
+  /** Whether the partition was created after the consumer started. */
   isNew(topic: string, partition: number): boolean {
-    const first = this.#first.get(topic);
+    const first = this.#initial.get(topic);
     const isOld = first !== undefined && !this.#session.isReplaced(topic, first.id);
-    return this.#hasBegun && !(isOld && partition < first.partitions);
+    return this.#hasStarted && !(isOld && partition < first.partitions);
   }
 
-  /** How many partitions these topics have, without those that do not exist. They are watched from now on. */
+  /** Returns the partition counts of those topics that exist, and watches all of them from now on. */
   async partitionCounts(topics: readonly string[]): Promise<ReadonlyMap<string, number>> {
     const { metadata } = this.#session;
     const counts = new Map<string, number>();
@@ -80,18 +80,18 @@ export class TopicWatch {
 
   async refresh(): Promise<void> {
     this.#isOutdated = true;
-    if (this.#isLooking) return;
-    this.#isLooking = true;
+    if (this.#isRefreshing) return;
+    this.#isRefreshing = true;
     try {
       while (this.#isOutdated && this.#session.isOpen) {
         this.#isOutdated = false;
-        await this.#compare();
+        await this.#detectChanges();
       }
-      await this.#warn();
+      await this.#warnIfMissing();
     } catch {
-      // The cluster is closing, or does not answer now: the next look tries again.
+      // The cluster is closing or not responding. The next poll retries.
     } finally {
-      this.#isLooking = false;
+      this.#isRefreshing = false;
     }
   }
 
@@ -99,36 +99,36 @@ export class TopicWatch {
     this.#stop();
   }
 
-  async #compare(): Promise<void> {
+  async #detectChanges(): Promise<void> {
     const before = new Map(this.#counts);
-    // What this client knows may be half a minute old. A new consumer should see the partitions of today.
-    if (!this.#hasBegun) await this.#session.metadata.refresh?.().catch(() => undefined);
+    // Cached metadata may be 30 seconds old, and a new consumer should see the current partitions.
+    if (!this.#hasStarted) await this.#session.metadata.refresh?.().catch(() => undefined);
     if (this.#patterns.length > 0) {
       const all = await this.#session.metadata.names();
       const isMatched = (name: string): boolean => this.#patterns.some((pattern) => matches(pattern, name));
       this.#matched = all.filter((name) => !isInternalTopic(name) && isMatched(name));
     }
-    await this.partitionCounts([...new Set([...this.#counts.keys(), ...this.#wanted])]);
-    for (const [name, partitions] of this.#hasBegun ? [] : this.#counts) {
+    await this.partitionCounts([...new Set([...this.#counts.keys(), ...this.#subscribed])]);
+    for (const [name, partitions] of this.#hasStarted ? [] : this.#counts) {
       const id = this.#session.topicId(name);
-      if (id !== undefined) this.#first.set(name, { id, partitions });
+      if (id !== undefined) this.#initial.set(name, { id, partitions });
     }
-    this.#hasBegun = true;
+    this.#hasStarted = true;
     const isChanged = [...this.#counts].some(([name, count]) => (before.get(name) ?? 0) !== count);
-    if (isChanged) this.#host.changed();
+    if (isChanged) this.#host.onChange();
   }
 
-  async #warn(): Promise<void> {
+  async #warnIfMissing(): Promise<void> {
     const missing = this.#names.find((name) => this.#counts.get(name) === 0);
     if (missing === undefined || this.#hasWarned || nowMs() - this.#sinceMs < WARN_AFTER_MS) return;
     this.#hasWarned = true;
     const hint = didYouMean(missing, await this.#session.metadata.names());
-    const sentence = `Topic '${missing}' does not exist yet; the consumer waits for it.${hint}`;
-    this.#host.warn(new TidemarkError('UNKNOWN_TOPIC_OR_PARTITION', sentence));
+    const message = `Topic '${missing}' does not exist yet; the consumer waits for it.${hint}`;
+    this.#host.warn(new TidemarkError('UNKNOWN_TOPIC_OR_PARTITION', message));
   }
 }
 
-/** Resets the pattern first, because one with the flag g remembers where its last match ended. */
+/** Resets the pattern first, because one with the g flag remembers where its last match ended. */
 export function matches(pattern: RegExp, name: string): boolean {
   pattern.lastIndex = 0;
   return pattern.test(name);

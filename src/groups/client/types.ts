@@ -1,7 +1,7 @@
 import type { TidemarkError } from '../../engine/common/errors.ts';
 import type { ReadRecord } from '../../engine/common/types.ts';
 
-/** A record as a consumer gets it: its value is decoded, if the consumer has a serializer. */
+/** A record as a consumer delivers it. Its value is decoded if the consumer has a serializer. */
 export interface ConsumedRecord<V> extends Omit<ReadRecord, 'value'> {
   readonly value: V;
 }
@@ -18,50 +18,50 @@ export interface PartitionLag {
   /** The next offset to process. */
   readonly offset: number;
   /**
-   * How many committed records are left. In the description of a group, this is -1 if the partition has no
-   * leader now.
+   * How many committed records are left to process. In a group description, -1 if the partition has no
+   * leader.
    */
   readonly lag: number;
 }
 
-/** Partitions, as events and `assignment` list them. */
+/** A partition, as listed in events and in `assignment`. */
 export interface NamedPartition {
   readonly topic: string;
   readonly partition: number;
 }
 
 export interface FailedAttempt {
-  /** The record that was read: its value is not decoded. */
+  /** The original record. Its value is not decoded. */
   readonly record: ReadRecord;
   readonly error: unknown;
   /** 1 for the first attempt. */
   readonly attempt: number;
-  /** Whether this was the last attempt. Then the option onFailure decides what happens to the record. */
+  /** Whether this was the last attempt, after which the onFailure option applies. */
   readonly isLast: boolean;
 }
 
 export interface ConsumerEvents {
   assigned: [partitions: NamedPartition[]];
-  /** The consumer has given up these partitions, after their work was finished and committed. */
+  /** The consumer has released these partitions, after finishing and committing their in-flight records. */
   revoked: [partitions: NamedPartition[]];
   /**
-   * The group has given these partitions to other members before their work was committed. Those get some
+   * The group has reassigned these partitions before their progress was committed. Their new owners get some
    * records again.
    */
   lost: [partitions: NamedPartition[]];
   /**
-   * The partition has no record at `offset`: retention has removed it, or the partition ends before it. The
-   * option `from` decides where to read on.
+   * The partition has no record at `offset`: retention has deleted it, or the partition ends before it. The
+   * `from` option decides where to resume.
    */
   reset: [partition: NamedPartition & { readonly offset: number }];
-  /** The handler of a run has failed. */
+  /** A handler of run() has failed. */
   failed: [attempt: FailedAttempt];
-  /** Something that needs attention, but does not end the consumer. */
+  /** A problem that needs attention but does not stop the consumer. */
   warning: [error: TidemarkError];
 }
 
 /**
- * Where to read on: an offset, the first record that is not older than a time, or an end of the partition.
+ * Where to read from: an offset, the first record at or after a timestamp, or either end of the partition.
  */
 export type StartPosition =
   | 'earliest'
@@ -70,12 +70,12 @@ export type StartPosition =
   | { readonly offset: number };
 
 /**
- * Which records wait for each other: those of a key, those of a partition, or none. Records without a key
- * never wait.
+ * Which records are processed in order: those of a key, those of a partition, or none. With 'key', records
+ * without a key are unordered.
  */
 export type OrderBy = 'key' | 'partition' | 'none';
 
-/** A group is 'rebalancing' while members join or leave, and its partitions are assigned again. */
+/** A group is 'rebalancing' while members join or leave and its partitions are reassigned. */
 export type GroupState = 'empty' | 'rebalancing' | 'stable';
 
 export interface GroupListing {
@@ -85,7 +85,7 @@ export interface GroupListing {
 
 export interface GroupMember {
   readonly memberId: string;
-  /** The name of a static member; null for others. */
+  /** The instance id of a static member, otherwise null. */
   readonly instanceId: string | null;
   readonly clientId: string;
   readonly partitions: readonly NamedPartition[];
@@ -94,31 +94,31 @@ export interface GroupMember {
 export interface GroupDescription extends GroupListing {
   readonly members: readonly GroupMember[];
   /**
-   * The partitions that the group reads or has read. `offset` is the committed one, or -1 if there is none;
-   * then all records of the partition count as lag.
+   * The partitions that the group reads or has read. `offset` is the committed offset, or -1 if there is
+   * none, in which case all records of the partition count as lag.
    */
   readonly partitions: readonly PartitionLag[];
-  /** Topics that members read, but that this client may not see. `partitions` lacks them. */
+  /** Topics that members read but this client may not describe. `partitions` omits them. */
   readonly hiddenTopics?: readonly string[];
 }
 
 export interface ResetOffsetsOptions {
   /** Default: the partitions for which the group has committed offsets. */
   readonly topics?: string | readonly string[];
-  /** Single partitions, in addition to those of `topics`. */
+  /** Individual partitions, in addition to those of `topics`. */
   readonly partitions?: readonly NamedPartition[];
   /**
-   * Where the group reads on: at the first record, after the last one, at the first record that is not older
-   * than a Date, at this offset, or this many records further on (back if negative). Partitions without a
-   * committed offset cannot be shifted: they are left out.
+   * Where the group resumes: at the first record, after the last one, at the first record at or after a Date,
+   * at an offset, or shifted by a number of records (backward if negative). Partitions without a committed
+   * offset cannot be shifted and are skipped.
    */
   readonly to: 'earliest' | 'latest' | Date | number | { readonly shiftBy: number };
-  /** Only returns what would change, and changes nothing. */
+  /** Returns what would change, without changing anything. */
   readonly dryRun?: boolean;
 }
 
 export interface OffsetReset extends NamedPartition {
-  /** The offset that was committed before; -1 if there was none. */
+  /** The previously committed offset, or -1 if there was none. */
   readonly previous: number;
   readonly offset: number;
 }

@@ -8,27 +8,27 @@ import {
   toClassic,
   toConsumer,
 } from './consumer/classic-members.ts';
-import { ConsumerGroup, type HeartbeatAnswer, type HeartbeatRequest } from './consumer/consumer-group.ts';
+import { ConsumerGroup, type HeartbeatRequest, type HeartbeatResult } from './consumer/consumer-group.ts';
 import type { ConsumerRecord } from './consumer/records.ts';
 import type { GroupTopics, TopicMatcher } from './consumer/target.ts';
 import { Group, type GroupHost } from './group.ts';
 import {
   electProtocol,
+  failedJoin,
+  failedSync,
   type GroupError,
-  type JoinAnswer,
   type JoinRequest,
+  type JoinResult,
   lengthOf,
   type Member,
   type MemberIdentity,
-  refusedJoin,
-  refusedSync,
-  type SyncAnswer,
   type SyncRequest,
+  type SyncResult,
 } from './membership.ts';
 import { GroupOffsets, type OffsetRecord, type TransactionalProducer } from './offsets.ts';
 
 const WAITING_HEARTBEAT_MS = 100;
-const HEARTBEAT_MIN_MS = 10;
+const MIN_HEARTBEAT_MS = 10;
 
 export interface GroupSnapshot {
   readonly generation: number;
@@ -52,9 +52,9 @@ export interface ShardHost extends GroupSettings {
   readonly matchTopics: TopicMatcher;
   newMemberName(): string;
   /**
-   * Appends the records as one batch, and calls `done` once they are committed, or with the reason why they
-   * are not. It encodes them before it returns, because members change afterwards. Batches are committed, and
-   * `done` is called, in the order of the appends. With a producer the batch belongs to its transaction.
+   * Appends the records as one batch, and calls `done` when they are committed or have failed. It encodes
+   * them before it returns, because members change afterwards. Batches are committed, and `done` is called,
+   * in append order. With a producer, the batch belongs to its transaction.
    */
   append(
     records: readonly ShardRecord[],
@@ -65,17 +65,17 @@ export interface ShardHost extends GroupSettings {
 
 export interface OffsetCommit extends MemberIdentity {
   readonly group: string;
-  /** -1 for a client that is no member. */
+  /** -1 for a non-member. */
   readonly generation: number;
   readonly offsets: readonly Omit<OffsetRecord, 'kind' | 'group'>[];
-  /** Undefined for offsets that are valid at once. */
+  /** Set for a transactional commit. */
   readonly producer?: TransactionalProducer | undefined;
 }
 
 interface ReadTopic {
   readonly topicId: string;
-  /** Whether the group has read another topic with the same name before. */
-  readonly isNext: boolean;
+  /** Whether the group has previously read another topic with the same name. */
+  readonly isRecreated: boolean;
 }
 
 /**
@@ -86,10 +86,10 @@ export class GroupShard {
   readonly offsets: GroupOffsets;
   readonly #host: ShardHost;
   readonly #groupHost: GroupHost;
-  readonly #groups = new Map<string, Group>();
-  /** The groups in the newer protocol. An id is in one of both maps. */
-  readonly #consumers = new Map<string, ConsumerGroup>();
-  /** For each group and partition, the topic for which a member last asked for the offset. */
+  readonly #classicGroups = new Map<string, Group>();
+  /** An id is never in both this map and #classicGroups. */
+  readonly #consumerGroups = new Map<string, ConsumerGroup>();
+  /** For each group and partition, the topic for which a member last fetched the offset. */
   readonly #reading = new WeakMap<Group | ConsumerGroup, Map<string, ReadTopic>>();
 
   constructor(host: ShardHost) {
@@ -104,8 +104,8 @@ export class GroupShard {
   }
 
   /**
-   * Applies a record of the partition's log. Call it for all of them in order, with the producer id of a
-   * transactional batch, and then begin().
+   * Applies a record from the partition's log, with the producer id if its batch is transactional. Call it
+   * for every record in order, and then call finishLoading().
    */
   replay(record: ShardRecord, producerId?: number): void {
     if (record.kind === 'offset') {
@@ -113,33 +113,33 @@ export class GroupShard {
       return;
     }
     if (record.kind === 'consumer') {
-      this.#consumerOf(record.group).replay(record);
+      this.#ensureConsumerGroup(record.group).replay(record);
       return;
     }
     const { group: id, value } = record;
-    if (value === null) this.#groups.delete(id);
-    else this.#groupOf(id, value.sinceMs).restore(value, value.members);
+    if (value === null) this.#classicGroups.delete(id);
+    else this.#ensureClassicGroup(id, value.sinceMs).restore(value, value.members);
   }
 
-  begin(nowMs: number): void {
-    for (const group of this.#groups.values()) group.begin(nowMs);
-    for (const [id, group] of this.#consumers) {
-      if (!group.begin(nowMs)) this.#consumers.delete(id);
+  finishLoading(nowMs: number): void {
+    for (const group of this.#classicGroups.values()) group.finishLoading(nowMs);
+    for (const [id, group] of this.#consumerGroups) {
+      if (!group.finishLoading(nowMs)) this.#consumerGroups.delete(id);
       // The group is in both maps only if half of a protocol change was written.
-      else this.#groups.delete(id);
+      else this.#classicGroups.delete(id);
     }
   }
 
-  /** Members whose hosts are gone leave at once. Static members keep their places for their return. */
+  /** Removes the members whose hosts are gone. Static members stay, because they may return. */
   dropMembers(isGone: (clientHost: string) => boolean, nowMs: number): void {
-    for (const group of this.#groups.values()) {
+    for (const group of this.#classicGroups.values()) {
       const gone = [...group.members.values()].filter(
         ({ instanceId, clientHost }) => instanceId === null && isGone(clientHost),
       );
       const leaving = gone.map(({ id: memberId, instanceId }) => ({ memberId, instanceId }));
       if (leaving.length > 0) group.leave(leaving, nowMs, () => undefined);
     }
-    for (const group of this.#consumers.values())
+    for (const group of this.#consumerGroups.values())
       group.remove(
         [...group.members.values()].filter(
           ({ profile: { instanceId, clientHost } }) => instanceId === null && isGone(clientHost),
@@ -148,235 +148,233 @@ export class GroupShard {
       );
   }
 
-  /** Another broker coordinates these groups from now on. Members whose requests wait are told so. */
+  /** Called when another broker takes over these groups. Fails all pending requests. */
   end(nowMs: number): void {
-    for (const group of this.#groups.values()) group.end('NOT_COORDINATOR', nowMs);
-    this.#groups.clear();
-    this.#consumers.clear();
+    for (const group of this.#classicGroups.values()) group.close('NOT_COORDINATOR', nowMs);
+    this.#classicGroups.clear();
+    this.#consumerGroups.clear();
     this.offsets.clear();
   }
 
-  /**
-   * The groups in the classic protocol, without those that only have offsets of clients that are no members.
-   */
-  get groups(): ReadonlyMap<string, Group> {
-    return this.#groups;
+  /** Excludes groups that only have offsets committed by non-members. */
+  get classicGroups(): ReadonlyMap<string, Group> {
+    return this.#classicGroups;
   }
 
   /**
-   * How long a member in the newer protocol waits before its next heartbeat. It is short if the member may
-   * get partitions then.
+   * The heartbeat interval of a member in the consumer protocol. It is short while the member waits for
+   * partitions.
    */
-  heartbeatMsOf(id: string, memberId: string, nowMs: number): number {
+  heartbeatIntervalMs(id: string, memberId: string, nowMs: number): number {
     const { consumerHeartbeatMs: regularMs } = this.#host;
-    const group = this.#consumers.get(id);
+    const group = this.#consumerGroups.get(id);
     const isAssigning = group?.state === 'assigning';
     const isWaiting = group?.members.get(memberId)?.progress.phase === 'waiting';
     if (!isAssigning && !isWaiting) return regularMs;
     const waitMs = isAssigning ? Math.ceil(group.assignableFromMs - nowMs) : WAITING_HEARTBEAT_MS;
-    return Math.min(regularMs, Math.max(HEARTBEAT_MIN_MS, Math.min(waitMs, WAITING_HEARTBEAT_MS)));
+    return Math.min(regularMs, Math.max(MIN_HEARTBEAT_MS, Math.min(waitMs, WAITING_HEARTBEAT_MS)));
   }
 
-  /** The groups in the newer protocol. */
-  get consumers(): ReadonlyMap<string, ConsumerGroup> {
-    return this.#consumers;
+  get consumerGroups(): ReadonlyMap<string, ConsumerGroup> {
+    return this.#consumerGroups;
   }
 
   ids(): string[] {
-    return [...new Set([...this.#groups.keys(), ...this.#consumers.keys(), ...this.offsets.groups()])];
+    return [
+      ...new Set([...this.#classicGroups.keys(), ...this.#consumerGroups.keys(), ...this.offsets.groups()]),
+    ];
   }
 
-  /** How many bytes each member has sent to be kept here, with the host of its client. */
-  *held(): Iterable<[clientHost: string, bytes: number]> {
-    for (const group of this.#groups.values())
+  /** Yields the client host of each member and the size of the data that is kept for it. */
+  *memberBytes(): Iterable<[clientHost: string, bytes: number]> {
+    for (const group of this.#classicGroups.values())
       for (const { clientHost, protocols, assignment } of group.members.values())
         yield [clientHost, protocols.reduce((sum, { metadata }) => sum + metadata.length, assignment.length)];
-    for (const group of this.#consumers.values())
+    for (const group of this.#consumerGroups.values())
       for (const { profile } of group.members.values()) yield [profile.clientHost, lengthOf(profile.topics)];
   }
 
   tick(nowMs: number): void {
-    for (const group of this.#groups.values()) if (group.nextDeadlineMs <= nowMs) group.tick(nowMs);
-    for (const [id, group] of this.#consumers) {
+    for (const group of this.#classicGroups.values()) if (group.nextDeadlineMs <= nowMs) group.tick(nowMs);
+    for (const [id, group] of this.#consumerGroups) {
       group.tick(nowMs);
       this.#downgrade(id, nowMs);
     }
   }
 
-  /** Serves a member in the newer protocol. */
   consumerHeartbeat(
     id: string,
     request: HeartbeatRequest,
     topics: GroupTopics,
     nowMs: number,
-    answer: (answer: HeartbeatAnswer) => void,
+    respond: (result: HeartbeatResult) => void,
   ): void {
-    const classic = this.#groups.get(id);
+    const classic = this.#classicGroups.get(id);
     const isNew = request.epoch === 0;
     if (classic !== undefined && isNew) {
-      // A member that is refused must not move the others to its protocol.
-      const error = new ConsumerGroup(id, this.#host).errorOf(request);
+      // A rejected member must not upgrade the group.
+      const error = new ConsumerGroup(id, this.#host).validate(request);
       if (error !== 'NONE') {
-        answer({ error, epoch: 0, assigned: undefined });
+        respond({ error, epoch: 0, assigned: undefined });
         return;
       }
     }
     const isPossible =
       classic === undefined
-        ? isNew || this.#consumers.has(id)
+        ? isNew || this.#consumerGroups.has(id)
         : isNew && this.#upgrade(classic, topics, nowMs);
-    if (isPossible) this.#consumerOf(id).heartbeat(request, topics, nowMs, answer);
-    else answer({ error: 'GROUP_ID_NOT_FOUND', epoch: 0, assigned: undefined });
+    if (isPossible) this.#ensureConsumerGroup(id).heartbeat(request, topics, nowMs, respond);
+    else respond({ error: 'GROUP_ID_NOT_FOUND', epoch: 0, assigned: undefined });
     if (request.epoch < 0) this.#downgrade(id, nowMs);
   }
 
-  join(id: string, request: JoinRequest, nowMs: number, answer: (answer: JoinAnswer) => void): void {
-    const group = this.#groups.get(id);
-    const consumers = this.#consumers.get(id);
-    if (consumers !== undefined && consumers.state !== 'empty') {
-      joinClassic(consumers, request, this.#host.newMemberName(), nowMs, answer);
+  join(id: string, request: JoinRequest, nowMs: number, respond: (result: JoinResult) => void): void {
+    const group = this.#classicGroups.get(id);
+    const consumerGroup = this.#consumerGroups.get(id);
+    if (consumerGroup !== undefined && consumerGroup.state !== 'empty') {
+      joinClassic(consumerGroup, request, this.#host.newMemberName(), nowMs, respond);
       return;
     }
-    if (consumers !== undefined) {
-      this.#consumers.delete(id);
-      this.#host.append(consumers.deletions(), () => undefined);
+    if (consumerGroup !== undefined) {
+      this.#consumerGroups.delete(id);
+      this.#host.append(consumerGroup.tombstones(), () => undefined);
     }
-    if (group !== undefined) group.join(request, nowMs, answer);
-    // A client that has a member id already was in a group that is gone. It has to join without an id.
-    else if (request.memberId !== '') answer(refusedJoin('UNKNOWN_MEMBER_ID', request.memberId));
-    else this.#groupOf(id, nowMs).join(request, nowMs, answer);
+    if (group !== undefined) group.join(request, nowMs, respond);
+    // A client that already has a member id was in a group that is gone. It has to join without an id.
+    else if (request.memberId !== '') respond(failedJoin('UNKNOWN_MEMBER_ID', request.memberId));
+    else this.#ensureClassicGroup(id, nowMs).join(request, nowMs, respond);
   }
 
-  sync(id: string, request: SyncRequest, nowMs: number, answer: (answer: SyncAnswer) => void): void {
-    const group = this.#groups.get(id);
-    const consumers = this.#consumers.get(id);
-    if (consumers !== undefined) answer(syncClassic(consumers, request));
-    else if (group === undefined) answer(refusedSync('UNKNOWN_MEMBER_ID'));
-    else group.sync(request, nowMs, answer);
+  sync(id: string, request: SyncRequest, nowMs: number, respond: (result: SyncResult) => void): void {
+    const group = this.#classicGroups.get(id);
+    const consumerGroup = this.#consumerGroups.get(id);
+    if (consumerGroup !== undefined) respond(syncClassic(consumerGroup, request));
+    else if (group === undefined) respond(failedSync('UNKNOWN_MEMBER_ID'));
+    else group.sync(request, nowMs, respond);
   }
 
   heartbeat(id: string, member: MemberIdentity, generation: number, nowMs: number): GroupError {
-    const consumers = this.#consumers.get(id);
-    if (consumers !== undefined) return heartbeatClassic(consumers, member, generation, nowMs);
-    return this.#groups.get(id)?.heartbeat(member, generation, nowMs) ?? 'UNKNOWN_MEMBER_ID';
+    const consumerGroup = this.#consumerGroups.get(id);
+    if (consumerGroup !== undefined) return heartbeatClassic(consumerGroup, member, generation, nowMs);
+    return this.#classicGroups.get(id)?.heartbeat(member, generation, nowMs) ?? 'UNKNOWN_MEMBER_ID';
   }
 
-  /** Answers with one error for each member. */
+  /** Responds with one error code per member. */
   leave(
     id: string,
     members: readonly MemberIdentity[],
     nowMs: number,
-    answer: (errors: readonly GroupError[]) => void,
+    respond: (errors: readonly GroupError[]) => void,
   ): void {
-    const consumers = this.#consumers.get(id);
-    const group = this.#groups.get(id);
-    if (consumers !== undefined) {
-      leaveClassic(consumers, members, nowMs, answer);
+    const consumerGroup = this.#consumerGroups.get(id);
+    const group = this.#classicGroups.get(id);
+    if (consumerGroup !== undefined) {
+      leaveClassic(consumerGroup, members, nowMs, respond);
       this.#downgrade(id, nowMs);
-    } else if (group !== undefined) group.leave(members, nowMs, answer);
-    else answer(members.map(() => 'UNKNOWN_MEMBER_ID'));
+    } else if (group !== undefined) group.leave(members, nowMs, respond);
+    else respond(members.map(() => 'UNKNOWN_MEMBER_ID'));
   }
 
   /**
-   * Notes that a member begins to read this partition where the group has stopped. Returns whether the group
-   * has read another topic of this name before, which was deleted. Then all records of this one are new.
+   * Records that a member starts reading this partition from the group's offset. Returns whether the group
+   * has previously read a deleted topic of the same name, in which case all records of this one are new.
    */
-  begins(id: string, topic: string, partition: number, topicId: string): boolean {
-    const group = this.#groups.get(id) ?? this.#consumers.get(id);
+  startReading(id: string, topic: string, partition: number, topicId: string): boolean {
+    const group = this.#classicGroups.get(id) ?? this.#consumerGroups.get(id);
     if (group === undefined || group.members.size === 0) return false;
     const topics = this.#reading.get(group) ?? new Map<string, ReadTopic>();
     this.#reading.set(group, topics);
     const name = `${topic} ${partition}`;
     const before = topics.get(name);
-    const isNext = before !== undefined && (before.isNext || before.topicId !== topicId);
-    topics.set(name, { topicId, isNext });
-    return isNext;
+    const isRecreated = before !== undefined && (before.isRecreated || before.topicId !== topicId);
+    topics.set(name, { topicId, isRecreated });
+    return isRecreated;
   }
 
   /**
-   * The topic that a member reads under this name. It may have been deleted since, and another one may have
-   * its name. Undefined if it is not known.
+   * Returns the id of the topic that a member reads under this name, if known. That topic may since have been
+   * deleted and recreated.
    */
   topicReadBy(id: string, topic: string, partition: number): string | undefined {
-    const group = this.#groups.get(id) ?? this.#consumers.get(id);
+    const group = this.#classicGroups.get(id) ?? this.#consumerGroups.get(id);
     return group && this.#reading.get(group)?.get(`${topic} ${partition}`)?.topicId;
   }
 
-  /** Answers GROUP_ID_NOT_FOUND to a member of a group that is gone. Other clients need no group. */
-  commit(commit: OffsetCommit, nowMs: number, answer: (error: GroupError) => void): void {
+  /** Responds with GROUP_ID_NOT_FOUND to a member of a group that is gone. Non-members need no group. */
+  commit(commit: OffsetCommit, nowMs: number, respond: (error: GroupError) => void): void {
     const { group: id, generation, offsets, producer } = commit;
     const withoutGroup = generation < 0 ? 'NONE' : 'GROUP_ID_NOT_FOUND';
-    const group = this.#groups.get(id);
-    // Old transactional producers do not say which member they work for. Their epoch fences them.
-    const isNameless = producer !== undefined && generation < 0 && commit.memberId === '';
-    const error = isNameless
+    const group = this.#classicGroups.get(id);
+    // Older transactional producers send no member id. Their epoch fences them.
+    const isAnonymous = producer !== undefined && generation < 0 && commit.memberId === '';
+    const error = isAnonymous
       ? 'NONE'
       : (group?.commitError(commit, generation, nowMs) ??
-        this.#consumers.get(id)?.commitError(commit.memberId, generation, offsets) ??
+        this.#consumerGroups.get(id)?.commitError(commit.memberId, generation, offsets) ??
         withoutGroup);
     const records = offsets.map((each): OffsetRecord => ({ ...each, kind: 'offset', group: id }));
-    if (error !== 'NONE' || offsets.length === 0) answer(error);
-    else this.offsets.write(records, answer, producer);
+    if (error !== 'NONE' || offsets.length === 0) respond(error);
+    else this.offsets.write(records, respond, producer);
   }
 
   has(id: string): boolean {
-    return this.#groups.has(id) || this.#consumers.has(id) || this.offsets.has(id);
+    return this.#classicGroups.has(id) || this.#consumerGroups.has(id) || this.offsets.has(id);
   }
 
   /** Deletes the offsets of these partitions, whether or not the group has members. */
   deleteOffsets(
     id: string,
     partitions: readonly Pick<OffsetRecord, 'topic' | 'partition'>[],
-    answer: (error: GroupError) => void,
+    respond: (error: GroupError) => void,
   ): void {
-    if (partitions.length === 0) answer('NONE');
+    if (partitions.length === 0) respond('NONE');
     else
       this.offsets.write(
         partitions.map((each) => ({ ...each, kind: 'offset', group: id, value: null })),
-        answer,
+        respond,
       );
   }
 
-  /** Deletes a group without members, with all its offsets. */
-  delete(id: string, answer: (error: GroupError) => void): void {
-    const group = this.#groups.get(id);
-    if (!this.has(id)) answer('GROUP_ID_NOT_FOUND');
-    else if ((group ?? this.#consumers.get(id) ?? { state: 'empty' }).state !== 'empty')
-      answer('NON_EMPTY_GROUP');
-    else this.#forget(id, answer);
+  /** Deletes an empty group and its offsets. */
+  delete(id: string, respond: (error: GroupError) => void): void {
+    const group = this.#classicGroups.get(id);
+    if (!this.has(id)) respond('GROUP_ID_NOT_FOUND');
+    else if ((group ?? this.#consumerGroups.get(id) ?? { state: 'empty' }).state !== 'empty')
+      respond('NON_EMPTY_GROUP');
+    else this.#deleteGroup(id, respond);
   }
 
   /**
-   * Deletes the offsets that are older than the retention, in groups that have had no members for as long,
-   * and the groups that have no offsets left.
+   * Deletes offsets that are older than the retention in groups that have been empty for as long, and groups
+   * that have no offsets left.
    */
   expire(nowMs: number): void {
     const beforeMs = nowMs - this.#host.offsetsRetentionMs;
-    const busy = new Set(this.offsets.undecided().map(({ group }) => group));
+    const busy = new Set(this.offsets.uncommitted().map(({ group }) => group));
     for (const id of this.ids()) {
-      const group = this.#groups.get(id);
-      // A deletion would follow an offset that is being written, and delete that too.
-      const hasMembers = group?.isUnused === false || (this.#consumers.get(id)?.members.size ?? 0) > 0;
+      const group = this.#classicGroups.get(id);
+      // A tombstone would follow an offset that is being written, and delete that too.
+      const hasMembers = group?.isUnused === false || (this.#consumerGroups.get(id)?.members.size ?? 0) > 0;
       if (busy.has(id) || hasMembers) continue;
       const offsets = this.offsets.recordsOf(id);
-      const isRecent = ((group ?? this.#consumers.get(id))?.sinceMs ?? 0) > beforeMs;
+      const isRecent = ((group ?? this.#consumerGroups.get(id))?.sinceMs ?? 0) > beforeMs;
       const expired = offsets.filter(({ value }) => !isRecent && (value?.committedAtMs ?? 0) <= beforeMs);
-      if (expired.length === offsets.length) this.#forget(id, () => undefined);
-      else if (expired.length > 0) this.offsets.write(expired.map(deletionOf), () => undefined);
+      if (expired.length === offsets.length) this.#deleteGroup(id, () => undefined);
+      else if (expired.length > 0) this.offsets.write(expired.map(tombstoneOf), () => undefined);
     }
   }
 
-  #groupOf(id: string, nowMs: number): Group {
-    const known = this.#groups.get(id);
+  #ensureClassicGroup(id: string, nowMs: number): Group {
+    const known = this.#classicGroups.get(id);
     if (known !== undefined) return known;
     const group = new Group(id, this.#groupHost, nowMs);
-    this.#groups.set(id, group);
+    this.#classicGroups.set(id, group);
     return group;
   }
 
   /**
-   * Moves a group to the newer protocol, because a member has joined that uses it. The other members keep
-   * their partitions, and the classic protocol. Returns whether all of them are consumers.
+   * Migrates a classic group to the consumer protocol when a member joins with that protocol. The other
+   * members keep their partitions and the classic protocol. Returns false unless all of them are consumers.
    */
   #upgrade(group: Group, topics: GroupTopics, nowMs: number): boolean {
     const { id, generation } = group;
@@ -385,61 +383,64 @@ export class GroupShard {
     );
     const isConsumer = group.members.size === 0 || group.protocolType === CONSUMER_PROTOCOL;
     if (!isConsumer || members.length < group.members.size) return false;
-    group.end('REBALANCE_IN_PROGRESS', nowMs);
-    this.#groups.delete(id);
+    group.close('REBALANCE_IN_PROGRESS', nowMs);
+    this.#classicGroups.delete(id);
     this.#host.append([{ kind: 'group', group: id, value: null }], () => undefined);
-    if (members.length > 0) this.#consumerOf(id).adopt(members, generation, nowMs);
+    if (members.length > 0) this.#ensureConsumerGroup(id).adopt(members, generation, nowMs);
     return true;
   }
 
-  /** Moves a group back to the classic protocol once all of its members use that. They join again. */
+  /** Migrates a group back once all its members use the classic protocol. They rejoin. */
   #downgrade(id: string, nowMs: number): void {
-    const consumers = this.#consumers.get(id);
-    const members = consumers && toClassic(consumers);
-    if (consumers === undefined || members === undefined) return;
-    this.#consumers.delete(id);
-    const group = this.#groupOf(id, nowMs);
+    const consumerGroup = this.#consumerGroups.get(id);
+    const members = consumerGroup && toClassic(consumerGroup);
+    if (consumerGroup === undefined || members === undefined) return;
+    this.#consumerGroups.delete(id);
+    const group = this.#ensureClassicGroup(id, nowMs);
     const [{ id: leader }] = members;
-    // The group's own epoch is higher by now, and members with another one would lose their partitions.
-    const generation = Math.max(...Array.from(consumers.members.values(), ({ progress }) => progress.epoch));
+    // The group epoch is higher by now, and members would lose their partitions if the generation differed
+    // from their epoch.
+    const generation = Math.max(
+      ...Array.from(consumerGroup.members.values(), ({ progress }) => progress.epoch),
+    );
     const protocol = electProtocol(members);
     group.restore({ generation, protocolType: CONSUMER_PROTOCOL, protocol, leader, sinceMs: nowMs }, members);
     group.rebalance(nowMs);
-    this.#host.append([...consumers.deletions(), recordOf(group)], () => undefined);
+    this.#host.append([...consumerGroup.tombstones(), recordOf(group)], () => undefined);
   }
 
-  #consumerOf(id: string): ConsumerGroup {
-    const known = this.#consumers.get(id);
+  #ensureConsumerGroup(id: string): ConsumerGroup {
+    const known = this.#consumerGroups.get(id);
     if (known !== undefined) return known;
     const group = new ConsumerGroup(id, this.#host);
-    this.#consumers.set(id, group);
+    this.#consumerGroups.set(id, group);
     return group;
   }
 
-  #forget(id: string, answer: (error: GroupError) => void): void {
-    const group = this.#groups.get(id);
-    const undecided = this.offsets.undecided().filter((record) => record.group === id);
-    const offsets = [...this.offsets.recordsOf(id), ...undecided].map(deletionOf);
-    const forgetOffsets = this.offsets.expect(offsets);
-    const consumers = this.#consumers.get(id);
-    // A member that joins from now on begins a new group, whose records follow the deletion in the log.
-    this.#consumers.delete(id);
-    const deletions = consumers?.deletions() ?? [{ kind: 'group', group: id, value: null }];
-    this.#host.append([...offsets, ...deletions], (error, nowMs) => {
+  #deleteGroup(id: string, respond: (error: GroupError) => void): void {
+    const group = this.#classicGroups.get(id);
+    const uncommitted = this.offsets.uncommitted().filter((record) => record.group === id);
+    const offsets = [...this.offsets.recordsOf(id), ...uncommitted].map(tombstoneOf);
+    const applyTombstones = this.offsets.reserve(offsets);
+    const consumerGroup = this.#consumerGroups.get(id);
+    // A member that joins from now on starts a new group, whose records follow the tombstones in the log.
+    this.#consumerGroups.delete(id);
+    const tombstones = consumerGroup?.tombstones() ?? [{ kind: 'group', group: id, value: null }];
+    this.#host.append([...offsets, ...tombstones], (error, nowMs) => {
       if (error === 'NONE') {
-        forgetOffsets();
-        // A member that has joined meanwhile keeps the group: its record will follow the deletion in the log.
-        if (group?.state === 'empty' && this.#groups.get(id) === group) {
-          group.end('COORDINATOR_NOT_AVAILABLE', nowMs);
-          this.#groups.delete(id);
+        applyTombstones();
+        // A member that has joined since keeps the group: its record will follow the tombstone in the log.
+        if (group?.state === 'empty' && this.#classicGroups.get(id) === group) {
+          group.close('COORDINATOR_NOT_AVAILABLE', nowMs);
+          this.#classicGroups.delete(id);
         }
       }
-      answer(error);
+      respond(error);
     });
   }
 }
 
-/** If the record has no leader, the next coordinator begins with a rebalance. */
+/** If the record has no leader, the next coordinator starts with a rebalance. */
 function recordOf(group: Group): GroupRecord {
   const { generation, protocolType, protocol, sinceMs, members } = group;
   const leader = group.isAssigned ? group.leader : null;
@@ -447,6 +448,6 @@ function recordOf(group: Group): GroupRecord {
   return { kind: 'group', group: group.id, value };
 }
 
-function deletionOf(record: OffsetRecord): OffsetRecord {
+function tombstoneOf(record: OffsetRecord): OffsetRecord {
   return { ...record, value: null };
 }

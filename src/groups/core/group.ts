@@ -1,56 +1,55 @@
 import {
-  answerJoin,
-  answerSync,
   electProtocol,
+  failedJoin,
+  failedSync,
+  failPendingRequests,
   type GroupError,
   haveSameProtocols,
   isWaiting,
-  type JoinAnswer,
   type JoinRequest,
+  type JoinResult,
   keepAlive,
   type Member,
   type MemberIdentity,
   Members,
   metadataOf,
-  refuse,
-  refusedJoin,
-  refusedSync,
-  type SyncAnswer,
+  respondToJoin,
+  respondToSync,
   type SyncRequest,
+  type SyncResult,
   update,
 } from './membership.ts';
 
 /**
  * empty: the group has no members. It may have committed offsets.
  * joining: a rebalance waits for all members to send JoinGroup.
- * syncing: the members know the new generation. Its leader assigns the partitions.
+ * syncing: the members know the new generation, and wait for the leader's assignments.
  * stable: the assignments are committed.
  * dead: the group was deleted, or another broker coordinates it.
  */
 export type GroupState = 'empty' | 'joining' | 'syncing' | 'stable' | 'dead';
 
-/** What a group needs of its host. */
 export interface GroupHost {
   readonly initialRebalanceDelayMs: number;
   readonly groupMaxSize: number;
-  /** Returns a unique part of a new member's id. */
+  /** Returns the unique part of a new member id. */
   newMemberName(): string;
   /**
-   * Writes the group's present state. `stored` is called once that is committed, or with the reason why it
-   * could not be. The host has read everything it needs from the group when this method returns.
+   * Writes the group's current state, and calls `onStored` when that is committed or has failed. The host
+   * reads everything it needs from the group before it returns.
    */
-  store(group: Group, stored: (error: GroupError, nowMs: number) => void): void;
+  store(group: Group, onStored: (error: GroupError, nowMs: number) => void): void;
 }
 
-const NOTHING = new Uint8Array(0);
-/** How long a new member may take to join with the id that it got. Clients do so at once. */
-const RESERVED_MS = 60_000;
-/** Member ids begin with the client's name. Kafka's protocol limits their length. */
-const CLIENT_NAME_LENGTH_MAX = 1_000;
+const NO_BYTES = new Uint8Array(0);
+/** How long a new member may take to join with its assigned id. Clients do so immediately. */
+const PENDING_MEMBER_TIMEOUT_MS = 60_000;
+/** Member ids start with the client id, and Kafka's protocol limits their length. */
+const MAX_ID_PREFIX_LENGTH = 1_000;
 
 /**
- * One group in Kafka's classic protocol. Its members join, one of them assigns the partitions, and all fetch
- * their assignment. A group has no clock and no timers: each call gets the time, and tick() does what is due.
+ * A group in Kafka's classic protocol: its members join, the leader assigns the partitions, and all fetch
+ * their assignments. It has no clock or timers: each call is given the time, and tick() handles deadlines.
  */
 export class Group {
   readonly id: string;
@@ -62,22 +61,24 @@ export class Group {
   #protocolType: string | null = null;
   #protocol: string | null = null;
   #leader: string | null = null;
-  /** The ids of clients that are about to join, and when each id expires. */
-  readonly #reserved = new Map<string, number>();
+  /** Maps the ids of pending members, which are about to join, to their expiry times. */
+  readonly #pendingMembers = new Map<string, number>();
   /** The members that know the current generation, but have not sent SyncGroup in it yet. */
   readonly #unsynced = new Set<string>();
-  /** When a rebalance stops waiting for members, and after it, when members in #unsynced are removed. */
+  /**
+   * During a rebalance, when it stops waiting for members. After it, when members in #unsynced are removed.
+   */
   #deadlineMs = Number.POSITIVE_INFINITY;
   /**
    * The earliest end of an empty group's first rebalance, so that members that start together join the same
-   * generation; 0 without a delay.
+   * generation. 0 if there is no delay.
    */
   #delayEndsMs = 0;
-  /** Whether a member has joined since the delay began, which is then extended. */
-  #hasNewcomer = false;
-  /** The last generation whose assignments were given to the host. */
+  /** Whether a member has joined during the delay, which extends it. */
+  #hasNewMember = false;
+  /** The last generation whose assignments were passed to the host. */
   #assignedGeneration = -1;
-  /** Called once the next record is committed, which no longer has the members that are gone. */
+  /** Callbacks for the commit of the next record, which no longer contains the removed members. */
   #removals: ((error: GroupError) => void)[] = [];
   #isStoringRemoval = false;
 
@@ -95,7 +96,7 @@ export class Group {
     return this.#state;
   }
 
-  /** When the group came into its present state. */
+  /** When the group entered its current state. */
   get sinceMs(): number {
     return this.#sinceMs;
   }
@@ -117,59 +118,57 @@ export class Group {
   }
 
   /**
-   * Whether all partitions are shared out among the present members, or will be by what the host writes now.
+   * Whether all partitions are assigned to the current members, or will be once the pending write commits.
    */
   get isAssigned(): boolean {
     if (this.#state === 'syncing') return this.#assignedGeneration === this.#generation;
     return this.#state !== 'joining';
   }
 
-  /** Whether the group has no members, and no client is about to join. */
   get isUnused(): boolean {
-    return this.#state === 'empty' && this.#reserved.size === 0;
+    return this.#state === 'empty' && this.#pendingMembers.size === 0;
   }
 
-  /** When tick() has something to do next. */
   get nextDeadlineMs(): number {
     let next = Number.POSITIVE_INFINITY;
-    for (const endsMs of this.#reserved.values()) next = Math.min(next, endsMs);
+    for (const endsMs of this.#pendingMembers.values()) next = Math.min(next, endsMs);
     for (const member of this.#members) if (!isWaiting(member)) next = Math.min(next, member.sessionEndsMs);
     if (this.#state === 'joining') return Math.min(next, this.#delayEndsMs || this.#deadlineMs);
     return this.#unsynced.size > 0 ? Math.min(next, this.#deadlineMs) : next;
   }
 
-  join(request: JoinRequest, nowMs: number, answer: (answer: JoinAnswer) => void): void {
+  join(request: JoinRequest, nowMs: number, respond: (result: JoinResult) => void): void {
     const { memberId, instanceId } = request;
     const error = this.#joinError(request);
     if (error !== 'NONE') {
-      answer(refusedJoin(error, memberId));
-      if (error === 'GROUP_MAX_SIZE_REACHED') this.#expel(memberId, nowMs);
+      respond(failedJoin(error, memberId));
+      if (error === 'GROUP_MAX_SIZE_REACHED') this.#evict(memberId, nowMs);
       return;
     }
     const member = this.#members.get(memberId);
-    const holder = this.#members.ofInstance(instanceId);
-    if (member !== undefined) this.#rejoin(member, request, nowMs, answer);
-    else if (holder !== undefined) this.#takeOver(holder, request, nowMs, answer);
-    else if (this.#reserved.delete(memberId)) this.#admit(memberId, request, nowMs, answer);
-    else if (instanceId === null && request.needsKnownId) this.#reserve(request, nowMs, answer);
-    else this.#admit(this.#newId(request), request, nowMs, answer);
+    const holder = this.#members.getStatic(instanceId);
+    if (member !== undefined) this.#rejoin(member, request, nowMs, respond);
+    else if (holder !== undefined) this.#replaceStaticMember(holder, request, nowMs, respond);
+    else if (this.#pendingMembers.delete(memberId)) this.#addMember(memberId, request, nowMs, respond);
+    else if (instanceId === null && request.needsKnownId) this.#addPendingMember(request, nowMs, respond);
+    else this.#addMember(this.#newId(request), request, nowMs, respond);
   }
 
-  sync(request: SyncRequest, nowMs: number, answer: (answer: SyncAnswer) => void): void {
+  sync(request: SyncRequest, nowMs: number, respond: (result: SyncResult) => void): void {
     const error = this.#syncError(request);
     if (error !== 'NONE') {
-      answer(refusedSync(error));
+      respond(failedSync(error));
       return;
     }
     const member = this.#members.get(request.memberId) as Member;
     this.#unsynced.delete(member.id);
     keepAlive(member, nowMs);
     if (this.#state === 'stable') {
-      answer(this.#assignmentOf(member));
+      respond(this.#syncResult(member));
       return;
     }
-    member.syncing?.(refusedSync('REBALANCE_IN_PROGRESS'));
-    member.syncing = answer;
+    member.syncing?.(failedSync('REBALANCE_IN_PROGRESS'));
+    member.syncing = respond;
     if (member.id === this.#leader) this.#assign(request);
   }
 
@@ -181,38 +180,38 @@ export class Group {
   }
 
   /**
-   * Removes members. A static member may be named by its instance id alone. Answers with one error for each,
-   * once that is committed: otherwise the next coordinator would keep the partitions of the members until
-   * their sessions end.
+   * Removes members. A static member may be identified by its instance id alone. Responds with one error code
+   * per member once the removal is committed: otherwise the next coordinator would hold their partitions
+   * until their sessions expire.
    */
   leave(
     leaving: readonly MemberIdentity[],
     nowMs: number,
-    answer: (errors: readonly GroupError[]) => void,
+    respond: (errors: readonly GroupError[]) => void,
   ): void {
     if (this.#state === 'dead') {
-      answer(leaving.map(() => 'COORDINATOR_NOT_AVAILABLE'));
+      respond(leaving.map(() => 'COORDINATOR_NOT_AVAILABLE'));
       return;
     }
     const { size } = this.#members;
     const errors = leaving.map(({ memberId, instanceId }): GroupError => {
-      if (this.#reserved.delete(memberId)) return 'NONE';
-      const id = memberId === '' ? (this.#members.ofInstance(instanceId)?.id ?? '') : memberId;
-      const error = this.#members.errorOf(id, instanceId);
+      if (this.#pendingMembers.delete(memberId)) return 'NONE';
+      const id = memberId === '' ? (this.#members.getStatic(instanceId)?.id ?? '') : memberId;
+      const error = this.#members.validate(id, instanceId);
       if (error === 'NONE') this.#remove(this.#members.get(id) as Member);
       return error;
     });
     if (this.#members.size === size) {
       this.#completeJoin(nowMs);
-      answer(errors);
+      respond(errors);
       return;
     }
     this.rebalance(nowMs);
-    this.#removals.push((stored) => answer(errors.map((error) => (error === 'NONE' ? stored : error))));
+    this.#removals.push((stored) => respond(errors.map((error) => (error === 'NONE' ? stored : error))));
     this.#storeRemovals();
   }
 
-  /** Why a client may not commit offsets, or NONE. A client that is in no group has the generation -1. */
+  /** Checks whether a client may commit offsets. A non-member has generation -1. */
   commitError({ memberId, instanceId }: MemberIdentity, generation: number, nowMs: number): GroupError {
     if (generation < 0 && this.#state === 'empty') return 'NONE';
     const error = this.#memberError(memberId, instanceId, generation);
@@ -223,24 +222,23 @@ export class Group {
     return 'NONE';
   }
 
-  /** Removes silent members, and ends a rebalance whose time is up. */
+  /** Expires sessions, and completes a rebalance that has timed out. */
   tick(nowMs: number): void {
-    for (const [id, endsMs] of this.#reserved) if (endsMs <= nowMs) this.#reserved.delete(id);
+    for (const [id, endsMs] of this.#pendingMembers) if (endsMs <= nowMs) this.#pendingMembers.delete(id);
     const { size } = this.#members;
     const isSyncOver = this.#state !== 'joining' && this.#deadlineMs <= nowMs;
-    const lost = [...this.#members].filter((member) => {
-      const isSilent = !isWaiting(member) && member.sessionEndsMs <= nowMs;
-      return isSilent || (isSyncOver && this.#unsynced.has(member.id));
+    const expired = [...this.#members].filter((member) => {
+      const isExpired = !isWaiting(member) && member.sessionEndsMs <= nowMs;
+      return isExpired || (isSyncOver && this.#unsynced.has(member.id));
     });
-    for (const member of lost) this.#remove(member);
-    if (lost.length > 0) this.rebalance(nowMs);
+    for (const member of expired) this.#remove(member);
+    if (expired.length > 0) this.rebalance(nowMs);
     else this.#completeJoin(nowMs);
-    // If this fails, the next coordinator finds the members again, and removes them as well.
+    // If this write fails, the next coordinator loads the members and expires them again.
     if (this.#members.size < size) this.#removals.push(() => undefined);
     this.#storeRemovals();
   }
 
-  /** Restores the state that was stored last. */
   restore(
     stored: Pick<Group, 'generation' | 'protocolType' | 'protocol' | 'leader' | 'sinceMs'>,
     members: readonly Member[],
@@ -255,51 +253,51 @@ export class Group {
     this.#state = members.length === 0 ? 'empty' : 'stable';
   }
 
-  /** Ends restore(). Members get a whole session to find this coordinator. */
-  begin(nowMs: number): void {
+  /** Call after restore(). Gives members a full session timeout to find this coordinator. */
+  finishLoading(nowMs: number): void {
     for (const member of this.#members) keepAlive(member, nowMs);
     // The partitions of a member that has just left have no owner yet.
     const isUnassigned = this.#members.size > 0 && this.#leader === null;
-    // The limit may have been lowered. In the rebalance the last members to join are refused.
+    // The limit may have been lowered. The rebalance rejects the last members to join.
     if (isUnassigned || this.#members.size > this.#host.groupMaxSize) this.rebalance(nowMs);
   }
 
-  /** Begins a rebalance, unless one has begun already, and ends it if no member is missing. */
+  /** Starts a rebalance unless one is in progress, and completes it if all members have joined. */
   rebalance(nowMs: number): void {
     if (this.#state !== 'joining') {
       const delayMs = this.#state === 'empty' ? this.#host.initialRebalanceDelayMs : 0;
       this.#delayEndsMs = delayMs > 0 ? nowMs + delayMs : 0;
-      this.#hasNewcomer = false;
+      this.#hasNewMember = false;
       this.#deadlineMs = nowMs + Math.max(delayMs, this.#members.rebalanceTimeoutMs);
       this.#unsynced.clear();
-      this.#become('joining', nowMs);
-      for (const member of this.#members) answerSync(member, refusedSync('REBALANCE_IN_PROGRESS'), nowMs);
+      this.#transitionTo('joining', nowMs);
+      for (const member of this.#members) respondToSync(member, failedSync('REBALANCE_IN_PROGRESS'), nowMs);
     }
     this.#completeJoin(nowMs);
   }
 
-  /** Fails all requests that wait for an answer. */
-  end(error: GroupError, nowMs: number): void {
-    this.#become('dead', nowMs);
+  /** Fails all pending requests. */
+  close(error: GroupError, nowMs: number): void {
+    this.#transitionTo('dead', nowMs);
     for (const stored of this.#removals.splice(0)) stored(error);
-    for (const member of this.#members) refuse(member, error);
+    for (const member of this.#members) failPendingRequests(member, error);
     this.#members.clear();
-    this.#reserved.clear();
+    this.#pendingMembers.clear();
     this.#unsynced.clear();
   }
 
   #joinError({ memberId, instanceId, protocolType, protocols }: JoinRequest): GroupError {
     if (this.#state === 'dead') return 'COORDINATOR_NOT_AVAILABLE';
-    if (this.#isFullFor(this.#members.get(memberId) ?? this.#members.ofInstance(instanceId)))
+    if (this.#isFullFor(this.#members.get(memberId) ?? this.#members.getStatic(instanceId)))
       return 'GROUP_MAX_SIZE_REACHED';
     const isSameType = this.#members.size === 0 || protocolType === this.#protocolType;
-    if (protocolType === '' || !isSameType || !this.#members.share(protocols))
+    if (protocolType === '' || !isSameType || !this.#members.supportAny(protocols))
       return 'INCONSISTENT_GROUP_PROTOCOL';
-    const isNew = memberId === '' || this.#reserved.has(memberId);
-    return isNew ? 'NONE' : this.#members.errorOf(memberId, instanceId);
+    const isNew = memberId === '' || this.#pendingMembers.has(memberId);
+    return isNew ? 'NONE' : this.#members.validate(memberId, instanceId);
   }
 
-  /** In a rebalance only the members that have joined count: the others may not come back. */
+  /** During a rebalance only members that have rejoined count, because the others may not come back. */
   #isFullFor(member: Member | undefined): boolean {
     const { groupMaxSize } = this.#host;
     if (this.#members.size < groupMaxSize) return false;
@@ -308,16 +306,16 @@ export class Group {
     return member?.joining === undefined && joined.length >= groupMaxSize;
   }
 
-  #expel(memberId: string, nowMs: number): void {
+  #evict(memberId: string, nowMs: number): void {
     const member = this.#members.get(memberId);
-    const isReserved = this.#reserved.delete(memberId);
+    const isPending = this.#pendingMembers.delete(memberId);
     if (member !== undefined) this.#remove(member);
-    if (member !== undefined || isReserved) this.#completeJoin(nowMs);
+    if (member !== undefined || isPending) this.#completeJoin(nowMs);
   }
 
   #memberError(memberId: string, instanceId: string | null, generation: number): GroupError {
     if (this.#state === 'dead') return 'COORDINATOR_NOT_AVAILABLE';
-    const error = this.#members.errorOf(memberId, instanceId);
+    const error = this.#members.validate(memberId, instanceId);
     if (error !== 'NONE') return error;
     return generation === this.#generation ? 'NONE' : 'ILLEGAL_GENERATION';
   }
@@ -334,19 +332,19 @@ export class Group {
 
   #newId({ instanceId, clientId }: JoinRequest): string {
     const name = instanceId ?? clientId;
-    return `${name.length > CLIENT_NAME_LENGTH_MAX ? 'member' : name}-${this.#host.newMemberName()}`;
+    return `${name.length > MAX_ID_PREFIX_LENGTH ? 'member' : name}-${this.#host.newMemberName()}`;
   }
 
-  #reserve(request: JoinRequest, nowMs: number, answer: (answer: JoinAnswer) => void): void {
+  #addPendingMember(request: JoinRequest, nowMs: number, respond: (result: JoinResult) => void): void {
     const id = this.#newId(request);
-    this.#reserved.set(id, nowMs + Math.min(request.sessionTimeoutMs, RESERVED_MS));
-    answer(refusedJoin('MEMBER_ID_REQUIRED', id));
+    this.#pendingMembers.set(id, nowMs + Math.min(request.sessionTimeoutMs, PENDING_MEMBER_TIMEOUT_MS));
+    respond(failedJoin('MEMBER_ID_REQUIRED', id));
   }
 
-  #admit(id: string, request: JoinRequest, nowMs: number, answer: (answer: JoinAnswer) => void): void {
+  #addMember(id: string, request: JoinRequest, nowMs: number, respond: (result: JoinResult) => void): void {
     const { instanceId, clientId, clientHost, protocols, sessionTimeoutMs, rebalanceTimeoutMs } = request;
     if (this.#members.size === 0) this.#protocolType = request.protocolType;
-    if (this.#delayEndsMs > 0) this.#hasNewcomer = true;
+    if (this.#delayEndsMs > 0) this.#hasNewMember = true;
     this.#members.add({
       id,
       instanceId,
@@ -355,17 +353,22 @@ export class Group {
       sessionTimeoutMs,
       rebalanceTimeoutMs,
       protocols,
-      assignment: NOTHING,
+      assignment: NO_BYTES,
       sessionEndsMs: nowMs + sessionTimeoutMs,
-      joining: answer,
+      joining: respond,
       syncing: undefined,
     });
     this.rebalance(nowMs);
   }
 
-  /** A static member has restarted. It keeps its assignment, and the process before it is fenced. */
-  #takeOver(before: Member, request: JoinRequest, nowMs: number, answer: (answer: JoinAnswer) => void): void {
-    refuse(before, 'FENCED_INSTANCE_ID');
+  /** Replaces a static member that has restarted. It keeps its assignment, and the old process is fenced. */
+  #replaceStaticMember(
+    before: Member,
+    request: JoinRequest,
+    nowMs: number,
+    respond: (result: JoinResult) => void,
+  ): void {
+    failPendingRequests(before, 'FENCED_INSTANCE_ID');
     this.#members.remove(before);
     this.#unsynced.delete(before.id);
     const { clientId, clientHost } = request;
@@ -373,39 +376,39 @@ export class Group {
     this.#members.add(member);
     if (this.#leader === before.id) this.#leader = member.id;
     update(member, request, nowMs);
-    member.joining = answer;
+    member.joining = respond;
     if (this.#state !== 'stable' || electProtocol(this.#members) !== this.#protocol) {
       this.rebalance(nowMs);
       return;
     }
     this.#host.store(this, (error, storedAtMs) => {
-      // If a rebalance has begun meanwhile, its end answers this member.
-      if (member.joining !== answer || this.#state !== 'stable') return;
-      const joined = { ...this.#joined(member), skipAssignment: member.id === this.#leader };
-      answerJoin(member, error === 'NONE' ? joined : refusedJoin(error), storedAtMs);
+      // If a rebalance has started since, its completion responds to this member.
+      if (member.joining !== respond || this.#state !== 'stable') return;
+      const joined = { ...this.#joinResult(member), skipAssignment: member.id === this.#leader };
+      respondToJoin(member, error === 'NONE' ? joined : failedJoin(error), storedAtMs);
     });
   }
 
   /**
-   * A member may ask again because it has missed the answer. It begins a rebalance if its metadata has
-   * changed, or if it is the leader of a stable group: the leader knows reasons that no metadata shows, such
+   * A member may repeat its request because it missed the response. That starts a rebalance only if its
+   * metadata has changed or it leads a stable group: the leader knows of changes that no metadata shows, such
    * as new partitions.
    */
-  #rejoin(member: Member, request: JoinRequest, nowMs: number, answer: (answer: JoinAnswer) => void): void {
+  #rejoin(member: Member, request: JoinRequest, nowMs: number, respond: (result: JoinResult) => void): void {
     const hasChanged = !haveSameProtocols(member.protocols, request.protocols);
     const isLeaderOfStable = this.#state === 'stable' && member.id === this.#leader;
     update(member, request, nowMs);
     if (this.#state !== 'joining' && !hasChanged && !isLeaderOfStable) {
-      answer(this.#joined(member));
+      respond(this.#joinResult(member));
       return;
     }
-    member.joining?.(refusedJoin('REBALANCE_IN_PROGRESS', member.id));
-    member.joining = answer;
+    member.joining?.(failedJoin('REBALANCE_IN_PROGRESS', member.id));
+    member.joining = respond;
     this.rebalance(nowMs);
   }
 
   #remove(member: Member): void {
-    refuse(member, 'UNKNOWN_MEMBER_ID');
+    failPendingRequests(member, 'UNKNOWN_MEMBER_ID');
     this.#members.remove(member);
     this.#unsynced.delete(member.id);
     if (this.#leader === member.id) this.#leader = null;
@@ -413,7 +416,7 @@ export class Group {
 
   /**
    * Members that leave during a write share the next record. An empty group does not wait for that write,
-   * because no record may follow its deletion in the log.
+   * because no record may follow its tombstone in the log.
    */
   #storeRemovals(): void {
     if (this.#removals.length === 0 || (this.#isStoringRemoval && this.#members.size > 0)) return;
@@ -429,14 +432,14 @@ export class Group {
 
   #completeJoin(nowMs: number): void {
     if (this.#state !== 'joining' || this.#isDelayed(nowMs)) return;
-    const isComplete = this.#reserved.size === 0 && this.#members.haveAllJoined;
+    const isComplete = this.#pendingMembers.size === 0 && this.#members.haveAllJoined;
     if (!isComplete && nowMs < this.#deadlineMs) return;
     const members = [...this.#members];
-    // Static members keep their place while they are away, until their session ends.
+    // Absent static members stay until their session expires.
     for (const member of members)
       if (member.joining === undefined && member.instanceId === null) this.#remove(member);
     const hasJoined = members.some(({ joining }) => joining !== undefined);
-    if (hasJoined || this.#members.size === 0) this.#beginGeneration(nowMs);
+    if (hasJoined || this.#members.size === 0) this.#nextGeneration(nowMs);
     else this.#deadlineMs = nowMs + this.#members.rebalanceTimeoutMs;
   }
 
@@ -444,8 +447,8 @@ export class Group {
   #isDelayed(nowMs: number): boolean {
     if (nowMs < this.#delayEndsMs) return true;
     if (this.#delayEndsMs === 0) return false;
-    if (this.#hasNewcomer && nowMs < this.#deadlineMs) {
-      this.#hasNewcomer = false;
+    if (this.#hasNewMember && nowMs < this.#deadlineMs) {
+      this.#hasNewMember = false;
       this.#delayEndsMs = Math.min(nowMs + this.#host.initialRebalanceDelayMs, this.#deadlineMs);
       return true;
     }
@@ -454,40 +457,40 @@ export class Group {
     return false;
   }
 
-  #beginGeneration(nowMs: number): void {
+  #nextGeneration(nowMs: number): void {
     const members = [...this.#members];
     const joined = members.filter(({ joining }) => joining !== undefined);
     this.#generation += 1;
     this.#protocol = electProtocol(members);
     if (!joined.some(({ id }) => id === this.#leader)) this.#leader = joined[0]?.id ?? null;
     if (joined.length === 0) {
-      this.#become('empty', nowMs);
+      this.#transitionTo('empty', nowMs);
       return;
     }
-    this.#become('syncing', nowMs);
+    this.#transitionTo('syncing', nowMs);
     this.#deadlineMs = nowMs + this.#members.rebalanceTimeoutMs;
     for (const { id } of members) this.#unsynced.add(id);
-    for (const member of joined) answerJoin(member, this.#joined(member), nowMs);
+    for (const member of joined) respondToJoin(member, this.#joinResult(member), nowMs);
   }
 
-  /** Members get their assignments only after these are committed: a failover must not take them back. */
+  /** Members get their assignments only after the commit, so that a failover cannot take them back. */
   #assign({ assignments }: SyncRequest): void {
     const generation = this.#generation;
-    // The leader may repeat its request. Only the assignments that the host got first count.
+    // The leader may repeat its request. Only its first assignments count.
     if (this.#assignedGeneration === generation) return;
     this.#assignedGeneration = generation;
     const given = new Map(assignments.map(({ memberId, assignment }) => [memberId, assignment]));
-    for (const member of this.#members) member.assignment = given.get(member.id) ?? NOTHING;
+    for (const member of this.#members) member.assignment = given.get(member.id) ?? NO_BYTES;
     this.#host.store(this, (error, nowMs) => {
       if (this.#state !== 'syncing' || this.#generation !== generation) return;
-      if (error === 'NONE') this.#become('stable', nowMs);
+      if (error === 'NONE') this.#transitionTo('stable', nowMs);
       for (const member of this.#members)
-        answerSync(member, error === 'NONE' ? this.#assignmentOf(member) : refusedSync(error), nowMs);
+        respondToSync(member, error === 'NONE' ? this.#syncResult(member) : failedSync(error), nowMs);
       if (error !== 'NONE') this.rebalance(nowMs);
     });
   }
 
-  #joined(member: Member): JoinAnswer {
+  #joinResult(member: Member): JoinResult {
     const isLeader = member.id === this.#leader;
     return {
       error: 'NONE',
@@ -505,11 +508,11 @@ export class Group {
     };
   }
 
-  #assignmentOf({ assignment }: Member): SyncAnswer {
+  #syncResult({ assignment }: Member): SyncResult {
     return { error: 'NONE', protocolType: this.#protocolType, protocol: this.#protocol, assignment };
   }
 
-  #become(state: GroupState, nowMs: number): void {
+  #transitionTo(state: GroupState, nowMs: number): void {
     this.#state = state;
     this.#sinceMs = nowMs;
   }

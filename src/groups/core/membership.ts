@@ -1,5 +1,5 @@
-// The members of a group, their requests, and the protocol that they choose. For consumers a protocol is an
-// assignor: its name, and metadata for the leader. The coordinator does not read the metadata.
+// A protocol that a member supports. For consumers this is an assignor: its name, and metadata for the
+// leader. The coordinator does not read the metadata.
 
 export interface GroupProtocol {
   readonly name: string;
@@ -8,21 +8,21 @@ export interface GroupProtocol {
 
 export interface Member {
   readonly id: string;
-  /** Set by a static member, which keeps its place and its assignment when it restarts. */
+  /** Set for a static member, which keeps its membership and its assignment when it restarts. */
   readonly instanceId: string | null;
   readonly clientId: string;
   readonly clientHost: string;
   sessionTimeoutMs: number;
   rebalanceTimeoutMs: number;
-  /** The protocols that the member supports, the preferred one first. */
+  /** In order of preference. */
   protocols: readonly GroupProtocol[];
   assignment: Uint8Array;
-  /** When the group removes the member, unless one of its requests waits for an answer. */
+  /** When the session expires. It does not expire while a request of the member is pending. */
   sessionEndsMs: number;
-  /** Answers its JoinGroup request, which waits for the other members. */
-  joining: ((answer: JoinAnswer) => void) | undefined;
-  /** Answers its SyncGroup request, which waits for the leader's assignments. */
-  syncing: ((answer: SyncAnswer) => void) | undefined;
+  /** Responds to the member's pending JoinGroup, which waits for the other members. */
+  joining: ((result: JoinResult) => void) | undefined;
+  /** Responds to the member's pending SyncGroup, which waits for the leader's assignments. */
+  syncing: ((result: SyncResult) => void) | undefined;
 }
 
 export interface JoinRequest {
@@ -36,8 +36,8 @@ export interface JoinRequest {
   readonly protocolType: string;
   readonly protocols: readonly GroupProtocol[];
   /**
-   * A new member first gets an id, and then joins with it. If it never hears the answer and asks again, the
-   * group does not keep a member that does not exist.
+   * Whether a new member first gets an id and then joins with it. That way, a lost response and a retry do
+   * not leave a phantom member in the group.
    */
   readonly needsKnownId: boolean;
 }
@@ -57,7 +57,6 @@ export interface MemberIdentity {
   readonly instanceId: string | null;
 }
 
-/** Kafka's error codes that groups and their coordinators use. */
 export type GroupError =
   | 'NONE'
   | 'ILLEGAL_GENERATION'
@@ -79,39 +78,39 @@ export type GroupError =
   | 'INVALID_REGULAR_EXPRESSION'
   | 'NON_EMPTY_GROUP';
 
-export interface JoinAnswer {
+export interface JoinResult {
   readonly error: GroupError;
   readonly memberId: string;
   readonly generation: number;
   readonly protocolType: string | null;
   readonly protocol: string | null;
   readonly leader: string;
-  /** All members with their metadata. Only the leader gets them: it assigns the partitions. */
+  /** All members with their metadata. Only the leader gets them, to assign the partitions. */
   readonly members: readonly (Pick<Member, 'id' | 'instanceId'> & { readonly metadata: Uint8Array })[];
-  /** A static leader that has restarted finds the assignments unchanged, and must not compute new ones. */
+  /** Set for a static leader that has restarted: it must keep the existing assignments. */
   readonly skipAssignment: boolean;
 }
 
-export interface SyncAnswer {
+export interface SyncResult {
   readonly error: GroupError;
   readonly protocolType: string | null;
   readonly protocol: string | null;
   readonly assignment: Uint8Array;
 }
 
-const NOTHING = new Uint8Array(0);
+const NO_BYTES = new Uint8Array(0);
 
-export function refusedJoin(error: GroupError, memberId = ''): JoinAnswer {
+export function failedJoin(error: GroupError, memberId = ''): JoinResult {
   const none = { generation: -1, protocolType: null, protocol: null, leader: '', members: [] };
   return { error, memberId, ...none, skipAssignment: false };
 }
 
-export function refusedSync(error: GroupError): SyncAnswer {
-  return { error, protocolType: null, protocol: null, assignment: NOTHING };
+export function failedSync(error: GroupError): SyncResult {
+  return { error, protocolType: null, protocol: null, assignment: NO_BYTES };
 }
 
 export function metadataOf({ protocols }: Member, protocol: string | null): Uint8Array {
-  return protocols.find(({ name }) => name === protocol)?.metadata ?? NOTHING;
+  return protocols.find(({ name }) => name === protocol)?.metadata ?? NO_BYTES;
 }
 
 function isSupportedByAll(protocol: string, members: Iterable<Member>): boolean {
@@ -120,8 +119,7 @@ function isSupportedByAll(protocol: string, members: Iterable<Member>): boolean 
 }
 
 /**
- * Each member votes for the first of its protocols that all members support. A tie goes to the first that got
- * a vote.
+ * Each member votes for its first protocol that all members support. Ties go to the first that got a vote.
  */
 export function electProtocol(members: Iterable<Member>): string | null {
   const all = [...members];
@@ -150,12 +148,11 @@ function areEqual(one: Uint8Array, other: Uint8Array): boolean {
   return one.length === other.length && one.every((byte, n) => byte === other[n]);
 }
 
-/** Returns the total length of names or byte arrays. */
 export function lengthOf(parts: readonly { readonly length: number }[]): number {
   return parts.reduce((sum, { length }) => sum + length, 0);
 }
 
-/** The members of one group, found by member id or by the instance id of a static member. */
+/** The members of one group, indexed by member id and instance id. */
 export class Members {
   readonly #byId = new Map<string, Member>();
   readonly #idOfInstance = new Map<string, string>();
@@ -176,7 +173,7 @@ export class Members {
     return this.#byId.get(id);
   }
 
-  ofInstance(instanceId: string | null): Member | undefined {
+  getStatic(instanceId: string | null): Member | undefined {
     const id = instanceId === null ? undefined : this.#idOfInstance.get(instanceId);
     return id === undefined ? undefined : this.#byId.get(id);
   }
@@ -199,17 +196,17 @@ export class Members {
 
   /**
    * Checks whether a request comes from a current member. A static member is fenced once another process has
-   * taken its place.
+   * replaced it.
    */
-  errorOf(memberId: string, instanceId: string | null): GroupError {
-    const holder = this.ofInstance(instanceId);
+  validate(memberId: string, instanceId: string | null): GroupError {
+    const holder = this.getStatic(instanceId);
     if (holder !== undefined && holder.id !== memberId) return 'FENCED_INSTANCE_ID';
     const isKnown = this.#byId.has(memberId) && (instanceId === null || holder !== undefined);
     return isKnown ? 'NONE' : 'UNKNOWN_MEMBER_ID';
   }
 
-  /** Whether every member supports one of these protocols. */
-  share(protocols: readonly GroupProtocol[]): boolean {
+  /** Whether one of these protocols is supported by every member. */
+  supportAny(protocols: readonly GroupProtocol[]): boolean {
     return protocols.some(({ name }) => isSupportedByAll(name, this));
   }
 
@@ -226,7 +223,7 @@ export class Members {
   }
 }
 
-/** A member whose request waits for an answer sends no heartbeats meanwhile. */
+/** A member sends no heartbeats while one of its requests is pending. */
 export function isWaiting({ joining, syncing }: Member): boolean {
   return joining !== undefined || syncing !== undefined;
 }
@@ -242,25 +239,25 @@ export function update(member: Member, request: JoinRequest, nowMs: number): voi
   keepAlive(member, nowMs);
 }
 
-/** The wait may have been longer than the session, which therefore begins anew. */
-export function answerJoin(member: Member, answer: JoinAnswer, nowMs: number): void {
+/** Restarts the session, because the wait may have been longer than its timeout. */
+export function respondToJoin(member: Member, result: JoinResult, nowMs: number): void {
   const { joining } = member;
   member.joining = undefined;
   keepAlive(member, nowMs);
-  joining?.(answer);
+  joining?.(result);
 }
 
-export function answerSync(member: Member, answer: SyncAnswer, nowMs: number): void {
+export function respondToSync(member: Member, result: SyncResult, nowMs: number): void {
   const { syncing } = member;
   if (syncing === undefined) return;
   member.syncing = undefined;
   keepAlive(member, nowMs);
-  syncing(answer);
+  syncing(result);
 }
 
-export function refuse(member: Member, error: GroupError): void {
-  member.joining?.(refusedJoin(error, member.id));
-  member.syncing?.(refusedSync(error));
+export function failPendingRequests(member: Member, error: GroupError): void {
+  member.joining?.(failedJoin(error, member.id));
+  member.syncing?.(failedSync(error));
   member.joining = undefined;
   member.syncing = undefined;
 }

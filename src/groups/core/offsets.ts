@@ -1,6 +1,5 @@
 import type { GroupError } from './membership.ts';
 
-/** The position up to which a group has read a partition. */
 export interface CommittedOffset {
   /** The offset of the next record to read. */
   readonly offset: number;
@@ -18,17 +17,17 @@ export interface OffsetRecord {
   readonly value: CommittedOffset | null;
 }
 
-/** A transactional producer. The offsets that it commits are valid once its transaction is committed. */
+/** The offsets that a transactional producer commits take effect when its transaction commits. */
 export interface TransactionalProducer {
   readonly producerId: number;
   readonly producerEpoch: number;
 }
 
-/** An offset of a transaction that has not ended. */
+/** An offset of an open transaction. */
 interface PendingOffset {
   readonly record: OffsetRecord;
-  /** Its place among the offsets in the log. */
-  readonly place: number;
+  /** Orders the offsets as the log does. */
+  readonly sequence: number;
 }
 
 type Offsets = Map<string, Map<number, CommittedOffset>>;
@@ -39,26 +38,25 @@ type Append = (
   producer?: TransactionalProducer,
 ) => void;
 
-/** The committed offsets of all groups of a shard. An offset counts once its record is committed. */
+/** The committed offsets of all groups of a shard. An offset takes effect once its record is committed. */
 export class GroupOffsets {
   readonly #append: Append;
-  /** Maps a group's id to its committed offsets. */
+  /** Keyed by group id. */
   readonly #offsets = new Map<string, Offsets>();
-  /** The offsets that are appended and not committed yet. */
+  /** Offsets that are appended but not committed yet. */
   readonly #writing = new Set<OffsetRecord>();
   /** Maps a producer id to the offsets of its open transaction. */
   readonly #pending = new Map<number, readonly PendingOffset[]>();
-  /** The place of the offset that was appended last. */
-  #place = 0;
+  /** The sequence number of the last append. */
+  #sequence = 0;
 
   constructor(append: Append) {
     this.#append = append;
   }
 
-  /** Restores a record of the log. */
   replay(record: OffsetRecord, producerId: number | undefined): void {
-    if (producerId === undefined) this.#apply(record, ++this.#place);
-    else this.#await(producerId, [record]);
+    if (producerId === undefined) this.#apply(record, ++this.#sequence);
+    else this.#addPending(producerId, [record]);
   }
 
   clear(): void {
@@ -74,7 +72,7 @@ export class GroupOffsets {
     return this.#offsets.has(group);
   }
 
-  /** Whether a transaction that has not ended commits an offset of this partition. */
+  /** Whether an open transaction has an offset for this partition. */
   isUnstable(id: string, topic: string, partition: number): boolean {
     return this.#pendingRecords.some(
       (each) => each.group === id && each.topic === topic && each.partition === partition,
@@ -90,60 +88,61 @@ export class GroupOffsets {
     return this.#offsets.get(id) ?? new Map();
   }
 
-  /** The log has the end of this producer's transaction: its offsets are valid now, or never were. */
+  /** Applies a transaction marker: the producer's pending offsets take effect or are discarded. */
   endTransaction(producerId: number, isCommit: boolean): void {
     const offsets = this.#pending.get(producerId) ?? [];
     this.#pending.delete(producerId);
-    if (isCommit) for (const { record, place } of offsets) this.#apply(record, place);
+    if (isCommit) for (const { record, sequence } of offsets) this.#apply(record, sequence);
   }
 
   /** With a producer, the offsets belong to its transaction. */
   write(
     records: readonly OffsetRecord[],
-    answer: (error: GroupError) => void,
+    done: (error: GroupError) => void,
     producer?: TransactionalProducer,
   ): void {
     if (producer !== undefined) {
-      // The offsets stay pending even if the append fails. The batch may be in the log all the same, and the
-      // end of the transaction will come.
-      this.#await(producer.producerId, records);
+      // The offsets stay pending even if the append fails: the batch may be in the log anyway, and the
+      // transaction's marker will follow.
+      this.#addPending(producer.producerId, records);
       this.#append(
         records,
         (error) => {
-          // The transaction has ended already.
+          // The transaction has already ended.
           if (error === 'INVALID_PRODUCER_EPOCH') this.#dropPending(producer.producerId, records);
-          answer(error);
+          done(error);
         },
         producer,
       );
       return;
     }
     for (const record of records) this.#writing.add(record);
-    const apply = this.expect(records);
+    const apply = this.reserve(records);
     this.#append(records, (error) => {
       for (const record of records) this.#writing.delete(record);
       if (error === 'NONE') apply();
-      answer(error);
+      done(error);
     });
   }
 
-  /** Reserves a place for records that the caller appends now. They count once the result is called. */
-  expect(records: readonly OffsetRecord[]): () => void {
-    const place = ++this.#place;
+  /**
+   * Reserves a sequence number for records that the caller appends now. The returned function applies them.
+   */
+  reserve(records: readonly OffsetRecord[]): () => void {
+    const sequence = ++this.#sequence;
     return () => {
-      for (const record of records) this.#apply(record, place);
+      for (const record of records) this.#apply(record, sequence);
     };
   }
 
-  /** All committed offsets of a group. */
   recordsOf(group: string): OffsetRecord[] {
     return [...this.allCommitted(group)].flatMap(([topic, offsets]) =>
       Array.from(offsets, ([partition, value]) => ({ kind: 'offset', group, topic, partition, value })),
     );
   }
 
-  /** The offsets that are not committed yet, or whose transaction has not ended. */
-  undecided(): OffsetRecord[] {
+  /** The offsets that are being written or belong to an open transaction. */
+  uncommitted(): OffsetRecord[] {
     return [...this.#writing, ...this.#pendingRecords];
   }
 
@@ -151,22 +150,21 @@ export class GroupOffsets {
     return [...this.#pending.values()].flat().map(({ record }) => record);
   }
 
-  /** Forgets offsets that are not in the log. */
+  /** Drops offsets that never reached the log. */
   #dropPending(producerId: number, records: readonly OffsetRecord[]): void {
     const kept = (this.#pending.get(producerId) ?? []).filter(({ record }) => !records.includes(record));
     if (kept.length > 0) this.#pending.set(producerId, kept);
     else this.#pending.delete(producerId);
   }
 
-  /** These offsets become valid when the transaction is committed. */
-  #await(producerId: number, records: readonly OffsetRecord[]): void {
-    const place = ++this.#place;
-    const pending = records.map((record) => ({ record, place }));
+  #addPending(producerId: number, records: readonly OffsetRecord[]): void {
+    const sequence = ++this.#sequence;
+    const pending = records.map((record) => ({ record, sequence }));
     this.#pending.set(producerId, [...(this.#pending.get(producerId) ?? []), ...pending]);
   }
 
-  #apply({ group, topic, partition, value }: OffsetRecord, place: number): void {
-    this.#replacePending(group, topic, partition, place);
+  #apply({ group, topic, partition, value }: OffsetRecord, sequence: number): void {
+    this.#replacePending(group, topic, partition, sequence);
     const topics = this.#offsets.get(group) ?? new Map<string, Map<number, CommittedOffset>>();
     const offsets = topics.get(topic) ?? new Map<number, CommittedOffset>();
     if (value !== null) offsets.set(partition, value);
@@ -178,14 +176,14 @@ export class GroupOffsets {
   }
 
   /**
-   * Drops the pending offsets of this partition that come before that place. They are outdated, even if their
-   * transaction ends later.
+   * Drops this partition's pending offsets that precede `before`. They are superseded, even if their
+   * transaction commits later.
    */
   #replacePending(group: string, topic: string, partition: number, before: number): void {
     for (const [producerId, offsets] of this.#pending) {
       const kept = offsets.filter(
-        ({ record, place }) =>
-          place >= before ||
+        ({ record, sequence }) =>
+          sequence >= before ||
           record.group !== group ||
           record.topic !== topic ||
           record.partition !== partition,

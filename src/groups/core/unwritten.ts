@@ -1,20 +1,20 @@
 import type { GroupError } from './membership.ts';
 
-type Answer = (error: GroupError, nowMs: number) => void;
-type Append<R> = (records: readonly R[], done: Answer) => void;
+type Callback = (error: GroupError, nowMs: number) => void;
+type Append<R> = (records: readonly R[], done: Callback) => void;
 
 /**
- * The records of a group that differ from the log. A group changes its state at once, and answers when the
- * records of that state are committed. Records that could not be written are written with the next ones.
+ * Tracks a group's records and writes those that have changed. A group changes its state immediately, and
+ * responds when the records of that state are committed. Records whose write fails go with the next write.
  */
-export class Unwritten<R extends { readonly value: unknown }> {
+export class RecordWriter<R extends { readonly value: unknown }> {
   readonly #append: Append<R>;
   readonly #keyOf: (record: R) => string;
-  /** The newest record of each key, without deletions that are committed. */
+  /** The latest record of each key, excluding committed tombstones. */
   readonly #latest = new Map<string, R>();
   readonly #changed = new Set<string>();
-  /** The callers that wait for the last append. Undefined if all are answered. */
-  #waiting: Answer[] | undefined;
+  /** The callbacks that wait for the last append. Undefined if no append is pending. */
+  #waiting: Callback[] | undefined;
 
   constructor(append: Append<R>, keyOf: (record: R) => string) {
     this.#append = append;
@@ -27,41 +27,41 @@ export class Unwritten<R extends { readonly value: unknown }> {
     this.#changed.add(key);
   }
 
-  /** Restores a record of the log. */
+  /** Applies a record from the log. */
   restore(record: R): void {
     if (record.value === null) this.#latest.delete(this.#keyOf(record));
     else this.#latest.set(this.#keyOf(record), record);
   }
 
-  /** All records of the present state, without deletions. */
+  /** The records of the current state, excluding tombstones. */
   get records(): R[] {
     return [...this.#latest.values()].filter(({ value }) => value !== null);
   }
 
-  /** Writes what has changed. Answers once that and everything before it are committed. */
-  write(answer: Answer, nowMs: number): void {
+  /** Writes the changed records. Calls `done` once they and all earlier records are committed. */
+  write(done: Callback, nowMs: number): void {
     if (this.#changed.size === 0) {
-      if (this.#waiting === undefined) answer('NONE', nowMs);
-      else this.#waiting.push(answer);
+      if (this.#waiting === undefined) done('NONE', nowMs);
+      else this.#waiting.push(done);
       return;
     }
     const records = [...this.#changed].map((key) => this.#latest.get(key) as R);
     this.#changed.clear();
-    const waiting = [answer];
+    const waiting = [done];
     this.#waiting = waiting;
     this.#append(records, (error, atMs) => {
-      for (const record of records) this.#written(record, error);
+      for (const record of records) this.#onWritten(record, error);
       if (this.#waiting === waiting) this.#waiting = undefined;
       for (const each of waiting) each(error, atMs);
     });
   }
 
-  #written(record: R, error: GroupError): void {
+  #onWritten(record: R, error: GroupError): void {
     const key = this.#keyOf(record);
     const latest = this.#latest.get(key);
     if (error !== 'NONE' && latest !== undefined) this.#changed.add(key);
     if (error !== 'NONE' || latest !== record) return;
-    // An earlier write of this key may have failed since this one began.
+    // An earlier write of this key may have failed since this one started.
     this.#changed.delete(key);
     if (record.value === null) this.#latest.delete(key);
   }

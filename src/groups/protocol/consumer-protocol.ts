@@ -13,7 +13,6 @@ import { Writer } from '../../rpc/protocol/schema/writer.ts';
 
 const topicPartitions = struct({ topic: string(), partitions: array(int32()) });
 
-/** The protocol type of groups whose members are consumers. */
 export const CONSUMER_PROTOCOL = 'consumer';
 
 /** The topics that a member subscribes to, and the partitions that it owns now. */
@@ -45,7 +44,7 @@ export function decodeSubscription(bytes: Uint8Array): ConsumerSubscription {
   return reader.remaining === 0 ? oldest : consumerSubscription.decode(bytes);
 }
 
-/** A leader that uses kafkajs leaves out the members without partitions. Their assignment has no bytes. */
+/** A kafkajs leader omits members without partitions, so their assignment is empty. */
 export function decodeAssignment(bytes: Uint8Array): ConsumerAssignment {
   return bytes.length === 0 ? { assignedPartitions: [], userData: null } : consumerAssignment.decode(bytes);
 }
@@ -55,7 +54,7 @@ const lastAssignment = new Schema(
   { versions: [0, 1] },
 );
 
-/** A member's last assignment, which is the user data of its subscription with the assignor `sticky`. */
+/** The user data of a subscription with the `sticky` assignor. */
 export type LastAssignment = Decoded<typeof lastAssignment>;
 
 export function encodeLastAssignment(value: LastAssignment): Buffer {
@@ -64,17 +63,14 @@ export function encodeLastAssignment(value: LastAssignment): Buffer {
   return writer.written;
 }
 
-/**
- * Tries both versions, because the bytes do not say which one they have. The older one ends before the
- * generation.
- */
+/** The bytes carry no version. The older version ends before the generation. */
 export function decodeLastAssignment(userData: Uint8Array): LastAssignment {
   const reader = Reader.of(userData);
   const value = lastAssignment.read(reader, 0);
   return reader.remaining === 0 ? value : { ...value, generation: reader.int32() };
 }
 
-/** Encodes the user data of the assignor `cooperative-sticky`. */
+/** Encodes the user data of the `cooperative-sticky` assignor. */
 export function encodeGeneration(generation: number): Buffer {
   const writer = new Writer();
   writer.int32(generation);

@@ -16,8 +16,8 @@ import {
 import { VersionedSchema } from '../../rpc/protocol/schema/message.ts';
 import { Reader } from '../../rpc/protocol/schema/reader.ts';
 
-// Keys and values of the records in __consumer_offsets, as Kafka stores them. The version of a key tells the
-// type of its record.
+// Keys and values of the records in __consumer_offsets, in Kafka's format. The key version identifies the
+// record type.
 const OFFSET_KEY_VERSION = 1;
 const GROUP_KEY_VERSION = 2;
 
@@ -83,8 +83,7 @@ export function decodeGroupRecordKey(key: Uint8Array): GroupRecordKey | undefine
   return version === GROUP_KEY_VERSION ? { kind: 'group', ...groupKey.decode(key) } : undefined;
 }
 
-// Keys and values of the records that store a group of the newer protocol (KIP-848) in __consumer_offsets, as
-// Kafka stores them.
+// The records of groups in the consumer protocol (KIP-848).
 const VALUE = { versions: [0, 0], flexibleFrom: 0 } as const;
 
 function keyOf(version: number) {
@@ -115,10 +114,7 @@ export const consumerMemberValue = new VersionedSchema(
     subscribedTopicRegex: nullableString(),
     rebalanceTimeoutMs: int32({ default: -1 }),
     serverAssignor: nullableString(),
-    /**
-     * Set only for members in the classic protocol. Kafka's default is an empty struct, but the other members
-     * have null.
-     */
+    /** Set only for classic members. Kafka's default is an empty struct, but other members have null. */
     classicMemberMetadata: nullableStruct(
       {
         sessionTimeoutMs: int32(),

@@ -404,7 +404,7 @@ export const consumerGroupHeartbeat = api({
   request: {
     groupId: string(),
     memberId: string(),
-    /** 0 to join, -1 to leave, -2 if a static member leaves and will return. */
+    /** 0 to join, -1 to leave, -2 for a static member that leaves temporarily. */
     memberEpoch: int32(),
     instanceId: nullableString(),
     rackId: nullableString(),
@@ -425,7 +425,6 @@ export const consumerGroupHeartbeat = api({
   },
 });
 
-/** The partitions of a member, in descriptions of groups. */
 const assignment = struct({
   topicPartitions: array(struct({ topicId: uuid(), topicName: string(), partitions: array(int32()) })),
 });
@@ -462,7 +461,7 @@ export const consumerGroupDescribe = api({
             subscribedTopicRegex: nullableString(),
             assignment,
             targetAssignment: assignment,
-            /** 0: the member uses the classic protocol, 1: the newer one. */
+            /** 0: classic protocol, 1: consumer protocol. */
             memberType: int8({ from: 1, default: -1 }),
           }),
         ),

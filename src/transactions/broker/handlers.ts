@@ -27,7 +27,7 @@ import {
 } from '../protocol/transactions.ts';
 import type { TransactionCoordinator } from './transaction-coordinator.ts';
 
-/** Called when the marker of a transaction is committed in a partition of __consumer_offsets. */
+/** Called when a transaction marker is committed in a partition of __consumer_offsets. */
 type MarkerCallback = (partitionId: number, producerId: number, isCommit: boolean) => void;
 
 export function transactionHandlers(
@@ -46,34 +46,34 @@ export function transactionHandlers(
 }
 
 /** Version 6 can keep a transaction open when its producer restarts (KIP-939), which is not supported. */
-const INIT_PRODUCER_ID_MAX = 5;
+const MAX_INIT_PRODUCER_ID_VERSION = 5;
 
 /**
- * Gives a new producer id to each producer without a transactional id. A producer with a transactional id
- * replaces the last one that had it, whose transaction is aborted.
+ * Allocates a new id for a producer without a transactional id. A producer with a transactional id fences its
+ * predecessor, whose transaction is aborted.
  */
 const initProducerIdHandler = (coordinator: TransactionCoordinator) =>
   handler(
     initProducerId,
-    (context, { transactionalId, transactionTimeoutMs, producerId, producerEpoch }, answer) => {
-      const refuse = (error: ErrorCode): void =>
-        answer({ errorCode: errorNumber(error), producerId: -1, producerEpoch: -1 });
+    (context, { transactionalId, transactionTimeoutMs, producerId, producerEpoch }, respond) => {
+      const reject = (error: ErrorCode): void =>
+        respond({ errorCode: errorNumber(error), producerId: -1, producerEpoch: -1 });
       if (transactionalId === null) {
         const allocated = context.host.metadata().then(async (metadata) => {
           const producer = await metadata.newProducer();
-          noteOwner(coordinator, context, producer.producerId);
+          recordPrincipal(coordinator, context, producer.producerId);
           return producer;
         });
-        allocated.then(answer).catch((error) => {
+        allocated.then(respond).catch((error) => {
           // Clients retry after this error.
-          if (error instanceof TidemarkError) refuse('COORDINATOR_NOT_AVAILABLE');
+          if (error instanceof TidemarkError) reject('COORDINATOR_NOT_AVAILABLE');
           else context.failed(error);
         });
         return;
       }
       const shard = coordinator.shardOf(context, transactionalId);
       if (typeof shard === 'string') {
-        refuse(shard);
+        reject(shard);
         return;
       }
       const expected = producerId < 0 ? undefined : { producerId, producerEpoch };
@@ -83,31 +83,28 @@ const initProducerIdHandler = (coordinator: TransactionCoordinator) =>
         transactionTimeoutMs,
         context.nowMs(),
         ({ error, ...identity }) =>
-          answer({ errorCode: errorNumber(fencingError(error, context.version, 4)), ...identity }),
+          respond({ errorCode: errorNumber(fencingError(error, context.version, 4)), ...identity }),
       );
     },
-    INIT_PRODUCER_ID_MAX,
+    MAX_INIT_PRODUCER_ID_VERSION,
   );
 
-/** How many producers are remembered with their users. */
-const OWNERS_MAX = 10_000;
+const MAX_CACHED_PRINCIPALS = 10_000;
 
-function noteOwner(
-  { givenTo }: TransactionCoordinator,
+function recordPrincipal(
+  { principals }: TransactionCoordinator,
   { client }: RequestContext,
   producerId: number,
 ): void {
   const { principal } = client as Partial<RemoteClient>;
   if (principal === undefined) return;
-  // The map is in the order of insertion, so the oldest comes first.
-  for (const oldest of givenTo.keys()) if (givenTo.size >= OWNERS_MAX) givenTo.delete(oldest);
-  givenTo.set(producerId, principal);
+  // A Map iterates in insertion order, so this evicts the oldest entry.
+  for (const oldest of principals.keys())
+    if (principals.size >= MAX_CACHED_PRINCIPALS) principals.delete(oldest);
+  principals.set(producerId, principal);
 }
 
-/**
- * Replaces PRODUCER_FENCED for clients that do not know it yet. They know it from version `since` of the
- * request on.
- */
+/** Replaces PRODUCER_FENCED for request versions before `since`, which do not know it. */
 function fencingError(error: ErrorCode, version: number, since: number): ErrorCode {
   return error === 'PRODUCER_FENCED' && version < since ? 'INVALID_PRODUCER_EPOCH' : error;
 }
@@ -118,27 +115,27 @@ interface NamedPartitions {
 }
 
 /**
- * Adds the partitions that a producer is about to write to. From version 4 on, only brokers send this
- * request, on behalf of producers (KIP-890).
+ * Adds the partitions that a producer is about to write to. Since version 4, only brokers send this request,
+ * on behalf of producers (KIP-890).
  */
 const addPartitionsToTxnHandler = (coordinator: TransactionCoordinator) =>
-  handler(addPartitionsToTxn, (context, request, answer) => {
+  handler(addPartitionsToTxn, (context, request, respond) => {
     if (context.version < 4) {
       const { v3AndBelowTopics: topics, v3AndBelowTransactionalId: transactionalId } = request;
       const { v3AndBelowProducerId: producerId, v3AndBelowProducerEpoch: producerEpoch } = request;
-      const begin = (unknown: ReadonlySet<string>): void => {
-        const respond = (error: ErrorCode): void => {
+      const proceed = (unknown: ReadonlySet<string>): void => {
+        const complete = (error: ErrorCode): void => {
           const errorOf = (topic: string, partition: number): ErrorCode => {
             if (unknown.size === 0) return fencingError(error, context.version, 2);
             const isUnknown = unknown.has(`${partition} ${topic}`);
             return isUnknown ? 'UNKNOWN_TOPIC_OR_PARTITION' : 'OPERATION_NOT_ATTEMPTED';
           };
-          answer({ resultsByTopicV3AndBelow: resultsOf(topics, errorOf) });
+          respond({ resultsByTopicV3AndBelow: resultsOf(topics, errorOf) });
         };
-        if (unknown.size > 0) respond('NONE');
-        else add(coordinator, context, transactionalId, { producerId, producerEpoch }, topics, respond);
+        if (unknown.size > 0) complete('NONE');
+        else add(coordinator, context, transactionalId, { producerId, producerEpoch }, topics, complete);
       };
-      unknownOf(context, topics).then(begin).catch(context.failed);
+      findUnknownPartitions(context, topics).then(proceed).catch(context.failed);
       return;
     }
     const { transactions } = request;
@@ -146,21 +143,21 @@ const addPartitionsToTxnHandler = (coordinator: TransactionCoordinator) =>
       transactionalId,
       topicResults: [] as ReturnType<typeof resultsOf>,
     }));
-    let unanswered = transactions.length + 1;
+    let pending = transactions.length + 1;
     const finish = (): void => {
-      if (--unanswered === 0) answer({ resultsByTransaction: results });
+      if (--pending === 0) respond({ resultsByTransaction: results });
     };
     for (const [index, { transactionalId, verifyOnly, topics, ...producer }] of transactions.entries()) {
-      const respond = (errorOf: (topic: string, partition: number) => ErrorCode): void => {
+      const complete = (errorOf: (topic: string, partition: number) => ErrorCode): void => {
         results[index].topicResults = resultsOf(topics, errorOf);
         finish();
       };
       const shard = coordinator.shardOf(context, transactionalId);
       if (verifyOnly && typeof shard !== 'string')
-        respond((topic, partition) =>
+        complete((topic, partition) =>
           shard.verify(transactionalId, producer, { topic, partitions: [partition] }),
         );
-      else add(coordinator, context, transactionalId, producer, topics, (error) => respond(() => error));
+      else add(coordinator, context, transactionalId, producer, topics, (error) => complete(() => error));
     }
     finish();
   });
@@ -171,13 +168,13 @@ function add(
   transactionalId: string,
   producer: ProducerIdentity,
   topics: readonly NamedPartitions[],
-  respond: (error: ErrorCode) => void,
+  complete: (error: ErrorCode) => void,
 ): void {
   const shard = coordinator.shardOf(context, transactionalId);
-  if (typeof shard === 'string') respond(shard);
+  if (typeof shard === 'string') complete(shard);
   else {
     const added: TopicPartitions[] = topics.map(({ name: topic, partitions }) => ({ topic, partitions }));
-    shard.add(transactionalId, producer, added, context.nowMs(), respond);
+    shard.add(transactionalId, producer, added, context.nowMs(), complete);
   }
 }
 
@@ -195,18 +192,18 @@ function resultsOf(
 }
 
 /**
- * Returns the partitions that do not exist. If there are any, no partition is added. If the main thread does
- * not answer, this assumes that all exist.
+ * Returns the partitions that do not exist, in which case none is added. If the main thread does not respond,
+ * assumes that all exist.
  */
-async function unknownOf(
+async function findUnknownPartitions(
   context: RequestContext,
   topics: readonly NamedPartitions[],
 ): Promise<ReadonlySet<string>> {
   const unknown = new Set<string>();
-  // Most partitions have a replica here, and asking the main thread would take longer than everything else.
-  const isHere = (topic: string, partition: number): boolean =>
+  // Most partitions have a local replica, and a request to the main thread would dominate the latency.
+  const isLocal = (topic: string, partition: number): boolean =>
     context.host.replicaOf(topic, partition) !== undefined;
-  if (topics.every(({ name, partitions }) => partitions.every((each) => isHere(name, each)))) return unknown;
+  if (topics.every(({ name, partitions }) => partitions.every((each) => isLocal(name, each)))) return unknown;
   try {
     const metadata = await context.host.metadata();
     for (const { name, partitions } of topics) {
@@ -220,19 +217,19 @@ async function unknownOf(
   return unknown;
 }
 
-/** Adds the partition that stores a group's offsets. The producer is about to commit offsets there. */
+/** Adds the partition that stores a group's offsets, before the producer commits offsets there. */
 const addOffsetsToTxnHandler = (coordinator: TransactionCoordinator) =>
-  handler(addOffsetsToTxn, (context, request, answer) => {
+  handler(addOffsetsToTxn, (context, request, respond) => {
     const { transactionalId, producerId, producerEpoch, groupId } = request;
-    const respond = (error: ErrorCode): void =>
-      answer({ errorCode: errorNumber(fencingError(error, context.version, 2)) });
-    const begin = (topic: TopicPartitions | undefined): void => {
+    const complete = (error: ErrorCode): void =>
+      respond({ errorCode: errorNumber(fencingError(error, context.version, 2)) });
+    const proceed = (topic: TopicPartitions | undefined): void => {
       const shard = coordinator.shardOf(context, transactionalId);
-      if (typeof shard === 'string') respond(shard);
-      else if (topic === undefined) respond('COORDINATOR_NOT_AVAILABLE');
-      else shard.add(transactionalId, { producerId, producerEpoch }, [topic], context.nowMs(), respond);
+      if (typeof shard === 'string') complete(shard);
+      else if (topic === undefined) complete('COORDINATOR_NOT_AVAILABLE');
+      else shard.add(transactionalId, { producerId, producerEpoch }, [topic], context.nowMs(), complete);
     };
-    offsetsPartitionOf(context, groupId).then(begin).catch(context.failed);
+    offsetsPartitionOf(context, groupId).then(proceed).catch(context.failed);
   });
 
 /**
@@ -253,18 +250,18 @@ export async function offsetsPartitionOf(
   }
 }
 
-/** From this version on, a producer gets a new epoch with each transaction (KIP-890). */
-const NEW_EPOCH_FROM = 5;
+/** Since this version, a producer gets a new epoch with each transaction (KIP-890). */
+const EPOCH_BUMP_VERSION = 5;
 
 const endTxnHandler = (coordinator: TransactionCoordinator) =>
-  handler(endTxn, (context, request, answer) => {
+  handler(endTxn, (context, request, respond) => {
     const { transactionalId, producerId, producerEpoch, committed } = request;
     const shard = coordinator.shardOf(context, transactionalId);
     if (typeof shard === 'string') {
-      answer({ errorCode: errorNumber(shard) });
+      respond({ errorCode: errorNumber(shard) });
       return;
     }
-    const transactionVersion = context.version >= NEW_EPOCH_FROM ? 2 : 0;
+    const transactionVersion = context.version >= EPOCH_BUMP_VERSION ? 2 : 0;
     shard.finish(
       transactionalId,
       { producerId, producerEpoch },
@@ -272,29 +269,26 @@ const endTxnHandler = (coordinator: TransactionCoordinator) =>
       transactionVersion,
       context.nowMs(),
       ({ error, ...identity }) =>
-        answer({ errorCode: errorNumber(fencingError(error, context.version, 2)), ...identity }),
+        respond({ errorCode: errorNumber(fencingError(error, context.version, 2)), ...identity }),
     );
   });
 
 /** After these errors, the marker is in the log and may still be committed. */
-const UNDECIDED: readonly ErrorCode[] = ['REQUEST_TIMED_OUT', 'NOT_ENOUGH_REPLICAS_AFTER_APPEND'];
+const INDETERMINATE_ERRORS: readonly ErrorCode[] = ['REQUEST_TIMED_OUT', 'NOT_ENOUGH_REPLICAS_AFTER_APPEND'];
 
-/**
- * Ends transactions in partitions that this broker leads, when their coordinator asks for it. Answers once
- * all markers are committed.
- */
+/** Writes a coordinator's markers to partitions that this broker leads. Responds once all are committed. */
 export const writeTxnMarkersHandler = (onOffsetsMarker: MarkerCallback) =>
-  handler(writeTxnMarkers, (context, { markers }, answer) => {
-    let unanswered = 1;
+  handler(writeTxnMarkers, (context, { markers }, respond) => {
+    let pending = 1;
     const finish = (): void => {
-      if (--unanswered === 0) answer({ markers: results });
+      if (--pending === 0) respond({ markers: results });
     };
     const results = markers.map(({ producerId, topics, transactionResult: isCommit, ...rest }) => ({
       producerId,
       topics: topics.map(({ name, partitionIndexes }) => {
         const partitions = partitionIndexes.map((partitionIndex) => {
           const result = { partitionIndex, errorCode: 0 };
-          unanswered++;
+          pending++;
           const replica = context.host.replicaOf(name, partitionIndex);
           endTransaction(context, onOffsetsMarker, replica, producerId, { ...rest, isCommit }, (error) => {
             result.errorCode = errorNumber(error);
@@ -324,24 +318,25 @@ function endTransaction(
     done('NOT_LEADER_OR_FOLLOWER');
     return;
   }
-  let verdict = 'next' as ReturnType<typeof checkMarker>;
+  let result = 'next' as ReturnType<typeof checkMarker>;
   const failure = readLog(host, replica, ({ producers }) => {
-    verdict = checkMarker(producers.get(producerId), end);
+    result = checkMarker(producers.get(producerId), end);
   });
   if (failure !== 'NONE') done(failure);
-  else if (verdict === 'repeated') replica.whenCommitted(done);
-  else if (verdict !== 'next') done(verdict);
+  else if (result === 'repeated') replica.whenCommitted(done);
+  else if (result !== 'next') done(result);
   else {
-    const ended = (): void => {
+    const onCommitted = (): void => {
       if (replica.info.topic === OFFSETS_TOPIC) onOffsetsMarker(replica.id, producerId, end.isCommit);
     };
     host.appendOwn(
       replica,
       encodeMarker(producerId, end.producerEpoch, end, host.clock.wallClock()),
       (error) => {
-        if (error === 'NONE') ended();
-        // The coordinator will ask again, and learn that the log has the marker.
-        if (UNDECIDED.includes(error)) replica.whenCommitted((outcome) => outcome === 'NONE' && ended());
+        if (error === 'NONE') onCommitted();
+        // The coordinator will retry, and learn that the log already has the marker.
+        if (INDETERMINATE_ERRORS.includes(error))
+          replica.whenCommitted((outcome) => outcome === 'NONE' && onCommitted());
         done(error);
       },
     );
@@ -349,13 +344,13 @@ function endTransaction(
 }
 
 const describeTransactionsHandler = (coordinator: TransactionCoordinator) =>
-  handler(describeTransactions, (context, { transactionalIds }, answer) => {
+  handler(describeTransactions, (context, { transactionalIds }, respond) => {
     const transactionStates = transactionalIds.map((transactionalId) => {
-      const refused = (error: ErrorCode) => ({ transactionalId, errorCode: errorNumber(error) });
+      const rejected = (error: ErrorCode) => ({ transactionalId, errorCode: errorNumber(error) });
       const shard = coordinator.shardOf(context, transactionalId);
-      if (typeof shard === 'string') return refused(shard);
+      if (typeof shard === 'string') return rejected(shard);
       const transaction = shard.get(transactionalId);
-      if (transaction === undefined) return refused('TRANSACTIONAL_ID_NOT_FOUND');
+      if (transaction === undefined) return rejected('TRANSACTIONAL_ID_NOT_FOUND');
       const { state, timeoutMs, startedAtMs, producerId, producerEpoch, topics } = transaction;
       return {
         transactionalId,
@@ -367,33 +362,33 @@ const describeTransactionsHandler = (coordinator: TransactionCoordinator) =>
         topics: topics.map(({ topic, partitions }) => ({ topic, partitions: [...partitions] })),
       };
     });
-    answer({ transactionStates });
+    respond({ transactionStates });
   });
 
 /** Version 2 can filter ids by a pattern, whose syntax JavaScript does not have. */
-const LIST_TRANSACTIONS_MAX = 1;
+const MAX_LIST_TRANSACTIONS_VERSION = 1;
 
 /** Lists the transactional ids that this broker coordinates. */
 const listTransactionsHandler = (coordinator: TransactionCoordinator) =>
   handler(
     listTransactions,
-    (context, { stateFilters, producerIdFilters, durationFilter }, answer) => {
+    (context, { stateFilters, producerIdFilters, durationFilter }, respond) => {
       const shards = coordinator.allShards();
       if (typeof shards === 'string') {
-        answer({ errorCode: errorNumber(shards) });
+        respond({ errorCode: errorNumber(shards) });
         return;
       }
       const nowMs = context.nowMs();
-      const isWanted = ({ state, producerId, startedAtMs }: Transaction): boolean =>
+      const matchesFilters = ({ state, producerId, startedAtMs }: Transaction): boolean =>
         (stateFilters.length === 0 || stateFilters.includes(state)) &&
         (producerIdFilters.length === 0 || producerIdFilters.includes(producerId)) &&
         (durationFilter < 0 || (startedAtMs >= 0 && nowMs - startedAtMs > durationFilter));
       const states: readonly string[] = TRANSACTION_STATES;
-      answer({
+      respond({
         unknownStateFilters: stateFilters.filter((state) => !states.includes(state)),
         transactionStates: shards.flatMap((shard) =>
           [...shard.transactions()]
-            .filter(([, transaction]) => isWanted(transaction))
+            .filter(([, transaction]) => matchesFilters(transaction))
             .map(([transactionalId, { producerId, state }]) => ({
               transactionalId,
               producerId,
@@ -402,5 +397,5 @@ const listTransactionsHandler = (coordinator: TransactionCoordinator) =>
         ),
       });
     },
-    LIST_TRANSACTIONS_MAX,
+    MAX_LIST_TRANSACTIONS_VERSION,
   );

@@ -8,19 +8,16 @@ import { writeTxnMarkers } from '../protocol/transactions.ts';
 
 const RETRY_MS = 20;
 /**
- * A failover takes no longer than this. A partition that still has no leader may lack one for hours, and is
- * asked less often.
+ * A failover takes no longer than this. A partition that is still leaderless may stay so for hours, and is
+ * retried less often.
  */
 const FAILOVER_MS = 5_000;
-const LATE_RETRY_MS = 500;
-/**
- * If a leader has not written the marker after this time, it is asked again, or the broker that has taken
- * over.
- */
-const ANSWER_TIMEOUT_MS = 1_000;
+const SLOW_RETRY_MS = 500;
+/** After this time the request is retried, at the same leader or at a new one. */
+const REQUEST_TIMEOUT_MS = 1_000;
 
 /**
- * Answers that mean that a partition needs no marker. It has this one, or a later one of the same producer
+ * These codes mean that a partition needs no marker: it has this one, or a later marker of the same producer
  * has ended the transaction.
  */
 const SETTLED: ReadonlySet<number> = new Set((['NONE', 'INVALID_PRODUCER_EPOCH'] as const).map(errorNumber));
@@ -28,9 +25,8 @@ const SETTLED: ReadonlySet<number> = new Set((['NONE', 'INVALID_PRODUCER_EPOCH']
 type Broker = Pick<BrokerHost, 'clock' | 'metadata' | 'peerMessages'>;
 
 /**
- * Writes the end of a transaction to all of its partitions, through their leaders. Resolves once every
- * partition has it or was deleted, or when `isCurrent` returns false, because another coordinator has taken
- * over.
+ * Writes a transaction's marker to all its partitions, through their leaders. Resolves once every partition
+ * has it or was deleted, or when `isCurrent` returns false because another coordinator has taken over.
  */
 export async function writeMarkers(
   broker: Broker,
@@ -38,16 +34,16 @@ export async function writeMarkers(
   coordinatorEpoch: number,
   isCurrent: () => boolean,
 ): Promise<void> {
-  let left = marker.topics;
+  let remaining = marker.topics;
   const { clock } = broker;
-  const lateMs = clock.nowMs() + FAILOVER_MS;
-  while (left.length > 0 && isCurrent()) {
-    left = await attempt(broker, { ...marker, topics: left }, coordinatorEpoch);
-    if (left.length > 0) await pause(clock, clock.nowMs() < lateMs ? RETRY_MS : LATE_RETRY_MS);
+  const slowFromMs = clock.nowMs() + FAILOVER_MS;
+  while (remaining.length > 0 && isCurrent()) {
+    remaining = await attempt(broker, { ...marker, topics: remaining }, coordinatorEpoch);
+    if (remaining.length > 0) await pause(clock, clock.nowMs() < slowFromMs ? RETRY_MS : SLOW_RETRY_MS);
   }
 }
 
-/** Asks each leader once. Returns the partitions that still lack the marker. */
+/** Sends one request to each leader. Returns the partitions that still lack the marker. */
 async function attempt(
   broker: Broker,
   marker: Marker,
@@ -55,18 +51,20 @@ async function attempt(
 ): Promise<readonly TopicPartitions[]> {
   let byLeader: ReadonlyMap<number, readonly TopicPartitions[]>;
   try {
-    byLeader = await leadersOf(await broker.metadata(), marker.topics);
+    byLeader = await groupByLeader(await broker.metadata(), marker.topics);
   } catch {
-    // The main thread does not answer, or the cluster is closing.
+    // The main thread is not responding, or the cluster is closing.
     return marker.topics;
   }
-  const left = await Promise.all(
-    Array.from(byLeader, ([leader, topics]) => ask(broker, leader, { ...marker, topics }, coordinatorEpoch)),
+  const remaining = await Promise.all(
+    Array.from(byLeader, ([leader, topics]) =>
+      sendToLeader(broker, leader, { ...marker, topics }, coordinatorEpoch),
+    ),
   );
-  return left.flat();
+  return remaining.flat();
 }
 
-async function ask(
+async function sendToLeader(
   broker: Broker,
   leader: number,
   { producerId, producerEpoch, isCommit, version, topics }: Marker,
@@ -80,10 +78,10 @@ async function ask(
     transactionVersion: version,
     topics: topics.map(({ topic: name, partitions }) => ({ name, partitionIndexes: [...partitions] })),
   };
-  const options = { version: writeTxnMarkers.maxVersion, timeoutMs: ANSWER_TIMEOUT_MS };
-  const answer = await broker.peerMessages.ask(leader, writeTxnMarkers, { markers: [request] }, options);
-  if (answer === undefined) return topics;
-  return answer.markers.flatMap((each) =>
+  const options = { version: writeTxnMarkers.maxVersion, timeoutMs: REQUEST_TIMEOUT_MS };
+  const response = await broker.peerMessages.ask(leader, writeTxnMarkers, { markers: [request] }, options);
+  if (response === undefined) return topics;
+  return response.markers.flatMap((each) =>
     each.topics.flatMap(({ name: topic, partitions }) => {
       const unsettled = partitions.filter(({ errorCode }) => !SETTLED.has(errorCode));
       return unsettled.length === 0
@@ -93,8 +91,8 @@ async function ask(
   );
 }
 
-/** Returns the leaders of the partitions, without those of deleted topics. */
-async function leadersOf(
+/** Groups the partitions by leader, omitting those of deleted topics. */
+async function groupByLeader(
   metadata: MetadataCache,
   topics: readonly TopicPartitions[],
 ): Promise<Map<number, TopicPartitions[]>> {

@@ -10,23 +10,16 @@ import { decodeState, encodeState } from '../protocol/transaction-records.ts';
 import { addPartitionsToTxn } from '../protocol/transactions.ts';
 import { writeMarkers } from './marker-writer.ts';
 
-/**
- * How long the first records of a transaction wait for its coordinator. After that, the client has to send
- * them again.
- */
-const JOIN_LIMIT_MS = 3_000;
+/** How long the first records of a transaction wait for its coordinator before the client has to retry. */
+const JOIN_TIMEOUT_MS = 3_000;
 const JOIN_RETRY_MS = 5;
 /**
- * How many producers are remembered with their transactional ids. The broker asks the coordinator about any
- * others again.
+ * Bounds the cache of transactional ids. For any other producer, the broker queries the coordinator again.
  */
-const OWNERS_MAX = 10_000;
+const MAX_CACHED_OWNERS = 10_000;
 
-/**
- * Errors that pass by themselves: the coordinator is about to change, or the producer's last transaction is
- * about to end.
- */
-const PASSING: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
+/** The coordinator is about to change, or the producer's previous transaction is about to complete. */
+const TRANSIENT_ERRORS: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   'CONCURRENT_TRANSACTIONS',
   'COORDINATOR_LOAD_IN_PROGRESS',
   'COORDINATOR_NOT_AVAILABLE',
@@ -39,13 +32,13 @@ export class TransactionCoordinator {
   /** The result of the last batch that waits for join(), by partition and producer. NONE if it was appended. */
   readonly waitingBatches = new Map<string, Promise<ErrorCode>>();
   readonly #shards: LedShards<TransactionShard>;
-  /** Maps a request's content to its pending answer. */
+  /** Maps a serialized request to its pending response. */
   readonly #joining = new Map<string, Promise<ErrorCode>>();
   /** Maps a producer id to its transactional id, which never changes. */
   readonly #owners = new Map<number, string>();
-  /** Maps the id of a producer without transactions to the principal that got it from this broker. */
-  readonly givenTo = new Map<number, string>();
-  /** Requests a pass, which sends what was answered on the event loop. */
+  /** Maps the id of a non-transactional producer to the principal that got it from this broker. */
+  readonly principals = new Map<number, string>();
+  /** Schedules an iteration of the broker loop, which sends the responses produced outside it. */
   readonly #wake: () => void;
 
   constructor(broker: BrokerHost, { transactions }: MessageSettings, wake: () => void) {
@@ -59,11 +52,11 @@ export class TransactionCoordinator {
           ...transactions,
           append: (id, transaction, done) => append([encodeState(id, transaction, steadyClock)], done),
           newProducerId: (done) => {
-            const given = (producerId?: number): void => {
+            const onAllocated = (producerId?: number): void => {
               done(producerId, steadyClock.nowMs());
               wake();
             };
-            this.#newProducerId().then(given, () => given());
+            this.#newProducerId().then(onAllocated, () => onAllocated());
           },
           writeMarkers: (_id, marker, done) => {
             void writeMarkers(broker, marker, epoch, isCurrent).then(() => {
@@ -72,7 +65,7 @@ export class TransactionCoordinator {
             });
           },
         }),
-      begin: (shard) => shard.begin(),
+      begin: (shard) => shard.finishLoading(),
       replay: (shard, key, value) => {
         const record = decodeState(key, value, steadyClock);
         if (record !== undefined) shard.replay(record.id, record.transaction);
@@ -93,25 +86,26 @@ export class TransactionCoordinator {
   }
 
   /**
-   * Asks the coordinator whether these partitions belong to the producer's transaction, or with `isNew` adds
-   * them to it. A leader does this before it takes the first records of a transaction (KIP-890). Equal requests
-   * at the same time share one response and keep their order, because offsets must not overtake each other.
+   * Verifies with the coordinator that these partitions belong to the producer's transaction, or with
+   * `shouldAdd` adds them. A leader does this before it accepts the first records of a transaction (KIP-890).
+   * Identical concurrent requests share one response and keep their order, because offsets must not be
+   * reordered.
    */
   join(
     transactionalId: string,
     producer: ProducerIdentity,
     topics: readonly TopicPartitions[],
-    isNew: boolean,
+    shouldAdd: boolean,
   ): Promise<ErrorCode> {
-    const key = JSON.stringify([transactionalId, producer, topics, isNew]);
-    const asked = this.#joining.get(key);
-    if (asked !== undefined) return asked;
-    const joined = this.#joinInTime(transactionalId, producer, topics, isNew);
+    const key = JSON.stringify([transactionalId, producer, topics, shouldAdd]);
+    const pending = this.#joining.get(key);
+    if (pending !== undefined) return pending;
+    const joined = this.#joinWithRetries(transactionalId, producer, topics, shouldAdd);
     this.#joining.set(key, joined);
     void joined.then((error) => {
       this.#joining.delete(key);
       if (error !== 'NONE') return;
-      if (this.#owners.size >= OWNERS_MAX) this.#owners.clear();
+      if (this.#owners.size >= MAX_CACHED_OWNERS) this.#owners.clear();
       this.#owners.set(producer.producerId, transactionalId);
     });
     return joined;
@@ -122,26 +116,26 @@ export class TransactionCoordinator {
     return this.#owners.get(producerId);
   }
 
-  async #joinInTime(
+  async #joinWithRetries(
     ...request: [id: string, producer: ProducerIdentity, topics: readonly TopicPartitions[], isNew: boolean]
   ): Promise<ErrorCode> {
     const { clock } = this.#broker;
-    const untilMs = clock.nowMs() + JOIN_LIMIT_MS;
+    const deadlineMs = clock.nowMs() + JOIN_TIMEOUT_MS;
     for (;;) {
       const error = await this.#join(...request);
-      if (PASSING.has(error) && clock.nowMs() < untilMs) {
+      if (TRANSIENT_ERRORS.has(error) && clock.nowMs() < deadlineMs) {
         await pause(clock, JOIN_RETRY_MS);
         continue;
       }
-      // The next steps are written and answered in a pass.
+      // The caller's appends and response need an iteration of the broker loop.
       this.#wake();
       return error;
     }
   }
 
   /**
-   * Loads the partitions that this broker has begun to lead, because their transactions may have to be ended.
-   * Returns whether a pass has to follow.
+   * Loads the partitions that this broker has started to lead, because their transactions may have to be
+   * completed. Returns true if the broker loop has to run.
    */
   tick(): boolean {
     this.#shards.all();
@@ -160,7 +154,7 @@ export class TransactionCoordinator {
     transactionalId: string,
     producer: ProducerIdentity,
     topics: readonly TopicPartitions[],
-    isNew: boolean,
+    shouldAdd: boolean,
   ): Promise<ErrorCode> {
     let partition: { readonly id: number; readonly leader: number } | undefined;
     try {
@@ -174,25 +168,25 @@ export class TransactionCoordinator {
     const request = {
       transactionalId,
       ...producer,
-      verifyOnly: !isNew,
+      verifyOnly: !shouldAdd,
       topics: topics.map(({ topic: name, partitions }) => ({ name, partitions: [...partitions] })),
     };
-    const answer = await this.#broker.peerMessages.ask(
+    const response = await this.#broker.peerMessages.ask(
       partition.leader,
       addPartitionsToTxn,
       { transactions: [request] },
       {
         version: addPartitionsToTxn.maxVersion,
-        timeoutMs: JOIN_LIMIT_MS,
+        timeoutMs: JOIN_TIMEOUT_MS,
         coordinatorPartition: partition.id,
       },
     );
-    if (answer === undefined) return 'COORDINATOR_NOT_AVAILABLE';
-    const errors = answer.resultsByTransaction.flatMap(({ topicResults }) =>
+    if (response === undefined) return 'COORDINATOR_NOT_AVAILABLE';
+    const errors = response.resultsByTransaction.flatMap(({ topicResults }) =>
       topicResults.flatMap(({ resultsByPartition }) =>
         resultsByPartition.map(({ partitionErrorCode }) => responseError(partitionErrorCode)),
       ),
     );
-    return errors.find((error) => error !== 'NONE') ?? responseError(answer.errorCode);
+    return errors.find((error) => error !== 'NONE') ?? responseError(response.errorCode);
   }
 }

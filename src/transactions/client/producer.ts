@@ -9,12 +9,11 @@ import { pause } from '../../engine/platform/timers.ts';
 import { Transaction } from './transaction.ts';
 import { TransactionalId } from './transactional-id.ts';
 
-/** Kafka's default is a minute. Readers would wait that long after a crash. */
-const TRANSACTION_TIMEOUT_DEFAULT_MS = 10_000;
+/** Kafka's default is a minute, which is how long readers would be blocked after a crash. */
+const DEFAULT_TRANSACTION_TIMEOUT_MS = 10_000;
 
 /**
- * Writes records: gathers them into a batch for each partition, and sends each batch to the partition's
- * leader.
+ * Writes records: collects them into a batch per partition, and sends each batch to the partition's leader.
  */
 export class Producer<V = Uint8Array | string> extends BaseProducer<V> {
   readonly #options: ProducerOptions<V>;
@@ -28,26 +27,26 @@ export class Producer<V = Uint8Array | string> extends BaseProducer<V> {
   constructor(session: Session, options: ProducerOptions<V>, onClosed?: () => void) {
     super(session, options, onClosed);
     this.#options = options;
-    const { transactionalId, transactionTimeoutMs = TRANSACTION_TIMEOUT_DEFAULT_MS } = options;
+    const { transactionalId, transactionTimeoutMs = DEFAULT_TRANSACTION_TIMEOUT_MS } = options;
     if (transactionalId !== undefined && (typeof transactionalId !== 'string' || transactionalId === ''))
       throw new TidemarkError(
         'INVALID_ARGUMENT',
-        `transactionalId must be a text of at least one character; got ${show(transactionalId)}.`,
+        `transactionalId must be a non-empty string; got ${show(transactionalId)}.`,
       );
     this.#transactionalId = transactionalId;
     this.#timeoutMs = requireInteger('transactionTimeoutMs', transactionTimeoutMs, 1, TIME_MAX_MS);
     if (transactionalId === undefined) return;
     const runner = this.#newRunner(transactionalId);
     this.#idle.push(runner);
-    // The previous producer of this id is fenced now, because a transaction that it has left open blocks readers.
+    // Fence the previous producer of this id now, because a transaction that it left open blocks readers.
     runner.begin().catch(() => undefined);
   }
 
   /**
-   * Writes records that readers see all or none of. Calls `work` once, with a transaction to write to, and
-   * commits that when `work` resolves; then it resolves to the same value. If `work` throws, or if a record
-   * cannot be written, the transaction is aborted, and the call rejects with that error. What is sent with
-   * the producer itself belongs to no transaction.
+   * Writes records atomically. Calls `work` once with a transaction, commits it when `work` resolves, and
+   * resolves to the same value. If `work` throws or a record cannot be written, the transaction is aborted
+   * and the call rejects with that error. Records sent through the producer itself are not part of the
+   * transaction.
    */
   async transaction<T>(work: (transaction: Transaction<V>) => T | Promise<T>): Promise<T> {
     this.requireOpen();
@@ -59,7 +58,7 @@ export class Producer<V = Uint8Array | string> extends BaseProducer<V> {
     }
     const transactionalId = this.#transactionalId;
     if (transactionalId !== undefined && this.#idle.length === 0) {
-      const message = `A transaction of '${transactionalId}' is under way, and a transactionalId has one at a time. Await it first, and do not begin one inside another. Producers without a transactionalId run transactions side by side.`;
+      const message = `A transaction of '${transactionalId}' is in progress, and a transactionalId allows one at a time. Await it first, and do not nest transactions. Producers without a transactionalId can run transactions concurrently.`;
       throw new TidemarkError('INVALID_TXN_STATE', message);
     }
     const runner = this.#idle.pop() ?? this.#newRunner(`tidemark-${newUuid()}`);
@@ -97,14 +96,11 @@ export class Producer<V = Uint8Array | string> extends BaseProducer<V> {
   }
 }
 
-/** Runs the transactions of one id, one after the other, on a producer whose batches carry that id. */
+/** Runs the transactions of one id in sequence, on a producer whose batches carry that id. */
 class TransactionRunner<V> {
   readonly #id: TransactionalId;
   readonly #open: () => BaseProducer<V>;
-  /**
-   * The producer serves until a transaction is aborted. The next transaction begins with a new one, in which
-   * nothing of the aborted one is left.
-   */
+  /** Replaced after an abort, so that nothing of the aborted transaction carries over to the next one. */
   #producer: BaseProducer<V> | undefined;
 
   constructor(id: TransactionalId, open: () => BaseProducer<V>) {
@@ -128,7 +124,7 @@ class TransactionRunner<V> {
       return result;
     } catch (error) {
       transaction.end();
-      const reason = await this.#id.explain(error);
+      const reason = await this.#id.diagnose(error);
       await this.#abort();
       throw reason;
     }
@@ -139,13 +135,10 @@ class TransactionRunner<V> {
     this.#producer = undefined;
   }
 
-  /**
-   * Aborts the transaction. If the coordinator does not hear of this, it aborts the transaction itself when
-   * the time is up.
-   */
+  /** If the request does not reach the coordinator, it aborts the transaction itself on timeout. */
   async #abort(): Promise<void> {
-    const sentence = 'The transaction was aborted: readers of committed records do not see this record.';
-    this.#producer?.abandon(new TidemarkError('INVALID_TXN_STATE', sentence));
+    const message = 'The transaction was aborted: readers of committed records do not see this record.';
+    this.#producer?.abandon(new TidemarkError('INVALID_TXN_STATE', message));
     this.#producer = undefined;
     await this.#id.abort().catch(() => undefined);
   }

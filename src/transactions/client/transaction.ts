@@ -3,27 +3,24 @@ import { show, TidemarkError } from '../../engine/common/errors.ts';
 import type { RecordInput, RecordPlace } from '../../engine/common/types.ts';
 import type { TransactionalId } from './transactional-id.ts';
 
-/**
- * What a queue needs of a producer.
- * @internal
- */
+/** The part of a producer that a queue uses. @internal */
 export type JobWriter = Pick<BaseProducer, 'session' | 'sendEncoded'>;
 
-/** The place of a record, which is all that the commit of an offset needs. */
+/** The position of a record, which is all that an offset commit needs. */
 export interface RecordPosition {
   readonly topic: string;
   readonly partition: number;
   readonly offset: number;
 }
 
-/** What a transaction needs of a consumer. */
+/** A consumer whose offsets a transaction can commit. */
 export interface GroupReader {
   commit(): Promise<void>;
   /** @internal */
   commitIn(id: TransactionalId, records: readonly RecordPosition[]): Promise<{ committed(): void }>;
 }
 
-/** What a transaction needs of a queue. */
+/** A queue to which a transaction can send jobs. */
 export interface JobQueue<J, Options> {
   send(value: J, options?: Options): Promise<string>;
   /** @internal */
@@ -35,11 +32,9 @@ export class Transaction<V = Uint8Array | string> {
   readonly #producer: BaseProducer<V>;
   readonly #id: TransactionalId;
   readonly #parts: { committed(): void }[] = [];
-  /** Calls without an answer. */
-  #unanswered = 0;
-  #answered: () => void = () => undefined;
-  /** The first error of a call. */
-  #error: unknown;
+  #pendingCalls = 0;
+  #onDrained: () => void = () => undefined;
+  #firstError: unknown;
   #state: 'open' | 'ended' = 'open';
 
   /** @internal */
@@ -49,14 +44,14 @@ export class Transaction<V = Uint8Array | string> {
   }
 
   /**
-   * Writes one record, and resolves to its place. You need not await it: the commit waits for all records,
-   * and if one of them cannot be written, the transaction is aborted.
+   * Writes one record, and resolves to its position. You need not await it: the commit waits for all records,
+   * and the transaction is aborted if one cannot be written.
    */
   send(topic: string, record: RecordInput<V>): Promise<RecordPlace> {
     return this.#call(() => this.#producer.send(topic, record));
   }
 
-  /** Writes many records with one promise, which resolves to their places. */
+  /** Writes many records with one promise, which resolves to their positions. */
   sendBatch(topic: string, records: readonly RecordInput<V>[]): Promise<RecordPlace[]> {
     return this.#call(() => this.#producer.sendBatch(topic, records));
   }
@@ -81,8 +76,8 @@ export class Transaction<V = Uint8Array | string> {
   }
 
   /**
-   * Commits, together with the records of the transaction, that the consumer's group is done with these
-   * records of its loop, and with all before them. You need not await it.
+   * Commits the consumer group's offsets as part of the transaction, marking these records and all earlier
+   * ones as done. You need not await it.
    */
   commitOffsets(consumer: GroupReader, records: readonly RecordPosition[]): Promise<void> {
     return this.#call(async () => {
@@ -91,7 +86,7 @@ export class Transaction<V = Uint8Array | string> {
   }
 
   /**
-   * Does the same as commitOffsets() for offsets that a consumer counts itself.
+   * Like commitOffsets(), for offsets that a consumer tracks itself.
    *
    * @internal
    */
@@ -100,20 +95,20 @@ export class Transaction<V = Uint8Array | string> {
   }
 
   /**
-   * Refuses further calls, and waits for those before. Rejects if one has failed.
+   * Rejects further calls, and waits for the pending ones. Throws the first error among them.
    *
    * @internal
    */
   async finish(): Promise<void> {
     this.end();
-    if (this.#unanswered > 0) {
-      const answered = new Promise<void>((resolve) => {
-        this.#answered = resolve;
+    if (this.#pendingCalls > 0) {
+      const drained = new Promise<void>((resolve) => {
+        this.#onDrained = resolve;
       });
       await this.#producer.flush();
-      await answered;
+      await drained;
     }
-    if (this.#error !== undefined) throw this.#error;
+    if (this.#firstError !== undefined) throw this.#firstError;
   }
 
   /** @internal */
@@ -128,22 +123,22 @@ export class Transaction<V = Uint8Array | string> {
 
   #call<T>(write: () => Promise<T>): Promise<T> {
     if (this.#state === 'ended') {
-      const sentence =
-        'This transaction has ended: nothing more can be written in it. Await all your work inside the function that you give to transaction().';
-      return Promise.reject(new TidemarkError('INVALID_TXN_STATE', sentence));
+      const message =
+        'This transaction has ended: nothing more can be written in it. Await all your work inside the function that you pass to transaction().';
+      return Promise.reject(new TidemarkError('INVALID_TXN_STATE', message));
     }
-    this.#unanswered++;
+    this.#pendingCalls++;
     const written = write();
-    written.then(this.#settled, this.#failed);
+    written.then(this.#onSettled, this.#onError);
     return written;
   }
 
-  readonly #settled = (): void => {
-    if (--this.#unanswered === 0) this.#answered();
+  readonly #onSettled = (): void => {
+    if (--this.#pendingCalls === 0) this.#onDrained();
   };
 
-  readonly #failed = (error: unknown): void => {
-    this.#error ??= error;
-    this.#settled();
+  readonly #onError = (error: unknown): void => {
+    this.#firstError ??= error;
+    this.#onSettled();
   };
 }

@@ -17,7 +17,7 @@ import {
   txnOffsetCommit,
 } from '../protocol/transactions.ts';
 
-/** The offsets of a group, and the member that commits them, in the fields of a request. */
+/** The request fields that hold a group's offsets and the committing member. */
 export type TransactionOffsets = Omit<
   Partially<Decoded<typeof txnOffsetCommit.request>>,
   'transactionalId' | 'groupId' | 'producerId' | 'producerEpoch'
@@ -25,25 +25,22 @@ export type TransactionOffsets = Omit<
 
 type IdState = Decoded<typeof describeTransactions.response>['transactionStates'][number];
 
-/** After this time another broker may coordinate the id. All requests may come twice. */
-const ATTEMPT_MS = 3_000;
+/** After this time another broker may coordinate the id. All requests are safe to repeat. */
+const ATTEMPT_TIMEOUT_MS = 3_000;
 const CLIENT_ID = 'tidemark';
-/** The newest versions that clients use, and that name topics. */
+/** The latest versions that are meant for clients and identify topics by name. */
 const VERSIONS = { init: 5, addPartitions: 3, commitOffsets: 5 };
 
-/**
- * Another producer has the id now, or the coordinator has aborted the transaction because its time was up.
- */
-const FENCING: ReadonlySet<ErrorCode> = new Set([
+/** Another producer has taken over the id, or the coordinator has aborted the transaction on timeout. */
+const FENCING_ERRORS: ReadonlySet<ErrorCode> = new Set([
   'INVALID_PRODUCER_EPOCH',
   'INVALID_PRODUCER_ID_MAPPING',
   'PRODUCER_FENCED',
 ]);
 
 /**
- * A transactional id, as its producer uses it: the identity that the coordinator has given it, and the
- * partitions of the transaction under way. Its requests go one after the other, because the coordinator
- * refuses two at once.
+ * The producer's side of a transactional id: its producer id and epoch, and the partitions of the current
+ * transaction. Requests are sent one at a time, because the coordinator rejects concurrent ones.
  */
 export class TransactionalId implements TransactionContext {
   readonly id: string;
@@ -54,17 +51,17 @@ export class TransactionalId implements TransactionContext {
   /** Each transaction has its own identity, unless the cluster is older than Apache Kafka 4.0. */
   #identity: NewProducer | undefined;
   /**
-   * The coordinator may have another identity for this producer: an answer is missing, or it has to ask for a
-   * new one.
+   * Whether the coordinator may have another identity for this producer: a response is missing, or a new
+   * epoch is needed.
    */
   #isUncertain = false;
-  /** Maps the ids of partitions to whether they belong to the transaction, or are being added. */
+  /** Keyed by partition id. */
   readonly #partitions = new Map<number, 'joining' | 'joined'>();
   #joining: PartitionInfo[] = [];
-  /** When the coordinator may have begun the transaction; -1 if it knows of none. */
+  /** When the coordinator may have started the transaction, or -1 if it knows of none. */
   #startedAtMs = -1;
   #lastRequest: Promise<unknown> = Promise.resolve();
-  /** Set for good once another producer has the id. */
+  /** Set permanently once another producer has taken over the id. */
   #fenced: TidemarkError | undefined;
 
   /** `isShared`: other producers may use the id too. */
@@ -76,17 +73,17 @@ export class TransactionalId implements TransactionContext {
   }
 
   /**
-   * Gets an identity, unless it has one. The first time, this fences earlier producers of the id, and aborts
+   * Obtains a producer id and epoch if needed. The first call fences earlier producers of the id, and aborts
    * their transaction.
    */
   begin(): Promise<void> {
-    return this.#inTurn(async () => {
+    return this.#enqueue(async () => {
       if (this.#fenced !== undefined) throw this.#fenced;
       if (this.#identity !== undefined && !this.#isUncertain) return;
       try {
         this.#identity = await this.#initialize(this.#isShared ? this.#identity : undefined);
       } catch (error) {
-        const reason = await this.explain(error);
+        const reason = await this.diagnose(error);
         if (reason === error || this.#fenced !== undefined) throw reason;
         this.#identity = await this.#initialize(undefined);
       }
@@ -99,59 +96,58 @@ export class TransactionalId implements TransactionContext {
     if (state === 'joined') return this.#identity;
     if (state === undefined) {
       this.#partitions.set(partition.id, 'joining');
-      // One request adds all partitions that are found in this turn, and while another request is under way.
-      if (this.#joining.push(partition) === 1) void this.#inTurn(() => this.#addPartitions());
+      // One request adds all partitions that are joined in this tick or while another request is in flight.
+      if (this.#joining.push(partition) === 1) void this.#enqueue(() => this.#addPartitions());
     }
     return undefined;
   }
 
   /**
-   * The group gets these offsets if the transaction is committed. `offsets` is called only when the request
-   * is sent, because a rebalance may have begun meanwhile.
+   * Adds a group's offsets to the transaction. `offsets` is called only when the request is sent, because a
+   * rebalance may start in the meantime.
    */
   commitOffsets(group: CoordinatorClient, offsets: () => TransactionOffsets): Promise<void> {
-    return this.#inTurn(async () => {
-      const producer = this.#begun();
+    return this.#enqueue(async () => {
+      const producer = this.#markStarted();
       const common = { transactionalId: this.id, groupId: group.key, ...producer };
-      const { error } = await this.#client.send(addOffsetsToTxn, common, this.#patience);
-      if (error !== 'NONE') throw this.#refused(error, 'cannot take offsets');
-      const { error: refusal } = await group.send(
+      const { error } = await this.#client.send(addOffsetsToTxn, common, this.#timeouts);
+      if (error !== 'NONE') throw this.#rejection(error, 'cannot add offsets');
+      const { error: commitError } = await group.send(
         txnOffsetCommit,
         { ...common, ...offsets() },
         {
-          ...this.#patience,
+          ...this.#timeouts,
           version: VERSIONS.commitOffsets,
           errorOf: (response) => response.topics[0]?.partitions[0]?.errorCode ?? errorNumber('NONE'),
         },
       );
-      if (refusal !== 'NONE')
+      if (commitError !== 'NONE')
         throw new TidemarkError(
-          refusal,
-          `Offsets of group '${group.key}' were not committed in the transaction: ${refusal}.`,
+          commitError,
+          `Offsets of group '${group.key}' were not committed in the transaction: ${commitError}.`,
         );
     });
   }
 
-  /** A transaction without records and offsets costs no request. */
+  /** A transaction without records or offsets sends no request. */
   async commit(): Promise<void> {
     try {
       await this.#end(true);
     } catch (error) {
       if (!(error instanceof TidemarkError) || !error.retriable) throw error;
-      // Whether it is committed is unknown. An abort settles that: it is refused if the transaction is
-      // committed.
+      // The outcome is unknown. An abort settles it, because it is rejected if the transaction has committed.
       const code = await this.abort().then(
         () => 'NONE',
-        (refusal) => refusal.code,
+        (abortError) => abortError.code,
       );
       if (code === 'INVALID_TXN_STATE') return;
-      const fate =
+      const outcome =
         code === 'NONE'
           ? 'It was aborted. Run it again.'
-          : 'It may be committed all the same: the cluster decides that once it answers again.';
+          : 'It may still be committed: the cluster decides that once it responds again.';
       throw new TidemarkError(
         error.code,
-        `The transaction was not committed within ${this.timeoutMs} ms. ${fate}`,
+        `The transaction was not committed within ${this.timeoutMs} ms. ${outcome}`,
         { cause: error },
       );
     }
@@ -162,31 +158,30 @@ export class TransactionalId implements TransactionContext {
     return this.#end(false);
   }
 
-  /**
-   * Explains why the coordinator has given this producer up, if the error says that it has. Returns any other
-   * error as it is.
-   */
-  async explain<T>(error: T): Promise<T | TidemarkError> {
-    if (!(error instanceof TidemarkError) || !FENCING.has(error.code) || this.#identity === undefined)
+  /** Turns a fencing error into one that explains its cause. Returns any other error unchanged. */
+  async diagnose<T>(error: T): Promise<T | TidemarkError> {
+    if (!(error instanceof TidemarkError) || !FENCING_ERRORS.has(error.code) || this.#identity === undefined)
       return error;
-    let present: IdState | undefined;
+    let current: IdState | undefined;
     try {
-      if (this.#isShared) present = await this.#describe();
+      if (this.#isShared) current = await this.#describe();
     } catch {
       return error;
     }
-    if (present === undefined || this.#isOwn(present, this.#identity)) {
-      const why = this.#isOverdue ? `It was not finished within ${this.timeoutMs} ms` : 'It was interrupted';
+    if (current === undefined || this.#isOwn(current, this.#identity)) {
+      const reason = this.#isOverdue
+        ? `It was not finished within ${this.timeoutMs} ms`
+        : 'It was interrupted';
       return new TidemarkError(
         'TRANSACTION_ABORTABLE',
-        `The cluster has aborted the transaction: readers of committed records see nothing of it. ${why}. Run it again; if it needs longer, raise transactionTimeoutMs.`,
+        `The cluster has aborted the transaction: readers of committed records see nothing of it. ${reason}. Run it again; if it needs longer, raise transactionTimeoutMs.`,
         { cause: error },
       );
     }
     const { producerId, producerEpoch } = this.#identity;
     this.#fenced = new TidemarkError(
       'PRODUCER_FENCED',
-      `Another producer has taken over the transactionalId '${this.id}': producer ${present.producerId} in epoch ${present.producerEpoch}. This one, producer ${producerId} in epoch ${producerEpoch}, cannot write transactions any more, and what it had not committed by then was aborted. Close it, or give each producer an id of its own.`,
+      `Another producer has taken over the transactionalId '${this.id}': producer ${current.producerId} in epoch ${current.producerEpoch}. This one, producer ${producerId} in epoch ${producerEpoch}, cannot write transactions any more, and what it had not committed by then was aborted. Close it, or give each producer an id of its own.`,
       { cause: error },
     );
     return this.#fenced;
@@ -197,8 +192,8 @@ export class TransactionalId implements TransactionContext {
   }
 
   /**
-   * Whether the id can have this state without another producer. The end of a transaction takes an epoch, and
-   * two if the coordinator aborts it.
+   * Whether the id can have reached this state without another producer. Ending a transaction bumps the epoch
+   * by one, or by two if the coordinator aborts it.
    */
   #isOwn({ producerId, producerEpoch, transactionState }: IdState, own: NewProducer): boolean {
     const isEnded = /Commit|Abort/.test(transactionState);
@@ -208,16 +203,17 @@ export class TransactionalId implements TransactionContext {
   }
 
   #end(isCommit: boolean): Promise<void> {
-    return this.#inTurn(async () => {
+    return this.#enqueue(async () => {
       this.#partitions.clear();
       if (this.#startedAtMs < 0) return;
-      const request = { transactionalId: this.id, ...this.#begun(), committed: isCommit };
+      const request = { transactionalId: this.id, ...this.#markStarted(), committed: isCommit };
       this.#isUncertain = true;
-      const { response, error } = await this.#client.send(endTxn, request, this.#patience);
-      // Apache Kafka gives this answer if it has aborted the transaction because its time was up.
+      const { response, error } = await this.#client.send(endTxn, request, this.#timeouts);
+      // Apache Kafka responds this way if it has aborted the transaction on timeout.
       if (isCommit && error === 'INVALID_TXN_STATE')
-        throw this.#refused('PRODUCER_FENCED', 'cannot be committed');
-      if (error !== 'NONE') throw this.#refused(error, `cannot ${isCommit ? 'be committed' : 'be aborted'}`);
+        throw this.#rejection('PRODUCER_FENCED', 'cannot be committed');
+      if (error !== 'NONE')
+        throw this.#rejection(error, `cannot ${isCommit ? 'be committed' : 'be aborted'}`);
       this.#startedAtMs = -1;
       const { producerId, producerEpoch } = response;
       if (producerId >= 0) this.#identity = { producerId, producerEpoch };
@@ -226,33 +222,33 @@ export class TransactionalId implements TransactionContext {
     });
   }
 
-  get #patience(): { readonly timeoutMs: number; readonly attemptMs: number } {
-    return { timeoutMs: this.timeoutMs, attemptMs: ATTEMPT_MS };
+  get #timeouts(): { readonly timeoutMs: number; readonly attemptMs: number } {
+    return { timeoutMs: this.timeoutMs, attemptMs: ATTEMPT_TIMEOUT_MS };
   }
 
-  /** From here on the coordinator may know of the transaction. */
-  #begun(): NewProducer {
+  /** From this call on, the coordinator may know of the transaction. */
+  #markStarted(): NewProducer {
     if (this.#identity === undefined) throw new Error('the transaction has not begun');
     if (this.#startedAtMs < 0) this.#startedAtMs = nowMs();
     return this.#identity;
   }
 
-  #inTurn<T>(request: () => Promise<T>): Promise<T> {
+  #enqueue<T>(request: () => Promise<T>): Promise<T> {
     const done = this.#lastRequest.then(request);
     this.#lastRequest = done.catch(() => undefined);
     return done;
   }
 
-  /** `last` is the identity that this producer has had until now. */
+  /** `last` is this producer's previous identity. */
   async #initialize(last: NewProducer | undefined): Promise<NewProducer> {
     const request = { transactionalId: this.id, transactionTimeoutMs: this.timeoutMs, ...last };
-    const options = { ...this.#patience, version: VERSIONS.init };
+    const options = { ...this.#timeouts, version: VERSIONS.init };
     const { response, error } = await this.#client.send(initProducerId, request, options);
     if (error === 'INVALID_TRANSACTION_TIMEOUT') {
-      const sentence = `The cluster does not allow a transactionTimeoutMs of ${this.timeoutMs}. Lower it, or raise transaction.max.timeout.ms.`;
-      throw new TidemarkError(error, sentence);
+      const message = `The cluster does not allow a transactionTimeoutMs of ${this.timeoutMs}. Lower it, or raise transaction.max.timeout.ms.`;
+      throw new TidemarkError(error, message);
     }
-    if (error !== 'NONE') throw this.#refused(error, 'cannot begin');
+    if (error !== 'NONE') throw this.#rejection(error, 'cannot begin');
     const { producerId, producerEpoch } = response;
     this.#startedAtMs = -1;
     return { producerId, producerEpoch };
@@ -262,7 +258,7 @@ export class TransactionalId implements TransactionContext {
     const partitions = this.#joining;
     this.#joining = [];
     if (partitions.length === 0) return;
-    const { producerId, producerEpoch } = this.#begun();
+    const { producerId, producerEpoch } = this.#markStarted();
     const topics = Array.from(byTopic(partitions), ([name, infos]) => ({
       name,
       partitions: infos.map(({ partition }) => partition),
@@ -276,9 +272,9 @@ export class TransactionalId implements TransactionContext {
           v3AndBelowProducerEpoch: producerEpoch,
           v3AndBelowTopics: topics,
         },
-        { ...this.#patience, version: VERSIONS.addPartitions, errorOf: errorOfPartitions },
+        { ...this.#timeouts, version: VERSIONS.addPartitions, errorOf: errorOfPartitions },
       );
-      if (error !== 'NONE') throw this.#refused(error, 'cannot take records');
+      if (error !== 'NONE') throw this.#rejection(error, 'cannot add partitions');
     } catch (error) {
       this.listener?.failed(error as TidemarkError);
       return;
@@ -287,26 +283,26 @@ export class TransactionalId implements TransactionContext {
     this.listener?.joined();
   }
 
-  /** Resolves to undefined if the cluster has forgotten the id, because it was not used for long. */
+  /** Resolves to undefined if the id has expired from disuse. */
   async #describe(): Promise<IdState | undefined> {
     const { response } = await this.#client.send(
       describeTransactions,
       { transactionalIds: [this.id] },
-      { ...this.#patience, errorOf: ({ transactionStates }) => transactionStates[0].errorCode },
+      { ...this.#timeouts, errorOf: ({ transactionStates }) => transactionStates[0].errorCode },
     );
     const [state] = response.transactionStates;
     return responseError(state.errorCode) === 'NONE' ? state : undefined;
   }
 
-  #refused(error: ErrorCode, what: string): TidemarkError {
+  #rejection(error: ErrorCode, what: string): TidemarkError {
     return new TidemarkError(
       error,
-      `The transaction ${what}: the coordinator of '${this.id}' answers ${error}.`,
+      `The transaction ${what}: the coordinator of '${this.id}' responded with ${error}.`,
     );
   }
 }
 
-/** If one partition is refused, none is added, and the others have an error that says only this. */
+/** If one partition is rejected, none is added, and the others have OPERATION_NOT_ATTEMPTED. */
 function errorOfPartitions({
   resultsByTopicV3AndBelow,
 }: Decoded<typeof addPartitionsToTxn.response>): number {

@@ -1,70 +1,69 @@
 import type { ErrorCode } from '../../engine/common/errors.ts';
 import {
-  completed,
+  addPartitions,
+  completeEnd,
   type Decision,
-  ended,
-  extended,
-  fenced,
-  initialized,
+  initProducer,
   isEnding,
   isExhausted,
   NO_ID,
   newTransaction,
   type ProducerIdentity,
+  prepareEnd,
+  prepareFence,
   successorOf,
   type TopicPartitions,
   type Transaction,
-  verified,
+  verifyPartitions,
 } from './transaction.ts';
 
-/** The end of a transaction, which each of its partitions gets as a record of its own. */
+/** The commit or abort marker that is written to each partition of a transaction. */
 export interface Marker extends ProducerIdentity {
   readonly isCommit: boolean;
-  /** See Transaction. */
+  /** See Transaction.version. */
   readonly version: number;
   readonly topics: readonly TopicPartitions[];
 }
 
 export interface TransactionShardHost {
-  /** The longest time that a transaction may take. */
+  /** The longest transaction timeout that a producer may request. */
   readonly maxTimeoutMs: number;
-  /** An id is forgotten after this time without a transaction. */
+  /** An id expires after this time without a transaction. */
   readonly idExpirationMs: number;
   /**
-   * Stores the state of an id; null deletes it. Calls `done` once it is committed, or with the reason why it
-   * is not. Even then the state may be in the log.
+   * Stores the state of an id; null deletes it. Calls `done` when it is committed or has failed. Even after a
+   * failure, the state may be in the log.
    */
   append(id: string, transaction: Transaction | null, done: (error: ErrorCode, nowMs: number) => void): void;
-  /** Calls `done` with an id that no producer has had, or with undefined if there is none now. */
+  /** Calls `done` with an unused producer id, or with undefined if none is available. */
   newProducerId(done: (producerId: number | undefined, nowMs: number) => void): void;
   /** Calls `done` once each partition has the marker, or was deleted. */
   writeMarkers(id: string, marker: Marker, done: (nowMs: number) => void): void;
 }
 
-/** An answer with the identity that the producer has from then on. */
-export interface ProducerAnswer extends ProducerIdentity {
+/** Carries the identity that the producer uses from now on. */
+export interface ProducerResult extends ProducerIdentity {
   readonly error: ErrorCode;
 }
 
-/** How long a producer waits for the markers of its transaction. Its outcome is certain before that. */
+/** How long a producer waits for its transaction's markers. The outcome is already certain by then. */
 const MARKERS_WAIT_MS = 1_000;
 
 interface Entry {
   readonly id: string;
-  /** The state that was committed last. Undefined while a new id is being stored. */
+  /** The last committed state. Undefined while a new id is being stored. */
   transaction: Transaction | undefined;
-  /** Whether the next state is being decided or stored. Requests have to come again then. */
+  /** Whether a state transition is in progress. Requests have to be retried meanwhile. */
   isChanging: boolean;
-  /** Whether all partitions have the marker, so that only the end has to be stored. */
-  isMarked: boolean;
-  /** The producer that waits for the end of its transaction. */
-  waiting: { readonly untilMs: number; readonly answer: (error: ErrorCode) => void } | undefined;
+  /** Whether all partitions have the marker, so that only the completion remains to be stored. */
+  hasMarkers: boolean;
+  /** The producer's pending EndTxn request. */
+  waiting: { readonly deadlineMs: number; readonly respond: (error: ErrorCode) => void } | undefined;
 }
 
 /**
- * The transactional ids of one partition of __transaction_state, on the broker that leads it. What a request
- * changes is committed there before it is answered, and before any partition hears of the end of a
- * transaction.
+ * The transactional ids of one partition of __transaction_state, on the broker that leads it. A change is
+ * committed there before its request gets a response, and before any marker is written.
  */
 export class TransactionShard {
   readonly #host: TransactionShardHost;
@@ -74,25 +73,26 @@ export class TransactionShard {
     this.#host = host;
   }
 
-  /** Applies a record of the partition's log. Call it for all of them in order, and then begin(). */
+  /**
+   * Applies a record from the partition's log. Call it for every record in order, and then finishLoading().
+   */
   replay(id: string, transaction: Transaction | null): void {
     if (transaction === null) this.#entries.delete(id);
     else this.#entryOf(id).transaction = transaction;
   }
 
-  /** Goes on with the transactions whose end was decided by the coordinator before this one. */
-  begin(): void {
-    for (const entry of this.#entries.values()) this.#mark(entry);
+  /** Resumes the transactions that the previous coordinator had prepared to commit or abort. */
+  finishLoading(): void {
+    for (const entry of this.#entries.values()) this.#writeMarkers(entry);
   }
 
-  /** Another broker coordinates these transactions from now on. */
+  /** Called when another broker takes over these transactions. */
   end(): void {
     const entries = [...this.#entries.values()];
     this.#entries.clear();
-    for (const { waiting } of entries) waiting?.answer('NOT_COORDINATOR');
+    for (const { waiting } of entries) waiting?.respond('NOT_COORDINATOR');
   }
 
-  /** All ids with their committed states. */
   *transactions(): Iterable<readonly [id: string, transaction: Transaction]> {
     for (const { id, transaction } of this.#entries.values())
       if (transaction !== undefined) yield [id, transaction];
@@ -102,50 +102,50 @@ export class TransactionShard {
     return this.#entries.get(id)?.transaction;
   }
 
-  /** Lets a producer begin to use the id. `expected` is the identity that it has had until now. */
+  /** Handles InitProducerId. `expected` is the producer's previous identity. */
   initialize(
     id: string,
     expected: ProducerIdentity | undefined,
     timeoutMs: number,
     nowMs: number,
-    answer: (answer: ProducerAnswer) => void,
+    respond: (result: ProducerResult) => void,
   ): void {
-    if (id === '') answer(refusal('INVALID_ARGUMENT'));
+    if (id === '') respond(rejection('INVALID_ARGUMENT'));
     else if (timeoutMs <= 0 || timeoutMs > this.#host.maxTimeoutMs)
-      answer(refusal('INVALID_TRANSACTION_TIMEOUT'));
+      respond(rejection('INVALID_TRANSACTION_TIMEOUT'));
     else {
       const entry = this.#entryOf(id);
       const needsId = entry.transaction === undefined || isExhausted(entry.transaction);
-      this.#change(entry, needsId, nowMs, {
+      this.#transition(entry, needsId, nowMs, {
         decide: (transaction, newProducerId, atMs) =>
           transaction === undefined
             ? { next: newTransaction(newProducerId, timeoutMs, atMs) }
-            : initialized(transaction, expected, timeoutMs, newProducerId, atMs),
-        answer: (error) => {
+            : initProducer(transaction, expected, timeoutMs, newProducerId, atMs),
+        respond: (error) => {
           const { transaction } = entry;
-          if (error !== 'NONE' || transaction === undefined) answer(refusal(error));
-          // The transaction of the last producer is being aborted.
-          else if (isEnding(transaction)) answer(refusal('CONCURRENT_TRANSACTIONS'));
-          else answer({ error, ...successorOf(transaction) });
+          if (error !== 'NONE' || transaction === undefined) respond(rejection(error));
+          // The previous producer's transaction is being aborted.
+          else if (isEnding(transaction)) respond(rejection('CONCURRENT_TRANSACTIONS'));
+          else respond({ error, ...successorOf(transaction) });
         },
       });
     }
   }
 
-  /** Adds partitions to the producer's transaction, or begins it with them. */
+  /** Adds partitions to the producer's transaction, starting one if needed. */
   add(
     id: string,
     producer: ProducerIdentity,
     topics: readonly TopicPartitions[],
     nowMs: number,
-    answer: (error: ErrorCode) => void,
+    respond: (error: ErrorCode) => void,
   ): void {
     const entry = this.#entries.get(id);
-    if (entry?.transaction === undefined) answer('INVALID_PRODUCER_ID_MAPPING');
+    if (entry?.transaction === undefined) respond('INVALID_PRODUCER_ID_MAPPING');
     else
-      this.#change(entry, false, nowMs, {
-        decide: (transaction, _, atMs) => extended(transaction as Transaction, producer, topics, atMs),
-        answer,
+      this.#transition(entry, false, nowMs, {
+        decide: (transaction, _, atMs) => addPartitions(transaction as Transaction, producer, topics, atMs),
+        respond,
       });
   }
 
@@ -154,7 +154,7 @@ export class TransactionShard {
     const transaction = this.get(id);
     return transaction === undefined
       ? 'INVALID_PRODUCER_ID_MAPPING'
-      : verified(transaction, producer, topics);
+      : verifyPartitions(transaction, producer, topics);
   }
 
   /** Commits or aborts the producer's transaction. See Transaction for `version`. */
@@ -164,48 +164,48 @@ export class TransactionShard {
     isCommit: boolean,
     version: number,
     nowMs: number,
-    answer: (answer: ProducerAnswer) => void,
+    respond: (result: ProducerResult) => void,
   ): void {
     const entry = this.#entries.get(id);
     if (entry?.transaction === undefined) {
-      answer(refusal('INVALID_PRODUCER_ID_MAPPING'));
+      respond(rejection('INVALID_PRODUCER_ID_MAPPING'));
       return;
     }
-    this.#change(entry, version >= 2 && isExhausted(entry.transaction), nowMs, {
+    this.#transition(entry, version >= 2 && isExhausted(entry.transaction), nowMs, {
       decide: (transaction, newProducerId, atMs) =>
-        ended(transaction as Transaction, producer, isCommit, version, newProducerId, atMs),
-      answer: (error, atMs) => {
+        prepareEnd(transaction as Transaction, producer, isCommit, version, newProducerId, atMs),
+      respond: (error, atMs) => {
         const { transaction } = entry;
         if (error !== 'NONE' || transaction === undefined) {
-          answer(refusal(error));
+          respond(rejection(error));
           return;
         }
         const successor = successorOf(transaction);
-        if (!isEnding(transaction)) answer({ error, ...successor });
+        if (!isEnding(transaction)) respond({ error, ...successor });
         else
           entry.waiting = {
-            untilMs: atMs + MARKERS_WAIT_MS,
-            answer: (outcome) =>
-              answer(outcome === 'NONE' ? { error: outcome, ...successor } : refusal(outcome)),
+            deadlineMs: atMs + MARKERS_WAIT_MS,
+            respond: (outcome) =>
+              respond(outcome === 'NONE' ? { error: outcome, ...successor } : rejection(outcome)),
           };
       },
     });
   }
 
-  /** Aborts the transactions whose time is up. */
+  /** Aborts transactions that have timed out. */
   tick(nowMs: number): void {
     for (const entry of this.#entries.values()) {
       const { transaction, waiting } = entry;
-      if (waiting !== undefined && waiting.untilMs <= nowMs) this.#answerWaiting(entry);
+      if (waiting !== undefined && waiting.deadlineMs <= nowMs) this.#respondToWaiting(entry);
       if (transaction === undefined || entry.isChanging) continue;
       const { state, startedAtMs, timeoutMs } = transaction;
-      if (entry.isMarked) this.#complete(entry, nowMs);
+      if (entry.hasMarkers) this.#complete(entry, nowMs);
       else if (state === 'Ongoing' && startedAtMs + timeoutMs <= nowMs)
-        this.#store(entry, fenced(transaction, nowMs), () => undefined);
+        this.#store(entry, prepareFence(transaction, nowMs), () => undefined);
     }
   }
 
-  /** Deletes the ids that nobody has used for a long time. */
+  /** Deletes the ids that have been unused for `idExpirationMs`. */
   expire(nowMs: number): void {
     const beforeMs = nowMs - this.#host.idExpirationMs;
     for (const entry of this.#entries.values()) {
@@ -223,31 +223,31 @@ export class TransactionShard {
   #entryOf(id: string): Entry {
     const known = this.#entries.get(id);
     if (known !== undefined) return known;
-    const entry = { id, transaction: undefined, isChanging: false, isMarked: false, waiting: undefined };
+    const entry = { id, transaction: undefined, isChanging: false, hasMarkers: false, waiting: undefined };
     this.#entries.set(id, entry);
     return entry;
   }
 
   /**
-   * Decides on a request, and answers it once the next state is committed. An id has one change at a time.
+   * Decides on a request, and responds once the next state is committed. An id has one transition at a time.
    */
-  #change(
+  #transition(
     entry: Entry,
     needsId: boolean,
     nowMs: number,
     request: {
       decide(transaction: Transaction | undefined, newProducerId: number, nowMs: number): Decision;
-      answer(error: ErrorCode, nowMs: number): void;
+      respond(error: ErrorCode, nowMs: number): void;
     },
   ): void {
     if (entry.isChanging) {
-      request.answer('CONCURRENT_TRANSACTIONS', nowMs);
+      request.respond('CONCURRENT_TRANSACTIONS', nowMs);
       return;
     }
     const decide = (newProducerId: number, atMs: number): void => {
       const decision = request.decide(entry.transaction, newProducerId, atMs);
-      if ('error' in decision) request.answer(decision.error, atMs);
-      else this.#store(entry, decision.next, request.answer);
+      if ('error' in decision) request.respond(decision.error, atMs);
+      else this.#store(entry, decision.next, request.respond);
     };
     if (!needsId) {
       decide(NO_ID, nowMs);
@@ -256,11 +256,11 @@ export class TransactionShard {
     entry.isChanging = true;
     this.#host.newProducerId((producerId, atMs) => {
       entry.isChanging = false;
-      if (!this.#isHere(entry)) request.answer('NOT_COORDINATOR', atMs);
+      if (!this.#isCurrent(entry)) request.respond('NOT_COORDINATOR', atMs);
       else if (producerId !== undefined) decide(producerId, atMs);
       else {
-        this.#forgetNew(entry);
-        request.answer('COORDINATOR_NOT_AVAILABLE', atMs);
+        this.#removeIfNew(entry);
+        request.respond('COORDINATOR_NOT_AVAILABLE', atMs);
       }
     });
   }
@@ -269,53 +269,53 @@ export class TransactionShard {
     entry.isChanging = true;
     this.#host.append(entry.id, next, (error, nowMs) => {
       entry.isChanging = false;
-      const outcome = error === 'NONE' && !this.#isHere(entry) ? 'NOT_COORDINATOR' : error;
+      const outcome = error === 'NONE' && !this.#isCurrent(entry) ? 'NOT_COORDINATOR' : error;
       if (outcome === 'NONE') entry.transaction = next;
-      else this.#forgetNew(entry);
+      else this.#removeIfNew(entry);
       done(outcome, nowMs);
-      if (outcome === 'NONE') this.#mark(entry);
+      if (outcome === 'NONE') this.#writeMarkers(entry);
     });
   }
 
-  /** Tells the partitions of the end of their transaction, if it has been decided. */
-  #mark(entry: Entry): void {
+  /** Does nothing unless the transaction is prepared to commit or abort. */
+  #writeMarkers(entry: Entry): void {
     const { id, transaction } = entry;
     if (transaction === undefined || !isEnding(transaction)) return;
     const { producerId, producerEpoch, state, version, topics } = transaction;
     const marker = { producerId, producerEpoch, isCommit: state === 'PrepareCommit', version, topics };
     this.#host.writeMarkers(id, marker, (nowMs) => {
-      if (!this.#isHere(entry)) return;
-      entry.isMarked = true;
+      if (!this.#isCurrent(entry)) return;
+      entry.hasMarkers = true;
       this.#complete(entry, nowMs);
     });
   }
 
-  /** If the end cannot be stored now, tick() tries again. */
+  /** If the completion cannot be stored now, tick() retries. */
   #complete(entry: Entry, nowMs: number): void {
-    const next = completed(entry.transaction as Transaction, nowMs);
+    const next = completeEnd(entry.transaction as Transaction, nowMs);
     this.#store(entry, next, (error) => {
       if (error !== 'NONE') return;
-      entry.isMarked = false;
-      this.#answerWaiting(entry);
+      entry.hasMarkers = false;
+      this.#respondToWaiting(entry);
     });
   }
 
-  #answerWaiting(entry: Entry): void {
+  #respondToWaiting(entry: Entry): void {
     const { waiting } = entry;
     entry.waiting = undefined;
-    waiting?.answer('NONE');
+    waiting?.respond('NONE');
   }
 
-  #isHere(entry: Entry): boolean {
+  #isCurrent(entry: Entry): boolean {
     return this.#entries.get(entry.id) === entry;
   }
 
-  /** An id whose first state was not stored is as if it had never been used. */
-  #forgetNew(entry: Entry): void {
-    if (entry.transaction === undefined && this.#isHere(entry)) this.#entries.delete(entry.id);
+  /** Removes an id whose first state was never stored. */
+  #removeIfNew(entry: Entry): void {
+    if (entry.transaction === undefined && this.#isCurrent(entry)) this.#entries.delete(entry.id);
   }
 }
 
-function refusal(error: ErrorCode): ProducerAnswer {
+function rejection(error: ErrorCode): ProducerResult {
   return { error, producerId: NO_ID, producerEpoch: NO_ID };
 }

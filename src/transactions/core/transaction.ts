@@ -1,8 +1,8 @@
-// What becomes of a transaction: each function takes its state and a request, and returns the next state, or
-// Kafka's error. Nothing here is changed in place: a state counts once its record is committed.
+// The transaction state machine. Each function takes a state and a request, and returns the next state or a
+// Kafka error code. States are immutable, and take effect once their record is committed.
 import type { ErrorCode } from '../../engine/common/errors.ts';
 
-/** The index of each state is the number with which Kafka stores it. */
+/** Kafka stores each state as its index in this list. */
 export const TRANSACTION_STATES = [
   'Empty',
   'Ongoing',
@@ -13,17 +13,16 @@ export const TRANSACTION_STATES = [
 ] as const;
 export type TransactionState = (typeof TRANSACTION_STATES)[number];
 
-/** A producer never gets this epoch. It is left for fencing the last one. */
-const EPOCH_MAX = 32_767;
+/** Never given to a producer: it is reserved for fencing the last epoch. */
+const MAX_EPOCH = 32_767;
 export const NO_ID = -1;
 
-/** The identity of a transactional producer. Each transaction has its own epoch, or id if epochs run out. */
+/** Each transaction has its own epoch, or a new producer id once the epochs are exhausted. */
 export interface ProducerIdentity {
   readonly producerId: number;
   readonly producerEpoch: number;
 }
 
-/** The partitions of a topic. */
 export interface TopicPartitions {
   readonly topic: string;
   readonly partitions: readonly number[];
@@ -32,13 +31,12 @@ export interface TopicPartitions {
 /** The state of one transactional id, as __transaction_state stores it. */
 export interface Transaction extends ProducerIdentity {
   readonly state: TransactionState;
-  /** The producer id of the transaction before this one, if that had another. */
+  /** The producer id of the previous transaction, if it was a different one. */
   readonly previousProducerId: number;
-  /** The producer id that takes over after the transaction, because the present one has no epochs left. */
+  /** The producer id that takes over after this transaction, because the current one has no epochs left. */
   readonly nextProducerId: number;
   /**
-   * Another epoch that the producer may still name, because it missed the answer with the new one. Not
-   * stored.
+   * An older epoch that the producer may still send if it missed the response with the new one. Not stored.
    */
   readonly lastEpoch: number;
   readonly timeoutMs: number;
@@ -48,12 +46,12 @@ export interface Transaction extends ProducerIdentity {
   readonly startedAtMs: number;
   readonly updatedAtMs: number;
   /**
-   * With version 2, markers have a newer epoch than the records, so that no partition takes a late record.
+   * With version 2, markers have a newer epoch than the records, so that no partition accepts a late record.
    */
   readonly version: number;
 }
 
-/** What a request leads to: the next state, or nothing but an answer. */
+/** The result of a request: the next state, or only an error code to respond with. */
 export type Decision = { readonly next: Transaction } | { readonly error: ErrorCode };
 
 export function newTransaction(producerId: number, timeoutMs: number, nowMs: number): Transaction {
@@ -76,17 +74,16 @@ export function isEnding({ state }: Transaction): boolean {
   return state === 'PrepareCommit' || state === 'PrepareAbort';
 }
 
-/** Whether the next producer needs another id: this one has no epoch left. */
+/** Whether the producer id has no epochs left. */
 export function isExhausted({ producerEpoch }: Transaction): boolean {
-  return producerEpoch >= EPOCH_MAX - 1;
+  return producerEpoch >= MAX_EPOCH - 1;
 }
 
 /**
- * InitProducerId: a producer begins, and fences the one before it. `expected` is the identity that the
- * producer has had until now, if it goes on after an error (KIP-360). `newProducerId` is used if epochs have
- * run out.
+ * InitProducerId: a producer starts, and fences its predecessor. `expected` is its previous identity if it is
+ * recovering from an error (KIP-360). `newProducerId` is used if the epochs are exhausted.
  */
-export function initialized(
+export function initProducer(
   transaction: Transaction,
   expected: ProducerIdentity | undefined,
   timeoutMs: number,
@@ -94,16 +91,18 @@ export function initialized(
   nowMs: number,
 ): Decision {
   const { producerId, producerEpoch, previousProducerId, lastEpoch } = transaction;
-  if (expected !== undefined && !isPresent(transaction, expected)) return { error: 'PRODUCER_FENCED' };
+  if (expected !== undefined && !isCurrentProducer(transaction, expected))
+    return { error: 'PRODUCER_FENCED' };
   if (isEnding(transaction)) return { error: 'CONCURRENT_TRANSACTIONS' };
-  // The producer asks again once the transaction has been aborted, and gets its epoch then.
-  if (transaction.state === 'Ongoing') return { next: fenced(transaction, nowMs, expected?.producerEpoch) };
+  // The producer retries, and gets its epoch once the transaction has been aborted.
+  if (transaction.state === 'Ongoing')
+    return { next: prepareFence(transaction, nowMs, expected?.producerEpoch) };
   const begun = { ...transaction, state: 'Empty', timeoutMs, topics: [], startedAtMs: -1 } as const;
   const common = { ...begun, updatedAtMs: nowMs, nextProducerId: NO_ID };
-  // The producer has missed the answer that gave it the present epoch.
-  const isRepeated =
+  // The producer has missed the response that gave it the current epoch.
+  const isRetry =
     expected !== undefined && (expected.producerId !== producerId || expected.producerEpoch === lastEpoch);
-  if (isRepeated) return { next: common };
+  if (isRetry) return { next: common };
   const last = expected?.producerEpoch ?? NO_ID;
   if (!isExhausted(transaction))
     return { next: { ...common, previousProducerId, producerEpoch: producerEpoch + 1, lastEpoch: last } };
@@ -111,14 +110,14 @@ export function initialized(
   return { next: { ...common, ...fresh, lastEpoch: last } };
 }
 
-/** AddPartitionsToTxn and AddOffsetsToTxn: the first partition begins the transaction. */
-export function extended(
+/** AddPartitionsToTxn and AddOffsetsToTxn: the first partition starts the transaction. */
+export function addPartitions(
   transaction: Transaction,
   producer: ProducerIdentity,
   topics: readonly TopicPartitions[],
   nowMs: number,
 ): Decision {
-  const error = memberError(transaction, producer);
+  const error = validateProducer(transaction, producer);
   if (error !== 'NONE') return { error };
   const isNew = transaction.state !== 'Ongoing';
   const before = isNew ? [] : transaction.topics;
@@ -128,23 +127,23 @@ export function extended(
   return { next: { ...transaction, state: 'Ongoing', topics: all, startedAtMs, updatedAtMs: nowMs } };
 }
 
-/** Whether records of this producer belong to its transaction in these partitions. */
-export function verified(
+/** Checks that these partitions are part of the producer's ongoing transaction. */
+export function verifyPartitions(
   transaction: Transaction,
   producer: ProducerIdentity,
   topics: TopicPartitions,
 ): ErrorCode {
-  const error = memberError(transaction, producer);
+  const error = validateProducer(transaction, producer);
   if (error !== 'NONE') return error;
   const isIn = transaction.state === 'Ongoing' && includes(transaction.topics, topics);
   return isIn ? 'NONE' : 'TRANSACTION_ABORTABLE';
 }
 
 /**
- * EndTxn. With `version` 2, the producer takes a new epoch for its next transaction. Otherwise it keeps the
- * one it has. `newProducerId` is used if epochs have run out.
+ * EndTxn. With `version` 2, the producer gets a new epoch for its next transaction; otherwise it keeps its
+ * epoch. `newProducerId` is used if the epochs are exhausted.
  */
-export function ended(
+export function prepareEnd(
   transaction: Transaction,
   producer: ProducerIdentity,
   isCommit: boolean,
@@ -153,21 +152,21 @@ export function ended(
   nowMs: number,
 ): Decision {
   const { state, producerEpoch } = transaction;
-  const isRepeated = version >= 2 && isRepetition(transaction, producer);
-  if (!isRepeated && transaction.producerId !== producer.producerId)
+  const isRetry = version >= 2 && isEndRetry(transaction, producer);
+  if (!isRetry && transaction.producerId !== producer.producerId)
     return { error: 'INVALID_PRODUCER_ID_MAPPING' };
-  if (!isRepeated && (producerEpoch !== producer.producerEpoch || producerEpoch === EPOCH_MAX))
+  if (!isRetry && (producerEpoch !== producer.producerEpoch || producerEpoch === MAX_EPOCH))
     return { error: 'PRODUCER_FENCED' };
   const wanted = isCommit ? 'Commit' : 'Abort';
   if (isEnding(transaction)) {
-    // With a new epoch it is the next transaction, which has to wait for the end of this one.
-    const isNext = version >= 2 && !isRepeated;
-    const isLikely = isNext || state === `Prepare${wanted}`;
-    return { error: isLikely ? 'CONCURRENT_TRANSACTIONS' : 'INVALID_TXN_STATE' };
+    // A new epoch means the next transaction, which has to wait for this one to complete.
+    const isNext = version >= 2 && !isRetry;
+    const isRetriable = isNext || state === `Prepare${wanted}`;
+    return { error: isRetriable ? 'CONCURRENT_TRANSACTIONS' : 'INVALID_TXN_STATE' };
   }
-  const isOver = isRepeated || (version < 2 && state !== 'Ongoing');
-  if (isOver) return { error: state === `Complete${wanted}` ? 'NONE' : 'INVALID_TXN_STATE' };
-  // A producer that does not know whether its transaction has begun aborts it, to be safe.
+  const isComplete = isRetry || (version < 2 && state !== 'Ongoing');
+  if (isComplete) return { error: state === `Complete${wanted}` ? 'NONE' : 'INVALID_TXN_STATE' };
+  // A producer that does not know whether its transaction has started aborts it, to be safe.
   if (state !== 'Ongoing' && isCommit) return { error: 'INVALID_TXN_STATE' };
   const next: Transaction = {
     ...transaction,
@@ -183,18 +182,18 @@ export function ended(
 }
 
 /**
- * The coordinator aborts the transaction, because its time is up or another producer begins. The epoch grows
- * by two. If it grew by one, the fenced producer could take it for the answer that it has missed. `survivor`
- * is the epoch of the producer that asks for it.
+ * Aborts the transaction because it has timed out or another producer has started. The epoch is bumped by
+ * two: with one, the fenced producer could mistake it for a response that it missed. `requesterEpoch` is the
+ * epoch of the producer that requested the abort.
  */
-export function fenced(transaction: Transaction, nowMs: number, survivor = NO_ID): Transaction {
-  const producerEpoch = Math.min(transaction.producerEpoch + 2, EPOCH_MAX);
-  const fence = { producerEpoch, lastEpoch: survivor, nextProducerId: NO_ID, version: 2 };
+export function prepareFence(transaction: Transaction, nowMs: number, requesterEpoch = NO_ID): Transaction {
+  const producerEpoch = Math.min(transaction.producerEpoch + 2, MAX_EPOCH);
+  const fence = { producerEpoch, lastEpoch: requesterEpoch, nextProducerId: NO_ID, version: 2 };
   return { ...transaction, ...fence, state: 'PrepareAbort', updatedAtMs: nowMs };
 }
 
 /** Completes a transaction when all its partitions have the marker. */
-export function completed(transaction: Transaction, nowMs: number): Transaction {
+export function completeEnd(transaction: Transaction, nowMs: number): Transaction {
   const { state, producerId, nextProducerId } = transaction;
   const done = {
     ...transaction,
@@ -207,35 +206,41 @@ export function completed(transaction: Transaction, nowMs: number): Transaction 
   return { ...done, producerId: nextProducerId, producerEpoch: 0, previousProducerId: producerId };
 }
 
-/** The identity that a producer has after it has ended this transaction. */
+/** The producer's identity after this transaction has ended. */
 export function successorOf({ producerId, producerEpoch, nextProducerId }: Transaction): ProducerIdentity {
   return nextProducerId === NO_ID
     ? { producerId, producerEpoch }
     : { producerId: nextProducerId, producerEpoch: 0 };
 }
 
-/** Whether no other producer has begun since this one. */
-function isPresent(transaction: Transaction, { producerId, producerEpoch }: ProducerIdentity): boolean {
+/** Whether no other producer has started since this one. */
+function isCurrentProducer(
+  transaction: Transaction,
+  { producerId, producerEpoch }: ProducerIdentity,
+): boolean {
   const isKnownEpoch = producerEpoch === transaction.producerEpoch || producerEpoch === transaction.lastEpoch;
   if (producerId === transaction.producerId) return isKnownEpoch;
   return producerId === transaction.previousProducerId && producerEpoch === transaction.lastEpoch;
 }
 
 /**
- * Whether a producer that takes a new epoch with each transaction has ended this one before, and missed the
- * answer.
+ * Whether a producer that gets a new epoch per transaction has already ended this one, but missed the
+ * response.
  */
-function isRepetition(transaction: Transaction, { producerId, producerEpoch }: ProducerIdentity): boolean {
+function isEndRetry(transaction: Transaction, { producerId, producerEpoch }: ProducerIdentity): boolean {
   const { state } = transaction;
   if (state === 'Empty' || state === 'Ongoing') return false;
   if (producerId === transaction.producerId) return producerEpoch + 1 === transaction.producerEpoch;
-  const isRenewed = transaction.producerEpoch === 0 && producerEpoch === EPOCH_MAX - 1;
+  const isRenewed = transaction.producerEpoch === 0 && producerEpoch === MAX_EPOCH - 1;
   return isRenewed && producerId === transaction.previousProducerId;
 }
 
-function memberError(transaction: Transaction, { producerId, producerEpoch }: ProducerIdentity): ErrorCode {
+function validateProducer(
+  transaction: Transaction,
+  { producerId, producerEpoch }: ProducerIdentity,
+): ErrorCode {
   if (producerId !== transaction.producerId) return 'INVALID_PRODUCER_ID_MAPPING';
-  if (producerEpoch !== transaction.producerEpoch || producerEpoch === EPOCH_MAX) return 'PRODUCER_FENCED';
+  if (producerEpoch !== transaction.producerEpoch || producerEpoch === MAX_EPOCH) return 'PRODUCER_FENCED';
   return isEnding(transaction) ? 'CONCURRENT_TRANSACTIONS' : 'NONE';
 }
 

@@ -21,9 +21,9 @@ export const transactionKey = new VersionedSchema({ transactionalId: string() },
 export const transactionValue = new VersionedSchema(
   {
     producerId: int64(),
-    /** The producer id of the last transaction, if it was another one because its epochs had run out. */
+    /** The producer id of the previous transaction, if its epochs were exhausted. */
     previousProducerId: int64({ from: 1, tag: 0, default: -1 }),
-    /** The producer id after the end of this transaction, if the epochs of the present one run out. */
+    /** The producer id after this transaction, if the epochs of the current one are exhausted. */
     nextProducerId: int64({ from: 1, tag: 1, default: -1 }),
     producerEpoch: int16(),
     /** Set only for a transaction that a producer keeps when it restarts (KIP-939). */
@@ -38,7 +38,7 @@ export const transactionValue = new VersionedSchema(
   { versions: [0, 1], flexibleFrom: 1 },
 );
 
-/** Encodes the state of a transactional id as Kafka stores it in __transaction_state. Null deletes the id. */
+/** Null deletes the id. */
 export function encodeState(
   transactionalId: string,
   transaction: Transaction | null,

@@ -3,22 +3,22 @@ import * as assert from 'uvu/assert';
 import { TidemarkError } from '../../../src/engine/common/errors.ts';
 import type { RecordInput } from '../../../src/engine/common/types.ts';
 import { ExactlyOnce, type ExactlyOnceHost } from '../../../src/groups/client/exactly-once.ts';
-import type { FetchedBatch, PartitionFeed } from '../../../src/groups/client/partition-feed.ts';
+import type { FetchedBatch, PartitionFetcher } from '../../../src/groups/client/partition-feed.ts';
 import { PartitionProgress } from '../../../src/groups/client/progress.ts';
 import type { RecordRunner, WorkBatch } from '../../../src/groups/client/record-runner.ts';
 
 /** A partition of topic 't' that this member has, with one record. */
 function batchOf(partition: number): FetchedBatch {
-  const feed = {
+  const fetcher = {
     topic: 't',
     partition,
     isOpen: true,
     progress: new PartitionProgress(0),
-    inHand: 0,
+    inFlight: 0,
     seek: () => undefined,
   };
   const record = { topic: 't', partition, offset: 0, timestamp: 0, key: null, value: null, headers: [] };
-  return { feed: feed as unknown as PartitionFeed, records: [record], nextOffset: 1 };
+  return { fetcher: fetcher as unknown as PartitionFetcher, records: [record], nextOffset: 1 };
 }
 
 test('output whose commit was not answered is not written again after another member took one of its partitions', async () => {
@@ -32,7 +32,7 @@ test('output whose commit was not answered is not written again after another me
     });
     if (written.length > 1) return;
     // It is committed, and the other member goes on from there.
-    (lost.feed as { progress: PartitionProgress | undefined }).progress = undefined;
+    (lost.fetcher as { progress: PartitionProgress | undefined }).progress = undefined;
     throw new TidemarkError('REQUEST_TIMED_OUT', 'The coordinator does not answer.');
   };
   const committed = new Map([
@@ -47,9 +47,9 @@ test('output whose commit was not answered is not written again after another me
     isOver: () => false,
   } as unknown as ExactlyOnceHost);
   const work = {
-    add: ({ feed, records, nextOffset }: WorkBatch) => {
+    add: ({ fetcher, records, nextOffset }: WorkBatch) => {
       for (const record of records) once.write(record, 'out', { value: `${record.partition}` });
-      feed.progress?.advance(nextOffset);
+      fetcher.progress?.advance(nextOffset);
     },
     settled: () => Promise.resolve(),
     isFailed: false,
@@ -59,7 +59,7 @@ test('output whose commit was not answered is not written again after another me
   const keepAlive = setInterval(() => undefined, 1_000);
   await once.round(first, work as unknown as RecordRunner).finally(() => clearInterval(keepAlive));
   assert.equal(written, [[{ value: '0' }, { value: '1' }]]);
-  assert.is(first.feed.committed, 1);
+  assert.is(first.fetcher.committed, 1);
 });
 
 test.run();

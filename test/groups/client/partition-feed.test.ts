@@ -7,9 +7,9 @@ import type { TidemarkError, UnreadableBatchError } from '../../../src/engine/co
 import { BATCH_HEADER_BYTES, CRC_FROM, writeCrc } from '../../../src/engine/log/batch/record-batch.ts';
 import type { FetchAnswer } from '../../../src/engine/shared/client-requests.ts';
 import {
-  type FeedHost,
   type FetchedBatch,
-  PartitionFeed,
+  type FetcherHost,
+  PartitionFetcher,
 } from '../../../src/groups/client/partition-feed.ts';
 import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
 
@@ -72,10 +72,14 @@ function sessionWith(
   return { session: session as unknown as Session, fetched };
 }
 
-/** Takes what the feed has, until it has read all records of the log. */
-async function takeAll(session: Session, end: number, host: Partial<FeedHost> = {}): Promise<FetchedBatch[]> {
+/** Takes what the fetcher has, until it has read all records of the log. */
+async function takeAll(
+  session: Session,
+  end: number,
+  host: Partial<FetcherHost> = {},
+): Promise<FetchedBatch[]> {
   const unexpected = (...args: unknown[]): never => assert.unreachable(String(args)) as never;
-  const feed = new PartitionFeed(
+  const fetcher = new PartitionFetcher(
     {
       session,
       maxBytes: 1 << 20,
@@ -83,10 +87,10 @@ async function takeAll(session: Session, end: number, host: Partial<FeedHost> = 
       skipUnreadable: false,
       from: 'earliest',
       startOf: unexpected,
-      ready: () => undefined,
-      reset: unexpected,
+      onRecords: () => undefined,
+      onReset: unexpected,
       warn: unexpected,
-      failed: unexpected,
+      onError: unexpected,
       ...host,
     },
     { topic: 't', partition: 0, topicId: undefined },
@@ -94,11 +98,11 @@ async function takeAll(session: Session, end: number, host: Partial<FeedHost> = 
   );
   const taken: FetchedBatch[] = [];
   while (taken.at(-1)?.nextOffset !== end) {
-    const batch = feed.take();
+    const batch = fetcher.take();
     if (batch === undefined) await new Promise((resolve) => setImmediate(resolve));
     else taken.push(batch);
   }
-  feed.close();
+  fetcher.close();
   return taken;
 }
 

@@ -6,10 +6,10 @@ import type { Group } from '../../../src/groups/core/group.ts';
 import { GroupShard, type ShardHost, type ShardRecord } from '../../../src/groups/core/group-shard.ts';
 import type {
   GroupError,
-  JoinAnswer,
   JoinRequest,
+  JoinResult,
   MemberIdentity,
-  SyncAnswer,
+  SyncResult,
 } from '../../../src/groups/core/membership.ts';
 import type { CommittedOffset } from '../../../src/groups/core/offsets.ts';
 import { steadyClock } from '../../engine/coordinator/environment-fixtures.ts';
@@ -54,7 +54,7 @@ export class TestCoordinator {
   }
 
   get group(): Group {
-    return this.shard.groups.get(GROUP) as Group;
+    return this.shard.classicGroups.get(GROUP) as Group;
   }
 
   /** Moves the time on in small steps, as a broker looks at its groups. */
@@ -85,12 +85,12 @@ export class TestCoordinator {
     this.shard = this.#newShard();
     for (const { key, value } of this.#log)
       this.shard.replay(decodeShardRecord(key, value, steadyClock) as ShardRecord);
-    this.shard.begin(this.nowMs);
+    this.shard.finishLoading(this.nowMs);
   }
 
   /** Without `needsKnownId`, as old clients join: in one step. */
-  join(request: Partial<JoinRequest> = {}): Outcome<JoinAnswer> {
-    const outcome: Outcome<JoinAnswer> = {};
+  join(request: Partial<JoinRequest> = {}): Outcome<JoinResult> {
+    const outcome: Outcome<JoinResult> = {};
     const defaults: JoinRequest = {
       memberId: '',
       instanceId: null,
@@ -110,11 +110,11 @@ export class TestCoordinator {
 
   /** `assignments` by member id make it the request of a leader. */
   sync(
-    { memberId, generation }: Pick<JoinAnswer, 'memberId' | 'generation'>,
+    { memberId, generation }: Pick<JoinResult, 'memberId' | 'generation'>,
     assignments: Readonly<Record<string, string>> = {},
     instanceId: string | null = null,
-  ): Outcome<SyncAnswer> {
-    const outcome: Outcome<SyncAnswer> = {};
+  ): Outcome<SyncResult> {
+    const outcome: Outcome<SyncResult> = {};
     const given = Object.entries(assignments).map(([id, assignment]) => ({
       memberId: id,
       assignment: Buffer.from(assignment),

@@ -57,7 +57,7 @@ export class GroupSimulation {
           `offset ${offset} of partition ${partition} was acknowledged, and is now ${committed}`,
         );
     }
-    const group = shard.groups.get(GROUP);
+    const group = shard.classicGroups.get(GROUP);
     const limits = {
       joining: JOINING_MAX_MS,
       syncing: SYNCING_MAX_MS,
@@ -101,7 +101,7 @@ export class GroupSimulation {
 
   /** Once the faults are over, all members that are alive share all partitions. */
   #checkEnd(): void {
-    const group = this.#log.shard?.groups.get(GROUP);
+    const group = this.#log.shard?.classicGroups.get(GROUP);
     if (group?.state !== 'stable') this.checker.fail(`the group ends ${group?.state}`);
     if (group?.members.size !== this.#members.length)
       this.checker.fail(`the group has ${group?.members.size} members, ${this.#members.length} are alive`);

@@ -79,7 +79,7 @@ export class SimulatedLog {
     for (const { records } of this.#batches)
       for (const { key, value } of records)
         shard.replay(decodeShardRecord(key, value, steadyClock) as ShardRecord);
-    if (this.#fault !== 'forgets sessions in a failover') shard.begin(this.#clock.nowMs());
+    if (this.#fault !== 'forgets sessions in a failover') shard.finishLoading(this.#clock.nowMs());
     this.shard = shard;
   }
 

@@ -1,5 +1,5 @@
 import type { GroupShard } from '../../../src/groups/core/group-shard.ts';
-import type { GroupError, JoinAnswer, MemberIdentity } from '../../../src/groups/core/membership.ts';
+import type { GroupError, JoinResult, MemberIdentity } from '../../../src/groups/core/membership.ts';
 import type { PlayedClock } from '../../engine/coordinator/environment-fixtures.ts';
 import type { Dice } from '../../sim/dice.ts';
 import type { GroupChecker } from './group-checker.ts';
@@ -97,18 +97,18 @@ export class SimulatedMember {
       protocols: protocolsOf('range'),
       needsKnownId: true,
     };
-    this.#send<Pick<JoinAnswer, 'error'> & Partial<JoinAnswer>>(
+    this.#send<Pick<JoinResult, 'error'> & Partial<JoinResult>>(
       (shard, nowMs, answer) => shard.join(GROUP, request, nowMs, answer),
       { error: 'COORDINATOR_LOAD_IN_PROGRESS' },
       (answer) => {
         if (answer.error === 'MEMBER_ID_REQUIRED') this.#memberId = answer.memberId as string;
-        if (answer.error === 'NONE') this.#sync(answer as JoinAnswer);
+        if (answer.error === 'NONE') this.#sync(answer as JoinResult);
         else this.#joinAfter(answer.error);
       },
     );
   }
 
-  #sync({ memberId, generation, leader, members, skipAssignment }: JoinAnswer): void {
+  #sync({ memberId, generation, leader, members, skipAssignment }: JoinResult): void {
     this.#memberId = memberId;
     this.#generation = generation;
     const stalls = this.#stalls;

@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { GroupError } from '../../../src/groups/core/membership.ts';
-import { Unwritten } from '../../../src/groups/core/unwritten.ts';
+import { RecordWriter } from '../../../src/groups/core/unwritten.ts';
 
 interface TestRecord {
   readonly value: number | null;
@@ -9,7 +9,7 @@ interface TestRecord {
 
 test('a deletion that is committed is not written again because an earlier write has failed', () => {
   const appends: { readonly records: readonly TestRecord[]; done(error: GroupError): void }[] = [];
-  const unwritten = new Unwritten<TestRecord>(
+  const unwritten = new RecordWriter<TestRecord>(
     (records, done) => appends.push({ records, done: (error) => done(error, 0) }),
     () => 'key',
   );

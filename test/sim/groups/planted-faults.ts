@@ -50,7 +50,7 @@ export const groupFaults: readonly PlantedFault[] = [
     name: 'a new coordinator gives a member topics that it may not see',
     seed: 1,
     module: 'groups/core/consumer/consumer-group',
-    find: 'hasForbidden(member, this.targetOf(member.id), topics, maySee)',
+    find: 'hasForbidden(member, this.targetOf(member.id), topics, mayDescribe)',
     replace: 'false',
   },
 ];

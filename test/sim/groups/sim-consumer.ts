@@ -1,4 +1,4 @@
-import type { HeartbeatAnswer } from '../../../src/groups/core/consumer/consumer-group.ts';
+import type { HeartbeatResult } from '../../../src/groups/core/consumer/consumer-group.ts';
 import type { GroupTopics } from '../../../src/groups/core/consumer/target.ts';
 import type { GroupShard } from '../../../src/groups/core/group-shard.ts';
 import type { GroupError } from '../../../src/groups/core/membership.ts';
@@ -70,7 +70,7 @@ export class SimConsumer {
       if (!this.#isAlive) return;
       const isSure = sentMs + SLOW_MAX_MS < this.#heardMs + PLAYED_SESSION_MS && this.#unanswered < 2;
       if (!state.take(answer)) {
-        if (isSure) checker.removed(state.id, (answer as HeartbeatAnswer).error);
+        if (isSure) checker.removed(state.id, (answer as HeartbeatResult).error);
         this.#heardMs = Number.NEGATIVE_INFINITY;
       } else if (answer?.error === 'NONE') {
         this.#heardMs = sentMs;
@@ -81,9 +81,9 @@ export class SimConsumer {
     }
   }
 
-  #beat(said: ReturnType<ConsumerState['request']>): Promise<HeartbeatAnswer | undefined> {
+  #beat(said: ReturnType<ConsumerState['request']>): Promise<HeartbeatResult | undefined> {
     const { ask, topics } = this.#world;
-    const request = { ...said, maySee: (topic: string) => topic === 't' };
+    const request = { ...said, mayDescribe: (topic: string) => topic === 't' };
     return ask(`the heartbeat of ${this.state.id}`, (shard, nowMs, answer) =>
       shard.consumerHeartbeat(CONSUMERS, request, topics(), nowMs, answer),
     );

@@ -123,7 +123,7 @@ class GroupsRun {
 
   /** All members that are alive have to share all partitions. */
   #consumersLeft(): string | undefined {
-    const group = this.#log.shard?.consumers.get(CONSUMERS);
+    const group = this.#log.shard?.consumerGroups.get(CONSUMERS);
     const owned = this.#consumers.flatMap(({ state }) => [...state.owned]);
     const partitions = this.#topics.get('t')?.partitions.length;
     const isShared = owned.length === partitions && new Set(owned).size === partitions;

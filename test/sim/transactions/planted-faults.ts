@@ -8,13 +8,13 @@ export const transactionFaults: readonly PlantedFault[] = [
     module: 'transactions/core/transaction-shard',
     find: 'entry.isChanging = true;\n        this.#host.append(entry.id, next,',
     replace:
-      'entry.isChanging = true;\n        if (isEnding(next)) { entry.transaction = next; this.#mark(entry); }\n        this.#host.append(entry.id, next,',
+      'entry.isChanging = true;\n        if (isEnding(next)) { entry.transaction = next; this.#writeMarkers(entry); }\n        this.#host.append(entry.id, next,',
   },
   {
     name: 'a new coordinator does not go on with what was decided',
     seed: 1,
     module: 'transactions/core/transaction-shard',
-    find: 'for (const entry of this.#entries.values())\n            this.#mark(entry);',
+    find: 'for (const entry of this.#entries.values())\n            this.#writeMarkers(entry);',
     replace: '',
   },
   {
@@ -28,8 +28,8 @@ export const transactionFaults: readonly PlantedFault[] = [
     name: 'a partition that did not answer counts as one with the marker',
     seed: 13,
     module: 'transactions/broker/marker-writer',
-    find: 'if (answer === undefined)\n        return topics;',
-    replace: 'if (answer === undefined)\n        return [];',
+    find: 'if (response === undefined)\n        return topics;',
+    replace: 'if (response === undefined)\n        return [];',
   },
   {
     name: 'only the first partition of a transaction is stored',

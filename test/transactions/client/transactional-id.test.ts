@@ -13,7 +13,7 @@ test('a producer whose transactional id was forgotten, because it was idle for l
   const session = { isOpen: true, coordinatorOf: async () => ({ request }) };
   const id = new TransactionalId(session as unknown as Session, 'orders', true, 1_000);
   await id.begin();
-  const reason = await id.explain(
+  const reason = await id.diagnose(
     new TidemarkError('INVALID_PRODUCER_ID_MAPPING', 'It has no such producer.'),
   );
   assert.is(reason.code, 'TRANSACTION_ABORTABLE');

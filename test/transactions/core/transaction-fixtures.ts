@@ -2,7 +2,7 @@ import type { ErrorCode } from '../../../src/engine/common/errors.ts';
 import type { ProducerIdentity, Transaction } from '../../../src/transactions/core/transaction.ts';
 import {
   type Marker,
-  type ProducerAnswer,
+  type ProducerResult,
   TransactionShard,
 } from '../../../src/transactions/core/transaction-shard.ts';
 import { decodeState, encodeState } from '../../../src/transactions/protocol/transaction-records.ts';
@@ -82,12 +82,12 @@ export class TestTransactions {
       const record = decodeState(key, value, steadyClock);
       if (record !== undefined) this.shard.replay(record.id, record.transaction);
     }
-    this.shard.begin();
+    this.shard.finishLoading();
   }
 
   /** Each call returns what was answered so far. */
-  initialize(expected?: ProducerIdentity, id = ID, timeoutMs = TIMEOUT_MS): Partial<ProducerAnswer> {
-    const outcome: Partial<ProducerAnswer> = {};
+  initialize(expected?: ProducerIdentity, id = ID, timeoutMs = TIMEOUT_MS): Partial<ProducerResult> {
+    const outcome: Partial<ProducerResult> = {};
     this.shard.initialize(id, expected, timeoutMs, this.nowMs, (answer) => Object.assign(outcome, answer));
     return outcome;
   }
@@ -109,8 +109,8 @@ export class TestTransactions {
     return outcome;
   }
 
-  finish(producer: ProducerIdentity, isCommit = true, version = 2): Partial<ProducerAnswer> {
-    const outcome: Partial<ProducerAnswer> = {};
+  finish(producer: ProducerIdentity, isCommit = true, version = 2): Partial<ProducerResult> {
+    const outcome: Partial<ProducerResult> = {};
     this.shard.finish(ID, producer, isCommit, version, this.nowMs, (answer) =>
       Object.assign(outcome, answer),
     );

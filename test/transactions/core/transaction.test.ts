@@ -3,18 +3,18 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { ErrorCode } from '../../../src/engine/common/errors.ts';
 import {
-  completed,
+  addPartitions,
+  completeEnd,
   type Decision,
-  ended,
-  extended,
-  fenced,
-  initialized,
+  initProducer,
   isEnding,
   newTransaction,
   type ProducerIdentity,
+  prepareEnd,
+  prepareFence,
   type Transaction,
   type TransactionState,
-  verified,
+  verifyPartitions,
 } from '../../../src/transactions/core/transaction.ts';
 import { Dice } from '../../sim/dice.ts';
 
@@ -54,82 +54,98 @@ test('a producer with a new epoch for each transaction can end it once, and repe
   for (const [state, end, present, last] of ENDS) {
     const isCommit = end === 'commit';
     const what = `${end} in ${state}`;
-    assert.is(errorOf(ended(at(state), by(5), isCommit, 2, -1, NOW_MS)), present, what);
-    assert.is(errorOf(ended(at(state), by(4), isCommit, 2, -1, NOW_MS)), last, `${what}, repeated`);
-    assert.is(errorOf(ended(at(state), by(3), isCommit, 2, -1, NOW_MS)), 'PRODUCER_FENCED', `${what}, late`);
+    assert.is(errorOf(prepareEnd(at(state), by(5), isCommit, 2, -1, NOW_MS)), present, what);
+    assert.is(errorOf(prepareEnd(at(state), by(4), isCommit, 2, -1, NOW_MS)), last, `${what}, repeated`);
+    assert.is(
+      errorOf(prepareEnd(at(state), by(3), isCommit, 2, -1, NOW_MS)),
+      'PRODUCER_FENCED',
+      `${what}, late`,
+    );
   }
 });
 
 test('a producer that keeps its epoch can repeat the end of its transaction, too', () => {
   const end = (state: TransactionState, isCommit: boolean): ErrorCode | 'next' =>
-    errorOf(ended(at(state), by(5), isCommit, 0, -1, NOW_MS));
+    errorOf(prepareEnd(at(state), by(5), isCommit, 0, -1, NOW_MS));
   assert.is(end('CompleteCommit', true), 'NONE');
   assert.is(end('CompleteCommit', false), 'INVALID_TXN_STATE');
   assert.is(end('PrepareAbort', false), 'CONCURRENT_TRANSACTIONS');
   assert.is(end('PrepareAbort', true), 'INVALID_TXN_STATE');
   assert.is(end('Empty', false), 'INVALID_TXN_STATE');
-  assert.is(nextOf(ended(at('Ongoing'), by(5), true, 0, -1, NOW_MS)).producerEpoch, 5);
+  assert.is(nextOf(prepareEnd(at('Ongoing'), by(5), true, 0, -1, NOW_MS)).producerEpoch, 5);
 });
 
 test('when epochs run out, the producer goes on with another id', () => {
   const last = at('Ongoing', { producerEpoch: LAST_EPOCH });
-  const ending = nextOf(ended(last, by(LAST_EPOCH), true, 2, 8, NOW_MS));
+  const ending = nextOf(prepareEnd(last, by(LAST_EPOCH), true, 2, 8, NOW_MS));
   assert.equal([ending.producerId, ending.producerEpoch], [7, LAST_EPOCH + 1]);
-  const done = completed(ending, NOW_MS);
+  const done = completeEnd(ending, NOW_MS);
   assert.equal([done.producerId, done.producerEpoch], [8, 0]);
-  assert.is(errorOf(ended(done, by(LAST_EPOCH), true, 2, -1, NOW_MS)), 'NONE', 'it has missed the answer');
-  const begun = nextOf(initialized(at('Empty', { producerEpoch: LAST_EPOCH }), undefined, 1, 8, NOW_MS));
+  assert.is(
+    errorOf(prepareEnd(done, by(LAST_EPOCH), true, 2, -1, NOW_MS)),
+    'NONE',
+    'it has missed the answer',
+  );
+  const begun = nextOf(initProducer(at('Empty', { producerEpoch: LAST_EPOCH }), undefined, 1, 8, NOW_MS));
   assert.equal([begun.producerId, begun.producerEpoch], [8, 0]);
 });
 
 test('nobody gets the last epoch, which fences its predecessor', () => {
-  const aborted = completed(fenced(at('Ongoing', { producerEpoch: LAST_EPOCH }), NOW_MS), NOW_MS);
+  const aborted = completeEnd(prepareFence(at('Ongoing', { producerEpoch: LAST_EPOCH }), NOW_MS), NOW_MS);
   assert.is(aborted.producerEpoch, LAST_EPOCH + 1);
   const stolen = by(LAST_EPOCH + 1);
-  assert.is(errorOf(extended(aborted, stolen, topics, NOW_MS)), 'PRODUCER_FENCED');
-  assert.is(errorOf(ended(aborted, stolen, false, 2, -1, NOW_MS)), 'PRODUCER_FENCED');
-  const begun = nextOf(initialized(aborted, undefined, 1, 8, NOW_MS));
+  assert.is(errorOf(addPartitions(aborted, stolen, topics, NOW_MS)), 'PRODUCER_FENCED');
+  assert.is(errorOf(prepareEnd(aborted, stolen, false, 2, -1, NOW_MS)), 'PRODUCER_FENCED');
+  const begun = nextOf(initProducer(aborted, undefined, 1, 8, NOW_MS));
   assert.equal([begun.producerId, begun.producerEpoch], [8, 0]);
 });
 
 test('a producer that goes on after an error keeps its place, also if it has missed the answer', () => {
   const before = at('CompleteAbort');
-  const first = nextOf(initialized(before, by(5), 1, -1, NOW_MS));
+  const first = nextOf(initProducer(before, by(5), 1, -1, NOW_MS));
   assert.is(first.producerEpoch, 6);
-  assert.is(nextOf(initialized(first, by(5), 1, -1, NOW_MS)).producerEpoch, 6);
-  assert.is(errorOf(initialized(first, by(4), 1, -1, NOW_MS)), 'PRODUCER_FENCED');
-  const other = nextOf(initialized(first, undefined, 1, -1, NOW_MS));
-  assert.is(errorOf(initialized(other, by(5), 1, -1, NOW_MS)), 'PRODUCER_FENCED');
+  assert.is(nextOf(initProducer(first, by(5), 1, -1, NOW_MS)).producerEpoch, 6);
+  assert.is(errorOf(initProducer(first, by(4), 1, -1, NOW_MS)), 'PRODUCER_FENCED');
+  const other = nextOf(initProducer(first, undefined, 1, -1, NOW_MS));
+  assert.is(errorOf(initProducer(other, by(5), 1, -1, NOW_MS)), 'PRODUCER_FENCED');
   // It aborts its own transaction first.
-  const aborting = nextOf(initialized(at('Ongoing'), by(5), 1, -1, NOW_MS));
-  const again = nextOf(initialized(completed(aborting, NOW_MS), by(5), 1, -1, NOW_MS));
+  const aborting = nextOf(initProducer(at('Ongoing'), by(5), 1, -1, NOW_MS));
+  const again = nextOf(initProducer(completeEnd(aborting, NOW_MS), by(5), 1, -1, NOW_MS));
   assert.is(again.producerEpoch, aborting.producerEpoch);
 });
 
 test('a partition belongs to the transaction of its producer once it was added', () => {
   const open = at('Ongoing');
-  assert.is(verified(open, by(5), { topic, partitions: [0] }), 'NONE');
-  assert.is(verified(open, by(5), { topic, partitions: [1] }), 'TRANSACTION_ABORTABLE');
-  assert.is(verified(open, by(4), { topic, partitions: [0] }), 'PRODUCER_FENCED');
-  assert.is(verified(at('PrepareAbort'), by(5), { topic, partitions: [0] }), 'CONCURRENT_TRANSACTIONS');
-  assert.is(verified(at('CompleteAbort'), by(5), { topic, partitions: [0] }), 'TRANSACTION_ABORTABLE');
-  assert.is(errorOf(extended(open, by(5), topics, NOW_MS)), 'NONE', 'nothing has to be stored');
+  assert.is(verifyPartitions(open, by(5), { topic, partitions: [0] }), 'NONE');
+  assert.is(verifyPartitions(open, by(5), { topic, partitions: [1] }), 'TRANSACTION_ABORTABLE');
+  assert.is(verifyPartitions(open, by(4), { topic, partitions: [0] }), 'PRODUCER_FENCED');
+  assert.is(
+    verifyPartitions(at('PrepareAbort'), by(5), { topic, partitions: [0] }),
+    'CONCURRENT_TRANSACTIONS',
+  );
+  assert.is(
+    verifyPartitions(at('CompleteAbort'), by(5), { topic, partitions: [0] }),
+    'TRANSACTION_ABORTABLE',
+  );
+  assert.is(errorOf(addPartitions(open, by(5), topics, NOW_MS)), 'NONE', 'nothing has to be stored');
 });
 
 /** One step of a random history: what a producer, another one, or the clock may do. */
 function step(transaction: Transaction, dice: Dice, identities: readonly ProducerIdentity[]): Decision {
   const producer = dice.pick(identities);
   const newId = 100 + dice.below(1_000_000);
-  if (isEnding(transaction) && dice.percent(60)) return { next: completed(transaction, NOW_MS) };
+  if (isEnding(transaction) && dice.percent(60)) return { next: completeEnd(transaction, NOW_MS) };
   switch (dice.below(5)) {
     case 0:
-      return initialized(transaction, dice.percent(50) ? producer : undefined, 1, newId, NOW_MS);
+      return initProducer(transaction, dice.percent(50) ? producer : undefined, 1, newId, NOW_MS);
     case 1:
-      return transaction.state === 'Ongoing' ? { next: fenced(transaction, NOW_MS) } : { error: 'NONE' };
+      return transaction.state === 'Ongoing'
+        ? { next: prepareFence(transaction, NOW_MS) }
+        : { error: 'NONE' };
     case 2:
-      return ended(transaction, producer, dice.percent(50), dice.pick([0, 2]), newId, NOW_MS);
+      return prepareEnd(transaction, producer, dice.percent(50), dice.pick([0, 2]), newId, NOW_MS);
     default:
-      return extended(transaction, producer, [{ topic, partitions: [dice.below(3)] }], NOW_MS);
+      return addPartitions(transaction, producer, [{ topic, partitions: [dice.below(3)] }], NOW_MS);
   }
 }
 

@@ -1,18 +1,18 @@
 import type { Assignor } from './assignor.ts';
 import {
   type Assignments,
+  addPartition,
   byInstanceId,
   byMemberId,
   emptyDraft,
-  give,
   type Subscriber,
   subscribersOf,
 } from './assignor.ts';
 import { cooperativeSticky, sticky } from './sticky.ts';
 
 /**
- * Cuts each topic into one run of partitions for every subscriber. Topics with the same number of partitions
- * and the same subscribers are cut alike, so that records with the same key reach the same member.
+ * Splits each topic into one contiguous range per subscriber. Topics with the same partition count and the
+ * same subscribers are split alike, so that records with the same key reach the same member.
  */
 export const range: Assignor = {
   name: 'range',
@@ -28,7 +28,7 @@ export const range: Assignor = {
       let partition = 0;
       subscribers.forEach(({ memberId }, n) => {
         const end = partition + each + (n < withOneMore ? 1 : 0);
-        for (; partition < end; partition++) give(draft, memberId, topic, partition);
+        for (; partition < end; partition++) addPartition(draft, memberId, topic, partition);
       });
     }
     return draft;
@@ -38,18 +38,21 @@ export const range: Assignor = {
 export const roundRobin: Assignor = {
   name: 'roundrobin',
   isCooperative: false,
-  assign: (partitionCounts, members) => dealOut(partitionCounts, [...members].sort(byInstanceId)),
+  assign: (partitionCounts, members) => assignRoundRobin(partitionCounts, [...members].sort(byInstanceId)),
 };
 
-/** The only assignor of kafkajs. It knows no static members. */
+/** The only assignor of kafkajs. It does not support static members. */
 export const kafkajsRoundRobin: Assignor = {
   name: 'RoundRobinAssigner',
   isCooperative: false,
-  assign: (partitionCounts, members) => dealOut(partitionCounts, [...members].sort(byMemberId)),
+  assign: (partitionCounts, members) => assignRoundRobin(partitionCounts, [...members].sort(byMemberId)),
 };
 
-/** Deals out one partition after the other, each to the next member that subscribes to its topic. */
-function dealOut(partitionCounts: ReadonlyMap<string, number>, members: readonly Subscriber[]): Assignments {
+/** Assigns each partition to the next member that subscribes to its topic. */
+function assignRoundRobin(
+  partitionCounts: ReadonlyMap<string, number>,
+  members: readonly Subscriber[],
+): Assignments {
   const draft = emptyDraft(members);
   let next = 0;
   for (const topic of [...partitionCounts.keys()].sort()) {
@@ -57,7 +60,7 @@ function dealOut(partitionCounts: ReadonlyMap<string, number>, members: readonly
     if (subscribers.size === 0) continue;
     for (let partition = 0; partition < (partitionCounts.get(topic) ?? 0); partition++) {
       while (!subscribers.has(members[next % members.length])) next++;
-      give(draft, members[next % members.length].memberId, topic, partition);
+      addPartition(draft, members[next % members.length].memberId, topic, partition);
       next++;
     }
   }

@@ -1,5 +1,5 @@
-// Members keep their partitions, unless one has to move to keep the shares even.
-import { type Assignor, byMemberId, emptyDraft, give, type Subscriber } from './assignor.ts';
+// Members keep their partitions, unless one has to move to keep the assignment balanced.
+import { type Assignor, addPartition, byMemberId, emptyDraft, type Subscriber } from './assignor.ts';
 
 export const sticky = stickyAssignor('sticky', false);
 export const cooperativeSticky = stickyAssignor('cooperative-sticky', true);
@@ -7,12 +7,12 @@ export const cooperativeSticky = stickyAssignor('cooperative-sticky', true);
 interface Partition {
   readonly topic: string;
   readonly number: number;
-  /** The members that say they own it, and the one to believe. */
+  /** The members that claim to own the partition. `owner` is the one with the valid claim. */
   readonly claimants: Set<Subscriber>;
   owner: Subscriber | undefined;
 }
 
-/** A member and its new partitions. What it keeps comes first. */
+/** A member and its new partitions, starting with those that it keeps. */
 interface Share {
   readonly member: Subscriber;
   readonly partitions: Partition[];
@@ -23,12 +23,12 @@ type Subscribers = ReadonlyMap<string, readonly Share[]>;
 
 type MayMove = (partition: Partition, from: Share) => boolean;
 
-interface Handover {
+interface Move {
   readonly partition: Partition;
   readonly from: Share;
   readonly to: Share;
-  /** The handover to `from` that makes up for this one. */
-  readonly before: Handover | undefined;
+  /** The move to `from` that compensates for this one. */
+  readonly before: Move | undefined;
 }
 
 function stickyAssignor(name: string, isCooperative: boolean): Assignor {
@@ -37,10 +37,10 @@ function stickyAssignor(name: string, isCooperative: boolean): Assignor {
     isCooperative,
     assign(partitionCounts, members) {
       const draft = emptyDraft(members);
-      for (const { member, partitions } of shareOut(partitionCounts, members))
+      for (const { member, partitions } of computeShares(partitionCounts, members))
         for (const partition of partitions.sort(byTopic))
           if (!isCooperative || !isHeldByAnother(partition, member))
-            give(draft, member.memberId, partition.topic, partition.number);
+            addPartition(draft, member.memberId, partition.topic, partition.number);
       return draft;
     },
   };
@@ -50,7 +50,10 @@ function isHeldByAnother({ claimants, owner }: Partition, member: Subscriber): b
   return claimants.size > 0 && owner !== member;
 }
 
-function shareOut(partitionCounts: ReadonlyMap<string, number>, members: readonly Subscriber[]): Share[] {
+function computeShares(
+  partitionCounts: ReadonlyMap<string, number>,
+  members: readonly Subscriber[],
+): Share[] {
   const shares = [...members].sort(byMemberId).map((member): Share => ({ member, partitions: [] }));
   const subscribers = new Map(
     [...partitionCounts.keys()].map((topic) => [
@@ -59,8 +62,8 @@ function shareOut(partitionCounts: ReadonlyMap<string, number>, members: readonl
     ]),
   );
   distribute(findOwners(partitionCounts, members), subscribers);
-  // At first only partitions that are new to their members move. If that suffices, all owners keep theirs:
-  // this is also why a cooperative rebalance ends after its second round.
+  // First move only partitions that are new to their members. If that suffices, all owners keep theirs, which
+  // is also why a cooperative rebalance ends after its second round.
   balance(shares, subscribers, ({ owner }, { member }) => owner !== member);
   balance(shares, subscribers, () => true);
   return shares;
@@ -89,8 +92,8 @@ function findOwners(
 }
 
 /**
- * A member that missed a rebalance may still claim what another one got in it: the latest generation counts.
- * Two claims of the same generation contradict each other, and neither counts.
+ * A member that missed a rebalance may still claim a partition that was reassigned, so the latest generation
+ * wins. Two claims from the same generation cancel each other out.
  */
 function latest(claimants: readonly Subscriber[]): Subscriber | undefined {
   const last = Math.max(...claimants.map(({ generation }) => generation));
@@ -106,24 +109,24 @@ function distribute(partitions: Partition[], subscribers: Subscribers): void {
     (owner?.partitions ?? free).push(partition);
   }
   const countSubscribers = ({ topic }: Partition) => subscribers.get(topic)?.length ?? 0;
-  // Topics with few subscribers first, as in the Java client: fewer partitions have to move on afterwards.
+  // Topics with few subscribers go first, as in the Java client, so that fewer partitions move afterwards.
   free.sort((one, other) => countSubscribers(one) - countSubscribers(other) || byTopic(one, other));
   for (const partition of free) smallest(subscribers.get(partition.topic) ?? [])?.partitions.push(partition);
 }
 
 /**
- * Moves partitions until the shares are as even as the subscriptions allow: until no member can hand one
- * over, directly or through others, to a member that has at least two fewer.
+ * Moves partitions until the shares are as even as the subscriptions allow: until no member can pass one,
+ * directly or through others, to a member that has at least two fewer.
  */
 function balance(shares: readonly Share[], subscribers: Subscribers, mayMove: MayMove): void {
   const unsettled = new Set(shares);
   while (unsettled.size > 0) {
-    const reached = new Map<Share, Handover | undefined>([[largest(unsettled), undefined]]);
-    let handover = findHandover(reached, subscribers, mayMove);
-    // The largest share and all that it reaches differ by one partition at most. No later move touches them.
-    if (handover === undefined) for (const share of reached.keys()) unsettled.delete(share);
-    for (; handover !== undefined; handover = handover.before) {
-      const { partition, from, to } = handover;
+    const reached = new Map<Share, Move | undefined>([[largest(unsettled), undefined]]);
+    let move = findMove(reached, subscribers, mayMove);
+    // The largest share and all that it reaches differ by at most one partition. No later move touches them.
+    if (move === undefined) for (const share of reached.keys()) unsettled.delete(share);
+    for (; move !== undefined; move = move.before) {
+      const { partition, from, to } = move;
       from.partitions.splice(from.partitions.indexOf(partition), 1);
       to.partitions.push(partition);
     }
@@ -131,32 +134,32 @@ function balance(shares: readonly Share[], subscribers: Subscribers, mayMove: Ma
 }
 
 /**
- * Looks for a member that has at least two partitions fewer than the one in `reached`: first among those that
- * can take a partition from that one, then among those that can take one from them, and so on.
+ * Searches breadth-first for a chain of moves from the share in `reached` to one that has at least two
+ * partitions fewer.
  */
-function findHandover(
-  reached: Map<Share, Handover | undefined>,
+function findMove(
+  reached: Map<Share, Move | undefined>,
   subscribers: Subscribers,
   mayMove: MayMove,
-): Handover | undefined {
-  const [giver] = reached.keys();
+): Move | undefined {
+  const [source] = reached.keys();
   const topics = new Set<string>();
-  // The loop also visits the members that it adds.
+  // The loop also visits the entries that it adds.
   for (const [from, before] of reached) {
     for (const partition of [...from.partitions].reverse()) {
       if (topics.has(partition.topic) || !mayMove(partition, from)) continue;
       topics.add(partition.topic);
-      const takers = (subscribers.get(partition.topic) ?? []).filter((share) => !reached.has(share));
-      for (const to of takers) reached.set(to, { partition, from, to, before });
-      const taker = smallest(takers);
-      if (taker !== undefined && taker.partitions.length < giver.partitions.length - 1)
-        return reached.get(taker);
+      const candidates = (subscribers.get(partition.topic) ?? []).filter((share) => !reached.has(share));
+      for (const to of candidates) reached.set(to, { partition, from, to, before });
+      const target = smallest(candidates);
+      if (target !== undefined && target.partitions.length < source.partitions.length - 1)
+        return reached.get(target);
     }
   }
   return undefined;
 }
 
-/** The first of the smallest ones. */
+/** Ties go to the first. */
 function smallest(shares: readonly Share[]): Share | undefined {
   let found: Share | undefined;
   for (const share of shares)
@@ -164,7 +167,7 @@ function smallest(shares: readonly Share[]): Share | undefined {
   return found;
 }
 
-/** The last of the largest ones. */
+/** Ties go to the last. */
 function largest(shares: Iterable<Share>): Share {
   return [...shares].reduce((found, share) =>
     share.partitions.length < found.partitions.length ? found : share,

@@ -1,6 +1,6 @@
-// Members in the classic protocol can take part in a group of the newer one, so that a group can change its
-// protocol one member after the other. Their JoinGroup does what a heartbeat does in the newer protocol.
-// SyncGroup fetches the partitions, and heartbeats tell them when to join again.
+// Classic members can take part in a consumer group (KIP-848), so that a group can migrate one member at a
+// time. Their JoinGroup acts as a ConsumerGroupHeartbeat, SyncGroup fetches their partitions, and Heartbeat
+// tells them when to rejoin.
 import { MalformedMessageError } from '../../../rpc/protocol/schema/reader.ts';
 import {
   CONSUMER_PROTOCOL,
@@ -10,15 +10,15 @@ import {
 } from '../../protocol/consumer-protocol.ts';
 import type { TopicPartitions } from '../assignors/assignor.ts';
 import {
+  failedJoin,
+  failedSync,
   type GroupError,
-  type JoinAnswer,
   type JoinRequest,
+  type JoinResult,
   type Member,
   type MemberIdentity,
-  refusedJoin,
-  refusedSync,
-  type SyncAnswer,
   type SyncRequest,
+  type SyncResult,
 } from '../membership.ts';
 import type { ConsumerGroup } from './consumer-group.ts';
 import type { ConsumerMember } from './consumer-members.ts';
@@ -30,26 +30,25 @@ export function joinClassic(
   request: JoinRequest,
   newId: string,
   nowMs: number,
-  answer: (answer: JoinAnswer) => void,
+  respond: (result: JoinResult) => void,
 ): void {
   const { instanceId, clientId, clientHost, protocols, sessionTimeoutMs, rebalanceTimeoutMs } = request;
-  const isUnnamed = request.memberId === '';
-  const memberId = isUnnamed ? newId : request.memberId;
-  const refuse = (error: GroupError): void => answer(refusedJoin(error, memberId));
+  const hasNoId = request.memberId === '';
+  const memberId = hasNoId ? newId : request.memberId;
+  const reject = (error: GroupError): void => respond(failedJoin(error, memberId));
   const subscription = protocols.length > 0 ? readSubscription(protocols[0].metadata) : undefined;
   if (request.protocolType !== CONSUMER_PROTOCOL || subscription === undefined) {
-    refuse('INCONSISTENT_GROUP_PROTOCOL');
+    reject('INCONSISTENT_GROUP_PROTOCOL');
     return;
   }
-  if (isUnnamed && request.needsKnownId && instanceId === null) {
-    refuse('MEMBER_ID_REQUIRED');
+  if (hasNoId && request.needsKnownId && instanceId === null) {
+    reject('MEMBER_ID_REQUIRED');
     return;
   }
   const { topics } = group;
-  // After a failover, a heartbeat in the newer protocol has to bring the topics first. The client tries
-  // again.
+  // After a failover, the topics are unknown until the first ConsumerGroupHeartbeat. The client retries.
   if (topics.size === 0) {
-    refuse('REBALANCE_IN_PROGRESS');
+    reject('REBALANCE_IN_PROGRESS');
     return;
   }
   const heartbeat = {
@@ -64,23 +63,23 @@ export function joinClassic(
     classic: { sessionTimeoutMs, protocols },
   };
   group.heartbeat(heartbeat, topics, nowMs, ({ error, epoch: generation }) => {
-    if (error !== 'NONE') refuse(error);
+    if (error !== 'NONE') reject(error);
     else {
       const protocol = protocols[0].name;
       const joined = { memberId, generation, protocolType: CONSUMER_PROTOCOL, protocol };
-      answer({ error, ...joined, leader: '', members: [], skipAssignment: false });
+      respond({ error, ...joined, leader: '', members: [], skipAssignment: false });
     }
   });
 }
 
-export function syncClassic(group: ConsumerGroup, request: SyncRequest): SyncAnswer {
+export function syncClassic(group: ConsumerGroup, request: SyncRequest): SyncResult {
   const member = memberOf(group, request, request.generation);
-  if (typeof member === 'string') return refusedSync(member);
+  if (typeof member === 'string') return failedSync(member);
   const { epoch, phase, assigned } = member.progress;
-  // After a failover, the names of the topics are missing at first. The member would get no partitions, but
-  // keep them from the others.
+  // After a failover, topic names are unknown at first. The member would get no partitions, yet withhold them
+  // from the others.
   const isEarly = group.topics.size === 0 || (epoch < group.epoch && phase !== 'revoking');
-  if (isEarly) return refusedSync('REBALANCE_IN_PROGRESS');
+  if (isEarly) return failedSync('REBALANCE_IN_PROGRESS');
   const assignment = writeAssignment(byTopicName(assigned, group.topics));
   const protocol = member.profile.classic?.protocols[0].name ?? null;
   return { error: 'NONE', protocolType: CONSUMER_PROTOCOL, protocol, assignment };
@@ -101,27 +100,27 @@ export function heartbeatClassic(
 }
 
 /**
- * Removes members of either protocol. A static member may be named by its instance id alone. Answers once the
- * removal is committed.
+ * Removes members of either protocol. A static member may be identified by its instance id alone. Responds
+ * once the removal is committed.
  */
 export function leaveClassic(
   group: ConsumerGroup,
   leaving: readonly MemberIdentity[],
   nowMs: number,
-  answer: (errors: readonly GroupError[]) => void,
+  respond: (errors: readonly GroupError[]) => void,
 ): void {
   const found = leaving.map(({ memberId, instanceId }) => {
-    const member = memberId === '' ? group.ofInstance(instanceId) : group.members.get(memberId);
+    const member = memberId === '' ? group.getStatic(instanceId) : group.members.get(memberId);
     return member ?? 'UNKNOWN_MEMBER_ID';
   });
   group.remove(
     found.filter((each) => typeof each !== 'string'),
     nowMs,
-    (error) => answer(found.map((each) => (typeof each === 'string' ? each : error))),
+    (error) => respond(found.map((each) => (typeof each === 'string' ? each : error))),
   );
 }
 
-/** Converts a member of a classic group for the newer protocol. Returns undefined if it is not a consumer. */
+/** Converts a classic member to the consumer protocol. Returns undefined if it is not a consumer. */
 export function toConsumer(
   { id, assignment, sessionTimeoutMs, protocols, ...member }: Member,
   topics: GroupTopics,
@@ -144,8 +143,8 @@ export function toConsumer(
 }
 
 /**
- * Converts the members for a classic group. Returns undefined if one still uses the newer protocol, or if
- * there are none.
+ * Converts the members for a classic group. Returns undefined if there are none, or if one still uses the
+ * consumer protocol.
  */
 export function toClassic(group: ConsumerGroup): Member[] | undefined {
   const members: Member[] = [];
@@ -164,7 +163,7 @@ function memberOf(
   { memberId, instanceId }: MemberIdentity,
   generation: number,
 ): ConsumerMember | GroupError {
-  const holder = group.ofInstance(instanceId);
+  const holder = group.getStatic(instanceId);
   if (holder !== undefined && holder.id !== memberId) return 'FENCED_INSTANCE_ID';
   const member = group.members.get(memberId);
   if (member === undefined || member.profile.classic === null) return 'UNKNOWN_MEMBER_ID';
@@ -180,7 +179,7 @@ function byTopicId(partitions: TopicPartitions, topics: GroupTopics): TopicParti
   );
 }
 
-/** Replaces topic ids by names, and leaves out deleted topics. */
+/** Replaces topic ids with names, and omits deleted topics. */
 export function byTopicName(held: HeldPartitions, topics: GroupTopics): TopicPartitions {
   const names = new Map(Array.from(topics, ([name, { topicId }]) => [topicId, name]));
   return new Map(
@@ -191,13 +190,13 @@ export function byTopicName(held: HeldPartitions, topics: GroupTopics): TopicPar
   );
 }
 
-/** Returns undefined if the bytes are not a subscription. Unlike the newer protocol, they name topics, not ids. */
+/** Returns undefined for a malformed subscription. Classic subscriptions identify topics by name. */
 function readSubscription(metadata: Uint8Array) {
   const subscription = unlessMalformed(() => decodeSubscription(metadata));
   return subscription && { topics: subscription.topics, owned: byTopic(subscription.ownedPartitions) };
 }
 
-/** Returns no partitions for a malformed assignment. Only members have to be able to read one. */
+/** Returns no partitions for a malformed assignment: only members have to be able to decode one. */
 export function readAssignment(assignment: Uint8Array): TopicPartitions {
   return byTopic(unlessMalformed(() => decodeAssignment(assignment))?.assignedPartitions ?? []);
 }

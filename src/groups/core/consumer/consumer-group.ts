@@ -1,6 +1,6 @@
 import type { TopicPartitions } from '../assignors/assignor.ts';
 import type { GroupError } from '../membership.ts';
-import { Unwritten } from '../unwritten.ts';
+import { RecordWriter } from '../unwritten.ts';
 import { type ConsumerMember, ConsumerMembers, JUST_JOINED, NEW_PROFILE } from './consumer-members.ts';
 import { holdsAll, NOTHING_HELD, reconcile } from './reconcile.ts';
 import type {
@@ -24,19 +24,18 @@ import {
 } from './target.ts';
 
 /**
- * The epoch of a static member that has left, and keeps its partitions until it returns or its session ends.
+ * The epoch of a static member that has left. It keeps its partitions until it returns or its session
+ * expires.
  */
-const AWAY = -2;
-/** How many different expressions for topics the members of a group may have. */
-const PATTERNS_MAX = 20;
-/** How often a group checks whether the topics that it reads have changed. */
-const RESOLVE_EVERY_MS = 1_000;
-/** While members keep joining a new group, it waits at most this many times `consumerAssignmentMs`. */
-const PAUSES_MAX = 3;
-/** A single member waits only this part of `consumerAssignmentMs`, in case others begin together with it. */
-const FIRST_PART = 1 / 4;
+const STATIC_LEAVE_EPOCH = -2;
+const MAX_PATTERNS_PER_GROUP = 20;
+/** How often a group checks whether its subscribed topics have changed. */
+const RESOLVE_INTERVAL_MS = 1_000;
+/** While members keep joining, a new group waits at most this many times `consumerAssignmentMs`. */
+const MAX_INITIAL_DELAYS = 3;
+/** A single member waits only this fraction of `consumerAssignmentMs` for others that start with it. */
+const SINGLE_MEMBER_DELAY_FRACTION = 1 / 4;
 
-/** What a group needs of its host. */
 export interface ConsumerGroupHost {
   readonly groupMaxSize: number;
   readonly consumerSessionMs: number;
@@ -49,20 +48,20 @@ export interface HeartbeatRequest
   extends Partial<Pick<MemberProfile, 'rackId' | 'topics' | 'pattern' | 'rebalanceTimeoutMs' | 'assignor'>>,
     Pick<MemberProfile, 'instanceId' | 'clientId' | 'clientHost'> {
   readonly memberId: string;
-  /** 0 to join, -1 to leave, -2 for a static member that leaves and will return. */
+  /** 0 to join, -1 to leave, -2 for a static member that leaves temporarily. */
   readonly epoch: number;
-  /** The partitions that the member has now; undefined if that has not changed. */
+  /** The partitions that the member owns, or undefined if unchanged. */
   readonly owned: TopicPartitions | undefined;
-  /** Whether the member may know a topic that its pattern matches. Undefined if it may know all topics. */
-  readonly maySee?: ((topic: string) => boolean) | undefined;
+  /** Whether the member may describe a topic that its pattern matches. Undefined allows all topics. */
+  readonly mayDescribe?: ((topic: string) => boolean) | undefined;
   /** Set for a member in the classic protocol. */
   readonly classic?: ClassicProfile;
 }
 
-export interface HeartbeatAnswer {
+export interface HeartbeatResult {
   readonly error: GroupError;
   readonly epoch: number;
-  /** The member's partitions, keyed by topic id. Undefined if the member knows them already. */
+  /** The member's partitions by topic id, or undefined if the member already knows them. */
   readonly assigned: HeldPartitions | undefined;
 }
 
@@ -70,26 +69,25 @@ export type ConsumerGroupState = 'empty' | 'assigning' | 'reconciling' | 'stable
 
 const NO_PARTITIONS: TopicPartitions = new Map();
 /**
- * One group in the newer protocol (KIP-848). The group itself decides which partitions each member should
- * have: its target. Each change of members or topics begins a new group epoch with a new target. Each member
- * then moves to that target on its own, with its heartbeats, and has the group's epoch once it is there.
- * Nobody stops for the others.
+ * A group in the consumer protocol (KIP-848). The coordinator computes a target assignment for each member.
+ * Every change of members or topics starts a new group epoch with a new target. Each member converges on its
+ * target through its own heartbeats, and then has the group's epoch. There is no group-wide barrier.
  */
 export class ConsumerGroup {
   readonly id: string;
   readonly #host: ConsumerGroupHost;
-  readonly #unwritten: Unwritten<ConsumerRecord>;
+  readonly #writer: RecordWriter<ConsumerRecord>;
   readonly #members: ConsumerMembers;
   readonly #targets = new Map<string, TopicPartitions>();
   #epoch = 0;
-  /** The group epoch that the target was made for. */
+  /** The group epoch that the target was computed for. */
   #targetEpoch = 0;
   #sinceMs = 0;
   #topicsHash = 0;
   #topics: GroupTopics = new Map();
   #resolvedAtMs = Number.NEGATIVE_INFINITY;
   #assignedAtMs = Number.NEGATIVE_INFINITY;
-  /** When the first and the last of the present members joined. */
+  /** When the first and the last of the current members joined. */
   #firstJoinMs = Number.NEGATIVE_INFINITY;
   #lastJoinMs = Number.NEGATIVE_INFINITY;
 
@@ -97,7 +95,7 @@ export class ConsumerGroup {
     this.id = id;
     this.#host = host;
     this.#members = new ConsumerMembers(host.consumerSessionMs);
-    this.#unwritten = new Unwritten(host.append, ({ part, member }) => `${part} ${member}`);
+    this.#writer = new RecordWriter(host.append, ({ part, member }) => `${part} ${member}`);
   }
 
   get members(): ReadonlyMap<string, ConsumerMember> {
@@ -113,17 +111,17 @@ export class ConsumerGroup {
   }
 
   /**
-   * When the group may make a new target. The first one waits for members that begin together: otherwise the
-   * first member would get all partitions, and give them up again.
+   * The earliest time for a new target. The first target waits for members that start together: otherwise the
+   * first member would get all partitions and have to revoke them again.
    */
   get assignableFromMs(): number {
-    const pauseMs = this.#host.consumerAssignmentMs;
-    if (this.#targets.size > 0) return this.#assignedAtMs + pauseMs;
-    if (this.members.size <= 1) return this.#firstJoinMs + pauseMs * FIRST_PART;
-    return Math.min(this.#lastJoinMs + pauseMs, this.#firstJoinMs + PAUSES_MAX * pauseMs);
+    const delayMs = this.#host.consumerAssignmentMs;
+    if (this.#targets.size > 0) return this.#assignedAtMs + delayMs;
+    if (this.members.size <= 1) return this.#firstJoinMs + delayMs * SINGLE_MEMBER_DELAY_FRACTION;
+    return Math.min(this.#lastJoinMs + delayMs, this.#firstJoinMs + MAX_INITIAL_DELAYS * delayMs);
   }
 
-  /** When the present target was made, or when the last member left. */
+  /** When the current target was computed, or when the last member left. */
   get sinceMs(): number {
     return this.#sinceMs;
   }
@@ -140,7 +138,7 @@ export class ConsumerGroup {
     return 'stable';
   }
 
-  /** The topics that came with the last heartbeat. */
+  /** The topic metadata as of the last heartbeat. */
   get topics(): GroupTopics {
     return this.#topics;
   }
@@ -149,17 +147,15 @@ export class ConsumerGroup {
     return this.#targets.get(memberId) ?? NO_PARTITIONS;
   }
 
-  /** Restores one record of the log. Call it for all records, and then call begin(). */
+  /** Applies a record from the log. Call finishLoading() after the last one. */
   replay(record: ConsumerRecord): void {
-    this.#unwritten.restore(record);
+    this.#writer.restore(record);
   }
 
-  /**
-   * Ends replay(). Members get a whole session to find this coordinator. Returns whether the group exists.
-   */
-  begin(nowMs: number): boolean {
+  /** Gives members a full session timeout to find this coordinator. Returns whether the group exists. */
+  finishLoading(nowMs: number): boolean {
     const progresses = new Map<string, MemberProgress>();
-    for (const { part, member, value } of this.#unwritten.records) {
+    for (const { part, member, value } of this.#writer.records) {
       if (value === null) continue;
       if (part === 'group') {
         this.#epoch = value.epoch;
@@ -172,7 +168,7 @@ export class ConsumerGroup {
       else this.#members.add(member, value, nowMs);
     }
     for (const member of this.members.values())
-      this.#members.move(member, progresses.get(member.id) ?? JUST_JOINED, nowMs);
+      this.#members.setProgress(member, progresses.get(member.id) ?? JUST_JOINED, nowMs);
     return this.#epoch > 0;
   }
 
@@ -180,47 +176,44 @@ export class ConsumerGroup {
     request: HeartbeatRequest,
     topics: GroupTopics,
     nowMs: number,
-    answer: (answer: HeartbeatAnswer) => void,
+    respond: (result: HeartbeatResult) => void,
   ): void {
-    const error = this.errorOf(request);
+    const error = this.validate(request);
     if (error !== 'NONE') {
-      answer({ error, epoch: 0, assigned: undefined });
+      respond({ error, epoch: 0, assigned: undefined });
       return;
     }
     if (request.epoch < 0) {
       this.#leave(this.#members.get(request.memberId) as ConsumerMember, request.epoch, nowMs);
-      this.#unwritten.write((error) => answer({ error, epoch: request.epoch, assigned: undefined }), nowMs);
+      this.#writer.write((error) => respond({ error, epoch: request.epoch, assigned: undefined }), nowMs);
       return;
     }
     const member = request.epoch === 0 ? this.#join(request, nowMs) : this.#members.get(request.memberId);
-    if (member === undefined) throw new Error('A member that the group does not know passed the check.');
+    if (member === undefined) throw new Error('An unknown member passed validation.');
     const isUpToDate = request.epoch === member.progress.epoch && request.epoch > 0;
     const known = isUpToDate ? member.progress.assigned : undefined;
-    this.#describe(member, request);
-    const { maySee = () => true } = request;
-    // The target was made by another coordinator, or by this one before it knew what the member may see.
+    this.#updateProfile(member, request);
+    const { mayDescribe = () => true } = request;
+    // The target may come from another coordinator, or from before the member's permissions were known.
     const isForbidden =
-      member.maySee === undefined && hasForbidden(member, this.targetOf(member.id), topics, maySee);
-    if (isForbidden) this.#outdate();
-    member.maySee = maySee;
-    // A member in the classic protocol gets its target at once. Otherwise it would ask again and again.
+      member.mayDescribe === undefined && hasForbidden(member, this.targetOf(member.id), topics, mayDescribe);
+    if (isForbidden) this.#bumpEpoch();
+    member.mayDescribe = mayDescribe;
+    // A classic member gets its target at once, because it would otherwise keep rejoining.
     this.#refresh(topics, nowMs, request.classic !== undefined || isForbidden);
     this.#advance(member, request.owned, nowMs);
     this.keepAlive(member, nowMs);
     const { epoch, assigned } = member.progress;
-    // A member that describes itself completely again has missed an answer.
-    const isNews =
+    // A member that sends a full heartbeat again has missed a response.
+    const shouldSend =
       assigned !== known || (request.owned !== undefined && request.rebalanceTimeoutMs !== undefined);
-    this.#unwritten.write(
-      (error) => answer({ error, epoch, assigned: isNews ? assigned : undefined }),
+    this.#writer.write(
+      (error) => respond({ error, epoch, assigned: shouldSend ? assigned : undefined }),
       nowMs,
     );
   }
 
-  /**
-   * Why a client may not commit offsets of these partitions, or NONE. A client that is no member has the
-   * epoch -1.
-   */
+  /** Checks whether a client may commit offsets of these partitions. A non-member has epoch -1. */
   commitError(
     memberId: string,
     epoch: number,
@@ -231,20 +224,18 @@ export class ConsumerGroup {
     if (member === undefined) return 'UNKNOWN_MEMBER_ID';
     const { assigned, revoking, epoch: current } = member.progress;
     if (epoch === current) return 'NONE';
-    // The member may not have heard of its new epoch yet. The partitions that it has had since the older
-    // epoch are its own all the same.
-    const isItsOwn = partitions.every(({ topic, partition }) => {
+    // The member may not know its new epoch yet. It still owns the partitions that it has had since the older
+    // epoch.
+    const ownsAll = partitions.every(({ topic, partition }) => {
       const id = this.#topics.get(topic)?.topicId ?? '';
       const since = assigned.get(id)?.get(partition) ?? revoking.get(id)?.get(partition);
       return since !== undefined && since <= epoch;
     });
-    if (isItsOwn && epoch < current) return 'NONE';
+    if (ownsAll && epoch < current) return 'NONE';
     return member.profile.classic === null ? 'STALE_MEMBER_EPOCH' : 'ILLEGAL_GENERATION';
   }
 
-  /**
-   * Why a client may not read offsets with this epoch, or NONE. A client that is no member has the epoch -1.
-   */
+  /** Checks whether a client may fetch offsets with this epoch. A non-member has epoch -1. */
   fetchError(memberId: string | null, epoch: number): GroupError {
     if (epoch < 0 || memberId === null) return 'NONE';
     const member = this.#members.get(memberId);
@@ -252,7 +243,6 @@ export class ConsumerGroup {
     return member.progress.epoch === epoch ? 'NONE' : 'STALE_MEMBER_EPOCH';
   }
 
-  /** Whether any member reads the topic. */
   subscribesTo(topic: string): boolean {
     for (const { topics, pattern } of this.#profiles)
       if (
@@ -263,8 +253,8 @@ export class ConsumerGroup {
     return false;
   }
 
-  ofInstance(instanceId: string | null): ConsumerMember | undefined {
-    return this.#members.ofInstance(instanceId);
+  getStatic(instanceId: string | null): ConsumerMember | undefined {
+    return this.#members.getStatic(instanceId);
   }
 
   keepAlive(member: ConsumerMember, nowMs: number): void {
@@ -277,14 +267,12 @@ export class ConsumerGroup {
     return phase === 'revoking' || epoch < this.#epoch || this.#nextOf(member, undefined) !== member.progress;
   }
 
-  /**
-   * Sets a deadline for a member that was told to take its next step. If it does not, the group removes it.
-   */
+  /** Sets the deadline by which a member has to take its next step, or else be removed. */
   expectStep(member: ConsumerMember, nowMs: number): void {
     member.stepEndsMs = Math.min(member.stepEndsMs, nowMs + member.profile.rebalanceTimeoutMs);
   }
 
-  /** Takes over the members of a group in the classic protocol, with the partitions that they have. */
+  /** Takes over the members of a classic group, with their current partitions. */
   adopt(
     members: readonly {
       readonly id: string;
@@ -308,52 +296,51 @@ export class ConsumerGroup {
         assigned: new Map(held),
         revoking: NOTHING_HELD,
       };
-      this.#members.move(this.#members.add(id, profile, nowMs), progress, nowMs);
+      this.#members.setProgress(this.#members.add(id, profile, nowMs), progress, nowMs);
       this.#targets.set(id, assigned);
       this.#put('profile', id, profile);
       this.#put('target', id, assigned);
       this.#put('progress', id, progress);
     }
-    this.#outdate();
+    this.#bumpEpoch();
   }
 
-  /** Removes members that are silent, or do not give up their partitions in time. */
+  /** Removes members whose session has expired, or that did not revoke their partitions in time. */
   tick(nowMs: number): void {
-    const lost = [...this.members.values()].filter(
+    const expired = [...this.members.values()].filter(
       ({ sessionEndsMs, stepEndsMs }) => Math.min(sessionEndsMs, stepEndsMs) <= nowMs,
     );
-    this.remove(lost, nowMs);
+    this.remove(expired, nowMs);
   }
 
   /** If the removal cannot be written now, it is written with the next change. */
   remove(
     members: readonly ConsumerMember[],
     nowMs: number,
-    stored: (error: GroupError) => void = () => undefined,
+    onStored: (error: GroupError) => void = () => undefined,
   ): void {
     if (members.length === 0) {
-      stored('NONE');
+      onStored('NONE');
       return;
     }
     this.#removeAll(members, nowMs);
-    this.#unwritten.write(stored, nowMs);
+    this.#writer.write(onStored, nowMs);
   }
 
-  /** The records that delete the group from the log. */
-  deletions(): ConsumerRecord[] {
-    return this.#unwritten.records.map((record) => ({ ...record, value: null }));
+  tombstones(): ConsumerRecord[] {
+    return this.#writer.records.map((record) => ({ ...record, value: null }));
   }
 
-  /** Makes a new target if members or topics have changed. Members that join together share one target. */
+  /** Computes a new target if members or topics have changed. Members that join together share one target. */
   #refresh(topics: GroupTopics, nowMs: number, isUrgent: boolean): void {
     this.#topics = topics;
-    const isResolved = nowMs < this.#resolvedAtMs + RESOLVE_EVERY_MS || !this.#members.haveSaidRights;
+    const isResolved = nowMs < this.#resolvedAtMs + RESOLVE_INTERVAL_MS || !this.#members.arePermissionsKnown;
     if (this.#epoch === this.#targetEpoch && isResolved) return;
     if (!isUrgent && nowMs < this.assignableFromMs) {
       if (this.#targetEpoch > 0) return;
-      // Members begin with an empty target: with the epoch 0 they would join again.
+      // Members start with an empty target, because with epoch 0 they would join again.
       this.#putTargetEpoch(this.#epoch, nowMs);
-      this.#outdate();
+      this.#bumpEpoch();
       return;
     }
     this.#resolvedAtMs = nowMs;
@@ -361,7 +348,7 @@ export class ConsumerGroup {
     const subscriptions = resolveSubscriptions(members, topics, this.#host.matchTopics);
     if (subscriptions.hash !== this.#topicsHash) {
       this.#topicsHash = subscriptions.hash;
-      this.#outdate();
+      this.#bumpEpoch();
       this.#putGroup();
     }
     if (this.#epoch === this.#targetEpoch) return;
@@ -379,22 +366,21 @@ export class ConsumerGroup {
     return Array.from(this.members.values(), ({ profile }) => profile);
   }
 
-  /** Each expression takes some milliseconds whenever topics change. Members usually share one. */
-  #hasRoomFor(pattern: string): boolean {
+  /** Each pattern costs a few milliseconds whenever topics change. Members usually share one. */
+  #acceptsPattern(pattern: string): boolean {
     const known = new Set(this.#profiles.map((profile) => profile.pattern));
-    return known.has(pattern) || known.size < PATTERNS_MAX;
+    return known.has(pattern) || known.size < MAX_PATTERNS_PER_GROUP;
   }
 
-  /** Why the group refuses the request, or NONE. */
-  errorOf({ memberId, instanceId, epoch, owned, assignor, pattern }: HeartbeatRequest): GroupError {
+  validate({ memberId, instanceId, epoch, owned, assignor, pattern }: HeartbeatRequest): GroupError {
     if (typeof assignor === 'string' && !serverAssignors.has(assignor)) return 'UNSUPPORTED_ASSIGNOR';
-    if (pattern && (this.#host.matchTopics(pattern, []) === undefined || !this.#hasRoomFor(pattern)))
+    if (pattern && (this.#host.matchTopics(pattern, []) === undefined || !this.#acceptsPattern(pattern)))
       return 'INVALID_REGULAR_EXPRESSION';
     const member = this.#members.get(memberId);
-    const holder = this.ofInstance(instanceId);
+    const holder = this.getStatic(instanceId);
     const isTaken = holder !== undefined && holder.id !== memberId;
     if (epoch === 0) {
-      if (isTaken && holder.progress.epoch !== AWAY && holder.profile.classic === null)
+      if (isTaken && holder.progress.epoch !== STATIC_LEAVE_EPOCH && holder.profile.classic === null)
         return 'UNRELEASED_INSTANCE_ID';
       const isFull = this.members.size >= this.#host.groupMaxSize;
       return isFull && member === undefined && holder === undefined ? 'GROUP_MAX_SIZE_REACHED' : 'NONE';
@@ -403,20 +389,20 @@ export class ConsumerGroup {
     if (member === undefined) return 'UNKNOWN_MEMBER_ID';
     const { progress } = member;
     if (epoch < 0 || epoch === progress.epoch) return 'NONE';
-    // The answer with the new epoch may have been lost.
+    // The response with the new epoch may have been lost.
     const isBehind = epoch === progress.previousEpoch && owned !== undefined && holdsAll(progress, owned);
     return isBehind ? 'NONE' : 'FENCED_MEMBER_EPOCH';
   }
 
-  /** A member that joins again has given up all its partitions. */
+  /** A member that rejoins has released all its partitions. */
   #join(request: HeartbeatRequest, nowMs: number): ConsumerMember {
     const { memberId, instanceId, clientId, clientHost } = request;
     const before = this.#members.get(memberId);
     if (before !== undefined) {
-      this.#members.move(before, JUST_JOINED, nowMs);
+      this.#members.setProgress(before, JUST_JOINED, nowMs);
       return before;
     }
-    const holder = this.ofInstance(instanceId);
+    const holder = this.getStatic(instanceId);
     const target = this.#targets.get(holder?.id ?? '');
     if (holder !== undefined) this.#remove(holder);
     const profile = { ...NEW_PROFILE, ...holder?.profile, classic: null, instanceId, clientId, clientHost };
@@ -424,8 +410,8 @@ export class ConsumerGroup {
     this.#put('profile', memberId, profile);
     this.#lastJoinMs = nowMs;
     if (this.members.size === 1) this.#firstJoinMs = nowMs;
-    // A static member that returns takes its partitions back, and nothing changes for the others.
-    if (target === undefined) this.#outdate();
+    // A returning static member takes its partitions back, and nothing changes for the others.
+    if (target === undefined) this.#bumpEpoch();
     else {
       this.#targets.set(memberId, target);
       this.#put('target', memberId, target);
@@ -433,8 +419,8 @@ export class ConsumerGroup {
     return member;
   }
 
-  /** Takes what the member says of itself. What it leaves out has not changed. */
-  #describe(member: ConsumerMember, request: HeartbeatRequest): void {
+  /** Fields that the request omits are unchanged. */
+  #updateProfile(member: ConsumerMember, request: HeartbeatRequest): void {
     const { profile: before } = member;
     const profile: MemberProfile = {
       ...before,
@@ -442,7 +428,7 @@ export class ConsumerGroup {
       clientId: request.clientId,
       clientHost: request.clientHost,
       topics: request.topics ?? before.topics,
-      // An empty pattern ends the subscription to one.
+      // An empty pattern cancels the pattern subscription.
       pattern: (request.pattern ?? before.pattern) || null,
       rebalanceTimeoutMs: request.rebalanceTimeoutMs ?? before.rebalanceTimeoutMs,
       assignor: request.assignor ?? before.assignor,
@@ -455,18 +441,18 @@ export class ConsumerGroup {
       profile.topics.join() === before.topics.join() &&
       profile.pattern === before.pattern &&
       profile.assignor === before.assignor;
-    if (!isSameSubscription) this.#outdate();
+    if (!isSameSubscription) this.#bumpEpoch();
   }
 
   #leave(member: ConsumerMember, epoch: number, nowMs: number): void {
-    if (epoch === AWAY) {
+    if (epoch === STATIC_LEAVE_EPOCH) {
       const progress: MemberProgress = {
         ...member.progress,
         epoch,
         phase: 'waiting',
         revoking: NOTHING_HELD,
       };
-      this.#members.move(member, progress, nowMs);
+      this.#members.setProgress(member, progress, nowMs);
       this.#put('progress', member.id, progress);
       return;
     }
@@ -475,8 +461,8 @@ export class ConsumerGroup {
 
   #removeAll(members: readonly ConsumerMember[], nowMs: number): void {
     for (const member of members) this.#remove(member);
-    this.#outdate();
-    // The offsets of an empty group expire some time after this, also with the next coordinator.
+    this.#bumpEpoch();
+    // Store the time, so that the next coordinator also knows when the empty group's offsets expire.
     if (this.members.size === 0) this.#putTargetEpoch(this.#targetEpoch, nowMs);
   }
 
@@ -490,7 +476,7 @@ export class ConsumerGroup {
   #advance(member: ConsumerMember, owned: TopicPartitions | undefined, nowMs: number): void {
     const progress = this.#nextOf(member, owned);
     if (progress !== member.progress) {
-      this.#members.move(member, progress, nowMs);
+      this.#members.setProgress(member, progress, nowMs);
       this.#put('progress', member.id, progress);
     }
     if (progress.phase !== 'revoking') member.stepEndsMs = Number.POSITIVE_INFINITY;
@@ -505,8 +491,8 @@ export class ConsumerGroup {
     });
   }
 
-  /** Begins a new group epoch: the target does not fit any more. */
-  #outdate(): void {
+  /** Starts a new group epoch, because the target is out of date. */
+  #bumpEpoch(): void {
     if (this.#epoch > this.#targetEpoch) return;
     this.#epoch++;
     this.#putGroup();
@@ -523,6 +509,6 @@ export class ConsumerGroup {
   }
 
   #put<Part extends PartName>(part: Part, member: string, value: PartValue<Part> | null): void {
-    this.#unwritten.put({ kind: 'consumer', group: this.id, part, member, value } as ConsumerRecord);
+    this.#writer.put({ kind: 'consumer', group: this.id, part, member, value } as ConsumerRecord);
   }
 }

@@ -5,11 +5,10 @@ export interface ConsumerMember {
   readonly id: string;
   profile: MemberProfile;
   progress: MemberProgress;
-  /** Whether the member may know a topic. Undefined until this coordinator has heard from the member. */
-  maySee: ((topic: string) => boolean) | undefined;
-  /** When the group removes the member, unless the member is heard before. */
+  /** Undefined until the member's first heartbeat to this coordinator. */
+  mayDescribe: ((topic: string) => boolean) | undefined;
   sessionEndsMs: number;
-  /** The deadline for the member's next step. */
+  /** The deadline for the member's next reconciliation step. */
   stepEndsMs: number;
 }
 
@@ -30,13 +29,13 @@ export const NEW_PROFILE: Omit<MemberProfile, 'clientId' | 'clientHost' | 'insta
   classic: null,
 };
 
-/** The members of one group, found by member id, by the instance id of a static member, or by a partition. */
+/** The members of one group, indexed by member id, instance id and partition. */
 export class ConsumerMembers {
   readonly #byId = new Map<string, ConsumerMember>();
   readonly #idOfInstance = new Map<string, string>();
-  /** Maps `topicId:partition` to the id of the member that has the partition. */
-  readonly #holders = new Map<string, string>();
-  /** How long the session of a member in the newer protocol lasts. */
+  /** Maps `topicId:partition` to the id of the member that owns the partition. */
+  readonly #owners = new Map<string, string>();
+  /** The session timeout, except for classic members, which set their own. */
   readonly #sessionMs: number;
 
   constructor(sessionMs: number) {
@@ -48,12 +47,12 @@ export class ConsumerMembers {
   }
 
   /**
-   * Whether all members with a pattern have said what they may see. After a failover, some have not yet, and
-   * their topics would seem to have changed.
+   * Whether the permissions of all members with a pattern are known. After a failover some are not yet, and
+   * their topics would appear to have changed.
    */
-  get haveSaidRights(): boolean {
-    for (const { profile, maySee } of this.#byId.values())
-      if (profile.pattern !== null && maySee === undefined) return false;
+  get arePermissionsKnown(): boolean {
+    for (const { profile, mayDescribe } of this.#byId.values())
+      if (profile.pattern !== null && mayDescribe === undefined) return false;
     return true;
   }
 
@@ -61,13 +60,13 @@ export class ConsumerMembers {
     return this.#byId.get(id);
   }
 
-  ofInstance(instanceId: string | null): ConsumerMember | undefined {
+  getStatic(instanceId: string | null): ConsumerMember | undefined {
     return this.#byId.get(this.#idOfInstance.get(instanceId ?? '') ?? '');
   }
 
   add(id: string, profile: MemberProfile, nowMs: number): ConsumerMember {
     const ends = { sessionEndsMs: 0, stepEndsMs: Number.POSITIVE_INFINITY };
-    const member: ConsumerMember = { id, profile, progress: JUST_JOINED, maySee: undefined, ...ends };
+    const member: ConsumerMember = { id, profile, progress: JUST_JOINED, mayDescribe: undefined, ...ends };
     this.keepAlive(member, nowMs);
     this.#byId.set(id, member);
     if (profile.instanceId !== null) this.#idOfInstance.set(profile.instanceId, id);
@@ -85,15 +84,15 @@ export class ConsumerMembers {
     member.sessionEndsMs = nowMs + (member.profile.classic?.sessionTimeoutMs ?? this.#sessionMs);
   }
 
-  /** Whether no other member has the partition. */
+  /** Whether no other member owns the partition. */
   isFreeFor({ id }: ConsumerMember, topicId: string, partition: number): boolean {
-    return (this.#holders.get(`${topicId}:${partition}`) ?? id) === id;
+    return (this.#owners.get(`${topicId}:${partition}`) ?? id) === id;
   }
 
-  move(member: ConsumerMember, progress: MemberProgress, nowMs: number): void {
+  setProgress(member: ConsumerMember, progress: MemberProgress, nowMs: number): void {
     this.#release(member.id, member.progress);
     for (const [topicId, partitions] of [...progress.assigned, ...progress.revoking])
-      for (const partition of partitions.keys()) this.#holders.set(`${topicId}:${partition}`, member.id);
+      for (const partition of partitions.keys()) this.#owners.set(`${topicId}:${partition}`, member.id);
     member.progress = progress;
     const isRevoking = progress.phase === 'revoking';
     member.stepEndsMs = isRevoking ? nowMs + member.profile.rebalanceTimeoutMs : Number.POSITIVE_INFINITY;
@@ -102,7 +101,7 @@ export class ConsumerMembers {
   #release(memberId: string, { assigned, revoking }: MemberProgress): void {
     for (const [topicId, partitions] of [...assigned, ...revoking])
       for (const partition of partitions.keys())
-        if (this.#holders.get(`${topicId}:${partition}`) === memberId)
-          this.#holders.delete(`${topicId}:${partition}`);
+        if (this.#owners.get(`${topicId}:${partition}`) === memberId)
+          this.#owners.delete(`${topicId}:${partition}`);
   }
 }

@@ -6,16 +6,16 @@ export const NOTHING_HELD: HeldPartitions = new Map();
 export interface Reconciliation {
   readonly target: TopicPartitions;
   readonly targetEpoch: number;
-  /** The partitions that the member says it has; undefined if it has not said so this time. */
+  /** The partitions that the member reports as owned, or undefined if this heartbeat omits them. */
   readonly owned: TopicPartitions | undefined;
-  /** Whether no other member has the partition. */
+  /** Whether no other member owns the partition. */
   isFree(topicId: string, partition: number): boolean;
 }
 
 /**
- * The next step of a member on its way to the target. The member first gives up what it should no longer
- * have, and then gets what the others have given up. So no partition ever has two members. Returns the same
- * progress if there is no step to take.
+ * Computes a member's next step toward its target. The member first revokes what it should no longer own, and
+ * then gets what the others have revoked, so no partition ever has two owners. Returns the same object if
+ * there is no step to take.
  */
 export function reconcile(before: MemberProgress, to: Reconciliation): MemberProgress {
   const { target, targetEpoch, owned, isFree } = to;
@@ -45,20 +45,19 @@ export function reconcile(before: MemberProgress, to: Reconciliation): MemberPro
     epoch: targetEpoch,
     previousEpoch: before.epoch === targetEpoch ? before.previousEpoch : before.epoch,
     phase,
-    // The same partitions stay the same object: the member is not told again what it has.
+    // Keep the same object if nothing changed, so that the assignment is not sent again.
     assigned: isNew || revoking.size > 0 ? assigned : before.assigned,
     revoking: NOTHING_HELD,
   };
 }
 
-/** Whether a member has all of these partitions. */
 export function holdsAll({ assigned }: MemberProgress, owned: TopicPartitions): boolean {
   for (const [topicId, partitions] of owned)
     if (!partitions.every((partition) => assigned.get(topicId)?.has(partition))) return false;
   return true;
 }
 
-/** Whether a member still has one of the partitions. It does if it has not said what it has. */
+/** Whether the member still owns one of the partitions. It is assumed to if it has not reported any. */
 function hasAny(owned: TopicPartitions | undefined, partitions: HeldPartitions): boolean {
   if (partitions.size === 0) return false;
   if (owned === undefined) return true;

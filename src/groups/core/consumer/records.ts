@@ -4,7 +4,7 @@ import type { GroupProtocol } from '../membership.ts';
 /** Maps a topic id and a partition to the epoch in which the member got that partition. */
 export type HeldPartitions = ReadonlyMap<string, ReadonlyMap<number, number>>;
 
-/** What a member says of itself. */
+/** The metadata that a member sends in its heartbeats. */
 export interface MemberProfile {
   /** Set by a static member, which keeps its partitions when it restarts. */
   readonly instanceId: string | null;
@@ -12,11 +12,11 @@ export interface MemberProfile {
   readonly clientId: string;
   readonly clientHost: string;
   readonly topics: readonly string[];
-  /** Matches the names of further topics. */
+  /** Subscribes to further topics by name pattern. */
   readonly pattern: string | null;
-  /** How long the member may take to give partitions up. */
+  /** How long the member may take to revoke partitions. */
   readonly rebalanceTimeoutMs: number;
-  /** The server's assignor that the member prefers. */
+  /** The server-side assignor that the member prefers. */
   readonly assignor: string | null;
   /** Set for a member that uses the classic protocol. */
   readonly classic: ClassicProfile | null;
@@ -28,24 +28,24 @@ export interface ClassicProfile {
 }
 
 /**
- * stable: the member has all partitions of the target.
- * revoking: it has to give up some partitions before it gets new ones.
- * waiting: others have to give up partitions that it will get.
+ * stable: the member owns all partitions of its target.
+ * revoking: it has to revoke some partitions before it gets new ones.
+ * waiting: other members have yet to revoke partitions that it will get.
  */
 export type MemberPhase = 'stable' | 'revoking' | 'waiting';
 
-/** How far a member has come on its way to the target. */
+/** A member's current assignment, as it converges on the target. */
 export interface MemberProgress {
-  /** -2 for a static member that has left and will return. */
+  /** -2 for a static member that has left temporarily. */
   readonly epoch: number;
   readonly previousEpoch: number;
   readonly phase: MemberPhase;
   readonly assigned: HeldPartitions;
-  /** The partitions that the member still has, but has to give up. */
+  /** The partitions that the member still owns but has to revoke. */
   readonly revoking: HeldPartitions;
 }
 
-/** The parts of a group that are stored, each in records of its own. */
+/** The stored parts of a group. Each has its own record type. */
 interface Parts {
   readonly group: { readonly epoch: number; readonly topicsHash: number };
   readonly targetEpoch: { readonly epoch: number; readonly atMs: number };
@@ -56,7 +56,7 @@ interface Parts {
 
 export type PartName = keyof Parts;
 
-/** `member` is '' in a record of the whole group. Null deletes the part. */
+/** `member` is '' in a group-level record. A null value is a tombstone. */
 export type ConsumerRecord = {
   readonly [Part in PartName]: {
     readonly kind: 'consumer';

@@ -4,7 +4,7 @@ import { sticky } from '../assignors/sticky.ts';
 import type { ConsumerMember } from './consumer-members.ts';
 import type { MemberProfile } from './records.ts';
 
-/** Maps the name of each topic to what groups need to know about it. */
+/** Topic metadata by topic name. */
 export type GroupTopics = ReadonlyMap<
   string,
   { readonly topicId: string; readonly partitions: { readonly length: number } }
@@ -14,8 +14,8 @@ export type GroupTopics = ReadonlyMap<
 export type TopicMatcher = (pattern: string, names: Iterable<string>) => readonly string[] | undefined;
 
 /**
- * The assignors that members can choose, the default first. Both keep partitions where they are as long as
- * the shares allow it.
+ * The assignors that members can choose from, the default first. Both keep partitions in place as far as
+ * balance allows.
  */
 export const serverAssignors: ReadonlyMap<string, Assignor> = new Map([
   ['uniform', sticky],
@@ -24,18 +24,18 @@ export const serverAssignors: ReadonlyMap<string, Assignor> = new Map([
 
 const NO_PARTITIONS: TopicPartitions = new Map();
 
-/** What members subscribe to, resolved with the topics that exist at one moment. */
+/** The members' subscriptions, resolved against the topics that currently exist. */
 export interface Subscriptions {
   /** Maps a topic id to its number of partitions. */
   readonly partitionCounts: ReadonlyMap<string, number>;
   /** Maps a member id to the ids of its topics. */
   readonly ofMember: ReadonlyMap<string, readonly string[]>;
-  /** Changes with the topics that members subscribe to, their partitions, and what a member may not see. */
+  /** Covers the subscribed topics, their partition counts, and the topics hidden from each member. */
   readonly hash: number;
 }
 
 export function resolveSubscriptions(
-  members: Iterable<Pick<ConsumerMember, 'id' | 'profile' | 'maySee'>>,
+  members: Iterable<Pick<ConsumerMember, 'id' | 'profile' | 'mayDescribe'>>,
   topics: GroupTopics,
   matchTopics: TopicMatcher,
 ): Subscriptions {
@@ -43,14 +43,14 @@ export function resolveSubscriptions(
   const ofMember = new Map<string, readonly string[]>();
   const matched = new Map<string, readonly string[]>();
   const hidden: string[] = [];
-  for (const { id, profile, maySee = () => true } of members) {
+  for (const { id, profile, mayDescribe = () => true } of members) {
     const { pattern } = profile;
     if (pattern !== null && !matched.has(pattern))
       matched.set(pattern, matchTopics(pattern, topics.keys()) ?? []);
     const found = matched.get(pattern ?? '') ?? [];
-    const seen = found.filter(maySee);
-    if (seen.length < found.length) hidden.push(`${id}:${seen.join()}`);
-    const names = new Set([...profile.topics, ...seen]);
+    const visible = found.filter(mayDescribe);
+    if (visible.length < found.length) hidden.push(`${id}:${visible.join()}`);
+    const names = new Set([...profile.topics, ...visible]);
     const topicIds: string[] = [];
     for (const name of names) {
       const topic = topics.get(name);
@@ -71,7 +71,7 @@ function hashOf(partitionCounts: ReadonlyMap<string, number>, others: readonly s
   return hash >>> 0;
 }
 
-/** Decides which partitions each member should have. `before` is the previous target. */
+/** Computes the target assignment. `before` is the previous target. */
 export function assignTarget(
   members: Iterable<{ readonly id: string; readonly profile: MemberProfile }>,
   { partitionCounts, ofMember }: Subscriptions,
@@ -86,16 +86,16 @@ export function assignTarget(
   return (serverAssignors.get(assignor) ?? sticky).assign(partitionCounts, subscribers);
 }
 
-/** Whether the target has a topic that only the member's pattern matches, and that the member may not see. */
+/** Whether the target has a topic that only the member's pattern matches and that it may not describe. */
 export function hasForbidden(
   { profile }: Pick<ConsumerMember, 'profile'>,
   target: TopicPartitions,
   topics: GroupTopics,
-  maySee: (topic: string) => boolean,
+  mayDescribe: (topic: string) => boolean,
 ): boolean {
   if (profile.pattern === null || target.size === 0) return false;
   for (const [name, { topicId }] of topics)
-    if (target.has(topicId) && !profile.topics.includes(name) && !maySee(name)) return true;
+    if (target.has(topicId) && !profile.topics.includes(name) && !mayDescribe(name)) return true;
   return false;
 }
 

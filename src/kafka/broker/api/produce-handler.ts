@@ -122,7 +122,7 @@ function faultOf(
   if (isInternalTopic(topic)) return 'INVALID_TOPIC_EXCEPTION';
   if (records === null || records.length === 0) return 'INVALID_RECORD';
   const owner =
-    records.length < BATCH_HEADER_BYTES ? undefined : transactions.givenTo.get(readProducerId(records, 0));
+    records.length < BATCH_HEADER_BYTES ? undefined : transactions.principals.get(readProducerId(records, 0));
   if (owner !== undefined && owner !== client.principal) return 'INVALID_PRODUCER_ID_MAPPING';
   if (readFormat(records, 0) < BATCH_FORMAT) return 'UNSUPPORTED_FOR_MESSAGE_FORMAT';
   // Refuse bytes after the batch. After CORRUPT_MESSAGE, clients would send them again and again.

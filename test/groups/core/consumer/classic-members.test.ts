@@ -66,7 +66,7 @@ function classicGroup(): { coordinator: TestCoordinator; classic: ClassicClient 
   classic.id = joined.memberId;
   classic.generation = joined.generation;
   classic.owned = [0, 1, 2, 3, 4, 5];
-  const assignment = coordinator.shard.groups.get(GROUP);
+  const assignment = coordinator.shard.classicGroups.get(GROUP);
   assert.ok(assignment);
   const member = { memberId: classic.id, instanceId: null, generation: classic.generation };
   const bytes = writeAssignment(new Map([['t', classic.owned]]));
@@ -99,7 +99,7 @@ test('a group moves to the newer protocol while it runs, and back', () => {
   }
   checkShares(numbers(consumer), classic.owned);
   assert.is(classic.owned.length, 3);
-  assert.equal([...coordinator.shard.groups.keys()], []);
+  assert.equal([...coordinator.shard.classicGroups.keys()], []);
   assert.is(coordinator.commit(7, classic.id, classic.generation).answer, 'NONE');
   assert.is(coordinator.commit(7, classic.id, classic.generation + 1).answer, 'ILLEGAL_GENERATION');
   // The next coordinator finds the same group.
@@ -109,8 +109,8 @@ test('a group moves to the newer protocol while it runs, and back', () => {
   checkShares(numbers(consumer), classic.owned);
 
   consumer.beat(TOPICS, { changes: { epoch: -1 } });
-  assert.equal([...coordinator.shard.consumers.keys()], []);
-  const group = coordinator.shard.groups.get(GROUP);
+  assert.equal([...coordinator.shard.consumerGroups.keys()], []);
+  const group = coordinator.shard.classicGroups.get(GROUP);
   assert.is(group?.state, 'joining');
   // Its generation is still valid: it loses nothing before it joins again.
   assert.is(coordinator.heartbeat(classic.id, classic.generation), 'REBALANCE_IN_PROGRESS');
@@ -119,7 +119,7 @@ test('a group moves to the newer protocol while it runs, and back', () => {
   assert.is(joined?.leader, classic.id);
   assert.ok(Number(joined?.generation) > classic.generation);
   coordinator.failOver();
-  assert.equal([...coordinator.shard.groups.keys()], [GROUP]);
+  assert.equal([...coordinator.shard.classicGroups.keys()], [GROUP]);
 });
 
 test('the last member in the newer protocol may also die', () => {
@@ -134,7 +134,7 @@ test('the last member in the newer protocol may also die', () => {
     classic.beat();
   }
   coordinator.pass(2_000);
-  assert.equal([...coordinator.shard.groups.keys()], [GROUP]);
+  assert.equal([...coordinator.shard.classicGroups.keys()], [GROUP]);
 });
 
 test('members that are no consumers keep their group for themselves', () => {
@@ -156,7 +156,7 @@ test('an empty group takes the protocol of its next member, and keeps its offset
   assert.is(consumer.owned.size, 6);
   consumer.beat(TOPICS, { changes: { epoch: -1 } });
   assert.is(new ClassicClient(coordinator).join().answer?.error, 'NONE');
-  assert.equal([...coordinator.shard.consumers.keys()], []);
+  assert.equal([...coordinator.shard.consumerGroups.keys()], []);
   assert.is(coordinator.committed(), 5);
 });
 
@@ -186,7 +186,7 @@ test('a member in the newer protocol that is refused leaves the group as it is',
 test('a member in the classic protocol leaves with its thread, also beside members in the newer one', () => {
   const { coordinator, classic } = classicGroup();
   new ConsumerClient(coordinator, 'new').beat(TOPICS);
-  const members = (): string[] => [...(coordinator.shard.consumers.get(GROUP)?.members.keys() ?? [])];
+  const members = (): string[] => [...(coordinator.shard.consumerGroups.get(GROUP)?.members.keys() ?? [])];
   assert.equal(members(), [classic.id, 'new']);
   coordinator.shard.dropMembers(() => true, coordinator.nowMs);
   assert.equal(members(), []);

@@ -1,7 +1,7 @@
 // A member in the newer protocol as Kafka's clients behave: it takes what it is assigned, gives up what it is not, and says so.
 import type {
-  HeartbeatAnswer,
   HeartbeatRequest,
+  HeartbeatResult,
 } from '../../../../src/groups/core/consumer/consumer-group.ts';
 import type { GroupTopics } from '../../../../src/groups/core/consumer/target.ts';
 import type { GroupError } from '../../../../src/groups/core/membership.ts';
@@ -55,7 +55,7 @@ export class ConsumerState {
   }
 
   /** Takes the answer to the last request; undefined if there was none. Returns whether the member still has its place. */
-  take(answer: HeartbeatAnswer | undefined): boolean {
+  take(answer: HeartbeatResult | undefined): boolean {
     if (answer === undefined || PASSING.includes(answer.error)) {
       this.#mustRepeat = true;
       return true;
@@ -91,7 +91,7 @@ export class ConsumerClient extends ConsumerState {
 
   /** Sends a heartbeat and takes the answer, if it comes at once and is not lost. */
   beat(topics: GroupTopics, options: { isLost?: boolean; changes?: Partial<HeartbeatRequest> } = {}) {
-    const outcome: { answer?: HeartbeatAnswer } = {};
+    const outcome: { answer?: HeartbeatResult } = {};
     const { shard, nowMs } = this.#coordinator;
     shard.consumerHeartbeat(GROUP, this.request(options.changes), topics, nowMs, (answer) => {
       outcome.answer = answer;

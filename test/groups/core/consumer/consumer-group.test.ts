@@ -33,7 +33,9 @@ test('a partition goes to its next member once the one before has given it up', 
   a.beat(TOPICS);
   b.beat(TOPICS);
   assert.is(b.owned.size, 0, 'all are taken');
-  const [usual, soon] = [a, b].map(({ id }) => coordinator.shard.heartbeatMsOf(GROUP, id, coordinator.nowMs));
+  const [usual, soon] = [a, b].map(({ id }) =>
+    coordinator.shard.heartbeatIntervalMs(GROUP, id, coordinator.nowMs),
+  );
   assert.ok(soon < usual, 'it asks again soon');
   const kept = new Set(a.owned);
   a.beat(TOPICS);
@@ -44,7 +46,7 @@ test('a partition goes to its next member once the one before has given it up', 
   b.beat(TOPICS);
   assert.equal(sizes([a, b]), [3, 3]);
   assert.ok([...a.owned].every((each) => kept.has(each)));
-  assert.is(coordinator.shard.consumers.get(GROUP)?.state, 'stable');
+  assert.is(coordinator.shard.consumerGroups.get(GROUP)?.state, 'stable');
 });
 
 test('members choose the assignor range, and one that does not exist is refused', () => {
@@ -77,7 +79,7 @@ test('a pattern finds no topics that the member may not know, also after a failo
     (id) => new ConsumerClient(coordinator, id, { pattern: 'logs\\..' }),
   );
   const beat = (topics: GroupTopics): void => {
-    client.beat(topics, { changes: { maySee: (topic) => topic === 'logs.a' } });
+    client.beat(topics, { changes: { mayDescribe: (topic) => topic === 'logs.a' } });
     assert.ok([...client.owned].every((each) => each.startsWith(idOf('logs.a'))));
   };
   const before = topicsOf({ 'logs.a': 2, 'logs.b': 2 });
@@ -94,7 +96,7 @@ test('a pattern finds no topics that the member may not know, also after a failo
     other.beat(before);
     beat(before);
   }
-  assert.is(coordinator.shard.consumers.get(GROUP)?.epoch, epoch, 'nothing has changed');
+  assert.is(coordinator.shard.consumerGroups.get(GROUP)?.epoch, epoch, 'nothing has changed');
   coordinator.failOver();
   // The other member comes first, when the new coordinator does not know yet what this one may see.
   const after = topicsOf({ 'logs.a': 2, 'logs.b': 2, 'logs.c': 8 });
@@ -138,7 +140,7 @@ test('members may commit with an older epoch what they have had since then', () 
   assert.is(commit(a.epoch - 1, lost), 'STALE_MEMBER_EPOCH');
   assert.is(commit(a.epoch + 1, own), 'STALE_MEMBER_EPOCH');
   assert.is(commit(a.epoch, own, 'x'), 'UNKNOWN_MEMBER_ID');
-  const group = coordinator.shard.consumers.get(GROUP);
+  const group = coordinator.shard.consumerGroups.get(GROUP);
   assert.is(group?.fetchError('a', a.epoch - 1), 'STALE_MEMBER_EPOCH');
   assert.is(group?.fetchError(null, -1), 'NONE');
 });
@@ -189,7 +191,7 @@ test('a group with members cannot be deleted, and an empty one is gone for the n
   client.beat(TOPICS);
   assert.is(coordinator.delete().answer, 'NON_EMPTY_GROUP');
   client.beat(TOPICS, { changes: { epoch: -1 } });
-  assert.is(coordinator.shard.consumers.get(GROUP)?.state, 'empty');
+  assert.is(coordinator.shard.consumerGroups.get(GROUP)?.state, 'empty');
   assert.is(coordinator.delete().answer, 'NONE');
   coordinator.failOver();
   assert.equal(coordinator.shard.ids(), []);
@@ -246,10 +248,10 @@ function play(seed: number): void {
   coordinator.pass(1_000);
   for (let round = 0; round < 15; round++) for (const client of clients) client.beat(topics);
   check();
-  assert.is(coordinator.shard.consumers.get(GROUP)?.state, 'stable', `seed ${seed}`);
+  assert.is(coordinator.shard.consumerGroups.get(GROUP)?.state, 'stable', `seed ${seed}`);
   const owned = clients.flatMap((each) => [...each.owned]);
   const target = clients.flatMap(({ id }) =>
-    [...(coordinator.shard.consumers.get(GROUP)?.targetOf(id) ?? [])].flatMap(([topicId, partitions]) =>
+    [...(coordinator.shard.consumerGroups.get(GROUP)?.targetOf(id) ?? [])].flatMap(([topicId, partitions]) =>
       partitions.map((partition) => `${topicId}:${partition}`),
     ),
   );
@@ -264,12 +266,12 @@ test('members that join together get their partitions together', () => {
     assert.is(client.owned.size, 0, 'others may follow');
     coordinator.nowMs += 20;
   }
-  const heartbeatMs = coordinator.shard.heartbeatMsOf(GROUP, 'a', coordinator.nowMs);
+  const heartbeatMs = coordinator.shard.heartbeatIntervalMs(GROUP, 'a', coordinator.nowMs);
   assert.is(heartbeatMs, 80, 'until 100 ms after the last one has joined');
   coordinator.nowMs += heartbeatMs;
   for (const client of clients) client.beat(TOPICS);
   assert.equal(sizes(clients), [2, 2, 2]);
-  assert.is(coordinator.shard.consumers.get(GROUP)?.epoch, 2);
+  assert.is(coordinator.shard.consumerGroups.get(GROUP)?.epoch, 2);
 });
 
 test('a member that begins alone gets its partitions soon, also if the group was used before', () => {
@@ -277,7 +279,7 @@ test('a member that begins alone gets its partitions soon, also if the group was
   for (const id of ['a', 'b']) {
     const client = new ConsumerClient(coordinator, id);
     client.beat(TOPICS);
-    const heartbeatMs = coordinator.shard.heartbeatMsOf(GROUP, id, coordinator.nowMs);
+    const heartbeatMs = coordinator.shard.heartbeatIntervalMs(GROUP, id, coordinator.nowMs);
     assert.is(heartbeatMs, 25);
     coordinator.nowMs += heartbeatMs;
     client.beat(TOPICS);
@@ -333,7 +335,7 @@ test('a member that joins while its group is being deleted keeps its place, also
   new ConsumerClient(coordinator, 'b').beat(TOPICS);
   while (coordinator.uncommitted > 0) coordinator.settle();
   for (let n = 0; n < 2; n++) {
-    assert.equal([...(coordinator.shard.consumers.get(GROUP)?.members.keys() ?? [])], ['b']);
+    assert.equal([...(coordinator.shard.consumerGroups.get(GROUP)?.members.keys() ?? [])], ['b']);
     coordinator.failOver();
   }
 });

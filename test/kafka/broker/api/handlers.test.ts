@@ -6,7 +6,7 @@ import { errorCode, errorNumber } from '../../../../src/engine/common/errors.ts'
 import type { GroupCoordinator } from '../../../../src/groups/broker/group-coordinator.ts';
 import type { GroupShard } from '../../../../src/groups/core/group-shard.ts';
 import type { GroupError } from '../../../../src/groups/core/membership.ts';
-import { namingTopic } from '../../../../src/groups/core/offset-metadata.ts';
+import { metadataForTopic } from '../../../../src/groups/core/offset-metadata.ts';
 import { consumerSubscription } from '../../../../src/groups/protocol/consumer-protocol.ts';
 import {
   deleteGroups,
@@ -55,8 +55,8 @@ function call<Q extends Fields, A extends Fields>(
   const groups = {
     shardOf,
     shardToRead: shardOf,
-    hasRoomFor: () => true,
-    pauseAfter: () => 0,
+    tryReserve: () => true,
+    throttleMs: () => 0,
     allShards: () => (typeof target === 'string' ? target : [target.shard]),
   } as unknown as GroupCoordinator;
   const client = {
@@ -184,11 +184,11 @@ test('an offset of a topic that was deleted does not count in a new one of its n
     ],
   );
   // A client of Tidemark says itself which topic it has read, also if the broker knows the next one already.
-  call(coordinator, offsetCommit, 9, commitOf(8, namingTopic(old)), clusterWith(next));
+  call(coordinator, offsetCommit, 9, commitOf(8, metadataForTopic(old)), clusterWith(next));
   assert.equal(
     [committed(old), committed(next)],
     [
-      [8, namingTopic(old)],
+      [8, metadataForTopic(old)],
       [-1, ''],
     ],
   );

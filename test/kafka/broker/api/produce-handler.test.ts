@@ -35,7 +35,7 @@ class Leader {
     } as unknown as RemoteContext;
     this.#handler = produceHandler({
       waitingBatches: new Map(),
-      givenTo: new Map(),
+      principals: new Map(),
       ownerOf: () => this.owner,
       join: () => new Promise<ErrorCode>((resolve) => this.joins.push(resolve)),
     } as unknown as TransactionCoordinator);
