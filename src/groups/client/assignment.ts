@@ -1,5 +1,5 @@
 import type { TopicPartitions } from '../core/assignors/assignor.ts';
-import { type FetchedBatch, type FetcherHost, offsetOf, PartitionFetcher } from './partition-feed.ts';
+import { type FetchedBatch, type FetcherHost, offsetOf, PartitionFetcher } from './partition-fetcher.ts';
 import type { StartPosition } from './types.ts';
 
 /** The partitions that a consumer currently reads. Their fetched records are delivered round-robin. */

@@ -20,7 +20,7 @@ import { Delivery, type DeliveryHost, type RunHandler } from './delivery.ts';
 import type { RunOptions } from './failure-policy.ts';
 import { type MemberIdentity, Membership } from './membership.ts';
 import { OffsetStore, REBALANCE_ERRORS, retryDuringRebalance } from './offsets.ts';
-import type { PartitionFetcher } from './partition-feed.ts';
+import type { PartitionFetcher } from './partition-fetcher.ts';
 import type { PartitionProgress } from './progress.ts';
 import { waitForIdle } from './record-runner.ts';
 import { TopicWatch } from './topic-watch.ts';

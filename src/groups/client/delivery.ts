@@ -15,7 +15,7 @@ import {
 } from './failure-policy.ts';
 import type { MemberIdentity } from './membership.ts';
 import type { OffsetStore } from './offsets.ts';
-import type { FetchedBatch } from './partition-feed.ts';
+import type { FetchedBatch } from './partition-fetcher.ts';
 import { RecordRunner } from './record-runner.ts';
 import type { ConsumedBatch, ConsumedRecord, FailedAttempt } from './types.ts';
 

@@ -20,7 +20,7 @@ import type { Assignment } from './assignment.ts';
 import { isPromise } from './failure-policy.ts';
 import type { MemberIdentity } from './membership.ts';
 import type { OffsetStore, PartitionOffset } from './offsets.ts';
-import type { FetchedBatch, PartitionFetcher } from './partition-feed.ts';
+import type { FetchedBatch, PartitionFetcher } from './partition-fetcher.ts';
 import { PartitionProgress } from './progress.ts';
 import type { RecordRunner, WorkBatch } from './record-runner.ts';
 

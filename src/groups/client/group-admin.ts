@@ -22,7 +22,7 @@ import { CoordinatorClient, retryTransient } from '../../rpc/client/coordinator-
 import { CONSUMER_PROTOCOL, decodeAssignment } from '../protocol/consumer-protocol.ts';
 import { consumerGroupDescribe, deleteGroups, describeGroups, listGroups } from '../protocol/groups.ts';
 import { commitOffsets, deleteCommitted, fetchOffsets, type OffsetsByTopic } from './offsets.ts';
-import { positionOf } from './partition-feed.ts';
+import { positionOf } from './partition-fetcher.ts';
 import type {
   GroupDescription,
   GroupListing,

@@ -7,7 +7,7 @@ import type { TopicPartitions } from '../core/assignors/assignor.ts';
 import { metadataForTopic, topicIdIn } from '../core/offset-metadata.ts';
 import { offsetCommit, offsetDelete, offsetFetch } from '../protocol/groups.ts';
 import type { MemberIdentity } from './membership.ts';
-import type { PartitionFetcher } from './partition-feed.ts';
+import type { PartitionFetcher } from './partition-fetcher.ts';
 
 const TIMEOUT_MS = 10_000;
 const RETRY_MS = 20;

@@ -1,7 +1,7 @@
 import type { ReadRecord } from '../../engine/common/types.ts';
 import { systemClock } from '../../engine/platform/clock.ts';
 import { pause } from '../../engine/platform/timers.ts';
-import type { FetchedBatch, PartitionFetcher } from './partition-feed.ts';
+import type { FetchedBatch, PartitionFetcher } from './partition-fetcher.ts';
 import type { PartitionProgress, Ticket } from './progress.ts';
 import type { OrderBy } from './types.ts';
 

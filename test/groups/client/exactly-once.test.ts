@@ -3,7 +3,7 @@ import * as assert from 'uvu/assert';
 import { TidemarkError } from '../../../src/engine/common/errors.ts';
 import type { RecordInput } from '../../../src/engine/common/types.ts';
 import { ExactlyOnce, type ExactlyOnceHost } from '../../../src/groups/client/exactly-once.ts';
-import type { FetchedBatch, PartitionFetcher } from '../../../src/groups/client/partition-feed.ts';
+import type { FetchedBatch, PartitionFetcher } from '../../../src/groups/client/partition-fetcher.ts';
 import { PartitionProgress } from '../../../src/groups/client/progress.ts';
 import type { RecordRunner, WorkBatch } from '../../../src/groups/client/record-runner.ts';
 

@@ -10,7 +10,7 @@ import {
   type FetchedBatch,
   type FetcherHost,
   PartitionFetcher,
-} from '../../../src/groups/client/partition-feed.ts';
+} from '../../../src/groups/client/partition-fetcher.ts';
 import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
 
 const BATCH_RECORDS = 600;

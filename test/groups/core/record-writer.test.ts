@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { GroupError } from '../../../src/groups/core/membership.ts';
-import { RecordWriter } from '../../../src/groups/core/unwritten.ts';
+import { RecordWriter } from '../../../src/groups/core/record-writer.ts';
 
 interface TestRecord {
   readonly value: number | null;

@@ -19,7 +19,7 @@ export const groupFaults: readonly PlantedFault[] = [
   {
     name: 'a member hears of its partitions before that is committed',
     seed: 18,
-    module: 'groups/core/unwritten',
+    module: 'groups/core/record-writer',
     find: 'this.#append(records, (error, atMs) => {',
     replace:
       "for (const each of waiting.splice(0)) each('NONE', nowMs);\n        this.#append(records, (error, atMs) => {",
@@ -27,7 +27,7 @@ export const groupFaults: readonly PlantedFault[] = [
   {
     name: 'a record of a group that could not be written is forgotten',
     seed: 37,
-    module: 'groups/core/unwritten',
+    module: 'groups/core/record-writer',
     find: "error !== 'NONE' && latest !== undefined",
     replace: 'false',
   },

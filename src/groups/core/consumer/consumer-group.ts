@@ -1,6 +1,6 @@
 import type { TopicPartitions } from '../assignors/assignor.ts';
 import type { GroupError } from '../membership.ts';
-import { RecordWriter } from '../unwritten.ts';
+import { RecordWriter } from '../record-writer.ts';
 import { type ConsumerMember, ConsumerMembers, JUST_JOINED, NEW_PROFILE } from './consumer-members.ts';
 import { holdsAll, NOTHING_HELD, reconcile } from './reconcile.ts';
 import type {
