@@ -269,7 +269,7 @@ test('a broker that is being removed gets no new replicas', () =>
     await assertRefused(
       admin.createTopic('v', { replicationFactor: 4 }),
       'INVALID_REPLICATION_FACTOR',
-      /has 3, and 1 that is being emptied/,
+      /has 3, and 1 that is being drained/,
     );
     await cluster.close();
     await removed;

@@ -87,7 +87,7 @@ test('brokers that are fenced, shutting down or dead get no replicas', () => {
   assert.equal(used, new Set([4, 5]));
 });
 
-test('a broker that is being emptied keeps its replicas and gets no new ones', () => {
+test('a broker that is being drained keeps its replicas and gets no new ones', () => {
   const cluster = new TestCluster(3);
   cluster.run(creation({ replicationFactor: 2 }));
   const { replicas } = cluster.partition();
