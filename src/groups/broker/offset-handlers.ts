@@ -239,7 +239,7 @@ const offsetFetchHandler = (coordinator: GroupCoordinator) =>
     respond({ errorCode, topics: committed });
   });
 
-/** Returns committed offsets. With `requireStable`, offsets that a pending transaction may change get an error. */
+/** With `requireStable`, offsets that a pending transaction may change get an error. */
 function fetchCommitted(
   coordinator: GroupCoordinator,
   context: RequestContext,

@@ -44,7 +44,7 @@ test('output whose commit was not answered is not written again after another me
     offsets: { commitIn: () => Promise.resolve(), fetch: () => Promise.resolve(new Map([['t', committed]])) },
     producer: { transaction },
     concurrency: 1,
-    isOver: () => false,
+    isCancelled: () => false,
   } as unknown as ExactlyOnceHost);
   const work = {
     add: ({ fetcher, records, nextOffset }: WorkBatch) => {

@@ -9,21 +9,21 @@ interface TestRecord {
 
 test('a deletion that is committed is not written again because an earlier write has failed', () => {
   const appends: { readonly records: readonly TestRecord[]; done(error: GroupError): void }[] = [];
-  const unwritten = new RecordWriter<TestRecord>(
+  const writer = new RecordWriter<TestRecord>(
     (records, done) => appends.push({ records, done: (error) => done(error, 0) }),
     () => 'key',
   );
   const write = (value: number | null): void => {
-    unwritten.put({ value });
-    unwritten.write(() => undefined, 0);
+    writer.put({ value });
+    writer.write(() => undefined, 0);
   };
   write(1);
   write(null);
   const [first, second] = appends;
   first.done('COORDINATOR_NOT_AVAILABLE');
   second.done('NONE');
-  unwritten.write(() => undefined, 0);
-  assert.equal(unwritten.records, []);
+  writer.write(() => undefined, 0);
+  assert.equal(writer.records, []);
   assert.is(appends.length, 2);
 });
 
