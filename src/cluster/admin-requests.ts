@@ -50,7 +50,7 @@ export class AdminRequests {
 
   async answer(request: AdminRequest): Promise<unknown> {
     checkTransactionsStay(request);
-    const { topicChanges, reassignments, rebalancing } = this.#coordinator;
+    const { topicChanges, reassignments, rebalancer } = this.#coordinator;
     switch (request.type) {
       case 'create-topic':
         return this.#createTopic(request);
@@ -73,7 +73,7 @@ export class AdminRequests {
           request.timeoutMs,
         );
       case 'rebalance':
-        return rebalancing.rebalance({ ...request, throttle: request.throttle ?? this.#throttle });
+        return rebalancer.rebalance({ ...request, throttle: request.throttle ?? this.#throttle });
       case 'list-reassignments':
         return Promise.resolve(reassignments.list());
       case 'cancel-reassignments':
@@ -110,9 +110,9 @@ export class AdminRequests {
   }
 
   async #createTopic(request: TopicRequest): Promise<TopicCreated> {
-    const { topicChanges, provision } = this.#coordinator;
+    const { topicChanges, provisioner } = this.#coordinator;
     const { name, assignments, config, validateOnly, timeoutMs } = request;
-    const defaults = assignments === undefined ? provision.defaults() : {};
+    const defaults = assignments === undefined ? provisioner.defaults() : {};
     const topic = {
       partitions: request.partitions ?? defaults.partitions,
       replicationFactor: request.replicationFactor,
@@ -121,7 +121,7 @@ export class AdminRequests {
       config,
     };
     const created = await (validateOnly === true
-      ? topicChanges.tryCreate(name, topic, timeoutMs)
+      ? topicChanges.validateCreate(name, topic, timeoutMs)
       : topicChanges.create(name, topic, timeoutMs));
     return {
       topicId: created.topicId,
@@ -166,7 +166,7 @@ export class AdminRequests {
     const starts = infos.map(async ({ info, offset }): Promise<[number, number]> => {
       requireLeader(info);
       const request = { type: 'delete-records', partition: info.id, offset, timeoutMs } as const;
-      const answer = this.#coordinator.ask(info.leader, request, timeoutMs + ANSWER_MS);
+      const answer = this.#coordinator.request(info.leader, request, timeoutMs + ANSWER_MS);
       const { error, logStart, hwm } = (await answer.catch((cause: TidemarkError) => {
         this.#requireThere(topic, topicId);
         throw new TidemarkError(cause.code, `${mayComeBack(info)} ${cause.message}`, { cause });

@@ -181,7 +181,7 @@ export function checkedOptions(options: ClusterOptions): CheckedOptions {
       durability,
       config,
       onRecovery,
-      revivesBrokers: requireOneOf('restartBrokers', options.restartBrokers ?? false, [true, false]),
+      restartsBrokers: requireOneOf('restartBrokers', options.restartBrokers ?? false, [true, false]),
       maintenance: options.maintenance,
     },
     config: describeClusterConfig(options.config, config),

@@ -22,7 +22,7 @@ import { BROKER_STOP_TIMEOUT_MS, BROKER_STORE_TIMEOUT_MS } from '../engine/commo
 import { packageFile } from '../engine/common/package-files.ts';
 import type { BrokerMetrics, ClusterStatus, RecoveryReport } from '../engine/common/status-types.ts';
 import type { ReadResult, ReplicaBytes } from '../engine/common/types.ts';
-import { clusterNotices } from '../engine/coordinator/cluster-listener.ts';
+import { clusterNotifications } from '../engine/coordinator/cluster-listener.ts';
 import { Coordinator } from '../engine/coordinator/coordinator.ts';
 import { processEnvironment } from '../engine/coordinator/process-environment.ts';
 import { type DataDirectory, openDataDirectory } from '../engine/data-directory/data-directory.ts';
@@ -115,12 +115,12 @@ export class Cluster extends EventEmitter<ClusterEvents> {
       return this.#answerThread(name, argument);
     });
     this.#processes = processes;
-    this.#unwatch = watchThreads((threadId) => coordinator.attachments.threadEnded(threadId));
+    this.#unwatch = watchThreads((threadId) => coordinator.attachments.threadExited(threadId));
     const notify = (name: string, argument: unknown): void => {
       this.#server.notify(name, argument);
       processes.notify(name, argument);
     };
-    coordinator.listen(clusterNotices(coordinator, notify));
+    coordinator.addListener(clusterNotifications(coordinator, notify));
     this.#monitor = new Monitor(coordinator, () => this.status(), this, monitoring);
   }
 
@@ -539,8 +539,8 @@ export class Cluster extends EventEmitter<ClusterEvents> {
       case 'topic':
         return this.#topicAnswer(argument as string);
       case 'provide':
-        return this.#coordinator.provision
-          .provide(argument as string)
+        return this.#coordinator.provisioner
+          .getOrCreate(argument as string)
           .then(() => this.#topicAnswer(argument as string));
       case 'admin':
         return this.#requests.answer(argument as AdminRequest);

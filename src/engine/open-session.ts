@@ -12,7 +12,7 @@ export async function openLocalSession(
   const metadata: ClientMetadata = {
     known: (name) => coordinator.topics.get(name),
     find: async (name) => coordinator.topics.get(name),
-    provide: (name) => coordinator.provision.provide(name),
+    provide: (name) => coordinator.provisioner.getOrCreate(name),
     names: async () => coordinator.topicNames,
     newProducerId: () => coordinator.newProducerId(),
     processes,
@@ -33,7 +33,7 @@ export async function attachSession(coordinator: Coordinator, session: LocalSess
   const attachment = await attachments.attach();
   const { client } = attachment;
   session.useMemory(arena, module, attachment);
-  coordinator.listen({
+  coordinator.addListener({
     brokerEnded: (broker, incarnation, cause) => session.brokerEnded(broker, incarnation, cause),
     brokerHangs: (broker, incarnation, cause) => session.brokerHangs(broker, incarnation, cause),
     brokerStarted(broker) {
@@ -43,7 +43,7 @@ export async function attachSession(coordinator: Coordinator, session: LocalSess
         () => undefined,
       );
     },
-    linkCut(whose, broker, incarnation, cause) {
+    clientDisconnected(whose, broker, incarnation, cause) {
       if (whose === client) session.brokerEnded(broker, incarnation, cause);
     },
     topicsChanged: () => session.topicsChanged(),

@@ -5,7 +5,7 @@ import type { ClusterListener } from '../engine/coordinator/cluster-listener.ts'
 import { queueMicrotask } from '../engine/platform/clock.ts';
 import type { TopicInfo } from '../engine/shared/client-messages.ts';
 
-/** A partition has another leader, or none. */
+/** A partition has a new leader, or none. */
 export interface LeaderChange {
   readonly topic: string;
   readonly partition: number;
@@ -30,11 +30,11 @@ export interface ClusterEvents {
   broker: [change: BrokerChange];
   leader: [change: LeaderChange];
   isr: [change: IsrChange];
-  /** A broker has found damage in its files, and has repaired it or says what to do. */
+  /** A broker has found corruption in its files. The report says whether it was repaired, or what to do. */
   damage: [report: RecoveryReport];
 }
 
-/** Changes that happened at once, by event. The failure of a broker may concern thousands of partitions. */
+/** Changes that happened together, by event. The failure of a broker may affect thousands of partitions. */
 export type Changes = { readonly [Name in keyof ClusterEvents]?: readonly ClusterEvents[Name][0][] };
 
 const channels = {
@@ -44,36 +44,35 @@ const channels = {
   damage: channel('tidemark:damage'),
 };
 
-/** Receives changes and warnings. */
-export interface ChangeAudience {
+export interface ChangeListener {
   changed(changes: Changes): void;
-  warned(sentence: string): void;
+  warned(message: string): void;
 }
 
 /**
- * Compares what the coordinator announces with what it announced before.
+ * Derives change events by comparing each announcement of the coordinator with the previous one.
  *
  * @internal
  */
-export class ChangeWatch implements ClusterListener {
+export class ChangeTracker implements ClusterListener {
   readonly #known = new Map<string, readonly PartitionInfo[]>();
-  readonly #audience: ChangeAudience;
+  readonly #listener: ChangeListener;
 
-  constructor(topics: ReadonlyMap<string, TopicInfo>, audience: ChangeAudience) {
+  constructor(topics: ReadonlyMap<string, TopicInfo>, listener: ChangeListener) {
     for (const { name, partitions } of topics.values()) this.#known.set(name, partitions);
-    this.#audience = audience;
+    this.#listener = listener;
   }
 
   brokerChanged(change: BrokerChange): void {
-    this.#tell({ broker: [change] });
+    this.#notify({ broker: [change] });
   }
 
-  damaged(report: RecoveryReport): void {
-    this.#tell({ damage: [report] });
+  corruptionFound(report: RecoveryReport): void {
+    this.#notify({ damage: [report] });
   }
 
-  warned(sentence: string): void {
-    this.#audience.warned(sentence);
+  warned(message: string): void {
+    this.#listener.warned(message);
   }
 
   topicsChanged(changed: readonly TopicInfo[], removed: readonly string[]): void {
@@ -85,7 +84,7 @@ export class ChangeWatch implements ClusterListener {
       this.#known.set(topic, partitions);
       for (const info of partitions) {
         const previous = before[info.partition];
-        // Partitions that did not change are the same objects. New ones have no past.
+        // Unchanged partitions are the same objects. New ones have nothing to compare with.
         if (previous === undefined || previous === info) continue;
         const { partition, leader, epoch, isr, replicas, unavailable: reason } = info;
         if (leader !== previous.leader)
@@ -101,22 +100,19 @@ export class ChangeWatch implements ClusterListener {
           isrs.push({ topic, partition, isr, previous: previous.isr, replicas });
       }
     }
-    if (leaders.length + isrs.length > 0) this.#tell({ leader: leaders, isr: isrs });
+    if (leaders.length + isrs.length > 0) this.#notify({ leader: leaders, isr: isrs });
   }
 
-  /**
-   * Tells the audience later, because an error of a user's function must not interrupt the coordinator's
-   * work.
-   */
-  #tell(changes: Changes): void {
-    queueMicrotask(() => this.#audience.changed(changes));
+  /** Deferred, because an error in a user's listener must not interrupt the coordinator. */
+  #notify(changes: Changes): void {
+    queueMicrotask(() => this.#listener.changed(changes));
   }
 
   // brokerChanged() reports these starts too.
   brokerStarted(): void {}
   brokerEnded(): void {}
   brokerHangs(): void {}
-  linkCut(): void {}
+  clientDisconnected(): void {}
 }
 
 /** Passes each change to the user, and to tools that watch the process through diagnostics_channel. */

@@ -10,8 +10,8 @@ export interface Logger {
 }
 
 const LEVELS = ['info', 'warn', 'error'] as const;
-/** How many partitions a line names. The others are only counted. */
-const NAMED_MAX = 10;
+/** How many partitions a log line names. The others are only counted. */
+const MAX_NAMED_PARTITIONS = 10;
 
 export function checkLogger(logger: unknown): Logger | undefined {
   if (logger === undefined) return undefined;
@@ -23,7 +23,7 @@ export function checkLogger(logger: unknown): Logger | undefined {
   );
 }
 
-/** Logs one line for each event that somebody may have to know about, however many partitions it concerns. */
+/** Logs one line per event, however many partitions it affects. */
 export function logChanges(
   logger: Logger,
   { broker = [], leader = [], isr = [], damage = [] }: Changes,
@@ -54,7 +54,7 @@ function logBroker(logger: Logger, { broker, state, previous, reason }: BrokerCh
       logger.error(fields, reason ?? `Broker ${broker} is ${state}.`);
       break;
     case 'running':
-      logger.info(fields, `Broker ${broker} runs.`);
+      logger.info(fields, `Broker ${broker} is running.`);
       break;
     case 'closed':
       logger.info(fields, `Broker ${broker} was stopped.`);
@@ -68,6 +68,8 @@ export function countOf({ length }: readonly unknown[]): string {
 }
 
 function fieldsOf(event: string, changes: readonly (LeaderChange | IsrChange)[]) {
-  const partitions = changes.slice(0, NAMED_MAX).map(({ topic, partition }) => `${topic}-${partition}`);
+  const partitions = changes
+    .slice(0, MAX_NAMED_PARTITIONS)
+    .map(({ topic, partition }) => `${topic}-${partition}`);
   return { event, count: changes.length, partitions };
 }

@@ -18,7 +18,7 @@ export interface MetricRegistry {
 }
 
 /**
- * Offers the metrics of a cluster: as text, and in registries of prom-client.
+ * Exposes the metrics of a cluster as text, and through prom-client registries.
  *
  * @internal
  */
@@ -26,7 +26,8 @@ export class Exposition {
   readonly #reader: ClusterReader;
   readonly #recent = new RecentCounts(RECENT_MS);
   /**
-   * The text of each set of labels. Partitions have the same labels in several metrics, and in each scrape.
+   * Caches the text of each label set. Partitions have the same labels in several metrics, and in each
+   * scrape.
    */
   readonly #labelTexts = new WeakMap<Labels, string>();
   readonly #registries: MetricRegistry[] = [];
@@ -56,23 +57,23 @@ export class Exposition {
     return text;
   }
 
-  /** Adds the metrics to a registry, which asks for their values whenever it is scraped. */
+  /** Adds the metrics to a registry, which collects their values whenever it is scraped. */
   register(registry: MetricRegistry): void {
-    for (const family of metricFamilies) registry.registerMetric(this.#registered(family) as never);
+    for (const family of metricFamilies) registry.registerMetric(this.#toRegistryMetric(family) as never);
     this.#registries.push(registry);
   }
 
-  /** Takes the metrics out of all registries. */
+  /** Removes the metrics from all registries. */
   close(): void {
     for (const registry of this.#registries.splice(0))
       for (const { name } of metricFamilies) registry.removeSingleMetric(name);
   }
 
   /**
-   * Returns a metric in the form that a registry expects. The registry asks all metrics in one turn, so that
+   * Returns a metric in the form that a registry expects. The registry collects all metrics in one tick, so
    * they share one reading.
    */
-  #registered({ name, type, help, samples }: MetricFamily) {
+  #toRegistryMetric({ name, type, help, samples }: MetricFamily) {
     const values = async (): Promise<readonly Sample[]> => samples(await this.#reader.read(), this.#recent);
     return {
       // The registry changes the name for OpenMetrics.
@@ -110,12 +111,12 @@ function isRegistry(registry: unknown): registry is MetricRegistry {
 }
 
 function textOf(labels: Labels): string {
-  const texts = Object.entries(labels).map(([name, value]) => `${name}="${escaped(value)}"`);
+  const texts = Object.entries(labels).map(([name, value]) => `${name}="${escapeLabelValue(value)}"`);
   return texts.length === 0 ? '' : `{${texts.join(',')}}`;
 }
 
 /** Escapes a label's value, because groups may have any name. */
-function escaped(value: string): string {
+function escapeLabelValue(value: string): string {
   return /[\\"\n]/.test(value)
     ? value.replaceAll('\\', '\\\\').replaceAll('"', '\\"').replaceAll('\n', '\\n')
     : value;

@@ -9,7 +9,7 @@ import type { ClusterReading, GroupReading } from './reading.ts';
 
 export interface HealthAnswer {
   readonly ok: boolean;
-  /** A sentence for each problem. Empty if all is well. */
+  /** One message per problem. Empty if all is well. */
   readonly problems: readonly string[];
 }
 
@@ -29,23 +29,25 @@ export interface HealthOptions {
 
 export interface ProblemsOptions {
   /**
-   * A group is a problem if it has committed nothing for this long, although records wait. Default: 300000.
+   * A group is a problem if it has committed nothing for this long, although records are waiting. Default:
+   * 300000.
    */
   readonly idleMs?: number;
 }
 
-/** With less room, a disk may be full before somebody looks. */
-const DISK_LOW_BYTES = 1 << 30;
+/** With less free space, a disk may fill up before an operator reacts. */
+const LOW_DISK_BYTES = 1 << 30;
 const IDLE_MS = 300_000;
 
 /** @internal */
 export function healthOf(coordinator: Coordinator, isOpen: boolean, options: HealthOptions = {}): Health {
   requireOptions('health options', options, ['brokersMin']);
   const brokersMin = requireInteger('brokersMin', options.brokersMin ?? 1, 1, MAX_BROKERS_PER_PROCESS);
-  if (!isOpen) return { live: answer(['The cluster is closed.']), ready: answer(['The cluster is closed.']) };
+  if (!isOpen)
+    return { live: resultOf(['The cluster is closed.']), ready: resultOf(['The cluster is closed.']) };
   const brokers = coordinator.brokers.all.map(({ handle }) => handle);
   const running = brokers.filter(({ state }) => state === 'running').length;
-  // A fenced broker may go on.
+  // A fenced broker may resume.
   const isDown = brokers.every(({ hasEnded, state }) => hasEnded || state === 'offline');
   const dead = isDown ? ['No broker runs.'] : [];
   const problems = [...dead];
@@ -54,25 +56,24 @@ export function healthOf(coordinator: Coordinator, isOpen: boolean, options: Hea
   if (!coordinator.hasQuorum)
     problems.push('Too few voters run, so no topic, leader or in-sync replica can change.');
   const leaderless: PartitionInfo[] = [];
-  const refusing: PartitionInfo[] = [];
+  const underMinIsr: PartitionInfo[] = [];
   for (const { partitions, config } of coordinator.topics.values()) {
     for (const info of partitions) {
       if (info.leader === -1) leaderless.push(info);
-      else if (info.isr.length < config['min.insync.replicas']) refusing.push(info);
+      else if (info.isr.length < config['min.insync.replicas']) underMinIsr.push(info);
     }
   }
   if (leaderless.length > 1) problems.push(`${countOf(leaderless)} no leader.`);
   if (leaderless.length > 0) problems.push(leaderless[0].unavailable as string);
-  if (refusing.length > 0)
+  if (underMinIsr.length > 0)
     problems.push(
-      `${countOf(refusing)} too few in-sync replicas for writes with acks 'all', among them ${nameOf(refusing)}.`,
+      `${countOf(underMinIsr)} too few in-sync replicas for writes with acks 'all', among them ${nameOf(underMinIsr)}.`,
     );
-  return { live: answer(dead), ready: answer(problems) };
+  return { live: resultOf(dead), ready: resultOf(problems) };
 }
 
 /**
- * Describes what needs attention, although the cluster may go on for a while in spite of it: a sentence for
- * each problem, with what to do.
+ * Describes what needs attention, even if the cluster still works: one message per problem, with what to do.
  *
  * @internal
  */
@@ -85,9 +86,9 @@ export function problemsOf(
   const idleMs = requireInteger('idleMs', options.idleMs ?? IDLE_MS, 0);
   const { brokers, topics } = coordinator;
   const partitions = [...topics.values()].flatMap((topic) => topic.partitions);
-  const least = new Map([...topics].map(([name, { config }]) => [name, config['min.insync.replicas']]));
-  const behind = partitions.filter(
-    ({ topic, isr, replicas }) => isr.length >= (least.get(topic) ?? 1) && isr.length < replicas.length,
+  const minIsr = new Map([...topics].map(([name, { config }]) => [name, config['min.insync.replicas']]));
+  const underReplicated = partitions.filter(
+    ({ topic, isr, replicas }) => isr.length >= (minIsr.get(topic) ?? 1) && isr.length < replicas.length,
   );
   // With fewer brokers than replicas, starting brokers would not help.
   const incomplete = partitions.filter(
@@ -95,13 +96,13 @@ export function problemsOf(
   );
   const problems = [
     ...healthOf(coordinator, true).ready.problems,
-    ...brokers.all.flatMap(({ handle }) => whyAway(handle) ?? []),
-    ...fullDisks(coordinator),
-    ...groups.flatMap((group) => whyIdle(group, idleMs) ?? []),
+    ...brokers.all.flatMap(({ handle }) => brokerProblem(handle) ?? []),
+    ...diskProblems(coordinator),
+    ...groups.flatMap((group) => idleGroupProblem(group, idleMs) ?? []),
   ];
-  if (behind.length > 0)
+  if (underReplicated.length > 0)
     problems.push(
-      `${countOf(behind)} replicas that are not in sync, among them ${nameOf(behind)}. They catch up while their brokers run.`,
+      `${countOf(underReplicated)} replicas that are not in sync, among them ${nameOf(underReplicated)}. They catch up while their brokers run.`,
     );
   if (incomplete.length > 0)
     problems.push(
@@ -110,35 +111,37 @@ export function problemsOf(
   return problems;
 }
 
-function fullDisks({ brokers }: Coordinator): string[] {
-  const rooms = new Map(brokers.ids.map((id) => [brokers.roomOf(id).disk, { id, ...brokers.roomOf(id) }]));
-  return [...rooms.values()]
-    .filter(({ freeBytes }) => freeBytes < DISK_LOW_BYTES)
+function diskProblems({ brokers }: Coordinator): string[] {
+  const disks = new Map(
+    brokers.ids.map((id) => [brokers.diskSpaceOf(id).disk, { id, ...brokers.diskSpaceOf(id) }]),
+  );
+  return [...disks.values()]
+    .filter(({ freeBytes }) => freeBytes < LOW_DISK_BYTES)
     .map(
       ({ id, freeBytes }) =>
         `The disk of broker ${id} has ${Math.floor(freeBytes / 2 ** 20)} MiB left. Free some space, or let topics keep less with retention.bytes: brokers whose disk is full go offline.`,
     );
 }
 
-/** Says why a group makes no progress although it has members. */
-function whyIdle({ group, members, partitions }: GroupReading, idleMs: number): string | undefined {
+/** Explains why a group makes no progress although it has members. */
+function idleGroupProblem({ group, members, partitions }: GroupReading, idleMs: number): string | undefined {
   const stuck = partitions.filter(({ lag, idleMs: sinceMs }) => lag > 0 && sinceMs >= idleMs);
   if (members === 0 || stuck.length === 0) return undefined;
   const [{ topic, partition }] = stuck;
   const records = stuck.reduce((sum, { lag }) => sum + lag, 0);
   const minutes = Math.floor(Math.min(...stuck.map(({ idleMs: sinceMs }) => sinceMs)) / 60_000);
-  return `Group '${group}' has committed nothing in ${topic}-${partition} for ${minutes} minutes, and ${records} records wait. Look whether its handler hangs, or fails again and again.`;
+  return `Group '${group}' has committed nothing in ${topic}-${partition} for ${minutes} minutes, and ${records} records wait. Check whether its handler hangs or keeps failing.`;
 }
 
-/** Says why a broker is away, and what to do. Undefined while it runs. */
-function whyAway({ id, state, error, isRevived }: BrokerHandle): string | undefined {
+/** Explains why a broker is down, and what to do. Undefined while it is running. */
+function brokerProblem({ id, state, error, restartsAutomatically }: BrokerHandle): string | undefined {
   switch (state) {
     case 'running':
       return undefined;
     case 'closed':
       return `Broker ${id} is stopped. Start it with cluster.startBroker(${id}), or remove it with cluster.removeBroker(${id}, { reassign: true }).`;
     case 'failed':
-      return `${error} ${isRevived ? 'It starts again by itself.' : `Start it with cluster.startBroker(${id}).`}`;
+      return `${error} ${restartsAutomatically ? 'It restarts automatically.' : `Start it with cluster.startBroker(${id}).`}`;
     default:
       return error ?? `Broker ${id} is ${state}.`;
   }
@@ -148,6 +151,6 @@ function nameOf([{ topic, partition }]: readonly PartitionInfo[]): string {
   return `${topic}-${partition}`;
 }
 
-function answer(problems: readonly string[]): HealthAnswer {
+function resultOf(problems: readonly string[]): HealthAnswer {
   return { ok: problems.length === 0, problems };
 }

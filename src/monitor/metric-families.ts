@@ -1,7 +1,15 @@
-// All metrics for Prometheus. Metrics that Kafka has too have the names that dashboards know: those of the
-// JMX exporter for brokers, and those of kafka_exporter for partitions and groups.
+// All Prometheus metrics. Those that Kafka also has use the names that dashboards know: the JMX exporter's
+// for brokers, and kafka_exporter's for partitions and groups.
 import type { MetricFamily } from './metric-family.ts';
-import { ofBroker, ofCluster, ofGroup, ofPartition, ofReplica, ofTopic, times } from './metric-family.ts';
+import {
+  brokerMetric,
+  clusterMetric,
+  groupMetric,
+  latencyMetric,
+  partitionMetric,
+  replicaMetric,
+  topicMetric,
+} from './metric-family.ts';
 import {
   type BrokerReading,
   type ClusterReading,
@@ -11,69 +19,69 @@ import {
 } from './reading.ts';
 
 export const metricFamilies: readonly MetricFamily[] = [
-  ofCluster(
+  clusterMetric(
     'kafka_brokers',
     'Brokers that run.',
     ({ brokers }) => brokers.filter(({ state }) => state === 'running').length,
   ),
-  ofBroker(
+  brokerMetric(
     'kafka_controller_kafkacontroller_activecontrollercount',
     '1 for the broker whose voter leads the metadata quorum, 0 for the others.',
     ({ id }, { controller }) => Number(id === controller),
   ),
-  ofCluster(
+  clusterMetric(
     'kafka_controller_kafkacontroller_offlinepartitionscount',
     'Partitions without a leader: they can be neither written nor read.',
     ({ partitions }) => partitions.filter(({ leader }) => leader === -1).length,
   ),
-  ofBroker(
+  brokerMetric(
     'kafka_server_replicamanager_underreplicatedpartitions',
     'Partitions that the broker leads, and that lack an in-sync replica.',
     countLed(({ isUnderReplicated }) => isUnderReplicated),
   ),
-  ofBroker(
+  brokerMetric(
     'kafka_server_replicamanager_underminisrpartitioncount',
     'Partitions that the broker leads, and that have too few in-sync replicas for writes with acks all.',
     countLed(({ isUnderMinIsr }) => isUnderMinIsr),
   ),
-  ofBroker(
+  brokerMetric(
     'kafka_server_replicamanager_partitioncount',
     'Replicas on the broker.',
     ({ id }, { partitions }) => partitions.filter(({ replicas }) => replicas.includes(id)).length,
   ),
-  ofBroker(
+  brokerMetric(
     'kafka_server_replicamanager_leadercount',
     'Partitions that the broker leads.',
     countLed(() => true),
   ),
-  ofBroker(
+  brokerMetric(
     'kafka_server_replicamanager_isrshrinks_total',
     'How often the in-sync replicas of a partition that the broker leads became fewer.',
     ({ metrics }) => metrics.counters.isrShrinks,
   ),
-  ofBroker(
+  brokerMetric(
     'kafka_server_replicamanager_isrexpands_total',
     'How often the in-sync replicas of a partition that the broker leads became more.',
     ({ metrics }) => metrics.counters.isrExpansions,
   ),
-  ofTopic(
+  topicMetric(
     'kafka_server_brokertopicmetrics_messagesin_total',
     'Records that the broker has appended as the leader.',
     'recordsIn',
   ),
-  ofTopic(
+  topicMetric(
     'kafka_server_brokertopicmetrics_bytesin_total',
     'Bytes that the broker has appended as the leader, compressed if the producer does that.',
     'bytesIn',
   ),
-  ofTopic(
+  topicMetric(
     'kafka_server_brokertopicmetrics_bytesout_total',
-    'Bytes that consumers have got from the broker.',
+    'Bytes that consumers have fetched from the broker.',
     'bytesOut',
   ),
-  ofTopic(
+  topicMetric(
     'tidemark_topic_records_out_total',
-    'Records that consumers have got from the broker.',
+    'Records that consumers have fetched from the broker.',
     'recordsOut',
   ),
   {
@@ -89,25 +97,25 @@ export const metricFamilies: readonly MetricFamily[] = [
         })),
       ),
   },
-  times(
+  latencyMetric(
     'kafka_network_requestmetrics_totaltimems',
     'request',
-    'Milliseconds until the answer. FetchConsumer and ReceiveJobs may wait for something new.',
+    'Milliseconds until the response. FetchConsumer and ReceiveJobs may wait for something new.',
     ({ measured }) => (measured?.requests ?? []).map(({ api, times: counts }) => [requestName(api), counts]),
   ),
-  times(
+  latencyMetric(
     'tidemark_commit_latency_seconds',
     undefined,
     "From the leader's append of a batch until all in-sync replicas have it.",
     ({ commitTimes }) => [['', commitTimes]],
   ),
-  times(
+  latencyMetric(
     'tidemark_replication_latency_seconds',
     undefined,
     "From the leader's append of a batch until this follower has it.",
     ({ replicationTimes }) => [['', replicationTimes]],
   ),
-  ofReplica(
+  replicaMetric(
     'kafka_server_fetcherlagmetrics_consumerlag',
     'Records that the broker lacks as a follower.',
     ({ partitions }, add) => {
@@ -118,45 +126,45 @@ export const metricFamilies: readonly MetricFamily[] = [
       }
     },
   ),
-  ofBroker(
+  brokerMetric(
     'kafka_server_replicafetchermanager_maxlag',
     'Records that the broker lacks in the partition where it lacks most.',
     ({ id }, reading) => largestLag(reading, id),
   ),
-  ofPartition(
+  partitionMetric(
     'kafka_topic_partition_leader',
     'The broker that leads the partition, -1 if none does.',
     (each) => each.leader,
   ),
-  ofPartition(
+  partitionMetric(
     'kafka_topic_partition_replicas',
     'Replicas of the partition.',
     ({ replicas }) => replicas.length,
   ),
-  ofPartition(
+  partitionMetric(
     'kafka_topic_partition_in_sync_replica',
     'In-sync replicas of the partition.',
     ({ isr }) => isr.length,
   ),
-  ofPartition(
+  partitionMetric(
     'kafka_topic_partition_under_replicated_partition',
     '1 if the partition lacks an in-sync replica.',
     ({ isUnderReplicated }) => Number(isUnderReplicated),
   ),
-  ofPartition(
+  partitionMetric(
     'kafka_topic_partition_leader_is_preferred',
     '1 if the preferred broker leads the partition.',
     ({ leader, replicas }) => Number(leader === replicas[0]),
   ),
-  ofPartition(
+  partitionMetric(
     'kafka_topic_partition_current_offset',
     'The high watermark: the offset after the last committed record.',
     ({ hwm }) => (hwm === -1 ? undefined : hwm),
   ),
-  ofPartition('kafka_topic_partition_oldest_offset', 'The offset of the first record.', ({ logStart }) =>
+  partitionMetric('kafka_topic_partition_oldest_offset', 'The offset of the first record.', ({ logStart }) =>
     logStart === -1 ? undefined : logStart,
   ),
-  ofReplica(
+  replicaMetric(
     'kafka_log_log_size',
     'Bytes of the replica on this broker.',
     ({ brokers, partitionById }, add) => {
@@ -168,12 +176,12 @@ export const metricFamilies: readonly MetricFamily[] = [
       }
     },
   ),
-  ofGroup(
+  groupMetric(
     'kafka_consumergroup_current_offset',
     'The offset that the group has committed, -1 if none.',
     'offset',
   ),
-  ofGroup('kafka_consumergroup_lag', 'Records that the group has not committed yet.', 'lag'),
+  groupMetric('kafka_consumergroup_lag', 'Records that the group has not committed yet.', 'lag'),
   {
     name: 'kafka_consumergroup_members',
     type: 'gauge',
@@ -206,23 +214,23 @@ export const metricFamilies: readonly MetricFamily[] = [
         value: oldestWaitingMs / 1000,
       })),
   },
-  ofCluster(
+  clusterMetric(
     'tidemark_disk_free_bytes',
     'Free bytes on the disk of the data directory.',
     ({ diskFreeBytes }) => diskFreeBytes,
   ),
-  times(
+  latencyMetric(
     'tidemark_event_loop_delay_seconds',
     undefined,
     "By how much the broker's thread is late for its timers.",
     ({ measured }) => (measured === undefined ? [] : [['', measured.loopDelays]]),
   ),
-  ofBroker(
+  brokerMetric(
     'tidemark_heap_bytes',
     "What the broker's thread holds in its JavaScript heap.",
     ({ measured }) => measured?.heapBytes,
   ),
-  ofBroker(
+  brokerMetric(
     'tidemark_buffer_bytes',
     "What the broker's thread holds outside of its heap, shared memory included.",
     ({ measured }) => measured?.bufferBytes,
@@ -231,7 +239,7 @@ export const metricFamilies: readonly MetricFamily[] = [
     name: 'tidemark_client_limit_used',
     type: 'gauge',
     labels: ['broker', 'limit'],
-    help: 'How much of a limit clients in other processes use: at 1, the one that uses most is refused.',
+    help: 'How much of a limit clients in other processes use: at 1, the one that uses most is rejected.',
     samples: ({ brokers }) =>
       brokers.flatMap(({ id, measured }) =>
         Object.entries(measured?.limits ?? {}).map(([limit, value]) => ({

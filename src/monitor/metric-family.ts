@@ -9,7 +9,7 @@ export interface Sample {
   readonly metricName?: string;
 }
 
-/** A metric with all its values. The values are computed when somebody asks for them. */
+/** A metric with all its samples, which are computed on demand. */
 export interface MetricFamily {
   readonly name: string;
   readonly type: 'gauge' | 'counter' | 'summary';
@@ -18,7 +18,7 @@ export interface MetricFamily {
   samples(reading: ClusterReading, recent: RecentCounts): readonly Sample[];
 }
 
-type Of<Subject> = (subject: Subject, reading: ClusterReading) => number | undefined;
+type Measure<Subject> = (subject: Subject, reading: ClusterReading) => number | undefined;
 
 const QUANTILES = [
   ['p50', '0.5'],
@@ -27,8 +27,7 @@ const QUANTILES = [
   ['p999', '0.999'],
 ] as const;
 
-/** Defines a metric with one value for the whole cluster. */
-export function ofCluster(
+export function clusterMetric(
   name: string,
   help: string,
   measure: (reading: ClusterReading) => number | undefined,
@@ -40,8 +39,8 @@ export function ofCluster(
   return { name, type: 'gauge', labels: [], help, samples };
 }
 
-/** Defines a metric with a value for each broker. If its name ends in _total, it only grows. */
-export function ofBroker(name: string, help: string, measure: Of<BrokerReading>): MetricFamily {
+/** A metric whose name ends in _total is a counter. */
+export function brokerMetric(name: string, help: string, measure: Measure<BrokerReading>): MetricFamily {
   const samples = (reading: ClusterReading): Sample[] =>
     reading.brokers.flatMap((broker) => {
       const value = measure(broker, reading);
@@ -50,8 +49,12 @@ export function ofBroker(name: string, help: string, measure: Of<BrokerReading>)
   return { name, type: name.endsWith('_total') ? 'counter' : 'gauge', labels: ['broker'], help, samples };
 }
 
-export function ofPartition(name: string, help: string, measure: Of<PartitionReading>): MetricFamily {
-  // This creates no array for each partition, because there may be very many.
+export function partitionMetric(
+  name: string,
+  help: string,
+  measure: Measure<PartitionReading>,
+): MetricFamily {
+  // Avoids an array per partition, because there may be very many.
   const samples = (reading: ClusterReading): Sample[] => {
     const found: Sample[] = [];
     for (const partition of reading.partitions) {
@@ -63,8 +66,8 @@ export function ofPartition(name: string, help: string, measure: Of<PartitionRea
   return { name, type: 'gauge', labels: ['topic', 'partition'], help, samples };
 }
 
-/** Defines a metric with a value for each replica. `measure` calls `add` with the values. */
-export function ofReplica(
+/** `measure` calls `add` with the value of each replica. */
+export function replicaMetric(
   name: string,
   help: string,
   measure: (
@@ -80,8 +83,8 @@ export function ofReplica(
   return { name, type: 'gauge', labels: ['broker', 'topic', 'partition'], help, samples };
 }
 
-/** Defines a metric that each broker counts for a topic: the sum of its partitions there. */
-export function ofTopic(
+/** A counter per broker and topic: the sum over the topic's partitions on that broker. */
+export function topicMetric(
   name: string,
   help: string,
   counter: 'recordsIn' | 'bytesIn' | 'recordsOut' | 'bytesOut',
@@ -98,8 +101,8 @@ export function ofTopic(
   return { name, type: 'counter', labels: ['broker', 'topic'], help, samples };
 }
 
-/** Defines a metric with a value for each partition that a group reads. */
-export function ofGroup(name: string, help: string, field: 'offset' | 'lag'): MetricFamily {
+/** A gauge for each partition that a group reads. */
+export function groupMetric(name: string, help: string, field: 'offset' | 'lag'): MetricFamily {
   const samples = ({ groups }: ClusterReading): Sample[] =>
     groups.flatMap(({ group, partitions }) =>
       partitions.map((each) => ({
@@ -111,10 +114,10 @@ export function ofGroup(name: string, help: string, field: 'offset' | 'lag'): Me
 }
 
 /**
- * Defines a metric with percentiles of the last minute or two. The count and the sum begin at the start of
- * the broker.
+ * A summary with percentiles of the last minute or two. The count and the sum cover the time since the broker
+ * started.
  */
-export function times(
+export function latencyMetric(
   name: string,
   label: string | undefined,
   help: string,
@@ -126,13 +129,12 @@ export function times(
     Array.from(timesOf(broker)).flatMap(([labelled, counts]): Sample[] => {
       const labels = { broker: String(broker.id), ...(label !== undefined && { [label]: labelled }) };
       const recent = recentOf(`${name} ${broker.incarnation} ${labelled}`, counts);
-      const lately = percentiles(recent);
-      // Without a recent measurement there is nothing to show.
+      const recentPercentiles = percentiles(recent);
       const quantiles = recent.some((count) => count > 0) ? QUANTILES : [];
       const { count, sumMs } = totalOf(counts);
       return [
         ...quantiles.map(([field, quantile]) => {
-          return { labels: { ...labels, quantile }, value: lately[field] / unitMs };
+          return { labels: { ...labels, quantile }, value: recentPercentiles[field] / unitMs };
         }),
         { metricName: `${name}_sum`, labels, value: sumMs / unitMs },
         { metricName: `${name}_count`, labels, value: count },

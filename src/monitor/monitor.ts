@@ -1,8 +1,8 @@
-// Shows people and their tools how a cluster is doing: metrics, events, log lines and health.
+// The observability of a cluster: metrics, events, log lines and health checks.
 import type { EventEmitter } from 'node:events';
 import type { ClusterStatus } from '../engine/common/status-types.ts';
 import type { Coordinator } from '../engine/coordinator/coordinator.ts';
-import { type ChangeAudience, type Changes, ChangeWatch, type ClusterEvents, publish } from './changes.ts';
+import { type ChangeListener, type Changes, ChangeTracker, type ClusterEvents, publish } from './changes.ts';
 import { type Logger, logChanges } from './event-log.ts';
 import { Exposition, type MetricRegistry } from './exposition.ts';
 import { type Health, type HealthOptions, healthOf, type ProblemsOptions, problemsOf } from './health.ts';
@@ -14,7 +14,7 @@ export interface MonitorOptions {
   readonly registry: MetricRegistry | undefined;
 }
 
-export class Monitor implements ChangeAudience {
+export class Monitor implements ChangeListener {
   readonly #coordinator: Coordinator;
   readonly #events: EventEmitter<ClusterEvents>;
   readonly #logger: Logger | undefined;
@@ -35,10 +35,10 @@ export class Monitor implements ChangeAudience {
     this.#reader = new ClusterReader(coordinator, status);
     this.#exposition = new Exposition(this.#reader);
     if (registry !== undefined) this.#exposition.register(registry);
-    // These are the reports of the start.
+    // These reports are from startup.
     if (logger !== undefined && coordinator.recovery.length > 0)
       logChanges(logger, { damage: coordinator.recovery });
-    coordinator.listen(new ChangeWatch(coordinator.topics, this));
+    coordinator.addListener(new ChangeTracker(coordinator.topics, this));
   }
 
   metricsText(): Promise<string> {
@@ -57,7 +57,7 @@ export class Monitor implements ChangeAudience {
     return new TrafficMeter(this.#reader);
   }
 
-  /** Stops reporting. Everything that happens from now on belongs to the end of the cluster. */
+  /** Stops reporting, because all later events are part of the shutdown. */
   close(): void {
     this.#isOpen = false;
     this.#reader.close();
@@ -70,8 +70,8 @@ export class Monitor implements ChangeAudience {
     publish(this.#coordinator.clusterId, changes, this.#events);
   }
 
-  warned(sentence: string): void {
-    if (this.#logger === undefined) process.emitWarning(sentence);
-    else this.#logger.warn({ event: 'warning' }, sentence);
+  warned(message: string): void {
+    if (this.#logger === undefined) process.emitWarning(message);
+    else this.#logger.warn({ event: 'warning' }, message);
   }
 }

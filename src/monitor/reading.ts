@@ -14,8 +14,8 @@ import {
 } from '../engine/shared/measurements.ts';
 import { usableTopics } from './status.ts';
 
-/** How long a broker may take to answer. A broker that hangs is left out. */
-const PATIENCE_MS = 1_000;
+/** A broker that does not respond in time is left out. */
+const MEASURE_TIMEOUT_MS = 1_000;
 
 export type Labels = Readonly<Record<string, string>>;
 
@@ -28,10 +28,7 @@ export interface PartitionReading
   readonly isUnderMinIsr: boolean;
 }
 
-/**
- * The labels of a partition's metrics. They are created once, because their text is the larger part of what
- * Prometheus gets.
- */
+/** The labels of a partition's metrics. They are created once, because their text is most of a scrape. */
 class PartitionLabels {
   readonly own: Labels;
   readonly #onBroker = new Map<number, Labels>();
@@ -53,7 +50,7 @@ class PartitionLabels {
 
 export interface BrokerReading {
   readonly id: number;
-  /** Unique among all runs of all brokers. Counts begin at 0 with each run. */
+  /** Unique across all brokers and restarts. Counters start at 0 with each incarnation. */
   readonly incarnation: number;
   readonly state: ClusterStatus['brokers'][number]['state'];
   readonly metrics: BrokerMetrics;
@@ -77,11 +74,11 @@ export interface GroupReading extends Omit<MeasuredGroup, 'offsets'> {
   }[];
 }
 
-/** All data for the metrics, as it was at one moment. */
+/** A snapshot of all data for the metrics. */
 export interface ClusterReading {
   /** Milliseconds since 1970. */
   readonly atMs: number;
-  /** The same moment, by a clock that never jumps. */
+  /** The same moment on the monotonic clock. */
   readonly nowMs: number;
   readonly controller: number | undefined;
   /** The free bytes on the disk of the data directory. Undefined if there is no directory. */
@@ -94,20 +91,18 @@ export interface ClusterReading {
   readonly queues: readonly Omit<MeasuredQueue, 'partition'>[];
 }
 
-/**
- * Returns how many records a broker lacks as a follower. Without a leader that is unknown, and counts as 0.
- */
+/** Returns a follower's lag in records. Without a leader it is unknown, and counts as 0. */
 export function lagOf({ leader, leo }: PartitionReading, broker: number): number {
   return leader === -1 || leo[broker] === undefined ? 0 : Math.max(0, leo[leader] - leo[broker]);
 }
 
-/** Returns a broker's lag in the partition where it lacks most. */
+/** Returns a broker's largest lag over all partitions. */
 export function largestLag({ partitions }: ClusterReading, broker: number): number {
   return partitions.reduce((most, partition) => Math.max(most, lagOf(partition, broker)), 0);
 }
 
 /**
- * Reads shared memory, and asks each broker once. Callers of the same moment share a reading.
+ * Reads shared memory, and sends one request to each broker. Concurrent callers share a reading.
  *
  * @internal
  */
@@ -139,15 +134,15 @@ export class ClusterReader {
   async #read(): Promise<ClusterReading> {
     const { brokers: registry, topics } = this.#coordinator;
     // All brokers keep their files in one directory.
-    const { freeBytes } = registry.roomOf(registry.ids[0]);
+    const { freeBytes } = registry.diskSpaceOf(registry.ids[0]);
     const diskFreeBytes = Number.isFinite(freeBytes) ? freeBytes : undefined;
     const brokers = await Promise.all(
       registry.all.map(async ({ handle, metrics }): Promise<BrokerReading> => {
         const { id, incarnation, state } = handle;
-        // A fenced broker hangs, unless it is only cut off from the others.
+        // A fenced broker is hung, unless it is only isolated.
         const isReached = handle.isAlive || (state === 'fenced' && handle.messages.areHeld);
-        const answer = isReached ? handle.request({ type: 'measure' }, PATIENCE_MS) : undefined;
-        const measured = (await answer?.catch(() => undefined)) as BrokerMeasurements | undefined;
+        const response = isReached ? handle.request({ type: 'measure' }, MEASURE_TIMEOUT_MS) : undefined;
+        const measured = (await response?.catch(() => undefined)) as BrokerMeasurements | undefined;
         return {
           id,
           incarnation,
@@ -209,10 +204,7 @@ export class ClusterReader {
 
 type ByTopic = ReadonlyMap<string, readonly PartitionReading[]>;
 
-/**
- * Returns the groups. A broker that is no longer a leader may not know that yet, so only the present leader's
- * groups count.
- */
+/** A broker may not know yet that it has lost a leadership, so only the current leader's groups count. */
 function groupsOf(brokers: readonly BrokerReading[], byTopic: ByTopic): GroupReading[] {
   const shards = byTopic.get(OFFSETS_TOPIC) ?? [];
   return brokers.flatMap(({ id, measured }) =>

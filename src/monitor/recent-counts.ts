@@ -4,12 +4,12 @@ interface Entry {
   latestMs: number;
 }
 
-/** After this time, histograms of earlier broker runs are forgotten. */
-const FORGET_AFTER_MS = 600_000;
+/** Histograms of earlier incarnations are evicted after this time. */
+const EVICT_AFTER_MS = 600_000;
 
 /**
- * Returns what histograms have counted lately. They count from the start of their broker, so one slow hour
- * would show in them forever.
+ * Computes the recent part of histograms. They count from the start of their broker, so one slow hour would
+ * show in them forever.
  */
 export class RecentCounts {
   readonly #periodMs: number;
@@ -21,8 +21,8 @@ export class RecentCounts {
   }
 
   /**
-   * Returns the recent counts. `name` must differ for each run of a broker. The first call returns all
-   * counts.
+   * Returns the recent counts. `name` must differ for each incarnation of a broker. The first call returns
+   * all counts.
    */
   of(name: string, counts: Uint32Array, nowMs: number): Uint32Array {
     const entry = this.#entries.get(name) ?? this.#add(name, counts, nowMs);
@@ -37,7 +37,7 @@ export class RecentCounts {
 
   #add(name: string, latest: Uint32Array, latestMs: number): Entry {
     for (const [other, entry] of this.#entries)
-      if (latestMs - entry.latestMs > FORGET_AFTER_MS) this.#entries.delete(other);
+      if (latestMs - entry.latestMs > EVICT_AFTER_MS) this.#entries.delete(other);
     const entry = { before: undefined, latest, latestMs };
     this.#entries.set(name, entry);
     return entry;

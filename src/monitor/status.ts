@@ -52,7 +52,7 @@ export function statusOf(
 export type StorageUse = ReadonlyMap<string, number>;
 
 /**
- * Asks the brokers how large their replicas are. Leaves out brokers that do not answer.
+ * Requests the replica sizes from the brokers. Skips brokers that do not respond.
  *
  * @internal
  */
@@ -70,8 +70,8 @@ export async function storageOf(coordinator: Coordinator): Promise<StorageUse> {
 }
 
 /**
- * Returns the topics as clients find them. A leader that does not run counts as none, even if too few voters
- * run to replace it.
+ * Returns the topics as clients see them. A leader that is not running counts as none, even if there is no
+ * quorum to replace it.
  */
 export function usableTopics({ brokers, topics }: Pick<ClusterStatus, 'brokers' | 'topics'>): TopicStatus[] {
   const running = new Set(brokers.filter(({ state }) => state === 'running').map(({ id }) => id));

@@ -27,7 +27,7 @@ export interface BrokerTraffic extends Rates {
   readonly heapBytes: number;
   /** The longest delay since the meter was last read. */
   readonly eventLoopDelayMs: number;
-  /** How many records the broker lacks as a follower, in the partition where it lags most. */
+  /** The broker's largest lag as a follower, in records. */
   readonly behindRecords: number;
 }
 
@@ -91,7 +91,7 @@ export class TrafficMeter {
         all.count += growth(api, count);
         all.times.push(this.#recent.of(`${api} ${broker.incarnation}`, times, nowMs));
       }
-      return { ...conditionOf(broker, reading, this.#recent), ...ratesOf(broker, reading, growth, topics) };
+      return { ...brokerStatsOf(broker, reading, this.#recent), ...ratesOf(broker, reading, growth, topics) };
     });
     const commits = brokers.map(({ incarnation, commitTimes }) =>
       this.#recent.of(`commits ${incarnation}`, commitTimes, nowMs),
@@ -120,7 +120,7 @@ export class TrafficMeter {
    */
   #growthOf({ incarnation, measured }: BrokerReading, perSecond: number): Growth {
     const before = this.#counters.get(incarnation);
-    // The broker has counted for longer than since the last read.
+    // Its counters cover more than the time since the last read.
     const isOld = before === undefined && this.#counters.has(incarnation);
     const now = new Map<string, number>();
     this.#counters.set(incarnation, measured === undefined ? before : now);
@@ -154,7 +154,7 @@ function ratesOf(
   return rates;
 }
 
-function conditionOf(
+function brokerStatsOf(
   { id, incarnation, measured }: BrokerReading,
   reading: ClusterReading,
   recent: RecentCounts,

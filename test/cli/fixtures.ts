@@ -66,7 +66,11 @@ export async function withDataDirectory(
   const path = mkdtempSync(join(tmpdir(), 'tidemark-cli-'));
   try {
     mkdirSync(join(path, 'broker-1'));
-    const origin = { clusterId: CLUSTER_ID, founders: [{ id: 1, directoryId: VOTER_ID }], isFounding: false };
+    const origin = {
+      clusterId: CLUSTER_ID,
+      initialVoters: [{ id: 1, directoryId: VOTER_ID }],
+      isBootstrapping: false,
+    };
     await writeClusterFile(join(path, 'cluster.json'), origin, false);
     await writeMetadata(join(path, 'broker-1'), options.config ?? {});
     const disk = new FileDisk(path);

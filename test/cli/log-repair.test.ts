@@ -87,7 +87,7 @@ test('a repair keeps the lock of a killed process, so that the next start knows 
     assert.is(await lockHolder(path), undefined);
     const lock = await DirectoryLock.acquire(path);
     assert.is(lock.wasPowerLost, true);
-    await lock.recovered();
+    await lock.markRecovered();
     await lock.leave();
     assert.is((await tidemark('log', 'repair', path)).exitCode, 0);
     const next = await DirectoryLock.acquire(path);

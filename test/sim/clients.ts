@@ -95,7 +95,7 @@ export class Clients {
       { kind: 'propose', node: isForAny ? 0 : leader.self.id, what, data },
       () =>
         isForAny && process !== undefined
-          ? process.quorum.ask(LIMIT_MS, (asked) => asked.propose(data))
+          ? process.quorum.request(LIMIT_MS, (asked) => asked.propose(data))
           : leader.propose(data),
       () => this.#busy.delete(leader),
     );

@@ -1,6 +1,6 @@
 // What the simulator shows to its checkers. Each checker tests one invariant.
 
-import type { Place, Voter } from '../../src/engine/coordinator/metadata/voter.ts';
+import type { LogPosition, Voter } from '../../src/engine/coordinator/metadata/voter.ts';
 import type { Entry, Member, Message, Persist, Snapshot } from '../../src/engine/core/raft/index.ts';
 import type { QuorumState } from '../../src/engine/log/quorum-store.ts';
 import type { Call } from './call.ts';
@@ -42,7 +42,7 @@ export interface Observer {
   stepped?(node: NodeView, voter: Voter): void;
   called?(call: Call): void;
   /** A request of a client has succeeded. */
-  succeeded?(call: Call, place: Place): void;
+  succeeded?(call: Call, place: LogPosition): void;
   failed?(call: Call, isUnknown: boolean): void;
   /** All faults have ended, and the voters have recovered. */
   ended?(): void;

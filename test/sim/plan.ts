@@ -23,7 +23,7 @@ export interface Plan {
   /** Whether voters sync their files. If not, there are no power cuts. */
   readonly isDurable: boolean;
   readonly options: RaftOptions;
-  readonly snapshotEveryEntries: number;
+  readonly snapshotIntervalEntries: number;
   readonly segmentBytes: number;
   readonly driftPercent: number;
   readonly network: {
@@ -67,7 +67,7 @@ export function drawPlan(dice: Dice): Plan {
       tailEntries: dice.pick([0, 2, 20]),
       catchUpTimeoutMs: 3_000,
     },
-    snapshotEveryEntries: dice.pick([3, 10, 40, 10_000]),
+    snapshotIntervalEntries: dice.pick([3, 10, 40, 10_000]),
     segmentBytes: dice.pick([16_384, 1 << 20]),
     driftPercent: dice.pick([0, 0.1, 5]),
     network: {

@@ -140,7 +140,7 @@ export const plantedFaults: readonly PlantedFault[] = [
     name: 'a proposal is acknowledged before it is committed',
     seed: 1,
     module: 'engine/coordinator/metadata/voter',
-    find: 'this.#placed.set(result.index, { term: result.term, request });',
+    find: 'this.#appended.set(result.index, { term: result.term, request });',
     replace: 'request.resolve({ index: result.index, term: result.term });',
   },
   {

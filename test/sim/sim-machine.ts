@@ -1,5 +1,5 @@
 import { MetadataMachine, type PublishedImage } from '../../src/engine/coordinator/metadata/controller.ts';
-import type { Machine } from '../../src/engine/coordinator/metadata/voter.ts';
+import type { StateMachine } from '../../src/engine/coordinator/metadata/voter.ts';
 import type { MetadataImage } from '../../src/engine/core/metadata/image.ts';
 import type { Entry, Snapshot } from '../../src/engine/core/raft/index.ts';
 
@@ -10,7 +10,7 @@ export interface MachineEvents {
 }
 
 /** The metadata machine of the product. It reports what it applies. */
-export class SimMachine implements Machine {
+export class SimMachine implements StateMachine {
   readonly #machine: MetadataMachine;
   readonly #events: MachineEvents;
   /** The last entry that it has applied. */

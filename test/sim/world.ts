@@ -1,7 +1,7 @@
 // The simulated nodes of a quorum, their processes, disks and network.
 
 import { Quorum } from '../../src/engine/coordinator/metadata/quorum.ts';
-import { type Place, ProposalError, type Voter } from '../../src/engine/coordinator/metadata/voter.ts';
+import { type LogPosition, ProposalError, type Voter } from '../../src/engine/coordinator/metadata/voter.ts';
 import type { Configuration, Member, Message } from '../../src/engine/core/raft/index.ts';
 import { DiskError } from '../../src/engine/log/files/disk.ts';
 import { QuorumStore } from '../../src/engine/log/quorum-store.ts';
@@ -260,11 +260,11 @@ export class World implements WorldView {
         clock: process.clock,
         random: () => dice.fraction(),
         options: plan.options,
-        snapshotEveryEntries: plan.snapshotEveryEntries,
+        snapshotIntervalEntries: plan.snapshotIntervalEntries,
         bootstrap: this.bootstrap,
         send: (message) => this.#send(process, message),
-        changed: () => this.#changed(process),
-        failed: ({ id }, cause) => {
+        onChange: () => this.#changed(process),
+        onFailure: ({ id }, cause) => {
           if (!process.isDead) this.#failed(this.node(id), cause);
         },
       });
@@ -304,7 +304,7 @@ export class World implements WorldView {
 
   ask(
     asked: Pick<Call, 'kind' | 'node' | 'what' | 'data'>,
-    request: (call: Call) => Promise<Place>,
+    request: (call: Call) => Promise<LogPosition>,
     answered: (call: Call) => void = () => undefined,
   ): Call {
     const call: Call = { ...asked, id: this.#calls, beganMs: this.nowMs, outcome: 'pending' };

@@ -22,9 +22,9 @@ const PARTITIONS = 8;
 const BROKERS = [1, 2, 3];
 
 const start = (dataDir: string): Promise<Cluster> => Cluster.start({ brokers: 3, dataDir });
-const homeOf = (dataDir: string, broker: number): string => join(dataDir, `broker-${broker}`);
+const logDirOf = (dataDir: string, broker: number): string => join(dataDir, `broker-${broker}`);
 const markerOf = (dataDir: string, broker: number): string =>
-  join(homeOf(dataDir, broker), '.kafka_cleanshutdown');
+  join(logDirOf(dataDir, broker), '.kafka_cleanshutdown');
 
 function markers(dataDir: string): boolean[] {
   return BROKERS.map((broker) => existsSync(markerOf(dataDir, broker)));
@@ -46,7 +46,7 @@ async function killed(dataDir: string): Promise<void> {
 test('if a broker cannot open its checkpoints, only the others are marked as clean', () =>
   withDirectory(async (dataDir) => {
     await killed(dataDir);
-    const file = join(homeOf(dataDir, 1), 'recovery-point-offset-checkpoint');
+    const file = join(logDirOf(dataDir, 1), 'recovery-point-offset-checkpoint');
     const text = readFileSync(file, 'utf8');
     rmSync(file);
     mkdirSync(file);
@@ -85,7 +85,7 @@ test('a start fails with the path of a file or directory that cannot be opened',
   withDirectory(async (dataDir) => {
     await (await start(dataDir)).close();
     for (const name of ['', 'meta.properties', '__cluster_metadata-0/voter-id']) {
-      const path = join(homeOf(dataDir, 1), name);
+      const path = join(logDirOf(dataDir, 1), name);
       renameSync(path, `${dataDir}-aside`);
       // A link to itself cannot be opened, not even by root.
       symlinkSync(path, path);
@@ -107,7 +107,7 @@ for (const remedy of ['the file is restored', 'an unclean election']) {
         await cluster.admin.createTopic('t');
         await cluster.producer().sendBatch('t', numbered(RECORDS));
       });
-      const file = join(homeOf(dataDir, 1), 'meta.properties');
+      const file = join(logDirOf(dataDir, 1), 'meta.properties');
       const text = readFileSync(file, 'utf8');
       const id = /directory\.id=(.*)/.exec(text)?.[1] as string;
       rmSync(file);

@@ -8,21 +8,21 @@ import type { Durability } from '../../engine/common/types.ts';
 import { isInternalTopic } from '../../engine/core/coordinator-partition.ts';
 import {
   openDataDirectory,
-  readIfThere,
-  readOrigin,
+  readClusterFile,
+  readIfExists,
   requireAccess,
 } from '../../engine/data-directory/data-directory.ts';
 import {
-  callHolder,
+  connectToHolder,
+  describeHolder,
   type HolderConnection,
   LockTakenError,
-  nameOf,
   readHolder,
-  whyOutOfReach,
+  unreachableReason,
 } from '../../engine/data-directory/directory-lock.ts';
 import { readSettings } from '../../engine/data-directory/host-settings.ts';
 import { isElsewhere } from '../../engine/data-directory/lock-holder.ts';
-import { invalid, isDirectory, refusal } from '../../engine/data-directory/place.ts';
+import { directoryError, invalidDirectoryError, isDirectory } from '../../engine/data-directory/place.ts';
 import { systemClock } from '../../engine/platform/clock.ts';
 import { newUuid } from '../../engine/platform/random.ts';
 import { pause, timeLimit } from '../../engine/platform/timers.ts';
@@ -232,14 +232,15 @@ export class HostFinder implements ClientMetadata {
     const mayHost = hosts === 'always' || (hosts === 'at first' && isFirst);
     if (isDirectory(path)) {
       requireAccess(path);
-      const origin = readOrigin(path);
+      const origin = readClusterFile(path);
       if (!isFirst) this.#requireSame(origin?.clusterId);
-      const connection = await callHolder(path).catch((cause) => {
-        throw refusal('used', path, cause);
+      const connection = await connectToHolder(path).catch((cause) => {
+        throw directoryError('used', path, cause);
       });
       if (connection !== undefined) return this.#join(connection);
     } else if (!isFirst) this.#requireSame(undefined);
-    else if (!mayHost) throw invalid(`The path ${path} is no directory, or does not exist. ${advice}`);
+    else if (!mayHost)
+      throw invalidDirectoryError(`The path ${path} is no directory, or does not exist. ${advice}`);
     if (!this.session.isOpen) return undefined;
     if (!mayHost) return noHost(path, advice);
     if (isFirst || isPackageUnchanged()) return this.#takeOver(isFirst);
@@ -253,12 +254,14 @@ export class HostFinder implements ClientMetadata {
   #requireSame(clusterId: string | undefined): void {
     if (clusterId === this.#clusterId) return;
     const { path } = this.#settings;
-    throw invalid(`The directory ${path} was deleted or replaced. Put it back, or restart this process.`);
+    throw invalidDirectoryError(
+      `The directory ${path} was deleted or replaced. Put it back, or restart this process.`,
+    );
   }
 
   async #join(connection: HolderConnection): Promise<TidemarkError | undefined> {
     const { path, durability, hostTimeoutMs } = this.#settings;
-    const name = nameOf(connection.holder);
+    const name = describeHolder(connection.holder);
     const host = new RemoteHost(connection, this.session, this.#name);
     this.#joining = host;
     try {
@@ -368,7 +371,7 @@ export class HostFinder implements ClientMetadata {
 /** Brokers load their code from the package's files. After a deploy, these may not fit the code that runs here. */
 function isPackageUnchanged(): boolean {
   try {
-    return JSON.parse(readIfThere(packageFile('tidemark/package.json')) ?? '').version === packageVersion();
+    return JSON.parse(readIfExists(packageFile('tidemark/package.json')) ?? '').version === packageVersion();
   } catch {
     return false;
   }
@@ -378,7 +381,9 @@ function noHost(path: string, advice: string): TidemarkError {
   const holder = readHolder(path);
   if (holder === undefined || !isElsewhere(holder))
     return unavailable(`No process hosts the directory ${path}. ${advice}`);
-  return unavailable(`The directory ${path} is locked by ${nameOf(holder)}. ${whyOutOfReach(holder)}`);
+  return unavailable(
+    `The directory ${path} is locked by ${describeHolder(holder)}. ${unreachableReason(holder)}`,
+  );
 }
 
 function silence(path: string, host: string, forMs: number): string {

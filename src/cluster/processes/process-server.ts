@@ -5,7 +5,7 @@ import type { Processes, ProcessInfo } from '../../engine/common/status-types.ts
 import type { Durability } from '../../engine/common/types.ts';
 import type { ClusterListener } from '../../engine/coordinator/cluster-listener.ts';
 import type { Coordinator } from '../../engine/coordinator/coordinator.ts';
-import type { HostDoor } from '../../engine/data-directory/directory-lock.ts';
+import type { HostSocket } from '../../engine/data-directory/directory-lock.ts';
 import { systemClock } from '../../engine/platform/clock.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import {
@@ -36,7 +36,7 @@ interface Served {
 export class ProcessServer implements ClusterListener {
   /** Read at the start, because a deploy may replace the package's files later. */
   readonly #self = describeThisProcess();
-  readonly #door: HostDoor | undefined;
+  readonly #door: HostSocket | undefined;
   readonly #path: string | undefined;
   readonly #durability: Durability;
   /** Processes that have said hello, and wait for their welcome. */
@@ -49,7 +49,7 @@ export class ProcessServer implements ClusterListener {
   #isClosed = false;
 
   /** Without a door, the cluster has no directory that others could share. */
-  constructor(directory: { readonly door?: HostDoor; readonly path?: string }, durability: Durability) {
+  constructor(directory: { readonly door?: HostSocket; readonly path?: string }, durability: Durability) {
     this.#door = directory.door;
     this.#path = directory.path;
     this.#durability = durability;
@@ -63,7 +63,7 @@ export class ProcessServer implements ClusterListener {
   /** Welcomes the processes, now and later. */
   serve(served: Served): void {
     this.#served = served;
-    served.coordinator.listen(this);
+    served.coordinator.addListener(this);
     void this.#welcome();
   }
 
@@ -178,7 +178,7 @@ export class ProcessServer implements ClusterListener {
   /** Lets a broker open its socket, and announces it. Tries again for as long as this incarnation runs. */
   async #listen(broker: number): Promise<void> {
     const { coordinator } = this.#served as Served;
-    const { secret, brokerSocket } = this.#door as HostDoor;
+    const { secret, brokerSocket } = this.#door as HostSocket;
     const handle = coordinator.brokers.find(broker)?.handle;
     for (let tries = 1; handle?.hasEnded === false && !this.#isClosed; tries++) {
       const { incarnation } = handle;

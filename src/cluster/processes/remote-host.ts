@@ -4,7 +4,7 @@ import { BrokerLink } from '../../engine/client/local/broker-link.ts';
 import type { LocalSession } from '../../engine/client/local/local-session.ts';
 import { errorCodes, TidemarkError } from '../../engine/common/errors.ts';
 import type { Processes } from '../../engine/common/status-types.ts';
-import { type HolderConnection, nameOf } from '../../engine/data-directory/directory-lock.ts';
+import { describeHolder, type HolderConnection } from '../../engine/data-directory/directory-lock.ts';
 import { nowMs, systemClock } from '../../engine/platform/clock.ts';
 import { connectTo } from '../../engine/platform/local-socket.ts';
 import { timeLimit } from '../../engine/platform/timers.ts';
@@ -201,7 +201,7 @@ export class RemoteHost implements Host {
     const link = new BrokerLink(broker, pipe, checksums, nowMs);
     this.#sockets.set(broker, { incarnation, socket });
     pipe.greet(`${holder.secret} ${this.#name}`);
-    session.addLink(link, rack, ` It runs in ${nameOf(holder)}. Is that paused?`);
+    session.addLink(link, rack, ` It runs in ${describeHolder(holder)}. Is that paused?`);
   }
 
   #end(): void {

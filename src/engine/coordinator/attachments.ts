@@ -8,13 +8,10 @@ import type { ClusterEnvironment } from './environment.ts';
 
 const BELL_BYTES = 128;
 
-interface Attached {
+interface AttachedClient {
   readonly bell: number;
   readonly workspace: number;
-  /**
-   * Maps a broker to the client's link. The link to a broker that has ended keeps its memory until the client
-   * has released it.
-   */
+  /** Links by broker id. The link to a stopped broker keeps its memory until the client has released it. */
   readonly endpoints: Map<number, ClientEndpoint>;
   /** Undefined for the main thread. */
   threadId?: number;
@@ -26,8 +23,8 @@ export class Attachments {
   readonly #brokers: BrokerRegistry;
   readonly #sizes: ClusterEnvironment['sizes'];
   readonly #rackOf: (broker: number) => string | null;
-  readonly #byClient = new Map<number, Attached>();
-  #clients = 0;
+  readonly #byClient = new Map<number, AttachedClient>();
+  #lastClientId = 0;
 
   constructor(
     arena: Arena,
@@ -42,14 +39,14 @@ export class Attachments {
   }
 
   /**
-   * Gives a client thread its bell, and a link to every running broker. Waits for a broker that hangs until
-   * it is fenced; the client asks for that link once it learns that the broker is back.
+   * Allocates a bell for a client thread, and a link to every running broker. Waits for a hung broker until
+   * it is fenced; the client requests that link once it learns that the broker is back.
    */
   async attach(threadId?: number): Promise<Attachment> {
-    const client = ++this.#clients;
+    const client = ++this.#lastClientId;
     const bell = this.#arena.allocate(BELL_BYTES);
     const workspace = this.#arena.allocateWorkspace();
-    const attached: Attached = { bell, workspace, endpoints: new Map() };
+    const attached: AttachedClient = { bell, workspace, endpoints: new Map() };
     if (threadId !== undefined) attached.threadId = threadId;
     this.#byClient.set(client, attached);
     const linked = this.#brokers.alive.map((broker) =>
@@ -76,14 +73,14 @@ export class Attachments {
     const broker = this.#brokers.find(id);
     if (attached === undefined || broker === undefined || !broker.handle.isAlive)
       throw new TidemarkError('BROKER_FAILED', `Broker ${id} is not running.`);
-    const before = attached.endpoints.get(id);
-    if (before?.incarnation === broker.handle.incarnation) return before;
-    this.forget(client, id);
+    const previous = attached.endpoints.get(id);
+    if (previous?.incarnation === broker.handle.incarnation) return previous;
+    this.releaseLink(client, id);
     return this.#link(client, attached, broker);
   }
 
-  /** Drops the link to a broker that has ended. The client no longer uses it. */
-  forget(client: number, broker: number): void {
+  /** Releases the link to a stopped broker. The client no longer uses it. */
+  releaseLink(client: number, broker: number): void {
     const attached = this.#byClient.get(client);
     const endpoint = attached?.endpoints.get(broker);
     if (endpoint === undefined || this.#brokers.find(broker)?.handle.incarnation === endpoint.incarnation)
@@ -92,8 +89,8 @@ export class Attachments {
     this.#release(endpoint);
   }
 
-  /** Detaches the clients of a thread that has ended without doing so. */
-  threadEnded(threadId: number): void {
+  /** Detaches the clients of a thread that exited without detaching. */
+  threadExited(threadId: number): void {
     for (const [client, attached] of this.#byClient) {
       if (attached.threadId !== threadId) continue;
       this.ringAll();
@@ -119,7 +116,7 @@ export class Attachments {
 
   async #link(
     client: number,
-    attached: Attached,
+    attached: AttachedClient,
     { handle, addresses }: HostedBroker,
   ): Promise<ClientEndpoint> {
     const endpoint = {
@@ -139,8 +136,8 @@ export class Attachments {
       this.#release(endpoint);
       return;
     }
-    // A broker that hangs may still write to the link: its memory is released when the broker answers, or
-    // ends.
+    // A hung broker may still write to the link, so its memory is released only when the broker responds or
+    // exits.
     const detached = handle.request({ type: 'detach', client }, Number.POSITIVE_INFINITY).then(
       () => this.#release(endpoint),
       () => this.#release(endpoint),
@@ -153,12 +150,12 @@ export class Attachments {
   }
 
   #allocate(clientBell: number, brokerBell: number): LinkAddresses {
-    const shape = {
+    const layout = {
       link: 0,
       requestCapacity: this.#sizes.requestChannelBytes,
       responseCapacity: this.#sizes.responseChannelBytes,
     };
-    const { end } = channelsOf({ ...shape, clientBell, brokerBell });
-    return { ...shape, link: this.#arena.allocate(end), clientBell, brokerBell };
+    const { end } = channelsOf({ ...layout, clientBell, brokerBell });
+    return { ...layout, link: this.#arena.allocate(end), clientBell, brokerBell };
   }
 }

@@ -3,14 +3,14 @@ import type { BrokerRegistry } from './broker-registry.ts';
 
 /**
  * What each broker can be used for: the epoch of its registration, whether it may hold or lead partitions,
- * and which of its logs are usable. Every decision about the metadata asks here.
+ * and which of its logs are usable. Every metadata decision consults this.
  */
 export class BrokerAvailability {
   readonly #brokers: Pick<BrokerRegistry, 'find'>;
   /** Maps a broker to the epoch of its latest registration. */
   readonly #epochs = new Map<number, number>();
   /** Maps a broker to the partitions whose logs it could not open. */
-  readonly #faulty = new Map<number, Set<number>>();
+  readonly #failedLogs = new Map<number, Set<number>>();
   /** Brokers whose replicas are being moved away. A broker is listed once for each such request. */
   readonly #draining: number[] = [];
 
@@ -36,31 +36,30 @@ export class BrokerAvailability {
     return this.#draining.includes(id);
   }
 
-  /** Whether the broker could open its log of that partition. */
   hasLog(id: number, partition: number): boolean {
-    return this.#faulty.get(id)?.has(partition) !== true;
+    return this.#failedLogs.get(id)?.has(partition) !== true;
   }
 
-  /** Notes which logs the broker could open. */
+  /** Records which logs the broker could open. */
   opened(id: number, replicas: Iterable<OpenedReplica>): void {
-    const faulty = this.#faulty.get(id) ?? new Set<number>();
+    const failed = this.#failedLogs.get(id) ?? new Set<number>();
     for (const { id: partition, state } of replicas) {
-      if (state === 'online') faulty.delete(partition);
-      else faulty.add(partition);
+      if (state === 'online') failed.delete(partition);
+      else failed.add(partition);
     }
-    this.#faulty.set(id, faulty);
+    this.#failedLogs.set(id, failed);
   }
 
-  /** Forgets which logs were unusable: the broker starts again and opens all of them anew. */
+  /** A restarted broker opens all of its logs again, so earlier failures no longer count. */
   restarted(id: number): void {
-    this.#faulty.delete(id);
+    this.#failedLogs.delete(id);
   }
 
-  /** The broker gets no new replicas while `act` runs. */
-  async whileDraining<T>(id: number, act: () => Promise<T>): Promise<T> {
+  /** The broker gets no new replicas while `action` runs. */
+  async whileDraining<T>(id: number, action: () => Promise<T>): Promise<T> {
     this.#draining.push(id);
     try {
-      return await act();
+      return await action();
     } finally {
       this.#draining.splice(this.#draining.indexOf(id), 1);
     }

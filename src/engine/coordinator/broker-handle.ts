@@ -21,9 +21,10 @@ import type {
 import type { BrokerThread } from './environment.ts';
 
 /**
- * Requests of clients and administrators. They reach a broker even while it is cut off from the coordinator.
+ * Requests from clients and administrators. They reach a broker even while it is isolated from the
+ * coordinator.
  */
-const UNHELD = new Set<ControlRequest['type']>([
+const ISOLATION_EXEMPT = new Set<ControlRequest['type']>([
   'attach',
   'detach',
   'inspect',
@@ -32,118 +33,108 @@ const UNHELD = new Set<ControlRequest['type']>([
   'close',
 ]);
 
-/**
- * What can happen to a broker: its owner asks for something, its thread reports something, or it falls
- * silent.
- */
 type BrokerEvent =
   | 'joined'
-  | 'silent'
-  | 'heard'
+  | 'missed heartbeats'
+  | 'heartbeat'
   | 'disk failed'
-  | 'leaves'
-  | 'stays'
-  | 'told to end'
-  | 'ended'
-  | 'left down';
+  | 'stop'
+  | 'cancel stop'
+  | 'close'
+  | 'exit'
+  | 'keep down';
 
-/**
- * The states of an incarnation, and how events change them. An event that is not listed for a state is
- * ignored.
- */
-const LIFE: { readonly [state in BrokerState]: { readonly [event in BrokerEvent]?: BrokerState } } = {
-  starting: { joined: 'running', 'disk failed': 'offline', 'told to end': 'closing', ended: 'failed' },
+/** The state machine of an incarnation. An event that is not listed for a state is ignored. */
+const TRANSITIONS: { readonly [state in BrokerState]: { readonly [event in BrokerEvent]?: BrokerState } } = {
+  starting: { joined: 'running', 'disk failed': 'offline', close: 'closing', exit: 'failed' },
   running: {
-    silent: 'fenced',
+    'missed heartbeats': 'fenced',
     'disk failed': 'offline',
-    leaves: 'stopping',
-    'told to end': 'closing',
-    ended: 'failed',
+    stop: 'stopping',
+    close: 'closing',
+    exit: 'failed',
   },
-  fenced: { heard: 'running', 'disk failed': 'offline', 'told to end': 'closing', ended: 'failed' },
-  offline: { 'told to end': 'closing', ended: 'failed' },
+  fenced: { heartbeat: 'running', 'disk failed': 'offline', close: 'closing', exit: 'failed' },
+  offline: { close: 'closing', exit: 'failed' },
   stopping: {
-    stays: 'running',
-    silent: 'fenced',
+    'cancel stop': 'running',
+    'missed heartbeats': 'fenced',
     'disk failed': 'offline',
-    'told to end': 'closing',
-    ended: 'failed',
+    close: 'closing',
+    exit: 'failed',
   },
-  closing: { ended: 'closed' },
+  closing: { exit: 'closed' },
   closed: {},
-  failed: { 'left down': 'closed' },
+  failed: { 'keep down': 'closed' },
 };
 
-interface PendingControl {
+interface PendingRequest {
   resolve(value: unknown): void;
   reject(error: Error): void;
-  /** Whether the answer arrives even while the broker is cut off from the coordinator. */
-  readonly isUnheld: boolean;
-  /** Whether fencing the broker ends the wait for the answer. */
-  readonly isLimited: boolean;
+  /** Whether the response arrives even while the broker is isolated from the coordinator. */
+  readonly isExempt: boolean;
+  /** Fencing the broker rejects only requests with a timeout. */
+  readonly hasTimeout: boolean;
 }
 
-/** Receives the events of a broker's handle. */
 export interface HandleOwner {
-  /** Whether brokers start again by themselves after a failure. */
-  readonly revivesBrokers?: boolean | undefined;
-  changed(broker: BrokerHandle, previous: BrokerState): void;
-  /** The thread has ended unexpectedly. */
-  failed(broker: BrokerHandle, cause: Error): void;
-  noticed(broker: BrokerHandle, notice: BrokerNotice): void;
+  /** Whether failed brokers are restarted automatically. */
+  readonly restartsBrokers?: boolean | undefined;
+  onStateChange(broker: BrokerHandle, previous: BrokerState): void;
+  /** Called when the thread exits unexpectedly. */
+  onFailure(broker: BrokerHandle, cause: Error): void;
+  onNotification(broker: BrokerHandle, notice: BrokerNotice): void;
 }
 
-export interface HandleTools {
+export interface HandleDeps {
   readonly clock: Clock;
   readonly owner: HandleOwner;
   readonly background: Background;
 }
 
-/** The main thread's side of one broker thread: sends it requests, notices its death, ends it. */
+/** The main thread's side of one broker thread: sends it requests, detects its exit, and stops it. */
 export class BrokerHandle {
   readonly id: number;
   /** Unique among the threads of all brokers. Later threads have larger numbers. */
   readonly incarnation: number;
-  /** Resolves when the thread has ended and the pool has finished the broker's tasks. */
+  /** Resolves when the thread has exited and the pool has finished the broker's tasks. */
   readonly exited: Promise<void>;
-  /** Messages that wait while the broker is cut off from the coordinator. */
   readonly messages = new HeldMessages();
   readonly #thread: BrokerThread;
-  /** Resolves when the thread has ended. */
-  readonly #ending: Promise<void>;
+  readonly #threadExit: Promise<void>;
   readonly #clock: Clock;
-  readonly #pending = new Map<number, PendingControl>();
+  readonly #pending = new Map<number, PendingRequest>();
   readonly #owner: HandleOwner;
   readonly #background: Background;
-  /** Tasks that the broker has given to the pool, by the broker's task number. */
+  /** The broker's tasks in the pool, by task number. */
   readonly #tasks = new Map<number, AbortController>();
-  readonly #serving = new Set<Promise<void>>();
-  readonly #stopLimitMs: number;
+  readonly #runningTasks = new Set<Promise<void>>();
+  readonly #stopTimeoutMs: number;
   #state: BrokerState = 'starting';
   #error: string | undefined;
   #diskError: string | undefined;
-  #killedFor: Error | undefined;
+  #killReason: Error | undefined;
   #closing: Promise<void> | undefined;
   #sequence = 0;
 
-  constructor(thread: BrokerThread, data: BrokerThreadData, incarnation: number, tools: HandleTools) {
+  constructor(thread: BrokerThread, data: BrokerThreadData, incarnation: number, deps: HandleDeps) {
     this.id = data.id;
     this.incarnation = incarnation;
     this.#thread = thread;
-    this.#clock = tools.clock;
-    this.#owner = tools.owner;
-    this.#background = tools.background;
-    this.#stopLimitMs = data.home?.isTemporary === false ? BROKER_STORE_TIMEOUT_MS : BROKER_STOP_TIMEOUT_MS;
-    this.#ending = new Promise((resolve) => this.#thread.once('exit', () => resolve()));
+    this.#clock = deps.clock;
+    this.#owner = deps.owner;
+    this.#background = deps.background;
+    this.#stopTimeoutMs = data.home?.isTemporary === false ? BROKER_STORE_TIMEOUT_MS : BROKER_STOP_TIMEOUT_MS;
+    this.#threadExit = new Promise((resolve) => this.#thread.once('exit', () => resolve()));
     // The pool must be done with the broker's files before the next thread opens them.
-    this.exited = this.#ending.then(() => Promise.allSettled(this.#serving)).then(() => undefined);
+    this.exited = this.#threadExit.then(() => Promise.allSettled(this.#runningTasks)).then(() => undefined);
     this.#thread.on('message', (message: ControlReply | BrokerNotice | TaskMessage) => {
-      if ('notice' in message) this.messages.pass(() => this.#take(message));
-      else if ('task' in message) this.#work(message);
-      else this.#settle(message);
+      if ('notice' in message) this.messages.send(() => this.#handleNotification(message));
+      else if ('task' in message) this.#runTask(message);
+      else this.#handleReply(message);
     });
-    this.#thread.on('error', (cause) => this.#ended(cause));
-    this.#thread.on('exit', (code) => this.#ended(new Error(`the thread ended with code ${code}`)));
+    this.#thread.on('error', (cause) => this.#handleExit(cause));
+    this.#thread.on('exit', (code) => this.#handleExit(new Error(`the thread exited with code ${code}`)));
   }
 
   get state(): BrokerState {
@@ -155,27 +146,26 @@ export class BrokerHandle {
     return this.#error;
   }
 
-  /** The code with which the operating system refused to use the disk, such as ENOSPC. */
+  /** The system error code of the disk failure, such as ENOSPC. */
   get diskError(): string | undefined {
     return this.#diskError;
   }
 
-  /** Whether the broker starts again by itself after a failure. */
-  get isRevived(): boolean {
-    return this.#owner.revivesBrokers === true;
+  get restartsAutomatically(): boolean {
+    return this.#owner.restartsBrokers === true;
   }
 
-  /** Whether the thread takes requests, sends heartbeats and has a working disk. */
+  /** Whether the thread accepts requests, sends heartbeats and has a working disk. */
   get isRunning(): boolean {
     return this.#state === 'running' || this.#state === 'stopping';
   }
 
-  /** Whether the thread takes requests. Its disk may have failed. */
+  /** Whether the thread accepts requests. Its disk may have failed. */
   get isAlive(): boolean {
     return this.isRunning || this.#state === 'offline';
   }
 
-  /** Whether the thread has ended, or is about to. */
+  /** Whether the thread has exited, or is about to. */
   get isEnding(): boolean {
     return this.hasEnded || this.#state === 'closing';
   }
@@ -184,42 +174,40 @@ export class BrokerHandle {
     return this.#state === 'failed' || this.#state === 'closed';
   }
 
-  /** The broker has opened its logs and knows the leaders. */
-  ready(): void {
-    this.#note('joined', this.#error);
+  /** Call this when the broker has opened its logs and knows the leaders. */
+  markReady(): void {
+    this.#transition('joined', this.#error);
   }
 
-  /** Marks a broker that is about to stop: it gets no new replicas and hands over its leaderships. */
-  leave(): void {
-    this.#note('leaves', this.#error);
+  /** Marks the broker as stopping: it gets no new replicas and transfers its leaderships. */
+  markStopping(): void {
+    this.#transition('stop', this.#error);
   }
 
-  /** Undoes leave(): the broker is not stopped after all. */
-  stay(): void {
-    this.#note('stays', this.#error);
+  cancelStop(): void {
+    this.#transition('cancel stop', this.#error);
   }
 
   /**
-   * Fences a broker that has missed its heartbeats. It gets no more requests, and open requests with a time
-   * limit are rejected.
+   * Fences a broker that has missed its heartbeats. It gets no more requests, and pending requests with a
+   * timeout are rejected.
    */
   fence(error: string): void {
-    if (!this.#note('silent', error)) return;
-    for (const { reject, isUnheld, isLimited } of this.#pending.values()) {
-      const isReachable = isUnheld && this.messages.areHeld;
-      if (isLimited && !isReachable) reject(new TidemarkError('BROKER_FAILED', error));
+    if (!this.#transition('missed heartbeats', error)) return;
+    for (const { reject, isExempt, hasTimeout } of this.#pending.values()) {
+      const isReachable = isExempt && this.messages.areHeld;
+      if (hasTimeout && !isReachable) reject(new TidemarkError('BROKER_FAILED', error));
     }
   }
 
-  /** Lets the broker take requests again, after its heartbeats have resumed. */
   unfence(): void {
-    this.#note('heard', undefined);
+    this.#transition('heartbeat', undefined);
   }
 
-  /** Resolves when the thread is up, and rejects if it ends before. */
+  /** Resolves when the thread is online, and rejects if it exits first. */
   async started(): Promise<void> {
     const online = new Promise<void>((resolve) => this.#thread.once('online', resolve));
-    const ended = this.#ending.then(() => {
+    const ended = this.#threadExit.then(() => {
       throw new TidemarkError('BROKER_FAILED', this.#error ?? `Broker ${this.id} was stopped before it ran.`);
     });
     await timeLimit(
@@ -235,32 +223,32 @@ export class BrokerHandle {
   }
 
   /**
-   * Sends a request to the broker. With an infinite limit, only the answer or the end of the thread ends the
-   * wait; fencing the broker does not. A broker that is closing gets no more requests. They fail only when
-   * its thread has ended, because callers may then release memory that it uses.
+   * With an infinite timeout, a request waits for the response or the thread's exit, even if the broker is
+   * fenced. Requests to a closing broker are not sent. They fail only once its thread has exited, because
+   * callers may then release memory that it uses.
    */
-  request(request: ControlRequest, limitMs = CONTROL_TIMEOUT_MS): Promise<unknown> {
+  request(request: ControlRequest, timeoutMs = CONTROL_TIMEOUT_MS): Promise<unknown> {
     if (this.hasEnded) {
       return Promise.reject(new TidemarkError('BROKER_FAILED', `Broker ${this.id} is not running.`));
     }
     const sequence = ++this.#sequence;
-    const isUnheld = UNHELD.has(request.type);
-    const isLimited = limitMs < Number.POSITIVE_INFINITY;
-    const answered = new Promise<unknown>((resolve, reject) => {
-      this.#pending.set(sequence, { resolve, reject, isUnheld, isLimited });
+    const isExempt = ISOLATION_EXEMPT.has(request.type);
+    const hasTimeout = timeoutMs < Number.POSITIVE_INFINITY;
+    const response = new Promise<unknown>((resolve, reject) => {
+      this.#pending.set(sequence, { resolve, reject, isExempt, hasTimeout });
     });
     const post = (): void => this.#post(sequence, request);
     if (this.#state !== 'closing') {
-      if (isUnheld) post();
-      else this.messages.pass(post);
+      if (isExempt) post();
+      else this.messages.send(post);
     }
-    const tooLate = () =>
-      new TidemarkError('REQUEST_TIMED_OUT', `Broker ${this.id} did not answer in ${limitMs} ms.`);
-    const limited = isLimited ? timeLimit(this.#clock, answered, limitMs, tooLate) : answered;
-    return limited.finally(() => this.#pending.delete(sequence));
+    const timeoutError = () =>
+      new TidemarkError('REQUEST_TIMED_OUT', `Broker ${this.id} did not respond in ${timeoutMs} ms.`);
+    const result = hasTimeout ? timeLimit(this.#clock, response, timeoutMs, timeoutError) : response;
+    return result.finally(() => this.#pending.delete(sequence));
   }
 
-  /** Asks the thread to end, and terminates it if it does not. */
+  /** Shuts the thread down gracefully, or terminates it after a timeout. */
   close(): Promise<void> {
     if (!this.hasEnded) this.#closing ??= this.#close();
     return this.#closing ?? Promise.resolve();
@@ -269,44 +257,44 @@ export class BrokerHandle {
   async #close(): Promise<void> {
     const isHanging = this.#state === 'fenced' && !this.messages.areHeld;
     // A broker that has not joined yet has acknowledged nothing.
-    const limitMs = this.#state === 'starting' ? BROKER_STOP_TIMEOUT_MS : this.#stopLimitMs;
+    const timeoutMs = this.#state === 'starting' ? BROKER_STOP_TIMEOUT_MS : this.#stopTimeoutMs;
     const closed = this.request({ type: 'close' }, Number.POSITIVE_INFINITY).catch(() => undefined);
-    this.#note('told to end', this.#error);
+    this.#transition('close', this.#error);
     this.messages.drop();
-    const slow = (): Error => new Error('slow');
+    const timeoutError = (): Error => new Error('timed out');
     try {
-      if (isHanging) throw slow();
-      await timeLimit(this.#clock, closed, limitMs, slow);
-      // The broker's files are in order now, whatever still keeps the thread alive.
-      await timeLimit(this.#clock, this.#ending, BROKER_EXIT_TIMEOUT_MS, slow);
+      if (isHanging) throw timeoutError();
+      await timeLimit(this.#clock, closed, timeoutMs, timeoutError);
+      // The broker's files are closed cleanly now, whatever still keeps the thread alive.
+      await timeLimit(this.#clock, this.#threadExit, BROKER_EXIT_TIMEOUT_MS, timeoutError);
     } catch {
       await this.#thread.terminate();
     }
   }
 
-  /** Counts a crashed broker as stopped, because nobody wants it to run. */
-  leaveDown(): void {
-    this.#note('left down', undefined);
+  /** Counts a crashed broker as stopped, because it is not meant to run. */
+  markStopped(): void {
+    this.#transition('keep down', undefined);
   }
 
-  /** Ends the thread at once, as a crash would. The status shows `reason`. */
+  /** Terminates the thread, as a crash would. The status shows `reason`. */
   async kill(reason?: Error): Promise<void> {
-    this.#killedFor ??= reason;
+    this.#killReason ??= reason;
     await this.#thread.terminate();
     await this.exited;
   }
 
   /**
-   * Changes the state; nothing else does. Returns whether it has changed. `error` says why the broker is in
-   * its new state.
+   * The only place that changes the state. Returns whether it changed. `error` is the reason for the new
+   * state.
    */
-  #note(event: BrokerEvent, error: string | undefined): boolean {
+  #transition(event: BrokerEvent, error: string | undefined): boolean {
     const previous = this.#state;
-    const state = LIFE[previous][event];
+    const state = TRANSITIONS[previous][event];
     if (state === undefined) return false;
     this.#state = state;
     this.#error = error;
-    this.#owner.changed(this, previous);
+    this.#owner.onStateChange(this, previous);
     return true;
   }
 
@@ -318,36 +306,36 @@ export class BrokerHandle {
     try {
       this.#thread.postMessage({ sequence, request }, [request.port]);
     } catch {
-      // The new peer ended while this message was held back, and its port cannot be transferred any more.
+      // The new peer exited while this message was held back, so its port can no longer be transferred.
       this.#thread.postMessage({ sequence, request: { ...request, port: undefined } });
     }
   }
 
-  #take(notice: BrokerNotice): void {
+  #handleNotification(notice: BrokerNotice): void {
     if (notice.notice === 'disk-failed') {
-      this.#error = `${notice.message} ${remedyOf(notice, this.id, this.isRevived)}`;
+      this.#error = `${notice.message} ${remedyOf(notice, this.id, this.restartsAutomatically)}`;
       this.#diskError = notice.code;
-      this.#note('disk failed', this.#error);
+      this.#transition('disk failed', this.#error);
     }
-    this.#owner.noticed(this, notice);
+    this.#owner.onNotification(this, notice);
   }
 
-  /** Runs a task of the broker in the pool. A reply to a thread that has ended is lost. */
-  #work(message: TaskMessage): void {
+  /** Runs a task of the broker in the pool. A reply to a thread that has exited is lost. */
+  #runTask(message: TaskMessage): void {
     const post = (reply: TaskReply): void => this.#thread.postMessage(reply);
-    const serving: Promise<void> = this.#background
+    const running: Promise<void> = this.#background
       .serve(message, this.#tasks, post)
-      .finally(() => this.#serving.delete(serving));
-    this.#serving.add(serving);
+      .finally(() => this.#runningTasks.delete(running));
+    this.#runningTasks.add(running);
   }
 
-  #settle(reply: ControlReply): void {
+  #handleReply(reply: ControlReply): void {
     const pending = this.#pending.get(reply.sequence);
-    if (pending === undefined || pending.isUnheld) this.#answer(pending, reply);
-    else this.messages.pass(() => this.#answer(this.#pending.get(reply.sequence), reply));
+    if (pending === undefined || pending.isExempt) this.#settleRequest(pending, reply);
+    else this.messages.send(() => this.#settleRequest(this.#pending.get(reply.sequence), reply));
   }
 
-  #answer(pending: PendingControl | undefined, reply: ControlReply): void {
+  #settleRequest(pending: PendingRequest | undefined, reply: ControlReply): void {
     if (reply.error !== undefined) {
       const { code = 'BROKER_FAILED', error } = reply;
       pending?.reject(new TidemarkError(code, `Broker ${this.id}: ${error}`));
@@ -356,25 +344,22 @@ export class BrokerHandle {
     }
   }
 
-  #ended(reason: Error): void {
+  #handleExit(reason: Error): void {
     for (const task of this.#tasks.values()) task.abort();
     this.messages.drop();
     if (this.hasEnded) return;
     const isExpected = this.#state === 'closing';
-    const cause = this.#killedFor ?? reason;
-    const sentence = `Broker ${this.id} has ended: ${cause.message.replace(/\.?$/, '.')}`;
-    const error = new TidemarkError('BROKER_FAILED', sentence, { cause });
-    this.#note('ended', isExpected ? this.#error : error.message);
+    const cause = this.#killReason ?? reason;
+    const message = `Broker ${this.id} has ended: ${cause.message.replace(/\.?$/, '.')}`;
+    const error = new TidemarkError('BROKER_FAILED', message, { cause });
+    this.#transition('exit', isExpected ? this.#error : error.message);
     for (const pending of this.#pending.values()) pending.reject(error);
     this.#pending.clear();
-    if (!isExpected) this.#owner.failed(this, error);
+    if (!isExpected) this.#owner.onFailure(this, error);
   }
 }
 
-/**
- * Messages between the coordinator and a broker. While the two are cut off from each other, they wait here,
- * in order.
- */
+/** Queues the messages between the coordinator and a broker, in order, while the broker is isolated. */
 export class HeldMessages {
   #waiting: (() => void)[] | undefined;
 
@@ -383,7 +368,7 @@ export class HeldMessages {
   }
 
   /** Delivers a message now, or after release(). */
-  pass(deliver: () => void): void {
+  send(deliver: () => void): void {
     if (this.#waiting === undefined) deliver();
     else this.#waiting.push(deliver);
   }
@@ -398,7 +383,6 @@ export class HeldMessages {
     for (const deliver of waiting ?? []) deliver();
   }
 
-  /** Drops the waiting messages of a broker that has ended. */
   drop(): void {
     if (this.#waiting !== undefined) this.#waiting = [];
   }

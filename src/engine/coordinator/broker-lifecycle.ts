@@ -14,93 +14,90 @@ import { Alarm, pause } from '../platform/timers.ts';
 import type { BrokerAvailability } from './broker-availability.ts';
 import type { BrokerHandle } from './broker-handle.ts';
 import type { BrokerRegistry } from './broker-registry.ts';
-import { BrokerStart, type StartNeeds } from './broker-start.ts';
+import { BrokerStarter, type BrokerStarterDeps } from './broker-start.ts';
 import type { Metadata } from './metadata/metadata.ts';
 import type { PartitionChanges } from './partition-changes.ts';
 
-/** How often to check whether a stopping broker still leads partitions. */
-const SHUT_DOWN_LOOK_MS = 50;
-/** How often to check whether a broker has to be started again. */
-const REVIVE_LOOK_MS = 1_000;
-/** The pause between attempts to start a broker again doubles each time, up to this. */
-const REVIVE_PAUSE_MAX_MS = 60_000;
-/** After this time without an attempt, the pauses are short again. */
-const REVIVE_FORGET_MS = 600_000;
+const SHUTDOWN_POLL_MS = 50;
+const RESTART_POLL_MS = 1_000;
+/** The delay between restart attempts doubles each time, up to this. */
+const MAX_RESTART_BACKOFF_MS = 60_000;
+/** The backoff is reset after this long without an attempt. */
+const RESTART_BACKOFF_RESET_MS = 600_000;
 
-interface Needs extends StartNeeds {
+interface Deps extends BrokerStarterDeps {
   /** A broker without a heartbeat for this long is fenced. */
   readonly sessionMs: number;
 }
 
-/** What callers want from one broker, and what is under way for it. */
-interface Life {
-  /** What the latest call has asked for. */
-  wanted: 'up' | 'down' | 'removed';
-  /** How many calls have ended the broker. A start that began before the latest of them is given up. */
-  ends: number;
+/** The desired state of one broker, and the operations in progress for it. */
+interface LifecycleState {
+  /** Set by the latest call. */
+  desired: 'up' | 'down' | 'removed';
+  /** Counts the calls that stopped the broker. A start that began before the latest of them is cancelled. */
+  stops: number;
   /** The incarnation that is being started. */
   starting: BrokerHandle | undefined;
-  /** The latest of the broker's steps, which run one after the other, and how many have not ended. */
-  last: Promise<unknown>;
-  steps: number;
-  /** Attempts to start the broker again after a failure. */
-  revivals: { readonly count: number; readonly atMs: number };
+  /** The tail of the broker's queue of operations. */
+  tail: Promise<unknown>;
+  pendingOperations: number;
+  /** Automatic restart attempts. */
+  restarts: { readonly count: number; readonly atMs: number };
 }
 
 /**
- * Starts, stops, adds and removes brokers in a running cluster. Starts failed brokers again, and fences those
- * that hang. The state of an incarnation is in its BrokerHandle.
+ * Starts, stops, adds and removes brokers in a running cluster, restarts failed ones, and fences hung ones.
+ * The state of an incarnation is in its BrokerHandle.
  *
- * The steps of one broker run one after the other, in the order of the calls, and never wait for those of
- * another broker. A call that ends a broker gives up its start instead of waiting for it. So it ends in
- * bounded time, whatever was under way.
+ * The operations on one broker run serially, in call order, and never wait for those on another broker. A
+ * call that stops a broker cancels its start instead of waiting for it, so it completes in bounded time.
  */
 export class BrokerLifecycle {
-  readonly #cluster: Needs;
+  readonly #deps: Deps;
   readonly #directory: DataDirectory;
   readonly #metadata: Metadata;
   readonly #brokers: BrokerRegistry;
   readonly #availability: BrokerAvailability;
   readonly #changes: PartitionChanges;
-  readonly #start: BrokerStart;
-  readonly #watch: HeartbeatWatch;
-  readonly #lives = new Map<number, Life>();
-  #stopReviving = (): void => undefined;
+  readonly #starter: BrokerStarter;
+  readonly #heartbeats: HeartbeatMonitor;
+  readonly #states = new Map<number, LifecycleState>();
+  #stopAutoRestart = (): void => undefined;
 
-  constructor(cluster: Needs) {
-    this.#cluster = cluster;
-    this.#directory = cluster.directory;
-    this.#metadata = cluster.metadata;
-    this.#brokers = cluster.brokers;
-    this.#availability = cluster.availability;
-    this.#changes = cluster.changes;
-    this.#start = new BrokerStart(cluster);
-    this.#watch = new HeartbeatWatch({
-      clock: cluster.clock,
-      brokers: cluster.brokers,
-      sessionMs: cluster.sessionMs,
-      hangs: (broker, reason) => this.#hangs(broker, reason),
-      woke: (broker) => this.#woke(broker),
+  constructor(deps: Deps) {
+    this.#deps = deps;
+    this.#directory = deps.directory;
+    this.#metadata = deps.metadata;
+    this.#brokers = deps.brokers;
+    this.#availability = deps.availability;
+    this.#changes = deps.changes;
+    this.#starter = new BrokerStarter(deps);
+    this.#heartbeats = new HeartbeatMonitor({
+      clock: deps.clock,
+      brokers: deps.brokers,
+      sessionMs: deps.sessionMs,
+      onHang: (broker, reason) => this.#handleHang(broker, reason),
+      onResume: (broker) => this.#handleResume(broker),
     });
   }
 
-  /** Ends a broker's thread as a crash would. Resolves when other brokers lead its partitions. */
+  /** Terminates a broker's thread as a crash would. Resolves when other brokers lead its partitions. */
   async kill(id: number): Promise<void> {
     const replaced = this.#kill(id, 'down');
-    return this.#step(id, replaced);
+    return this.#enqueue(id, replaced);
   }
 
   /**
-   * Ends the thread now, because the step under way may wait for it. The returned function waits until other
-   * brokers lead its partitions.
+   * Terminates the thread now, because the operation in progress may be waiting for it. The returned function
+   * waits until other brokers lead its partitions.
    */
-  #kill(id: number, wanted: Life['wanted']): () => Promise<void> {
+  #kill(id: number, desired: LifecycleState['desired']): () => Promise<void> {
     const { handle } = this.#brokers.get(id);
-    this.#giveUp(id, wanted);
+    this.#cancelStarts(id, desired);
     const killed = handle.kill();
     return async () => {
       await killed;
-      // This empty change is announced after the one that the broker's end has caused.
+      // This empty change is announced after the one that the broker's exit caused.
       await this.#metadata.whileQuorum(this.#changes.change(() => undefined));
     };
   }
@@ -108,87 +105,88 @@ export class BrokerLifecycle {
   /** Starts a broker with its own data. Kills it first if it is running. */
   async restart(id: number): Promise<void> {
     const { handle } = this.#brokers.get(id);
-    this.#requireLinked(id);
+    this.#requireConnected(id);
     this.#requireFiles(id);
-    await this.#started(id, handle.hasEnded ? undefined : this.#kill(id, 'up'));
+    await this.#startAfter(id, handle.hasEnded ? undefined : this.#kill(id, 'up'));
   }
 
   /**
-   * Starts a broker whose thread has ended, or whose disk has failed, with its own data. Resolves when the
-   * broker follows its leaders, or leads what only it has. Without a quorum it resolves once the thread runs,
-   * and the rest follows when there is a quorum again. Also resolves if another call ends the broker
-   * meanwhile.
+   * Starts a broker whose thread has exited, or whose disk has failed, with its own data. Resolves when the
+   * broker follows its leaders, or leads the partitions that only it has. Without a quorum it resolves once
+   * the thread runs, and the rest follows when the quorum is back. Also resolves if another call stops the
+   * broker meanwhile.
    */
   async start(id: number): Promise<void> {
     const { handle } = this.#brokers.get(id);
-    const life = this.#lifeOf(id);
-    if (life.wanted === 'up' && life.starting === undefined && !handle.isEnding) {
+    const entry = this.#stateOf(id);
+    if (entry.desired === 'up' && entry.starting === undefined && !handle.isEnding) {
       if (handle.state === 'offline') return this.restart(id);
       throw new TidemarkError(
         'INVALID_ARGUMENT',
         `Broker ${id} cannot be started, because it is ${handle.state}. Stop it first.`,
       );
     }
-    this.#requireLinked(id);
-    await this.#started(id);
+    this.#requireConnected(id);
+    await this.#startAfter(id);
   }
 
-  /** Starts a broker once `vacated` has ended its previous thread. */
-  async #started(id: number, vacated = (): Promise<void> => Promise.resolve()): Promise<void> {
-    const life = this.#lifeOf(id);
-    life.wanted = 'up';
-    let runs = (): void => undefined;
+  /** Starts a broker once `previousExit` has resolved. */
+  async #startAfter(id: number, previousExit = (): Promise<void> => Promise.resolve()): Promise<void> {
+    const entry = this.#stateOf(id);
+    entry.desired = 'up';
+    let onSpawn = (): void => undefined;
     const running = new Promise<void>((resolve) => {
-      runs = resolve;
+      onSpawn = resolve;
     });
-    const { ends } = life;
-    const started = this.#step(id, async () => {
-      await vacated();
+    const { stops } = entry;
+    const started = this.#enqueue(id, async () => {
+      await previousExit();
       // Another call may have started the broker.
-      if (this.#brokers.get(id).handle.hasEnded) await this.#bringUp(id, ends, { runs });
+      if (this.#brokers.get(id).handle.hasEnded) await this.#startThread(id, stops, { onSpawn });
     });
     await Promise.race([running, started]);
     await this.#metadata.whileQuorum(started);
-    // The broker has a new vote if its directory was lost.
-    this.#shape();
+    // The broker has a new voter if its directory was lost.
+    this.#reconcileVoters();
   }
 
-  /** Hands the broker's leaderships over to others, and then ends its thread in good order. */
+  /** Controlled shutdown: transfers the broker's leaderships, then stops its thread gracefully. */
   async stop(id: number): Promise<void> {
     this.#brokers.get(id);
-    this.#endStart(id, 'down');
-    return this.#step(id, () => this.#takeDown(id));
+    this.#abortStart(id, 'down');
+    return this.#enqueue(id, () => this.#shutDown(id));
   }
 
   /**
-   * Replaces the disk of a broker with an empty one. The broker gets its data, and a new vote, from the
-   * others.
+   * Replaces a broker's disk with an empty one. The broker gets a new voter, and its data from the others.
    */
   async wipe(id: number): Promise<void> {
     this.#brokers.get(id);
-    this.#requireLinked(id);
-    if (this.#metadata.isAlone(id))
+    this.#requireConnected(id);
+    if (this.#metadata.isOnlyVoter(id))
       throw new TidemarkError(
         'INVALID_ARGUMENT',
-        `The disk of broker ${id} cannot be wiped: it has the only vote on the metadata, and without it the cluster is lost. Add brokers first.`,
+        `The disk of broker ${id} cannot be wiped: it is the only voter of the metadata quorum, and without it the cluster is lost. Add brokers first.`,
       );
-    this.#endStart(id, 'up');
-    const { ends } = this.#lifeOf(id);
-    await this.#step(id, async () => {
-      await this.#takeDown(id);
+    this.#abortStart(id, 'up');
+    const { stops } = this.#stateOf(id);
+    await this.#enqueue(id, async () => {
+      await this.#shutDown(id);
       await this.#brokers.get(id).handle.exited;
-      await this.#metadata.ended(id);
+      await this.#metadata.voterStopped(id);
       await this.#directory.wipe(id);
-      await this.#bringUp(id, ends);
+      await this.#startThread(id, stops);
     });
-    this.#shape();
+    this.#reconcileVoters();
   }
 
   /** Adds a broker, for new topics and reassignments. Returns its id. */
   async add(rack?: string): Promise<number> {
     // Other brokers may be starting or leaving.
-    const moving = [...this.#lives].filter(([, { steps }]) => steps > 0).map(([id]) => id);
-    const ids = [...new Set([...this.#brokers.ids, ...moving])];
+    const busy = [...this.#states]
+      .filter(([, { pendingOperations }]) => pendingOperations > 0)
+      .map(([id]) => id);
+    const ids = [...new Set([...this.#brokers.ids, ...busy])];
     if (ids.length >= MAX_BROKERS_PER_PROCESS)
       throw new TidemarkError(
         'INVALID_ARGUMENT',
@@ -196,55 +194,54 @@ export class BrokerLifecycle {
       );
     this.#requireQuorum();
     const id = freeId(ids);
-    const life = this.#lifeOf(id);
-    life.wanted = 'up';
-    const { ends } = life;
+    const entry = this.#stateOf(id);
+    entry.desired = 'up';
+    const { stops } = entry;
     try {
-      await this.#step(id, () => this.#bringUp(id, ends, { rack }));
+      await this.#enqueue(id, () => this.#startThread(id, stops, { rack }));
     } catch (error) {
       if (this.#brokers.find(id) !== undefined) await this.#brokers.remove(id);
       throw error;
     }
-    this.#shape();
+    this.#reconcileVoters();
     return id;
   }
 
   /**
-   * Ends a broker that holds no replica, and forgets it. Its directory stays. Returns its path, if it has
-   * one.
+   * Stops and unregisters a broker that holds no replica. Returns the path of its directory, which is kept.
    */
   async remove(id: number): Promise<string | undefined> {
     this.#requireRemovable(id);
     this.#requireQuorum();
-    this.#endStart(id, 'removed');
-    return this.#step(id, async () => {
+    this.#abortStart(id, 'removed');
+    return this.#enqueue(id, async () => {
       const { handle } = this.#brokers.get(id);
-      const life = this.#lifeOf(id);
-      const path = this.#directory.home(id)?.path;
-      life.wanted = 'removed';
-      handle.leave();
+      const entry = this.#stateOf(id);
+      const path = this.#directory.logDir(id)?.path;
+      entry.desired = 'removed';
+      handle.markStopping();
       try {
-        // The broker may have got replicas before it began to leave.
+        // The broker may have been assigned replicas before it was marked as stopping.
         this.#requireRemovable(id);
-        await this.#metadata.withdraw(id, () => this.#staying);
+        await this.#metadata.removeVoter(id, () => this.#remaining);
         await handle.close();
         await this.#metadata.whileQuorum(this.fence(id));
         await this.#metadata.submit({ type: 'remove-broker', broker: id });
       } catch (error) {
-        handle.stay();
-        life.wanted = handle.isEnding ? 'down' : 'up';
-        this.#shape();
+        handle.cancelStop();
+        entry.desired = handle.isEnding ? 'down' : 'up';
+        this.#reconcileVoters();
         throw error;
       }
-      this.#ended(handle, new Error('it was removed'));
+      this.#notifyStopped(handle, new Error('it was removed'));
       await this.#brokers.remove(id);
       return path;
     });
   }
 
   /**
-   * Lets other brokers lead in place of one that is dead, hangs, or has lost its disk. Does nothing if the
-   * broker is back when the turn comes, because nothing would unfence it afterwards.
+   * Moves leadership away from a broker that is dead, hung, or has lost its disk. Does nothing if the broker
+   * is back when the batch runs, because nothing would unfence it afterwards.
    */
   fence(id: number): Promise<void> {
     const epoch = this.#availability.epochOf(id);
@@ -256,96 +253,97 @@ export class BrokerLifecycle {
   }
 
   /**
-   * Runs `begin` in a turn, and fences all lost brokers once more: partitions that were created after they
-   * were fenced may have been given to them.
+   * Runs `prepare` in a batch, and fences all lost brokers again: they may have been assigned partitions that
+   * were created after they were fenced.
    */
-  async fenceAllLost(begin: () => void): Promise<void> {
+  async fenceAllLost(prepare: () => void): Promise<void> {
     const lost = this.#brokers.ids.filter((id) => !this.#availability.isLive(id));
-    await Promise.all([this.#changes.change(() => undefined, begin), ...lost.map((id) => this.fence(id))]);
+    await Promise.all([this.#changes.change(() => undefined, prepare), ...lost.map((id) => this.fence(id))]);
   }
 
   /**
-   * Begins to fence brokers that hang, and to unfence them when they wake. With `revives`, also restarts
-   * brokers that have crashed, or whose disk was full or out of reach.
+   * Starts fencing hung brokers, and unfencing them when they resume. With `autoRestart`, also restarts
+   * brokers that have crashed, or whose disk was full or unreachable.
    */
-  watch(revives = false): void {
-    this.#watch.check();
-    if (revives) this.#stopReviving = this.#cluster.clock.every(REVIVE_LOOK_MS, () => this.#reviveAll());
+  watch(autoRestart = false): void {
+    this.#heartbeats.check();
+    if (autoRestart)
+      this.#stopAutoRestart = this.#deps.clock.every(RESTART_POLL_MS, () => this.#restartFailed());
   }
 
   stopWatching(): void {
-    this.#watch.stop();
-    this.#stopReviving();
+    this.#heartbeats.stop();
+    this.#stopAutoRestart();
   }
 
   /** Returns false for a broker that was stopped or killed on purpose. */
   isWanted(id: number): boolean {
-    return this.#lifeOf(id).wanted === 'up';
+    return this.#stateOf(id).desired === 'up';
   }
 
   /** Resolves when no broker is being started, stopped or removed. */
   async settled(): Promise<void> {
-    await Promise.allSettled(Array.from(this.#lives.values(), ({ last }) => last));
+    await Promise.allSettled(Array.from(this.#states.values(), ({ tail }) => tail));
   }
 
-  #hangs(handle: BrokerHandle, reason: string): void {
+  #handleHang(handle: BrokerHandle, reason: string): void {
     const { id, incarnation } = handle;
-    const sentence = `Broker ${id} has sent no heartbeat for a while: ${reason}.`;
-    handle.fence(sentence);
-    // Clients hear of the fenced broker once they can turn to the new leaders.
+    const message = `Broker ${id} has sent no heartbeat for a while: ${reason}.`;
+    handle.fence(message);
+    // Clients learn of the fenced broker once they can switch to the new leaders.
     void this.fence(id).then(() => {
-      for (const listener of this.#cluster.listeners)
-        listener.brokerHangs?.(id, incarnation, new Error(sentence));
+      for (const listener of this.#deps.listeners)
+        listener.brokerHangs?.(id, incarnation, new Error(message));
     });
   }
 
-  #woke(handle: BrokerHandle): void {
-    void this.#start.rejoin(handle, () => {
-      // The broker may hang again before its turn comes. If it were unfenced then, it would never be fenced
+  #handleResume(handle: BrokerHandle): void {
+    void this.#starter.rejoin(handle, () => {
+      // The broker may hang again before the batch runs. If it were unfenced then, it would never be fenced
       // again.
-      if (!this.#watch.isHanging(handle)) handle.unfence();
+      if (!this.#heartbeats.isHanging(handle)) handle.unfence();
     });
   }
 
   /**
-   * Restarts brokers that have failed. Leaves alone brokers that were stopped or killed on purpose, and disks
-   * with an injected fault or a broken device.
+   * Skips brokers that were stopped or killed on purpose, and those with an injected disk fault or a broken
+   * device.
    */
-  #reviveAll(): void {
-    const nowMs = this.#cluster.clock.nowMs();
+  #restartFailed(): void {
+    const nowMs = this.#deps.clock.nowMs();
     for (const { handle } of this.#brokers.all) {
       const { id } = handle;
-      const life = this.#lifeOf(id);
-      const { count, atMs } = life.revivals;
-      const pauseMs = Math.min(REVIVE_PAUSE_MAX_MS, REVIVE_LOOK_MS * 2 ** count);
-      if (life.wanted !== 'up' || life.steps > 0 || nowMs - atMs < pauseMs) continue;
-      if (!this.#canBeRevived(handle)) continue;
-      life.revivals = { count: nowMs - atMs > REVIVE_FORGET_MS ? 1 : count + 1, atMs: nowMs };
-      // The status says what is wrong, and the next attempt may succeed.
+      const entry = this.#stateOf(id);
+      const { count, atMs } = entry.restarts;
+      const backoffMs = Math.min(MAX_RESTART_BACKOFF_MS, RESTART_POLL_MS * 2 ** count);
+      if (entry.desired !== 'up' || entry.pendingOperations > 0 || nowMs - atMs < backoffMs) continue;
+      if (!this.#canRestart(handle)) continue;
+      entry.restarts = { count: nowMs - atMs > RESTART_BACKOFF_RESET_MS ? 1 : count + 1, atMs: nowMs };
+      // The status shows the error, and the next attempt may succeed.
       this.start(id).catch(() => undefined);
     }
   }
 
-  #canBeRevived({ id, state, diskError }: BrokerHandle): boolean {
+  #canRestart({ id, state, diskError }: BrokerHandle): boolean {
     if (state !== 'failed' && state !== 'offline') return false;
     if (!mayBeRevived(diskError) || this.#brokers.diskFaultOf(id) !== undefined) return false;
-    return this.#brokers.roomOf(id).freeBytes >= MIN_RESTART_FREE_BYTES;
+    return this.#brokers.diskSpaceOf(id).freeBytes >= MIN_RESTART_FREE_BYTES;
   }
 
-  #requireLinked(id: number): void {
+  #requireConnected(id: number): void {
     if (this.#brokers.network.isWithCoordinator(id)) return;
     throw new TidemarkError(
       'INVALID_ARGUMENT',
-      `Broker ${id} is cut off from the coordinator. Call faults.heal() first.`,
+      `Broker ${id} is isolated from the coordinator. Call faults.heal() first.`,
     );
   }
 
   /**
-   * Refuses to start a broker whose directory is missing. The broker would create it, and the next start of
+   * A broker whose directory is missing must not start: it would create the directory, and the next start of
    * the cluster might not know it.
    */
   #requireFiles(id: number): void {
-    const loss = this.#metadata.lossFor(id);
+    const loss = this.#metadata.directoryLossFor(id);
     if (loss !== undefined) throw new TidemarkError('KAFKA_STORAGE_ERROR', loss);
   }
 
@@ -353,12 +351,12 @@ export class BrokerLifecycle {
     if (this.#metadata.hasQuorum) return;
     throw new TidemarkError(
       'NOT_CONTROLLER',
-      'Nothing was changed, because too few brokers with a vote on the metadata are running. Start one of them, and try again.',
+      'Nothing was changed, because too few voters of the metadata quorum are running. Start one of them, and try again.',
     );
   }
 
   #requireRemovable(id: number): void {
-    if (this.#staying.every((other) => other === id))
+    if (this.#remaining.every((other) => other === id))
       throw new TidemarkError('INVALID_ARGUMENT', `Broker ${id} is the only one. Close the cluster instead.`);
     const held = this.#metadata.image.partitionsOn(id);
     if (held.length === 0) return;
@@ -368,102 +366,109 @@ export class BrokerLifecycle {
     );
   }
 
-  #lifeOf(id: number): Life {
-    let life = this.#lives.get(id);
-    if (life === undefined) {
-      const revivals = { count: 0, atMs: Number.NEGATIVE_INFINITY };
-      life = { wanted: 'up', ends: 0, starting: undefined, last: Promise.resolve(), steps: 0, revivals };
-      this.#lives.set(id, life);
+  #stateOf(id: number): LifecycleState {
+    let entry = this.#states.get(id);
+    if (entry === undefined) {
+      const restarts = { count: 0, atMs: Number.NEGATIVE_INFINITY };
+      entry = {
+        desired: 'up',
+        stops: 0,
+        starting: undefined,
+        tail: Promise.resolve(),
+        pendingOperations: 0,
+        restarts,
+      };
+      this.#states.set(id, entry);
     }
-    return life;
+    return entry;
   }
 
-  /** Gives up all starts of this broker that were asked for until now. */
-  #giveUp(id: number, wanted: Life['wanted']): void {
-    const life = this.#lifeOf(id);
-    life.wanted = wanted;
-    life.ends += 1;
+  /** Cancels all starts of this broker that were requested so far. */
+  #cancelStarts(id: number, desired: LifecycleState['desired']): void {
+    const entry = this.#stateOf(id);
+    entry.desired = desired;
+    entry.stops += 1;
   }
 
-  /** Gives up the starts of this broker, and ends a thread that has not joined yet. */
-  #endStart(id: number, wanted: Life['wanted']): void {
-    this.#giveUp(id, wanted);
-    const { starting } = this.#lifeOf(id);
+  /** Cancels the starts of this broker, and closes a thread that has not joined yet. */
+  #abortStart(id: number, desired: LifecycleState['desired']): void {
+    this.#cancelStarts(id, desired);
+    const { starting } = this.#stateOf(id);
     if (starting?.isRunning === false) void starting.close();
   }
 
   /** Brokers that are not being removed. */
-  get #staying(): number[] {
-    return this.#brokers.ids.filter((id) => this.#lives.get(id)?.wanted !== 'removed');
+  get #remaining(): number[] {
+    return this.#brokers.ids.filter((id) => this.#states.get(id)?.desired !== 'removed');
   }
 
-  #shape(): void {
-    this.#metadata.shape(() => this.#staying);
+  #reconcileVoters(): void {
+    this.#metadata.reconcileVoters(() => this.#remaining);
   }
 
-  async #step<T>(id: number, act: () => Promise<T>): Promise<T> {
-    const life = this.#lifeOf(id);
-    life.steps += 1;
-    const done = life.last.then(() => {
-      if (this.#changes.isClosing) throw closing();
-      return act();
+  async #enqueue<T>(id: number, operation: () => Promise<T>): Promise<T> {
+    const entry = this.#stateOf(id);
+    entry.pendingOperations += 1;
+    const done = entry.tail.then(() => {
+      if (this.#changes.isClosing) throw closingError();
+      return operation();
     });
-    life.last = done.catch(() => undefined);
+    entry.tail = done.catch(() => undefined);
     try {
       return await done;
     } finally {
-      life.steps -= 1;
+      entry.pendingOperations -= 1;
     }
   }
 
   /**
-   * Starts a thread, unless a call since `ends` has ended the broker. In that case, that call reports how it
-   * went.
+   * Starts a thread, unless the broker was stopped since `stops` was read. The stopping call then reports the
+   * outcome.
    */
-  async #bringUp(
+  async #startThread(
     id: number,
-    ends: number,
-    { rack, runs }: { readonly rack?: string | undefined; runs?(): void } = {},
+    stops: number,
+    { rack, onSpawn }: { readonly rack?: string | undefined; onSpawn?(): void } = {},
   ): Promise<void> {
     this.#requireFiles(id);
-    const life = this.#lifeOf(id);
-    const isWanted = (): boolean => life.ends === ends && !this.#changes.isClosing;
+    const entry = this.#stateOf(id);
+    const isWanted = (): boolean => entry.stops === stops && !this.#changes.isClosing;
     try {
-      await this.#start.run(id, {
+      await this.#starter.run(id, {
         rack,
         isWanted,
-        runs: (handle) => {
-          life.starting = handle;
-          runs?.();
+        onSpawn: (handle) => {
+          entry.starting = handle;
+          onSpawn?.();
         },
       });
-      if (this.#changes.isClosing) throw closing();
+      if (this.#changes.isClosing) throw closingError();
     } catch (error) {
       this.#metadata.brokerEnded(id, this.fence(id));
-      if (life.ends === ends || this.#changes.isClosing) throw error;
+      if (entry.stops === stops || this.#changes.isClosing) throw error;
     } finally {
-      life.starting = undefined;
+      entry.starting = undefined;
     }
   }
 
-  async #takeDown(id: number): Promise<void> {
+  async #shutDown(id: number): Promise<void> {
     const { handle } = this.#brokers.get(id);
     if (handle.hasEnded) {
-      handle.leaveDown();
+      handle.markStopped();
       return;
     }
-    handle.leave();
-    await this.#handOver(id);
+    handle.markStopping();
+    await this.#transferLeadership(id);
     await handle.close();
-    // This must happen before the broker's voter ends, because the decision may need its vote.
+    // This must happen before the broker's voter stops, because the commit may need its vote.
     await this.#metadata.whileQuorum(this.fence(id));
     this.#metadata.brokerEnded(id);
-    this.#ended(handle, new Error('it was stopped'));
+    this.#notifyStopped(handle, new Error('it was stopped'));
   }
 
-  /** Lets other brokers lead this one's partitions, as far as they can within a time limit. */
-  async #handOver(id: number): Promise<void> {
-    const { clock } = this.#cluster;
+  /** Moves as many of the broker's leaderships to other brokers as possible before the timeout. */
+  async #transferLeadership(id: number): Promise<void> {
+    const { clock } = this.#deps;
     const deadlineMs = clock.nowMs() + CONTROLLED_SHUTDOWN_TIMEOUT_MS;
     for (let isDone = false; !isDone && clock.nowMs() < deadlineMs; ) {
       if (!this.#metadata.hasQuorum) return;
@@ -473,17 +478,16 @@ export class BrokerLifecycle {
       isDone = !this.#metadata.image
         .partitionsLedBy(id)
         .some(({ replicas }) => replicas.some((other) => this.#availability.isLive(other)));
-      if (!isDone) await pause(clock, SHUT_DOWN_LOOK_MS);
+      if (!isDone) await pause(clock, SHUTDOWN_POLL_MS);
     }
   }
 
-  #ended(handle: BrokerHandle, cause: Error): void {
-    for (const listener of this.#cluster.listeners)
-      listener.brokerEnded(handle.id, handle.incarnation, cause);
+  #notifyStopped(handle: BrokerHandle, cause: Error): void {
+    for (const listener of this.#deps.listeners) listener.brokerEnded(handle.id, handle.incarnation, cause);
   }
 }
 
-function closing(): TidemarkError {
+function closingError(): TidemarkError {
   return new TidemarkError('CLOSED', 'The cluster is closing.');
 }
 
@@ -494,65 +498,68 @@ function freeId(ids: readonly number[]): number {
   for (let id = 1; ; id++) if (!ids.includes(id)) return id;
 }
 
-interface WatchSetup {
+interface HeartbeatMonitorOptions {
   readonly clock: Clock;
   readonly brokers: Pick<BrokerRegistry, 'all' | 'network'>;
-  /** A broker without a heartbeat for this long hangs. */
+  /** A broker without a heartbeat for this long counts as hung. */
   readonly sessionMs: number;
-  hangs(broker: BrokerHandle, reason: string): void;
-  /** A fenced broker sends heartbeats again. */
-  woke(broker: BrokerHandle): void;
+  onHang(broker: BrokerHandle, reason: string): void;
+  /** Called when a fenced broker sends heartbeats again. */
+  onResume(broker: BrokerHandle): void;
 }
 
-/** Finds out which brokers hang, from the heartbeats that they write into shared memory. */
-class HeartbeatWatch {
-  readonly #setup: WatchSetup;
+/** Detects hung brokers from the heartbeats that they write to shared memory. */
+class HeartbeatMonitor {
+  readonly #options: HeartbeatMonitorOptions;
   readonly #detector: FailureDetector;
-  readonly #alarm: Alarm;
+  readonly #timer: Alarm;
   /** Maps an incarnation to the last heartbeat that reached the coordinator. */
-  #heard: ReadonlyMap<number, number | undefined> = new Map();
+  #lastHeartbeats: ReadonlyMap<number, number | undefined> = new Map();
 
-  constructor(setup: WatchSetup) {
-    this.#setup = setup;
-    this.#detector = new FailureDetector(HEARTBEAT_INTERVAL_MS, setup.sessionMs);
-    this.#alarm = new Alarm(setup.clock, () => this.check());
+  constructor(options: HeartbeatMonitorOptions) {
+    this.#options = options;
+    this.#detector = new FailureDetector(HEARTBEAT_INTERVAL_MS, options.sessionMs);
+    this.#timer = new Alarm(options.clock, () => this.check());
   }
 
-  /** Checks the heartbeats now, and again whenever a session may have ended, until stop(). */
+  /** Checks the heartbeats now, and again whenever a session may have expired, until stop(). */
   check(): void {
-    const { clock, brokers } = this.#setup;
+    const { clock, brokers } = this.#options;
     const handles = new Map<number, BrokerHandle>();
     const beats = new Map<number, number | undefined>();
     const nowMs = clock.nowMs();
     for (const { handle, heartbeat } of brokers.all) {
       const { id, incarnation, state } = handle;
       if (!handle.isRunning && state !== 'fenced') continue;
-      const isHeard = brokers.network.isWithCoordinator(id);
+      const isConnected = brokers.network.isWithCoordinator(id);
       handles.set(incarnation, handle);
-      beats.set(incarnation, isHeard ? heartbeat.lastBeatMs(nowMs) : this.#heard.get(incarnation));
+      beats.set(
+        incarnation,
+        isConnected ? heartbeat.lastBeatMs(nowMs) : this.#lastHeartbeats.get(incarnation),
+      );
     }
-    this.#heard = beats;
-    const { suspected, recovered: back, nextCheckMs } = this.#detector.check(beats, nowMs);
-    this.#alarm.set(nextCheckMs);
+    this.#lastHeartbeats = beats;
+    const { suspected, recovered, nextCheckMs } = this.#detector.check(beats, nowMs);
+    this.#timer.set(nextCheckMs);
     for (const incarnation of suspected) {
       const handle = handles.get(incarnation) as BrokerHandle;
       const reason = brokers.network.isWithCoordinator(handle.id)
         ? 'something blocks its thread'
-        : 'it is cut off until faults.heal()';
-      this.#setup.hangs(handle, reason);
+        : 'it is isolated until faults.heal()';
+      this.#options.onHang(handle, reason);
     }
-    for (const incarnation of back) {
+    for (const incarnation of recovered) {
       const handle = handles.get(incarnation) as BrokerHandle;
-      if (handle.state === 'fenced') this.#setup.woke(handle);
+      if (handle.state === 'fenced') this.#options.onResume(handle);
     }
   }
 
-  /** Whether the last look found that this incarnation hangs. */
+  /** Whether the last check found this incarnation hung. */
   isHanging({ incarnation }: BrokerHandle): boolean {
     return this.#detector.isSuspected(incarnation);
   }
 
   stop(): void {
-    this.#alarm.clear();
+    this.#timer.clear();
   }
 }

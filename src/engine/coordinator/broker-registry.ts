@@ -32,8 +32,8 @@ import type { ClusterEnvironment } from './environment.ts';
 
 const BELL_BYTES = 128;
 const NO_LOG: LogEnd = { leo: 0, lastEpoch: -1 };
-/** How many ended incarnations of one broker may still hold memory. */
-const RETIRING_INCARNATIONS_MAX = 4;
+/** How many exited incarnations of one broker may still hold memory. */
+const MAX_RETIRING_INCARNATIONS = 4;
 
 /** One incarnation of a broker: its thread, and the shared memory that only this thread writes. */
 export interface HostedBroker {
@@ -57,39 +57,33 @@ export interface BrokerRegistryOptions {
   readonly transactions: TransactionSettings;
   readonly cluster: ClusterHandle;
   readonly maintenance: Partial<MaintenanceSettings> | undefined;
-  homeOf(broker: number): BrokerHome | undefined;
+  logDirOf(broker: number): BrokerHome | undefined;
 }
 
 /**
- * The threads of a cluster's brokers, and their shared memory. Each incarnation of a broker gets zeroed
- * memory of its own. That memory is released once the thread has ended and every other broker has confirmed
- * that it no longer reads it. A broker that hangs delays this; after a few incarnations the next start waits
- * for it.
+ * The threads of a cluster's brokers, and their shared memory. Each incarnation of a broker gets its own
+ * zeroed memory, which is released once the thread has exited and every other broker has confirmed that it no
+ * longer reads it. A hung broker delays this; after a few incarnations the next start waits for it.
  */
 export class BrokerRegistry {
   readonly #options: BrokerRegistryOptions;
   readonly #startId: string;
   readonly #networkAt: number;
-  /** Which brokers are cut off from each other, and from the coordinator. */
+  /** Which brokers are isolated from each other and from the coordinator. */
   readonly network: NetworkPartitions;
-  /** How many partitions the brokers' tables must have room for. */
+  /** The capacity that the brokers' partition tables need. */
   partitionCount = 0;
   readonly #byId = new Map<number, HostedBroker>();
-  /** Maps a broker to its ended incarnations whose memory is not released yet. */
+  /** Maps a broker to its exited incarnations whose memory is not released yet. */
   readonly #retiring = new Map<number, Set<Promise<void>>>();
-  /**
-   * Maps a broker to its bell. All incarnations share one, so a late ring only wakes the thread for nothing.
-   */
+  /** Bells by broker id. All incarnations share one, so a late ring is only a spurious wakeup. */
   readonly #bells = new Map<number, number>();
-  /**
-   * Maps a partition to the HWM of its last leader, as it was when a broker with a replica last started
-   * again.
-   */
+  /** Maps a partition to its last leader's HWM, saved when a broker with a replica last restarted. */
   readonly #hwms = new Map<number, LedHwm>();
-  /** Maps a broker to the disk fault that was injected into it. */
-  readonly #disks = new Map<number, DiskCondition>();
+  /** Injected disk faults by broker id. */
+  readonly #diskFaults = new Map<number, DiskCondition>();
   #incarnations = 0;
-  #islands = COORDINATORS_SIDE;
+  #lastNetworkSide = COORDINATORS_SIDE;
 
   constructor(options: BrokerRegistryOptions) {
     this.#options = options;
@@ -106,7 +100,7 @@ export class BrokerRegistry {
     return [...this.#byId.values()];
   }
 
-  /** Brokers whose threads take requests, including those whose disk has failed. */
+  /** Brokers whose threads accept requests, including those whose disk has failed. */
   get alive(): HostedBroker[] {
     return this.all.filter(({ handle }) => handle.isAlive);
   }
@@ -121,7 +115,7 @@ export class BrokerRegistry {
     return broker;
   }
 
-  /** Returns the broker if it takes requests, sends heartbeats and has a working disk. */
+  /** Returns the broker if it accepts requests, sends heartbeats and has a working disk. */
   running(id: number): BrokerHandle | undefined {
     const handle = this.#byId.get(id)?.handle;
     return handle?.isRunning === true ? handle : undefined;
@@ -134,10 +128,10 @@ export class BrokerRegistry {
   }
 
   /**
-   * Notes the HWMs of these partitions before a broker starts again. The broker's last table is released
-   * then, and may be the only one that has them.
+   * Saves the HWMs of these partitions before a broker restarts. Its previous table is released then, and may
+   * be the only one that has them.
    */
-  noteHwms(partitions: Iterable<Pick<PartitionInfo, 'id' | 'replicas'>>): void {
+  saveHwms(partitions: Iterable<Pick<PartitionInfo, 'id' | 'replicas'>>): void {
     for (const { id, replicas } of partitions) {
       let newest = this.#hwms.get(id) ?? { epoch: -1, hwm: 0 };
       for (const broker of replicas) {
@@ -150,24 +144,23 @@ export class BrokerRegistry {
     }
   }
 
-  /** Returns the partition's HWM at the last noteHwms(). */
+  /** Returns the partition's HWM at the last saveHwms(). */
   hwmOf(partition: number): number {
     return this.#hwms.get(partition)?.hwm ?? 0;
   }
 
-  /** The fault that was injected into the broker's disk, if any. */
   diskFaultOf(id: number): DiskCondition | undefined {
-    return this.#disks.get(id);
+    return this.#diskFaults.get(id);
   }
 
-  /** Measures the disk that holds a broker's files. Memory counts as an endless disk. */
-  roomOf(id: number): DiskRoom {
-    const { homeOf, environment } = this.#options;
-    if (this.#disks.get(id) === 'full') return { disk: `full ${id}`, freeBytes: 0 };
-    const home = homeOf(id);
-    return home === undefined
+  /** Measures the disk that holds a broker's files. Memory counts as unlimited. */
+  diskSpaceOf(id: number): DiskRoom {
+    const { logDirOf, environment } = this.#options;
+    if (this.#diskFaults.get(id) === 'full') return { disk: `full ${id}`, freeBytes: 0 };
+    const logDir = logDirOf(id);
+    return logDir === undefined
       ? { disk: 'memory', freeBytes: Number.POSITIVE_INFINITY }
-      : environment.roomAt(home.path);
+      : environment.diskSpaceAt(logDir.path);
   }
 
   /** Starts these brokers together, so that each is connected to all others from the beginning. */
@@ -179,25 +172,25 @@ export class BrokerRegistry {
   }
 
   /**
-   * Resolves when the broker can start: its last thread has ended, and other brokers have released enough of
-   * its memory.
+   * Resolves when the broker's previous thread has exited, and other brokers have released enough of its
+   * memory.
    */
-  async vacated(id: number): Promise<void> {
+  async waitUntilStartable(id: number): Promise<void> {
     const { clock } = this.#options.environment;
-    const late = (): TidemarkError =>
+    const timeoutError = (): TidemarkError =>
       new TidemarkError(
         'BROKER_FAILED',
-        `Broker ${id} cannot start yet: another broker does not answer, and may still be reading the memory of its previous thread. Try again later.`,
+        `Broker ${id} cannot start yet: another broker does not respond, and may still be reading the memory of its previous thread. Try again later.`,
       );
-    for (let kept = this.#retiring.get(id); kept !== undefined && kept.size >= RETIRING_INCARNATIONS_MAX; )
-      await timeLimit(clock, Promise.race(kept), BROKER_STOP_TIMEOUT_MS, late);
+    for (let kept = this.#retiring.get(id); kept !== undefined && kept.size >= MAX_RETIRING_INCARNATIONS; )
+      await timeLimit(clock, Promise.race(kept), BROKER_STOP_TIMEOUT_MS, timeoutError);
     await this.#byId.get(id)?.handle.exited;
   }
 
-  /** Starts the thread of a broker that is new or vacated. */
-  start(id: number, home: BrokerHome | undefined): HostedBroker {
+  /** Starts a broker's thread. If it had one before, await waitUntilStartable() first. */
+  start(id: number, logDir: BrokerHome | undefined): HostedBroker {
     const { connect } = this.#options.environment;
-    const before = this.#byId.get(id);
+    const previous = this.#byId.get(id);
     const others = this.all.filter(({ handle }) => handle.id !== id && !handle.hasEnded);
     const ports = new Map<number, Port>();
     const theirs = others.map(({ handle }): [BrokerHandle, Port] => {
@@ -207,30 +200,30 @@ export class BrokerRegistry {
     });
     const addresses = this.#allocate(id);
     const known = this.all.filter(({ handle }) => handle.id !== id).map((broker) => broker.addresses);
-    const broker = this.#spawn(addresses, [...known, addresses], ports, home);
-    const informed = theirs.map(([handle, port]) =>
+    const broker = this.#spawn(addresses, [...known, addresses], ports, logDir);
+    const notified = theirs.map(([handle, port]) =>
       handle.request({ type: 'peer-joined', addresses, port }, Number.POSITIVE_INFINITY),
     );
-    // If a broker ends first, it does not need to know about the new one.
-    for (const each of informed) each.catch(() => undefined);
-    if (before !== undefined) this.#retire(before, informed);
+    // A broker that exits first does not need to know about the new one.
+    for (const each of notified) each.catch(() => undefined);
+    if (previous !== undefined) this.#retire(previous, notified);
     return broker;
   }
 
-  /** Forgets a broker, once its thread has ended. */
+  /** Removes a broker once its thread has exited. */
   async remove(id: number): Promise<void> {
     const broker = this.get(id);
     await broker.handle.exited;
     this.#byId.delete(id);
     this.network.put([id], COORDINATORS_SIDE);
     const others = this.all.filter(({ handle }) => !handle.hasEnded);
-    const informed = others.map(({ handle }) =>
+    const notified = others.map(({ handle }) =>
       handle.request({ type: 'peer-left', broker: id }, Number.POSITIVE_INFINITY),
     );
-    this.#retire(broker, informed);
+    this.#retire(broker, notified);
   }
 
-  /** Makes room for all partitions in every broker's table. Returns the chunks of each broker's table. */
+  /** Grows every broker's table to hold all partitions. Returns the chunks of each table. */
   extendTables(): Map<number, readonly number[]> {
     const chunks = new Map<number, readonly number[]>();
     for (const { handle, table, addresses } of this.all) {
@@ -242,35 +235,32 @@ export class BrokerRegistry {
   }
 
   /**
-   * Assigns partitions, and the table chunks for them, to all brokers. Returns what each broker found of its
-   * logs. A fenced broker is not waited for. A broker that does not answer counts as having found nothing if
-   * `isExcused` says so.
+   * Assigns partitions, and their table chunks, to all brokers. Returns the replicas that each broker opened.
+   * Fenced brokers are not waited for. If `mayFail` is true for a broker, a failed request counts as no
+   * replicas.
    */
   async assign(
     partitions: readonly PartitionAssignment[],
-    limitMs: number,
-    {
-      isExcused = () => false,
-      areAll = false,
-    }: { isExcused?(broker: number): boolean; areAll?: boolean } = {},
+    timeoutMs: number,
+    { mayFail = () => false, areAll = false }: { mayFail?(broker: number): boolean; areAll?: boolean } = {},
   ): Promise<Map<number, Map<number, OpenedReplica>>> {
     const request = { type: 'partitions', partitions, chunks: this.extendTables(), areAll } as const;
-    const findings = new Map<number, Map<number, OpenedReplica>>();
+    const openedByBroker = new Map<number, Map<number, OpenedReplica>>();
     for (const { handle } of this.all)
       if (handle.state === 'fenced') handle.request(request, Number.POSITIVE_INFINITY).catch(() => undefined);
-    const answers = await Promise.allSettled(
+    const responses = await Promise.allSettled(
       this.alive.map(async ({ handle }) => {
-        const opened = (await handle.request(request, limitMs).catch((error) => {
-          if (isExcused(handle.id)) return [];
+        const opened = (await handle.request(request, timeoutMs).catch((error) => {
+          if (mayFail(handle.id)) return [];
           throw error;
         })) as OpenedReplica[];
-        findings.set(handle.id, new Map(opened.map((each) => [each.id, each])));
+        openedByBroker.set(handle.id, new Map(opened.map((each) => [each.id, each])));
       }),
     );
     // Thrown only now, so that all other brokers have finished with their logs.
-    const failed = answers.find(({ status }) => status === 'rejected');
+    const failed = responses.find(({ status }) => status === 'rejected');
     if (failed?.status === 'rejected') throw failed.reason;
-    return findings;
+    return openedByBroker;
   }
 
   /** Blocks a broker's thread until resume(). */
@@ -286,13 +276,13 @@ export class BrokerRegistry {
   }
 
   /**
-   * Cuts these brokers off from all others and from the coordinator. They still reach each other. Brokers
-   * that an earlier call has isolated stay together too, unless they are named again.
+   * Isolates these brokers from all others and from the coordinator. They still reach each other. Brokers
+   * that an earlier call isolated stay together too, unless they are named again.
    */
   isolate(ids: readonly number[]): void {
     const brokers = ids.map((id) => this.get(id));
-    this.#islands += 1;
-    this.network.put(ids, this.#islands);
+    this.#lastNetworkSide += 1;
+    this.network.put(ids, this.#lastNetworkSide);
     for (const { handle } of brokers) handle.messages.hold();
     this.ringAll();
   }
@@ -307,11 +297,11 @@ export class BrokerRegistry {
   /** Puts a broker's disk into this condition, for the running incarnation and all later ones. */
   async injectDiskFault(id: number, condition: DiskCondition): Promise<void> {
     const { handle } = this.get(id);
-    if (condition === 'sound') this.#disks.delete(id);
-    else this.#disks.set(id, condition);
+    if (condition === 'sound') this.#diskFaults.delete(id);
+    else this.#diskFaults.set(id, condition);
     if (handle.hasEnded) return;
     await handle.request({ type: 'inject-disk-fault', condition }).catch((error) => {
-      // A broker that hangs applies it when it wakes.
+      // A hung broker applies it when it resumes.
       if (handle.state !== 'fenced') throw error;
     });
   }
@@ -351,7 +341,7 @@ export class BrokerRegistry {
     addresses: BrokerAddresses & { readonly chunks: number[] },
     brokers: readonly BrokerAddresses[],
     peers: Map<number, Port>,
-    home = this.#options.homeOf(addresses.id),
+    logDir = this.#options.logDirOf(addresses.id),
   ): HostedBroker {
     const { arena, module, durability, background, owner, maintenance, environment } = this.#options;
     const { groups, transactions, cluster } = this.#options;
@@ -365,10 +355,10 @@ export class BrokerRegistry {
       network: this.#networkAt,
       heartbeat: heartbeatAt,
     };
-    const disk = this.#disks.get(id);
+    const disk = this.#diskFaults.get(id);
     const startId = this.#startId;
     const settings = { durability, groups, transactions, cluster, maintenance };
-    const data = { ...memory, ...settings, home, disk, id, brokers, peers, startId };
+    const data = { ...memory, ...settings, home: logDir, disk, id, brokers, peers, startId };
     const { clock } = environment;
     const thread = environment.startThread(data);
     const handle = new BrokerHandle(thread, data, ++this.#incarnations, { clock, owner, background });
@@ -386,14 +376,14 @@ export class BrokerRegistry {
   }
 
   /**
-   * Releases the memory of an ended incarnation once every other broker has confirmed its end or has ended
+   * Releases the memory of an exited incarnation once every other broker has confirmed the exit or has exited
    * itself.
    */
-  #retire({ addresses, workspace, heartbeatAt }: HostedBroker, informed: readonly Promise<unknown>[]): void {
+  #retire({ addresses, workspace, heartbeatAt }: HostedBroker, notified: readonly Promise<unknown>[]): void {
     const { arena } = this.#options;
     const retiring = this.#retiring.get(addresses.id) ?? new Set();
     this.#retiring.set(addresses.id, retiring);
-    const retired: Promise<void> = Promise.allSettled(informed).then(() => {
+    const retired: Promise<void> = Promise.allSettled(notified).then(() => {
       arena.release(addresses.ring, ringBytes(addresses.ringCapacity));
       arena.release(addresses.progress, PROGRESS_BYTES);
       arena.release(addresses.metrics, METRICS_BYTES);

@@ -10,13 +10,12 @@ import type { BrokerRegistry } from './broker-registry.ts';
 import type { ClusterListener } from './cluster-listener.ts';
 import type { Metadata } from './metadata/metadata.ts';
 import type { PartitionChanges } from './partition-changes.ts';
-import { reasonFor } from './reopening.ts';
+import { leaderlessReason } from './reopening.ts';
 import type { TopicRegistry } from './topic-registry.ts';
 
-/** How long one attempt to register a broker may take. */
-const REGISTER_TRY_MS = 1_000;
+const REGISTER_ATTEMPT_TIMEOUT_MS = 1_000;
 
-export interface StartNeeds {
+export interface BrokerStarterDeps {
   readonly clock: Clock;
   readonly directory: DataDirectory;
   readonly metadata: Metadata;
@@ -25,49 +24,49 @@ export interface StartNeeds {
   readonly availability: BrokerAvailability;
   readonly changes: PartitionChanges;
   readonly listeners: ReadonlySet<ClusterListener>;
-  /** A broker has repaired its logs of these partitions, so that they match those of the other replicas. */
-  opened(broker: number, replicas: readonly OpenedReplica[]): void;
-  /** A broker has joined the others, or is back. */
-  joined(): void;
+  /** Called when a broker has opened these logs and repaired them to match the other replicas. */
+  onLogsOpened(broker: number, replicas: readonly OpenedReplica[]): void;
+  /** Called when a broker joins or rejoins. */
+  onJoin(): void;
 }
 
 export interface StartOptions {
   /** Default: the rack that the broker had. */
   readonly rack?: string | undefined;
-  /** Returns false once another call has ended the broker. No thread is started after that. */
+  /** Returns false once another call has stopped the broker. No thread is started after that. */
   isWanted(): boolean;
   /** Called when the thread runs. The rest may have to wait for a quorum. */
-  runs(handle: BrokerHandle): void;
+  onSpawn(handle: BrokerHandle): void;
 }
 
 /**
- * Brings brokers up in a running cluster: starts a thread, registers it, lets it open the broker's logs,
- * and announces the leaders to it. There is no time limit, because logs may be long and a quorum may be
- * missing. But each of these steps ends when the thread does.
+ * Starts brokers in a running cluster: spawns a thread, registers it, lets it open its logs, and announces
+ * the leaders to it. There is no timeout, because logs may be long and the quorum may be down, but each step
+ * ends when the thread exits.
  */
-export class BrokerStart {
-  readonly #cluster: StartNeeds;
+export class BrokerStarter {
+  readonly #deps: BrokerStarterDeps;
 
-  constructor(cluster: StartNeeds) {
-    this.#cluster = cluster;
+  constructor(deps: BrokerStarterDeps) {
+    this.#deps = deps;
   }
 
-  async run(id: number, { rack, isWanted, runs }: StartOptions): Promise<void> {
-    const { directory, metadata, brokers, availability, topics } = this.#cluster;
+  async run(id: number, { rack, isWanted, onSpawn }: StartOptions): Promise<void> {
+    const { directory, metadata, brokers, availability, topics } = this.#deps;
     if (!isWanted()) return;
     const directoryId = await directory.prepare(id);
-    await metadata.brokerReturned(id);
-    await brokers.vacated(id);
+    await metadata.restartVoter(id);
+    await brokers.waitUntilStartable(id);
     if (!isWanted()) {
       metadata.brokerEnded(id);
       return;
     }
-    brokers.noteHwms(metadata.image.partitionsOn(id));
-    const home = directory.home(id);
-    // The start of the cluster has already checked what a power cut before this process may have damaged.
-    const { handle } = brokers.start(id, home && { ...home, wasPowerLost: false });
+    brokers.saveHwms(metadata.image.partitionsOn(id));
+    const logDir = directory.logDir(id);
+    // The cluster's start has already checked for corruption from a power loss before this process.
+    const { handle } = brokers.start(id, logDir && { ...logDir, wasPowerLost: false });
     try {
-      runs(handle);
+      onSpawn(handle);
       await handle.started();
       await this.#register(handle, {
         broker: id,
@@ -81,81 +80,79 @@ export class BrokerStart {
       const partitions = this.#assignmentsOf(id);
       const request = { type: 'partitions', partitions, chunks, areAll: true } as const;
       const opened = (await handle.request(request, Number.POSITIVE_INFINITY)) as OpenedReplica[];
-      this.#cluster.opened(id, opened);
+      this.#deps.onLogsOpened(id, opened);
       this.#explainLeaderless(id, opened);
       const known = new Set(partitions.map(({ info }) => info.id));
       const joined = this.rejoin(handle, () => {
-        handle.ready();
+        handle.markReady();
         this.#openLate(handle, known);
       });
-      // The next step must not wait for a decision that may need the vote of a broker which only that step
-      // starts.
+      // The next operation must not wait for a commit that may need the vote of a broker which only that
+      // operation starts.
       await Promise.race([metadata.whileQuorum(joined), handle.exited]);
     } catch (error) {
-      // A broker that has not joined must not go on running.
+      // A broker that has not joined must not keep running.
       await (isWanted() ? handle.kill(error as Error) : handle.close());
       throw error;
     }
   }
 
   /**
-   * Unfences a broker, and announces all of its partitions to it. `begin` marks it as running when its turn
-   * comes. Resolves when clients know of it.
+   * Unfences a broker, and announces all of its partitions to it. `prepare` marks it as running when the
+   * batch starts. Resolves when clients have been notified.
    */
-  async rejoin(handle: BrokerHandle, begin: () => void): Promise<void> {
+  async rejoin(handle: BrokerHandle, prepare: () => void): Promise<void> {
     const { id } = handle;
-    const { availability, changes, listeners } = this.#cluster;
+    const { availability, changes, listeners } = this.#deps;
     await changes.change(
       () =>
         availability.isLive(id) && !handle.hasEnded
           ? { type: 'unfence-broker', broker: id, epoch: availability.epochOf(id) }
           : undefined,
       () => {
-        begin();
+        prepare();
         changes.announceAllTo(handle);
       },
     );
     if (!handle.isAlive) return;
     for (const listener of listeners) listener.brokerStarted(id);
-    this.#cluster.joined();
+    this.#deps.onJoin();
   }
 
-  /** Creates the logs of partitions that were given to the broker while it opened the others. */
+  /** Creates the logs of partitions that were assigned to the broker while it opened the others. */
   #openLate(handle: BrokerHandle, known: ReadonlySet<number>): void {
-    const { metadata, topics, opened } = this.#cluster;
+    const { metadata, topics, onLogsOpened } = this.#deps;
     const late = metadata.image.partitionsOn(handle.id).filter(({ id }) => !known.has(id));
     if (late.length === 0) return;
     const partitions = late.flatMap(({ id }) => topics.assignmentOf(id, false) ?? []);
     handle.request({ type: 'add', partitions }, Number.POSITIVE_INFINITY).then(
-      (found) => opened(handle.id, found as OpenedReplica[]),
+      (found) => onLogsOpened(handle.id, found as OpenedReplica[]),
       () => undefined,
     );
   }
 
-  /**
-   * Registers the broker, and retries while there is no quorum. With a quorum, the usual time limit holds.
-   */
-  async #register(handle: BrokerHandle, introduction: BrokerIdentity): Promise<void> {
-    const { clock, metadata, availability, changes } = this.#cluster;
-    const command = { type: 'register-broker', ...introduction } as const;
+  /** Retries for as long as there is no quorum. With a quorum, the usual timeout applies. */
+  async #register(handle: BrokerHandle, identity: BrokerIdentity): Promise<void> {
+    const { clock, metadata, availability, changes } = this.#deps;
+    const command = { type: 'register-broker', ...identity } as const;
     let deadlineMs = clock.nowMs() + CONTROL_TIMEOUT_MS;
     for (;;) {
-      // The majority may need this broker's own voter, which may have ended since because of a disk fault.
-      await metadata.brokerReturned(handle.id);
+      // The majority may need this broker's own voter, which a disk fault may have stopped since.
+      await metadata.restartVoter(handle.id);
       try {
-        const { epoch } = await metadata.submit(command, REGISTER_TRY_MS);
+        const { epoch } = await metadata.submit(command, REGISTER_ATTEMPT_TIMEOUT_MS);
         availability.registered(handle.id, epoch);
         return;
       } catch (error) {
         if (!metadata.hasQuorum) deadlineMs = clock.nowMs() + CONTROL_TIMEOUT_MS;
-        const isOver = handle.isEnding || changes.isClosing || clock.nowMs() >= deadlineMs;
-        if (!isUndecided(error) || isOver) throw error;
+        const shouldGiveUp = handle.isEnding || changes.isClosing || clock.nowMs() >= deadlineMs;
+        if (!isUndecided(error) || shouldGiveUp) throw error;
       }
     }
   }
 
   #assignmentsOf(id: number): PartitionAssignment[] {
-    const { topics, brokers } = this.#cluster;
+    const { topics, brokers } = this.#deps;
     const assignments: PartitionAssignment[] = [];
     for (const { topicId, config, partitions } of topics.committed) {
       for (const info of partitions) {
@@ -168,14 +165,14 @@ export class BrokerStart {
     return assignments;
   }
 
-  /** Notes why partitions have no leader, if this broker was in sync but could not open their logs. */
+  /** Records why partitions have no leader, if this broker was in sync but could not open their logs. */
   #explainLeaderless(id: number, opened: readonly OpenedReplica[]): void {
-    const { directory, metadata, availability, topics } = this.#cluster;
-    const findings = new Map([[id, new Map(opened.map((each) => [each.id, each]))]]);
-    const homeOf = (broker: number): string => directory.home(broker)?.path ?? '';
+    const { directory, metadata, availability, topics } = this.#deps;
+    const openedByBroker = new Map([[id, new Map(opened.map((each) => [each.id, each]))]]);
+    const logDirOf = (broker: number): string => directory.logDir(broker)?.path ?? '';
     for (const info of metadata.image.partitionsOn(id)) {
       if (info.leader !== -1 || !info.isr.includes(id) || availability.hasLog(id, info.id)) continue;
-      topics.explain(info.id, reasonFor({ ...info, isr: [id] }, findings, homeOf));
+      topics.setLeaderlessReason(info.id, leaderlessReason({ ...info, isr: [id] }, openedByBroker, logDirOf));
     }
   }
 }

@@ -2,35 +2,28 @@ import type { BrokerChange, QuorumStatus, RecoveryReport } from '../common/statu
 import type { BrokerEvent, TopicChange, TopicInfo, TopicNotice } from '../shared/client-messages.ts';
 import type { AccessRules } from '../shared/control-messages.ts';
 
-/**
- * Tells clients what they have to know about brokers and topics, and operators what needs their attention.
- */
+/** Receives the broker and topic events that clients need, and those that need an operator's attention. */
 export interface ClusterListener {
-  /** An incarnation of a broker has ended: requests that it has not answered stay unanswered. */
+  /** An incarnation of a broker has exited. Its pending requests get no response. */
   brokerEnded(broker: number, incarnation: number, cause: Error): void;
-  /** The broker hangs, and others lead in its place. It may answer open requests late, or never. */
+  /** The broker hangs, and others lead in its place. It may respond to pending requests late, or never. */
   brokerHangs?(broker: number, incarnation: number, cause: Error): void;
-  /** Clients can ask for a link to this broker. */
+  /** Clients can now request a link to this broker. */
   brokerStarted(broker: number): void;
-  /**
-   * This incarnation of the broker has stopped listening to one client, and answers none of its open
-   * requests.
-   */
-  linkCut?(client: number, broker: number, incarnation: number, cause: Error): void;
+  /** This incarnation of the broker has disconnected one client, whose pending requests get no response. */
+  clientDisconnected?(client: number, broker: number, incarnation: number, cause: Error): void;
   accessChanged?(rules: AccessRules): void;
   topicsChanged?(changed: readonly TopicInfo[], removed: readonly string[]): void;
   brokerChanged?(change: BrokerChange): void;
-  /** A broker has found damage in its files. */
-  damaged?(report: RecoveryReport): void;
-  /** Something else has happened that the user should know. */
-  warned?(sentence: string): void;
+  corruptionFound?(report: RecoveryReport): void;
+  warned?(message: string): void;
 }
 
-/** Turns events of brokers and topics into notices for other threads and processes. */
-export function clusterNotices(
+/** Turns broker and topic events into notifications for other threads and processes. */
+export function clusterNotifications(
   coordinator: { readonly topicsVersion: number; readonly quorum: QuorumStatus },
   notify: (name: string, argument: unknown) => void,
-): Required<Omit<ClusterListener, 'brokerChanged' | 'damaged' | 'warned'>> {
+): Required<Omit<ClusterListener, 'brokerChanged' | 'corruptionFound' | 'warned'>> {
   /** The topics as they were last announced. */
   const announced = new Map<string, TopicInfo>();
   const changeOf = (topic: TopicInfo): TopicChange => {
@@ -51,8 +44,8 @@ export function clusterNotices(
     brokerStarted(broker) {
       announce({ what: 'started', broker, incarnation: 0, message: '' });
     },
-    linkCut(whose, broker, incarnation, cause) {
-      announce({ what: 'cut', broker, incarnation, message: cause.message, client: whose });
+    clientDisconnected(client, broker, incarnation, cause) {
+      announce({ what: 'cut', broker, incarnation, message: cause.message, client });
     },
     accessChanged(rules) {
       notify('access', rules);
@@ -61,8 +54,8 @@ export function clusterNotices(
       const version = coordinator.topicsVersion;
       const { offset } = coordinator.quorum;
       for (const name of removed) announced.delete(name);
-      const notice: TopicNotice = { version, offset, changed: changed.map(changeOf), removed };
-      notify('topics', notice);
+      const notification: TopicNotice = { version, offset, changed: changed.map(changeOf), removed };
+      notify('topics', notification);
     },
   };
 }

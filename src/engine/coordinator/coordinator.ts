@@ -20,7 +20,7 @@ import type {
   ResultOf,
 } from '../core/metadata/commands.ts';
 import { isReassigning } from '../core/metadata/decide-reassignment.ts';
-import { type DataDirectory, refuseOtherBrokers } from '../data-directory/data-directory.ts';
+import { type DataDirectory, requireBrokerCount } from '../data-directory/data-directory.ts';
 import { Background } from '../pool/background.ts';
 import type { Arena } from '../shared/arena.ts';
 import { type ClusterHandle, newClusterHandle } from '../shared/attach-channel.ts';
@@ -37,52 +37,52 @@ import type { BrokerHandle } from './broker-handle.ts';
 import { BrokerLifecycle } from './broker-lifecycle.ts';
 import { BrokerRegistry } from './broker-registry.ts';
 import type { ClusterListener } from './cluster-listener.ts';
-import { DamageReports } from './damage-reports.ts';
+import { CorruptionReports } from './damage-reports.ts';
 import type { ClusterEnvironment } from './environment.ts';
 import { IsrChanges } from './isr-changes.ts';
 import { Metadata } from './metadata/metadata.ts';
 import { PartitionChanges, ReplicaMoves } from './partition-changes.ts';
 import { Reassignments } from './reassignments.ts';
-import { Rebalancing } from './rebalancing.ts';
-import { reopenTopics, reportsOf } from './reopening.ts';
-import { TopicChanges, TopicProvision } from './topic-changes.ts';
+import { Rebalancer } from './rebalancing.ts';
+import { recoveryReportsOf, reopenTopics } from './reopening.ts';
+import { TopicChanges, TopicProvisioner } from './topic-changes.ts';
 import { type KnownTopic, TopicRegistry } from './topic-registry.ts';
 
-/** How long a start or an end keeps the process alive. Each step has a shorter limit of its own. */
-const HELD_MS = 600_000;
+/** How long a start or close keeps the process alive. Each step has its own, shorter timeout. */
+const KEEP_ALIVE_MS = 600_000;
 const FIRST_EPOCH = 0;
-/** An allocation is refused if its broker has been registered again meanwhile. */
-const TRIES_MAX = 5;
+/** An allocation of producer ids is rejected, and retried, if its broker has re-registered meanwhile. */
+const MAX_ALLOCATE_ATTEMPTS = 5;
 
 export interface CoordinatorOptions {
   readonly durability: Durability;
   readonly directory: DataDirectory;
   /** Default: as many as the directory has, or one if it is new. */
   readonly brokers: number | undefined;
-  /** The most brokers that may have a vote on the metadata. */
+  /** The maximum number of voters in the metadata quorum. */
   readonly controllers?: number | undefined;
   /** New racks of brokers. All other brokers keep theirs. */
   readonly racks?: ReadonlyMap<number, string> | undefined;
-  /** How often preferred leaders that are in sync get their partitions back. Default: never. */
+  /** How often leadership moves back to preferred leaders that are in sync. Default: never. */
   readonly rebalanceIntervalMs?: number | undefined;
   /** Default: the settings of clusterConfig(). */
   readonly groups?: GroupSettings | undefined;
   readonly transactions?: TransactionSettings | undefined;
   readonly topicCreation?: TopicCreation | undefined;
-  /** The configuration of topics for which nothing else is set. */
+  /** The default topic configuration. */
   readonly config: TopicConfig;
   readonly onRecovery?: ((progress: RecoveryProgress) => void) | undefined;
   readonly maintenance?: Partial<MaintenanceSettings> | undefined;
   /** A broker without a heartbeat for this long is fenced. */
   readonly sessionMs?: number | undefined;
-  /** Whether brokers that have crashed, or whose disk was full or out of reach, start again by themselves. */
-  readonly revivesBrokers?: boolean | undefined;
+  /** Whether to restart brokers that have crashed, or whose disk was full or unreachable. */
+  readonly restartsBrokers?: boolean | undefined;
   readonly environment: ClusterEnvironment;
 }
 
 /**
  * The main thread's part of a cluster: starts the broker threads, keeps the metadata, and notifies brokers
- * and clients of changes. The parts are built in the order in which they depend on each other.
+ * and clients of changes. Its components are constructed in dependency order.
  */
 export class Coordinator {
   readonly clusterId: string;
@@ -90,18 +90,15 @@ export class Coordinator {
   readonly handle: ClusterHandle;
   readonly arena: Arena;
   readonly module = compileKernels();
-  /** What the start had to cut from the brokers' files, and damage that was found since. */
+  /** What was truncated from the brokers' files at startup, and corruption that was found since. */
   readonly recovery: RecoveryReport[] = [];
-  /** The brokers' threads and their shared memory. */
   readonly brokers: BrokerRegistry;
   readonly attachments: Attachments;
   readonly topicChanges: TopicChanges;
-  readonly provision: TopicProvision;
-  /** Starts, stops, adds and removes brokers. */
+  readonly provisioner: TopicProvisioner;
   readonly lifecycle: BrokerLifecycle;
-  /** Moves partitions between brokers. */
   readonly reassignments: Reassignments;
-  readonly rebalancing: Rebalancing;
+  readonly rebalancer: Rebalancer;
   readonly #options: CoordinatorOptions;
   readonly #environment: ClusterEnvironment;
   readonly #directory: DataDirectory;
@@ -112,11 +109,11 @@ export class Coordinator {
   readonly #topics: TopicRegistry;
   readonly #changes: PartitionChanges;
   readonly #isr: IsrChanges;
-  readonly #damages: DamageReports;
+  readonly #corruptionReports: CorruptionReports;
   readonly #producerIds: ProducerIds;
   #stopBalancing: (() => void) | undefined;
-  /** Why the data directory cannot be used any more, as the user was last told. */
-  #loss: string | undefined;
+  /** The last reported reason why the data directory is no longer usable. */
+  #directoryLoss: string | undefined;
 
   private constructor(options: CoordinatorOptions) {
     const { directory, durability, config, environment } = options;
@@ -127,9 +124,9 @@ export class Coordinator {
     this.clusterId = directory.clusterId;
     this.handle = newClusterHandle(directory.clusterId);
     this.arena = environment.newArena();
-    const { homeOf } = this;
-    const opened = (broker: number, replicas: readonly OpenedReplica[]): void =>
-      this.#opened(broker, replicas);
+    const { logDirOf } = this;
+    const onLogsOpened = (broker: number, replicas: readonly OpenedReplica[]): void =>
+      this.#handleLogsOpened(broker, replicas);
 
     const brokers = this.#newBrokers();
     const availability = new BrokerAvailability(brokers);
@@ -148,11 +145,19 @@ export class Coordinator {
     const listeners = this.#listeners;
 
     const moves = new ReplicaMoves({ clock, topics, brokers, availability });
-    const changes = new PartitionChanges({ clock, metadata, topics, brokers, listeners, moves, opened });
+    const changes = new PartitionChanges({
+      clock,
+      metadata,
+      topics,
+      brokers,
+      listeners,
+      moves,
+      onLogsOpened,
+    });
     const isr = new IsrChanges({ clock, topics, brokers, availability, changes });
     const { sessionMs = BROKER_SESSION_MS } = options;
-    const joined = (): void => {
-      this.#showLoss(undefined);
+    const onJoin = (): void => {
+      this.#reportDirectoryLoss(undefined);
       this.#completeReplicas();
     };
     const lifecycle = new BrokerLifecycle({
@@ -165,8 +170,8 @@ export class Coordinator {
       directory,
       changes,
       sessionMs,
-      opened,
-      joined,
+      onLogsOpened,
+      onJoin,
     });
 
     this.brokers = brokers;
@@ -182,9 +187,9 @@ export class Coordinator {
       lifecycle,
     });
     const { topicCreation = clusterConfig(undefined).topicCreation } = options;
-    this.provision = new TopicProvision(topicCreation, topics, this.topicChanges, brokers);
+    this.provisioner = new TopicProvisioner(topicCreation, topics, this.topicChanges, brokers);
     this.reassignments = new Reassignments({ clock, metadata, brokers, availability, changes });
-    this.rebalancing = new Rebalancing({
+    this.rebalancer = new Rebalancer({
       metadata,
       brokers,
       availability,
@@ -197,13 +202,13 @@ export class Coordinator {
     this.#topics = topics;
     this.#changes = changes;
     this.#isr = isr;
-    this.#damages = new DamageReports({
+    this.#corruptionReports = new CorruptionReports({
       clock,
       topics,
       brokers,
       changes,
       isr,
-      homeOf,
+      logDirOf,
       report: (report) => this.#report(report),
     });
     this.#producerIds = new ProducerIds(() => {
@@ -218,7 +223,7 @@ export class Coordinator {
     let coordinator: Coordinator | undefined;
     try {
       coordinator = new Coordinator(options);
-      await coordinator.#held(coordinator.#start());
+      await coordinator.#keepAliveUntil(coordinator.#start());
       return coordinator;
     } catch (error) {
       if (coordinator === undefined) await options.directory.close();
@@ -238,7 +243,6 @@ export class Coordinator {
     return [...this.topics.keys()].filter((name) => !isInternalTopic(name)).sort();
   }
 
-  /** The configuration of topics for which nothing else was set. */
   get topicDefaults(): TopicConfig {
     return this.#topics.base;
   }
@@ -252,9 +256,7 @@ export class Coordinator {
     return this.#metadata.status;
   }
 
-  /**
-   * Maps a broker to the last entry of the metadata log that it has. Brokers without a vote may lag a little.
-   */
+  /** Maps a broker to its last entry of the metadata log. Brokers that are not voters may lag a little. */
   get metadataLogEnds(): ReadonlyMap<number, number> {
     const applied = this.brokers.all.map(
       ({ handle, heartbeat }) => [handle.id, heartbeat.loadMetadata()] as const,
@@ -262,12 +264,12 @@ export class Coordinator {
     return new Map([...applied, ...this.#metadata.logEnds]);
   }
 
-  /** Whether enough voters run to change topics, leaders or in-sync replicas. */
+  /** Whether enough voters are running to change topics, leaders or ISRs. */
   get hasQuorum(): boolean {
     return this.#metadata.hasQuorum;
   }
 
-  /** Grows with every change of the visible topics. */
+  /** Increases with every change to the visible topics. */
   get topicsVersion(): number {
     return this.#topics.version;
   }
@@ -278,34 +280,32 @@ export class Coordinator {
   }
 
   /** The broker's directory, or '' if it keeps no files. */
-  readonly homeOf = (id: number): string => this.#directory.home(id)?.path ?? '';
+  readonly logDirOf = (id: number): string => this.#directory.logDir(id)?.path ?? '';
 
   rackOf(id: number): string | null {
     return this.#metadata.image.broker(id)?.rack ?? null;
   }
 
-  /** A secret that nobody outside knows, and that stays the same after a restart. */
+  /** A secret that is unknown outside the cluster, and stays the same across restarts. */
   get secret(): string {
-    return this.#directory.founders.map(({ directoryId }) => directoryId).join();
+    return this.#directory.initialVoters.map(({ directoryId }) => directoryId).join();
   }
 
-  listen(listener: ClusterListener): void {
+  addListener(listener: ClusterListener): void {
     this.#listeners.add(listener);
   }
 
-  /** Tells the user about something that needs attention. */
-  warn(sentence: string): void {
-    for (const listener of this.#listeners) listener.warned?.(sentence);
+  warn(message: string): void {
+    for (const listener of this.#listeners) listener.warned?.(message);
   }
 
-  /** Sends a request to a broker's thread. */
-  ask(broker: number, request: ControlRequest, limitMs?: number): Promise<unknown> {
-    return this.brokers.get(broker).handle.request(request, limitMs);
+  request(broker: number, request: ControlRequest, timeoutMs?: number): Promise<unknown> {
+    return this.brokers.get(broker).handle.request(request, timeoutMs);
   }
 
   /** Reads raw batches of one replica, committed or not. `partition` is the id of the partition. */
   inspect(broker: number, partition: number, offset: number, maxBytes: number): Promise<ReplicaBytes> {
-    return this.ask(broker, { type: 'inspect', partition, offset, maxBytes }) as Promise<ReplicaBytes>;
+    return this.request(broker, { type: 'inspect', partition, offset, maxBytes }) as Promise<ReplicaBytes>;
   }
 
   changeAccess<C extends AlterUser | CreateAcls | DeleteAcls>(
@@ -315,7 +315,7 @@ export class Coordinator {
     return this.#metadata.submit(command, timeoutMs);
   }
 
-  /** Ends all isolation of brokers. */
+  /** Reconnects all isolated brokers. */
   heal(): void {
     this.brokers.heal();
     this.#metadata.elect();
@@ -326,12 +326,12 @@ export class Coordinator {
   }
 
   async close(): Promise<void> {
-    await this.#held(this.#close());
+    await this.#keepAliveUntil(this.#close());
   }
 
   /** Keeps the process alive until `done` resolves: without running brokers, nothing else may do so. */
-  #held(done: Promise<void>): Promise<void> {
-    return done.finally(this.#environment.clock.scheduleKept(HELD_MS, () => undefined));
+  #keepAliveUntil(done: Promise<void>): Promise<void> {
+    return done.finally(this.#environment.clock.scheduleKept(KEEP_ALIVE_MS, () => undefined));
   }
 
   async #close(): Promise<void> {
@@ -340,8 +340,8 @@ export class Coordinator {
     this.#changes.close();
     for (const id of this.brokers.ids) this.brokers.resume(id);
     this.brokers.heal();
-    // The brokers and the pool end together: brokers cancel their tasks in the pool, and the pool cancels the
-    // rest.
+    // The brokers and the pool close together: brokers cancel their tasks in the pool, and the pool cancels
+    // the rest.
     const brokers = this.brokers.all.map(({ handle }) => handle.close());
     await Promise.all([...brokers, this.#background.close()]);
     await this.lifecycle.settled();
@@ -359,34 +359,34 @@ export class Coordinator {
     const { brokers } = this;
     await this.#metadata.start();
     const ids = this.#brokersToStart();
-    const introductions: BrokerIdentity[] = [];
+    const identities: BrokerIdentity[] = [];
     for (const id of ids) {
       const rack = this.#options.racks?.get(id) ?? this.rackOf(id);
-      introductions.push({ broker: id, directoryId: await this.#directory.prepare(id), rack });
+      identities.push({ broker: id, directoryId: await this.#directory.prepare(id), rack });
     }
     await brokers.startAll(ids);
-    for (const { handle } of brokers.all) handle.ready();
+    for (const { handle } of brokers.all) handle.markReady();
     await reopenTopics({
       metadata: this.#metadata,
       topics: this.#topics,
       brokers,
       availability: this.#availability,
       recovery: this.recovery,
-      introductions,
+      identities,
       hasRunBefore: this.#directory.isKept && !this.#directory.isNew,
       wasPowerLost: this.#directory.wasPowerLost,
-      homeOf: this.homeOf,
-      opened: (broker, replicas) => this.#opened(broker, replicas),
+      logDirOf: this.logDirOf,
+      onLogsOpened: (broker, replicas) => this.#handleLogsOpened(broker, replicas),
     });
     const failed = brokers.all.filter(({ handle }) => handle.state !== 'running');
-    if (failed.length === 0) await this.#directory.recovered();
+    if (failed.length === 0) await this.#directory.markRecovered();
     for (const { handle } of failed) void this.lifecycle.fence(handle.id);
-    this.#metadata.shape(() => brokers.ids);
-    // Also tells the brokers which entry of the metadata they have seen, whether a reassignment ends or not.
+    this.#metadata.reconcileVoters(() => brokers.ids);
+    // This also sends the brokers the current metadata offset, whether or not a reassignment ends.
     this.#endReassignments();
     this.#completeReplicas();
-    const { rebalanceIntervalMs, revivesBrokers } = this.#options;
-    this.lifecycle.watch(revivesBrokers);
+    const { rebalanceIntervalMs, restartsBrokers } = this.#options;
+    this.lifecycle.watch(restartsBrokers);
     if (rebalanceIntervalMs !== undefined)
       this.#stopBalancing = this.#environment.clock.every(rebalanceIntervalMs, () => this.#balanceLeaders());
   }
@@ -402,19 +402,19 @@ export class Coordinator {
       durability,
       background: this.#background,
       owner: {
-        revivesBrokers: this.#options.revivesBrokers,
-        changed: ({ id: broker, state, error: reason }, previous) => {
+        restartsBrokers: this.#options.restartsBrokers,
+        onStateChange: ({ id: broker, state, error: reason }, previous) => {
           const change = { broker, state, previous, ...(reason !== undefined && { reason }) };
           for (const listener of this.#listeners) listener.brokerChanged?.(change);
         },
-        failed: (handle, cause) => this.#failed(handle, cause),
-        noticed: (handle, notice) => this.#noticed(handle, notice),
+        onFailure: (handle, cause) => this.#handleFailure(handle, cause),
+        onNotification: (handle, notice) => this.#handleNotification(handle, notice),
       },
       groups,
       transactions,
       cluster: this.handle,
       maintenance,
-      homeOf: (id) => this.#directory.home(id),
+      logDirOf: (id) => this.#directory.logDir(id),
     });
   }
 
@@ -431,7 +431,7 @@ export class Coordinator {
         isDraining: (id) => availability.isDraining(id),
         hasLog: (id, partition) => availability.hasLog(id, partition),
         logEnd: (id, partition) => brokers.logEnd(id, partition),
-        freeBytes: (id) => brokers.roomOf(id).freeBytes,
+        freeBytes: (id) => brokers.diskSpaceOf(id).freeBytes,
         newUuid,
         defaults: config,
       },
@@ -459,11 +459,11 @@ export class Coordinator {
       );
     }
     if (existing.length > 0 && brokers !== undefined)
-      refuseOtherBrokers(this.#directory.path ?? '', existing, brokers);
+      requireBrokerCount(this.#directory.path ?? '', existing, brokers);
     return ids;
   }
 
-  /** Gives partitions back to their preferred leaders, where those are in sync again. */
+  /** Moves leadership back to preferred leaders that are in sync again. */
   #balanceLeaders(): void {
     const { image, hasQuorum } = this.#metadata;
     const isMoved = image
@@ -472,9 +472,9 @@ export class Coordinator {
     if (isMoved && hasQuorum) void this.#changes.change(() => ({ type: 'balance-leaders' }));
   }
 
-  /** If this fails, the next start of a broker tries it again. */
+  /** If this fails, it is retried when the next broker starts. */
   #completeReplicas(): void {
-    this.reassignments.complete().catch(() => undefined);
+    this.reassignments.addMissingReplicas().catch(() => undefined);
   }
 
   /** Ends reassignments that only waited for a broker that can lead. */
@@ -484,8 +484,8 @@ export class Coordinator {
     );
   }
 
-  /** Notes which of the logs that a broker has opened are usable, and reports what had to be cut. */
-  #opened(broker: number, replicas: readonly OpenedReplica[]): void {
+  /** Records which of the logs that a broker opened are usable, and reports what was truncated. */
+  #handleLogsOpened(broker: number, replicas: readonly OpenedReplica[]): void {
     const infos = new Map<number, PartitionInfo>();
     for (const { id } of replicas) {
       const partition = this.#metadata.image.partition(id);
@@ -493,43 +493,46 @@ export class Coordinator {
     }
     const known = replicas.filter(({ id }) => infos.has(id));
     this.#availability.opened(broker, known);
-    for (const report of reportsOf(broker, known, infos, this.homeOf(broker))) this.#report(report);
+    for (const report of recoveryReportsOf(broker, known, infos, this.logDirOf(broker))) this.#report(report);
     if (known.some(({ state }) => state === 'online')) this.#endReassignments();
   }
 
   #report(report: RecoveryReport): void {
     this.recovery.push(report);
-    for (const listener of this.#listeners) listener.damaged?.(report);
+    for (const listener of this.#listeners) listener.corruptionFound?.(report);
   }
 
-  #failed(handle: BrokerHandle, cause: Error): void {
+  #handleFailure(handle: BrokerHandle, cause: Error): void {
     // The thread may have cleared a sleeper's flag without waking the sleeper.
     this.brokers.ringAll();
     this.attachments.ringAll();
     this.#metadata.brokerEnded(handle.id, this.lifecycle.fence(handle.id));
     for (const listener of this.#listeners) listener.brokerEnded(handle.id, handle.incarnation, cause);
     const isLast = this.brokers.all.every((each) => each.handle.hasEnded);
-    if (isLast && this.lifecycle.isWanted(handle.id) && this.#options.revivesBrokers !== true)
+    if (isLast && this.lifecycle.isWanted(handle.id) && this.#options.restartsBrokers !== true)
       this.warn(
         `No broker is running any more. ${cause.message} Start it with cluster.startBroker(${handle.id}), or start the cluster with restartBrokers: true.`,
       );
   }
 
-  /** Tells the user and the clients once that the data directory is gone, although each broker notices it. */
-  #showLoss(loss: string | undefined): void {
-    if (loss === this.#loss) return;
-    this.#loss = loss;
+  /**
+   * Reports the loss of the data directory to the user and the clients only once, although every broker
+   * detects it.
+   */
+  #reportDirectoryLoss(loss: string | undefined): void {
+    if (loss === this.#directoryLoss) return;
+    this.#directoryLoss = loss;
     if (loss !== undefined) this.warn(loss);
-    const shown = this.#topics.showLoss(loss);
+    const shown = this.#topics.publishDirectoryLoss(loss);
     for (const listener of this.#listeners) listener.topicsChanged?.(shown, []);
   }
 
-  #noticed(handle: BrokerHandle, notice: BrokerNotice): void {
+  #handleNotification(handle: BrokerHandle, notice: BrokerNotice): void {
     const { id, incarnation } = handle;
     switch (notice.notice) {
       case 'disk-failed':
         void this.lifecycle.fence(id);
-        if (notice.code === 'ENOENT') this.#showLoss(this.#metadata.lossFor(id));
+        if (notice.code === 'ENOENT') this.#reportDirectoryLoss(this.#metadata.directoryLossFor(id));
         break;
       case 'caught-up':
         void this.#isr.expand(handle, notice.partition);
@@ -541,7 +544,8 @@ export class Coordinator {
         const cause = new Error(
           `it got an invalid message from this client, and closed the link: ${notice.why}`,
         );
-        for (const listener of this.#listeners) listener.linkCut?.(notice.client, id, incarnation, cause);
+        for (const listener of this.#listeners)
+          listener.clientDisconnected?.(notice.client, id, incarnation, cause);
         break;
       }
       case 'warning':
@@ -553,7 +557,7 @@ export class Coordinator {
         break;
       }
       default:
-        this.#damages.take(id, notice);
+        this.#corruptionReports.add(id, notice);
     }
   }
 }
@@ -564,8 +568,8 @@ interface IdBlock {
 }
 
 /**
- * Hands out ids for idempotent producers. Each id is given once, also across restarts: the metadata log
- * commits whole blocks, and the rest of a block is lost when the process ends.
+ * Allocates ids for idempotent producers. No id is used twice, even across restarts: the metadata log commits
+ * whole blocks, and the rest of a block is lost when the process exits.
  */
 export class ProducerIds {
   readonly #allocate: () => Promise<IdBlock>;
@@ -588,7 +592,7 @@ export class ProducerIds {
   }
 
   async #renew(): Promise<void> {
-    for (let tries = 1; ; tries++) {
+    for (let attempt = 1; ; attempt++) {
       try {
         const { first, count } = await this.#allocate();
         this.#next = first;
@@ -596,7 +600,7 @@ export class ProducerIds {
         return;
       } catch (error) {
         const isStale = error instanceof TidemarkError && error.code === 'STALE_BROKER_EPOCH';
-        if (!isStale || tries === TRIES_MAX) throw error;
+        if (!isStale || attempt === MAX_ALLOCATE_ATTEMPTS) throw error;
       }
     }
   }

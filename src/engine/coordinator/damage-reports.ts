@@ -10,76 +10,75 @@ import type { IsrChanges } from './isr-changes.ts';
 import type { PartitionChanges } from './partition-changes.ts';
 import type { TopicRegistry } from './topic-registry.ts';
 
-type Damage = Extract<BrokerNotice, { notice: 'damaged' }>;
+type Corruption = Extract<BrokerNotice, { notice: 'damaged' }>;
 type Uncompacted = Extract<BrokerNotice, { notice: 'uncompacted' }>;
 
-/** How long another replica may take to become the leader. */
-const ELECTION_LIMIT_MS = 5_000;
+const ELECTION_TIMEOUT_MS = 5_000;
 const RETRY_MS = 500;
 
-interface Needs {
+interface Deps {
   readonly clock: Clock;
   readonly changes: PartitionChanges;
   readonly isr: IsrChanges;
   readonly topics: TopicRegistry;
   readonly brokers: BrokerRegistry;
   /** Returns a broker's directory, or '' if it keeps no files. */
-  homeOf(broker: number): string;
+  logDirOf(broker: number): string;
   report(report: RecoveryReport): void;
 }
 
 /**
- * Handles damage that brokers find in their files. A damaged segment is replaced from another replica. The
- * damaged replica is out of the ISR meanwhile, and if it leads, another one takes over first. If no other
- * replica is in sync, the damage is only reported.
+ * Handles corruption that brokers find in their files. A corrupt segment is re-replicated from another
+ * replica. The corrupt replica is out of the ISR meanwhile, and if it is the leader, another replica takes
+ * over first. If no other replica is in sync, the corruption is only reported.
  */
-export class DamageReports {
-  readonly #cluster: Needs;
-  /** Reports are handled one after the other: repairing one may set aside files that the next one names. */
+export class CorruptionReports {
+  readonly #deps: Deps;
+  /** Reports are handled serially, because repairing one may set aside files that the next one names. */
   #handling: Promise<void> = Promise.resolve();
 
-  constructor(cluster: Needs) {
-    this.#cluster = cluster;
+  constructor(deps: Deps) {
+    this.#deps = deps;
   }
 
-  take(broker: number, notice: Damage | Uncompacted): void {
-    if (notice.notice === 'uncompacted') this.#report(broker, notice);
-    else this.#handling = this.#handling.then(() => this.#handle(broker, notice));
+  add(broker: number, notice: Corruption | Uncompacted): void {
+    if (notice.notice === 'uncompacted') this.#reportUncompacted(broker, notice);
+    else this.#handling = this.#handling.then(() => this.#handleCorruption(broker, notice));
   }
 
-  #report(broker: number, { notice: _, sentence, file, ...fault }: Uncompacted): void {
-    this.#cluster.report({
+  #reportUncompacted(broker: number, { notice: _, sentence, file, ...fault }: Uncompacted): void {
+    this.#deps.report({
       ...fault,
       broker,
       bytes: 0,
-      file: join(this.#cluster.homeOf(broker), file),
+      file: join(this.#deps.logDirOf(broker), file),
       action: 'reported',
       reason: `Compaction stopped here, and is tried again when the log has changed: ${sentence}`,
     });
   }
 
-  async #handle(broker: number, damage: Damage): Promise<void> {
-    const healed = await this.#heal(broker, damage);
-    if (healed === 'gone') return;
-    const { topic, partition, position, fromOffset, bytes, sentence } = damage;
-    const path = this.#cluster.homeOf(broker);
+  async #handleCorruption(broker: number, corruption: Corruption): Promise<void> {
+    const replaced = await this.#rereplicate(broker, corruption);
+    if (replaced === 'gone') return;
+    const { topic, partition, position, fromOffset, bytes, sentence } = corruption;
+    const path = this.#deps.logDirOf(broker);
     const report = { broker, topic, partition, position, fromOffset };
-    if (healed !== undefined) {
+    if (replaced !== undefined) {
       const reason = `${sentence} The records from here on are fetched again from the leader.`;
-      const file = join(path, healed.file);
-      this.#cluster.report({ ...report, ...healed, file, position: 0, action: 'set aside', reason });
+      const file = join(path, replaced.file);
+      this.#deps.report({ ...report, ...replaced, file, position: 0, action: 'set aside', reason });
       return;
     }
-    const reason = `${sentence} ${this.#adviceFor(broker, damage)}`;
-    this.#cluster.report({ ...report, file: join(path, damage.file), bytes, action: 'reported', reason });
+    const reason = `${sentence} ${this.#hintFor(broker, corruption)}`;
+    this.#deps.report({ ...report, file: join(path, corruption.file), bytes, action: 'reported', reason });
   }
 
   /**
-   * Returns undefined if no other replica has the segment, and 'gone' if the damaged segment was deleted
+   * Returns undefined if no other replica has the segment, and 'gone' if the corrupt segment was deleted
    * meanwhile.
    */
-  async #heal(broker: number, { id }: Damage): Promise<HealedSegment | 'gone' | undefined> {
-    const { clock, changes, isr, topics, brokers } = this.#cluster;
+  async #rereplicate(broker: number, { id }: Corruption): Promise<HealedSegment | 'gone' | undefined> {
+    const { clock, changes, isr, topics, brokers } = this.#deps;
     for (;;) {
       const info = topics.find(id);
       const handle = brokers.running(broker);
@@ -88,17 +87,17 @@ export class DamageReports {
       if (brokers.running(info.leader) === undefined) return undefined;
       try {
         if (info.leader === broker) await this.#replaceLeader(info);
-        return await isr.without(broker, id, async () => {
-          // This request has no time limit: a broker that hangs may still carry it out, and its replica must
-          // stay out of the ISR until then.
+        return await isr.whileOutOfIsr(broker, id, async () => {
+          // This request has no timeout: a hung broker may still execute it, and its replica must stay out of
+          // the ISR until then.
           const request = { type: 'heal', partition: id } as const;
-          const healed = (await handle.request(request, Number.POSITIVE_INFINITY)) as
+          const replaced = (await handle.request(request, Number.POSITIVE_INFINITY)) as
             | HealedSegment
             | undefined;
-          return healed ?? 'gone';
+          return replaced ?? 'gone';
         });
       } catch {
-        // No other replica can lead just now, this one leads again, or the broker has ended.
+        // No other replica can lead right now, this one is the leader again, or the broker has exited.
         await pause(clock, RETRY_MS);
       }
     }
@@ -106,11 +105,11 @@ export class DamageReports {
 
   async #replaceLeader({ topic, partition, leader }: PartitionInfo): Promise<void> {
     const command = { type: 'elect-leader', topic, partition, insteadOf: leader } as const;
-    await this.#cluster.changes.ask(command, ELECTION_LIMIT_MS);
+    await this.#deps.changes.submit(command, ELECTION_TIMEOUT_MS);
   }
 
-  #adviceFor(broker: number, { topic, partition }: Damage): string {
-    const directory = join(this.#cluster.homeOf(broker), partitionDirectory(topic, partition));
+  #hintFor(broker: number, { topic, partition }: Corruption): string {
+    const directory = join(this.#deps.logDirOf(broker), partitionDirectory(topic, partition));
     return `No other replica is in sync. With the cluster stopped, \`npx tidemark log repair ${directory}\` shows what a repair would drop.`;
   }
 }

@@ -10,7 +10,6 @@ import type { BrokerThreadData } from '../shared/control-messages.ts';
  */
 export interface BrokerThread extends EventEmitter {
   postMessage(message: unknown, transfer?: readonly object[]): void;
-  /** Ends the thread at once, whatever it is doing. */
   terminate(): Promise<unknown>;
 }
 
@@ -22,12 +21,12 @@ export interface ClusterEnvironment {
     readonly requestChannelBytes: number;
     readonly responseChannelBytes: number;
   };
-  /** Returns a number from 0 to below 1. */
+  /** Returns a number in [0, 1). */
   random(): number;
   newUuid(): string;
   newArena(): Arena;
   /** Measures the disk that holds this directory. */
-  roomAt(path: string): DiskRoom;
+  diskSpaceAt(path: string): DiskRoom;
   /** Returns the two ends of a new connection between brokers. */
   connect(): readonly [Port, Port];
   startThread(data: BrokerThreadData): BrokerThread;

@@ -13,138 +13,138 @@ import type { ClusterListener } from './cluster-listener.ts';
 import type { Metadata } from './metadata/metadata.ts';
 import type { TopicRegistry } from './topic-registry.ts';
 
-/** How long one attempt to commit a change may take, and the pause before the next. */
-const TRY_LIMIT_MS = 1_000;
-const TRY_PAUSE_MS = 50;
-/** How long a change of leaders waits for the old ones to hand over their records. */
-const HAND_OVER_LIMIT_MS = 500;
+/** The timeout of one attempt to commit a change. */
+const ATTEMPT_TIMEOUT_MS = 1_000;
+const RETRY_DELAY_MS = 50;
+/** How long a leadership transfer waits for the new leaders to catch up with the old ones. */
+const LEADER_TRANSFER_TIMEOUT_MS = 500;
 /** How long followers and clients wait for a new leader to confirm that it is ready. */
-const LEADER_READY_MS = 1_000;
+const LEADER_READY_TIMEOUT_MS = 1_000;
 /** How long a broker keeps a replica that has moved away, to redirect clients that do not know yet. */
 const REMOVE_AFTER_MS = 500;
 
-interface Needs {
+interface Deps {
   readonly clock: Clock;
   readonly metadata: Metadata;
   readonly topics: TopicRegistry;
   readonly brokers: BrokerRegistry;
   readonly moves: ReplicaMoves;
   readonly listeners: ReadonlySet<ClusterListener>;
-  /** A broker has repaired its logs of these partitions, so that they match those of the other replicas. */
-  opened(broker: number, replicas: readonly OpenedReplica[]): void;
+  /** Called when a broker has opened these logs and repaired them to match the other replicas. */
+  onLogsOpened(broker: number, replicas: readonly OpenedReplica[]): void;
 }
 
-/** What has become of a command. Empty until that is known. */
+/** The outcome of a command. Empty until it is known. */
 interface Outcome {
   isCommitted?: true;
-  answer?: unknown;
-  refusal?: unknown;
+  result?: unknown;
+  rejection?: unknown;
 }
 
 interface Change {
   readonly commandOf: () => Command | undefined;
-  readonly begin: (() => void) | undefined;
+  readonly prepare: (() => void) | undefined;
   readonly outcome: Outcome;
   readonly done: () => void;
 }
 
 /**
- * The only place that announces who leads partitions and who is in sync. Changes are made in turns. All
- * changes that wait are decided together, committed to the metadata log, and then announced: to new leaders
- * first, so that followers and clients find them ready. The next turn begins when everything is announced, so
- * no decision relies on what a broker does not know.
+ * The only place that announces leaders and ISRs. Changes are made in batches: all queued changes are decided
+ * together, committed to the metadata log, and then announced, to new leaders first, so that followers and
+ * clients find them ready. The next batch starts when everything is announced, so no decision relies on what
+ * a broker does not know.
  */
 export class PartitionChanges {
-  readonly #cluster: Needs;
-  readonly #waiting: Change[] = [];
+  readonly #deps: Deps;
+  readonly #queue: Change[] = [];
   /**
    * Partitions to announce: those that have changed, and those of announceAgain(). Maps each to the leader
    * that was announced before.
    */
   #changed = new Map<number, number>();
-  /** Brokers to which this turn announces all of their partitions. */
+  /** Brokers to which this batch announces all of their partitions. */
   #returning = new Set<BrokerHandle>();
   /** Maps a partition to how often it was announced. Deleted partitions stay in the map. */
   readonly #announcements = new Map<number, number>();
   #state: 'idle' | 'busy' | 'closing' = 'idle';
 
-  constructor(cluster: Needs) {
-    this.#cluster = cluster;
-    cluster.metadata.subscribe((records, before) => this.#committed(records, before));
+  constructor(deps: Deps) {
+    this.#deps = deps;
+    deps.metadata.subscribe((records, before) => this.#handleCommit(records, before));
   }
 
   get isClosing(): boolean {
     return this.#state === 'closing';
   }
 
-  /** Ends all changes: nothing is committed or announced from now on. */
+  /** Nothing is committed or announced after this. */
   close(): void {
     this.#state = 'closing';
-    for (const { done } of this.#waiting.splice(0)) done();
+    for (const { done } of this.#queue.splice(0)) done();
   }
 
   /**
-   * Takes a turn. `begin` runs first, before any change of the turn is decided. `commandOf` then returns the
-   * command to commit, or undefined if none is needed any more. Resolves when the turn is announced, even if
-   * the command was refused.
+   * Queues a change for the next batch. `prepare` runs before any change of the batch is decided. `commandOf`
+   * then returns the command to commit, or undefined if none is needed any more. Resolves when the batch is
+   * announced, even if the command was rejected.
    */
-  change(commandOf: () => Command | undefined, begin?: () => void): Promise<void> {
-    return this.#add(commandOf, begin, {});
+  change(commandOf: () => Command | undefined, prepare?: () => void): Promise<void> {
+    return this.#enqueue(commandOf, prepare, {});
   }
 
   /**
-   * Commits a command and announces the change. Resolves to the answer, and rejects if the command is
-   * refused.
+   * Commits a command and announces the change. Resolves to the result, and rejects if the command is
+   * rejected.
    */
-  async ask<Each extends Command>(command: Each, limitMs: number): Promise<ResultOf<Each>> {
-    let isOver = false;
+  async submit<Each extends Command>(command: Each, timeoutMs: number): Promise<ResultOf<Each>> {
+    let isSettled = false;
     const outcome: Outcome = {};
-    const announced = this.#add(() => (isOver ? undefined : command), undefined, outcome);
+    const announced = this.#enqueue(() => (isSettled ? undefined : command), undefined, outcome);
     try {
-      await timeLimit(this.#cluster.clock, announced, limitMs, () => unfinished(outcome.isCommitted));
+      await timeLimit(this.#deps.clock, announced, timeoutMs, () => timeoutError(outcome.isCommitted));
     } finally {
-      isOver = true;
+      isSettled = true;
     }
-    if (outcome.refusal !== undefined) throw outcome.refusal;
+    if (outcome.rejection !== undefined) throw outcome.rejection;
     if (!outcome.isCommitted) throw new TidemarkError('CLOSED', 'The cluster is closing.');
-    return outcome.answer as ResultOf<Each>;
+    return outcome.result as ResultOf<Each>;
   }
 
-  /** Announces a partition in this turn, changed or not. Call it only in a turn's `begin`. */
+  /** Announces a partition in this batch, changed or not. Call it only from `prepare`. */
   announceAgain(partition: number): void {
-    this.#note(partition, this.#cluster.metadata.image);
+    this.#markChanged(partition, this.#deps.metadata.image);
   }
 
-  /** Announces to a broker, in this turn, all partitions that it holds. Call it only in a turn's `begin`. */
+  /** Announces all of a broker's partitions to it in this batch. Call it only from `prepare`. */
   announceAllTo(broker: BrokerHandle): void {
     this.#returning.add(broker);
   }
 
   /**
-   * Returns how often a partition was announced. An announcement replaces all that its leader knew. So a
-   * leader's earlier promise to wait for a follower no longer holds, whether anything had changed or not.
+   * Returns how often a partition was announced. An announcement replaces all that its leader knew, so the
+   * leader's earlier agreement to wait for a follower no longer holds, even if nothing changed.
    */
   announcementsOf(partition: number): number {
     return this.#announcements.get(partition) ?? 0;
   }
 
-  #committed(records: readonly MetadataRecord[], before: MetadataImage): void {
+  #handleCommit(records: readonly MetadataRecord[], before: MetadataImage): void {
     for (const record of records) {
       if (record.type !== 'partition-change') continue;
-      this.#note(record.id, before);
-      if (record.replicas !== undefined) this.#cluster.moves.committed(record, before.partition(record.id));
+      this.#markChanged(record.id, before);
+      if (record.replicas !== undefined) this.#deps.moves.committed(record, before.partition(record.id));
     }
   }
 
-  #note(partition: number, before: MetadataImage): void {
+  #markChanged(partition: number, before: MetadataImage): void {
     if (!this.#changed.has(partition))
       this.#changed.set(partition, before.partition(partition)?.leader ?? -1);
   }
 
-  #add(commandOf: Change['commandOf'], begin: Change['begin'], outcome: Outcome): Promise<void> {
+  #enqueue(commandOf: Change['commandOf'], prepare: Change['prepare'], outcome: Outcome): Promise<void> {
     if (this.isClosing) return Promise.resolve();
     return new Promise((done) => {
-      this.#waiting.push({ commandOf, begin, outcome, done });
+      this.#queue.push({ commandOf, prepare, outcome, done });
       if (this.#state !== 'idle') return;
       this.#state = 'busy';
       void this.#run();
@@ -152,23 +152,23 @@ export class PartitionChanges {
   }
 
   async #run(): Promise<void> {
-    while (this.#waiting.length > 0) {
-      const changes = this.#waiting.splice(0);
-      await this.#turn(changes);
+    while (this.#queue.length > 0) {
+      const changes = this.#queue.splice(0);
+      await this.#runBatch(changes);
       for (const { done } of changes) done();
     }
     if (!this.isClosing) this.#state = 'idle';
   }
 
-  async #turn(changes: readonly Change[]): Promise<void> {
-    for (const { begin } of changes) begin?.();
-    await Promise.all(changes.map((change) => this.#decide(change)));
-    await this.#handOver();
+  async #runBatch(changes: readonly Change[]): Promise<void> {
+    for (const { prepare } of changes) prepare?.();
+    await Promise.all(changes.map((change) => this.#commit(change)));
+    await this.#transferLeadership();
     if (this.isClosing) return;
-    const { metadata, topics, brokers } = this.#cluster;
+    const { metadata, topics, brokers } = this.#deps;
     const { offset } = metadata.image;
     const [changed, returning] = [this.#changed, this.#returning];
-    // Partitions of a topic that is still being created are announced when the topic is shown.
+    // Partitions of a topic that is still being created are announced when the topic becomes visible.
     this.#changed = new Map([...changed].filter(([id]) => topics.isHidden(id)));
     this.#returning = new Set();
     const infos = topics.infosOf(changed.keys());
@@ -181,31 +181,31 @@ export class PartitionChanges {
    * Commits the command, and retries until there is a quorum: leaders must not act on anything that a restart
    * would not find in the log.
    */
-  async #decide({ commandOf, outcome }: Change): Promise<void> {
+  async #commit({ commandOf, outcome }: Change): Promise<void> {
     while (!this.isClosing) {
       const command = commandOf();
       if (command === undefined) return;
       try {
-        outcome.answer = await this.#cluster.metadata.submit(command, TRY_LIMIT_MS);
+        outcome.result = await this.#deps.metadata.submit(command, ATTEMPT_TIMEOUT_MS);
         outcome.isCommitted = true;
         return;
       } catch (error) {
         if (!isUndecided(error)) {
-          outcome.refusal = error;
+          outcome.rejection = error;
           return;
         }
       }
-      await pause(this.#cluster.clock, TRY_PAUSE_MS);
+      await pause(this.#deps.clock, RETRY_DELAY_MS);
     }
   }
 
   /**
-   * Waits until the next leaders have all records of leaders that run but are to be replaced. Those take no
-   * more records meanwhile. Otherwise the next leaders would lack the latest records, which producers with
+   * Waits until the new leaders have all records of the running leaders that they replace, which accept no
+   * more records meanwhile. Otherwise the new leaders would lack the latest records, which producers with
    * acks 1 believe to be written.
    */
-  async #handOver(): Promise<void> {
-    const { topics, brokers } = this.#cluster;
+  async #transferLeadership(): Promise<void> {
+    const { topics, brokers } = this.#deps;
     const leaving = new Map<BrokerHandle, PartitionInfo[]>();
     for (const info of topics.infosOf(this.#changed.keys())) {
       const before = brokers.running(this.#changed.get(info.id) as number);
@@ -214,63 +214,63 @@ export class PartitionChanges {
       if (partitions === undefined) leaving.set(before, [info]);
       else partitions.push(info);
     }
-    // A leader that fails or hangs meanwhile is replaced all the same.
+    // A leader that fails or hangs meanwhile is replaced anyway.
     await Promise.allSettled(
       [...leaving].map(([handle, partitions]) =>
-        handle.request({ type: 'hand-over', partitions }, HAND_OVER_LIMIT_MS),
+        handle.request({ type: 'hand-over', partitions }, LEADER_TRANSFER_TIMEOUT_MS),
       ),
     );
   }
 
   async #announce(changed: readonly PartitionInfo[], returning: ReadonlySet<BrokerHandle>): Promise<void> {
-    const { clock, topics, brokers, moves, listeners } = this.#cluster;
+    const { clock, topics, brokers, moves, listeners } = this.#deps;
     const alive = brokers.alive.map(({ handle }) => handle);
-    const news = new Map<BrokerHandle, readonly PartitionInfo[]>();
+    const updates = new Map<BrokerHandle, readonly PartitionInfo[]>();
     for (const handle of alive) {
       if (returning.has(handle)) this.#extendTables(handle);
       const infos = returning.has(handle) ? topics.heldBy(handle.id) : changed;
-      news.set(
+      updates.set(
         handle,
         infos.filter(({ replicas }) => replicas.includes(handle.id)),
       );
     }
     // Announcements are counted before anything is sent: a request that a leader gets from now on reaches it
     // after the announcement.
-    for (const infos of news.values())
+    for (const infos of updates.values())
       for (const { id } of infos) this.#announcements.set(id, this.announcementsOf(id) + 1);
     // Brokers create the logs of new replicas before they hear anything else about them.
-    for (const handle of alive) moves.add(handle, news.get(handle) ?? []);
-    const left = moves.takeLeft();
+    for (const handle of alive) moves.add(handle, updates.get(handle) ?? []);
+    const movedAway = moves.takeMovedAway();
     const ready = alive.map(async (handle) => {
-      const own = (news.get(handle) ?? []).filter(({ leader }) => leader === handle.id);
-      if (own.length === 0) return;
-      const confirmed = handle.request({ type: 'reform', partitions: own });
-      await timeLimit(clock, confirmed, LEADER_READY_MS, () => new Error('slow'));
+      const led = (updates.get(handle) ?? []).filter(({ leader }) => leader === handle.id);
+      if (led.length === 0) return;
+      const confirmed = handle.request({ type: 'reform', partitions: led });
+      await timeLimit(clock, confirmed, LEADER_READY_TIMEOUT_MS, () => new Error('timed out'));
     });
     // A leader that fails or hangs meanwhile causes another change.
     await Promise.allSettled(ready);
     for (const handle of alive) {
-      const gone = topics.infosOf(left.get(handle.id) ?? []);
-      const others = [...(news.get(handle) ?? []), ...gone].filter(({ leader }) => leader !== handle.id);
+      const gone = topics.infosOf(movedAway.get(handle.id) ?? []);
+      const others = [...(updates.get(handle) ?? []), ...gone].filter(({ leader }) => leader !== handle.id);
       if (others.length === 0) continue;
       handle.request({ type: 'reform', partitions: others }, Number.POSITIVE_INFINITY).then(
-        (opened) => this.#cluster.opened(handle.id, opened as OpenedReplica[]),
+        (opened) => this.#deps.onLogsOpened(handle.id, opened as OpenedReplica[]),
         () => undefined,
       );
     }
-    const shown = topics.showChanged(changed.map(({ id }) => id));
+    const shown = topics.publishChanged(changed.map(({ id }) => id));
     for (const listener of listeners) listener.topicsChanged?.(shown, []);
-    moves.remove(left);
+    moves.remove(movedAway);
   }
 
   /** Sends a returning broker the table chunks that were added while it was away. */
   #extendTables(handle: BrokerHandle): void {
-    const chunks = this.#cluster.brokers.extendTables();
+    const chunks = this.#deps.brokers.extendTables();
     handle.request({ type: 'partitions', partitions: [], chunks }).catch(() => undefined);
   }
 }
 
-function unfinished(isCommitted = false): TidemarkError {
+function timeoutError(isCommitted = false): TidemarkError {
   return isCommitted
     ? new TidemarkError(
         'REQUEST_TIMED_OUT',
@@ -278,19 +278,19 @@ function unfinished(isCommitted = false): TidemarkError {
       )
     : new TidemarkError(
         'NOT_CONTROLLER',
-        'Nothing was changed in time: too few brokers with a vote on the metadata may be running, or one of them hangs. Check the status, and try again.',
+        'Nothing was changed in time: too few voters of the metadata quorum may be running, or one of them hangs. Check the status, and try again.',
       );
 }
 
-interface MoveNeeds {
+interface ReplicaMovesDeps {
   readonly clock: Clock;
   readonly topics: TopicRegistry;
   readonly brokers: BrokerRegistry;
   readonly availability: BrokerAvailability;
 }
 
-/** Maps a broker to the partitions that have left it. */
-type Left = ReadonlyMap<number, readonly number[]>;
+/** Maps a broker to the partitions that have moved away from it. */
+type MovedAway = ReadonlyMap<number, readonly number[]>;
 
 /**
  * Creates and removes the logs of replicas that move between brokers. A broker creates the log of a new
@@ -298,27 +298,27 @@ type Left = ReadonlyMap<number, readonly number[]>;
  * of the change. Brokers that are down catch up on this when they start.
  */
 export class ReplicaMoves {
-  readonly #cluster: MoveNeeds;
+  readonly #deps: ReplicaMovesDeps;
   /** Maps a broker to the partitions that have moved away from it, but are not announced yet. */
-  #left = new Map<number, Set<number>>();
+  #movedAway = new Map<number, Set<number>>();
 
-  constructor(cluster: MoveNeeds) {
-    this.#cluster = cluster;
+  constructor(deps: ReplicaMovesDeps) {
+    this.#deps = deps;
   }
 
-  /** Notes a committed change of a partition's replicas. */
+  /** Records a committed change of a partition's replicas. */
   committed({ id, replicas = [] }: PartitionChangeRecord, before: MetadataPartition | undefined): void {
     for (const broker of before?.replicas ?? []) {
       if (replicas.includes(broker)) continue;
-      const left = this.#left.get(broker) ?? new Set<number>();
-      this.#left.set(broker, left.add(id));
+      const movedAway = this.#movedAway.get(broker) ?? new Set<number>();
+      this.#movedAway.set(broker, movedAway.add(id));
     }
   }
 
   /** Lets a broker create its missing logs of these partitions. */
   add(handle: BrokerHandle, infos: readonly PartitionInfo[]): void {
     const { id } = handle;
-    const { topics, availability } = this.#cluster;
+    const { topics, availability } = this.#deps;
     const assignments: PartitionAssignment[] = [];
     for (const info of infos) {
       if (info.adding?.includes(id) !== true || info.isr.includes(id)) continue;
@@ -333,19 +333,19 @@ export class ReplicaMoves {
     );
   }
 
-  /** The partitions that have left brokers since the last call, and have not come back. */
-  takeLeft(): Left {
-    const left = this.#left;
-    this.#left = new Map();
-    return this.#stillLeft(left);
+  /** Returns the partitions that have moved away from brokers since the last call, and have not come back. */
+  takeMovedAway(): MovedAway {
+    const movedAway = this.#movedAway;
+    this.#movedAway = new Map();
+    return this.#stillMovedAway(movedAway);
   }
 
   /** Deletes the files of these replicas after a while, unless they have come back by then. */
-  remove(left: Left): void {
-    if (left.size === 0) return;
-    this.#cluster.clock.schedule(REMOVE_AFTER_MS, () => {
-      const still = this.#stillLeft(left);
-      for (const { handle } of this.#cluster.brokers.all) {
+  remove(movedAway: MovedAway): void {
+    if (movedAway.size === 0) return;
+    this.#deps.clock.schedule(REMOVE_AFTER_MS, () => {
+      const still = this.#stillMovedAway(movedAway);
+      for (const { handle } of this.#deps.brokers.all) {
         const partitions = still.get(handle.id);
         if (partitions === undefined || handle.hasEnded) continue;
         const request = { type: 'remove', partitions, haveMoved: true } as const;
@@ -354,10 +354,10 @@ export class ReplicaMoves {
     });
   }
 
-  #stillLeft(left: ReadonlyMap<number, Iterable<number>>): Left {
+  #stillMovedAway(movedAway: ReadonlyMap<number, Iterable<number>>): MovedAway {
     const still = new Map<number, readonly number[]>();
-    for (const [broker, ids] of left) {
-      const gone = [...ids].filter((id) => this.#cluster.topics.replicasOf(id)?.includes(broker) === false);
+    for (const [broker, ids] of movedAway) {
+      const gone = [...ids].filter((id) => this.#deps.topics.replicasOf(id)?.includes(broker) === false);
       if (gone.length > 0) still.set(broker, gone);
     }
     return still;

@@ -47,8 +47,8 @@ class BrokerWorker extends Worker {
       // A broker must not inherit the caller's loader and inspector flags.
       execArgv: profileFlags(`broker-${data.id}`),
     });
-    // The process ends its threads when it exits. So does a worker thread, but then the process goes on, and
-    // `afterEnd` would never be called.
+    // The process terminates its threads when it exits. So does a worker thread, but then the process
+    // continues, and `afterEnd` would never be called.
     if (running++ === 0 && isMainThread) process.on('exit', beforeEnd);
     this.once('exit', () => {
       if (--running === 0) process.off('exit', beforeEnd);
@@ -85,7 +85,7 @@ export function processEnvironment(script: string | URL, isRef = true): ClusterE
     random: Math.random,
     newUuid,
     newArena: () => new Arena(),
-    roomAt: diskRoomOf,
+    diskSpaceAt: diskRoomOf,
     connect: () => {
       const { port1, port2 } = new MessageChannel();
       return [port1, port2];

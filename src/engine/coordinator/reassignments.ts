@@ -13,12 +13,11 @@ import type { BrokerRegistry } from './broker-registry.ts';
 import type { Metadata } from './metadata/metadata.ts';
 import type { PartitionChanges } from './partition-changes.ts';
 
-/** The controller refuses a command with these codes if its move has ended or its topic is deleted. */
+/** The controller rejects a command with these codes if its move has ended or its topic is deleted. */
 const ENDED_CODES: readonly ErrorCode[] = ['NO_REASSIGNMENT_IN_PROGRESS', 'UNKNOWN_TOPIC_OR_PARTITION'];
-/** How often to check whether a drained broker is empty. */
-const DRAIN_LOOK_MS = 50;
+const DRAIN_POLL_MS = 50;
 
-interface Needs {
+interface Deps {
   readonly clock: Clock;
   readonly metadata: Metadata;
   readonly brokers: BrokerRegistry;
@@ -26,32 +25,29 @@ interface Needs {
   readonly changes: PartitionChanges;
 }
 
-/**
- * Serves what administrators ask for about replicas and leaders: reassignments, elections, and draining a
- * broker.
- */
+/** Handles admin requests about replicas and leaders: reassignments, elections, and draining a broker. */
 export class Reassignments {
-  readonly #cluster: Needs;
+  readonly #deps: Deps;
   readonly #drains = new Set<Promise<void>>();
 
-  constructor(cluster: Needs) {
-    this.#cluster = cluster;
+  constructor(deps: Deps) {
+    this.#deps = deps;
   }
 
   get #image(): MetadataImage {
-    return this.#cluster.metadata.image;
+    return this.#deps.metadata.image;
   }
 
   /**
-   * Begins to move partitions. Resolves when all brokers concerned have been notified, before any records
-   * have moved.
+   * Starts moving partitions. Resolves when all affected brokers have been notified, before any records have
+   * moved.
    */
   async reassign(
     targets: readonly ReassignTarget[],
     throttle: number | undefined,
-    limitMs: number,
+    timeoutMs: number,
   ): Promise<void> {
-    await this.#cluster.changes.ask({ type: 'reassign', targets, throttle }, limitMs);
+    await this.#deps.changes.submit({ type: 'reassign', targets, throttle }, timeoutMs);
   }
 
   /** Changes the number of replicas of every partition of a topic. */
@@ -59,7 +55,7 @@ export class Reassignments {
     topic: string,
     replicationFactor: number,
     throttle: number | undefined,
-    limitMs: number,
+    timeoutMs: number,
   ): Promise<void> {
     const image = this.#image;
     const replacement = this.#replacement();
@@ -75,14 +71,14 @@ export class Reassignments {
           : replacement.reduce(staying, isr, replicationFactor);
       return { topic, partition, replicas: next };
     });
-    await this.reassign(targets, throttle, limitMs);
+    await this.reassign(targets, throttle, timeoutMs);
   }
 
   /**
-   * Gives partitions the replicas that they lack because too few brokers ran when they were created. Call it
-   * whenever a broker has started.
+   * Adds the replicas that partitions lack because too few brokers were running when they were created. Call
+   * it whenever a broker has started.
    */
-  async complete(): Promise<void> {
+  async addMissingReplicas(): Promise<void> {
     const lacking = this.#image.partitions().filter(({ missing, leader }) => missing > 0 && leader !== -1);
     if (lacking.length === 0) return;
     const replacement = this.#replacement();
@@ -117,10 +113,10 @@ export class Reassignments {
    */
   async cancel(
     partitions: readonly Pick<ReassignTarget, 'topic' | 'partition'>[] | undefined,
-    limitMs: number,
+    timeoutMs: number,
   ): Promise<void> {
-    const { clock } = this.#cluster;
-    const deadlineMs = clock.nowMs() + limitMs;
+    const { clock } = this.#deps;
+    const deadlineMs = clock.nowMs() + timeoutMs;
     for (;;) {
       const targets = (partitions ?? this.#moving()).map(({ topic, partition }) => ({
         topic,
@@ -147,11 +143,11 @@ export class Reassignments {
       if (image.topic(topic) === undefined)
         throw new TidemarkError('UNKNOWN_TOPIC_OR_PARTITION', `There is no topic '${topic}'.`);
     }
-    const asked =
+    const requested =
       partitions === undefined
         ? image.partitions().filter(({ topic }) => topics === undefined || topics.includes(topic))
         : partitions.flatMap(({ topic, partition }) => image.partitionOf(topic, partition) ?? []);
-    const needed = asked.filter((partition) => this.#needsElection(partition, election));
+    const needed = requested.filter((partition) => this.#needsElection(partition, election));
     const results = await Promise.all(needed.map((partition) => this.#elect(partition, election, timeoutMs)));
     return results.filter((result) => result !== undefined);
   }
@@ -161,45 +157,45 @@ export class Reassignments {
    * down.
    */
   #needsElection({ leader, replicas }: MetadataPartition, election: 'preferred' | 'unclean'): boolean {
-    if (!this.#cluster.availability.isLive(leader)) return true;
+    if (!this.#deps.availability.isLive(leader)) return true;
     return election === 'preferred' && leader !== replicas[0];
   }
 
   async #elect(
-    which: MetadataPartition,
+    info: MetadataPartition,
     election: 'preferred' | 'unclean',
-    limitMs: number,
+    timeoutMs: number,
   ): Promise<ElectionResult | undefined> {
-    const { topic, partition, replicas } = which;
-    const { availability, changes } = this.#cluster;
-    const leader = availability.isLive(which.leader) ? which.leader : -1;
+    const { topic, partition, replicas } = info;
+    const { availability, changes } = this.#deps;
+    const leader = availability.isLive(info.leader) ? info.leader : -1;
     const candidates = election === 'unclean' ? replicas : replicas.slice(0, 1);
     try {
-      // This is refused without the controller: if all candidates are down, there may be no quorum either.
-      if (!candidates.some((id) => availability.isLive(id))) throw noCandidateError(which, election);
+      // This is rejected without the controller: if all candidates are down, there may be no quorum either.
+      if (!candidates.some((id) => availability.isLive(id))) throw noCandidateError(info, election);
       const command = { type: 'elect-leader', topic, partition, election } as const;
-      const answer = await changes.ask(command, limitMs);
-      return { topic, partition, leader: answer.leader };
+      const result = await changes.submit(command, timeoutMs);
+      return { topic, partition, leader: result.leader };
     } catch (error) {
       if (!(error instanceof TidemarkError) || error.code === 'CLOSED') throw error;
-      // The partition has got its leader in the meantime.
+      // The partition got its leader in the meantime.
       if (error.code === 'ELECTION_NOT_NEEDED') return undefined;
       return { topic, partition, leader, code: error.code, error: error.message };
     }
   }
 
-  /** Moves all replicas away from a broker, and then runs `act` before the broker can get new ones. */
+  /** Moves all replicas away from a broker, and then runs `action` before the broker can get new ones. */
   async drain<T>(
     broker: number,
     throttle: number | undefined,
-    limitMs: number,
-    act: () => Promise<T>,
+    timeoutMs: number,
+    action: () => Promise<T>,
   ): Promise<T> {
-    return this.#cluster.availability.whileDraining(broker, async () => {
-      const drain = this.#drain(broker, throttle, limitMs);
+    return this.#deps.availability.whileDraining(broker, async () => {
+      const drain = this.#drain(broker, throttle, timeoutMs);
       this.#drains.add(drain);
       await drain.finally(() => this.#drains.delete(drain));
-      return act();
+      return action();
     });
   }
 
@@ -208,15 +204,15 @@ export class Reassignments {
     await Promise.allSettled(this.#drains);
   }
 
-  async #drain(broker: number, throttle: number | undefined, limitMs: number): Promise<void> {
-    const { clock, changes } = this.#cluster;
-    const deadlineMs = clock.nowMs() + limitMs;
+  async #drain(broker: number, throttle: number | undefined, timeoutMs: number): Promise<void> {
+    const { clock, changes } = this.#deps;
+    const deadlineMs = clock.nowMs() + timeoutMs;
     for (;;) {
-      if (changes.isClosing) throw interrupted(broker);
+      if (changes.isClosing) throw drainInterruptedError(broker);
       const held = this.#image.partitionsOn(broker);
       if (held.length === 0) return;
       const leftMs = deadlineMs - clock.nowMs();
-      if (leftMs <= 0) throw unfinished(broker, held);
+      if (leftMs <= 0) throw drainTimeoutError(broker, held);
       const staying = held.filter(({ removing }) => !removing.includes(broker));
       if (staying.length > 0) {
         const replacement = this.#replacement();
@@ -228,7 +224,7 @@ export class Reassignments {
       }
       // This timer keeps the process alive, because the caller may have nothing else that does.
       await new Promise<void>((resolve) => {
-        clock.scheduleKept(DRAIN_LOOK_MS, resolve);
+        clock.scheduleKept(DRAIN_POLL_MS, resolve);
       });
     }
   }
@@ -239,7 +235,7 @@ export class Reassignments {
 
   /** Chooses replacements among the live brokers that are not being drained. */
   #replacement(): Replacement {
-    const { availability } = this.#cluster;
+    const { availability } = this.#deps;
     const image = this.#image;
     const load = new Map<number, number>();
     for (const { id } of image.brokers()) load.set(id, image.fields.held.get(id)?.size ?? 0);
@@ -249,9 +245,9 @@ export class Reassignments {
     );
   }
 
-  /** Returns how many of the leader's present records each new replica has. */
+  /** Returns how many of the leader's current records each new replica has. */
   #progressOf({ id, leader, adding, removing, isr }: MetadataPartition): ReplicaProgress[] {
-    const { brokers } = this.#cluster;
+    const { brokers } = this.#deps;
     const start = leader === -1 ? 0 : brokers.get(leader).table.loadLogStart(id);
     const totalRecords = leader === -1 ? 0 : Math.max(0, brokers.logEnd(leader, id).leo - start);
     return adding
@@ -268,7 +264,7 @@ export class Reassignments {
   }
 }
 
-function unfinished(broker: number, held: readonly MetadataPartition[]): TidemarkError {
+function drainTimeoutError(broker: number, held: readonly MetadataPartition[]): TidemarkError {
   const [{ topic, partition }] = held;
   return new TidemarkError(
     'REQUEST_TIMED_OUT',
@@ -276,7 +272,7 @@ function unfinished(broker: number, held: readonly MetadataPartition[]): Tidemar
   );
 }
 
-function interrupted(broker: number): TidemarkError {
+function drainInterruptedError(broker: number): TidemarkError {
   return new TidemarkError(
     'CLOSED',
     `The cluster was closed before broker ${broker} was empty, so the broker was not removed. Its replicas go on moving after the next start.`,

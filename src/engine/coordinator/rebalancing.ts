@@ -12,12 +12,11 @@ import type { PartitionChanges } from './partition-changes.ts';
 import type { Reassignments } from './reassignments.ts';
 
 /**
- * A broker that does not report the sizes of its replicas in this time is left out: other brokers have the
- * same replicas.
+ * A broker that does not report its replica sizes in time is skipped: other brokers have the same replicas.
  */
-const SIZES_LIMIT_MS = 2_000;
+const SIZES_TIMEOUT_MS = 2_000;
 
-interface Needs {
+interface Deps {
   readonly metadata: Metadata;
   readonly brokers: BrokerRegistry;
   readonly availability: BrokerAvailability;
@@ -26,17 +25,17 @@ interface Needs {
 }
 
 /** Spreads partitions evenly over the brokers. */
-export class Rebalancing {
-  readonly #cluster: Needs;
+export class Rebalancer {
+  readonly #deps: Deps;
   #isPlanning = false;
 
-  constructor(cluster: Needs) {
-    this.#cluster = cluster;
+  constructor(deps: Deps) {
+    this.#deps = deps;
   }
 
-  /** Resolves when the moves have begun. They are reassignments like others. */
+  /** Resolves when the moves have started. They are ordinary reassignments. */
   async rebalance(request: Omit<RebalanceRequest, 'type'>): Promise<Rebalance> {
-    const { metadata, reassignments, changes } = this.#cluster;
+    const { metadata, reassignments, changes } = this.#deps;
     const moving = metadata.image.partitions().find(isReassigning);
     if (this.#isPlanning || moving !== undefined) throw rebalanceInProgress(moving);
     this.#isPlanning = true;
@@ -50,7 +49,7 @@ export class Rebalancing {
       }));
       if (targets.length > 0) await reassignments.reassign(targets, request.throttle, request.timeoutMs);
       // Where nothing has to be copied, the preferred leaders can lead at once.
-      await changes.ask({ type: 'balance-leaders' }, request.timeoutMs);
+      await changes.submit({ type: 'balance-leaders' }, request.timeoutMs);
       return plan;
     } finally {
       this.#isPlanning = false;
@@ -60,7 +59,7 @@ export class Rebalancing {
   async #plan(chosen: readonly number[] | undefined): Promise<Rebalance> {
     for (const id of chosen ?? []) this.#requireRunning(id);
     const sizes = await this.#sizes();
-    const partitions = this.#cluster.metadata.image
+    const partitions = this.#deps.metadata.image
       .partitions()
       .map(({ id, topic, partition, replicas, leader }) => ({
         topic,
@@ -69,20 +68,20 @@ export class Rebalancing {
         leader,
         bytes: sizes.get(id) ?? 0,
       }));
-    const brokers = this.#cluster.brokers.all.map((broker) => this.#describe(broker, chosen));
+    const brokers = this.#deps.brokers.all.map((broker) => this.#describe(broker, chosen));
     return describeRebalance(brokers, partitions);
   }
 
   #describe({ handle: { id, state } }: HostedBroker, chosen: readonly number[] | undefined): BalancedBroker {
-    const { metadata, brokers, availability } = this.#cluster;
-    const isUnwanted = chosen?.includes(id) === false || availability.isDraining(id);
-    const role = isUnwanted || state === 'offline' ? 'draining' : availability.isLive(id) ? 'active' : 'down';
-    return { id, rack: metadata.image.broker(id)?.rack ?? null, role, ...brokers.roomOf(id) };
+    const { metadata, brokers, availability } = this.#deps;
+    const isExcluded = chosen?.includes(id) === false || availability.isDraining(id);
+    const role = isExcluded || state === 'offline' ? 'draining' : availability.isLive(id) ? 'active' : 'down';
+    return { id, rack: metadata.image.broker(id)?.rack ?? null, role, ...brokers.diskSpaceOf(id) };
   }
 
   #requireRunning(id: number): void {
-    const { state } = this.#cluster.brokers.get(id).handle;
-    if (this.#cluster.availability.isLive(id)) return;
+    const { state } = this.#deps.brokers.get(id).handle;
+    if (this.#deps.availability.isLive(id)) return;
     throw new TidemarkError(
       'INVALID_REPLICA_ASSIGNMENT',
       `Broker ${id} cannot take replicas, because it is ${state}. Start it first, or leave it out.`,
@@ -91,13 +90,13 @@ export class Rebalancing {
 
   /** Maps a partition id to the partition's size. */
   async #sizes(): Promise<ReadonlyMap<number, number>> {
-    const answers = this.#cluster.brokers.alive.map(({ handle }) =>
-      handle.request({ type: 'measure' }, SIZES_LIMIT_MS),
+    const responses = this.#deps.brokers.alive.map(({ handle }) =>
+      handle.request({ type: 'measure' }, SIZES_TIMEOUT_MS),
     );
     const sizes = new Map<number, number>();
-    for (const answer of await Promise.allSettled(answers)) {
-      if (answer.status === 'rejected') continue;
-      for (const { id, logBytes } of unpackReplicas((answer.value as BrokerMeasurements).replicas))
+    for (const response of await Promise.allSettled(responses)) {
+      if (response.status === 'rejected') continue;
+      for (const { id, logBytes } of unpackReplicas((response.value as BrokerMeasurements).replicas))
         sizes.set(id, Math.max(logBytes, sizes.get(id) ?? 0));
     }
     return sizes;

@@ -1,5 +1,4 @@
-// The start of a cluster with its data: brokers open their logs, and leaders are elected from what they
-// found.
+// Starts a cluster from its data: brokers open their logs, and leaders are elected from what they found.
 
 import { join } from 'node:path';
 import type { RecoveryReport } from '../common/status-types.ts';
@@ -14,31 +13,31 @@ import type { Metadata } from './metadata/metadata.ts';
 import type { TopicRegistry } from './topic-registry.ts';
 
 /** How long it may take to commit the start of many thousands of partitions. */
-const START_LIMIT_MS = 600_000;
+const START_TIMEOUT_MS = 600_000;
 
-/** What each broker found of its replicas. Maps a broker, and then a partition id, to the replica. */
-type Findings = ReadonlyMap<number, ReadonlyMap<number, OpenedReplica>>;
+/** The opened replicas, by broker id and then by partition id. */
+type OpenedByBroker = ReadonlyMap<number, ReadonlyMap<number, OpenedReplica>>;
 
-interface Needs {
+interface Deps {
   readonly metadata: Metadata;
   readonly topics: TopicRegistry;
   readonly brokers: BrokerRegistry;
   readonly availability: BrokerAvailability;
   /** Returns a broker's directory, or '' if it keeps no files. */
-  homeOf(broker: number): string;
-  /** A broker has repaired its logs of these partitions, so that they match those of the other replicas. */
-  opened(broker: number, replicas: readonly OpenedReplica[]): void;
-  /** Receives reports of what brokers had to cut from their logs. */
+  logDirOf(broker: number): string;
+  /** Called when a broker has opened these logs and repaired them to match the other replicas. */
+  onLogsOpened(broker: number, replicas: readonly OpenedReplica[]): void;
+  /** Receives reports of what brokers truncated from their logs. */
   readonly recovery: RecoveryReport[];
-  readonly introductions: readonly BrokerIdentity[];
+  readonly identities: readonly BrokerIdentity[];
   /** Whether brokers may have files of an earlier run. */
   readonly hasRunBefore: boolean;
   readonly wasPowerLost: boolean;
 }
 
 /** Opens all logs, elects leaders, commits the result, and announces it to the brokers. */
-export async function reopenTopics(cluster: Needs): Promise<void> {
-  const { metadata, topics, brokers, availability, introductions, recovery, homeOf } = cluster;
+export async function reopenTopics(deps: Deps): Promise<void> {
+  const { metadata, topics, brokers, availability, identities, recovery, logDirOf } = deps;
   const before = new Map<number, PartitionInfo>();
   const assignments: PartitionAssignment[] = [];
   for (const { topicId, config, partitions } of topics.committed) {
@@ -52,37 +51,37 @@ export async function reopenTopics(cluster: Needs): Promise<void> {
     const directories = topics.takeDiscarded(handle.id);
     if (directories.size > 0) handle.request({ type: 'discard', directories }).catch(() => undefined);
   }
-  // Brokers with files are asked even if there are no topics left: they may have to clean up after deleted
+  // Brokers with files get the request even if no topics are left: they may have to clean up after deleted
   // ones.
-  const findings: Findings =
-    before.size === 0 && !cluster.hasRunBefore
+  const openedByBroker: OpenedByBroker =
+    before.size === 0 && !deps.hasRunBefore
       ? new Map()
       : await brokers.assign(assignments, Number.POSITIVE_INFINITY, { areAll: true });
-  const { wasPowerLost } = cluster;
-  const found = foundIn(findings);
-  const command = { type: 'start-cluster', brokers: introductions, found, wasPowerLost } as const;
-  const { epochs, leaderless } = await metadata.submit(command, START_LIMIT_MS);
+  const { wasPowerLost } = deps;
+  const found = onlineReplicas(openedByBroker);
+  const command = { type: 'start-cluster', brokers: identities, found, wasPowerLost } as const;
+  const { epochs, leaderless } = await metadata.submit(command, START_TIMEOUT_MS);
   for (const [id, epoch] of epochs) availability.registered(id, epoch);
-  for (const [id, opened] of findings) availability.opened(id, opened.values());
+  for (const [id, opened] of openedByBroker) availability.opened(id, opened.values());
   if (before.size === 0) return;
   for (const id of leaderless) {
     const info = before.get(id) as PartitionInfo;
-    // If all logs are in order, the reason lies in the metadata, and Topics explains it.
-    if (info.isr.every((broker) => findings.get(broker)?.get(id)?.state === 'online')) continue;
-    topics.explain(id, reasonFor(info, findings, homeOf));
+    // If all logs are intact, the reason lies in the metadata, and TopicRegistry explains it.
+    if (info.isr.every((broker) => openedByBroker.get(broker)?.get(id)?.state === 'online')) continue;
+    topics.setLeaderlessReason(id, leaderlessReason(info, openedByBroker, logDirOf));
   }
-  for (const [broker, opened] of findings)
-    recovery.push(...reportsOf(broker, opened.values(), before, homeOf(broker)));
+  for (const [broker, opened] of openedByBroker)
+    recovery.push(...recoveryReportsOf(broker, opened.values(), before, logDirOf(broker)));
   const infos = topics.committed.flatMap(({ partitions }) => partitions);
-  // Topics are shown before brokers begin to lead and follow, so that changes from then on are announced.
-  for (const { name } of topics.committed) topics.show(name);
-  await announce(cluster, infos, findings);
+  // Topics become visible before brokers start to lead and follow, so that later changes are announced.
+  for (const { name } of topics.committed) topics.publish(name);
+  await announce(deps, infos, openedByBroker);
 }
 
 /** Maps a partition to the replicas whose logs could be opened. */
-function foundIn(findings: Findings): Map<number, RecoveredReplica[]> {
+function onlineReplicas(openedByBroker: OpenedByBroker): Map<number, RecoveredReplica[]> {
   const found = new Map<number, RecoveredReplica[]>();
-  for (const [broker, opened] of findings) {
+  for (const [broker, opened] of openedByBroker) {
     for (const { id, state, leo, lastEpoch, hwm } of opened.values()) {
       if (state !== 'online') continue;
       const replica = { broker, leo, lastEpoch, hwm };
@@ -96,69 +95,69 @@ function foundIn(findings: Findings): Map<number, RecoveredReplica[]> {
 
 /** Announces the partitions to leaders first, so that followers find them ready. */
 async function announce(
-  { brokers, opened }: Needs,
+  { brokers, onLogsOpened }: Deps,
   infos: readonly PartitionInfo[],
-  findings: Findings,
+  openedByBroker: OpenedByBroker,
 ): Promise<void> {
   const { alive } = brokers;
   await Promise.all(
     alive.map(({ handle }) => {
       const led = infos.filter(({ leader }) => leader === handle.id);
       if (led.length === 0) return undefined;
-      const assignments = led.map((info) => leaderAssignmentOf(info, findings));
+      const assignments = led.map((info) => leaderAssignmentOf(info, openedByBroker));
       return handle.request({ type: 'lead', assignments });
     }),
   );
-  const reformed = alive.map(async ({ handle }) => {
+  const updated = alive.map(async ({ handle }) => {
     const request = { type: 'reform', partitions: infos } as const;
-    opened(handle.id, (await handle.request(request, Number.POSITIVE_INFINITY)) as OpenedReplica[]);
+    onLogsOpened(handle.id, (await handle.request(request, Number.POSITIVE_INFINITY)) as OpenedReplica[]);
   });
-  await Promise.all(reformed);
+  await Promise.all(updated);
 }
 
 /** Tells a leader where the logs of the other ISR members end. */
-function leaderAssignmentOf(info: PartitionInfo, findings: Findings): LeaderAssignment {
+function leaderAssignmentOf(info: PartitionInfo, openedByBroker: OpenedByBroker): LeaderAssignment {
   const others = info.isr.filter((broker) => broker !== info.leader);
-  return { info, followers: others.map((broker) => findings.get(broker)?.get(info.id) as LogEnd) };
+  return { info, followers: others.map((broker) => openedByBroker.get(broker)?.get(info.id) as LogEnd) };
 }
 
-/** Says why no replica that was in sync can lead a partition, and what to do. */
-export function reasonFor(
+/** Explains why no in-sync replica can lead a partition, and what to do. */
+export function leaderlessReason(
   info: PartitionInfo,
-  findings: Findings,
-  homeOf: (broker: number) => string,
+  openedByBroker: OpenedByBroker,
+  logDirOf: (broker: number) => string,
 ): string {
   const reasons: string[] = [];
   let repair = '';
   for (const broker of info.isr) {
-    const opened = findings.get(broker)?.get(info.id);
-    reasons.push(`broker ${broker}: ${whyNot(opened)}`);
+    const opened = openedByBroker.get(broker)?.get(info.id);
+    reasons.push(`broker ${broker}: ${openFailureReason(opened)}`);
     if (opened?.state !== 'damaged') continue;
-    const path = join(homeOf(broker), partitionDirectory(info.topic, info.partition));
+    const path = join(logDirOf(broker), partitionDirectory(info.topic, info.partition));
     repair ||= ` Restore the files from a copy, or run \`npx tidemark log repair ${path}\` to see what a repair would drop. Then start again.`;
   }
-  const advice = repair === '' ? ' Fix this, and start again.' : repair;
-  return `Partition ${info.partition} of '${info.topic}' has no leader, because no replica that was in sync could be opened: ${reasons.join(' ')}${advice}`;
+  const hint = repair === '' ? ' Fix this, and start again.' : repair;
+  return `Partition ${info.partition} of '${info.topic}' has no leader, because no replica that was in sync could be opened: ${reasons.join(' ')}${hint}`;
 }
 
-function whyNot(opened: OpenedReplica | undefined): string {
+function openFailureReason(opened: OpenedReplica | undefined): string {
   if (opened === undefined) return 'it is not running.';
   // A replica without an error can lead, unless its directory is not the one that was in sync.
   const { error = 'it came back with another directory than the one that was in sync' } = opened;
   return error.replace(/\.?$/, '.');
 }
 
-/** Reports what a broker had to cut from its logs. */
-export function reportsOf(
+/** Reports what a broker truncated from its logs. */
+export function recoveryReportsOf(
   broker: number,
   opened: Iterable<OpenedReplica>,
   infos: ReadonlyMap<number, PartitionInfo>,
-  home: string,
+  logDir: string,
 ): RecoveryReport[] {
   const reports: RecoveryReport[] = [];
   for (const { id, cuts } of opened) {
     const { topic, partition } = infos.get(id) as PartitionInfo;
-    for (const cut of cuts) reports.push({ broker, topic, partition, ...cut, file: join(home, cut.file) });
+    for (const cut of cuts) reports.push({ broker, topic, partition, ...cut, file: join(logDir, cut.file) });
   }
   return reports;
 }

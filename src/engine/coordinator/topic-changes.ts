@@ -21,19 +21,19 @@ import type { Metadata } from './metadata/metadata.ts';
 import type { PartitionChanges } from './partition-changes.ts';
 import type { KnownTopic, TopicRegistry } from './topic-registry.ts';
 
-/** How often to check the outcome of a change. */
-const LOOK_MS = 50;
+const POLL_MS = 50;
 /**
- * The controller gets this much less time than the caller, because its error says more than a timeout would.
+ * The controller times out this much earlier than the caller, because its error says more than a plain
+ * timeout.
  */
-const CONTROLLER_ANSWER_MS = 100;
+const CONTROLLER_TIMEOUT_MARGIN_MS = 100;
 const INTERNAL_CONFIG: TopicConfigInput = { 'cleanup.policy': 'compact', 'segment.bytes': 16 << 20 };
 /**
- * Offsets must not depend on a single broker only because the others are down when the first group begins.
+ * Offsets must not depend on a single broker only because the others are down when the first group starts.
  */
-const INTERNAL_REPLICAS_MIN = 2;
+const MIN_INTERNAL_REPLICAS = 2;
 
-interface Needs {
+interface Deps {
   readonly clock: Clock;
   readonly metadata: Metadata;
   readonly topics: TopicRegistry;
@@ -63,112 +63,118 @@ export interface NewTopic {
 interface ChangeOptions {
   /** Only checks whether the change is possible. */
   readonly validateOnly?: boolean | undefined;
-  readonly limitMs?: number | undefined;
+  readonly timeoutMs?: number | undefined;
 }
 
-interface GrowthOptions extends ChangeOptions {
+interface CreatePartitionsOptions extends ChangeOptions {
   /** The replicas of each new partition, the preferred leader first. */
   readonly assignments?: readonly (readonly number[])[] | undefined;
 }
 
 /**
- * Creates, changes and deletes topics, one change after the other. Each change is committed to the metadata
- * log first, and then carried out by the brokers. A caller waits no longer than its time limit, but a change
- * that has begun is always finished, so that brokers and clients match the log.
+ * Creates, alters and deletes topics, one change at a time. Each change is committed to the metadata log
+ * first, and then executed by the brokers. A caller waits no longer than its timeout, but a change that has
+ * started always completes, so that brokers and clients match the log.
  */
 export class TopicChanges {
-  readonly #cluster: Needs;
-  readonly #turns: TurnQueue;
+  readonly #deps: Deps;
+  readonly #queue: SerialQueue;
 
-  constructor(cluster: Needs) {
-    this.#cluster = cluster;
-    this.#turns = new TurnQueue(cluster.clock);
+  constructor(deps: Deps) {
+    this.#deps = deps;
+    this.#queue = new SerialQueue(deps.clock);
   }
 
-  create(name: string, topic: NewTopic, limitMs?: number): Promise<CreatedTopic> {
+  create(name: string, topic: NewTopic, timeoutMs?: number): Promise<CreatedTopic> {
     const create = async (deadlineMs: number): Promise<CreatedTopic> => {
-      if (this.#cluster.topics.has(name)) throw topicExistsError(name);
-      const created = await this.#grow(name, 0, () => this.#creationOf(name, topic), deadlineMs);
+      if (this.#deps.topics.has(name)) throw topicExistsError(name);
+      const created = await this.#addPartitions(name, 0, () => this.#createCommand(name, topic), deadlineMs);
       const { topicId, given, partitions } = created;
       const config = given as ConfigValues;
       return { name, topicId, config, assignments: partitions.map(({ replicas }) => replicas) };
     };
-    return this.#change(limitMs, create, () => creationUnfinished(name));
+    return this.#enqueue(timeoutMs, create, () => creationTimeoutError(name));
   }
 
   /**
    * Creates the partitions of a topic from number `first` on, and the topic itself if that is 0. They become
    * visible together, once each of them has a log. If that fails, nothing is left of them.
    */
-  async #grow(
+  async #addPartitions(
     name: string,
     first: number,
     commandOf: () => Command,
     deadlineMs: number,
   ): Promise<KnownTopic> {
-    const { clock } = this.#cluster;
+    const { clock } = this.#deps;
     for (;;) {
-      await this.#untilAnyRuns(deadlineMs);
+      await this.#waitForRunningBroker(deadlineMs);
       // Committed before any log is created: after a crash the next start creates the logs.
-      await this.#submit(commandOf(), deadlineMs, () => this.#countOf(name) > first);
-      const topic = this.#known(name);
+      await this.#submit(commandOf(), deadlineMs, () => this.#partitionCount(name) > first);
+      const topic = this.#requireTopic(name);
       const partitions = topic.partitions.slice(first);
       const missing = await this.#createLogs(topic, partitions).catch(async (error) => {
-        await this.#undo({ ...topic, partitions }, first);
-        throw notCreated(name, first, error);
+        await this.#rollBack({ ...topic, partitions }, first);
+        throw notCreatedError(name, first, error);
       });
       if (missing === undefined) break;
-      await this.#undo({ ...topic, partitions }, first);
-      // All brokers of a partition have died. Other brokers are tried until the time is over.
-      if (clock.nowMs() >= deadlineMs) throw notCreated(name, first, replicasDied(missing));
+      await this.#rollBack({ ...topic, partitions }, first);
+      // All brokers of a partition have died. Other brokers are tried until the deadline.
+      if (clock.nowMs() >= deadlineMs) throw notCreatedError(name, first, replicasDiedError(missing));
     }
-    await this.#show(name);
-    return this.#known(name);
+    await this.#publish(name);
+    return this.#requireTopic(name);
   }
 
-  #countOf(name: string): number {
-    return this.#cluster.topics.known(name)?.partitions.length ?? 0;
+  #partitionCount(name: string): number {
+    return this.#deps.topics.known(name)?.partitions.length ?? 0;
   }
 
-  /** Checks a topic without creating it: rejects as create() would, and resolves to what it would create. */
-  async tryCreate(name: string, topic: NewTopic, limitMs = DEFAULT_ADMIN_TIMEOUT_MS): Promise<CreatedTopic> {
-    const command = { ...this.#creationOf(name, topic), validateOnly: true };
-    return this.#cluster.metadata.submit(command, limitMs);
+  /**
+   * Validates a topic without creating it: rejects as create() would, and resolves to what it would create.
+   */
+  async validateCreate(
+    name: string,
+    topic: NewTopic,
+    timeoutMs = DEFAULT_ADMIN_TIMEOUT_MS,
+  ): Promise<CreatedTopic> {
+    const command = { ...this.#createCommand(name, topic), validateOnly: true };
+    return this.#deps.metadata.submit(command, timeoutMs);
   }
 
-  #creationOf(name: string, topic: NewTopic): CreateTopic {
+  #createCommand(name: string, topic: NewTopic): CreateTopic {
     if (topic.assignments === undefined) this.#requireBrokers(topic.minReplicas ?? 1);
     return { type: 'create-topic', name, ...topic };
   }
 
   /**
-   * Waits until a broker runs. On a busy machine, all brokers may miss their heartbeats at once. They are
-   * back soon, and take the topic then.
+   * On a busy machine, all brokers may miss their heartbeats at once. They are back soon, and can take the
+   * topic then.
    */
-  async #untilAnyRuns(deadlineMs: number): Promise<void> {
-    const { clock, brokers } = this.#cluster;
+  async #waitForRunningBroker(deadlineMs: number): Promise<void> {
+    const { clock, brokers } = this.#deps;
     const isAny = (wanted: BrokerState): boolean => brokers.all.some(({ handle }) => handle.state === wanted);
-    while (isAny('fenced') && !isAny('running') && clock.nowMs() < deadlineMs - CONTROLLER_ANSWER_MS)
-      await pause(clock, LOOK_MS);
+    while (isAny('fenced') && !isAny('running') && clock.nowMs() < deadlineMs - CONTROLLER_TIMEOUT_MARGIN_MS)
+      await pause(clock, POLL_MS);
   }
 
   /**
    * Removes partitions whose creation has failed, from number `first` on. Without a quorum, this waits until
    * there is one again.
    */
-  async #undo(created: KnownTopic, first: number): Promise<void> {
+  async #rollBack(created: KnownTopic, first: number): Promise<void> {
     const { name } = created;
-    const { clock, changes } = this.#cluster;
+    const { clock, changes } = this.#deps;
     const command: Command =
       first === 0 ? { type: 'delete-topic', name } : { type: 'remove-partitions', topic: name, count: first };
-    while (this.#countOf(name) > first) {
-      if (changes.isClosing) throw creationInterrupted(name);
+    while (this.#partitionCount(name) > first) {
+      if (changes.isClosing) throw creationInterruptedError(name);
       try {
         const deadlineMs = clock.nowMs() + CONTROL_TIMEOUT_MS;
-        await this.#submit(command, deadlineMs, () => this.#countOf(name) === first);
+        await this.#submit(command, deadlineMs, () => this.#partitionCount(name) === first);
       } catch (error) {
         if (!isUndecided(error)) throw error;
-        await pause(clock, LOOK_MS);
+        await pause(clock, POLL_MS);
       }
     }
     await this.#removeLogs(created);
@@ -178,11 +184,11 @@ export class TopicChanges {
    * Deletes a topic and returns its id. With `id`, only the topic with this id is deleted, not a later one of
    * the same name.
    */
-  delete(name: string, limitMs?: number, id?: string): Promise<string> {
-    return this.#change(limitMs, async (deadlineMs) => {
-      const { topics, listeners } = this.#cluster;
-      const topic = this.#known(name);
-      if (id !== undefined && topic.topicId !== id) throw replaced(name, id);
+  delete(name: string, timeoutMs?: number, id?: string): Promise<string> {
+    return this.#enqueue(timeoutMs, async (deadlineMs) => {
+      const { topics, listeners } = this.#deps;
+      const topic = this.#requireTopic(name);
+      if (id !== undefined && topic.topicId !== id) throw topicReplacedError(name, id);
       await this.#submit({ type: 'delete-topic', name }, deadlineMs, () => !topics.has(name));
       topics.hide(name);
       await this.#removeLogs(topic);
@@ -192,10 +198,10 @@ export class TopicChanges {
   }
 
   /** Adds partitions until there are `total`. */
-  createPartitions(name: string, total: number, options: GrowthOptions = {}): Promise<void> {
-    const { assignments, validateOnly, limitMs } = options;
-    return this.#change(limitMs, async (deadlineMs) => {
-      const { length } = this.#known(name).partitions;
+  createPartitions(name: string, total: number, options: CreatePartitionsOptions = {}): Promise<void> {
+    const { assignments, validateOnly, timeoutMs } = options;
+    return this.#enqueue(timeoutMs, async (deadlineMs) => {
+      const { length } = this.#requireTopic(name).partitions;
       if (total <= length) {
         throw new TidemarkError(
           'INVALID_PARTITIONS',
@@ -204,7 +210,7 @@ export class TopicChanges {
       }
       const command = { type: 'create-partitions', topic: name, count: total, assignments } as const;
       if (validateOnly === true) await this.#submit({ ...command, validateOnly }, deadlineMs, () => true);
-      else await this.#grow(name, length, () => command, deadlineMs);
+      else await this.#addPartitions(name, length, () => command, deadlineMs);
     });
   }
 
@@ -213,13 +219,13 @@ export class TopicChanges {
     name: string,
     set: TopicConfigInput,
     remove: readonly PropertyName[],
-    { validateOnly, limitMs }: ChangeOptions = {},
+    { validateOnly, timeoutMs }: ChangeOptions = {},
   ): Promise<void> {
-    return this.#change(limitMs, async (deadlineMs) => {
-      const topic = this.#known(name);
+    return this.#enqueue(timeoutMs, async (deadlineMs) => {
+      const topic = this.#requireTopic(name);
       const kept = Object.entries(topic.given).filter(([key]) => !remove.includes(key as PropertyName));
       const given: TopicConfigInput = { ...Object.fromEntries(kept), ...set };
-      const config = topicConfig(given, this.#cluster.topics.base);
+      const config = topicConfig(given, this.#deps.topics.base);
       if (isCompacted(config) !== isCompacted(topic.config)) {
         throw new TidemarkError(
           'INVALID_CONFIG',
@@ -228,74 +234,74 @@ export class TopicChanges {
       }
       const command = { type: 'alter-topic-config', topic: name, set, remove, validateOnly } as const;
       const isDone = (): boolean => {
-        const current = Object.entries(this.#known(name).config);
+        const current = Object.entries(this.#requireTopic(name).config);
         return current.every(([key, value]) => String(value) === String(config[key as PropertyName]));
       };
       await this.#submit(command, deadlineMs, isDone);
       if (validateOnly === true) return;
-      await this.#request({ type: 'configure', partitions: topic.partitions.map(({ id }) => id), config });
-      await this.#show(name);
+      await this.#broadcast({ type: 'configure', partitions: topic.partitions.map(({ id }) => id), config });
+      await this.#publish(name);
     });
   }
 
-  #known(name: string): KnownTopic {
-    const topic = this.#cluster.topics.known(name);
+  #requireTopic(name: string): KnownTopic {
+    const topic = this.#deps.topics.known(name);
     if (topic !== undefined) return topic;
     throw new TidemarkError('UNKNOWN_TOPIC_OR_PARTITION', `There is no topic '${name}'.`);
   }
 
-  /** Sends a request to all brokers. Does not wait for those that hang. */
-  async #request(request: ControlRequest): Promise<void> {
-    const running = this.#cluster.brokers.all.filter(({ handle }) => !handle.hasEnded);
-    const answers = running.map(async ({ handle }) => {
+  /** Sends a request to all brokers, without waiting for hung ones. */
+  async #broadcast(request: ControlRequest): Promise<void> {
+    const running = this.#deps.brokers.all.filter(({ handle }) => !handle.hasEnded);
+    const responses = running.map(async ({ handle }) => {
       const { isAlive } = handle;
-      const answer = handle.request(request, isAlive ? CONTROL_TIMEOUT_MS : Number.POSITIVE_INFINITY);
-      if (isAlive) await answer;
-      else answer.catch(() => undefined);
+      const response = handle.request(request, isAlive ? CONTROL_TIMEOUT_MS : Number.POSITIVE_INFINITY);
+      if (isAlive) await response;
+      else response.catch(() => undefined);
     });
-    await Promise.allSettled(answers);
+    await Promise.allSettled(responses);
   }
 
   /**
-   * Runs one change in its turn. After the time limit the caller gets an error, but the change goes on, and
-   * the next one waits for it.
+   * Queues a change. After the timeout the caller gets an error, but the change continues, and the next one
+   * waits for it.
    */
-  #change<T>(
-    limitMs = DEFAULT_ADMIN_TIMEOUT_MS,
-    act: (deadlineMs: number) => Promise<T>,
-    late = unfinished,
+  #enqueue<T>(
+    timeoutMs = DEFAULT_ADMIN_TIMEOUT_MS,
+    action: (deadlineMs: number) => Promise<T>,
+    onTimeout = timeoutError,
   ): Promise<T> {
-    const { clock } = this.#cluster;
-    const deadlineMs = clock.nowMs() + limitMs;
+    const { clock } = this.#deps;
+    const deadlineMs = clock.nowMs() + timeoutMs;
     return new Promise((resolve, reject) => {
-      const begin = async (): Promise<void> => {
-        const done = act(deadlineMs);
-        timeLimit(clock, done, deadlineMs - clock.nowMs(), late).then(resolve, reject);
+      const start = async (): Promise<void> => {
+        const done = action(deadlineMs);
+        timeLimit(clock, done, deadlineMs - clock.nowMs(), onTimeout).then(resolve, reject);
         await done.catch(() => undefined);
       };
-      this.#turns.run(begin, limitMs).catch(reject);
+      this.#queue.run(start, timeoutMs).catch(reject);
     });
   }
 
   /**
-   * Commits a command. If its outcome is unknown, waits until it is known, even after the deadline: a change
-   * that was committed must be carried out.
+   * Commits a command. If its outcome is unknown, waits until it is known, even past the deadline: a
+   * committed change must be executed.
    */
   async #submit(command: Command, deadlineMs: number, isDone: () => boolean): Promise<void> {
-    const { clock, metadata } = this.#cluster;
+    const { clock, metadata } = this.#deps;
     try {
       const leftMs = deadlineMs - clock.nowMs();
-      await metadata.submit(command, Math.max(leftMs - CONTROLLER_ANSWER_MS, leftMs / 2, 1));
+      await metadata.submit(command, Math.max(leftMs - CONTROLLER_TIMEOUT_MARGIN_MS, leftMs / 2, 1));
     } catch (error) {
       if ((error as TidemarkError).code !== 'REQUEST_TIMED_OUT') throw error;
-      while (!(await this.#isSettled())) await pause(clock, LOOK_MS);
+      while (!(await this.#isSettled())) await pause(clock, POLL_MS);
       if (!isDone()) throw error;
     }
   }
 
   async #isSettled(): Promise<boolean> {
     try {
-      await this.#cluster.metadata.settled();
+      await this.#deps.metadata.settled();
       return true;
     } catch (error) {
       return !isUndecided(error);
@@ -303,7 +309,7 @@ export class TopicChanges {
   }
 
   #requireBrokers(replicas: number): void {
-    const { brokers, availability } = this.#cluster;
+    const { brokers, availability } = this.#deps;
     const candidates = brokers.all.map(({ handle: { id, state, error } }) => {
       if (state !== 'running') return { id, state, error };
       return { id, state: availability.isDraining(id) ? 'being emptied' : state, error };
@@ -313,21 +319,21 @@ export class TopicChanges {
 
   /**
    * Creates the logs of these partitions on all live brokers. Other brokers create theirs when they come
-   * back. Returns a partition of which no broker has a log, if there is one. Such a partition must not become
-   * visible: a broker that comes back and finds no log would be taken for one that has lost it.
+   * back. Returns a partition for which no broker has a log, if there is one. Such a partition must not
+   * become visible: a broker that comes back and finds no log would appear to have lost it.
    */
   async #createLogs(
     { topicId, config }: KnownTopic,
     infos: readonly PartitionInfo[],
   ): Promise<PartitionInfo | undefined> {
-    const { brokers, availability } = this.#cluster;
-    const findings = await brokers.assign(
+    const { brokers, availability } = this.#deps;
+    const openedByBroker = await brokers.assign(
       infos.map((info) => ({ info, config, topicId, isKept: false })),
       CONTROL_TIMEOUT_MS,
-      { isExcused: (id) => !availability.isLive(id) },
+      { mayFail: (id) => !availability.isLive(id) },
     );
     const created = new Set<number>();
-    for (const [broker, found] of findings) {
+    for (const [broker, found] of openedByBroker) {
       for (const { id, state, error } of found.values()) {
         if (state === 'online') created.add(id);
         else if (availability.isLive(broker))
@@ -339,70 +345,70 @@ export class TopicChanges {
 
   /** Deletes the logs of a topic. Brokers that are down do it when they start. */
   async #removeLogs(topic: KnownTopic): Promise<void> {
-    const { brokers, topics } = this.#cluster;
+    const { brokers, topics } = this.#deps;
     for (const { handle } of brokers.all) {
       // A broker whose disk has failed no longer touches its files.
       if (handle.hasEnded || handle.state === 'offline') topics.discardLater(handle.id, topic);
     }
-    await this.#request({ type: 'remove', partitions: topic.partitions.map(({ id }) => id) });
+    await this.#broadcast({ type: 'remove', partitions: topic.partitions.map(({ id }) => id) });
   }
 
   /**
    * Makes a new or changed topic visible. Brokers that have died since it was committed leave the ISRs of its
    * partitions.
    */
-  #show(name: string): Promise<void> {
-    const { topics, lifecycle, listeners } = this.#cluster;
+  #publish(name: string): Promise<void> {
+    const { topics, lifecycle, listeners } = this.#deps;
     return lifecycle.fenceAllLost(() => {
-      const topic = topics.show(name);
+      const topic = topics.publish(name);
       for (const listener of listeners) listener.topicsChanged?.([topic], []);
     });
   }
 }
 
-function replaced(name: string, id: string): TidemarkError {
-  const sentence = `There is no topic with the id ${id} any more: '${name}' was created again since.`;
-  return new TidemarkError('UNKNOWN_TOPIC_ID', sentence);
+function topicReplacedError(name: string, id: string): TidemarkError {
+  const message = `There is no topic with the id ${id} any more: '${name}' was created again since.`;
+  return new TidemarkError('UNKNOWN_TOPIC_ID', message);
 }
 
-function unfinished(): TidemarkError {
+function timeoutError(): TidemarkError {
   return new TidemarkError(
     'REQUEST_TIMED_OUT',
-    'The change has not finished in time, and goes on: too few brokers with a vote on the metadata may be running, or one of them hangs. Check the status, and try again.',
+    'The change has not finished in time, and continues: too few voters of the metadata quorum may be running, or one of them hangs. Check the status, and try again.',
   );
 }
 
-/** Says that a creation has failed, and that nothing is left of it. */
-function notCreated(name: string, first: number, cause: unknown): TidemarkError {
+/** The error for a failed creation that was rolled back. */
+function notCreatedError(name: string, first: number, cause: unknown): TidemarkError {
   const { code = 'BROKER_FAILED', message } = cause as TidemarkError;
   const what = first === 0 ? `Topic '${name}' was` : `The new partitions of topic '${name}' were`;
-  const sentence = `${what} not created: ${message.replace(/\.?$/, '.')} Try again.`;
-  return new TidemarkError(code, sentence, { cause });
+  const text = `${what} not created: ${message.replace(/\.?$/, '.')} Try again.`;
+  return new TidemarkError(code, text, { cause });
 }
 
-function creationInterrupted(name: string): TidemarkError {
+function creationInterruptedError(name: string): TidemarkError {
   return new TidemarkError(
     'CLOSED',
     `The cluster was closed while partitions of topic '${name}' were being created. If its data directory is kept, the next start completes them.`,
   );
 }
 
-function replicasDied({ partition, replicas }: PartitionInfo): TidemarkError {
+function replicasDiedError({ partition, replicas }: PartitionInfo): TidemarkError {
   return new TidemarkError(
     'BROKER_FAILED',
     `All brokers chosen for partition ${partition} (${replicas.join(', ')}) have died`,
   );
 }
 
-function creationUnfinished(name: string): TidemarkError {
+function creationTimeoutError(name: string): TidemarkError {
   return new TidemarkError(
     'REQUEST_TIMED_OUT',
-    `Topic '${name}' was not created in time. Its creation goes on, and either completes or is undone: too few brokers with a vote on the metadata may be running, or one of them hangs. Check the status, and create the topic again; TOPIC_ALREADY_EXISTS then means that it is there.`,
+    `Topic '${name}' was not created in time. Its creation goes on, and either completes or is undone: too few voters of the metadata quorum may be running, or one of them hangs. Check the status, and create the topic again; TOPIC_ALREADY_EXISTS then means that it is there.`,
   );
 }
 
-/** Runs changes of topics one after the other. Each one is decided on the result of the one before. */
-class TurnQueue {
+/** Runs topic changes serially, so that each is decided on the result of the previous one. */
+class SerialQueue {
   readonly #clock: Clock;
   #last: Promise<unknown> = Promise.resolve();
 
@@ -410,39 +416,33 @@ class TurnQueue {
     this.#clock = clock;
   }
 
-  /**
-   * Runs `act` in its turn. Rejects without having begun if the turn does not come in time. Once begun, it
-   * has no time limit.
-   */
-  run<T>(act: () => Promise<T>, limitMs = DEFAULT_ADMIN_TIMEOUT_MS): Promise<T> {
-    let state: 'waiting' | 'begun' | 'refused' = 'waiting';
+  /** Rejects without running `action` if it cannot start in time. Once started, it has no timeout. */
+  run<T>(action: () => Promise<T>, timeoutMs = DEFAULT_ADMIN_TIMEOUT_MS): Promise<T> {
+    let state: 'waiting' | 'started' | 'expired' = 'waiting';
     return new Promise((resolve, reject) => {
-      const cancel = this.#clock.scheduleKept(limitMs, () => {
-        state = 'refused';
-        reject(notBegun());
+      const cancel = this.#clock.scheduleKept(timeoutMs, () => {
+        state = 'expired';
+        reject(notStartedError());
       });
       this.#last = this.#last.then(async () => {
-        if (state === 'refused') return;
-        state = 'begun';
+        if (state === 'expired') return;
+        state = 'started';
         cancel();
-        await act().then(resolve, reject);
+        await action().then(resolve, reject);
       });
     });
   }
 }
 
-function notBegun(): TidemarkError {
+function notStartedError(): TidemarkError {
   return new TidemarkError(
     'NOT_CONTROLLER',
-    'Nothing was changed, because earlier changes have not finished: too few brokers with a vote on the metadata may be running, or one of them hangs. Check the status, and try again.',
+    'Nothing was changed, because earlier changes have not finished: too few voters of the metadata quorum may be running, or one of them hangs. Check the status, and try again.',
   );
 }
 
-/**
- * Creates topics when they are first used: the callers' topics, unless that is switched off, and the internal
- * ones.
- */
-export class TopicProvision {
+/** Creates topics on first use: internal topics always, and other topics unless auto-creation is disabled. */
+export class TopicProvisioner {
   readonly #settings: TopicCreation;
   readonly #topics: TopicRegistry;
   readonly #changes: TopicChanges;
@@ -462,8 +462,8 @@ export class TopicProvision {
     this.#brokers = brokers;
   }
 
-  /** Returns the topic. If it does not exist, it is created first, where that is allowed. */
-  async provide(name: string): Promise<TopicInfo | undefined> {
+  /** Returns the topic, after creating it if it does not exist and that is allowed. */
+  async getOrCreate(name: string): Promise<TopicInfo | undefined> {
     const known = this.#topics.visible.get(name);
     if (known !== undefined || (!isInternalTopic(name) && !this.#settings.isAutomatic)) return known;
     let creation = this.#creating.get(name);
@@ -475,7 +475,6 @@ export class TopicProvision {
     return this.#topics.visible.get(name);
   }
 
-  /** What a new topic gets if its creator does not set it. */
   defaults(): NewTopic {
     const { partitions, replicationFactor } = this.#settings;
     return { partitions, maxReplicas: replicationFactor };
@@ -488,7 +487,7 @@ export class TopicProvision {
       if (!(error instanceof TidemarkError)) throw error;
       if (error.code === 'TOPIC_ALREADY_EXISTS') return;
       const isShortOfBrokers = isInternalTopic(name) && error.code === 'INVALID_REPLICATION_FACTOR';
-      // Nobody has asked for a number of replicas, so consumers wait until enough brokers run.
+      // No replication factor was requested, so consumers wait until enough brokers are running.
       throw isShortOfBrokers ? new TidemarkError('COORDINATOR_NOT_AVAILABLE', error.message) : error;
     }
   }
@@ -496,7 +495,7 @@ export class TopicProvision {
   #internalTopic(name: string): NewTopic {
     const { offsetsPartitions, transactionsPartitions } = this.#settings;
     const partitions = name === OFFSETS_TOPIC ? offsetsPartitions : transactionsPartitions;
-    const minReplicas = Math.min(INTERNAL_REPLICAS_MIN, this.#brokers.ids.length);
+    const minReplicas = Math.min(MIN_INTERNAL_REPLICAS, this.#brokers.ids.length);
     return { partitions, minReplicas, config: INTERNAL_CONFIG };
   }
 }

@@ -18,7 +18,7 @@ export interface KnownTopic extends Omit<TopicInfo, 'version'> {
  * becomes visible when its brokers are ready, and a change when its brokers have been notified.
  */
 export class TopicRegistry {
-  /** The configuration of topics for which nothing else was set. */
+  /** The default topic configuration. */
   readonly base: TopicConfig;
   readonly visible = new Map<string, TopicInfo>();
   readonly #metadata: { readonly image: MetadataImage };
@@ -28,7 +28,7 @@ export class TopicRegistry {
   /** Maps a partition id to the reason why it has no leader, if more is known than which brokers are down. */
   readonly #reasons = new Map<number, string>();
   /** Partitions whose reason is not visible yet. */
-  readonly #explained = new Set<number>();
+  readonly #unpublishedReasons = new Set<number>();
   /**
    * Maps a broker to the directories of topics that were deleted while it was down, with the ids of those
    * topics.
@@ -36,11 +36,11 @@ export class TopicRegistry {
   readonly #discarded = new Map<number, Map<string, string>>();
   #version = 0;
   /** Why the data directory cannot be used, if it was lost. */
-  #loss: string | undefined;
+  #directoryLoss: string | undefined;
 
   /**
-   * `isVolatile`: a broker loses its records when its thread ends. `diskErrorOf` tells why a running broker
-   * is offline, and `hasLog` whether it could open its log of a partition.
+   * `isVolatile`: a broker loses its records when its thread exits. `diskErrorOf` returns why a running
+   * broker is offline, and `hasLog` whether it could open its log of a partition.
    */
   constructor(
     metadata: { readonly image: MetadataImage },
@@ -60,7 +60,7 @@ export class TopicRegistry {
     return this.#metadata.image;
   }
 
-  /** Grows with every visible change. */
+  /** Increases with every visible change. */
   get version(): number {
     return this.#version;
   }
@@ -85,7 +85,7 @@ export class TopicRegistry {
     return partition !== undefined && this.#isVisible(partition) ? partition : undefined;
   }
 
-  /** Whether the partition is visible. A visible topic may be getting partitions that are not. */
+  /** A visible topic may be getting new partitions that are not visible yet. */
   #isVisible({ topic, partition, id }: MetadataPartition): boolean {
     return this.visible.get(topic)?.partitions[partition]?.id === id;
   }
@@ -106,10 +106,7 @@ export class TopicRegistry {
     return held.filter((partition) => this.#isVisible(partition)).map((partition) => this.#infoOf(partition));
   }
 
-  /**
-   * Returns what brokers and clients get to know about these partitions. Leaves out those that are not
-   * visible.
-   */
+  /** Returns these partitions as brokers and clients see them. Skips those that are not visible. */
   infosOf(ids: Iterable<number>): PartitionInfo[] {
     const infos: PartitionInfo[] = [];
     for (const id of ids) {
@@ -128,8 +125,8 @@ export class TopicRegistry {
   }
 
   /**
-   * Notes a topic that was deleted while this broker was down. Its directories there are deleted when the
-   * broker starts.
+   * Records a topic that was deleted while this broker was down. Its directories are deleted when the broker
+   * starts.
    */
   discardLater(broker: number, { topicId, partitions }: KnownTopic): void {
     const discarded = this.#discarded.get(broker) ?? new Map<string, string>();
@@ -155,32 +152,32 @@ export class TopicRegistry {
     return directories;
   }
 
-  /** Notes why a partition has no leader. The reason is forgotten once it has one. */
-  explain(partition: number, reason: string): void {
+  /** Records why a partition has no leader. The reason is cleared once it has one. */
+  setLeaderlessReason(partition: number, reason: string): void {
     this.#reasons.set(partition, reason);
-    this.#explained.add(partition);
+    this.#unpublishedReasons.add(partition);
   }
 
   /**
-   * Shows all partitions without a leader while the data directory is lost, or as committed once it is back.
+   * Publishes all partitions as leaderless while the data directory is lost, or as committed once it is back.
    * The voters cannot commit such a change, because they must not write either. Returns the topics.
    */
-  showLoss(loss: string | undefined): TopicInfo[] {
-    this.#loss = loss;
-    return this.showChanged(this.#image.partitions().map(({ id }) => id));
+  publishDirectoryLoss(loss: string | undefined): TopicInfo[] {
+    this.#directoryLoss = loss;
+    return this.publishChanged(this.#image.partitions().map(({ id }) => id));
   }
 
   /** Makes a topic visible, with all that has changed about it. */
-  show(name: string): TopicInfo {
+  publish(name: string): TopicInfo {
     const { topicId, config, partitions } = this.known(name) as KnownTopic;
-    for (const { id } of partitions) this.#explained.delete(id);
-    return this.#see({ name, topicId, config, partitions });
+    for (const { id } of partitions) this.#unpublishedReasons.delete(id);
+    return this.#setVisible({ name, topicId, config, partitions });
   }
 
   hide(name: string): void {
     for (const { id } of this.visible.get(name)?.partitions ?? []) {
       this.#reasons.delete(id);
-      this.#explained.delete(id);
+      this.#unpublishedReasons.delete(id);
     }
     this.visible.delete(name);
     this.#version += 1;
@@ -190,22 +187,22 @@ export class TopicRegistry {
    * Makes the changes of these partitions visible, and returns their topics. Everything else about those
    * topics stays the same.
    */
-  showChanged(ids: Iterable<number>): TopicInfo[] {
+  publishChanged(ids: Iterable<number>): TopicInfo[] {
     const changed = new Map<string, PartitionInfo[]>();
-    for (const info of this.infosOf(new Set([...ids, ...this.#explained]))) {
+    for (const info of this.infosOf(new Set([...ids, ...this.#unpublishedReasons]))) {
       const { topic, partition, id } = info;
-      this.#explained.delete(id);
+      this.#unpublishedReasons.delete(id);
       const partitions = changed.get(topic) ?? this.visible.get(topic)?.partitions.slice() ?? [];
       partitions[partition] = info;
       changed.set(topic, partitions);
     }
     return [...changed].map(([name, partitions]) => {
       const { topicId, config } = this.visible.get(name) as TopicInfo;
-      return this.#see({ name, topicId, config, partitions });
+      return this.#setVisible({ name, topicId, config, partitions });
     });
   }
 
-  #see(topic: Omit<TopicInfo, 'version'>): TopicInfo {
+  #setVisible(topic: Omit<TopicInfo, 'version'>): TopicInfo {
     const shown = { ...topic, version: ++this.#version };
     this.visible.set(topic.name, shown);
     return shown;
@@ -224,8 +221,8 @@ export class TopicRegistry {
 
   #infoOf(partition: MetadataPartition): PartitionInfo {
     const { id, leader } = partition;
-    if (this.#loss !== undefined)
-      return { ...partition, leader: -1, unavailable: this.#loss, failure: 'KAFKA_STORAGE_ERROR' };
+    if (this.#directoryLoss !== undefined)
+      return { ...partition, leader: -1, unavailable: this.#directoryLoss, failure: 'KAFKA_STORAGE_ERROR' };
     if (leader !== -1) {
       this.#reasons.delete(id);
       return partition;
@@ -252,9 +249,11 @@ export class TopicRegistry {
 
   #reasonOf(partition: MetadataPartition): string {
     const known = this.#reasons.get(partition.id);
-    if (known === undefined) return reasonOf(partition, this.#isVolatile);
-    // The known reason is about the broker's present directory. The records are in another one.
-    return partition.lostDirectory === null ? known : `${known} And ${lossOf(partition, this.#isVolatile)}`;
+    if (known === undefined) return defaultLeaderlessReason(partition, this.#isVolatile);
+    // The known reason is about the broker's current directory. The records are in another one.
+    return partition.lostDirectory === null
+      ? known
+      : `${known} And ${lostRecordsMessage(partition, this.#isVolatile)}`;
   }
 
   /**
@@ -274,18 +273,18 @@ export class TopicRegistry {
   }
 }
 
-function reasonOf(info: MetadataPartition, isVolatile: boolean): string {
+function defaultLeaderlessReason(info: MetadataPartition, isVolatile: boolean): string {
   const { topic, partition, isr, lostDirectory } = info;
   const what = `Partition ${partition} of '${topic}' has no leader`;
   const [one, ...others] = isr;
-  if (lostDirectory !== null) return `${what}: ${lossOf(info, isVolatile)}`;
+  if (lostDirectory !== null) return `${what}: ${lostRecordsMessage(info, isVolatile)}`;
   return others.length === 0
     ? `${what}: broker ${one}, the only one with all of its records, is not running. Start it again, for example with cluster.startBroker(${one}).`
     : `${what}: brokers ${isr.join(', ')}, which have all of its records, are not running. Start one of them, for example with cluster.startBroker(${one}).`;
 }
 
-/** Says where the records are if the last member of the ISR came back without them, and what to do. */
-function lossOf({ isr: [one], lostDirectory }: MetadataPartition, isVolatile: boolean): string {
+/** Explains where the records are if the last ISR member came back without them, and what to do. */
+function lostRecordsMessage({ isr: [one], lostDirectory }: MetadataPartition, isVolatile: boolean): string {
   return isVolatile
     ? `its records were in the memory of broker ${one}, which has ended. Delete the topic, and create it again.`
     : `broker ${one}, the only one that had all of its records, came back with another directory. The records are in the directory with id ${lostDirectory}. Restore that directory, or its meta.properties, and start again. If it is lost, call cluster.admin.electLeaders({ type: 'unclean' }) to continue with the records that the replicas have now, or delete the topic.`;

@@ -24,20 +24,20 @@ import { leadsTo } from '../platform/open-directory.ts';
 import { isAlive, type ProcessIdentity, thisProcess } from '../platform/process-identity.ts';
 import { newUuid } from '../platform/random.ts';
 import type { BrokerHome } from '../shared/control-messages.ts';
-import { CLUSTER_FILE, type ClusterOrigin, decodeClusterOrigin, writeClusterFile } from './cluster-file.ts';
-import { DirectoryLock, type HostDoor, isLockFile } from './directory-lock.ts';
+import { CLUSTER_FILE, type ClusterFile, decodeClusterFile, writeClusterFile } from './cluster-file.ts';
+import { DirectoryLock, type HostSocket, isLockFile } from './directory-lock.ts';
 import {
   brokerName,
+  type DirectoryLayout,
+  directoryError,
   guarded,
   holdsCluster,
+  IGNORED_FILES,
   identify,
-  invalid,
-  isInOrder,
-  LITTER,
+  invalidDirectoryError,
+  layoutAt,
   makeDirectory,
-  type Place,
-  placeAt,
-  refusal,
+  wasShutDownCleanly,
 } from './place.ts';
 import {
   createVoterFiles,
@@ -48,8 +48,8 @@ import {
   setVoterFilesAside,
 } from './voter-files.ts';
 
-/** How many names an error about foreign files lists. */
-const SHOWN_MAX = 3;
+/** How many foreign files an error message lists. */
+const MAX_LISTED_FILES = 3;
 
 /**
  * The directory of a cluster: `.lock`, `cluster.json`, and `broker-N/` for each broker, with the files of its
@@ -57,68 +57,67 @@ const SHOWN_MAX = 3;
  */
 export class DataDirectory {
   readonly clusterId: string;
-  /** The first voters of the cluster. */
-  readonly founders: readonly Member[];
+  readonly initialVoters: readonly Member[];
   /** Whether this start has created the cluster. */
   readonly isNew: boolean;
-  readonly #place: Place | undefined;
+  readonly #layout: DirectoryLayout | undefined;
   readonly #durability: Durability;
-  /** Maps a broker to the disk in memory with its voter's files. */
+  /** Maps a broker to the in-memory disk with its voter's files. */
   readonly #disks: Map<number, Disk>;
-  /** Brokers that have got a new directory in an existing cluster. */
+  /** Brokers that got a new directory in an existing cluster. */
   readonly #emptied = new Set<number>();
 
   constructor(
-    { clusterId, founders }: ClusterOrigin,
+    { clusterId, initialVoters }: ClusterFile,
     isNew: boolean,
-    place: Place | undefined,
+    layout: DirectoryLayout | undefined,
     durability: Durability,
     disks = new Map<number, Disk>(),
   ) {
     this.clusterId = clusterId;
-    this.founders = founders;
+    this.initialVoters = initialVoters;
     this.isNew = isNew;
-    this.#place = place;
+    this.#layout = layout;
     this.#durability = durability;
     this.#disks = disks;
   }
 
   /** Undefined with durability 'memory', which keeps no files. */
   get path(): string | undefined {
-    return this.#place?.path;
+    return this.#layout?.path;
   }
 
   /** Whether the directory, and the topics in it, stay when the cluster closes. */
   get isKept(): boolean {
-    return this.#place?.lock !== undefined;
+    return this.#layout?.lock !== undefined;
   }
 
   /** How other processes reach this one. Undefined unless the directory is kept. */
-  get door(): HostDoor | undefined {
-    return this.#place?.lock?.door;
+  get hostSocket(): HostSocket | undefined {
+    return this.#layout?.lock?.hostSocket;
   }
 
   /** Brokers that have a voter, by ascending id. */
   get voters(): readonly number[] {
-    const ids = this.#place === undefined ? [...this.#disks.keys()] : this.#place.brokers();
+    const ids = this.#layout === undefined ? [...this.#disks.keys()] : this.#layout.brokers();
     return ids.filter((id) => hasVoterFiles(this.#disk(id))).sort((one, other) => one - other);
   }
 
-  /** Founders whose voter files are gone. */
+  /** Initial voters whose files are missing. */
   get lostVoters(): readonly number[] {
     const { voters } = this;
-    return this.founders.map(({ id }) => id).filter((id) => !voters.includes(id));
+    return this.initialVoters.map(({ id }) => id).filter((id) => !voters.includes(id));
   }
 
   /**
    * Opens the files of a broker's voter, and creates them if there are none. They can be opened again after
-   * the store is closed or released. Throws a QuorumStoreError if they are damaged or belong to another
+   * the store is closed or released. Throws a QuorumStoreError if they are corrupt or belong to another
    * voter.
    */
   async openVoterFiles(broker: number): Promise<OpenedVoter> {
-    await this.#place?.makeHome(broker);
-    const lock = this.#place?.lock;
-    const disk = this.#place?.voterDisk(broker) ?? this.#disk(broker);
+    await this.#layout?.makeLogDir(broker);
+    const lock = this.#layout?.lock;
+    const disk = this.#layout?.voterDisk(broker) ?? this.#disk(broker);
     try {
       return await openVoterFiles(disk, {
         clusterId: this.clusterId,
@@ -128,30 +127,27 @@ export class DataDirectory {
         wasPowerLost: lock?.wasPowerLost === true,
       });
     } finally {
-      // A change that is still under way would create the directory again after it was set aside.
+      // A write that is still in progress would recreate the directory after it was set aside.
       await disk.written?.();
     }
   }
 
-  /**
-   * Moves the damaged files of a voter out of the way, together with its identity. Returns their new path.
-   */
+  /** Moves the corrupt files of a voter aside, together with its identity. Returns their new path. */
   setVoterFilesAside(broker: number): string {
     return setVoterFilesAside(this.#disk(broker));
   }
 
   /** Whether the machine may have gone down since the cluster last ran. */
   get wasPowerLost(): boolean {
-    return this.#place?.lock?.wasPowerLost === true;
+    return this.#layout?.lock?.wasPowerLost === true;
   }
 
-  /** Returns the place where a broker keeps its files. */
-  home(id: number): BrokerHome | undefined {
-    if (this.#place === undefined) return undefined;
-    const { path, lock } = this.#place;
+  logDir(id: number): BrokerHome | undefined {
+    if (this.#layout === undefined) return undefined;
+    const { path, lock } = this.#layout;
     return {
       path: join(path, brokerName(id)),
-      root: this.#place.rootOf(id),
+      root: this.#layout.rootOf(id),
       isTemporary: lock === undefined,
       wasPowerLost: lock?.wasPowerLost === true,
       hasLostAll: this.#emptied.has(id),
@@ -164,9 +160,9 @@ export class DataDirectory {
    * registers. In memory the id is new at every call, because the broker has lost its data.
    */
   async prepare(broker: number): Promise<string> {
-    if (this.#place === undefined) return newUuid();
-    await this.#place.makeHome(broker);
-    const found = await identify(this.#place, this.clusterId, broker);
+    if (this.#layout === undefined) return newUuid();
+    await this.#layout.makeLogDir(broker);
+    const found = await identify(this.#layout, this.clusterId, broker);
     // In a new cluster no broker had data before.
     if (found.isNew && !this.isNew) this.#emptied.add(broker);
     return found.directoryId;
@@ -175,43 +171,43 @@ export class DataDirectory {
   /** Deletes all data of a broker and its voter, which must not be running, as if the disk was replaced. */
   async wipe(broker: number): Promise<void> {
     this.#disks.delete(broker);
-    if (this.#place === undefined) return;
-    await this.#place.wipe(broker);
+    if (this.#layout === undefined) return;
+    await this.#layout.wipe(broker);
     this.#emptied.add(broker);
   }
 
   /**
-   * Returns undefined while the cluster can go on with its files. Otherwise says what was deleted or
-   * replaced: all files, or those of this broker, without which the cluster cannot start.
+   * Returns undefined while the cluster's files are usable. Otherwise describes what was deleted or replaced:
+   * all files, or those of `requiredBroker`, without which the cluster cannot start.
    */
-  lossOf(vital?: number): string | undefined {
-    if (this.#place === undefined) return undefined;
-    const { path } = this.#place;
+  describeLoss(requiredBroker?: number): string | undefined {
+    if (this.#layout === undefined) return undefined;
+    const { path } = this.#layout;
     let lost = path;
-    if (this.#place.isOurs()) {
-      if (vital === undefined || this.#place.brokers().includes(vital)) return undefined;
-      lost = join(path, brokerName(vital));
-    } else if (holdsCluster(path) && leadsTo(path, this.#place.root)) {
+    if (this.#layout.isOurs()) {
+      if (requiredBroker === undefined || this.#layout.brokers().includes(requiredBroker)) return undefined;
+      lost = join(path, brokerName(requiredBroker));
+    } else if (holdsCluster(path) && leadsTo(path, this.#layout.root)) {
       return `The lock of ${path} was deleted, or another process has taken it, so its host (pid ${process.pid}) writes nothing there any more. What it has acknowledged is kept. Restart the host.`;
     }
     return `The directory ${lost} was deleted or replaced while the cluster used it, so no records can be kept there. Put it back, or start again with an empty data directory.`;
   }
 
-  /** Notes that all logs are in order after a power cut. */
-  async recovered(): Promise<void> {
-    await this.#place?.lock?.recovered();
+  /** Records that all logs were verified after a power loss. */
+  async markRecovered(): Promise<void> {
+    await this.#layout?.lock?.markRecovered();
   }
 
   /**
-   * Releases the lock, or leaves a note in it if a broker has not ended cleanly. Removes a temporary
+   * Releases the lock, or leaves it behind if a broker did not shut down cleanly. Removes a temporary
    * directory.
    */
   async close(): Promise<void> {
-    await this.#place?.close();
+    await this.#layout?.close();
   }
 
   #disk(broker: number): Disk {
-    if (this.#place !== undefined) return this.#place.disk(broker);
+    if (this.#layout !== undefined) return this.#layout.disk(broker);
     let disk = this.#disks.get(broker);
     if (disk === undefined) {
       disk = new MemoryDisk();
@@ -222,8 +218,8 @@ export class DataDirectory {
 }
 
 /**
- * Opens the directory of a cluster, and creates the cluster if it is new: with this many brokers, one by
- * default, the first of which vote. Throws a TidemarkError if the directory cannot be used.
+ * Opens the directory of a cluster. If it is new, creates a cluster with this many brokers (default: 1), the
+ * first of which are voters. Throws a TidemarkError if the directory cannot be used.
  */
 export async function openDataDirectory(
   dataDir: string | undefined,
@@ -233,166 +229,165 @@ export async function openDataDirectory(
 ): Promise<DataDirectory> {
   const count = votersFor(brokers ?? 1, voters);
   if (durability === 'memory') return openMemory(count);
-  return dataDir === undefined ? openTemporary(count) : openKept(resolve(dataDir), durability, count);
+  return dataDir === undefined ? openTemporary(count) : openPersistent(resolve(dataDir), durability, count);
 }
 
-/**
- * Refuses a start with another number of brokers than the directory has. `made` has the ids of the existing
- * ones, ascending.
- */
-export function refuseOtherBrokers(path: string, made: readonly number[], wanted: number): void {
-  if (made.length === wanted) return;
-  if (wanted > made.length) {
-    throw invalid(
-      `The directory ${path} has a cluster with brokers: ${made.length}, and a start with ${wanted} cannot add any. Start it with brokers: ${made.length} and call addBroker(), or use another directory.`,
+/** Rejects a start with a different number of brokers than the directory has. `existing` is sorted by id. */
+export function requireBrokerCount(path: string, existing: readonly number[], wanted: number): void {
+  if (existing.length === wanted) return;
+  if (wanted > existing.length) {
+    throw invalidDirectoryError(
+      `The directory ${path} has a cluster with brokers: ${existing.length}, and a start with ${wanted} cannot add any. Start it with brokers: ${existing.length} and call addBroker(), or use another directory.`,
     );
   }
-  const left = made.slice(wanted).map(brokerName);
-  throw invalid(
-    `The directory ${path} has a cluster with brokers: ${made.length}, and a start with ${wanted} would leave out ${left.join(', ')}. Start it with brokers: ${made.length}, or use another directory.`,
+  const left = existing.slice(wanted).map(brokerName);
+  throw invalidDirectoryError(
+    `The directory ${path} has a cluster with brokers: ${existing.length}, and a start with ${wanted} would leave out ${left.join(', ')}. Start it with brokers: ${existing.length}, or use another directory.`,
   );
 }
 
-/** Creates the origin of a new cluster. Keeps the ids of an interrupted creation, `begun`. */
-function newOrigin(count: number, begun?: ClusterOrigin): ClusterOrigin {
-  const founders = Array.from({ length: count }, (_, n): Member => {
-    const known = begun?.founders.find(({ id }) => id === n + 1);
+/** Reuses the ids of an interrupted creation, if there was one. */
+function newClusterFile(count: number, interrupted?: ClusterFile): ClusterFile {
+  const initialVoters = Array.from({ length: count }, (_, n): Member => {
+    const known = interrupted?.initialVoters.find(({ id }) => id === n + 1);
     return known ?? { id: n + 1, directoryId: newUuid() };
   });
-  return { clusterId: begun?.clusterId ?? newUuid(), founders, isFounding: true };
+  return { clusterId: interrupted?.clusterId ?? newUuid(), initialVoters, isBootstrapping: true };
 }
 
 async function openMemory(count: number): Promise<DataDirectory> {
-  const origin = newOrigin(count);
+  const cluster = newClusterFile(count);
   const disks = new Map<number, Disk>();
-  for (const { id, directoryId } of origin.founders) {
+  for (const { id, directoryId } of cluster.initialVoters) {
     const disk = new MemoryDisk();
     await createVoterFiles(disk, directoryId, false);
     disks.set(id, disk);
   }
-  return new DataDirectory(origin, true, undefined, 'memory', disks);
+  return new DataDirectory(cluster, true, undefined, 'memory', disks);
 }
 
 /** Opens a temporary directory. It is removed when the cluster closes, or else when the process exits. */
 async function openTemporary(count: number): Promise<DataDirectory> {
   const path = guarded('created', join(tmpdir(), 'tidemark-...'), () => makeTemporaryDirectory());
   void sweepTemporaryDirectories().catch(() => undefined);
-  const origin = newOrigin(count);
+  const cluster = newClusterFile(count);
   const close = onceAndAtExit(
     () => removeTemporaryDirectory(path),
     () => removeTemporaryDirectoryNow(path),
   );
-  const place = placeAt(path, undefined, close);
+  const layout = layoutAt(path, undefined, close);
   try {
-    await found(place, origin);
-    return new DataDirectory(origin, true, place, 'os');
+    await bootstrap(layout, cluster);
+    return new DataDirectory(cluster, true, layout, 'os');
   } catch (error) {
-    await place.close();
+    await layout.close();
     throw error;
   }
 }
 
-async function openKept(path: string, durability: Durability, count: number): Promise<DataDirectory> {
+async function openPersistent(path: string, durability: Durability, count: number): Promise<DataDirectory> {
   guarded('created', path, () => makeDirectory(path));
   requireAccess(path);
-  refuseOtherContent(path);
-  // A directory of a newer version is refused before a lock is written to it.
-  readOrigin(path);
+  rejectForeignContent(path);
+  // A directory of a newer version is rejected before a lock is written to it.
+  readClusterFile(path);
   const lock = await DirectoryLock.acquire(path).catch((cause) => {
-    throw refusal('locked', path, cause);
+    throw directoryError('locked', path, cause);
   });
   const close = onceAndAtExit(
-    () => (isInOrder(lock.root) ? lock.release() : lock.leave()),
+    () => (wasShutDownCleanly(lock.root) ? lock.release() : lock.leave()),
     () => lock.abandon(),
   );
-  const place = placeAt(path, lock, close);
+  const layout = layoutAt(path, lock, close);
   try {
-    const known = readOrigin(path);
-    // If the lock was taken from a process that still runs, that process notices it meanwhile. Timers and clocks
-    // may each be off by a millisecond.
+    const known = readClusterFile(path);
+    // If the lock was taken from a process that is still running, that process detects it during this wait.
+    // Timers and clocks may each be off by a millisecond.
     if (known !== undefined)
       await new Promise<void>((wake) => systemClock.scheduleKept(LOCK_CHECK_INTERVAL_MS + 2, wake));
-    if (known?.isFounding === false) return new DataDirectory(known, false, place, durability);
-    const origin = newOrigin(count, known);
-    await found(place, origin);
-    return new DataDirectory(origin, true, place, durability);
+    if (known?.isBootstrapping === false) return new DataDirectory(known, false, layout, durability);
+    const cluster = newClusterFile(count, known);
+    await bootstrap(layout, cluster);
+    return new DataDirectory(cluster, true, layout, durability);
   } catch (error) {
-    await place.close();
+    await layout.close();
     throw error;
   }
 }
 
 /**
  * Creates a cluster. Until `founding` disappears from cluster.json, no voter has voted, and a start after a
- * crash repeats all of this. After that, a founder whose files are missing has lost them.
+ * crash repeats all of this. After that, an initial voter whose files are missing has lost them.
  */
-async function found(place: Place, origin: ClusterOrigin): Promise<void> {
-  const file = join(place.path, CLUSTER_FILE);
-  const isDurable = place.lock !== undefined;
-  await writeClusterFile(file, origin, isDurable);
-  for (const { id } of origin.founders) await place.makeHome(id);
+async function bootstrap(layout: DirectoryLayout, cluster: ClusterFile): Promise<void> {
+  const file = join(layout.path, CLUSTER_FILE);
+  const isDurable = layout.lock !== undefined;
+  await writeClusterFile(file, cluster, isDurable);
+  for (const { id } of cluster.initialVoters) await layout.makeLogDir(id);
   try {
     // An interrupted creation with more brokers may have left voter files that are not needed now.
-    for (const id of place.brokers())
-      if (!origin.founders.some((founder) => founder.id === id)) removeUnusedVoterFiles(place.disk(id));
+    for (const id of layout.brokers())
+      if (!cluster.initialVoters.some((voter) => voter.id === id)) removeUnusedVoterFiles(layout.disk(id));
     await Promise.all(
-      origin.founders.map(({ id, directoryId }) => createVoterFiles(place.disk(id), directoryId, isDurable)),
+      cluster.initialVoters.map(({ id, directoryId }) =>
+        createVoterFiles(layout.disk(id), directoryId, isDurable),
+      ),
     );
   } catch (cause) {
-    throw refusal('created', place.path, cause);
+    throw directoryError('created', layout.path, cause);
   }
-  await writeClusterFile(file, { ...origin, isFounding: false }, isDurable);
+  await writeClusterFile(file, { ...cluster, isBootstrapping: false }, isDurable);
 }
 
 /** Functions that run when the process exits. All clusters share one listener. */
-const leaving = new Set<() => void>();
-const leaveAll = (): void => {
-  for (const leave of leaving) leave();
+const exitHooks = new Set<() => void>();
+const runExitHooks = (): void => {
+  for (const onExit of exitHooks) onExit();
 };
 
-/** Returns a function that runs `act`, once. If the process exits before that is done, `leave` runs. */
-function onceAndAtExit(act: () => Promise<void>, leave: () => void): () => Promise<void> {
-  if (leaving.size === 0) process.on('exit', leaveAll);
-  leaving.add(leave);
+/** Returns a function that runs `action` once. If the process exits before that is done, `onExit` runs. */
+function onceAndAtExit(action: () => Promise<void>, onExit: () => void): () => Promise<void> {
+  if (exitHooks.size === 0) process.on('exit', runExitHooks);
+  exitHooks.add(onExit);
   let done: Promise<void> | undefined;
   return () => {
-    done ??= act().finally(() => {
-      leaving.delete(leave);
-      if (leaving.size === 0) process.off('exit', leaveAll);
+    done ??= action().finally(() => {
+      exitHooks.delete(onExit);
+      if (exitHooks.size === 0) process.off('exit', runExitHooks);
     });
     return done;
   };
 }
 
-/** The directory's file modes are the right to use it, also for processes that only connect. */
+/** The directory's file mode decides who may use it, including processes that only connect. */
 export function requireAccess(path: string): void {
   guarded('used', path, () => accessSync(path, constants.R_OK | constants.W_OK | constants.X_OK));
 }
 
-/** Refuses a directory with other content, before a lock or any file of ours is created in it. */
-function refuseOtherContent(path: string): void {
-  const names = readdirSync(path).filter((name) => !LITTER.has(name) && !isLockFile(name));
+/** Rejects a directory with foreign content, before a lock or any other file is created in it. */
+function rejectForeignContent(path: string): void {
+  const names = readdirSync(path).filter((name) => !IGNORED_FILES.has(name) && !isLockFile(name));
   if (names.length === 0 || names.includes(CLUSTER_FILE)) return;
-  // Only this file is left of a first start that was killed while it wrote it.
+  // A first start that was killed while writing this file leaves nothing else.
   if (names.every((name) => name === `${CLUSTER_FILE}.tmp`)) return;
-  const found = names.slice(0, SHOWN_MAX).map(show).join(', ');
-  const more = names.length > SHOWN_MAX ? ` and ${names.length - SHOWN_MAX} more` : '';
-  const advice = names.some((name) => /^broker-\d+$/.test(name))
+  const listed = names.slice(0, MAX_LISTED_FILES).map(show).join(', ');
+  const more = names.length > MAX_LISTED_FILES ? ` and ${names.length - MAX_LISTED_FILES} more` : '';
+  const hint = names.some((name) => /^broker-\d+$/.test(name))
     ? `${CLUSTER_FILE} is missing: restore it from a copy, or use an empty directory`
     : 'use an empty directory, or one that Tidemark has created';
-  throw invalid(
-    `The directory ${path} is not a data directory of Tidemark, because it contains ${found}${more}; ${advice}.`,
+  throw invalidDirectoryError(
+    `The directory ${path} is not a data directory of Tidemark, because it contains ${listed}${more}; ${hint}.`,
   );
 }
 
 /** Returns undefined if no cluster was created in the directory. */
-export function readOrigin(path: string): ClusterOrigin | undefined {
+export function readClusterFile(path: string): ClusterFile | undefined {
   const file = join(path, CLUSTER_FILE);
-  const text = guarded('read', file, () => readIfThere(file));
-  return text === undefined ? undefined : decodeClusterOrigin(text, file);
+  const text = guarded('read', file, () => readIfExists(file));
+  return text === undefined ? undefined : decodeClusterFile(text, file);
 }
 
-export function readIfThere(path: string): string | undefined {
+export function readIfExists(path: string): string | undefined {
   try {
     return readFileSync(path, 'utf8');
   } catch (cause) {
@@ -430,15 +425,12 @@ async function removeTemporaryDirectory(path: string): Promise<void> {
   for (const each of removalOrder(path)) await rm(each, { recursive: true, force: true });
 }
 
-/** Removes the directory at once, for a process that exits. */
+/** Removes the directory synchronously, for a process that is exiting. */
 function removeTemporaryDirectoryNow(path: string): void {
   for (const each of removalOrder(path)) rmSync(each, { recursive: true, force: true });
 }
 
-/**
- * Lists the files in the order of their removal. The owner's name goes last: if the process ends meanwhile, a
- * later one can go on.
- */
+/** The owner file is removed last: if the process exits meanwhile, a later one can finish the job. */
 function removalOrder(path: string): string[] {
   if (!existsSync(path)) return [];
   const contents = readdirSync(path).filter((name) => name !== OWNER_FILE);
@@ -446,9 +438,8 @@ function removalOrder(path: string): string[] {
 }
 
 /**
- * Removes the temporary directories of dead processes in the background. Only those of this user count, from
- * the same process namespace, whose process is certainly gone. Errors do not matter, because the next start
- * tries again.
+ * Removes the temporary directories of dead processes in the background, but only those of this user and this
+ * pid namespace whose process is certainly gone. Errors are ignored, because the next start tries again.
  */
 async function sweepTemporaryDirectories(): Promise<void> {
   const root = tmpdir();
@@ -462,7 +453,7 @@ async function sweepTemporaryDirectories(): Promise<void> {
       if (!isOurs || isAlive(owner)) continue;
       await removeTemporaryDirectory(path);
     } catch {
-      // The directory belongs to somebody else, or another process is removing it.
+      // The directory belongs to another user or program, or another process is removing it.
     }
   }
 }

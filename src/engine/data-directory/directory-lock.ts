@@ -14,8 +14,8 @@ import { OpenDirectory } from '../platform/open-directory.ts';
 import { thisProcess } from '../platform/process-identity.ts';
 import {
   brokerSocket,
-  call,
   decodeHolder,
+  dial,
   encodeHolder,
   type Holder,
   type HolderSocket,
@@ -25,36 +25,38 @@ import {
   isCopied,
   isElsewhere,
   LOCK_NAME,
+  type LockSnapshot,
   listen,
-  mayWakeUp,
+  mayResume,
   NO_PID,
   readLock,
-  type SeenLock,
   SOCKET_SUFFIX,
   stateOf,
   TEMPORARY_SUFFIX,
-  unreadable,
+  unreadableLockError,
 } from './lock-holder.ts';
 
-/** A process that takes the lock needs its temporary files only for a moment. Older files are left over. */
-const TEMPORARY_MAX_MS = 60_000;
+/** A process that acquires the lock needs its temporary files only for a moment. Older ones are leftovers. */
+const MAX_TEMPORARY_FILE_AGE_MS = 60_000;
 
-/** How often a process tries to take the lock while others are taking it. */
-const TRIES_MAX = 20;
+/** How often a process tries to acquire the lock while others compete for it. */
+const MAX_ATTEMPTS = 20;
 
 /** The sockets of the process that holds a lock. */
-export interface HostDoor {
-  /** A process that knows this can read the lock, and so may use the directory. */
+export interface HostSocket {
+  /** Knowing this proves that a process can read the lock, and so may use the directory. */
   readonly secret: string;
-  /** Hands the connections of other processes to `accept`. They are closed when the lock is given up. */
+  /** Passes the connections of other processes to `accept`. They are closed when the lock is released. */
   serve(accept: (socket: Socket) => void): void;
   /** Returns the path at which an incarnation of a broker listens. */
   brokerSocket(incarnation: number): string;
 }
 
-/** Thrown if another process of this machine has the lock, or is taking it. A caller may connect to that one. */
+/**
+ * Thrown if another process on this machine holds the lock, or is acquiring it. The caller may connect to it.
+ */
 export class LockTakenError extends TidemarkError {
-  /** Names that process in a sentence. */
+  /** Describes that process, for error messages. */
   readonly holder: string;
 
   constructor(holder: string, message: string) {
@@ -64,19 +66,19 @@ export class LockTakenError extends TidemarkError {
 }
 
 /**
- * Makes sure that only one cluster uses a data directory. Its holder listens on a socket beside the lock
- * file. The kernel ends the socket with the process, and answers for it in all containers of the machine,
- * even while the process stands still. Other machines cannot reach the socket: they see that the holder
- * touches the lock file. The lock is not taken from a holder that may only be paused.
+ * Ensures that only one cluster uses a data directory. The holder listens on a socket next to the lock file.
+ * The kernel closes the socket when the process exits, and accepts connections from all containers of the
+ * machine even while the process is paused. Other machines cannot reach the socket: they see that the holder
+ * touches the lock file. The lock is never taken from a holder that may only be paused.
  *
  * The lock file is created by a hard link, so it always appears with its full content. The lock of a dead
  * process can be taken over. A second lock, named after the content of the first, decides who may do that; if
  * its holder dies too, the same rule applies to it.
  */
 export class DirectoryLock {
-  /** Whether the previous holder has died or left the lock behind, so that the files may not be in order. */
+  /** Whether the previous holder died or left the lock behind, so that the files may be inconsistent. */
   readonly isTakenOver: boolean;
-  /** The threads of this process use this to check whether it still has the lock. */
+  /** Lets the threads of this process check whether it still holds the lock. */
   readonly file: LockFile;
   readonly #held: HeldLock;
   readonly #directory: OpenDirectory;
@@ -87,7 +89,7 @@ export class DirectoryLock {
   private constructor(
     directory: OpenDirectory,
     socket: HolderSocket,
-    { mine, isTakenOver }: Extract<Taken, { mine: Holder }>,
+    { mine, isTakenOver }: Extract<AcquireResult, { mine: Holder }>,
   ) {
     this.isTakenOver = isTakenOver;
     this.file = { path: join(directory.path, LOCK_NAME), mark: `"token":"${mine.token}"` };
@@ -99,9 +101,8 @@ export class DirectoryLock {
   }
 
   /**
-   * Takes the lock. Rejects with DATA_DIRECTORY_LOCKED if another live process has it. The last holder may
-   * have run on another machine, or on this one before a reboot. In that case it must not have touched the
-   * lock for `silenceMs`.
+   * Rejects with DATA_DIRECTORY_LOCKED if another live process holds the lock. If the last holder ran on
+   * another machine, or on this one before a reboot, it must not have touched the lock for `silenceMs`.
    */
   static async acquire(path: string, silenceMs = LOCK_STALE_MS): Promise<DirectoryLock> {
     const directory = new OpenDirectory(path);
@@ -109,8 +110,8 @@ export class DirectoryLock {
     const socket = await listen(directory.root, token);
     try {
       if (await hasHolderWithoutLock(directory.root)) {
-        const sentence = `The lock of the data directory ${path} was deleted while its host is still alive. End that process first: it could still write there.`;
-        throw new TidemarkError('DATA_DIRECTORY_LOCKED', sentence);
+        const message = `The lock of the data directory ${path} was deleted while its host is still alive. End that process first: it could still write there.`;
+        throw new TidemarkError('DATA_DIRECTORY_LOCKED', message);
       }
       const { address } = socket;
       const holder: Holder = {
@@ -122,10 +123,10 @@ export class DirectoryLock {
         secret: randomBytes(16).toString('hex'),
         directory: identityOf(directory.root),
       };
-      const taken = await take(join(directory.root, LOCK_NAME), holder, silenceMs);
-      if ('other' in taken) throw locked(path, taken);
+      const taken = await tryAcquire(join(directory.root, LOCK_NAME), holder, silenceMs);
+      if ('other' in taken) throw lockedError(path, taken);
       socket.mark(true);
-      await sweepRemains(directory.root, address);
+      await removeLeftovers(directory.root, address);
       return new DirectoryLock(directory, socket, taken);
     } catch (error) {
       socket.close();
@@ -134,7 +135,7 @@ export class DirectoryLock {
     }
   }
 
-  /** Whether the machine may have gone down since the files were last known to be in order. */
+  /** Whether the machine may have gone down since the files were last known to be consistent. */
   get wasPowerLost(): boolean {
     return this.#holder.powerLost;
   }
@@ -145,15 +146,15 @@ export class DirectoryLock {
   }
 
   /**
-   * Leads to the directory, even if another volume is mounted over its path. Valid until the lock is given
-   * up.
+   * A path to the directory that works even if another volume is mounted over it. Valid until the lock is
+   * released.
    */
   get root(): string {
     return this.#directory.root;
   }
 
   /** How other processes reach this one. */
-  get door(): HostDoor {
+  get hostSocket(): HostSocket {
     const { socket, secret } = this.#holder;
     return {
       secret,
@@ -165,54 +166,52 @@ export class DirectoryLock {
   /** Throws a DiskError if another process has taken the directory. Call it before each write. */
   readonly require = (): void => this.#held.require();
 
-  /** Notes that the files were checked and are in order again. */
-  async recovered(): Promise<void> {
+  /** Records that the files were checked and are consistent again. */
+  async markRecovered(): Promise<void> {
     if (!this.#holder.powerLost) return;
     this.#holder = { ...this.#holder, powerLost: false };
-    await replaceWhole(this.#path, encodeHolder(this.#holder));
+    await replaceAtomically(this.#path, encodeHolder(this.#holder));
   }
 
   /**
-   * Removes the lock, if it is still ours. If the files were not checked after a power cut, the lock stays as
+   * Removes the lock, if it is still ours. If the files were not checked after a power loss, it stays, as
    * with leave().
    */
   async release(): Promise<void> {
     if (this.#holder.powerLost) await this.leave();
-    else await this.#end(() => rm(this.#path, { force: true }));
+    else await this.#close(() => rm(this.#path, { force: true }));
   }
 
   /**
-   * Leaves the lock behind without a live holder, if it is still ours, because the files are not in order.
+   * Leaves the lock behind without a live holder, if it is still ours, because the files may be inconsistent.
    * The next process learns from it whether the machine has gone down since.
    */
   async leave(): Promise<void> {
     const text = encodeHolder({ ...this.#holder, pid: NO_PID });
-    await this.#end(async () => {
+    await this.#close(async () => {
       try {
-        await replaceWhole(this.#path, text);
+        await replaceAtomically(this.#path, text);
       } catch {
-        // A full disk still accepts new bytes in place of old ones, and the text is not longer: no pid has
-        // more digits.
+        // A full disk still allows overwriting in place, and the text is not longer: no pid has more digits.
         await writeTo(this.#path, text, 'r+');
       }
     });
   }
 
   /**
-   * Gives up the lock when the process exits with files that are not in order. If the system has a name for
-   * each boot, the lock stays: its socket ends with the process, and the boot tells whether the machine has
-   * gone down since.
+   * Called when the process exits with files that may be inconsistent. If the system has boot ids, the lock
+   * stays: its socket closes with the process, and the boot id tells whether the machine has gone down since.
    */
   abandon(): void {
     if (this.#holder.boot === '' && !this.wasPowerLost && this.isOurs) rmSync(this.#path, { force: true });
   }
 
-  /** Gives up the lock, if it is still ours. */
-  async #end(giveUp: () => Promise<void>): Promise<void> {
+  /** Runs `release` if the lock is still ours, and closes the socket. */
+  async #close(release: () => Promise<void>): Promise<void> {
     this.#held.end();
     this.#socket.mark(false);
     try {
-      if (readLock(this.#path)?.text === encodeHolder(this.#holder)) await giveUp();
+      if (readLock(this.#path)?.text === encodeHolder(this.#holder)) await release();
     } finally {
       this.#socket.close();
       this.#directory.close();
@@ -228,14 +227,13 @@ export async function lockHolder(path: string): Promise<Holder | undefined> {
     const seen = readLock(lock);
     const holder = seen && decodeHolder(seen.text);
     const state = holder && (await stateOf(lock, seen, holder, LOCK_STALE_MS));
-    return state === 'listens' || state === 'out of reach' ? holder : undefined;
+    return state === 'listening' || state === 'unreachable' ? holder : undefined;
   } finally {
     directory.close();
   }
 }
 
-/** A connection to the holder of a lock. */
-export interface HolderConnection extends Pick<HostDoor, 'brokerSocket'> {
+export interface HolderConnection extends Pick<HostSocket, 'brokerSocket'> {
   readonly holder: Holder;
   readonly socket: Socket;
 }
@@ -244,45 +242,47 @@ export interface HolderConnection extends Pick<HostDoor, 'brokerSocket'> {
  * Connects to the holder of a directory's lock. Resolves to undefined if there is none, or if it cannot be reached.
  * Writes nothing. The paths of the brokers' sockets are valid until the connection closes.
  */
-export async function callHolder(path: string): Promise<HolderConnection | undefined> {
+export async function connectToHolder(path: string): Promise<HolderConnection | undefined> {
   const directory = new OpenDirectory(path);
   let socket: Socket | undefined;
   try {
     const holder = readHolder(directory.root);
-    const answer = holder && (await call(directory.root, holder));
-    if (holder === undefined || typeof answer !== 'object') return undefined;
-    socket = answer.once('close', () => directory.close());
+    const result = holder && (await dial(directory.root, holder));
+    if (holder === undefined || typeof result !== 'object') return undefined;
+    socket = result.once('close', () => directory.close());
     return { holder, socket, brokerSocket: (number) => brokerSocket(directory.root, holder.socket, number) };
   } finally {
     if (socket === undefined) directory.close();
   }
 }
 
-/** Returns the process that a lock names, which may have ended. */
+/** Returns the process that a lock names, which may have exited. */
 export function readHolder(directory: string): Holder | undefined {
   const holder = decodeHolder(readLock(join(directory, LOCK_NAME))?.text ?? '');
   return holder?.pid === NO_PID ? undefined : holder;
 }
 
-type Taken = { readonly mine: Holder; readonly isTakenOver: boolean } | Refusal;
+type AcquireResult = { readonly mine: Holder; readonly isTakenOver: boolean } | Conflict;
 
-type Refusal = { readonly other: Holder; readonly state: HolderState } | { readonly other: 'unknown' };
+type Conflict = { readonly other: Holder; readonly state: HolderState } | { readonly other: 'unknown' };
 
-/** Takes the lock, or returns its live holder. Returns 'unknown' if other processes kept taking it. */
-async function take(path: string, holder: Holder, silenceMs: number): Promise<Taken> {
-  for (let tries = 0; tries < TRIES_MAX; tries++) {
+/**
+ * Acquires the lock, or returns its live holder. Returns 'unknown' if other processes kept winning the race.
+ */
+async function tryAcquire(path: string, holder: Holder, silenceMs: number): Promise<AcquireResult> {
+  for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
     const seen = readLock(path);
     if (seen === undefined) {
-      if (await createWhole(path, encodeHolder(holder))) return { mine: holder, isTakenOver: false };
+      if (await createAtomically(path, encodeHolder(holder))) return { mine: holder, isTakenOver: false };
       continue;
     }
     const found = decodeHolder(seen.text);
-    if (found === undefined) throw unreadable(path, 'is a lock file that cannot be read');
+    if (found === undefined) throw unreadableLockError(path, 'is a lock file that cannot be read');
     const state = await stateOf(path, seen, found, silenceMs);
-    const isFree = state === 'ended' || (state === 'silent' && !mayWakeUp(dirname(path), found));
+    const isFree = state === 'dead' || (state === 'silent' && !mayResume(dirname(path), found));
     if (!isFree) {
       // The holder may have released the lock just now, and closed its socket.
-      if (state === 'listens' || readLock(path)?.text === seen.text) return { other: found, state };
+      if (state === 'listening' || readLock(path)?.text === seen.text) return { other: found, state };
       continue;
     }
     const taken = await replaceDead(path, seen, found, holder, silenceMs);
@@ -294,42 +294,45 @@ async function take(path: string, holder: Holder, silenceMs: number): Promise<Ta
 /** Replaces the lock of a dead process, unless another process was faster. */
 async function replaceDead(
   path: string,
-  seen: SeenLock,
+  seen: LockSnapshot,
   dead: Holder,
   holder: Holder,
   silenceMs: number,
-): Promise<Taken | 'again'> {
-  const right = `${path}.${createHash('sha256').update(seen.text).digest('hex').slice(0, 16)}`;
-  const taken = await take(right, holder, silenceMs);
+): Promise<AcquireResult | 'again'> {
+  const takeoverLock = `${path}.${createHash('sha256').update(seen.text).digest('hex').slice(0, 16)}`;
+  const taken = await tryAcquire(takeoverLock, holder, silenceMs);
   if ('other' in taken) return taken;
   try {
-    // The previous holder of this second lock has replaced the first one before it released the second. Or
-    // the holder of the first one, on another machine, has woken up.
+    // The previous holder of this second lock replaced the first one before it released the second. Or the
+    // holder of the first one, on another machine, has resumed.
     const now = readLock(path);
     if (now?.text !== seen.text || now.touchedMs !== seen.touchedMs) return 'again';
     const isSameBoot = dead.boot !== '' && dead.boot === holder.boot;
     const mine = { ...holder, powerLost: dead.powerLost || !isSameBoot };
-    await replaceWhole(path, encodeHolder(mine));
+    await replaceAtomically(path, encodeHolder(mine));
     await removeSockets(dirname(path), dead);
     return { mine, isTakenOver: true };
   } finally {
-    await rm(right, { force: true });
+    await rm(takeoverLock, { force: true });
   }
 }
 
-/** Removes the sockets of a holder that has ended, and of its brokers. Those of a copy's original stay. */
+/**
+ * Removes the sockets of a dead holder and its brokers. In a copied directory, the sockets of the original
+ * stay.
+ */
 async function removeSockets(directory: string, holder: Holder): Promise<void> {
   const { socket, token } = holder;
-  const place = dirname(resolve(directory, socket));
+  const socketDirectory = dirname(resolve(directory, socket));
   if (socket === '' || (socket !== basename(socket) && isCopied(directory, holder))) return;
-  const names = await readdir(place).catch(() => []);
+  const names = await readdir(socketDirectory).catch(() => []);
   for (const name of names)
     if (name.startsWith(`${LOCK_NAME}.${token}.`) && name.endsWith(SOCKET_SUFFIX))
-      await rm(join(place, name), { force: true });
+      await rm(join(socketDirectory, name), { force: true });
 }
 
 /** Creates a file with its full content. Returns false if the file exists already. */
-async function createWhole(path: string, text: string): Promise<boolean> {
+async function createAtomically(path: string, text: string): Promise<boolean> {
   const temporary = await writeTemporary(path, text);
   try {
     await link(temporary, path);
@@ -356,7 +359,7 @@ async function createExclusively(path: string, text: string): Promise<boolean> {
   }
 }
 
-async function replaceWhole(path: string, text: string): Promise<void> {
+async function replaceAtomically(path: string, text: string): Promise<void> {
   const temporary = await writeTemporary(path, text);
   try {
     await rename(temporary, path);
@@ -379,16 +382,16 @@ async function writeTemporary(path: string, text: string): Promise<string> {
 }
 
 /**
- * Removes the files of processes that died while they took the lock. Newer files may belong to a process that
- * takes it now.
+ * Removes the files of processes that died while acquiring the lock. Newer files may belong to a process that
+ * is acquiring it now.
  */
-async function sweepRemains(directory: string, socket: string): Promise<void> {
+async function removeLeftovers(directory: string, socket: string): Promise<void> {
   for (const name of readdirSync(directory)) {
-    const isRemain = name.endsWith(TEMPORARY_SUFFIX) || name.endsWith(SOCKET_SUFFIX);
-    if (!isLockFile(name) || !isRemain || name === socket) continue;
+    const isLeftover = name.endsWith(TEMPORARY_SUFFIX) || name.endsWith(SOCKET_SUFFIX);
+    if (!isLockFile(name) || !isLeftover || name === socket) continue;
     const path = join(directory, name);
     const stats = statSync(path, { throwIfNoEntry: false });
-    if (stats !== undefined && sinceEpochMs(wallClock()) - stats.mtimeMs > TEMPORARY_MAX_MS)
+    if (stats !== undefined && sinceEpochMs(wallClock()) - stats.mtimeMs > MAX_TEMPORARY_FILE_AGE_MS)
       await rm(path, { force: true });
   }
 }
@@ -397,24 +400,24 @@ async function writeTo(path: string, text: string, flags: 'wx' | 'r+'): Promise<
   const file = await open(path, flags, PRIVATE_FILE);
   try {
     await file.write(text);
-    // Without this, a power cut could leave an empty lock.
+    // Without this, a power loss could leave an empty lock.
     await file.sync();
   } finally {
     await file.close();
   }
 }
 
-function locked(directory: string, refusal: Refusal): TidemarkError {
+function lockedError(directory: string, conflict: Conflict): TidemarkError {
   const code = 'DATA_DIRECTORY_LOCKED';
-  if (!('state' in refusal)) {
-    const sentence = `The data directory ${directory} is being locked by other processes at this moment. Try again.`;
-    return new LockTakenError('another process', sentence);
+  if (!('state' in conflict)) {
+    const message = `The data directory ${directory} is being locked by other processes at this moment. Try again.`;
+    return new LockTakenError('another process', message);
   }
-  const { other, state } = refusal;
-  const inUse = `The data directory ${directory} is in use by ${nameOf(other)}`;
-  if (state === 'listens') {
+  const { other, state } = conflict;
+  const inUse = `The data directory ${directory} is in use by ${describeHolder(other)}`;
+  if (state === 'listening') {
     return new LockTakenError(
-      nameOf(other),
+      describeHolder(other),
       `${inUse}. Only one process runs its brokers. To share it, open it with openQueue(name, { dataDir }) or connect({ dataDir, host: true }). Commands reach it with --data.`,
     );
   }
@@ -424,19 +427,19 @@ function locked(directory: string, refusal: Refusal): TidemarkError {
       `${inUse}, which shows no sign of life. It may only be paused, and could then write again: ${isElsewhere(other) ? 'this is a network file system' : 'its socket cannot be reached from this container'}, so nothing tells the difference. Make sure that the process has ended, and then delete ${join(directory, LOCK_NAME)}.`,
     );
   }
-  return new TidemarkError(code, `${inUse}. ${whyOutOfReach(other)}`);
+  return new TidemarkError(code, `${inUse}. ${unreachableReason(other)}`);
 }
 
-/** Explains why the socket of a holder that runs cannot be reached. */
-export function whyOutOfReach(holder: Holder): string {
+/** Explains why the socket of a running holder cannot be reached. */
+export function unreachableReason(holder: Holder): string {
   const reason = isElsewhere(holder)
     ? 'It runs on another machine, and only processes of one machine can share a directory.'
     : 'Its socket cannot be reached from here: the socket was deleted, or the file system has no sockets and the two processes have different temporary directories.';
   return `${reason} End that process. Or start it with the option listen, and use connect({ brokers }) here.`;
 }
 
-/** Names a holder in a sentence. */
-export function nameOf(holder: Holder): string {
+/** Describes a holder, for error messages. */
+export function describeHolder(holder: Holder): string {
   const own = { ...thisProcess(), host: hostname() };
   const { pid, host, namespace } = holder;
   // Containers that start together may have the same name, pid and start time.
@@ -448,7 +451,7 @@ export function nameOf(holder: Holder): string {
   return `the process with pid ${pid}${where}`;
 }
 
-/** Whether the file is the lock, or belongs to an attempt to take it. */
+/** Whether the file is the lock, or belongs to an attempt to acquire it. */
 export function isLockFile(name: string): boolean {
   return name === LOCK_NAME || name.startsWith(`${LOCK_NAME}.`);
 }

@@ -1,5 +1,5 @@
-// Tells who holds the lock of a data directory, and whether that process still lives. Its own kernel knows
-// that from a socket, and other machines from the times of the lock file.
+// Finds out which process holds the lock of a data directory, and whether it is alive. On the same machine
+// its socket shows that; other machines go by the timestamp of the lock file.
 import { randomBytes } from 'node:crypto';
 import {
   chmodSync,
@@ -31,12 +31,15 @@ export const TEMPORARY_SUFFIX = '.tmp';
 export const NO_PID = 2 ** 31 - 1;
 
 /** How often a process checks whether a holder on another machine has touched its lock. */
-const TOUCH_LOOK_MS = 250;
+const TOUCH_POLL_MS = 250;
 
-/** The sockets of brokers have the name of the holder's socket, with a number of up to this length in it. */
-const NUMBER_MAX_BYTES = 8;
+/** A broker's socket is named like the holder's, with a number of up to this length inserted. */
+const MAX_NUMBER_BYTES = 8;
 
-/** The socket of a holder has this mode. Processes that only try to take the lock have that of other files. */
+/**
+ * The mode of a holder's socket. Processes that are only trying to acquire the lock use the mode of other
+ * files.
+ */
 const HOLDER_MODE = 0o700;
 
 /** The types of file systems that several machines may mount: NFS, SMB, CIFS, SMB2, Ceph, Lustre, GFS2, OCFS2. */
@@ -49,8 +52,8 @@ export interface Holder extends ProcessIdentity {
   /** The name of the process's machine or container. */
   readonly host: string;
   /**
-   * The socket at which the process listens while it lives: a name in the data directory, or a path
-   * elsewhere. '' if it cannot listen.
+   * The socket on which the process listens: a name in the data directory, a path elsewhere, or '' if it
+   * cannot listen.
    */
   readonly socket: string;
   /**
@@ -70,15 +73,15 @@ export interface Holder extends ProcessIdentity {
 }
 
 /** A lock file, and when it was last touched. */
-export interface SeenLock {
+export interface LockSnapshot {
   readonly text: string;
   readonly touchedMs: number;
 }
 
 /** Returns undefined if there is no lock. */
-export function readLock(path: string): SeenLock | undefined {
+export function readLock(path: string): LockSnapshot | undefined {
   try {
-    // Network file systems ask their server when a file is opened. Otherwise they may answer from memory.
+    // Network file systems ask their server when a file is opened. Otherwise they may use cached attributes.
     const file = openSync(path, 'r');
     try {
       return { touchedMs: fstatSync(file).ctimeMs, text: readFileSync(file, 'utf8') };
@@ -89,7 +92,7 @@ export function readLock(path: string): SeenLock | undefined {
     const { code } = cause as NodeJS.ErrnoException;
     if (code === 'ENOENT') return undefined;
     if (code === 'EISDIR')
-      throw unreadable(path, 'is a directory, but must be the lock file of the data directory');
+      throw unreadableLockError(path, 'is a directory, but must be the lock file of the data directory');
     throw cause;
   }
 }
@@ -104,14 +107,14 @@ export function decodeHolder(text: string): Holder | undefined {
     const found = JSON.parse(text) as Holder;
     const { pid, startTime, boot, namespace = '', host = '', socket = '', powerLost, token } = found;
     const { secret = '', directory = '' } = found;
-    const isSound =
+    const isValid =
       Number.isInteger(pid) &&
       pid > 0 &&
       [startTime, boot, namespace, host, socket, token, secret, directory].every(
         (each) => typeof each === 'string',
       ) &&
       typeof powerLost === 'boolean';
-    return isSound
+    return isValid
       ? { pid, startTime, boot, namespace, host, socket, powerLost, token, secret, directory }
       : undefined;
   } catch {
@@ -119,7 +122,7 @@ export function decodeHolder(text: string): Holder | undefined {
   }
 }
 
-export function unreadable(path: string, what: string): TidemarkError {
+export function unreadableLockError(path: string, what: string): TidemarkError {
   const shown = join(realpathSync(dirname(path)), basename(path));
   return new TidemarkError(
     'DATA_DIRECTORY_INVALID',
@@ -134,38 +137,38 @@ export function identityOf(directory: string): string {
 }
 
 /**
- * What is known of the process that wrote a lock.
+ * What is known about the process that wrote a lock.
  *
- *   listens        it runs, and its socket can be reached from here
- *   out of reach   it runs, but its socket cannot be reached
- *   silent         it cannot be reached, and has not touched the lock for a while: it has ended, or is paused
- *   ended          it has certainly ended
+ *   listening     it is running, and its socket can be reached from here
+ *   unreachable   it is running, but its socket cannot be reached
+ *   silent        it cannot be reached, and has not touched the lock for a while: it is dead, or paused
+ *   dead          it has certainly exited
  */
-export type HolderState = 'listens' | 'out of reach' | 'silent' | 'ended';
+export type HolderState = 'listening' | 'unreachable' | 'silent' | 'dead';
 
 /**
- * Finds out whether the process that wrote this lock lives. This takes up to `silenceMs` if it ran on another
- * machine, or on this one before a reboot.
+ * Finds out whether the process that wrote this lock is alive. This takes up to `silenceMs` if it ran on
+ * another machine, or on this one before a reboot.
  */
 export async function stateOf(
   path: string,
-  seen: SeenLock,
+  seen: LockSnapshot,
   holder: Holder,
   silenceMs: number,
 ): Promise<HolderState> {
-  if (holder.pid === NO_PID) return 'ended';
-  const answer = await call(dirname(path), holder);
-  if (typeof answer !== 'string') answer.destroy();
-  if (typeof answer !== 'string' || answer === 'busy') return 'listens';
+  if (holder.pid === NO_PID) return 'dead';
+  const result = await dial(dirname(path), holder);
+  if (typeof result !== 'string') result.destroy();
+  if (typeof result !== 'string' || result === 'busy') return 'listening';
   if (isOnThisMachine(holder)) {
-    if (answer === 'refused') return 'ended';
+    if (result === 'refused') return 'dead';
     // Without its socket, a holder can still be found by its pid, unless it runs in another container.
     if (holder.namespace === thisProcess().namespace) {
-      if (!isAlive(holder)) return 'ended';
-      if (!isCopied(dirname(path), holder)) return 'out of reach';
+      if (!isAlive(holder)) return 'dead';
+      if (!isCopied(dirname(path), holder)) return 'unreachable';
     }
   }
-  return (await isTouched(path, seen, silenceMs)) ? 'out of reach' : 'silent';
+  return (await isTouched(path, seen, silenceMs)) ? 'unreachable' : 'silent';
 }
 
 /** Whether the holder runs on another machine. After a reboot, this machine still has its name. */
@@ -177,7 +180,7 @@ export function isElsewhere(holder: Holder): boolean {
  * Whether a silent holder may only be paused, and then write to this directory again. It cannot after a reboot, if
  * the disk was moved here, or if this is a copy of its directory.
  */
-export function mayWakeUp(directory: string, holder: Holder): boolean {
+export function mayResume(directory: string, holder: Holder): boolean {
   if (isOnThisMachine(holder)) return !isCopied(directory, holder);
   const isOnNetwork =
     process.platform === 'linux' && NETWORK_FILE_SYSTEMS.has(statfsSync(directory).type >>> 0);
@@ -189,19 +192,16 @@ export function isCopied(directory: string, holder: Pick<Holder, 'directory'>): 
   return holder.directory !== '' && holder.directory !== identityOf(directory);
 }
 
-/**
- * Whether the holder runs on this machine. Containers have names of their own, but all know the same boot of
- * the machine.
- */
+/** Containers have their own host names, but share the boot id of the machine. */
 function isOnThisMachine({ boot, host }: Holder): boolean {
   return process.platform === 'linux' ? boot !== '' && boot === thisProcess().boot : host === hostname();
 }
 
 /** Waits until the holder touches its lock, or has not done so for `silenceMs`. */
-async function isTouched(path: string, seen: SeenLock, silenceMs: number): Promise<boolean> {
+async function isTouched(path: string, seen: LockSnapshot, silenceMs: number): Promise<boolean> {
   const endMs = nowMs() + silenceMs - (fileSystemMs(path) - seen.touchedMs);
   while (nowMs() < endMs) {
-    await new Promise<void>((wake) => systemClock.scheduleKept(TOUCH_LOOK_MS, wake));
+    await new Promise<void>((wake) => systemClock.scheduleKept(TOUCH_POLL_MS, wake));
     const next = readLock(path);
     if (next?.text !== seen.text) return false;
     if (next.touchedMs !== seen.touchedMs) return true;
@@ -221,11 +221,11 @@ function fileSystemMs(path: string): number {
   }
 }
 
-/** A socket at which this process listens until it ends. */
+/** A socket on which this process listens until it exits. */
 export interface HolderSocket {
   /** A name in the data directory, a path elsewhere, or '' if the process cannot listen. */
   readonly address: string;
-  /** Hands later connections to `accept`. Until then they are closed at once. */
+  /** Passes later connections to `accept`. Until then they are closed at once. */
   serve(accept: (socket: Socket) => void): void;
   /** Shows whether this process holds the lock: see hasHolderWithoutLock(). */
   mark(isHolder: boolean): void;
@@ -240,19 +240,19 @@ export async function listen(directory: string, token: string): Promise<HolderSo
   const serve: HolderSocket['serve'] = (next) => {
     accept = next;
   };
-  const take = (socket: Socket): void => {
+  const onConnection = (socket: Socket): void => {
     sockets.add(socket.once('close', () => sockets.delete(socket)));
     accept(socket);
   };
   // Some file systems have no sockets. Then at least the processes that share the temporary directory find
   // this one.
-  for (const place of [directory, tmpdir()]) {
-    const path = join(place, name);
-    if (Buffer.byteLength(path) + NUMBER_MAX_BYTES > SOCKET_PATH_MAX_BYTES) continue;
-    const server = await listenAt(`${path}${TEMPORARY_SUFFIX}`, take).catch(() => undefined);
+  for (const parent of [directory, tmpdir()]) {
+    const path = join(parent, name);
+    if (Buffer.byteLength(path) + MAX_NUMBER_BYTES > SOCKET_PATH_MAX_BYTES) continue;
+    const server = await listenAt(`${path}${TEMPORARY_SUFFIX}`, onConnection).catch(() => undefined);
     if (server === undefined) continue;
-    // Node.js removes the socket's name when the process exits. But a socket shows that its process has ended
-    // only while the name is there, so it is renamed.
+    // Node.js unlinks the socket when the process exits. But a socket shows that its process is dead only
+    // while the file exists, so it is renamed.
     renameSync(`${path}${TEMPORARY_SUFFIX}`, path);
     const close = (): void => {
       server.close();
@@ -267,15 +267,18 @@ export async function listen(directory: string, token: string): Promise<HolderSo
       try {
         chmodSync(path, isHolder ? HOLDER_MODE : PRIVATE_FILE);
       } catch {
-        // The socket was deleted, so other processes do not look at it.
+        // The socket was deleted, so other processes do not check it.
       }
     };
-    return { address: place === directory ? name : path, serve, mark, close };
+    return { address: parent === directory ? name : path, serve, mark, close };
   }
   return { address: '', serve, mark: () => undefined, close: () => undefined };
 }
 
-/** Whether the lock file was deleted while its holder lives. That holder may be paused right before a write. */
+/**
+ * Whether the lock file was deleted while its holder is alive. That holder may be paused right before a
+ * write.
+ */
 export async function hasHolderWithoutLock(directory: string): Promise<boolean> {
   const isLocked = (): boolean => readLock(join(directory, LOCK_NAME)) !== undefined;
   const isMarked = (name: string): boolean =>
@@ -283,10 +286,10 @@ export async function hasHolderWithoutLock(directory: string): Promise<boolean> 
   if (isLocked()) return false;
   for (const name of readdirSync(directory)) {
     if (!name.startsWith(LOCK_NAME) || !name.endsWith(SOCKET_SUFFIX) || !isMarked(name)) continue;
-    const answer = await call(directory, { socket: name, directory: '' });
-    if (typeof answer !== 'string') answer.destroy();
-    // A process may have taken the lock, or released it, meanwhile. It has the mark only in between.
-    if (answer !== 'refused' && answer !== 'unknown' && !isLocked() && isMarked(name)) return true;
+    const result = await dial(directory, { socket: name, directory: '' });
+    if (typeof result !== 'string') result.destroy();
+    // A process may have acquired or released the lock meanwhile. It has the mark only in between.
+    if (result !== 'refused' && result !== 'unknown' && !isLocked() && isMarked(name)) return true;
   }
   return false;
 }
@@ -297,10 +300,10 @@ export function brokerSocket(directory: string, holderSocket: string, incarnatio
 }
 
 /**
- * Connects to the holder of a directory's lock. The kernel accepts the connection even if the holder is paused,
- * until so many wait that it is 'busy'.
+ * Connects to the holder of a directory's lock. The kernel accepts the connection even if the holder is
+ * paused, until the backlog is full ('busy').
  */
-export function call(
+export function dial(
   directory: string,
   holder: Pick<Holder, 'socket' | 'directory'>,
 ): Promise<Socket | 'busy' | 'refused' | 'unknown'> {

@@ -8,14 +8,14 @@ import type { MetadataRecord } from '../core/metadata/records.ts';
 import { type Entry, isProposal } from '../core/raft/index.ts';
 import { MemoryDisk } from '../log/files/memory-disk.ts';
 import { QUORUM_DIRECTORY, type QuorumState, QuorumStoreError } from '../log/quorum-store.ts';
-import { CLUSTER_FILE, decodeClusterOrigin } from './cluster-file.ts';
+import { CLUSTER_FILE, decodeClusterFile } from './cluster-file.ts';
 import { openVoterFiles } from './voter-files.ts';
 
-/** Reads are repeated, because a running voter may change its files in between. */
-const TRIES_MAX = 5;
+/** Reads are retried, because a running voter may change its files meanwhile. */
+const MAX_ATTEMPTS = 5;
 
 /** Called with the directory of a voter whose files could not be read, and the reason. */
-export type UnreadableVoter = (directory: string, sentence: string) => void;
+export type UnreadableVoterListener = (directory: string, reason: string) => void;
 
 /**
  * Reads the metadata of a cluster from its files, without changing them. Uses the voter with the longest log,
@@ -25,10 +25,10 @@ export type UnreadableVoter = (directory: string, sentence: string) => void;
  */
 export async function readMetadata(
   dataDirectory: string,
-  unreadable: UnreadableVoter,
+  onUnreadable: UnreadableVoterListener,
 ): Promise<MetadataImage | undefined> {
   const file = join(dataDirectory, CLUSTER_FILE);
-  const { clusterId } = decodeClusterOrigin(readFileSync(file, 'utf8'), file);
+  const { clusterId } = decodeClusterFile(readFileSync(file, 'utf8'), file);
   let best: { readonly state: QuorumState; readonly directory: string } | undefined;
   for (const broker of brokersWithVoters(dataDirectory)) {
     const directory = voterPath(dataDirectory, broker);
@@ -36,9 +36,9 @@ export async function readMetadata(
       const state = await readVoterFiles(directory, clusterId, broker);
       if (best === undefined || reachesFurther(state, best.state)) best = { state, directory };
     } catch (error) {
-      const sentence = refusalIn(error, directory);
-      if (sentence === undefined) throw error;
-      unreadable(directory, sentence);
+      const reason = readFailureReason(error, directory);
+      if (reason === undefined) throw error;
+      onUnreadable(directory, reason);
     }
   }
   return best === undefined ? undefined : imageOf(best.state, best.directory);
@@ -58,22 +58,22 @@ function voterPath(dataDirectory: string, broker: number): string {
 
 /** Opens a copy of the files as the voter would open them, so that repairs change only the copy. */
 async function readVoterFiles(directory: string, clusterId: string, broker: number): Promise<QuorumState> {
-  for (let tries = 1; ; tries++) {
+  for (let attempt = 1; ; attempt++) {
     try {
-      const copy = copied(directory);
+      const copy = copyToMemory(directory);
       const settings = { clusterId, broker, isDurable: false, wasPowerLost: true };
       const { store } = await openVoterFiles(copy, settings);
       store.release();
       return store.state;
     } catch (error) {
-      if (refusalIn(error, directory) === undefined || tries === TRIES_MAX) throw error;
+      if (readFailureReason(error, directory) === undefined || attempt === MAX_ATTEMPTS) throw error;
     }
   }
 }
 
-/** Says why the files cannot be read. Returns undefined if the error is a bug. */
-function refusalIn(error: unknown, directory: string): string | undefined {
-  // The error names the copy, but people look for the real file.
+/** Explains why the files cannot be read. Returns undefined if the error is a bug. */
+function readFailureReason(error: unknown, directory: string): string | undefined {
+  // The error names the copy, but the user needs the real file.
   if (error instanceof QuorumStoreError)
     return error.message.replaceAll(`memory:${QUORUM_DIRECTORY}`, directory);
   const { syscall, message } = error as NodeJS.ErrnoException;
@@ -84,7 +84,7 @@ function refusalIn(error: unknown, directory: string): string | undefined {
  * Copies the files of a voter, the log first. The small files describe the log, and must not be older than
  * its copy.
  */
-function copied(directory: string): MemoryDisk {
+function copyToMemory(directory: string): MemoryDisk {
   const disk = new MemoryDisk();
   disk.makeDirectory(QUORUM_DIRECTORY);
   const names = readdirSync(directory, { withFileTypes: true })

@@ -1,4 +1,4 @@
-// Finds the files of a cluster, and explains what can go wrong with directories.
+// Locates the files of a cluster, and turns directory errors into messages for the user.
 import { existsSync, lstatSync, mkdirSync, readdirSync, statSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
@@ -21,38 +21,35 @@ import { leadsTo, OpenDirectory } from '../platform/open-directory.ts';
 import { newUuid } from '../platform/random.ts';
 import { CLUSTER_FILE } from './cluster-file.ts';
 import type { DirectoryLock } from './directory-lock.ts';
-import { areVoterFilesInOrder, isVoterDirectory } from './voter-files.ts';
+import { areVoterFilesClean, isVoterDirectory } from './voter-files.ts';
 
 /** Files that file systems and file managers create. A directory with only these counts as empty. */
-export const LITTER = new Set(['lost+found', '.DS_Store', 'desktop.ini', 'Thumbs.db']);
+export const IGNORED_FILES = new Set(['lost+found', '.DS_Store', 'desktop.ini', 'Thumbs.db']);
 
-const IDENTITY_ADVICE =
+const IDENTITY_HINT =
   " Restore that file from a copy. If there is none, remove it: the next start creates a new one, and treats the broker as one that has lost its data. It then copies its partitions from other brokers. Partitions that only this broker has get no leader until you call cluster.admin.electLeaders({ type: 'unclean' }), which keeps their records.";
 
 const BROKER_NAME = /^broker-([1-9]\d*)$/;
 
-/** Leads to the files of a cluster. */
-export interface Place {
+export interface DirectoryLayout {
   readonly path: string;
-  /** Leads to the directory, even if another volume is mounted over its path. */
+  /** A path to the directory that works even if another volume is mounted over it. */
   readonly root: string;
   /** The brokers that have a directory. */
   brokers(): number[];
-  /** Leads to a broker's directory, even if another volume is mounted over its path. */
+  /** Like `root`, for a broker's directory. */
   rootOf(broker: number): string;
   disk(broker: number): Disk;
-  /**
-   * Returns the disk with the files of a broker's voter. This thread does not wait for the disk to change
-   * them.
-   */
+  /** Returns the disk with the files of a broker's voter. Its writes do not block this thread. */
   voterDisk(broker: number): Disk;
   /** Creates a broker's directory, if there is none. */
-  makeHome(broker: number): Promise<void>;
+  makeLogDir(broker: number): Promise<void>;
   /** Deletes a broker's directory with everything in it. */
   wipe(broker: number): Promise<void>;
   /** Undefined for a temporary directory, which no other process uses. */
   readonly lock:
-    | (Pick<DirectoryLock, 'wasPowerLost' | 'recovered'> & Partial<Pick<DirectoryLock, 'file' | 'door'>>)
+    | (Pick<DirectoryLock, 'wasPowerLost' | 'markRecovered'> &
+        Partial<Pick<DirectoryLock, 'file' | 'hostSocket'>>)
     | undefined;
   /**
    * Whether the directory is still there and belongs to us. It may be deleted or replaced while the cluster
@@ -66,24 +63,28 @@ export function brokerName(id: number): string {
   return `broker-${id}`;
 }
 
-export function placeAt(path: string, lock: DirectoryLock | undefined, close: () => Promise<void>): Place {
+export function layoutAt(
+  path: string,
+  lock: DirectoryLock | undefined,
+  close: () => Promise<void>,
+): DirectoryLayout {
   const root = lock?.root ?? path;
   const requireLock = lock?.require;
-  const shown = (id: number): string => join(path, brokerName(id));
-  const homes = new Map<number, { readonly root: string; readonly disk: FileDisk }>();
+  const displayPath = (id: number): string => join(path, brokerName(id));
+  const logDirs = new Map<number, { readonly root: string; readonly disk: FileDisk }>();
   /** All directories that were opened, even those that were replaced since: threads may still use them. */
   const opened: OpenDirectory[] = [];
   const open = (id: number): void => {
-    if (leadsTo(join(root, brokerName(id)), homes.get(id)?.root ?? '')) return;
+    if (leadsTo(join(root, brokerName(id)), logDirs.get(id)?.root ?? '')) return;
     const directory = new OpenDirectory(join(root, brokerName(id)));
     opened.push(directory);
-    homes.set(id, {
+    logDirs.set(id, {
       root: directory.root,
-      disk: new FileDisk(shown(id), { root: directory.root, requireLock }),
+      disk: new FileDisk(displayPath(id), { root: directory.root, requireLock }),
     });
   };
   const disk = (id: number): FileDisk =>
-    homes.get(id)?.disk ?? new FileDisk(shown(id), { root: join(root, brokerName(id)), requireLock });
+    logDirs.get(id)?.disk ?? new FileDisk(displayPath(id), { root: join(root, brokerName(id)), requireLock });
   return {
     path,
     root,
@@ -92,53 +93,53 @@ export function placeAt(path: string, lock: DirectoryLock | undefined, close: ()
       try {
         await close();
       } catch (cause) {
-        throw refusal('released', path, cause);
+        throw directoryError('released', path, cause);
       } finally {
-        homes.clear();
+        logDirs.clear();
         for (const directory of opened.splice(0)) directory.close();
       }
     },
     isOurs: () => holdsCluster(path) && lock?.isOurs !== false,
     brokers: () => brokersIn(root),
-    rootOf: (id) => homes.get(id)?.root ?? shown(id),
+    rootOf: (id) => logDirs.get(id)?.root ?? displayPath(id),
     disk,
     voterDisk: (id) => new DeferredDisk(disk(id), QUORUM_DIRECTORY),
-    makeHome: async (id) => {
+    makeLogDir: async (id) => {
       try {
         await makeBrokerDirectory(root, lock !== undefined, id);
         open(id);
       } catch (cause) {
-        throw refusal('created', shown(id), cause);
+        throw directoryError('created', displayPath(id), cause);
       }
     },
     wipe: (id) =>
       rm(join(root, brokerName(id)), { recursive: true, force: true }).catch((cause) => {
-        throw refusal('emptied', shown(id), cause);
+        throw directoryError('emptied', displayPath(id), cause);
       }),
   };
 }
 
 /** Returns the id of a broker's directory. Kafka keeps it in the same file. */
 export async function identify(
-  place: Place,
+  layout: DirectoryLayout,
   clusterId: string,
   nodeId: number,
 ): Promise<{ readonly directoryId: string; readonly isNew: boolean }> {
-  const disk = place.disk(nodeId);
+  const disk = layout.disk(nodeId);
   try {
     const found = readDecoded(disk, META_PROPERTIES_FILE, decodeMetaProperties);
     if (found === undefined) {
       const directoryId = newUuid();
       const properties = encodeMetaProperties({ clusterId, nodeId, directoryId });
-      if (place.lock === undefined) replaceFileNow(disk, META_PROPERTIES_FILE, properties);
+      if (layout.lock === undefined) replaceFileNow(disk, META_PROPERTIES_FILE, properties);
       else await replaceFile(disk, META_PROPERTIES_FILE, properties);
       return { directoryId, isNew: true };
     } else if (found.clusterId !== clusterId) {
-      throw invalid(
+      throw invalidDirectoryError(
         `The directory ${disk.locate('')} belongs to cluster ${found.clusterId}, not to ${clusterId}. Put back the right directory, or the right ${CLUSTER_FILE} if that was replaced.`,
       );
     } else if (found.nodeId !== nodeId) {
-      throw invalid(
+      throw invalidDirectoryError(
         `The directory ${disk.locate('')} belongs to broker ${found.nodeId}, not to broker ${nodeId}. Put the directories back as they were.`,
       );
     }
@@ -146,11 +147,11 @@ export async function identify(
   } catch (cause) {
     if (cause instanceof TidemarkError) throw cause;
     const help = cause instanceof DiskError ? ` ${helpFor(cause)}, and start again.` : '';
-    const advice = cause instanceof CheckpointError && cause.reason === 'damaged' ? IDENTITY_ADVICE : help;
-    const sentence = (cause as Error).message.replace(/\.?$/, '.');
+    const hint = cause instanceof CheckpointError && cause.reason === 'damaged' ? IDENTITY_HINT : help;
+    const message = (cause as Error).message.replace(/\.?$/, '.');
     throw new TidemarkError(
       'DATA_DIRECTORY_INVALID',
-      `The directory of broker ${nodeId} cannot be used: ${sentence}${advice}`,
+      `The directory of broker ${nodeId} cannot be used: ${message}${hint}`,
       { cause },
     );
   }
@@ -160,9 +161,10 @@ export async function identify(
 export function makeDirectory(path: string): void {
   const stats = statSync(path, { throwIfNoEntry: false });
   if (stats?.isDirectory() === true) return;
-  if (stats !== undefined) throw invalid(`The path ${path} is a file, but dataDir must be a directory.`);
+  if (stats !== undefined)
+    throw invalidDirectoryError(`The path ${path} is a file, but dataDir must be a directory.`);
   if (lstatSync(path, { throwIfNoEntry: false })?.isSymbolicLink() === true) {
-    throw invalid(
+    throw invalidDirectoryError(
       `The path ${path} is a symbolic link to a missing directory. Create that directory, or use another one.`,
     );
   }
@@ -175,7 +177,7 @@ export function makeDirectory(path: string): void {
   }
 }
 
-/** Syncs the parent too. Otherwise a power cut could remove the directory, with synced files in it. */
+/** Syncs the parent too. Otherwise a power loss could remove the directory, with synced files in it. */
 async function makeBrokerDirectory(path: string, isDurable: boolean, id: number): Promise<void> {
   const directory = join(path, brokerName(id));
   if (statSync(directory, { throwIfNoEntry: false })?.isDirectory() === true) return;
@@ -200,15 +202,15 @@ export function holdsCluster(path: string): boolean {
   return existsSync(join(path, CLUSTER_FILE));
 }
 
-/** Whether every voter has ended cleanly, and every broker that has partitions. */
-export function isInOrder(path: string): boolean {
+/** Whether every voter, and every broker that has partitions, shut down cleanly. */
+export function wasShutDownCleanly(path: string): boolean {
   try {
     return brokersIn(path).every((id) => {
       const disk = new FileDisk(join(path, brokerName(id)));
       const names = disk.list('');
-      const isPartition = (name: string): boolean => !LITTER.has(name) && !isVoterDirectory(name);
+      const isPartition = (name: string): boolean => !IGNORED_FILES.has(name) && !isVoterDirectory(name);
       const holdsSome = names.some((name) => name.endsWith('/') && isPartition(name.slice(0, -1)));
-      return (!holdsSome || names.includes(CLEAN_SHUTDOWN_FILE)) && areVoterFilesInOrder(disk);
+      return (!holdsSome || names.includes(CLEAN_SHUTDOWN_FILE)) && areVoterFilesClean(disk);
     });
   } catch {
     // The next start will check the files that cannot be read now.
@@ -220,26 +222,26 @@ const reasons: Readonly<Record<string, string>> = {
   EACCES: 'this user has no permission; grant it, or use another directory',
   EPERM: 'this user has no permission; grant it, or use another directory',
   EROFS: 'the file system is read-only; use another directory',
-  ENOSPC: 'the disk is full; make room, or use another directory',
-  EDQUOT: 'the quota is used up; make room, or use another directory',
+  ENOSPC: 'the disk is full; free some space, or use another directory',
+  EDQUOT: 'the quota is used up; free some space, or use another directory',
   EEXIST: 'a file has this name already; dataDir must be a directory',
   EISDIR: 'it is a directory, but must be a file; move it away',
-  ELOOP: 'its symbolic links form a circle; use another directory',
+  ELOOP: 'its symbolic links form a loop; use another directory',
   ENAMETOOLONG: 'the path is too long; use a shorter one',
   ENOENT: 'the file system does not allow a directory there; use another one',
   ENOTDIR: 'a part of the path is a file; dataDir must be a directory',
 };
 
-export function guarded<T>(done: string, path: string, act: () => T): T {
+export function guarded<T>(done: string, path: string, action: () => T): T {
   try {
-    return act();
+    return action();
   } catch (cause) {
-    throw refusal(done, path, cause);
+    throw directoryError(done, path, cause);
   }
 }
 
-/** Explains an error of the operating system. */
-export function refusal(done: string, path: string, cause: unknown): TidemarkError {
+/** Wraps a system error in a message that says what to do. */
+export function directoryError(done: string, path: string, cause: unknown): TidemarkError {
   if (cause instanceof TidemarkError) return cause;
   const { code = '', message } = cause as NodeJS.ErrnoException;
   const reason = reasons[code] ?? message;
@@ -250,6 +252,6 @@ export function refusal(done: string, path: string, cause: unknown): TidemarkErr
   );
 }
 
-export function invalid(sentence: string): TidemarkError {
-  return new TidemarkError('DATA_DIRECTORY_INVALID', sentence);
+export function invalidDirectoryError(message: string): TidemarkError {
+  return new TidemarkError('DATA_DIRECTORY_INVALID', message);
 }

@@ -20,11 +20,11 @@ import { newUuid } from '../platform/random.ts';
 const VOTER_ID = 'voter-id';
 const VOTER_ID_FILE = `${QUORUM_DIRECTORY}/${VOTER_ID}`;
 
-/** The state file of the QuorumStore. After a clean end it contains the end of the log. */
+/** The state file of the QuorumStore. After a clean shutdown it contains the end of the log. */
 const STATE_FILE = `${QUORUM_DIRECTORY}/quorum-state`;
 
-/** The new name of damaged files, followed by a random number. */
-const DAMAGED_PREFIX = `${QUORUM_DIRECTORY}.damaged-`;
+/** The new name of a corrupt voter directory, followed by a random number. */
+const CORRUPT_PREFIX = `${QUORUM_DIRECTORY}.damaged-`;
 /** Eight hexadecimal digits. No partition has such a long number. */
 const ASIDE_NUMBER = /^[0-9a-f]{8}$/;
 
@@ -33,9 +33,9 @@ const UUID = /^[\w-]{22}$/;
 export interface VoterFileSettings {
   readonly clusterId: string;
   readonly broker: number;
-  /** Whether votes must survive a power cut. */
+  /** Whether votes must survive a power loss. */
   readonly isDurable: boolean;
-  /** Whether a power cut may take the change of leaders after a failure. */
+  /** Whether a power loss may undo the leader changes of a failover. */
   readonly mayLoseUrgent?: boolean;
   readonly wasPowerLost: boolean;
 }
@@ -46,13 +46,13 @@ export interface OpenedVoter {
 }
 
 /**
- * Creates the files of a voter with this identity. Can be repeated after a crash, as long as nobody has
+ * Creates the files of a voter with this identity. Can be repeated after a crash, as long as no voter has
  * voted.
  */
 export async function createVoterFiles(disk: Disk, voterId: string, isDurable: boolean): Promise<void> {
   disk.makeDirectory(QUORUM_DIRECTORY);
-  // Without this sync, a power cut could remove the directory with everything in it. It could also bring back
-  // a directory that was set aside, with an identity that has been replaced.
+  // Without this sync, a power loss could remove the directory with everything in it. It could also bring
+  // back a directory that was set aside, with an identity that has been replaced.
   if (isDurable) await disk.syncDirectory('');
   if (isDurable) await replaceFile(disk, VOTER_ID_FILE, encodeChecked(voterId));
   else replaceFileNow(disk, VOTER_ID_FILE, encodeChecked(voterId));
@@ -68,10 +68,12 @@ export function removeUnusedVoterFiles(disk: Disk): void {
   if (hasVoterFiles(disk) && disk.list(QUORUM_DIRECTORY).every(isVoterId)) disk.remove(QUORUM_DIRECTORY);
 }
 
-/** Whether the voter has ended cleanly, or was never used. Then its files need no check after a power cut. */
-export function areVoterFilesInOrder(disk: Disk): boolean {
+/**
+ * Whether the voter shut down cleanly, or was never used. Then its files need no check after a power loss.
+ */
+export function areVoterFilesClean(disk: Disk): boolean {
   const bytes = readWhole(disk, STATE_FILE);
-  return bytes === undefined || isCleanEnd(bytes);
+  return bytes === undefined || isCleanShutdown(bytes);
 }
 
 /** Opens the files of a broker's voter. A new directory gets a new identity. Throws a QuorumStoreError. */
@@ -90,11 +92,11 @@ export async function openVoterFiles(disk: Disk, settings: VoterFileSettings): P
 }
 
 /**
- * Renames the directory with damaged files, including their identity. Returns the new path. A power cut may
- * undo this until the next voter is created.
+ * Renames a corrupt voter directory, including its identity. Returns the new path. A power loss may undo this
+ * until the next voter is created.
  */
 export function setVoterFilesAside(disk: Disk): string {
-  const aside = `${DAMAGED_PREFIX}${randomBytes(4).toString('hex')}`;
+  const aside = `${CORRUPT_PREFIX}${randomBytes(4).toString('hex')}`;
   disk.rename(QUORUM_DIRECTORY, aside);
   return disk.locate(aside);
 }
@@ -102,7 +104,7 @@ export function setVoterFilesAside(disk: Disk): string {
 /** Whether a directory of this name belongs to a voter, and not to a partition. */
 export function isVoterDirectory(name: string): boolean {
   if (name === QUORUM_DIRECTORY) return true;
-  return name.startsWith(DAMAGED_PREFIX) && ASIDE_NUMBER.test(name.slice(DAMAGED_PREFIX.length));
+  return name.startsWith(CORRUPT_PREFIX) && ASIDE_NUMBER.test(name.slice(CORRUPT_PREFIX.length));
 }
 
 function isVoterId(name: string): boolean {
@@ -128,7 +130,7 @@ async function voterIdOf(disk: Disk, isDurable: boolean): Promise<string> {
   return voterId;
 }
 
-function isCleanEnd(bytes: Uint8Array): boolean {
+function isCleanShutdown(bytes: Uint8Array): boolean {
   const line = decodeChecked(bytes);
   return line !== undefined && JSON.parse(line).lastIndex !== undefined;
 }

@@ -73,7 +73,7 @@ export class Listeners implements ClusterListener {
   /** Resolves when each broker can tell clients of all others. Rejects if an address is not available. */
   async start(): Promise<void> {
     await this.#loadKeys();
-    this.#coordinator.listen(this);
+    this.#coordinator.addListener(this);
     await Promise.all(
       this.#coordinator.brokers.alive.map(({ handle: { id } }) => inTime(id, this.#listen(id))),
     );

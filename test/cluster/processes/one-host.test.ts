@@ -19,7 +19,7 @@ import * as assert from 'uvu/assert';
 import { commonHandlers } from '../../../src/cluster/broker/message-server.ts';
 import { describeThisProcess, encodeLine, PROTOCOL } from '../../../src/cluster/processes/host-protocol.ts';
 import {
-  callHolder,
+  connectToHolder,
   DirectoryLock,
   type HolderConnection,
 } from '../../../src/engine/data-directory/directory-lock.ts';
@@ -231,7 +231,7 @@ test('a host refuses another protocol with a sentence, and disconnects callers w
     await open();
     /** Resolves to the answer, or to undefined if the host disconnects. */
     const answerTo = async (line: (secret: string) => string): Promise<string | undefined> => {
-      const { socket, holder } = (await callHolder(dataDir)) as HolderConnection;
+      const { socket, holder } = (await connectToHolder(dataDir)) as HolderConnection;
       socket.ref().write(line(holder.secret));
       return new Promise<string | undefined>((resolve) => {
         socket.once('data', (bytes) => resolve(String(bytes))).once('close', () => resolve(undefined));

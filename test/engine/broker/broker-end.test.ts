@@ -46,8 +46,8 @@ function assignments(count: number, isKept: boolean, changes: object = {}): Part
 
 /** Runs a broker on a directory; the test closes it. */
 function withBroker(path: string, run: (broker: Broker) => Promise<void>): Promise<void> {
-  const homeOf = () => ({ path, isTemporary: false, wasPowerLost: false });
-  return withBrokers({ count: 1, durability: 'os', homeOf }, (brokers) => run(brokers.get(1)));
+  const logDirOf = () => ({ path, isTemporary: false, wasPowerLost: false });
+  return withBrokers({ count: 1, durability: 'os', logDirOf }, (brokers) => run(brokers.get(1)));
 }
 
 /** Three partitions, in the state in which a killed process leaves them. */

@@ -48,7 +48,7 @@ export interface BrokersOptions {
   readonly ringCapacity?: number;
   readonly durability?: Durability;
   /** Where a broker's files lie. Default: in memory. */
-  readonly homeOf?: (brokerId: number) => BrokerHome;
+  readonly logDirOf?: (brokerId: number) => BrokerHome;
   /** A clock that the test controls. Default: the system's. */
   readonly clock?: Clock;
   /** By which brokers find the main thread. Default: there is none. */
@@ -77,7 +77,7 @@ export class Brokers {
   #partitions = 0;
 
   constructor(options: BrokersOptions = {}) {
-    const { count = 2, ringCapacity = 1 << 16, durability = 'memory', homeOf } = options;
+    const { count = 2, ringCapacity = 1 << 16, durability = 'memory', logDirOf } = options;
     const environment = { ...threadEnvironment, clock: options.clock ?? threadEnvironment.clock };
     const { arena } = this;
     this.#scratch = arena.allocate(SCRATCH_BYTES);
@@ -116,7 +116,7 @@ export class Brokers {
         id,
         brokers: addresses,
         durability,
-        home: homeOf?.(id),
+        home: logDirOf?.(id),
         peers: peers[id - 1],
         groups: clusterConfig(undefined).groups,
         transactions: clusterConfig(undefined).transactions,

@@ -37,7 +37,7 @@ class ListeningThread extends SilentThread {
 function handleOf(thread: BrokerThread): BrokerHandle {
   return new BrokerHandle(thread, { id: 3 } as BrokerThreadData, 1, {
     clock: systemClock,
-    owner: { changed: () => undefined, failed: () => undefined, noticed: () => undefined },
+    owner: { onStateChange: () => undefined, onFailure: () => undefined, onNotification: () => undefined },
     background: new Background(),
   });
 }
@@ -46,21 +46,21 @@ test('a broker whose disk fails during the start is offline, not running', () =>
   const thread = new SilentThread();
   const handle = handleOf(thread);
   thread.emit('message', { notice: 'disk-failed', code: 'ENOSPC', message: 'No room is left.' });
-  handle.ready();
+  handle.markReady();
   assert.is(handle.state, 'offline');
   assert.match(handle.error ?? '', /^No room is left\. /);
 });
 
 test('a broker with a working disk runs once it is ready', () => {
   const handle = handleOf(new SilentThread());
-  handle.ready();
+  handle.markReady();
   assert.is(handle.state, 'running');
 });
 
 test('fencing a broker rejects its open requests, except those without a time limit', async () => {
   const thread = new SilentThread();
   const handle = handleOf(thread);
-  handle.ready();
+  handle.markReady();
   const limited = outcomeOf(handle.request({ type: 'metadata', offset: 1 }));
   const unlimited = handle.request({ type: 'heal', partition: 0 }, Number.POSITIVE_INFINITY);
   handle.fence('Broker 3 has sent no heartbeat.');
@@ -74,7 +74,7 @@ test('fencing a broker rejects its open requests, except those without a time li
 test('a broker that is fenced because it is cut off still answers clients and administrators', async () => {
   const thread = new SilentThread();
   const handle = handleOf(thread);
-  handle.ready();
+  handle.markReady();
   handle.messages.hold();
   const held = outcomeOf(handle.request({ type: 'admit', partition: 0, epoch: 0, follower: 2 }));
   const inspected = handle.request({ type: 'inspect', partition: 0, offset: 0, maxBytes: 1 });
@@ -87,7 +87,7 @@ test('a broker that is fenced because it is cut off still answers clients and ad
 test('a broker that is closing gets no more requests, and they fail when its thread has ended', async () => {
   const thread = new ListeningThread();
   const handle = handleOf(thread);
-  handle.ready();
+  handle.markReady();
   const closed = handle.close();
   let hasFailed = false;
   const late = outcomeOf(handle.request({ type: 'peer-left', broker: 4 }, Number.POSITIVE_INFINITY));
@@ -106,7 +106,7 @@ test('a broker that is closing gets no more requests, and they fail when its thr
 test('a port whose other end has closed does not hold up the other messages to a reconnected broker', async () => {
   const thread = new ListeningThread();
   const handle = handleOf(thread);
-  handle.ready();
+  handle.markReady();
   handle.messages.hold();
   const { port1: port, port2: newcomers } = new MessageChannel();
   const addresses = { id: 4 } as BrokerAddresses;
@@ -130,7 +130,7 @@ test('a port whose other end has closed does not hold up the other messages to a
 test('held messages are delivered in their order, and dropped ones never', () => {
   const messages = new HeldMessages();
   const heard: number[] = [];
-  const send = (n: number): void => messages.pass(() => heard.push(n));
+  const send = (n: number): void => messages.send(() => heard.push(n));
   send(1);
   messages.hold();
   send(2);

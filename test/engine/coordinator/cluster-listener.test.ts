@@ -4,7 +4,7 @@ import * as assert from 'uvu/assert';
 import { KnownTopics } from '../../../src/cluster/client/thread-client.ts';
 import { topicDefaults } from '../../../src/engine/common/config.ts';
 import type { PartitionInfo } from '../../../src/engine/common/types.ts';
-import { clusterNotices } from '../../../src/engine/coordinator/cluster-listener.ts';
+import { clusterNotifications } from '../../../src/engine/coordinator/cluster-listener.ts';
 import type { TopicInfo, TopicNotice } from '../../../src/engine/shared/client-messages.ts';
 
 const config = topicDefaults('os');
@@ -24,7 +24,7 @@ function partition(index: number, leader = 1): PartitionInfo {
 test('a notice carries only the partitions that have changed, and attached threads keep the others', async () => {
   const notices: TopicNotice[] = [];
   const cluster = { topicsVersion: 1, quorum: { offset: 5 } };
-  const events = clusterNotices(cluster as Parameters<typeof clusterNotices>[0], (_, notice) =>
+  const events = clusterNotifications(cluster as Parameters<typeof clusterNotifications>[0], (_, notice) =>
     notices.push(structuredClone(notice as TopicNotice)),
   );
   const known = new KnownTopics();

@@ -56,7 +56,7 @@ class Scene {
   constructor() {
     this.metadata.createTopic();
     const topics = new TopicRegistry(this.metadata, topicConfig({}), false);
-    topics.show('t');
+    topics.publish('t');
     const { brokers } = this;
     const registry = {
       get all() {
@@ -80,7 +80,7 @@ class Scene {
       metadata: this.#metadata(),
       moves: new ReplicaMoves(parts),
       listeners: new Set(),
-      opened: () => undefined,
+      onLogsOpened: () => undefined,
     });
     this.isr = new IsrChanges({ ...parts, changes: this.#changes });
   }
@@ -264,7 +264,7 @@ test('a leader is asked again if its partition has changed after it agreed', asy
 
 test('a replica does not join while its damaged records are being removed', async () => {
   const scene = new Scene();
-  await scene.isr.without(FOLLOWER, PARTITION, async () => {
+  await scene.isr.whileOutOfIsr(FOLLOWER, PARTITION, async () => {
     assert.equal(scene.members, [1, 3]);
     await scene.expand();
     assert.equal(scene.members, [1, 3]);

@@ -129,7 +129,7 @@ export async function withPlayedBrokers(
     config: topicDefaults('memory'),
     // Played threads send no heartbeats.
     sessionMs: 3_600_000,
-    revivesBrokers: true,
+    restartsBrokers: true,
     environment: { ...clusterEnvironment, clock, startThread },
   });
   try {

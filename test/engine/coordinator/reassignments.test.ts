@@ -47,14 +47,14 @@ test('partitions that were created while brokers were down get their other repli
   const isLive = (broker: number): boolean => !metadata.world.dead.has(broker);
   const cluster = {
     clock: systemClock,
-    changes: { ask: async (command: Command) => metadata.run(command) },
+    changes: { submit: async (command: Command) => metadata.run(command) },
     availability: { isLive, isDraining: () => false },
     metadata,
   } as never;
   const reassignments = new Reassignments(cluster);
   for (const [n, broker] of [3, 2].entries()) {
     metadata.unfence(broker);
-    await reassignments.complete();
+    await reassignments.addMissingReplicas();
     const { replicas, missing, adding } = metadata.partition('t', 1);
     assert.equal([replicas.length, missing, adding.includes(broker)], [n + 2, 1 - n, true]);
   }

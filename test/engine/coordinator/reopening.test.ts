@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { reasonFor } from '../../../src/engine/coordinator/reopening.ts';
+import { leaderlessReason } from '../../../src/engine/coordinator/reopening.ts';
 import type { OpenedReplica } from '../../../src/engine/shared/control-messages.ts';
 import { TestCluster } from '../core/metadata/fixtures.ts';
 
@@ -23,7 +23,7 @@ function reasonOf(found: Partial<OpenedReplica> | undefined): string {
   const findings = new Map(
     found === undefined ? [] : [[2, new Map([[info.id, { ...sound, ...found }]])] as const],
   );
-  return reasonFor(info, findings, (broker) => `/data/broker-${broker}`);
+  return leaderlessReason(info, findings, (broker) => `/data/broker-${broker}`);
 }
 
 test('the reason names each broker of the ISR, with its error or that it is not running', () => {

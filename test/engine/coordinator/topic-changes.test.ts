@@ -158,7 +158,7 @@ test('new partitions whose brokers have all died are created again on others, or
   await changes.create('t', topic, 5_000);
   await changes.createPartitions('t', 3);
   assert.equal([findings, requests], [[], ['remove']]);
-  await assertRefused(changes.createPartitions('t', 4, { limitMs: 50 }), 'BROKER_FAILED');
+  await assertRefused(changes.createPartitions('t', 4, { timeoutMs: 50 }), 'BROKER_FAILED');
   await assertRefused(changes.createPartitions('t', 3), 'INVALID_PARTITIONS');
 });
 

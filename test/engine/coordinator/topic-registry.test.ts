@@ -10,7 +10,7 @@ function visibleTopic(): { metadata: TestCluster; topics: TopicRegistry; before:
   const metadata = new TestCluster(2);
   metadata.run({ type: 'create-topic', name: 't', partitions: 3, replicationFactor: 1 });
   const topics = new TopicRegistry(metadata, topicConfig({}), false);
-  return { metadata, topics, before: topics.show('t') };
+  return { metadata, topics, before: topics.publish('t') };
 }
 
 const idOf = (metadata: TestCluster, partition: number): number => metadata.partition('t', partition).id;
@@ -19,7 +19,7 @@ test('a changed partition becomes visible without any other change to its topic'
   const { metadata, topics, before } = visibleTopic();
   const led = before.partitions.map(({ leader }) => leader);
   metadata.fence(led[1]);
-  const [shown, ...others] = topics.showChanged([idOf(metadata, 1)]);
+  const [shown, ...others] = topics.publishChanged([idOf(metadata, 1)]);
   assert.equal(others, []);
   assert.is(topics.visible.get('t'), shown);
   assert.is(shown.config, before.config);
@@ -33,25 +33,25 @@ test('a changed partition becomes visible without any other change to its topic'
 test('new partitions do not become visible with changes of others', () => {
   const { metadata, topics } = visibleTopic();
   metadata.run({ type: 'create-partitions', topic: 't', count: 5 });
-  const [shown] = topics.showChanged([idOf(metadata, 0), idOf(metadata, 4)]);
+  const [shown] = topics.publishChanged([idOf(metadata, 0), idOf(metadata, 4)]);
   assert.is(shown.partitions.length, 3);
-  assert.equal(topics.showChanged([idOf(metadata, 3)]), []);
-  assert.is(topics.show('t').partitions.length, 5);
+  assert.equal(topics.publishChanged([idOf(metadata, 3)]), []);
+  assert.is(topics.publish('t').partitions.length, 5);
 });
 
 test('the reason for a missing leader becomes visible with the next change, and is forgotten once there is a leader', () => {
   const { metadata, topics, before } = visibleTopic();
   const { leader } = before.partitions[0];
   metadata.fence(leader);
-  topics.explain(idOf(metadata, 0), 'Its log is damaged.');
-  const [shown] = topics.showChanged([]);
+  topics.setLeaderlessReason(idOf(metadata, 0), 'Its log is damaged.');
+  const [shown] = topics.publishChanged([]);
   assert.is(shown.partitions[0].unavailable, 'Its log is damaged.');
-  assert.equal(topics.showChanged([]), []);
+  assert.equal(topics.publishChanged([]), []);
   metadata.unfence(leader);
-  const [mended] = topics.showChanged([idOf(metadata, 0)]);
+  const [mended] = topics.publishChanged([idOf(metadata, 0)]);
   assert.is(mended.partitions[0].unavailable, undefined);
   metadata.fence(leader);
-  const [lost] = topics.showChanged([idOf(metadata, 0)]);
+  const [lost] = topics.publishChanged([idOf(metadata, 0)]);
   assert.match(lost.partitions[0].unavailable ?? '', /is not running/);
 });
 
@@ -62,7 +62,7 @@ test('calls fail at once if no replica that was in sync can open its log', () =>
   const failureWith = (damaged: readonly number[]): string | undefined => {
     const hasLog = (broker: number): boolean => !damaged.includes(broker);
     const topics = new TopicRegistry(metadata, topicConfig({}), false, () => undefined, hasLog);
-    topics.show('t');
+    topics.publish('t');
     return topics.infosOf([id])[0].failure;
   };
   assert.equal([failureWith([]), failureWith([leader])], [undefined, 'DATA_DIRECTORY_INVALID']);
@@ -71,10 +71,10 @@ test('calls fail at once if no replica that was in sync can open its log', () =>
 test('a deleted topic shows no changes', () => {
   const { metadata, topics } = visibleTopic();
   const id = idOf(metadata, 0);
-  topics.explain(id, 'Its log is damaged.');
+  topics.setLeaderlessReason(id, 'Its log is damaged.');
   metadata.run({ type: 'delete-topic', name: 't' });
   topics.hide('t');
-  assert.equal(topics.showChanged([id]), []);
+  assert.equal(topics.publishChanged([id]), []);
 });
 
 test('a broker that was down gets the directories of deleted topics and of replicas that have moved away', () => {

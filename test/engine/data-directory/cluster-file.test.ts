@@ -5,9 +5,9 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { TidemarkError } from '../../../src/engine/common/errors.ts';
 import {
-  type ClusterOrigin,
-  decodeClusterOrigin,
-  encodeClusterOrigin,
+  type ClusterFile,
+  decodeClusterFile,
+  encodeClusterFile,
   writeClusterFile,
 } from '../../../src/engine/data-directory/cluster-file.ts';
 import { newUuid } from '../../../src/engine/platform/random.ts';
@@ -16,14 +16,14 @@ import { withDirectory } from './directory-fixtures.ts';
 
 const PATH = '/data/cluster.json';
 
-function originOf(founders: number, isFounding = false): ClusterOrigin {
-  const members = Array.from({ length: founders }, (_, n) => ({ id: n + 1, directoryId: newUuid() }));
-  return { clusterId: newUuid(), founders: members, isFounding };
+function originOf(initialVoters: number, isBootstrapping = false): ClusterFile {
+  const members = Array.from({ length: initialVoters }, (_, n) => ({ id: n + 1, directoryId: newUuid() }));
+  return { clusterId: newUuid(), initialVoters: members, isBootstrapping };
 }
 
 function refusalOf(text: string): TidemarkError {
   try {
-    decodeClusterOrigin(text, PATH);
+    decodeClusterFile(text, PATH);
   } catch (error) {
     if (error instanceof TidemarkError && error.code === 'DATA_DIRECTORY_INVALID') return error;
     throw error;
@@ -32,22 +32,22 @@ function refusalOf(text: string): TidemarkError {
 }
 
 test('the file is read as it was written', () => {
-  for (const isFounding of [false, true]) {
-    for (const founders of [1, 3, 5]) {
-      const origin = originOf(founders, isFounding);
-      assert.equal(decodeClusterOrigin(encodeClusterOrigin(origin), PATH), origin);
+  for (const isBootstrapping of [false, true]) {
+    for (const initialVoters of [1, 3, 5]) {
+      const origin = originOf(initialVoters, isBootstrapping);
+      assert.equal(decodeClusterFile(encodeClusterFile(origin), PATH), origin);
     }
   }
 });
 
 test('the file is readable for people: the version, the cluster, and a line for each voter', () => {
   const directoryId = 'AAAAAAAAAAAAAAAAAAAAAA';
-  const founders = [
+  const initialVoters = [
     { id: 1, directoryId },
     { id: 2, directoryId },
   ];
   assert.is(
-    encodeClusterOrigin({ clusterId: 'c', founders, isFounding: false }),
+    encodeClusterFile({ clusterId: 'c', initialVoters, isBootstrapping: false }),
     `{\n  "version": 2,\n  "clusterId": "c",\n  "voters": [\n    {"id":1,"directoryId":"${directoryId}"},\n    {"id":2,"directoryId":"${directoryId}"}\n  ]\n}\n`,
   );
 });
@@ -65,7 +65,7 @@ test('an invalid value is named by its place', () => {
     ['"directoryId":"x"', /"directoryId":"[\w-]{22}"/, /voters\[0\]\.directoryId must be a string/],
     ['"founding": 1', /"founding": true/, /founding must be true, or left out/],
   ];
-  const text = encodeClusterOrigin(originOf(3, true));
+  const text = encodeClusterFile(originOf(3, true));
   for (const [replacement, pattern, sentence] of wrong) {
     assert.match(text, pattern);
     const { message } = refusalOf(text.replace(pattern, replacement));
@@ -76,7 +76,7 @@ test('an invalid value is named by its place', () => {
 });
 
 test('another version is refused', () => {
-  const text = encodeClusterOrigin(originOf(1));
+  const text = encodeClusterFile(originOf(1));
   const of = (version: number): string =>
     refusalOf(text.replace('"version": 2', `"version": ${version}`)).message;
   assert.match(of(3), /has version 3/);
@@ -84,15 +84,15 @@ test('another version is refused', () => {
 });
 
 test('a damaged file gives an error or another valid state, never a crash', () => {
-  const bytes = Buffer.from(encodeClusterOrigin(originOf(3, true)));
+  const bytes = Buffer.from(encodeClusterFile(originOf(3, true)));
   fc.assert(
     fc.property(fc.integer({ min: 0, max: bytes.length * 8 - 1 }), fc.boolean(), (bit, cut) => {
       const damaged = Buffer.from(cut ? bytes.subarray(0, bit >> 3) : bytes);
       if (!cut) damaged[bit >> 3] ^= 1 << (bit & 7);
       try {
         // If it gives another state, that can be written and read.
-        const origin = decodeClusterOrigin(damaged.toString(), PATH);
-        assert.equal(decodeClusterOrigin(encodeClusterOrigin(origin), PATH), origin);
+        const origin = decodeClusterFile(damaged.toString(), PATH);
+        assert.equal(decodeClusterFile(encodeClusterFile(origin), PATH), origin);
       } catch (error) {
         assert.ok(error instanceof TidemarkError, String(error));
       }
@@ -108,7 +108,7 @@ test('a new file replaces the old one, and no temporary file is left', () =>
     for (const isDurable of [true, false]) {
       const origin = originOf(3, isDurable);
       await writeClusterFile(path, origin, isDurable);
-      assert.equal(decodeClusterOrigin(readFileSync(path, 'utf8'), path), origin);
+      assert.equal(decodeClusterFile(readFileSync(path, 'utf8'), path), origin);
       assert.equal(readdirSync(root), ['cluster.json']);
     }
   }));

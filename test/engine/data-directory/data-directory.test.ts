@@ -13,11 +13,11 @@ import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { TidemarkError } from '../../../src/engine/common/errors.ts';
-import { decodeClusterOrigin, encodeClusterOrigin } from '../../../src/engine/data-directory/cluster-file.ts';
+import { decodeClusterFile, encodeClusterFile } from '../../../src/engine/data-directory/cluster-file.ts';
 import {
   type DataDirectory,
   openDataDirectory,
-  refuseOtherBrokers,
+  requireBrokerCount,
 } from '../../../src/engine/data-directory/data-directory.ts';
 import { QUORUM_DIRECTORY, QuorumStoreError } from '../../../src/engine/log/quorum-store.ts';
 import { until } from '../../threads/fixtures.ts';
@@ -42,7 +42,7 @@ async function openAll(path: string | undefined, brokers = 3): Promise<DataDirec
 
 function originIn(root: string) {
   const file = join(root, 'cluster.json');
-  return decodeClusterOrigin(readFileSync(file, 'utf8'), file);
+  return decodeClusterFile(readFileSync(file, 'utf8'), file);
 }
 
 test('a missing directory is created, and reopened later', () =>
@@ -57,9 +57,9 @@ test('a missing directory is created, and reopened later', () =>
     assert.not.ok(existsSync(join(path, '.lock')));
     const second = await openDataDirectory(path, 'fsync', 3);
     assert.is(second.clusterId, first.clusterId);
-    assert.equal(second.founders, first.founders);
+    assert.equal(second.initialVoters, first.initialVoters);
     assert.is(second.isNew, false);
-    const { lock, root: _, ...home } = second.home(2) ?? {};
+    const { lock, root: _, ...home } = second.logDir(2) ?? {};
     assert.is(lock?.path, join(path, '.lock'));
     assert.equal(home, {
       path: join(path, 'broker-2'),
@@ -95,7 +95,7 @@ test('a directory that holds only files of the file system counts as empty', () 
 test('a start with another number of brokers is refused', () => {
   const refusalOf = (wanted: number): string => {
     try {
-      refuseOtherBrokers('/data', [1, 2, 5], wanted);
+      requireBrokerCount('/data', [1, 2, 5], wanted);
       return '';
     } catch (error) {
       assert.is((error as TidemarkError).code, 'DATA_DIRECTORY_INVALID');
@@ -119,14 +119,14 @@ test('a refused start does not forget that power was lost', () =>
       `{"pid":${2 ** 31 - 1},"startTime":"1","boot":"before","powerLost":false,"token":"dead"}\n`,
     );
     const refused = await open(root);
-    assert.is(refused.home(1)?.wasPowerLost, true);
+    assert.is(refused.logDir(1)?.wasPowerLost, true);
     await refused.close();
     const found = await open(root);
-    assert.is(found.home(1)?.wasPowerLost, true);
-    await found.recovered();
+    assert.is(found.logDir(1)?.wasPowerLost, true);
+    await found.markRecovered();
     await found.close();
     const next = await open(root);
-    assert.is(next.home(1)?.wasPowerLost, false, 'the files were brought into order');
+    assert.is(next.logDir(1)?.wasPowerLost, false, 'the files were brought into order');
     await next.close();
   }));
 
@@ -163,13 +163,13 @@ test('a newer or damaged cluster.json is refused, and the lock is released', () 
 test('a cluster in memory has no directory, and one without dataDir a temporary one', async () => {
   const none = await openDataDirectory(undefined, 'memory', 1);
   assert.is(none.path, undefined);
-  assert.is(none.home(1), undefined);
+  assert.is(none.logDir(1), undefined);
   assert.is.not(await none.prepare(1), await none.prepare(1));
   await none.close();
   const temporary = await openAll(undefined);
   assert.ok(existsSync(join(temporary.path as string, 'broker-3')));
   assert.is(await temporary.prepare(3), await temporary.prepare(3));
-  assert.is(temporary.home(3)?.hasLostAll, false);
+  assert.is(temporary.logDir(3)?.hasLostAll, false);
   await temporary.close();
   assert.not.ok(existsSync(temporary.path as string));
   const removed = await openAll(undefined);
@@ -261,7 +261,7 @@ test('a path that cannot be a data directory is refused with the reason', () =>
 test('a broker with a new directory in an existing cluster has lost its data', () =>
   withDirectory(async (root) => {
     const directory = await openAll(root, 2);
-    assert.equal([directory.home(1)?.hasLostAll, directory.home(2)?.hasLostAll], [false, false]);
+    assert.equal([directory.logDir(1)?.hasLostAll, directory.logDir(2)?.hasLostAll], [false, false]);
     const ids = [await directory.prepare(1), await directory.prepare(2)];
     await directory.close();
     rmSync(join(root, 'broker-2'), { recursive: true });
@@ -270,10 +270,10 @@ test('a broker with a new directory in an existing cluster has lost its data', (
     const other = await found.prepare(2);
     assert.is.not(other, ids[1]);
     assert.is(await found.prepare(2), other, 'it stays what it is from then on');
-    assert.equal([found.home(1)?.hasLostAll, found.home(2)?.hasLostAll], [false, true]);
+    assert.equal([found.logDir(1)?.hasLostAll, found.logDir(2)?.hasLostAll], [false, true]);
     await found.close();
     const next = await openAll(root, 2);
-    assert.is(next.home(2)?.hasLostAll, false);
+    assert.is(next.logDir(2)?.hasLostAll, false);
     await next.close();
   }));
 
@@ -289,11 +289,11 @@ test('the first brokers found the quorum, an odd number of them, each with its o
       const directory = await open(brokers, voters);
       const ids = Array.from({ length: founders }, (_, n) => n + 1);
       assert.equal(
-        directory.founders.map(({ id }) => id),
+        directory.initialVoters.map(({ id }) => id),
         ids,
       );
       assert.equal(directory.voters, ids);
-      for (const founder of directory.founders) {
+      for (const founder of directory.initialVoters) {
         const { member, store } = await directory.openVoterFiles(founder.id);
         assert.equal(member, founder);
         await store.close();
@@ -312,13 +312,13 @@ test('a voter keeps its files until they are set aside, and more brokers can get
     await writeEntries(first.store, 1, 1, clusterRecords(directory.clusterId));
     await first.store.close();
     const again = await directory.openVoterFiles(1);
-    assert.equal(again.member, directory.founders[0]);
+    assert.equal(again.member, directory.initialVoters[0]);
     assert.is(again.store.state.entries.length, 2);
     again.store.release();
     assert.match(directory.setVoterFilesAside(1), /__cluster_metadata-0\.damaged-/);
     assert.equal([directory.voters, directory.lostVoters], [[], [1]]);
     const other = await directory.openVoterFiles(1);
-    assert.is.not(other.member.directoryId, directory.founders[0].directoryId);
+    assert.is.not(other.member.directoryId, directory.initialVoters[0].directoryId);
     assert.equal(other.store.state.entries, []);
     other.store.release();
     for (const broker of [12, 2]) await (await directory.openVoterFiles(broker)).store.close();
@@ -342,7 +342,7 @@ test('a founder without its directory gets a new identity', () =>
     const directory = await open(root);
     assert.equal([directory.voters, directory.lostVoters], [[1, 3], [2]]);
     const { member, store } = await directory.openVoterFiles(2);
-    assert.is.not(member.directoryId, directory.founders[1].directoryId);
+    assert.is.not(member.directoryId, directory.initialVoters[1].directoryId);
     store.release();
     await directory.close();
   }));
@@ -370,7 +370,7 @@ test('the next start completes a creation that was interrupted by a crash at any
   withDirectory(async (root) => {
     await (await open(join(root, 'whole'))).close();
     const whole = originIn(join(root, 'whole'));
-    const founding = encodeClusterOrigin({ ...whole, isFounding: true });
+    const founding = encodeClusterFile({ ...whole, isBootstrapping: true });
     const voterId = (id: number): string => join(`broker-${id}`, QUORUM_DIRECTORY, 'voter-id');
     // The files after each step, besides cluster.json.
     const steps: ((path: string) => void)[] = [
@@ -388,11 +388,11 @@ test('the next start completes a creation that was interrupted by a crash at any
       for (const step of steps.slice(0, n)) step(path);
       const directory = await open(path);
       assert.equal(
-        [directory.isNew, directory.clusterId, directory.founders],
-        [true, whole.clusterId, whole.founders],
+        [directory.isNew, directory.clusterId, directory.initialVoters],
+        [true, whole.clusterId, whole.initialVoters],
       );
       assert.equal(originIn(path), whole);
-      for (const founder of whole.founders) {
+      for (const founder of whole.initialVoters) {
         const { member, store } = await directory.openVoterFiles(founder.id);
         assert.equal(member, founder);
         store.release();
@@ -405,14 +405,17 @@ test('completing an interrupted creation can change the number of brokers', () =
   withDirectory(async (root) => {
     await (await open(root, 3)).close();
     const three = originIn(root);
-    writeFileSync(join(root, 'cluster.json'), encodeClusterOrigin({ ...three, isFounding: true }));
+    writeFileSync(join(root, 'cluster.json'), encodeClusterFile({ ...three, isBootstrapping: true }));
     const one = await open(root, 1);
-    assert.equal([one.founders, one.voters, one.isNew], [three.founders.slice(0, 1), [1], true]);
+    assert.equal([one.initialVoters, one.voters, one.isNew], [three.initialVoters.slice(0, 1), [1], true]);
     await one.close();
-    writeFileSync(join(root, 'cluster.json'), encodeClusterOrigin({ ...originIn(root), isFounding: true }));
+    writeFileSync(
+      join(root, 'cluster.json'),
+      encodeClusterFile({ ...originIn(root), isBootstrapping: true }),
+    );
     const five = await open(root, 5);
     assert.is(five.clusterId, three.clusterId);
-    assert.equal(five.founders[0], three.founders[0]);
+    assert.equal(five.initialVoters[0], three.initialVoters[0]);
     assert.equal(five.voters, [1, 2, 3, 4, 5]);
     await five.close();
   }));

@@ -193,7 +193,7 @@ test('a holder on another machine keeps its lock while it touches it', () =>
     clearInterval(touches);
     const lock = await DirectoryLock.acquire(root, 300);
     assert.ok(lock.isOurs);
-    await lock.recovered();
+    await lock.markRecovered();
     await lock.release();
     assert.equal(readdirSync(root), []);
   }));
@@ -251,7 +251,7 @@ test('a lock from before a restart of the machine says so until the files are in
     await second.release();
     const third = await DirectoryLock.acquire(root);
     assert.is(third.wasPowerLost, true, 'the files were not checked');
-    await third.recovered();
+    await third.markRecovered();
     assert.is(third.wasPowerLost, false);
     assert.ok(third.isOurs);
     await third.release();
@@ -271,7 +271,7 @@ test('releasing files that are not in order leaves a lock without an owner, whic
     writeFileSync(path, readFileSync(path, 'utf8').replace(/"boot":"[^"]+"/, '"boot":"before"'));
     const third = await DirectoryLock.acquire(root);
     assert.is(third.wasPowerLost, true);
-    await third.recovered();
+    await third.markRecovered();
     await third.release();
     assert.equal(readdirSync(root), []);
   }));

@@ -100,7 +100,7 @@ test('a snapshot is read together with the entries after it', () =>
       const records = [...clusterRecords(directory.clusterId), ...topicRecords(0), ...topicRecords(1)];
       const ids = { type: 'ids', nextPartition: 2, nextBrokerEpoch: 1, nextProducerId: 0 } as const;
       const { data } = dataEntry(40, 1, [...records, ids]);
-      const configuration = { voters: directory.founders };
+      const configuration = { voters: directory.initialVoters };
       await store.persist(
         persistOf({
           hardState: { term: 1, vote: undefined },

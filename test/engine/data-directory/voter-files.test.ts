@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import {
-  areVoterFilesInOrder,
+  areVoterFilesClean,
   createVoterFiles,
   hasVoterFiles,
   isVoterDirectory,
@@ -165,16 +165,16 @@ test('unused voter files can be removed, and used ones stay', async () => {
 
 test('voter files are in order if the voter never said anything, or has ended cleanly', async () => {
   const disk = new MemoryDisk();
-  assert.ok(areVoterFilesInOrder(disk));
+  assert.ok(areVoterFilesClean(disk));
   await createVoterFiles(disk, newUuid(), false);
-  assert.ok(areVoterFilesInOrder(disk));
+  assert.ok(areVoterFilesClean(disk));
   const opened = await openVoterFiles(disk, settings);
   await persist(opened, 2);
-  assert.not(areVoterFilesInOrder(disk));
+  assert.not(areVoterFilesClean(disk));
   await opened.store.close();
-  assert.ok(areVoterFilesInOrder(disk));
+  assert.ok(areVoterFilesClean(disk));
   corrupt(disk, 'quorum-state', 5);
-  assert.not(areVoterFilesInOrder(disk));
+  assert.not(areVoterFilesClean(disk));
 });
 
 test('damaged files are set aside together with their identity', async () => {

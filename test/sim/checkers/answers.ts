@@ -1,4 +1,4 @@
-import type { Place } from '../../../src/engine/coordinator/metadata/voter.ts';
+import type { LogPosition } from '../../../src/engine/coordinator/metadata/voter.ts';
 import type { Entry } from '../../../src/engine/core/raft/index.ts';
 import { type Call, callOf } from '../call.ts';
 import { type NodeView, nameOf, type Observer, type WorldView } from '../observer.ts';
@@ -45,7 +45,7 @@ export class ProposalsOnce implements Observer {
     }
   }
 
-  succeeded({ id, kind }: Call, { index, term }: Place): void {
+  succeeded({ id, kind }: Call, { index, term }: LogPosition): void {
     if (kind !== 'propose') return;
     this.#floor = Math.max(this.#floor, index);
     const found = this.#ledger[index]?.entry;
@@ -95,7 +95,7 @@ export class ReadsSeeAll implements Observer {
     if (kind === 'read') this.#floors.set(id, Math.max(this.#proposals.floor, this.#readFloor));
   }
 
-  succeeded({ id, kind, node }: Call, { index }: Place): void {
+  succeeded({ id, kind, node }: Call, { index }: LogPosition): void {
     if (kind !== 'read') return;
     const floor = this.#floors.get(id) ?? 0;
     const shown = this.#world.nodes[node - 1]?.machine?.index ?? 0;

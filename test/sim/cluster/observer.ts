@@ -49,7 +49,7 @@ export interface WorldView {
   /** The partitions in the metadata. None while no cluster runs. */
   partitions(): readonly MetadataPartition[];
   /** Whether a fault has deleted the broker's records. It need not have any until it is in sync again. */
-  isExcused(broker: number, partition: number): boolean;
+  mayFail(broker: number, partition: number): boolean;
   /** The first violation ends the run. */
   violate(invariant: string, detail: string): void;
 }

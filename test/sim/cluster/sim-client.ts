@@ -88,7 +88,7 @@ export class SimClient {
     this.#arena = coordinator.arena;
     this.#kernels = kernelsOver(coordinator.arena, attachment.workspace, coordinator.module);
     const isCurrent = (): boolean => this.world.coordinator === coordinator;
-    coordinator.listen({
+    coordinator.addListener({
       brokerEnded: (broker, incarnation) => {
         if (isCurrent()) this.#ended(broker, incarnation);
       },
@@ -100,7 +100,7 @@ export class SimClient {
       brokerStarted: (broker) => {
         if (isCurrent()) void this.#started(coordinator, broker);
       },
-      linkCut: () => undefined,
+      clientDisconnected: () => undefined,
       topicsChanged: (changed) => {
         const known = changed.filter(({ name }) => this.#follows(name));
         if (known.length === 0) return;

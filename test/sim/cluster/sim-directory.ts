@@ -41,11 +41,11 @@ export class SimDirectory implements BrokerMetadataCache {
     this.#toMain = newLine(`${strand.name} asks main`);
     this.#fromMain = newLine(`main to the directory of ${strand.name}`);
     this.topics = new Map(coordinator.topics);
-    coordinator.listen({
+    coordinator.addListener({
       brokerEnded: () => undefined,
       brokerHangs: () => undefined,
       brokerStarted: () => undefined,
-      linkCut: () => undefined,
+      clientDisconnected: () => undefined,
       topicsChanged: (changed, removed) =>
         this.#answer('topics', () => {
           for (const topic of changed) this.topics.set(topic.name, topic);
@@ -78,7 +78,7 @@ export class SimDirectory implements BrokerMetadataCache {
   }
 
   provide(name: string): Promise<TopicInfo | undefined> {
-    return this.#ask('provide', () => this.#coordinator.provision.provide(name));
+    return this.#ask('provide', () => this.#coordinator.provisioner.getOrCreate(name));
   }
 
   credentialOf(): Promise<never> {

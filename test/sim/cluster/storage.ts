@@ -1,7 +1,7 @@
 // The disks of a simulated cluster, which outlive its brokers, and their faults.
 import type { Member } from '../../../src/engine/core/raft/index.ts';
 import { DataDirectory } from '../../../src/engine/data-directory/data-directory.ts';
-import type { Place } from '../../../src/engine/data-directory/place.ts';
+import type { DirectoryLayout } from '../../../src/engine/data-directory/place.ts';
 import { createVoterFiles } from '../../../src/engine/data-directory/voter-files.ts';
 import type { Disk } from '../../../src/engine/log/files/disk.ts';
 import { MemoryDisk } from '../../../src/engine/log/files/memory-disk.ts';
@@ -38,7 +38,7 @@ export class Storage implements Device {
   readonly #disks = new Map<number, FaultyDisk>();
   /** Maps each broker to the files of its voter, with durability memory. */
   readonly #voterDisks = new Map<number, Disk>();
-  readonly #founders: readonly Member[];
+  readonly #initialVoters: readonly Member[];
   /** Maps each thread to the number of disk calls until it dies. */
   readonly #doomed = new Map<Strand, number>();
   /** Maps each broker to how many times slower its syncs are. */
@@ -51,7 +51,7 @@ export class Storage implements Device {
     this.#dice = dice;
     this.#scheduler = scheduler;
     this.#users = users;
-    this.#founders = Array.from({ length: plan.brokers }, (_, n) => ({
+    this.#initialVoters = Array.from({ length: plan.brokers }, (_, n) => ({
       id: n + 1,
       directoryId: uuidOf(-1 - n),
     }));
@@ -59,7 +59,7 @@ export class Storage implements Device {
   }
 
   get ids(): number[] {
-    return this.#founders.map(({ id }) => id);
+    return this.#initialVoters.map(({ id }) => id);
   }
 
   get isLooking(): boolean {
@@ -71,10 +71,10 @@ export class Storage implements Device {
   }
 
   async openDirectory(main: Strand): Promise<DataDirectory> {
-    const origin = { clusterId: CLUSTER_ID, founders: this.#founders, isFounding: false };
+    const origin = { clusterId: CLUSTER_ID, initialVoters: this.#initialVoters, isBootstrapping: false };
     const isNew = !this.#isMade;
     if (this.#plan.durability === 'memory') {
-      for (const { id, directoryId } of this.#founders) {
+      for (const { id, directoryId } of this.#initialVoters) {
         const disk = new MemoryDisk();
         await createVoterFiles(disk, directoryId, false);
         this.#voterDisks.set(id, disk);
@@ -83,20 +83,20 @@ export class Storage implements Device {
       return new DataDirectory(origin, isNew, undefined, 'memory', this.#voterDisks);
     }
     if (isNew)
-      for (const { id, directoryId } of this.#founders)
+      for (const { id, directoryId } of this.#initialVoters)
         await createVoterFiles(this.diskOf(id, main), directoryId, true);
     this.#isMade = true;
-    const place: Place = {
+    const place: DirectoryLayout = {
       path: '/simulated',
       root: '/simulated',
-      lock: { wasPowerLost: this.wasPowerLost, recovered: async () => undefined },
+      lock: { wasPowerLost: this.wasPowerLost, markRecovered: async () => undefined },
       close: async () => undefined,
       isOurs: () => true,
       brokers: () => this.ids,
       rootOf: () => '/simulated',
       disk: (id) => this.diskOf(id, main),
       voterDisk: (id) => this.diskOf(id, main),
-      makeHome: () => Promise.resolve(),
+      makeLogDir: () => Promise.resolve(),
       wipe: async (id) => this.wipe(id),
     };
     return new DataDirectory(origin, isNew, place, this.#plan.durability);

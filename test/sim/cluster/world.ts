@@ -99,7 +99,7 @@ export class World implements WorldView, StorageUsers {
     return (this.coordinator?.knownTopic(TOPIC)?.partitions ?? []) as MetadataPartition[];
   }
 
-  isExcused(broker: number, partition: number): boolean {
+  mayFail(broker: number, partition: number): boolean {
     return this.#excused.has(`${broker} ${partition}`);
   }
 
@@ -236,7 +236,7 @@ export class World implements WorldView, StorageUsers {
       newUuid: () => this.#newUuid(),
       newArena: () => process.arena,
       connect: () => SimPort.pair(scheduler, dice, plan.portMs),
-      roomAt: (path) => ({ disk: path, freeBytes: Number.POSITIVE_INFINITY }),
+      diskSpaceAt: (path) => ({ disk: path, freeBytes: Number.POSITIVE_INFINITY }),
       startThread: (data) => {
         const thread = new SimThread(threadWorld, data, dice.between(...START_MS));
         this.threads.set(data.id, thread);
@@ -292,7 +292,7 @@ export class World implements WorldView, StorageUsers {
     // While the coordinator is blocked, the request of a leader for a smaller ISR may be waiting unseen.
     if (this.coordinator === undefined || this.main?.isStill !== false) return false;
     return this.partitions().every((partition) =>
-      partition.isr.some((other) => other !== id && !this.isExcused(other, partition.id)),
+      partition.isr.some((other) => other !== id && !this.mayFail(other, partition.id)),
     );
   }
 

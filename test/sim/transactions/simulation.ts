@@ -75,7 +75,7 @@ async function simulate(world: World, dice: Dice, ledger: Ledger, seconds: numbe
         const settings = { partitions: OUTPUT_PARTITIONS, replicationFactor: 3, config };
         await coordinator.topicChanges.create(OUTPUT, settings).catch(ignored);
         for (const name of [TRANSACTIONS_TOPIC, OFFSETS_TOPIC])
-          await coordinator.provision.provide(name).catch(ignored);
+          await coordinator.provisioner.getOrCreate(name).catch(ignored);
         await pause(clock, CREATE_AGAIN_MS);
       }
     };

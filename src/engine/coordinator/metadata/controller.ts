@@ -9,52 +9,51 @@ import { encodeRecords, type MetadataRecord } from '../../core/metadata/records.
 import { type Entry, isProposal, type Snapshot } from '../../core/raft/index.ts';
 import { throwLater } from '../../platform/timers.ts';
 import { Quorum, type QuorumSetup, type VoterParts } from './quorum.ts';
-import { type Machine, ProposalError, type Voter } from './voter.ts';
+import { ProposalError, type StateMachine, type Voter } from './voter.ts';
 
-/** How many commands may share one entry of the log. */
-const COMMANDS_AN_ENTRY_MAX = 256;
-/** The pause after a leader has refused an entry. */
+const MAX_COMMANDS_PER_ENTRY = 256;
+/** The delay after a leader has rejected an entry. */
 const RETRY_MS = 5;
-/** How long close() waits for the entry in progress. With a quorum, that is enough. */
-const CLOSE_LIMIT_MS = 2_000;
+/** How long close() waits for the entry in flight. With a quorum, that is enough. */
+const CLOSE_TIMEOUT_MS = 2_000;
 
-export interface ControllerSetup extends Omit<QuorumSetup, 'changed'> {
+export interface ControllerOptions extends Omit<QuorumSetup, 'onChange'> {
   readonly context: DecisionContext;
-  readonly published: Published;
+  readonly onPublish: PublishListener;
 }
 
-interface Pending {
+interface PendingCommand {
   readonly command: Command;
-  readonly resolve: (answer: never) => void;
+  readonly resolve: (result: never) => void;
   readonly reject: (cause: unknown) => void;
-  /** Whether the command has been answered, and must not be tried again. */
-  isOver: boolean;
+  /** A settled command must not be retried. */
+  isSettled: boolean;
   cancel: () => void;
 }
 
 type Leader = NonNullable<Quorum<MetadataMachine>['leader']>;
 
 /**
- * Changes the metadata. Decides on each command with the image of the leading voter, and answers when the
- * resulting records are committed. Only one entry is in progress at a time, so that every decision is applied
- * to the image that it was made on; commands that arrive meanwhile share the next entry. A command has a time
- * limit. An entry has none: its outcome is known at the latest when its leader loses the leadership.
+ * Changes the metadata. Decides each command against the Raft leader's image, and resolves when the resulting
+ * records are committed. Only one entry is in flight at a time, so that every decision is applied to the
+ * image that it was made on; commands that arrive meanwhile share the next entry. A command has a timeout. An
+ * entry has none: its outcome is known at the latest when its leader steps down.
  */
 export class Controller {
   readonly quorum: Quorum<MetadataMachine>;
-  readonly #setup: ControllerSetup;
+  readonly #options: ControllerOptions;
   readonly #published: PublishedImage;
-  /** Commands that are in no entry yet. */
-  #queue: Pending[] = [];
+  /** Commands that are not in an entry yet. */
+  #queue: PendingCommand[] = [];
   #running: Promise<void> | undefined;
   #isClosed = false;
   /** Callbacks that run once the voters or the queue may have changed. */
   #waiting: (() => void)[] = [];
 
-  constructor(setup: ControllerSetup) {
-    this.#setup = setup;
-    this.#published = new PublishedImage(setup.published);
-    this.quorum = new Quorum<MetadataMachine>({ ...setup, changed: () => this.#wake() });
+  constructor(options: ControllerOptions) {
+    this.#options = options;
+    this.#published = new PublishedImage(options.onPublish);
+    this.quorum = new Quorum<MetadataMachine>({ ...options, onChange: () => this.#wake() });
   }
 
   /** Everything that is known to be committed. */
@@ -66,24 +65,24 @@ export class Controller {
     this.quorum.start({ ...parts, machine: new MetadataMachine(this.#published) });
   }
 
-  /** Resolves when the change is committed and published. A refused command changes nothing. */
-  submit<Each extends Command>(command: Each, limitMs = CONTROL_TIMEOUT_MS): Promise<ResultOf<Each>> {
+  /** Resolves when the change is committed and published. A rejected command changes nothing. */
+  submit<Each extends Command>(command: Each, timeoutMs = CONTROL_TIMEOUT_MS): Promise<ResultOf<Each>> {
     if (this.#isClosed) return Promise.reject(closedError());
-    const answered = new Promise<ResultOf<Each>>((resolve, reject) => {
-      const pending: Pending = { command, resolve, reject, isOver: false, cancel: () => undefined };
-      pending.cancel = this.#setup.clock.schedule(limitMs, () => this.#expire(pending));
+    const result = new Promise<ResultOf<Each>>((resolve, reject) => {
+      const pending: PendingCommand = { command, resolve, reject, isSettled: false, cancel: () => undefined };
+      pending.cancel = this.#options.clock.schedule(timeoutMs, () => this.#expire(pending));
       this.#queue.push(pending);
     });
     this.#running ??= this.#run();
-    return answered;
+    return result;
   }
 
-  /** Rejects all waiting commands, and waits a few seconds for the entry in progress. */
+  /** Rejects all queued commands, and waits a few seconds for the entry in flight. */
   async close(): Promise<void> {
     this.#isClosed = true;
     for (const pending of this.#queue.splice(0)) settle(pending, () => pending.reject(closedError()));
     this.#wake();
-    if (this.#running !== undefined) await this.#within(CLOSE_LIMIT_MS, this.#running);
+    if (this.#running !== undefined) await this.#waitAtMost(CLOSE_TIMEOUT_MS, this.#running);
     try {
       await this.quorum.close();
     } finally {
@@ -92,13 +91,13 @@ export class Controller {
   }
 
   /**
-   * Ends a command whose time limit is over. If it is still waiting, it has changed nothing. Otherwise its
-   * outcome is unknown.
+   * Rejects a command that has timed out. If it was still queued, it changed nothing. Otherwise its outcome
+   * is unknown.
    */
-  #expire(pending: Pending): void {
+  #expire(pending: PendingCommand): void {
     const isWaiting = this.#queue.includes(pending);
     this.#queue = this.#queue.filter((other) => other !== pending);
-    settle(pending, () => pending.reject(isWaiting ? this.#unavailable() : unknownOutcome()));
+    settle(pending, () => pending.reject(isWaiting ? this.#unavailableError() : unknownOutcome()));
     this.#wake();
   }
 
@@ -107,63 +106,67 @@ export class Controller {
     await null;
     while (this.#queue.length > 0) {
       const { leader } = this.quorum;
-      // The next entry is applied to the present image only if that contains the whole log.
-      if (leader !== undefined && isReady(leader.voter)) await this.#perform(leader);
-      else await this.#change();
+      // The next entry is applied to the current image only if that contains the whole log.
+      if (leader !== undefined && isReady(leader.voter)) await this.#propose(leader);
+      else await this.#waitForChange();
     }
     this.#running = undefined;
   }
 
-  async #perform({ voter, machine }: Leader): Promise<void> {
-    const group = this.#queue.splice(0, COMMANDS_AN_ENTRY_MAX);
-    const commands = group.map(({ command }) => command);
+  async #propose({ voter, machine }: Leader): Promise<void> {
+    const batch = this.#queue.splice(0, MAX_COMMANDS_PER_ENTRY);
+    const commands = batch.map(({ command }) => command);
     // A command that fences a broker is urgent, because producers wait for the new leaders.
     const kind = commands.every(({ type }) => type === 'fence-broker') ? 'urgent' : 'data';
-    const { records, decisions } = decideAll(machine.image, commands, this.#setup.context);
+    const { records, decisions } = decideAll(machine.image, commands, this.#options.context);
     try {
       if (records.length > 0) await voter.propose(encodeRecords(records), voter.node.lastIndex, kind);
     } catch (error) {
-      await this.#failed(group, decisions, error);
+      await this.#handleProposalError(batch, decisions, error);
       return;
     }
-    group.forEach((pending, n) => void answer(pending, decisions[n]));
+    batch.forEach((pending, n) => void complete(pending, decisions[n]));
   }
 
-  async #failed(group: readonly Pending[], decisions: readonly Decided[], error: unknown): Promise<void> {
+  async #handleProposalError(
+    batch: readonly PendingCommand[],
+    decisions: readonly Decided[],
+    error: unknown,
+  ): Promise<void> {
     if (!(error instanceof ProposalError)) {
-      for (const pending of group) settle(pending, () => pending.reject(error));
+      for (const pending of batch) settle(pending, () => pending.reject(error));
       return;
     }
     if (error.isUnknown) {
-      // Commands before the first change were decided on committed data alone, so their answers hold.
+      // Commands before the first change were decided on committed data alone, so their results hold.
       const first = decisions.findIndex(({ records }) => records.length > 0);
-      group.forEach((pending, n) => {
-        if (n < first) answer(pending, decisions[n]);
+      batch.forEach((pending, n) => {
+        if (n < first) complete(pending, decisions[n]);
         else settle(pending, () => pending.reject(unknownOutcome()));
       });
       return;
     }
-    const again = group.filter(({ isOver }) => !isOver);
-    if (!this.#isClosed) this.#queue.unshift(...again);
-    else for (const pending of again) settle(pending, () => pending.reject(closedError()));
-    // This needs a real pause. #change() would return at once, because the refusal itself counts as a change.
-    await this.#within(RETRY_MS, undefined);
+    const retries = batch.filter(({ isSettled }) => !isSettled);
+    if (!this.#isClosed) this.#queue.unshift(...retries);
+    else for (const pending of retries) settle(pending, () => pending.reject(closedError()));
+    // This needs a real delay. #waitForChange() would return at once, because the rejection itself counts as
+    // a change.
+    await this.#waitAtMost(RETRY_MS, undefined);
   }
 
-  /** Resolves once something may have changed. */
-  #change(): Promise<void> {
+  #waitForChange(): Promise<void> {
     return new Promise((resolve) => {
       this.#waiting.push(resolve);
     });
   }
 
-  /** Resolves when `done` does, or after the limit. */
-  async #within(limitMs: number, done: Promise<void> | undefined): Promise<void> {
+  /** Resolves when `done` does, or after the timeout. */
+  async #waitAtMost(timeoutMs: number, done: Promise<void> | undefined): Promise<void> {
     let cancel = (): void => undefined;
-    const over = new Promise<void>((resolve) => {
-      cancel = this.#setup.clock.schedule(limitMs, resolve);
+    const timeout = new Promise<void>((resolve) => {
+      cancel = this.#options.clock.schedule(timeoutMs, resolve);
     });
-    await Promise.race(done === undefined ? [over] : [done, over]);
+    await Promise.race(done === undefined ? [timeout] : [done, timeout]);
     cancel();
   }
 
@@ -173,13 +176,13 @@ export class Controller {
     for (const wake of waiting) wake();
   }
 
-  /** Says why a command has not even been tried. */
-  #unavailable(): TidemarkError {
-    const { running, voters } = this.quorum.census();
+  /** Explains why a command was never attempted. */
+  #unavailableError(): TidemarkError {
+    const { running, voters } = this.quorum.countVoters();
     const needed = Math.floor(voters / 2) + 1;
     let reason = 'earlier changes have not finished in time. Try again later';
     if (running < needed)
-      reason = `the metadata quorum has no leader: ${running} of its ${voters} voters are running, and it needs ${needed}. Restart a broker that has a voter, or call faults.heal() if brokers are cut off, and try again`;
+      reason = `the metadata quorum has no leader: ${running} of its ${voters} voters are running, and it needs ${needed}. Restart a broker that has a voter, or call faults.heal() if brokers are isolated, and try again`;
     else if (this.quorum.leader === undefined)
       reason =
         'the metadata quorum has no leader: its voters have not elected one in time. Try again; if that does not help, check whether brokers hang';
@@ -187,21 +190,19 @@ export class Controller {
   }
 }
 
-/** Whether the whole log is committed in the present term, and applied. */
+/** Whether the whole log is committed in the current term, and applied. */
 function isReady({ applied, node }: Voter): boolean {
   return applied === node.lastIndex && node.termAt(applied) === node.term;
 }
 
-function settle(pending: Pending, respond: () => void): void {
-  pending.isOver = true;
+function settle(pending: PendingCommand, respond: () => void): void {
+  pending.isSettled = true;
   pending.cancel();
   respond();
 }
 
-/**
- * Answers a command. Does nothing if its time limit was over before, because the caller has an answer then.
- */
-function answer(pending: Pending, decision: Decided): void {
+/** Has no effect if the command has already timed out. */
+function complete(pending: PendingCommand, decision: Decided): void {
   settle(pending, () => {
     if (decision.rejection !== undefined) pending.reject(decision.rejection);
     else pending.resolve(decision.result as never);
@@ -211,7 +212,7 @@ function answer(pending: Pending, decision: Decided): void {
 function unknownOutcome(): TidemarkError {
   return new TidemarkError(
     'REQUEST_TIMED_OUT',
-    'It is not known whether the change was made: the metadata quorum lost its leader, or did not answer in time. Check the status, and try again.',
+    'It is not known whether the change was made: the metadata quorum lost its leader, or did not respond in time. Check the status, and try again.',
   );
 }
 
@@ -223,7 +224,7 @@ function closedError(): TidemarkError {
  * Called when the image has advanced. `records` are those of the entry between the two images. They are
  * undefined after a snapshot, when anything may differ.
  */
-type Published = (
+type PublishListener = (
   image: MetadataImage,
   before: MetadataImage,
   records: readonly MetadataRecord[] | undefined,
@@ -232,10 +233,10 @@ type Published = (
 /** The image of everything known to be committed. The first voter that applies an entry advances it. */
 export class PublishedImage {
   #image = emptyImage;
-  readonly #published: Published;
+  readonly #onPublish: PublishListener;
 
-  constructor(published: Published) {
-    this.#published = published;
+  constructor(onPublish: PublishListener) {
+    this.#onPublish = onPublish;
   }
 
   get image(): MetadataImage {
@@ -246,52 +247,52 @@ export class PublishedImage {
     const before = this.#image;
     this.#image = image;
     try {
-      this.#published(image, before, records);
+      this.#onPublish(image, before, records);
     } catch (error) {
-      // An error thrown here would end this voter, and then all others, for a fault that is not theirs.
+      // An error thrown here would stop this voter, and then all others, for a fault that is not theirs.
       throwLater(error);
     }
   }
 }
 
 /**
- * The state machine of a voter: applies committed entries to an image. Voters of one process share the work.
- * Images never change, and an entry of the same index and term has the same past everywhere, so a voter that
- * is behind takes the published image instead of applying the same entries again.
+ * The state machine of a voter: applies committed entries to an image. The voters of one process share the
+ * work. Images are immutable, and an entry with the same index and term has the same history everywhere, so a
+ * lagging voter adopts the published image instead of applying the same entries again.
  */
-export class MetadataMachine implements Machine {
+export class MetadataMachine implements StateMachine {
   readonly #published: PublishedImage;
   #image = emptyImage;
   /** Committed entries that are not in the image yet. They are applied when the image is needed. */
-  #behind: Entry[] = [];
+  #unapplied: Entry[] = [];
 
   constructor(published: PublishedImage) {
     this.#published = published;
   }
 
   get image(): MetadataImage {
-    const last = this.#behind.at(-1);
+    const last = this.#unapplied.at(-1);
     if (last === undefined) return this.#image;
     const { image } = this.#published;
     if (image.offset === last.index && image.term === last.term) this.#image = image;
-    else for (const entry of this.#behind) this.#image = applied(this.#image, entry, recordsIn(entry));
-    this.#behind = [];
+    else for (const entry of this.#unapplied) this.#image = applyEntry(this.#image, entry, recordsIn(entry));
+    this.#unapplied = [];
     return this.#image;
   }
 
   apply(entry: Entry): void {
     const { offset } = this.#published.image;
     if (entry.index <= offset) {
-      this.#behind.push(entry);
+      this.#unapplied.push(entry);
       return;
     }
     const records = recordsIn(entry);
-    this.#image = applied(this.image, entry, records);
+    this.#image = applyEntry(this.image, entry, records);
     this.#published.advance(this.#image, entry.index === offset + 1 ? records : undefined);
   }
 
   install({ data, index, term }: Snapshot): void {
-    this.#behind = [];
+    this.#unapplied = [];
     const records = decodeRecords(data, `the metadata snapshot of entry ${index}`);
     this.#image = apply(emptyImage, records, index, term);
     if (index > this.#published.image.offset) this.#published.advance(this.#image, undefined);
@@ -306,6 +307,6 @@ function recordsIn({ index, kind, data }: Entry): readonly MetadataRecord[] {
   return isProposal(kind) ? decodeRecords(data, `entry ${index} of the metadata log`) : [];
 }
 
-function applied(image: MetadataImage, entry: Entry, records: readonly MetadataRecord[]): MetadataImage {
+function applyEntry(image: MetadataImage, entry: Entry, records: readonly MetadataRecord[]): MetadataImage {
   return apply(image, records, entry.index, entry.term);
 }

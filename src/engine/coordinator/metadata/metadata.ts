@@ -14,25 +14,24 @@ import type { NetworkPartitions } from '../../shared/heartbeat.ts';
 import { Controller } from './controller.ts';
 
 /** How long a start waits for the voters to elect a leader. */
-const START_LIMIT_MS = 10_000;
-/** The pause between two changes of the set of voters, and how long one may take. */
-const SHAPE_PAUSE_MS = 200;
-const SHAPE_LIMIT_MS = 30_000;
-/** How much longer than its broker a leading voter may run, to commit the broker's end. */
-const LAST_DECISION_LIMIT_MS = 1_000;
+const START_TIMEOUT_MS = 10_000;
+/** The delay between two changes to the voter set. */
+const VOTER_CHANGE_DELAY_MS = 200;
+const VOTER_CHANGE_TIMEOUT_MS = 30_000;
+/** How long the Raft leader may outlive its broker, to commit the broker's exit. */
+const LAST_COMMIT_TIMEOUT_MS = 1_000;
 const RETIRE_AFTER_MS = 50;
-/** How often to check whether there is still a quorum. */
-const QUORUM_LOOK_MS = 50;
-const HAND_OVER_LIMIT_MS = 500;
+const QUORUM_POLL_MS = 50;
+const LEADER_TRANSFER_TIMEOUT_MS = 500;
 
-export interface MetadataSetup {
+export interface MetadataOptions {
   readonly clock: Clock;
   readonly random: () => number;
   readonly directory: DataDirectory;
   readonly context: DecisionContext;
-  /** The largest number of voters. */
+  /** The maximum number of voters. */
   readonly voters: number | undefined;
-  /** Which brokers are cut off, and their voters with them. */
+  /** Which brokers are isolated, together with their voters. */
   readonly network: Pick<NetworkPartitions, 'areLinked' | 'isWithCoordinator'>;
 }
 
@@ -44,35 +43,35 @@ type Subscriber = (records: readonly MetadataRecord[], before: MetadataImage) =>
  * directory of its broker, and runs on the main thread.
  */
 export class Metadata {
-  readonly #setup: MetadataSetup;
+  readonly #options: MetadataOptions;
   readonly #controller: Controller;
   readonly #subscribers: Subscriber[] = [];
   /** Maps a broker to its running voter. */
   readonly #voters = new Map<number, OpenedVoter>();
   /** Maps a broker to a promise that resolves when the files of its last voter are closed. */
-  readonly #ending = new Map<number, Promise<void>>();
-  /** Brokers that have ended, but whose voter still leads to commit that. */
+  readonly #stopping = new Map<number, Promise<void>>();
+  /** Brokers that have exited, but whose voter stays the leader in order to commit that. */
   readonly #retiring = new Set<number>();
   readonly #notes: string[] = [];
-  /** Why the first voter could not write its files. */
-  #fault: unknown;
-  #shaping: Promise<void> | undefined;
+  /** The first error of a voter that could not write its files. */
+  #firstError: unknown;
+  #reconciling: Promise<void> | undefined;
   #isClosed = false;
 
-  constructor(setup: MetadataSetup) {
-    const { clock, random, directory, context, network } = setup;
-    this.#setup = setup;
+  constructor(options: MetadataOptions) {
+    const { clock, random, directory, context, network } = options;
+    this.#options = options;
     this.#controller = new Controller({
       clock,
       random,
-      bootstrap: { voters: directory.founders },
+      bootstrap: { voters: directory.initialVoters },
       context,
       isLinked: (one, other) => network.areLinked(one, other),
       isReachable: (id) => network.isWithCoordinator(id),
-      published: (_image, before, records = []) => {
+      onPublish: (_image, before, records = []) => {
         for (const subscriber of this.#subscribers) subscriber(records, before);
       },
-      failed: ({ id }, cause) => this.#voterFailed(id, cause),
+      onFailure: ({ id }, cause) => this.#voterFailed(id, cause),
     });
   }
 
@@ -101,30 +100,29 @@ export class Metadata {
     };
   }
 
-  /** Maps a broker to the last entry in the log of its voter, if that runs. */
+  /** Maps a broker to the last log index of its voter, if that is running. */
   get logEnds(): ReadonlyMap<number, number> {
     const { quorum } = this.#controller;
     return new Map(quorum.members.map(({ id }) => [id, quorum.voter(id)?.node.lastIndex ?? 0]));
   }
 
-  /** Whether enough voters run to commit anything. */
   get hasQuorum(): boolean {
-    const { running, voters } = this.#controller.quorum.census();
+    const { running, voters } = this.#controller.quorum.countVoters();
     return running > voters / 2;
   }
 
   /**
-   * Waits for a change, but only while there is a quorum to decide on it. Without one, the change goes on in
+   * Waits for a change, but only while there is a quorum to commit it. Without one, the change continues in
    * the background.
    */
   async whileQuorum(changed: Promise<void>): Promise<void> {
-    const late = new Error('slow');
+    const timeoutError = new Error('timed out');
     changed.catch(() => undefined);
     for (let isDone = false; !isDone && this.hasQuorum; ) {
-      isDone = await timeLimit(this.#setup.clock, changed, QUORUM_LOOK_MS, () => late).then(
+      isDone = await timeLimit(this.#options.clock, changed, QUORUM_POLL_MS, () => timeoutError).then(
         () => true,
         (error) => {
-          if (error === late) return false;
+          if (error === timeoutError) return false;
           throw error;
         },
       );
@@ -133,75 +131,75 @@ export class Metadata {
 
   /** Starts the voters, and creates the cluster if it is new. Throws if too few voters can be used. */
   async start(): Promise<void> {
-    const { directory } = this.#setup;
-    const damages: string[] = [];
-    const damaged: number[] = [];
+    const { directory } = this.#options;
+    const corruptionMessages: string[] = [];
+    const corruptVoters: number[] = [];
     const { voters, lostVoters } = votersIn(directory);
     for (const broker of voters) {
       try {
         await this.#open(broker);
       } catch (error) {
-        if (!(error instanceof QuorumStoreError) || error.reason !== 'damaged') throw refused(error);
-        damages.push(error.message);
-        damaged.push(broker);
+        if (!(error instanceof QuorumStoreError) || error.reason !== 'damaged') throw unusableError(error);
+        corruptionMessages.push(error.message);
+        corruptVoters.push(broker);
       }
     }
-    // No other voters will come. Nothing was changed yet, so the damaged files can still be restored.
-    if (!this.hasQuorum) throw refused(new Error([...damages, this.#tooFew()].join(' ')));
+    // No other voters will come. Nothing was changed yet, so the corrupt files can still be restored.
+    if (!this.hasQuorum)
+      throw unusableError(new Error([...corruptionMessages, this.#noMajorityMessage()].join(' ')));
     // The other voters have a full copy. The broker gets a new voter, with a new identity.
-    for (const [n, broker] of damaged.entries()) {
+    for (const [n, broker] of corruptVoters.entries()) {
       const aside = await directory.setVoterFilesAside(broker);
       this.#notes.push(
-        `${damages[n]} The files were moved to ${aside}, and broker ${broker} has a new voter.`,
+        `${corruptionMessages[n]} The files were moved to ${aside}, and broker ${broker} has a new voter.`,
       );
     }
-    for (const broker of [...damaged, ...lostVoters]) await this.#open(broker);
+    for (const broker of [...corruptVoters, ...lostVoters]) await this.#open(broker);
     this.#controller.quorum.elect();
     await this.#create(directory.clusterId);
   }
 
-  /** Resolves when the change is committed. A refused command changes nothing. */
-  submit<Each extends Command>(command: Each, limitMs?: number): Promise<ResultOf<Each>> {
-    return this.#controller.submit(command, limitMs);
+  /** Resolves when the change is committed. A rejected command changes nothing. */
+  submit<Each extends Command>(command: Each, timeoutMs?: number): Promise<ResultOf<Each>> {
+    return this.#controller.submit(command, timeoutMs);
   }
 
   /** Resolves when the outcome of every command submitted before is known. */
   async settled(): Promise<void> {
-    // This command changes nothing, because the cluster exists, and it is answered after all others.
-    await this.submit({ type: 'create-cluster', clusterId: this.#setup.directory.clusterId });
+    // This command changes nothing, because the cluster exists, and it completes after all others.
+    await this.submit({ type: 'create-cluster', clusterId: this.#options.directory.clusterId });
   }
 
   /**
-   * Ends the voter of a broker that has ended, unless it is the only one: without it nothing could be
-   * decided. If it is the leading voter and the others can replace it, it first commits that its broker has
-   * ended (`decided`). So the partitions get their new leaders without waiting for an election among the
-   * voters.
+   * Stops the voter of a broker that has exited, unless it is the only voter. If it is the Raft leader and
+   * the others can replace it, it first commits its broker's exit (`decided`), so that the partitions get new
+   * leaders without waiting for a Raft election.
    */
   brokerEnded(broker: number, decided?: Promise<void>): void {
     for (const other of this.#retiring) this.#retire(other);
-    if (this.isAlone(broker)) return;
+    if (this.isOnlyVoter(broker)) return;
     if (decided === undefined || !this.#isReplaceable(broker)) {
       this.#retire(broker);
       return;
     }
     this.#retiring.add(broker);
-    const { clock } = this.#setup;
-    timeLimit(clock, decided, LAST_DECISION_LIMIT_MS, () => new Error('slow'))
+    const { clock } = this.#options;
+    timeLimit(clock, decided, LAST_COMMIT_TIMEOUT_MS, () => new Error('timed out'))
       .catch(() => undefined)
-      .then(() => clock.schedule(RETIRE_AFTER_MS, () => this.#replace(broker)));
+      .then(() => clock.schedule(RETIRE_AFTER_MS, () => this.#transferAndRetire(broker)));
   }
 
   /** Resolves when the files of the broker's voter are closed. */
-  async ended(broker: number): Promise<void> {
-    await this.#replace(broker);
-    await this.#ending.get(broker);
+  async voterStopped(broker: number): Promise<void> {
+    await this.#transferAndRetire(broker);
+    await this.#stopping.get(broker);
   }
 
-  /** Starts the voter of a broker again, with its persisted state. */
-  async brokerReturned(broker: number): Promise<void> {
-    await this.#replace(broker);
+  /** Restarts a broker's voter with its persisted state. */
+  async restartVoter(broker: number): Promise<void> {
+    await this.#transferAndRetire(broker);
     if (this.#voters.has(broker)) return;
-    await this.#ending.get(broker);
+    await this.#stopping.get(broker);
     await this.#open(broker);
     this.elect();
   }
@@ -211,30 +209,28 @@ export class Metadata {
     this.#controller.quorum.elect();
   }
 
-  /** Adds and removes voters in the background, one at a time, until they fit this set of brokers. */
-  shape(brokers: () => readonly number[]): void {
-    this.#shaping ??= this.#shape(brokers).finally(() => {
-      this.#shaping = undefined;
+  /** Adds and removes voters in the background, one at a time, until they match this set of brokers. */
+  reconcileVoters(brokers: () => readonly number[]): void {
+    this.#reconciling ??= this.#reconcile(brokers).finally(() => {
+      this.#reconciling = undefined;
     });
   }
 
-  /**
-   * Removes the voter of a broker that is about to be removed. `brokers` does not name that broker any more.
-   */
-  async withdraw(broker: number, brokers: () => readonly number[]): Promise<void> {
-    const withdrawn = async (): Promise<void> => {
+  /** Removes the voter of a broker that is about to be removed. `brokers` no longer includes that broker. */
+  async removeVoter(broker: number, brokers: () => readonly number[]): Promise<void> {
+    const removed = async (): Promise<void> => {
       do {
-        this.shape(brokers);
-        await this.#shaping;
-        // A change that was under way may have counted on this broker.
+        this.reconcileVoters(brokers);
+        await this.#reconciling;
+        // A change that was in progress may have counted on this broker.
       } while (this.#isVoter(broker) && !this.#isClosed && !brokers().includes(broker));
     };
-    const late = (): TidemarkError =>
+    const timeoutError = (): TidemarkError =>
       new TidemarkError(
         'NOT_CONTROLLER',
-        `Broker ${broker} was not removed: its vote on the metadata could not be given up in time, because too few of the other brokers with a vote are running. Start them, and try again.`,
+        `Broker ${broker} was not removed: it could not leave the metadata quorum in time, because too few of the other voters are running. Start them, and try again.`,
       );
-    await timeLimit(this.#setup.clock, withdrawn(), SHAPE_LIMIT_MS, late);
+    await timeLimit(this.#options.clock, removed(), VOTER_CHANGE_TIMEOUT_MS, timeoutError);
     this.#retire(broker);
   }
 
@@ -242,109 +238,113 @@ export class Metadata {
     return this.#controller.quorum.configuration.voters.some(({ id }) => id === broker);
   }
 
-  /** Says which files are missing, if this broker or the cluster cannot start again without them. */
-  lossFor(broker: number): string | undefined {
-    return this.#setup.directory.lossOf(this.isAlone(broker) ? broker : undefined);
+  /** Describes the missing files, if this broker or the cluster cannot restart without them. */
+  directoryLossFor(broker: number): string | undefined {
+    return this.#options.directory.describeLoss(this.isOnlyVoter(broker) ? broker : undefined);
   }
 
-  /** Ends all voters. Rejects with KAFKA_STORAGE_ERROR if one of them could not persist its final state. */
+  /** Closes all voters. Rejects with KAFKA_STORAGE_ERROR if one of them could not persist its final state. */
   async close(): Promise<void> {
     this.#isClosed = true;
-    const loss = this.#setup.directory.lossOf();
+    const loss = this.#options.directory.describeLoss();
     // The voters must not write either: another cluster may use the directory by now.
     if (loss !== undefined) for (const broker of [...this.#voters.keys()]) this.#retire(broker);
     try {
       await this.#controller.close();
     } catch (cause) {
-      throw cause instanceof DiskError ? unwritten(cause) : cause;
+      throw cause instanceof DiskError ? closeError(cause) : cause;
     } finally {
-      await this.#shaping?.catch(() => undefined);
+      await this.#reconciling?.catch(() => undefined);
     }
     if (loss !== undefined) throw new TidemarkError('KAFKA_STORAGE_ERROR', loss);
   }
 
-  /** Whether this broker has the only vote. */
-  isAlone(broker: number): boolean {
+  isOnlyVoter(broker: number): boolean {
     const { voters = [] } = this.#controller.quorum.leader?.voter.node.configuration ?? {};
     return voters.length === 1 && voters[0].id === broker;
   }
 
-  /** Whether the broker's voter leads, and the others form a majority without it. */
+  /** Whether the broker's voter is the leader, and the others form a majority without it. */
   #isReplaceable(broker: number): boolean {
     const { quorum } = this.#controller;
-    const { running, voters } = quorum.census();
+    const { running, voters } = quorum.countVoters();
     return quorum.leader?.voter.self.id === broker && running - 1 > voters / 2;
   }
 
-  /** Ends the leading voter of a broker that has ended, after another one has taken over. */
-  async #replace(broker: number): Promise<void> {
-    if (this.#retiring.has(broker)) await this.#controller.quorum.handOver(broker, HAND_OVER_LIMIT_MS);
+  /** Stops the voter of an exited broker after transferring the Raft leadership. */
+  async #transferAndRetire(broker: number): Promise<void> {
+    if (this.#retiring.has(broker))
+      await this.#controller.quorum.transferLeadership(broker, LEADER_TRANSFER_TIMEOUT_MS);
     if (this.#retiring.has(broker)) this.#retire(broker);
   }
 
   #retire(broker: number): void {
     this.#retiring.delete(broker);
-    if (this.#voters.delete(broker)) this.#ending.set(broker, this.#controller.quorum.kill(broker));
+    if (this.#voters.delete(broker)) this.#stopping.set(broker, this.#controller.quorum.kill(broker));
   }
 
   async #open(broker: number): Promise<void> {
-    const voter = await this.#setup.directory.openVoterFiles(broker);
+    const voter = await this.#options.directory.openVoterFiles(broker);
     this.#voters.set(broker, voter);
     this.#controller.start(voter);
   }
 
   async #create(clusterId: string): Promise<void> {
     try {
-      await this.submit({ type: 'create-cluster', clusterId }, START_LIMIT_MS);
+      await this.submit({ type: 'create-cluster', clusterId }, START_TIMEOUT_MS);
     } catch (cause) {
       if (!isUndecided(cause)) throw cause;
-      throw refused(
-        this.#fault ?? new Error(`its voters have not elected a leader within ${START_LIMIT_MS} ms.`),
+      throw unusableError(
+        this.#firstError ?? new Error(`its voters have not elected a leader within ${START_TIMEOUT_MS} ms.`),
       );
     }
   }
 
-  #tooFew(): string {
-    const { voters, absent } = this.#controller.quorum.census();
-    return `More than half of its ${voters} voters are needed, and those of brokers ${absent.join(', ')} cannot be used, because their directories are missing, replaced or damaged.`;
+  #noMajorityMessage(): string {
+    const { voters, absent } = this.#controller.quorum.countVoters();
+    return `More than half of its ${voters} voters are needed, and those of brokers ${absent.join(', ')} cannot be used, because their directories are missing, replaced or corrupt.`;
   }
 
-  async #shape(brokers: () => readonly number[]): Promise<void> {
+  async #reconcile(brokers: () => readonly number[]): Promise<void> {
     while (!this.#isClosed) {
       const candidates = brokers().map((id): VoterCandidate => {
         const voter = this.#voters.get(id);
-        return { id, directoryId: voter?.member.directoryId ?? this.#voterOf(id), isUp: voter !== undefined };
+        return {
+          id,
+          directoryId: voter?.member.directoryId ?? this.#voterIdOf(id),
+          isUp: voter !== undefined,
+        };
       });
       const leader = this.#controller.quorum.leader?.voter;
       const { voters } = leader?.node.configuration ?? { voters: [] };
       const change =
-        leader === undefined ? undefined : nextQuorumChange(voters, candidates, this.#setup.voters);
+        leader === undefined ? undefined : nextQuorumChange(voters, candidates, this.#options.voters);
       if (leader !== undefined && change === undefined) return;
       try {
         if (change !== undefined) {
-          await this.#controller.quorum.ask(SHAPE_LIMIT_MS, (voter) =>
+          await this.#controller.quorum.request(VOTER_CHANGE_TIMEOUT_MS, (voter) =>
             'add' in change ? voter.addVoter(change.add) : voter.removeVoter(change.remove),
           );
           continue;
         }
       } catch {
-        // The loop tries again, with the voters as they are then.
+        // The loop retries with the then current voters.
       }
-      await pause(this.#setup.clock, SHAPE_PAUSE_MS);
+      await pause(this.#options.clock, VOTER_CHANGE_DELAY_MS);
     }
   }
 
   /**
-   * Returns the identity of a broker's voter. One that does not run keeps its identity from the
-   * configuration, so that it is not replaced.
+   * Returns the identity of a broker's voter. A voter that is down keeps its identity from the configuration,
+   * so that it is not replaced.
    */
-  #voterOf(broker: number): string {
+  #voterIdOf(broker: number): string {
     const { voters } = this.#controller.quorum.leader?.voter.node.configuration ?? { voters: [] };
     return voters.find(({ id }) => id === broker)?.directoryId ?? '';
   }
 
   #voterFailed(broker: number, cause: unknown): void {
-    this.#fault ??= cause;
+    this.#firstError ??= cause;
     this.#voters.delete(broker);
     this.#notes.push(
       `The voter of broker ${broker} has stopped, because its files could not be written: ${(cause as Error).message}`,
@@ -357,21 +357,21 @@ function votersIn(directory: DataDirectory): Pick<DataDirectory, 'voters' | 'los
     const { voters, lostVoters } = directory;
     return { voters, lostVoters };
   } catch (cause) {
-    throw refused(cause);
+    throw unusableError(cause);
   }
 }
 
-function refused(cause: unknown): TidemarkError {
-  const sentence = (cause as Error).message.replace(/\.?$/, '.');
-  const remedy = cause instanceof DiskError ? helpFor(cause) : 'Restore the directories from a copy';
+function unusableError(cause: unknown): TidemarkError {
+  const message = (cause as Error).message.replace(/\.?$/, '.');
+  const hint = cause instanceof DiskError ? helpFor(cause) : 'Restore the directories from a copy';
   return new TidemarkError(
     'DATA_DIRECTORY_INVALID',
-    `The metadata of the cluster cannot be used: ${sentence} Nothing was changed. ${remedy}, and start again.`,
+    `The metadata of the cluster cannot be used: ${message} Nothing was changed. ${hint}, and start again.`,
     { cause },
   );
 }
 
-function unwritten(cause: DiskError): TidemarkError {
+function closeError(cause: DiskError): TidemarkError {
   return new TidemarkError(
     'KAFKA_STORAGE_ERROR',
     `The cluster is closed, but the final state of its metadata could not be written: ${cause.message}. Check that directory. The next start verifies the files in it.`,

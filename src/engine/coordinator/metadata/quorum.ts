@@ -7,10 +7,9 @@ import {
   type RaftOptions,
 } from '../../core/raft/index.ts';
 import type { Clock } from '../../platform/ports.ts';
-import { type Machine, type Place, ProposalError, Voter, type VoterStore } from './voter.ts';
+import { type LogPosition, ProposalError, type StateMachine, Voter, type VoterStore } from './voter.ts';
 
-/** The pause before the next look for a leader, while a request waits for one. */
-const LEADER_RETRY_MS = 5;
+const LEADER_POLL_MS = 5;
 
 export type QuorumClock = Pick<Clock, 'nowMs' | 'schedule'>;
 
@@ -18,7 +17,7 @@ export interface QuorumSetup {
   readonly clock: QuorumClock;
   readonly random: () => number;
   readonly options?: Partial<RaftOptions>;
-  /** The voters with which the cluster was created. */
+  /** The initial voters. */
   readonly bootstrap: Configuration;
   /** Whether messages between these voters are delivered at the moment. */
   readonly isLinked?: (from: number, to: number) => boolean;
@@ -27,25 +26,25 @@ export interface QuorumSetup {
   /** Sends a message, which then arrives through receive(). Default: it arrives at once. */
   readonly send?: (message: Message) => void;
   /** Entries that a voter applies between two snapshots. */
-  readonly snapshotEveryEntries?: number | undefined;
+  readonly snapshotIntervalEntries?: number | undefined;
   /** Called when the role, term or leader of some voter may have changed. */
-  readonly changed: () => void;
-  /** Called when a voter has ended because it could not persist its state. */
-  readonly failed: (voter: Member, cause: unknown) => void;
+  readonly onChange: () => void;
+  /** Called when a voter has stopped because it could not persist its state. */
+  readonly onFailure: (voter: Member, cause: unknown) => void;
 }
 
-export interface VoterParts<M extends Machine = Machine> {
+export interface VoterParts<M extends StateMachine = StateMachine> {
   readonly member: Member;
   readonly store: VoterStore;
   readonly machine: M;
 }
 
 /** All voters of the metadata log, which run in this thread, and the messages between them. */
-export class Quorum<M extends Machine = Machine> {
+export class Quorum<M extends StateMachine = StateMachine> {
   readonly #setup: QuorumSetup;
   readonly #options: RaftOptions;
   readonly #voters = new Map<number, { readonly voter: Voter; readonly machine: M }>();
-  #cancel: (() => void) | undefined;
+  #cancelTimer: (() => void) | undefined;
   #dueMs = Number.POSITIVE_INFINITY;
   /** When the timer should fire. If it fires much later, this thread was blocked. */
   #expectedMs = Number.POSITIVE_INFINITY;
@@ -65,7 +64,7 @@ export class Quorum<M extends Machine = Machine> {
     try {
       if (this.#isClosed) throw new Error(`voter ${member.id} cannot start, because the quorum is closed`);
       if (this.#voters.has(member.id)) throw new Error(`voter ${member.id} is already running`);
-      this.#voters.set(member.id, { voter: this.#voterOf(parts), machine });
+      this.#voters.set(member.id, { voter: this.#createVoter(parts), machine });
     } catch (error) {
       store.release();
       throw error;
@@ -73,23 +72,23 @@ export class Quorum<M extends Machine = Machine> {
     this.#schedule();
   }
 
-  #voterOf({ member, store, machine }: VoterParts<M>): Voter {
-    const { random, bootstrap, snapshotEveryEntries } = this.#setup;
-    const isFounder = bootstrap.voters.some((voter) => isSameMember(voter, member));
+  #createVoter({ member, store, machine }: VoterParts<M>): Voter {
+    const { random, bootstrap, snapshotIntervalEntries } = this.#setup;
+    const isInitialVoter = bootstrap.voters.some((voter) => isSameMember(voter, member));
     return new Voter({
       self: member,
       store,
       machine,
-      bootstrap: isFounder ? bootstrap : undefined,
+      bootstrap: isInitialVoter ? bootstrap : undefined,
       options: this.#options,
       random,
-      nowMs: () => this.#lookMs(),
+      nowMs: () => this.#readClock(),
       send: this.#setup.send ?? ((message) => this.receive(message)),
-      snapshotEveryEntries,
-      stepped: () => this.#stepped(),
-      failed: (failed, cause) => {
-        this.#lose(failed.self.id);
-        this.#setup.failed(failed.self, cause);
+      snapshotIntervalEntries,
+      onStep: () => this.#handleStep(),
+      onFailure: (failed, cause) => {
+        this.#dropVoter(failed.self.id);
+        this.#setup.onFailure(failed.self, cause);
       },
     });
   }
@@ -103,17 +102,17 @@ export class Quorum<M extends Machine = Machine> {
   }
 
   /**
-   * If this voter leads, lets another one take over, with every change that is under way. Resolves when the
-   * other one leads, or cannot take over in time.
+   * If this voter is the leader, transfers the leadership, with every change in flight. Resolves when another
+   * voter leads, or cannot take over in time.
    */
-  async handOver(id: number, limitMs: number): Promise<void> {
-    const deadlineMs = this.#setup.clock.nowMs() + limitMs;
+  async transferLeadership(id: number, timeoutMs: number): Promise<void> {
+    const deadlineMs = this.#setup.clock.nowMs() + timeoutMs;
     const voter = this.#voters.get(id)?.voter;
-    const heir = this.#longestLog(id);
-    if (voter?.isLeader !== true || heir === undefined) return;
+    const newLeader = this.#longestLog(id);
+    if (voter?.isLeader !== true || newLeader === undefined) return;
     try {
-      await this.#within(deadlineMs, voter.transfer(heir.self.id));
-      await this.#leaderBy(deadlineMs);
+      await this.#withDeadline(deadlineMs, voter.transfer(newLeader.self.id));
+      await this.#waitForLeader(deadlineMs);
     } catch (error) {
       if (!(error instanceof ProposalError)) throw error;
     }
@@ -128,10 +127,10 @@ export class Quorum<M extends Machine = Machine> {
     return best;
   }
 
-  /** Ends a voter as a crash would, and notifies the others. Resolves when its files can be opened again. */
+  /** Stops a voter as a crash would, and notifies the others. Resolves when its files can be opened again. */
   kill(id: number): Promise<void> {
     const ended = this.#voters.get(id)?.voter.kill();
-    this.#lose(id);
+    this.#dropVoter(id);
     return ended ?? Promise.resolve();
   }
 
@@ -145,8 +144,8 @@ export class Quorum<M extends Machine = Machine> {
     return newest?.node.configuration ?? this.#setup.bootstrap;
   }
 
-  /** How many voters there are, how many of them can be reached, and the ids of the others. */
-  census(): { readonly running: number; readonly voters: number; readonly absent: readonly number[] } {
+  /** Counts all voters and the reachable ones, and lists the unreachable ones. */
+  countVoters(): { readonly running: number; readonly voters: number; readonly absent: readonly number[] } {
     const { voters } = this.configuration;
     const isPresent = (each: Member): boolean => {
       const voter = this.#voters.get(each.id)?.voter;
@@ -164,10 +163,7 @@ export class Quorum<M extends Machine = Machine> {
     return [...this.#voters.values()].map(({ voter }) => voter.self);
   }
 
-  /**
-   * The leader, if it can be reached. If several voters believe that they lead, it is the one with the newest
-   * term.
-   */
+  /** The reachable leader. If several voters believe that they lead, it is the one with the highest term. */
   get leader(): { readonly voter: Voter; readonly machine: M } | undefined {
     let found: { voter: Voter; machine: M } | undefined;
     for (const each of this.#voters.values()) {
@@ -185,82 +181,79 @@ export class Quorum<M extends Machine = Machine> {
     return this.#voters.get(id)?.machine;
   }
 
-  /** Waits for a leader, and sends it a request. Rejects with a ProposalError when the time is over. */
-  async ask(limitMs: number, request: (leader: Voter) => Promise<Place>): Promise<Place> {
-    const deadlineMs = this.#setup.clock.nowMs() + limitMs;
+  /** Waits for a leader, and sends it a request. Rejects with a ProposalError on timeout. */
+  async request(timeoutMs: number, send: (leader: Voter) => Promise<LogPosition>): Promise<LogPosition> {
+    const deadlineMs = this.#setup.clock.nowMs() + timeoutMs;
     for (;;) {
-      const leader = await this.#leaderBy(deadlineMs);
+      const leader = await this.#waitForLeader(deadlineMs);
       try {
-        return await this.#within(deadlineMs, request(leader));
+        return await this.#withDeadline(deadlineMs, send(leader));
       } catch (error) {
         const isRetried = error instanceof ProposalError && error.reason === 'NOT_LEADER' && !error.isUnknown;
         if (!isRetried) throw error;
       }
-      await this.#pause(LEADER_RETRY_MS);
+      await this.#sleep(LEADER_POLL_MS);
     }
   }
 
-  /** Delivers a message. It is lost if its voter does not run. */
+  /** Delivers a message, or drops it if its voter is not running. */
   receive(message: Message): void {
     const { from, to } = message;
     if (this.#setup.isLinked?.(from.id, to.id) === false) return;
     this.#voters.get(to.id)?.voter.handle({ kind: 'message', message });
   }
 
-  /** Resolves when all files are closed, and rejects then if one of them could not be closed properly. */
+  /** Resolves when all files are closed. Rejects after that if one of them could not be closed cleanly. */
   async close(): Promise<void> {
     this.#isClosed = true;
-    this.#cancel?.();
-    const closings = await Promise.allSettled([...this.#voters.values()].map(({ voter }) => voter.close()));
+    this.#cancelTimer?.();
+    const results = await Promise.allSettled([...this.#voters.values()].map(({ voter }) => voter.close()));
     this.#voters.clear();
-    for (const closing of closings) if (closing.status === 'rejected') throw closing.reason;
+    for (const result of results) if (result.status === 'rejected') throw result.reason;
   }
 
-  /**
-   * Whether requests can reach this voter. A voter without peers can always be reached: it serves the
-   * coordinator, whatever happens to its broker.
-   */
+  /** A voter without peers is always reachable: it serves the coordinator, whatever happens to its broker. */
   #isReachable({ self, node }: Voter): boolean {
     return node.configuration.voters.length === 1 || this.#setup.isReachable?.(self.id) !== false;
   }
 
-  async #leaderBy(deadlineMs: number): Promise<Voter> {
+  async #waitForLeader(deadlineMs: number): Promise<Voter> {
     for (;;) {
       if (this.#isClosed) throw new ProposalError('SHUTTING_DOWN', false);
       const found = this.leader;
       if (found !== undefined) return found.voter;
       if (this.#setup.clock.nowMs() >= deadlineMs) throw new ProposalError('TIMED_OUT', false);
-      await this.#pause(LEADER_RETRY_MS);
+      await this.#sleep(LEADER_POLL_MS);
     }
   }
 
-  /** Rejects with a ProposalError of unknown outcome when the time is over. */
-  #within(deadlineMs: number, answer: Promise<Place>): Promise<Place> {
+  /** Rejects on timeout with a ProposalError of unknown outcome. */
+  #withDeadline(deadlineMs: number, result: Promise<LogPosition>): Promise<LogPosition> {
     return new Promise((resolve, reject) => {
       const leftMs = Math.max(0, deadlineMs - this.#setup.clock.nowMs());
       const cancel = this.#setup.clock.schedule(leftMs, () => reject(new ProposalError('TIMED_OUT', true)));
-      answer.then(resolve, reject).finally(cancel);
+      result.then(resolve, reject).finally(cancel);
     });
   }
 
-  #pause(delayMs: number): Promise<void> {
+  #sleep(delayMs: number): Promise<void> {
     return new Promise((resolve) => this.#setup.clock.schedule(delayMs, resolve));
   }
 
-  #lose(id: number): void {
+  #dropVoter(id: number): void {
     if (!this.#voters.delete(id)) return;
     for (const { voter } of this.#voters.values()) voter.handle({ kind: 'peer-lost', peer: id });
     // If the voters campaigned by themselves, at the same time, none might win.
     this.elect();
   }
 
-  #stepped(): void {
+  #handleStep(): void {
     this.#schedule();
-    this.#setup.changed();
+    this.#setup.onChange();
   }
 
   /**
-   * Sets one timer for all voters. It also fires at every heartbeat interval, to notice when this thread was
+   * Sets one timer for all voters. It also fires at every heartbeat interval, to detect that this thread was
    * blocked.
    */
   #schedule(): void {
@@ -270,27 +263,27 @@ export class Quorum<M extends Machine = Machine> {
     for (const { voter } of this.#voters.values()) dueMs = Math.min(dueMs, voter.dueMs);
     // A timer that fires too early does no harm: it schedules the next one.
     if (dueMs >= this.#dueMs) return;
-    this.#cancel?.();
+    this.#cancelTimer?.();
     this.#dueMs = dueMs;
     this.#expectedMs = Math.max(dueMs, nowMs);
-    this.#cancel = this.#setup.clock.schedule(this.#expectedMs - nowMs, () => this.#tick());
+    this.#cancelTimer = this.#setup.clock.schedule(this.#expectedMs - nowMs, () => this.#tick());
   }
 
   #tick(): void {
-    const nowMs = this.#lookMs();
+    const nowMs = this.#readClock();
     this.#dueMs = Number.POSITIVE_INFINITY;
     this.#expectedMs = Number.POSITIVE_INFINITY;
-    this.#cancel = undefined;
+    this.#cancelTimer = undefined;
     for (const { voter } of this.#voters.values()) if (voter.dueMs <= nowMs) voter.handle({ kind: 'tick' });
     this.#schedule();
   }
 
   /**
-   * Returns the present time for the voters. If this thread was blocked for long, missing messages say
-   * nothing about the leader. All voters are then notified before they see the new time, so that they do not
-   * call an election. A delay below half an election timeout does not cause one by itself.
+   * Returns the current time for the voters. If this thread was blocked for long, missing messages say
+   * nothing about the leader, so all voters are notified before they see the new time and do not start an
+   * election. A delay below half an election timeout does not cause one by itself.
    */
-  #lookMs(): number {
+  #readClock(): number {
     const nowMs = this.#setup.clock.nowMs();
     if (nowMs - this.#expectedMs <= this.#options.electionTimeoutMs / 2) return nowMs;
     this.#expectedMs = nowMs;

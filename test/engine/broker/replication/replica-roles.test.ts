@@ -34,8 +34,8 @@ function withBroker(
   durability: Durability,
   run: (brokers: Brokers) => Promise<void>,
 ): Promise<void> {
-  const homeOf = () => ({ path, isTemporary: false, wasPowerLost: false });
-  return withBrokers({ count: 1, durability, homeOf }, run);
+  const logDirOf = () => ({ path, isTemporary: false, wasPowerLost: false });
+  return withBrokers({ count: 1, durability, logDirOf }, run);
 }
 
 /** Two attempts. The first leaves a log with a written and a staged batch, the second appends three. */
@@ -74,9 +74,9 @@ for (const durability of ['os', 'fsync'] as const) {
 
 test('a replica whose log is being repaired takes the role that was announced last', () =>
   withDirectory((path) => {
-    const homeOf = (id: number) => ({ path: join(path, `${id}`), isTemporary: false, wasPowerLost: false });
-    for (const id of [1, 2]) mkdirSync(homeOf(id).path);
-    return withBrokers({ count: 2, durability: 'os', homeOf }, async (brokers) => {
+    const logDirOf = (id: number) => ({ path: join(path, `${id}`), isTemporary: false, wasPowerLost: false });
+    for (const id of [1, 2]) mkdirSync(logDirOf(id).path);
+    return withBrokers({ count: 2, durability: 'os', logDirOf }, async (brokers) => {
       const broker = brokers.get(2);
       const { info, ...rest } = attempt(0, true);
       const beginLeading = (epoch: number) => ({ ...info, replicas: [1, 2], isr: [1], epoch });

@@ -30,8 +30,8 @@ async function indexFiles({ config, rounds, batches, valueBytes }: Written): Pro
   const found: number[] = [];
   await withDirectory(async (path) => {
     const clock = new PlayedClock();
-    const homeOf = () => ({ path, isTemporary: false, wasPowerLost: false });
-    await withBrokers({ count: 1, durability: 'os', homeOf, clock }, async (brokers) => {
+    const logDirOf = () => ({ path, isTemporary: false, wasPowerLost: false });
+    await withBrokers({ count: 1, durability: 'os', logDirOf, clock }, async (brokers) => {
       await brokers.get(1).assign([{ ...assigned, config: topicConfig(config), isKept: false }], new Map());
       for (let round = 0; round < rounds; round++) {
         for (let n = 0; n < batches; n++) brokers.append(0, 1, valueBytes);
@@ -67,10 +67,10 @@ test('a few small segments wait for more, and are stored with them', async () =>
 
 test('the producers that a replica took over from its leader survive a kill, even before it has sealed a segment', () =>
   withDirectory(async (path) => {
-    const homeOf = () => ({ path, isTemporary: false, wasPowerLost: false });
+    const logDirOf = () => ({ path, isTemporary: false, wasPowerLost: false });
     const assignment = { ...assigned, config: topicConfig({}) };
     const clock = new PlayedClock();
-    await withBrokers({ count: 1, durability: 'os', homeOf, clock }, async (brokers) => {
+    await withBrokers({ count: 1, durability: 'os', logDirOf, clock }, async (brokers) => {
       await brokers.get(1).assign([{ ...assignment, isKept: false }], new Map());
       const producers = new ProducerStates();
       const batch = { producerId: 7, producerEpoch: 0, firstSequence: 0, baseOffset: 90, nextOffset: 91 };
@@ -80,7 +80,7 @@ test('the producers that a replica took over from its leader survive a kill, eve
       await brokers.settle();
       await keepHouse(clock);
     });
-    await withBrokers({ count: 1, durability: 'os', homeOf }, async (brokers) => {
+    await withBrokers({ count: 1, durability: 'os', logDirOf }, async (brokers) => {
       await brokers.get(1).assign([{ ...assignment, isKept: true }], new Map());
       const { states } = segmentLogOf(brokers.replica(1, 0))?.producers ?? {};
       assert.is(states?.checkSequence(7, 0, 0, 1), 'duplicate');
@@ -90,8 +90,8 @@ test('the producers that a replica took over from its leader survive a kill, eve
 
 test('the producers whose last records are deleted are on the device before the deletion is confirmed', () =>
   withDirectory(async (path) => {
-    const homeOf = () => ({ path, isTemporary: false, wasPowerLost: false });
-    await withBrokers({ count: 1, durability: 'fsync', homeOf }, async (brokers) => {
+    const logDirOf = () => ({ path, isTemporary: false, wasPowerLost: false });
+    await withBrokers({ count: 1, durability: 'fsync', logDirOf }, async (brokers) => {
       await brokers.get(1).assign([{ ...assigned, config: topicConfig({}), isKept: false }], new Map());
       const { log } = brokers.replica(1, 0);
       const producers = new ProducerStates();
@@ -112,8 +112,8 @@ test('the producers whose last records are deleted are on the device before the 
 
 test('a deletion answers what it has deleted, not what a later one deletes meanwhile', () =>
   withDirectory(async (path) => {
-    const homeOf = () => ({ path, isTemporary: false, wasPowerLost: false });
-    await withBrokers({ count: 1, durability: 'os', homeOf }, async (brokers) => {
+    const logDirOf = () => ({ path, isTemporary: false, wasPowerLost: false });
+    await withBrokers({ count: 1, durability: 'os', logDirOf }, async (brokers) => {
       await brokers.get(1).assign([{ ...assigned, config: topicConfig({}), isKept: false }], new Map());
       brokers.append(0, 3);
       await brokers.settle();
@@ -132,10 +132,10 @@ test('a deletion answers what it has deleted, not what a later one deletes meanw
 
 test('records are kept for as long as they should be although the wall clock is set', () =>
   withDirectory(async (path) => {
-    const homeOf = () => ({ path, isTemporary: false, wasPowerLost: false });
+    const logDirOf = () => ({ path, isTemporary: false, wasPowerLost: false });
     const clock = new PlayedClock();
     clock.step(1_700_000_000_000 - clock.nowMs());
-    await withBrokers({ count: 1, durability: 'os', homeOf, clock }, async (brokers) => {
+    await withBrokers({ count: 1, durability: 'os', logDirOf, clock }, async (brokers) => {
       const config = topicConfig({ 'retention.ms': 60_000 });
       await brokers.get(1).assign([{ ...assigned, config, isKept: false }], new Map());
       brokers.append(0, 1);
@@ -163,9 +163,9 @@ test('many small segments are stored, however few bytes they hold', async () => 
 
 test('housekeeping of many logs lets the broker work in between', () =>
   withDirectory(async (path) => {
-    const homeOf = () => ({ path, isTemporary: true, wasPowerLost: false });
+    const logDirOf = () => ({ path, isTemporary: true, wasPowerLost: false });
     const clock = new PlayedClock();
-    await withBrokers({ count: 1, durability: 'os', homeOf, clock }, async (brokers) => {
+    await withBrokers({ count: 1, durability: 'os', logDirOf, clock }, async (brokers) => {
       const partitions = Array.from({ length: 100 }, (_, id) => ({
         info: { ...assigned.info, id, partition: id },
         topicId: assigned.topicId,
@@ -185,9 +185,9 @@ test('housekeeping of many logs lets the broker work in between', () =>
 
 test('storing many segments of one log lets the broker work in between', () =>
   withDirectory(async (path) => {
-    const homeOf = () => ({ path, isTemporary: false, wasPowerLost: false });
+    const logDirOf = () => ({ path, isTemporary: false, wasPowerLost: false });
     const clock = new PlayedClock();
-    await withBrokers({ count: 1, durability: 'os', homeOf, clock }, async (brokers) => {
+    await withBrokers({ count: 1, durability: 'os', logDirOf, clock }, async (brokers) => {
       const config = topicConfig({ 'segment.bytes': 16_384, 'retention.bytes': -1 });
       await brokers.get(1).assign([{ ...assigned, config, isKept: false }], new Map());
       for (let n = 0; n < 120; n++) brokers.append(0, 1, 15_000);

@@ -31,8 +31,8 @@ interface Scene {
 async function withScrubber(run: (scene: Scene) => Promise<void>): Promise<void> {
   await withDirectory(async (path) => {
     const clock = new PlayedClock();
-    const homeOf = () => ({ path, isTemporary: false, wasPowerLost: false });
-    await withBrokers({ count: 1, durability: 'os', homeOf, clock }, async (brokers) => {
+    const logDirOf = () => ({ path, isTemporary: false, wasPowerLost: false });
+    await withBrokers({ count: 1, durability: 'os', logDirOf, clock }, async (brokers) => {
       const info = { id: 0, topic: 't', partition: 0, replicas: [1], isr: [1], leader: 1, epoch: 0 };
       const config = topicConfig({ 'segment.bytes': 16_384 });
       const assigned = { info, topicId: 'AAAAAAAAAAAAAAAAAAAAAA', config, isKept: false };

@@ -99,11 +99,11 @@ function isWhole(found: Buffer, written: Buffer, hiddenMax: number): boolean {
 test('no file beside the segments keeps a record from being read, whatever has become of it', () =>
   withDirectory(async (path) => {
     const clock = new PlayedClock();
-    const homeOf = () => ({ path, isTemporary: false, wasPowerLost: false });
+    const logDirOf = () => ({ path, isTemporary: false, wasPowerLost: false });
     let older = new Map<string, Buffer>();
     let killed = new Map<string, Buffer>();
     let written = Buffer.alloc(0) as Buffer;
-    await withBrokers({ count: 1, durability: 'os', homeOf, clock }, async (brokers) => {
+    await withBrokers({ count: 1, durability: 'os', logDirOf, clock }, async (brokers) => {
       const broker = brokers.get(1);
       await broker.assign([assignment], new Map());
       for (let epoch = 1; epoch <= EPOCHS; epoch++) {

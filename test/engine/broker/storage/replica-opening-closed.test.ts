@@ -46,11 +46,11 @@ function assignment(partition: number, isKept: boolean, topicId = TOPIC_ID): Par
   return { info: { ...info, epoch: isKept ? 1 : 0 }, config, topicId, isKept };
 }
 
-const homeOf = (path: string) => ({ path, isTemporary: false, wasPowerLost: false });
+const logDirOf = (path: string) => ({ path, isTemporary: false, wasPowerLost: false });
 
 /** Runs a broker with three partitions, of which the first two get records, and closes it. */
 async function runBroker(path: string, isKept = false): Promise<void> {
-  await withBrokers({ count: 1, durability: 'os', homeOf: () => homeOf(path) }, async (brokers) => {
+  await withBrokers({ count: 1, durability: 'os', logDirOf: () => logDirOf(path) }, async (brokers) => {
     const broker = brokers.get(1);
     await broker.assign(
       [0, 1, 2].map((partition) => assignment(partition, isKept)),
@@ -73,7 +73,7 @@ interface Start {
 
 async function open(path: string, partition = 0, topicId = TOPIC_ID): Promise<Start> {
   const opening = new ReplicaOpening(
-    { id: 1, durability: 'os', home: homeOf(path) },
+    { id: 1, durability: 'os', home: logDirOf(path) },
     threadEnvironment,
     () => {},
     undefined,
@@ -187,7 +187,7 @@ for (const [what, touch] of Object.entries(touches)) {
       await runBroker(path);
       touch(path);
       const opening = new ReplicaOpening(
-        { id: 1, durability: 'os', home: homeOf(path) },
+        { id: 1, durability: 'os', home: logDirOf(path) },
         threadEnvironment,
         () => {},
         undefined,

@@ -22,7 +22,7 @@ function codeOf(error: unknown): string {
 interface Beginning {
   readonly disks?: readonly Disk[];
   readonly directoryIds?: readonly string[];
-  readonly snapshotEveryEntries?: number;
+  readonly snapshotIntervalEntries?: number;
   readonly mayLoseUrgent?: boolean;
 }
 
@@ -46,7 +46,7 @@ class TestController {
   listen: () => void = () => undefined;
 
   constructor(voters: number, beginning: Beginning = {}) {
-    const { disks = [], directoryIds = [], snapshotEveryEntries, mayLoseUrgent = false } = beginning;
+    const { disks = [], directoryIds = [], snapshotIntervalEntries, mayLoseUrgent = false } = beginning;
     this.#mayLoseUrgent = mayLoseUrgent;
     const draw = seededRandom(3);
     this.disks = Array.from({ length: voters }, (_, n) => disks[n] ?? new MemoryDisk());
@@ -56,8 +56,8 @@ class TestController {
       random: () => draw(1 << 20) / (1 << 20),
       bootstrap: { voters: this.#directoryIds.map((directoryId, n) => ({ id: n + 1, directoryId })) },
       isLinked: () => this.isLinked(),
-      snapshotEveryEntries,
-      failed: (_voter, cause) => {
+      snapshotIntervalEntries,
+      onFailure: (_voter, cause) => {
         throw cause;
       },
       context: {
@@ -69,7 +69,7 @@ class TestController {
         newUuid,
         defaults: topicDefaults('os'),
       },
-      published: ({ offset }, _before, records) => {
+      onPublish: ({ offset }, _before, records) => {
         this.published.push({ offset, records: records?.length });
         this.listen();
       },
@@ -266,7 +266,7 @@ test('after an unknown outcome, only commands before the first change get an ans
 test('a change that is committed after its timeout does not disturb the next one', async () => {
   const disk = new FaultyDisk();
   const test = await (
-    await new TestController(1, { disks: [disk], snapshotEveryEntries: 5 }).start()
+    await new TestController(1, { disks: [disk], snapshotIntervalEntries: 5 }).start()
   ).startCluster();
   const voter = test.controller.quorum.voter(1);
   for (let n = 0; (voter?.applied ?? 0) - (voter?.node.snapshotIndex ?? 0) < 4; n++)

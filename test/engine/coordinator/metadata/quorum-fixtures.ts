@@ -6,7 +6,7 @@ import {
   type QuorumClock,
   type QuorumSetup,
 } from '../../../../src/engine/coordinator/metadata/quorum.ts';
-import type { Machine } from '../../../../src/engine/coordinator/metadata/voter.ts';
+import type { StateMachine } from '../../../../src/engine/coordinator/metadata/voter.ts';
 import type { Entry, Member, Snapshot } from '../../../../src/engine/core/raft/index.ts';
 import type { Disk } from '../../../../src/engine/log/files/disk.ts';
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
@@ -57,7 +57,7 @@ export function settled(): Promise<void> {
 }
 
 /** The texts of all data entries, in order. */
-export class TestMachine implements Machine {
+export class TestMachine implements StateMachine {
   texts: string[] = [];
 
   apply({ kind, data }: Entry): void {
@@ -89,8 +89,8 @@ export class TestQuorum {
       random: () => draw(1 << 20) / (1 << 20),
       bootstrap: { voters: this.#voters },
       isLinked: (from, to) => this.isLinked(from, to),
-      changed: () => undefined,
-      failed: ({ id }, cause) => this.failures.push({ id, cause }),
+      onChange: () => undefined,
+      onFailure: ({ id }, cause) => this.failures.push({ id, cause }),
       ...setup,
     });
   }
@@ -118,7 +118,7 @@ export class TestQuorum {
   }
 
   propose(text: string, limitMs = 5_000): Promise<unknown> {
-    return this.quorum.ask(limitMs, (leader) => leader.propose(Buffer.from(text)));
+    return this.quorum.request(limitMs, (leader) => leader.propose(Buffer.from(text)));
   }
 
   texts(id: number): string[] {

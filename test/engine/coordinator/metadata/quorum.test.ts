@@ -72,7 +72,7 @@ test('when a leader hands over, the proposal that is under way is committed', as
   const before = test.propose('before');
   await test.clock.pass(1_000);
   test.isLinked = () => true;
-  const handedOver = test.quorum.handOver(first, ELECTION_MS);
+  const handedOver = test.quorum.transferLeadership(first, ELECTION_MS);
   await test.clock.pass(ELECTION_MS);
   await Promise.all([before, handedOver]);
   assert.is.not(test.leaderId, first);
@@ -302,10 +302,10 @@ test('a voter with a new directory has no vote until it is added, and gets a sna
   await test.clock.pass(1_000);
   await proposed;
   assert.equal(test.texts(lost), [], 'a directory without a vote gets no entries');
-  const removed = test.quorum.ask(5_000, (leader) => leader.removeVoter(test.member(lost)));
+  const removed = test.quorum.request(5_000, (leader) => leader.removeVoter(test.member(lost)));
   await test.clock.pass(1_000);
   await removed;
-  const added = test.quorum.ask(5_000, (leader) => leader.addVoter(fresh));
+  const added = test.quorum.request(5_000, (leader) => leader.addVoter(fresh));
   await test.clock.pass(2_000);
   await added;
   assert.equal(test.texts(lost), ['without it']);
@@ -318,7 +318,7 @@ test('a leader steps down when its only other voter is known to be dead', async 
   const leader = test.leaderId as number;
   const [dead, leaving] = [1, 2, 3].filter((id) => id !== leader);
   void test.quorum.kill(dead);
-  const removed = refusalOf(test.quorum.ask(1_500, (voter) => voter.removeVoter(test.member(leaving))));
+  const removed = refusalOf(test.quorum.request(1_500, (voter) => voter.removeVoter(test.member(leaving))));
   await test.clock.pass(2_000);
   assert.ok((await removed).isUnknown);
   assert.is(test.leaderId, undefined);

@@ -62,8 +62,8 @@ class TestVoter {
       random: () => 0.5,
       nowMs: () => this.nowMs,
       send: (message) => this.sent.push(message),
-      stepped: () => undefined,
-      failed: (_voter, cause) => this.failures.push(cause),
+      onStep: () => undefined,
+      onFailure: (_voter, cause) => this.failures.push(cause),
       ...setup,
     });
   }
@@ -242,10 +242,10 @@ test('a disk that fails under a killed voter is not reported', async () => {
 test('an error of a callback surfaces as uncaught, and the voter goes on', async () => {
   let isFaulty = false;
   const test = await new TestVoter([1], {
-    stepped: () => {
+    onStep: () => {
       if (isFaulty) throw new Error('stepped');
     },
-    failed: () => {
+    onFailure: () => {
       throw new Error('failed');
     },
   }).lead();

@@ -42,7 +42,7 @@ export class Deletions implements Observer {
     const { offset = 0 } = this.#last.get(partition) ?? {};
     for (const { id, broker } of this.#world.brokers()) {
       const replica = broker.replicas[partition];
-      if (replica?.state !== 'online' || !isr.includes(id) || this.#world.isExcused(id, partition)) continue;
+      if (replica?.state !== 'online' || !isr.includes(id) || this.#world.mayFail(id, partition)) continue;
       if (replica.log.logStart < offset)
         this.#fail(partition, `broker ${id} is in sync with a log that begins at ${replica.log.logStart}`);
     }

@@ -14,7 +14,7 @@ export class InSyncHasAll implements Observer {
     const { canon } = this.#world;
     const end = canon.endOf(id);
     for (const view of this.#world.brokers()) {
-      if (!isr.includes(view.id) || this.#world.isExcused(view.id, id)) continue;
+      if (!isr.includes(view.id) || this.#world.mayFail(view.id, id)) continue;
       const replica = view.broker.replicas[id];
       // A broker that still opens its logs is checked later.
       if (replica === undefined || replica.state !== 'online') continue;
