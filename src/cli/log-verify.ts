@@ -4,7 +4,7 @@ import { TidemarkError } from '../engine/common/errors.ts';
 import type { MetadataImage } from '../engine/core/metadata/image.ts';
 import { CLUSTER_FILE } from '../engine/data-directory/cluster-file.ts';
 import { lockHolder } from '../engine/data-directory/directory-lock.ts';
-import { readMetadata } from '../engine/data-directory/metadata-reading.ts';
+import { readMetadata } from '../engine/data-directory/metadata-reader.ts';
 import {
   type InspectedPartition,
   inspectBrokerFiles,

@@ -7,7 +7,7 @@ import { clientOf, openSession } from '../cluster/client/open.ts';
 import { TidemarkError } from '../engine/common/errors.ts';
 import type { ClusterStatus, Processes } from '../engine/common/status-types.ts';
 import { CLUSTER_FILE } from '../engine/data-directory/cluster-file.ts';
-import { guarded, holdsCluster, isDirectory } from '../engine/data-directory/place.ts';
+import { guarded, holdsCluster, isDirectory } from '../engine/data-directory/directory-layout.ts';
 import {
   type ClusterDescription,
   describeCluster,

@@ -1,7 +1,7 @@
 import { show, TidemarkError } from '../engine/common/errors.ts';
+import type { ClusterReader, Labels } from './cluster-reader.ts';
 import { metricFamilies } from './metric-families.ts';
 import type { MetricFamily, Sample } from './metric-family.ts';
-import type { ClusterReader, Labels } from './reading.ts';
 import { RecentCounts } from './recent-counts.ts';
 
 /** The Content-Type of metricsText(). */

@@ -4,8 +4,8 @@ import type { Processes } from '../engine/common/status-types.ts';
 import type { PartitionInfo } from '../engine/common/types.ts';
 import type { BrokerHandle } from '../engine/coordinator/broker-handle.ts';
 import type { Coordinator } from '../engine/coordinator/coordinator.ts';
+import type { ClusterReading, GroupReading } from './cluster-reader.ts';
 import { countOf } from './event-log.ts';
-import type { ClusterReading, GroupReading } from './reading.ts';
 
 export interface HealthAnswer {
   readonly ok: boolean;

@@ -1,5 +1,13 @@
 // All Prometheus metrics. Those that Kafka also has use the names that dashboards know: the JMX exporter's
 // for brokers, and kafka_exporter's for partitions and groups.
+
+import {
+  type BrokerReading,
+  type ClusterReading,
+  lagOf,
+  largestLag,
+  type PartitionReading,
+} from './cluster-reader.ts';
 import type { MetricFamily } from './metric-family.ts';
 import {
   brokerMetric,
@@ -10,13 +18,6 @@ import {
   replicaMetric,
   topicMetric,
 } from './metric-family.ts';
-import {
-  type BrokerReading,
-  type ClusterReading,
-  lagOf,
-  largestLag,
-  type PartitionReading,
-} from './reading.ts';
 
 export const metricFamilies: readonly MetricFamily[] = [
   clusterMetric(

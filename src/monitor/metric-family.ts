@@ -1,5 +1,5 @@
 import { bucketEnd, percentiles } from '../engine/shared/metrics.ts';
-import type { BrokerReading, ClusterReading, Labels, PartitionReading } from './reading.ts';
+import type { BrokerReading, ClusterReading, Labels, PartitionReading } from './cluster-reader.ts';
 import type { RecentCounts } from './recent-counts.ts';
 
 export interface Sample {

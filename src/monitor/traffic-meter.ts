@@ -5,7 +5,7 @@ import {
   type ClusterReading,
   type GroupReading,
   largestLag,
-} from './reading.ts';
+} from './cluster-reader.ts';
 import { RecentCounts } from './recent-counts.ts';
 
 /** Rates per second, since the meter was last read. */

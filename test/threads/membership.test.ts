@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { readMetadata } from '../../src/engine/data-directory/metadata-reading.ts';
+import { readMetadata } from '../../src/engine/data-directory/metadata-reader.ts';
 import { Cluster, connect } from '../../src/index.ts';
 import { assertRefused } from '../engine/client/refusals.ts';
 import { assertReplicated, numbered, partitionOf, until, withCluster } from './fixtures.ts';

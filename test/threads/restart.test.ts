@@ -4,7 +4,7 @@ import { dirname, join } from 'node:path';
 import type { Worker } from 'node:worker_threads';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { readMetadata } from '../../src/engine/data-directory/metadata-reading.ts';
+import { readMetadata } from '../../src/engine/data-directory/metadata-reader.ts';
 import { Cluster, type ClusterOptions, connect } from '../../src/index.ts';
 import { assertRefused } from '../engine/client/refusals.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';

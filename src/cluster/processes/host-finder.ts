@@ -13,6 +13,11 @@ import {
   requireAccess,
 } from '../../engine/data-directory/data-directory.ts';
 import {
+  directoryError,
+  invalidDirectoryError,
+  isDirectory,
+} from '../../engine/data-directory/directory-layout.ts';
+import {
   connectToHolder,
   describeHolder,
   type HolderConnection,
@@ -22,7 +27,6 @@ import {
 } from '../../engine/data-directory/directory-lock.ts';
 import { readSettings } from '../../engine/data-directory/host-settings.ts';
 import { isElsewhere } from '../../engine/data-directory/lock-holder.ts';
-import { directoryError, invalidDirectoryError, isDirectory } from '../../engine/data-directory/place.ts';
 import { systemClock } from '../../engine/platform/clock.ts';
 import { newUuid } from '../../engine/platform/random.ts';
 import { pause, timeLimit } from '../../engine/platform/timers.ts';

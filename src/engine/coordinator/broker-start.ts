@@ -8,9 +8,9 @@ import type { BrokerAvailability } from './broker-availability.ts';
 import type { BrokerHandle } from './broker-handle.ts';
 import type { BrokerRegistry } from './broker-registry.ts';
 import type { ClusterListener } from './cluster-listener.ts';
+import { leaderlessReason } from './cluster-start.ts';
 import type { Metadata } from './metadata/metadata.ts';
 import type { PartitionChanges } from './partition-changes.ts';
-import { leaderlessReason } from './reopening.ts';
 import type { TopicRegistry } from './topic-registry.ts';
 
 const REGISTER_ATTEMPT_TIMEOUT_MS = 1_000;

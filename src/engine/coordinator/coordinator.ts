@@ -37,14 +37,14 @@ import type { BrokerHandle } from './broker-handle.ts';
 import { BrokerLifecycle } from './broker-lifecycle.ts';
 import { BrokerRegistry } from './broker-registry.ts';
 import type { ClusterListener } from './cluster-listener.ts';
-import { CorruptionReports } from './damage-reports.ts';
+import { recoveryReportsOf, reopenTopics } from './cluster-start.ts';
+import { CorruptionReports } from './corruption-reports.ts';
 import type { ClusterEnvironment } from './environment.ts';
 import { IsrChanges } from './isr-changes.ts';
 import { Metadata } from './metadata/metadata.ts';
 import { PartitionChanges, ReplicaMoves } from './partition-changes.ts';
 import { Reassignments } from './reassignments.ts';
-import { Rebalancer } from './rebalancing.ts';
-import { recoveryReportsOf, reopenTopics } from './reopening.ts';
+import { Rebalancer } from './rebalancer.ts';
 import { TopicChanges, TopicProvisioner } from './topic-changes.ts';
 import { type KnownTopic, TopicRegistry } from './topic-registry.ts';
 

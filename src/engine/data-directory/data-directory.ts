@@ -25,7 +25,6 @@ import { isAlive, type ProcessIdentity, thisProcess } from '../platform/process-
 import { newUuid } from '../platform/random.ts';
 import type { BrokerHome } from '../shared/control-messages.ts';
 import { CLUSTER_FILE, type ClusterFile, decodeClusterFile, writeClusterFile } from './cluster-file.ts';
-import { DirectoryLock, type HostSocket, isLockFile } from './directory-lock.ts';
 import {
   brokerName,
   type DirectoryLayout,
@@ -38,7 +37,8 @@ import {
   layoutAt,
   makeDirectory,
   wasShutDownCleanly,
-} from './place.ts';
+} from './directory-layout.ts';
+import { DirectoryLock, type HostSocket, isLockFile } from './directory-lock.ts';
 import {
   createVoterFiles,
   hasVoterFiles,

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { isPlainObject } from '../common/errors.ts';
 import { writeFileAtomically } from './cluster-file.ts';
 import { readIfExists } from './data-directory.ts';
-import { guarded, invalidDirectoryError } from './place.ts';
+import { guarded, invalidDirectoryError } from './directory-layout.ts';
 
 const SETTINGS_FILE = 'settings.json';
 

@@ -9,7 +9,7 @@ import { join } from 'node:path';
 import { createSecureContext } from 'node:tls';
 import { TidemarkError } from '../../engine/common/errors.ts';
 import { sinceEpochMs } from '../../engine/common/wall-time.ts';
-import { guarded } from '../../engine/data-directory/place.ts';
+import { guarded } from '../../engine/data-directory/directory-layout.ts';
 import { wallClock } from '../../engine/platform/clock.ts';
 import { isPem, readPem } from '../../engine/platform/pem.ts';
 import { newUuid } from '../../engine/platform/random.ts';

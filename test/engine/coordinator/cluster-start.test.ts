@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { leaderlessReason } from '../../../src/engine/coordinator/reopening.ts';
+import { leaderlessReason } from '../../../src/engine/coordinator/cluster-start.ts';
 import type { OpenedReplica } from '../../../src/engine/shared/control-messages.ts';
 import { TestCluster } from '../core/metadata/fixtures.ts';
 

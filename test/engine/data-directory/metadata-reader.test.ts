@@ -4,7 +4,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { MetadataImage } from '../../../src/engine/core/metadata/image.ts';
 import { type DataDirectory, openDataDirectory } from '../../../src/engine/data-directory/data-directory.ts';
-import { readMetadata } from '../../../src/engine/data-directory/metadata-reading.ts';
+import { readMetadata } from '../../../src/engine/data-directory/metadata-reader.ts';
 import { QUORUM_DIRECTORY } from '../../../src/engine/log/quorum-store.ts';
 import { assertRefused } from '../client/refusals.ts';
 import { withDirectory } from './directory-fixtures.ts';

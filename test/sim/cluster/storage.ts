@@ -1,7 +1,7 @@
 // The disks of a simulated cluster, which outlive its brokers, and their faults.
 import type { Member } from '../../../src/engine/core/raft/index.ts';
 import { DataDirectory } from '../../../src/engine/data-directory/data-directory.ts';
-import type { DirectoryLayout } from '../../../src/engine/data-directory/place.ts';
+import type { DirectoryLayout } from '../../../src/engine/data-directory/directory-layout.ts';
 import { createVoterFiles } from '../../../src/engine/data-directory/voter-files.ts';
 import type { Disk } from '../../../src/engine/log/files/disk.ts';
 import { MemoryDisk } from '../../../src/engine/log/files/memory-disk.ts';
