@@ -37,7 +37,7 @@ import type { TopicAnswer } from '../engine/shared/client-messages.ts';
 import type { ClusterView, CredentialRequest } from '../engine/shared/control-messages.ts';
 import type { Consumer } from '../groups/client/consumer.ts';
 import type { ConsumerOptions } from '../groups/client/consumer-options.ts';
-import { asksForCertificate, isLoopback, type ListenSettings } from '../kafka/main/listen-options.ts';
+import { isLoopback, type ListenSettings, requiresClientCertificate } from '../kafka/main/listen-options.ts';
 import { Listeners } from '../kafka/main/listeners.ts';
 import type { ClusterEvents } from '../monitor/changes.ts';
 import { type Health, type HealthOptions, healthOf, type ProblemsOptions } from '../monitor/health.ts';
@@ -166,7 +166,8 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     if (http === undefined) return Cluster.#start(options, openDirectory);
     const { HttpServer } = await import('../console/http-server.ts');
     // The page may need the certificate of the brokers, which exists once they listen.
-    const isSecure = listen?.tls !== undefined && (!isLoopback(http.host) || asksForCertificate(listen));
+    const isSecure =
+      listen?.tls !== undefined && (!isLoopback(http.host) || requiresClientCertificate(listen));
     let server = isSecure ? undefined : await HttpServer.listen(http, listen?.advertisedHost, isRef);
     let cluster: Cluster | undefined;
     try {
@@ -408,7 +409,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     const { HttpLogin } = await import('../console/http-login.ts');
     const login = new HttpLogin({
       asksForLogin: listen?.users !== undefined,
-      asksForCertificate: listen !== undefined && asksForCertificate(listen),
+      asksForCertificate: listen !== undefined && requiresClientCertificate(listen),
       config: this.#config,
       credentialOf: async (user) =>
         (await this.#requests.users()).credentialOf({ user, mechanism: undefined }),
@@ -421,7 +422,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     // With `ref: false` nothing else keeps the process alive meanwhile.
     this.#session.hold();
     try {
-      if (settings.users !== undefined) await (await this.#requests.users()).give(settings.users);
+      if (settings.users !== undefined) await (await this.#requests.users()).configure(settings.users);
       this.#listeners = new Listeners(this.#coordinator, settings, directory);
       await this.#listeners.start();
     } catch (error) {

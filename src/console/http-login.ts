@@ -9,8 +9,8 @@ import { type Acl, CLUSTER_RESOURCE } from '../engine/core/access/acl.ts';
 import { Authorizer, authorizerSettings } from '../engine/core/access/authorizer.ts';
 import { systemClock } from '../engine/platform/clock.ts';
 import { subjectOf } from '../engine/platform/tcp-server.ts';
-import { FAILURE_AFTER_MS, FailedLogins } from '../kafka/security/failed-logins.ts';
-import { isPassword } from '../kafka/security/scram.ts';
+import { FAILURE_DELAY_MS, FailedLogins } from '../kafka/security/failed-logins.ts';
+import { verifyPassword } from '../kafka/security/scram.ts';
 
 /** Browsers send the password with each request. It is checked again after this time. */
 const LOGIN_CACHE_MS = 60_000;
@@ -71,8 +71,8 @@ export class HttpLogin {
     const [user, password] = partsOf(encoded);
     if ((this.#known.get(hash) ?? 0) > beganAtMs) return user;
     const who = `${address} ${user}`;
-    if (user !== undefined && !this.#failures.areTooMany(who, beganAtMs)) {
-      if (await isPassword(await this.#host.credentialOf(user), password)) {
+    if (user !== undefined && !this.#failures.isBlocked(who, beganAtMs)) {
+      if (await verifyPassword(await this.#host.credentialOf(user), password)) {
         if (this.#known.size >= MAX_CACHED_LOGINS) this.#known.clear();
         this.#known.set(hash, beganAtMs + LOGIN_CACHE_MS);
         this.#failures.succeeded(who);
@@ -80,7 +80,7 @@ export class HttpLogin {
       }
       this.#failures.add(who, beganAtMs);
     }
-    const restMs = Math.max(0, beganAtMs + FAILURE_AFTER_MS - systemClock.nowMs());
+    const restMs = Math.max(0, beganAtMs + FAILURE_DELAY_MS - systemClock.nowMs());
     await new Promise<void>((resolve) => systemClock.schedule(restMs, resolve));
     return undefined;
   }

@@ -15,7 +15,7 @@ import type { Listener } from '../../kafka/broker/listener.ts';
 import { queueHandlers } from '../../queue/broker/handlers.ts';
 import { QueueCoordinator } from '../../queue/broker/queue-coordinator.ts';
 import type { RequestHandlers } from '../../rpc/broker/context.ts';
-import { Turns } from '../../rpc/broker/request-parts.ts';
+import { SliceScheduler } from '../../rpc/broker/request-parts.ts';
 import { type Services, serveRequest } from '../../rpc/broker/requests.ts';
 import { MalformedMessageError } from '../../rpc/protocol/schema/reader.ts';
 import { transactionHandlers } from '../../transactions/broker/handlers.ts';
@@ -35,7 +35,7 @@ export class MessageServer implements BrokerExtension, Services {
   readonly transactions: TransactionCoordinator;
   readonly host: BrokerHost;
   readonly handlers: RequestHandlers;
-  readonly turns: Turns;
+  readonly scheduler: SliceScheduler;
   /** Lets a pass follow. */
   readonly #wake: () => void;
   readonly #newUuid: () => string;
@@ -43,7 +43,7 @@ export class MessageServer implements BrokerExtension, Services {
 
   constructor(broker: BrokerHost, settings: MessageSettings, newUuid: () => string, wake: () => void) {
     this.host = broker;
-    this.turns = new Turns(broker.clock);
+    this.scheduler = new SliceScheduler(broker.clock);
     this.#wake = wake;
     this.#newUuid = newUuid;
     this.groups = new GroupCoordinator(broker, settings, newUuid);

@@ -19,5 +19,5 @@ export async function openSession(
 
 export function clientOf(session: TcpSession): Client {
   const admin = new TcpAdmin(session);
-  return new Client(session, (request) => admin.answer(request));
+  return new Client(session, (request) => admin.handle(request));
 }

@@ -69,7 +69,7 @@ export class GroupCoordinator {
 
   /** Like shardOf(), but also returns an error if another broker may already lead the partition. */
   shardToRead(context: Pick<RequestContext, 'partitionFor'>, group: string): GroupShard | GroupError {
-    return this.#shards.toRead(context.partitionFor(OFFSETS_TOPIC, group));
+    return this.#shards.forRead(context.partitionFor(OFFSETS_TOPIC, group));
   }
 
   allShards(): readonly GroupShard[] | GroupError {

@@ -192,7 +192,7 @@ const describeGroupsHandler = (coordinator: GroupCoordinator) =>
       if (typeof shard === 'string') return { groupId, errorCode: errorNumber(shard) };
       const group = shard.classicGroups.get(groupId);
       const authorizedOperations = request.includeAuthorizedOperations
-        ? operationsOn(context.rights, 'group', groupId)
+        ? operationsOn(context.permissions, 'group', groupId)
         : undefined;
       if (group !== undefined) return { groupId, ...describeClassic(group), authorizedOperations };
       const isClassic = !shard.consumerGroups.has(groupId);
@@ -309,7 +309,7 @@ export const consumerGroupHeartbeatHandler = (coordinator: GroupCoordinator) =>
   });
 
 function toHeartbeatRequest(
-  { clientId, client, rights: permissions }: RemoteContext,
+  { clientId, client, permissions }: RemoteContext,
   request: Request,
 ): HeartbeatRequest {
   const { memberEpoch: epoch, instanceId, rackId, rebalanceTimeoutMs, topicPartitions } = request;
@@ -324,7 +324,7 @@ function toHeartbeatRequest(
     rebalanceTimeoutMs: rebalanceTimeoutMs < 0 ? undefined : rebalanceTimeoutMs,
     topics: request.subscribedTopicNames ?? undefined,
     pattern: request.subscribedTopicRegex ?? undefined,
-    mayDescribe: permissions && ((topic) => permissions.may('describe', 'topic', topic)),
+    mayDescribe: permissions && ((topic) => permissions.allows('describe', 'topic', topic)),
     assignor: request.serverAssignor ?? undefined,
     owned: topicPartitions
       ? new Map(topicPartitions.map((each) => [each.topicId, each.partitions]))
@@ -370,7 +370,7 @@ const consumerGroupDescribeHandler = (coordinator: GroupCoordinator) =>
           return {
             ...describeConsumer(group, (topicId) => cluster?.topicById(topicId)?.name),
             authorizedOperations: includeAuthorizedOperations
-              ? operationsOn(context.rights, 'group', groupId)
+              ? operationsOn(context.permissions, 'group', groupId)
               : undefined,
           };
         const errorMessage = 'There is no group with this id in the consumer protocol.';

@@ -99,7 +99,7 @@ const txnOffsetCommitHandler = (coordinator: GroupCoordinator, transactions: Tra
     };
     const shard = coordinator.shardOf(context, groupId);
     if (typeof shard === 'string') respondAll(shard);
-    else commit().catch(context.failed);
+    else commit().catch(context.onError);
   });
 
 /** The memory usage of an offset, excluding its metadata. */
@@ -113,7 +113,7 @@ function throttle(
   group: string,
   offsets: readonly Omit<OffsetRecord, 'kind' | 'group'>[],
 ): void {
-  if (!('holdUp' in client)) return;
+  if (!('mute' in client)) return;
   let bytes = 0;
   for (const { topic, partition, value } of offsets) {
     const before = shard.offsets.committed(group, topic, partition);
@@ -121,7 +121,7 @@ function throttle(
     bytes += Math.max(0, (value?.metadata.length ?? 0) - (before?.metadata.length ?? 0));
   }
   const muteMs = bytes === 0 ? 0 : coordinator.throttleMs(client.clientHost, bytes);
-  if (muteMs > 0) client.holdUp(muteMs);
+  if (muteMs > 0) client.mute(muteMs);
 }
 
 interface RequestedTopic {

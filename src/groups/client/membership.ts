@@ -181,7 +181,7 @@ export class Membership {
         groupInstanceId: instanceId,
       };
       try {
-        const options = { timeoutMs: sessionTimeoutMs, isOver: () => this.#state === 'left' };
+        const options = { timeoutMs: sessionTimeoutMs, isCancelled: () => this.#state === 'left' };
         const { error } = await this.#client.send(heartbeat, request, options);
         if (error !== 'NONE' && generation === this.#generation) this.#interrupt(error);
       } catch {
@@ -216,7 +216,7 @@ export class Membership {
         protocolType: CONSUMER_PROTOCOL,
         protocols: assignors.map(({ name }) => ({ name, metadata: encodeSubscription(name, subscription) })),
       },
-      { timeoutMs: rebalanceTimeoutMs + RESPONSE_MARGIN_MS, isOver: () => this.#isLeaving },
+      { timeoutMs: rebalanceTimeoutMs + RESPONSE_MARGIN_MS, isCancelled: () => this.#isLeaving },
     );
     if (error === 'MEMBER_ID_REQUIRED') {
       this.#memberId = response.memberId;
@@ -245,7 +245,7 @@ export class Membership {
       assignments: isLeader ? await this.#computeAssignments(joined) : [],
     };
     const timeoutMs = this.#options.rebalanceTimeoutMs + RESPONSE_MARGIN_MS;
-    const options = { timeoutMs, isOver: () => this.#isLeaving };
+    const options = { timeoutMs, isCancelled: () => this.#isLeaving };
     const { response, error } = await this.#client.send(syncGroup, request, options);
     if (error === 'NONE') return decodeAssignment(response.assignment);
     this.#handleError(error);

@@ -13,27 +13,26 @@ import { syncGroup } from '../../groups/protocol/groups.ts';
 import type { RemoteClient, RemoteContext, RequestLimits } from '../../rpc/broker/context.ts';
 import type { Api } from '../../rpc/protocol/schema/message.ts';
 import { MalformedMessageError } from '../../rpc/protocol/schema/reader.ts';
-import { FrameError, FrameReader, REQUEST_MIN_BYTES } from '../protocol/frames.ts';
+import { FrameError, FrameReader, MIN_REQUEST_BYTES } from '../protocol/frames.ts';
 import { fetch, produce } from '../protocol/records.ts';
 import { createPartitions, createTopics } from '../protocol/topics.ts';
 import { FetchSession, type SessionUsage } from './api/fetch-session.ts';
 import type { Login } from './api/login.ts';
-import type { Guest } from './guests.ts';
-import type { ReusedBuffers } from './reused-buffers.ts';
+import type { TrackedSocket } from './guests.ts';
+import type { BufferPool } from './reused-buffers.ts';
 
 /**
- * The limit before the login, for a request and for what waits in each direction. Strangers must not fill the
- * memory.
+ * Bounds the memory of unauthenticated clients: the size of a request, and of the buffer in each direction.
  */
-const LOGIN_MAX_BYTES = 64 << 10;
-/** How long a client may take to read its last answers before the connection is destroyed. */
+const MAX_UNAUTHENTICATED_BYTES = 64 << 10;
+/** How long a client may take to read its last responses before the connection is destroyed. */
 const LINGER_MS = 500;
-const HTTP_ANSWER =
+const HTTP_RESPONSE =
   'HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Type: text/plain\r\n\r\nThis port speaks the protocol of Kafka, not HTTP.\n';
 
 /**
- * How many elements a request may have on top of those for existing partitions. Produce and Fetch need few more, and new
- * topics may bring many partitions.
+ * How many elements a request may have in addition to those for existing partitions. Produce and Fetch need
+ * few more, and new topics may bring many partitions.
  */
 const EXTRA_ELEMENTS: ReadonlyMap<number, number> = new Map([
   [produce.key, 3_000],
@@ -42,136 +41,133 @@ const EXTRA_ELEMENTS: ReadonlyMap<number, number> = new Map([
   [createPartitions.key, 40_000],
 ]);
 
-/** Records, and the assignments of a whole group, may be long. */
-const MAY_BE_LONG: ReadonlySet<number> = new Set([produce.key, syncGroup.key]);
+/** Records, and the assignments of a whole group, may be large. */
+const LARGE_REQUEST_APIS: ReadonlySet<number> = new Set([produce.key, syncGroup.key]);
 
 /** The context of handlers that use the client's login, fetch session or buffers. */
 export interface ConnectionContext extends RemoteContext {
   readonly client: Connection;
 }
 
-/** What a connection tells its listener. */
+/** The listener, as a connection sees it. */
 export interface ConnectionOwner {
   readonly cluster: MetadataCache;
-  readonly buffers: ReusedBuffers;
-  /** The connection has requests to take. */
-  hasRequests(connection: Connection): void;
-  /** The connection has answers to send with the next flush(). */
-  hasAnswers(connection: Connection): void;
-  /** The bytes that wait in the connection have changed by this number. */
-  resized(byBytes: number): void;
+  readonly buffers: BufferPool;
+  onRequests(connection: Connection): void;
+  /** The connection has responses to send with the next flush(). */
+  onResponses(connection: Connection): void;
+  onBufferChange(deltaBytes: number): void;
   /** The client has sent something that is not a request. The connection closes itself. */
-  refused(connection: Connection, error: FrameError): void;
-  closed(connection: Connection): void;
+  onFrameError(connection: Connection, error: FrameError): void;
+  onClose(connection: Connection): void;
   schedule(delayMs: number, callback: () => void): () => void;
 }
 
-/** The place of one answer in the order of answers. Undefined until the answer is there. */
+/** Keeps a response's position in the request order. `pieces` is undefined until the response is ready. */
 interface Slot {
   pieces: readonly Buffer[] | undefined;
 }
 
 /**
- * A client's connection: splits what the client sends into requests, and sends the answers in the order of
- * the requests. It stops reading while too much waits in either direction.
+ * A client's connection: splits its bytes into requests, and sends the responses in request order. It stops
+ * reading while too much is buffered in either direction.
  *
- * Each request waits for the answer to the previous one, as clients expect: an OffsetFetch finds what the
- * OffsetCommit before it has written. Only produce requests are served in parallel, because each may wait for
- * the followers.
+ * Each request waits for the response to the previous one, as clients expect: an OffsetFetch sees what the
+ * OffsetCommit before it has written. Only produce requests are served concurrently, because each may wait
+ * for the followers.
  */
 export class Connection implements RemoteClient {
-  /** Cancels the long polls of this client, when its connection ends. */
+  /** Functions that cancel this client's long polls when the connection closes. */
   readonly waits = new Set<() => void>();
   readonly session: FetchSession;
-  /** The client's host, in the form that Kafka uses. */
+  /** In Kafka's format. */
   readonly clientHost: string;
   /** Undefined if the client does not have to log in. */
   login: Login | undefined;
-  /** The place that the connection takes at its port. */
-  guest: Guest | undefined;
+  /** The entry that counts this connection toward the connection limit. */
+  tracked: TrackedSocket | undefined;
   /** The subject of the client's certificate. */
   subject: string | undefined;
-  /** The number of bytes that wait here, in both directions. */
-  heldBytes = 0;
+  /** Both directions together. */
+  bufferedBytes = 0;
   readonly #socket: Socket;
   readonly #owner: ConnectionOwner;
   readonly #frames: FrameReader;
   #requests: Buffer[] = [];
   #requestBytes = 0;
   readonly #slots: Slot[] = [];
-  #unanswered = 0;
+  #inFlight = 0;
   #isProducing = false;
-  /** The size of the answers that wait for earlier ones, or for the next flush(). */
-  #answerBytes = 0;
+  /** The size of the responses that wait for earlier ones, or for the next flush(). */
+  #responseBytes = 0;
   #state: 'open' | 'closing' | 'closed' = 'open';
-  /** The number of delays that are running. */
-  #delays = 0;
+  /** The number of mute() timers that are running. */
+  #mutes = 0;
 
   constructor(
     socket: Socket,
     owner: ConnectionOwner,
-    sessions: SessionUsage = { begun: 0, partitions: 0, positions: 0, waiting: 0 },
+    sessions: SessionUsage = { created: 0, partitions: 0, positions: 0, waiting: 0 },
   ) {
     this.#socket = socket;
     this.#owner = owner;
     this.session = new FetchSession(sessions);
     this.clientHost = `/${socket.remoteAddress ?? ''}`;
-    const take = (frame: Buffer): void => {
+    const onFrame = (frame: Buffer): void => {
       this.#requests.push(frame);
       this.#requestBytes += frame.length;
     };
-    this.#frames = new FrameReader(MAX_REQUEST_BYTES, take, REQUEST_MIN_BYTES, owner.buffers);
+    this.#frames = new FrameReader(MAX_REQUEST_BYTES, onFrame, MIN_REQUEST_BYTES, owner.buffers);
     socket.on('data', (bytes: Buffer) => this.#receive(bytes));
     socket.on('drain', () => {
-      this.#measure();
-      this.#owner.hasRequests(this);
+      this.#updateBufferedBytes();
+      this.#owner.onRequests(this);
     });
     // The 'close' event follows, and is all that matters.
     socket.on('error', () => undefined);
-    socket.on('close', () => this.#closed());
+    socket.on('close', () => this.#onClose());
   }
 
   get cluster(): MetadataCache {
     return this.#owner.cluster;
   }
 
-  /** The client's principal, in the form that Kafka uses. */
   get principal(): string {
     return `User:${this.login?.user ?? this.subject ?? 'ANONYMOUS'}`;
   }
 
-  /** The client has to log in within this time, so that strangers cannot use up the connections. */
+  /** Sets a deadline for the login, so that unauthenticated clients cannot use up the connections. */
   expectLogin(login: Login, withinMs: number): void {
     this.login = login;
     const cancel = this.#owner.schedule(withinMs, () => {
       if (login.user === undefined) this.end();
     });
-    // Without this, the timer would keep the memory of a closed connection.
+    // Otherwise the timer would retain a closed connection.
     this.#socket.once('close', cancel);
   }
 
   /** Returns the next request, or undefined if there is none or it has to wait. */
-  take(): Buffer | undefined {
+  nextRequest(): Buffer | undefined {
     const next = this.#requests[0];
-    if (next === undefined || this.#state === 'closing' || this.#isBehind || this.#delays > 0)
+    if (next === undefined || this.#state === 'closing' || this.#isOutputFull || this.#mutes > 0)
       return undefined;
     const isProduce = isProduceRequest(next);
-    if (this.#unanswered > 0 && !(isProduce && this.#isProducing)) return undefined;
+    if (this.#inFlight > 0 && !(isProduce && this.#isProducing)) return undefined;
     this.#isProducing = isProduce;
     this.#requests.shift();
     this.#requestBytes -= next.length;
-    if (!this.#hasTooMuch && this.#socket.isPaused()) this.#socket.resume();
-    this.#measure();
+    if (!this.#isInputFull && this.#socket.isPaused()) this.#socket.resume();
+    this.#updateBufferedBytes();
     return next;
   }
 
   /** The limits grow with the cluster, so that requests that name only what exists stay far below them. */
   admit(api: Api): RequestLimits {
-    const fault = this.login?.faultOf(api);
-    if (fault !== undefined) throw new MalformedMessageError(fault);
+    const reason = this.login?.rejectionReason(api);
+    if (reason !== undefined) throw new MalformedMessageError(reason);
     const { partitionCount } = this.cluster;
     return {
-      maxBytes: MAY_BE_LONG.has(api.key)
+      maxBytes: LARGE_REQUEST_APIS.has(api.key)
         ? Number.POSITIVE_INFINITY
         : MAX_PLAIN_REQUEST_BYTES + PLAIN_BYTES_PER_PARTITION * partitionCount,
       maxElements:
@@ -181,56 +177,55 @@ export class Connection implements RemoteClient {
 
   /** Returns memory for a large part of a response. It is reused once the response is sent. */
   bufferFor(bytes: number): Buffer {
-    return this.#owner.buffers.take(bytes);
+    return this.#owner.buffers.acquire(bytes);
   }
 
   /** Stops reading requests from this connection for `delayMs`. */
-  holdUp(delayMs: number): void {
-    this.#delays++;
+  mute(delayMs: number): void {
+    this.#mutes++;
     this.#owner.schedule(delayMs, () => {
-      if (--this.#delays === 0) this.#owner.hasRequests(this);
+      if (--this.#mutes === 0) this.#owner.onRequests(this);
     });
   }
 
   /**
-   * Reserves the place of an answer in the order of answers. Call the returned function once, with the
-   * answer.
+   * Reserves a response's position in the request order. Call the returned function once, with the response.
    */
-  expectAnswer(): (pieces: readonly Buffer[]) => void {
+  reserveResponse(): (pieces: readonly Buffer[]) => void {
     const slot: Slot = { pieces: undefined };
     this.#slots.push(slot);
-    this.#unanswered++;
+    this.#inFlight++;
     return (pieces) => {
       slot.pieces = pieces;
-      this.#unanswered--;
-      for (const { length } of pieces) this.#answerBytes += length;
-      this.#measure();
-      if (this.#slots[0] === slot) this.#owner.hasAnswers(this);
+      this.#inFlight--;
+      for (const { length } of pieces) this.#responseBytes += length;
+      this.#updateBufferedBytes();
+      if (this.#slots[0] === slot) this.#owner.onResponses(this);
     };
   }
 
-  /** Sends all answers that do not have to wait for an earlier one, with one system call. */
+  /** Sends all responses that do not have to wait for an earlier one, with one system call. */
   flush(): void {
     this.#socket.cork();
     while (this.#slots[0]?.pieces !== undefined) {
       for (const piece of this.#slots.shift()?.pieces ?? []) {
-        this.#answerBytes -= piece.length;
-        // A write after end() would destroy the socket, and with it what is still to be sent.
+        this.#responseBytes -= piece.length;
+        // A write after end() would destroy the socket, along with its unsent data.
         if (this.#socket.writable) this.#send(piece);
       }
     }
     this.#socket.uncork();
-    this.#measure();
-    if (this.#requests.length > 0) this.#owner.hasRequests(this);
+    this.#updateBufferedBytes();
+    if (this.#requests.length > 0) this.#owner.onRequests(this);
   }
 
   #send(piece: Buffer): void {
     const { buffers } = this.#owner;
-    if (buffers.owns(piece)) this.#socket.write(piece, () => buffers.giveBack(piece));
+    if (buffers.owns(piece)) this.#socket.write(piece, () => buffers.release(piece));
     else this.#socket.write(piece);
   }
 
-  /** Sends the finished answers, and then closes the connection. */
+  /** Sends the finished responses, and then closes the connection. */
   end(last = ''): void {
     if (this.#state !== 'open') return;
     this.#state = 'closing';
@@ -241,79 +236,77 @@ export class Connection implements RemoteClient {
     this.#socket.once('close', cancel);
   }
 
-  /** Closes the connection at once. */
   destroy(): void {
     this.#socket.destroy();
   }
 
-  /** Whether the client has to read answers before it gets more. */
-  get #isBehind(): boolean {
+  /** Whether the client has to read responses before more requests are served. */
+  get #isOutputFull(): boolean {
     return (
       this.#slots.length >= MAX_IN_FLIGHT_REQUESTS ||
-      this.#answerBytes + this.#socket.writableLength >= this.#bufferBytes
+      this.#responseBytes + this.#socket.writableLength >= this.#maxBufferBytes
     );
   }
 
-  get #hasTooMuch(): boolean {
-    return this.#requestBytes >= this.#bufferBytes || this.#requests.length >= MAX_IN_FLIGHT_REQUESTS;
+  get #isInputFull(): boolean {
+    return this.#requestBytes >= this.#maxBufferBytes || this.#requests.length >= MAX_IN_FLIGHT_REQUESTS;
   }
 
-  /** How many bytes may wait in each direction. */
-  get #bufferBytes(): number {
-    return this.isStranger ? LOGIN_MAX_BYTES : CONNECTION_BUFFER_BYTES;
+  /** The limit for each direction. */
+  get #maxBufferBytes(): number {
+    return this.isUnauthenticated ? MAX_UNAUTHENTICATED_BYTES : CONNECTION_BUFFER_BYTES;
   }
 
-  /** Whether the client still has to log in. */
-  get isStranger(): boolean {
+  get isUnauthenticated(): boolean {
     return this.login !== undefined && this.login.user === undefined;
   }
 
   #receive(bytes: Buffer): void {
     if (this.#state !== 'open') return;
-    this.#frames.maxBytes = this.isStranger ? LOGIN_MAX_BYTES : MAX_REQUEST_BYTES;
+    this.#frames.maxBytes = this.isUnauthenticated ? MAX_UNAUTHENTICATED_BYTES : MAX_REQUEST_BYTES;
     try {
       this.#frames.push(bytes);
     } catch (error) {
       if (!(error instanceof FrameError)) throw error;
-      this.#owner.refused(this, error);
-      this.end(error.speaks === 'HTTP' ? HTTP_ANSWER : '');
+      this.#owner.onFrameError(this, error);
+      this.end(error.speaks === 'HTTP' ? HTTP_RESPONSE : '');
       return;
     }
-    if (this.#hasTooMuch) this.#socket.pause();
-    this.#measure();
-    if (this.#requests.length > 0) this.#owner.hasRequests(this);
+    if (this.#isInputFull) this.#socket.pause();
+    this.#updateBufferedBytes();
+    if (this.#requests.length > 0) this.#owner.onRequests(this);
   }
 
-  #measure(): void {
+  #updateBufferedBytes(): void {
     const isClosed = this.#state === 'closed';
-    const heldBytes =
+    const bufferedBytes =
       this.#requestBytes +
-      this.#answerBytes +
-      (isClosed ? 0 : this.#frames.heldBytes + this.#socket.writableLength);
-    const byBytes = heldBytes - this.heldBytes;
-    this.heldBytes = heldBytes;
-    if (byBytes !== 0) this.#owner.resized(byBytes);
+      this.#responseBytes +
+      (isClosed ? 0 : this.#frames.bufferedBytes + this.#socket.writableLength);
+    const deltaBytes = bufferedBytes - this.bufferedBytes;
+    this.bufferedBytes = bufferedBytes;
+    if (deltaBytes !== 0) this.#owner.onBufferChange(deltaBytes);
   }
 
   /**
-   * Still takes the remaining records: a client that wants no acknowledgements may close its connection right
-   * after sending them.
+   * Keeps the remaining produce requests: a client with acks 0 may close its connection right after sending
+   * them.
    */
-  #closed(): void {
+  #onClose(): void {
     const wasOpen = this.#state === 'open';
     this.#state = 'closed';
-    // Cancel the latest first: the end of a session frees records, and a long poll of the same client must
-    // not take them.
+    // Cancel the latest first: the end of a session releases records, and a long poll of the same client must
+    // not acquire them.
     for (const cancel of [...this.waits].reverse()) cancel();
     this.session.close();
     this.session.positions.clear();
-    // A cancelled long poll is never answered, so the records must not wait for it.
+    // A cancelled long poll never responds, so the produce requests must not wait for it.
     this.#isProducing = true;
-    this.#owner.closed(this);
+    this.#owner.onClose(this);
     this.#requests = wasOpen ? this.#requests.filter(isProduceRequest) : [];
     this.#requestBytes = this.#requests.reduce((sum, { length }) => sum + length, 0);
-    this.#measure();
-    if (this.#requests.length > 0) this.#owner.hasRequests(this);
+    this.#updateBufferedBytes();
+    if (this.#requests.length > 0) this.#owner.onRequests(this);
   }
 }
 

@@ -26,36 +26,31 @@ import { FailedLogins } from '../security/failed-logins.ts';
 import { Login, type LoginHost } from './api/login.ts';
 import { remoteHandlers, type SharedServices } from './api/remote-handlers.ts';
 import { Connection, type ConnectionOwner, isProduceRequest } from './connection.ts';
-import { type Guest, Guests } from './guests.ts';
-import { ReusedBuffers } from './reused-buffers.ts';
+import { ConnectionQuotas, type TrackedSocket } from './guests.ts';
+import { BufferPool } from './reused-buffers.ts';
 
-/** How long a client may stay connected without a login. */
-const LOGIN_WITHIN_MS = 30_000;
-/**
- * Serves clients in other processes. It takes their requests in the broker's passes, as ClientLink does for
- * threads.
- */
+const LOGIN_TIMEOUT_MS = 30_000;
+/** Serves remote clients. It handles their requests in the broker loop, as ClientLink does for threads. */
 export class Listener implements ClientConnection, ConnectionOwner {
   /** The broker counts all sockets together as one client. */
   readonly client = CONNECTION_NUMBERS.listener;
-  readonly buffers = new ReusedBuffers();
+  readonly buffers = new BufferPool();
   readonly #broker: BrokerHost;
   readonly #services: Services;
   readonly cluster: BrokerMetadataCache;
   readonly #newNonce: () => string;
-  /** Wakes the thread for a pass. */
+  /** Schedules an iteration of the broker loop. */
   readonly #wake: () => void;
   #server: TcpServer | undefined;
-  #guests: Guests | undefined;
+  #quotas: ConnectionQuotas | undefined;
   readonly #connections = new Set<Connection>();
-  readonly #sessions = { begun: 0, partitions: 0, positions: 0, waiting: 0 };
-  /** The number of bytes that wait in all connections. */
-  #heldBytes = 0;
-  /** Connections that may have requests to take. */
+  readonly #sessions = { created: 0, partitions: 0, positions: 0, waiting: 0 };
+  /** All connections together. */
+  #bufferedBytes = 0;
+  /** Connections that may have requests to serve. */
   readonly #ready = new Set<Connection>();
-  /** Connections with answers to send. */
-  #answered = new Set<Connection>();
-  #isFlushDue = false;
+  #toFlush = new Set<Connection>();
+  #isFlushScheduled = false;
   /** Undefined if clients do not have to log in. */
   #logins: LoginHost | undefined;
 
@@ -67,7 +62,7 @@ export class Listener implements ClientConnection, ConnectionOwner {
   ) {
     this.#broker = shared.host;
     this.#newNonce = newNonce;
-    this.#services = { handlers: remoteHandlers(shared), host: shared.host, turns: shared.turns };
+    this.#services = { handlers: remoteHandlers(shared), host: shared.host, scheduler: shared.scheduler };
     this.cluster = cluster;
     this.#wake = wake;
   }
@@ -81,25 +76,25 @@ export class Listener implements ClientConnection, ConnectionOwner {
         newNonce: this.#newNonce,
         sessionMs: Number(this.cluster.config['connections.max.reauth.ms']?.value ?? 0),
         failures: new FailedLogins(),
-        refused: (clientHost, sentence) => this.#complain(`login ${clientHost}`, clientHost, sentence),
+        onRejected: (clientHost, message) => this.#warn(`login ${clientHost}`, clientHost, message),
       };
     try {
       const secure = tls && {
         keys: tls,
         refused: (client: string, code: string) =>
-          this.#complain(`TLS ${code}`, `/${client}`, whyNoTls(code)),
+          this.#warn(`TLS ${code}`, `/${client}`, tlsFailureReason(code)),
       };
-      const guests = new Guests(connectionsMax, (client) =>
-        this.#complain(
+      const quotas = new ConnectionQuotas(connectionsMax, (client) =>
+        this.#warn(
           'connections',
           `/${client}`,
-          `It has the most of the ${connectionsMax} connections that this broker can have, and others need room.`,
+          `It has the most of the ${connectionsMax} connections that this broker can have, and the limit is reached.`,
         ),
       );
-      this.#guests = guests;
-      const admit = (socket: Socket): boolean => this.#admit(guests, socket);
+      this.#quotas = quotas;
+      const admit = (socket: Socket): boolean => this.#admit(quotas, socket);
       const accept = (socket: Socket, subject?: string): void =>
-        this.#accept(socket, guests.of(socket), subject);
+        this.#accept(socket, quotas.get(socket), subject);
       this.#server = await listenOnTcp(host, port, accept, { admit, tls: secure });
     } catch (error) {
       return { failure: (error as NodeJS.ErrnoException).code ?? (error as Error).message };
@@ -107,15 +102,12 @@ export class Listener implements ClientConnection, ConnectionOwner {
     return { port: (this.#server.server.address() as AddressInfo).port };
   }
 
-  /** Clients that connect from now on get these certificates. */
+  /** Applies to connections that open from now on. */
   renewKeys(keys: TlsKeys): void {
     this.#server?.renewKeys(keys);
   }
 
-  /**
-   * Whether clients are connected. The thread must not block then, because it would not notice their
-   * requests.
-   */
+  /** The thread must not block while clients are connected, because it would not see their requests. */
   get hasConnections(): boolean {
     return this.#connections.size > 0;
   }
@@ -123,8 +115,8 @@ export class Listener implements ClientConnection, ConnectionOwner {
   get limits(): Omit<ClientLimits, 'groups'> {
     const { partitions, waiting } = this.#sessions;
     return {
-      connections: this.#guests?.fullness ?? 0,
-      buffers: this.#heldBytes / LISTENER_BUFFER_BYTES,
+      connections: this.#quotas?.utilization ?? 0,
+      buffers: this.#bufferedBytes / LISTENER_BUFFER_BYTES,
       'fetch sessions': partitions / MAX_FETCH_SESSION_PARTITIONS,
       'waiting fetches': waiting / MAX_WAITING_PARTITIONS,
     };
@@ -135,69 +127,72 @@ export class Listener implements ClientConnection, ConnectionOwner {
   }
 
   serve(): boolean {
-    let taken = 0;
+    let servedBytes = 0;
     for (const connection of this.#ready) {
       this.#ready.delete(connection);
-      for (let request = connection.take(); request !== undefined; request = connection.take()) {
-        const before = this.#heldBytes;
+      for (
+        let request = connection.nextRequest();
+        request !== undefined;
+        request = connection.nextRequest()
+      ) {
+        const before = this.#bufferedBytes;
         const unpackedBytes = this.#serve(connection, request);
-        // The memory of answers is free again only after the pass.
-        const answerBytes = this.#heldBytes - before;
-        taken += Math.max(request.length + unpackedBytes, answerBytes, MIN_BATCH_COST_BYTES);
-        if (taken < ITERATION_BYTES) continue;
-        // The connections that were not served come first in the next pass.
+        // The memory of responses is freed only after the iteration.
+        const responseBytes = this.#bufferedBytes - before;
+        servedBytes += Math.max(request.length + unpackedBytes, responseBytes, MIN_BATCH_COST_BYTES);
+        if (servedBytes < ITERATION_BYTES) continue;
+        // The connections that were not served come first in the next iteration.
         this.#ready.add(connection);
         return true;
       }
     }
-    return taken > 0;
+    return servedBytes > 0;
   }
 
-  /** Sends what was answered since the last call. */
   flush(): void {
-    if (this.#answered.size === 0) return;
-    const answered = this.#answered;
-    this.#answered = new Set();
-    for (const connection of answered) connection.flush();
+    if (this.#toFlush.size === 0) return;
+    const toFlush = this.#toFlush;
+    this.#toFlush = new Set();
+    for (const connection of toFlush) connection.flush();
   }
 
-  /** Accepts no more connections, and ends the existing ones once their answers are sent. */
+  /** Stops accepting connections, and closes the existing ones once their responses are sent. */
   close(): void {
     this.#server?.server.close();
     for (const connection of this.#connections) connection.end();
   }
 
-  hasRequests(connection: Connection): void {
+  onRequests(connection: Connection): void {
     this.#ready.add(connection);
     this.#wake();
   }
 
   /**
-   * Every pass ends with a flush(). Answers that are given between two passes need a flush() of their own.
+   * Every iteration ends with a flush(). Responses that complete between iterations need one of their own.
    */
-  hasAnswers(connection: Connection): void {
-    this.#answered.add(connection);
-    if (this.#isFlushDue) return;
-    this.#isFlushDue = true;
+  onResponses(connection: Connection): void {
+    this.#toFlush.add(connection);
+    if (this.#isFlushScheduled) return;
+    this.#isFlushScheduled = true;
     queueMicrotask(() => {
-      this.#isFlushDue = false;
+      this.#isFlushScheduled = false;
       this.flush();
     });
   }
 
   /**
-   * If too much waits in all connections together, ends the connection with the most: its client is slow, or
+   * If all connections together buffer too much, closes the one that buffers the most: its client is slow, or
    * requests more than it reads.
    */
-  resized(byBytes: number): void {
-    this.#heldBytes += byBytes;
-    // Runs again after a connection has ended, because one may not have been enough.
-    if (this.#heldBytes <= LISTENER_BUFFER_BYTES) return;
+  onBufferChange(deltaBytes: number): void {
+    this.#bufferedBytes += deltaBytes;
+    // This runs again after a connection has closed, because closing one may not have been enough.
+    if (this.#bufferedBytes <= LISTENER_BUFFER_BYTES) return;
     let largest: Connection | undefined;
     for (const each of this.#connections)
-      if (largest === undefined || each.heldBytes > largest.heldBytes) largest = each;
+      if (largest === undefined || each.bufferedBytes > largest.bufferedBytes) largest = each;
     if (largest === undefined) return;
-    this.#complain(
+    this.#warn(
       'memory',
       largest.clientHost,
       `All connections together had more than ${LISTENER_BUFFER_BYTES} bytes waiting, and this one the most.`,
@@ -205,69 +200,67 @@ export class Listener implements ClientConnection, ConnectionOwner {
     largest.destroy();
   }
 
-  refused({ clientHost }: Connection, { speaks, message }: FrameError): void {
-    this.#complain(speaks, clientHost, message);
+  onFrameError({ clientHost }: Connection, { speaks, message }: FrameError): void {
+    this.#warn(speaks, clientHost, message);
   }
 
-  closed(connection: Connection): void {
+  onClose(connection: Connection): void {
     this.#connections.delete(connection);
     this.#ready.delete(connection);
-    this.#answered.delete(connection);
+    this.#toFlush.delete(connection);
   }
 
   schedule(delayMs: number, callback: () => void): () => void {
     return this.#broker.clock.schedule(delayMs, callback);
   }
 
-  /** Returns false if there is no place for the socket, which is then closed. */
-  #admit(guests: Guests, socket: Socket): boolean {
-    const why = guests.admit(socket, Number(this.cluster.config['max.connections.per.ip']?.value));
-    if (why === undefined) return true;
-    this.#complain('address', `/${socket.remoteAddress}`, why);
+  /** Closes the socket and returns false if it exceeds a connection limit. */
+  #admit(quotas: ConnectionQuotas, socket: Socket): boolean {
+    const reason = quotas.admit(socket, Number(this.cluster.config['max.connections.per.ip']?.value));
+    if (reason === undefined) return true;
+    this.#warn('address', `/${socket.remoteAddress}`, reason);
     socket.destroy();
     return false;
   }
 
-  #accept(socket: Socket, guest: Guest | undefined, subject: string | undefined): void {
+  #accept(socket: Socket, tracked: TrackedSocket | undefined, subject: string | undefined): void {
     const connection = new Connection(socket, this, this.#sessions);
-    connection.guest = guest;
+    connection.tracked = tracked;
     connection.subject = subject;
     if (this.#logins !== undefined)
-      connection.expectLogin(new Login(this.#logins, connection.clientHost), LOGIN_WITHIN_MS);
+      connection.expectLogin(new Login(this.#logins, connection.clientHost), LOGIN_TIMEOUT_MS);
     this.#connections.add(connection);
   }
 
-  /** Returns how many bytes the batches of the request have decompressed to. */
+  /** Returns the decompressed size of the request's batches. */
   #serve(connection: Connection, request: Buffer): number {
-    const { guest, isStranger } = connection;
-    if (guest !== undefined && !isStranger) guest.usedAtMs = this.#broker.clock.nowMs();
+    const { tracked, isUnauthenticated } = connection;
+    if (tracked !== undefined && !isUnauthenticated) tracked.usedAtMs = this.#broker.clock.nowMs();
     try {
-      const unpackedBytes = serveRequest(request, this.#services, connection, connection.expectAnswer());
+      const unpackedBytes = serveRequest(request, this.#services, connection, connection.reserveResponse());
       // Its records have been copied. Handlers of other requests may still read theirs.
-      if (isProduceRequest(request)) this.buffers.giveBack(request);
+      if (isProduceRequest(request)) this.buffers.release(request);
       // A small request can take long to decompress, and this thread serves no other client meanwhile.
       if (unpackedBytes > DECOMPRESSED_BURST_BYTES)
-        connection.holdUp(
-          (1_000 * (unpackedBytes - DECOMPRESSED_BURST_BYTES)) / DECOMPRESSED_BYTES_PER_SECOND,
-        );
+        connection.mute((1_000 * (unpackedBytes - DECOMPRESSED_BURST_BYTES)) / DECOMPRESSED_BYTES_PER_SECOND);
       return unpackedBytes;
     } catch (error) {
       if (!(error instanceof MalformedMessageError)) throw error;
       this.#broker.metrics.count('corruptRequests');
-      this.#complain(request.toString('latin1', 0, 4), connection.clientHost, error.message);
+      this.#warn(request.toString('latin1', 0, 4), connection.clientHost, error.message);
       connection.end();
       return 0;
     }
   }
 
-  #complain(kind: string, clientHost: string, why: string): void {
-    const sentence = `Broker ${this.#broker.id} has closed a connection from ${clientHost.slice(1)}. ${why}`;
-    this.#broker.complain(kind, sentence);
+  #warn(kind: string, clientHost: string, reason: string): void {
+    const message = `Broker ${this.#broker.id} has closed a connection from ${clientHost.slice(1)}. ${reason}`;
+    this.#broker.complain(kind, message);
   }
 }
 
-/** Explains why a connection has ended before its first request. */
-function whyNoTls(code: string): string {
+/** Explains a failed TLS handshake. */
+function tlsFailureReason(code: string): string {
   if (/^ERR_SSL_(WRONG_VERSION_NUMBER|HTTP_REQUEST|PACKET_LENGTH_TOO_LONG|UNKNOWN_PROTOCOL)$/.test(code))
     return 'It does not speak TLS, and this port does. Set security.protocol to SSL, or to SASL_SSL with a user.';
   if (code === 'ERR_SSL_PEER_DID_NOT_RETURN_A_CERTIFICATE')

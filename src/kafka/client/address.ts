@@ -8,29 +8,28 @@ export interface Address {
   readonly port: number;
   /** 'host:port', for messages. */
   readonly name: string;
-  /** The broker that has announced it. Undefined if the user has named it. */
+  /** The broker that advertised the address. Undefined for a bootstrap address. */
   readonly broker?: number | undefined;
 }
 
-/** The default port of Kafka. */
-const PORT_DEFAULT = 9092;
+const DEFAULT_PORT = 9092;
 const EXAMPLE = "['127.0.0.1:9092']";
 
-/** The code of a connection that has ended before the end of its TLS hand-shake. */
+/** The error code of a connection that closed during the TLS handshake. */
 export const NO_TLS = 'NO_TLS';
-const SPEAKS_NO_TLS = 'does not speak TLS, and this client does. Leave the option tls out.';
-const IS_UNKNOWN =
+const NO_TLS_REASON = 'does not speak TLS, and this client does. Leave the option tls out.';
+const UNTRUSTED_REASON =
   'has a certificate that is not trusted here. Set tls.ca to that certificate, or to the one of its authority.';
-/** What the codes of Node.js and OpenSSL mean. */
+/** Explanations of the error codes of Node.js and OpenSSL. */
 const TLS_REASONS: Readonly<Record<string, string>> = {
-  [NO_TLS]: SPEAKS_NO_TLS,
-  ERR_SSL_WRONG_VERSION_NUMBER: SPEAKS_NO_TLS,
-  ERR_SSL_PACKET_LENGTH_TOO_LONG: SPEAKS_NO_TLS,
-  DEPTH_ZERO_SELF_SIGNED_CERT: IS_UNKNOWN,
-  SELF_SIGNED_CERT_IN_CHAIN: IS_UNKNOWN,
-  UNABLE_TO_GET_ISSUER_CERT: IS_UNKNOWN,
-  UNABLE_TO_GET_ISSUER_CERT_LOCALLY: IS_UNKNOWN,
-  UNABLE_TO_VERIFY_LEAF_SIGNATURE: IS_UNKNOWN,
+  [NO_TLS]: NO_TLS_REASON,
+  ERR_SSL_WRONG_VERSION_NUMBER: NO_TLS_REASON,
+  ERR_SSL_PACKET_LENGTH_TOO_LONG: NO_TLS_REASON,
+  DEPTH_ZERO_SELF_SIGNED_CERT: UNTRUSTED_REASON,
+  SELF_SIGNED_CERT_IN_CHAIN: UNTRUSTED_REASON,
+  UNABLE_TO_GET_ISSUER_CERT: UNTRUSTED_REASON,
+  UNABLE_TO_GET_ISSUER_CERT_LOCALLY: UNTRUSTED_REASON,
+  UNABLE_TO_VERIFY_LEAF_SIGNATURE: UNTRUSTED_REASON,
   CERT_HAS_EXPIRED: 'has a certificate that has expired. It needs a new one.',
   CERT_NOT_YET_VALID: 'has a certificate that is not valid yet. Check the clocks.',
   ERR_TLS_CERT_ALTNAME_INVALID:
@@ -42,7 +41,7 @@ export function addressOf(host: string, port: number, broker?: number): Address 
   return { host, port, broker, name: formatAddress(host, port) };
 }
 
-/** Empty texts come from variables of the environment that are not set, and count as missing. */
+/** Empty strings come from unset environment variables, and count as missing. */
 export function checkAddresses(brokers: unknown): Address[] {
   const named = Array.isArray(brokers) ? brokers.filter((each) => each !== '') : [];
   if (named.length === 0) {
@@ -53,7 +52,7 @@ export function checkAddresses(brokers: unknown): Address[] {
   }
   return named.map((each) => {
     const parsed = parseAddress(each);
-    if (parsed !== undefined) return addressOf(parsed.host, parsed.port ?? PORT_DEFAULT);
+    if (parsed !== undefined) return addressOf(parsed.host, parsed.port ?? DEFAULT_PORT);
     throw new TidemarkError(
       'INVALID_ARGUMENT',
       `brokers must have addresses of the form 'host:port', such as ${EXAMPLE}; got ${show(each)}.`,
@@ -61,9 +60,9 @@ export function checkAddresses(brokers: unknown): Address[] {
   });
 }
 
-/** Why a connection to this address has ended, as a sentence. */
+/** Returns a message that explains why a connection to this address closed. */
 export function reasonOf({ name, broker }: Address, cause: unknown): string {
-  // Clients that reach one broker may not reach the addresses that it announces: the usual trap with
+  // Clients that reach one broker may not reach the addresses that it advertises: the usual trap with
   // containers.
   const address = broker === undefined ? name : `${name} (announced by broker ${broker})`;
   if (cause instanceof FrameError && cause.speaks === 'TLS')

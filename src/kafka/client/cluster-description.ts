@@ -28,7 +28,7 @@ export interface DescribedTopic {
   readonly partitions: readonly DescribedPartition[];
 }
 
-/** What Kafka's protocol tells of a cluster. */
+/** A cluster, as far as Kafka's protocol describes it. */
 export interface ClusterDescription {
   readonly clusterId: string | null;
   readonly brokers: readonly {
@@ -57,7 +57,7 @@ async function describe(session: TcpSession, names: readonly string[] | null): P
   const { clusterId, brokers, topics } = await session.cluster.request(metadata, request, OPTIONS);
   for (const { name, errorCode, partitions } of topics) {
     const error = responseError(errorCode);
-    // Some brokers give this answer while partitions have no leader.
+    // Some brokers return an error while partitions have no leader.
     if (error === 'NONE' || partitions.length > 0) continue;
     if (error === 'TOPIC_AUTHORIZATION_FAILED')
       throw new TidemarkError(error, lacksRight('describe', name as string));
@@ -96,7 +96,7 @@ async function describe(session: TcpSession, names: readonly string[] | null): P
   };
 }
 
-/** The error of a topic that does not exist. It suggests a similar one. */
+/** Returns the error for an unknown topic, with a suggestion of a similar name. */
 export function unknownName(name: string, known: readonly string[]): TidemarkError {
   return new TidemarkError(
     'UNKNOWN_TOPIC_OR_PARTITION',
@@ -104,7 +104,7 @@ export function unknownName(name: string, known: readonly string[]): TidemarkErr
   );
 }
 
-/** Maps topics and their partitions to offsets. Leaves out partitions without a leader. */
+/** Returns offsets keyed by `topic-partition`. Omits partitions without a leader. */
 async function findOffsets(
   session: TcpSession,
   topics: Metadata['topics'],
@@ -112,7 +112,7 @@ async function findOffsets(
 ): Promise<ReadonlyMap<string, number>> {
   const found = new Map<string, number>();
   const leaders = new Set(topics.flatMap(({ partitions }) => partitions.map(({ leaderId }) => leaderId)));
-  const answers = [...leaders].map(async (leader) => {
+  const requests = [...leaders].map(async (leader) => {
     const led = topics.map(({ name, partitions }) => ({
       name: name as string,
       partitions: partitions
@@ -127,17 +127,17 @@ async function findOffsets(
     }
   });
   // A leader may have stopped meanwhile.
-  await Promise.allSettled(answers);
+  await Promise.allSettled(requests);
   return found;
 }
 
-/** What brokers say about their disks. Those that do not answer are missing. */
+/** The brokers' log directories. Brokers that do not respond are missing. */
 export interface StorageDescription {
   /** Brokers whose disk has failed, or is full. */
   readonly failed: ReadonlySet<number>;
   /** The bytes of all other replicas, by `broker topic partition`. */
   readonly sizes: ReadonlyMap<string, number>;
-  /** How many bytes the disks of a broker have room for, if it says so. */
+  /** The free disk space of each broker that reports it, in bytes. */
   readonly free: ReadonlyMap<number, number>;
 }
 
@@ -145,7 +145,7 @@ export async function describeStorage(session: TcpSession): Promise<StorageDescr
   const failed = new Set<number>();
   const sizes = new Map<string, number>();
   const free = new Map<number, number>();
-  const answers = session.brokers.map(async (broker) => {
+  const requests = session.brokers.map(async (broker) => {
     const response = await session.link(broker)?.request(describeLogDirs, { topics: null }, OPTIONS);
     for (const { errorCode, topics, usableBytes } of response?.results ?? []) {
       if (usableBytes >= 0) free.set(broker, usableBytes + (free.get(broker) ?? 0));
@@ -155,6 +155,6 @@ export async function describeStorage(session: TcpSession): Promise<StorageDescr
           sizes.set(`${broker} ${name} ${partitionIndex}`, partitionSize);
     }
   });
-  await Promise.allSettled(answers);
+  await Promise.allSettled(requests);
   return { failed, sizes, free };
 }

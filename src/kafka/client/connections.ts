@@ -6,22 +6,21 @@ import type { Address } from './address.ts';
 import { BrokerConnection, type ConnectionHost } from './connection.ts';
 import type { ConnectionsHost } from './hosts.ts';
 import type { Security } from './security.ts';
-import type { ServedVersions } from './versions.ts';
+import type { SupportedVersions } from './versions.ts';
 
-/** A request that is not delayed gets its response within this time, or the broker hangs. */
-const SOON_MS = 5_000;
-/** After this time without an answer the broker is asked whether it still runs. */
-const SILENCE_MS = 1_000;
-const IDLE_MAX = 4;
+/** A broker that takes longer for a request that is not delayed is hanging. */
+const FAST_REQUEST_TIMEOUT_MS = 5_000;
+/** After this time without a response, the broker is probed. */
+const PROBE_AFTER_MS = 1_000;
+const MAX_IDLE = 4;
 
-/** The connections to one broker. They are opened when they are needed. */
+/** The connections to one broker, opened on demand. */
 export class Connections implements RequestLink, ConnectionHost {
   readonly address: Address;
   readonly #host: ConnectionsHost;
   readonly #all = new Set<BrokerConnection>();
-  /** Connections without any request. */
   readonly #idle: BrokerConnection[] = [];
-  /** Carries all requests that are answered soon. */
+  /** Carries all requests that are not delayed. */
   #shared: BrokerConnection | undefined;
   #failure: TidemarkError | undefined;
 
@@ -45,19 +44,19 @@ export class Connections implements RequestLink, ConnectionHost {
       if (this.#shared?.isOpen !== true) this.#shared = this.#connect();
       const connection = this.#shared;
       await connection.opened;
-      const timeoutMs = Math.min(options.timeoutMs, SOON_MS);
+      const timeoutMs = Math.min(options.timeoutMs, FAST_REQUEST_TIMEOUT_MS);
       return connection.request(api, request, { ...options, timeoutMs });
     }
-    const connection = await this.take();
+    const connection = await this.acquire();
     try {
       return await connection.request(api, request, options);
     } finally {
-      this.giveBack(connection);
+      this.release(connection);
     }
   }
 
-  /** A connection for the caller alone. */
-  async take(): Promise<BrokerConnection> {
+  /** Resolves to a connection for the caller's exclusive use. */
+  async acquire(): Promise<BrokerConnection> {
     const idle = this.#idle.pop();
     if (idle?.isOpen === true) return idle;
     const connection = this.#connect();
@@ -65,9 +64,9 @@ export class Connections implements RequestLink, ConnectionHost {
     return connection;
   }
 
-  giveBack(connection: BrokerConnection): void {
+  release(connection: BrokerConnection): void {
     if (!connection.isOpen) return;
-    if (this.#idle.length < IDLE_MAX) {
+    if (this.#idle.length < MAX_IDLE) {
       this.#idle.push(connection);
       return;
     }
@@ -75,55 +74,55 @@ export class Connections implements RequestLink, ConnectionHost {
     connection.close();
   }
 
-  engaged(): void {
-    this.#host.engaged();
+  onRequestSent(): void {
+    this.#host.onRequestSent();
   }
 
-  serves(versions: ServedVersions): void {
-    this.#host.serves(versions);
+  onApiVersions(versions: SupportedVersions): void {
+    this.#host.onApiVersions(versions);
   }
 
-  answered(): void {
-    this.#host.answered();
+  onSettled(): void {
+    this.#host.onSettled();
   }
 
-  closed(connection: BrokerConnection): void {
+  onClose(connection: BrokerConnection): void {
     const isLost = this.#all.delete(connection) && this.#failure === undefined;
     const index = this.#idle.indexOf(connection);
     if (index !== -1) this.#idle.splice(index, 1);
     // The broker may have stopped.
     if (isLost) this.#host.outdated();
-    this.#host.answered();
+    this.#host.onSettled();
   }
 
-  /** Gives up connections on which an answer is late: those behind it could not arrive either. */
+  /** Closes connections with a timed-out request, because the responses after it could not arrive either. */
   expire(nowMs: number): void {
-    for (const connection of this.#all) if (connection.isLate(nowMs)) this.#giveUp(connection, nowMs);
+    for (const connection of this.#all) if (connection.hasTimedOut(nowMs)) this.#timeOut(connection, nowMs);
     for (const connection of this.#all) if (!connection.isOpen) connection.close();
     const waitingSinceMs = Math.min(...Array.from(this.#all, (connection) => connection.waitingSinceMs));
-    if (waitingSinceMs < nowMs - SILENCE_MS) this.#probe();
+    if (waitingSinceMs < nowMs - PROBE_AFTER_MS) this.#probe();
   }
 
-  /** Closes all connections. Requests that are still to come fail too. */
+  /** Closes all connections. Future requests fail too. */
   fail(error: TidemarkError): void {
     this.#failure = error;
     for (const connection of this.#all) connection.close(error);
   }
 
   /**
-   * Asks a silent broker whether it still runs. If it hangs, this request is not answered either, and another
-   * broker may have taken over from it.
+   * Checks whether a silent broker is alive. If it hangs, this request times out too, and another broker may
+   * have taken over from it.
    */
   #probe(): void {
     this.#host.outdated();
     if (this.#shared !== undefined && this.#shared.outstanding > 0) return;
-    this.request(apiVersions, {}, { timeoutMs: SOON_MS }).catch(() => undefined);
+    this.request(apiVersions, {}, { timeoutMs: FAST_REQUEST_TIMEOUT_MS }).catch(() => undefined);
   }
 
-  #giveUp(connection: BrokerConnection, nowMs: number): void {
+  #timeOut(connection: BrokerConnection, nowMs: number): void {
     const seconds = Math.round((nowMs - connection.waitingSinceMs) / 1_000);
-    const sentence = `${this.address.name} has not answered for ${seconds} seconds.`;
-    const error = new TidemarkError('BROKER_FAILED', sentence);
+    const message = `${this.address.name} has not responded for ${seconds} seconds.`;
+    const error = new TidemarkError('BROKER_FAILED', message);
     const hangs = connection === this.#shared;
     for (const each of hangs ? this.#all : [connection]) each.close(error);
   }

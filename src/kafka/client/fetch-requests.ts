@@ -13,48 +13,45 @@ import type { Connections } from './connections.ts';
 import type { LinkHost } from './hosts.ts';
 
 /**
- * How long one request waits for records, and so how soon partitions that are asked for separately are
- * combined: Kafka's fetch.max.wait.ms.
+ * Kafka's fetch.max.wait.ms: how long one request waits for records, and so how soon separately fetched
+ * partitions are merged into one request.
  */
-const POLL_MS = 500;
-/** Requests under way, each on a connection of its own. */
-const POLLS_MAX = 8;
-/**
- * Later versions have the ids of topics instead of their names. Clusters that have come from old versions may
- * lack ids.
- */
-const NAMES_TO = 12;
+const MAX_WAIT_MS = 500;
+/** Each request in flight has a connection of its own. */
+const MAX_IN_FLIGHT = 8;
+/** Later versions identify topics by id. Clusters upgraded from old versions may lack topic ids. */
+const LAST_VERSION_WITH_NAMES = 12;
 const NO_BYTES = Buffer.alloc(0);
-/** A batch begins with its offset and its length. Both are known after this many bytes. */
+/** A batch starts with its offset and its length, which take this many bytes. */
 const LENGTH_END_BYTES = 12;
 
 type FetchedPartition = Decoded<typeof fetch.response>['responses'][number]['partitions'][number];
 
 /** A read that waits for records of one partition. */
-interface Waiting {
+interface PendingRead {
   readonly request: FetchRequest;
-  /** From this time on, the read takes an answer without records. */
+  /** From this time on, the read accepts an empty response. */
   readonly untilMs: number;
   readonly expiresAtMs: number;
-  /** The number of the last request that asks for this read. */
+  /** The number of the last request that included this read. */
   poll: number;
-  take(answer: FetchAnswer): void;
+  onResponse(response: FetchAnswer): void;
   fail(error: TidemarkError): void;
 }
 
 /**
- * Fetches records for the reads of one broker. A new read is asked for at once, on a connection where nothing
- * waits. Those that find no records end up in one request, however many they are.
+ * Fetches records from one broker. A new read is sent at once, on an idle connection. Reads that find no
+ * records are merged into one request, however many there are.
  */
 export class FetchRequests {
   readonly #connections: Connections;
   readonly #host: LinkHost;
-  readonly #waiting = new Set<Waiting>();
-  /** Reads that no request asks for yet. */
-  #new: Waiting[] = [];
-  #isAskDue = false;
+  readonly #waiting = new Set<PendingRead>();
+  /** Reads that no request includes yet. */
+  #new: PendingRead[] = [];
+  #isSendScheduled = false;
   #polls = 0;
-  #underWay = 0;
+  #inFlight = 0;
 
   constructor(connections: Connections, host: LinkHost) {
     this.#connections = connections;
@@ -68,20 +65,20 @@ export class FetchRequests {
   /** Calls back as Link.fetch does. */
   fetch(
     request: FetchRequest & Patience,
-    take: (answer: FetchAnswer) => void,
+    onResponse: (response: FetchAnswer) => void,
     fail: (error: TidemarkError) => void,
   ): () => void {
     const untilMs = nowMs() + request.waitMs;
     const expiresAtMs = untilMs + request.timeoutMs;
-    const waiting: Waiting = { request, untilMs, expiresAtMs, poll: 0, take, fail };
+    const waiting: PendingRead = { request, untilMs, expiresAtMs, poll: 0, onResponse, fail };
     this.#waiting.add(waiting);
     this.#new.push(waiting);
-    if (!this.#isAskDue) {
-      this.#isAskDue = true;
-      // Other partitions may be asked for at the end of this turn too.
+    if (!this.#isSendScheduled) {
+      this.#isSendScheduled = true;
+      // Other partitions may be fetched in the same tick.
       queueMicrotask(() => {
-        this.#isAskDue = false;
-        this.#askNew();
+        this.#isSendScheduled = false;
+        this.#sendNew();
       });
     }
     return () => this.#waiting.delete(waiting);
@@ -89,49 +86,49 @@ export class FetchRequests {
 
   expire(now: number): void {
     const late = [...this.#waiting].filter(({ expiresAtMs }) => expiresAtMs <= now);
-    const sentence = `${this.#connections.address.name} has not answered a fetch in time.`;
-    for (const read of late) this.#fail(read, new TidemarkError('REQUEST_TIMED_OUT', sentence));
+    const message = `${this.#connections.address.name} has not responded to a fetch in time.`;
+    for (const read of late) this.#fail(read, new TidemarkError('REQUEST_TIMED_OUT', message));
   }
 
   fail(error: TidemarkError): void {
     for (const read of [...this.#waiting]) this.#fail(read, error);
   }
 
-  #askNew(): void {
-    while (this.#new.length > 0 && this.#underWay < POLLS_MAX)
+  #sendNew(): void {
+    while (this.#new.length > 0 && this.#inFlight < MAX_IN_FLIGHT)
       void this.#poll(this.#new.filter((each) => this.#waiting.has(each)));
   }
 
-  async #poll(wanted: readonly Waiting[]): Promise<void> {
+  async #poll(wanted: readonly PendingRead[]): Promise<void> {
     const reads = this.#choose(wanted);
     if (reads.length === 0) return;
     const poll = ++this.#polls;
     for (const read of reads) read.poll = poll;
-    this.#underWay++;
+    this.#inFlight++;
     try {
       const request = this.#requestFor(reads);
       const options = { timeoutMs: request.maxWaitMs + DEFAULT_REQUEST_TIMEOUT_MS };
       const hasIds = request.topics.every(({ topicId }) => topicId !== ZERO_UUID);
-      const version = hasIds ? fetch.maxVersion : NAMES_TO;
+      const version = hasIds ? fetch.maxVersion : LAST_VERSION_WITH_NAMES;
       const response = await this.#connections.request(fetch, request, { ...options, version });
-      this.#take(reads, response);
+      this.#onResponse(reads, response);
     } catch (error) {
       for (const read of reads) if (read.poll === poll) this.#fail(read, error as TidemarkError);
     }
-    this.#underWay--;
-    // A later request may ask for them already.
+    this.#inFlight--;
+    // A later request may already include them.
     const hasLeft = reads.some((read) => read.poll === poll && this.#waiting.has(read));
-    // The next one takes over from all others, which end when their time is up.
+    // The next request takes over from all others, which end when they time out.
     if (hasLeft) void this.#poll([...this.#waiting]);
-    this.#askNew();
+    this.#sendNew();
   }
 
   /**
-   * Chooses the reads for one request. It can name each partition only once, and has one isolation level. The
-   * other reads need another request.
+   * Chooses the reads for one request, which can name each partition only once and has one isolation level.
+   * The other reads need another request.
    */
-  #choose(wanted: readonly Waiting[]): Waiting[] {
-    const chosen = new Map<number, Waiting>();
+  #choose(wanted: readonly PendingRead[]): PendingRead[] {
+    const chosen = new Map<number, PendingRead>();
     this.#new = [];
     for (const read of wanted) {
       const { partitionId, isolation } = read.request;
@@ -141,22 +138,22 @@ export class FetchRequests {
     return [...chosen.values()];
   }
 
-  #requestFor(reads: readonly Waiting[]) {
+  #requestFor(reads: readonly PendingRead[]) {
     const now = nowMs();
-    const leftMs = reads.map(({ untilMs }) => Math.max(0, Math.ceil(untilMs - now)));
-    const asked = reads.map(({ request: { partitionId, offset, maxBytes, epoch } }) => {
+    const remainingMs = reads.map(({ untilMs }) => Math.max(0, Math.ceil(untilMs - now)));
+    const requested = reads.map(({ request: { partitionId, offset, maxBytes, epoch } }) => {
       const { topic: name, topicId, partition } = this.#host.partition(partitionId);
-      // Some reads may not know yet that their topic was deleted and created again.
+      // Some reads may not know yet that their topic was deleted and recreated.
       const topic = `${name} ${topicId}`;
       const wanted = { fetchOffset: offset, partitionMaxBytes: maxBytes, currentLeaderEpoch: epoch };
       return { topic, name, topicId, partition, ...wanted };
     });
     return {
-      maxWaitMs: Math.min(POLL_MS, ...leftMs),
+      maxWaitMs: Math.min(MAX_WAIT_MS, ...remainingMs),
       minBytes: 1,
       maxBytes: FETCH_RESPONSE_BYTES,
       isolationLevel: isolationLevelOf(reads[0].request.isolation),
-      topics: Array.from(byTopic(asked).values(), (partitions) => ({
+      topics: Array.from(byTopic(requested).values(), (partitions) => ({
         topic: partitions[0].name,
         topicId: partitions[0].topicId,
         partitions,
@@ -164,53 +161,52 @@ export class FetchRequests {
     };
   }
 
-  #take(reads: readonly Waiting[], { errorCode, responses }: Decoded<typeof fetch.response>): void {
+  #onResponse(reads: readonly PendingRead[], { errorCode, responses }: Decoded<typeof fetch.response>): void {
     const error = responseError(errorCode);
-    if (error !== 'NONE') throw new TidemarkError(error, `A fetch was refused: ${error}.`);
+    if (error !== 'NONE') throw new TidemarkError(error, `A fetch was rejected: ${error}.`);
     const now = nowMs();
-    const answers = new Map<string, FetchedPartition>();
-    // Depending on the version, either the name or the id says which topic it is.
+    const byPartition = new Map<string, FetchedPartition>();
+    // Depending on the version, either the name or the id identifies the topic.
     for (const { topic, topicId, partitions } of responses)
-      for (const each of partitions) answers.set(`${topic || topicId} ${each.partitionIndex}`, each);
+      for (const each of partitions) byPartition.set(`${topic || topicId} ${each.partitionIndex}`, each);
     for (const read of reads) {
       const { topic, topicId, partition } = this.#host.partition(read.request.partitionId);
-      const answer = answers.get(`${topicId} ${partition}`) ?? answers.get(`${topic} ${partition}`);
-      if (answer !== undefined && isFinal(answer, read, now) && this.#waiting.delete(read)) {
-        const found = answerOf(answer, read.request);
-        this.#host.refused(found.error);
-        read.take(found);
+      const response = byPartition.get(`${topicId} ${partition}`) ?? byPartition.get(`${topic} ${partition}`);
+      if (response !== undefined && isFinal(response, read, now) && this.#waiting.delete(read)) {
+        const found = toFetchResponse(response, read.request);
+        this.#host.onError(found.error);
+        read.onResponse(found);
       }
     }
   }
 
-  #fail(read: Waiting, error: TidemarkError): void {
+  #fail(read: PendingRead, error: TidemarkError): void {
     if (this.#waiting.delete(read)) read.fail(error);
   }
 }
 
 /**
- * Whether the read takes this answer. If it has no records, others of the same response may have taken all
- * the room.
+ * Whether this response completes the read. If it has no records, other partitions may have used up the size
+ * limit.
  */
-function isFinal(answer: FetchedPartition, { request, untilMs }: Waiting, now: number): boolean {
-  if (answer.errorCode !== 0 || (answer.records?.length ?? 0) > 0) return true;
-  return now >= untilMs && endOf(answer, request) <= request.offset;
+function isFinal(response: FetchedPartition, { request, untilMs }: PendingRead, now: number): boolean {
+  if (response.errorCode !== 0 || (response.records?.length ?? 0) > 0) return true;
+  return now >= untilMs && readableEnd(response, request) <= request.offset;
 }
 
-/** The offset up to which the reader may have records. */
-function endOf(
+function readableEnd(
   { highWatermark, lastStableOffset }: FetchedPartition,
   { isolation }: Pick<FetchRequest, 'isolation'>,
 ): number {
   return isolation === 'read_committed' && lastStableOffset >= 0 ? lastStableOffset : highWatermark;
 }
 
-function answerOf(answer: FetchedPartition, request: FetchRequest): FetchAnswer {
-  const { errorCode, logStartOffset, abortedTransactions, records } = answer;
+function toFetchResponse(response: FetchedPartition, request: FetchRequest): FetchAnswer {
+  const { errorCode, logStartOffset, abortedTransactions, records } = response;
   const bytes = records ?? NO_BYTES;
   return {
     error: responseError(errorCode),
-    hwm: endOf(answer, request),
+    hwm: readableEnd(response, request),
     logStart: logStartOffset,
     aborted: abortedTransactions ?? [],
     bytes,
@@ -219,12 +215,12 @@ function answerOf(answer: FetchedPartition, request: FetchRequest): FetchAnswer 
   };
 }
 
-/** Returns where the last complete batch ends. Kafka may cut off the one after it. */
+/** Returns where the last complete batch ends. Kafka may truncate the one after it. */
 function endOfBatches(bytes: Uint8Array): number {
   let end = 0;
   while (end + LENGTH_END_BYTES <= bytes.length) {
     const size = batchBytes(bytes, end);
-    // The decoder finds the damage.
+    // The decoder reports the corruption.
     if (size < BATCH_HEADER_BYTES) return bytes.length;
     if (end + size > bytes.length) break;
     end += size;

@@ -49,7 +49,7 @@ export class ReplicaAdmin {
     this.#changes = changes;
   }
 
-  async answer(request: ReplicaRequest): Promise<unknown> {
+  async handle(request: ReplicaRequest): Promise<unknown> {
     switch (request.type) {
       case 'reassign':
         return this.#reassign(request.targets, request.throttle, request.timeoutMs);
@@ -112,13 +112,15 @@ export class ReplicaAdmin {
   async #rebalance(request: RebalanceRequest): Promise<Rebalance> {
     const { brokers, throttle, dryRun, timeoutMs } = request;
     if (!this.#session.serves(rebalanceCluster)) return this.#planAndMove(request);
-    const asked = { brokers: brokers && [...brokers], throttle, dryRun, timeoutMs };
-    const answer = await this.#changes.request(rebalanceCluster, asked, timeoutMs, (response) => [response]);
-    const { moves, bytes, before, after } = answer;
+    const requested = { brokers: brokers && [...brokers], throttle, dryRun, timeoutMs };
+    const response = await this.#changes.request(rebalanceCluster, requested, timeoutMs, (response) => [
+      response,
+    ]);
+    const { moves, bytes, before, after } = response;
     return { moves, bytes, before, after };
   }
 
-  /** Plans a rebalance here and begins its moves, for brokers that leave this to other programs. */
+  /** Plans a rebalance in the client and starts its moves, for brokers that leave this to external tools. */
   async #planAndMove({ brokers, throttle, dryRun, timeoutMs }: RebalanceRequest): Promise<Rebalance> {
     const [moving] = await this.#list();
     if (moving !== undefined) throw rebalanceInProgress(moving);
@@ -133,10 +135,10 @@ export class ReplicaAdmin {
     return plan;
   }
 
-  /** Lists the moves under way. Brokers do not say how far the new replicas are. */
+  /** Lists the reassignments in progress. Brokers do not report how far the new replicas are. */
   async #list(): Promise<Reassignment[]> {
-    const request = this.#changes.request(listPartitionReassignments, {}, LIST_TIMEOUT_MS, (answer) => [
-      answer,
+    const request = this.#changes.request(listPartitionReassignments, {}, LIST_TIMEOUT_MS, (listed) => [
+      listed,
     ]);
     const response = await request;
     return response.topics.flatMap(({ name: topic, partitions }) =>
@@ -152,9 +154,9 @@ export class ReplicaAdmin {
   }
 
   async #elect({ topics, election, timeoutMs }: ElectionRequest): Promise<ElectionResult[]> {
-    const asked = topics && (await Promise.all(topics.map((name) => this.#session.topic(name))));
+    const requested = topics && (await Promise.all(topics.map((name) => this.#session.topic(name))));
     const topicPartitions =
-      asked?.map(({ name, partitions }) => ({
+      requested?.map(({ name, partitions }) => ({
         topic: name,
         partitions: partitions.map((each) => each.partition),
       })) ?? null;
@@ -181,7 +183,7 @@ export class ReplicaAdmin {
   }
 }
 
-/** The broker that was asked may not know the new leader yet, but the preferred one is known. */
+/** The queried broker may not know the new leader yet, but the preferred one is known. */
 function leaderOf(info: PartitionInfo | undefined, isPreferred: boolean): number {
   return (isPreferred ? info?.replicas[0] : info?.leader) ?? -1;
 }
@@ -189,8 +191,8 @@ function leaderOf(info: PartitionInfo | undefined, isPreferred: boolean): number
 const OPTIONS = { timeoutMs: 10_000 };
 
 /**
- * Plans a rebalance for brokers that do not do so themselves: those of Apache Kafka. Brokers that are not
- * `chosen` give all their replicas away.
+ * Plans a rebalance for Apache Kafka, whose brokers do not plan one. Brokers that are not `chosen` lose all
+ * their replicas.
  */
 async function planRebalanceFor(
   session: TcpSession,

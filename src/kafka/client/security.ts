@@ -1,4 +1,4 @@
-// How a client in another process proves who it is, and finds out who the brokers are.
+// Authentication of a remote client, and of the brokers that it connects to.
 
 import type { RequestLink } from '../../engine/client/link.ts';
 import {
@@ -38,7 +38,7 @@ export interface SecurityOptions {
   readonly sasl?: SaslOptions;
 }
 
-/** How connections are secured. What is undefined is not used. */
+/** An undefined member is disabled. */
 export interface Security {
   readonly tls: TlsTrust | undefined;
   readonly sasl: Required<SaslOptions> | undefined;
@@ -63,7 +63,7 @@ function checkSasl(sasl: SaslOptions): Required<SaslOptions> {
   requireOptions('sasl', sasl, ['mechanism', 'username', 'password']);
   const { mechanism = 'SCRAM-SHA-256', username, password } = sasl;
   requireOneOf('sasl.mechanism', mechanism, ['PLAIN', ...scramMechanisms] as const);
-  // The message does not show what was given.
+  // The message must not show the given values.
   if (typeof username !== 'string' || username === '' || typeof password !== 'string' || password === '')
     throw new TidemarkError(
       'INVALID_ARGUMENT',
@@ -73,8 +73,8 @@ function checkSasl(sasl: SaslOptions): Required<SaslOptions> {
 }
 
 /**
- * Logs a new connection in. Resolves to how long the login counts, in milliseconds, or to 0 if it counts for
- * ever. Rejects with SASL_AUTHENTICATION_FAILED if the broker refuses.
+ * Authenticates a new connection. Resolves to the session's lifetime in milliseconds, or 0 if it never
+ * expires. Rejects with SASL_AUTHENTICATION_FAILED if the broker rejects the login.
  */
 export async function logIn(
   link: RequestLink,
@@ -83,18 +83,23 @@ export async function logIn(
 ): Promise<number> {
   let lifetimeMs = 0;
   const handshake = await link.request(saslHandshake, { mechanism }, OPTIONS);
-  const refusal = responseError(handshake.errorCode);
-  if (refusal === 'UNSUPPORTED_SASL_MECHANISM')
-    throw refused(address, refusal, `It offers ${handshake.mechanisms.join(', ')}, and not ${mechanism}.`);
-  if (refusal !== 'NONE') throw refused(address, refusal, 'It asks for no login. Connect without sasl.');
+  const handshakeError = responseError(handshake.errorCode);
+  if (handshakeError === 'UNSUPPORTED_SASL_MECHANISM')
+    throw loginError(
+      address,
+      handshakeError,
+      `It offers ${handshake.mechanisms.join(', ')}, and not ${mechanism}.`,
+    );
+  if (handshakeError !== 'NONE')
+    throw loginError(address, handshakeError, 'It asks for no login. Connect without sasl.');
   const exchange = async (message: string): Promise<string> => {
     const authBytes = Buffer.from(message);
     const response = await link.request(saslAuthenticate, { authBytes }, OPTIONS);
-    const { errorCode, errorMessage, authBytes: answer } = response;
+    const { errorCode, errorMessage, authBytes: reply } = response;
     lifetimeMs = response.sessionLifetimeMs;
     const error = responseError(errorCode);
-    if (error !== 'NONE') throw refused(address, error, errorMessage ?? error);
-    return Buffer.from(answer).toString();
+    if (error !== 'NONE') throw loginError(address, error, errorMessage ?? error);
+    return Buffer.from(reply).toString();
   };
   if (mechanism === 'PLAIN') {
     await exchange(`\0${username}\0${password}`);
@@ -102,8 +107,8 @@ export async function logIn(
   }
   const scram = new ScramClient(mechanism, username, password, newUuid());
   const proof = await scram.prove(await exchange(scram.first));
-  if (!scram.isGenuine(await exchange(proof)))
-    throw refused(
+  if (!scram.verifyServer(await exchange(proof)))
+    throw loginError(
       address,
       'SASL_AUTHENTICATION_FAILED',
       'It does not know the password either: it is not genuine.',
@@ -111,8 +116,8 @@ export async function logIn(
   return lifetimeMs;
 }
 
-function refused({ name }: Address, code: ErrorCode, why: string): TidemarkError {
+function loginError({ name }: Address, code: ErrorCode, reason: string): TidemarkError {
   // Apache Kafka leaves out the full stop.
-  const sentence = why.replace(/[^.?!]$/, '$&.');
-  return new TidemarkError(code, `The broker at ${name} has refused the login. ${sentence}`);
+  const message = reason.replace(/[^.?!]$/, '$&.');
+  return new TidemarkError(code, `The broker at ${name} has rejected the login. ${message}`);
 }

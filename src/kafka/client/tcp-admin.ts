@@ -42,7 +42,7 @@ import type { TcpSession } from './tcp-session.ts';
 const DESCRIBE_TIMEOUT_MS = 10_000;
 const LIST_TIMEOUT_MS = 10_000;
 
-/** Carries out the requests of Admin in the protocol of Kafka. */
+/** Implements Admin over Kafka's protocol. */
 export class TcpAdmin {
   readonly #session: TcpSession;
   readonly #changes: ClusterChanges;
@@ -54,18 +54,18 @@ export class TcpAdmin {
     this.#replicas = new ReplicaAdmin(session, this.#changes);
   }
 
-  /** Answers a request of Admin, and keeps the event loop alive meanwhile. */
-  async answer(request: AdminRequest): Promise<unknown> {
+  /** Keeps the event loop alive until the request completes. */
+  async handle(request: AdminRequest): Promise<unknown> {
     this.#session.requireOpen();
     this.#session.hold();
     try {
-      return await this.#answer(request);
+      return await this.#handle(request);
     } finally {
       this.#session.release();
     }
   }
 
-  async #answer(request: AdminRequest): Promise<unknown> {
+  async #handle(request: AdminRequest): Promise<unknown> {
     const { metadata } = this.#session;
     switch (request.type) {
       case 'create-topic': {
@@ -77,7 +77,7 @@ export class TcpAdmin {
           timeoutMs,
           (response) => response.topics,
         );
-        return this.#ready(name, 1, timeoutMs, false);
+        return this.#waitForLeaders(name, 1, timeoutMs, false);
       }
       case 'create-partitions': {
         const { name, total: count, validateOnly = false, timeoutMs } = request;
@@ -88,15 +88,15 @@ export class TcpAdmin {
           timeoutMs,
           ({ results }) => results,
         );
-        return validateOnly ? undefined : this.#ready(name, count, timeoutMs, true);
+        return validateOnly ? undefined : this.#waitForLeaders(name, count, timeoutMs, true);
       }
       case 'delete-topic': {
         const { name, timeoutMs } = request;
         const body = { topics: [{ name }], topicNames: [name], timeoutMs };
         await this.#changes.request(deleteTopics, body, timeoutMs, ({ responses }) => responses);
-        metadata.forget(name);
+        metadata.evict(name);
         const isGone = async (): Promise<boolean> => !(await metadata.list()).includes(name);
-        return this.#changes.seen(`Topic '${name}'`, timeoutMs, isGone);
+        return this.#changes.waitUntilVisible(`Topic '${name}'`, timeoutMs, isGone);
       }
       case 'delete-records':
         return this.#deleteRecords(request);
@@ -113,19 +113,19 @@ export class TcpAdmin {
       case 'create-acls':
       case 'delete-acls':
       case 'list-acls':
-        return new AccessAdmin(this.#session, this.#changes).answer(request);
+        return new AccessAdmin(this.#session, this.#changes).handle(request);
       case 'describe-quorum':
       case 'limit-reassignments':
-        throw new TidemarkError('UNSUPPORTED', 'Only brokers ask for this.');
+        throw new TidemarkError('UNSUPPORTED', 'Only brokers send this request.');
       default:
-        return this.#replicas.answer(request);
+        return this.#replicas.handle(request);
     }
   }
 
-  /** Waits until all partitions have a leader that clients can find. `wasThere`: the topic is not new. */
-  #ready(name: string, partitions: number, timeoutMs: number, wasThere: boolean): Promise<void> {
-    let isKnown = wasThere;
-    return this.#changes.seen(`Topic '${name}'`, timeoutMs, async () => {
+  /** Waits until all partitions have a leader that clients can find. */
+  #waitForLeaders(name: string, partitions: number, timeoutMs: number, existed: boolean): Promise<void> {
+    let isKnown = existed;
+    return this.#changes.waitUntilVisible(`Topic '${name}'`, timeoutMs, async () => {
       const topic = await this.#session.metadata.find(name);
       if (topic === undefined && isKnown) throw deletedTopic(name);
       isKnown = topic !== undefined;
@@ -138,7 +138,7 @@ export class TcpAdmin {
     const starts = offsets.map(async ([partition, offset]): Promise<[number, number]> => {
       const partitions = [{ partitionIndex: partition, offset }];
       const request = { topics: [{ name: topic, partitions }], timeoutMs };
-      const { topics } = await this.#changes.requestOf(
+      const { topics } = await this.#changes.requestTo(
         () => this.#leaderOf(topic, partition),
         deleteRecords,
         request,
@@ -154,7 +154,7 @@ export class TcpAdmin {
     return new Map(await Promise.all(starts));
   }
 
-  /** Resolves to the leader, with an open connection. Another one takes over from one that has stopped. */
+  /** Resolves to the leader, with an open connection. Another broker takes over from one that has stopped. */
   async #leaderOf(topic: string, partition: number): Promise<RequestLink> {
     const { partitions } = await this.#session.topic(topic);
     const info = partitions[partition];
@@ -181,7 +181,7 @@ export class TcpAdmin {
     return Object.fromEntries(rows) as TopicConfigDescription;
   }
 
-  /** Sends the changes one by one, because Apache Kafka takes only one change of a user in a request. */
+  /** Sends the changes one by one, because Apache Kafka accepts only one change per user in a request. */
   async #alterUser({ name, set, remove, timeoutMs }: UserChange): Promise<void> {
     const requests = [
       ...set.map(({ mechanism, ...rest }) => ({
@@ -191,7 +191,7 @@ export class TcpAdmin {
     ];
     for (const request of requests)
       await this.#changes.request(alterUserScramCredentials, request, timeoutMs, ({ results }) => results);
-    await this.#changes.seen(`User '${name}'`, timeoutMs, async () => {
+    await this.#changes.waitUntilVisible(`User '${name}'`, timeoutMs, async () => {
       const [user] = await this.#describeUsers([name]);
       const present = new Set(user?.credentials.map(({ mechanism }) => mechanism));
       return (
@@ -231,7 +231,7 @@ export class TcpAdmin {
       ({ responses }) => responses,
     );
     if (validateOnly) return;
-    await this.#changes.seen(`Topic '${name}'`, timeoutMs, async () => {
+    await this.#changes.waitUntilVisible(`Topic '${name}'`, timeoutMs, async () => {
       const present: Readonly<Record<string, { value: unknown; source: string }>> =
         await this.#describeConfig(name);
       const isSet = Object.entries(set).every(([each, value]) => isSame(present[each]?.value, value));
@@ -246,23 +246,23 @@ function entriesOf(config: TopicConfigInput = {}) {
   return Object.entries(config).map(([name, value]) => ({ name, value: String(value) }));
 }
 
-/** Compares without spaces, because brokers may write lists in another way. */
+/** Ignores spaces, because brokers may format lists differently. */
 function isSame(present: unknown, set: unknown): boolean {
   const textOf = (value: unknown): string => String(value).replaceAll(' ', '');
   return textOf(present) === textOf(set) || Number(present) === Number(set);
 }
 
-/** Apache Kafka has more properties than Tidemark. Their values stay as they are written. */
+/** Apache Kafka has more properties than Tidemark. Their values stay strings. */
 function typed(name: string, value: string | null): number | string | null {
   const property = (topicProperties as Readonly<Record<string, Property>>)[name];
   const isNumber = property?.kind === 'whole number' || property?.kind === 'fraction';
-  // The largest 64-bit number stands for no bound.
+  // The largest 64-bit number means no limit.
   return isNumber && value !== null ? Math.min(Number(value), Number.MAX_SAFE_INTEGER) : value;
 }
 
 type AccessRequest = Extract<AdminRequest, { type: 'create-acls' | 'delete-acls' | 'list-acls' }>;
 
-/** The part of Admin that is about access rules. */
+/** The part of Admin that manages ACLs. */
 class AccessAdmin {
   readonly #session: TcpSession;
   readonly #changes: ClusterChanges;
@@ -272,7 +272,7 @@ class AccessAdmin {
     this.#changes = changes;
   }
 
-  async answer(request: AccessRequest): Promise<unknown> {
+  async handle(request: AccessRequest): Promise<unknown> {
     switch (request.type) {
       case 'create-acls': {
         const creations = request.acls.map(fieldsOf).map(({ patternType, ...fields }) => ({
@@ -280,7 +280,7 @@ class AccessAdmin {
           resourcePatternType: patternType,
         }));
         await this.#changes.request(createAcls, { creations }, request.timeoutMs, ({ results }) => results);
-        return this.#seen(request.acls.at(-1), true, request.timeoutMs);
+        return this.#waitForAcl(request.acls.at(-1), true, request.timeoutMs);
       }
       case 'delete-acls': {
         const filters = request.filters.map(filterFieldsOf);
@@ -293,7 +293,7 @@ class AccessAdmin {
         const deleted = filterResults.map(({ matchingAcls }) =>
           matchingAcls.map((acl) => aclOf(acl, acl.patternType)),
         );
-        await this.#seen(deleted.flat().at(-1), false, request.timeoutMs);
+        await this.#waitForAcl(deleted.flat().at(-1), false, request.timeoutMs);
         return deleted;
       }
       case 'list-acls':
@@ -301,20 +301,23 @@ class AccessAdmin {
     }
   }
 
-  /** Waits until a rule is there, or has gone. Changes are seen in their order, so the last one is enough. */
-  async #seen(acl: Acl | undefined, isThere: boolean, timeoutMs: number): Promise<void> {
+  /**
+   * Waits until an ACL is present or gone. Changes become visible in order, so checking the last one is
+   * enough.
+   */
+  async #waitForAcl(acl: Acl | undefined, isPresent: boolean, timeoutMs: number): Promise<void> {
     if (acl === undefined) return;
-    const isSeen = async (): Promise<boolean> => {
+    const isVisible = async (): Promise<boolean> => {
       try {
-        return (await this.#list(acl)).length > 0 === isThere;
+        return (await this.#list(acl)).length > 0 === isPresent;
       } catch (error) {
-        // A client that may change rules may see them. So the change has just taken both rights from this
+        // The permission to alter ACLs implies describing them, so the change has just revoked both from this
         // client.
         if (error instanceof TidemarkError && error.code === 'CLUSTER_AUTHORIZATION_FAILED') return true;
         throw error;
       }
     };
-    await this.#changes.seen('The access rule', timeoutMs, isSeen);
+    await this.#changes.waitUntilVisible('The ACL', timeoutMs, isVisible);
   }
 
   async #list(filter: AclFilter): Promise<Acl[]> {

@@ -24,11 +24,10 @@ import { FetchRequests } from './fetch-requests.ts';
 import type { LinkHost } from './hosts.ts';
 
 /** Batches are combined up to this size: Kafka's max.request.size. One larger batch is sent alone. */
-const REQUEST_BYTES = 1 << 20;
-/** Room for the names and lengths in a request. */
+const MAX_REQUEST_BYTES = 1 << 20;
+/** Allowance for the names and lengths in a request. */
 const OVERHEAD_BYTES = 512;
 
-/** The link to a broker that speaks the protocol of Kafka. */
 export class TcpLink implements Link {
   readonly #connections: Connections;
   readonly #host: LinkHost;
@@ -60,24 +59,24 @@ export class TcpLink implements Link {
 
   fetch(
     request: FetchRequest & Patience,
-    take: (answer: FetchAnswer) => void,
+    onResponse: (result: FetchAnswer) => void,
     fail: (error: TidemarkError) => void,
   ): () => void {
     let isCancelled = false;
-    const takeRange = (answer: FetchAnswer): void => {
-      if (answer.error !== 'OFFSET_OUT_OF_RANGE' || answer.hwm >= 0) {
-        take(answer);
+    const onFetched = (result: FetchAnswer): void => {
+      if (result.error !== 'OFFSET_OUT_OF_RANGE' || result.hwm >= 0) {
+        onResponse(result);
         return;
       }
-      // Apache Kafka does not say which offsets are in range.
+      // Apache Kafka does not report the valid offset range.
       Promise.all(
         [TIMESTAMP.earliest, TIMESTAMP.latest].map((timestamp) => this.#find({ ...request, timestamp })),
       ).then(
-        ([{ offset: logStart }, { offset: hwm }]) => isCancelled || take({ ...answer, logStart, hwm }),
+        ([{ offset: logStart }, { offset: hwm }]) => isCancelled || onResponse({ ...result, logStart, hwm }),
         (error) => isCancelled || fail(error),
       );
     };
-    const cancel = this.#fetches.fetch(request, takeRange, fail);
+    const cancel = this.#fetches.fetch(request, onFetched, fail);
     return () => {
       isCancelled = true;
       cancel();
@@ -86,12 +85,12 @@ export class TcpLink implements Link {
 
   offsetForTime(
     request: ListOffsetsRequest & Patience,
-    take: (answer: ListOffsetsAnswer) => void,
+    onResponse: (result: ListOffsetsAnswer) => void,
     fail: (error: TidemarkError) => void,
   ): () => void {
     let isCancelled = false;
     this.#locate(request).then(
-      (answer) => isCancelled || take(answer),
+      (result) => isCancelled || onResponse(result),
       (error) => isCancelled || fail(error),
     );
     return () => {
@@ -105,7 +104,7 @@ export class TcpLink implements Link {
 
   /** Rejects if no connection to the broker can be opened. */
   async connect(): Promise<void> {
-    this.#connections.giveBack(await this.#connections.take());
+    this.#connections.release(await this.#connections.acquire());
   }
 
   expire(now: number): void {
@@ -120,8 +119,8 @@ export class TcpLink implements Link {
   }
 
   /**
-   * Finds the offset for a timestamp. If all records are older, Kafka does not say where the log ends, so
-   * this asks for the end. A record that arrives before that answer is found by the second search.
+   * Finds the offset for a timestamp. If all records are older, Kafka does not report the log end, so this
+   * requests it. A record that arrives before that response is found by the second search.
    */
   async #locate(request: ListOffsetsRequest & Patience): Promise<ListOffsetsAnswer> {
     const found = await this.#find(request);
@@ -146,26 +145,25 @@ export class TcpLink implements Link {
     const { topics } = await this.#connections.request(listOffsets, request, { timeoutMs });
     const found = topics[0]?.partitions[0];
     const error = found === undefined ? 'UNKNOWN_SERVER_ERROR' : responseError(found.errorCode);
-    this.#host.refused(error);
+    this.#host.onError(error);
     return { error, offset: found?.offset ?? -1, timestamp: found?.timestamp ?? -1, hwm: -1 };
   }
 }
 
 /**
- * Sends the batches for one broker. Those of different partitions are combined into one request, as many as
- * there are when the connection has room. Kafka accepts one batch of a partition in a request, and serves one
- * request after the other.
+ * Sends the batches for one broker. Whenever the connection can take more, the queued batches of different
+ * partitions are combined into one request. Kafka accepts one batch per partition in a request, and serves
+ * requests in order.
  */
 class ProduceRequests implements BatchLink {
   readonly #connections: Connections;
   readonly #host: LinkHost;
-  /** Batches that were not sent yet, in order. */
   #queue: OutboundBatch[] = [];
-  /** Batches without an answer, with the number of the request that has taken them last. */
+  /** Batches in flight, with the number of the last request that carried them. */
   readonly #sent = new Map<OutboundBatch, number>();
   #requests = 0;
   #connection: BrokerConnection | undefined;
-  #state: 'idle' | 'due' | 'connecting' = 'idle';
+  #state: 'idle' | 'scheduled' | 'connecting' = 'idle';
 
   constructor(connections: Connections, host: LinkHost) {
     this.#connections = connections;
@@ -179,8 +177,8 @@ class ProduceRequests implements BatchLink {
   produce(batch: OutboundBatch): void {
     this.#queue.push(batch);
     if (this.#state !== 'idle') return;
-    this.#state = 'due';
-    // Other partitions may have batches at the end of this turn too.
+    this.#state = 'scheduled';
+    // Other partitions may have batches in the same tick.
     queueMicrotask(() => {
       this.#state = 'idle';
       this.#flush();
@@ -207,14 +205,14 @@ class ProduceRequests implements BatchLink {
       return;
     }
     while (this.#queue.length > 0 && connection.isOpen && !connection.isFull)
-      this.#send(connection, this.#next());
+      this.#send(connection, this.#nextBatches());
   }
 
   async #connect(): Promise<void> {
     try {
-      const connection = await this.#connections.take();
+      const connection = await this.#connections.acquire();
       connection.onDrain = () => this.#flush();
-      // Batches that were not sent yet fail too: none must overtake one that has failed.
+      // Unsent batches fail too: none may overtake one that has failed.
       connection.onClose = (error) => this.#failQueue(error);
       this.#connection = connection;
       this.#state = 'idle';
@@ -229,18 +227,17 @@ class ProduceRequests implements BatchLink {
     for (const batch of this.#queue.splice(0)) batch.fail(error);
   }
 
-  /** The batches of the next request. */
-  #next(): OutboundBatch[] {
+  #nextBatches(): OutboundBatch[] {
     const [{ acks, timeoutMs, transactionalId }] = this.#queue;
     const partitions = new Set<number>();
     let bytes = 0;
     let count = 0;
     for (const batch of this.#queue) {
       bytes += batch.bytes.length;
-      const fits = count === 0 || bytes <= REQUEST_BYTES;
-      const isAlike =
+      const fits = count === 0 || bytes <= MAX_REQUEST_BYTES;
+      const isCompatible =
         batch.acks === acks && batch.timeoutMs === timeoutMs && batch.transactionalId === transactionalId;
-      if (!fits || !isAlike || partitions.has(batch.partitionId)) break;
+      if (!fits || !isCompatible || partitions.has(batch.partitionId)) break;
       partitions.add(batch.partitionId);
       count++;
     }
@@ -264,13 +261,14 @@ class ProduceRequests implements BatchLink {
       for (const batch of batches) this.#fail(batch, number, error);
     };
     const options = { timeoutMs: timeoutMs + REQUEST_GRACE_MS };
-    const take = (response: Decoded<typeof produce.response>): void => this.#take(batches, number, response);
+    const onResponse = (response: Decoded<typeof produce.response>): void =>
+      this.#onResponse(batches, number, response);
     try {
       connection.send(
         produce,
         { transactionalId, acks, timeoutMs, topicData },
         options,
-        acks === 0 ? undefined : take,
+        acks === 0 ? undefined : onResponse,
         fail,
         bytes,
       );
@@ -286,32 +284,32 @@ class ProduceRequests implements BatchLink {
     }
   }
 
-  #take(
+  #onResponse(
     batches: readonly OutboundBatch[],
     number: number,
     { responses }: Decoded<typeof produce.response>,
   ): void {
-    const answers = new Map(
+    const byPartition = new Map(
       responses.flatMap(({ name, partitionResponses }) =>
         partitionResponses.map((each) => [`${name} ${each.index}`, each] as const),
       ),
     );
     for (const batch of batches) {
       const { topic, partition } = this.#host.partition(batch.partitionId);
-      const answer = answers.get(`${topic} ${partition}`);
-      const code = answer === undefined ? 'UNKNOWN_SERVER_ERROR' : responseError(answer.errorCode);
+      const result = byPartition.get(`${topic} ${partition}`);
+      const code = result === undefined ? 'UNKNOWN_SERVER_ERROR' : responseError(result.errorCode);
       if (code !== 'NONE' && code !== 'DUPLICATE_SEQUENCE_NUMBER') {
-        this.#host.refused(code);
-        this.#fail(batch, number, produceError(code, answer?.errorMessage));
+        this.#host.onError(code);
+        this.#fail(batch, number, produceError(code, result?.errorMessage));
       } else if (this.#sent.get(batch) === number) {
         this.#sent.delete(batch);
-        // Otherwise this is a duplicate, and too old for the broker to know its offset.
-        batch.settle(code === 'NONE' ? (answer?.baseOffset ?? -1) : -1);
+        // A duplicate may be too old for the broker to know its offset.
+        batch.settle(code === 'NONE' ? (result?.baseOffset ?? -1) : -1);
       }
     }
   }
 
-  /** Fails a batch, unless it was abandoned or sent again meanwhile. */
+  /** Fails a batch, unless it was abandoned or resent meanwhile. */
   #fail(batch: OutboundBatch, number: number, error: TidemarkError): void {
     if (this.#sent.get(batch) !== number) return;
     this.#sent.delete(batch);

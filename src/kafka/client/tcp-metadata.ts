@@ -19,37 +19,36 @@ type KafkaTopic = Metadata['topics'][number];
 type KafkaPartition = KafkaTopic['partitions'][number];
 
 const OPTIONS = { timeoutMs: 10_000 };
-/** How long a cluster may take to create a topic at its first use. */
-const CREATION_MS = 5_000;
-const CREATION_LOOK_MS = 50;
+/** How long a cluster may take to auto-create a topic. */
+const CREATION_TIMEOUT_MS = 5_000;
+const CREATION_POLL_MS = 50;
 /** A broker that has just started may not know all topics. */
 const DELETED_AFTER_MS = 1_000;
-const NAMES_AGE_MS = 2_000;
-const NOT_YET: ReadonlySet<string> = new Set(['UNKNOWN_TOPIC_OR_PARTITION', 'LEADER_NOT_AVAILABLE']);
+const MAX_NAMES_AGE_MS = 2_000;
+const NOT_READY: ReadonlySet<string> = new Set(['UNKNOWN_TOPIC_OR_PARTITION', 'LEADER_NOT_AVAILABLE']);
 
-export interface DirectoryHost {
-  /** Asks any broker. */
+export interface MetadataHost {
+  /** Sends to any broker. */
   readonly cluster: RequestLink;
-  /** What is known of topics may be outdated. */
+  /** The cached topics may be stale. */
   outdated(): void;
-  /** Takes the brokers that a response lists. */
-  brokersFound(response: Metadata): void;
+  onBrokers(response: Metadata): void;
   topicsChanged(): void;
 }
 
-/** What a client in another process knows of topics. Kafka announces no changes: the client has to ask. */
+/** The metadata cache of a remote client. Kafka does not push changes, so the client has to poll. */
 export class TcpMetadata implements ClientMetadata {
-  readonly #host: DirectoryHost;
+  readonly #host: MetadataHost;
   readonly #topics = new Map<string, TopicInfo>();
-  /** The partitions by the ids that this client gives them, because Kafka has no such ids. */
+  /** Indexed by ids that this client assigns, because Kafka has no partition ids. */
   readonly #partitions: IdentifiedPartition[] = [];
-  /** Known topics that a broker did not know, and since when. */
+  /** Cached topics that a broker did not know, and since when. */
   readonly #missingSinceMs = new Map<string, number>();
   #version = 0;
   #names: readonly string[] = [];
   #listedAtMs = Number.NEGATIVE_INFINITY;
 
-  constructor(host: DirectoryHost) {
+  constructor(host: MetadataHost) {
     this.#host = host;
   }
 
@@ -74,31 +73,31 @@ export class TcpMetadata implements ClientMetadata {
   }
 
   async provide(name: string): Promise<TopicInfo | undefined> {
-    const deadlineMs = nowMs() + CREATION_MS;
+    const deadlineMs = nowMs() + CREATION_TIMEOUT_MS;
     for (;;) {
       const topic = await this.#lookUp(name, true);
       const isReady = topic?.partitions.every(({ leader }) => leader !== -1) === true;
       if (isReady || nowMs() >= deadlineMs) return topic;
-      await pause(systemClock, CREATION_LOOK_MS);
+      await pause(systemClock, CREATION_POLL_MS);
     }
   }
 
-  /** Forgets a topic that this client has deleted. */
-  forget(name: string): void {
+  /** Evicts a topic that this client has deleted. */
+  evict(name: string): void {
     if (this.#topics.delete(name)) this.#host.topicsChanged();
   }
 
   /**
-   * The names of all topics, which may be a little old. Consumers with patterns look all the time, and there
-   * may be many topics, so one answer serves for a while.
+   * The names of all topics, possibly a little stale. Consumers with patterns poll constantly and there may
+   * be many topics, so the list is cached.
    */
   async names(): Promise<readonly string[]> {
-    return nowMs() - this.#listedAtMs < NAMES_AGE_MS ? this.#names : this.list();
+    return nowMs() - this.#listedAtMs < MAX_NAMES_AGE_MS ? this.#names : this.list();
   }
 
-  /** The names of all topics, as of now. */
+  /** The names of all topics, bypassing the cache. */
   async list(): Promise<readonly string[]> {
-    const { topics } = await this.#ask(null, false);
+    const { topics } = await this.#request(null, false);
     this.#names = topics
       .flatMap(({ name, isInternal }) => (name === null || isInternal ? [] : [name]))
       .sort();
@@ -107,50 +106,50 @@ export class TcpMetadata implements ClientMetadata {
   }
 
   async newProducerId(): Promise<NewProducer> {
-    const answer = await this.#host.cluster.request(
+    const response = await this.#host.cluster.request(
       initProducerId,
       { transactionTimeoutMs: 60_000 },
       OPTIONS,
     );
-    const error = responseError(answer.errorCode);
-    if (error === 'NONE') return { producerId: answer.producerId, producerEpoch: answer.producerEpoch };
+    const error = responseError(response.errorCode);
+    if (error === 'NONE') return { producerId: response.producerId, producerEpoch: response.producerEpoch };
     throw new TidemarkError(error, `The cluster has given the idempotent producer no id: ${error}.`);
   }
 
-  /** Asks again for the topics that this client uses. */
+  /** Refreshes the topics that this client uses. */
   async refresh(): Promise<void> {
     const names = [...this.#topics.keys()];
-    const { topics } = await this.#ask(names, false);
+    const { topics } = await this.#request(names, false);
     let isChanged = false;
-    for (const topic of topics) if (this.#take(topic)) isChanged = true;
+    for (const topic of topics) if (this.#update(topic)) isChanged = true;
     if (isChanged) this.#host.topicsChanged();
   }
 
   async #lookUp(name: string, mayCreate: boolean): Promise<TopicInfo | undefined> {
-    const [topic] = (await this.#ask([name], mayCreate)).topics;
+    const [topic] = (await this.#request([name], mayCreate)).topics;
     const error = responseError(topic?.errorCode ?? 0);
     if (error === 'TOPIC_AUTHORIZATION_FAILED') throw new TidemarkError(error, lacksRight('describe', name));
     if (error === 'INVALID_TOPIC_EXCEPTION') checkTopicName(name);
-    if (error !== 'NONE' && !NOT_YET.has(error))
+    if (error !== 'NONE' && !NOT_READY.has(error))
       throw new TidemarkError(error, `The cluster does not give access to topic '${name}': ${error}.`);
     if (topic === undefined || topic.partitions.length === 0) return undefined;
-    if (this.#take(topic, await this.#configOf(name))) this.#host.topicsChanged();
+    if (this.#update(topic, await this.#configOf(name))) this.#host.topicsChanged();
     return this.#topics.get(name);
   }
 
-  async #ask(names: readonly string[] | null, allowAutoTopicCreation: boolean): Promise<Metadata> {
+  async #request(names: readonly string[] | null, allowAutoTopicCreation: boolean): Promise<Metadata> {
     const topics = names?.map((name) => ({ name })) ?? null;
     const response = await this.#host.cluster.request(metadata, { topics, allowAutoTopicCreation }, OPTIONS);
-    this.#host.brokersFound(response);
+    this.#host.onBrokers(response);
     return response;
   }
 
   /** Returns whether anything has changed. */
-  #take(topic: KafkaTopic, config?: TopicConfig): boolean {
+  #update(topic: KafkaTopic, config?: TopicConfig): boolean {
     const { name, topicId, errorCode } = topic;
     if (name === null) return false;
     const before = this.#topics.get(name);
-    if (topic.partitions.length === 0) return before !== undefined && this.#missed(name, errorCode);
+    if (topic.partitions.length === 0) return before !== undefined && this.#markMissing(name, errorCode);
     this.#missingSinceMs.delete(name);
     const isSame = before?.topicId === topicId;
     const known = isSame ? (before?.partitions ?? []) : [];
@@ -168,7 +167,7 @@ export class TcpMetadata implements ClientMetadata {
     return true;
   }
 
-  #missed(name: string, errorCode: number): boolean {
+  #markMissing(name: string, errorCode: number): boolean {
     if (responseError(errorCode) !== 'UNKNOWN_TOPIC_OR_PARTITION') return false;
     const sinceMs = this.#missingSinceMs.get(name) ?? nowMs();
     this.#missingSinceMs.set(name, sinceMs);
@@ -177,19 +176,19 @@ export class TcpMetadata implements ClientMetadata {
     return this.#topics.delete(name);
   }
 
-  /** Returns the object that is known already, if nothing has changed. */
+  /** Returns the cached object if nothing has changed. */
   #partitionOf(
     { name: topic, topicId }: { readonly name: string; readonly topicId: string },
     found: KafkaPartition,
     known: PartitionInfo | undefined,
   ): PartitionInfo {
     const { partitionIndex: partition, leaderId: leader, leaderEpoch: epoch, replicaNodes, isrNodes } = found;
-    // A broker that lags behind names an earlier leader.
+    // A lagging broker reports an earlier leader.
     if (known !== undefined && epoch < known.epoch) return known;
-    const isDamaged = responseError(found.errorCode) === 'KAFKA_STORAGE_ERROR';
+    const isCorrupt = responseError(found.errorCode) === 'KAFKA_STORAGE_ERROR';
     const isSame =
       known?.leader === leader &&
-      (known.failure !== undefined) === isDamaged &&
+      (known.failure !== undefined) === isCorrupt &&
       known.epoch === epoch &&
       isEqual(known.isr, isrNodes) &&
       isEqual(known.replicas, replicaNodes);
@@ -200,7 +199,7 @@ export class TcpMetadata implements ClientMetadata {
     if (leader !== -1) return info;
     const names = replicaNodes.join(', ');
     const what = `Partition ${partition} of '${topic}' has no leader.`;
-    if (!isDamaged)
+    if (!isCorrupt)
       return {
         ...info,
         unavailable: `${what} Its replicas are on the brokers ${names}: start those that are down.`,
@@ -209,7 +208,9 @@ export class TcpMetadata implements ClientMetadata {
     return { ...info, unavailable, failure: 'DATA_DIRECTORY_INVALID' };
   }
 
-  /** The properties that producers use. Brokers may not show them to everyone: then the defaults count. */
+  /**
+   * The properties that producers use. If the broker does not show them to this client, the defaults apply.
+   */
   async #configOf(name: string): Promise<TopicConfig> {
     const defaults = topicConfig(undefined);
     const configurationKeys = ['cleanup.policy', 'max.message.bytes', 'min.insync.replicas'];

@@ -14,19 +14,19 @@ import type { LinkHost } from './hosts.ts';
 import type { Security } from './security.ts';
 import { TcpLink } from './tcp-link.ts';
 import { type Metadata, TcpMetadata } from './tcp-metadata.ts';
-import type { ServedVersions } from './versions.ts';
+import type { SupportedVersions } from './versions.ts';
 
 /** Apache Kafka remembers this many batches of a producer. */
-const BATCHES_IN_FLIGHT_MAX = 5;
-/** How long changes may stay unnoticed if they cause no error, such as new partitions. */
-const METADATA_AGE_MS = 30_000;
-/** After this time the next broker is asked as well. */
-const SILENCE_MS = 1_000;
+const MAX_BATCHES_IN_FLIGHT = 5;
+/** How long changes that cause no error, such as new partitions, may go undetected. */
+const MAX_METADATA_AGE_MS = 30_000;
+/** After this time without a response, the request also goes to the next broker. */
+const HEDGE_DELAY_MS = 1_000;
 const OPTIONS = { timeoutMs: 10_000 };
 /** The key types of FindCoordinator. */
 const KEY_TYPES: Readonly<Record<CoordinatedKind, number>> = { group: 0, 'transactional id': 1 };
 
-/** Errors that say that another broker leads the partition, or that this one does not know yet. */
+/** Errors that mean that another broker leads the partition, or that this one does not know it yet. */
 const MOVED: ReadonlySet<ErrorCode> = new Set([
   'FENCED_LEADER_EPOCH',
   'KAFKA_STORAGE_ERROR',
@@ -37,26 +37,24 @@ const MOVED: ReadonlySet<ErrorCode> = new Set([
   'UNKNOWN_TOPIC_OR_PARTITION',
 ]);
 
-/** The connection of another process, in the protocol of Kafka. */
+/** The session of a remote client, over Kafka's protocol. */
 export class TcpSession extends Session {
   readonly metadata: TcpMetadata;
-  readonly batchesInFlightMax = BATCHES_IN_FLIGHT_MAX;
-  /** Asks any broker. */
+  readonly batchesInFlightMax = MAX_BATCHES_IN_FLIGHT;
+  /** Sends to any broker. */
   readonly cluster: RequestLink;
-  /** The addresses that the user has named. They are asked when no other broker answers. */
+  /** The bootstrap addresses. They are tried when no other broker responds. */
   readonly #seeds: readonly Address[];
   readonly #security: Security;
   readonly #links = new Map<number, TcpLink>();
-  /** Connections to seeds. */
-  readonly #passing = new Set<Connections>();
+  readonly #seedConnections = new Set<Connections>();
   readonly #racks = new Map<number, string | null>();
   /** The brokers that coordinate groups and transactional ids, by kind and name. */
   readonly #coordinators = new Map<string, number>();
-  /** What the last connected broker serves. */
-  #served: ServedVersions = new Map();
+  /** The API versions of the broker that was connected last. */
+  #served: SupportedVersions = new Map();
   #controller = -1;
-  /** The broker that has answered last. */
-  #responsive = -1;
+  #lastResponder = -1;
   #refreshedAtMs = 0;
   #isOutdated = false;
   #isRefreshing = false;
@@ -70,10 +68,10 @@ export class TcpSession extends Session {
     super(deliveryTimeoutMs, rack);
     this.#security = security;
     this.#seeds = seeds;
-    this.cluster = { request: (api, request, options) => this.#askAny(api, request, options) };
+    this.cluster = { request: (api, request, options) => this.#requestAny(api, request, options) };
     this.metadata = new TcpMetadata({
       cluster: this.cluster,
-      brokersFound: (response) => this.#takeBrokers(response),
+      onBrokers: (response) => this.#updateBrokers(response),
       topicsChanged: () => this.topicsChanged(),
       outdated: () => this.outdated(),
     });
@@ -124,7 +122,6 @@ export class TcpSession extends Session {
     return [...this.#links.keys()];
   }
 
-  /** The broker that changes topics. */
   get controller(): TcpLink {
     return this.requireLink(this.#controller) as TcpLink;
   }
@@ -154,7 +151,7 @@ export class TcpSession extends Session {
     return [...this.#links.values()];
   }
 
-  /** What this client knows of brokers, topics and leaders may be outdated. */
+  /** Triggers a refresh of the cached brokers, topics and leaders. */
   outdated(): void {
     this.#isOutdated = true;
     if (this.#isRefreshing || !this.isOpen) return;
@@ -170,16 +167,16 @@ export class TcpSession extends Session {
 
   protected expire(now: number): void {
     for (const link of this.#links.values()) link.expire(now);
-    for (const connections of this.#passing) connections.expire(now);
-    if (this.#isOutdated || now - this.#refreshedAtMs > METADATA_AGE_MS) this.outdated();
+    for (const connections of this.#seedConnections) connections.expire(now);
+    if (this.#isOutdated || now - this.#refreshedAtMs > MAX_METADATA_AGE_MS) this.outdated();
   }
 
   protected fail(error: TidemarkError): void {
     for (const link of this.#links.values()) link.fail(error);
-    for (const connections of this.#passing) connections.fail(error);
+    for (const connections of this.#seedConnections) connections.fail(error);
   }
 
-  /** Asks again until leaders are known for all partitions, for as long as anyone waits for the cluster. */
+  /** Retries until all partitions have a known leader, as long as the session is busy. */
   async #refresh(): Promise<void> {
     for (let attempts = 1; this.#isOutdated && this.isOpen; attempts++) {
       this.#isOutdated = false;
@@ -196,7 +193,7 @@ export class TcpSession extends Session {
     this.#isRefreshing = false;
   }
 
-  #takeBrokers({ brokers, controllerId }: Metadata): void {
+  #updateBrokers({ brokers, controllerId }: Metadata): void {
     this.#controller = controllerId;
     const running = new Set(brokers.map(({ nodeId }) => nodeId));
     for (const [id, link] of this.#links) {
@@ -210,60 +207,60 @@ export class TcpSession extends Session {
       const address = addressOf(host, port, nodeId);
       const before = this.#links.get(nodeId);
       if (before?.address.name === address.name) continue;
-      this.#links.set(nodeId, new TcpLink(address, this.#hostOfLinks));
+      this.#links.set(nodeId, new TcpLink(address, this.#linkHost));
       before?.fail(new TidemarkError('BROKER_FAILED', `Broker ${nodeId} has moved to ${address.name}.`));
       hasNew = true;
     }
     if (hasNew) this.retries.resumeAll();
   }
 
-  get #hostOfLinks(): LinkHost {
+  get #linkHost(): LinkHost {
     return {
       security: this.#security,
-      engaged: (): void => this.engaged(),
-      answered: (): void => this.rest(),
+      onRequestSent: (): void => this.engaged(),
+      onSettled: (): void => this.rest(),
       outdated: (): void => this.outdated(),
-      serves: (versions): void => {
+      onApiVersions: (versions): void => {
         this.#served = versions;
       },
       partition: (id: number) => this.metadata.partition(id),
-      refused: (error: ErrorCode): void => {
+      onError: (error: ErrorCode): void => {
         if (MOVED.has(error)) this.outdated();
       },
     };
   }
 
-  /** The links, beginning with the broker that has answered last. */
-  #byResponse(): [number, TcpLink][] {
+  /** The links, starting with the broker that responded last. */
+  #preferredLinks(): [number, TcpLink][] {
     const links = [...this.#links];
     return links.sort(
-      ([one], [other]) => Number(other === this.#responsive) - Number(one === this.#responsive),
+      ([one], [other]) => Number(other === this.#lastResponder) - Number(one === this.#lastResponder),
     );
   }
 
-  async #askAny<Q, A>(api: RequestType<Q, A>, request: NoInfer<Q>, options: RequestOptions): Promise<A> {
+  async #requestAny<Q, A>(api: RequestType<Q, A>, request: NoInfer<Q>, options: RequestOptions): Promise<A> {
     this.requireOpen();
     this.hold();
-    const links = this.#byResponse().map(([id, link]) => async () => {
-      const answer = await link.request(api, request, options);
-      this.#responsive = id;
-      return answer;
+    const links = this.#preferredLinks().map(([id, link]) => async () => {
+      const response = await link.request(api, request, options);
+      this.#lastResponder = id;
+      return response;
     });
     const seeds = this.#seeds.map((address) => async () => {
       this.requireOpen();
-      const connections = new Connections(address, { ...this.#hostOfLinks, outdated: () => undefined });
-      this.#passing.add(connections);
+      const connections = new Connections(address, { ...this.#linkHost, outdated: () => undefined });
+      this.#seedConnections.add(connections);
       try {
         return await connections.request(api, request, options);
       } finally {
-        this.#passing.delete(connections);
+        this.#seedConnections.delete(connections);
         connections.fail(
           new TidemarkError('CLOSED', `The connection to ${address.name} is not needed any more.`),
         );
       }
     });
     try {
-      return await firstAnswer([...links, ...seeds], SILENCE_MS);
+      return await firstResponse([...links, ...seeds], HEDGE_DELAY_MS);
     } finally {
       this.release();
     }
@@ -271,44 +268,44 @@ export class TcpSession extends Session {
 }
 
 /**
- * Asks one broker after the other until one answers. A silent one has `aloneMs` for itself. Then the next is
- * asked as well. Rejects with the reasons of all if none has an answer.
+ * Tries one broker after the other until one responds. After `hedgeMs` without a response, the next is tried
+ * in parallel. If all fail, rejects with all their reasons.
  */
-function firstAnswer<T>(questions: readonly (() => Promise<T>)[], aloneMs: number): Promise<T> {
+function firstResponse<T>(requests: readonly (() => Promise<T>)[], hedgeMs: number): Promise<T> {
   return new Promise((resolve, reject) => {
     const reasons = new Set<string>();
-    let asked = 0;
+    let sent = 0;
     let failed = 0;
-    const ask = (): void => {
-      if (asked === questions.length) return;
-      let isOver = false;
-      const goOn = (): void => {
-        if (isOver) return;
-        isOver = true;
+    const sendNext = (): void => {
+      if (sent === requests.length) return;
+      let isDone = false;
+      const advance = (): void => {
+        if (isDone) return;
+        isDone = true;
         cancel();
-        ask();
+        sendNext();
       };
-      const cancel = systemClock.schedule(aloneMs, goOn);
-      questions[asked++]().then(
-        (answer) => {
-          isOver = true;
+      const cancel = systemClock.schedule(hedgeMs, advance);
+      requests[sent++]().then(
+        (response) => {
+          isDone = true;
           cancel();
-          resolve(answer);
+          resolve(response);
         },
         (error) => {
           reasons.add(error.message);
-          if (++failed === questions.length) reject(noAnswer([...reasons], error));
-          goOn();
+          if (++failed === requests.length) reject(noResponseError([...reasons], error));
+          advance();
         },
       );
     };
-    ask();
+    sendNext();
   });
 }
 
-function noAnswer(reasons: readonly string[], last: TidemarkError): TidemarkError {
-  // These brokers have answered, but with a refusal.
+function noResponseError(reasons: readonly string[], last: TidemarkError): TidemarkError {
+  // The broker has responded, but with an error.
   if (last.code !== 'BROKER_FAILED') return last;
-  const sentence = `No broker has answered. ${reasons.join(' ')} Is the cluster running, and are its addresses right?`;
-  return new TidemarkError('BROKER_FAILED', sentence, { cause: last });
+  const message = `No broker has responded. ${reasons.join(' ')} Is the cluster running, and are its addresses right?`;
+  return new TidemarkError('BROKER_FAILED', message, { cause: last });
 }

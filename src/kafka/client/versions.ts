@@ -10,8 +10,8 @@ interface Range {
   readonly maxVersion: number;
 }
 
-/** What a broker serves, by the keys of the APIs. */
-export type ServedVersions = ReadonlyMap<number, Range>;
+/** The versions that a broker supports, by API key. */
+export type SupportedVersions = ReadonlyMap<number, Range>;
 
 interface Usable extends Partial<Range> {
   /** The first version of Apache Kafka that serves the API. */
@@ -24,22 +24,24 @@ const TIDEMARK_KEYS_FROM = 10_000;
 /** The oldest version of Apache Kafka that this client can use at all. */
 const OLDEST_KAFKA = '3.0';
 
-/** The versions that this client can use of some APIs. Of all others it can use every version. */
+/** This client can use every version of the APIs that are not listed here. */
 const USABLE: ReadonlyMap<RequestType<never, unknown>, Usable> = new Map<RequestType<never, unknown>, Usable>(
   [
     [fetch, { minVersion: 4 }],
-    // Later versions have the ids of topics instead of their names.
+    // Later versions identify topics by id.
     [produce, { minVersion: 3, maxVersion: 12 }],
-    // Earlier versions have no ids of topics.
+    // Earlier versions have no topic ids.
     [metadata, { minVersion: 10 }],
-    // Earlier versions have another form, for one group alone.
+    // Earlier versions have a different format, for a single group.
     [offsetFetch, { minVersion: 8 }],
     [findCoordinator, { minVersion: 4 }],
     [consumerGroupHeartbeat, { since: '4.0' }],
   ],
 );
 
-/** The newest version that the broker, this client and the caller know. Throws if there is none. */
+/**
+ * Returns the newest version that the broker, this client and the caller support. Throws if there is none.
+ */
 export function versionFor(
   api: RequestType<never, unknown>,
   newest: number | undefined,

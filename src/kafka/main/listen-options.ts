@@ -23,18 +23,18 @@ export interface ListenOptions {
    */
   readonly advertise?: string;
   /**
-   * Lets only these clients in, by their names and passwords: `{ alice: 'secret' }`. Others may be added to
-   * the cluster with `tidemark users`.
+   * Accepts only these users, given as names and passwords: `{ alice: 'secret' }`. More can be added to the
+   * cluster with `tidemark users`.
    */
   readonly users?: Readonly<Record<string, string>>;
   /**
-   * Encrypts the connections with this certificate. `true`: with a certificate that the cluster makes for
-   * itself, and that clients have to trust: see `cluster.certificate`.
+   * Encrypts the connections with this certificate. With `true`, the cluster generates a self-signed
+   * certificate, which clients have to trust: see `cluster.certificate`.
    */
   readonly tls?: boolean | TlsOptions;
 }
 
-/** Where brokers listen, and what they tell clients. */
+/** Where brokers listen, and what they advertise. */
 export interface ListenSettings {
   readonly host: string;
   /** The port of the first broker, or 0 for any free ports. */
@@ -44,29 +44,25 @@ export interface ListenSettings {
   readonly advertisedPort: number | undefined;
   /** Maps a user to the password. Undefined if clients need no login. */
   readonly users: ReadonlyMap<string, string> | undefined;
-  /** Undefined without encryption. */
   readonly tls: true | TlsOptions | undefined;
 }
 
-/** Kafka's default port. */
-const PORT_DEFAULT = 9092;
-const HOST_DEFAULT = '127.0.0.1';
-const PORT_MAX = 65_535;
-/** These hosts stand for all addresses of the machine. No client could connect to them. */
-const ALL_ADDRESSES = ['0.0.0.0', '::'];
+const DEFAULT_PORT = 9092;
+const DEFAULT_HOST = '127.0.0.1';
+const MAX_PORT = 65_535;
+/** Clients cannot connect to these addresses. */
+const WILDCARD_ADDRESSES = ['0.0.0.0', '::'];
 
-/** Whether only this machine reaches the address. */
 export function isLoopback(host: string): boolean {
   return host === 'localhost' || host === '::1' || /^127(\.\d+){3}$/.test(host);
 }
 
-/** Whether clients have to present a certificate. */
-export function asksForCertificate({ tls }: Pick<ListenSettings, 'tls'>): boolean {
+export function requiresClientCertificate({ tls }: Pick<ListenSettings, 'tls'>): boolean {
   return typeof tls === 'object' && tls.clientCa !== undefined;
 }
 
-export function isForAll(host: string): boolean {
-  return ALL_ADDRESSES.includes(host);
+export function isWildcard(host: string): boolean {
+  return WILDCARD_ADDRESSES.includes(host);
 }
 
 /**
@@ -84,21 +80,21 @@ export function checkListen(listen: unknown = false): ListenSettings | undefined
   if (listen === false) return undefined;
   const options: ListenOptions = serverOptions('listen', listen);
   requireOptions('listen', options, ['port', 'host', 'advertise', 'users', 'tls']);
-  const { port = PORT_DEFAULT, host = HOST_DEFAULT, advertise } = options;
-  requireInteger('listen.port', port, 0, PORT_MAX);
+  const { port = DEFAULT_PORT, host = DEFAULT_HOST, advertise } = options;
+  requireInteger('listen.port', port, 0, MAX_PORT);
   if (typeof host !== 'string' || host === '')
     throw new TidemarkError('INVALID_ARGUMENT', `listen.host must be an address; got ${show(host)}.`);
   const users = options.users === undefined ? undefined : checkUsers(options.users);
   const tls = checkTls(options.tls);
-  const isOpen = users === undefined && !asksForCertificate({ tls });
+  const isOpen = users === undefined && !requiresClientCertificate({ tls });
   if (isOpen && !isLoopback(host))
     process.emitWarning(
       `The brokers listen on ${host}, and everybody who reaches that may read, write and delete. Set listen.users to let only your clients in.`,
     );
   if (advertise !== undefined) return { host, port, users, tls, ...checkAdvertise(advertise) };
-  if (isForAll(host)) {
+  if (isWildcard(host)) {
     process.emitWarning(
-      `The brokers listen on ${host}, but tell clients to connect to ${HOST_DEFAULT}, which works on this machine only. Set listen.advertise to a host name that the clients can reach.`,
+      `The brokers listen on ${host}, but tell clients to connect to ${DEFAULT_HOST}, which works on this machine only. Set listen.advertise to a host name that the clients can reach.`,
     );
   }
   return {
@@ -106,7 +102,7 @@ export function checkListen(listen: unknown = false): ListenSettings | undefined
     port,
     users,
     tls,
-    advertisedHost: isForAll(host) ? HOST_DEFAULT : host,
+    advertisedHost: isWildcard(host) ? DEFAULT_HOST : host,
     advertisedPort: undefined,
   };
 }

@@ -10,41 +10,39 @@ import type { TlsKeys } from '../../engine/platform/tcp-server.ts';
 import { timeLimit } from '../../engine/platform/timers.ts';
 import type { ListenResult } from '../../engine/shared/control-messages.ts';
 import type { Certificates } from '../security/certificates.ts';
-import { isForAll, type ListenSettings } from './listen-options.ts';
+import { isWildcard, type ListenSettings } from './listen-options.ts';
 
-/** How long to wait for an announcement. */
-const ANNOUNCE_LIMIT_MS = 1_000;
-const LISTEN_LIMIT_MS = 30_000;
-/** How often the files of the certificates are read again. */
-const CERTIFICATES_EVERY_MS = 5_000;
+const ANNOUNCE_TIMEOUT_MS = 1_000;
+const LISTEN_TIMEOUT_MS = 30_000;
+const CERTIFICATE_RELOAD_INTERVAL_MS = 5_000;
 
-/** Lets the brokers serve Kafka's protocol, and tells each where the others serve it. */
+/** Opens the brokers' Kafka ports, and tells each broker the endpoints of the others. */
 export class Listeners implements ClusterListener {
   readonly #coordinator: Coordinator;
   readonly #settings: ListenSettings;
   readonly #directory: string | undefined;
-  /** Maps a broker to its port. A broker that starts again gets its port back, because clients know it. */
+  /** A restarted broker gets its port back, because clients know it. */
   readonly #ports = new Map<number, number>();
   /**
-   * Maps a broker to the incarnation that was asked to open its port, and to its answer. The broker listens
-   * until it ends, even if it hangs meanwhile.
+   * The latest listen request to each broker. An incarnation listens until it exits, even if it hangs
+   * meanwhile.
    */
-  readonly #asked = new Map<number, { readonly incarnation: number; readonly answered: Promise<void> }>();
-  /** The brokers that clients get to know. */
+  readonly #listenRequests = new Map<
+    number,
+    { readonly incarnation: number; readonly done: Promise<void> }
+  >();
+  /** The brokers that are advertised to clients. */
   readonly #open = new Set<number>();
-  /**
-   * Maps a broker to a promise. It resolves when clients know of the broker's last start, or when that takes
-   * too long.
-   */
+  /** Per broker, resolves once its latest start is advertised, or on timeout. */
   readonly #opening = new Map<number, Promise<void>>();
   /** Undefined without TLS. */
   #certificates: Certificates | undefined;
-  #renewed: (keys: TlsKeys) => void = () => undefined;
-  #stopLooking: (() => void) | undefined;
+  #onRenewed: (keys: TlsKeys) => void = () => undefined;
+  #stopReloading: (() => void) | undefined;
   /** The last warning, so that it is not repeated. */
-  #warned: string | undefined;
+  #lastWarning: string | undefined;
 
-  /** `directory` holds the certificate, if the cluster makes its own. */
+  /** `directory` holds the self-signed certificate, if there is one. */
   constructor(coordinator: Coordinator, settings: ListenSettings, directory?: string) {
     this.#coordinator = coordinator;
     this.#settings = settings;
@@ -55,9 +53,8 @@ export class Listeners implements ClusterListener {
     return this.#certificates?.keys;
   }
 
-  /** Calls back with new certificates. */
-  onRenewal(renewed: (keys: TlsKeys) => void): void {
-    this.#renewed = renewed;
+  onRenewal(onRenewed: (keys: TlsKeys) => void): void {
+    this.#onRenewed = onRenewed;
   }
 
   /** The certificate of the brokers, in PEM. Undefined without TLS. */
@@ -70,30 +67,28 @@ export class Listeners implements ClusterListener {
     return this.#certificates?.ownPath;
   }
 
-  /** Resolves when each broker can tell clients of all others. Rejects if an address is not available. */
+  /** Resolves when each broker can advertise all others. Rejects if an address is not available. */
   async start(): Promise<void> {
     await this.#loadKeys();
     this.#coordinator.addListener(this);
     await Promise.all(
-      this.#coordinator.brokers.alive.map(({ handle: { id } }) => inTime(id, this.#listen(id))),
+      this.#coordinator.brokers.alive.map(({ handle: { id } }) => withListenTimeout(id, this.#listen(id))),
     );
     await this.#announce();
     if (this.#certificates !== undefined)
-      this.#stopLooking = systemClock.every(CERTIFICATES_EVERY_MS, () => this.#renewKeys());
+      this.#stopReloading = systemClock.every(CERTIFICATE_RELOAD_INTERVAL_MS, () => this.#renewKeys());
   }
 
   close(): void {
-    this.#stopLooking?.();
+    this.#stopReloading?.();
   }
 
-  /**
-   * Resolves when this broker, which has just started, can be reached. Also resolves if that takes too long.
-   */
+  /** Resolves when a broker that has just started is reachable, or on timeout. */
   async opened(id: number): Promise<void> {
     await this.#opening.get(id);
   }
 
-  /** The brokers' addresses for clients, in the order of the brokers, including those that are down. */
+  /** The advertised addresses in broker order, including those of brokers that are down. */
   get addresses(): string[] {
     return this.#coordinator.brokers.ids.flatMap((id) => this.addressOf(id) ?? []);
   }
@@ -117,9 +112,9 @@ export class Listeners implements ClusterListener {
   }
 
   brokerStarted(id: number): void {
-    const told = this.#listen(id).then(() => this.#announce());
-    const opened = inTime(id, told).catch((error: Error) => {
-      // The broker runs all the same, for the clients in this process.
+    const announced = this.#listen(id).then(() => this.#announce());
+    const opened = withListenTimeout(id, announced).catch((error: Error) => {
+      // The broker still runs, for the clients in this process.
       if (this.#coordinator.brokers.running(id) !== undefined) this.#coordinator.warn(error.message);
     });
     this.#opening.set(id, opened);
@@ -136,22 +131,21 @@ export class Listeners implements ClusterListener {
   async #listen(id: number): Promise<void> {
     const { handle } = this.#coordinator.brokers.get(id);
     const { incarnation } = handle;
-    let asked = this.#asked.get(id);
-    if (asked?.incarnation !== incarnation) {
-      asked = { incarnation, answered: this.#ask(handle) };
-      this.#asked.set(id, asked);
+    let request = this.#listenRequests.get(id);
+    if (request?.incarnation !== incarnation) {
+      request = { incarnation, done: this.#openPort(handle) };
+      this.#listenRequests.set(id, request);
     }
     try {
-      await asked.answered;
+      await request.done;
     } catch (error) {
-      if (this.#asked.get(id) === asked) this.#asked.delete(id);
+      if (this.#listenRequests.get(id) === request) this.#listenRequests.delete(id);
       throw error;
     }
     if (this.#coordinator.brokers.find(id)?.handle === handle && handle.isAlive) this.#open.add(id);
   }
 
-  /** Lets a broker open its port. */
-  async #ask(handle: BrokerHandle): Promise<void> {
+  async #openPort(handle: BrokerHandle): Promise<void> {
     const { id } = handle;
     const { host, port: first, users } = this.#settings;
     const port = this.#ports.get(id) ?? (first === 0 ? 0 : first + id - 1);
@@ -162,9 +156,9 @@ export class Listeners implements ClusterListener {
       tls: this.#certificates?.keys,
       connectionsMax: connectionsPerBroker(this.#coordinator.brokers.ids.length),
     };
-    // On an overloaded machine, a broker may be fenced while it loads its code, but it answers all the same.
-    const answer = await handle.request({ type: 'listen', address }, Number.POSITIVE_INFINITY);
-    const result = answer as ListenResult;
+    // On an overloaded machine, a broker may be fenced while it loads its code, but it still responds.
+    const response = await handle.request({ type: 'listen', address }, Number.POSITIVE_INFINITY);
+    const result = response as ListenResult;
     if ('failure' in result) throw unavailable(id, host, port, result.failure);
     this.#ports.set(id, result.port);
   }
@@ -172,22 +166,22 @@ export class Listeners implements ClusterListener {
   async #loadKeys(): Promise<void> {
     const { tls, host, advertisedHost } = this.#settings;
     if (tls === undefined) return;
-    // A start without TLS does not wait for this code.
+    // Loaded lazily, so that a start without TLS does not wait for it.
     const { Certificates } = await import('../security/certificates.ts');
     const names = new Set([advertisedHost, host, 'localhost', '127.0.0.1', '::1']);
-    const own = [...names].filter((name) => !isForAll(name));
+    const own = [...names].filter((name) => !isWildcard(name));
     this.#certificates = Certificates.open(tls, this.#directory, own);
     this.#warn(this.#certificates.warning);
   }
 
-  /** Gives the new certificates to the brokers. Those that start later get them too. */
+  /** Sends renewed certificates to the brokers. Brokers that start later get them too. */
   #renewKeys(): void {
     const certificates = this.#certificates as Certificates;
     try {
-      const tls = certificates.readAgain();
+      const tls = certificates.reload();
       this.#warn(certificates.warning);
       if (tls === undefined) return;
-      this.#renewed(tls);
+      this.#onRenewed(tls);
       for (const { handle } of this.#coordinator.brokers.alive)
         handle.request({ type: 'renew-keys', tls }).catch(() => undefined);
     } catch (error) {
@@ -196,9 +190,9 @@ export class Listeners implements ClusterListener {
     }
   }
 
-  #warn(sentence: string | undefined): void {
-    if (sentence !== undefined && sentence !== this.#warned) this.#coordinator.warn(sentence);
-    this.#warned = sentence;
+  #warn(message: string | undefined): void {
+    if (message !== undefined && message !== this.#lastWarning) this.#coordinator.warn(message);
+    this.#lastWarning = message;
   }
 
   #advertisedPort(id: number): number | undefined {
@@ -207,32 +201,30 @@ export class Listeners implements ClusterListener {
   }
 
   /**
-   * Announces the addresses to all brokers, and resolves when they know them, so that clients of any broker
-   * do. A broker that ends needs to know no more, and one that hangs learns it later.
+   * Sends the endpoints to all brokers, and resolves when they have them. A broker that exits does not need
+   * them, and one that hangs gets them later.
    */
   async #announce(): Promise<void> {
     const request = { type: 'endpoints', endpoints: this.endpoints } as const;
     const brokers = this.#coordinator.brokers.alive;
-    await Promise.allSettled(brokers.map(({ handle }) => handle.request(request, ANNOUNCE_LIMIT_MS)));
+    await Promise.allSettled(brokers.map(({ handle }) => handle.request(request, ANNOUNCE_TIMEOUT_MS)));
   }
 }
 
-/**
- * Rejects if the broker takes too long to open its port. Once it has, clients get to know of it all the same.
- */
-function inTime(broker: number, opened: Promise<void>): Promise<void> {
-  const late = () =>
+/** Rejects if the broker takes too long to open its port. It is still advertised once it has. */
+function withListenTimeout(broker: number, opened: Promise<void>): Promise<void> {
+  const timeoutError = () =>
     new TidemarkError(
       'BROKER_FAILED',
-      `Broker ${broker} has not opened its port in ${LISTEN_LIMIT_MS} ms. Clients of other processes reach it once it has.`,
+      `Broker ${broker} has not opened its port in ${LISTEN_TIMEOUT_MS} ms. Clients of other processes reach it once it has.`,
     );
-  return timeLimit(systemClock, opened, LISTEN_LIMIT_MS, late);
+  return timeLimit(systemClock, opened, LISTEN_TIMEOUT_MS, timeoutError);
 }
 
 function unavailable(broker: number, host: string, port: number, failure: string): TidemarkError {
-  const sentence =
+  const message =
     failure === 'EADDRINUSE'
       ? `Port ${port} on ${host} is in use, and broker ${broker} was to listen there. Choose another port, or port 0 for free ones.`
       : `Broker ${broker} cannot listen on ${host}, port ${port}: ${failure}. Check listen.host and listen.port; port 0 takes free ones.`;
-  return new TidemarkError('ADDRESS_UNAVAILABLE', sentence);
+  return new TidemarkError('ADDRESS_UNAVAILABLE', message);
 }

@@ -5,46 +5,45 @@ import type { ScramCredential, ScramMechanism } from '../../engine/common/types.
 import type { Coordinator } from '../../engine/coordinator/coordinator.ts';
 import type { UserChange, UserDescription } from '../../engine/shared/admin-requests.ts';
 import type { CredentialRequest } from '../../engine/shared/control-messages.ts';
-import { credentialOf, ITERATIONS_MIN, saltPassword, scramMechanisms } from '../security/scram.ts';
+import { credentialOf, MIN_ITERATIONS, saltPassword, scramMechanisms } from '../security/scram.ts';
 
 const SALT_BYTES = 16;
 
 export class Users {
   readonly #coordinator: Coordinator;
-  /** The credentials of the users in the option. For these users nothing else counts. */
-  #given: ReadonlyMap<string, readonly ScramCredential[]> = new Map();
+  /** The credentials from `listen.users`. They override those in the metadata. */
+  #configured: ReadonlyMap<string, readonly ScramCredential[]> = new Map();
 
   constructor(coordinator: Coordinator) {
     this.#coordinator = coordinator;
   }
 
-  /** Lets these users in with their passwords. They are not stored, so the next start may name others. */
-  async give(passwords: ReadonlyMap<string, string>): Promise<void> {
-    const given = Array.from(passwords, async ([user, password]) => {
+  /** Sets the users of `listen.users`. They are not stored, so the next start may name others. */
+  async configure(passwords: ReadonlyMap<string, string>): Promise<void> {
+    const configured = Array.from(passwords, async ([user, password]) => {
       const credentials = scramMechanisms.map(async (mechanism) => {
         const salt = this.#saltOf(user, mechanism);
-        const salted = await saltPassword(mechanism, password, salt, ITERATIONS_MIN);
-        return credentialOf(mechanism, salted, salt, ITERATIONS_MIN);
+        const salted = await saltPassword(mechanism, password, salt, MIN_ITERATIONS);
+        return credentialOf(mechanism, salted, salt, MIN_ITERATIONS);
       });
       return [user, await Promise.all(credentials)] as const;
     });
-    this.#given = new Map(await Promise.all(given));
+    this.#configured = new Map(await Promise.all(configured));
   }
 
-  /**
-   * Returns a user's credential. For a user that does not exist, it looks like others, but no password fits.
-   */
+  /** For an unknown user, returns a decoy credential that no password matches. */
   credentialOf({ user, mechanism }: CredentialRequest): ScramCredential {
     const own = this.#credentialsOf(user);
     const known = mechanism === undefined ? own[0] : own.find((each) => each.mechanism === mechanism);
-    // The decoy is always computed. Otherwise the time until the answer would tell who exists.
+    // The decoy is always computed. Otherwise the response time would reveal which users exist.
     const decoy = this.#decoy(user, mechanism ?? 'SCRAM-SHA-256');
     return known ?? decoy;
   }
 
   /** Describes these users, or all by default. Users that do not exist have no credentials. */
   describe(names?: readonly string[]): UserDescription[] {
-    const all = names ?? [...new Set([...this.#given.keys(), ...this.#coordinator.image.userNames()])].sort();
+    const all =
+      names ?? [...new Set([...this.#configured.keys(), ...this.#coordinator.image.userNames()])].sort();
     return all.map((name) => ({
       name,
       credentials: this.#credentialsOf(name).map(({ mechanism, iterations }) => ({ mechanism, iterations })),
@@ -52,9 +51,9 @@ export class Users {
   }
 
   async alter({ name, set, remove, timeoutMs }: UserChange): Promise<void> {
-    if (this.#given.has(name)) {
-      const sentence = `The user '${name}' was given at the start of the cluster, by the option listen.users or the file of --users. Change it there, and start again.`;
-      throw new TidemarkError('UNACCEPTABLE_CREDENTIAL', sentence);
+    if (this.#configured.has(name)) {
+      const message = `The user '${name}' was given at the start of the cluster, by the option listen.users or the file of --users. Change it there, and start again.`;
+      throw new TidemarkError('UNACCEPTABLE_CREDENTIAL', message);
     }
     const credentials = set.map(({ mechanism, salt, iterations, saltedPassword }) =>
       credentialOf(mechanism, saltedPassword, salt, iterations),
@@ -63,15 +62,15 @@ export class Users {
   }
 
   #credentialsOf(user: string): readonly ScramCredential[] {
-    return this.#given.get(user) ?? this.#coordinator.image.user(user);
+    return this.#configured.get(user) ?? this.#coordinator.image.user(user);
   }
 
   #decoy(user: string, mechanism: ScramMechanism): ScramCredential {
-    // This must not be the hash of any known key. Otherwise, whoever learned the secret could log in as a
-    // user that does not exist.
+    // This must not be the hash of any known key. Otherwise an attacker who learned the secret could log in
+    // as an unknown user.
     const key = this.#secretOf('keys', user, mechanism).toString('base64');
     const salt = this.#saltOf(user, mechanism).toString('base64');
-    return { mechanism, salt, iterations: ITERATIONS_MIN, storedKey: key, serverKey: key };
+    return { mechanism, salt, iterations: MIN_ITERATIONS, storedKey: key, serverKey: key };
   }
 
   /**

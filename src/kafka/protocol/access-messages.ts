@@ -1,4 +1,4 @@
-// Converts access rules to and from the fields of Kafka's messages, for both sides of a connection.
+// Converts ACLs to and from the fields of Kafka's messages, for brokers and clients.
 
 import { TidemarkError } from '../../engine/common/errors.ts';
 import {
@@ -19,7 +19,7 @@ const ANY = 1;
 /** Matches all patterns that apply to a resource, in a filter. */
 const MATCH = 2;
 
-/** The fields that have the same names in all messages about rules. */
+/** The fields that have the same names in all ACL messages. */
 export interface AclFields {
   readonly resourceType: number;
   readonly resourceName: string;
@@ -40,8 +40,8 @@ export interface FilterFields {
 }
 
 /**
- * Returns the name for a number. Throws if the number has no meaning, or stands for something that Tidemark
- * does not have.
+ * Returns the name for a number. Throws if the number is invalid, or stands for something that Tidemark does
+ * not support.
  */
 function nameOf<Name extends string>(
   what: string,

@@ -37,7 +37,6 @@ export const saslAuthenticate = api({
   },
 });
 
-/** The filter that selects access rules. */
 const aclFilter = {
   resourceTypeFilter: int8(),
   resourceNameFilter: nullableString(),
@@ -48,7 +47,6 @@ const aclFilter = {
   permissionType: int8(),
 };
 
-/** The resource of an access rule. */
 const aclResource = {
   resourceType: int8(),
   resourceName: string(),

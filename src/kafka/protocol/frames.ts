@@ -1,9 +1,9 @@
 // On a connection, each request or response is preceded by its length in four bytes.
 
 const LENGTH_BYTES = 4;
-/** The API key, the version and the correlation id of a request. Without them, no answer is possible. */
-export const REQUEST_MIN_BYTES = 8;
-/** A frame that arrives in pieces gets a buffer of this many times the bytes that have arrived. */
+/** The API key, the version and the correlation id. Without them, no response is possible. */
+export const MIN_REQUEST_BYTES = 8;
+/** A partial frame gets a buffer of this many times the bytes that have arrived. */
 const GROWTH = 4;
 const NO_BYTES = Buffer.alloc(0);
 
@@ -21,10 +21,9 @@ export class FrameError extends Error {
   }
 }
 
-/** Gives out buffers, and takes them back once they are not used any more. */
 export interface BufferSource {
-  take(bytes: number): Buffer;
-  giveBack(buffer: Buffer): void;
+  acquire(bytes: number): Buffer;
+  release(buffer: Buffer): void;
 }
 
 /**
@@ -33,84 +32,80 @@ export interface BufferSource {
  */
 export class FrameReader {
   readonly #minBytes: number;
-  /** The longest frame that is accepted. */
   maxBytes: number;
-  readonly #take: (frame: Buffer) => void;
+  readonly #onFrame: (frame: Buffer) => void;
   readonly #buffers: BufferSource | undefined;
   #partial: Buffer = NO_BYTES;
   /** How many bytes of `#partial` have arrived, including the length. */
-  #have = 0;
-  /**
-   * How many bytes `#partial` will have: those of the length first, and of the whole frame once the length is
-   * known.
-   */
-  #wanted = LENGTH_BYTES;
+  #received = 0;
+  /** The size that `#partial` must reach: first that of the length prefix, then that of the whole frame. */
+  #needed = LENGTH_BYTES;
 
   constructor(
     maxBytes: number,
-    take: (frame: Buffer) => void,
-    minBytes = REQUEST_MIN_BYTES,
+    onFrame: (frame: Buffer) => void,
+    minBytes = MIN_REQUEST_BYTES,
     buffers?: BufferSource,
   ) {
     this.#minBytes = minBytes;
     this.maxBytes = maxBytes;
-    this.#take = take;
+    this.#onFrame = onFrame;
     this.#buffers = buffers;
   }
 
-  /** The memory that is held for an incomplete frame. */
-  get heldBytes(): number {
+  /** The memory held for an incomplete frame. */
+  get bufferedBytes(): number {
     return this.#partial.length;
   }
 
   push(bytes: Buffer): void {
     for (let at = 0; at < bytes.length; ) {
-      if (this.#have === 0 && bytes.length - at >= LENGTH_BYTES) {
+      if (this.#received === 0 && bytes.length - at >= LENGTH_BYTES) {
         const end = at + LENGTH_BYTES + this.#lengthAt(bytes, at);
         if (end <= bytes.length) {
-          this.#take(this.#kept(bytes.subarray(at + LENGTH_BYTES, end)));
+          this.#onFrame(this.#retain(bytes.subarray(at + LENGTH_BYTES, end)));
           at = end;
           continue;
         }
       }
-      at += this.#keep(bytes, at);
+      at += this.#appendPartial(bytes, at);
     }
   }
 
-  #kept(frame: Buffer): Buffer {
+  #retain(frame: Buffer): Buffer {
     if (this.#buffers === undefined) return frame;
-    const copy = this.#buffers.take(frame.length);
+    const copy = this.#buffers.acquire(frame.length);
     frame.copy(copy);
     return copy;
   }
 
   /**
-   * Copies the bytes that belong to the present frame, beginning with its length. Returns how many bytes that
-   * were.
+   * Copies the bytes that belong to the current frame, including its length prefix. Returns how many it
+   * copied.
    */
-  #keep(bytes: Buffer, at: number): number {
-    const wanted = this.#wanted;
-    const count = Math.min(wanted - this.#have, bytes.length - at);
-    const have = this.#have + count;
-    if (have > this.#partial.length) {
-      const size = Math.max(LENGTH_BYTES, Math.min(wanted, GROWTH * have));
-      const larger = this.#buffers?.take(size) ?? Buffer.allocUnsafe(size);
-      this.#partial.copy(larger, 0, 0, this.#have);
-      this.#buffers?.giveBack(this.#partial);
+  #appendPartial(bytes: Buffer, at: number): number {
+    const needed = this.#needed;
+    const count = Math.min(needed - this.#received, bytes.length - at);
+    const received = this.#received + count;
+    if (received > this.#partial.length) {
+      const size = Math.max(LENGTH_BYTES, Math.min(needed, GROWTH * received));
+      const larger = this.#buffers?.acquire(size) ?? Buffer.allocUnsafe(size);
+      this.#partial.copy(larger, 0, 0, this.#received);
+      this.#buffers?.release(this.#partial);
       this.#partial = larger;
     }
-    bytes.copy(this.#partial, this.#have, at, at + count);
-    this.#have = have;
-    if (have < wanted) return count;
-    if (wanted === LENGTH_BYTES) {
-      this.#wanted += this.#lengthAt(this.#partial, 0);
+    bytes.copy(this.#partial, this.#received, at, at + count);
+    this.#received = received;
+    if (received < needed) return count;
+    if (needed === LENGTH_BYTES) {
+      this.#needed += this.#lengthAt(this.#partial, 0);
       return count;
     }
-    const frame = this.#partial.subarray(LENGTH_BYTES, wanted);
+    const frame = this.#partial.subarray(LENGTH_BYTES, needed);
     this.#partial = NO_BYTES;
-    this.#have = 0;
-    this.#wanted = LENGTH_BYTES;
-    this.#take(frame);
+    this.#received = 0;
+    this.#needed = LENGTH_BYTES;
+    this.#onFrame(frame);
     return count;
   }
 

@@ -1,5 +1,4 @@
-// Spreads partitions evenly over the brokers. Kafka leaves that to other programs, so the key lies far
-// outside of its range.
+// Spreads partitions evenly over the brokers. Kafka has no such API, so the key lies far outside its range.
 import {
   array,
   bool,
@@ -15,14 +14,14 @@ import { api } from '../../rpc/protocol/schema/message.ts';
 
 const loads = () => array(struct({ broker: int32(), leaders: int32(), replicas: int32(), bytes: int64() }));
 
-/** Can be sent to any broker. Answered once the moves have begun. */
+/** Can be sent to any broker, which responds once the moves have started. */
 export const rebalanceCluster = api({
   key: 10_100,
   name: 'RebalanceCluster',
   versions: [0, 0],
   flexibleFrom: 0,
   request: {
-    /** The brokers that share the partitions. All others give theirs away. Null: all running brokers. */
+    /** The brokers that share the partitions. All others are drained. Null: all running brokers. */
     brokers: nullableArray(int32()),
     /** The limit in bytes per second for each broker that copies replicas. 0: no limit. */
     throttle: int64(),

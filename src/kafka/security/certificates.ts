@@ -1,5 +1,4 @@
-// The certificate with which brokers prove who they are. It comes from the user's files, or Tidemark makes
-// it.
+// The brokers' TLS certificate: from the user's files, or self-signed.
 
 import { X509Certificate } from 'node:crypto';
 // biome-ignore lint/plugin/effects: The certificate is kept in the data directory.
@@ -18,22 +17,22 @@ import { selfSigned } from './self-signed.ts';
 
 /** Each value is the path of a PEM file, or its text. */
 export interface TlsOptions {
-  /** The certificate of the brokers, followed by those of the authorities between it and the root. */
+  /** The certificate of the brokers, followed by its intermediate certificates. */
   readonly cert: string;
   readonly key: string;
-  /** Accepts only clients with a certificate of these authorities. */
+  /** Accepts only clients with a certificate signed by one of these authorities. */
   readonly clientCa?: string;
 }
 
 const DAY_MS = 86_400_000;
-const OWN_DAYS = 3_650;
-/** The user is warned this long before a certificate ends. */
-const SOON_MS = 14 * DAY_MS;
+const SELF_SIGNED_VALID_DAYS = 3_650;
+/** The user is warned this long before a certificate expires. */
+const EXPIRY_WARNING_MS = 14 * DAY_MS;
 /** How much the clocks of machines may differ. */
 const SKEW_MS = DAY_MS;
 
 export class Certificates {
-  /** The path of the certificate that the cluster has made. */
+  /** The path of the self-signed certificate. */
   readonly ownPath: string | undefined;
   readonly #options: TlsOptions;
   #keys: TlsKeys;
@@ -45,11 +44,11 @@ export class Certificates {
   }
 
   /**
-   * Opens the certificate. With `true`, it is one for these names: that in the directory, or a new one, which
-   * is stored there. Without a directory it lasts as long as the cluster.
+   * With `true`, uses a self-signed certificate for these names: the one in the directory, or a new one,
+   * which is stored there. Without a directory it lasts as long as the cluster.
    */
   static open(tls: true | TlsOptions, directory: string | undefined, names: readonly string[]): Certificates {
-    const options = tls === true ? ownCertificate(directory, names) : tls;
+    const options = tls === true ? loadSelfSigned(directory, names) : tls;
     const ownPath = tls === true && directory !== undefined ? options.cert : undefined;
     return new Certificates(options, readKeys(options), ownPath);
   }
@@ -59,10 +58,9 @@ export class Certificates {
   }
 
   /**
-   * Reads the files again. Returns undefined if they are the same. Throws if they cannot be used, and keeps
-   * the previous ones.
+   * Returns undefined if the files are unchanged. Throws if they are invalid, and keeps the previous keys.
    */
-  readAgain(): TlsKeys | undefined {
+  reload(): TlsKeys | undefined {
     const keys = readKeys(this.#options);
     const before = this.#keys;
     if (keys.cert === before.cert && keys.key === before.key && keys.clientCa === before.clientCa)
@@ -71,24 +69,24 @@ export class Certificates {
     return keys;
   }
 
-  /** Warns the user about a certificate that has ended, or will end soon. */
+  /** A warning if the certificate has expired or expires soon. */
   get warning(): string | undefined {
     const { validTo } = new X509Certificate(this.#keys.cert);
-    const leftMs = Date.parse(validTo) - sinceEpochMs(wallClock());
-    if (leftMs > SOON_MS) return undefined;
+    const remainingMs = Date.parse(validTo) - sinceEpochMs(wallClock());
+    if (remainingMs > EXPIRY_WARNING_MS) return undefined;
     const where = isPem(this.#options.cert) ? 'The certificate' : `The certificate ${this.#options.cert}`;
-    return leftMs <= 0
+    return remainingMs <= 0
       ? `${where} expired on ${validTo}: clients refuse to connect. Replace the file; no restart is needed.`
       : `${where} expires on ${validTo}. Replace the file before; no restart is needed.`;
   }
 }
 
-function ownCertificate(directory: string | undefined, names: readonly string[]): TlsOptions {
+function loadSelfSigned(directory: string | undefined, names: readonly string[]): TlsOptions {
   if (directory === undefined) return newCertificate(names);
   const cert = join(directory, 'tls', 'certificate.pem');
   const key = join(directory, 'tls', 'key.pem');
-  const known = guarded('read', cert, () => readIfThere(cert));
-  if (known !== undefined && isFor(known, names)) return { cert, key };
+  const known = guarded('read', cert, () => readIfExists(cert));
+  if (known !== undefined && isValidFor(known, names)) return { cert, key };
   guarded('written', cert, () => {
     const made = newCertificate(names);
     mkdirSync(join(directory, 'tls'), { recursive: true, mode: 0o755 });
@@ -101,13 +99,13 @@ function ownCertificate(directory: string | undefined, names: readonly string[])
 function newCertificate(names: readonly string[]): { readonly cert: string; readonly key: string } {
   const fromMs = sinceEpochMs(wallClock()) - SKEW_MS;
   const serial = Buffer.from(newUuid(), 'base64url');
-  return selfSigned({ names, fromMs, untilMs: fromMs + OWN_DAYS * DAY_MS, serial });
+  return selfSigned({ names, fromMs, untilMs: fromMs + SELF_SIGNED_VALID_DAYS * DAY_MS, serial });
 }
 
-function isFor(cert: string, names: readonly string[]): boolean {
+function isValidFor(cert: string, names: readonly string[]): boolean {
   const known = new X509Certificate(cert);
-  const isOurs = names.every((name) => known.checkHost(name) ?? known.checkIP(name));
-  return isOurs && Date.parse(known.validTo) - SOON_MS > sinceEpochMs(wallClock());
+  const coversNames = names.every((name) => known.checkHost(name) ?? known.checkIP(name));
+  return coversNames && Date.parse(known.validTo) - EXPIRY_WARNING_MS > sinceEpochMs(wallClock());
 }
 
 function readKeys({ cert, key, clientCa }: TlsOptions): TlsKeys {
@@ -120,18 +118,22 @@ function readKeys({ cert, key, clientCa }: TlsOptions): TlsKeys {
     createSecureContext({ cert: keys.cert, key: keys.key, ca: keys.clientCa });
   } catch (cause) {
     const { code } = cause as NodeJS.ErrnoException;
-    const why =
+    const reason =
       code === 'ERR_OSSL_X509_KEY_VALUES_MISMATCH'
         ? 'the key is not that of the certificate'
         : 'they must be PEM, and the key must have no passphrase';
-    throw new TidemarkError('INVALID_ARGUMENT', `listen.tls: the files cannot be used: ${why} (${code}).`, {
-      cause,
-    });
+    throw new TidemarkError(
+      'INVALID_ARGUMENT',
+      `listen.tls: the files cannot be used: ${reason} (${code}).`,
+      {
+        cause,
+      },
+    );
   }
   return keys;
 }
 
-function readIfThere(path: string): string | undefined {
+function readIfExists(path: string): string | undefined {
   try {
     return readFileSync(path, 'utf8');
   } catch (cause) {

@@ -1,59 +1,56 @@
-// Slows down those who guess passwords, and tells them nothing.
+// Slows down password guessing without revealing anything.
 
 /**
- * All failures are answered after this time. Otherwise the duration of a check would tell which users exist.
+ * All failures are reported after this time. Otherwise the duration of a check would reveal which users
+ * exist.
  */
-export const FAILURE_AFTER_MS = 200;
-/**
- * How many failed logins of a user from one address are checked in this time. Further ones are refused
- * without a check.
- */
-const FAILURES_MAX = 20;
-const FAILURES_PERIOD_MS = 60_000;
-/** How many pairs of address and user are remembered, of those that failed and of those that got in. */
-const REMEMBERED_MAX = 10_000;
+export const FAILURE_DELAY_MS = 200;
+/** The limit per user, address and window. Further logins are rejected without a check. */
+const MAX_FAILURES = 20;
+const WINDOW_MS = 60_000;
+/** Bounds the tracked pairs of address and user, for failed and for successful logins. */
+const MAX_ENTRIES = 10_000;
 
 /** The failed logins of all connections. */
 export class FailedLogins {
   readonly #recent = new Map<string, { count: number; readonly untilMs: number }>();
-  /** Who has got in, the latest last. */
+  /** The keys of successful logins, the most recent last. */
   readonly #known = new Set<string>();
 
   /**
-   * Whether further logins are refused without a check. This never happens to a user who has got in from the same
-   * address before: somebody else there must not be able to keep them out.
+   * Whether further logins are rejected without a check. A user who has logged in from the same address
+   * before is exempt, so that an attacker at that address cannot lock them out.
    */
-  areTooMany(who: string, nowMs: number): boolean {
-    if (this.#known.has(who)) return false;
-    const recent = this.#recent.get(who);
+  isBlocked(key: string, nowMs: number): boolean {
+    if (this.#known.has(key)) return false;
+    const recent = this.#recent.get(key);
     if (recent === undefined) return false;
-    if (recent.untilMs > nowMs) return recent.count >= FAILURES_MAX;
-    this.#recent.delete(who);
+    if (recent.untilMs > nowMs) return recent.count >= MAX_FAILURES;
+    this.#recent.delete(key);
     return false;
   }
 
-  add(who: string, nowMs: number): void {
-    const recent = this.#recent.get(who);
+  add(key: string, nowMs: number): void {
+    const recent = this.#recent.get(key);
     if (recent !== undefined) {
       recent.count++;
       return;
     }
-    makeRoom(this.#recent);
-    this.#recent.set(who, { count: 1, untilMs: nowMs + FAILURES_PERIOD_MS });
+    evictOldest(this.#recent);
+    this.#recent.set(key, { count: 1, untilMs: nowMs + WINDOW_MS });
   }
 
-  /** The user has got in, from this address. */
-  succeeded(who: string): void {
-    this.#known.delete(who);
-    makeRoom(this.#known);
-    this.#known.add(who);
+  succeeded(key: string): void {
+    this.#known.delete(key);
+    evictOldest(this.#known);
+    this.#known.add(key);
   }
 }
 
-/** Drops the oldest entries: maps and sets are in the order of insertion. */
-function makeRoom(remembered: Map<string, unknown> | Set<string>): void {
-  for (const oldest of remembered.keys()) {
-    if (remembered.size < REMEMBERED_MAX) break;
-    remembered.delete(oldest);
+/** Maps and sets iterate in insertion order. */
+function evictOldest(entries: Map<string, unknown> | Set<string>): void {
+  for (const oldest of entries.keys()) {
+    if (entries.size < MAX_ENTRIES) break;
+    entries.delete(oldest);
   }
 }

@@ -1,7 +1,7 @@
 // SCRAM (RFC 5802) as Kafka uses it: the credentials that a server stores, and the messages of both sides.
 import type { ScramCredential, ScramMechanism } from '../../engine/common/types.ts';
 
-/** The module is loaded with the first login, because most brokers need none. */
+/** Loaded at the first login, because most brokers never need it. */
 const crypto = (): typeof import('node:crypto') => process.getBuiltinModule('node:crypto');
 
 interface Hash {
@@ -16,14 +16,14 @@ const hashes: Readonly<Record<ScramMechanism, Hash>> = {
 
 export const scramMechanisms = Object.keys(hashes) as readonly ScramMechanism[];
 
-/** The numbers of iterations that Kafka accepts. Its tools choose the fewest. */
-export const ITERATIONS_MIN = 4_096;
-export const ITERATIONS_MAX = 16_384;
+/** The iteration counts that Kafka accepts. Its tools use the minimum. */
+export const MIN_ITERATIONS = 4_096;
+export const MAX_ITERATIONS = 16_384;
 
-/** Thrown if a message of the other side does not follow SCRAM. */
+/** Thrown if the peer's message does not follow SCRAM. */
 export class ScramError extends Error {}
 
-/** Hashes a password. This takes some milliseconds of another thread, which is what makes guessing slow. */
+/** Hashes a password. This takes a few milliseconds in the thread pool, which is what makes guessing slow. */
 export function saltPassword(
   mechanism: ScramMechanism,
   password: string,
@@ -42,8 +42,8 @@ export function saltPassword(
 export function saltedPasswords(password: string, salt: Uint8Array) {
   return Promise.all(
     scramMechanisms.map(async (mechanism) => {
-      const saltedPassword = await saltPassword(mechanism, password, salt, ITERATIONS_MIN);
-      return { mechanism, salt, iterations: ITERATIONS_MIN, saltedPassword };
+      const saltedPassword = await saltPassword(mechanism, password, salt, MIN_ITERATIONS);
+      return { mechanism, salt, iterations: MIN_ITERATIONS, saltedPassword };
     }),
   );
 }
@@ -67,10 +67,10 @@ export function credentialOf(
 let lastCheck: Promise<unknown> = Promise.resolve();
 
 /**
- * Whether this is the password of the credential. Checks run one after the other. Otherwise strangers could
- * start thousands of them, and keep the threads busy that write the brokers' files.
+ * Checks run one at a time. Otherwise unauthenticated clients could start thousands of them, and occupy the
+ * thread pool that writes the brokers' files.
  */
-export function isPassword(credential: ScramCredential, password: string): Promise<boolean> {
+export function verifyPassword(credential: ScramCredential, password: string): Promise<boolean> {
   const checked = lastCheck.then(() => check(credential, password));
   lastCheck = checked.catch(() => undefined);
   return checked;
@@ -80,7 +80,7 @@ async function check(credential: ScramCredential, password: string): Promise<boo
   const { mechanism, salt, iterations, storedKey } = credential;
   const saltBytes = Buffer.from(salt, 'base64');
   const salted = await saltPassword(mechanism, password, saltBytes, iterations);
-  return isSame(credentialOf(mechanism, salted, saltBytes, iterations).storedKey, storedKey);
+  return safeEqual(credentialOf(mechanism, salted, saltBytes, iterations).storedKey, storedKey);
 }
 
 export interface ClientFirst {
@@ -91,7 +91,7 @@ export interface ClientFirst {
   readonly bare: string;
 }
 
-/** With `n` or `y`, the client does without channel binding. */
+/** With `n` or `y`, the client does not use channel binding. */
 const CLIENT_FIRST = /^([ny],(?:a=[^,]*)?,)(n=([^,]+),r=([\x21-\x2b\x2d-\x7e]+)(?:,.*)?)$/s;
 const CLIENT_FINAL = /^(c=([^,]+),r=([^,]+)(?:,.*)?),p=([A-Za-z0-9+/=]+)$/s;
 const SERVER_FIRST = /^r=([\x21-\x2b\x2d-\x7e]+),s=([A-Za-z0-9+/=]+),i=(\d{1,7})(?:,.*)?$/s;
@@ -104,7 +104,7 @@ export function readClientFirst(message: string): ClientFirst {
 
 /** The server's side of a login, from the client's first message on. */
 export class ScramServer {
-  /** The answer to the client's first message. */
+  /** The server-first message. */
   readonly first: string;
   readonly #client: ClientFirst;
   readonly #nonce: string;
@@ -122,20 +122,20 @@ export class ScramServer {
   }
 
   /**
-   * Checks the client's last message. Returns the answer, which proves that the server knows the user, or
-   * undefined if the password is wrong.
+   * Checks the client-final message. Returns the server-final message, which proves that the server knows the
+   * user, or undefined if the password is wrong.
    */
   finish(message: string): string | undefined {
     const { mechanism, storedKey, serverKey } = this.#credential;
-    const [, unproven, binding, nonce, proof] = CLIENT_FINAL.exec(message) ?? [];
+    const [, withoutProof, binding, nonce, proof] = CLIENT_FINAL.exec(message) ?? [];
     const header = Buffer.from(this.#client.header).toString('base64');
     if (proof === undefined || binding !== header || nonce !== this.#nonce)
       throw new ScramError('The last SCRAM message of the client is malformed.');
-    const conversation = `${this.#client.bare},${this.first},${unproven}`;
-    const signature = hmac(mechanism, Buffer.from(storedKey, 'base64'), conversation);
+    const authMessage = `${this.#client.bare},${this.first},${withoutProof}`;
+    const signature = hmac(mechanism, Buffer.from(storedKey, 'base64'), authMessage);
     const clientKey = xor(Buffer.from(proof, 'base64'), signature);
-    if (!isSame(hashOf(mechanism, clientKey).toString('base64'), storedKey)) return undefined;
-    return `v=${hmac(mechanism, Buffer.from(serverKey, 'base64'), conversation).toString('base64')}`;
+    if (!safeEqual(hashOf(mechanism, clientKey).toString('base64'), storedKey)) return undefined;
+    return `v=${hmac(mechanism, Buffer.from(serverKey, 'base64'), authMessage).toString('base64')}`;
   }
 }
 
@@ -156,27 +156,27 @@ export class ScramClient {
     this.first = `n,,${this.#bare}`;
   }
 
-  /** Returns the answer to the server's first message. */
+  /** Returns the client-final message. */
   async prove(serverFirst: string): Promise<string> {
     const [, nonce = '', salt, iterations] = SERVER_FIRST.exec(serverFirst) ?? [];
-    // With few iterations, a false server could find out the password.
-    if (!nonce.startsWith(this.#nonce) || nonce === this.#nonce || Number(iterations) < ITERATIONS_MIN)
+    // With few iterations, a rogue server could crack the password.
+    if (!nonce.startsWith(this.#nonce) || nonce === this.#nonce || Number(iterations) < MIN_ITERATIONS)
       throw new ScramError('The first SCRAM message of the server is malformed.');
     const mechanism = this.#mechanism;
     const saltBytes = Buffer.from(salt, 'base64');
     const salted = await saltPassword(mechanism, this.#password, saltBytes, Number(iterations));
-    const unproven = `c=${Buffer.from('n,,').toString('base64')},r=${nonce}`;
-    const conversation = `${this.#bare},${serverFirst},${unproven}`;
+    const withoutProof = `c=${Buffer.from('n,,').toString('base64')},r=${nonce}`;
+    const authMessage = `${this.#bare},${serverFirst},${withoutProof}`;
     const clientKey = hmac(mechanism, salted, 'Client Key');
-    const signature = hmac(mechanism, hashOf(mechanism, clientKey), conversation);
+    const signature = hmac(mechanism, hashOf(mechanism, clientKey), authMessage);
     const serverKey = hmac(mechanism, salted, 'Server Key');
-    this.#expected = `v=${hmac(mechanism, serverKey, conversation).toString('base64')}`;
-    return `${unproven},p=${xor(clientKey, signature).toString('base64')}`;
+    this.#expected = `v=${hmac(mechanism, serverKey, authMessage).toString('base64')}`;
+    return `${withoutProof},p=${xor(clientKey, signature).toString('base64')}`;
   }
 
   /** Whether the server has proved that it knows the password too. */
-  isGenuine(serverFinal: string): boolean {
-    return this.#expected !== '' && isSame(serverFinal, this.#expected);
+  verifyServer(serverFinal: string): boolean {
+    return this.#expected !== '' && safeEqual(serverFinal, this.#expected);
   }
 }
 
@@ -192,8 +192,8 @@ function xor(one: Uint8Array, other: Uint8Array): Buffer {
   return Buffer.from(one.map((byte, n) => byte ^ other[n]));
 }
 
-/** Compares texts. This takes as long for a nearly right text as for a wrong one. */
-function isSame(one: string, other: string): boolean {
+/** Compares in constant time. */
+function safeEqual(one: string, other: string): boolean {
   const [a, b] = [Buffer.from(one), Buffer.from(other)];
   return a.length === b.length && crypto().timingSafeEqual(a, b);
 }

@@ -1,4 +1,4 @@
-// Makes a self-signed certificate (X.509, RFC 5280). Node.js can read certificates, but not make them.
+// Generates a self-signed certificate (X.509, RFC 5280). Node.js can read certificates, but not create them.
 import { createSign, generateKeyPairSync } from 'node:crypto';
 
 export interface KeyPair {
@@ -12,7 +12,7 @@ export interface CertificateOptions {
   readonly names: readonly string[];
   readonly fromMs: number;
   readonly untilMs: number;
-  /** Must be unique: browsers refuse a second certificate with the same serial number. */
+  /** Must be unique: browsers reject a second certificate with the same serial number. */
   readonly serial: Uint8Array;
 }
 
@@ -40,7 +40,7 @@ const IP_ADDRESS = 0x87;
 export function selfSigned({ names, fromMs, untilMs, serial }: CertificateOptions): KeyPair {
   const { publicKey, privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' });
   const commonName = der(SEQUENCE, COMMON_NAME, der(UTF8_STRING, Buffer.from(names[0].slice(0, 64))));
-  // Clients look for an authority by its name. So the names of two clusters must differ, or only one of them
+  // Clients look up an authority by its name, so the names of two clusters must differ, or only one of them
   // is trusted.
   const number = der(
     SEQUENCE,

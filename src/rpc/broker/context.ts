@@ -2,7 +2,7 @@ import type { MetadataCache } from '../../engine/broker/api/handler-host.ts';
 import type { BrokerHost } from '../../engine/broker/broker-host.ts';
 import type { Api } from '../protocol/schema/message.ts';
 import type { Fields, Message, Partially } from '../protocol/schema/types.ts';
-import type { Rights } from './rights.ts';
+import type { Permissions } from './rights.ts';
 
 /** The sender of a request: a thread of this process, another broker, or a client in another process. */
 export interface RequestClient {
@@ -32,10 +32,13 @@ export interface RemoteClient extends RequestClient {
    * login.
    */
   readonly principal: string;
-  /** Returns the limits for a request of this API. Throws a MalformedMessageError if the client has to log in first. */
+  /**
+   * Returns the limits for a request of this API. Throws a MalformedMessageError if the client has to log in
+   * first.
+   */
   admit(api: Api): RequestLimits;
-  /** Stops taking requests from this client for `delayMs`. */
-  holdUp(delayMs: number): void;
+  /** Stops reading requests from this client for `delayMs`. */
+  mute(delayMs: number): void;
 }
 
 /** What a handler gets besides the body of the request. */
@@ -44,9 +47,9 @@ export interface RequestContext {
   readonly clientId: string;
   readonly client: RequestClient;
   /** Undefined if the client may do everything. */
-  rights: Rights | undefined;
+  permissions: Permissions | undefined;
   readonly host: BrokerHost;
-  /** Returns the time of the broker's steady clock, which does not jump when the system's clock is set. */
+  /** Returns the broker's monotonic time. */
   nowMs(): number;
   /** Undefined for clients in this process. They store the topic's id with their offsets themselves. */
   readonly cluster: MetadataCache | undefined;
@@ -55,9 +58,9 @@ export interface RequestContext {
   /** The number of bytes in this request's batches after decompression. */
   readonly unpacked: { bytes: number };
   /** Reports an exception that was thrown after the handler returned. */
-  failed(error: unknown): void;
+  onError(error: unknown): void;
   /** Finishes the request without a response, for clients that expect none. */
-  skipAnswer(): void;
+  skipResponse(): void;
 }
 
 /** The context of handlers that serve only clients in other processes. */
@@ -74,8 +77,8 @@ export interface RequestHandler<
   readonly api: Api<Q, A>;
   readonly minVersion: number;
   readonly maxVersion: number;
-  /** Calls `answer` once, before it returns or later. */
-  handle(context: Context, request: Message<Q>, answer: (response: Partially<Message<A>>) => void): void;
+  /** Calls `respond` once, synchronously or later. */
+  handle(context: Context, request: Message<Q>, respond: (response: Partially<Message<A>>) => void): void;
   /**
    * Returns the response to a request in an unsupported version. It is sent in version 0, which every client
    * can read. Without this function, the client gets only an error.
@@ -96,14 +99,14 @@ export function handler<Q extends Fields, A extends Fields, Context extends Requ
   return { api, minVersion, maxVersion, handle } as unknown as RequestHandler;
 }
 
-/** Creates a handler for requests that may have to ask the main thread. */
+/** Creates a handler for requests that may have to call the main thread. */
 export function asyncHandler<Q extends Fields, A extends Fields, Context extends RequestContext>(
   api: Api<Q, A>,
-  respond: (context: Context, request: Message<Q>) => Promise<Partially<Message<A>>>,
+  serve: (context: Context, request: Message<Q>) => Promise<Partially<Message<A>>>,
   maxVersion = api.maxVersion,
 ): RequestHandler {
-  const handle: RequestHandler<Context, Q, A>['handle'] = (context, request, answer) => {
-    respond(context, request).then(answer).catch(context.failed);
+  const handle: RequestHandler<Context, Q, A>['handle'] = (context, request, sendResponse) => {
+    serve(context, request).then(sendResponse).catch(context.onError);
   };
   return handler(api, handle, maxVersion);
 }

@@ -19,14 +19,13 @@ import { readRecords } from '../../engine/log/batch/record-batch-reader.ts';
 import { BatchWriter } from '../../engine/log/batch/record-batch-writer.ts';
 import { readMarker } from '../../engine/log/batch/transaction-marker.ts';
 
-/** How often shards look for what has expired. */
-const EXPIRY_EVERY_MS = 600_000;
+const EXPIRY_INTERVAL_MS = 600_000;
 
-/** The errors of an append to the log of a shard, as Kafka translates them for clients. */
+/** The errors of an append to a shard's log, as Kafka translates them for clients. */
 export type ShardError = 'NONE' | 'NOT_COORDINATOR' | 'COORDINATOR_NOT_AVAILABLE' | 'INVALID_PRODUCER_EPOCH';
 
 /** Why a broker cannot serve a shard now. */
-export type LeadError = 'NOT_COORDINATOR' | 'COORDINATOR_LOAD_IN_PROGRESS';
+export type NotReadyError = 'NOT_COORDINATOR' | 'COORDINATOR_LOAD_IN_PROGRESS';
 
 export interface StoredRecord {
   readonly key: Uint8Array;
@@ -55,7 +54,7 @@ interface ShardKind<S extends Shard> {
   readonly topic: string;
   /** `epoch` is the leader epoch. `isCurrent` says whether the shard is still in use. */
   create(append: AppendRecords, epoch: number, isCurrent: () => boolean): S;
-  /** All records are replayed and committed, so requests can be served from now on. */
+  /** Called once all records are replayed and committed, so that requests can be served. */
   begin(shard: S, nowMs: number): void;
   /** `producerId` is set if the record belongs to a transaction. */
   replay(shard: S, key: Uint8Array, value: Uint8Array | null, producerId: number | undefined): void;
@@ -72,13 +71,13 @@ interface LedShard<S> {
 }
 
 /**
- * The shards of all partitions of a topic that this broker leads. After a change of the leader, a shard is
- * loaded when it is first needed, by reading the partition's log from the beginning.
+ * The shards of the partitions of a topic that this broker leads. After a leader change, a shard is loaded on
+ * first use, by replaying the partition's log.
  */
 export class LedShards<S extends Shard> {
   readonly #broker: BrokerHost;
   readonly #kind: ShardKind<S>;
-  /** Maps a partition id to its shard. */
+  /** Keyed by partition id. */
   readonly #led = new Map<number, LedShard<S>>();
 
   constructor(broker: BrokerHost, kind: ShardKind<S>) {
@@ -87,13 +86,13 @@ export class LedShards<S extends Shard> {
   }
 
   /** Returns the shard of a partition, or why this broker cannot serve it now. */
-  of(partitionId: number): S | LeadError {
+  of(partitionId: number): S | NotReadyError {
     const replica = this.#broker.replicas[partitionId];
     if (replica === undefined || !replica.isLeader || replica.state !== 'online') return 'NOT_COORDINATOR';
     let led = this.#led.get(partitionId);
     if (led === undefined || !led.replica.leadsIn(led.epoch)) {
       this.#resign(partitionId);
-      led = this.#begin(replica);
+      led = this.#open(replica);
     }
     return led.state === 'active' ? led.shard : 'COORDINATOR_LOAD_IN_PROGRESS';
   }
@@ -102,15 +101,15 @@ export class LedShards<S extends Shard> {
    * Like of(), but for requests that only read. Returns an error if another broker may already lead the
    * partition. Writes need no such check: they are only acknowledged once the followers have them.
    */
-  toRead(partitionId: number): S | LeadError {
+  forRead(partitionId: number): S | NotReadyError {
     const shard = this.of(partitionId);
     const replica = this.#broker.replicas[partitionId];
     const isOutdated = replica !== undefined && this.#broker.mayHaveBeenReplaced(replica);
     return typeof shard !== 'string' && isOutdated ? 'NOT_COORDINATOR' : shard;
   }
 
-  /** Returns all shards that this broker leads. Begins to load those that are not loaded yet. */
-  all(): readonly S[] | LeadError {
+  /** Returns all shards that this broker leads. Starts loading those that are not loaded yet. */
+  all(): readonly S[] | NotReadyError {
     const shards: S[] = [];
     let isLoading = false;
     for (const replica of this.#broker.replicas) {
@@ -122,12 +121,11 @@ export class LedShards<S extends Shard> {
     return isLoading ? 'COORDINATOR_LOAD_IN_PROGRESS' : shards;
   }
 
-  /** Iterates over the shards that are loaded. */
   *active(): Iterable<S> {
     for (const { shard, state } of this.#led.values()) if (state === 'active') yield shard;
   }
 
-  /** Called a few times a second. Returns whether a pass has to follow, to write new records. */
+  /** Called a few times a second. Returns whether the broker loop has to run, to write new records. */
   tick(): boolean {
     const nowMs = this.#broker.steadyClock.nowMs();
     for (const [partitionId, led] of this.#led) {
@@ -137,12 +135,12 @@ export class LedShards<S extends Shard> {
     return this.#led.size > 0;
   }
 
-  /** The end of a transaction is committed in the partition. */
+  /** Called when a transaction marker is committed in the partition. */
   transactionEnded(partitionId: number, producerId: number, isCommit: boolean): void {
     const led = this.#led.get(partitionId);
     if (led?.state === 'active') this.#kind.transactionEnded?.(led.shard, producerId, isCommit);
     // The shard is still loading, and may have read the log only up to an earlier end.
-    else if (led !== undefined) this.#giveUp(led);
+    else if (led !== undefined) this.#discard(led);
   }
 
   close(): void {
@@ -158,11 +156,11 @@ export class LedShards<S extends Shard> {
   #tick(led: LedShard<S>, nowMs: number): void {
     led.shard.tick(nowMs);
     if (nowMs < led.nextExpiryMs) return;
-    led.nextExpiryMs = nowMs + EXPIRY_EVERY_MS;
+    led.nextExpiryMs = nowMs + EXPIRY_INTERVAL_MS;
     led.shard.expire(nowMs);
   }
 
-  #begin(replica: Replica): LedShard<S> {
+  #open(replica: Replica): LedShard<S> {
     const { epoch } = replica.info;
     const isCurrent = (): boolean => this.#led.get(replica.id) === led && replica.leadsIn(epoch);
     const led: LedShard<S> = {
@@ -170,7 +168,7 @@ export class LedShards<S extends Shard> {
       epoch,
       shard: this.#kind.create((...records) => this.#append(led, ...records), epoch, isCurrent),
       state: 'loading',
-      nextExpiryMs: this.#broker.steadyClock.nowMs() + EXPIRY_EVERY_MS,
+      nextExpiryMs: this.#broker.steadyClock.nowMs() + EXPIRY_INTERVAL_MS,
     };
     this.#led.set(replica.id, led);
     void this.#load(led);
@@ -187,30 +185,30 @@ export class LedShards<S extends Shard> {
     const end = log.leo;
     try {
       for (let offset = log.logStart; offset < end && replica.leadsIn(led.epoch); ) {
-        // Old records may have been deleted during the last turn of the event loop.
+        // Old records may have been deleted during the last yield.
         offset = this.#replay(led, Math.max(offset, log.logStart));
         await this.#broker.clock.turn();
       }
     } catch (error) {
       this.#broker.readFailed(replica, error);
-      this.#giveUp(led);
+      this.#discard(led);
       return;
     }
     replica.whenCommitted((error) => {
       if (error === 'NONE') this.#activate(led);
-      else this.#giveUp(led);
+      else this.#discard(led);
     }, end);
   }
 
   #activate(led: LedShard<S>): void {
-    // The shard may have been given up while it was loading.
+    // The shard may have been discarded while it was loading.
     if (this.#led.get(led.replica.id) !== led || !led.replica.leadsIn(led.epoch)) return;
     led.state = 'active';
     this.#kind.begin(led.shard, this.#broker.steadyClock.nowMs());
   }
 
   /** The next request loads the partition again. */
-  #giveUp(led: LedShard<S>): void {
+  #discard(led: LedShard<S>): void {
     if (this.#led.get(led.replica.id) === led) this.#led.delete(led.replica.id);
   }
 
@@ -223,7 +221,8 @@ export class LedShards<S extends Shard> {
     let next = offset;
     for (let at = from; at < to; at += batchBytes(bytes, at)) {
       next = nextOffset(bytes, at);
-      // No other replica has these records either. Skip them, so that the other records are not lost too.
+      // The batch is corrupt, and no other replica has it either. Skip it, so that the other records are not
+      // lost too.
       if (!matchesCrc(bytes, at)) continue;
       const producerId = readProducerId(bytes, at);
       const marker = readMarker(bytes, at);
@@ -251,10 +250,10 @@ export class LedShards<S extends Shard> {
   ): void {
     const timestamp = sinceEpochMs(this.#broker.clock.wallClock());
     let outcome: ShardError = 'NONE';
-    let unanswered = 1;
-    const answered = (error: ShardError): void => {
+    let pending = 1;
+    const onAppended = (error: ShardError): void => {
       if (outcome === 'NONE') outcome = error;
-      if (--unanswered === 0) done(outcome, this.#broker.steadyClock.nowMs());
+      if (--pending === 0) done(outcome, this.#broker.steadyClock.nowMs());
     };
     const writer = new BatchWriter(DEFAULT_MESSAGE_BYTES);
     const send = (): void => {
@@ -264,10 +263,11 @@ export class LedShards<S extends Shard> {
         writer.setAttributes(BatchAttribute.TRANSACTIONAL);
       }
       writer.finishWithCrc(crc32c);
-      unanswered++;
+      pending++;
       // An outdated shard must not add records after those of a later one.
-      if (!led.replica.leadsIn(led.epoch)) answered('NOT_COORDINATOR');
-      else this.#broker.appendOwn(led.replica, writer.bytesView(), (error) => answered(shardErrorOf(error)));
+      if (!led.replica.leadsIn(led.epoch)) onAppended('NOT_COORDINATOR');
+      else
+        this.#broker.appendOwn(led.replica, writer.bytesView(), (error) => onAppended(shardErrorOf(error)));
       writer.reset();
     };
     for (const { key, value } of records) {
@@ -276,7 +276,7 @@ export class LedShards<S extends Shard> {
       if (!writer.tryAppend(timestamp, key, value)) outcome = 'COORDINATOR_NOT_AVAILABLE';
     }
     send();
-    answered('NONE');
+    onAppended('NONE');
   }
 }
 

@@ -1,8 +1,8 @@
-// A request may name ten thousand topics, or one of them ten thousand times. Here every name counts once, and long
-// requests are cut into slices, so that others have their turn in between.
+// A request may name ten thousand topics, or one of them ten thousand times. This module removes duplicates,
+// and splits long requests into slices so that other requests can run in between.
 //
-// A part is an element of a request's list, such as a topic. Its own lists, such as the partitions, can be cut into
-// pieces. Elements are counted in all lists together.
+// A part is an element of a request's list, such as a topic. Its own lists, such as the partitions, can be
+// split into pieces. Elements are counted over all lists.
 import type { Clock } from '../../engine/platform/ports.ts';
 import type { Fields, Message, Partially } from '../protocol/schema/types.ts';
 import type { RequestContext, RequestHandler } from './context.ts';
@@ -15,7 +15,10 @@ const NAMES = [
   ...['resourceType', 'resourceName'],
 ] as const;
 
-/** If such a request names a part twice, the first one counts. Other APIs may refuse that, or mean something by it. */
+/**
+ * If such a request names a part twice, the first one counts. Other APIs may reject duplicates, or give them
+ * a meaning.
+ */
 const REPEATABLE: ReadonlySet<string> = new Set([
   ...['Fetch', 'ListOffsets', 'OffsetForLeaderEpoch', 'OffsetFetch', 'Metadata', 'FindCoordinator'],
   ...['DescribeGroups', 'ConsumerGroupDescribe'],
@@ -24,8 +27,11 @@ const REPEATABLE: ReadonlySet<string> = new Set([
   ...['DeleteRecords', 'DeleteGroups', 'ElectLeaders'],
 ]);
 
-/** APIs that serve each element of a list by itself, and the list in the response that answers them. */
-const SLICED: ReadonlyMap<string, readonly [asked: string, answered: string, elements?: number]> = new Map([
+/**
+ * APIs that serve the elements of a list independently, with the names of the request's and the response's
+ * list.
+ */
+const SLICED: ReadonlyMap<string, readonly [request: string, response: string, elements?: number]> = new Map([
   // Each may decompress a batch.
   ['ListOffsets', ['topics', 'topics', 20]],
   ['OffsetFetch', ['groups', 'groups']],
@@ -47,19 +53,19 @@ const SLICED: ReadonlyMap<string, readonly [asked: string, answered: string, ele
   ['WriteTxnMarkers', ['markers', 'markers']],
 ]);
 
-/** The APIs of which even a single part can be cut: one topic with very many partitions. */
+/** The APIs in which even a single part can be split: one topic with very many partitions. */
 const SPLIT: ReadonlySet<string> = new Set([...REPEATABLE, 'WriteTxnMarkers']);
 
-/** How many elements a slice has. They take a few milliseconds. */
+/** A slice of this size takes a few milliseconds. */
 const SLICE_ELEMENTS = 500;
 
-/** Drops the repeated parts of a request, if its API allows that. */
-export function withoutRepeats<Q extends Fields>(api: string, body: Message<Q>): Message<Q> {
+/** Drops the duplicate parts of a request, if its API allows that. */
+export function withoutDuplicates<Q extends Fields>(api: string, body: Message<Q>): Message<Q> {
   if (REPEATABLE.has(api)) for (const [field, value] of Object.entries(body)) mergeList(body, field, value);
   return body;
 }
 
-/** Most requests repeat nothing, and take a fraction of a microsecond for each part here. */
+/** Most requests have no duplicates, and take a fraction of a microsecond per part here. */
 function mergeList(owner: Body, field: string, list: unknown): void {
   if (!Array.isArray(list) || list.length === 0) return;
   const [first] = list;
@@ -78,19 +84,19 @@ function mergeList(owner: Body, field: string, list: unknown): void {
   if (inner.length > 0) for (const part of parts) for (const name of inner) mergeList(part, name, part[name]);
 }
 
-/** Merges the parts of the same name: what the later ones list is added to the first one. */
+/** Merges parts with the same name: the lists of the later ones are appended to the first. */
 function merged(parts: readonly Body[], names: readonly string[]): readonly Body[] {
   const byName = new Map<unknown, Body>();
   for (const part of parts) {
     const name = nameOf(part, names);
     const first = byName.get(name);
-    // `refused()` in authorization.ts puts the same list into several fields. Extend it only once.
+    // `errorFor()` in authorization.ts puts the same list into several fields. Extend it only once.
     const extended = new Set<unknown>();
     if (first === undefined) byName.set(name, part);
     else
       for (const [field, value] of Object.entries(part)) {
         const list = first[field];
-        // Null stands for everything. In responses, an error counts for all of the part.
+        // Null stands for everything. In responses, an error applies to the whole part.
         if (value === null || (field === 'errorCode' && value !== 0)) first[field] = value;
         else if (Array.isArray(value) && Array.isArray(list) && !extended.has(list)) {
           extended.add(list);
@@ -106,10 +112,9 @@ function nameOf(part: Body, names: readonly string[]): unknown {
   return names.length === 1 ? part[names[0]] : names.map((name) => part[name]).join('\n');
 }
 
-/** A request in slices. */
 export interface Slices<Q extends Fields = Fields, A extends Fields = Fields> {
   readonly requests: readonly Message<Q>[];
-  /** Makes one response of those to all slices. */
+  /** Combines the responses to all slices into one. */
   join(responses: readonly Partially<Message<A>>[]): Partially<Message<A>>;
 }
 
@@ -119,9 +124,10 @@ export function slicesOf<Q extends Fields, A extends Fields>(
   body: Message<Q>,
   elements: number,
 ): Slices<Q, A> | undefined {
-  const [asked, answered, sliceElements = SLICE_ELEMENTS] = SLICED.get(api) ?? [];
-  if (elements <= sliceElements || asked === undefined || answered === undefined) return undefined;
-  const parts = (body as Body)[asked];
+  const [requestField, responseField, sliceElements = SLICE_ELEMENTS] = SLICED.get(api) ?? [];
+  if (elements <= sliceElements || requestField === undefined || responseField === undefined)
+    return undefined;
+  const parts = (body as Body)[requestField];
   if (!Array.isArray(parts)) return undefined;
   const requests: Body[] = [];
   const pieces = SPLIT.has(api) ? parts.flatMap((part) => inPieces(part, sliceElements)) : parts;
@@ -129,7 +135,7 @@ export function slicesOf<Q extends Fields, A extends Fields>(
   let slice: unknown[] = [];
   let size = 0;
   for (const part of pieces) {
-    if (size === 0) requests.push({ ...body, [asked]: slice });
+    if (size === 0) requests.push({ ...body, [requestField]: slice });
     slice.push(part);
     size += sizeOf(part);
     if (size < sliceElements) continue;
@@ -138,10 +144,10 @@ export function slicesOf<Q extends Fields, A extends Fields>(
   }
   if (requests.length < 2) return undefined;
   const join = (responses: readonly Body[]): Body => {
-    const answers = responses.flatMap((response) => (response[answered] as Body[] | undefined) ?? []);
-    if (!isSplit || answers.length === 0) return { ...responses[0], [answered]: answers };
-    const names = NAMES.filter((name) => answers[0][name] !== undefined);
-    return { ...responses[0], [answered]: names.length === 0 ? answers : merged(answers, names) };
+    const results = responses.flatMap((response) => (response[responseField] as Body[] | undefined) ?? []);
+    if (!isSplit || results.length === 0) return { ...responses[0], [responseField]: results };
+    const names = NAMES.filter((name) => results[0][name] !== undefined);
+    return { ...responses[0], [responseField]: names.length === 0 ? results : merged(results, names) };
   };
   return { requests, join } as unknown as Slices<Q, A>;
 }
@@ -165,26 +171,26 @@ function inPieces(part: unknown, elements: number): readonly unknown[] {
   return pieces;
 }
 
-/** Serves one slice after the other. Stops if the client leaves. */
-export async function serveInTurn(
+/** Serves one slice after the other. Stops if the client disconnects. */
+export async function serveSlices(
   handler: RequestHandler,
   context: RequestContext,
   { requests, join }: Slices,
-  turns: Turns,
+  scheduler: SliceScheduler,
 ): Promise<Partially<Message<Fields>>> {
   const { waits } = context.client;
-  let hasLeft = false;
+  let isDisconnected = false;
   const stop = (): void => {
-    hasLeft = true;
+    isDisconnected = true;
   };
   waits.add(stop);
   const responses: Partially<Message<Fields>>[] = [];
   try {
     for (const request of requests) {
-      await turns.next();
-      if (hasLeft) break;
-      const served = new Promise<Partially<Message<Fields>>>((answer, failed) =>
-        handler.handle({ ...context, failed }, request, answer),
+      await scheduler.next();
+      if (isDisconnected) break;
+      const served = new Promise<Partially<Message<Fields>>>((resolve, reject) =>
+        handler.handle({ ...context, onError: reject }, request, resolve),
       );
       responses.push(await served);
     }
@@ -194,8 +200,8 @@ export async function serveInTurn(
   return join(responses);
 }
 
-/** Lets one slice run in each turn of the event loop, whichever request it belongs to. */
-export class Turns {
+/** Lets one slice run per event loop iteration, across all requests. */
+export class SliceScheduler {
   readonly #clock: Pick<Clock, 'turn'>;
   #last = Promise.resolve();
 

@@ -17,25 +17,24 @@ import { MalformedMessageError, Reader } from '../protocol/schema/reader.ts';
 import type { Fields, Message, Partially } from '../protocol/schema/types.ts';
 import { ResponseWriter } from '../protocol/schema/writer.ts';
 import type { RemoteClient, RequestClient, RequestContext, RequestHandlers } from './context.ts';
-import { serveInTurn, slicesOf, type Turns, withoutRepeats } from './request-parts.ts';
+import { type SliceScheduler, serveSlices, slicesOf, withoutDuplicates } from './request-parts.ts';
 
-/** The parts of a broker that serve requests. */
 export interface Services {
   readonly handlers: RequestHandlers;
   readonly host: BrokerHost;
-  readonly turns: Turns;
+  readonly scheduler: SliceScheduler;
 }
 
 /**
- * Sends a response, which begins with its length, in pieces for a socket. There are no pieces if the client
- * expects no response.
+ * Sends a length-prefixed response, in pieces for a socket. There are no pieces if the client expects no
+ * response.
  */
 export type Respond = (response: readonly Buffer[]) => void;
 
 /**
- * Serves a request, which begins with its header. Calls `respond` once, now or later. The memory of a Produce request
- * may be used again once this returns; other requests must not change. Returns how many bytes the batches of the
- * request have decompressed to. Throws a MalformedMessageError if no response could tell the client what is wrong.
+ * Serves a request, which starts with its header. Calls `respond` once, now or later. The memory of a Produce
+ * request may be reused once this returns; other requests must not change. Returns the decompressed size of
+ * the request's batches. Throws a MalformedMessageError if no response could tell the client what is wrong.
  */
 export function serveRequest(
   request: Buffer,
@@ -57,9 +56,9 @@ export function serveRequest(
   const reader = new Reader(request, 0, request.length, limits?.maxElements);
 
   const stopTiming = host.metrics.requests.begin(api.name);
-  let state: 'open' | 'failed' | 'answered' = 'open';
-  const answer = (response: Partially<Message<Fields>>, responseVersion = version): void => {
-    if (state === 'answered') return;
+  let state: 'open' | 'failed' | 'responded' = 'open';
+  const sendResponse = (response: Partially<Message<Fields>>, responseVersion = version): void => {
+    if (state === 'responded') return;
     let pieces: readonly Buffer[];
     try {
       const writer = new ResponseWriter();
@@ -67,28 +66,29 @@ export function serveRequest(
       api.response.write(writer, response, responseVersion);
       pieces = writer.finish();
     } catch (error) {
-      failed(error);
+      onError(error);
       return;
     }
-    state = 'answered';
+    state = 'responded';
     respond(pieces);
     stopTiming();
   };
-  // An exception fails only this request: the client gets an error or loses its connection, and the broker goes on.
-  const failed = (error: unknown): void => {
+  // An exception fails only this request: the client gets an error or loses its connection, and the broker
+  // continues.
+  const onError = (error: unknown): void => {
     host.requestFailed(api.name, error);
     if (state !== 'open') return;
     state = 'failed';
     try {
-      answer(refusal(api, version, 'UNKNOWN_SERVER_ERROR', 'The broker has failed to serve it.'));
+      sendResponse(errorResponse(api, version, 'UNKNOWN_SERVER_ERROR', 'The broker has failed to serve it.'));
     } catch {
       client.end();
     }
   };
   if (version < minVersion || version > maxVersion) {
-    const sentence = `It sent ${api.name} in version ${version}, and versions ${minVersion} to ${maxVersion} are served.`;
-    if (handler.unsupported !== undefined) answer(handler.unsupported(), 0);
-    else answer(refusal(api, version, 'UNSUPPORTED', sentence));
+    const message = `It sent ${api.name} in version ${version}, and versions ${minVersion} to ${maxVersion} are served.`;
+    if (handler.unsupported !== undefined) sendResponse(handler.unsupported(), 0);
+    else sendResponse(errorResponse(api, version, 'UNSUPPORTED', message));
     return 0;
   }
   let head: Decoded<typeof requestHeader>;
@@ -99,12 +99,12 @@ export function serveRequest(
         `It has ${request.length} bytes, and without records ${limits.maxBytes} are allowed.`,
       );
     head = requestHeader.read(reader, requestHeaderVersion(api, version));
-    body = withoutRepeats(api.name, api.request.read(reader, version));
+    body = withoutDuplicates(api.name, api.request.read(reader, version));
     if (remote !== undefined) requireShortNames(body);
   } catch (error) {
     if (!(error instanceof MalformedMessageError)) throw error;
-    const sentence = `It sent a malformed request for ${api.name} in version ${version}. ${error.message}`;
-    answer(refusal(api, version, 'INVALID_ARGUMENT', sentence));
+    const message = `It sent a malformed request for ${api.name} in version ${version}. ${error.message}`;
+    sendResponse(errorResponse(api, version, 'INVALID_ARGUMENT', message));
     return 0;
   }
 
@@ -115,15 +115,15 @@ export function serveRequest(
     version,
     clientId,
     client,
-    rights: undefined,
+    permissions: undefined,
     host,
     nowMs: () => host.steadyClock.nowMs(),
     cluster: remote?.cluster,
     partitionFor: (topic, name) =>
       client.coordinatorPartition ?? partitionOf(name, remote?.cluster.topics.get(topic)),
     unpacked,
-    failed,
-    skipAnswer: () => {
+    onError,
+    skipResponse: () => {
       respond([]);
       stopTiming();
     },
@@ -131,11 +131,11 @@ export function serveRequest(
   const slices = slicesOf(api.name, body, reader.elements);
   if (slices === undefined)
     try {
-      handler.handle(context, body, answer);
+      handler.handle(context, body, sendResponse);
     } catch (error) {
-      failed(error);
+      onError(error);
     }
-  else serveInTurn(handler, context, slices, services.turns).then(answer).catch(failed);
+  else serveSlices(handler, context, slices, services.scheduler).then(sendResponse).catch(onError);
   return unpacked.bytes;
 }
 
@@ -157,11 +157,16 @@ function requireShortNames(body: Message<Fields>): void {
 /**
  * Returns a response that contains only an error. Throws if this version of the response has no error field.
  */
-function refusal(api: Api, version: number, error: ErrorCode, sentence: string): Partially<Message<Fields>> {
+function errorResponse(
+  api: Api,
+  version: number,
+  error: ErrorCode,
+  message: string,
+): Partially<Message<Fields>> {
   const { from = 0, to = api.maxVersion } = api.response.fields.errorCode ?? {
     from: Number.POSITIVE_INFINITY,
   };
   const isDeclared = version >= api.minVersion && version <= api.maxVersion;
   if (isDeclared && version >= from && version <= to) return { errorCode: errorNumber(error) };
-  throw new MalformedMessageError(sentence);
+  throw new MalformedMessageError(message);
 }

@@ -8,12 +8,14 @@ import {
 import type { Authorizer } from '../../engine/core/access/authorizer.ts';
 
 /**
- * The rights of one client. Clients in this process have no such object, and neither have those of a cluster
- * that is open to everyone.
+ * The permissions of one client. Clients in this process have no such object, and neither do those of a
+ * cluster that is open to everyone.
  */
-export class Rights {
+export class Permissions {
   readonly principal: string;
-  /** Gives access to the current ACLs, because some rights are checked only after the request was served. */
+  /**
+   * Gives access to the current ACLs, because some permissions are checked only after the request was served.
+   */
   readonly #cluster: { readonly authorizer: Authorizer };
   readonly #host: string;
 
@@ -24,19 +26,23 @@ export class Rights {
     this.#host = clientHost.replace(/^\//, '').replace(/^::ffff:(?=\d+\.)/, '');
   }
 
-  may(operation: Operation, type: ResourceType, name = CLUSTER_RESOURCE): boolean {
+  allows(operation: Operation, type: ResourceType, name = CLUSTER_RESOURCE): boolean {
     return this.#cluster.authorizer.allows(this.principal, this.#host, operation, type, name);
   }
 
-  /** Returns whether the client may do this with at least one resource of this type. */
-  mayAny(operation: Operation, type: ResourceType): boolean {
+  /** Whether the operation is allowed on at least one resource of this type. */
+  allowsAny(operation: Operation, type: ResourceType): boolean {
     return this.#cluster.authorizer.allowsAny(this.principal, this.#host, operation, type);
   }
 }
 
 /** Returns the operations that the client may perform on a resource, as a bit field for responses. */
-export function operationsOn(rights: Rights | undefined, type: ResourceType, name?: string): number {
+export function operationsOn(
+  permissions: Permissions | undefined,
+  type: ResourceType,
+  name?: string,
+): number {
   return operationsOf[type]
-    .filter((operation) => rights === undefined || rights.may(operation, type, name))
+    .filter((operation) => permissions === undefined || permissions.allows(operation, type, name))
     .reduce((bits, operation) => bits | (1 << operations[operation]), 0);
 }

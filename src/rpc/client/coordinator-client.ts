@@ -5,7 +5,7 @@ import { pause } from '../../engine/platform/timers.ts';
 import type { Api } from '../protocol/schema/message.ts';
 import type { Fields, Message, Partially } from '../protocol/schema/types.ts';
 
-/** Errors after which the request is sent again: there is another coordinator soon, or a transaction ends. */
+/** Errors that are retried: there will soon be another coordinator, or a transaction is about to end. */
 const TRANSIENT: ReadonlySet<ErrorCode> = new Set([
   'COORDINATOR_LOAD_IN_PROGRESS',
   'COORDINATOR_NOT_AVAILABLE',
@@ -20,25 +20,23 @@ const RETRY_MS = 20;
 export interface CoordinatorRequestOptions<A extends Fields> {
   readonly timeoutMs: number;
   /**
-   * After this time without an answer, the request is sent again. Set this only if the request may arrive
-   * twice. Default: an unanswered request fails after `timeoutMs`.
+   * After this time without a response, the request is resent. Set this only for requests that may arrive
+   * twice. Default: such a request fails after `timeoutMs`.
    */
   readonly attemptMs?: number;
   readonly version?: number;
   /** The error of a response. Default: its errorCode. */
   errorOf?(response: Message<A>): number;
-  /** Ends the retries early. */
-  isOver?(): boolean;
+  /** Stops the retries early. */
+  isCancelled?(): boolean;
 }
 
-/**
- * Tries again while coordinators change, until `timeoutMs` have passed. Then it rejects with the last error.
- */
+/** Retries while coordinators change. Rejects with the last error after `timeoutMs`. */
 export async function retryTransient<T>(
   session: Session,
   attempt: () => Promise<T>,
   timeoutMs: number,
-  isOver: () => boolean = () => false,
+  isCancelled: () => boolean = () => false,
   isTransient: (code: ErrorCode) => boolean = (code) => TRANSIENT.has(code),
 ): Promise<T> {
   const deadlineMs = nowMs() + timeoutMs;
@@ -47,7 +45,7 @@ export async function retryTransient<T>(
       return await attempt();
     } catch (error) {
       if (!(error instanceof TidemarkError) || !isTransient(error.code)) throw error;
-      if (nowMs() >= deadlineMs || isOver() || !session.isOpen) throw error;
+      if (nowMs() >= deadlineMs || isCancelled() || !session.isOpen) throw error;
     }
     await pause(systemClock, RETRY_MS);
   }
@@ -69,17 +67,17 @@ export class CoordinatorClient {
   }
 
   /**
-   * Resolves to the response, and to the error in it, if that is one to act on. While the coordinator
-   * changes, the request is sent again until `timeoutMs` have passed; then it rejects.
+   * Resolves to the response and its error code, unless that is transient. While the coordinator changes, the
+   * request is retried; after `timeoutMs` it rejects.
    */
   async send<Q extends Fields, A extends Fields>(
     api: Api<Q, A>,
     request: Partially<Message<Q>>,
     options: CoordinatorRequestOptions<A>,
   ): Promise<{ readonly response: Message<A>; readonly error: ErrorCode }> {
-    const { timeoutMs, attemptMs, version, isOver } = options;
-    const patience = { timeoutMs: Math.min(attemptMs ?? timeoutMs, timeoutMs) };
-    const settings = version === undefined ? patience : { ...patience, version };
+    const { timeoutMs, attemptMs, version, isCancelled } = options;
+    const timeout = { timeoutMs: Math.min(attemptMs ?? timeoutMs, timeoutMs) };
+    const settings = version === undefined ? timeout : { ...timeout, version };
     const errorOf = options.errorOf ?? ((response) => (response as { errorCode: number }).errorCode);
     const { key, clientId } = this;
     let attempts = 0;
@@ -92,7 +90,7 @@ export class CoordinatorClient {
     };
     const isTransient = (code: ErrorCode): boolean =>
       TRANSIENT.has(code) || (attemptMs !== undefined && code === 'REQUEST_TIMED_OUT');
-    return retryTransient(this.#session, attempt, timeoutMs, isOver, isTransient);
+    return retryTransient(this.#session, attempt, timeoutMs, isCancelled, isTransient);
   }
 
   topicId(topic: string): string | undefined {

@@ -1,4 +1,4 @@
-// Special numbers in Kafka's messages.
+// Numeric constants of Kafka's messages.
 import type { Isolation } from '../../engine/common/types.ts';
 
 /** The types of resources that have properties. */
@@ -21,5 +21,4 @@ export function isolationOf(level: number): Isolation {
   return level === READ_COMMITTED ? 'read_committed' : 'read_uncommitted';
 }
 
-/** The numbers of the mechanisms in requests about users. */
 export const SCRAM_MECHANISM = { 'SCRAM-SHA-256': 1, 'SCRAM-SHA-512': 2 } as const;

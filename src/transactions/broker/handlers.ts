@@ -67,7 +67,7 @@ const initProducerIdHandler = (coordinator: TransactionCoordinator) =>
         allocated.then(respond).catch((error) => {
           // Clients retry after this error.
           if (error instanceof TidemarkError) reject('COORDINATOR_NOT_AVAILABLE');
-          else context.failed(error);
+          else context.onError(error);
         });
         return;
       }
@@ -135,7 +135,7 @@ const addPartitionsToTxnHandler = (coordinator: TransactionCoordinator) =>
         if (unknown.size > 0) complete('NONE');
         else add(coordinator, context, transactionalId, { producerId, producerEpoch }, topics, complete);
       };
-      findUnknownPartitions(context, topics).then(proceed).catch(context.failed);
+      findUnknownPartitions(context, topics).then(proceed).catch(context.onError);
       return;
     }
     const { transactions } = request;
@@ -229,7 +229,7 @@ const addOffsetsToTxnHandler = (coordinator: TransactionCoordinator) =>
       else if (topic === undefined) complete('COORDINATOR_NOT_AVAILABLE');
       else shard.add(transactionalId, { producerId, producerEpoch }, [topic], context.nowMs(), complete);
     };
-    offsetsPartitionOf(context, groupId).then(proceed).catch(context.failed);
+    offsetsPartitionOf(context, groupId).then(proceed).catch(context.onError);
   });
 
 /**

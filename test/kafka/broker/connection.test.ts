@@ -12,7 +12,7 @@ import {
 import { heartbeat } from '../../../src/groups/protocol/groups.ts';
 import type { Login } from '../../../src/kafka/broker/api/login.ts';
 import { Connection, type ConnectionOwner } from '../../../src/kafka/broker/connection.ts';
-import { ReusedBuffers } from '../../../src/kafka/broker/reused-buffers.ts';
+import { BufferPool } from '../../../src/kafka/broker/reused-buffers.ts';
 import { produce } from '../../../src/kafka/protocol/records.ts';
 import type { Api } from '../../../src/rpc/protocol/schema/message.ts';
 import { sleep, until } from '../../threads/fixtures.ts';
@@ -44,14 +44,14 @@ async function withConnection(run: (served: Served) => Promise<void>): Promise<v
   const state = { heldBytes: 0, isClosed: false, timers: 0 };
   const owner: ConnectionOwner = {
     cluster: {} as MetadataCache,
-    buffers: new ReusedBuffers(),
-    hasRequests: () => undefined,
-    hasAnswers: () => undefined,
-    resized: (byBytes) => {
-      state.heldBytes += byBytes;
+    buffers: new BufferPool(),
+    onRequests: () => undefined,
+    onResponses: () => undefined,
+    onBufferChange: (deltaBytes) => {
+      state.heldBytes += deltaBytes;
     },
-    refused: () => undefined,
-    closed: () => {
+    onFrameError: () => undefined,
+    onClose: () => {
       state.isClosed = true;
     },
     schedule: (delayMs, callback) => {
@@ -87,7 +87,7 @@ function request(api: Api, correlationId: number, fill = 0): Buffer {
 async function take({ connection }: Served): Promise<Buffer> {
   let taken: Buffer | undefined;
   await until('there is a request', () => {
-    taken = connection.take();
+    taken = connection.nextRequest();
     return taken !== undefined;
   });
   return taken as Buffer;
@@ -108,8 +108,8 @@ test('a request waits for the answer to the one before', () =>
     for (const correlationId of [1, 2, 3]) {
       const taken = await take(served);
       assert.is(taken.readInt32BE(4), correlationId);
-      const answer = connection.expectAnswer();
-      assert.is(connection.take(), undefined);
+      const answer = connection.reserveResponse();
+      assert.is(connection.nextRequest(), undefined);
       answer(answerTo(taken));
       connection.flush();
     }
@@ -123,7 +123,7 @@ test('produce requests are served side by side, and answered in their order', ()
     const answers: (() => void)[] = [];
     for (const _ of [1, 2, 3]) {
       const taken = await take(served);
-      const answer = connection.expectAnswer();
+      const answer = connection.reserveResponse();
       answers.push(() => answer(answerTo(taken)));
     }
     answers[2]();
@@ -149,7 +149,7 @@ test('nothing more is read while too many requests wait, and none is lost', () =
     for (let n = 1; n <= count; n++) {
       const taken = await take(served);
       assert.is(taken.readInt32BE(4), n);
-      connection.expectAnswer()([]);
+      connection.reserveResponse()([]);
       connection.flush();
     }
     assert.is(served.heldBytes, 0);
@@ -168,7 +168,7 @@ test('less waits for a client that has not logged in, and nothing once it has le
     login.user = 'alice';
     for (let n = 1; n <= count; n++) {
       assert.is((await take(served)).readInt32BE(4), n);
-      connection.expectAnswer()([]);
+      connection.reserveResponse()([]);
       connection.flush();
     }
     assert.is(served.timers, 1);
@@ -185,14 +185,14 @@ test('a client that does not read its answers gets no more requests served', () 
     for (let n = 1; n <= count; n++) client.socket.write(request(heartbeat, n));
     let answered = 0;
     for (let idle = 0; idle < 50; idle++) {
-      const taken = connection.take();
+      const taken = connection.nextRequest();
       if (taken === undefined) {
         await sleep(1);
         continue;
       }
       idle = 0;
       answered++;
-      connection.expectAnswer()(answerTo(taken, LARGE_BYTES));
+      connection.reserveResponse()(answerTo(taken, LARGE_BYTES));
       connection.flush();
     }
     assert.ok(answered < count / 2, `${answered} requests were served`);
@@ -210,9 +210,9 @@ test('a client has a limited number of requests in flight', () =>
     const answers: ((pieces: readonly Buffer[]) => void)[] = [];
     for (let n = 0; n < MAX_IN_FLIGHT_REQUESTS; n++) {
       await take(served);
-      answers.push(connection.expectAnswer());
+      answers.push(connection.reserveResponse());
     }
-    assert.is(connection.take(), undefined);
+    assert.is(connection.nextRequest(), undefined);
     answers[0]([]);
     connection.flush();
     assert.is((await take(served)).readInt32BE(4), MAX_IN_FLIGHT_REQUESTS);
@@ -224,10 +224,10 @@ test('the memory of an answer is used again only after it is sent', () =>
     const parts: Buffer[] = [];
     client.socket.removeAllListeners('data').pause();
     client.socket.write(Buffer.concat([1, 2, 3, 4].map((n) => request(produce, n))));
-    const answers: ReturnType<Connection['expectAnswer']>[] = [];
+    const answers: ReturnType<Connection['reserveResponse']>[] = [];
     for (let n = 1; n <= 4; n++) {
       await take(served);
-      answers.push(connection.expectAnswer());
+      answers.push(connection.reserveResponse());
     }
     const used = new Set<ArrayBufferLike>();
     for (const [n, answer] of answers.entries()) {
@@ -263,12 +263,12 @@ test('records that arrived before the client closed are still taken, even behind
     const { client, connection } = served;
     client.socket.write(request(heartbeat, 1));
     await take(served);
-    connection.expectAnswer();
+    connection.reserveResponse();
     client.socket.end(Buffer.concat([request(produce, 2), request(heartbeat, 3)]));
     await until('it is closed', () => served.isClosed);
-    assert.is(connection.take()?.readInt32BE(4), 2);
-    connection.expectAnswer()([]);
-    assert.is(connection.take(), undefined);
+    assert.is(connection.nextRequest()?.readInt32BE(4), 2);
+    connection.reserveResponse()([]);
+    assert.is(connection.nextRequest(), undefined);
     connection.flush();
     assert.is(served.heldBytes, 0);
   }));
@@ -278,7 +278,7 @@ test('what was answered is sent before the connection ends', () =>
     const { client, connection } = served;
     client.socket.write(request(heartbeat, 1));
     const taken = await take(served);
-    connection.expectAnswer()(answerTo(taken));
+    connection.reserveResponse()(answerTo(taken));
     connection.end();
     await client.ended;
     assert.equal(client.answered, [1]);
@@ -290,7 +290,7 @@ test('an answer that comes too late for its connection does not cut off those be
     client.socket.pause();
     client.socket.write(Buffer.concat([request(produce, 1), request(produce, 2)]));
     const [first, second] = [await take(served), await take(served)];
-    const [answerFirst, answerSecond] = [connection.expectAnswer(), connection.expectAnswer()];
+    const [answerFirst, answerSecond] = [connection.reserveResponse(), connection.reserveResponse()];
     answerFirst(answerTo(first, HUGE_BYTES));
     connection.end();
     answerSecond(answerTo(second));
@@ -306,16 +306,16 @@ test('records count even if their client never took the answers before them', ()
     client.socket.pause();
     client.socket.write(request(heartbeat, 1));
     const first = await take(served);
-    connection.expectAnswer()(answerTo(first, HUGE_BYTES));
+    connection.reserveResponse()(answerTo(first, HUGE_BYTES));
     connection.flush();
     const { heldBytes } = served;
     client.socket.write(request(produce, 2));
     await until('the next request is there', () => served.heldBytes > heldBytes);
-    assert.is(connection.take(), undefined);
+    assert.is(connection.nextRequest(), undefined);
     await client.close();
     await until('it is closed', () => served.isClosed);
-    assert.is(connection.take()?.readInt32BE(4), 2);
-    connection.expectAnswer()([]);
+    assert.is(connection.nextRequest()?.readInt32BE(4), 2);
+    connection.reserveResponse()([]);
     connection.flush();
     assert.is(served.heldBytes, 0);
   }));

@@ -2,7 +2,7 @@ import { EventEmitter } from 'node:events';
 import type { Socket } from 'node:net';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { Guests } from '../../../src/kafka/broker/guests.ts';
+import { ConnectionQuotas } from '../../../src/kafka/broker/guests.ts';
 
 const MAX = 4;
 const UNLIMITED = Number.POSITIVE_INFINITY;
@@ -10,7 +10,7 @@ const UNLIMITED = Number.POSITIVE_INFINITY;
 /** A port with room for four sockets, and the addresses that had to make room. */
 function open() {
   const ended: string[] = [];
-  const guests = new Guests(MAX, (address) => ended.push(address));
+  const guests = new ConnectionQuotas(MAX, (address) => ended.push(address));
   let port = 0;
   const come = (address: string, usedAtMs = 0, maxPerAddress = UNLIMITED, remotePort = ++port) => {
     const socket = Object.assign(new EventEmitter(), {
@@ -23,7 +23,7 @@ function open() {
       },
     });
     const refusal = guests.admit(socket as unknown as Socket, maxPerAddress);
-    const guest = guests.of(socket as unknown as Socket);
+    const guest = guests.get(socket as unknown as Socket);
     if (guest !== undefined) guest.usedAtMs = usedAtMs;
     return { socket, refusal };
   };
@@ -71,11 +71,11 @@ test('a client that comes back from the same port before its old socket has clos
   const { come, guests } = open();
   const old = come('here', 7, UNLIMITED, 5_000);
   const again = come('here', 7, UNLIMITED, 5_000);
-  assert.is(guests.fullness, 1 / MAX);
+  assert.is(guests.utilization, 1 / MAX);
   old.socket.destroy();
-  assert.is(guests.fullness, 1 / MAX);
+  assert.is(guests.utilization, 1 / MAX);
   again.socket.destroy();
-  assert.is(guests.fullness, 0);
+  assert.is(guests.utilization, 0);
 });
 
 test.run();

@@ -123,7 +123,7 @@ test('a session belongs to its connection, and counts its requests', () =>
   }));
 
 test('all sessions together have a limited number of partitions', () => {
-  const usage = { begun: 0, partitions: 0, positions: 0, waiting: 0 };
+  const usage = { created: 0, partitions: 0, positions: 0, waiting: 0 };
   const request = (sessionId: number, sessionEpoch: number, from: number, count: number) => {
     const partitions = Array.from({ length: count }, (_, n) => ({ partition: from + n }));
     const topics = [{ topic: 't', topicId: '', partitions }];
@@ -132,24 +132,24 @@ test('all sessions together have a limited number of partitions', () => {
     >;
   };
   const [first, second, third] = Array.from({ length: 3 }, () => new FetchSession(usage));
-  first.take(request(0, 0, 0, MAX_FETCH_SESSION_PARTITIONS - 10));
-  second.take(request(0, 0, 0, 10));
-  assert.is(third.take(request(0, 0, 0, 1)).length, 1);
+  first.update(request(0, 0, 0, MAX_FETCH_SESSION_PARTITIONS - 10));
+  second.update(request(0, 0, 0, 10));
+  assert.is(third.update(request(0, 0, 0, 1)).length, 1);
   assert.equal([first.id > 0, second.id > 0, third.id], [true, true, 0]);
-  assert.is(second.take(request(second.id, 1, 5, 5)).length, 10);
-  assert.is(second.take(request(second.id, 2, 5, 6)), 'FETCH_SESSION_ID_NOT_FOUND');
+  assert.is(second.update(request(second.id, 1, 5, 5)).length, 10);
+  assert.is(second.update(request(second.id, 2, 5, 6)), 'FETCH_SESSION_ID_NOT_FOUND');
   assert.is(second.id, 0);
   first.close();
   assert.is(usage.partitions, 0);
 });
 
 test('requests for very many partitions wait only while there is room, and those for a few always', () => {
-  const usage = { begun: 0, partitions: 0, positions: 0, waiting: 0 };
+  const usage = { created: 0, partitions: 0, positions: 0, waiting: 0 };
   const [first, second] = [new FetchSession(usage), new FetchSession(usage)];
-  assert.ok(first.beginWait(MAX_WAITING_PARTITIONS));
-  assert.equal([second.beginWait(1_000), second.beginWait(3)], [false, true]);
+  assert.ok(first.startWait(MAX_WAITING_PARTITIONS));
+  assert.equal([second.startWait(1_000), second.startWait(3)], [false, true]);
   first.close();
-  assert.ok(second.beginWait(1_000));
+  assert.ok(second.startWait(1_000));
   second.endWait();
   assert.is(usage.waiting, 0);
 });

@@ -26,7 +26,7 @@ class Bench {
       api.key === metadata.key ? this.#response() : { results: [] };
     this.metadata = new TcpMetadata({
       cluster: { request } as unknown as RequestLink,
-      brokersFound: () => undefined,
+      onBrokers: () => undefined,
       outdated: () => undefined,
       topicsChanged: () => {
         this.changes++;

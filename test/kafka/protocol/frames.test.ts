@@ -52,8 +52,8 @@ test('with buffers, the frames stay when the memory of the stream is used again'
   const stream = Buffer.concat(bodies.map(framed));
   const given = new Set<Buffer>();
   const buffers = {
-    take: (bytes: number) => Buffer.alloc(bytes),
-    giveBack: (buffer: Buffer) => given.add(buffer.fill(0)),
+    acquire: (bytes: number) => Buffer.alloc(bytes),
+    release: (buffer: Buffer) => given.add(buffer.fill(0)),
   };
   const frames: Buffer[] = [];
   const reader = new FrameReader(MAX_BYTES, (frame) => frames.push(frame), 8, buffers);
@@ -77,9 +77,9 @@ test('a claimed length allocates nothing', () => {
   const head = Buffer.alloc(100);
   head.writeInt32BE(largest);
   reader.push(head);
-  assert.ok(reader.heldBytes <= 4 * head.length, `${reader.heldBytes} bytes`);
+  assert.ok(reader.bufferedBytes <= 4 * head.length, `${reader.bufferedBytes} bytes`);
   reader.push(Buffer.alloc(10_000));
-  assert.ok(reader.heldBytes <= 4 * 10_100, `${reader.heldBytes} bytes`);
+  assert.ok(reader.bufferedBytes <= 4 * 10_100, `${reader.bufferedBytes} bytes`);
 });
 
 test('lengths that no request can have are refused', () => {

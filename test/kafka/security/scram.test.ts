@@ -4,11 +4,11 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import {
   credentialOf,
-  isPassword,
   readClientFirst,
   ScramClient,
   ScramServer,
   saltPassword,
+  verifyPassword,
 } from '../../../src/kafka/security/scram.ts';
 
 test('both sides say what the example of RFC 7677 says', async () => {
@@ -24,8 +24,8 @@ test('both sides say what the example of RFC 7677 says', async () => {
   assert.is(final, `c=biws,r=${nonce},p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=`);
   const proof = server.finish(final) as string;
   assert.is(proof, 'v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=');
-  assert.is(client.isGenuine(proof), true);
-  assert.is(client.isGenuine('v=AAAA'), false);
+  assert.is(client.verifyServer(proof), true);
+  assert.is(client.verifyServer('v=AAAA'), false);
 });
 
 test('a client does not prove its password to a server that asks for few iterations', async () => {
@@ -43,7 +43,7 @@ test('many checks of passwords leave the threads of the process to others', asyn
   const credential = credentialOf('SCRAM-SHA-256', salted, salt, 4_096);
   let checked = 0;
   const checks = Array.from({ length: 200 }, async (_, n) => {
-    const isRight = await isPassword(credential, n === 7 ? 'right' : 'wrong');
+    const isRight = await verifyPassword(credential, n === 7 ? 'right' : 'wrong');
     checked++;
     return isRight;
   });

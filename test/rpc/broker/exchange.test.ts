@@ -12,9 +12,9 @@ import type { Api } from '../../../src/rpc/protocol/schema/message.ts';
 function open(api: Api) {
   const events: unknown[] = [];
   const version = api.maxVersion;
-  let exchange!: { answer(response: object): void; failed(error: unknown): void };
-  const served = handler(api, ({ failed }, _request, answer) => {
-    exchange = { answer, failed };
+  let exchange!: { answer(response: object): void; onError(error: unknown): void };
+  const served = handler(api, ({ onError }, _request, answer) => {
+    exchange = { answer, onError };
   });
   const host = {
     metrics: { requests: { begin: () => () => undefined } },
@@ -34,7 +34,7 @@ const tooLong = 'x'.repeat(40_000);
 
 test('a handler that throws costs its request: the client gets an error, and the user a warning', () => {
   const { exchange, events } = open(heartbeat);
-  exchange.failed(new Error('a fault'));
+  exchange.onError(new Error('a fault'));
   exchange.answer({ errorCode: 0 });
   assert.equal(events, ['Heartbeat: a fault', error]);
 });
@@ -56,7 +56,7 @@ test('where the response has no room for an error, the connection ends', () => {
 test('what a handler throws after its answer changes nothing for the client', () => {
   const { exchange, events } = open(heartbeat);
   exchange.answer({ errorCode: 0 });
-  exchange.failed(new Error('late'));
+  exchange.onError(new Error('late'));
   assert.equal(events, [{ errorCode: 0 }, 'Heartbeat: late']);
 });
 

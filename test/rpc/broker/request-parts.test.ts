@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { slicesOf, withoutRepeats } from '../../../src/rpc/broker/request-parts.ts';
+import { slicesOf, withoutDuplicates } from '../../../src/rpc/broker/request-parts.ts';
 
 const partition = (partitionIndex: number, more = {}) => ({ partitionIndex, ...more });
 
@@ -10,7 +10,7 @@ test('a request that only asks names each part once, however its repetitions are
     { name: 'b', partitions: [partition(0)] },
     { name: 'a', partitions: [partition(1), partition(0)] },
   ];
-  const body = withoutRepeats('ListOffsets', { isolationLevel: 0, topics } as never) as unknown;
+  const body = withoutDuplicates('ListOffsets', { isolationLevel: 0, topics } as never) as unknown;
   assert.equal(body, {
     isolationLevel: 0,
     topics: [
@@ -18,7 +18,7 @@ test('a request that only asks names each part once, however its repetitions are
       { name: 'b', partitions: [partition(0)] },
     ],
   });
-  assert.equal(withoutRepeats('DescribeGroups', { groups: ['g', 'h', 'g'] } as never), {
+  assert.equal(withoutDuplicates('DescribeGroups', { groups: ['g', 'h', 'g'] } as never), {
     groups: ['g', 'h'],
   });
   const all = {
@@ -27,12 +27,12 @@ test('a request that only asks names each part once, however its repetitions are
       { groupId: 'g', topics: null },
     ],
   };
-  assert.equal(withoutRepeats('OffsetFetch', all as never), { groups: [{ groupId: 'g', topics: null }] });
+  assert.equal(withoutDuplicates('OffsetFetch', all as never), { groups: [{ groupId: 'g', topics: null }] });
 });
 
 test('a request that changes something keeps its repetitions', () => {
   const topics = [{ name: 'a' }, { name: 'a' }];
-  assert.equal(withoutRepeats('CreateTopics', { topics } as never), { topics });
+  assert.equal(withoutDuplicates('CreateTopics', { topics } as never), { topics });
 });
 
 test('a long request is served in slices, also one with a single topic, and has one response', () => {

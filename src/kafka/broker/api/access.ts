@@ -19,52 +19,51 @@ import {
   saslHandshake,
 } from '../../protocol/access.ts';
 import { aclOf, fieldsOf, filterOf } from '../../protocol/access-messages.ts';
-import { ITERATIONS_MAX, ITERATIONS_MIN, scramMechanisms } from '../../security/scram.ts';
+import { MAX_ITERATIONS, MIN_ITERATIONS, scramMechanisms } from '../../security/scram.ts';
 import type { ConnectionContext } from '../connection.ts';
-import { failure, inTurn, resultOf } from './admin-results.ts';
+import { failure, mapInBatches, resultOf } from './admin-results.ts';
 import type { Login } from './login.ts';
 
 const saslHandshakeHandler = handler(
   saslHandshake,
-  ({ client: { login }, version }: ConnectionContext, { mechanism }, answer) => {
-    const error = login === undefined ? 'ILLEGAL_SASL_STATE' : begin(login, mechanism, version);
-    answer({ errorCode: errorNumber(error), mechanisms: [...(login?.mechanisms ?? [])] });
+  ({ client: { login }, version }: ConnectionContext, { mechanism }, respond) => {
+    const error = login === undefined ? 'ILLEGAL_SASL_STATE' : startLogin(login, mechanism, version);
+    respond({ errorCode: errorNumber(error), mechanisms: [...(login?.mechanisms ?? [])] });
   },
 );
 
 /**
- * Refuses version 0, after which clients send the messages of a login without Kafka's headers. Kafka's
- * clients have not used it since 2017.
+ * Rejects version 0, after which clients send SASL messages without Kafka's headers. Kafka's clients have not
+ * used it since 2017.
  */
-function begin(login: Login, mechanism: string, version: number): ErrorCode {
-  return version === 0 ? 'UNSUPPORTED' : login.begin(mechanism);
+function startLogin(login: Login, mechanism: string, version: number): ErrorCode {
+  return version === 0 ? 'UNSUPPORTED' : login.start(mechanism);
 }
 
 /** Closes the connection if the login fails. */
 const saslAuthenticateHandler = handler(
   saslAuthenticate,
-  ({ client, failed }: ConnectionContext, { authBytes }, answer) => {
+  ({ client, onError }: ConnectionContext, { authBytes }, respond) => {
     const { login } = client;
     if (login === undefined) {
       const errorMessage = 'This broker has no users. Connect without SASL.';
-      answer({ errorCode: errorNumber('ILLEGAL_SASL_STATE'), errorMessage });
+      respond({ errorCode: errorNumber('ILLEGAL_SASL_STATE'), errorMessage });
       return;
     }
-    const take = async (): Promise<void> => {
-      const { error, sentence, bytes, lifetimeMs } = await login.take(authBytes);
-      answer({
+    const authenticate = async (): Promise<void> => {
+      const { error, message, bytes, lifetimeMs } = await login.authenticate(authBytes);
+      respond({
         errorCode: errorNumber(error),
-        errorMessage: sentence,
+        errorMessage: message,
         authBytes: bytes,
         sessionLifetimeMs: lifetimeMs,
       });
       if (error !== 'NONE') client.end();
     };
-    take().catch((error) => {
-      // The main thread does not answer. If the connection closes, the client tries again; an error would be
-      // final.
+    authenticate().catch((error) => {
+      // The main thread did not respond. Clients retry after a disconnect, whereas an error would be final.
       if (error instanceof TidemarkError) client.end();
-      else failed(error);
+      else onError(error);
     });
   },
 );
@@ -78,9 +77,8 @@ const describeAclsHandler = asyncHandler(describeAcls, ({ cluster }: RemoteConte
   }),
 );
 
-/** Creates each ACL by itself: an error in one does not affect the others. */
 const createAclsHandler = asyncHandler(createAcls, async ({ cluster }: RemoteContext, { creations }) => ({
-  results: await inTurn(creations, (creation) =>
+  results: await mapInBatches(creations, (creation) =>
     resultOf(async () => {
       const acls = [checkAcl(aclOf(creation, creation.resourcePatternType))];
       await cluster.administer({ type: 'create-acls', acls, timeoutMs });
@@ -90,7 +88,7 @@ const createAclsHandler = asyncHandler(createAcls, async ({ cluster }: RemoteCon
 }));
 
 const deleteAclsHandler = asyncHandler(deleteAcls, async ({ cluster }: RemoteContext, { filters }) => ({
-  filterResults: await inTurn(filters, (fields) =>
+  filterResults: await mapInBatches(filters, (fields) =>
     resultOf(async () => {
       const request = { type: 'delete-acls', filters: [filterOf(fields)], timeoutMs } as const;
       const [deleted] = (await cluster.administer(request)) as Acl[][];
@@ -112,7 +110,7 @@ const describeUserScramCredentialsHandler = asyncHandler(
 
 function resultFor({ name: user, credentials }: UserDescription) {
   if (credentials.length === 0)
-    return { user, ...failure('RESOURCE_NOT_FOUND', 'The cluster keeps no password of this user.') };
+    return { user, ...failure('RESOURCE_NOT_FOUND', 'The user has no SCRAM credentials.') };
   return {
     user,
     errorCode: errorNumber('NONE'),
@@ -123,7 +121,7 @@ function resultFor({ name: user, credentials }: UserDescription) {
   };
 }
 
-/** Makes either all changes of a user or none. */
+/** Applies the changes of each user atomically. */
 const alterUserScramCredentialsHandler = asyncHandler(
   alterUserScramCredentials,
   async ({ cluster }: RemoteContext, { deletions, upsertions }) => {
@@ -135,7 +133,7 @@ const alterUserScramCredentialsHandler = asyncHandler(
     };
     for (const each of deletions) changesOf(each.name).deleted.push(each);
     for (const each of upsertions) changesOf(each.name).upserted.push(each);
-    const results = await inTurn([...byUser], async ([user, { upserted, deleted }]) => ({
+    const results = await mapInBatches([...byUser], async ([user, { upserted, deleted }]) => ({
       user,
       ...(await resultOf(async () => {
         const set = upserted.map(({ mechanism, salt, saltedPassword, iterations }) => {
@@ -167,14 +165,14 @@ const alterUserScramCredentialsHandler = asyncHandler(
 function mechanismOf(number: number): ScramMechanism {
   const known = scramMechanisms.find((each) => SCRAM_MECHANISM[each] === number);
   if (known !== undefined) return known;
-  const sentence = `There is no mechanism ${number}, only ${scramMechanisms.join(' and ')}.`;
-  throw new TidemarkError('UNSUPPORTED_SASL_MECHANISM', sentence);
+  const message = `There is no mechanism ${number}, only ${scramMechanisms.join(' and ')}.`;
+  throw new TidemarkError('UNSUPPORTED_SASL_MECHANISM', message);
 }
 
 function checkIterations(iterations: number): void {
-  if (iterations >= ITERATIONS_MIN && iterations <= ITERATIONS_MAX) return;
-  const sentence = `A password needs ${ITERATIONS_MIN} to ${ITERATIONS_MAX} iterations; got ${iterations}.`;
-  throw new TidemarkError('UNACCEPTABLE_CREDENTIAL', sentence);
+  if (iterations >= MIN_ITERATIONS && iterations <= MAX_ITERATIONS) return;
+  const message = `A password needs ${MIN_ITERATIONS} to ${MAX_ITERATIONS} iterations; got ${iterations}.`;
+  throw new TidemarkError('UNACCEPTABLE_CREDENTIAL', message);
 }
 
 export const accessHandlers = [

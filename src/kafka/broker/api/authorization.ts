@@ -1,28 +1,26 @@
-// Authorizes the requests of clients in other processes. This is the only place that decides which of them
-// reach a handler. It removes the parts that the client has no right to, and adds their errors to the
-// response, so handlers need no checks of their own.
+// Authorizes remote requests. This is the only place that decides which of them reach a handler. It removes
+// the unauthorized parts and adds their errors to the response, so handlers need no checks of their own.
 
 import type { MetadataCache } from '../../../engine/broker/api/handler-host.ts';
 import { type ErrorCode, errorNumber, show } from '../../../engine/common/errors.ts';
 import { CLUSTER_RESOURCE, type Operation, type ResourceType } from '../../../engine/core/access/acl.ts';
-import type { Rights } from '../../../rpc/broker/rights.ts';
+import type { Permissions } from '../../../rpc/broker/rights.ts';
 
 /** A decoded request or response, or a struct within one. */
 export type Body = Readonly<Record<string, unknown>>;
-/** An element of a list in a request: a struct, the name of a resource, or the number of a partition. */
+/** An element of a list in a request: a struct, a resource name or a partition number. */
 export type Part = Body | string | number;
-export type Need = readonly [operation: Operation, type: ResourceType];
-type NameOf<From> = (from: From, passage: Passage) => string | undefined;
+export type RequiredPermission = readonly [operation: Operation, type: ResourceType];
+type NameOf<From> = (from: From, auth: AuthorizedRequest) => string | undefined;
 
-/** An authorization check that an API requires. */
 export interface Check {
-  /** The rights that pass the check. The client needs only one of them. */
-  readonly needs: readonly Need[];
+  /** Any one of these permissions passes the check. */
+  readonly required: readonly RequiredPermission[];
   /** Returns a response if the request must not reach its handler. */
-  check(passage: Passage): Body | undefined;
+  check(auth: AuthorizedRequest): Body | undefined;
 }
 
-const failures: { readonly [type in ResourceType]: ErrorCode } = {
+const errorCodes: { readonly [type in ResourceType]: ErrorCode } = {
   topic: 'TOPIC_AUTHORIZATION_FAILED',
   group: 'GROUP_AUTHORIZATION_FAILED',
   cluster: 'CLUSTER_AUTHORIZATION_FAILED',
@@ -30,37 +28,37 @@ const failures: { readonly [type in ResourceType]: ErrorCode } = {
 };
 
 /** A request on its way to its handler, with the changes that its response needs. */
-export class Passage {
-  readonly rights: Rights;
+export class AuthorizedRequest {
+  readonly permissions: Permissions;
   readonly cluster: MetadataCache;
   readonly version: number;
-  /** The request without the parts that were refused. */
+  /** The request without its rejected parts. */
   request: Body;
   readonly #changes: ((response: Body) => Body)[] = [];
 
-  constructor(rights: Rights, cluster: MetadataCache, version: number, request: Body) {
-    this.rights = rights;
+  constructor(permissions: Permissions, cluster: MetadataCache, version: number, request: Body) {
+    this.permissions = permissions;
     this.cluster = cluster;
     this.version = version;
     this.request = request;
   }
 
-  /** Returns whether the client has one of these rights. Rights on the cluster ignore the name. */
-  may(needs: readonly Need[], name: string): boolean {
-    return needs.some(([operation, type]) =>
-      this.rights.may(operation, type, type === 'cluster' ? CLUSTER_RESOURCE : name),
+  /** Whether the client has any of these permissions. Cluster permissions ignore the name. */
+  allows(required: readonly RequiredPermission[], name: string): boolean {
+    return required.some(([operation, type]) =>
+      this.permissions.allows(operation, type, type === 'cluster' ? CLUSTER_RESOURCE : name),
     );
   }
 
-  /** Returns the error for a refused part, or for the whole request. */
-  refusal(needs: readonly Need[], part: Part = {}, name = givenName(part)): Body {
-    const [operation, type] = needs[needs.length - 1];
+  /** Returns the error for a rejected part, or for the whole request. */
+  rejection(required: readonly RequiredPermission[], part: Part = {}, name = givenName(part)): Body {
+    const [operation, type] = required[required.length - 1];
     const what = type === 'cluster' || name === undefined ? `this ${type}` : `the ${type} ${show(name)}`;
-    const errorMessage = `${this.rights.principal} lacks the right '${operation}' on ${what}.`;
-    return { ...refused(part, failures[type]), errorMessage };
+    const errorMessage = `${this.permissions.principal} lacks the permission '${operation}' on ${what}.`;
+    return { ...errorFor(part, errorCodes[type]), errorMessage };
   }
 
-  /** Adds a change to make to the handler's response. */
+  /** Registers a change to the handler's response. */
   amend(change: (response: Body) => Body): void {
     this.#changes.push(change);
   }
@@ -74,15 +72,15 @@ export class Passage {
   }
 }
 
-/** The fields in which requests list the partitions of a topic. Their name depends on the API. */
+/** The field that lists a topic's partitions has one of these names, depending on the API. */
 const PARTITIONS = ['partitions', 'partitionData', 'partitionIndexes'];
-const NOTHING = -1;
+const UNKNOWN = -1;
 
 /**
- * Returns the error for a refused part, in a form that suits every API. Responses name parts as requests do,
+ * Returns the error for a rejected part, in a form that suits every API. Responses name parts as requests do,
  * and the encoder skips fields that a response does not have.
  */
-function refused(part: Part, error: ErrorCode): Body {
+function errorFor(part: Part, error: ErrorCode): Body {
   const errorCode = errorNumber(error);
   if (typeof part === 'string')
     return { ...NO_VALUES, errorCode, key: part, groupId: part, transactionalId: part, name: part };
@@ -99,8 +97,8 @@ function refused(part: Part, error: ErrorCode): Body {
   const { name, topic, topicName, topicId, groupId, transactionalId, producerId } = part;
   const { resourceType, resourceName } = part;
   const list = PARTITIONS.map((field) => part[field]).find(Array.isArray) as Part[] | undefined;
-  const partitions = list?.map((each) => refused(numberOf(each), error));
-  const topics = (part.topics as Part[] | null | undefined)?.map((each) => refused(each, error));
+  const partitions = list?.map((each) => errorFor(numberOf(each), error));
+  const topics = (part.topics as Part[] | null | undefined)?.map((each) => errorFor(each, error));
   return {
     errorCode,
     ...{ name, topic, topicName, topicId, groupId, transactionalId, producerId },
@@ -115,15 +113,15 @@ function refused(part: Part, error: ErrorCode): Body {
 }
 
 const NO_VALUES = {
-  baseOffset: NOTHING,
-  offset: NOTHING,
-  endOffset: NOTHING,
-  committedOffset: NOTHING,
-  highWatermark: NOTHING,
-  lowWatermark: NOTHING,
-  leaderEpoch: NOTHING,
-  nodeId: NOTHING,
-  port: NOTHING,
+  baseOffset: UNKNOWN,
+  offset: UNKNOWN,
+  endOffset: UNKNOWN,
+  committedOffset: UNKNOWN,
+  highWatermark: UNKNOWN,
+  lowWatermark: UNKNOWN,
+  leaderEpoch: UNKNOWN,
+  nodeId: UNKNOWN,
+  port: UNKNOWN,
 };
 
 function numberOf(partition: Part): Part {
@@ -132,29 +130,30 @@ function numberOf(partition: Part): Part {
 }
 
 /**
- * Requires a right for the whole request: on the cluster, or on the resource that `nameOf` returns. Some
- * responses have no error field of their own. They report the error for each element of `lists`, in the field
- * `answers`.
+ * Requires a permission for the whole request: on the cluster, or on the resource that `nameOf` returns.
+ * Responses without a top-level error field report the error for each element of `lists`, in `responseField`.
  */
 export function whole(
-  needs: readonly Need[],
+  required: readonly RequiredPermission[],
   nameOf: NameOf<Body> = () => CLUSTER_RESOURCE,
   lists: readonly string[] = [],
-  answers = lists[0],
+  responseField = lists[0],
 ): Check {
-  const check = (passage: Passage): Body | undefined => {
-    const { request } = passage;
-    const name = nameOf(request, passage);
-    if (name === undefined || passage.may(needs, name)) return undefined;
-    const refusal = passage.refusal(needs, {}, name);
-    if (answers === undefined) return refusal;
+  const check = (auth: AuthorizedRequest): Body | undefined => {
+    const { request } = auth;
+    const name = nameOf(request, auth);
+    if (name === undefined || auth.allows(required, name)) return undefined;
+    const rejection = auth.rejection(required, {}, name);
+    if (responseField === undefined) return rejection;
     const parts = lists.flatMap((list) => (request[list] as Part[] | null) ?? []);
-    return { ...refusal, [answers]: parts.map((part) => passage.refusal(needs, part, name)) };
+    return { ...rejection, [responseField]: parts.map((part) => auth.rejection(required, part, name)) };
   };
-  return { needs, check };
+  return { required, check };
 }
 
-/** Returns the name in a request. A client that gives the id of a topic must not learn its name. */
+/**
+ * Returns the name as the request gives it. A client that gives a topic id must not learn the topic's name.
+ */
 function givenName(part: Part): string | undefined {
   if (typeof part !== 'object') return String(part);
   return (part.name ?? part.topic ?? part.topicName ?? part.groupId ?? part.resourceName) as
@@ -164,54 +163,65 @@ function givenName(part: Part): string | undefined {
 
 /**
  * Returns the topic, group or id that a part names, or undefined for an unknown topic id, which the handler
- * refuses.
+ * rejects.
  */
-export function nameOfPart(part: Part, { cluster }: Pick<Passage, 'cluster'>): string | undefined {
+export function nameOfPart(part: Part, { cluster }: Pick<AuthorizedRequest, 'cluster'>): string | undefined {
   if (typeof part !== 'object') return String(part);
   const name = part.name ?? part.topic ?? part.topicName ?? part.groupId;
   return typeof name === 'string' && name !== '' ? name : cluster.topicById(String(part.topicId))?.name;
 }
 
 /**
- * Requires a right for each element of a list. The handler gets only the allowed elements. With
- * `isAllOrNothing`, it gets none if one is refused.
+ * Requires a permission for each element of a list. The handler gets only the allowed elements. With
+ * `isAllOrNothing`, it gets none if one is rejected.
  */
 export function each(
-  needs: readonly Need[],
+  required: readonly RequiredPermission[],
   list: string,
-  answers = list,
+  responseField = list,
   nameOf: NameOf<Part> = nameOfPart,
   isAllOrNothing = false,
 ): Check {
-  const check = (passage: Passage): Body | undefined => {
-    const parts = (passage.request[list] as Part[] | null) ?? [];
+  const check = (auth: AuthorizedRequest): Body | undefined => {
+    const parts = (auth.request[list] as Part[] | null) ?? [];
     const isAllowed = (part: Part): boolean => {
-      const name = nameOf(part, passage);
-      return name === undefined || passage.may(needs, name);
+      const name = nameOf(part, auth);
+      return name === undefined || auth.allows(required, name);
     };
     const allowed = parts.filter(isAllowed);
     if (allowed.length === parts.length) return undefined;
-    // A set is fast enough for the ten thousands of parts that a request may have.
-    const known = new Set(allowed);
-    const refusals = parts.filter((part) => !known.has(part)).map((part) => passage.refusal(needs, part));
+    // A set, because a request may have tens of thousands of parts.
+    const allowedSet = new Set(allowed);
+    const rejections = parts
+      .filter((part) => !allowedSet.has(part))
+      .map((part) => auth.rejection(required, part));
     if (isAllOrNothing)
-      return { [answers]: [...refusals, ...allowed.map((part) => refused(part, 'OPERATION_NOT_ATTEMPTED'))] };
+      return {
+        [responseField]: [...rejections, ...allowed.map((part) => errorFor(part, 'OPERATION_NOT_ATTEMPTED'))],
+      };
     // The handler must not get an empty list, which might mean everything.
-    if (allowed.length === 0) return { [answers]: refusals };
-    passage.request = { ...passage.request, [list]: allowed };
-    passage.amend((response) => ({ ...response, [answers]: [...listIn(response, answers), ...refusals] }));
+    if (allowed.length === 0) return { [responseField]: rejections };
+    auth.request = { ...auth.request, [list]: allowed };
+    auth.amend((response) => ({
+      ...response,
+      [responseField]: [...listIn(response, responseField), ...rejections],
+    }));
     return undefined;
   };
-  return { needs, check };
+  return { required, check };
 }
 
-/** Removes what the client may not see from a list in the response. */
-export function shown(needs: readonly Need[], list: string, nameOf: (part: Body) => string): Check {
-  const check = (passage: Passage): undefined => {
-    const isShown = (part: Body): boolean => passage.may(needs, nameOf(part));
-    passage.amend((response) => ({ ...response, [list]: listIn(response, list).filter(isShown) }));
+/** Removes the elements that the client may not see from a list in the response. */
+export function filterResponse(
+  required: readonly RequiredPermission[],
+  list: string,
+  nameOf: (part: Body) => string,
+): Check {
+  const check = (auth: AuthorizedRequest): undefined => {
+    const isVisible = (part: Body): boolean => auth.allows(required, nameOf(part));
+    auth.amend((response) => ({ ...response, [list]: listIn(response, list).filter(isVisible) }));
   };
-  return { needs, check };
+  return { required, check };
 }
 
 export function listIn(body: Body, name: string): readonly Body[] {

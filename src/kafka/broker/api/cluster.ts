@@ -23,7 +23,7 @@ import { failure, resultOf } from './admin-results.ts';
 import { controllerOf } from './metadata.ts';
 
 /** In version 5, clients name the broker that they mean to reach, and expect an error from any other. */
-const API_VERSIONS_MAX = 4;
+const MAX_API_VERSIONS_VERSION = 4;
 
 /**
  * Tools derive the version of Kafka from metadata.version. Level 21 stands for Kafka 3.9, whose requests are
@@ -39,16 +39,16 @@ const FEATURES = [
 
 /**
  * Lists the APIs in `handlers`. A client whose version of ApiVersions is too new gets the list with an error,
- * and asks again in a version that is served.
+ * and retries in a supported version.
  */
 export function apiVersionsHandler(handlers: RequestHandlers): RequestHandler {
-  const answering = handler(
+  const base = handler(
     apiVersions,
-    (_context, _request, answer) => answer(versionsOf(handlers)),
-    API_VERSIONS_MAX,
+    (_context, _request, respond) => respond(versionsOf(handlers)),
+    MAX_API_VERSIONS_VERSION,
   );
   const unsupported = () => ({ ...versionsOf(handlers), errorCode: errorNumber('UNSUPPORTED') });
-  return { ...answering, unsupported };
+  return { ...base, unsupported };
 }
 
 function versionsOf(handlers: RequestHandlers) {
@@ -108,31 +108,35 @@ function coordinatorOf(
 }
 
 /** Version 2 can ask for brokers that are down, whose addresses the other brokers do not know. */
-const DESCRIBE_CLUSTER_MAX = 1;
-/** The endpoint type of brokers, the only one here. Kafka's clients can connect to controllers as well. */
+const MAX_DESCRIBE_CLUSTER_VERSION = 1;
+/** The only supported endpoint type. In Kafka, clients can also connect to controllers. */
 const BROKERS = 1;
 
 const describeClusterHandler = handler(
   describeCluster,
-  ({ cluster, rights }: RemoteContext, { endpointType, includeClusterAuthorizedOperations }, answer) => {
+  (
+    { cluster, permissions }: RemoteContext,
+    { endpointType, includeClusterAuthorizedOperations },
+    respond,
+  ) => {
     if (endpointType !== BROKERS) {
-      answer({ endpointType, ...failure('UNSUPPORTED', 'Clients can connect to brokers only.') });
+      respond({ endpointType, ...failure('UNSUPPORTED', 'Clients can connect to brokers only.') });
       return;
     }
     const brokers = Array.from(cluster.brokers.values(), ({ id, ...endpoint }) => ({
       brokerId: id,
       ...endpoint,
     }));
-    answer({
+    respond({
       clusterId: cluster.clusterId,
       controllerId: controllerOf(cluster),
       brokers,
       clusterAuthorizedOperations: includeClusterAuthorizedOperations
-        ? operationsOn(rights, 'cluster')
+        ? operationsOn(permissions, 'cluster')
         : undefined,
     });
   },
-  DESCRIBE_CLUSTER_MAX,
+  MAX_DESCRIBE_CLUSTER_VERSION,
 );
 
 const describeQuorumHandler = asyncHandler(describeQuorum, async ({ cluster }: RemoteContext, { topics }) => {
@@ -172,25 +176,25 @@ function nodeOf({ brokers }: MetadataCache, nodeId: number) {
 }
 
 /** Version 4 adds the size of the disk, and version 5 the directories that get no new replicas. */
-const DESCRIBE_LOG_DIRS_MAX = 3;
+const MAX_DESCRIBE_LOG_DIRS_VERSION = 3;
 /** The log directory that a broker without files reports. */
 const MEMORY = 'memory';
 
-/** Describes the replicas that this broker holds. Clients ask every broker. */
+/** Describes this broker's replicas only. Clients query every broker. */
 const describeLogDirsHandler = handler(
   describeLogDirs,
-  ({ host }: RemoteContext, { topics }, answer) => {
-    const wanted = topics && new Map(topics.map(({ topic, partitions }) => [topic, new Set(partitions)]));
-    const held = host.replicas.flatMap((replica) => {
+  ({ host }: RemoteContext, { topics }, respond) => {
+    const requested = topics && new Map(topics.map(({ topic, partitions }) => [topic, new Set(partitions)]));
+    const hosted = host.replicas.flatMap((replica) => {
       if (replica === undefined) return [];
       const { topic, partition } = replica.info;
-      return wanted === null || wanted.get(topic)?.has(partition) === true
+      return requested === null || requested.get(topic)?.has(partition) === true
         ? { topic, partition, replica }
         : [];
     });
     // All replicas of a broker are on the same disk, so they fail together.
-    const hasFailed = held.some(({ replica }) => replica.state === 'offline');
-    const described = Array.from(byTopic(hasFailed ? [] : held), ([name, partitions]) => ({
+    const hasFailed = hosted.some(({ replica }) => replica.state === 'offline');
+    const described = Array.from(byTopic(hasFailed ? [] : hosted), ([name, partitions]) => ({
       name,
       partitions: partitions.map(({ partition: partitionIndex, replica }) => ({
         partitionIndex,
@@ -198,9 +202,9 @@ const describeLogDirsHandler = handler(
       })),
     }));
     const errorCode = errorNumber(hasFailed ? 'KAFKA_STORAGE_ERROR' : 'NONE');
-    answer({ results: [{ errorCode, logDir: host.home ?? MEMORY, topics: described }] });
+    respond({ results: [{ errorCode, logDir: host.home ?? MEMORY, topics: described }] });
   },
-  DESCRIBE_LOG_DIRS_MAX,
+  MAX_DESCRIBE_LOG_DIRS_VERSION,
 );
 
 export const clusterHandlers = [

@@ -1,17 +1,15 @@
-// Converts the properties of topics and brokers to the format of responses.
+// Converts topic and broker configs to response entries.
 import { type ClusterConfigDescription, clusterProperties } from '../../../engine/common/cluster-config.ts';
 import { type Property, type PropertyName, topicProperties } from '../../../engine/common/config.ts';
 import type { TopicConfigDescription } from '../../../engine/shared/admin-requests.ts';
 import { CONFIG_SOURCE } from '../../../rpc/protocol/numbers.ts';
 
 const TYPE = { boolean: 1, string: 2, int: 3, long: 5, double: 6, list: 7 } as const;
-const INT_MAX = 0x7fff_ffff;
+const MAX_INT32 = 0x7fff_ffff;
 /** Kafka's value for a property without a limit. */
-const LONG_MAX = '9223372036854775807';
+const MAX_INT64 = '9223372036854775807';
 
-/**
- * The names that Kafka's brokers use for the defaults of topics, where they differ from the topic's names.
- */
+/** Kafka's broker-level names of topic defaults, where they differ from the topic-level names. */
 const brokerNames: { readonly [name in PropertyName]?: string } = {
   'cleanup.policy': 'log.cleanup.policy',
   'delete.retention.ms': 'log.cleaner.delete.retention.ms',
@@ -37,9 +35,9 @@ const properties: Readonly<Record<string, Property>> = { ...topicProperties, ...
 
 export function topicEntries(config: TopicConfigDescription, cluster: ClusterConfigDescription) {
   return Object.entries(config).map(([name, { value, source }]) => {
-    const ofTopic = { name, value: textOf(value), source: CONFIG_SOURCE.topic };
-    const ofCluster = clusterValue(name, cluster);
-    return entryOf(name, source === 'topic' ? [ofTopic, ofCluster] : [ofCluster]);
+    const topicLevel = { name, value: textOf(value), source: CONFIG_SOURCE.topic };
+    const clusterLevel = clusterValue(name, cluster);
+    return entryOf(name, source === 'topic' ? [topicLevel, clusterLevel] : [clusterLevel]);
   });
 }
 
@@ -63,7 +61,7 @@ function clusterValue(name: string, cluster: ClusterConfigDescription): Synonym 
   };
 }
 
-/** Describes a property. The first synonym applies. If it were removed, the next one would. */
+/** The first synonym is the effective value. The next one would apply if it were removed. */
 function entryOf(name: string, synonyms: readonly Synonym[]) {
   const [{ value, source }] = synonyms;
   return {
@@ -78,11 +76,11 @@ function entryOf(name: string, synonyms: readonly Synonym[]) {
 }
 
 function textOf(value: number | string): string {
-  return value === Number.MAX_SAFE_INTEGER ? LONG_MAX : String(value);
+  return value === Number.MAX_SAFE_INTEGER ? MAX_INT64 : String(value);
 }
 
 function typeOf(property: Property): number {
-  if (property.kind === 'whole number') return property.max > INT_MAX ? TYPE.long : TYPE.int;
+  if (property.kind === 'whole number') return property.max > MAX_INT32 ? TYPE.long : TYPE.int;
   if (property.kind === 'fraction') return TYPE.double;
   if (property.kind === 'list') return TYPE.list;
   if (property.kind === 'text') return TYPE.string;

@@ -15,35 +15,34 @@ import { handler } from '../../../rpc/broker/context.ts';
 import { isolationOf } from '../../../rpc/protocol/numbers.ts';
 import { fetch as fetchApi } from '../../protocol/records.ts';
 import type { ConnectionContext } from '../connection.ts';
-import type { FetchSession, WantedPartition } from './fetch-session.ts';
+import type { CachedPartition, FetchSession } from './fetch-session.ts';
 import { currentLeaderOf, endpointsOf, partitionIdOf } from './metadata.ts';
 import { epochEndOf } from './offsets.ts';
 
 /** Earlier versions have message sets instead of record batches. */
-const VERSION_MIN = 4;
+const MIN_VERSION = 4;
 /** Since this version, clients accept records from followers (KIP-392). */
 const ANY_REPLICA_FROM = 11;
 /** Since this version, requests name topics by their ids. */
 const TOPIC_IDS_FROM = 13;
 const NO_BYTES = Buffer.alloc(0);
 /**
- * A deleted topic may be created again at once. Its readers wait this long for the new topic before they get
- * an error.
+ * A deleted topic may be recreated at once. Its readers wait this long for the new topic before they get an
+ * error.
  */
-const REPLACED_WITHIN_MS = 300;
-const LOOK_MS = 10;
-/** How long a client pauses if too many requests wait already. */
-const CROWDED_MS = 500;
+const RECREATE_GRACE_MS = 300;
+const RETRY_MS = 10;
+/** How long a client is muted when too many fetches are already waiting. */
+const BACKOFF_MS = 500;
 
-/** A partition that a client wants to read. */
-interface Asked {
-  readonly from: WantedPartition;
+interface FetchTarget {
+  readonly from: CachedPartition;
   /** Empty if the request has an unknown topic id. */
   readonly topic: string;
   readonly partition: number;
   readonly fetch: PartitionFetch;
   /** The replica that the client should read from instead. */
-  readonly nearerReplica: number | undefined;
+  readonly preferredReplica: number | undefined;
   /** Set if the client has read records that were truncated since (KIP-595). */
   readonly divergence: EpochEnd | undefined;
   /** Whether the offset comes from a deleted topic with the same name. */
@@ -57,21 +56,21 @@ interface Asked {
  */
 export const fetchHandler = handler(
   fetchApi,
-  (context: ConnectionContext, request, answer) => {
+  (context: ConnectionContext, request, sendResponse) => {
     const { client, cluster, host, version } = context;
     const { session } = client;
     const { minBytes, rackId } = request;
     const maxWaitMs = Math.min(request.maxWaitMs, Number(cluster.config['fetch.max.wait.ms'].value));
     const isolation = isolationOf(request.isolationLevel);
-    const wanted = session.take(request);
+    const wanted = session.update(request);
     if (typeof wanted === 'string') {
-      answer({ errorCode: errorNumber(wanted) });
+      sendResponse({ errorCode: errorNumber(wanted) });
       return;
     }
     const deadlineMs = host.clock.nowMs() + maxWaitMs;
-    let replacedByMs: number | undefined;
+    let graceEndMs: number | undefined;
     const serve = (): void => {
-      const asked = wanted.map((from): Asked => {
+      const targets = wanted.map((from): FetchTarget => {
         const { partition, currentLeaderEpoch, lastFetchedEpoch, fetchOffset, partitionMaxBytes } =
           from.wanted;
         const topic = version < TOPIC_IDS_FROM ? from.topic : (cluster.topicById(from.topicId)?.name ?? '');
@@ -83,51 +82,55 @@ export const fetchHandler = handler(
           epoch: currentLeaderEpoch,
           isolation,
         };
-        const nearerReplica = rackId === '' ? undefined : nearerReplicaOf(context, fetch, rackId);
+        const preferredReplica = rackId === '' ? undefined : preferredReplicaOf(context, fetch, rackId);
         const divergence = divergenceOf(context, fetch, lastFetchedEpoch);
         const isOutdated = session.positions.isOutdated(topic, partition, fetch.partitionId, fetchOffset);
-        return { from, topic, partition, fetch, nearerReplica, divergence, isOutdated };
+        return { from, topic, partition, fetch, preferredReplica, divergence, isOutdated };
       });
       const maxBytes = Math.min(request.maxBytes, FETCH_RESPONSE_BYTES);
       const respond = (partitions: readonly FetchedPartition[]): void => {
         session.endWait();
-        const missing = asked.filter((each, n) => isBetweenTopics(context, each, partitions[n].error));
+        const missing = targets.filter((each, n) => isAwaitingRecreation(context, each, partitions[n].error));
         if (missing.length > 0) {
           const nowMs = host.clock.nowMs();
-          replacedByMs ??= nowMs + REPLACED_WITHIN_MS;
-          if (nowMs < replacedByMs) {
+          graceEndMs ??= nowMs + RECREATE_GRACE_MS;
+          if (nowMs < graceEndMs) {
             serveLater(context, serve);
             return;
           }
-          for (const { topic, partition } of missing) session.positions.forget(topic, partition);
+          for (const { topic, partition } of missing) session.positions.delete(topic, partition);
         }
         for (const [n, partition] of partitions.entries()) {
-          if (!asked[n].isOutdated) continue;
-          session.positions.refused(asked[n].topic, asked[n].partition);
+          if (!targets[n].isOutdated) continue;
+          session.positions.countRejection(targets[n].topic, targets[n].partition);
           partition.error = 'OFFSET_OUT_OF_RANGE';
         }
-        const read = limitedReader(context, asked, partitions, maxBytes);
+        const read = limitedReader(context, targets, partitions, maxBytes);
         const leaders = partitions.flatMap(
           ({ error }, n) =>
-            currentLeaderOf(context, asked[n].topic, asked[n].partition, error)?.leaderId ?? [],
+            currentLeaderOf(context, targets[n].topic, targets[n].partition, error)?.leaderId ?? [],
         );
-        answer({
+        sendResponse({
           sessionId: session.id,
-          responses: byTopic(asked, (n) => isNews(session, asked[n], partitions[n])).map(
-            ({ from, places }) => ({
+          responses: byTopic(targets, (n) => mustInclude(session, targets[n], partitions[n])).map(
+            ({ from, indexes }) => ({
               topic: from.topic,
               topicId: from.topicId,
-              partitions: places.map(read),
+              partitions: indexes.map(read),
             }),
           ),
           nodeEndpoints: endpointsOf(context, leaders),
         });
       };
-      const requests = asked.map((each) => each.fetch);
-      /** Waits for more records until there are `minBytes` or the time is up. */
+      const requests = targets.map((each) => each.fetch);
+      /** Waits for more records until there are `minBytes` or the deadline passes. */
       const attempt = (partitions: readonly FetchedPartition[]): void => {
-        const leftMs = deadlineMs - host.clock.nowMs();
-        if (minBytes <= 1 || leftMs <= 0 || hasEnough(context, partitions, Math.min(minBytes, maxBytes))) {
+        const remainingMs = deadlineMs - host.clock.nowMs();
+        if (
+          minBytes <= 1 ||
+          remainingMs <= 0 ||
+          hasEnough(context, partitions, Math.min(minBytes, maxBytes))
+        ) {
           respond(partitions);
           return;
         }
@@ -135,99 +138,98 @@ export const fetchHandler = handler(
           ...each.request,
           offset: Math.max(each.request.offset, endOfRecords(host, each)),
         }));
-        fetch(host, client, beyond, leftMs, (waited) => {
+        fetch(host, client, beyond, remainingMs, (waited) => {
           if (waited.every(({ error }) => error === 'NONE')) fetch(host, client, requests, 0, attempt);
           else respond(partitions.map((each, n) => ({ ...each, error: waited[n].error })));
         });
       };
       const isUrgent =
-        asked.length === 0 ||
-        asked.some(
-          ({ nearerReplica, divergence, isOutdated }) =>
-            isOutdated || nearerReplica !== undefined || divergence !== undefined,
+        targets.length === 0 ||
+        targets.some(
+          ({ preferredReplica, divergence, isOutdated }) =>
+            isOutdated || preferredReplica !== undefined || divergence !== undefined,
         );
       const waitMs = Math.max(0, deadlineMs - host.clock.nowMs());
-      const mayWait = !isUrgent && waitMs > 0 && session.beginWait(requests.length);
-      const respondAtOnce = (partitions: readonly FetchedPartition[]): void => {
-        // Without a wait, the client would ask again and again.
+      const mayWait = !isUrgent && waitMs > 0 && session.startWait(requests.length);
+      const respondImmediately = (partitions: readonly FetchedPartition[]): void => {
+        // Without a delay, the client would poll in a tight loop.
         if (!isUrgent && waitMs > 0 && !hasEnough(context, partitions, 1))
-          client.holdUp(Math.min(waitMs, CROWDED_MS));
+          client.mute(Math.min(waitMs, BACKOFF_MS));
         respond(partitions);
       };
-      fetch(host, client, requests, mayWait ? waitMs : 0, mayWait ? attempt : respondAtOnce);
+      fetch(host, client, requests, mayWait ? waitMs : 0, mayWait ? attempt : respondImmediately);
     };
     serve();
   },
   fetchApi.maxVersion,
-  VERSION_MIN,
+  MIN_VERSION,
 );
 
-/** Returns whether the client has read a deleted topic of this name, and the new topic is not known yet. */
-function isBetweenTopics(
+/** Whether the client has read a deleted topic of this name, and the new topic is not known yet. */
+function isAwaitingRecreation(
   { client, cluster, host }: ConnectionContext,
-  { topic, partition, fetch }: Asked,
+  { topic, partition, fetch }: FetchTarget,
   error: ErrorCode,
 ): boolean {
   if (error === 'NONE' || !client.session.positions.has(topic, partition)) return false;
   const known = cluster.topics.get(topic)?.partitions[partition];
-  // Brokers drop a deleted partition before clients hear of it. A partition that has moved has another leader
-  // by then.
+  // Brokers drop a deleted partition before clients learn of it. A partition that has moved has another
+  // leader by then.
   const isDropped = known?.leader === host.id && host.replicas[known.id] === undefined;
   const isDeleted = known?.id === fetch.partitionId && error === 'UNKNOWN_TOPIC_OR_PARTITION';
   return known === undefined || isDropped || isDeleted;
 }
 
-/** Calls `serve` again after a short while, unless the connection closes first. */
+/** Calls `serve` again after a short delay, unless the connection closes first. */
 function serveLater({ host, client }: ConnectionContext, serve: () => void): void {
   const cancel = (): void => {
     stop();
     client.waits.delete(cancel);
   };
-  const stop = host.clock.schedule(LOOK_MS, () => {
+  const stop = host.clock.schedule(RETRY_MS, () => {
     cancel();
     serve();
-    // The broker flushes at the end of each pass, but timers run between passes.
+    // The broker flushes at the end of each loop iteration, but timers run between iterations.
     client.flush();
   });
   client.waits.add(cancel);
 }
 
-/** Returns whether the response must name the partition. */
-function isNews(
+function mustInclude(
   session: FetchSession,
-  { from, nearerReplica, divergence }: Asked,
+  { from, preferredReplica, divergence }: FetchTarget,
   { request, replica, error }: FetchedPartition,
 ): boolean {
-  if (error !== 'NONE' || replica === undefined || nearerReplica !== undefined || divergence !== undefined)
+  if (error !== 'NONE' || replica === undefined || preferredReplica !== undefined || divergence !== undefined)
     return true;
-  return replica.hwm > request.offset || session.isNews(from, replica.hwm, replica.log.logStart);
+  return replica.hwm > request.offset || session.mustInclude(from, replica.hwm, replica.log.logStart);
 }
 
 /**
  * Groups the partitions of the response by topic, and keeps their order. A topic occurs again if other topics
  * lie between its partitions.
  */
-function byTopic(asked: readonly Asked[], isShown: (n: number) => boolean) {
-  const topics: { readonly from: WantedPartition; readonly places: number[] }[] = [];
-  for (const [n, { from }] of asked.entries()) {
-    if (!isShown(n)) continue;
+function byTopic(targets: readonly FetchTarget[], isIncluded: (n: number) => boolean) {
+  const topics: { readonly from: CachedPartition; readonly indexes: number[] }[] = [];
+  for (const [n, { from }] of targets.entries()) {
+    if (!isIncluded(n)) continue;
     const last = topics.at(-1);
-    if (last?.from.topic === from.topic && last.from.topicId === from.topicId) last.places.push(n);
-    else topics.push({ from, places: [n] });
+    if (last?.from.topic === from.topic && last.from.topicId === from.topicId) last.indexes.push(n);
+    else topics.push({ from, indexes: [n] });
   }
   return topics;
 }
 
 /** Returns an in-sync follower in the client's rack, if the leader is in another rack (KIP-392). */
-function nearerReplicaOf(
+function preferredReplicaOf(
   { host, cluster }: ConnectionContext,
   { partitionId }: PartitionFetch,
   rackId: string,
 ): number | undefined {
   const replica = host.replicas[partitionId];
   if (replica?.isLeader !== true) return undefined;
-  const isNear = (id: number): boolean => cluster.brokers.get(id)?.rack === rackId;
-  return isNear(replica.info.leader) ? undefined : replica.info.isr.find(isNear);
+  const isInRack = (id: number): boolean => cluster.brokers.get(id)?.rack === rackId;
+  return isInRack(replica.info.leader) ? undefined : replica.info.isr.find(isInRack);
 }
 
 function divergenceOf(
@@ -243,7 +245,7 @@ function divergenceOf(
   return isDiverging ? end : undefined;
 }
 
-/** Returns whether the response would have this many bytes, or an error to report. */
+/** Whether the response would have this many bytes, or an error to report. */
 function hasEnough(
   { host }: ConnectionContext,
   partitions: readonly FetchedPartition[],
@@ -259,22 +261,22 @@ function hasEnough(
 }
 
 /**
- * Returns a function that reads one partition after the other within a common size limit. The first batch may
+ * Returns a function that reads partition after partition within a shared size limit. The first batch may
  * exceed the limit, because a large batch could never be read otherwise.
  */
 function limitedReader(
   context: ConnectionContext,
-  asked: readonly Asked[],
+  targets: readonly FetchTarget[],
   partitions: readonly FetchedPartition[],
   maxBytes: number,
 ) {
   const { session } = context.client;
-  let leftBytes = maxBytes;
+  let remainingBytes = maxBytes;
   let isEmpty = true;
   return (n: number) => {
-    const { from: wanted, topic, partition, nearerReplica, divergence } = asked[n];
+    const { from: wanted, topic, partition, preferredReplica, divergence } = targets[n];
     const { request, replica } = partitions[n];
-    const limit = Math.min(request.maxBytes, leftBytes);
+    const limit = Math.min(request.maxBytes, remainingBytes);
     const wasServed = session.positions.wasServed(request.partitionId, request.offset);
     const found = readRecords(context.host, partitions[n], limit, wasServed);
     const { error, logStart: logStartOffset, bytes, from, to } = found;
@@ -287,8 +289,8 @@ function limitedReader(
       logStartOffset,
       abortedTransactions: isIsolated ? found.aborted : null,
     };
-    const isTaken = error === 'NONE' && to > from && (isEmpty || to - from <= limit);
-    session.told(wanted, error === 'NONE' ? hwm : -1, logStartOffset, isTaken);
+    const hasRecords = error === 'NONE' && to > from && (isEmpty || to - from <= limit);
+    session.recordSent(wanted, error === 'NONE' ? hwm : -1, logStartOffset, hasRecords);
     if (divergence !== undefined && (error === 'NONE' || error === 'OFFSET_OUT_OF_RANGE'))
       return { ...bounds, divergingEpoch: divergence };
     if (error !== 'NONE') {
@@ -296,10 +298,10 @@ function limitedReader(
       const errorCode = errorNumber(isUnknownId ? 'UNKNOWN_TOPIC_ID' : error);
       return { ...bounds, errorCode, currentLeader: currentLeaderOf(context, topic, partition, error) };
     }
-    if (nearerReplica !== undefined) return { ...bounds, preferredReadReplica: nearerReplica };
-    if (!isTaken) return { ...bounds, records: NO_BYTES };
+    if (preferredReplica !== undefined) return { ...bounds, preferredReadReplica: preferredReplica };
+    if (!hasRecords) return { ...bounds, records: NO_BYTES };
     session.positions.served(request.partitionId, request.offset, countServed(replica, found));
-    leftBytes = Math.max(0, leftBytes - (to - from));
+    remainingBytes = Math.max(0, remainingBytes - (to - from));
     isEmpty = false;
     // The next read may overwrite these bytes in the log's memory.
     const records = context.client.bufferFor(to - from);

@@ -5,8 +5,8 @@ import type { fetch } from '../../protocol/records.ts';
 
 type FetchMessage = Decoded<typeof fetch.request>;
 
-/** A partition that a client fetches, and the bounds that the client was last told. */
-export interface WantedPartition {
+/** A partition that a client fetches, and the bounds last sent to that client. */
+export interface CachedPartition {
   /** Requests name the topic by name or by id, depending on the version. */
   readonly topic: string;
   readonly topicId: string;
@@ -17,13 +17,13 @@ export interface WantedPartition {
 
 /** Totals over all connections of a broker. */
 export interface SessionUsage {
-  /** The number of sessions so far. The latest session has it as its id. */
-  begun: number;
+  /** The number of sessions ever created, which is also the id of the latest. */
+  created: number;
   /** The number of partitions in all current sessions. */
   partitions: number;
   /** The number of read positions of all current connections. */
   positions: number;
-  /** The number of partitions for whose records requests are waiting now. */
+  /** The number of partitions that long polls are waiting on. */
   waiting: number;
 }
 
@@ -31,17 +31,17 @@ export interface SessionUsage {
 interface Position {
   from: number;
   to: number;
-  /** How often the client was told that a new topic has replaced this one. */
-  refusals: number;
+  /** How many fetches were rejected because a new topic has replaced this one. */
+  rejections: number;
 }
 
 /**
- * Remembers where the client of a connection reads. Clients that know topics by name would otherwise keep
- * their old offset when a topic is deleted and created again, and miss the first records of the new topic.
+ * Tracks where the client of a connection reads. Clients that know topics by name would otherwise keep their
+ * old offset when a topic is deleted and recreated, and miss the first records of the new topic.
  */
 class ReadPositions {
   readonly #usage: SessionUsage;
-  /** The positions by partition id. Ids are never used again. */
+  /** Keyed by partition id. Ids are never reused. */
   readonly #positions = new Map<number, Position>();
   /** The id of the partition that the client has read, by topic name and partition number. */
   readonly #ids = new Map<string, number>();
@@ -50,7 +50,7 @@ class ReadPositions {
     this.#usage = usage;
   }
 
-  /** Notes the offset that a client asks for. Returns whether it comes from a deleted topic. */
+  /** Records the offset that a client fetches. Returns whether it comes from a deleted topic. */
   isOutdated(topic: string, partition: number, id: number, offset: number): boolean {
     if (id === -1) return false;
     const known = this.#positions.get(id);
@@ -62,42 +62,41 @@ class ReadPositions {
     const idBefore = this.#ids.get(name) ?? -1;
     const before = this.#positions.get(idBefore);
     const isSame = before !== undefined && offset > 0 && offset >= before.from && offset <= before.to;
-    if (isSame && before.refusals < REFUSALS_MAX) return true;
+    if (isSame && before.rejections < MAX_REJECTIONS) return true;
     if (this.#positions.delete(idBefore)) this.#usage.positions--;
     if (this.#usage.positions >= MAX_FETCH_SESSION_PARTITIONS) return false;
     this.#usage.positions++;
     this.#ids.set(name, id);
-    this.#positions.set(id, { from: offset, to: offset, refusals: 0 });
+    this.#positions.set(id, { from: offset, to: offset, rejections: 0 });
     return false;
   }
 
-  /** Returns whether the client has read this partition, or an earlier one with the same name. */
+  /** Whether the client has read this partition, or an earlier one with the same name. */
   has(topic: string, partition: number): boolean {
     return this.#ids.has(`${topic} ${partition}`);
   }
 
-  /** Notes that the client is told that its offset is outdated. */
-  refused(topic: string, partition: number): void {
+  /** Counts a fetch that was rejected for its outdated offset. */
+  countRejection(topic: string, partition: number): void {
     const before = this.#positions.get(this.#ids.get(`${topic} ${partition}`) ?? -1);
-    if (before !== undefined) before.refusals++;
+    if (before !== undefined) before.rejections++;
   }
 
   /**
-   * Returns whether the client is looking for its first offset in a topic that has replaced a deleted one.
-   * All records there are new to it, even if it normally starts at the latest offset.
+   * Whether the client is resetting its offset in a topic that has replaced a deleted one. All records there
+   * are new to it, even if it normally starts at the latest offset.
    */
-  isAnew(topic: string, partition: number): boolean {
-    return (this.#positions.get(this.#ids.get(`${topic} ${partition}`) ?? -1)?.refusals ?? 0) > 0;
+  isResetting(topic: string, partition: number): boolean {
+    return (this.#positions.get(this.#ids.get(`${topic} ${partition}`) ?? -1)?.rejections ?? 0) > 0;
   }
 
-  /** Forgets a partition whose topic no longer exists. */
-  forget(topic: string, partition: number): void {
+  delete(topic: string, partition: number): void {
     const name = `${topic} ${partition}`;
     if (this.#positions.delete(this.#ids.get(name) ?? -1)) this.#usage.positions--;
     this.#ids.delete(name);
   }
 
-  /** Returns whether the client has already got records from this offset. */
+  /** Whether the client has already received records from this offset. */
   wasServed(id: number, offset: number): boolean {
     const known = this.#positions.get(id);
     return known?.from === offset && known.to > offset;
@@ -115,32 +114,32 @@ class ReadPositions {
   }
 }
 
-/** The session epochs of requests that name all partitions: -1 asks for no session, and 0 for a new one. */
+/** The session epochs of full fetch requests: -1 requests no session, and 0 a new one. */
 const WITHOUT_SESSION = -1;
 const FIRST_EPOCH = 0;
 const LAST_EPOCH = 0x7fff_ffff;
 const UNKNOWN = -1;
 const FEW_PARTITIONS = 100;
 /**
- * A client may ask a few more times before it has found its new offset. If it insists, the offset is meant
- * for the new topic, which may have as many records as the old one.
+ * A client may fetch a few more times before it has reset its offset. If it persists, the offset is meant for
+ * the new topic, which may have as many records as the old one.
  */
-const REFUSALS_MAX = 100;
+const MAX_REJECTIONS = 100;
 
 /**
- * Remembers the partitions that a client fetches, so that requests and responses name only those that have
+ * Caches the partitions that a client fetches, so that requests and responses name only those that have
  * changed (KIP-227).
  *
- * A connection has at most one session, which ends with the connection. A client that loses its session names
- * all of its partitions again. If there is no room for a session, it does so in every request.
+ * A connection has at most one session, which ends with the connection. A client that loses its session sends
+ * a full fetch request. If the session cache is full, it does so every time.
  */
 export class FetchSession {
   readonly #usage: SessionUsage;
   #waiting = 0;
   #id = 0;
   #epoch = 0;
-  /** The partitions, in the order in which they get room in a response. */
-  readonly #partitions = new Map<string, WantedPartition>();
+  /** In the order in which they fill a response. */
+  readonly #partitions = new Map<string, CachedPartition>();
   #isIncremental = false;
   readonly positions: ReadPositions;
 
@@ -154,24 +153,24 @@ export class FetchSession {
     return this.#id;
   }
 
-  /** Applies the changes in a request. Returns all partitions that it asks for, or an error. */
-  take({
+  /** Applies the changes in a request. Returns all partitions to fetch, or an error. */
+  update({
     sessionId,
     sessionEpoch,
     topics,
     forgottenTopicsData,
-  }: FetchMessage): readonly WantedPartition[] | ErrorCode {
+  }: FetchMessage): readonly CachedPartition[] | ErrorCode {
     const named = topics.flatMap(({ topic, topicId, partitions }) =>
       partitions.map(
-        (wanted): WantedPartition => ({ topic, topicId, wanted, hwm: UNKNOWN, logStart: UNKNOWN }),
+        (wanted): CachedPartition => ({ topic, topicId, wanted, hwm: UNKNOWN, logStart: UNKNOWN }),
       ),
     );
     this.#isIncremental = sessionEpoch !== WITHOUT_SESSION && sessionEpoch !== FIRST_EPOCH;
     if (!this.#isIncremental) {
       this.close();
-      const hasRoom = this.#usage.partitions + named.length <= MAX_FETCH_SESSION_PARTITIONS;
-      if (sessionEpoch === WITHOUT_SESSION || named.length === 0 || !hasRoom) return named;
-      this.#id = ++this.#usage.begun;
+      const hasCapacity = this.#usage.partitions + named.length <= MAX_FETCH_SESSION_PARTITIONS;
+      if (sessionEpoch === WITHOUT_SESSION || named.length === 0 || !hasCapacity) return named;
+      this.#id = ++this.#usage.created;
     } else if (this.#id === 0 || this.#id !== sessionId) return 'FETCH_SESSION_ID_NOT_FOUND';
     else if (this.#epoch !== sessionEpoch) return 'INVALID_FETCH_SESSION_EPOCH';
 
@@ -194,31 +193,30 @@ export class FetchSession {
     return 'FETCH_SESSION_ID_NOT_FOUND';
   }
 
-  /** Returns whether the response must name a partition that has neither records nor an error. */
-  isNews(partition: WantedPartition, hwm: number, logStart: number): boolean {
+  /** Whether the response must include a partition that has neither records nor an error. */
+  mustInclude(partition: CachedPartition, hwm: number, logStart: number): boolean {
     return !this.#isIncremental || partition.hwm !== hwm || partition.logStart !== logStart;
   }
 
   /**
-   * Notes the bounds in a response. After an error `hwm` is -1, so that the next response names the partition
-   * too.
+   * Records the bounds sent in a response. After an error `hwm` is -1, so the next response includes the
+   * partition too.
    */
-  told(partition: WantedPartition, hwm: number, logStart: number, hasRecords: boolean): void {
+  recordSent(partition: CachedPartition, hwm: number, logStart: number, hasRecords: boolean): void {
     partition.hwm = hwm;
     partition.logStart = logStart;
     if (!hasRecords || this.#id === 0) return;
-    // Partitions without records come first in the next response. Otherwise the last ones might never get
-    // room.
+    // Partitions without records come first in the next response. Otherwise the last ones might starve.
     const key = keyOf(partition.topic, partition.topicId, partition.wanted.partition);
     this.#partitions.delete(key);
     this.#partitions.set(key, partition);
   }
 
   /**
-   * Notes that a request waits for records of so many partitions. Returns false if too many of them are waiting
-   * already, on all connections together. A few partitions always have room.
+   * Registers a long poll on this many partitions. Returns false if too many are already waiting across all
+   * connections. A poll on few partitions is always admitted.
    */
-  beginWait(partitions: number): boolean {
+  startWait(partitions: number): boolean {
     this.endWait();
     const isFew = partitions <= FEW_PARTITIONS;
     if (!isFew && this.#usage.waiting + partitions > MAX_WAITING_PARTITIONS) return false;

@@ -1,48 +1,47 @@
-// Logs clients in with Kafka's SASL requests. The mechanisms are PLAIN and SCRAM.
+// SASL authentication with PLAIN or SCRAM.
 import type { ErrorCode } from '../../../engine/common/errors.ts';
 import type { ScramCredential, ScramMechanism } from '../../../engine/common/types.ts';
 import type { Api } from '../../../rpc/protocol/schema/message.ts';
 import { saslAuthenticate, saslHandshake } from '../../protocol/access.ts';
 import { apiVersions } from '../../protocol/cluster.ts';
-import { FAILURE_AFTER_MS, type FailedLogins } from '../../security/failed-logins.ts';
+import { FAILURE_DELAY_MS, type FailedLogins } from '../../security/failed-logins.ts';
 import {
-  isPassword,
   readClientFirst,
   ScramError,
   ScramServer,
   scramMechanisms,
+  verifyPassword,
 } from '../../security/scram.ts';
 
 type Mechanism = 'PLAIN' | ScramMechanism;
 const mechanisms: readonly Mechanism[] = ['PLAIN', ...scramMechanisms];
 
 /** The APIs that a client may use before it has logged in, and after its session has expired. */
-const OPEN_TO_ALL: ReadonlySet<number> = new Set([apiVersions.key, saslHandshake.key, saslAuthenticate.key]);
-const NAME_MAX_LENGTH = 255;
+const UNAUTHENTICATED_APIS: ReadonlySet<number> = new Set([
+  apiVersions.key,
+  saslHandshake.key,
+  saslAuthenticate.key,
+]);
+const MAX_NAME_LENGTH = 255;
 
-/** The parts of a listener that logins use. */
 export interface LoginHost {
   readonly clock: { nowMs(): number; schedule(delayMs: number, callback: () => void): () => void };
   /**
    * Returns a user's credential for a mechanism, or any of the user's credentials if no mechanism is given.
-   * If the user does not exist, returns a credential that no password fits.
+   * For an unknown user, returns a credential that no password matches.
    */
   credentialOf(user: string, mechanism: ScramMechanism | undefined): Promise<ScramCredential>;
   newNonce(): string;
-  /** The time after which a client must log in again, or 0 if it never must. */
+  /** The time after which a client must reauthenticate, or 0 for never. */
   readonly sessionMs: number;
   readonly failures: FailedLogins;
-  /**
-   * Reports why a login has failed. The sentence does not name the user, because people type passwords there
-   * by mistake.
-   */
-  refused(clientHost: string, sentence: string): void;
+  /** The message does not name the user, because people type passwords there by mistake. */
+  onRejected(clientHost: string, message: string): void;
 }
 
-export interface LoginAnswer {
+export interface LoginResponse {
   readonly error: ErrorCode;
-  /** Tells the client why the login has failed. */
-  readonly sentence: string | null;
+  readonly message: string | null;
   readonly bytes: Uint8Array;
   readonly lifetimeMs: number;
 }
@@ -52,9 +51,9 @@ export class Login {
   readonly mechanisms = mechanisms;
   readonly #host: LoginHost;
   readonly #clientHost: string;
-  #state: 'nobody' | 'begun' | 'challenged' | 'known' | 'failed' = 'nobody';
+  #state: 'initial' | 'started' | 'challenged' | 'authenticated' | 'failed' = 'initial';
   #mechanism: Mechanism = 'PLAIN';
-  /** Defined while the client has to answer a SCRAM challenge. */
+  /** Defined while a SCRAM challenge is outstanding. */
   #scram: ScramServer | undefined;
   #user: string | undefined;
   #expiresAtMs = Number.POSITIVE_INFINITY;
@@ -70,54 +69,53 @@ export class Login {
   }
 
   /** Returns why the client may not send this request now, or undefined if it may. */
-  faultOf({ key, name }: Api): string | undefined {
-    if (OPEN_TO_ALL.has(key)) return undefined;
-    if (this.#state !== 'known')
+  rejectionReason({ key, name }: Api): string | undefined {
+    if (UNAUTHENTICATED_APIS.has(key)) return undefined;
+    if (this.#state !== 'authenticated')
       return `It sent ${name} before it had logged in. Set a user and a password, and the security protocol to SASL_PLAINTEXT or SASL_SSL.`;
     if (this.#host.clock.nowMs() <= this.#expiresAtMs) return undefined;
-    return `It sent ${name} after its session was over, and had not logged in again.`;
+    return `It sent ${name} after its session had expired, and had not logged in again.`;
   }
 
-  /** Begins a login with the mechanism that the client has chosen. */
-  begin(mechanism: string): ErrorCode {
+  start(mechanism: string): ErrorCode {
     const chosen = mechanisms.find((each) => each === mechanism);
     if (chosen === undefined) return 'UNSUPPORTED_SASL_MECHANISM';
     if (this.#state === 'failed' || this.#state === 'challenged') return 'ILLEGAL_SASL_STATE';
     this.#mechanism = chosen;
-    this.#state = 'begun';
+    this.#state = 'started';
     return 'NONE';
   }
 
-  /** Answers the client's next SASL message. After a failure, the connection must be closed. */
-  async take(bytes: Uint8Array): Promise<LoginAnswer> {
+  /** Handles the client's next SASL message. After a failure, the connection must be closed. */
+  async authenticate(bytes: Uint8Array): Promise<LoginResponse> {
     const { clock } = this.#host;
-    const beganAtMs = clock.nowMs();
+    const startedAtMs = clock.nowMs();
     try {
-      const answer = await this.#answer(Buffer.from(bytes).toString());
-      const lifetimeMs = this.#state === 'known' ? this.#host.sessionMs : 0;
-      return { error: 'NONE', sentence: null, bytes: Buffer.from(answer), lifetimeMs };
+      const response = await this.#evaluate(Buffer.from(bytes).toString());
+      const lifetimeMs = this.#state === 'authenticated' ? this.#host.sessionMs : 0;
+      return { error: 'NONE', message: null, bytes: Buffer.from(response), lifetimeMs };
     } catch (error) {
       if (!(error instanceof ScramError)) throw error;
       this.#state = 'failed';
-      this.#host.refused(this.#clientHost, error.message);
-      const restMs = Math.max(0, beganAtMs + FAILURE_AFTER_MS - clock.nowMs());
-      await new Promise<void>((resolve) => clock.schedule(restMs, resolve));
+      this.#host.onRejected(this.#clientHost, error.message);
+      const remainingMs = Math.max(0, startedAtMs + FAILURE_DELAY_MS - clock.nowMs());
+      await new Promise<void>((resolve) => clock.schedule(remainingMs, resolve));
       const code = error instanceof StateError ? 'ILLEGAL_SASL_STATE' : 'SASL_AUTHENTICATION_FAILED';
-      return { error: code, sentence: error.message, bytes: Buffer.alloc(0), lifetimeMs: 0 };
+      return { error: code, message: error.message, bytes: Buffer.alloc(0), lifetimeMs: 0 };
     }
   }
 
-  async #answer(message: string): Promise<string> {
+  async #evaluate(message: string): Promise<string> {
     const state = this.#state;
     const scram = this.#scram;
-    // The client may send nothing else until it has the answer.
+    // The client may send nothing else until it has the response.
     this.#state = 'failed';
     this.#scram = undefined;
     if (scram !== undefined) return this.#finishScram(scram, message);
-    if (state !== 'begun') throw new StateError('A login begins with SaslHandshake.');
+    if (state !== 'started') throw new StateError('A login begins with SaslHandshake.');
     if (this.#mechanism === 'PLAIN') return this.#checkPlain(message);
     const client = readClientFirst(message);
-    this.#refuseFlood(client.user);
+    this.#checkRateLimit(client.user);
     const credential = await this.#host.credentialOf(client.user, this.#mechanism);
     this.#scram = new ScramServer(client, credential, this.#host.newNonce());
     this.#state = 'challenged';
@@ -129,34 +127,35 @@ export class Login {
     const [actsAs, user, password, ...rest] = message.split('\0');
     if (!user || !password || rest.length > 0 || (actsAs !== '' && actsAs !== user))
       throw new ScramError('The message for PLAIN must have a user and a password.');
-    this.#refuseFlood(user);
+    this.#checkRateLimit(user);
     const credential = await this.#host.credentialOf(user, undefined);
-    const isRight = await isPassword(credential, password);
-    // Many connections may have begun a login before the first one failed, so count the failures again.
-    this.#refuseFlood(user);
-    if (!isRight) this.#fail(user);
+    const isValid = await verifyPassword(credential, password);
+    // Many connections may have started a login before the first one failed, so check the failures again.
+    this.#checkRateLimit(user);
+    if (!isValid) this.#fail(user);
     this.#succeed(user);
     return '';
   }
 
   #finishScram(scram: ScramServer, message: string): string {
-    // Many connections may have got a challenge before the first one failed, so count the failures again.
-    this.#refuseFlood(scram.user);
-    const answer = scram.finish(message);
-    if (answer === undefined) this.#fail(scram.user);
+    // Many connections may have received a challenge before the first one failed, so check the failures
+    // again.
+    this.#checkRateLimit(scram.user);
+    const response = scram.finish(message);
+    if (response === undefined) this.#fail(scram.user);
     this.#succeed(scram.user);
-    return answer;
+    return response;
   }
 
-  #refuseFlood(user: string): void {
-    if (user.length > NAME_MAX_LENGTH) throw new ScramError(WRONG);
-    if (this.#host.failures.areTooMany(this.#nameFailures(user), this.#host.clock.nowMs()))
+  #checkRateLimit(user: string): void {
+    if (user.length > MAX_NAME_LENGTH) throw new ScramError(INVALID_CREDENTIALS);
+    if (this.#host.failures.isBlocked(this.#failureKey(user), this.#host.clock.nowMs()))
       throw new ScramError('Too many logins of this user have failed. Wait a minute, and try again.');
   }
 
   #fail(user: string): never {
-    this.#host.failures.add(this.#nameFailures(user), this.#host.clock.nowMs());
-    throw new ScramError(WRONG);
+    this.#host.failures.add(this.#failureKey(user), this.#host.clock.nowMs());
+    throw new ScramError(INVALID_CREDENTIALS);
   }
 
   #succeed(user: string): void {
@@ -164,17 +163,17 @@ export class Login {
       throw new ScramError('A connection cannot change its user. Open another one.');
     const { clock, sessionMs } = this.#host;
     this.#user = user;
-    this.#state = 'known';
-    this.#host.failures.succeeded(this.#nameFailures(user));
+    this.#state = 'authenticated';
+    this.#host.failures.succeeded(this.#failureKey(user));
     if (sessionMs > 0) this.#expiresAtMs = clock.nowMs() + sessionMs;
   }
 
-  #nameFailures(user: string): string {
+  #failureKey(user: string): string {
     return `${this.#clientHost} ${user}`;
   }
 }
 
-/** Unknown users get the same answer, so that a client cannot find out which users exist. */
-const WRONG = 'The user or the password is wrong.';
+/** Unknown users get the same message, so that a client cannot find out which users exist. */
+const INVALID_CREDENTIALS = 'The user or the password is wrong.';
 
 class StateError extends ScramError {}

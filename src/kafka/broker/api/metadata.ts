@@ -11,10 +11,10 @@ import type { Decoded } from '../../../rpc/protocol/schema/message.ts';
 import { SharedStruct } from '../../../rpc/protocol/schema/struct.ts';
 import type { Partially } from '../../../rpc/protocol/schema/types.ts';
 import { metadata } from '../../protocol/topics.ts';
-import { inTurn } from './admin-results.ts';
+import { mapInBatches } from './admin-results.ts';
 
-/** The number of topics that one request may create. Clients ask again for the others. */
-const TOPICS_CREATED_MAX = 100;
+/** Clients retry for the remaining topics. */
+const MAX_CREATED_TOPICS_PER_REQUEST = 100;
 
 interface RequestedTopic {
   readonly topicId: string;
@@ -23,22 +23,22 @@ interface RequestedTopic {
 
 /**
  * Returns the brokers and topics. Creates missing topics that the request names, if that is allowed. Each
- * topic is encoded once for all clients until it changes, because hundreds of clients may ask for thousands
+ * topic is encoded once for all clients until it changes, because hundreds of clients may request thousands
  * of partitions.
  */
 export const metadataHandler = asyncHandler(
   metadata,
-  async ({ cluster, version, rights }: RemoteContext, request) => {
+  async ({ cluster, version, permissions }: RemoteContext, request) => {
     const { topics, allowAutoTopicCreation, includeTopicAuthorizedOperations } = request;
-    const show = (topic: TopicInfo): DescribedTopic => {
+    const describe = (topic: TopicInfo): DescribedTopic => {
       const operations = includeTopicAuthorizedOperations
-        ? operationsOn(rights, 'topic', topic.name)
+        ? operationsOn(permissions, 'topic', topic.name)
         : undefined;
       const make = () => ({ ...describeTopic(cluster, topic), topicAuthorizedOperations: operations });
       return new SharedStruct(contentKey(cluster, topic, operations), make) as DescribedTopic;
     };
     // In version 0, an empty list means all topics.
-    const isForAll = topics === null || (version === 0 && topics.length === 0);
+    const isAllTopics = topics === null || (version === 0 && topics.length === 0);
     return {
       brokers: [...cluster.brokers.values()].map(({ id, host, port, rack }) => ({
         nodeId: id,
@@ -48,11 +48,11 @@ export const metadataHandler = asyncHandler(
       })),
       clusterId: cluster.clusterId,
       controllerId: controllerOf(cluster),
-      topics: isForAll
-        ? [...cluster.topics.values()].map(show)
-        : await findAll(cluster, topics, allowAutoTopicCreation, show),
+      topics: isAllTopics
+        ? [...cluster.topics.values()].map(describe)
+        : await findAll(cluster, topics, allowAutoTopicCreation, describe),
       clusterAuthorizedOperations: request.includeClusterAuthorizedOperations
-        ? operationsOn(rights, 'cluster')
+        ? operationsOn(permissions, 'cluster')
         : undefined,
     };
   },
@@ -81,8 +81,8 @@ function contentKey({ brokers }: MetadataCache, topic: TopicInfo, operations: un
 }
 
 /**
- * Returns the broker that clients take for the controller. Any broker would do, because each passes changes
- * on to the real controller, but all must name the same one.
+ * Returns the broker to report as the controller. Any broker would do, because each forwards changes to the
+ * real controller, but all must name the same one.
  */
 export function controllerOf({ brokers }: MetadataCache): number {
   return brokers.size === 0 ? -1 : Math.min(...brokers.keys());
@@ -92,19 +92,18 @@ function findAll(
   cluster: MetadataCache,
   topics: readonly RequestedTopic[],
   mayCreate: boolean,
-  show: (topic: TopicInfo) => DescribedTopic,
+  describe: (topic: TopicInfo) => DescribedTopic,
 ): Promise<DescribedTopic[]> {
   const created = new Set<string>();
-  return inTurn(topics, async ({ topicId, name }) => {
+  return mapInBatches(topics, async ({ topicId, name }) => {
     const known = name === null ? cluster.topicById(topicId) : cluster.topics.get(name);
-    if (known !== undefined) return show(known);
+    if (known !== undefined) return describe(known);
     if (name === null) return { topicId, name, errorCode: errorNumber('UNKNOWN_TOPIC_ID') };
-    if (mayCreate && created.size < TOPICS_CREATED_MAX) created.add(name);
+    if (mayCreate && created.size < MAX_CREATED_TOPICS_PER_REQUEST) created.add(name);
     return findTopic(cluster, name, created.has(name));
   });
 }
 
-/** Returns the description of a topic, or an error. */
 export async function findTopic(cluster: MetadataCache, name: string, mayCreate = false) {
   try {
     checkNewTopicName(name);
@@ -131,9 +130,10 @@ function describeTopic(cluster: MetadataCache, { name, topicId, partitions }: To
 function describePartition({ brokers }: MetadataCache, info: PartitionInfo) {
   const hasLeader = brokers.has(info.leader);
   // DATA_DIRECTORY_INVALID means that no replica can open its log.
-  const why = info.failure === 'DATA_DIRECTORY_INVALID' ? 'KAFKA_STORAGE_ERROR' : 'LEADER_NOT_AVAILABLE';
+  const errorCode =
+    info.failure === 'DATA_DIRECTORY_INVALID' ? 'KAFKA_STORAGE_ERROR' : 'LEADER_NOT_AVAILABLE';
   return {
-    errorCode: errorNumber(hasLeader ? 'NONE' : why),
+    errorCode: errorNumber(hasLeader ? 'NONE' : errorCode),
     partitionIndex: info.partition,
     leaderId: hasLeader ? info.leader : -1,
     leaderEpoch: info.epoch,
@@ -159,8 +159,8 @@ export function partitionIdOf(
 }
 
 /**
- * Returns the current leader if the client asked the wrong broker. This saves the client a metadata request
- * (KIP-951).
+ * Returns the current leader if the client sent its request to the wrong broker. This saves the client a
+ * metadata request (KIP-951).
  */
 export function currentLeaderOf(
   { cluster }: Pick<RemoteContext, 'cluster'>,
@@ -174,7 +174,6 @@ export function currentLeaderOf(
   return { leaderId: info.leader, leaderEpoch: info.epoch };
 }
 
-/** Returns the addresses of the leaders that a response names. */
 export function endpointsOf(
   { cluster }: Pick<RemoteContext, 'cluster'>,
   leaders: Iterable<number>,

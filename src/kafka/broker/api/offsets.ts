@@ -14,22 +14,23 @@ import {
   offsetForLeaderEpoch,
 } from '../../protocol/records.ts';
 import type { ConnectionContext } from '../connection.ts';
-import { adminTimeout, failure, partitionsInTurn, resultOf } from './admin-results.ts';
+import { adminTimeout, failure, mapPartitionsInBatches, resultOf } from './admin-results.ts';
 import { partitionIdOf } from './metadata.ts';
 
-/** Finds offsets in many partitions. Clients with version 0 expect a list of offsets, and get at most one. */
+/** Version 0 expects a list of offsets per partition, and gets at most one. */
 const listOffsetsHandler = handler(
   listOffsetsApi,
-  (context: ConnectionContext, { topics, isolationLevel }, answer) => {
-    answer({
+  (context: ConnectionContext, { topics, isolationLevel }, respond) => {
+    respond({
       topics: topics.map(({ name, partitions }) => ({
         name,
-        partitions: partitions.map(({ partitionIndex, timestamp: asked, currentLeaderEpoch: epoch }) => {
+        partitions: partitions.map(({ partitionIndex, timestamp: requested, currentLeaderEpoch: epoch }) => {
           const partitionId = partitionIdOf(context, name, partitionIndex) ?? -1;
           const isolation = isolationOf(isolationLevel);
-          const isAnew =
-            asked === TIMESTAMP.latest && context.client.session.positions.isAnew(name, partitionIndex);
-          const timestamp = isAnew ? TIMESTAMP.earliest : asked;
+          const isResetting =
+            requested === TIMESTAMP.latest &&
+            context.client.session.positions.isResetting(name, partitionIndex);
+          const timestamp = isResetting ? TIMESTAMP.earliest : requested;
           const request = { partitionId, timestamp, epoch, fromAnyReplica: false, isolation };
           const found = listOffsets(context.host, request);
           const { error, offset } = found;
@@ -50,10 +51,7 @@ const listOffsetsHandler = handler(
 /** Requests use this offset for the HWM. */
 const ALL_COMMITTED = -1;
 
-/**
- * Deletes the records before an offset. Clients ask the leader of each partition, but any broker passes the
- * request on to it.
- */
+/** Clients send this to each partition's leader, but any broker forwards it there. */
 const deleteRecordsHandler = asyncHandler(
   deleteRecords,
   async ({ cluster }: RemoteContext, { topics, timeoutMs }) => {
@@ -67,7 +65,7 @@ const deleteRecordsHandler = asyncHandler(
       return { lowWatermark: starts.get(partition) };
     };
     return {
-      topics: await partitionsInTurn(topics, async (name, { partitionIndex, offset }) => ({
+      topics: await mapPartitionsInBatches(topics, async (name, { partitionIndex, offset }) => ({
         partitionIndex,
         lowWatermark: -1,
         ...(await resultOf(() => deleted(name, partitionIndex, offset))),
@@ -79,9 +77,9 @@ const deleteRecordsHandler = asyncHandler(
 /** Returns where leader epochs ended. Consumers use this to detect that records they have read were lost. */
 const offsetForLeaderEpochHandler = handler(
   offsetForLeaderEpoch,
-  (context: RemoteContext, { topics }, answer) => {
+  (context: RemoteContext, { topics }, respond) => {
     const { host } = context;
-    answer({
+    respond({
       topics: topics.map(({ topic, partitions }) => ({
         topic,
         partitions: partitions.map(({ partition, currentLeaderEpoch: epoch, leaderEpoch }) => {
@@ -104,7 +102,7 @@ const offsetForLeaderEpochHandler = handler(
 
 /**
  * Returns where an epoch ended in a leader's log, or undefined if the log does not know the epoch. If all
- * records of an epoch were deleted, it ended where the log begins, because a consumer that has read them
+ * records of an epoch were deleted, it ended at the log start, because a consumer that has read them
  * continues there.
  */
 export function epochEndOf(
@@ -117,9 +115,9 @@ export function epochEndOf(
 }
 
 /** Returns the idempotent producers that a replica knows, with their last batches and open transactions. */
-const describeProducersHandler = handler(describeProducers, (context: RemoteContext, { topics }, answer) => {
+const describeProducersHandler = handler(describeProducers, (context: RemoteContext, { topics }, respond) => {
   const { host } = context;
-  answer({
+  respond({
     topics: topics.map(({ name, partitionIndexes }) => ({
       name,
       partitions: partitionIndexes.map((partitionIndex) => {

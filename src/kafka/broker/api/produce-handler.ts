@@ -27,7 +27,7 @@ const ADDS_PARTITIONS_FROM = 12;
 /** Since this version requests name topics by their ids. */
 const TOPIC_IDS_FROM = 13;
 
-interface PartitionAnswer {
+interface PartitionResponse {
   readonly index: number;
   errorCode: number;
   baseOffset: number;
@@ -39,36 +39,36 @@ interface PartitionAnswer {
 
 interface TransactionalBatch {
   readonly transactionalId: string | null;
-  /** The id of the partition. */
+  /** The partition id. */
   readonly id: number;
   readonly topic: string;
   readonly index: number;
   readonly records: Uint8Array;
 }
 
-interface TopicAnswer {
+interface TopicResponse {
   readonly name: string;
   readonly topicId: string;
-  readonly partitionResponses: readonly PartitionAnswer[];
+  readonly partitionResponses: readonly PartitionResponse[];
 }
 
-/** Appends one batch to each partition. Each succeeds or fails by itself. */
+/** Appends one batch to each partition. Partitions succeed or fail independently. */
 export const produceHandler = (transactions: TransactionCoordinator) =>
-  handler(produce, (context: RemoteContext, { acks, timeoutMs, transactionalId, topicData }, answer) => {
+  handler(produce, (context: RemoteContext, { acks, timeoutMs, transactionalId, topicData }, respond) => {
     const { host, version } = context;
-    let unanswered = 1;
-    let responses: readonly TopicAnswer[] = [];
+    let pending = 1;
+    let responses: readonly TopicResponse[] = [];
     const finish = (): void => {
-      if (--unanswered > 0 || acks === 0) return;
+      if (--pending > 0 || acks === 0) return;
       const partitions = responses.flatMap(({ partitionResponses }) => partitionResponses);
       const leaders = partitions.flatMap(({ currentLeader }) => currentLeader?.leaderId ?? []);
-      answer({ responses, nodeEndpoints: endpointsOf(context, leaders) });
+      respond({ responses, nodeEndpoints: endpointsOf(context, leaders) });
     };
-    if (acks === 0) context.skipAnswer();
+    if (acks === 0) context.skipResponse();
     responses = topicData.map(({ name, topicId, partitionData }) => {
       const topic = version < TOPIC_IDS_FROM ? name : (context.cluster.topicById(topicId)?.name ?? '');
-      const partitionResponses = partitionData.map(({ index, records }): PartitionAnswer => {
-        const response: PartitionAnswer = {
+      const partitionResponses = partitionData.map(({ index, records }): PartitionResponse => {
+        const response: PartitionResponse = {
           index,
           errorCode: 0,
           baseOffset: -1,
@@ -77,7 +77,7 @@ export const produceHandler = (transactions: TransactionCoordinator) =>
           errorMessage: null,
         };
         const id = partitionIdOf(context, topic, index) ?? -1;
-        unanswered++;
+        pending++;
         const done = (error: ErrorCode, baseOffset: number): void => {
           response.errorCode = errorNumber(error);
           response.baseOffset = baseOffset;
@@ -86,11 +86,11 @@ export const produceHandler = (transactions: TransactionCoordinator) =>
           response.logStartOffset = host.replicas[id]?.log.logStart ?? -1;
           finish();
         };
-        const fault = faultOf(transactions, context, topic, records);
-        // With acks 0, only the end of the connection makes the client look for the leader.
-        const isLost = acks === 0 && (fault !== 'NONE' || host.replicas[id]?.isLeader !== true);
+        const rejection = validate(transactions, context, topic, records);
+        // With acks 0, only a disconnect makes the client refresh its metadata.
+        const isLost = acks === 0 && (rejection !== 'NONE' || host.replicas[id]?.isLeader !== true);
         if (isLost) context.client.end();
-        else if (fault !== 'NONE') done(fault, -1);
+        else if (rejection !== 'NONE') done(rejection, -1);
         else if (records !== null) {
           const { length } = records;
           const { unpacked } = context;
@@ -101,7 +101,7 @@ export const produceHandler = (transactions: TransactionCoordinator) =>
             );
           const batch: TransactionalBatch = { transactionalId, id, topic, index, records };
           if (!isTransactional(readAttributes(records, 0))) append(records);
-          else admitInTurn(transactions, context, batch, append, (error) => done(error, -1));
+          else appendAfterVerification(transactions, context, batch, append, (error) => done(error, -1));
         }
         return response;
       });
@@ -110,52 +110,51 @@ export const produceHandler = (transactions: TransactionCoordinator) =>
     finish();
   });
 
-/** Returns why the client may not write these records, whatever the state of their partition is. */
-function faultOf(
+/** Returns why the client may not write these records, regardless of the partition's state. */
+function validate(
   transactions: TransactionCoordinator,
   { client, version }: RemoteContext,
   topic: string,
   records: Uint8Array | null,
 ): ErrorCode {
   if (version >= TOPIC_IDS_FROM && topic === '') return 'UNKNOWN_TOPIC_ID';
-  // Only brokers write these. Anybody else could change the offsets of all groups.
+  // Only brokers write these. A client could otherwise change the offsets of all groups.
   if (isInternalTopic(topic)) return 'INVALID_TOPIC_EXCEPTION';
   if (records === null || records.length === 0) return 'INVALID_RECORD';
   const owner =
     records.length < BATCH_HEADER_BYTES ? undefined : transactions.principals.get(readProducerId(records, 0));
   if (owner !== undefined && owner !== client.principal) return 'INVALID_PRODUCER_ID_MAPPING';
   if (readFormat(records, 0) < BATCH_FORMAT) return 'UNSUPPORTED_FOR_MESSAGE_FORMAT';
-  // Refuse bytes after the batch. After CORRUPT_MESSAGE, clients would send them again and again.
+  // Reject bytes after the batch. After CORRUPT_MESSAGE, clients would retry forever.
   return batchBytes(records, 0) < records.length ? 'INVALID_RECORD' : 'NONE';
 }
 
 /**
- * Appends a batch once the coordinator has confirmed that it belongs to its transaction, or refuses it.
- * Meanwhile, later batches of the same producer wait behind it and get the same result, so that none
- * overtakes it.
+ * Appends a batch once the coordinator has confirmed that it belongs to its transaction, or rejects it. Later
+ * batches of the same producer queue behind it and get the same result, so that none overtakes it.
  */
-function admitInTurn(
+function appendAfterVerification(
   transactions: TransactionCoordinator,
   context: RemoteContext,
   batch: TransactionalBatch,
   append: (records: Uint8Array) => void,
-  refuse: (error: ErrorCode) => void,
+  reject: (error: ErrorCode) => void,
 ): void {
   const { waitingBatches } = transactions;
   const { id, transactionalId, records } = batch;
   const key = `${id} ${readProducerId(records, 0)} ${readProducerEpoch(records, 0)} ${transactionalId}`;
   const before = waitingBatches.get(key);
-  if (before === undefined && !mustJoin(transactions, context, batch)) {
+  if (before === undefined && !needsVerification(transactions, context, batch)) {
     append(records);
     return;
   }
-  // The memory of the request is used again as soon as the handler returns.
+  // The request's memory is reused as soon as the handler returns.
   const copy = Uint8Array.from(records);
   const admit = async (): Promise<ErrorCode> => {
     try {
       const error = await (before ?? joinTransaction(transactions, context, batch));
       if (error === 'NONE') append(copy);
-      else refuse(error);
+      else reject(error);
       return error;
     } finally {
       if (waitingBatches.get(key) === admitted) waitingBatches.delete(key);
@@ -163,38 +162,38 @@ function admitInTurn(
   };
   const admitted = admit();
   waitingBatches.set(key, admitted);
-  admitted.catch(context.failed);
+  admitted.catch(context.onError);
 }
 
 /**
- * Returns whether the coordinator must check the batch. It checks the first batch that a transaction writes
- * to this partition, and any batch whose producer may belong to another client. Producer ids are no secret:
- * the client has the right to its transactional id, and only the coordinator knows which producer belongs to
+ * Whether the coordinator must verify the batch. It verifies the first batch that a transaction writes to
+ * this partition, and any batch whose producer may belong to another client. Producer ids are no secret: the
+ * client is authorized for its transactional id, and only the coordinator knows which producer belongs to
  * that id.
  */
-function mustJoin(
+function needsVerification(
   transactions: TransactionCoordinator,
   { host }: RemoteContext,
   { transactionalId, id, records }: TransactionalBatch,
 ): boolean {
   const replica = host.replicas[id];
-  // The append will refuse the batch.
+  // The append will reject the batch.
   if (replica?.isLeader !== true) return false;
   const producerId = readProducerId(records, 0);
   if (transactionalId === null || transactions.ownerOf(producerId) !== transactionalId) return true;
-  let begins = false;
+  let startsTransaction = false;
   const epoch = readProducerEpoch(records, 0);
   readLog(host, replica, ({ producers }) => {
-    begins = !producers.hasOpenTransaction(producerId, epoch);
+    startsTransaction = !producers.hasOpenTransaction(producerId, epoch);
   });
-  return begins;
+  return startsTransaction;
 }
 
 /**
  * Asks the coordinator whether the partition belongs to the producer's transaction. Newer producers leave it
  * to the leader to add the partition (KIP-890). Without this check, a batch that arrives after the end of its
- * transaction would begin one that never ends. The coordinator's answer arrives before any later marker, and
- * the batch is appended at once, so no marker can overtake it.
+ * transaction would start a hanging transaction. The coordinator's response arrives before any later marker,
+ * and the batch is appended at once, so no marker can overtake it.
  */
 async function joinTransaction(
   transactions: TransactionCoordinator,

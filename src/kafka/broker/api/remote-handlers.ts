@@ -2,7 +2,7 @@ import type { GroupCoordinator } from '../../../groups/broker/group-coordinator.
 import { consumerGroupHeartbeatHandler } from '../../../groups/broker/handlers.ts';
 import type { RemoteContext, RequestHandler, RequestHandlers } from '../../../rpc/broker/context.ts';
 import type { Services } from '../../../rpc/broker/requests.ts';
-import { Rights } from '../../../rpc/broker/rights.ts';
+import { Permissions } from '../../../rpc/broker/rights.ts';
 import type { Fields, Message, Partially } from '../../../rpc/protocol/schema/types.ts';
 import type { TransactionCoordinator } from '../../../transactions/broker/transaction-coordinator.ts';
 import { accessHandlers } from './access.ts';
@@ -23,7 +23,7 @@ export interface SharedServices extends Services {
   readonly transactions: TransactionCoordinator;
 }
 
-/** Returns the handlers for clients over TCP. They serve only what the client is authorized for. */
+/** Returns the handlers for TCP clients, each behind an authorization check. */
 export function remoteHandlers({ handlers: common, groups, transactions }: SharedServices): RequestHandlers {
   const handlers = new Map<number, RequestHandler>();
   const served = [
@@ -38,41 +38,41 @@ export function remoteHandlers({ handlers: common, groups, transactions }: Share
     ...partitionHandlers,
     ...topicHandlers,
   ];
-  for (const each of served) handlers.set(each.api.key, withRights(each));
+  for (const each of served) handlers.set(each.api.key, withAuthorization(each));
   return handlers;
 }
 
-/** Passes on only those parts of a request that the client has the rights for. */
-function withRights(handler: RequestHandler): RequestHandler {
+/** Passes on only the authorized parts of a request. */
+function withAuthorization(handler: RequestHandler): RequestHandler {
   const { name } = handler.api;
   const handle: RequestHandler['handle'] = (context, body, respond) => {
     const { client, cluster, version } = context as RemoteContext;
     const { authorizer } = cluster;
-    const ask = () => {
-      const rights = new Rights(cluster, client.principal, client.clientHost);
-      return { rights, ...authorize(name, version, body, { rights, cluster }) };
+    const runChecks = () => {
+      const permissions = new Permissions(cluster, client.principal, client.clientHost);
+      return { permissions, ...authorize(name, version, body, { permissions, cluster }) };
     };
-    // The client may have lost a right while its request waited for records.
-    const answer = (response: Partially<Message<Fields>>): void => {
+    // The client may have lost a permission while its request waited for records.
+    const respondIfAllowed = (response: Partially<Message<Fields>>): void => {
       const hasChanged = cluster.authorizer !== authorizer && !cluster.authorizer.isOpen;
-      const now = hasChanged && SENDS_RECORDS.has(name) ? ask() : undefined;
-      const refused = now?.isRestricted === true ? (now.response ?? now.amend({ responses: [] })) : {};
-      const isRefused = now?.response !== undefined || ((refused.responses as unknown[]) ?? []).length > 0;
-      respond(isRefused ? refused : response);
+      const now = hasChanged && SENDS_RECORDS.has(name) ? runChecks() : undefined;
+      const rejection = now?.isRestricted === true ? (now.response ?? now.amend({ responses: [] })) : {};
+      const isRejected = now?.response !== undefined || ((rejection.responses as unknown[]) ?? []).length > 0;
+      respond(isRejected ? rejection : response);
     };
     if (authorizer.isOpen) {
-      handler.handle(context, body, answer);
+      handler.handle(context, body, respondIfAllowed);
       return;
     }
-    const { rights, request, response, isRestricted, amend } = ask();
+    const { permissions, request, response, isRestricted, amend } = runChecks();
     if (isRestricted && body.acks === 0) {
-      // The producer expects no answer, so only the end of the connection tells it about the refusal.
-      context.skipAnswer();
+      // The producer expects no response, so only a disconnect tells it about the rejection.
+      context.skipResponse();
       client.end();
-    } else if (response !== undefined) answer(response);
+    } else if (response !== undefined) respondIfAllowed(response);
     else {
-      context.rights = rights;
-      handler.handle(context, request as Message<Fields>, (answered) => answer(amend(answered)));
+      context.permissions = permissions;
+      handler.handle(context, request as Message<Fields>, (result) => respondIfAllowed(amend(result)));
     }
   };
   return { ...handler, handle };

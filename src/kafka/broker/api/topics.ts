@@ -28,7 +28,7 @@ import {
   incrementalAlterConfigs,
   listPartitionReassignments,
 } from '../../protocol/topics.ts';
-import { adminTimeout, inTurn, partitionsInTurn, resultOf, resultsOf } from './admin-results.ts';
+import { adminTimeout, mapInBatches, mapPartitionsInBatches, resultOf, resultsOf } from './admin-results.ts';
 import { brokerEntries, topicEntries } from './config-entries.ts';
 import { findTopic } from './metadata.ts';
 
@@ -40,7 +40,6 @@ interface Assignment {
   readonly brokerIds: readonly number[];
 }
 
-/** Creates topics. An error in one of them does not keep the others from being created. */
 const createTopicsHandler = asyncHandler(
   createTopics,
   async ({ cluster }: RemoteContext, { topics, timeoutMs, validateOnly }) => ({
@@ -85,7 +84,7 @@ function inOrder(assignments: readonly Assignment[]): (readonly number[])[] {
 function configInput(
   configs: readonly { readonly name: string; readonly value: string | null }[],
 ): TopicConfigInput {
-  // The main thread checks the properties when it creates the topic.
+  // The main thread validates the config when it creates the topic.
   return Object.fromEntries(configs.map(({ name, value }) => [name, value])) as TopicConfigInput;
 }
 
@@ -141,31 +140,31 @@ const createPartitionsHandler = asyncHandler(
 type DescribedTopic = Partially<Decoded<typeof describeTopicPartitions.response>['topics'][number]>;
 
 /** Kafka's default for max.request.partition.size.limit. */
-const PARTITIONS_MAX = 2_000;
+const MAX_PARTITIONS_PER_PAGE = 2_000;
 
 /** Describes topics in pages, sorted by name. The cursor is the first partition of the next page. */
 const describeTopicPartitionsHandler = asyncHandler(
   describeTopicPartitions,
-  async ({ cluster, rights }: RemoteContext, { topics, responsePartitionLimit, cursor }) => {
-    const asked = topics.length === 0 ? cluster.topics.keys() : topics.map(({ name }) => name);
-    const names = [...new Set(asked)].filter((name) => name >= (cursor?.topicName ?? '')).sort();
+  async ({ cluster, permissions }: RemoteContext, { topics, responsePartitionLimit, cursor }) => {
+    const requested = topics.length === 0 ? cluster.topics.keys() : topics.map(({ name }) => name);
+    const names = [...new Set(requested)].filter((name) => name >= (cursor?.topicName ?? '')).sort();
     const page: DescribedTopic[] = [];
-    let room = Math.max(1, Math.min(responsePartitionLimit, PARTITIONS_MAX));
-    // Even a topic that does not exist takes room in the page.
-    const described = await inTurn(names.slice(0, room), (name) => findTopic(cluster, name));
+    let remaining = Math.max(1, Math.min(responsePartitionLimit, MAX_PARTITIONS_PER_PAGE));
+    // Even a topic that does not exist counts toward the page size.
+    const described = await mapInBatches(names.slice(0, remaining), (name) => findTopic(cluster, name));
     for (const [n, topicName] of names.entries()) {
       const from = cursor?.topicName === topicName ? Math.max(0, cursor.partitionIndex) : 0;
-      if (room === 0) return { topics: page, nextCursor: { topicName, partitionIndex: from } };
+      if (remaining === 0) return { topics: page, nextCursor: { topicName, partitionIndex: from } };
       const topic: DescribedTopic = described[n];
       const { partitions = [] } = topic;
-      const shown = partitions.slice(from, from + room);
+      const included = partitions.slice(from, from + remaining);
       page.push({
         ...topic,
-        partitions: shown,
-        topicAuthorizedOperations: operationsOn(rights, 'topic', topicName),
+        partitions: included,
+        topicAuthorizedOperations: operationsOn(permissions, 'topic', topicName),
       });
-      room -= Math.max(1, shown.length);
-      const partitionIndex = from + shown.length;
+      remaining -= Math.max(1, included.length);
+      const partitionIndex = from + included.length;
       if (partitionIndex < partitions.length)
         return { topics: page, nextCursor: { topicName, partitionIndex } };
     }
@@ -173,31 +172,34 @@ const describeTopicPartitionsHandler = asyncHandler(
   },
 );
 
-/** Returns the properties of topics and brokers: those that the request names, or all. */
+/** Returns the requested topic and broker configs, or all of them. */
 const describeConfigsHandler = asyncHandler(
   describeConfigs,
   async (context: RemoteContext, { resources, includeSynonyms, includeDocumentation }) => {
-    const results = await inTurn(resources, async ({ resourceType, resourceName, configurationKeys }) => {
-      const wanted = new Set(configurationKeys);
-      const result = await resultOf(async () => {
-        const entries = await entriesOf(context, resourceType, resourceName);
-        const configs = entries
-          .filter(({ name }) => wanted.size === 0 || wanted.has(name))
-          .map(({ synonyms, documentation, ...entry }) => ({
-            ...entry,
-            synonyms: includeSynonyms ? synonyms : [],
-            documentation: includeDocumentation ? documentation : null,
-          }));
-        return { configs };
-      });
-      return { resourceType, resourceName, ...result };
-    });
+    const results = await mapInBatches(
+      resources,
+      async ({ resourceType, resourceName, configurationKeys }) => {
+        const requested = new Set(configurationKeys);
+        const result = await resultOf(async () => {
+          const entries = await entriesOf(context, resourceType, resourceName);
+          const configs = entries
+            .filter(({ name }) => requested.size === 0 || requested.has(name))
+            .map(({ synonyms, documentation, ...entry }) => ({
+              ...entry,
+              synonyms: includeSynonyms ? synonyms : [],
+              documentation: includeDocumentation ? documentation : null,
+            }));
+          return { configs };
+        });
+        return { resourceType, resourceName, ...result };
+      },
+    );
     return { results };
   },
 );
 
 async function entriesOf({ cluster }: RemoteContext, type: number, name: string) {
-  // Groups have no properties, but Kafka's tools ask for them.
+  // Groups have no configs, but Kafka's tools request them.
   if (type === RESOURCE.group) return [];
   if (type === RESOURCE.topic) {
     const config = await cluster.administer({ type: 'describe-config', name });
@@ -208,7 +210,7 @@ async function entriesOf({ cluster }: RemoteContext, type: number, name: string)
       'INVALID_ARGUMENT',
       `Only topics and brokers have properties; got the type ${type}.`,
     );
-  // An empty name asks for properties that were changed at run time for all brokers. None can be.
+  // An empty name requests the cluster-wide dynamic broker configs. There are none.
   if (name === '') return [];
   if (cluster.brokers.has(Number(name))) return brokerEntries(cluster.config);
   throw new TidemarkError('INVALID_ARGUMENT', `No broker with the id '${name}' is running.`);
@@ -224,10 +226,7 @@ interface Resource {
   readonly resourceName: string;
 }
 
-/**
- * Replaces all properties of a topic. Newer clients change single properties with
- * IncrementalAlterConfigs.
- */
+/** Replaces a topic's whole config. Newer clients change single properties with IncrementalAlterConfigs. */
 const alterConfigsHandler = asyncHandler(
   alterConfigs,
   async (context: RemoteContext, { resources, validateOnly }) => ({
@@ -322,7 +321,7 @@ async function editedList(cluster: MetadataCache, topic: string, operation: Oper
     throw new TidemarkError('INVALID_ARGUMENT', `There is no operation ${configOperation}.`);
   const property = Object.entries(topicProperties).find(([each]) => each === name)?.[1];
   if (property?.kind !== 'list')
-    throw new TidemarkError('INVALID_CONFIG', `The value of '${name}' is no list. Set it as a whole.`);
+    throw new TidemarkError('INVALID_CONFIG', `The value of '${name}' is not a list. Set it as a whole.`);
   const config = (await cluster.administer({
     type: 'describe-config',
     name: topic,
@@ -336,18 +335,18 @@ async function editedList(cluster: MetadataCache, topic: string, operation: Oper
 /** The type of an election that may lose records. Version 0 has only the other type. */
 const UNCLEAN = 1;
 
-/** Elects leaders. Null instead of partitions means all that need an election. */
+/** Null instead of partitions means all that need an election. */
 const electLeadersHandler = asyncHandler(
   electLeaders,
   async ({ cluster }: RemoteContext, { electionType, topicPartitions, timeoutMs }) => {
-    const asked = topicPartitions?.flatMap(({ topic, partitions }) =>
+    const requested = topicPartitions?.flatMap(({ topic, partitions }) =>
       partitions.map((partition) => ({ topic, partition })),
     );
     const outcome = await resultOf(
       () =>
         cluster.administer({
           type: 'elect-leaders',
-          partitions: asked,
+          partitions: requested,
           election: electionType === UNCLEAN ? 'unclean' : 'preferred',
           timeoutMs: adminTimeout(timeoutMs),
         }) as Promise<ElectionResult[]>,
@@ -356,7 +355,7 @@ const electLeadersHandler = asyncHandler(
 
     const results = new Map(outcome.map((result) => [keyOf(result), result]));
     return {
-      replicaElectionResults: Array.from(byTopic(asked ?? outcome), ([topic, partitions]) => ({
+      replicaElectionResults: Array.from(byTopic(requested ?? outcome), ([topic, partitions]) => ({
         topic,
         partitionResult: partitions.map((each) => {
           const isKnown = cluster.topics.get(topic)?.partitions[each.partition] !== undefined;
@@ -378,9 +377,9 @@ function keyOf({ topic, partition }: PartitionName): string {
 }
 
 /** Version 1 can forbid changes of the replication factor, which is not supported. */
-const VERSION_MAX = 0;
+const MAX_ALTER_REASSIGNMENTS_VERSION = 0;
 
-/** Begins to move partitions to other brokers. Null instead of brokers cancels a move. */
+/** Starts reassignments. Null instead of brokers cancels one. */
 const alterPartitionReassignmentsHandler = asyncHandler(
   alterPartitionReassignments,
   async ({ cluster }: RemoteContext, { topics, timeoutMs: givenTimeoutMs }) => {
@@ -395,13 +394,13 @@ const alterPartitionReassignmentsHandler = asyncHandler(
       return {};
     };
     return {
-      responses: await partitionsInTurn(topics, async (name, { partitionIndex, replicas }) => ({
+      responses: await mapPartitionsInBatches(topics, async (name, { partitionIndex, replicas }) => ({
         partitionIndex,
         ...(await resultOf(() => move(name, partitionIndex, replicas))),
       })),
     };
   },
-  VERSION_MAX,
+  MAX_ALTER_REASSIGNMENTS_VERSION,
 );
 
 const listPartitionReassignmentsHandler = asyncHandler(
@@ -411,9 +410,9 @@ const listPartitionReassignmentsHandler = asyncHandler(
       () => cluster.administer({ type: 'list-reassignments' }) as Promise<Reassignment[]>,
     );
     if ('errorCode' in moving) return moving;
-    const wanted = topics && new Map(topics.map(({ name, partitionIndexes }) => [name, partitionIndexes]));
+    const requested = topics && new Map(topics.map(({ name, partitionIndexes }) => [name, partitionIndexes]));
     const listed = moving.filter(
-      ({ topic, partition }) => wanted?.get(topic)?.includes(partition) ?? wanted === null,
+      ({ topic, partition }) => requested?.get(topic)?.includes(partition) ?? requested === null,
     );
     return {
       topics: Array.from(byTopic(listed), ([name, partitions]) => ({
@@ -429,7 +428,7 @@ const listPartitionReassignmentsHandler = asyncHandler(
   },
 );
 
-/** Plans an even distribution of the partitions, and begins to move them. */
+/** Plans an even distribution of the partitions, and starts moving them. */
 const rebalanceHandler = asyncHandler(
   rebalanceCluster,
   ({ cluster }: RemoteContext, { brokers, throttle, dryRun, timeoutMs }) =>
@@ -445,37 +444,40 @@ const rebalanceHandler = asyncHandler(
     ),
 );
 
-// To limit the speed of a reassignment, Kafka's tools first set these properties of brokers and topics.
+// To throttle a reassignment, Kafka's tools first set these broker and topic properties.
 /**
  * The number of bytes per second that each broker fetches for its new replicas. Tools set the same value for
- * all brokers, so only one is kept. It applies to moves that begin afterwards.
+ * all brokers, so only one is kept. It applies to moves that start afterwards.
  */
-const RATE = 'follower.replication.throttled.rate';
+const THROTTLE_RATE = 'follower.replication.throttled.rate';
 
 /**
  * These properties set the same limit for leaders, and name the replicas that it applies to. They are
  * ignored, because the limit always applies to all replicas that move.
  */
-const IMPLIED: readonly string[] = [
+const IGNORED_THROTTLES: readonly string[] = [
   'leader.replication.throttled.rate',
   'leader.replication.throttled.replicas',
   'follower.replication.throttled.replicas',
 ];
 
-const throttleProperties: readonly string[] = [RATE, ...IMPLIED];
+const throttleProperties: readonly string[] = [THROTTLE_RATE, ...IGNORED_THROTTLES];
 
-/** Sets or removes the limit, if the change of a broker's properties contains it. */
+/** Sets or removes the throttle, if the broker config change contains it. */
 async function limitReassignments(
   cluster: MetadataCache,
   set: ReadonlyMap<string, string | null>,
   remove: readonly string[],
   validateOnly: boolean,
 ): Promise<void> {
-  if (!set.has(RATE) && !remove.includes(RATE)) return;
-  const value = set.get(RATE);
-  const bytesPerSecond = set.has(RATE) ? Number(value) : undefined;
+  if (!set.has(THROTTLE_RATE) && !remove.includes(THROTTLE_RATE)) return;
+  const value = set.get(THROTTLE_RATE);
+  const bytesPerSecond = set.has(THROTTLE_RATE) ? Number(value) : undefined;
   if (bytesPerSecond !== undefined && !(Number.isSafeInteger(bytesPerSecond) && bytesPerSecond > 0))
-    throw new TidemarkError('INVALID_CONFIG', `'${RATE}' must be a whole number from 1; got '${value}'.`);
+    throw new TidemarkError(
+      'INVALID_CONFIG',
+      `'${THROTTLE_RATE}' must be a whole number from 1; got '${value}'.`,
+    );
   if (!validateOnly) await cluster.administer({ type: 'limit-reassignments', bytesPerSecond });
 }
 

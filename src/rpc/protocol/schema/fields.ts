@@ -2,7 +2,7 @@
 
 import { sinceEpochMs, wallTime } from '../../../engine/common/wall-time.ts';
 import type { Reader } from './reader.ts';
-import { MalformedMessageError, STRING_BYTES_MAX } from './reader.ts';
+import { MAX_STRING_BYTES, MalformedMessageError } from './reader.ts';
 import { defaultsOf, structCodec } from './struct.ts';
 import type { Codec, Field, Fields, Message, Presence } from './types.ts';
 import type { Writer } from './writer.ts';
@@ -22,7 +22,7 @@ function primitive<T>(
   });
 }
 
-/** An id of zeros, in the 22 characters of base64url that Kafka's tools print. */
+/** The all-zero id, in the 22 characters of base64url that Kafka's tools print. */
 export const ZERO_UUID = 'A'.repeat(22);
 
 export const bool = primitive(
@@ -201,9 +201,9 @@ export function stringCodec(isFlexible: boolean, isNullable: boolean): Codec<str
     write(writer, value) {
       if (value === null) return writeNull(writer, lengths, isNullable);
       const length = Buffer.byteLength(value);
-      if (length > STRING_BYTES_MAX) {
+      if (length > MAX_STRING_BYTES) {
         throw new Error(
-          `A string of the message has ${length} bytes. Kafka's protocol allows ${STRING_BYTES_MAX}.`,
+          `A string of the message has ${length} bytes. Kafka's protocol allows ${MAX_STRING_BYTES}.`,
         );
       }
       lengths.write(writer, length);

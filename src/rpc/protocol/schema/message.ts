@@ -51,7 +51,6 @@ export class Schema<F extends Fields> {
   }
 }
 
-/** A decoded message of a schema. */
 export type Decoded<S> = S extends Schema<infer F> ? Message<F> : never;
 
 /** An API of Kafka's protocol, with the versions that are declared here. A broker may serve fewer. */
@@ -148,10 +147,7 @@ export function requestHeaderVersion(api: Pick<Api, 'flexibleFrom'>, version: nu
   return version < api.flexibleFrom ? 1 : 2;
 }
 
-/**
- * A client asks for ApiVersions before it knows the broker's versions, so the header of the answer never
- * changes.
- */
+/** A client sends ApiVersions before it knows the broker's versions, so its response header never changes. */
 export function responseHeaderVersion(api: Pick<Api, 'key' | 'flexibleFrom'>, version: number): number {
   return version < api.flexibleFrom || api.key === API_VERSIONS_KEY ? 0 : 1;
 }

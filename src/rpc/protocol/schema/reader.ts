@@ -5,12 +5,12 @@
 export class MalformedMessageError extends Error {}
 
 /** The highest length in the 16 bits of older versions. Flexible versions have the same limit. */
-export const STRING_BYTES_MAX = 0x7fff;
+export const MAX_STRING_BYTES = 0x7fff;
 
-const VARINT_BYTES_MAX = 5;
+const MAX_VARINT_BYTES = 5;
 const UUID_BYTES = 16;
 /** A byte that is not UTF-8 decodes to U+FFFD, which has three bytes. */
-const UTF8_GROWTH_MAX = 3;
+const MAX_UTF8_GROWTH = 3;
 
 /**
  * Reads the primitive types of Kafka's protocol from one frame. It never reads beyond the frame, and
@@ -21,18 +21,18 @@ export class Reader {
   readonly bytes: Buffer;
   at: number;
   readonly end: number;
-  readonly #elementsMax: number;
+  readonly #maxElements: number;
   #elements = 0;
 
   /**
-   * `elementsMax` limits the elements of all arrays together, because a decoded element may take a hundred
+   * `maxElements` limits the elements of all arrays together, because a decoded element may take a hundred
    * times the memory of its bytes.
    */
-  constructor(bytes: Buffer, at = 0, end = bytes.length, elementsMax = Number.POSITIVE_INFINITY) {
+  constructor(bytes: Buffer, at = 0, end = bytes.length, maxElements = Number.POSITIVE_INFINITY) {
     this.bytes = bytes;
     this.at = at;
     this.end = end;
-    this.#elementsMax = elementsMax;
+    this.#maxElements = maxElements;
   }
 
   static of(bytes: Uint8Array): Reader {
@@ -48,8 +48,8 @@ export class Reader {
     return this.end - this.at;
   }
 
-  /** Skips `length` bytes, and returns where they begin. */
-  take(length: number): number {
+  /** Skips `length` bytes, and returns where they start. */
+  advance(length: number): number {
     const { at } = this;
     if (length > this.end - at) this.#failAtEnd(length);
     this.at = at + length;
@@ -65,72 +65,72 @@ export class Reader {
   /** Call this before reading an array with this many elements. */
   expectElements(count: number): void {
     this.#elements += count;
-    if (this.#elements <= this.#elementsMax) return;
+    if (this.#elements <= this.#maxElements) return;
     throw new MalformedMessageError(
-      `Its arrays have ${this.#elements} elements or more, and ${this.#elementsMax} are allowed.`,
+      `Its arrays have ${this.#elements} elements or more, and ${this.#maxElements} are allowed.`,
     );
   }
 
   bool(): boolean {
-    return this.bytes[this.take(1)] !== 0;
+    return this.bytes[this.advance(1)] !== 0;
   }
 
   int8(): number {
-    return this.bytes.readInt8(this.take(1));
+    return this.bytes.readInt8(this.advance(1));
   }
 
   int16(): number {
-    return this.bytes.readInt16BE(this.take(2));
+    return this.bytes.readInt16BE(this.advance(2));
   }
 
   uint16(): number {
-    return this.bytes.readUInt16BE(this.take(2));
+    return this.bytes.readUInt16BE(this.advance(2));
   }
 
   int32(): number {
-    return this.bytes.readInt32BE(this.take(4));
+    return this.bytes.readInt32BE(this.advance(4));
   }
 
   /** Values beyond 2^53 are rounded. Offsets, timestamps and producer ids stay below. */
   int64(): number {
-    const at = this.take(8);
+    const at = this.advance(8);
     return this.bytes.readInt32BE(at) * 2 ** 32 + this.bytes.readUInt32BE(at + 4);
   }
 
   /** Reads an unsigned integer in groups of seven bits, the lowest group first. */
   varint(): number {
-    const first = this.bytes[this.take(1)];
+    const first = this.bytes[this.advance(1)];
     if (first < 0x80) return first;
     let value = first & 0x7f;
-    for (let n = 1; n < VARINT_BYTES_MAX; n++) {
-      const byte = this.bytes[this.take(1)];
+    for (let n = 1; n < MAX_VARINT_BYTES; n++) {
+      const byte = this.bytes[this.advance(1)];
       value += (byte & 0x7f) * 2 ** (7 * n);
       if (byte < 0x80) return value;
     }
     throw new MalformedMessageError(
-      `The varint before byte ${this.at} is longer than ${VARINT_BYTES_MAX} bytes.`,
+      `The varint before byte ${this.at} is longer than ${MAX_VARINT_BYTES} bytes.`,
     );
   }
 
   /** Returns an id as 22 characters of base64url, as Kafka's tools print it. */
   uuid(): string {
-    const at = this.take(UUID_BYTES);
+    const at = this.advance(UUID_BYTES);
     return this.bytes.toString('base64url', at, at + UUID_BYTES);
   }
 
   text(length: number): string {
-    const at = this.take(length);
+    const at = this.advance(length);
     const text = this.bytes.toString('utf8', at, at + length);
     // Make sure that every decoded string can be encoded again, so that a broker can store or send back what
     // a client sent.
-    if (length * UTF8_GROWTH_MAX > STRING_BYTES_MAX && Buffer.byteLength(text) > STRING_BYTES_MAX) {
-      throw new MalformedMessageError(`The string at byte ${at} is longer than ${STRING_BYTES_MAX} bytes.`);
+    if (length * MAX_UTF8_GROWTH > MAX_STRING_BYTES && Buffer.byteLength(text) > MAX_STRING_BYTES) {
+      throw new MalformedMessageError(`The string at byte ${at} is longer than ${MAX_STRING_BYTES} bytes.`);
     }
     return text;
   }
 
   view(length: number): Buffer {
-    const at = this.take(length);
+    const at = this.advance(length);
     return this.bytes.subarray(at, at + length);
   }
 }

@@ -89,7 +89,7 @@ function readTagged(reader: Reader, tagged: readonly BoundField[], value: Record
   for (let left = reader.varint(); left > 0; left--) {
     const tag = reader.varint();
     const size = reader.varint();
-    const start = reader.take(size);
+    const start = reader.advance(size);
     const known = tagged.find(({ field }) => field.tag === tag);
     // A newer version may have added this tag.
     if (known === undefined) continue;

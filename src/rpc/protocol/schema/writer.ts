@@ -1,11 +1,11 @@
 import { MAX_TCP_RESPONSE_BYTES } from '../../../engine/common/limits.ts';
 
-const FIRST_BYTES = 256;
+const INITIAL_BYTES = 256;
 const UUID_BYTES = 16;
 const UUID_CHARACTERS = 22;
 
-/** Throws if a message is too long. A request may ask for more than there is memory for. */
-function requireRoom(bytes: number): void {
+/** Throws if a message is too long. A request may ask for more than fits in memory. */
+function checkLength(bytes: number): void {
   if (bytes > MAX_TCP_RESPONSE_BYTES)
     throw new RangeError(`The message is longer than the ${MAX_TCP_RESPONSE_BYTES} bytes that are allowed.`);
 }
@@ -15,7 +15,7 @@ export class Writer {
   #bytes: Buffer;
   #length = 0;
 
-  constructor(expectedBytes = FIRST_BYTES) {
+  constructor(expectedBytes = INITIAL_BYTES) {
     this.#bytes = Buffer.allocUnsafe(expectedBytes);
   }
 
@@ -25,9 +25,9 @@ export class Writer {
   }
 
   /** Returns the bytes so far, and starts again with an empty buffer. */
-  protected cut(): Buffer {
+  protected detach(): Buffer {
     const { written } = this;
-    this.#bytes = Buffer.allocUnsafe(FIRST_BYTES);
+    this.#bytes = Buffer.allocUnsafe(INITIAL_BYTES);
     this.#length = 0;
     return written;
   }
@@ -36,7 +36,7 @@ export class Writer {
     return this.#length;
   }
 
-  /** Makes room for `length` bytes, and returns where they begin. */
+  /** Reserves `length` bytes, and returns where they start. */
   reserve(length: number): number {
     const at = this.#length;
     this.#length = at + length;
@@ -45,7 +45,7 @@ export class Writer {
   }
 
   #grow(usedBytes: number): void {
-    requireRoom(this.#length);
+    checkLength(this.#length);
     const larger = Buffer.allocUnsafe(Math.max(this.#length, this.#bytes.length * 2));
     this.#bytes.copy(larger, 0, 0, usedBytes);
     this.#bytes = larger;
@@ -53,7 +53,7 @@ export class Writer {
 
   /** Returns a writer for a part that is preceded by its length. */
   child(): Writer {
-    return new Writer(FIRST_BYTES);
+    return new Writer(INITIAL_BYTES);
   }
 
   bool(value: boolean): void {
@@ -125,11 +125,11 @@ export class Writer {
 }
 
 const LENGTH_BYTES = 4;
-/** Smaller values are cheaper to copy than to send as a piece of their own. */
-const PIECE_MIN_BYTES = 4096;
+/** Smaller values are cheaper to copy than to send as a separate piece. */
+const MIN_PIECE_BYTES = 4096;
 
 /**
- * Writes a response with its length before it, in pieces for a socket. Large values, such as records, become pieces
+ * Writes a length-prefixed response, in pieces for a socket. Large values, such as records, become pieces
  * without a copy, so they must not change until they are sent.
  */
 export class ResponseWriter extends Writer {
@@ -142,19 +142,19 @@ export class ResponseWriter extends Writer {
   }
 
   override raw(value: Uint8Array): void {
-    if (value.length < PIECE_MIN_BYTES) {
+    if (value.length < MIN_PIECE_BYTES) {
       super.raw(value);
       return;
     }
     this.#pieceBytes += this.length + value.length;
-    requireRoom(this.#pieceBytes);
-    this.#pieces.push(this.cut(), Buffer.from(value.buffer, value.byteOffset, value.length));
+    checkLength(this.#pieceBytes);
+    this.#pieces.push(this.detach(), Buffer.from(value.buffer, value.byteOffset, value.length));
   }
 
-  /** The whole response. Nothing may be written any more. */
+  /** Returns the whole response. Nothing may be written afterwards. */
   finish(): readonly Buffer[] {
     const pieces = this.#pieces;
-    pieces.push(this.cut());
+    pieces.push(this.detach());
     const length = pieces.reduce((sum, piece) => sum + piece.length, 0) - LENGTH_BYTES;
     pieces[0].writeInt32BE(length, 0);
     return pieces;

@@ -5,8 +5,8 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Acl, Cluster, Operation } from '../../../../src/index.ts';
-import type { Need } from '../../../../src/kafka/broker/api/authorization.ts';
-import { requiredRights } from '../../../../src/kafka/broker/api/required-rights.ts';
+import type { RequiredPermission } from '../../../../src/kafka/broker/api/authorization.ts';
+import { requiredPermissions } from '../../../../src/kafka/broker/api/required-rights.ts';
 import { apiVersions } from '../../../../src/kafka/protocol/cluster.ts';
 import { rebalanceCluster } from '../../../../src/kafka/protocol/rebalance.ts';
 import { listJobs, receiveJobs, settleJobs } from '../../../../src/queue/protocol/queues.ts';
@@ -114,11 +114,11 @@ async function servedBy(cluster: Cluster) {
 
 test('every API that is served asks for the rights that Kafka documents', () =>
   withCluster({ ...closed, brokers: 1 }, async (cluster) => {
-    const textOf = (needs: readonly Need[]): string =>
+    const textOf = (needs: readonly RequiredPermission[]): string =>
       [...new Set(needs.map(([operation, type]) => `${operation} ${type}`))].sort().join(', ');
     for (const { api } of await servedBy(cluster)) {
-      assert.ok(Object.hasOwn(requiredRights, api.name), `${api.name} has a row in required-rights.ts`);
-      const asked = textOf(requiredRights[api.name].flatMap(({ needs }) => needs));
+      assert.ok(Object.hasOwn(requiredPermissions, api.name), `${api.name} has a row in required-rights.ts`);
+      const asked = textOf(requiredPermissions[api.name].flatMap(({ required: needs }) => needs));
       if (own.some(({ key }) => key === api.key)) assert.is.not(asked, '', api.name);
       else {
         const expected = DIFFERENT[api.key]?.[0] ?? DOCUMENTED[api.key];

@@ -31,7 +31,7 @@ async function newHost(): Promise<LoginHost & { advance(ms: number): void }> {
     newNonce: () => `n${now++}`,
     sessionMs: 0,
     failures: new FailedLogins(),
-    refused: () => undefined,
+    onRejected: () => undefined,
     advance: (ms) => {
       now += ms;
     },
@@ -41,10 +41,10 @@ async function newHost(): Promise<LoginHost & { advance(ms: number): void }> {
 async function logIn(login: Login, password: string): Promise<Buffer[]> {
   const client = new ScramClient('SCRAM-SHA-256', 'alice', password, 'c');
   const first = Buffer.from(client.first);
-  login.begin('SCRAM-SHA-256');
-  const challenge = await login.take(first);
+  login.start('SCRAM-SHA-256');
+  const challenge = await login.authenticate(first);
   const final = Buffer.from(await client.prove(Buffer.from(challenge.bytes).toString()));
-  await login.take(final);
+  await login.authenticate(final);
   return [first, final];
 }
 
@@ -65,10 +65,10 @@ test(`${LOGINS} damaged, replayed and disordered logins let nobody in (SEED=${SE
   for (let n = 0; n < LOGINS; n++) {
     const login = new Login(host, `/${n}`);
     for (let step = 0; step < 4; step++) {
-      if (below(3) > 0) login.begin(login.mechanisms[below(3)] ?? '');
-      await login.take(damaged(messages[below(messages.length)], below));
+      if (below(3) > 0) login.start(login.mechanisms[below(3)] ?? '');
+      await login.authenticate(damaged(messages[below(messages.length)], below));
       assert.is(login.user, undefined);
-      assert.ok(login.faultOf(metadata));
+      assert.ok(login.rejectionReason(metadata));
     }
   }
 });
@@ -77,8 +77,8 @@ test('after many failures a user is refused from that address without a look, fo
   const host = await newHost();
   const isLetIn = async (from: string, password: string): Promise<boolean> => {
     const login = new Login(host, from);
-    login.begin('PLAIN');
-    await login.take(Buffer.from(`\0alice\0${password}`));
+    login.start('PLAIN');
+    await login.authenticate(Buffer.from(`\0alice\0${password}`));
     return login.user === 'alice';
   };
   for (let n = 0; n < 20; n++) assert.is(await isLetIn('/1', 'wrong'), false);
@@ -91,10 +91,10 @@ test('after many failures a user is refused from that address without a look, fo
 test('a connection keeps its user', async () => {
   const login = new Login(await newHost(), '/1');
   await logIn(login, PASSWORD);
-  login.begin('PLAIN');
-  const { error } = await login.take(Buffer.from(`\0bob\0${PASSWORD}`));
+  login.start('PLAIN');
+  const { error } = await login.authenticate(Buffer.from(`\0bob\0${PASSWORD}`));
   assert.is(error, 'SASL_AUTHENTICATION_FAILED');
-  assert.ok(login.faultOf(metadata));
+  assert.ok(login.rejectionReason(metadata));
 });
 
 test('logins that had begun before the others failed are no further guesses', async () => {
@@ -102,12 +102,12 @@ test('logins that had begun before the others failed are no further guesses', as
   const begun = Array.from({ length: 21 }, async (_, n) => {
     const login = new Login(host, '/1');
     const client = new ScramClient('SCRAM-SHA-256', 'alice', n < 20 ? 'wrong' : PASSWORD, 'c');
-    login.begin('SCRAM-SHA-256');
-    const { bytes } = await login.take(Buffer.from(client.first));
+    login.start('SCRAM-SHA-256');
+    const { bytes } = await login.authenticate(Buffer.from(client.first));
     return { login, proof: await client.prove(Buffer.from(bytes).toString()) };
   });
   const logins = await Promise.all(begun);
-  for (const { login, proof } of logins) await login.take(Buffer.from(proof));
+  for (const { login, proof } of logins) await login.authenticate(Buffer.from(proof));
   assert.is(logins[20].login.user, undefined);
 });
 

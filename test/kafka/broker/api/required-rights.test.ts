@@ -4,16 +4,16 @@ import * as assert from 'uvu/assert';
 import type { MetadataCache } from '../../../../src/engine/broker/api/handler-host.ts';
 import { MAX_REQUEST_ELEMENTS } from '../../../../src/engine/common/limits.ts';
 import { Authorizer } from '../../../../src/engine/core/access/authorizer.ts';
-import { authorize, requiredRights } from '../../../../src/kafka/broker/api/required-rights.ts';
-import { Rights } from '../../../../src/rpc/broker/rights.ts';
-import { STRING_BYTES_MAX } from '../../../../src/rpc/protocol/schema/reader.ts';
+import { authorize, requiredPermissions } from '../../../../src/kafka/broker/api/required-rights.ts';
+import { Permissions } from '../../../../src/rpc/broker/rights.ts';
+import { MAX_STRING_BYTES } from '../../../../src/rpc/protocol/schema/reader.ts';
 import type { Fields } from '../../../../src/rpc/protocol/schema/types.ts';
 import { Writer } from '../../../../src/rpc/protocol/schema/writer.ts';
 import { apis, versionsOf } from '../../../rpc/protocol/wire-fixtures.ts';
 
 /** Comparing each part with each other took several seconds. */
 const CPU_MAX_MS = 1_000;
-const LONGEST = 'x'.repeat(STRING_BYTES_MAX);
+const LONGEST = 'x'.repeat(MAX_STRING_BYTES);
 
 test('the time for refusals does not grow with the square of what a request names', () => {
   const acl = {
@@ -26,7 +26,7 @@ test('the time for refusals does not grow with the square of what a request name
     permission: 'allow',
   } as const;
   const authorizer = new Authorizer([acl], { superUsers: [], isOpenWithoutRules: false });
-  const rights = new Rights({ authorizer }, 'User:alice', '/h');
+  const rights = new Permissions({ authorizer }, 'User:alice', '/h');
   const cluster = { topics: new Map(), config: {} } as unknown as MetadataCache;
   const topics = Array.from({ length: MAX_REQUEST_ELEMENTS }, (_, n) => ({
     name: `${n % 2 === 0 ? 'mine' : 'other'}-${n}`,
@@ -34,7 +34,7 @@ test('the time for refusals does not grow with the square of what a request name
   }));
   for (const api of ['ListOffsets', 'Metadata']) {
     const before = process.cpuUsage();
-    const { request, isRestricted } = authorize(api, 1, { topics }, { rights, cluster });
+    const { request, isRestricted } = authorize(api, 1, { topics }, { permissions: rights, cluster });
     const { user, system } = process.cpuUsage(before);
     assert.is((request.topics as unknown[]).length, MAX_REQUEST_ELEMENTS / 2);
     assert.ok(isRestricted);
@@ -55,7 +55,7 @@ function longest(fields: Fields): Record<string, unknown> {
 
 test('each refusal fits its answer, however long the name is that it refuses', () => {
   const authorizer = new Authorizer([], { superUsers: [], isOpenWithoutRules: false });
-  const rights = new Rights({ authorizer }, 'User:alice', '/h');
+  const rights = new Permissions({ authorizer }, 'User:alice', '/h');
   const cluster = {
     topics: new Map(),
     config: {},
@@ -63,9 +63,12 @@ test('each refusal fits its answer, however long the name is that it refuses', (
   } as unknown as MetadataCache;
   let refused = 0;
   for (const api of apis) {
-    if (requiredRights[api.name] === undefined) continue;
+    if (requiredPermissions[api.name] === undefined) continue;
     for (const version of versionsOf(api.response)) {
-      const { response } = authorize(api.name, version, longest(api.request.fields), { rights, cluster });
+      const { response } = authorize(api.name, version, longest(api.request.fields), {
+        permissions: rights,
+        cluster,
+      });
       if (response === undefined) continue;
       api.response.write(new Writer(), response, version);
       refused++;

@@ -11,7 +11,7 @@ import {
   offsetForLeaderEpoch,
 } from '../../../../src/kafka/protocol/records.ts';
 import type { RemoteClient } from '../../../../src/rpc/broker/context.ts';
-import { Turns } from '../../../../src/rpc/broker/request-parts.ts';
+import { SliceScheduler } from '../../../../src/rpc/broker/request-parts.ts';
 import { serveRequest } from '../../../../src/rpc/broker/requests.ts';
 import type { Api } from '../../../../src/rpc/protocol/schema/message.ts';
 import { withBrokers } from '../../../engine/broker/broker-fixtures.ts';
@@ -51,8 +51,8 @@ test('a broker does not look through its replicas for each unknown name', () =>
     const open = { authorizer: { isOpen: true }, partitionCount: PARTITIONS };
     const config = { 'fetch.max.wait.ms': { value: '500' } };
     const cluster = { topics: new Map(), brokers: new Map(), config, ...open };
-    const session = new FetchSession({ begun: 0, partitions: 0, positions: 0, waiting: 0 });
-    const turns = new Turns(systemClock);
+    const session = new FetchSession({ created: 0, partitions: 0, positions: 0, waiting: 0 });
+    const turns = new SliceScheduler(systemClock);
     const services = { handlers: remoteHandlers({ handlers: new Map() } as never), host, turns };
     const admit = () => ({ maxBytes: Number.POSITIVE_INFINITY, maxElements: Number.POSITIVE_INFINITY });
     const client = { cluster, session, admit, waits: new Set() } as unknown as RemoteClient;

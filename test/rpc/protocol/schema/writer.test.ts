@@ -3,9 +3,9 @@ import * as assert from 'uvu/assert';
 import { MAX_TCP_RESPONSE_BYTES } from '../../../../src/engine/common/limits.ts';
 import { stringCodec } from '../../../../src/rpc/protocol/schema/fields.ts';
 import {
+  MAX_STRING_BYTES,
   MalformedMessageError,
   Reader,
-  STRING_BYTES_MAX,
 } from '../../../../src/rpc/protocol/schema/reader.ts';
 import { ResponseWriter, Writer } from '../../../../src/rpc/protocol/schema/writer.ts';
 
@@ -78,13 +78,13 @@ test('a string has at most the bytes that older versions can count', () => {
   for (const isFlexible of [false, true]) {
     const codec = stringCodec(isFlexible, false);
     const writer = new Writer();
-    codec.write(writer, 'é'.repeat(STRING_BYTES_MAX >> 1));
-    assert.is(codec.read(new Reader(writer.written))?.length, STRING_BYTES_MAX >> 1);
-    assert.throws(() => codec.write(new Writer(), 'é'.repeat((STRING_BYTES_MAX >> 1) + 1)), /32767/);
+    codec.write(writer, 'é'.repeat(MAX_STRING_BYTES >> 1));
+    assert.is(codec.read(new Reader(writer.written))?.length, MAX_STRING_BYTES >> 1);
+    assert.throws(() => codec.write(new Writer(), 'é'.repeat((MAX_STRING_BYTES >> 1) + 1)), /32767/);
   }
   const tooLong = new Writer();
-  tooLong.varint(STRING_BYTES_MAX + 2);
-  tooLong.raw(Buffer.alloc(STRING_BYTES_MAX + 1, 'a'));
+  tooLong.varint(MAX_STRING_BYTES + 2);
+  tooLong.raw(Buffer.alloc(MAX_STRING_BYTES + 1, 'a'));
   assert.throws(() => stringCodec(true, false).read(new Reader(tooLong.written)), isMalformed);
 });
 
