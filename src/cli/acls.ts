@@ -13,7 +13,7 @@ import { CommandError, examples, type Terminal } from './command-line.ts';
 import { Output } from './output.ts';
 import { BOOTSTRAP, JSON_LINES, type RemoteOptions, withCluster } from './remote.ts';
 import { table } from './table.ts';
-import { adviceOnUser } from './users.ts';
+import { unknownUserWarning } from './users.ts';
 
 interface ResourceOptions extends RemoteOptions {
   readonly topic?: string;
@@ -27,47 +27,43 @@ interface ResourceOptions extends RemoteOptions {
 
 export function aclsCommand(terminal: Terminal): Command {
   return new Command('acls')
-    .description('show and change who may do what in a running cluster')
+    .description('list, add and remove ACLs')
     .addCommand(listCommand(terminal), { isDefault: true })
     .addCommand(
-      changeCommand('add', 'let a user do something, or forbid it', async ({ admin }, acls) => {
+      changeCommand('add', 'allow or deny operations for a user', async ({ admin }, acls) => {
         await admin.createAcls(acls);
-        const advice = await adviceOn(admin, acls[0].principal);
-        if (advice !== undefined) terminal.err(`${advice}\n`);
+        const warning = await aclWarning(admin, acls[0].principal);
+        if (warning !== undefined) terminal.err(`${warning}\n`);
       }),
     )
     .addCommand(
-      changeCommand(
-        'remove',
-        'remove access rules, which are named as for `add`',
-        async ({ admin }, acls) => {
-          const removed = await Promise.all(acls.map((acl) => admin.deleteAcls(acl)));
-          const missing = acls.find((_, n) => removed[n].length === 0);
-          if (missing === undefined) return;
-          const { permission, principal, operation, resourceType, resourceName } = missing;
-          throw new CommandError(
-            `No rule says "${permission} ${principal} ${operation}" for ${resourceType} '${resourceName}'. \`tidemark acls\` lists all rules.`,
-          );
-        },
-      ),
+      changeCommand('remove', 'remove ACLs; takes the same arguments as `add`', async ({ admin }, acls) => {
+        const removed = await Promise.all(acls.map((acl) => admin.deleteAcls(acl)));
+        const missing = acls.find((_, n) => removed[n].length === 0);
+        if (missing === undefined) return;
+        const { permission, principal, operation, resourceType, resourceName } = missing;
+        throw new CommandError(
+          `There is no ACL "${permission} ${principal} ${operation}" for ${resourceType} '${resourceName}'. \`tidemark acls\` lists all ACLs.`,
+        );
+      }),
     );
 }
 
-/** Returns advice about a new rule for this principal, if it looks strange but is no error. */
-async function adviceOn(admin: Client['admin'], principal: string): Promise<string | undefined> {
+/** Returns a warning if a new ACL for this principal is valid but probably a mistake. */
+async function aclWarning(admin: Client['admin'], principal: string): Promise<string | undefined> {
   const name = principal.slice(principal.indexOf(':') + 1);
   try {
-    return await adviceOnUser(admin, name);
+    return await unknownUserWarning(admin, name);
   } catch (error) {
-    // Adding the rule needed this right, so the rule itself has taken it away.
+    // Adding the ACL needed this permission, so the ACL itself has revoked it.
     if (!(error instanceof TidemarkError) || error.code !== 'CLUSTER_AUTHORIZATION_FAILED') return undefined;
-    return 'This rule has taken your own rights on the cluster. To get them back, start it with --config super.users=User:NAME.';
+    return 'This ACL has revoked your own permissions on the cluster. To regain them, restart it with --config super.users=User:NAME.';
   }
 }
 
 function listCommand(terminal: Terminal): Command {
   return new Command('list')
-    .description('show all access rules, or those of some users (default)')
+    .description('list all ACLs, or those of the given users (default)')
     .argument('[user...]')
     .addOption(BOOTSTRAP)
     .option(...JSON_LINES)
@@ -77,7 +73,7 @@ function listCommand(terminal: Terminal): Command {
       const acls = all.filter(({ principal }) => users.length === 0 || principals.includes(principal));
       const output = new Output(terminal, options.json === true);
       if (options.json) for (const acl of acls) output.line('', acl);
-      output.text(acls.length === 0 ? ['There are no access rules.'] : table([HEADERS, ...acls.map(rowOf)]));
+      output.text(acls.length === 0 ? ['There are no ACLs.'] : table([HEADERS, ...acls.map(rowOf)]));
       output.flush();
     });
 }
@@ -103,15 +99,15 @@ function changeCommand(
         `tidemark acls ${name} '*' read --topic public- --prefix`,
       ),
     )
-    .argument('<user>', "a user, or '*' for everyone")
-    .argument('<operations>', 'read, write, or others with commas between them', operationsIn)
+    .argument('<user>', "a user, or '*' for all users")
+    .argument('<operations>', 'comma-separated operations, such as read,write', parseOperations)
     .option('--topic <name>', "a topic, or '*' for all")
     .option('--group <name>', 'a consumer group')
-    .option('--transactional-id <id>', 'the id of a transactional producer')
+    .option('--transactional-id <id>', 'a transactional id')
     .option('--cluster', 'the cluster itself')
-    .option('--prefix', 'the names are beginnings of names')
+    .option('--prefix', 'match the names as prefixes')
     .addOption(new Option('--host <address>', 'only for clients with this IP address').default('*', 'any'))
-    .option('--deny', 'the rule forbids this, whatever others allow')
+    .option('--deny', 'deny the operations, even if other ACLs allow them')
     .addOption(BOOTSTRAP)
     .action(async (user: string, operations: Operation[], options: ResourceOptions) => {
       const acls = resourcesIn(options).flatMap(([resourceType, resourceName]) =>
@@ -135,22 +131,21 @@ function resourcesIn({ topic, group, transactionalId, cluster }: ResourceOptions
   const named = { topic, group, transactionalId, cluster: cluster && CLUSTER_RESOURCE };
   const resources = Object.entries(named).filter(([, name]) => name !== undefined);
   if (resources.length > 0) return resources as [ResourceType, string][];
-  throw new CommandError('Say what the rule is about: --topic, --group, --transactional-id or --cluster.');
+  throw new CommandError('Specify a resource: --topic, --group, --transactional-id or --cluster.');
 }
 
-/** Reads operations. Kafka's tools write them with capital letters, and some with hyphens. */
-function operationsIn(text: string): Operation[] {
+/** Parses a list of operations. Also accepts the spelling of Kafka's tools, with capitals and hyphens. */
+function parseOperations(text: string): Operation[] {
   const known = Object.keys(allOperations) as Operation[];
   return text.split(',').map((part) => {
     const plain = part.trim().replaceAll(/[-_]/g, '').toLowerCase();
     const operation = known.find((each) => each.toLowerCase() === plain);
     if (operation !== undefined) return operation;
-    const advice = didYouMean(part, known);
-    throw new InvalidArgumentError(`There is no operation '${part}'.${advice} Known: ${known.join(', ')}.`);
+    const hint = didYouMean(part, known);
+    throw new InvalidArgumentError(`There is no operation '${part}'.${hint} Known: ${known.join(', ')}.`);
   });
 }
 
-/** Accepts 'alice' for 'User:alice'. */
 function principalOf(user: string): string {
   return user.startsWith('User:') ? user : `User:${user}`;
 }

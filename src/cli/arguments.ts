@@ -1,4 +1,4 @@
-// Reads the values of command-line options.
+// Parsers for the values of command-line options.
 import { InvalidArgumentError } from 'commander';
 import { parseAddress } from '../engine/common/address.ts';
 
@@ -9,27 +9,26 @@ export function wholeNumber(text: string): number {
   return number;
 }
 
-/** Reads whole numbers with commas between them. */
 export function wholeNumbers(text: string): number[] {
   return text.split(',').map(wholeNumber);
 }
 
-/** Collects the values of an option that can be repeated. */
-export function repeated(text: string, before: readonly string[] = []): string[] {
-  return [...before, text];
+/** Collects the values of a repeatable option. */
+export function repeated(text: string, previous: readonly string[] = []): string[] {
+  return [...previous, text];
 }
 
-/** Reads `key=value` pairs, such as properties with Kafka's names. */
+/** Collects the `name=value` pairs of a repeatable option. */
 export function property(
   text: string,
-  before: Readonly<Record<string, string>> = {},
+  previous: Readonly<Record<string, string>> = {},
 ): Record<string, string> {
   const at = text.indexOf('=');
   if (at < 1) throw new InvalidArgumentError('It must be a name and a value, such as num.partitions=4.');
-  return { ...before, [text.slice(0, at).trim()]: text.slice(at + 1).trim() };
+  return { ...previous, [text.slice(0, at).trim()]: text.slice(at + 1).trim() };
 }
 
-/** Reads a port, or an address with a port. */
+/** Parses `port` or `host:port`. */
 export function listenAddress(text: string): { readonly host?: string; readonly port: number } {
   const [, address, port] = /^(?:(.+):)?(\d{1,5})$/.exec(text) ?? [];
   const host = parseAddress(address)?.host;
@@ -40,58 +39,59 @@ export function listenAddress(text: string): { readonly host?: string; readonly 
   );
 }
 
-/** The place in a topic where a command begins. */
+/** Where a command starts reading a topic. */
 export type Position = 'earliest' | 'latest' | Date;
 
 /**
- * Every date begins with a year and a month. JavaScript would take numbers that users mean as offsets for
- * months.
+ * A date must start with year and month, because `new Date()` would also accept a number meant as an offset.
  */
 const DATE = /^\d{4}-\d\d/;
-const SPAN = /^(\d+)(min|h|d)$/;
-const SPAN_MS = { min: 60_000, h: 3_600_000, d: 86_400_000 };
-/** Describes the positions in the help of options. */
-export const POSITIONS = 'earliest, latest, a time such as 2026-01-31T12:00Z, or how long ago: 30min, 2h, 7d';
+const AGE = /^(\d+)(min|h|d)$/;
+const UNIT_MS = { min: 60_000, h: 3_600_000, d: 86_400_000 };
+export const POSITIONS_HELP =
+  'earliest, latest, a time such as 2026-01-31T12:00Z, or an age such as 30min, 2h or 7d';
 
-/** Reads the place in a partition where a command begins. */
 export function positionOrOffset(text: string): Position | number {
   return /^\d+$/.test(text) ? wholeNumber(text) : position(text);
 }
 
 function position(text: string): Position {
   if (text === 'earliest' || text === 'latest') return text;
-  const [, count, unit] = SPAN.exec(text) ?? [];
+  const [, count, unit] = AGE.exec(text) ?? [];
   const date =
     count === undefined
       ? new Date(DATE.test(text) ? text : Number.NaN)
-      : new Date(Date.now() - Number(count) * SPAN_MS[unit as keyof typeof SPAN_MS]);
+      : new Date(Date.now() - Number(count) * UNIT_MS[unit as keyof typeof UNIT_MS]);
   if (!Number.isNaN(date.getTime())) return date;
-  throw new InvalidArgumentError(`It must be ${POSITIONS}.`);
+  throw new InvalidArgumentError(`It must be ${POSITIONS_HELP}.`);
 }
 
 export interface TopicArgument {
   readonly name: string;
-  /** Undefined: the cluster's default applies. */
+  /** Undefined for the cluster's default. */
   readonly partitions: number | undefined;
 }
 
-/** Reads `name` or `name:partitions`. */
-export function topic(text: string, before: readonly TopicArgument[] = []): TopicArgument[] {
+/** Parses `name` or `name:partitions`. */
+export function topic(text: string, previous: readonly TopicArgument[] = []): TopicArgument[] {
   const [, name, partitions] = /^([^:]+)(?::(\d+))?$/.exec(text) ?? [];
   if (name === undefined)
     throw new InvalidArgumentError(
       'It must be a name, or a name and a whole number of partitions: orders:3.',
     );
-  return [...before, { name, partitions: partitions === undefined ? undefined : wholeNumber(partitions) }];
+  return [...previous, { name, partitions: partitions === undefined ? undefined : wholeNumber(partitions) }];
 }
 
 /** `topic` for all its partitions, or `topic:0,2` for some. */
-export interface TopicPart {
+export interface TopicSelection {
   readonly topic: string;
   readonly partitions: readonly number[] | undefined;
 }
 
-export function topicPart(text: string, before: readonly TopicPart[] = []): TopicPart[] {
+export function topicSelection(text: string, previous: readonly TopicSelection[] = []): TopicSelection[] {
   const [topic, partitions] = text.split(':');
-  return [...before, { topic, partitions: partitions === undefined ? undefined : wholeNumbers(partitions) }];
+  return [
+    ...previous,
+    { topic, partitions: partitions === undefined ? undefined : wholeNumbers(partitions) },
+  ];
 }

@@ -2,14 +2,12 @@ import { Command } from 'commander';
 import type { TopicConfigDescription } from '../engine/shared/admin-requests.ts';
 import type { ExitCode, Terminal } from './command-line.ts';
 import { Output } from './output.ts';
-import { BOOTSTRAP, eachOf, JSON_LINES, type RemoteOptions, withCluster, withTopic } from './remote.ts';
+import { BOOTSTRAP, forEachName, JSON_LINES, type RemoteOptions, withCluster, withTopic } from './remote.ts';
 import { table } from './table.ts';
 
 export function configsCommand(terminal: Terminal, done: (code: ExitCode) => void): Command {
   return new Command('configs')
-    .description(
-      'show what was set for the topics of a running cluster, or all properties of those that are named',
-    )
+    .description('show the overridden properties of all topics, or all properties of the given ones')
     .argument('[topic...]')
     .addOption(BOOTSTRAP)
     .option(...JSON_LINES)
@@ -20,7 +18,7 @@ export function configsCommand(terminal: Terminal, done: (code: ExitCode) => voi
         const rowsFor = async (topic: string) =>
           rowsOf(topic, await withTopic(cluster, topic, admin.describeTopicConfig(topic)));
         const topics = isListed ? await admin.listTopics() : names;
-        return (await eachOf(topics, rowsFor, { terminal, done }, isListed)).flat();
+        return (await forEachName(topics, rowsFor, { terminal, done }, isListed)).flat();
       });
       const shown = names.length > 0 ? rows : rows.filter(({ source }) => source === 'topic');
       const output = new Output(terminal, options.json === true);

@@ -1,22 +1,22 @@
 import { Command, Option } from 'commander';
 import type { Isolation, ReadRecord } from '../engine/common/types.ts';
 import type { Consumer } from '../groups/client/consumer.ts';
-import { POSITIONS, type Position, positionOrOffset, wholeNumber } from './arguments.ts';
+import { POSITIONS_HELP, type Position, positionOrOffset, wholeNumber } from './arguments.ts';
 import { CommandError, examples, type Terminal } from './command-line.ts';
 import { Output } from './output.ts';
 import { encodeRecord } from './records.ts';
 import { BOOTSTRAP, JSON_LINES, type RemoteCluster, type RemoteOptions, withCluster } from './remote.ts';
 import { StopSignals } from './stop-signals.ts';
 
-/** How often the command prints arrived records, and checks for the end of the topic. */
-const LOOK_MS = 20;
-/** How long a read of one partition waits for new records. */
-const FOLLOW_MS = 500;
-/** An offset behind all records. */
-const AFTER_ALL = Number.MAX_SAFE_INTEGER;
+/** How often the command flushes its output and checks for the end of the topic. */
+const POLL_INTERVAL_MS = 20;
+/** How long a read of one partition waits for new records with --follow. */
+const FOLLOW_WAIT_MS = 500;
+/** A timestamp later than that of any record. */
+const MAX_TIMESTAMP = Number.MAX_SAFE_INTEGER;
 
 interface ConsumeOptions extends RemoteOptions {
-  /** An offset is allowed only with a partition. */
+  /** An offset requires `partition`. */
   readonly from: Position | number;
   readonly partition?: number;
   readonly count?: number;
@@ -40,20 +40,20 @@ export function consumeCommand(terminal: Terminal): Command {
     .addOption(BOOTSTRAP)
     .option(
       '--from <position>',
-      `where to begin: ${POSITIONS}; or with --partition an offset`,
+      `where to start: ${POSITIONS_HELP}; with --partition, also an offset`,
       positionOrOffset,
       'earliest',
     )
-    .option('--partition <number>', 'only the records of this partition', wholeNumber)
-    .option('--count <records>', 'end after this many records (default: all)', wholeNumber)
-    .option('--follow', 'wait for new records instead of ending with the last one')
-    .option('--group <name>', 'read on where this consumer group is, and commit how far it comes')
+    .option('--partition <number>', 'read only this partition', wholeNumber)
+    .option('--count <records>', 'exit after this many records (default: all)', wholeNumber)
+    .option('--follow', 'wait for new records instead of exiting at the end')
+    .option('--group <name>', 'resume from the offsets of this consumer group, and commit them')
     .addOption(
-      new Option('--isolation <level>', 'which records of transactions to print: only committed ones, or all')
+      new Option('--isolation <level>', 'whether to print records of open and aborted transactions')
         .choices(['read_committed', 'read_uncommitted'])
         .default('read_committed'),
     )
-    .option('--key-separator <text>', 'print the key, this text, and the value (default: only the value)')
+    .option('--key-separator <text>', 'print the key and this separator before each value')
     .option(...JSON_LINES)
     .action((topic: string, options: ConsumeOptions) => consume(topic, options, terminal));
 }
@@ -62,11 +62,11 @@ async function consume(topic: string, options: ConsumeOptions, terminal: Termina
   const { from, follow, group, isolation, partition } = options;
   if (partition !== undefined) return consumePartition(topic, partition, options, terminal);
   if (typeof from === 'number')
-    throw new CommandError('Each partition has offsets of its own: say which one, such as --partition 0.');
+    throw new CommandError('An offset in --from requires a partition, such as --partition 0.');
   const signals = new StopSignals();
   const output = new Output(terminal, options.json === true);
   await withCluster(options, async (cluster) => {
-    const ends = follow ? undefined : await endsOf(topic, cluster, isolation);
+    const ends = follow ? undefined : await endOffsets(topic, cluster, isolation);
     const consumer = cluster.client.consumer({
       topics: topic,
       from,
@@ -76,24 +76,24 @@ async function consume(topic: string, options: ConsumeOptions, terminal: Termina
     consumer.on('warning', ({ message }) => terminal.err(`tidemark: ${message}\n`));
     void signals.requested.then(() => consumer.close());
     let failure: unknown;
-    const looking = setInterval(() => {
+    const pollTimer = setInterval(() => {
       try {
         output.flush();
       } catch (error) {
         failure ??= error;
       }
       if (failure !== undefined || (ends !== undefined && isAtEnd(consumer, ends))) void consumer.close();
-    }, LOOK_MS);
+    }, POLL_INTERVAL_MS);
     try {
       await print(consumer, () => void consumer.close(), output, options);
     } finally {
-      clearInterval(looking);
+      clearInterval(pollTimer);
       await consumer.close();
     }
     if (failure !== undefined) throw failure;
     output.flush();
   });
-  signals.ignore();
+  signals.dispose();
 }
 
 async function consumePartition(
@@ -104,42 +104,44 @@ async function consumePartition(
 ): Promise<void> {
   const { from, follow, group, isolation } = options;
   if (group !== undefined)
-    throw new CommandError('A group divides the partitions itself: leave out --partition or --group.');
+    throw new CommandError(
+      '--partition cannot be used with --group, because a group assigns partitions itself.',
+    );
   const signals = new StopSignals();
   const output = new Output(terminal, options.json === true);
   await withCluster(options, async (cluster) => {
-    const end = follow ? undefined : (await endsOf(topic, cluster, isolation)).get(partition);
-    let isOver = false;
+    const end = follow ? undefined : (await endOffsets(topic, cluster, isolation)).get(partition);
+    let isDone = false;
     async function* records(): AsyncGenerator<ReadRecord> {
-      let place = placeOf(from);
-      while (!isOver && !signals.isRequested) {
-        const waitMs = follow ? FOLLOW_MS : 0;
-        const read = await cluster.client.read(topic, { partition, ...place, isolation, waitMs });
+      let position = startPosition(from);
+      while (!isDone && !signals.isRequested) {
+        const waitMs = follow ? FOLLOW_WAIT_MS : 0;
+        const read = await cluster.client.read(topic, { partition, ...position, isolation, waitMs });
         yield* read.records;
         output.flush();
         if (end !== undefined && read.nextOffset >= end) return;
-        place = { offset: read.nextOffset };
+        position = { offset: read.nextOffset };
       }
     }
-    const enough = (): void => {
-      isOver = true;
+    const onLimit = (): void => {
+      isDone = true;
     };
-    await print(records(), enough, output, options);
+    await print(records(), onLimit, output, options);
     output.flush();
   });
-  signals.ignore();
+  signals.dispose();
 }
 
-function placeOf(from: Position | number): { offset: number } | { timestamp: number } {
+function startPosition(from: Position | number): { offset: number } | { timestamp: number } {
   if (typeof from === 'number') return { offset: from };
   if (from === 'earliest') return { timestamp: 0 };
-  return { timestamp: from === 'latest' ? AFTER_ALL : from.getTime() };
+  return { timestamp: from === 'latest' ? MAX_TIMESTAMP : from.getTime() };
 }
 
-/** Prints records until there are enough, or there are no more. */
+/** Prints the records, and calls `onLimit` when --count is reached. */
 async function print(
   records: AsyncIterable<ReadRecord>,
-  enough: () => void,
+  onLimit: () => void,
   output: Output,
   { count, keySeparator, json }: ConsumeOptions,
 ): Promise<void> {
@@ -150,8 +152,8 @@ async function print(
     if (printed === count) break;
     if (json) output.line('', encodeRecord(record));
     else output.line(textOf(record, keySeparator), {});
-    // The loop has to go on, because only that marks the last record as done.
-    if (++printed === count) enough();
+    // The loop must continue, because only the next iteration marks this record as processed.
+    if (++printed === count) onLimit();
   }
 }
 
@@ -160,21 +162,21 @@ function textOf({ key, value }: ReadRecord, keySeparator: string | undefined): s
   return keySeparator === undefined ? text : `${key?.toString() ?? ''}${keySeparator}${text}`;
 }
 
-/** Maps a partition to the offset after the last record that can be printed now. */
-async function endsOf(
+/** Returns the current end offset of each partition at this isolation level. */
+async function endOffsets(
   topic: string,
   { client, describe }: RemoteCluster,
   isolation: Isolation,
 ): Promise<Map<number, number>> {
   const [{ partitions }] = (await describe([topic])).topics;
   const ends = partitions.map(async ({ partition }): Promise<[number, number]> => {
-    const read = await client.read(topic, { partition, timestamp: AFTER_ALL, isolation });
+    const read = await client.read(topic, { partition, timestamp: MAX_TIMESTAMP, isolation });
     return [partition, read.nextOffset];
   });
   return new Map(await Promise.all(ends));
 }
 
-/** Whether the consumer has reached these ends. Members of the same group may read the other partitions. */
+/** Checks only the consumer's own partitions: other members of the group may have the rest. */
 function isAtEnd({ lag }: Consumer, ends: ReadonlyMap<number, number>): boolean {
   return lag.length > 0 && lag.every(({ partition, offset }) => offset >= (ends.get(partition) ?? 0));
 }

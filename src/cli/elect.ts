@@ -12,11 +12,11 @@ interface ElectOptions extends ChangeOptions {
 
 export function electCommand(terminal: Terminal, done: (code: ExitCode) => void): Command {
   return new Command('elect')
-    .description('let the preferred replicas of a running cluster lead again: the first of each partition')
+    .description('elect the preferred (first) replica of each partition as its leader')
     .argument('[topic...]', 'only the partitions of these topics')
     .option(
       '--unclean',
-      'instead, give partitions without a leader the replica with the longest log. Records that it lacks are lost',
+      'instead, elect the replica with the longest log for leaderless partitions; records that it lacks are lost',
     )
     .option(...DRY_RUN)
     .addOption(BOOTSTRAP)
@@ -27,7 +27,7 @@ export function electCommand(terminal: Terminal, done: (code: ExitCode) => void)
       const results = await withCluster(options, async ({ client, describe }) => {
         const described = await describe(topics);
         return options.dryRun
-          ? described.topics.flatMap((topic) => expected(topic, type))
+          ? described.topics.flatMap((topic) => predictElection(topic, type))
           : client.admin.electLeaders({ type, ...(topics !== undefined && { topics }) });
       });
       const output = new Output(terminal, options.json === true);
@@ -48,8 +48,10 @@ export function electCommand(terminal: Terminal, done: (code: ExitCode) => void)
     });
 }
 
-/** Predicts the result of an election, as far as it is known before. */
-function expected(
+/**
+ * Predicts the results of an election for --dry-run. The leader of an unclean one is not known in advance.
+ */
+function predictElection(
   { name: topic, partitions }: DescribedTopic,
   type: 'preferred' | 'unclean',
 ): ElectionResult[] {

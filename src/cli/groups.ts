@@ -8,17 +8,23 @@ import type {
   OffsetReset,
   ResetOffsetsOptions,
 } from '../groups/client/types.ts';
-import { POSITIONS, positionOrOffset, repeated, type TopicPart, topicPart } from './arguments.ts';
+import {
+  POSITIONS_HELP,
+  positionOrOffset,
+  repeated,
+  type TopicSelection,
+  topicSelection,
+} from './arguments.ts';
 import { CommandError, ExitCode, examples, type Terminal } from './command-line.ts';
 import { Output } from './output.ts';
 import {
   BOOTSTRAP,
   type ChangeOptions,
+  type CommandContext,
   DRY_RUN,
-  eachOf,
+  forEachName,
   JSON_LINES,
   type RemoteOptions,
-  type Surroundings,
   withCluster,
 } from './remote.ts';
 import { table } from './table.ts';
@@ -26,7 +32,7 @@ import { table } from './table.ts';
 interface ResetOptions extends ChangeOptions {
   readonly to?: ResetOffsetsOptions['to'];
   readonly shiftBy?: number;
-  readonly topic?: readonly TopicPart[];
+  readonly topic?: readonly TopicSelection[];
 }
 
 interface DeleteOptions extends RemoteOptions {
@@ -35,15 +41,15 @@ interface DeleteOptions extends RemoteOptions {
 
 export function groupsCommand(terminal: Terminal, done: (code: ExitCode) => void): Command {
   return new Command('groups')
-    .description('show the groups of a running cluster and how far they are behind; reset and delete them')
+    .description('list consumer groups and their lag, reset offsets, delete groups')
     .addCommand(listCommand({ terminal, done }), { isDefault: true })
     .addCommand(resetCommand(terminal))
     .addCommand(deleteCommand({ terminal, done }));
 }
 
-function listCommand(surroundings: Surroundings): Command {
+function listCommand(context: CommandContext): Command {
   return new Command('list')
-    .description('show all groups, or the partitions of the named ones (default)')
+    .description('list all groups, or the partitions of the given ones (default)')
     .argument('[group...]')
     .addOption(BOOTSTRAP)
     .option(...JSON_LINES)
@@ -51,17 +57,17 @@ function listCommand(surroundings: Surroundings): Command {
       const groups = await withCluster(options, async ({ client: { admin } }) => {
         const isListed = names.length === 0;
         const all = isListed ? (await admin.listGroups()).map(({ group }) => group) : names;
-        return eachOf(all, (name) => admin.describeGroup(name), surroundings, isListed);
+        return forEachName(all, (name) => admin.describeGroup(name), context, isListed);
       });
-      const output = new Output(surroundings.terminal, options.json === true);
+      const output = new Output(context.terminal, options.json === true);
       if (options.json) for (const group of groups) output.line('', group);
       output.text(names.length > 0 ? partitionsText(groups) : groupsText(groups));
       output.flush();
       for (const { group, hiddenTopics = [] } of groups) {
         for (const topic of hiddenTopics) {
-          const what = `Group '${group}' reads '${topic}' too, which is left out here.`;
-          surroundings.terminal.err(`tidemark: ${what} ${lacksRight('describe', topic)}\n`);
-          surroundings.done(ExitCode.FAILED);
+          const message = `Group '${group}' also consumes '${topic}', which is not shown.`;
+          context.terminal.err(`tidemark: ${message} ${lacksRight('describe', topic)}\n`);
+          context.done(ExitCode.FAILED);
         }
       }
     });
@@ -69,7 +75,7 @@ function listCommand(surroundings: Surroundings): Command {
 
 function resetCommand(terminal: Terminal): Command {
   return new Command('reset')
-    .description('change where a group without members reads on')
+    .description('reset the offsets of a group without members')
     .addHelpText(
       ...examples(
         'tidemark groups reset billing --to 2h --dry-run',
@@ -77,12 +83,12 @@ function resetCommand(terminal: Terminal): Command {
       ),
     )
     .argument('<group>')
-    .option('--to <position>', `${POSITIONS}; or an offset`, positionOrOffset)
-    .option('--shift-by <records>', 'this many records further on, or back: -100', shift)
+    .option('--to <position>', `${POSITIONS_HELP}; or an offset`, positionOrOffset)
+    .option('--shift-by <records>', 'move by this many records; negative values rewind', parseShift)
     .option(
       '--topic <name>',
-      'only this topic, or only some partitions of it: orders:0,2; and others by repeating the option (default: all that the group has read)',
-      topicPart,
+      'only this topic, or some partitions: orders:0,2; repeatable (default: all with committed offsets)',
+      topicSelection,
     )
     .option(...DRY_RUN)
     .addOption(BOOTSTRAP)
@@ -90,7 +96,7 @@ function resetCommand(terminal: Terminal): Command {
     .action(async (group: string, options: ResetOptions) => {
       const { to, shiftBy, dryRun = false } = options;
       if ((to === undefined) === (shiftBy === undefined))
-        throw new CommandError('Say where the group reads on: with --to, or with --shift-by.');
+        throw new CommandError('Specify either --to or --shift-by.');
       const target = to ?? { shiftBy: shiftBy as number };
       const changes = await withCluster(options, async ({ client: { admin } }) => {
         const groups = await admin.listGroups();
@@ -98,11 +104,11 @@ function resetCommand(terminal: Terminal): Command {
         const resets = await admin.resetOffsets(group, reset).catch((error) => {
           if (!(error instanceof TidemarkError) || error.code !== 'GROUP_ID_NOT_FOUND') throw error;
           throw new CommandError(
-            `Group '${group}' has no committed offsets.${adviceOn(group, groups)} To give it its first ones, name its topics with --topic.`,
+            `Group '${group}' has no committed offsets.${suggestGroup(group, groups)} To set its initial offsets, specify its topics with --topic.`,
           );
         });
-        const remark = remarkOn(group, groups);
-        if (remark !== undefined) terminal.err(`${remark}\n`);
+        const warning = resetWarning(group, groups);
+        if (warning !== undefined) terminal.err(`${warning}\n`);
         return resets;
       });
       showResets(changes, new Output(terminal, options.json === true), options.json === true);
@@ -110,7 +116,7 @@ function resetCommand(terminal: Terminal): Command {
 }
 
 function selectionOf(
-  parts: readonly TopicPart[] | undefined,
+  parts: readonly TopicSelection[] | undefined,
 ): Pick<ResetOffsetsOptions, 'topics' | 'partitions'> | undefined {
   if (parts === undefined) return undefined;
   const partitions = parts.flatMap(({ topic, partitions = [] }) =>
@@ -122,19 +128,16 @@ function selectionOf(
   };
 }
 
-/**
- * Returns a remark about resetting this group, if that looks strange but is no error. `groups` has the groups
- * from before.
- */
-function remarkOn(name: string, groups: readonly GroupListing[]): string | undefined {
+/** Returns a warning if resetting this group is probably a mistake. `groups` was listed before the reset. */
+function resetWarning(name: string, groups: readonly GroupListing[]): string | undefined {
   const found = groups.find(({ group }) => group === name);
   if (found === undefined)
-    return `There was no group '${name}' before: these are its first offsets.${adviceOn(name, groups)}`;
+    return `Group '${name}' did not exist, so these are its initial offsets.${suggestGroup(name, groups)}`;
   if (found.state === 'empty') return undefined;
-  return `The group '${name}' has members now. Close its consumers before you reset its offsets.`;
+  return `Group '${name}' has active members. Close its consumers before you reset its offsets.`;
 }
 
-function adviceOn(name: string, groups: readonly GroupListing[]): string {
+function suggestGroup(name: string, groups: readonly GroupListing[]): string {
   const known = groups.map(({ group }) => group);
   return known.includes(name) ? '' : didYouMean(name, known);
 }
@@ -161,28 +164,28 @@ function showResets(changes: readonly OffsetReset[], output: Output, isJson: boo
   output.flush();
 }
 
-function deleteCommand(surroundings: Surroundings): Command {
+function deleteCommand(context: CommandContext): Command {
   return new Command('delete')
     .description('delete groups without members, and their offsets')
     .argument('<group...>')
     .option(
       '--topic <name>',
-      'delete only the offsets for this topic, which no member reads; and others by repeating the option',
+      'delete only the offsets of this topic, which no member may be consuming; repeatable',
       repeated,
     )
     .addOption(BOOTSTRAP)
     .action(async (names: string[], { topic, ...options }: DeleteOptions) => {
       await withCluster(options, ({ client: { admin } }) =>
-        eachOf(
+        forEachName(
           names,
           (name) => (topic === undefined ? admin.deleteGroup(name) : admin.deleteOffsets(name, topic)),
-          surroundings,
+          context,
         ),
       );
     });
 }
 
-function shift(text: string): number {
+function parseShift(text: string): number {
   const records = Number(text);
   if (/^[-+]?\d+$/.test(text) && Number.isSafeInteger(records)) return records;
   throw new InvalidArgumentError('It must be a number of records, such as 100 or -100.');
@@ -219,10 +222,10 @@ function partitionsText(groups: readonly GroupDescription[]): string[] {
 function partitionRows(groups: readonly GroupDescription[]): (string | number)[][] {
   const rows = groups.flatMap(({ group, members, partitions }) =>
     partitions.map(({ topic, partition, offset, lag }) => {
-      const reader = members.find((member) =>
+      const owner = members.find((member) =>
         member.partitions.some((each) => each.topic === topic && each.partition === partition),
       );
-      return [group, topic, partition, offsetText(offset), lagText(lag), reader?.memberId ?? ''];
+      return [group, topic, partition, offsetText(offset), lagText(lag), owner?.memberId ?? ''];
     }),
   );
   return [['group', 'topic', 'partition', 'committed', 'lag', 'member'], ...rows];

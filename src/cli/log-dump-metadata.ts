@@ -1,4 +1,4 @@
-// Prints the files of a metadata voter: the entries of its log, snapshots, and the small files beside them.
+// Dumps the files of a metadata voter: log entries, snapshots, `quorum-state` and `voter-id`.
 import { isUtf8 } from 'node:buffer';
 import { crc32c } from '../../native-free/crc32c/index.ts';
 import { isProposal } from '../engine/core/raft/index.ts';
@@ -16,8 +16,7 @@ import { readRecords } from '../engine/log/batch/record-batch-reader.ts';
 import { decodeChecked } from '../engine/log/quorum-store.ts';
 import type { Output } from './output.ts';
 
-/** A record or another value, as text and for JSON. */
-interface Shown {
+interface Line {
   readonly text: string;
   readonly value: unknown;
 }
@@ -27,7 +26,7 @@ interface KeyedValue {
   readonly value: Uint8Array;
 }
 
-/** The key of an entry: its kind and its term. */
+/** The record key of an entry: its kind and its term. */
 const KEY = /^(data|urgent|noop|config) (\d+)$/;
 
 const SECRETS: ReadonlySet<string> = new Set(['salt', 'storedKey', 'serverKey']);
@@ -38,63 +37,63 @@ export function isSnapshotFile(name: string): boolean {
   return SNAPSHOT_NAME.test(name);
 }
 
-/** Whether the file has one line of text, and one with its checksum. */
-export function isCheckedFile(name: string): boolean {
+/** Whether the file consists of one line of text and one with its checksum. */
+export function isChecksummedFile(name: string): boolean {
   return name === 'quorum-state' || name === 'voter-id';
 }
 
 /**
- * Prints the entry in a sound batch: kind and term, and a line for each metadata record. Returns false if it
- * is not an entry of Tidemark's: Kafka's metadata log has the same name.
+ * Prints the entry in a valid batch: its kind and term, and a line for each metadata record. Returns false if
+ * it is not a Tidemark entry, since Kafka's metadata log has the same directory name.
  */
 export function dumpEntry(bytes: Uint8Array, at: number, withRecords: boolean, output: Output): boolean {
   const [found, ...others] = valuesIn(bytes, at) ?? [];
   const [, kind, term] = KEY.exec(found?.key ?? '') ?? [];
   if (kind === undefined || others.length > 0) return false;
-  const shown = linesOf(found.value);
+  const lines = linesOf(found.value);
   const index = readBaseOffset(bytes, at);
-  const count = isProposal(kind) ? `  records ${shown.length}` : '';
+  const count = isProposal(kind) ? `  records ${lines.length}` : '';
   output.line(`  entry ${index}  ${kind}  term ${term}${count}`, {
     index,
     kind,
     term: Number(term),
-    ...(withRecords && { content: shown.map(({ value }) => value) }),
+    ...(withRecords && { content: lines.map(({ value }) => value) }),
   });
-  if (withRecords) output.text(shown.map(({ text }) => `    ${text}`));
+  if (withRecords) output.text(lines.map(({ text }) => `    ${text}`));
   return true;
 }
 
-/** Prints a snapshot. Returns false if the file is damaged. */
+/** Returns false if the file is corrupt. */
 export function dumpSnapshot(name: string, bytes: Uint8Array, output: Output): boolean {
-  const isSound =
+  const isValid =
     checkBatch(bytes, 0, bytes.length, bytes.length) === 0 &&
     batchBytes(bytes, 0) === bytes.length &&
     readCrc(bytes, 0) === crc32c(bytes.subarray(CRC_FROM));
-  const place = isSound ? { index: readBaseOffset(bytes, 0), term: readLeaderEpoch(bytes, 0) } : undefined;
-  const found = isSound ? valuesIn(bytes, 0) : undefined;
-  // The checksum does not cover index and term. The file's name has them too, as the index plus one and the
+  const position = isValid ? { index: readBaseOffset(bytes, 0), term: readLeaderEpoch(bytes, 0) } : undefined;
+  const found = isValid ? valuesIn(bytes, 0) : undefined;
+  // The CRC does not cover index and term, so they are compared with the file name, which has index + 1 and
   // term.
   const [, next, term] = SNAPSHOT_NAME.exec(name) ?? [];
-  const isPlaced = place?.index === Number(next) - 1 && place.term === Number(term);
-  if (found === undefined || place === undefined || !isPlaced) {
-    const sentence =
-      'The file is damaged, or not a snapshot of Tidemark: it should be a single batch whose CRC matches, with the entry and the term in its name.';
-    output.line(sentence, { damage: sentence });
+  const matchesName = position?.index === Number(next) - 1 && position.term === Number(term);
+  if (found === undefined || position === undefined || !matchesName) {
+    const message =
+      'The file is corrupt, or not a Tidemark snapshot: expected a single batch with a valid CRC, whose index and term match the file name.';
+    output.line(message, { damage: message });
     return false;
   }
-  output.line(`snapshot of entry ${place.index}  term ${place.term}`, { snapshot: place });
+  output.line(`snapshot of entry ${position.index}  term ${position.term}`, { snapshot: position });
   for (const { key, value } of found)
     for (const { text, value: content } of linesOf(value))
       output.line(`  ${key}  ${text}`, { [key]: content });
   return true;
 }
 
-/** Prints a file with a checksum. Returns false if it is damaged. */
-export function dumpChecked(path: string, bytes: Uint8Array, output: Output): boolean {
+/** Returns false if the file is corrupt. */
+export function dumpChecksummed(path: string, bytes: Uint8Array, output: Output): boolean {
   const line = decodeChecked(bytes);
   if (line === undefined) {
-    const sentence = `${path} is damaged, or not written by Tidemark: its checksum does not match.`;
-    output.line(sentence, { damage: sentence });
+    const message = `${path} is corrupt, or not written by Tidemark: its checksum does not match.`;
+    output.line(message, { damage: message });
     return false;
   }
   for (const { text, value } of linesOf(Buffer.from(line)))
@@ -116,8 +115,8 @@ function valuesIn(bytes: Uint8Array, at: number): KeyedValue[] | undefined {
   }
 }
 
-/** Returns one line for each record of a JSON list. Other values are printed as text, or as bytes. */
-function linesOf(value: Uint8Array): Shown[] {
+/** Returns one line for each element of a JSON array. Other values become one line of text or hex. */
+function linesOf(value: Uint8Array): Line[] {
   if (value.length === 0) return [];
   if (!isUtf8(value)) {
     const hex = Buffer.from(value).toString('hex');
@@ -125,7 +124,7 @@ function linesOf(value: Uint8Array): Shown[] {
   }
   const text = Buffer.from(value).toString();
   try {
-    // The stored credentials are enough to guess passwords, so they are hidden.
+    // Stored credentials allow offline password guessing, so they are hidden.
     const parsed: unknown = JSON.parse(text, (name, each) => (SECRETS.has(name) ? 'hidden' : each));
     return [parsed].flat().map((each) => ({ text: JSON.stringify(each), value: each }));
   } catch {

@@ -59,8 +59,14 @@ import { controlKey, JOB_CHANGES_TYPE, JobState, jobChanges } from '../queue/pro
 import type { Message } from '../rpc/protocol/schema/types.ts';
 import { wholeNumber } from './arguments.ts';
 import { CommandError, ExitCode, type Terminal } from './command-line.ts';
-import { dumpChecked, dumpEntry, dumpSnapshot, isCheckedFile, isSnapshotFile } from './log-dump-metadata.ts';
-import { classify, type FilePath, type GivenDirectory, isMetadataLog } from './log-paths.ts';
+import {
+  dumpChecksummed,
+  dumpEntry,
+  dumpSnapshot,
+  isChecksummedFile,
+  isSnapshotFile,
+} from './log-dump-metadata.ts';
+import { classify, type DirectoryPath, type FilePath, isMetadataLog } from './log-paths.ts';
 import { Output } from './output.ts';
 
 const STATES: readonly string[] = Object.keys(JobState).map((name) => name.toLowerCase());
@@ -72,31 +78,31 @@ interface DumpOptions {
   readonly json?: true;
 }
 
-/** How many bytes of a key or a value are printed. */
-const SHOWN_BYTES = 120;
+/** Longer keys and values are truncated in text output. */
+const MAX_PRINTED_BYTES = 120;
 
 export function logDumpCommand(terminal: Terminal, done: (code: ExitCode) => void): Command {
   return new Command('dump')
     .description('print the contents of a log: batches, records, index entries, checkpoints')
     .argument('<path>', "a segment file, an index, a checkpoint, or a partition's directory")
-    .option('--from <offset>', 'start with the batch that holds this offset', wholeNumber, 0)
+    .option('--from <offset>', 'start at the batch that contains this offset', wholeNumber, 0)
     .addOption(
-      new Option('--limit <batches>', 'print at most this many batches, or entries')
+      new Option('--limit <batches>', 'print at most this many batches or index entries')
         .argParser(wholeNumber)
         .default(Number.MAX_SAFE_INTEGER, 'all'),
     )
-    .option('--records', 'print the records of each batch too')
+    .option('--records', 'also print the records of each batch')
     .option('--json', 'print one JSON object per line')
-    .addHelpText('after', '\nChanges nothing. Exits with 1 if it finds damage.')
+    .addHelpText('after', '\nChanges nothing. Exits with 1 if it finds corruption.')
     .action((path: string, options: DumpOptions) => {
       const output = new Output(terminal, options.json === true);
-      const isSound = dump(path, options, output);
+      const isValid = dump(path, options, output);
       output.flush();
-      done(isSound ? ExitCode.FINE : ExitCode.FAILED);
+      done(isValid ? ExitCode.OK : ExitCode.FAILED);
     });
 }
 
-/** Returns false if something is damaged. */
+/** Returns false if it finds corruption, as do the functions that it calls. */
 function dump(path: string, options: DumpOptions, output: Output): boolean {
   const target = classify(path);
   if (target.kind === 'file') return dumpFile(target, options, output);
@@ -110,7 +116,7 @@ function dump(path: string, options: DumpOptions, output: Output): boolean {
   return dumpPartition(target, options, output);
 }
 
-function dumpPartition({ root, partitions }: GivenDirectory, options: DumpOptions, output: Output): boolean {
+function dumpPartition({ root, partitions }: DirectoryPath, options: DumpOptions, output: Output): boolean {
   const disk = new FileDisk(root);
   const [directory] = partitions;
   const bases = segmentBases(disk, directory);
@@ -119,20 +125,20 @@ function dumpPartition({ root, partitions }: GivenDirectory, options: DumpOption
     0,
     bases.findLastIndex((base) => base <= options.from),
   );
-  let left = options.limit;
-  let isSound = true;
-  for (let n = first; n < bases.length && left > 0; n++) {
+  let remaining = options.limit;
+  let isValid = true;
+  for (let n = first; n < bases.length && remaining > 0; n++) {
     const path = `${directory}/${segmentFile(bases[n], LOG_SUFFIX)}`;
     output.line(path, { segment: path, baseOffset: bases[n] });
-    const shown = dumpSegment(disk, path, bases[n], bases[n + 1], { ...options, limit: left }, output);
-    left -= shown.batches;
-    isSound &&= shown.isSound;
+    const shown = dumpSegment(disk, path, bases[n], bases[n + 1], { ...options, limit: remaining }, output);
+    remaining -= shown.batches;
+    isValid &&= shown.isValid;
     if (n === bases.length - 1) printEnd(shown.nextOffset, options, output);
   }
-  return isSound;
+  return isValid;
 }
 
-/** Says why nothing was printed, if `--from` lies behind the end. */
+/** Explains the empty output if `--from` is past the end of the log. */
 function printEnd(endOffset: number, { from, limit }: DumpOptions, output: Output): void {
   if (limit === 0 || from < endOffset) return;
   output.line(`There are no records from offset ${from} on: the log ends at ${endOffset} (exclusive).`, {
@@ -146,7 +152,7 @@ function dumpFile({ directory, name, segment }: FilePath, options: DumpOptions, 
   if (segment.suffix === LOG_SUFFIX) {
     const shown = dumpSegment(disk, name, segment.baseOffset, undefined, options, output);
     printEnd(shown.nextOffset, options, output);
-    return shown.isSound;
+    return shown.isValid;
   }
   const bytes = readWhole(disk, name) ?? Buffer.alloc(0);
   const isOffsets = segment.suffix === INDEX_SUFFIX;
@@ -158,20 +164,20 @@ function dumpFile({ directory, name, segment }: FilePath, options: DumpOptions, 
   } else {
     const entries = timeEntries(bytes, segment.baseOffset).filter(({ offset }) => offset >= options.from);
     for (const entry of entries.slice(0, options.limit)) {
-      output.line(`timestamp ${entry.timestamp} (${time(entry.timestamp)})  offset ${entry.offset}`, entry);
+      output.line(
+        `timestamp ${entry.timestamp} (${formatTime(entry.timestamp)})  offset ${entry.offset}`,
+        entry,
+      );
     }
   }
-  const over = bytes.length % (isOffsets ? 8 : 12);
-  if (over === 0) return true;
-  const sentence = `The file ends within an entry, ${over} bytes after the last complete one.`;
-  output.line(sentence, { damage: sentence, position: bytes.length - over });
+  const trailingBytes = bytes.length % (isOffsets ? 8 : 12);
+  if (trailingBytes === 0) return true;
+  const message = `The file ends within an entry, ${trailingBytes} bytes after the last complete one.`;
+  output.line(message, { damage: message, position: bytes.length - trailingBytes });
   return false;
 }
 
-/**
- * Returns the number of printed batches, whether there was no damage, and where the segment ends, if it was
- * read to its end.
- */
+/** `batches` counts the printed ones. `nextOffset` is the segment's end only if it was read completely. */
 function dumpSegment(
   disk: Disk,
   path: string,
@@ -179,16 +185,16 @@ function dumpSegment(
   endOffset: number | undefined,
   options: DumpOptions,
   output: Output,
-): { batches: number; isSound: boolean; nextOffset: number } {
+): { batches: number; isValid: boolean; nextOffset: number } {
   const file = disk.open(path);
   const isMetadata = isMetadataLog(dirname(disk.locate(path)));
   let batches = 0;
-  let isSound = true;
+  let isValid = true;
   try {
     const walked = walkSegment(file, {
       baseOffset,
       endOffset,
-      // A dump shows which offsets there are. `log verify` checks whether some are missing.
+      // Only `log verify` checks for missing offsets.
       gapsAllowed: true,
       batch: (bytes, at, position) => {
         if (batches >= options.limit || nextOffset(bytes, at) <= options.from) return;
@@ -199,16 +205,16 @@ function dumpSegment(
       },
       damage: (damage) => {
         if (batches >= options.limit) return;
-        isSound = false;
-        dumpDamage(damage, output);
+        isValid = false;
+        dumpCorruption(damage, output);
       },
       goOn: () => batches < options.limit,
     });
     if (walked.unusedBytes > 0 && batches < options.limit) {
       const { unusedBytes } = walked;
-      output.line(`(${unusedBytes} unused bytes behind the last batch)`, { unusedBytes });
+      output.line(`(${unusedBytes} unused bytes after the last batch)`, { unusedBytes });
     }
-    return { batches, isSound, nextOffset: walked.nextOffset };
+    return { batches, isValid, nextOffset: walked.nextOffset };
   } finally {
     file.close();
   }
@@ -243,8 +249,8 @@ function dumpBatch(bytes: Uint8Array, at: number, position: number, output: Outp
   const flags = marker === undefined ? kind : `${kind}  ${describeMarker(marker)}`;
   const span =
     values.baseTimestamp === values.maxTimestamp
-      ? time(values.maxTimestamp)
-      : `${time(values.baseTimestamp)} to ${time(values.maxTimestamp)}`;
+      ? formatTime(values.maxTimestamp)
+      : `${formatTime(values.baseTimestamp)} to ${formatTime(values.maxTimestamp)}`;
   output.line(
     `position ${position}  offsets ${values.baseOffset} to ${values.lastOffset}  records ${values.records}  epoch ${values.epoch}  ` +
       `${values.timestampType} ${span}  codec ${values.codec}  ${values.bytes} bytes${producer}${flags}  crc ok`,
@@ -254,7 +260,7 @@ function dumpBatch(bytes: Uint8Array, at: number, position: number, output: Outp
 
 function dumpRecords(bytes: Uint8Array, at: number, from: number, output: Output): void {
   const end = at + batchBytes(bytes, at);
-  // The line of a marker says everything already.
+  // The batch's line already describes a transaction marker.
   if (readMarker(bytes, at) !== undefined) return;
   try {
     readRecords(
@@ -264,36 +270,39 @@ function dumpRecords(bytes: Uint8Array, at: number, from: number, output: Output
       (offset, timestamp, key, value, headers) => {
         const changes = isControl(readAttributes(bytes, at)) ? jobChangesIn(key, value) : undefined;
         if (changes !== undefined) {
-          output.line(`  offset ${offset}  ${time(timestamp)}`, { offset, timestamp, queue: changes });
+          output.line(`  offset ${offset}  ${formatTime(timestamp)}`, { offset, timestamp, queue: changes });
           output.text(describeChanges(changes).map((line) => `    ${line}`));
           return;
         }
-        const named = headers.map(([name, data]) => `  header ${name}=${shown(data)}`).join('');
+        const headerText = headers.map(([name, data]) => `  header ${name}=${formatBytes(data)}`).join('');
         output.line(
-          `  offset ${offset}  ${time(timestamp)}  key ${shown(key)}  value ${shown(value)}${named}`,
+          `  offset ${offset}  ${formatTime(timestamp)}  key ${formatBytes(key)}  value ${formatBytes(value)}${headerText}`,
           {
             offset,
             timestamp,
-            ...field('key', key),
-            ...field('value', value),
-            headers: headers.map(([name, data]) => ({ name, ...field('value', data) })),
+            ...jsonField('key', key),
+            ...jsonField('value', value),
+            headers: headers.map(([name, data]) => ({ name, ...jsonField('value', data) })),
           },
         );
       },
       { decompress: decompressAny, includeControl: true, fromOffset: from },
     );
   } catch (error) {
-    // The CRC matches, so the file is not damaged: the producer has written invalid records, or the codec is
-    // unknown.
+    // The CRC matches, so this is not corruption: the producer wrote invalid records, or the codec is
+    // unsupported.
     const { message } = error as Error;
     output.line(`  (records not decoded: ${message})`, { notDecoded: message });
   }
 }
 
-function dumpDamage({ kind, position, bytes, fromOffset, toOffset, sentence }: Damage, output: Output): void {
+function dumpCorruption(
+  { kind, position, bytes, fromOffset, toOffset, sentence }: Damage,
+  output: Output,
+): void {
   const end = toOffset === -1 ? '' : ` to ${toOffset - 1}`;
   const missing = kind === 'lost' || kind === 'end' ? `, offsets ${fromOffset}${end} are missing` : '';
-  output.line(`position ${position}  DAMAGED: ${bytes} bytes${missing}. ${sentence}`, {
+  output.line(`position ${position}  CORRUPT: ${bytes} bytes${missing}. ${sentence}`, {
     position,
     damage: sentence,
     bytes,
@@ -318,9 +327,9 @@ const smallFiles: ReadonlyMap<string, Decode> = new Map<string, Decode>([
 function dumpSmallFile(disk: Disk, name: string, output: Output): boolean {
   const bytes = readWhole(disk, name) ?? Buffer.alloc(0);
   if (isSnapshotFile(name)) return dumpSnapshot(name, bytes, output);
-  if (isProducersFile(name)) return dumpProducers(disk.locate(name), bytes, output);
-  if (isAbortedFile(name)) return dumpAborted(disk.locate(name), bytes, output);
-  if (isCheckedFile(name)) return dumpChecked(disk.locate(name), bytes, output);
+  if (isProducerSnapshot(name)) return dumpProducers(disk.locate(name), bytes, output);
+  if (isTransactionIndex(name)) return dumpAborted(disk.locate(name), bytes, output);
+  if (isChecksummedFile(name)) return dumpChecksummed(disk.locate(name), bytes, output);
   const decode = smallFiles.get(name);
   if (decode === undefined) {
     throw new CommandError(
@@ -345,28 +354,28 @@ function dumpSmallFile(disk: Disk, name: string, output: Output): boolean {
   }
 }
 
-/** Turns startOffset into "start offset". */
+/** Converts `startOffset` to "start offset". */
 function spaced(name: string): string {
   return name.replace(/[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`);
 }
 
-function time(timestamp: number): string {
+function formatTime(timestamp: number): string {
   const isDate = timestamp >= 0 && timestamp <= 8.64e15;
   return isDate ? new Date(timestamp).toISOString() : String(timestamp);
 }
 
-/** Shows valid UTF-8 as a quoted string, and other bytes in hexadecimal. */
-function shown(data: Uint8Array | null): string {
+/** Formats valid UTF-8 as a quoted string, and other bytes as hex. */
+function formatBytes(data: Uint8Array | null): string {
   if (data === null) return 'null';
-  const bytes = data.subarray(0, SHOWN_BYTES);
+  const bytes = data.subarray(0, MAX_PRINTED_BYTES);
   const rest = data.length > bytes.length ? `... (${data.length} bytes)` : '';
   if (isUtf8(data))
-    return `${JSON.stringify(Buffer.from(data).toString('utf8').slice(0, SHOWN_BYTES))}${rest}`;
+    return `${JSON.stringify(Buffer.from(data).toString('utf8').slice(0, MAX_PRINTED_BYTES))}${rest}`;
   return `0x${Buffer.from(bytes).toString('hex')}${rest}`;
 }
 
 /** Returns a field for JSON: UTF-8 as it is, other bytes as `<name>Base64`. */
-function field(name: string, data: Uint8Array | null): object {
+function jsonField(name: string, data: Uint8Array | null): object {
   if (data === null) return { [name]: null };
   if (isUtf8(data)) return { [name]: Buffer.from(data).toString('utf8') };
   return { [`${name}Base64`]: Buffer.from(data).toString('base64') };
@@ -380,7 +389,6 @@ function jobChangesIn(key: Buffer | null, value: Buffer | null): Changes | undef
   return jobChanges.decode(value);
 }
 
-/** Returns a line for each change. */
 function describeChanges({ worker, leaseMs, jobs, ids, checkedTo }: Changes): string[] {
   const lines = jobs.map((job) => {
     const {
@@ -396,42 +404,40 @@ function describeChanges({ worker, leaseMs, jobs, ids, checkedTo }: Changes): st
       newPriority,
       maxAttempts,
     } = job;
-    const who = firstOffset === lastOffset ? `job ${firstOffset}` : `jobs ${firstOffset} to ${lastOffset}`;
-    const what = [STATES[state] ?? `state ${state}`];
+    const subject =
+      firstOffset === lastOffset ? `job ${firstOffset}` : `jobs ${firstOffset} to ${lastOffset}`;
+    const details = [STATES[state] ?? `state ${state}`];
     if (state === JobState.RUNNING)
-      what.push(`attempt ${attempts}`, `worker ${worker}`, `lease ${leaseMs} ms`);
-    else if (attempts > 0) what.push(`after ${attempts} attempts`);
-    if (state === JobState.DELAYED) what.push(`until ${new Date(sinceEpochMs(untilMs)).toISOString()}`);
-    if (copyOffset >= 0) what.push(`copied to offset ${copyOffset}`, `id ${id}`, `priority ${priority}`);
-    if (maxAttempts > 0) what.push(`${maxAttempts} attempts at most`);
-    if (newPriority >= 0) what.push(`priority ${newPriority}`);
-    if (reason !== null) what.push(JSON.stringify(reason));
-    return `${who}: ${what.join(', ')}`;
+      details.push(`attempt ${attempts}`, `worker ${worker}`, `lease ${leaseMs} ms`);
+    else if (attempts > 0) details.push(`after ${attempts} attempts`);
+    if (state === JobState.DELAYED) details.push(`until ${new Date(sinceEpochMs(untilMs)).toISOString()}`);
+    if (copyOffset >= 0) details.push(`copied to offset ${copyOffset}`, `id ${id}`, `priority ${priority}`);
+    if (maxAttempts > 0) details.push(`${maxAttempts} attempts at most`);
+    if (newPriority >= 0) details.push(`priority ${newPriority}`);
+    if (reason !== null) details.push(JSON.stringify(reason));
+    return `${subject}: ${details.join(', ')}`;
   });
   for (const { id, offset, untilMs } of ids) {
     const name = JSON.stringify(id);
     const isFree = sinceEpochMs(untilMs) === 0;
-    const what = isFree
+    const details = isFree
       ? `deleted, and its dedupe id ${name} is free`
       : `the first with the dedupe id ${name}, until ${new Date(sinceEpochMs(untilMs)).toISOString()}`;
-    lines.push(`job ${offset}: ${what}`);
+    lines.push(`job ${offset}: ${details}`);
   }
-  if (checkedTo >= 0) lines.push(`jobs before ${checkedTo}: checked for repetitions`);
+  if (checkedTo >= 0) lines.push(`jobs before ${checkedTo}: checked for duplicates`);
   return lines;
 }
 
-function isProducersFile(name: string): boolean {
+function isProducerSnapshot(name: string): boolean {
   return baseOffsetOf(name, SNAPSHOT_SUFFIX) !== undefined;
 }
 
-/**
- * Prints a line for each producer, with the batches that the partition would recognize as duplicates. Returns
- * false if the file is damaged.
- */
+/** Prints a line for each producer, with the batches that the partition would detect as duplicates. */
 function dumpProducers(path: string, bytes: Buffer, output: Output): boolean {
   const found = decodeProducers(bytes);
   if (found === undefined) {
-    const damage = `${path} is damaged, or not a snapshot of producers: its checksum or its numbers are wrong.`;
+    const damage = `${path} is corrupt, or not a producer snapshot: its checksum or its fields are invalid.`;
     output.line(damage, { damage });
     return false;
   }
@@ -461,18 +467,15 @@ function describeMarker({ isCommit, coordinatorEpoch }: TransactionMarker): stri
   return `${isCommit ? 'commits' : 'aborts'} the transaction, coordinator epoch ${coordinatorEpoch}`;
 }
 
-function isAbortedFile(name: string): boolean {
+function isTransactionIndex(name: string): boolean {
   return baseOffsetOf(name, TRANSACTION_INDEX_SUFFIX) !== undefined;
 }
 
-/**
- * Prints a line for each aborted transaction whose marker is in the segment. Returns false if the file is
- * damaged.
- */
+/** Prints a line for each aborted transaction whose marker is in the segment. */
 function dumpAborted(path: string, bytes: Buffer, output: Output): boolean {
   const found = decodeAborted(bytes, { baseOffset: 0, nextOffset: Number.POSITIVE_INFINITY });
   if (found === undefined) {
-    const damage = `${path} is damaged, or not an index of aborted transactions: its numbers are wrong.`;
+    const damage = `${path} is corrupt, or not a transaction index: its fields are invalid.`;
     output.line(damage, { damage });
     return false;
   }

@@ -1,5 +1,5 @@
-// Finds out what a path on the command line leads to: a segment, another file of a log, or the directory of a
-// partition, a broker or a cluster. Both Tidemark's and Apache Kafka's files are understood.
+// Classifies a path argument: a segment, another log file, or the directory of a partition, broker or
+// cluster. Accepts the files of both Tidemark and Apache Kafka.
 import { type Dirent, readdirSync, statSync } from 'node:fs';
 import { basename, dirname, join, resolve } from 'node:path';
 import type { MetadataImage } from '../engine/core/metadata/image.ts';
@@ -12,31 +12,31 @@ import { knownPartitions } from '../engine/log/recovery/inspection.ts';
 import { FileDisk } from '../engine/platform/file-disk.ts';
 import { CommandError } from './command-line.ts';
 
-/** The name of a segment's file or index, perhaps with a suffix such as `.damaged`. */
+/** The name of a segment or index file, optionally with a suffix such as `.damaged`. */
 const SEGMENT_NAME = /^(\d{20})(\.log|\.index|\.timeindex)(\.[\w.-]+)?$/;
 const PARTITION_NAME = /^(.+)-(\d+)$/;
 
 export interface FilePath {
   readonly kind: 'file';
-  /** The absolute path. */
+  /** Absolute. */
   readonly directory: string;
   readonly name: string;
   /** Undefined for files that are neither a segment nor its index. */
   readonly segment: { readonly baseOffset: number; readonly suffix: string } | undefined;
 }
 
-export interface GivenDirectory {
+export interface DirectoryPath {
   readonly kind: 'partition' | 'broker' | 'cluster';
-  /** The absolute path. */
+  /** Absolute. */
   readonly root: string;
-  /** Paths relative to the root, in the order of their names. */
+  /** Relative to `root`, sorted by name. */
   readonly partitions: readonly string[];
   readonly brokers: readonly string[];
-  /** The data directory of the cluster that the files belong to, if it is Tidemark's. */
+  /** The enclosing data directory, if it is Tidemark's. */
   readonly dataDirectory: string | undefined;
 }
 
-export function classify(path: string): FilePath | GivenDirectory {
+export function classify(path: string): FilePath | DirectoryPath {
   const absolute = resolve(path);
   const stats = statSync(absolute, { throwIfNoEntry: false });
   if (stats === undefined) throw new CommandError(`${absolute} does not exist.`);
@@ -74,10 +74,10 @@ export function classify(path: string): FilePath | GivenDirectory {
 }
 
 /**
- * Returns a partition whose directory is missing or empty, although its broker's checkpoints know it.
- * Otherwise returns undefined.
+ * Returns the partition at this path if its directory is missing or empty but its broker's checkpoints list
+ * it.
  */
-export function lostPartition(path: string): GivenDirectory | undefined {
+export function lostPartition(path: string): DirectoryPath | undefined {
   const absolute = resolve(path);
   const root = dirname(absolute);
   const dataDirectory = dataDirectoryOf(dirname(root));
@@ -90,17 +90,16 @@ export function lostPartition(path: string): GivenDirectory | undefined {
 }
 
 /**
- * Returns the partitions in these directories, and those that are missing there although the metadata and the
- * checkpoints have them.
+ * Returns the partition directories, including missing ones that both the metadata and the checkpoints list.
  */
 export function partitionsAt(
-  { root, partitions, brokers }: GivenDirectory,
+  { root, partitions, brokers }: DirectoryPath,
   image: MetadataImage | undefined,
 ): string[] {
   const lost = brokers.flatMap((broker) => {
     const id = Number(basename(join(root, broker)).slice('broker-'.length));
     return knownNames(root, broker)
-      .filter((name) => isHeld(image, name, id))
+      .filter((name) => hasReplica(image, name, id))
       .map((name) => (broker === '' ? name : `${broker}/${name}`));
   });
   return [...new Set([...partitions, ...lost])].sort();
@@ -111,7 +110,7 @@ function knownNames(root: string, broker: string): string[] {
   return known.map(({ topic, partition }) => partitionDirectory(topic, partition));
 }
 
-function isHeld(image: MetadataImage | undefined, directory: string, broker: number): boolean {
+function hasReplica(image: MetadataImage | undefined, directory: string, broker: number): boolean {
   const { topic, partition } = partitionOf(directory);
   return image?.partitionOf(topic, partition)?.replicas.includes(broker) === true;
 }
@@ -148,15 +147,15 @@ function isPartition(entries: readonly Dirent[]): boolean {
 }
 
 function isBroker(directory: string): boolean {
-  const isMarked = list(directory).some(({ name }) => name === META_PROPERTIES_FILE);
-  return isMarked || partitionsOf(directory).length > 0;
+  const hasMetaProperties = list(directory).some(({ name }) => name === META_PROPERTIES_FILE);
+  return hasMetaProperties || partitionsOf(directory).length > 0;
 }
 
 function partitionsOf(directory: string): string[] {
   return (
     list(directory)
       .filter((entry) => entry.isDirectory() && PARTITION_NAME.test(entry.name))
-      // Files of a voter that were set aside are no longer in use, and may be damaged.
+      // Voter directories that were renamed aside are no longer in use, and may be corrupt.
       .filter(({ name }) => name === QUORUM_DIRECTORY || !isVoterDirectory(name))
       .filter(({ name }) => isPartition(list(join(directory, name))))
       .map(({ name }) => name)
@@ -169,20 +168,18 @@ function dataDirectoryOf(candidate: string): string | undefined {
     : candidate;
 }
 
-/** Whether the partition's topic is compacted, so that offsets may be missing between its batches. */
+/** A compacted topic may have offset gaps between its batches. */
 export function isCompacted(image: MetadataImage | undefined, partition: string): boolean {
   const [, topic] = PARTITION_NAME.exec(basename(partition)) ?? [];
   const policy = image?.topic(topic ?? '')?.config['cleanup.policy'];
   return policy !== undefined && String(policy).includes('compact');
 }
 
-/** Returns the leader epoch of the partition in this directory, if the metadata have it. */
 export function leaderEpochOf(image: MetadataImage | undefined, directory: string): number | undefined {
   const { topic, partition } = partitionOf(basename(directory));
   return image?.partitionOf(topic, partition)?.epoch;
 }
 
-/** Whether the partition is the metadata log of a voter. */
 export function isMetadataLog(partition: string): boolean {
   return basename(partition) === QUORUM_DIRECTORY;
 }

@@ -15,7 +15,7 @@ import { FileDisk } from '../engine/platform/file-disk.ts';
 import { CommandError, ExitCode, type Terminal } from './command-line.ts';
 import {
   classify,
-  type GivenDirectory,
+  type DirectoryPath,
   isCompacted,
   leaderEpochOf,
   lostPartition,
@@ -24,7 +24,7 @@ import {
 import { ProgressLine } from './progress.ts';
 
 export const COMPACTED_HELP =
-  'offsets may be missing, because the topic is compacted; within a data directory this is known';
+  'allow offset gaps, as in a compacted topic; detected automatically within a data directory';
 
 interface VerifyOptions {
   readonly compacted?: true;
@@ -42,14 +42,14 @@ export function logVerifyCommand(terminal: Terminal, done: (code: ExitCode) => v
       '\nChanges nothing. Exits with 1 if there are problems; `tidemark log repair` shows how to repair them.',
     )
     .action(async (path: string, options: VerifyOptions) => {
-      done((await verify(path, options, terminal)) === 0 ? ExitCode.FINE : ExitCode.FAILED);
+      done((await verify(path, options, terminal)) === 0 ? ExitCode.OK : ExitCode.FAILED);
     });
 }
 
 /** Returns the number of problems. */
 async function verify(path: string, options: VerifyOptions, terminal: Terminal): Promise<number> {
   const { target, segment } = logsAt(path);
-  await warnOfHolder(target, terminal);
+  await warnIfInUse(target, terminal);
   const disk = new FileDisk(target.root);
   const progress = new ProgressLine(terminal);
   let problems = 0;
@@ -75,19 +75,19 @@ async function verify(path: string, options: VerifyOptions, terminal: Terminal):
     const line = { partition: directory, ...summary(inspected), problems: inspected.problems.length };
     terminal.out(options.json ? `${JSON.stringify(line)}\n` : `${summaryText(inspected)}\n`);
     for (const found of inspected.problems) report(found);
-    // The problems of this voter's log were reported in detail.
+    // The problems in this voter's log were just reported in more detail.
     if (inspected.problems.length > 0) voterProblems.delete(directory);
   }
   for (const [file, sentence] of voterProblems) report({ file, position: undefined, sentence });
   if (!options.json) {
-    const partitions = counted(all.length, 'partition');
-    terminal.out(`${partitions}: ${problems === 0 ? 'no problems' : counted(problems, 'problem')}.\n`);
+    const partitions = pluralize(all.length, 'partition');
+    terminal.out(`${partitions}: ${problems === 0 ? 'no problems' : pluralize(problems, 'problem')}.\n`);
   }
   return problems;
 }
 
-/** Finds the logs at a path. `segment` is the base offset if the path is that of a single segment. */
-export function logsAt(path: string): { target: GivenDirectory; segment: number | undefined } {
+/** Finds the logs at a path. `segment` is the base offset if the path is a single segment. */
+export function logsAt(path: string): { target: DirectoryPath; segment: number | undefined } {
   const target = lostPartition(path) ?? classify(path);
   if (target.kind !== 'file') return { target, segment: undefined };
   if (target.segment?.suffix !== '.log' || !target.name.endsWith('.log')) {
@@ -95,7 +95,7 @@ export function logsAt(path: string): { target: GivenDirectory; segment: number 
       `${path} is not a segment: expected a file such as ${'0'.repeat(20)}.log, or a directory.`,
     );
   }
-  const partition = classify(target.directory) as GivenDirectory;
+  const partition = classify(target.directory) as DirectoryPath;
   return { target: partition, segment: target.segment.baseOffset };
 }
 
@@ -103,30 +103,30 @@ interface FoundMetadata {
   readonly image?: MetadataImage | undefined;
   /** Why the metadata cannot be read. */
   readonly problem?: Problem;
-  /** Maps a voter's directory to the reason why its files cannot be used. */
+  /** Why a voter's files are unusable, by its directory. */
   readonly voterProblems: Map<string, string>;
 }
 
-/** Reads the metadata of the cluster that the logs belong to, even while it is running. */
+/** Reads the metadata of the cluster that the logs belong to. The cluster may be running. */
 export async function metadataOf({
   root,
   kind,
   partitions,
   dataDirectory,
-}: GivenDirectory): Promise<FoundMetadata> {
+}: DirectoryPath): Promise<FoundMetadata> {
   const voterProblems = new Map<string, string>();
   if (dataDirectory === undefined) return { voterProblems };
-  const sentences: string[] = [];
+  const messages: string[] = [];
   try {
     const image = await readMetadata(dataDirectory, (path, sentence) => {
-      sentences.push(sentence);
-      const below = relative(root, path);
-      const isBelow = below !== '..' && !below.startsWith(`..${sep}`);
-      const isMeant = kind === 'partition' ? partitions.includes(below) : isBelow;
-      if (isMeant) voterProblems.set(below, sentence);
+      messages.push(sentence);
+      const relativePath = relative(root, path);
+      const isInside = relativePath !== '..' && !relativePath.startsWith(`..${sep}`);
+      const isSelected = kind === 'partition' ? partitions.includes(relativePath) : isInside;
+      if (isSelected) voterProblems.set(relativePath, sentence);
     });
-    if (image !== undefined || sentences.length === 0) return { image, voterProblems };
-    const sentence = `The cluster's metadata cannot be read, so it is unknown which topics are compacted. ${sentences[0]}`;
+    if (image !== undefined || messages.length === 0) return { image, voterProblems };
+    const sentence = `The cluster's metadata cannot be read, so it is unknown which topics are compacted. ${messages[0]}`;
     return { problem: { file: relative(root, dataDirectory), position: undefined, sentence }, voterProblems };
   } catch (error) {
     if (!(error instanceof TidemarkError)) throw error;
@@ -135,11 +135,11 @@ export async function metadataOf({
   }
 }
 
-async function warnOfHolder({ dataDirectory }: GivenDirectory, terminal: Terminal): Promise<void> {
+async function warnIfInUse({ dataDirectory }: DirectoryPath, terminal: Terminal): Promise<void> {
   const holder = dataDirectory === undefined ? undefined : await lockHolder(dataDirectory);
   if (holder === undefined) return;
   terminal.err(
-    `Process ${holder.pid} is using this directory: a log that it is writing to may look damaged.\n`,
+    `Process ${holder.pid} is using this directory: a log that it is writing to may look corrupt.\n`,
   );
 }
 
@@ -159,21 +159,21 @@ function summary({ segments }: InspectedPartition): Record<string, number> {
 function summaryText(inspected: InspectedPartition): string {
   const { segments, batches, records, bytes, fromOffset, toOffset } = summary(inspected);
   const { length } = inspected.problems;
-  const verdict = length === 0 ? 'ok' : counted(length, 'problem');
-  const held = `${counted(batches, 'batch')}, ${counted(records, 'record')}, ${counted(bytes, 'byte')}`;
-  return `${inspected.directory}: ${verdict}; offsets ${fromOffset} to ${toOffset} (exclusive), ${counted(segments, 'segment')}, ${held}`;
+  const result = length === 0 ? 'ok' : pluralize(length, 'problem');
+  const contents = `${pluralize(batches, 'batch')}, ${pluralize(records, 'record')}, ${pluralize(bytes, 'byte')}`;
+  return `${inspected.directory}: ${result}; offsets ${fromOffset} to ${toOffset} (exclusive), ${pluralize(segments, 'segment')}, ${contents}`;
 }
 
-function problemText({ root }: GivenDirectory, { file, position, sentence }: Problem): string {
+function problemText({ root }: DirectoryPath, { file, position, sentence }: Problem): string {
   const at = position === undefined ? '' : `, byte ${position}`;
   return `  ${join(root, file)}${at}: ${sentence}\n`;
 }
 
-function problemLine({ root }: GivenDirectory, { file, position, sentence }: Problem): object {
+function problemLine({ root }: DirectoryPath, { file, position, sentence }: Problem): object {
   return { problem: sentence, file: join(root, file), position: position ?? null };
 }
 
-export function counted(count: number, noun: string): string {
+export function pluralize(count: number, noun: string): string {
   const plural = noun.endsWith('h') ? `${noun}es` : `${noun}s`;
   return `${count} ${count === 1 ? noun : plural}`;
 }

@@ -6,8 +6,8 @@ import { constants } from 'node:os';
 const STDOUT = 1;
 const STDERR = 2;
 
-// The system ignores signals for process 1, such as that of a container, unless it has a handler. So it gets
-// one before anything else is loaded. This handler does nothing once the command has a handler too.
+// PID 1, as in a container, ignores signals that it has no handler for. So one is installed before anything
+// else loads. It does nothing once the command has installed its own.
 if (process.pid === 1)
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const)
     process.on(signal, () => {
@@ -17,15 +17,15 @@ if (process.pid === 1)
 const { OutputClosed } = await import('./command-line.ts');
 const { runCommandLine } = await import('./program.ts');
 
-/** Writes all of the text before it returns. Otherwise a dump for a slow reader would pile up in memory. */
-function write(descriptor: number, text: string): void {
+/** Writes synchronously. Otherwise a dump to a slow reader would pile up in memory. */
+function write(fd: number, text: string): void {
   const bytes = Buffer.from(text);
   for (let at = 0; at < bytes.length; ) {
     try {
-      at += writeSync(descriptor, bytes, at);
+      at += writeSync(fd, bytes, at);
     } catch (error) {
       const { code } = error as NodeJS.ErrnoException;
-      // A non-blocking pipe is full at the moment.
+      // A non-blocking pipe is full.
       if (code === 'EAGAIN') continue;
       // EIO: the terminal is gone.
       if (code === 'EPIPE' || code === 'EIO') throw new OutputClosed();
@@ -35,12 +35,12 @@ function write(descriptor: number, text: string): void {
 }
 
 const { stdin, stdout, stderr, env } = process;
-const isWatched = stdout.isTTY && stderr.isTTY;
+const isInteractive = stdout.isTTY && stderr.isTTY;
 
 process.exitCode = await runCommandLine(process.argv.slice(2), {
   out: (text) => write(STDOUT, text),
   err: (text) => write(STDERR, text),
   showsProgress: stderr.isTTY,
-  hasColours: stdout.isTTY && !env.NO_COLOR && env.TERM !== 'dumb',
-  keys: isWatched && stdin.isTTY ? stdin : undefined,
+  hasColors: stdout.isTTY && !env.NO_COLOR && env.TERM !== 'dumb',
+  keys: isInteractive && stdin.isTTY ? stdin : undefined,
 });

@@ -7,9 +7,9 @@ import { decodeRecord } from './records.ts';
 import { BOOTSTRAP, type RemoteOptions, withCluster } from './remote.ts';
 
 const NEWLINE = 10;
-const RETURN = 13;
-/** How many reads of the input, each of up to 64 KiB, may be on their way to the brokers. */
-const SENDING_MAX = 16;
+const CARRIAGE_RETURN = 13;
+/** Each batch holds the lines of one input chunk of up to 64 KiB. */
+const MAX_BATCHES_IN_FLIGHT = 16;
 
 interface ProduceOptions extends RemoteOptions {
   readonly keySeparator?: string;
@@ -17,7 +17,7 @@ interface ProduceOptions extends RemoteOptions {
 
 export function produceCommand(terminal: Terminal): Command {
   return new Command('produce')
-    .description('write each line of the input as a record')
+    .description('write each line of stdin as a record')
     .addHelpText(
       ...examples(
         "echo 'two teapots' | tidemark produce orders",
@@ -26,13 +26,13 @@ export function produceCommand(terminal: Terminal): Command {
     )
     .argument('<topic>')
     .addOption(BOOTSTRAP)
-    .option('--key-separator <text>', 'what separates the key from the value in each line (default: no keys)')
-    .option('--json', 'each line is a record in JSON, as consume --json prints it')
+    .option('--key-separator <text>', 'the separator between key and value in each line (default: no keys)')
+    .option('--json', 'read each line as a JSON record, as printed by consume --json')
     .action((topic: string, options: ProduceOptions) =>
       withCluster(options, async ({ client }) => {
         const producer = client.producer();
         if (terminal.keys !== undefined) terminal.err('Each line becomes a record. Ctrl-D ends the input.\n');
-        const count = await writeLines(process.stdin, topic, producer, recordReader(options));
+        const count = await writeLines(process.stdin, topic, producer, lineParser(options));
         if (terminal.showsProgress) terminal.err(`${count} written to '${topic}'.\n`);
       }),
     );
@@ -43,33 +43,33 @@ async function writeLines(
   input: AsyncIterable<Buffer>,
   topic: string,
   producer: Pick<Producer, 'sendBatch'>,
-  read: (line: Buffer, number: number) => RecordInput,
+  parse: (line: Buffer, number: number) => RecordInput,
 ): Promise<number> {
   let count = 0;
-  let sendingRecords = 0;
-  const sending: { readonly sent: Promise<unknown>; readonly records: number }[] = [];
+  let recordsInFlight = 0;
+  const inFlight: { readonly sent: Promise<unknown>; readonly records: number }[] = [];
   for await (const lines of linesOf(input)) {
-    const records = lines.map((line) => read(line, ++count));
-    // A read has thousands of records if the lines are short.
+    const records = lines.map((line) => parse(line, ++count));
+    // Records are limited too, because a chunk of short lines has thousands.
     while (
-      sending.length === SENDING_MAX ||
-      (sending.length > 0 && sendingRecords + records.length > MAX_WAITING_RECORDS)
+      inFlight.length === MAX_BATCHES_IN_FLIGHT ||
+      (inFlight.length > 0 && recordsInFlight + records.length > MAX_WAITING_RECORDS)
     ) {
-      const oldest = sending.shift();
+      const oldest = inFlight.shift();
       await oldest?.sent;
-      sendingRecords -= oldest?.records ?? 0;
+      recordsInFlight -= oldest?.records ?? 0;
     }
     const sent = producer.sendBatch(topic, records);
-    // The error is not lost: it is awaited later.
+    // Avoids an unhandled rejection. The promise is awaited later.
     sent.catch(() => undefined);
-    sending.push({ sent, records: records.length });
-    sendingRecords += records.length;
+    inFlight.push({ sent, records: records.length });
+    recordsInFlight += records.length;
   }
-  await Promise.all(sending.map(({ sent }) => sent));
+  await Promise.all(inFlight.map(({ sent }) => sent));
   return count;
 }
 
-/** Yields the lines that have arrived, without their line ends. */
+/** Yields the complete lines of each chunk, without line endings. */
 async function* linesOf(input: AsyncIterable<Buffer>): AsyncGenerator<Buffer[], void, undefined> {
   let rest: Buffer[] = [];
   for await (const chunk of input) {
@@ -87,16 +87,16 @@ async function* linesOf(input: AsyncIterable<Buffer>): AsyncGenerator<Buffer[], 
 }
 
 function withoutReturn(line: Buffer): Buffer {
-  return line.at(-1) === RETURN ? line.subarray(0, -1) : line;
+  return line.at(-1) === CARRIAGE_RETURN ? line.subarray(0, -1) : line;
 }
 
-function recordReader({ json, keySeparator }: ProduceOptions): (line: Buffer, number: number) => RecordInput {
+function lineParser({ json, keySeparator }: ProduceOptions): (line: Buffer, number: number) => RecordInput {
   if (json) {
     return (line, number) => {
       try {
         return decodeRecord(line.toString());
       } catch (error) {
-        throw new CommandError(`Line ${number} is not a record in JSON: ${(error as Error).message}.`);
+        throw new CommandError(`Line ${number} is not a valid JSON record: ${(error as Error).message}.`);
       }
     };
   }

@@ -1,4 +1,4 @@
-// CPU profiles of threads, and what they say.
+// Records and summarizes the CPU profiles of threads.
 import { mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
 
@@ -10,20 +10,20 @@ export interface CpuProfile {
   readonly samples: readonly number[];
 }
 
-const SHOWN = 10;
-/** In these functions the thread does nothing: two of V8, and the one in which a broker waits for work. */
+const TOP_FUNCTIONS = 10;
+/** Frames of an idle thread: two of V8's, and the function in which a broker waits for work. */
 const IDLE = new Set(['(idle)', '(root)', 'sleepSync']);
 
 /**
- * Returns the functions that took most of a thread's busy time, without those that they called. It counts samples,
- * because the process is stopped between its rounds, and the times would hold that.
+ * Returns the functions with the most self time, as a percentage of busy time. It counts samples instead of
+ * time deltas, which would include the time for which the process is suspended between rounds.
  */
 export function slowestFunctions({ nodes, samples }: CpuProfile): { name: string; percent: number }[] {
   const names = new Map<number, string>();
   for (const { id, callFrame } of nodes) {
     const { functionName, url, lineNumber } = callFrame;
-    const place = url === '' ? '' : ` ${basename(url)}:${lineNumber + 1}`;
-    if (!IDLE.has(functionName)) names.set(id, `${functionName || '(anonymous)'}${place}`);
+    const location = url === '' ? '' : ` ${basename(url)}:${lineNumber + 1}`;
+    if (!IDLE.has(functionName)) names.set(id, `${functionName || '(anonymous)'}${location}`);
   }
   const counts = new Map<string, number>();
   let busy = 0;
@@ -35,19 +35,16 @@ export function slowestFunctions({ nodes, samples }: CpuProfile): { name: string
   }
   return [...counts]
     .sort(([, one], [, other]) => other - one)
-    .slice(0, SHOWN)
+    .slice(0, TOP_FUNCTIONS)
     .map(([name, count]) => ({ name, percent: (100 * count) / busy }));
 }
 
-/**
- * Returns as text what the profiles in a directory and its folders say, thread by thread: those that were written since
- * this process began.
- */
+/** Summarizes each thread's profile in a directory and its subdirectories. */
 export function profileText(directory: string): string {
   const files = readdirSync(directory, { recursive: true, encoding: 'utf8' });
   const texts = files
     .filter((file) => file.endsWith('.cpuprofile'))
-    // The directory may have profiles of earlier runs.
+    // Skips the profiles of earlier runs.
     .filter((file) => statSync(join(directory, file)).mtimeMs >= performance.timeOrigin)
     .sort()
     .map((file) => {
@@ -57,7 +54,6 @@ export function profileText(directory: string): string {
   return `${texts.map((lines) => lines.join('\n')).join('\n\n')}\n`;
 }
 
-/** Writes profileText() beside the profiles. Returns the file's path, and the text. */
 export function writeProfileText(directory: string): { readonly path: string; readonly text: string } {
   const path = join(directory, 'functions.txt');
   const text = profileText(directory);
@@ -66,12 +62,12 @@ export function writeProfileText(directory: string): { readonly path: string; re
 }
 
 /**
- * Records what this thread does, and all threads that start from now on. They write their profiles when they end. The
- * returned function ends the recording of this one.
+ * Profiles this thread and all threads started from now on, which write their profiles on exit. The returned
+ * function stops profiling this thread.
  */
 export async function recordProfiles(directory: string): Promise<() => Promise<void>> {
   mkdirSync(directory, { recursive: true });
-  // Brokers and the threads of the pool look for these flags.
+  // Broker and pool threads check for these flags.
   process.execArgv.push('--cpu-prof', `--cpu-prof-dir=${directory}`);
   const { Session } = await import('node:inspector/promises');
   const session = new Session();

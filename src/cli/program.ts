@@ -10,12 +10,12 @@ import {
   OutputClosed,
   type Terminal,
 } from './command-line.ts';
-import { addAccess } from './security-options.ts';
+import { addConnectionOptions } from './security-options.ts';
 
-type NewCommand = (terminal: Terminal, done: (code: ExitCode) => void) => Command;
+type CommandFactory = (terminal: Terminal, done: (code: ExitCode) => void) => Command;
 
-/** Each command loads its own modules, so that it does not wait for those of others. */
-const COMMANDS: Readonly<Record<string, () => Promise<NewCommand>>> = {
+/** Commands are imported lazily, so that each loads only its own modules. */
+const COMMANDS: Readonly<Record<string, () => Promise<CommandFactory>>> = {
   start: async () => (await import('./start.ts')).startCommand,
   topics: async () => (await import('./topics.ts')).topicsCommand,
   configs: async () => (await import('./configs.ts')).configsCommand,
@@ -33,9 +33,8 @@ const COMMANDS: Readonly<Record<string, () => Promise<NewCommand>>> = {
   'topic-properties': async () => (await import('./topic-properties.ts')).topicPropertiesCommand,
 };
 
-/** Runs one command. Resolves to the exit code of the process. */
 export async function runCommandLine(args: readonly string[], terminal: Terminal): Promise<ExitCode> {
-  let exitCode: ExitCode = ExitCode.FINE;
+  let exitCode: ExitCode = ExitCode.OK;
   const done = (code: ExitCode): void => {
     exitCode = code;
   };
@@ -44,12 +43,12 @@ export async function runCommandLine(args: readonly string[], terminal: Terminal
     await root.parseAsync(args, { from: 'user' });
     return exitCode;
   } catch (error) {
-    if (error instanceof OutputClosed) return ExitCode.FINE;
+    if (error instanceof OutputClosed) return ExitCode.OK;
     if (error instanceof CommanderError) {
       // Commander has already printed its message. Help is not an error.
-      if (error.exitCode === 0) return ExitCode.FINE;
-      const group = groupOf(root, args[0]);
-      if (group !== undefined) terminal.err(`(did you mean tidemark ${group.name()} ${args[0]}?)\n`);
+      if (error.exitCode === 0) return ExitCode.OK;
+      const parent = parentOf(root, args[0]);
+      if (parent !== undefined) terminal.err(`(did you mean tidemark ${parent.name()} ${args[0]}?)\n`);
       return ExitCode.USAGE;
     }
     if (error instanceof CommandError) {
@@ -85,22 +84,22 @@ async function program(
   // Help and unknown commands need the list of all commands.
   const names = Object.hasOwn(COMMANDS, args[0] ?? '') ? [args[0]] : Object.keys(COMMANDS);
   for (const name of names) {
-    const newCommand = await COMMANDS[name]();
-    root.addCommand(inherited(newCommand(terminal, done), root));
+    const createCommand = await COMMANDS[name]();
+    root.addCommand(inheritSettings(createCommand(terminal, done), root));
   }
   return root;
 }
 
-function inherited(command: Command, root: Command): Command {
-  for (const each of command.commands) inherited(each, root);
-  addAccess(command);
+function inheritSettings(command: Command, root: Command): Command {
+  for (const each of command.commands) inheritSettings(each, root);
+  addConnectionOptions(command);
   return command.copyInheritedSettings(root);
 }
 
 /**
- * Returns the group that a command belongs to. Commander suggests commands of one level only, but `log` is
- * easily left out of `log verify`.
+ * Returns the command that has this subcommand. Commander only suggests commands of the same level, but users
+ * easily omit the `log` of `log verify`.
  */
-function groupOf(root: Command, name: string): Command | undefined {
+function parentOf(root: Command, name: string): Command | undefined {
   return root.commands.find(({ commands }) => commands.some((command) => command.name() === name));
 }

@@ -1,27 +1,25 @@
 import type { Terminal } from './command-line.ts';
 
-const EVERY_MS = 500;
+const UPDATE_INTERVAL_MS = 500;
 const MIB = 1024 * 1024;
 
 export function mebibytes(bytes: number): string {
   return `${(bytes / MIB).toFixed(1)} MiB`;
 }
 
-/** Shows the progress of long work in one line on stderr, if that is a terminal. */
+/** A progress line on stderr, shown only if that is a TTY. */
 export class ProgressLine {
   readonly #terminal: Terminal;
   #bytes = 0;
   #shownMs = Date.now();
-  /** The length of the line that is shown. */
-  #length = 0;
+  #shownLength = 0;
 
   constructor(terminal: Terminal) {
     this.#terminal = terminal;
   }
 
-  /** Whether it is time to show another line. */
   get isDue(): boolean {
-    return this.#terminal.showsProgress && Date.now() - this.#shownMs >= EVERY_MS;
+    return this.#terminal.showsProgress && Date.now() - this.#shownMs >= UPDATE_INTERVAL_MS;
   }
 
   add(bytes: number): void {
@@ -31,13 +29,12 @@ export class ProgressLine {
 
   show(text: string): void {
     this.#shownMs = Date.now();
-    this.#terminal.err(`\r${text.padEnd(this.#length)}`);
-    this.#length = text.length;
+    this.#terminal.err(`\r${text.padEnd(this.#shownLength)}`);
+    this.#shownLength = text.length;
   }
 
-  /** Removes the progress line, so that other output can be printed. */
   clear(): void {
-    if (this.#length > 0) this.#terminal.err(`\r${' '.repeat(this.#length)}\r`);
-    this.#length = 0;
+    if (this.#shownLength > 0) this.#terminal.err(`\r${' '.repeat(this.#shownLength)}\r`);
+    this.#shownLength = 0;
   }
 }

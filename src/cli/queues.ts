@@ -7,17 +7,20 @@ import { CommandError, type ExitCode, type Terminal } from './command-line.ts';
 import { Output } from './output.ts';
 import {
   BOOTSTRAP,
-  eachOf,
+  type CommandContext,
+  forEachName,
   JSON_LINES,
   type RemoteCluster,
   type RemoteOptions,
-  type Surroundings,
   withCluster,
 } from './remote.ts';
 import { table } from './table.ts';
 
-/** Errors with which a topic hides its properties. Deleted topics are left out later. */
-const HIDDEN: ReadonlySet<string> = new Set(['TOPIC_AUTHORIZATION_FAILED', 'UNKNOWN_TOPIC_OR_PARTITION']);
+/** Errors after which a topic may still be a queue. Deleted topics are skipped later. */
+const UNKNOWN_POLICY_CODES: ReadonlySet<string> = new Set([
+  'TOPIC_AUTHORIZATION_FAILED',
+  'UNKNOWN_TOPIC_OR_PARTITION',
+]);
 const STATES = ['waiting', 'delayed', 'running', 'dead'] as const;
 
 interface PeekOptions extends RemoteOptions {
@@ -27,51 +30,54 @@ interface PeekOptions extends RemoteOptions {
 
 export function queuesCommand(terminal: Terminal, done: (code: ExitCode) => void): Command {
   return new Command('queues')
-    .description('show the queues of a running cluster and their jobs; send dead letters again')
+    .description('list queues, inspect and manage jobs, retry dead letters')
     .addCommand(listCommand({ terminal, done }), { isDefault: true })
     .addCommand(peekCommand(terminal))
     .addCommand(findCommand(terminal))
     .addCommand(
-      changeCommand(terminal, 'retry', 'make dead letters jobs again', (queue, ids) =>
+      changeCommand(terminal, 'retry', 'move dead letters back to the queue', (queue, ids) =>
         queue.deadLetters.resend(ids),
-      ).argument('[id...]', 'only these'),
+      ).argument('[id...]', 'only these jobs'),
     )
     .addCommand(
-      changeCommand(terminal, 'promote', 'let delayed jobs begin now', (queue, ids) =>
+      changeCommand(terminal, 'promote', 'make delayed jobs available now', (queue, ids) =>
         queue.promote(ids),
-      ).argument('[id...]', 'only these'),
+      ).argument('[id...]', 'only these jobs'),
     )
     .addCommand(
-      changeCommand(terminal, 'remove', 'delete jobs that no worker holds', (queue, ids = []) =>
+      changeCommand(terminal, 'remove', 'delete jobs that are not running', (queue, ids = []) =>
         queue.remove(ids),
       ).argument('<id...>'),
     )
-    .addCommand(pauseCommand('pause', 'let jobs wait: no worker gets any', (queue) => queue.pause()))
-    .addCommand(pauseCommand('resume', 'give jobs to workers again', (queue) => queue.resume()))
+    .addCommand(pauseCommand('pause', 'stop delivering jobs to workers', (queue) => queue.pause()))
+    .addCommand(pauseCommand('resume', 'resume delivering jobs to workers', (queue) => queue.resume()))
     .addCommand(
-      changeCommand(terminal, 'purge', 'delete all jobs that no worker holds, dead letters too', (queue) =>
-        queue.purge(),
+      changeCommand(
+        terminal,
+        'purge',
+        'delete all jobs that are not running, including dead letters',
+        (queue) => queue.purge(),
       ),
     );
 }
 
-function listCommand(surroundings: Surroundings): Command {
+function listCommand(context: CommandContext): Command {
   return new Command('list')
-    .description('count the jobs of all queues, or of the named ones (default)')
+    .description('count the jobs of all queues, or of the given ones (default)')
     .argument('[queue...]')
     .addOption(BOOTSTRAP)
     .option(...JSON_LINES)
     .action(async (names: string[], options: RemoteOptions) => {
       const queues = await withCluster(options, async (cluster) => {
         const isListed = names.length === 0;
-        const all = isListed ? await mayBeQueues(cluster.client) : names;
+        const all = isListed ? await possibleQueues(cluster.client) : names;
         const statsOf = async (name: string) => ({
           name,
-          ...(await (await existing(cluster, name)).stats()),
+          ...(await (await existingQueue(cluster, name)).stats()),
         });
-        return eachOf(all, statsOf, surroundings, isListed);
+        return forEachName(all, statsOf, context, isListed);
       });
-      const output = new Output(surroundings.terminal, options.json === true);
+      const output = new Output(context.terminal, options.json === true);
       if (options.json) for (const queue of queues) output.line('', queue);
       const rows = queues.map((queue) => [
         queue.name,
@@ -81,8 +87,8 @@ function listCommand(surroundings: Surroundings): Command {
         queue.waiting === 0 ? '' : minutes(queue.oldestWaitingMs),
         queue.isPaused ? 'paused' : '',
       ]);
-      const titles = ['queue', ...STATES, 'done/min', 'failed/min', 'oldest', ''];
-      output.text(rows.length === 0 ? ['There are no queues.'] : table([titles, ...rows]));
+      const headers = ['queue', ...STATES, 'done/min', 'failed/min', 'oldest', ''];
+      output.text(rows.length === 0 ? ['There are no queues.'] : table([headers, ...rows]));
       output.flush();
     });
 }
@@ -93,16 +99,16 @@ function minutes(ms: number): string {
 
 function peekCommand(terminal: Terminal): Command {
   return new Command('peek')
-    .description('show jobs without taking them')
+    .description('show jobs without receiving them')
     .argument('<queue>')
-    .addOption(new Option('--state <state>', 'which jobs').choices(STATES).default('waiting'))
-    .option('--count <number>', 'at most so many', wholeNumber, 10)
+    .addOption(new Option('--state <state>', 'show jobs in this state').choices(STATES).default('waiting'))
+    .option('--count <number>', 'show at most this many jobs', wholeNumber, 10)
     .addOption(BOOTSTRAP)
     .option(...JSON_LINES)
     .action(async (name: string, options: PeekOptions) => {
       const { state, count: max } = options;
       const jobs = await withCluster(options, async (cluster) =>
-        (await existing(cluster, name)).peek({ state, max }),
+        (await existingQueue(cluster, name)).peek({ state, max }),
       );
       const output = new Output(terminal, options.json === true);
       if (options.json) for (const job of jobs) output.line('', job);
@@ -123,15 +129,17 @@ function peekCommand(terminal: Terminal): Command {
 
 function findCommand(terminal: Terminal): Command {
   return new Command('find')
-    .description('show what has become of a job')
+    .description('show the state of a job')
     .argument('<queue>')
     .argument('<id>')
     .addOption(BOOTSTRAP)
     .option(...JSON_LINES)
     .action(async (name: string, id: string, options: RemoteOptions) => {
-      const job = await withCluster(options, async (cluster) => (await existing(cluster, name)).find(id));
+      const job = await withCluster(options, async (cluster) =>
+        (await existingQueue(cluster, name)).find(id),
+      );
       if (job.state === 'unknown')
-        throw new CommandError(`The queue '${name}' has given no job the id ${id}.`);
+        throw new CommandError(`The queue '${name}' has never had a job with the id ${id}.`);
       const output = new Output(terminal, options.json === true);
       if (options.json) output.line('', job);
       const { state, attempts = '', dueMs, value, reason = '' } = job;
@@ -160,7 +168,7 @@ function changeCommand(
       const ids = Array.isArray(rest[0]) && rest[0].length > 0 ? (rest[0] as string[]) : undefined;
       const options = rest.find((each) => !Array.isArray(each)) as RemoteOptions;
       const changed = await withCluster(options, async (cluster) =>
-        change(await existing(cluster, queue), ids),
+        change(await existingQueue(cluster, queue), ids),
       );
       terminal.out(`${changed}\n`);
       const missing = (ids?.length ?? changed) - changed;
@@ -175,18 +183,18 @@ function pauseCommand(name: string, description: string, act: (queue: Queue) => 
     .argument('<queue>')
     .addOption(BOOTSTRAP)
     .action(async (queue: string, options: RemoteOptions) => {
-      await withCluster(options, async (cluster) => act(await existing(cluster, queue)));
+      await withCluster(options, async (cluster) => act(await existingQueue(cluster, queue)));
     });
 }
 
-/** Returns the topics that are queues, and those whose properties this user may not see. */
-async function mayBeQueues({ admin }: Client): Promise<string[]> {
+/** Returns the topics that are queues, and those whose properties this user may not describe. */
+async function possibleQueues({ admin }: Client): Promise<string[]> {
   const names = await admin.listTopics();
   const policies = names.map((name) =>
     admin.describeTopicConfig(name).then(
       (config) => config['cleanup.policy'].value,
       (error) => {
-        if (error instanceof TidemarkError && HIDDEN.has(error.code)) return 'queue';
+        if (error instanceof TidemarkError && UNKNOWN_POLICY_CODES.has(error.code)) return 'queue';
         throw error;
       },
     ),
@@ -195,8 +203,8 @@ async function mayBeQueues({ admin }: Client): Promise<string[]> {
   return names.filter((_, n) => found[n] === 'queue');
 }
 
-/** Opens a queue that must exist. Otherwise it would be created. */
-async function existing({ client, describe }: RemoteCluster, name: string): Promise<Queue> {
+/** Fails if the queue does not exist, where `client.queue()` alone would create it. */
+async function existingQueue({ client, describe }: RemoteCluster, name: string): Promise<Queue> {
   await describe([name]);
   return client.queue(name);
 }

@@ -17,7 +17,6 @@ interface ReassignOptions extends ChangeOptions {
   readonly cancel?: true;
 }
 
-/** A partition whose replicas change, and the brokers that have them before and afterwards. */
 interface Move extends PartitionName {
   readonly before: readonly number[];
   readonly after: readonly number[];
@@ -25,29 +24,23 @@ interface Move extends PartitionName {
 
 export function reassignCommand(terminal: Terminal): Command {
   return new Command('reassign')
-    .description(
-      'move the replicas of topics to other brokers of a running cluster, or show the moves under way',
-    )
+    .description('move replicas to other brokers, or list ongoing reassignments')
     .addHelpText(...examples('tidemark reassign orders --brokers 1,2 --replicas 2 --dry-run'))
     .argument('[topic...]')
-    .option('--all', 'all topics, also those that the cluster keeps for itself')
-    .option(
-      '--brokers <ids>',
-      'the brokers that may have the replicas, with commas between them',
-      wholeNumbers,
-    )
-    .option('--replicas <number>', 'how many replicas each partition gets', wholeNumber)
-    .option('--cancel', 'end the moves under way: the partitions keep the replicas that they had')
+    .option('--all', 'all topics, including internal ones')
+    .option('--brokers <ids>', 'comma-separated ids of the target brokers', wholeNumbers)
+    .option('--replicas <number>', 'the new replication factor', wholeNumber)
+    .option('--cancel', 'cancel ongoing reassignments and keep the original replicas')
     .option(...DRY_RUN)
     .addOption(BOOTSTRAP)
     .option(...JSON_LINES)
     .action(async (topics: string[], options: ReassignOptions) => {
       const { all: isAll = false, brokers, replicas, cancel, dryRun } = options;
       const isMove = (brokers ?? replicas) !== undefined;
-      if (isAll && topics.length > 0) throw new CommandError('Name topics, or give --all.');
-      if (isMove && cancel) throw new CommandError('--cancel goes without --brokers and --replicas.');
+      if (isAll && topics.length > 0) throw new CommandError('Specify either topics or --all.');
+      if (isMove && cancel) throw new CommandError('--cancel cannot be used with --brokers or --replicas.');
       if (isMove && !isAll && topics.length === 0)
-        throw new CommandError('--brokers and --replicas need the names of topics, or --all.');
+        throw new CommandError('--brokers and --replicas require topic names or --all.');
       const moves = await withCluster(options, async ({ client: { admin }, describe }) => {
         if (isMove) {
           const cluster = await describe();
@@ -61,11 +54,11 @@ export function reassignCommand(terminal: Terminal): Command {
           return planned;
         }
         const all = await admin.listReassignments();
-        const underWay = all.filter(({ topic }) => topics.length === 0 || topics.includes(topic));
-        if (!cancel) return underWay.map(moveOf);
-        const named = underWay.map(({ topic, partition }) => ({ topic, partition }));
+        const ongoing = all.filter(({ topic }) => topics.length === 0 || topics.includes(topic));
+        if (!cancel) return ongoing.map(moveOf);
+        const named = ongoing.map(({ topic, partition }) => ({ topic, partition }));
         if (!dryRun && named.length > 0) await admin.cancelReassignments(named);
-        return underWay.map(moveOf).map((move) => ({ ...move, before: move.after, after: move.before }));
+        return ongoing.map(moveOf).map((move) => ({ ...move, before: move.after, after: move.before }));
       });
       const output = new Output(terminal, options.json === true);
       if (options.json) for (const move of moves) output.line('', move);
@@ -85,18 +78,18 @@ function moveOf({ topic, partition, replicas, adding, removing }: Reassignment):
 }
 
 /**
- * Chooses the replicas of each partition among the brokers. Replicas that are there already stay. The others
- * go to the brokers with the fewest replicas. Partitions that lose their preferred leader get one that leads
- * few others.
+ * Assigns the replicas of each partition to the given brokers. Replicas already on one of them stay, and the
+ * others go to the brokers with the fewest replicas. A partition that loses its preferred leader gets the
+ * replica that leads the fewest partitions.
  */
 export function plan(
   cluster: Pick<ClusterDescription, 'brokers' | 'topics'>,
   names: readonly string[],
-  { brokers, replicas: wanted }: Pick<ReassignOptions, 'brokers' | 'replicas'>,
+  { brokers, replicas: replicationFactor }: Pick<ReassignOptions, 'brokers' | 'replicas'>,
 ): Move[] {
-  if (wanted === 0) throw new CommandError('A partition has at least one replica.');
-  const places = cluster.brokers.filter(({ id }) => brokers === undefined || brokers.includes(id));
-  const missing = brokers?.find((id) => !places.some((place) => place.id === id));
+  if (replicationFactor === 0) throw new CommandError('--replicas must be at least 1.');
+  const candidates = cluster.brokers.filter(({ id }) => brokers === undefined || brokers.includes(id));
+  const missing = brokers?.find((id) => !candidates.some((broker) => broker.id === id));
   if (missing !== undefined) throw new CommandError(`No broker ${missing} is running.`);
   const unknown = names.find((name) => !cluster.topics.some((topic) => topic.name === name));
   if (unknown !== undefined) {
@@ -104,16 +97,16 @@ export function plan(
     throw new CommandError(`There is no topic '${unknown}'.${didYouMean(unknown, known)}`);
   }
   const partitions = cluster.topics.flatMap((topic) => topic.partitions);
-  const replicaCounts = counted(partitions.flatMap(({ replicas }) => replicas));
-  const leaderCounts = counted(partitions.map(({ replicas }) => replicas[0]));
-  const replacement = new Replacement(places, replicaCounts);
+  const replicaCounts = countByBroker(partitions.flatMap(({ replicas }) => replicas));
+  const leaderCounts = countByBroker(partitions.map(({ replicas }) => replicas[0]));
+  const replacement = new Replacement(candidates, replicaCounts);
   const moves: Move[] = [];
   for (const { name: topic, partitions } of cluster.topics.filter((each) => names.includes(each.name))) {
     for (const { partition, replicas: before, isr } of partitions) {
-      const staying = before.filter((id) => places.some((place) => place.id === id));
-      const count = wanted ?? before.length;
+      const kept = before.filter((id) => candidates.some((broker) => broker.id === id));
+      const count = replicationFactor ?? before.length;
       const chosen =
-        staying.length < count ? replacement.extend(staying, count) : replacement.reduce(staying, isr, count);
+        kept.length < count ? replacement.extend(kept, count) : replacement.reduce(kept, isr, count);
       const after = chosen[0] === before[0] ? chosen : withLeader(chosen, leaderCounts);
       if (after.join() !== before.join()) moves.push({ topic, partition, before, after });
     }
@@ -123,12 +116,12 @@ export function plan(
 
 function withLeader(replicas: readonly number[], leaderCounts: Map<number, number>): number[] {
   const leads = (id: number): number => leaderCounts.get(id) ?? 0;
-  const leader = replicas.reduce((least, id) => (leads(id) < leads(least) ? id : least));
+  const leader = replicas.reduce((best, id) => (leads(id) < leads(best) ? id : best));
   leaderCounts.set(leader, leads(leader) + 1);
   return [leader, ...replicas.filter((id) => id !== leader)];
 }
 
-function counted(ids: readonly number[]): Map<number, number> {
+function countByBroker(ids: readonly number[]): Map<number, number> {
   const counts = new Map<number, number>();
   for (const id of ids) counts.set(id, (counts.get(id) ?? 0) + 1);
   return counts;

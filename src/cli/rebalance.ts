@@ -15,7 +15,7 @@ import {
 } from './remote.ts';
 import { table } from './table.ts';
 
-const LOOK_MS = 250;
+const POLL_INTERVAL_MS = 250;
 
 interface RebalanceOptions extends ChangeOptions {
   readonly brokers?: readonly number[];
@@ -24,19 +24,20 @@ interface RebalanceOptions extends ChangeOptions {
 
 export function rebalanceCommand(terminal: Terminal): Command {
   return new Command('rebalance')
-    .description(
-      'spread the partitions of a running cluster evenly over its brokers, and wait until they have moved',
-    )
+    .description('spread partitions evenly over the brokers, and wait until they have moved')
     .option(
       '--brokers <ids>',
-      'the brokers that share the partitions, with commas between them; others give theirs away (default: all)',
+      'comma-separated ids of the target brokers; the others are drained (default: all)',
       wholeNumbers,
     )
-    .option('--throttle <bytes>', 'how many bytes a broker may copy per second', wholeNumber)
+    .option('--throttle <bytes>', 'maximum bytes per second that each broker copies', wholeNumber)
     .option(...DRY_RUN)
     .addOption(BOOTSTRAP)
     .option(...JSON_LINES)
-    .addHelpText('after', '\nCtrl-C only ends the waiting. `tidemark reassign --cancel` ends the moves.')
+    .addHelpText(
+      'after',
+      '\nCtrl-C only stops waiting. `tidemark reassign --cancel` cancels the reassignments.',
+    )
     .action(async (options: RebalanceOptions) => {
       const { brokers, throttle, dryRun = false } = options;
       await withCluster(options, async (cluster) => {
@@ -49,7 +50,7 @@ export function rebalanceCommand(terminal: Terminal): Command {
         if (options.json) output.line('', plan);
         output.text(planText(plan));
         output.flush();
-        if (!dryRun) await finished(cluster, plan.moves, new ProgressLine(terminal));
+        if (!dryRun) await waitForMoves(cluster, plan.moves, new ProgressLine(terminal));
       });
     });
 }
@@ -67,28 +68,28 @@ function planText({ moves, bytes, before, after }: Rebalance): string[] {
   ]);
   const summary =
     moves.length === 0
-      ? 'The brokers are even enough: no partition moves.'
+      ? 'The brokers are balanced: no partition moves.'
       : `${moves.length} partitions change, and ${mebibytes(bytes)} are copied.`;
   return [...table([['broker', 'leads', 'replicas', 'stores'], ...rows]), summary];
 }
 
-/** Waits until the moves have ended, and shows their progress. Fails if some were cancelled. */
-async function finished(
+/** Shows progress until all reassignments have ended. Throws if some were cancelled. */
+async function waitForMoves(
   { client, describe, describeStorage }: RemoteCluster,
   moves: readonly PlannedMove[],
   progress: ProgressLine,
 ): Promise<void> {
   const total = moves.reduce((sum, { bytes }) => sum + bytes, 0);
   for (;;) {
-    const left = (await client.admin.listReassignments()).length;
-    if (left === 0) break;
+    const remaining = (await client.admin.listReassignments()).length;
+    if (remaining === 0) break;
     if (progress.isDue) {
       const copied = Math.min(total, copiedBytes(moves, (await describeStorage()).sizes));
       progress.show(
-        `${moves.length - left} of ${moves.length} partitions have moved, ${mebibytes(copied)} of ${mebibytes(total)} are copied`,
+        `${moves.length - remaining} of ${moves.length} partitions have moved, ${mebibytes(copied)} of ${mebibytes(total)} are copied`,
       );
     }
-    await pause(LOOK_MS);
+    await pause(POLL_INTERVAL_MS);
   }
   progress.clear();
   const { topics } = await describe();
@@ -98,7 +99,7 @@ async function finished(
   });
   if (unmoved.length > 0)
     throw new CommandError(
-      `${unmoved.length} partitions have not moved, because their moves were cancelled. Run the command again.`,
+      `${unmoved.length} partitions have not moved, because their reassignments were cancelled. Run the command again.`,
       ExitCode.FAILED,
     );
 }

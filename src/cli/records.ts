@@ -1,16 +1,12 @@
-// Records as lines of JSON, which `consume --json` prints and `produce --json` reads.
+// The JSON lines that `consume --json` prints and `produce --json` reads.
 import { isUtf8 } from 'node:buffer';
 import { didYouMean } from '../engine/common/did-you-mean.ts';
 import { isPlainObject, show } from '../engine/common/errors.ts';
 import type { ReadRecord, RecordInput } from '../engine/common/types.ts';
 
-/**
- * The fields of a JSON record. `topic`, `partition` and `offset` say where it came from, and `produce`
- * ignores them.
- */
+/** `produce` accepts but ignores `topic`, `partition` and `offset`. */
 const FIELDS = ['topic', 'partition', 'offset', 'timestamp', 'key', 'value', 'headers'];
 
-/** Bytes that are not text are written as `{ "base64": "..." }`. */
 type Encoded = string | null | { readonly base64: string };
 
 export function encodeRecord({
@@ -38,16 +34,16 @@ function encode(bytes: Buffer | null): Encoded {
   return isUtf8(bytes) ? bytes.toString() : { base64: bytes.toString('base64') };
 }
 
-/** Decodes a line. Throws an Error that says what is wrong with it. */
+/** Throws an Error that says what is wrong with the line. */
 export function decodeRecord(line: string): RecordInput {
-  const given: unknown = JSON.parse(line);
-  if (!isPlainObject(given)) throw new Error(`it must be an object, but is ${show(given)}`);
-  const unknown = Object.keys(given).find((name) => !FIELDS.includes(name));
+  const parsed: unknown = JSON.parse(line);
+  if (!isPlainObject(parsed)) throw new Error(`it must be an object, but is ${show(parsed)}`);
+  const unknown = Object.keys(parsed).find((name) => !FIELDS.includes(name));
   if (unknown !== undefined)
     throw new Error(
       `a record has no field '${unknown}'.${didYouMean(unknown, FIELDS)} Put the data into 'value'`,
     );
-  const { key, value, headers, timestamp } = given;
+  const { key, value, headers, timestamp } = parsed;
   if (key === undefined && value === undefined) throw new Error("it has neither 'key' nor 'value'");
   return {
     ...(key !== undefined && { key: decode(key) }),
@@ -63,7 +59,7 @@ function decodeHeaders(headers: unknown): [string, Uint8Array | string | null][]
   return entries.map(([name, value]) => [name, decode(value)]);
 }
 
-/** Decodes a field. Values that are not text, such as objects, are written as JSON. */
+/** Values other than strings, null and `{ base64 }` are serialized as JSON. */
 function decode(value: unknown): Uint8Array | string | null {
   if (value === null || typeof value === 'string') return value;
   if (isPlainObject(value) && Object.keys(value).join() === 'base64')

@@ -1,4 +1,4 @@
-// Shared parts of the commands that work with a running cluster, of Tidemark or of Apache Kafka.
+// Shared by the commands that connect to a running Tidemark or Apache Kafka cluster.
 import { accessSync, constants, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { Option } from 'commander';
@@ -19,7 +19,7 @@ import { usableTopics } from '../monitor/status.ts';
 import { CommandError, ExitCode, exitCodeOf, type Terminal } from './command-line.ts';
 import { type LoginOptions, securityOf } from './security-options.ts';
 
-/** Without a cluster, a command should not retry for minutes. */
+/** A command should not retry for minutes if the cluster is unreachable. */
 const DELIVERY_TIMEOUT_MS = 30_000;
 const HOST_TIMEOUT_MS = 5_000;
 
@@ -29,43 +29,38 @@ export interface RemoteOptions extends LoginOptions {
   readonly json?: true;
 }
 
-/** The options of commands that change something. */
 export interface ChangeOptions extends RemoteOptions {
   readonly dryRun?: true;
 }
 
-/** The program passes this to a command. */
-export interface Surroundings {
+export interface CommandContext {
   readonly terminal: Terminal;
-  /** Sets the exit code, if it is not 0. */
   readonly done: (code: ExitCode) => void;
 }
 
 export interface RemoteCluster {
   readonly client: Client;
-  /** Default: all topics. */
+  /** Describes all topics by default. */
   describe(topics?: readonly string[]): Promise<ClusterDescription & { readonly processes?: Processes }>;
   describeStorage(): Promise<Pick<StorageDescription, 'failed' | 'sizes'>>;
 }
 
-const BOOTSTRAP_DEFAULT = '127.0.0.1:9092';
-/** The options of these commands, in commander's form. */
-export const BOOTSTRAP = new Option(
-  '--bootstrap <addresses>',
-  'brokers of the cluster, with commas between them',
-)
-  .default(BOOTSTRAP_DEFAULT)
+const DEFAULT_BOOTSTRAP = '127.0.0.1:9092';
+export const BOOTSTRAP = new Option('--bootstrap <addresses>', 'comma-separated broker addresses')
+  .default(DEFAULT_BOOTSTRAP)
   // An empty environment variable counts as unset.
-  .argParser((addresses) => addresses.trim() || BOOTSTRAP_DEFAULT)
+  .argParser((addresses) => addresses.trim() || DEFAULT_BOOTSTRAP)
   .env('TIDEMARK_BOOTSTRAP');
 export const JSON_LINES = ['--json', 'print one JSON object per line'] as const;
-export const DRY_RUN = ['--dry-run', 'change nothing, and show what would change'] as const;
+export const DRY_RUN = ['--dry-run', 'only show what would change'] as const;
 
 export async function withCluster<T>(
   options: RemoteOptions,
   use: (cluster: RemoteCluster) => Promise<T>,
 ): Promise<T> {
-  const cluster = await (options.data === undefined ? overTcp(options) : inDirectory(options.data));
+  const cluster = await (options.data === undefined
+    ? connectOverTcp(options)
+    : connectToDirectory(options.data));
   try {
     return await use(cluster);
   } finally {
@@ -73,14 +68,14 @@ export async function withCluster<T>(
   }
 }
 
-async function overTcp(options: RemoteOptions): Promise<RemoteCluster> {
+async function connectOverTcp(options: RemoteOptions): Promise<RemoteCluster> {
   const addresses = options.bootstrap.split(/\s*,\s*/);
   const security = securityOf(options);
   const session = await openSession(addresses, DELIVERY_TIMEOUT_MS, undefined, security).catch((error) => {
     if (!(error instanceof TidemarkError) || error.code !== 'BROKER_FAILED') throw error;
-    const advice =
-      '--bootstrap takes the addresses. For a data directory, such as that of openQueue(), give --data DIR instead. `npx tidemark start` starts a cluster.';
-    throw new CommandError(`${error.message} ${advice}`, ExitCode.FAILED);
+    const hint =
+      'Set the addresses with --bootstrap. For a data directory, such as that of openQueue(), use --data DIR instead. `npx tidemark start` starts a cluster.';
+    throw new CommandError(`${error.message} ${hint}`, ExitCode.FAILED);
   });
   return {
     client: clientOf(session),
@@ -89,9 +84,9 @@ async function overTcp(options: RemoteOptions): Promise<RemoteCluster> {
   };
 }
 
-/** Uses the host of a directory, or hosts it for the time of the command. */
-async function inDirectory(dataDir: string): Promise<RemoteCluster> {
-  // Commands over TCP do not wait for this code.
+/** Connects to the directory's host, or hosts the directory while the command runs. */
+async function connectToDirectory(dataDir: string): Promise<RemoteCluster> {
+  // Imported lazily, because commands over TCP do not need it.
   const { checkDirectoryOptions, DirectoryClient } = await import('../cluster/processes/directory-client.ts');
   const settings = checkDirectoryOptions({
     dataDir,
@@ -101,10 +96,10 @@ async function inDirectory(dataDir: string): Promise<RemoteCluster> {
   const { path } = settings;
   guarded('used', path, () => isDirectory(path) && accessSync(path, constants.X_OK));
   if (!holdsCluster(path))
-    throw new CommandError(`There is no cluster in ${path}. Give --data the dataDir of your program.`);
-  // Files that root creates here would lock their owner out.
+    throw new CommandError(`There is no cluster in ${path}. Set --data to the dataDir of your application.`);
+  // Only the owner may host: files created by root would lock the owner out.
   const isOwner = [statSync(join(path, CLUSTER_FILE)).uid, undefined].includes(process.getuid?.());
-  // A command does not take over later, because a service that restarts would find its directory in use.
+  // A command never takes over later, because a restarting service would find its directory in use.
   const client = await DirectoryClient.open(
     isOwner
       ? {
@@ -127,7 +122,7 @@ async function inDirectory(dataDir: string): Promise<RemoteCluster> {
   };
 }
 
-/** Returns what Kafka's protocol would tell of the cluster, and its processes. */
+/** Converts a status to what Kafka's protocol would report, plus the processes. */
 function describeStatus(
   status: ClusterStatus,
   names?: readonly string[],
@@ -161,7 +156,7 @@ function describeStatus(
   };
 }
 
-/** Waits for `work` on a topic. If no topic has the name, the error suggests a similar one. */
+/** Awaits `work`. If the topic does not exist, the error suggests a similar name. */
 export async function withTopic<T>({ describe }: RemoteCluster, topic: string, work: Promise<T>): Promise<T> {
   try {
     return await work;
@@ -173,41 +168,41 @@ export async function withTopic<T>({ describe }: RemoteCluster, topic: string, w
 }
 
 /**
- * The errors for things that were deleted while a command looked at them, and for topics that are not queues.
+ * Errors for groups and topics that were deleted after they were listed, and for topics that are not queues.
  */
-const NOTHING_THERE: ReadonlySet<string> = new Set([
+const SKIPPED_CODES: ReadonlySet<string> = new Set([
   'GROUP_ID_NOT_FOUND',
   'UNKNOWN_TOPIC_OR_PARTITION',
   'INVALID_ARGUMENT',
 ]);
 
 /**
- * Calls `ask` for each of the names, and resolves to the answers. If some fail, stderr says which and why,
- * and `done` gets the exit code. If all fail, it rejects. With `isListed`, the names do not come from the
- * user, so it is no mistake if one no longer exists.
+ * Calls `action` for each name, and resolves to the successful results. Failures go to stderr and set the
+ * exit code; if nothing succeeds, it rejects instead. With `isListed`, the names come from a listing and not
+ * from the user, so those that no longer exist are skipped.
  */
-export async function eachOf<T>(
+export async function forEachName<T>(
   names: readonly string[],
-  ask: (name: string) => Promise<T>,
-  { terminal, done }: Surroundings,
+  action: (name: string) => Promise<T>,
+  { terminal, done }: CommandContext,
   isListed = false,
 ): Promise<T[]> {
-  const answers = await Promise.allSettled(names.map(ask));
-  const found = answers.flatMap((answer) => (answer.status === 'fulfilled' ? [answer.value] : []));
-  const sentences: string[] = [];
-  let exitCode: ExitCode = ExitCode.FINE;
-  for (const [n, answer] of answers.entries()) {
-    if (answer.status === 'fulfilled') continue;
-    const error: unknown = answer.reason;
+  const results = await Promise.allSettled(names.map(action));
+  const values = results.flatMap((result) => (result.status === 'fulfilled' ? [result.value] : []));
+  const messages: string[] = [];
+  let exitCode: ExitCode = ExitCode.OK;
+  for (const [n, result] of results.entries()) {
+    if (result.status === 'fulfilled') continue;
+    const error: unknown = result.reason;
     if (!(error instanceof TidemarkError)) throw error;
-    if (isListed && NOTHING_THERE.has(error.code)) continue;
+    if (isListed && SKIPPED_CODES.has(error.code)) continue;
     const name = `'${names[n]}'`;
-    sentences.push(error.message.includes(name) ? error.message : `${name}: ${error.message}`);
+    messages.push(error.message.includes(name) ? error.message : `${name}: ${error.message}`);
     exitCode = Math.max(exitCode, exitCodeOf(error)) as ExitCode;
   }
-  if (sentences.length === 0) return found;
-  if (found.length === 0) throw new CommandError(sentences.join('\ntidemark: '), exitCode);
-  for (const sentence of sentences) terminal.err(`tidemark: ${sentence}\n`);
+  if (messages.length === 0) return values;
+  if (values.length === 0) throw new CommandError(messages.join('\ntidemark: '), exitCode);
+  for (const message of messages) terminal.err(`tidemark: ${message}\n`);
   done(exitCode);
-  return found;
+  return values;
 }

@@ -19,13 +19,14 @@ import { statusText } from './status-text.ts';
 import { StopSignals } from './stop-signals.ts';
 import { table } from './table.ts';
 
-const BROKERS_DEFAULT = 3;
+const DEFAULT_BROKERS = 3;
 const STOP_KEYS = ['q', '\u0003', '\u0004'];
-const KEYS_HELP = 'Keys: 1 to 9 kill and restart a broker, s shows the status, q or Ctrl-C stops all.';
-const SURVIVES: Readonly<Record<Durability, string>> = {
-  memory: 'acknowledged records survive the crash of brokers',
-  os: 'acknowledged records survive the crash of brokers and the kill of this process',
-  fsync: 'acknowledged records survive the crash of brokers, the kill of this process and a power cut',
+const KEYS_HELP =
+  'Keys: 1 to 9 kill and restart a broker, s shows the status, q or Ctrl-C stops the cluster.';
+const DURABILITY_TEXT: Readonly<Record<Durability, string>> = {
+  memory: 'acknowledged records survive broker crashes',
+  os: 'acknowledged records survive broker crashes and a crash of this process',
+  fsync: 'acknowledged records survive broker crashes, a crash of this process and power loss',
 };
 
 interface StartOptions {
@@ -50,42 +51,37 @@ interface StartOptions {
 
 export function startCommand(terminal: Terminal): Command {
   return new Command('start')
-    .description('start brokers to which Kafka clients can connect')
-    .option('--port <port>', 'port of the first broker, 0 for free ones', wholeNumber, 9092)
-    .option('--host <address>', 'address to listen on; 0.0.0.0 is for all networks', '127.0.0.1')
-    .option('--advertise <host[:port]>', 'where clients reach the first broker, if that is elsewhere')
-    .option('--brokers <number>', 'how many brokers (default: 3, or as many as --data has)', wholeNumber)
-    .option('--data <directory>', 'keep all data there (default: a temporary directory)')
+    .description('start a cluster that Kafka clients can connect to')
+    .option('--port <port>', 'port of the first broker; 0 picks free ports', wholeNumber, 9092)
+    .option('--host <address>', 'address to listen on; 0.0.0.0 for all interfaces', '127.0.0.1')
+    .option('--advertise <host[:port]>', 'address at which clients reach the first broker, if it differs')
+    .option('--brokers <number>', 'number of brokers (default: 3, or as many as --data has)', wholeNumber)
+    .option('--data <directory>', 'the data directory (default: a temporary directory)')
     .addOption(
       new Option('--durability <level>', 'what an acknowledged record survives')
         .choices(['memory', 'os', 'fsync'])
         .default('os'),
     )
-    .option(
-      '--config <name=value>',
-      "a property of the cluster or of its topics, under Kafka's name",
-      property,
-    )
-    .option('--topic <name[:partitions]>', 'create this topic, unless it exists', topic)
+    .option('--config <name=value>', 'set a cluster or topic property, by its Kafka name', property)
+    .option('--topic <name[:partitions]>', 'create this topic if it does not exist', topic)
     .option(
       '--http [port]',
-      'serve the live page, metrics and health checks there (default: 8080)',
+      'serve the web console, metrics and health checks (default: 8080)',
       listenAddress,
     )
-    .option('--users <file>', 'let only these users in: a name, a colon and a password in each line')
-    .option('--tls', 'encrypt connections, with a certificate that is made for this cluster')
-    .option('--cert <file>', 'encrypt connections, with this certificate')
-    .option('--key <file>', 'key of this certificate')
-    .option('--client-ca <file>', 'let only clients in that have a certificate of this authority')
+    .option('--users <file>', 'require authentication; the file has a name:password line for each user')
+    .option('--tls', 'enable TLS with a generated certificate')
+    .option('--cert <file>', 'enable TLS with this certificate')
+    .option('--key <file>', 'the private key for --cert')
+    .option('--client-ca <file>', 'require client certificates signed by this CA')
     .addOption(
-      new Option(
-        '--log-level <level>',
-        'write events of brokers and partitions as JSON lines to stderr',
-      ).choices(logLevels),
+      new Option('--log-level <level>', 'log broker and partition events to stderr as JSON lines').choices(
+        logLevels,
+      ),
     )
     .option(
       '--profile <directory>',
-      'write a CPU profile of each broker there at the end, and what took longest',
+      'write a CPU profile of each broker and a summary to this directory on exit',
       (directory) => resolve(directory),
     )
     .option('--json', 'print only one line, with the addresses, once the brokers are ready')
@@ -94,25 +90,25 @@ export function startCommand(terminal: Terminal): Command {
     )
     .addHelpText(
       'after',
-      '\n--config and --topic can be repeated. Ctrl-C stops the brokers, and a second one ends them at once.',
+      '\n--config and --topic can be repeated. Ctrl-C stops the cluster gracefully, and a second Ctrl-C stops it immediately.',
     )
     .action((options: StartOptions) => start(options, terminal));
 }
 
 async function start(options: StartOptions, terminal: Terminal): Promise<void> {
   const { topic: topics = [], config, logLevel } = options;
-  const logger = logLevel && logLines(logLevel, (line) => terminal.err(line));
-  const tell = (event: string, message: string): void => {
+  const logger = logLevel && jsonLogger(logLevel, (line) => terminal.err(line));
+  const log = (event: string, message: string): void => {
     if (logger === undefined) terminal.err(`${message}\n`);
     else logger.info({ event }, message);
   };
-  const signals = new StopSignals(() => tell('stop', 'Stopping. Press Ctrl-C again to stop at once.'));
+  const signals = new StopSignals(() => log('stop', 'Stopping. Press Ctrl-C again to stop immediately.'));
   showWarnings(terminal, logger);
   const { profile } = options;
-  const endProfile = profile === undefined ? undefined : await recordProfiles(profile);
+  const stopProfiling = profile === undefined ? undefined : await recordProfiles(profile);
   const cluster = await startCluster(options, terminal, logger);
   try {
-    // The logger has received these reports already.
+    // A logger has already received these reports.
     for (const report of logger === undefined ? cluster.recovery : [])
       terminal.err(`${recoveryText(report)}\n`);
     await createTopics(cluster, topics, config);
@@ -136,13 +132,13 @@ async function start(options: StartOptions, terminal: Terminal): Promise<void> {
     }
     if (logger === undefined) await runUntil(signals, cluster, terminal);
     else {
-      tell('start', 'The brokers are ready.');
+      log('start', 'The brokers are ready.');
       await signals.requested;
     }
   } finally {
     await cluster.close();
-    await endProfile?.();
-    signals.ignore();
+    await stopProfiling?.();
+    signals.dispose();
   }
   if (profile === undefined) return;
   const { path, text } = writeProfileText(profile);
@@ -156,14 +152,14 @@ async function startCluster(
 ): Promise<Cluster> {
   const progress = new ProgressLine(terminal);
   const { port, host, advertise, data, durability, config, http = false } = options;
-  const { brokers = BROKERS_DEFAULT } = options;
+  const { brokers = DEFAULT_BROKERS } = options;
   const security = listenSecurity(options);
   const isNew = data === undefined || !existsSync(join(data, CLUSTER_FILE));
   try {
     const cluster = await Cluster.start({
       durability,
       restartBrokers: true,
-      // This is only called after an unclean end.
+      // Only called after an unclean shutdown.
       onRecovery: checkedBytes((bytes) => progress.add(bytes)),
       listen: { port, host, ...(advertise !== undefined && { advertise }), ...security },
       http,
@@ -184,9 +180,9 @@ async function startCluster(
 
 function listenSecurity({ users, tls, cert, key, clientCa }: StartOptions) {
   if ((cert === undefined) !== (key === undefined))
-    throw new CommandError('--cert and --key belong together.');
+    throw new CommandError('--cert and --key must be used together.');
   if (clientCa !== undefined && cert === undefined)
-    throw new CommandError('--client-ca needs a certificate of the brokers too: --cert and --key.');
+    throw new CommandError('--client-ca requires --cert and --key.');
   const files = cert !== undefined && key !== undefined && { cert, key, ...(clientCa && { clientCa }) };
   return {
     ...(users !== undefined && { users: readUsers(users) }),
@@ -194,32 +190,32 @@ function listenSecurity({ users, tls, cert, key, clientCa }: StartOptions) {
   };
 }
 
-/** Changes the number of brokers of a directory in use. No partition loses a replica by that. */
+/** Adds or removes brokers of an existing data directory. No partition loses a replica. */
 async function resize(cluster: Cluster, brokers: number, terminal: Terminal): Promise<void> {
-  const { brokers: present, topics } = cluster.status();
-  const leaving = present.slice(brokers).reverse();
+  const { brokers: existing, topics } = cluster.status();
+  const leaving = existing.slice(brokers).reverse();
   const needsMore = ({ partitions }: TopicStatus): boolean =>
     partitions.some(({ replicas }) => replicas.length > brokers);
   try {
     if (leaving.length > 0 && topics.some(needsMore))
       throw new CommandError(
-        `The directory has ${present.length} brokers, and partitions with more than ${brokers} replicas, so no broker was removed. Start without --brokers, run \`tidemark reassign --all --replicas ${brokers}\`, and try again.`,
+        `The directory has ${existing.length} brokers, and partitions with more than ${brokers} replicas, so no broker was removed. Start without --brokers, run \`tidemark reassign --all --replicas ${brokers}\`, and try again.`,
       );
-    for (let count = present.length; count < brokers; count++) await cluster.addBroker();
+    for (let count = existing.length; count < brokers; count++) await cluster.addBroker();
     for (const { id } of leaving) await cluster.removeBroker(id, { reassign: true });
   } catch (error) {
     await cluster.close();
     throw error;
   }
-  if (brokers > present.length)
+  if (brokers > existing.length)
     terminal.err(
-      `${brokers - present.length} brokers have joined. \`tidemark rebalance\` gives them their share of the partitions.\n`,
+      `${brokers - existing.length} brokers have joined. \`tidemark rebalance\` gives them their share of the partitions.\n`,
     );
   for (const { id } of leaving)
     terminal.err(`Broker ${id} has left. Its directory, broker-${id}, is not needed any more.\n`);
 }
 
-/** Calls `add` with the bytes that were checked since the last call, in any of the logs. */
+/** Converts the cumulative progress of each log to increments for `add`. */
 function checkedBytes(add: (bytes: number) => void): (progress: RecoveryProgress) => void {
   const done = new Map<string, number>();
   return ({ broker, topic, partition, doneBytes }) => {
@@ -238,11 +234,11 @@ async function createTopics(
   topics: readonly TopicArgument[],
   config: StartOptions['config'],
 ): Promise<void> {
-  const byDefault = Number(config?.['num.partitions'] ?? 1);
-  const present = await admin.listTopics();
-  const missing = topics.filter(({ name }) => !present.includes(name));
+  const defaultPartitions = Number(config?.['num.partitions'] ?? 1);
+  const existing = await admin.listTopics();
+  const missing = topics.filter(({ name }) => !existing.includes(name));
   await Promise.all(
-    missing.map(({ name, partitions = byDefault }) => admin.createTopic(name, { partitions })),
+    missing.map(({ name, partitions = defaultPartitions }) => admin.createTopic(name, { partitions })),
   );
 }
 
@@ -250,7 +246,7 @@ async function runUntil(signals: StopSignals, cluster: Cluster, terminal: Termin
   const { keys } = terminal;
   if (keys === undefined) return signals.requested;
   terminal.err(`${KEYS_HELP}\n`);
-  const release = readKeys(keys, (key) => void press(key, cluster, terminal, signals.stop));
+  const release = readKeys(keys, (key) => void handleKey(key, cluster, terminal, signals.stop));
   try {
     await signals.requested;
   } finally {
@@ -258,17 +254,17 @@ async function runUntil(signals: StopSignals, cluster: Cluster, terminal: Termin
   }
 }
 
-/** Shows the warnings of brokers without the decoration of Node.js. */
+/** Prints process warnings without the prefix that Node.js adds. */
 function showWarnings(terminal: Terminal, logger: Logger | undefined): void {
   process.removeAllListeners('warning');
   process.on('warning', ({ message }) => {
-    const sentence = withOptionNames(message);
-    if (logger === undefined) terminal.err(`tidemark: ${sentence}\n`);
-    else logger.warn({ event: 'warning' }, sentence);
+    const text = withOptionNames(message);
+    if (logger === undefined) terminal.err(`tidemark: ${text}\n`);
+    else logger.warn({ event: 'warning' }, text);
   });
 }
 
-/** Replaces the option names of the library in errors with those of the command. */
+/** Replaces the library's option names in a message with the command's flags. */
 function withOptionNames(message: string): string {
   return message
     .replace(/\blisten\.(?=port|host|advertise)/g, '--')
@@ -277,29 +273,26 @@ function withOptionNames(message: string): string {
     .replace(/(?<!\{ )\bdataDir\b/g, '--data');
 }
 
-/** The numbers of pino's levels, the least urgent first. */
+/** The level numbers of pino. */
 const LEVELS = { info: 30, warn: 40, error: 50 } as const;
 
 export type LogLevel = keyof typeof LEVELS;
 const logLevels = Object.keys(LEVELS) as LogLevel[];
 
-/**
- * Creates a logger that writes JSON lines with pino's fields, which its tools can read. Leaves out lines that
- * are less urgent than `least`.
- */
-function logLines(least: LogLevel, write: (line: string) => void): Logger {
-  const place = { pid: process.pid, hostname: hostname() };
+/** Creates a logger that writes JSON lines in pino's format. */
+function jsonLogger(minLevel: LogLevel, write: (line: string) => void): Logger {
+  const base = { pid: process.pid, hostname: hostname() };
   const at =
     (level: LogLevel) =>
     (fields: object, msg: string): void => {
-      if (LEVELS[level] < LEVELS[least]) return;
-      write(`${JSON.stringify({ level: LEVELS[level], time: Date.now(), ...place, ...fields, msg })}\n`);
+      if (LEVELS[level] < LEVELS[minLevel]) return;
+      write(`${JSON.stringify({ level: LEVELS[level], time: Date.now(), ...base, ...fields, msg })}\n`);
     };
   return { info: at('info'), warn: at('warn'), error: at('error') };
 }
 
-/** Carries out the command of a single key while a server runs. */
-export async function press(
+/** Handles a key press while the cluster runs. */
+export async function handleKey(
   key: string,
   cluster: Pick<Cluster, 'status' | 'faults'>,
   terminal: Terminal,
@@ -311,7 +304,7 @@ export async function press(
   else terminal.err(`${KEYS_HELP}\n`);
 }
 
-/** Resolves to a sentence about what has happened. */
+/** Resolves to the message to print. */
 async function killOrRestart(id: number, cluster: Pick<Cluster, 'status' | 'faults'>): Promise<string> {
   const state = cluster.status().brokers.find((broker) => broker.id === id)?.state;
   if (state === undefined) return `There is no broker ${id}.`;
@@ -325,10 +318,10 @@ async function killOrRestart(id: number, cluster: Pick<Cluster, 'status' | 'faul
   }
 }
 
-/** Passes on each key at once. Returns a function that restores the terminal. */
-function readKeys(input: ReadStream, press: (key: string) => void): () => void {
+/** Reads keys in raw mode. Returns a function that restores the terminal. */
+function readKeys(input: ReadStream, onKey: (key: string) => void): () => void {
   const read = (text: string): void => {
-    for (const key of text) press(key);
+    for (const key of text) onKey(key);
   };
   input.setRawMode(true).setEncoding('utf8').on('data', read);
   return () => {
@@ -338,46 +331,45 @@ function readKeys(input: ReadStream, press: (key: string) => void): () => void {
 
 interface StartedSecurity {
   readonly hasTls: boolean;
-  /** Undefined if the certificate is the user's own. */
+  /** Undefined unless the certificate was generated. */
   readonly certificatePath: string | undefined;
   readonly hasUsers: boolean;
-  /** Whether only some users may grant rights to others. */
+  /** Whether only some users may grant permissions. */
   readonly hasSuperUsers: boolean;
 }
 
 interface StartedServer {
   readonly addresses: readonly string[];
-  /** Undefined without the live page. */
+  /** Undefined without --http. */
   readonly httpAddress: string | undefined;
   readonly security: StartedSecurity;
-  /** Undefined if the directory is a temporary one. */
+  /** Undefined for a temporary directory. */
   readonly data: string | undefined;
   readonly durability: Durability;
   readonly topics: readonly string[];
 }
 
-/** Returns all that the user of a new server needs to know, with lines to paste. */
+/** Returns the startup banner, with client commands to paste. */
 function startText(
   { addresses, httpAddress, security, data, durability, topics }: StartedServer,
-  { hasColours }: Pick<Terminal, 'hasColours'>,
+  { hasColors }: Pick<Terminal, 'hasColors'>,
 ): string {
-  const bold = (text: string): string => (hasColours ? `\u001b[1m${text}\u001b[22m` : text);
-  // Clients learn about the other brokers from the first one.
+  const bold = (text: string): string => (hasColors ? `\u001b[1m${text}\u001b[22m` : text);
+  // Clients discover the other brokers through the first one.
   const [first] = addresses;
   const topic = topics[0] ?? 'orders';
   const isSecure = security.hasTls || security.hasUsers;
-  const page = httpAddress && `${httpAddress}${security.hasUsers ? ' (log in as a user)' : ''}`;
-  /** Returns the option that a program needs to connect to a secure server. */
+  const consoleAddress = httpAddress && `${httpAddress}${security.hasUsers ? ' (log in as a user)' : ''}`;
   const secure = (option: string): string => (isSecure ? ` ${option}` : '');
-  const kept = data ?? 'in a temporary directory; --data DIRECTORY keeps it';
+  const location = data ?? 'in a temporary directory; --data DIRECTORY keeps it';
   return [
     bold(`Tidemark ${packageVersion()} is ready for Kafka clients`),
     '',
     ...table([['broker', 'address'], ...addresses.map((address, n) => [n + 1, address])]),
     '',
-    `data        ${durability === 'memory' ? 'in memory' : kept}`,
-    `durability  ${durability}: ${SURVIVES[durability]}`,
-    `live page   ${page ?? 'none; --http shows the cluster in the browser'}`,
+    `data        ${durability === 'memory' ? 'in memory' : location}`,
+    `durability  ${durability}: ${DURABILITY_TEXT[durability]}`,
+    `web console ${consoleAddress ?? 'none; --http shows the cluster in the browser'}`,
     '',
     ...(isSecure ? securityLines(security, bold) : []),
     bold('Write and read'),
@@ -391,7 +383,7 @@ function startText(
   ].join('\n');
 }
 
-/** Returns lines to paste into the file that the commands below name. */
+/** Returns the contents of the `client.properties` that the banner's commands refer to. */
 function securityLines(
   { hasTls, certificatePath = 'CERTIFICATE', hasUsers, hasSuperUsers }: StartedSecurity,
   bold: (text: string) => string,
@@ -400,25 +392,25 @@ function securityLines(
   const mechanism = 'sasl.mechanism=SCRAM-SHA-256';
   const jaas =
     'sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required username="USER" password="PASSWORD";';
-  const ofLibrdkafka = [
+  const librdkafkaLines = [
     protocol,
     ...(hasTls ? [`ssl.ca.location=${certificatePath}`] : []),
     ...(hasUsers ? [mechanism, 'sasl.username=USER', 'sasl.password=PASSWORD'] : []),
   ];
-  const ofJava = [
+  const javaLines = [
     protocol,
     ...(hasTls ? ['ssl.truststore.type=PEM', `ssl.truststore.location=${certificatePath}`] : []),
     ...(hasUsers ? [mechanism, jaas] : []),
   ];
   return [
     ...(hasUsers && !hasSuperUsers
-      ? ['Each user may change the rights of all. --config super.users=User:NAME leaves that to one.', '']
+      ? ['Every user can change all ACLs. To restrict that, use --config super.users=User:NAME.', '']
       : []),
-    bold('client.properties for kcat, and for others with librdkafka'),
-    ...ofLibrdkafka.map((line) => `  ${line}`),
+    bold('client.properties for kcat, and other librdkafka clients'),
+    ...librdkafkaLines.map((line) => `  ${line}`),
     '',
     bold('client.properties for Java'),
-    ...ofJava.map((line) => `  ${line}`),
+    ...javaLines.map((line) => `  ${line}`),
     '',
   ];
 }

@@ -14,7 +14,7 @@ export interface ShownTopic {
   readonly partitions: readonly ShownPartition[];
 }
 
-/** The part of a cluster's status that people see. The cluster runs in this process or in another one. */
+/** The part of a cluster's status that is printed, for a local or a remote cluster. */
 export interface ShownStatus {
   readonly brokers: readonly {
     readonly id: number;
@@ -42,23 +42,22 @@ export function topicsText(topics: readonly ShownTopic[]): string[] {
     name,
     partitions.length,
     partitions[0].replicas.length,
-    offsetsOf(partitions),
+    offsetCount(partitions),
     healthOf(partitions),
   ]);
   return table([['topic', 'partitions', 'replicas', 'offsets', 'health'], ...rows]);
 }
 
 /**
- * Returns the number of offsets. There may be fewer records: each end of a transaction has an offset too, and
- * those of compacted records stay empty.
+ * There may be fewer records than offsets: transaction markers have offsets too, and compaction leaves gaps.
  */
-function offsetsOf(partitions: readonly ShownPartition[]): number {
+function offsetCount(partitions: readonly ShownPartition[]): number {
   return partitions.reduce((sum, { logStart, hwm }) => sum + Math.max(0, hwm - logStart), 0);
 }
 
 function healthOf(partitions: readonly ShownPartition[]): string {
   const leaderless = partitions.filter(({ leader }) => leader === -1).length;
   if (leaderless > 0) return `${leaderless} without a leader`;
-  const behind = partitions.filter(({ isr, replicas }) => isr.length < replicas.length).length;
-  return behind > 0 ? `${behind} with replicas out of sync` : 'ok';
+  const underReplicated = partitions.filter(({ isr, replicas }) => isr.length < replicas.length).length;
+  return underReplicated > 0 ? `${underReplicated} under-replicated` : 'ok';
 }

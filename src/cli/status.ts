@@ -44,10 +44,7 @@ function processesText({ host, connected }: Processes): string[] {
   return table([['process', 'role', 'pid', 'machine', 'version'], ...rows]);
 }
 
-/**
- * Adds the states of the brokers. A cluster names only the brokers that run. The others are known from their
- * replicas.
- */
+/** A cluster lists only its running brokers, so the others are inferred from the replica lists. */
 function withStates({ brokers, topics }: ClusterDescription, failed: ReadonlySet<number>): ShownStatus {
   const replicas = topics.flatMap(({ partitions }) => partitions.flatMap((partition) => partition.replicas));
   const ids = new Set([...brokers.map(({ id }) => id), ...replicas]);

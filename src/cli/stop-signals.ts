@@ -2,19 +2,15 @@ import { ExitCode, OutputClosed } from './command-line.ts';
 
 const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const;
 
-/**
- * Lets the user end a long command: the first Ctrl-C asks it to stop, and the second one ends the process at
- * once.
- */
+/** The first signal asks a long-running command to stop, and the second exits the process immediately. */
 export class StopSignals {
-  /** Resolves when the command has to stop. */
   readonly requested: Promise<void>;
-  readonly #announce: () => void;
+  readonly #onStop: () => void;
   #resolve = (): void => undefined;
   #isRequested = false;
 
-  constructor(announce: () => void = () => undefined) {
-    this.#announce = announce;
+  constructor(onStop: () => void = () => undefined) {
+    this.#onStop = onStop;
     this.requested = new Promise((resolve) => {
       this.#resolve = resolve;
     });
@@ -26,19 +22,19 @@ export class StopSignals {
   }
 
   readonly stop = (): void => {
-    // The exit still removes temporary files, and releases the data directory.
+    // Exit handlers still remove temporary files and release the data directory.
     if (this.#isRequested) process.exit(ExitCode.FAILED);
     this.#isRequested = true;
     try {
-      this.#announce();
+      this.#onStop();
     } catch (error) {
       if (!(error instanceof OutputClosed)) throw error;
     }
     this.#resolve();
   };
 
-  /** Restores the usual effect of the signals. */
-  ignore(): void {
+  /** Restores the default signal handling. */
+  dispose(): void {
     for (const signal of SIGNALS) process.off(signal, this.stop);
   }
 }

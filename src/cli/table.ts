@@ -1,6 +1,6 @@
 import { printable } from '../engine/common/errors.ts';
 
-/** Aligns the columns of a table, and numbers on the right. The first row holds the headers. */
+/** Aligns columns, numeric ones to the right. The first row holds the headers. */
 export function table(given: readonly (readonly (string | number)[])[]): string[] {
   const rows = given.map((row) => row.map((cell) => (typeof cell === 'string' ? printable(cell) : cell)));
   const widths = rows[0].map((_, column) => Math.max(...rows.map((row) => String(row[column]).length)));

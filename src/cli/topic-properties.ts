@@ -4,8 +4,8 @@ import type { Terminal } from './command-line.ts';
 
 export function topicPropertiesCommand(terminal: Terminal): Command {
   return new Command('topic-properties')
-    .description('list the properties of topics with their defaults and values')
-    .option('--json', 'one JSON array, for programs')
+    .description('list topic properties with their defaults and valid values')
+    .option('--json', 'print one JSON array')
     .addHelpText(
       'after',
       "\nUse them in the config of createTopic, or of Cluster.start for all topics. The names are Kafka's.",

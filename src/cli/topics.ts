@@ -9,12 +9,12 @@ import { Output } from './output.ts';
 import {
   BOOTSTRAP,
   type ChangeOptions,
+  type CommandContext,
   DRY_RUN,
-  eachOf,
+  forEachName,
   JSON_LINES,
   type RemoteCluster,
   type RemoteOptions,
-  type Surroundings,
   withCluster,
   withTopic,
 } from './remote.ts';
@@ -27,26 +27,26 @@ interface CreateOptions extends RemoteOptions {
 }
 
 export function topicsCommand(terminal: Terminal, done: (code: ExitCode) => void): Command {
-  const surroundings = { terminal, done };
+  const context = { terminal, done };
   return new Command('topics')
-    .description('list, create, change and delete the topics of a running cluster')
-    .addCommand(listCommand(surroundings), { isDefault: true })
-    .addCommand(createCommand(surroundings))
+    .description('list, create, alter and delete topics')
+    .addCommand(listCommand(context), { isDefault: true })
+    .addCommand(createCommand(context))
     .addCommand(alterCommand(terminal))
-    .addCommand(deleteCommand(surroundings));
+    .addCommand(deleteCommand(context));
 }
 
-function listCommand(surroundings: Surroundings): Command {
+function listCommand(context: CommandContext): Command {
   return new Command('list')
-    .description('show all topics, or the partitions of the named ones (default)')
+    .description('list all topics, or the partitions of the given ones (default)')
     .argument('[topic...]')
     .addOption(BOOTSTRAP)
     .option(...JSON_LINES)
     .action(async (names: string[], options: RemoteOptions) => {
-      const output = new Output(surroundings.terminal, options.json === true);
+      const output = new Output(context.terminal, options.json === true);
       const shown = await withCluster(options, async ({ describe }) => {
         if (names.length === 0) return (await describe()).topics.filter(({ isInternal }) => !isInternal);
-        return eachOf(names, async (name) => (await describe([name])).topics[0], surroundings);
+        return forEachName(names, async (name) => (await describe([name])).topics[0], context);
       });
       if (options.json) for (const each of shown) output.line('', each);
       output.text(names.length === 0 ? topicsText(shown) : table(partitionRows(shown)));
@@ -54,7 +54,7 @@ function listCommand(surroundings: Surroundings): Command {
     });
 }
 
-function createCommand(surroundings: Surroundings): Command {
+function createCommand(context: CommandContext): Command {
   return new Command('create')
     .description('create topics')
     .addHelpText(
@@ -67,10 +67,10 @@ function createCommand(surroundings: Surroundings): Command {
     .addOption(BOOTSTRAP)
     .option(
       '--replicas <number>',
-      'how many brokers have each partition (default: all, up to 3)',
+      'the replication factor (default: the number of brokers, up to 3)',
       wholeNumber,
     )
-    .option('--config <name=value>', 'a property of the topics, and others by repeating the option', property)
+    .option('--config <name=value>', 'set a topic property; repeatable', property)
     .action(async (topics: TopicArgument[], options: CreateOptions) => {
       const { config = {}, replicas: replicationFactor } = options;
       const partitionsOf = new Map(topics.map(({ name, partitions }) => [name, partitions]));
@@ -83,12 +83,12 @@ function createCommand(surroundings: Surroundings): Command {
         });
       };
       await withCluster(options, ({ client }) =>
-        eachOf([...partitionsOf.keys()], (name) => create(client, name), surroundings),
+        forEachName([...partitionsOf.keys()], (name) => create(client, name), context),
       );
     });
 }
 
-function deleteCommand(surroundings: Surroundings): Command {
+function deleteCommand(context: CommandContext): Command {
   return new Command('delete')
     .description('delete topics and their records')
     .argument('<topic...>')
@@ -96,7 +96,7 @@ function deleteCommand(surroundings: Surroundings): Command {
     .action(async (names: string[], options: RemoteOptions) => {
       await withCluster(options, (cluster) => {
         const remove = (name: string) => withTopic(cluster, name, cluster.client.admin.deleteTopic(name));
-        return eachOf(names, remove, surroundings);
+        return forEachName(names, remove, context);
       });
     });
 }
@@ -124,7 +124,7 @@ interface AlterOptions extends ChangeOptions {
 
 interface Change {
   readonly topic: string;
-  /** The name of a property, or 'partitions'. */
+  /** A property name, or 'partitions'. */
   readonly what: string;
   readonly before: number | string;
   readonly after: number | string;
@@ -132,29 +132,25 @@ interface Change {
 
 function alterCommand(terminal: Terminal): Command {
   return new Command('alter')
-    .description('change the properties of topics, and give them more partitions')
+    .description('change topic properties, or add partitions')
     .addHelpText(
       ...examples('tidemark topics alter orders --partitions 6 --config retention.ms=3600000 --dry-run'),
     )
     .argument('<topic...>')
-    .option('--config <name=value>', 'a property to set, and others by repeating the option', property)
-    .option(
-      '--reset <name>',
-      'a property to reset to its default, and others by repeating the option',
-      repeated,
-    )
-    .option('--partitions <number>', 'how many partitions each topic gets in total', wholeNumber)
+    .option('--config <name=value>', 'set a property; repeatable', property)
+    .option('--reset <name>', 'reset a property to its default; repeatable', repeated)
+    .option('--partitions <number>', 'the new total number of partitions', wholeNumber)
     .option(...DRY_RUN)
     .addOption(BOOTSTRAP)
     .option(...JSON_LINES)
     .action(async (topics: string[], options: AlterOptions) => {
       const { partitions, config, reset, dryRun } = options;
       if ((partitions ?? config ?? reset) === undefined)
-        throw new CommandError('Nothing to change: give --config, --reset or --partitions.');
+        throw new CommandError('Nothing to change: specify --config, --reset or --partitions.');
       const changes = await withCluster(options, async (cluster) => {
         const found: Change[] = [];
         for (const topic of topics) found.push(...(await changesOf(cluster, topic, options)));
-        // All changes are tried first, so that a mistake changes nothing.
+        // All changes are validated first, so that an invalid one changes nothing.
         for (const topic of topics) await alter(cluster, topic, options, true);
         if (!dryRun) for (const topic of topics) await alter(cluster, topic, options, false);
         return found;
@@ -176,9 +172,9 @@ async function changesOf(
 ): Promise<Change[]> {
   const [described] = (await describe([topic])).topics;
   const count = described.partitions.length;
-  const present: Readonly<Record<string, { readonly value: number | string; readonly source: string }>> =
+  const current: Readonly<Record<string, { readonly value: number | string; readonly source: string }>> =
     await client.admin.describeTopicConfig(topic);
-  const known = Object.keys(present);
+  const known = Object.keys(current);
   const unknown = reset.find((name) => !known.includes(name));
   if (unknown !== undefined)
     throw new CommandError(
@@ -186,10 +182,10 @@ async function changesOf(
     );
   return [
     { topic, what: 'partitions', before: count, after: partitions ?? count },
-    ...Object.entries(config).map(([what, after]) => ({ topic, what, before: present[what]?.value, after })),
+    ...Object.entries(config).map(([what, after]) => ({ topic, what, before: current[what]?.value, after })),
     ...reset
-      .filter((what) => present[what]?.source === 'topic')
-      .map((what) => ({ topic, what, before: present[what].value, after: 'default' })),
+      .filter((what) => current[what]?.source === 'topic')
+      .map((what) => ({ topic, what, before: current[what].value, after: 'default' })),
   ].filter(({ before, after }) => `${before}` !== `${after}`);
 }
 

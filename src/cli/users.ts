@@ -5,10 +5,10 @@ import { CommandError, type ExitCode, type Terminal } from './command-line.ts';
 import { Output } from './output.ts';
 import {
   BOOTSTRAP,
-  eachOf,
+  type CommandContext,
+  forEachName,
   JSON_LINES,
   type RemoteOptions,
-  type Surroundings,
   withCluster,
 } from './remote.ts';
 
@@ -18,17 +18,17 @@ const BACKSPACE = '\u007f';
 
 export function usersCommand(terminal: Terminal, done: (code: ExitCode) => void): Command {
   return new Command('users')
-    .description('show who may log in to a running cluster, and change that')
+    .description('list, add and delete users, and change passwords')
     .addCommand(listCommand(terminal), { isDefault: true })
     .addCommand(setCommand(terminal))
     .addCommand(deleteCommand({ terminal, done }));
 }
 
-/** Returns a warning if no user has this name: it may be mistyped. A cluster without users has no logins. */
-export async function adviceOnUser(admin: Client['admin'], name: string): Promise<string | undefined> {
+/** Returns a warning if the name may be mistyped. A cluster without users has no logins, so it gets none. */
+export async function unknownUserWarning(admin: Client['admin'], name: string): Promise<string | undefined> {
   const users = await admin.listUsers();
-  // Clients without a login are ANONYMOUS. Clients with a certificate, such as CN=alice, are not users of the
-  // cluster.
+  // Unauthenticated clients (ANONYMOUS) and certificate principals, such as CN=alice, are not stored as
+  // users.
   const isOther = name === 'ANONYMOUS' || /[*=]/.test(name);
   if (users.length === 0 || users.includes(name) || isOther) return undefined;
   return `There is no user '${name}' yet.${didYouMean(name, users)}`;
@@ -36,7 +36,7 @@ export async function adviceOnUser(admin: Client['admin'], name: string): Promis
 
 function listCommand(terminal: Terminal): Command {
   return new Command('list')
-    .description('show the names of all users (default)')
+    .description('list all users (default)')
     .addOption(BOOTSTRAP)
     .option(...JSON_LINES)
     .action(async (options: RemoteOptions) => {
@@ -50,7 +50,7 @@ function listCommand(terminal: Terminal): Command {
 
 function setCommand(terminal: Terminal): Command {
   return new Command('set')
-    .description('add a user, or change the password; it is the first line of the input')
+    .description('add a user or change a password, which is read from stdin')
     .argument('<name>')
     .addOption(BOOTSTRAP)
     .action(async (name: string, options: RemoteOptions) => {
@@ -59,27 +59,27 @@ function setCommand(terminal: Terminal): Command {
       await withCluster(options, ({ client }) => client.admin.setUser(name, password));
       if (!options.login)
         terminal.err(
-          'This cluster has let you in without a login, so its passwords protect nothing yet. Start it with --users to ask for them.\n',
+          'This cluster accepts unauthenticated clients, so passwords have no effect yet. Start it with --users to require them.\n',
         );
     });
 }
 
-function deleteCommand(surroundings: Surroundings): Command {
+function deleteCommand(context: CommandContext): Command {
   return new Command('delete')
     .description('delete users')
     .argument('<name...>')
     .addOption(BOOTSTRAP)
     .action((names: string[], options: RemoteOptions) =>
       withCluster(options, async ({ client }) => {
-        await eachOf(names, (name) => client.admin.deleteUser(name), surroundings);
+        await forEachName(names, (name) => client.admin.deleteUser(name), context);
       }),
     );
 }
 
-/** Reads a password that a person types without seeing it. */
+/** Reads the first line of stdin, without echo in a terminal. */
 async function readPassword(name: string, terminal: Terminal): Promise<string> {
   const { keys } = terminal;
-  if (keys !== undefined) terminal.err(`Password of ${name}: `);
+  if (keys !== undefined) terminal.err(`Password for ${name}: `);
   keys?.setRawMode(true);
   try {
     let typed = '';

@@ -135,7 +135,7 @@ export class AdminRequests {
   }
 
   #createPartitions({ name, total, assignments, validateOnly, timeoutMs }: GrowthRequest): Promise<void> {
-    const options = { assignments, validateOnly, limitMs: timeoutMs };
+    const options = { assignments, validateOnly, timeoutMs };
     return this.#coordinator.topicChanges.createPartitions(name, total, options);
   }
 
@@ -144,7 +144,7 @@ export class AdminRequests {
     const unknown = remove.find((property) => !known.includes(property));
     // This throws the error for an unknown property.
     if (unknown !== undefined) topicConfig({ [unknown]: '' });
-    const options = { validateOnly, limitMs: timeoutMs };
+    const options = { validateOnly, timeoutMs };
     await this.#coordinator.topicChanges.configure(name, set, remove as readonly PropertyName[], options);
   }
 

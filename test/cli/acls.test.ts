@@ -14,7 +14,7 @@ test('access rules are added, listed and removed', () =>
     const run = (...args: string[]): Promise<string> => runOn(server, ['acls', ...args]);
     const fails = async (...args: string[]): Promise<unknown> =>
       (await launch(['acls', ...args, '--bootstrap', server.bootstrap]).ended).exitCode;
-    assert.match(await run(), 'There are no access rules.');
+    assert.match(await run(), 'There are no ACLs.');
     await run('add', 'alice', 'read', '--topic', 'orders', '--group', 'orders', '--prefix');
     await run('add', 'User:bob', 'all', '--cluster', '--deny', '--host', '10.0.0.1');
     const rows = linesOf(await run('--json')).map((acl) => Object.values(acl).join(' '));

@@ -30,7 +30,7 @@ export async function tidemark(...args: string[]): Promise<CommandResult> {
       err += text;
     },
     showsProgress: false,
-    hasColours: false,
+    hasColors: false,
     keys: undefined,
   });
   return { exitCode, out, err };

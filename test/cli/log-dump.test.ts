@@ -141,7 +141,7 @@ test('dump shows damage in its place and goes on behind it, and the exit code is
     const bytes = positions[3] - positions[2];
     assert.is(
       lines[2],
-      `position ${positions[2]}  DAMAGED: ${bytes} bytes, offsets 6 to 8 are missing. The batch of offsets 6 to 8 does not match its CRC.`,
+      `position ${positions[2]}  CORRUPT: ${bytes} bytes, offsets 6 to 8 are missing. The batch of offsets 6 to 8 does not match its CRC.`,
     );
     assert.match(lines[3], new RegExp(`^position ${positions[3]}  offsets 9 to 11 `));
     // The damage lies behind the limit.
@@ -183,7 +183,7 @@ test('snapshots of producers are printed, and damaged ones are reported and remo
     }
     const damaged = await tidemark('log', 'dump', at(file));
     assert.is(damaged.exitCode, 1);
-    assert.match(damaged.out, /00054\.snapshot is damaged/);
+    assert.match(damaged.out, /00054\.snapshot is corrupt/);
     await tidemark('log', 'repair', path, '--yes');
     assert.is((await tidemark('log', 'verify', path)).exitCode, 0);
   });
@@ -279,7 +279,7 @@ test('the other files of a voter are printed too, and damage in them is reported
       flip(disk, name, 5);
       const { exitCode, out } = await dump(name);
       assert.is(exitCode, 1, name);
-      assert.match(out, /damaged, or not/);
+      assert.match(out, /corrupt, or not/);
     }
   });
 });
@@ -344,7 +344,7 @@ test('what the leader of a queue has logged is said in words', async () => {
       '    job 12: dead, after 1 attempts, copied to offset 20, id 3, priority 4, 2 attempts at most, "no \\"a\\""',
       '    job 13: the first with the dedupe id "x", until 2023-11-14T22:13:20.000Z',
       '    job 9: deleted, and its dedupe id "y" is free',
-      '    jobs before 14: checked for repetitions',
+      '    jobs before 14: checked for duplicates',
     ]);
     const [, { queue }] = linesOf(
       (await tidemark('log', 'dump', at(segments[0].path), '--records', '--json')).out,

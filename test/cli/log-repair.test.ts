@@ -17,7 +17,7 @@ test('repairs are shown, and made with --yes only', async () => {
     const size = first.positions[2] - first.positions[1];
     assert.equal(lines, [
       `${at(first.path)}, byte ${first.positions[1]}: The batch of offsets 3 to 5 does not match its CRC. Repair: replace ${size} bytes with an empty batch; lost: offsets 3 to 5.`,
-      `${at(last.path)}, byte ${last.positions[5]}: The file ends within the batch that should begin at offset 51. Repair: cut off ${last.bytes.length - 7 - last.positions[5]} bytes; lost: offsets 51 to 53.`,
+      `${at(last.path)}, byte ${last.positions[5]}: The file ends within the batch that should begin at offset 51. Repair: truncate ${last.bytes.length - 7 - last.positions[5]} bytes; lost: offsets 51 to 53.`,
       '2 repairs to make. Nothing was changed. Add --yes to make them.',
     ]);
     assert.equal(get(disk, first.path), damaged);
@@ -53,7 +53,7 @@ test('the dropped bytes can be dumped', async () => {
     await tidemark('log', 'repair', at('broker-1'), '--yes');
     const { exitCode, out } = await tidemark('log', 'dump', at(`${segments[0].path}.dropped-1`));
     assert.is(exitCode, 1);
-    assert.match(out, /DAMAGED: \d+ bytes, offsets 0 to 2 are missing\. .*CRC/);
+    assert.match(out, /CORRUPT: \d+ bytes, offsets 0 to 2 are missing\. .*CRC/);
   });
 });
 
@@ -104,7 +104,7 @@ test("the log of the cluster's metadata is not repaired", async () => {
     for (const level of ['', METADATA_LOG]) {
       const { exitCode, out } = await tidemark('log', 'repair', at(level), '--yes');
       assert.is(exitCode, 1);
-      assert.ok(out.includes(`${at(METADATA_LOG)}: The log of the cluster's metadata is damaged here.`), out);
+      assert.ok(out.includes(`${at(METADATA_LOG)}: This copy of the metadata log is corrupt.`), out);
       assert.equal(get(disk, index), damaged);
     }
     flip(disk, `${METADATA_LOG}/quorum-state`, 20);

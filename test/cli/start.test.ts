@@ -9,7 +9,7 @@ import { Kafka, logLevel } from 'kafkajs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Terminal } from '../../src/cli/command-line.ts';
-import { press } from '../../src/cli/start.ts';
+import { handleKey } from '../../src/cli/start.ts';
 import { Cluster } from '../../src/cluster/cluster.ts';
 import { launch, program, runOn, startServer, withServer } from './program-fixtures.ts';
 
@@ -208,7 +208,8 @@ test('keys kill and restart a broker, show the status, and stop the server', asy
     const shown: string[] = [];
     const stops: string[] = [];
     const terminal = { err: (text: string) => void shown.push(text) } as unknown as Terminal;
-    const key = (name: string): Promise<void> => press(name, cluster, terminal, () => void stops.push(name));
+    const key = (name: string): Promise<void> =>
+      handleKey(name, cluster, terminal, () => void stops.push(name));
     const states = (): string[] => cluster.status().brokers.map(({ state }) => state);
     await key('2');
     assert.equal(states(), ['running', 'failed', 'running']);

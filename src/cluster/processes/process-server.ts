@@ -5,6 +5,7 @@ import type { Processes, ProcessInfo } from '../../engine/common/status-types.ts
 import type { Durability } from '../../engine/common/types.ts';
 import type { ClusterListener } from '../../engine/coordinator/cluster-listener.ts';
 import type { Coordinator } from '../../engine/coordinator/coordinator.ts';
+import type { DataDirectory } from '../../engine/data-directory/data-directory.ts';
 import type { HostSocket } from '../../engine/data-directory/directory-lock.ts';
 import { systemClock } from '../../engine/platform/clock.ts';
 import { pause } from '../../engine/platform/timers.ts';
@@ -36,7 +37,7 @@ interface Served {
 export class ProcessServer implements ClusterListener {
   /** Read at the start, because a deploy may replace the package's files later. */
   readonly #self = describeThisProcess();
-  readonly #door: HostSocket | undefined;
+  readonly #hostSocket: HostSocket | undefined;
   readonly #path: string | undefined;
   readonly #durability: Durability;
   /** Processes that have said hello, and wait for their welcome. */
@@ -48,12 +49,12 @@ export class ProcessServer implements ClusterListener {
   #listening: Promise<unknown> | undefined;
   #isClosed = false;
 
-  /** Without a door, the cluster has no directory that others could share. */
-  constructor(directory: { readonly door?: HostSocket; readonly path?: string }, durability: Durability) {
-    this.#door = directory.door;
+  /** Without a host socket, the cluster has no directory that others could share. */
+  constructor(directory: Pick<DataDirectory, 'hostSocket' | 'path'>, durability: Durability) {
+    this.#hostSocket = directory.hostSocket;
     this.#path = directory.path;
     this.#durability = durability;
-    this.#door?.serve((socket) => this.#accept(socket));
+    this.#hostSocket?.serve((socket) => this.#accept(socket));
   }
 
   get processes(): Processes {
@@ -126,7 +127,7 @@ export class ProcessServer implements ClusterListener {
   /** Throws if the process cannot use this host. */
   #greet(socket: Socket, { name, argument }: Question): void {
     const hello = argument as Hello | undefined;
-    if (name !== 'hello' || hello === undefined || hello.secret !== this.#door?.secret) {
+    if (name !== 'hello' || hello === undefined || hello.secret !== this.#hostSocket?.secret) {
       socket.destroy();
       return;
     }
@@ -178,7 +179,7 @@ export class ProcessServer implements ClusterListener {
   /** Lets a broker open its socket, and announces it. Tries again for as long as this incarnation runs. */
   async #listen(broker: number): Promise<void> {
     const { coordinator } = this.#served as Served;
-    const { secret, brokerSocket } = this.#door as HostSocket;
+    const { secret, brokerSocket } = this.#hostSocket as HostSocket;
     const handle = coordinator.brokers.find(broker)?.handle;
     for (let tries = 1; handle?.hasEnded === false && !this.#isClosed; tries++) {
       const { incarnation } = handle;

@@ -27,14 +27,14 @@ function movingPartitions(): { readonly metadata: TestCluster; readonly reassign
   const targets = [0, 1].map((partition) => ({ topic: 't', partition, replicas: [1, 2, 4] }));
   metadata.run({ type: 'reassign', targets, throttle: undefined });
   let meanwhile = (): void => endMove(metadata, 0);
-  const ask = async (command: Command): Promise<unknown> => {
+  const submit = async (command: Command): Promise<unknown> => {
     meanwhile();
     meanwhile = () => undefined;
     return metadata.run(command);
   };
   const cluster = {
     clock: systemClock,
-    changes: { ask },
+    changes: { submit },
     metadata,
   } as never;
   return { metadata, reassignments: new Reassignments(cluster) };

@@ -70,7 +70,7 @@ test('an invalid value is named by its place', () => {
     assert.match(text, pattern);
     const { message } = refusalOf(text.replace(pattern, replacement));
     assert.match(message, sentence);
-    assert.ok(message.startsWith(`The file ${PATH} is damaged: `), message);
+    assert.ok(message.startsWith(`The file ${PATH} is corrupt: `), message);
   }
   assert.match(refusalOf('null').message, /the file must be an object/);
 });

@@ -154,7 +154,7 @@ test('a newer or damaged cluster.json is refused, and the lock is released', () 
     writeFileSync(file, text.replace('"version": 2', '"version": 1'));
     await assertRefused(open(root), 'DATA_DIRECTORY_INVALID', /cluster\.json has version 1/);
     writeFileSync(file, text.slice(0, 40));
-    await assertRefused(open(root), 'DATA_DIRECTORY_INVALID', /cluster\.json is damaged: it is not JSON/);
+    await assertRefused(open(root), 'DATA_DIRECTORY_INVALID', /cluster\.json is corrupt: it is not JSON/);
     assert.equal(readFileSync(file, 'utf8'), text.slice(0, 40));
     writeFileSync(file, text);
     await (await open(root)).close();

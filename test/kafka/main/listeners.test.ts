@@ -71,7 +71,7 @@ test('a start goes on with a broker that is fenced while it opens its port', asy
   };
   const broker = { handle };
   const brokers = { ids: [1], alive: [broker], get: () => broker, find: () => broker };
-  const coordinator = { brokers, listen: () => undefined, rackOf: () => null } as unknown as Coordinator;
+  const coordinator = { brokers, addListener: () => undefined, rackOf: () => null } as unknown as Coordinator;
   const settings = { host: '127.0.0.1', port: 0, advertisedHost: '127.0.0.1' } as ListenSettings;
   const listeners = new Listeners(coordinator, settings);
   await listeners.start();
@@ -95,7 +95,7 @@ test('a broker that answers late is asked once, and clients are told of it when 
   };
   const broker = { handle };
   const brokers = { ids: [1], alive: [], get: () => broker, find: () => broker, running: () => handle };
-  const coordinator = { brokers, listen: () => undefined, rackOf: () => null } as unknown as Coordinator;
+  const coordinator = { brokers, addListener: () => undefined, rackOf: () => null } as unknown as Coordinator;
   const settings = { host: '127.0.0.1', port: 0, advertisedHost: '127.0.0.1' } as ListenSettings;
   const listeners = new Listeners(coordinator, settings);
   await listeners.start();

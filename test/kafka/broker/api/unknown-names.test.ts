@@ -52,8 +52,8 @@ test('a broker does not look through its replicas for each unknown name', () =>
     const config = { 'fetch.max.wait.ms': { value: '500' } };
     const cluster = { topics: new Map(), brokers: new Map(), config, ...open };
     const session = new FetchSession({ created: 0, partitions: 0, positions: 0, waiting: 0 });
-    const turns = new SliceScheduler(systemClock);
-    const services = { handlers: remoteHandlers({ handlers: new Map() } as never), host, turns };
+    const scheduler = new SliceScheduler(systemClock);
+    const services = { handlers: remoteHandlers({ handlers: new Map() } as never), host, scheduler };
     const admit = () => ({ maxBytes: Number.POSITIVE_INFINITY, maxElements: Number.POSITIVE_INFINITY });
     const client = { cluster, session, admit, waits: new Set() } as unknown as RemoteClient;
     // A broker may hold a partition before it hears that clients know it.
