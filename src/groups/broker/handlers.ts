@@ -3,7 +3,7 @@ import { type ErrorCode, errorNumber, TidemarkError } from '../../engine/common/
 import { newUuid } from '../../engine/platform/random.ts';
 import type { RemoteContext } from '../../rpc/broker/context.ts';
 import { asyncHandler, handler, type RequestContext, type RequestHandler } from '../../rpc/broker/context.ts';
-import { operationsOn } from '../../rpc/broker/rights.ts';
+import { operationsOn } from '../../rpc/broker/permissions.ts';
 import type { Decoded } from '../../rpc/protocol/schema/message.ts';
 import type { ConsumerGroup, ConsumerGroupState, HeartbeatRequest } from '../core/consumer/consumer-group.ts';
 import type { Group, GroupState } from '../core/group.ts';

@@ -18,8 +18,8 @@ import { fetch, produce } from '../protocol/records.ts';
 import { createPartitions, createTopics } from '../protocol/topics.ts';
 import { FetchSession, type SessionUsage } from './api/fetch-session.ts';
 import type { Login } from './api/login.ts';
-import type { TrackedSocket } from './guests.ts';
-import type { BufferPool } from './reused-buffers.ts';
+import type { BufferPool } from './buffer-pool.ts';
+import type { TrackedSocket } from './connection-quotas.ts';
 
 /**
  * Bounds the memory of unauthenticated clients: the size of a request, and of the buffer in each direction.

@@ -25,9 +25,9 @@ import type { FrameError } from '../protocol/frames.ts';
 import { FailedLogins } from '../security/failed-logins.ts';
 import { Login, type LoginHost } from './api/login.ts';
 import { remoteHandlers, type SharedServices } from './api/remote-handlers.ts';
+import { BufferPool } from './buffer-pool.ts';
 import { Connection, type ConnectionOwner, isProduceRequest } from './connection.ts';
-import { ConnectionQuotas, type TrackedSocket } from './guests.ts';
-import { BufferPool } from './reused-buffers.ts';
+import { ConnectionQuotas, type TrackedSocket } from './connection-quotas.ts';
 
 const LOGIN_TIMEOUT_MS = 30_000;
 /** Serves remote clients. It handles their requests in the broker loop, as ClientLink does for threads. */

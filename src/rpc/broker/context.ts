@@ -2,7 +2,7 @@ import type { MetadataCache } from '../../engine/broker/api/handler-host.ts';
 import type { BrokerHost } from '../../engine/broker/broker-host.ts';
 import type { Api } from '../protocol/schema/message.ts';
 import type { Fields, Message, Partially } from '../protocol/schema/types.ts';
-import type { Permissions } from './rights.ts';
+import type { Permissions } from './permissions.ts';
 
 /** The sender of a request: a thread of this process, another broker, or a client in another process. */
 export interface RequestClient {

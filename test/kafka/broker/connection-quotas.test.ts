@@ -2,7 +2,7 @@ import { EventEmitter } from 'node:events';
 import type { Socket } from 'node:net';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { ConnectionQuotas } from '../../../src/kafka/broker/guests.ts';
+import { ConnectionQuotas } from '../../../src/kafka/broker/connection-quotas.ts';
 
 const MAX = 4;
 const UNLIMITED = Number.POSITIVE_INFINITY;

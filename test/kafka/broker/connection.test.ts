@@ -11,8 +11,8 @@ import {
 } from '../../../src/engine/common/limits.ts';
 import { heartbeat } from '../../../src/groups/protocol/groups.ts';
 import type { Login } from '../../../src/kafka/broker/api/login.ts';
+import { BufferPool } from '../../../src/kafka/broker/buffer-pool.ts';
 import { Connection, type ConnectionOwner } from '../../../src/kafka/broker/connection.ts';
-import { BufferPool } from '../../../src/kafka/broker/reused-buffers.ts';
 import { produce } from '../../../src/kafka/protocol/records.ts';
 import type { Api } from '../../../src/rpc/protocol/schema/message.ts';
 import { sleep, until } from '../../threads/fixtures.ts';

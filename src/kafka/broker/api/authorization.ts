@@ -4,7 +4,7 @@
 import type { MetadataCache } from '../../../engine/broker/api/handler-host.ts';
 import { type ErrorCode, errorNumber, show } from '../../../engine/common/errors.ts';
 import { CLUSTER_RESOURCE, type Operation, type ResourceType } from '../../../engine/core/access/acl.ts';
-import type { Permissions } from '../../../rpc/broker/rights.ts';
+import type { Permissions } from '../../../rpc/broker/permissions.ts';
 
 /** A decoded request or response, or a struct within one. */
 export type Body = Readonly<Record<string, unknown>>;

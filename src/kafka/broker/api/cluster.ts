@@ -16,7 +16,7 @@ import {
   type RequestHandler,
   type RequestHandlers,
 } from '../../../rpc/broker/context.ts';
-import { operationsOn } from '../../../rpc/broker/rights.ts';
+import { operationsOn } from '../../../rpc/broker/permissions.ts';
 import { byTopic } from '../../../rpc/protocol/by-topic.ts';
 import { apiVersions, describeCluster, describeLogDirs, describeQuorum } from '../../protocol/cluster.ts';
 import { failure, resultOf } from './admin-results.ts';

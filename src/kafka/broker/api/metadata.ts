@@ -6,7 +6,7 @@ import { checkNewTopicName } from '../../../engine/core/metadata/topic-name.ts';
 import type { TopicInfo } from '../../../engine/shared/client-messages.ts';
 import type { RemoteContext } from '../../../rpc/broker/context.ts';
 import { asyncHandler } from '../../../rpc/broker/context.ts';
-import { operationsOn } from '../../../rpc/broker/rights.ts';
+import { operationsOn } from '../../../rpc/broker/permissions.ts';
 import type { Decoded } from '../../../rpc/protocol/schema/message.ts';
 import { SharedStruct } from '../../../rpc/protocol/schema/struct.ts';
 import type { Partially } from '../../../rpc/protocol/schema/types.ts';

@@ -1,8 +1,8 @@
 import type { GroupCoordinator } from '../../../groups/broker/group-coordinator.ts';
 import { consumerGroupHeartbeatHandler } from '../../../groups/broker/handlers.ts';
 import type { RemoteContext, RequestHandler, RequestHandlers } from '../../../rpc/broker/context.ts';
+import { Permissions } from '../../../rpc/broker/permissions.ts';
 import type { Services } from '../../../rpc/broker/requests.ts';
-import { Permissions } from '../../../rpc/broker/rights.ts';
 import type { Fields, Message, Partially } from '../../../rpc/protocol/schema/types.ts';
 import type { TransactionCoordinator } from '../../../transactions/broker/transaction-coordinator.ts';
 import { accessHandlers } from './access.ts';
@@ -11,7 +11,7 @@ import { fetchHandler } from './fetch-handler.ts';
 import { metadataHandler } from './metadata.ts';
 import { partitionHandlers } from './offsets.ts';
 import { produceHandler } from './produce-handler.ts';
-import { authorize } from './required-rights.ts';
+import { authorize } from './required-permissions.ts';
 import { topicHandlers } from './topics.ts';
 
 /** The APIs whose responses contain records. */

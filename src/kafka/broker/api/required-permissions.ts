@@ -4,7 +4,7 @@
 import type { MetadataCache } from '../../../engine/broker/api/handler-host.ts';
 import { errorNumber } from '../../../engine/common/errors.ts';
 import type { ResourceType } from '../../../engine/core/access/acl.ts';
-import type { Permissions } from '../../../rpc/broker/rights.ts';
+import type { Permissions } from '../../../rpc/broker/permissions.ts';
 import { RESOURCE } from '../../../rpc/protocol/numbers.ts';
 import {
   AuthorizedRequest,

@@ -9,7 +9,7 @@ import type {
   TopicCreated,
 } from '../../../engine/shared/admin-requests.ts';
 import { asyncHandler, type RemoteContext } from '../../../rpc/broker/context.ts';
-import { operationsOn } from '../../../rpc/broker/rights.ts';
+import { operationsOn } from '../../../rpc/broker/permissions.ts';
 import { byTopic } from '../../../rpc/protocol/by-topic.ts';
 import { CONFIG_OPERATION, RESOURCE } from '../../../rpc/protocol/numbers.ts';
 import { ZERO_UUID } from '../../../rpc/protocol/schema/fields.ts';

@@ -6,7 +6,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Acl, Cluster, Operation } from '../../../../src/index.ts';
 import type { RequiredPermission } from '../../../../src/kafka/broker/api/authorization.ts';
-import { requiredPermissions } from '../../../../src/kafka/broker/api/required-rights.ts';
+import { requiredPermissions } from '../../../../src/kafka/broker/api/required-permissions.ts';
 import { apiVersions } from '../../../../src/kafka/protocol/cluster.ts';
 import { rebalanceCluster } from '../../../../src/kafka/protocol/rebalance.ts';
 import { listJobs, receiveJobs, settleJobs } from '../../../../src/queue/protocol/queues.ts';
