@@ -2,7 +2,7 @@ import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
 import { compileKernels } from '../native-free/kernels/index.ts';
 import { channelBytes, POSITION_BYTES, ringBytes } from '../native-free/sharedarraybuffer-utils/index.ts';
-import { endingThreads } from '../src/engine/platform/thread-end.ts';
+import { terminateSafely } from '../src/engine/platform/thread-end.ts';
 import { Arena } from '../src/engine/shared/arena.ts';
 import { type TemplateBatch, templateBatch } from './load.ts';
 import type { RoundResult, Scenario } from './scenario.ts';
@@ -103,6 +103,6 @@ export class LimitScenario implements Scenario {
   }
 
   async close(): Promise<void> {
-    await Promise.all(this.#workers.map((worker) => endingThreads(() => worker.terminate())));
+    await Promise.all(this.#workers.map((worker) => terminateSafely(() => worker.terminate())));
   }
 }

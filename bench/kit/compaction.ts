@@ -72,11 +72,11 @@ function measure(
       keepsDeletions: false,
       segmentBytes: SEGMENT_BYTES,
       indexIntervalBytes: 4096,
-      batchBytesMax: 1 << 20,
+      maxBatchBytes: 1 << 20,
       nowMs: NOW,
       producerEnds: new Map(),
       aborted: [],
-      mapBytesMax: MAP_BYTES,
+      maxMapBytes: MAP_BYTES,
     });
     const startMs = performance.now();
     for (slices = 0; ; slices++) {

@@ -13,7 +13,7 @@ import {
   Sleeper,
   storePosition,
 } from '../../native-free/sharedarraybuffer-utils/index.ts';
-import { endingThreads } from '../../src/engine/platform/thread-end.ts';
+import { terminateSafely } from '../../src/engine/platform/thread-end.ts';
 import {
   AT,
   CAPACITY,
@@ -176,7 +176,7 @@ async function measureCrossing(role: 'channel' | 'ring', size: number): Promise<
   console.log(
     `${`${role} between two threads, ${size} bytes`.padEnd(50)} ${millions.padStart(8)} million messages/s`,
   );
-  await endingThreads(() => worker.terminate());
+  await terminateSafely(() => worker.terminate());
 }
 
 async function measureBells(role: 'bell sync' | 'bell async'): Promise<void> {
@@ -201,7 +201,7 @@ async function measureBells(role: 'bell sync' | 'bell async'): Promise<void> {
   console.log(
     `${name.padEnd(50)} ${median?.toFixed(1).padStart(8)} us p50 ${high?.toFixed(1).padStart(8)} us p99`,
   );
-  await endingThreads(() => worker.terminate());
+  await terminateSafely(() => worker.terminate());
 }
 
 export async function run(): Promise<void> {

@@ -53,7 +53,7 @@ import { segmentBases } from '../engine/log/recovery/inspection.ts';
 import { decodeAborted } from '../engine/log/segments/aborted-index.ts';
 import { offsetEntries, timeEntries } from '../engine/log/segments/index-check.ts';
 import { decodeProducers } from '../engine/log/segments/producer-snapshot.ts';
-import { type Damage, walkSegment } from '../engine/log/segments/segment-walk.ts';
+import { type Corruption, walkSegment } from '../engine/log/segments/segment-walk.ts';
 import { FileDisk } from '../engine/platform/file-disk.ts';
 import { controlKey, JOB_CHANGES_TYPE, JobState, jobChanges } from '../queue/protocol/queues.ts';
 import type { Message } from '../rpc/protocol/schema/types.ts';
@@ -196,19 +196,19 @@ function dumpSegment(
       endOffset,
       // Only `log verify` checks for missing offsets.
       gapsAllowed: true,
-      batch: (bytes, at, position) => {
+      onBatch: (bytes, at, position) => {
         if (batches >= options.limit || nextOffset(bytes, at) <= options.from) return;
         batches += 1;
         dumpBatch(bytes, at, position, output);
         const isEntry = isMetadata && dumpEntry(bytes, at, options.records === true, output);
         if (!isEntry && options.records) dumpRecords(bytes, at, options.from, output);
       },
-      damage: (damage) => {
+      onCorruption: (corruption) => {
         if (batches >= options.limit) return;
         isValid = false;
-        dumpCorruption(damage, output);
+        dumpCorruption(corruption, output);
       },
-      goOn: () => batches < options.limit,
+      onProgress: () => batches < options.limit,
     });
     if (walked.unusedBytes > 0 && batches < options.limit) {
       const { unusedBytes } = walked;
@@ -297,14 +297,14 @@ function dumpRecords(bytes: Uint8Array, at: number, from: number, output: Output
 }
 
 function dumpCorruption(
-  { kind, position, bytes, fromOffset, toOffset, sentence }: Damage,
+  { kind, position, bytes, fromOffset, toOffset, message }: Corruption,
   output: Output,
 ): void {
   const end = toOffset === -1 ? '' : ` to ${toOffset - 1}`;
   const missing = kind === 'lost' || kind === 'end' ? `, offsets ${fromOffset}${end} are missing` : '';
-  output.line(`position ${position}  CORRUPT: ${bytes} bytes${missing}. ${sentence}`, {
+  output.line(`position ${position}  CORRUPT: ${bytes} bytes${missing}. ${message}`, {
     position,
-    damage: sentence,
+    damage: message,
     bytes,
     fromOffset,
     toOffset,

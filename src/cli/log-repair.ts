@@ -74,7 +74,7 @@ async function repairAll(
   terminal: Terminal,
 ): Promise<ExitCode> {
   const { image, problem } = await metadataOf(target);
-  if (problem !== undefined) throw new CommandError(problem.sentence, ExitCode.FAILED);
+  if (problem !== undefined) throw new CommandError(problem.message, ExitCode.FAILED);
   const disk = new FileDisk(target.root);
   const progress = new ProgressLine(terminal);
   let unrepaired = 0;
@@ -86,7 +86,7 @@ async function repairAll(
       inspectPartition(disk, directory, {
         gapsAllowed,
         leaderEpoch,
-        progress: (bytes) => progress.add(bytes),
+        onProgress: (bytes) => progress.add(bytes),
       });
     const partition = inspect();
     progress.clear();
@@ -127,7 +127,7 @@ function stepText({ root }: DirectoryPath, step: RepairStep): string {
   const end = toOffset === -1 ? 'and later' : `to ${toOffset - 1}`;
   const lost = toOffset === fromOffset ? 'no records are lost' : `lost: offsets ${fromOffset} ${end}`;
   const at = ['create', 'begin', 'shorten', 'remove'].includes(action) ? '' : `, byte ${position}`;
-  return `${join(root, step.file)}${at}: ${step.sentence} Repair: ${repairText(step)}; ${lost}.`;
+  return `${join(root, step.file)}${at}: ${step.message} Repair: ${repairText(step)}; ${lost}.`;
 }
 
 function repairText({ action, bytes, toOffset }: RepairStep): string {

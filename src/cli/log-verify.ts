@@ -68,7 +68,7 @@ async function verify(path: string, options: VerifyOptions, terminal: Terminal):
     const inspected = inspectPartition(disk, directory, {
       gapsAllowed,
       leaderEpoch: leaderEpochOf(image, directory),
-      progress: (bytes) => progress.add(bytes),
+      onProgress: (bytes) => progress.add(bytes),
       ...(segment !== undefined && { segment }),
     });
     progress.clear();
@@ -78,7 +78,7 @@ async function verify(path: string, options: VerifyOptions, terminal: Terminal):
     // The problems in this voter's log were just reported in more detail.
     if (inspected.problems.length > 0) voterProblems.delete(directory);
   }
-  for (const [file, sentence] of voterProblems) report({ file, position: undefined, sentence });
+  for (const [file, message] of voterProblems) report({ file, position: undefined, message });
   if (!options.json) {
     const partitions = pluralize(all.length, 'partition');
     terminal.out(`${partitions}: ${problems === 0 ? 'no problems' : pluralize(problems, 'problem')}.\n`);
@@ -118,20 +118,20 @@ export async function metadataOf({
   if (dataDirectory === undefined) return { voterProblems };
   const messages: string[] = [];
   try {
-    const image = await readMetadata(dataDirectory, (path, sentence) => {
-      messages.push(sentence);
+    const image = await readMetadata(dataDirectory, (path, message) => {
+      messages.push(message);
       const relativePath = relative(root, path);
       const isInside = relativePath !== '..' && !relativePath.startsWith(`..${sep}`);
       const isSelected = kind === 'partition' ? partitions.includes(relativePath) : isInside;
-      if (isSelected) voterProblems.set(relativePath, sentence);
+      if (isSelected) voterProblems.set(relativePath, message);
     });
     if (image !== undefined || messages.length === 0) return { image, voterProblems };
-    const sentence = `The cluster's metadata cannot be read, so it is unknown which topics are compacted. ${messages[0]}`;
-    return { problem: { file: relative(root, dataDirectory), position: undefined, sentence }, voterProblems };
+    const message = `The cluster's metadata cannot be read, so it is unknown which topics are compacted. ${messages[0]}`;
+    return { problem: { file: relative(root, dataDirectory), position: undefined, message }, voterProblems };
   } catch (error) {
     if (!(error instanceof TidemarkError)) throw error;
     const file = join(relative(root, dataDirectory), CLUSTER_FILE);
-    return { problem: { file, position: undefined, sentence: error.message }, voterProblems };
+    return { problem: { file, position: undefined, message: error.message }, voterProblems };
   }
 }
 
@@ -150,7 +150,7 @@ function summary({ segments }: InspectedPartition): Record<string, number> {
     segments: segments.length,
     batches: sum(({ batches }) => batches),
     records: sum(({ records }) => records),
-    bytes: sum(({ soundBytes }) => soundBytes),
+    bytes: sum(({ validBytes }) => validBytes),
     fromOffset: segments[0]?.baseOffset ?? 0,
     toOffset: segments.at(-1)?.nextOffset ?? 0,
   };
@@ -164,13 +164,13 @@ function summaryText(inspected: InspectedPartition): string {
   return `${inspected.directory}: ${result}; offsets ${fromOffset} to ${toOffset} (exclusive), ${pluralize(segments, 'segment')}, ${contents}`;
 }
 
-function problemText({ root }: DirectoryPath, { file, position, sentence }: Problem): string {
+function problemText({ root }: DirectoryPath, { file, position, message }: Problem): string {
   const at = position === undefined ? '' : `, byte ${position}`;
-  return `  ${join(root, file)}${at}: ${sentence}\n`;
+  return `  ${join(root, file)}${at}: ${message}\n`;
 }
 
-function problemLine({ root }: DirectoryPath, { file, position, sentence }: Problem): object {
-  return { problem: sentence, file: join(root, file), position: position ?? null };
+function problemLine({ root }: DirectoryPath, { file, position, message }: Problem): object {
+  return { problem: message, file: join(root, file), position: position ?? null };
 }
 
 export function pluralize(count: number, noun: string): string {

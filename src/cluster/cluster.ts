@@ -30,7 +30,7 @@ import { storeSettings } from '../engine/data-directory/host-settings.ts';
 import { attachSession, openLocalSession } from '../engine/open-session.ts';
 import { nowMs, systemClock } from '../engine/platform/clock.ts';
 import { watchThreads } from '../engine/platform/thread-end.ts';
-import { keepProcess, timeLimit } from '../engine/platform/timers.ts';
+import { keepProcessAlive, withTimeout } from '../engine/platform/timers.ts';
 import type { AdminRequest } from '../engine/shared/admin-requests.ts';
 import { AttachServer, type ClusterHandle } from '../engine/shared/attach-channel.ts';
 import type { TopicAnswer } from '../engine/shared/client-messages.ts';
@@ -198,7 +198,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
         directory.isKept ? processes.processes : undefined,
       );
       cluster = new Cluster(coordinator, session, processes, config, monitoring);
-      if (isRef) cluster.#letProcessEnd = keepProcess();
+      if (isRef) cluster.#letProcessEnd = keepProcessAlive();
     } catch (error) {
       await coordinator.close().catch(() => undefined);
       throw error;
@@ -447,7 +447,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     // A thread does not end while it waits for a disk that does not answer.
     const limitMs = options.timeoutMs === undefined ? FILES_PATIENCE_MS : filesDueMs - nowMs();
     try {
-      await timeLimit(systemClock, this.#coordinator.close(), limitMs, stillOpen);
+      await withTimeout(systemClock, this.#coordinator.close(), limitMs, stillOpen);
     } finally {
       this.#server.close();
       this.#letProcessEnd();

@@ -2,7 +2,7 @@
 import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
 import { replicasEqual } from '../../bench/verify.ts';
-import { endingThreads } from '../../src/engine/platform/thread-end.ts';
+import { terminateSafely } from '../../src/engine/platform/thread-end.ts';
 import { Cluster, type TopicConfigInput } from '../../src/index.ts';
 import { seededRandom } from '../engine/log/seeded-random.ts';
 import { type Anomaly, check } from './checker.ts';
@@ -140,7 +140,7 @@ export async function runRound(
     };
   } finally {
     transactions?.abandon();
-    for (const worker of workers) await endingThreads(() => worker.terminate());
+    for (const worker of workers) await terminateSafely(() => worker.terminate());
     await cluster.close();
   }
 }

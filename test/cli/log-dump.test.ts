@@ -179,7 +179,7 @@ test('snapshots of producers are printed, and damaged ones are reported and remo
       put(disk, file, bad);
       const verified = await tidemark('log', 'verify', path);
       assert.is(verified.exitCode, 1);
-      assert.match(verified.out, /00054\.snapshot: The snapshot of idempotent producers is damaged/);
+      assert.match(verified.out, /00054\.snapshot: The snapshot of idempotent producers is corrupt/);
     }
     const damaged = await tidemark('log', 'dump', at(file));
     assert.is(damaged.exitCode, 1);

@@ -110,7 +110,7 @@ test("the log of the cluster's metadata is not repaired", async () => {
     flip(disk, `${METADATA_LOG}/quorum-state`, 20);
     const unknown = await tidemark('log', 'repair', path, '--yes');
     assert.is(unknown.exitCode, 1);
-    assert.match(unknown.err, /quorum-state is damaged/);
+    assert.match(unknown.err, /quorum-state is corrupt/);
   });
 });
 

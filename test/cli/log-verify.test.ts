@@ -124,7 +124,7 @@ test("a voter's damaged files are reported once, and the logs are still checked"
     assert.is(exitCode, 1);
     assert.match(out, /metadata cannot be read/);
     assert.ok(
-      out.includes(`  ${at(METADATA_LOG)}: The file ${at(`${METADATA_LOG}/quorum-state`)} is damaged: `),
+      out.includes(`  ${at(METADATA_LOG)}: The file ${at(`${METADATA_LOG}/quorum-state`)} is corrupt: `),
       out,
     );
     assert.match(out, /t-0: ok/);

@@ -59,7 +59,7 @@ export function clockOf(scheduler: Scheduler): Clock {
     nowMs: () => scheduler.nowMs,
     wallClock: () => wallTime(scheduler.nowMs),
     schedule,
-    scheduleKept: schedule,
+    scheduleKeepAlive: schedule,
     every: (periodMs, callback) => {
       let cancel: () => void;
       const again = (): void => {
@@ -71,7 +71,7 @@ export function clockOf(scheduler: Scheduler): Clock {
       again();
       return () => cancel();
     },
-    turn: () => new Promise((resolve) => schedule(0, resolve)),
+    yieldToEventLoop: () => new Promise((resolve) => schedule(0, resolve)),
   };
 }
 

@@ -1,5 +1,5 @@
 import { Worker } from 'node:worker_threads';
-import { endingThreads } from '../../src/engine/platform/thread-end.ts';
+import { terminateSafely } from '../../src/engine/platform/thread-end.ts';
 import { type Kind, type Played, play } from './kinds.ts';
 
 export interface SeedsOptions {
@@ -99,7 +99,7 @@ function runThread(
       }
       const seeds = take();
       if (seeds.length > 0) worker.postMessage(seeds);
-      else void endingThreads(() => worker.terminate()).then(() => resolve(), reject);
+      else void terminateSafely(() => worker.terminate()).then(() => resolve(), reject);
     });
   });
 }

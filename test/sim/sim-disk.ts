@@ -7,7 +7,7 @@ export type Device = (path: string, finish: () => void) => void;
 /** A faulty disk whose syncs end in simulated time. */
 export class SimDisk implements Disk {
   readonly isVolatile = false;
-  readonly isKept = true;
+  readonly isPersistent = true;
   readonly #disk: FaultyDisk;
   readonly #device: Device;
 
@@ -55,7 +55,7 @@ export class SimDisk implements Disk {
     return this.#wait(path, () => this.#disk.syncDirectory(path));
   }
 
-  settleDirectory(path: string): Promise<void> {
+  syncDirectoryLater(path: string): Promise<void> {
     return this.syncDirectory(path);
   }
 

@@ -1,6 +1,6 @@
 // A worker thread of a user's program that connects to a cluster in another thread.
 import { parentPort, workerData } from 'node:worker_threads';
-import { beforeEnd } from '../../src/engine/platform/thread-end.ts';
+import { beforeThreadExit } from '../../src/engine/platform/thread-end.ts';
 import { type Acks, type ClusterHandle, connect } from '../../src/index.ts';
 
 export interface AttachedTask {
@@ -47,7 +47,7 @@ if (end === 'exit') {
   for (let n = 0; n < 1_000; n++) void producer.send(topic, { value: `lost ${n}` }).catch(() => {});
   void client.read(topic, { partition: 0, offset: 0, waitMs: 60_000 }).catch(() => {});
   // Must be called before a thread ends itself.
-  beforeEnd();
+  beforeThreadExit();
   process.exit(0);
 }
 const { topics } = await client.status();

@@ -4,7 +4,7 @@ import { Worker } from 'node:worker_threads';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Client } from '../../src/cluster/client/client.ts';
-import { endingThreads } from '../../src/engine/platform/thread-end.ts';
+import { terminateSafely } from '../../src/engine/platform/thread-end.ts';
 import { type Cluster, connect } from '../../src/index.ts';
 import { assertRefused, outcomeOf, refusal } from '../engine/client/refusals.ts';
 import type { AttachedTask } from './attached-worker.ts';
@@ -77,7 +77,7 @@ test('an attached thread writes with acks=all while the main thread is blocked',
       const during = Atomics.load(acknowledged, 0) - before;
       assert.ok(during > 500, `${during} records were acknowledged`);
     } finally {
-      await endingThreads(() => worker.terminate());
+      await terminateSafely(() => worker.terminate());
     }
   }));
 
@@ -102,7 +102,7 @@ test('a thread that is terminated while it writes does not disturb the cluster',
       const acknowledged = new Int32Array(new SharedArrayBuffer(4));
       const worker = attach(cluster, { acknowledged, records: 1_000_000 });
       await until('the worker writes', () => Atomics.load(acknowledged, 0) > 100 * n);
-      await endingThreads(() => worker.terminate());
+      await terminateSafely(() => worker.terminate());
     }
     await quiet(cluster);
     await assertReplicated(cluster, partitionOf(cluster).hwm);

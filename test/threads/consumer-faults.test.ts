@@ -3,7 +3,7 @@
 import { Worker } from 'node:worker_threads';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { endingThreads } from '../../src/engine/platform/thread-end.ts';
+import { terminateSafely } from '../../src/engine/platform/thread-end.ts';
 import { Cluster } from '../../src/index.ts';
 import { check } from '../chaos/checker.ts';
 import type { WorkerTask } from '../chaos/client-worker.ts';
@@ -38,7 +38,7 @@ test('every acknowledged record is handled, and commits never go back', async ()
     const workerData: WorkerTask = { handle: cluster.handle, task, counter };
     threads[n] = new Worker(new URL('../chaos/client-worker.js', import.meta.url), { workerData });
   };
-  const terminate = (thread: Worker): Promise<unknown> => endingThreads(() => thread.terminate());
+  const terminate = (thread: Worker): Promise<unknown> => terminateSafely(() => thread.terminate());
   try {
     const config = { 'min.insync.replicas': 2 };
     await cluster.admin.createTopic(TOPIC, { partitions: PARTITIONS, replicationFactor: 3, config });

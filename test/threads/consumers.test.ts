@@ -6,7 +6,7 @@ import { setImmediate } from 'node:timers/promises';
 import { Worker } from 'node:worker_threads';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { endingThreads } from '../../src/engine/platform/thread-end.ts';
+import { terminateSafely } from '../../src/engine/platform/thread-end.ts';
 import { json } from '../../src/index.ts';
 import { assertRefused, outcomeOf } from '../engine/client/refusals.ts';
 import { GROUP, nextOfGroup, take, texts } from './consumer-fixtures.ts';
@@ -53,7 +53,7 @@ test('when a thread is terminated, the others get its partitions long before its
     const thread = new Worker(new URL('./consumer-thread.js', import.meta.url), { workerData });
     await until('they share the partitions', () => consumer.assignment.length === 2);
     await once(thread, 'message');
-    await endingThreads(() => thread.terminate());
+    await terminateSafely(() => thread.terminate());
     await until('it has all partitions again', () => consumer.assignment.length === 4);
     await consumer.close();
   }));

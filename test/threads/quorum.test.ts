@@ -7,7 +7,7 @@ import { Worker } from 'node:worker_threads';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { defaultRaftOptions } from '../../src/engine/core/raft/index.ts';
-import { endingThreads } from '../../src/engine/platform/thread-end.ts';
+import { terminateSafely } from '../../src/engine/platform/thread-end.ts';
 import { Cluster, TidemarkError } from '../../src/index.ts';
 import { assertRefused, outcomeOf } from '../engine/client/refusals.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
@@ -235,7 +235,7 @@ test('a main thread that is blocked for five seconds stops neither records nor e
       await cluster.admin.createTopic('u', { replicationFactor: 3 });
       assert.equal(quorumOf(cluster), quorum);
     } finally {
-      await endingThreads(() => worker.terminate());
+      await terminateSafely(() => worker.terminate());
     }
   }));
 

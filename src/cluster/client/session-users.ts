@@ -65,7 +65,7 @@ export class SessionUsers {
     if (options.timeoutMs === undefined) return closed;
     let cancel = (): void => undefined;
     const late = new Promise<void>((resolve) => {
-      cancel = systemClock.scheduleKept(timeoutMs + STORE_LIMIT_MS, resolve);
+      cancel = systemClock.scheduleKeepAlive(timeoutMs + STORE_LIMIT_MS, resolve);
     });
     await Promise.race([closed, late]).finally(cancel);
   }

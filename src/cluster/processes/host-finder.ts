@@ -29,7 +29,7 @@ import { readSettings } from '../../engine/data-directory/host-settings.ts';
 import { isElsewhere } from '../../engine/data-directory/lock-holder.ts';
 import { systemClock } from '../../engine/platform/clock.ts';
 import { newUuid } from '../../engine/platform/random.ts';
-import { pause, timeLimit } from '../../engine/platform/timers.ts';
+import { pause, withTimeout } from '../../engine/platform/timers.ts';
 import type { NewProducer, TopicAnswer, TopicInfo } from '../../engine/shared/client-messages.ts';
 import { Cluster } from '../cluster.ts';
 import { type ClusterOptions, checkedOptions } from '../cluster-options.ts';
@@ -154,7 +154,7 @@ export class HostFinder implements ClientMetadata {
           await new Promise<void>((wake) => this.#waiting.add(wake));
       }
     };
-    return timeLimit(systemClock, ask(), limitMs, () => {
+    return withTimeout(systemClock, ask(), limitMs, () => {
       isLate = true;
       this.#wake();
       if (this.#host === undefined) return unavailable(this.#absence);

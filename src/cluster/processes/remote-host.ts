@@ -7,7 +7,7 @@ import type { Processes } from '../../engine/common/status-types.ts';
 import { describeHolder, type HolderConnection } from '../../engine/data-directory/directory-lock.ts';
 import { nowMs, systemClock } from '../../engine/platform/clock.ts';
 import { connectTo } from '../../engine/platform/local-socket.ts';
-import { timeLimit } from '../../engine/platform/timers.ts';
+import { withTimeout } from '../../engine/platform/timers.ts';
 import {
   type BrokerEvent,
   type TopicInfo,
@@ -93,8 +93,8 @@ export class RemoteHost implements Host {
     const { secret } = this.#connection.holder;
     const inTime = (answer: Promise<unknown>): Promise<unknown> =>
       // If this thread has stood still, the answer may be in the socket when the time is up.
-      timeLimit(systemClock, answer, silenceMs, silent).catch(() =>
-        timeLimit(systemClock, answer, 10, silent),
+      withTimeout(systemClock, answer, silenceMs, silent).catch(() =>
+        withTimeout(systemClock, answer, 10, silent),
       );
     await inTime(this.ask('hello', { ...hello, secret }));
     for (;;) {
@@ -123,7 +123,7 @@ export class RemoteHost implements Host {
     const closed = Array.from(this.#sockets.values(), ({ socket }) => {
       return new Promise((resolve) => socket.end().once('close', resolve));
     });
-    await timeLimit(systemClock, Promise.all(closed), LINGER_MS, () => new HostEnded()).catch(
+    await withTimeout(systemClock, Promise.all(closed), LINGER_MS, () => new HostEnded()).catch(
       () => undefined,
     );
     this.#connection.socket.destroy();

@@ -1,7 +1,7 @@
 import { isQueue } from '../common/config.ts';
 import type { ReplicaBytes } from '../common/types.ts';
 import { batchBytes, copyOf, nextOffset } from '../log/batch/record-batch.ts';
-import { DamagedSegmentError } from '../log/segments/segment.ts';
+import { CorruptSegmentError } from '../log/segments/segment.ts';
 import type { BackgroundClient, TaskReply } from '../pool/background-client.ts';
 import type { ControlReply, ControlRequest } from '../shared/control-messages.ts';
 import { MemoryPipe } from '../shared/frame-pipe.ts';
@@ -38,7 +38,7 @@ export class BrokerControl {
   }
 
   take(message: Control | TaskReply): void {
-    if ('task' in message) this.#thread.background?.settle(message);
+    if ('task' in message) this.#thread.background?.handleReply(message);
     else void this.#answer(message);
   }
 
@@ -48,7 +48,7 @@ export class BrokerControl {
     try {
       answer = { sequence, value: await this.#perform(request) };
     } catch (error) {
-      const code = error instanceof DamagedSegmentError ? 'CORRUPT_MESSAGE' : undefined;
+      const code = error instanceof CorruptSegmentError ? 'CORRUPT_MESSAGE' : undefined;
       answer = { sequence, error: (error as Error).message, code };
     }
     reply(answer);

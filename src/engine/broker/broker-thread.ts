@@ -14,7 +14,7 @@ import { nowMs, systemClock, yieldToEventLoop } from '../platform/clock.ts';
 import { FileDisk } from '../platform/file-disk.ts';
 import { HeldLock } from '../platform/held-lock.ts';
 import { leadsTo } from '../platform/open-directory.ts';
-import { beforeEnd } from '../platform/thread-end.ts';
+import { beforeThreadExit } from '../platform/thread-end.ts';
 import { BackgroundClient } from '../pool/background-client.ts';
 import { ArenaView } from '../shared/arena.ts';
 import type { BrokerThreadData } from '../shared/control-messages.ts';
@@ -31,7 +31,7 @@ export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<
   if (parentPort === null) throw new Error('a broker only runs in a worker thread of a cluster');
   const parent = parentPort;
   // An uncaught exception ends the thread.
-  process.once('uncaughtExceptionMonitor', beforeEnd);
+  process.once('uncaughtExceptionMonitor', beforeThreadExit);
   const data = workerData as BrokerThreadData;
   const background = new BackgroundClient((message) => parent.postMessage(message));
   const lock = data.home?.lock && new HeldLock(data.home.lock);
@@ -58,7 +58,7 @@ export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<
     openDisk: (home) => {
       if (home === undefined) return new MemoryDisk();
       const { path, root, isTemporary } = home;
-      return new FileDisk(path, { root, isKept: !isTemporary, requireLock: lock?.require });
+      return new FileDisk(path, { root, isPersistent: !isTemporary, requireLock: lock?.require });
     },
     // Most brokers never need it, and a start does not wait for it.
     openMetadata: async (cluster) => (await import('./metadata-cache.ts')).ThreadMetadataCache.open(cluster),

@@ -160,7 +160,7 @@ export class ClientLink implements ClientConnection, FetchClient {
       if (MESSAGE_HEADER_BYTES + response.length > this.#responses.maxMessageBytes) {
         // Cut the link later, because a group may be in the middle of answering its members.
         const why = `An answer of ${response.length} bytes is too long for its channel.`;
-        void this.#broker.clock.turn().then(() => this.#broker.cut(this.client, why));
+        void this.#broker.clock.yieldToEventLoop().then(() => this.#broker.cut(this.client, why));
       } else this.#respond(() => this.#writeMessage(correlation, response));
     });
   }

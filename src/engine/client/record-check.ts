@@ -3,7 +3,7 @@ import { didYouMean } from '../common/did-you-mean.ts';
 import { isPlainObject, show, TidemarkError } from '../common/errors.ts';
 import { MAX_MESSAGE_BYTES, MAX_PARTITIONS_PER_TOPIC } from '../common/limits.ts';
 import type { HeaderValueInput, ReadRecord, RecordInput } from '../common/types.ts';
-import { loneBatchBytes } from '../log/batch/record-batch-writer.ts';
+import { singleRecordBatchBytes } from '../log/batch/record-batch-writer.ts';
 import { requireTopicName } from './common-errors.ts';
 
 /** More than a batch header and a record's own fields take. */
@@ -162,7 +162,7 @@ export function checkRecord(record: RecordInput, { maxBytes, needsKey, partition
     );
   }
   if (bytes <= maxBytes) return;
-  const exact = loneBatchBytes(key, value, headers);
+  const exact = singleRecordBatchBytes(key, value, headers);
   if (exact <= maxBytes) return;
   throw new TidemarkError(
     'MESSAGE_TOO_LARGE',

@@ -8,7 +8,7 @@ import {
   nextOffset,
   UnsupportedCompressionError,
 } from '../log/batch/record-batch.ts';
-import { DECOMPRESSED_BYTES_MAX, readRecords } from '../log/batch/record-batch-reader.ts';
+import { MAX_DECOMPRESSED_BYTES, readRecords } from '../log/batch/record-batch-reader.ts';
 import { AbortedBatches } from '../log/batch/transaction-marker.ts';
 import type { FetchAnswer } from '../shared/client-requests.ts';
 
@@ -78,9 +78,9 @@ export class RecordDecoder {
         return decompressed;
       },
     };
-    // A single batch may decompress to as much as DECOMPRESSED_BYTES_MAX, so the rest is left to the next
+    // A single batch may decompress to as much as MAX_DECOMPRESSED_BYTES, so the rest is left to the next
     // call.
-    while (!this.isAtEnd && records.length < recordsMin && decompressedBytes < DECOMPRESSED_BYTES_MAX) {
+    while (!this.isAtEnd && records.length < recordsMin && decompressedBytes < MAX_DECOMPRESSED_BYTES) {
       const at = this.#at;
       const end = at + batchBytes(bytes, at);
       const isIntact = matchesCrc(bytes, at);

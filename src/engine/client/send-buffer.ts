@@ -3,7 +3,7 @@ import type { PartitionInfo } from '../common/types.ts';
 import { BATCH_HEADER_BYTES } from '../log/batch/record-batch.ts';
 import { BatchWriter } from '../log/batch/record-batch-writer.ts';
 import { queueMicrotask, systemClock } from '../platform/clock.ts';
-import { Alarm } from '../platform/timers.ts';
+import { DeadlineTimer } from '../platform/timers.ts';
 import type { NewProducer } from '../shared/client-messages.ts';
 import type { ProducerBatch } from './producer-batch.ts';
 import type { SendSettings } from './producer-options.ts';
@@ -49,7 +49,7 @@ export class SendBuffer {
   #marked: Sender[] = [];
   /** Senders whose batch waits for more records, with the option lingerMs. */
   readonly #lingering = new Set<Sender>();
-  readonly #alarm = new Alarm(systemClock, () => this.#endLinger());
+  readonly #alarm = new DeadlineTimer(systemClock, () => this.#endLinger());
 
   /** `freed` is called whenever a batch has left the buffer. */
   constructor(session: Session, settings: SendSettings, freed: () => void, transaction?: TransactionContext) {

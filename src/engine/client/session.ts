@@ -2,7 +2,7 @@ import { type Closed, closedError, TidemarkError } from '../common/errors.ts';
 import type { Processes } from '../common/status-types.ts';
 import { nowMs, systemClock } from '../platform/clock.ts';
 import { randomFraction } from '../platform/random.ts';
-import { Alarm, KeepAlive } from '../platform/timers.ts';
+import { DeadlineTimer, KeepAlive } from '../platform/timers.ts';
 import type { NewProducer, TopicInfo } from '../shared/client-messages.ts';
 import { cutOffError, requireTopicName, unknownTopic } from './common-errors.ts';
 import type { Link, RequestLink } from './link.ts';
@@ -229,7 +229,7 @@ export abstract class Session {
       this.retries.end();
     }
     await this.disconnect();
-    this.#keepAlive.end();
+    this.#keepAlive.stop();
   }
 
   /** Whether somebody waits for the cluster. */
@@ -256,7 +256,7 @@ interface Retried {
 /** Sends and reads that pause before they try again. */
 export class Retries {
   readonly #dueMs = new Map<Retried, number>();
-  readonly #alarm = new Alarm(systemClock, () => this.#resumeDue());
+  readonly #alarm = new DeadlineTimer(systemClock, () => this.#resumeDue());
 
   /**
    * Calls `resume` once, after a pause that grows with the number of failures, or earlier if a broker starts.

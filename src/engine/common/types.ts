@@ -181,7 +181,7 @@ export interface KnownProducers {
    * Returns the producer state at an offset, in Kafka's snapshot format, for a replica whose log starts
    * there.
    */
-  at(offset: number): Uint8Array;
+  snapshotAt(offset: number): Uint8Array;
   /** Returns all producers, by id. Loads their state first if needed. */
   entries(): Iterable<[producerId: number, state: ProducerState]>;
   get(producerId: number): ProducerState | undefined;

@@ -7,9 +7,9 @@ import {
   CONTROL_TIMEOUT_MS,
 } from '../common/limits.ts';
 import type { BrokerState } from '../common/status-types.ts';
-import { remedyOf } from '../log/files/disk.ts';
+import { offlineBrokerHint } from '../log/files/disk.ts';
 import type { Clock } from '../platform/ports.ts';
-import { timeLimit } from '../platform/timers.ts';
+import { withTimeout } from '../platform/timers.ts';
 import type { Background } from '../pool/background.ts';
 import type { TaskMessage, TaskReply } from '../pool/background-client.ts';
 import type {
@@ -210,7 +210,7 @@ export class BrokerHandle {
     const ended = this.#threadExit.then(() => {
       throw new TidemarkError('BROKER_FAILED', this.#error ?? `Broker ${this.id} was stopped before it ran.`);
     });
-    await timeLimit(
+    await withTimeout(
       this.#clock,
       Promise.race([online, ended]),
       BROKER_START_TIMEOUT_MS,
@@ -244,7 +244,7 @@ export class BrokerHandle {
     }
     const timeoutError = () =>
       new TidemarkError('REQUEST_TIMED_OUT', `Broker ${this.id} did not respond in ${timeoutMs} ms.`);
-    const result = hasTimeout ? timeLimit(this.#clock, response, timeoutMs, timeoutError) : response;
+    const result = hasTimeout ? withTimeout(this.#clock, response, timeoutMs, timeoutError) : response;
     return result.finally(() => this.#pending.delete(sequence));
   }
 
@@ -264,9 +264,9 @@ export class BrokerHandle {
     const timeoutError = (): Error => new Error('timed out');
     try {
       if (isHanging) throw timeoutError();
-      await timeLimit(this.#clock, closed, timeoutMs, timeoutError);
+      await withTimeout(this.#clock, closed, timeoutMs, timeoutError);
       // The broker's files are closed cleanly now, whatever still keeps the thread alive.
-      await timeLimit(this.#clock, this.#threadExit, BROKER_EXIT_TIMEOUT_MS, timeoutError);
+      await withTimeout(this.#clock, this.#threadExit, BROKER_EXIT_TIMEOUT_MS, timeoutError);
     } catch {
       await this.#thread.terminate();
     }
@@ -313,7 +313,7 @@ export class BrokerHandle {
 
   #handleNotification(notice: BrokerNotice): void {
     if (notice.notice === 'disk-failed') {
-      this.#error = `${notice.message} ${remedyOf(notice, this.id, this.restartsAutomatically)}`;
+      this.#error = `${notice.message} ${offlineBrokerHint(notice, this.id, this.restartsAutomatically)}`;
       this.#diskError = notice.code;
       this.#transition('disk failed', this.#error);
     }

@@ -8,9 +8,9 @@ import {
 } from '../common/limits.ts';
 import { FailureDetector } from '../core/metadata/failure-detector.ts';
 import type { DataDirectory } from '../data-directory/data-directory.ts';
-import { mayBeRevived } from '../log/files/disk.ts';
+import { isRestartable } from '../log/files/disk.ts';
 import type { Clock } from '../platform/ports.ts';
-import { Alarm, pause } from '../platform/timers.ts';
+import { DeadlineTimer, pause } from '../platform/timers.ts';
 import type { BrokerAvailability } from './broker-availability.ts';
 import type { BrokerHandle } from './broker-handle.ts';
 import type { BrokerRegistry } from './broker-registry.ts';
@@ -326,7 +326,7 @@ export class BrokerLifecycle {
 
   #canRestart({ id, state, diskError }: BrokerHandle): boolean {
     if (state !== 'failed' && state !== 'offline') return false;
-    if (!mayBeRevived(diskError) || this.#brokers.diskFaultOf(id) !== undefined) return false;
+    if (!isRestartable(diskError) || this.#brokers.diskFaultOf(id) !== undefined) return false;
     return this.#brokers.diskSpaceOf(id).freeBytes >= MIN_RESTART_FREE_BYTES;
   }
 
@@ -512,14 +512,14 @@ interface HeartbeatMonitorOptions {
 class HeartbeatMonitor {
   readonly #options: HeartbeatMonitorOptions;
   readonly #detector: FailureDetector;
-  readonly #timer: Alarm;
+  readonly #timer: DeadlineTimer;
   /** Maps an incarnation to the last heartbeat that reached the coordinator. */
   #lastHeartbeats: ReadonlyMap<number, number | undefined> = new Map();
 
   constructor(options: HeartbeatMonitorOptions) {
     this.#options = options;
     this.#detector = new FailureDetector(HEARTBEAT_INTERVAL_MS, options.sessionMs);
-    this.#timer = new Alarm(options.clock, () => this.check());
+    this.#timer = new DeadlineTimer(options.clock, () => this.check());
   }
 
   /** Checks the heartbeats now, and again whenever a session may have expired, until stop(). */

@@ -4,9 +4,9 @@ import { BROKER_STOP_TIMEOUT_MS, PARTITIONS_PER_CHUNK } from '../common/limits.t
 import type { DiskCondition } from '../common/status-types.ts';
 import type { Durability, GroupSettings, PartitionInfo, TransactionSettings } from '../common/types.ts';
 import type { LogEnd } from '../core/metadata/startup-election.ts';
-import type { DiskRoom } from '../platform/disk-room.ts';
+import type { DiskSpace } from '../platform/disk-room.ts';
 import type { Port } from '../platform/ports.ts';
-import { timeLimit } from '../platform/timers.ts';
+import { withTimeout } from '../platform/timers.ts';
 import type { Background } from '../pool/background.ts';
 import type { Arena } from '../shared/arena.ts';
 import type { ClusterHandle } from '../shared/attach-channel.ts';
@@ -154,7 +154,7 @@ export class BrokerRegistry {
   }
 
   /** Measures the disk that holds a broker's files. Memory counts as unlimited. */
-  diskSpaceOf(id: number): DiskRoom {
+  diskSpaceOf(id: number): DiskSpace {
     const { logDirOf, environment } = this.#options;
     if (this.#diskFaults.get(id) === 'full') return { disk: `full ${id}`, freeBytes: 0 };
     const logDir = logDirOf(id);
@@ -183,7 +183,7 @@ export class BrokerRegistry {
         `Broker ${id} cannot start yet: another broker does not respond, and may still be reading the memory of its previous thread. Try again later.`,
       );
     for (let kept = this.#retiring.get(id); kept !== undefined && kept.size >= MAX_RETIRING_INCARNATIONS; )
-      await timeLimit(clock, Promise.race(kept), BROKER_STOP_TIMEOUT_MS, timeoutError);
+      await withTimeout(clock, Promise.race(kept), BROKER_STOP_TIMEOUT_MS, timeoutError);
     await this.#byId.get(id)?.handle.exited;
   }
 

@@ -331,7 +331,7 @@ export class Coordinator {
 
   /** Keeps the process alive until `done` resolves: without running brokers, nothing else may do so. */
   #keepAliveUntil(done: Promise<void>): Promise<void> {
-    return done.finally(this.#environment.clock.scheduleKept(KEEP_ALIVE_MS, () => undefined));
+    return done.finally(this.#environment.clock.scheduleKeepAlive(KEEP_ALIVE_MS, () => undefined));
   }
 
   async #close(): Promise<void> {

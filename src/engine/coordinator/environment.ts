@@ -1,5 +1,5 @@
 import type { EventEmitter } from 'node:events';
-import type { DiskRoom } from '../platform/disk-room.ts';
+import type { DiskSpace } from '../platform/disk-room.ts';
 import type { Clock, Port } from '../platform/ports.ts';
 import type { Arena } from '../shared/arena.ts';
 import type { BrokerThreadData } from '../shared/control-messages.ts';
@@ -26,7 +26,7 @@ export interface ClusterEnvironment {
   newUuid(): string;
   newArena(): Arena;
   /** Measures the disk that holds this directory. */
-  diskSpaceAt(path: string): DiskRoom;
+  diskSpaceAt(path: string): DiskSpace;
   /** Returns the two ends of a new connection between brokers. */
   connect(): readonly [Port, Port];
   startThread(data: BrokerThreadData): BrokerThread;

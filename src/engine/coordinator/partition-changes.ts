@@ -4,7 +4,7 @@ import type { Command, ResultOf } from '../core/metadata/commands.ts';
 import type { MetadataImage, MetadataPartition } from '../core/metadata/image.ts';
 import type { MetadataRecord, PartitionChangeRecord } from '../core/metadata/records.ts';
 import type { Clock } from '../platform/ports.ts';
-import { pause, timeLimit } from '../platform/timers.ts';
+import { pause, withTimeout } from '../platform/timers.ts';
 import type { OpenedReplica, PartitionAssignment } from '../shared/control-messages.ts';
 import type { BrokerAvailability } from './broker-availability.ts';
 import type { BrokerHandle } from './broker-handle.ts';
@@ -101,7 +101,7 @@ export class PartitionChanges {
     const outcome: Outcome = {};
     const announced = this.#enqueue(() => (isSettled ? undefined : command), undefined, outcome);
     try {
-      await timeLimit(this.#deps.clock, announced, timeoutMs, () => timeoutError(outcome.isCommitted));
+      await withTimeout(this.#deps.clock, announced, timeoutMs, () => timeoutError(outcome.isCommitted));
     } finally {
       isSettled = true;
     }
@@ -245,7 +245,7 @@ export class PartitionChanges {
       const led = (updates.get(handle) ?? []).filter(({ leader }) => leader === handle.id);
       if (led.length === 0) return;
       const confirmed = handle.request({ type: 'reform', partitions: led });
-      await timeLimit(clock, confirmed, LEADER_READY_TIMEOUT_MS, () => new Error('timed out'));
+      await withTimeout(clock, confirmed, LEADER_READY_TIMEOUT_MS, () => new Error('timed out'));
     });
     // A leader that fails or hangs meanwhile causes another change.
     await Promise.allSettled(ready);

@@ -5,10 +5,10 @@ import { REQUEST_CHANNEL_BYTES, RESPONSE_CHANNEL_BYTES, TAIL_RING_BYTES } from '
 import { findKernels, packageFile } from '../common/package-files.ts';
 import { systemClock } from '../platform/clock.ts';
 import { openFilesPerBroker } from '../platform/descriptors.ts';
-import { diskRoomOf } from '../platform/disk-room.ts';
+import { diskSpaceOf } from '../platform/disk-room.ts';
 import { profileFlags } from '../platform/profile-flags.ts';
 import { newUuid } from '../platform/random.ts';
-import { afterEnd, beforeEnd, endingThreads } from '../platform/thread-end.ts';
+import { afterThreadExit, beforeThreadExit, terminateSafely } from '../platform/thread-end.ts';
 import { Arena } from '../shared/arena.ts';
 import type { BrokerNotice, BrokerThreadData } from '../shared/control-messages.ts';
 import type { ClusterEnvironment } from './environment.ts';
@@ -48,11 +48,11 @@ class BrokerWorker extends Worker {
       execArgv: profileFlags(`broker-${data.id}`),
     });
     // The process terminates its threads when it exits. So does a worker thread, but then the process
-    // continues, and `afterEnd` would never be called.
-    if (running++ === 0 && isMainThread) process.on('exit', beforeEnd);
+    // continues, and `afterThreadExit` would never be called.
+    if (running++ === 0 && isMainThread) process.on('exit', beforeThreadExit);
     this.once('exit', () => {
-      if (--running === 0) process.off('exit', beforeEnd);
-      afterEnd();
+      if (--running === 0) process.off('exit', beforeThreadExit);
+      afterThreadExit();
     });
     // These listeners run before those of the coordinator.
     this.on('error', (error) => {
@@ -65,7 +65,7 @@ class BrokerWorker extends Worker {
   }
 
   override terminate(): Promise<number> {
-    return endingThreads(() => super.terminate());
+    return terminateSafely(() => super.terminate());
   }
 }
 
@@ -85,7 +85,7 @@ export function processEnvironment(script: string | URL, isRef = true): ClusterE
     random: Math.random,
     newUuid,
     newArena: () => new Arena(),
-    diskSpaceAt: diskRoomOf,
+    diskSpaceAt: diskSpaceOf,
     connect: () => {
       const { port1, port2 } = new MessageChannel();
       return [port1, port2];

@@ -224,7 +224,7 @@ export class Reassignments {
       }
       // This timer keeps the process alive, because the caller may have nothing else that does.
       await new Promise<void>((resolve) => {
-        clock.scheduleKept(DRAIN_POLL_MS, resolve);
+        clock.scheduleKeepAlive(DRAIN_POLL_MS, resolve);
       });
     }
   }

@@ -10,7 +10,7 @@ import { topicExistsError } from '../core/metadata/decide-topics.ts';
 import { requireBrokers } from '../core/metadata/placement.ts';
 import type { ConfigValues } from '../core/metadata/records.ts';
 import type { Clock } from '../platform/ports.ts';
-import { pause, timeLimit } from '../platform/timers.ts';
+import { pause, withTimeout } from '../platform/timers.ts';
 import type { TopicInfo } from '../shared/client-messages.ts';
 import type { ControlRequest } from '../shared/control-messages.ts';
 import type { BrokerAvailability } from './broker-availability.ts';
@@ -276,7 +276,7 @@ export class TopicChanges {
     return new Promise((resolve, reject) => {
       const start = async (): Promise<void> => {
         const done = action(deadlineMs);
-        timeLimit(clock, done, deadlineMs - clock.nowMs(), onTimeout).then(resolve, reject);
+        withTimeout(clock, done, deadlineMs - clock.nowMs(), onTimeout).then(resolve, reject);
         await done.catch(() => undefined);
       };
       this.#queue.run(start, timeoutMs).catch(reject);
@@ -420,7 +420,7 @@ class SerialQueue {
   run<T>(action: () => Promise<T>, timeoutMs = DEFAULT_ADMIN_TIMEOUT_MS): Promise<T> {
     let state: 'waiting' | 'started' | 'expired' = 'waiting';
     return new Promise((resolve, reject) => {
-      const cancel = this.#clock.scheduleKept(timeoutMs, () => {
+      const cancel = this.#clock.scheduleKeepAlive(timeoutMs, () => {
         state = 'expired';
         reject(notStartedError());
       });

@@ -304,7 +304,7 @@ async function openPersistent(path: string, durability: Durability, count: numbe
     // If the lock was taken from a process that is still running, that process detects it during this wait.
     // Timers and clocks may each be off by a millisecond.
     if (known !== undefined)
-      await new Promise<void>((wake) => systemClock.scheduleKept(LOCK_CHECK_INTERVAL_MS + 2, wake));
+      await new Promise<void>((wake) => systemClock.scheduleKeepAlive(LOCK_CHECK_INTERVAL_MS + 2, wake));
     if (known?.isBootstrapping === false) return new DataDirectory(known, false, layout, durability);
     const cluster = newClusterFile(count, known);
     await bootstrap(layout, cluster);

@@ -13,7 +13,7 @@ import {
   replaceFile,
   replaceFileNow,
 } from '../log/files/checkpoint-files.ts';
-import { type Disk, DiskError, helpFor } from '../log/files/disk.ts';
+import { type Disk, DiskError, diskErrorHint } from '../log/files/disk.ts';
 import { QUORUM_DIRECTORY } from '../log/quorum-store.ts';
 import { DeferredDisk } from '../platform/deferred-disk.ts';
 import { FileDisk, PRIVATE_DIRECTORY } from '../platform/file-disk.ts';
@@ -146,8 +146,8 @@ export async function identify(
     return { directoryId: found.directoryId, isNew: false };
   } catch (cause) {
     if (cause instanceof TidemarkError) throw cause;
-    const help = cause instanceof DiskError ? ` ${helpFor(cause)}, and start again.` : '';
-    const hint = cause instanceof CheckpointError && cause.reason === 'damaged' ? IDENTITY_HINT : help;
+    const help = cause instanceof DiskError ? ` ${diskErrorHint(cause)}, and start again.` : '';
+    const hint = cause instanceof CheckpointError && cause.reason === 'corrupt' ? IDENTITY_HINT : help;
     const message = (cause as Error).message.replace(/\.?$/, '.');
     throw new TidemarkError(
       'DATA_DIRECTORY_INVALID',

@@ -208,7 +208,7 @@ export class DirectoryLock {
 
   /** Runs `release` if the lock is still ours, and closes the socket. */
   async #close(release: () => Promise<void>): Promise<void> {
-    this.#held.end();
+    this.#held.stop();
     this.#socket.mark(false);
     try {
       if (readLock(this.#path)?.text === encodeHolder(this.#holder)) await release();

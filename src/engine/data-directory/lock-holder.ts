@@ -20,7 +20,7 @@ import { basename, dirname, isAbsolute, join, resolve } from 'node:path';
 import { TidemarkError } from '../common/errors.ts';
 import { nowMs, systemClock } from '../platform/clock.ts';
 import { PRIVATE_FILE } from '../platform/file-disk.ts';
-import { connectTo, listenAt, SOCKET_PATH_MAX_BYTES } from '../platform/local-socket.ts';
+import { connectTo, listenAt, MAX_SOCKET_PATH_BYTES } from '../platform/local-socket.ts';
 import { isAlive, type ProcessIdentity, thisProcess } from '../platform/process-identity.ts';
 
 export const LOCK_NAME = '.lock';
@@ -201,7 +201,7 @@ function isOnThisMachine({ boot, host }: Holder): boolean {
 async function isTouched(path: string, seen: LockSnapshot, silenceMs: number): Promise<boolean> {
   const endMs = nowMs() + silenceMs - (fileSystemMs(path) - seen.touchedMs);
   while (nowMs() < endMs) {
-    await new Promise<void>((wake) => systemClock.scheduleKept(TOUCH_POLL_MS, wake));
+    await new Promise<void>((wake) => systemClock.scheduleKeepAlive(TOUCH_POLL_MS, wake));
     const next = readLock(path);
     if (next?.text !== seen.text) return false;
     if (next.touchedMs !== seen.touchedMs) return true;
@@ -248,7 +248,7 @@ export async function listen(directory: string, token: string): Promise<HolderSo
   // this one.
   for (const parent of [directory, tmpdir()]) {
     const path = join(parent, name);
-    if (Buffer.byteLength(path) + MAX_NUMBER_BYTES > SOCKET_PATH_MAX_BYTES) continue;
+    if (Buffer.byteLength(path) + MAX_NUMBER_BYTES > MAX_SOCKET_PATH_BYTES) continue;
     const server = await listenAt(`${path}${TEMPORARY_SUFFIX}`, onConnection).catch(() => undefined);
     if (server === undefined) continue;
     // Node.js unlinks the socket when the process exits. But a socket shows that its process is dead only
@@ -310,7 +310,7 @@ export function dial(
   const path = resolve(directory, holder.socket);
   // A copy of the directory names the same path elsewhere as the original.
   const isCopy = isAbsolute(holder.socket) && isCopied(directory, holder);
-  if (holder.socket === '' || isCopy || Buffer.byteLength(path) > SOCKET_PATH_MAX_BYTES)
+  if (holder.socket === '' || isCopy || Buffer.byteLength(path) > MAX_SOCKET_PATH_BYTES)
     return Promise.resolve('unknown');
   return new Promise((resolve) => {
     const socket = connectTo(path).ref();

@@ -118,13 +118,13 @@ async function voterIdOf(disk: Disk, isDurable: boolean): Promise<string> {
     const written = decodeChecked(bytes);
     if (written !== undefined && UUID.test(written)) return written;
     throw new QuorumStoreError(
-      'damaged',
+      'corrupt',
       `The file ${disk.locate(VOTER_ID_FILE)} does not contain a voter id.`,
     );
   }
   // Files without an identity belong to an unknown voter, unless there is only an unfinished identity file.
   if (!disk.list(QUORUM_DIRECTORY).every(isVoterId))
-    throw new QuorumStoreError('damaged', `The file ${disk.locate(VOTER_ID_FILE)} is missing.`);
+    throw new QuorumStoreError('corrupt', `The file ${disk.locate(VOTER_ID_FILE)} is missing.`);
   const voterId = newUuid();
   await createVoterFiles(disk, voterId, isDurable);
   return voterId;

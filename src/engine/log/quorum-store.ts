@@ -30,13 +30,13 @@ import {
   writeLeaderEpoch,
 } from './batch/record-batch.ts';
 import { readRecords } from './batch/record-batch-reader.ts';
-import { BatchWriter, loneBatchBytes, type RecordData } from './batch/record-batch-writer.ts';
+import { BatchWriter, type RecordData, singleRecordBatchBytes } from './batch/record-batch-writer.ts';
 import { readWhole, replaceFile, replaceFileNow } from './files/checkpoint-files.ts';
 import type { Disk } from './files/disk.ts';
 import { partitionDirectory } from './files/file-names.ts';
 import { OpenFiles } from './files/open-files.ts';
 import { openLog, type RecoveryCut } from './recovery/open-log.ts';
-import { DamagedSegmentError } from './segments/segment.ts';
+import { CorruptSegmentError } from './segments/segment.ts';
 import type { SegmentLog } from './segments/segment-log.ts';
 
 export const QUORUM_DIRECTORY = partitionDirectory(METADATA_TOPIC, 0);
@@ -47,7 +47,7 @@ const OWN = 'self';
 
 /** Segments are small, because entries below a snapshot are dropped segment by segment. */
 const SEGMENT_BYTES = 1 << 20;
-const OPEN_FILES_MAX = 8;
+const MAX_OPEN_FILES = 8;
 const READ_BYTES = 1 << 20;
 const FIRST_INDEX = 1;
 
@@ -55,9 +55,9 @@ export interface QuorumStoreSettings {
   /** The cluster and the voter that the files must belong to. */
   readonly clusterId: string;
   readonly self: Member;
-  /** Whether persisted data must survive a power cut. */
+  /** Whether persisted data must survive a power loss. */
   readonly isDurable: boolean;
-  /** Whether a power cut may take urgent entries. They are synced with the next others. */
+  /** Whether a power loss may lose urgent entries. They are synced along with the next other entries. */
   readonly mayLoseUrgent?: boolean | undefined;
   readonly wasPowerLost: boolean;
   readonly wallClockMs: () => number;
@@ -69,23 +69,20 @@ export interface QuorumState {
   readonly hardState: HardState | undefined;
   readonly snapshot: Snapshot | undefined;
   readonly entries: readonly Entry[];
-  /** Incomplete entries that were cut off after a crash. The voter had not acknowledged them. */
+  /** Incomplete entries that were truncated after a crash. The voter had not acknowledged them. */
   readonly cuts: readonly RecoveryCut[];
 }
 
-/**
- * Says that the voter must not vote with these files, because its promises to other voters may be missing
- * there.
- */
+/** The voter must not vote with these files, because they may lack its promises to other voters. */
 export class QuorumStoreError extends Error {
   override readonly name = 'QuorumStoreError';
   /**
-   * 'damaged': the files can be replaced, from other voters. 'strange': they belong to another voter, or a
+   * 'corrupt': the files can be restored from other voters. 'foreign': they belong to another voter, or a
    * newer version.
    */
-  readonly reason: 'damaged' | 'strange';
+  readonly reason: 'corrupt' | 'foreign';
 
-  constructor(reason: 'damaged' | 'strange', message: string) {
+  constructor(reason: 'corrupt' | 'foreign', message: string) {
     super(message);
     this.reason = reason;
   }
@@ -95,8 +92,8 @@ export class QuorumStoreError extends Error {
 interface StoredState {
   readonly hardState: HardState;
   /**
-   * The last index of the log at a clean end, otherwise undefined. If the log ends before it, entries are
-   * missing.
+   * The last index of the log at a clean shutdown, otherwise undefined. If the log ends before it, entries
+   * are missing.
    */
   readonly lastIndex: number | undefined;
 }
@@ -109,7 +106,7 @@ export class QuorumStore {
   readonly #disk: Disk;
   readonly #log: SegmentLog;
   readonly #settings: QuorumStoreSettings;
-  /** The present contents of `quorum-state`. */
+  /** The current contents of `quorum-state`. */
   #stored: StoredState | undefined;
 
   private constructor(
@@ -128,16 +125,16 @@ export class QuorumStore {
   }
 
   /**
-   * Opens the files. Throws a QuorumStoreError if they are damaged or belong to another voter, and a
-   * DiskError if the disk refuses.
+   * Throws a QuorumStoreError if the files are corrupt or belong to another voter, and a DiskError if the
+   * disk fails.
    */
   static async open(disk: Disk, settings: QuorumStoreSettings): Promise<QuorumStore> {
     disk.makeDirectory(QUORUM_DIRECTORY);
-    // Without this sync a power cut could remove the directory, with everything in it.
+    // Without this sync a power loss could remove the directory, with everything in it.
     if (settings.isDurable) await disk.syncDirectory('');
     const stored = readState(disk, settings);
     const found = readSnapshot(disk);
-    const files = new OpenFiles(disk, OPEN_FILES_MAX);
+    const files = new OpenFiles(disk, MAX_OPEN_FILES);
     try {
       const { log, cuts } = await openEntries(files, settings, found, stored?.lastIndex ?? 0);
       const { snapshot } = found;
@@ -147,13 +144,13 @@ export class QuorumStore {
         entries: entriesOf(disk, log, snapshot),
         cuts,
       };
-      requireWhole(disk, state, log.leo - 1, stored?.lastIndex ?? 0);
+      requireConsistent(disk, state, log.leo - 1, stored?.lastIndex ?? 0);
       if (settings.isDurable) await log.sync();
       return new QuorumStore(files, log, state, stored, settings);
     } catch (error) {
       files.closeAll();
-      if (error instanceof DamagedSegmentError)
-        throw damagedLog(disk, error.path, error.position, error.message);
+      if (error instanceof CorruptSegmentError)
+        throw corruptLogError(disk, error.path, error.position, error.message);
       throw error;
     }
   }
@@ -172,10 +169,10 @@ export class QuorumStore {
   }: Persist): Promise<void> {
     const log = this.#log;
     const { isDurable, mayLoseUrgent = false } = this.#settings;
-    const stated = hardState ?? this.#stored?.hardState;
-    // The file may also still have the `lastIndex` of the last clean end.
+    const latest = hardState ?? this.#stored?.hardState;
+    // The file may also still have the `lastIndex` of the last clean shutdown.
     const isStale = hardState !== undefined || this.#stored?.lastIndex !== undefined;
-    if (stated !== undefined && isStale) await this.#state({ hardState: stated, lastIndex: undefined });
+    if (latest !== undefined && isStale) await this.#writeState({ hardState: latest, lastIndex: undefined });
     const isOwn = restartAt === undefined;
     // The log must reach as far as a snapshot of this voter's own state.
     if (snapshot !== undefined && isOwn && mayLoseUrgent) await log.sync();
@@ -193,13 +190,13 @@ export class QuorumStore {
     else await this.#disk.written?.();
   }
 
-  /** Closes the log, and writes down where it ends, so that the next start notices missing entries. */
+  /** Closes the log, and records where it ends, so that the next start detects missing entries. */
   async close(): Promise<void> {
     try {
       await this.#log.close();
       const lastIndex = this.#log.leo - 1;
       const { hardState, lastIndex: known } = this.#stored ?? {};
-      if (hardState !== undefined && known !== lastIndex) await this.#state({ hardState, lastIndex });
+      if (hardState !== undefined && known !== lastIndex) await this.#writeState({ hardState, lastIndex });
     } finally {
       this.release();
     }
@@ -211,7 +208,7 @@ export class QuorumStore {
     this.#files.closeAll();
   }
 
-  async #state(stored: StoredState): Promise<void> {
+  async #writeState(stored: StoredState): Promise<void> {
     this.#stored = stored;
     await this.#replace(STATE_FILE, encodeState(stored, this.#settings));
   }
@@ -241,7 +238,10 @@ function encodeBatch(
   records: readonly (readonly [string, RecordData])[],
   timestampMs: number,
 ): Uint8Array {
-  const bytes = records.reduce((sum, [key, value]) => sum + loneBatchBytes(key, value), BATCH_HEADER_BYTES);
+  const bytes = records.reduce(
+    (sum, [key, value]) => sum + singleRecordBatchBytes(key, value),
+    BATCH_HEADER_BYTES,
+  );
   const writer = new BatchWriter(bytes);
   for (const [key, value] of records) writer.tryAppend(timestampMs, key, value);
   writer.finishWithCrc(crc32c);
@@ -277,25 +277,25 @@ function readSnapshot(disk: Disk): FoundSnapshot {
   const path = `${QUORUM_DIRECTORY}/${name}`;
   const bytes = readWhole(disk, path) as Buffer;
   const values = new Map<string, Uint8Array>();
-  const isSound =
+  const isValid =
     checkBatch(bytes, 0, bytes.length, bytes.length) === 0 &&
     batchBytes(bytes, 0) === bytes.length &&
     matchesCrc(bytes, 0);
-  if (isSound) {
+  if (isValid) {
     readRecords(bytes, 0, bytes.length, (_offset, _timestamp, key, value) => {
       if (key !== null && value !== null) values.set(Buffer.from(key).toString(), value);
     });
   }
   const data = values.get('state');
   const configuration = values.get('configuration');
-  const place = {
-    index: isSound ? readBaseOffset(bytes, 0) : -1,
-    term: isSound ? readLeaderEpoch(bytes, 0) : -1,
+  const id = {
+    index: isValid ? readBaseOffset(bytes, 0) : -1,
+    term: isValid ? readLeaderEpoch(bytes, 0) : -1,
   };
-  if (data === undefined || configuration === undefined || checkpointFile(place) !== name)
-    throw new QuorumStoreError('damaged', `The metadata snapshot ${disk.locate(path)} is damaged.`);
+  if (data === undefined || configuration === undefined || checkpointFile(id) !== name)
+    throw new QuorumStoreError('corrupt', `The metadata snapshot ${disk.locate(path)} is corrupt.`);
   const snapshot: Snapshot = {
-    ...place,
+    ...id,
     configuration: JSON.parse(Buffer.from(configuration).toString()) as Configuration,
     data,
   };
@@ -312,7 +312,7 @@ async function openEntries(
   // A voter applies entries only after they are durable. A snapshot from the leader says nothing about this
   // log.
   const applied = snapshot !== undefined && isOwn ? snapshot.index : 0;
-  const { log, damage, cuts } = await openLog(files, {
+  const { log, corruption, cuts } = await openLog(files, {
     directory: QUORUM_DIRECTORY,
     config: topicConfig({ 'segment.bytes': segmentBytes, 'retention.bytes': -1 }, topicDefaults('os')),
     isClean: false,
@@ -321,29 +321,29 @@ async function openEntries(
     logStart: FIRST_INDEX,
   });
   if (log === undefined) {
-    const { file = QUORUM_DIRECTORY, position = 0, sentence = 'It cannot be read.' } = damage ?? {};
-    throw damagedLog(files.disk, file, position, sentence);
+    const { file = QUORUM_DIRECTORY, position = 0, message = 'It cannot be read.' } = corruption ?? {};
+    throw corruptLogError(files.disk, file, position, message);
   }
   if (snapshot !== undefined && !isOwn) restartIfObsolete(log, snapshot);
   return { log, cuts };
 }
 
 /**
- * Restarts the log behind a snapshot from the leader, if a crash prevented that before. Entries that do not
- * continue the snapshot are obsolete.
+ * Resets the log to start after a snapshot from the leader, if a crash prevented that before. Entries that do
+ * not continue the snapshot are obsolete.
  */
 function restartIfObsolete(log: SegmentLog, { index, term }: Snapshot): void {
-  const begins = index + 1;
-  if (log.logStart === begins) return;
+  const start = index + 1;
+  if (log.logStart === start) return;
   const extent = log.read(index, 1, log.leo);
-  const isHeld =
+  const hasEntry =
     extent !== undefined &&
     readBaseOffset(extent.bytes, extent.from) === index &&
     readLeaderEpoch(extent.bytes, extent.from) === term;
-  if (!isHeld) log.restartAt(begins);
+  if (!hasEntry) log.restartAt(start);
 }
 
-/** Returns all entries in the log: those behind the snapshot, and older ones that were not dropped yet. */
+/** Returns all entries in the log: those after the snapshot, and older ones that were not dropped yet. */
 function entriesOf(disk: Disk, log: SegmentLog, snapshot: Snapshot | undefined): Entry[] {
   const entries: Entry[] = [];
   let next = log.logStart;
@@ -370,14 +370,14 @@ function entryAt(disk: Disk, bytes: Uint8Array, at: number, index: number): Entr
       const [kind, written] = Buffer.from(key ?? [])
         .toString()
         .split(' ');
-      if (!isEntryKind(kind)) throw unknownEntry(disk, index, kind);
+      if (!isEntryKind(kind)) throw unknownEntryError(disk, index, kind);
       if (written === String(term)) found.push({ index, term, kind, data: value ?? new Uint8Array(0) });
     });
   }
   if (found.length === 1) return found[0];
   throw new QuorumStoreError(
-    'damaged',
-    `Entry ${index} of the metadata log ${disk.locate(QUORUM_DIRECTORY)} is damaged.`,
+    'corrupt',
+    `Entry ${index} of the metadata log ${disk.locate(QUORUM_DIRECTORY)} is corrupt.`,
   );
 }
 
@@ -385,7 +385,7 @@ function entryAt(disk: Disk, bytes: Uint8Array, at: number, index: number): Entr
  * Throws if entries are missing, or if one has a term that is lower than the one before, or unknown to
  * `quorum-state`.
  */
-function requireWhole(
+function requireConsistent(
   disk: Disk,
   { hardState, snapshot, entries }: QuorumState,
   end: number,
@@ -397,39 +397,39 @@ function requireWhole(
   let term = 0;
   for (const { index, term: next } of entries) {
     const isOther = index === snapshot?.index && next !== snapshot.term;
-    if (next < term || next > known || isOther) throw wrongTerm(disk, `Entry ${index}`, next);
+    if (next < term || next > known || isOther) throw wrongTermError(disk, `Entry ${index}`, next);
     term = next;
     if (index > (snapshot?.index ?? 0) && next < (snapshot?.term ?? 0))
-      throw wrongTerm(disk, `Entry ${index}`, next);
+      throw wrongTermError(disk, `Entry ${index}`, next);
   }
   if (snapshot !== undefined && snapshot.term > known)
-    throw wrongTerm(disk, `The snapshot of entry ${snapshot.index}`, snapshot.term);
+    throw wrongTermError(disk, `The snapshot of entry ${snapshot.index}`, snapshot.term);
 }
 
-function wrongTerm(disk: Disk, what: string, term: number): QuorumStoreError {
+function wrongTermError(disk: Disk, what: string, term: number): QuorumStoreError {
   return new QuorumStoreError(
-    'damaged',
+    'corrupt',
     `${what} of the metadata in ${disk.locate(QUORUM_DIRECTORY)} has term ${term}, which contradicts the files beside it.`,
   );
 }
 
-function damagedLog(disk: Disk, file: string, position: number, sentence: string): QuorumStoreError {
+function corruptLogError(disk: Disk, file: string, position: number, message: string): QuorumStoreError {
   return new QuorumStoreError(
-    'damaged',
-    `The metadata log ${disk.locate(file)} is damaged at byte ${position}: ${sentence}`,
+    'corrupt',
+    `The metadata log ${disk.locate(file)} is corrupt at byte ${position}: ${message}`,
   );
 }
 
 function gapError(disk: Disk, from: number, to: number): QuorumStoreError {
   return new QuorumStoreError(
-    'damaged',
+    'corrupt',
     `The metadata log ${disk.locate(QUORUM_DIRECTORY)} lacks the entries from ${from} to ${to - 1}.`,
   );
 }
 
-function unknownEntry(disk: Disk, index: number, kind: string): QuorumStoreError {
+function unknownEntryError(disk: Disk, index: number, kind: string): QuorumStoreError {
   return new QuorumStoreError(
-    'strange',
+    'foreign',
     `Entry ${index} of the metadata log ${disk.locate(QUORUM_DIRECTORY)} has the kind '${kind}', which this version of Tidemark does not know. Use the newer version that wrote it.`,
   );
 }
@@ -439,7 +439,7 @@ export function encodeChecked(line: string): Buffer {
   return Buffer.from(`${line}\n${crc32c(Buffer.from(line)).toString(16)}\n`);
 }
 
-/** Decodes such a file. Returns undefined if the checksum does not match. */
+/** Decodes the result of encodeChecked(). Returns undefined if the checksum does not match. */
 export function decodeChecked(bytes: Uint8Array): string | undefined {
   const [line] = Buffer.from(bytes).toString().split('\n', 1);
   return encodeChecked(line).equals(bytes) ? line : undefined;
@@ -457,21 +457,21 @@ function readState(disk: Disk, { clusterId, self }: QuorumStoreSettings): Stored
   const path = `${QUORUM_DIRECTORY}/${STATE_FILE}`;
   const bytes = readWhole(disk, path);
   if (bytes === undefined) return undefined;
-  const place = disk.locate(path);
+  const location = disk.locate(path);
   const line = decodeChecked(bytes);
   if (line === undefined)
-    throw new QuorumStoreError('damaged', `The file ${place} is damaged: its checksum does not match.`);
+    throw new QuorumStoreError('corrupt', `The file ${location} is corrupt: its checksum does not match.`);
   const state = JSON.parse(line);
   if (state.version !== 1) {
     throw new QuorumStoreError(
-      'strange',
-      `The file ${place} has version ${state.version}; this version of Tidemark reads 1. Use the version that wrote it.`,
+      'foreign',
+      `The file ${location} has version ${state.version}; this version of Tidemark reads 1. Use the version that wrote it.`,
     );
   }
   if (state.clusterId !== clusterId || state.id !== self.id || state.directoryId !== self.directoryId) {
     throw new QuorumStoreError(
-      'strange',
-      `The file ${place} belongs to voter ${state.id} (${state.directoryId}) of cluster ${state.clusterId}, not to voter ${self.id} (${self.directoryId}) of cluster ${clusterId}.`,
+      'foreign',
+      `The file ${location} belongs to voter ${state.id} (${state.directoryId}) of cluster ${state.clusterId}, not to voter ${self.id} (${self.directoryId}) of cluster ${clusterId}.`,
     );
   }
   const { term, vote, lastIndex } = state;

@@ -2,8 +2,8 @@ import { type WallTime, wallTime } from '../common/wall-time.ts';
 import type { Clock } from './ports.ts';
 
 /**
- * Timers as they are at import. Test runners replace those of the process with fakes that stand still, and a
- * broker would not wait for them.
+ * The timers are captured at import. Test runners replace the global ones with fake timers, which would stall
+ * a broker.
  */
 export const { clearInterval, setInterval } = process.getBuiltinModule('node:timers');
 const { clearTimeout, setImmediate, setTimeout } = process.getBuiltinModule('node:timers');
@@ -17,8 +17,8 @@ export function wallClock(): WallTime {
 }
 
 /**
- * When this thread started, on the scale that all threads share. If the thread is interrupted between the two
- * readings, the result is too early, so the latest of several is right.
+ * When this thread started, on the scale that all threads share. If the thread is preempted between the two
+ * readings, the result is too early, so the latest of several is used.
  */
 const threadOriginMs = Math.max(...Array.from({ length: 5 }, readThreadOrigin));
 
@@ -32,7 +32,7 @@ export function nowMs(): number {
   return sinceThreadStartMs() + threadOriginMs;
 }
 
-/** Resolves after ports, sockets and timers have had their turn. */
+/** Resolves after the event loop has served ports, sockets and timers. */
 export function yieldToEventLoop(): Promise<void> {
   return new Promise((resolve) => {
     setImmediate(resolve);
@@ -47,7 +47,7 @@ export const systemClock: Clock = {
     timer.unref();
     return () => clearTimeout(timer);
   },
-  scheduleKept: (delayMs, callback) => {
+  scheduleKeepAlive: (delayMs, callback) => {
     const timer = setTimeout(callback, delayMs);
     return () => clearTimeout(timer);
   },
@@ -56,5 +56,5 @@ export const systemClock: Clock = {
     timer.unref();
     return () => clearInterval(timer);
   },
-  turn: yieldToEventLoop,
+  yieldToEventLoop,
 };

@@ -7,22 +7,22 @@ import { MemoryDisk } from '../log/files/memory-disk.ts';
 import { type FileDisk, PRIVATE_DIRECTORY, PRIVATE_FILE } from './file-disk.ts';
 
 /**
- * A directory of a disk whose files are in memory, too. They are read and changed there. The changes reach
- * the disk in the background, in their order, and written() resolves when they have. For the main thread,
- * which must not wait for a device.
+ * A write-behind cache of one directory: its files are read and changed in memory. The changes reach the disk
+ * in order in the background, and written() resolves when they have. It serves the main thread, which must
+ * not block on I/O.
  */
 export class DeferredDisk implements Disk {
   readonly isVolatile = false;
-  readonly isKept: boolean;
+  readonly isPersistent: boolean;
   readonly #disk: FileDisk;
   readonly #memory = new MemoryDisk();
   #last: Promise<void> = Promise.resolve();
-  /** Why a change has failed. Later changes are not made. */
+  /** The error of the first failed change. Later changes are skipped. */
   #failure: unknown;
 
-  /** Reads the files of the directory, if it exists. It must have no directories of its own. */
+  /** Reads the files of the directory, if it exists. It must have no subdirectories. */
   constructor(disk: FileDisk, directory: string) {
-    this.isKept = disk.isKept;
+    this.isPersistent = disk.isPersistent;
     this.#disk = disk;
     if (!hasDirectory(disk, directory)) return;
     this.#memory.makeDirectory(directory);
@@ -55,7 +55,7 @@ export class DeferredDisk implements Disk {
   rename(from: string, to: string): void {
     this.#memory.rename(from, to);
     void this.#enqueue('rename', from, (source) =>
-      this.#disk.later('rename to', to, (target) => rename(source, target)),
+      this.#disk.runAsync('rename to', to, (target) => rename(source, target)),
     );
   }
 
@@ -69,7 +69,7 @@ export class DeferredDisk implements Disk {
     await this.#disk.syncDirectory(path);
   }
 
-  settleDirectory(path: string): Promise<void> {
+  syncDirectoryLater(path: string): Promise<void> {
     return this.syncDirectory(path);
   }
 
@@ -88,7 +88,7 @@ export class DeferredDisk implements Disk {
   #enqueue<T>(operation: string, path: string, act: (location: string) => Promise<T>): Promise<T> {
     const done = this.#last.then(() => {
       if (this.#failure !== undefined) throw this.#failure;
-      return this.#disk.later(operation, path, act);
+      return this.#disk.runAsync(operation, path, act);
     });
     this.#last = done.then(
       () => undefined,

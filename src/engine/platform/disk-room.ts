@@ -1,18 +1,17 @@
 import { existsSync, statfsSync, statSync } from 'node:fs';
 import { dirname } from 'node:path';
 
-/** The disk that holds a directory, and its room. */
-export interface DiskRoom {
+export interface DiskSpace {
   /** Identifies the disk. All directories on it have the same value. */
   readonly disk: string;
   readonly freeBytes: number;
 }
 
 /**
- * Measures the disk of a directory, which may be missing yet. If it cannot be reached, it counts as a disk of
- * its own, without room.
+ * Measures the disk of a directory, which may not exist yet. An inaccessible one counts as a separate disk
+ * without free space.
  */
-export function diskRoomOf(path: string): DiskRoom {
+export function diskSpaceOf(path: string): DiskSpace {
   try {
     const directory = existsSync(path) ? path : dirname(path);
     const { bavail, bsize } = statfsSync(directory);

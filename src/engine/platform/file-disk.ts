@@ -21,18 +21,18 @@ import {
 } from 'node:fs';
 import { dirname, isAbsolute, join } from 'node:path';
 import { DIRECTORY_SYNC_DELAY_MS } from '../common/limits.ts';
-import { type Disk, DiskError, type DiskFile, isShortage, requireInside } from '../log/files/disk.ts';
+import { type Disk, DiskError, type DiskFile, isFileLimitError, requireInside } from '../log/files/disk.ts';
 import { systemClock } from './clock.ts';
 
-/** The most buffers that one system call accepts on Linux and macOS. */
-const PIECES_MAX = 1024;
+/** The maximum number of buffers in one writev on Linux and macOS. */
+const IOV_MAX = 1024;
 
-/** Only the user of this process may read what it stores: there are records, and keys of passwords. */
+/** Only the user of this process may read the files: they hold records, and keys derived from passwords. */
 export const PRIVATE_FILE = 0o600;
 export const PRIVATE_DIRECTORY = 0o700;
 
 /** The initial size of the scratch buffer that all reads share. It doubles when a read needs more. */
-const SCRATCH_START_BYTES = 64 * 1024;
+const INITIAL_SCRATCH_BYTES = 64 * 1024;
 
 /** Windows cannot open directories, and does not need this. */
 const HAS_DIRECTORY_SYNC = process.platform !== 'win32';
@@ -46,18 +46,17 @@ function diskError(operation: string, path: string, error: unknown): unknown {
 
 /** Returns the highest missing directory of a path that does not exist, or the path itself. */
 export function missingPart(path: string): string {
-  const above = dirname(path);
-  return existsSync(above) ? path : missingPart(above);
+  const parent = dirname(path);
+  return existsSync(parent) ? path : missingPart(parent);
 }
 
 export interface FileDiskOptions {
   /**
-   * The path under which the files are used. Default: the path of the directory. Messages always name the
-   * latter.
+   * The path through which the files are accessed. Default: the directory's path, which messages always use.
    */
   readonly root?: string | undefined;
-  /** Whether the files are used again after the process has ended. Default: true. */
-  readonly isKept?: boolean;
+  /** See Disk. Default: true. */
+  readonly isPersistent?: boolean;
   /** Called before each change. Throws if another process may have taken the directory. */
   readonly requireLock?: (() => void) | undefined;
 }
@@ -66,7 +65,7 @@ export interface FileDiskOptions {
 class OpenNode {
   readonly #root: string;
   readonly #requireLock: () => void;
-  readonly #released: (node: OpenNode) => void;
+  readonly #onReleased: (node: OpenNode) => void;
   readonly descriptor: number;
   path: string;
   /** The size is kept here, because an fstat before every append would cost as much as the append. */
@@ -82,13 +81,13 @@ class OpenNode {
     path: string,
     descriptor: number,
     requireLock: () => void,
-    released: (node: OpenNode) => void,
+    onReleased: (node: OpenNode) => void,
   ) {
     this.#root = root;
     this.#requireLock = requireLock;
     this.path = path;
     this.descriptor = descriptor;
-    this.#released = released;
+    this.#onReleased = onReleased;
     this.size = fstatSync(descriptor).size;
   }
 
@@ -103,7 +102,7 @@ class OpenNode {
   release(): void {
     this.#users -= 1;
     if (this.#users > 0) return;
-    this.#released(this);
+    this.#onReleased(this);
     try {
       closeSync(this.descriptor);
     } catch (error) {
@@ -117,19 +116,18 @@ class OpenNode {
     try {
       if (pieces.length === 1) at += this.#writeOne(pieces[0], 0, at);
       else
-        for (let first = 0; first < pieces.length; first += PIECES_MAX)
-          at += this.#writeRun(pieces, first, at);
+        for (let first = 0; first < pieces.length; first += IOV_MAX) at += this.#writeRun(pieces, first, at);
     } catch (error) {
-      this.#askSize();
+      this.#refreshSize();
       throw diskError('write', this.absolutePath, error);
     }
     if (at > this.size && at > position) this.size = at;
-    // The process may have stood still since the first check.
+    // The process may have been suspended since the first check.
     this.#requireLock();
   }
 
-  /** Asks the system for the file's size, which nobody else knows after a failed write. */
-  #askSize(): void {
+  /** The size is unknown after a failed write. */
+  #refreshSize(): void {
     try {
       this.size = fstatSync(this.descriptor).size;
     } catch {
@@ -152,7 +150,7 @@ class OpenNode {
   }
 
   #writeRun(pieces: readonly Uint8Array[], first: number, position: number): number {
-    const run = pieces.length <= PIECES_MAX ? pieces : pieces.slice(first, first + PIECES_MAX);
+    const run = pieces.length <= IOV_MAX ? pieces : pieces.slice(first, first + IOV_MAX);
     let written = writevSync(this.descriptor, run, position);
     let total = 0;
     for (const piece of run) {
@@ -303,22 +301,22 @@ class OpenNodes {
 /** A directory of the file system. Only one thread may use it. */
 export class FileDisk implements Disk {
   readonly isVolatile = false;
-  readonly isKept: boolean;
+  readonly isPersistent: boolean;
   readonly #path: string;
   readonly #root: string;
   readonly #requireLock: () => void;
   /** Maps a path to its open file. Files that were removed or replaced while open are not in here. */
   readonly #open = new OpenNodes();
-  #scratch: Buffer = Buffer.allocUnsafeSlow(SCRATCH_START_BYTES);
-  /** Directories that wait to be synced by settleDirectory(), each with its promise. */
-  readonly #settling = new Map<string, Promise<void>>();
-  #settlingTurn: Promise<void> = Promise.resolve();
-  onShortage: () => boolean = () => false;
+  #scratch: Buffer = Buffer.allocUnsafeSlow(INITIAL_SCRATCH_BYTES);
+  /** The directories that wait for a sync by syncDirectoryLater(), each with its promise. */
+  readonly #delayedSyncs = new Map<string, Promise<void>>();
+  #lastDelayedSync: Promise<void> = Promise.resolve();
+  onFileLimit: () => boolean = () => false;
 
   constructor(path: string, options: FileDiskOptions = {}) {
-    const { root = path, isKept = true, requireLock = () => undefined } = options;
+    const { root = path, isPersistent = true, requireLock = () => undefined } = options;
     if (!isAbsolute(path)) throw new Error(`a disk's directory must be an absolute path, not '${path}'`);
-    this.isKept = isKept;
+    this.isPersistent = isPersistent;
     this.#path = path;
     this.#root = root;
     this.#requireLock = requireLock;
@@ -360,7 +358,7 @@ export class FileDisk implements Disk {
     this.#requireLock();
     this.#attempt(`rename ${this.locate(from)} to`, to, (target) => renameSync(this.#at(from), target));
     if (from === to) return;
-    this.#forget(to);
+    this.#evict(to);
     for (const node of this.#open.under(from)) {
       this.#open.delete(node);
       node.path = to + node.path.slice(from.length);
@@ -372,27 +370,28 @@ export class FileDisk implements Disk {
     if (path === '') throw new Error('a disk cannot remove its own directory');
     this.#requireLock();
     this.#attempt('remove', path, (location) => rmSync(location, { recursive: true, force: true }));
-    this.#forget(path);
+    this.#evict(path);
   }
 
-  settleDirectory(path: string): Promise<void> {
-    let settled = this.#settling.get(path);
-    if (settled === undefined) {
-      if (this.#settling.size === 0) this.#settlingTurn = settling().then(() => this.#settling.clear());
+  syncDirectoryLater(path: string): Promise<void> {
+    let synced = this.#delayedSyncs.get(path);
+    if (synced === undefined) {
+      if (this.#delayedSyncs.size === 0)
+        this.#lastDelayedSync = syncDelay().then(() => this.#delayedSyncs.clear());
       // The syncs run one after the other, because the first one often writes what the others would write.
-      settled = this.#settlingTurn = this.#settlingTurn.then(() => this.syncDirectory(path));
-      this.#settling.set(path, settled);
+      synced = this.#lastDelayedSync = this.#lastDelayedSync.then(() => this.syncDirectory(path));
+      this.#delayedSyncs.set(path, synced);
     }
-    return settled;
+    return synced;
   }
 
   syncDirectory(path: string): Promise<void> {
     if (!HAS_DIRECTORY_SYNC) return Promise.resolve();
     return new Promise((resolve, reject) => {
       const fail = (error: unknown): void => reject(diskError('sync directory', this.locate(path), error));
-      open(this.#at(path), constants.O_RDONLY | constants.O_DIRECTORY, (refusal, descriptor) => {
-        if (isShortage(refusal) && this.onShortage()) return resolve(this.syncDirectory(path));
-        if (refusal !== null) return fail(refusal);
+      open(this.#at(path), constants.O_RDONLY | constants.O_DIRECTORY, (openError, descriptor) => {
+        if (isFileLimitError(openError) && this.onFileLimit()) return resolve(this.syncDirectory(path));
+        if (openError !== null) return fail(openError);
         fsync(descriptor, (failure) => {
           close(descriptor, (error) => {
             if (failure !== null) fail(failure);
@@ -404,8 +403,8 @@ export class FileDisk implements Disk {
     });
   }
 
-  /** Runs a change of these files that does not block this thread. `act` gets the location of the path. */
-  async later<T>(operation: string, path: string, act: (location: string) => Promise<T>): Promise<T> {
+  /** Runs an asynchronous change of these files. `act` gets the location of the path. */
+  async runAsync<T>(operation: string, path: string, act: (location: string) => Promise<T>): Promise<T> {
     try {
       this.#requireLock();
       return await act(this.#at(path));
@@ -428,7 +427,7 @@ export class FileDisk implements Disk {
     return this.#attempt('open', path, (location) => {
       const descriptor = openSync(location, flags, PRIVATE_FILE);
       try {
-        return new OpenNode(this.#path, path, descriptor, this.#requireLock, this.#released);
+        return new OpenNode(this.#path, path, descriptor, this.#requireLock, this.#onReleased);
       } catch (error) {
         closeSync(descriptor);
         throw error;
@@ -436,7 +435,7 @@ export class FileDisk implements Disk {
     });
   }
 
-  readonly #released = (node: OpenNode): void => this.#open.delete(node);
+  readonly #onReleased = (node: OpenNode): void => this.#open.delete(node);
 
   readonly #scratchOf = (bytes: number): Buffer => {
     if (bytes > this.#scratch.length) {
@@ -448,10 +447,10 @@ export class FileDisk implements Disk {
   };
 
   /**
-   * Forgets names that are gone. Existing handles keep the old files, and the next open() of the path gets a
-   * new one.
+   * Evicts paths that no longer exist. Existing handles keep the old files, and the next open() of the path
+   * gets a new one.
    */
-  #forget(path: string): void {
+  #evict(path: string): void {
     for (const node of this.#open.under(path)) this.#open.delete(node);
   }
 
@@ -460,7 +459,7 @@ export class FileDisk implements Disk {
     try {
       return act(location);
     } catch (error) {
-      if (isShortage(error) && this.onShortage()) return this.#attempt(operation, path, act);
+      if (isFileLimitError(error) && this.onFileLimit()) return this.#attempt(operation, path, act);
       throw diskError(operation, this.locate(path), error);
     }
   }
@@ -476,7 +475,7 @@ function makeOne(location: string): void {
     mkdirSync(location, PRIVATE_DIRECTORY);
 }
 
-function settling(): Promise<void> {
+function syncDelay(): Promise<void> {
   return new Promise((resolve) => {
     systemClock.schedule(DIRECTORY_SYNC_DELAY_MS, resolve);
   });

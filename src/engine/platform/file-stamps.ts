@@ -5,12 +5,12 @@ import type { ClosedLog, FileStamp, NamedClosedLog } from '../log/files/closed-l
 import { EPOCHS_FILE, LOG_SUFFIX, segmentFile } from '../log/files/file-names.ts';
 
 /**
- * A stamp of a log's files, which shows later whether they were changed, without reading them: the inode, the
- * size and the change time of each file. The system sets the change time, and nobody can forge it. The stamp
- * of the directory shows new and removed files. Indexes are left out, because they are checked against their
- * segment anyway. A change within the same clock tick that keeps the size is missed.
+ * Returns a stamp of a log's files, which later shows whether they changed, without reading them: the inode,
+ * size and ctime of each file. The system sets the ctime, so it cannot be forged. The directory's stamp shows
+ * added and removed files. Indexes are left out, because they are checked against their segment anyway. A
+ * change within the same clock tick that keeps the size is missed.
  *
- * Undefined if a file is missing or cannot be accessed. A copy of the files has another stamp.
+ * Undefined if a file is missing or inaccessible. A copy of the files has another stamp.
  */
 export function stampOf(
   root: string,
@@ -20,10 +20,10 @@ export function stampOf(
   const path = join(root, directory);
   const stamp: number[] = [];
   try {
-    note(stamp, path);
-    note(stamp, `${path}/${PARTITION_METADATA_FILE}`);
-    if (epochs.length > 0) note(stamp, `${path}/${EPOCHS_FILE}`);
-    for (const { baseOffset } of segments) note(stamp, `${path}/${segmentFile(baseOffset, LOG_SUFFIX)}`);
+    addStat(stamp, path);
+    addStat(stamp, `${path}/${PARTITION_METADATA_FILE}`);
+    if (epochs.length > 0) addStat(stamp, `${path}/${EPOCHS_FILE}`);
+    for (const { baseOffset } of segments) addStat(stamp, `${path}/${segmentFile(baseOffset, LOG_SUFFIX)}`);
   } catch {
     return undefined;
   }
@@ -31,12 +31,12 @@ export function stampOf(
 }
 
 /** Whether the files still have this stamp. */
-export function isUntouched(root: string, log: NamedClosedLog): boolean {
+export function matchesStamp(root: string, log: NamedClosedLog): boolean {
   const stamp = stampOf(root, log.directory, log);
   return stamp?.length === log.stamp.length && stamp.every((number, at) => number === log.stamp[at]);
 }
 
-function note(stamp: number[], file: string): void {
+function addStat(stamp: number[], file: string): void {
   const { ino, size, ctimeMs } = statSync(file);
   stamp.push(ino, size, ctimeMs);
 }

@@ -5,7 +5,6 @@ import { DiskError } from '../log/files/disk.ts';
 import { systemClock } from './clock.ts';
 import type { Clock } from './ports.ts';
 
-/** The lock file of a data directory. */
 export interface LockFile {
   readonly path: string;
   /** A part of the lock's text that no other holder has. */
@@ -13,16 +12,16 @@ export interface LockFile {
 }
 
 /**
- * The lock of a data directory, for a thread of its holder. The thread touches the file, so that other
- * machines see that the holder lives, and finds out whether another process has taken the directory.
+ * A data directory's lock, as seen by a thread of the process that holds it. The thread touches the file as a
+ * heartbeat for other machines, and detects whether another process has taken the directory.
  */
 export class HeldLock {
   readonly #file: LockFile;
   readonly #clock: Clock;
   readonly #stop: () => void;
   /**
-   * When the lock was last found to be ours. This is wall time, because the monotonic clock stands still while
-   * the machine sleeps.
+   * When the lock was last verified. This is wall time, because the monotonic clock stops while the machine
+   * sleeps.
    */
   #checkedMs = Number.NEGATIVE_INFINITY;
 
@@ -42,9 +41,9 @@ export class HeldLock {
   }
 
   /**
-   * Throws a DiskError if another process has taken the directory. Call it before each write, and again before
-   * the write counts. It reads the lock once in LOCK_CHECK_INTERVAL_MS, and a new holder leaves the files alone for that
-   * long.
+   * Throws a DiskError if another process has taken the directory. Call it before each write, and again
+   * before the write counts. It reads the lock once per LOCK_TRUST_MS, and a new holder does not touch the
+   * files for that long.
    */
   readonly require = (): void => {
     const nowMs = sinceEpochMs(this.#clock.wallClock());
@@ -53,7 +52,7 @@ export class HeldLock {
     this.#checkedMs = nowMs;
   };
 
-  end(): void {
+  stop(): void {
     this.#stop();
   }
 
@@ -65,7 +64,7 @@ export class HeldLock {
         await promises.utimes(path, seconds, seconds);
       else this.#stop();
     } catch {
-      // The next write finds out whether the lock is gone.
+      // The next write detects whether the lock is gone.
     }
   }
 }

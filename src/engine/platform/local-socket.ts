@@ -1,11 +1,11 @@
-// Sockets that have a path instead of a port. They reach processes of this machine, in any container.
+// Unix domain sockets. They reach processes on this machine, in any container.
 import { chmodSync } from 'node:fs';
 import type { Server, Socket } from 'node:net';
 import { PRIVATE_FILE } from './file-disk.ts';
 import { READ_BYTES, readingInto } from './tcp-server.ts';
 
-/** The longest path of a socket that all systems accept. */
-export const SOCKET_PATH_MAX_BYTES = 103;
+/** The longest socket path that all systems accept. */
+export const MAX_SOCKET_PATH_BYTES = 103;
 
 /** All sockets of this thread read into this buffer. */
 let readBuffer: Buffer | undefined;
@@ -16,14 +16,15 @@ function sharedBuffer(): Buffer {
 }
 
 /**
- * Listens for the user of this process alone. Rejects with the system's error. Neither the server nor its
- * sockets keep the thread alive. The bytes of a 'data' event are valid only until its listener returns.
+ * Listens on a socket that only the user of this process may connect to. Rejects with the system's error.
+ * Neither the server nor its sockets keep the thread alive. The bytes of a 'data' event are valid only until
+ * its listener returns.
  */
 export function listenAt(path: string, accept: (socket: Socket) => void): Promise<Server> {
-  // An import would load the module with every broker's thread, which is one file.
+  // A static import would load the module in every broker thread, whose code is one bundle.
   const { createServer } = process.getBuiltinModule('node:net');
   const server = createServer({ pauseOnConnect: true }, (accepted) =>
-    accept(quiet(readingInto(sharedBuffer(), accepted))),
+    accept(ignoreErrors(readingInto(sharedBuffer(), accepted))),
   ).unref();
   return new Promise((resolve, reject) => {
     // Later errors concern single connections.
@@ -47,10 +48,10 @@ export function connectTo(path: string): Socket {
   const buffer = sharedBuffer();
   const callback = (length: number): boolean => socket.emit('data', buffer.subarray(0, length));
   const socket: Socket = connect({ path, onread: { buffer, callback } });
-  return quiet(socket);
+  return ignoreErrors(socket);
 }
 
-/** The event 'close' follows each error, and is all that matters. */
-function quiet(socket: Socket): Socket {
+/** A 'close' event follows each error, so errors need no handling. */
+function ignoreErrors(socket: Socket): Socket {
   return socket.on('error', () => undefined).unref();
 }

@@ -2,10 +2,10 @@ import { spawnSync } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 
 /**
- * Returns the file and line at which a module could not be loaded, if they are known. The error of Node.js
- * does not have those of a syntax error. Only its own check prints them.
+ * Returns the file and line at which a module failed to load, if known. Node's SyntaxError lacks them; only
+ * `node --check` prints them.
  */
-export function moduleFault(error: Error, module: string): string | undefined {
+export function moduleErrorLocation(error: Error, module: string): string | undefined {
   if (error.name !== 'SyntaxError') return /^.*\n +at .*?(file:[^\s)]+:\d+):\d+/.exec(error.stack ?? '')?.[1];
   if (!module.startsWith('file:')) return undefined;
   const { stderr } = spawnSync(process.execPath, ['--check', fileURLToPath(module)], { encoding: 'utf8' });

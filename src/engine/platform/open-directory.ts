@@ -1,9 +1,8 @@
 import { closeSync, constants, existsSync, openSync, statSync } from 'node:fs';
 
 /**
- * A directory that stays the same one while it is open, whatever becomes of its path: it may be moved, and a
- * volume may be mounted over it. Only Linux can do this. Elsewhere, and for a directory that is missing, the
- * path leads to its files.
+ * A handle that keeps referring to the same directory even if that is moved, or a volume is mounted over its
+ * path. This works only on Linux. Elsewhere, and for a missing directory, the path is used.
  */
 export class OpenDirectory {
   readonly path: string;
@@ -30,7 +29,7 @@ function open(path: string): number | undefined {
   try {
     return openSync(path, constants.O_RDONLY | constants.O_DIRECTORY);
   } catch {
-    // The users of the directory will find out why.
+    // Later file operations report the error.
     return undefined;
   }
 }

@@ -7,19 +7,19 @@ import type { WallTime } from '../common/wall-time.ts';
 export interface Clock {
   /** Returns milliseconds on the same scale in all threads of a cluster. */
   nowMs(): number;
-  /** Returns the time for what is written down. It may be set, forwards or back. */
+  /** Returns the time for persisted timestamps. It may jump forwards or backwards. */
   wallClock(): WallTime;
   /**
    * Calls back once, after about this delay. Returns a function that cancels it. Does not keep the process
    * alive.
    */
   schedule(delayMs: number, callback: () => void): () => void;
-  /** Does the same, and keeps the process alive until then. */
-  scheduleKept(delayMs: number, callback: () => void): () => void;
-  /** Calls back repeatedly. Returns a function that ends it. Does not keep the process alive. */
+  /** Like schedule(), but keeps the process alive until then. */
+  scheduleKeepAlive(delayMs: number, callback: () => void): () => void;
+  /** Calls back repeatedly. Returns a function that cancels it. Does not keep the process alive. */
   every(periodMs: number, callback: () => void): () => void;
-  /** Resolves after ports, sockets and other timers have had their turn. */
-  turn(): Promise<void>;
+  /** Resolves after the event loop has served ports, sockets and timers. */
+  yieldToEventLoop(): Promise<void>;
 }
 
 /** One end of a connection between two threads: a MessagePort, or a simulated one. */

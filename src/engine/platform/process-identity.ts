@@ -3,7 +3,7 @@ import { hostname } from 'node:os';
 import { basename } from 'node:path';
 import { threadId } from 'node:worker_threads';
 
-/** Identifies a process. If the system tells enough, this works even after its pid was reused. */
+/** Identifies a process, even after its pid was reused if the system provides enough information. */
 export interface ProcessIdentity {
   readonly pid: number;
   /** When the process was started, in the units of the system. '' if unknown. */
@@ -22,7 +22,7 @@ export function thisProcess(): ProcessIdentity {
   return { pid, startTime: startTimeOf(pid), boot: bootId(), namespace: processNamespace() };
 }
 
-/** Describes this process for people. */
+/** Describes this process in human-readable form. */
 export function thisProgram(): { pid: number; threadId: number; hostname: string; program: string } {
   return {
     pid: process.pid,
@@ -40,7 +40,7 @@ export function isAlive({ pid, startTime, boot }: ProcessIdentity): boolean {
     // EPERM: the process exists, but belongs to another user.
     if ((cause as NodeJS.ErrnoException).code !== 'EPERM') return false;
   }
-  if (hasEnded(pid)) return false;
+  if (isZombie(pid)) return false;
   const now = startTimeOf(pid);
   if (now === '' || startTime === '') return true;
   return now === startTime && boot === bootId();
@@ -55,10 +55,10 @@ function processNamespace(): string {
 }
 
 /**
- * Whether the process has ended. It then keeps its pid until its parent asks for the exit code, which some
- * parents never do. Its state is Z already while other threads still run, so field 20 counts them.
+ * Whether the process is a zombie. It keeps its pid until its parent reaps it, which some parents never do.
+ * Its state is already Z while other threads still run, so field 20, the thread count, is checked too.
  */
-function hasEnded(pid: number): boolean {
+function isZombie(pid: number): boolean {
   const fields = statOf(pid);
   return fields[0] === 'Z' && Number(fields[17]) <= 1;
 }

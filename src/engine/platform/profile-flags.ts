@@ -1,11 +1,11 @@
 import { parseArgs } from 'node:util';
 
-/** How many profiles have got a name. It keeps a broker that starts again from replacing its first profile. */
-let named = 0;
+/** Numbers the profiles, so that a restarted broker does not overwrite its first one. */
+let profileCount = 0;
 
 /**
- * Returns the flags with which a worker thread writes a CPU profile, if this thread was started with `--cpu-prof`.
- * The file of a thread with a name begins with it.
+ * Returns the flags that make a worker thread write a CPU profile, if this thread was started with
+ * `--cpu-prof`. The profile's file name starts with `thread`.
  */
 export function profileFlags(thread?: string): string[] {
   if (!process.execArgv.includes('--cpu-prof')) return [];
@@ -18,6 +18,7 @@ export function profileFlags(thread?: string): string[] {
   const flags = ['--cpu-prof'];
   if (directory !== undefined) flags.push(`--cpu-prof-dir=${directory}`);
   if (interval !== undefined) flags.push(`--cpu-prof-interval=${interval}`);
-  if (thread !== undefined) flags.push(`--cpu-prof-name=${thread}.${process.pid}.${++named}.cpuprofile`);
+  if (thread !== undefined)
+    flags.push(`--cpu-prof-name=${thread}.${process.pid}.${++profileCount}.cpuprofile`);
   return flags;
 }

@@ -1,4 +1,4 @@
-/** Returns a number from 0 to below 1. */
+/** Returns a number in [0, 1). */
 export function randomFraction(): number {
   return Math.random();
 }
@@ -17,7 +17,6 @@ export function newUuid(): string {
   }
 }
 
-/** Returns a salt. It makes equal passwords look different where they are stored. */
 export function newSalt(): Uint8Array {
   return crypto.getRandomValues(new Uint8Array(16));
 }

@@ -1,10 +1,9 @@
 import type { Server, Socket } from 'node:net';
 import type { Server as SecureServer, TLSSocket } from 'node:tls';
 
-/** After this silence the system checks whether the client's machine is still there. */
+/** The idle time before TCP keep-alive probes start. */
 const KEEP_ALIVE_MS = 60_000;
-/** How long a client may take for the TLS handshake. */
-const HANDSHAKE_MS = 10_000;
+const HANDSHAKE_TIMEOUT_MS = 10_000;
 /** All plain sockets of a server read into one buffer of this size. */
 export const READ_BYTES = 256 << 10;
 
@@ -12,33 +11,32 @@ export const READ_BYTES = 256 << 10;
 export interface TlsKeys {
   readonly cert: string;
   readonly key: string;
-  /** The authorities for client certificates. If set, clients must have one. */
+  /** The certificate authorities for client certificates. If set, clients must present one. */
   readonly clientCa?: string | undefined;
 }
 
 export interface TlsSettings {
   readonly keys: TlsKeys;
-  /** The TLS handshake has failed, with a code of Node.js or OpenSSL. */
-  refused(host: string, code: string): void;
+  /** Called when a TLS handshake fails, with a code of Node.js or OpenSSL. */
+  onHandshakeError(host: string, code: string): void;
 }
 
 export interface TcpOptions {
-  /** Sees each socket first, before any handshake. Returns false if it has ended the socket. */
+  /** Called for each socket before any handshake. Returns false if it has closed the socket. */
   readonly admit?: (socket: Socket) => boolean;
   readonly tls?: TlsSettings | undefined;
 }
 
 export interface TcpServer {
-  /** Listens, and accepts the sockets. */
   readonly server: Server;
   /** Uses these certificates for new connections. */
   renewKeys(keys: TlsKeys): void;
 }
 
 /**
- * Listens on an address. Rejects with the system's error, such as EADDRINUSE. `accept` gets each socket once its TLS
- * handshake is over, and the subject of the client's certificate, if clients must have one. The bytes of a 'data' event
- * are valid only until its listener returns.
+ * Listens on an address. Rejects with the system's error, such as EADDRINUSE. `accept` gets each socket after
+ * its TLS handshake, and the subject of the client certificate if one is required. The bytes of a 'data'
+ * event are valid only until its listener returns.
  */
 export async function listenOnTcp(
   host: string,
@@ -46,7 +44,7 @@ export async function listenOnTcp(
   accept: (socket: Socket, subject?: string) => void,
   { admit = () => true, tls }: TcpOptions = {},
 ): Promise<TcpServer> {
-  // An import would load the module with every broker's thread, which is one file.
+  // A static import would load the module in every broker thread, whose code is one bundle.
   const { createServer } = process.getBuiltinModule('node:net');
   const secure = tls && secureServer(tls, accept);
   const buffer = Buffer.allocUnsafeSlow(secure === undefined ? READ_BYTES : 0);
@@ -68,8 +66,7 @@ export async function listenOnTcp(
     server.once('error', reject);
     server.listen({ host, port }, () => {
       server.off('error', reject);
-      // Such an error means that a connection could not be accepted, for example because the process may open
-      // no more files.
+      // Later errors are failed accepts, for example with EMFILE.
       server.on('error', () => undefined);
       resolve();
     });
@@ -81,9 +78,10 @@ export async function listenOnTcp(
 }
 
 /**
- * Returns the connection of a paused socket as one that reads into this buffer. Otherwise Node.js allocates 64 KiB for
- * each read, and V8 collects garbage every 64 MiB that arrive. Node.js offers this only for sockets that connect, so
- * this takes the handle out of the accepted socket. If there is none, the socket stays as it is.
+ * Returns a socket for the same connection as the paused one, which reads into this buffer. Otherwise Node.js
+ * allocates 64 KiB for each read, and V8 collects garbage after every 64 MiB received. Node.js offers
+ * `onread` only for outgoing sockets, so this moves the handle out of the accepted socket. Without a handle,
+ * that socket is returned.
  */
 export function readingInto(buffer: Buffer, accepted: Socket): Socket {
   const owner = accepted as { _handle?: { useUserBuffer?: unknown } | null };
@@ -94,31 +92,30 @@ export function readingInto(buffer: Buffer, accepted: Socket): Socket {
   const callback = (length: number): boolean => socket.emit('data', buffer.subarray(0, length));
   const options = { handle, readable: true, writable: true, onread: { buffer, callback } };
   const socket = new Socket(options);
-  // The server counts the accepted one.
+  // The server's connection count tracks the accepted socket.
   socket.once('close', () => accepted.destroy());
   return socket;
 }
 
-/** Lets sockets that were accepted elsewhere speak TLS. */
+/** Creates a TLS server for sockets that were accepted elsewhere. */
 function secureServer(
-  { keys, refused }: TlsSettings,
+  { keys, onHandshakeError }: TlsSettings,
   accept: (socket: Socket, subject?: string) => void,
 ): SecureServer {
   const { createServer } = process.getBuiltinModule('node:tls');
-  const server = createServer({ ...contextOf(keys), handshakeTimeout: HANDSHAKE_MS }, (socket) =>
+  const server = createServer({ ...contextOf(keys), handshakeTimeout: HANDSHAKE_TIMEOUT_MS }, (socket) =>
     accept(socket, keys.clientCa === undefined ? undefined : subjectOf(socket)),
   );
   server.on('tlsClientError', (error, socket) => {
     const { code = error.message } = error as NodeJS.ErrnoException;
     // Health checks only test whether the port is open.
-    if (code !== 'ECONNRESET') refused(socket.remoteAddress ?? 'a client that has left', code);
-    // Node.js leaves the socket open if the client only took too long.
+    if (code !== 'ECONNRESET') onHandshakeError(socket.remoteAddress ?? 'a client that has left', code);
+    // Node.js leaves the socket open after a handshake timeout.
     socket.destroy();
   });
   return server;
 }
 
-/** Returns the TLS options for these keys. */
 export function contextOf({ cert, key, clientCa }: TlsKeys) {
   const isMutual = clientCa !== undefined;
   return { cert, key, ca: clientCa, requestCert: isMutual, rejectUnauthorized: isMutual };

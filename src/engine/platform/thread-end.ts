@@ -1,4 +1,4 @@
-// Ends worker threads safely, and notices when one has ended.
+// Terminates worker threads safely, and detects when one exits.
 import type { Worker } from 'node:worker_threads';
 
 const NAME = 'incremental-marking-task';
@@ -7,40 +7,37 @@ const IS_NEEDED =
   process.versions.v8.startsWith('11.') &&
   !`${process.execArgv} ${process.env.NODE_OPTIONS}`.replaceAll('_', '-').includes(NAME);
 
-/** How many threads this one is ending at the moment. */
-let ends = 0;
+/** How many threads this one is currently terminating. */
+let terminating = 0;
 
 /**
- * Wraps every call that ends a running thread. Node 20 takes the thread off V8's platform before it disposes
- * of the heap, and does not wait for V8's compiler, which may still work for that thread. If the compiler
- * needs memory while the heap is near its limit, V8 schedules an incremental marking task, and Node aborts
- * the process: `Assertion failed: (data.first) != nullptr`. So this switches such tasks off meanwhile. (A
- * thread that starts in that time takes 15 ms longer, because V8's code cache holds for one set of flags.)
+ * Wraps every call that terminates a running thread. Node 20 takes the thread off V8's platform before it
+ * disposes of the heap, and does not wait for V8's compiler, which may still work for that thread. If the
+ * compiler needs memory while the heap is near its limit, V8 schedules an incremental marking task, and Node
+ * aborts the process: `Assertion failed: (data.first) != nullptr`. So such tasks are disabled meanwhile. (A
+ * thread that starts in that time takes 15 ms longer, because V8's code cache is valid for one set of flags.)
  *
- * A thread that ends because it has nothing left to do does not need this: it waits for V8.
+ * A thread that exits because its event loop is empty does not need this: it waits for V8.
  */
-export async function endingThreads<T>(end: () => Promise<T>): Promise<T> {
-  ends++;
+export async function terminateSafely<T>(terminate: () => Promise<T>): Promise<T> {
+  terminating++;
   allowMarkingTasks(false);
   try {
-    return await end();
+    return await terminate();
   } finally {
-    ends--;
-    afterEnd();
+    terminating--;
+    afterThreadExit();
   }
 }
 
-/**
- * Does the same in a thread that is about to end itself while it works. The thread that started it then calls
- * `afterEnd`.
- */
-export function beforeEnd(): void {
+/** The same protection, for a busy thread that is about to exit. Its parent then calls afterThreadExit(). */
+export function beforeThreadExit(): void {
   allowMarkingTasks(false);
 }
 
-/** Switches the tasks on again, unless other threads are still ending. */
-export function afterEnd(): void {
-  if (ends === 0) allowMarkingTasks(true);
+/** Enables the marking tasks again, unless other threads are still terminating. */
+export function afterThreadExit(): void {
+  if (terminating === 0) allowMarkingTasks(true);
 }
 
 function allowMarkingTasks(areAllowed: boolean): void {
@@ -53,22 +50,22 @@ function allowMarkingTasks(areAllowed: boolean): void {
 const watchers = new Set<(threadId: number) => void>();
 
 function watch(worker: Worker): void {
-  // The id is read now, because a worker that has ended has lost it.
+  // The id is read now, because a worker loses it on exit.
   const { threadId } = worker;
   worker.once('exit', () => {
-    for (const ended of [...watchers]) ended(threadId);
+    for (const onExit of [...watchers]) onExit(threadId);
   });
 }
 
 /**
- * Calls back with the id of each worker thread that has ended. Only threads that this thread starts from now
- * on count, because Node reports no others. Returns a function that stops this.
+ * Calls back with the id of each worker thread that exits. Only threads that this thread starts from now on
+ * count, because Node reports no others. Returns a function that stops watching.
  */
-export function watchThreads(ended: (threadId: number) => void): () => void {
+export function watchThreads(onExit: (threadId: number) => void): () => void {
   if (watchers.size === 0) process.on('worker', watch);
-  watchers.add(ended);
+  watchers.add(onExit);
   return () => {
-    watchers.delete(ended);
+    watchers.delete(onExit);
     if (watchers.size === 0) process.off('worker', watch);
   };
 }

@@ -1,23 +1,23 @@
 import { clearInterval, queueMicrotask, setInterval } from './clock.ts';
 import type { Clock } from './ports.ts';
 
-/** The longest delay that setTimeout accepts. Longer ones end at once. */
-const TIMER_MAX_MS = 2 ** 31 - 1;
+/** The longest delay that setTimeout accepts. Longer ones fire immediately. */
+const MAX_TIMER_MS = 2 ** 31 - 1;
 
-/** Settles like the promise, or rejects with the error of `late` after the limit. Leaves no timer behind. */
-export function timeLimit<T>(
+/** Settles like the promise, or rejects with `timeoutError()` after the timeout. Leaves no timer running. */
+export function withTimeout<T>(
   clock: Clock,
   promise: Promise<T>,
-  limitMs: number,
-  late: () => Error,
+  timeoutMs: number,
+  timeoutError: () => Error,
 ): Promise<T> {
   return new Promise((resolve, reject) => {
-    const cancel = clock.scheduleKept(limitMs, () => reject(late()));
+    const cancel = clock.scheduleKeepAlive(timeoutMs, () => reject(timeoutError()));
     promise.then(resolve, reject).finally(cancel);
   });
 }
 
-/** Resolves after this time. Does not keep the process alive. */
+/** Does not keep the process alive. */
 export function pause(clock: Clock, milliseconds: number): Promise<void> {
   return new Promise((resolve) => {
     clock.schedule(milliseconds, resolve);
@@ -25,8 +25,8 @@ export function pause(clock: Clock, milliseconds: number): Promise<void> {
 }
 
 /** Keeps the process alive until the returned function is called. */
-export function keepProcess(): () => void {
-  const timer = setInterval(() => undefined, TIMER_MAX_MS);
+export function keepProcessAlive(): () => void {
+  const timer = setInterval(() => undefined, MAX_TIMER_MS);
   return () => clearInterval(timer);
 }
 
@@ -36,11 +36,11 @@ export class KeepAlive {
   readonly #tick: () => void;
   #held = false;
 
-  constructor(everyMs: number, tick: () => void) {
+  constructor(intervalMs: number, tick: () => void) {
     this.#tick = tick;
     this.#timer = setInterval(() => {
       if (this.#held) this.#tick();
-    }, everyMs);
+    }, intervalMs);
     this.#timer.unref();
   }
 
@@ -51,21 +51,21 @@ export class KeepAlive {
     else this.#timer.unref();
   }
 
-  end(): void {
+  stop(): void {
     clearInterval(this.#timer);
   }
 }
 
-/** A timer for the earliest time that was set. It does not keep the process alive. */
-export class Alarm {
+/** A timer that fires at the earliest time that was set. It does not keep the process alive. */
+export class DeadlineTimer {
   readonly #clock: Clock;
-  readonly #wake: () => void;
-  #callOff: () => void = () => undefined;
+  readonly #onExpired: () => void;
+  #cancel: () => void = () => undefined;
   #atMs = Number.POSITIVE_INFINITY;
 
-  constructor(clock: Clock, wake: () => void) {
+  constructor(clock: Clock, onExpired: () => void) {
     this.#clock = clock;
-    this.#wake = wake;
+    this.#onExpired = onExpired;
   }
 
   set(atMs: number): void {
@@ -74,19 +74,19 @@ export class Alarm {
     this.#atMs = atMs;
     // A timer may fire a fraction of a millisecond early.
     const delayMs = Math.max(0, Math.ceil(atMs - this.#clock.nowMs()) + 1);
-    this.#callOff = this.#clock.schedule(delayMs, () => {
+    this.#cancel = this.#clock.schedule(delayMs, () => {
       this.#atMs = Number.POSITIVE_INFINITY;
-      this.#wake();
+      this.#onExpired();
     });
   }
 
   clear(): void {
-    this.#callOff();
+    this.#cancel();
     this.#atMs = Number.POSITIVE_INFINITY;
   }
 }
 
-/** Reports an error of a callback as uncaught, while its caller goes on. */
+/** Reports a callback's error as uncaught, without interrupting the caller. */
 export function throwLater(error: unknown): void {
   queueMicrotask(() => {
     throw error;

@@ -5,7 +5,7 @@ import type { SegmentScan, SegmentScanOptions } from '../log/segments/segment-sc
 
 interface PendingTask {
   readonly kind: BackgroundRequest['kind'];
-  readonly progress: BackgroundProgress | undefined;
+  readonly onProgress: BackgroundProgress | undefined;
   resolve(result: unknown): void;
   reject(error: Error): void;
 }
@@ -23,13 +23,13 @@ export class BackgroundClient {
   /** Rejects with a DiskError if the disk fails, and with an AbortError if the task was aborted. */
   run<Request extends BackgroundRequest>(
     request: Request,
-    { signal, progress }: { signal?: AbortSignal; progress?: BackgroundProgress } = {},
+    { signal, onProgress }: { signal?: AbortSignal; onProgress?: BackgroundProgress } = {},
   ): Promise<BackgroundResult<Request>> {
     this.#sequence += 1;
     const task = this.#sequence;
     const abort = (): void => this.#post({ task, abort: true });
     const done = new Promise<unknown>((resolve, reject) => {
-      this.#pending.set(task, { kind: request.kind, progress, resolve, reject });
+      this.#pending.set(task, { kind: request.kind, onProgress, resolve, reject });
     });
     this.#post({ task, request });
     if (signal?.aborted === true) abort();
@@ -39,12 +39,11 @@ export class BackgroundClient {
     >;
   }
 
-  /** Takes a reply of the main thread. */
-  settle(reply: TaskReply): void {
+  handleReply(reply: TaskReply): void {
     const pending = this.#pending.get(reply.task);
     if (pending === undefined) return;
     if ('doneBytes' in reply) {
-      pending.progress?.(reply.doneBytes);
+      pending.onProgress?.(reply.doneBytes);
       return;
     }
     this.#pending.delete(reply.task);
@@ -53,9 +52,9 @@ export class BackgroundClient {
   }
 }
 
-// Errors lose their class between threads. What the owner of a log must distinguish is sent as plain data.
+// Errors lose their class between threads, so what the owner of a log must distinguish is sent as plain data.
 
-/** The task was aborted. Named like Node's own abort errors. */
+/** Named like Node's own abort errors. */
 export class AbortError extends Error {
   override readonly name = 'AbortError';
 }
@@ -75,10 +74,10 @@ export function errorOf(
   return new DiskError(kind, path, code, new Error(message));
 }
 
-// The messages of the pool for background work. Broker threads send their tasks to the main thread, which
-// owns the pool. All of this is plain data. Paths are relative to `root`, the directory of the broker.
+// The messages of the background pool, all plain data. Broker threads send their tasks to the main thread,
+// which owns the pool. Paths are relative to `root`, the broker's directory.
 
-/** Scans a segment file whose end is unknown. Runs at full speed, because a broker waits for it. */
+/** Scans a segment file whose end is unknown. Not throttled, because a broker waits for it. */
 export interface ScanRequest {
   readonly kind: 'scan';
   readonly root: string;
@@ -94,7 +93,6 @@ export interface CompactRequest {
   readonly bytesPerSecond: number;
 }
 
-/** Checks a sealed segment again. */
 export interface ScrubRequest {
   readonly kind: 'scrub';
   readonly root: string;
@@ -107,7 +105,7 @@ export type BackgroundRequest = ScanRequest | CompactRequest | ScrubRequest;
 interface Results {
   readonly scan: SegmentScan;
   readonly compact: CompactionResult;
-  /** Undefined if the segment is undamaged. */
+  /** Undefined if the segment is intact. */
   readonly scrub: ScrubFault | undefined;
 }
 
@@ -124,8 +122,7 @@ interface BackgroundFailure {
   readonly path?: string;
 }
 
-/** The answer of a pool thread. */
-export type BackgroundAnswer =
+export type BackgroundResponse =
   | { readonly result: BackgroundResult<BackgroundRequest> }
   | { readonly failure: BackgroundFailure };
 
@@ -134,5 +131,5 @@ export type TaskMessage =
   | { readonly task: number; readonly request: BackgroundRequest }
   | { readonly task: number; readonly abort: true };
 
-/** Back to the broker thread: any number of progress reports, and one answer. */
-export type TaskReply = { readonly task: number } & (BackgroundAnswer | { readonly doneBytes: number });
+/** Back to the broker thread: any number of progress reports, and one response. */
+export type TaskReply = { readonly task: number } & (BackgroundResponse | { readonly doneBytes: number });

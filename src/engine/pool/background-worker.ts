@@ -4,27 +4,27 @@ import { scrub } from '../log/recovery/scrub.ts';
 import { scanSegment } from '../log/segments/segment-scan.ts';
 import { nowMs } from '../platform/clock.ts';
 import { FileDisk } from '../platform/file-disk.ts';
-import { beforeEnd } from '../platform/thread-end.ts';
+import { beforeThreadExit } from '../platform/thread-end.ts';
 import {
   AbortError,
-  type BackgroundAnswer,
   type BackgroundRequest,
+  type BackgroundResponse,
   type BackgroundResult,
   failureOf,
 } from './background-client.ts';
 
 /** Shorter sleeps would cost more than they save. */
-const SLEEP_MIN_MS = 10;
-const REPORT_EVERY_MS = 100;
+const MIN_SLEEP_MS = 10;
+const REPORT_INTERVAL_MS = 100;
 
-// An uncaught exception ends the thread.
-process.once('uncaughtExceptionMonitor', beforeEnd);
+// An uncaught exception terminates the thread.
+process.once('uncaughtExceptionMonitor', beforeThreadExit);
 
 /** Runs one task. The port sends progress, and any message from the other side aborts the task. */
 export async function run(task: {
   readonly request: BackgroundRequest;
   readonly port: MessagePort;
-}): Promise<BackgroundAnswer> {
+}): Promise<BackgroundResponse> {
   const { request, port } = task;
   try {
     return { result: await perform(request, port) };
@@ -39,7 +39,7 @@ async function perform(
   request: BackgroundRequest,
   port: MessagePort,
 ): Promise<BackgroundResult<BackgroundRequest>> {
-  requireWanted(port);
+  throwIfAborted(port);
   const disk = new FileDisk(request.root);
   switch (request.kind) {
     case 'scan': {
@@ -73,12 +73,12 @@ async function throttled<T>(
       doneBytes += step.value;
       const spentMs = nowMs() - startMs;
       const aheadMs = (doneBytes / bytesPerSecond) * 1000 - spentMs;
-      if (startMs + spentMs - reportedMs >= REPORT_EVERY_MS || aheadMs >= REPORT_EVERY_MS) {
+      if (startMs + spentMs - reportedMs >= REPORT_INTERVAL_MS || aheadMs >= REPORT_INTERVAL_MS) {
         reportedMs = startMs + spentMs;
         port.postMessage(doneBytes);
       }
-      if (aheadMs >= SLEEP_MIN_MS) await sleep(port, aheadMs);
-      else requireWanted(port);
+      if (aheadMs >= MIN_SLEEP_MS) await sleep(port, aheadMs);
+      else throwIfAborted(port);
     }
   } finally {
     // Lets an aborted task remove the files that it has written. Does nothing if the task is done.
@@ -86,21 +86,21 @@ async function throttled<T>(
   }
 }
 
-function requireWanted(port: MessagePort): void {
+function throwIfAborted(port: MessagePort): void {
   if (receiveMessageOnPort(port) !== undefined) throw new AbortError('The task was aborted.');
 }
 
-/** Sleeps for this long. Rejects if the task is aborted meanwhile. */
+/** Rejects if the task is aborted meanwhile. */
 function sleep(port: MessagePort, ms: number): Promise<void> {
   return new Promise((resolve, reject) => {
-    const aborted = (): void => {
+    const onAbort = (): void => {
       clearTimeout(timer);
       reject(new AbortError('The task was aborted.'));
     };
     const timer = setTimeout(() => {
-      port.off('message', aborted);
+      port.off('message', onAbort);
       resolve();
     }, ms);
-    port.once('message', aborted);
+    port.once('message', onAbort);
   });
 }

@@ -5,12 +5,12 @@ import { TidemarkError } from '../common/errors.ts';
 import { packageFile, packageModule } from '../common/package-files.ts';
 import { systemClock } from '../platform/clock.ts';
 import { profileFlags } from '../platform/profile-flags.ts';
-import { endingThreads } from '../platform/thread-end.ts';
-import { timeLimit } from '../platform/timers.ts';
+import { terminateSafely } from '../platform/thread-end.ts';
+import { withTimeout } from '../platform/timers.ts';
 import {
-  type BackgroundAnswer,
   type BackgroundProgress,
   type BackgroundRequest,
+  type BackgroundResponse,
   type BackgroundResult,
   errorOf,
   failureOf,
@@ -20,26 +20,24 @@ import {
 import type { run } from './background-worker.ts';
 
 /** The pool calls the worker's function by its name. */
-type Pool = Piscina<Parameters<typeof run>[0], BackgroundAnswer>;
+type Pool = Piscina<Parameters<typeof run>[0], BackgroundResponse>;
 
 /**
  * How long an idle thread is kept for the next task of a burst. Starting one takes tens of milliseconds and a
  * few megabytes.
  */
-const IDLE_MS = 5000;
-/**
- * Tasks with a limited rate sleep most of the time, so several share a thread. A scan must not wait for them.
- */
-const TASKS_A_THREAD = 8;
+const IDLE_TIMEOUT_MS = 5000;
+/** Throttled tasks sleep most of the time, so several share a thread. A scan must not wait for them. */
+const TASKS_PER_THREAD = 8;
 /**
  * How long close() waits for tasks. A step of a task takes a few milliseconds, and a scan of the largest
  * segment half a second.
  */
-const CLOSE_LIMIT_MS = 2000;
+const CLOSE_TIMEOUT_MS = 2000;
 
 export interface BackgroundOptions {
   readonly signal?: AbortSignal | undefined;
-  readonly progress?: BackgroundProgress | undefined;
+  readonly onProgress?: BackgroundProgress | undefined;
 }
 
 interface RunningTask {
@@ -47,12 +45,12 @@ interface RunningTask {
   abort(): void;
   /** Rejects the task without the help of the thread. */
   fail(error: Error): void;
-  readonly ended: Promise<unknown>;
+  readonly finished: Promise<unknown>;
 }
 
 /**
- * The pool of a cluster for work that would block broker threads: scans, compaction and scrubbing. It belongs
- * to the main thread. Before the first task it costs nothing, and even its code is not loaded.
+ * A cluster's thread pool for work that would block broker threads: scans, compaction and scrubbing. The main
+ * thread owns it. It is created, and its code loaded, with the first task.
  */
 export class Background {
   readonly #worker: string | URL;
@@ -68,11 +66,11 @@ export class Background {
 
   /**
    * Rejects with a DiskError if the disk fails, with an AbortError after the signal, and with CLOSED. A scan
-   * that has begun ignores the signal.
+   * that has started ignores the signal.
    */
   async run<Request extends BackgroundRequest>(
     request: Request,
-    { signal, progress }: BackgroundOptions = {},
+    { signal, onProgress }: BackgroundOptions = {},
   ): Promise<BackgroundResult<Request>> {
     this.#requireOpen();
     this.#pool ??= this.#openPool();
@@ -80,24 +78,24 @@ export class Background {
     this.#requireOpen();
     const { port1: port, port2 } = new MessageChannel();
     // This port keeps the process alive during the task. The threads of the pool do not.
-    port.on('message', (doneBytes: number) => progress?.(doneBytes));
+    port.on('message', (doneBytes: number) => onProgress?.(doneBytes));
     const abort = (): void => port.postMessage('abort');
     let fail: (error: Error) => void = () => {};
-    const ended = new Promise<BackgroundAnswer>((resolve, reject) => {
+    const finished = new Promise<BackgroundResponse>((resolve, reject) => {
       fail = reject;
       pool.run({ request, port: port2 }, { transferList: [port2] }).then(resolve, (cause: Error) => {
         // The worker returns all errors of a task as data, so a rejection means that the thread has died.
-        this.#break(pool, cause);
+        this.#failPool(pool, cause);
       });
     });
-    const task: RunningTask = { abort, fail, ended };
+    const task: RunningTask = { abort, fail, finished };
     this.#running.add(task);
     if (signal?.aborted) abort();
     else signal?.addEventListener('abort', abort, { once: true });
     try {
-      const answer = await ended;
-      if ('failure' in answer) throw errorOf(request.kind, answer.failure);
-      return answer.result as BackgroundResult<Request>;
+      const response = await finished;
+      if ('failure' in response) throw errorOf(request.kind, response.failure);
+      return response.result as BackgroundResult<Request>;
     } catch (error) {
       this.#requireOpen(error);
       throw error;
@@ -122,8 +120,8 @@ export class Background {
     const abort = new AbortController();
     aborts.set(task, abort);
     try {
-      const progress = (doneBytes: number): void => post({ task, doneBytes });
-      post({ task, result: await this.run(message.request, { signal: abort.signal, progress }) });
+      const onProgress = (doneBytes: number): void => post({ task, doneBytes });
+      post({ task, result: await this.run(message.request, { signal: abort.signal, onProgress }) });
     } catch (error) {
       post({ task, failure: failureOf(error) });
     } finally {
@@ -131,19 +129,19 @@ export class Background {
     }
   }
 
-  /** Aborts all tasks, and resolves when all threads have ended. */
+  /** Aborts all tasks, and resolves when all threads have exited. */
   async close(): Promise<void> {
     this.#isClosed = true;
-    // If the pool could not be opened, its callers have got the error.
+    // If the pool failed to open, its callers have received the error.
     const pool = await this.#pool?.catch(() => undefined);
     if (pool === undefined) return;
     const tasks = [...this.#running];
     for (const { abort } of tasks) abort();
-    const ended = Promise.allSettled(tasks.map((task) => task.ended));
-    // The next start removes the files of tasks that do not end in time.
-    await timeLimit(systemClock, ended, CLOSE_LIMIT_MS, () => new Error('slow')).catch(() => {});
+    const finished = Promise.allSettled(tasks.map((task) => task.finished));
+    // The next start removes the files of tasks that do not finish in time.
+    await withTimeout(systemClock, finished, CLOSE_TIMEOUT_MS, () => new Error('slow')).catch(() => {});
     for (const { fail } of tasks) fail(new Error('The thread was ended.'));
-    await endingThreads(() => pool.destroy());
+    await terminateSafely(() => pool.destroy());
   }
 
   async #openPool(): Promise<Pool> {
@@ -155,28 +153,28 @@ export class Background {
       name: 'run',
       minThreads: 0,
       maxThreads: Math.max(1, Math.floor(availableParallelism() / 2)),
-      idleTimeout: IDLE_MS,
-      concurrentTasksPerWorker: TASKS_A_THREAD,
+      idleTimeout: IDLE_TIMEOUT_MS,
+      concurrentTasksPerWorker: TASKS_PER_THREAD,
       // The pool must not inherit the caller's loader and inspector flags.
       execArgv: profileFlags(),
     });
-    // This error says that a thread could not even start.
-    pool.on('error', (cause: Error) => this.#break(pool, cause));
+    // This error means that a thread failed to start.
+    pool.on('error', (cause: Error) => this.#failPool(pool, cause));
     this.#current = pool;
     return pool;
   }
 
   /**
-   * After the death of a thread, waiting tasks might wait forever: a pool without a minimum size starts
-   * threads only for new tasks. So all tasks are rejected, and the next one opens a new pool.
+   * After a thread dies, queued tasks might wait forever: a pool without a minimum size starts threads only
+   * for new tasks. So all tasks are rejected, and the next one opens a new pool.
    */
-  #break(pool: Pool, cause: Error): void {
+  #failPool(pool: Pool, cause: Error): void {
     if (this.#current !== pool) return;
     this.#current = undefined;
     this.#pool = undefined;
     const error = new Error(`A thread for background work has failed: ${cause.message}`, { cause });
     for (const { fail } of this.#running) fail(error);
-    void endingThreads(() => pool.destroy());
+    void terminateSafely(() => pool.destroy());
   }
 
   #requireOpen(cause?: unknown): void {

@@ -3,7 +3,7 @@ import { closedError, TidemarkError } from '../common/errors.ts';
 import { CONTROL_TIMEOUT_MS } from '../common/limits.ts';
 import { systemClock } from '../platform/clock.ts';
 import { randomFraction } from '../platform/random.ts';
-import { timeLimit } from '../platform/timers.ts';
+import { withTimeout } from '../platform/timers.ts';
 
 /**
  * How another thread finds a cluster: by a broadcast channel that is named after it. Unlike a port, a handle
@@ -178,7 +178,7 @@ export class AttachClient {
         'REQUEST_TIMED_OUT',
         `The cluster did not answer within ${CONTROL_TIMEOUT_MS} ms. Is the thread that started it blocked?`,
       );
-    return timeLimit(systemClock, answered, CONTROL_TIMEOUT_MS, late).finally(() =>
+    return withTimeout(systemClock, answered, CONTROL_TIMEOUT_MS, late).finally(() =>
       this.#asked.delete(sequence),
     );
   }

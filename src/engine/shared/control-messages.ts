@@ -50,7 +50,7 @@ export interface BrokerThreadData {
   readonly durability: Durability;
   /** Where the broker's files lie. Undefined: it keeps its logs in memory. */
   readonly home?: BrokerHome;
-  /** How many files the broker's logs may keep open. Default: OPEN_FILES_MAX. */
+  /** How many files the broker's logs may keep open. Default: MAX_OPEN_FILES. */
   readonly openFilesMax?: number;
   /** A port to each other broker. Followers read their leader's log over it. */
   readonly peers: ReadonlyMap<number, Port>;

@@ -81,7 +81,7 @@ export class Listener implements ClientConnection, ConnectionOwner {
     try {
       const secure = tls && {
         keys: tls,
-        refused: (client: string, code: string) =>
+        onHandshakeError: (client: string, code: string) =>
           this.#warn(`TLS ${code}`, `/${client}`, tlsFailureReason(code)),
       };
       const quotas = new ConnectionQuotas(connectionsMax, (client) =>

@@ -7,7 +7,7 @@ import type { Coordinator } from '../../engine/coordinator/coordinator.ts';
 import { systemClock } from '../../engine/platform/clock.ts';
 import { connectionsPerBroker } from '../../engine/platform/descriptors.ts';
 import type { TlsKeys } from '../../engine/platform/tcp-server.ts';
-import { timeLimit } from '../../engine/platform/timers.ts';
+import { withTimeout } from '../../engine/platform/timers.ts';
 import type { ListenResult } from '../../engine/shared/control-messages.ts';
 import type { Certificates } from '../security/certificates.ts';
 import { isWildcard, type ListenSettings } from './listen-options.ts';
@@ -218,7 +218,7 @@ function withListenTimeout(broker: number, opened: Promise<void>): Promise<void>
       'BROKER_FAILED',
       `Broker ${broker} has not opened its port in ${LISTEN_TIMEOUT_MS} ms. Clients of other processes reach it once it has.`,
     );
-  return timeLimit(systemClock, opened, LISTEN_TIMEOUT_MS, timeoutError);
+  return withTimeout(systemClock, opened, LISTEN_TIMEOUT_MS, timeoutError);
 }
 
 function unavailable(broker: number, host: string, port: number, failure: string): TidemarkError {

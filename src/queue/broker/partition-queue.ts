@@ -447,7 +447,7 @@ export class PartitionQueue {
         // Old records may have been deleted during the last event loop iteration.
         this.#scanned = Math.max(this.#scanned, replica.log.logStart);
         this.#scan(replica.log.written, true);
-        await this.#host.broker.clock.turn();
+        await this.#host.broker.clock.yieldToEventLoop();
       }
     } catch (error) {
       this.#fail(this.#host.broker.readFailed(replica, error));

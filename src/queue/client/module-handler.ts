@@ -1,7 +1,7 @@
 import type { Piscina } from 'piscina';
 import { messageOfThrown, TidemarkError } from '../../engine/common/errors.ts';
 import { packageFile, packageModule } from '../../engine/common/package-files.ts';
-import { endingThreads } from '../../engine/platform/thread-end.ts';
+import { terminateSafely } from '../../engine/platform/thread-end.ts';
 import type { Job } from './job.ts';
 import type { handle, ModuleOutcome } from './module-thread.ts';
 
@@ -71,6 +71,6 @@ export class ModuleHandler {
   }
 
   async close(): Promise<void> {
-    await endingThreads(() => this.#pool.destroy());
+    await terminateSafely(() => this.#pool.destroy());
   }
 }

@@ -1,6 +1,6 @@
 // Runs in the threads of a pool: calls the function that a module of the user exports, for one job at a time.
 import { inspect } from 'node:util';
-import { moduleFault } from '../../engine/platform/module-fault.ts';
+import { moduleErrorLocation } from '../../engine/platform/module-fault.ts';
 import type { ModuleJob } from './types.ts';
 
 interface ModuleTask {
@@ -48,7 +48,7 @@ async function load(module: string): Promise<unknown> {
   try {
     return await import(module);
   } catch (error) {
-    const place = error instanceof Error ? moduleFault(error, module) : undefined;
+    const place = error instanceof Error ? moduleErrorLocation(error, module) : undefined;
     if (place !== undefined) (error as Error).message += ` (${place})`;
     throw error;
   }

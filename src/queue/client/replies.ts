@@ -68,7 +68,7 @@ export class Replies {
       this.#waiting.set(id, { resolve, reject });
       const message = `No worker of the queue '${this.#host.queue}' has replied within ${timeoutMs} ms. The job may still be done.`;
       const late = (): void => reject(new TidemarkError('REQUEST_TIMED_OUT', message));
-      cancel = systemClock.scheduleKept(timeoutMs, late);
+      cancel = systemClock.scheduleKeepAlive(timeoutMs, late);
     });
     try {
       await Promise.race([send(id), reply]);

@@ -1,5 +1,5 @@
 import type { Clock } from '../../engine/platform/ports.ts';
-import { Alarm } from '../../engine/platform/timers.ts';
+import { DeadlineTimer } from '../../engine/platform/timers.ts';
 
 /** How long synchronous handlers may block the event loop, which also receives the brokers' responses. */
 const SLICE_MS = 5;
@@ -37,7 +37,7 @@ export class Runner<T> {
   readonly #host: RunnerHost<T>;
   readonly #clock: Clock;
   readonly #pace = new Pace();
-  readonly #timer: Alarm;
+  readonly #timer: DeadlineTimer;
   #state: 'running' | 'paused' | 'closed' = 'running';
   /** Tasks that wait, from #next on. */
   #tasks: T[] = [];
@@ -52,7 +52,7 @@ export class Runner<T> {
     this.#options = options;
     this.#host = host;
     this.#clock = clock;
-    this.#timer = new Alarm(clock, () => this.#expire());
+    this.#timer = new DeadlineTimer(clock, () => this.#expire());
   }
 
   get running(): number {
@@ -144,7 +144,7 @@ export class Runner<T> {
       nowMs = this.#clock.nowMs();
     }
     if (this.#canBegin) {
-      void this.#clock.turn().then(this.#continue);
+      void this.#clock.yieldToEventLoop().then(this.#continue);
       return;
     }
     this.#isBeginning = false;

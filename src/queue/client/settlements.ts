@@ -4,7 +4,7 @@ import { type ErrorCode, responseError, TidemarkError } from '../../engine/commo
 import { DEFAULT_REQUEST_TIMEOUT_MS } from '../../engine/common/limits.ts';
 import type { PartitionInfo } from '../../engine/common/types.ts';
 import { nowMs, queueMicrotask, systemClock } from '../../engine/platform/clock.ts';
-import { Alarm } from '../../engine/platform/timers.ts';
+import { DeadlineTimer } from '../../engine/platform/timers.ts';
 import type { Message } from '../../rpc/protocol/schema/types.ts';
 import { JobOutcome, settleJobs } from '../protocol/queues.ts';
 import type { HeldJob, Settlement } from './held-job.ts';
@@ -64,7 +64,7 @@ export class Settlements {
   #isBlocked = false;
   /** Jobs that wait for others, since the last request. */
   #lingering = 0;
-  readonly #timer = new Alarm(systemClock, () => this.#flush());
+  readonly #timer = new DeadlineTimer(systemClock, () => this.#flush());
   #failures = 0;
   #failingSinceMs = Number.POSITIVE_INFINITY;
   #open = 0;

@@ -11,7 +11,7 @@ import {
 import type { PartitionInfo } from '../../engine/common/types.ts';
 import { systemClock } from '../../engine/platform/clock.ts';
 import { randomFraction } from '../../engine/platform/random.ts';
-import { throwLater, timeLimit } from '../../engine/platform/timers.ts';
+import { throwLater, withTimeout } from '../../engine/platform/timers.ts';
 import { JobOutcome } from '../protocol/queues.ts';
 import type { HeldJob } from './held-job.ts';
 import { JobHolder } from './holder.ts';
@@ -141,7 +141,9 @@ export class QueueWorker<V = unknown, R = unknown> extends EventEmitter<WorkerEv
     await null;
     const late = (): Error => new Error('late');
     const remind = systemClock.schedule(CLOSE_WARNING_MS, () => this.#remind());
-    await timeLimit(systemClock, this.#runner.idle(), timeoutMs, late).catch(() => this.#abandon(timeoutMs));
+    await withTimeout(systemClock, this.#runner.idle(), timeoutMs, late).catch(() =>
+      this.#abandon(timeoutMs),
+    );
     remind();
     await ended;
     await this.#holder.close();

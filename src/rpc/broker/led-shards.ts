@@ -187,7 +187,7 @@ export class LedShards<S extends Shard> {
       for (let offset = log.logStart; offset < end && replica.leadsIn(led.epoch); ) {
         // Old records may have been deleted during the last yield.
         offset = this.#replay(led, Math.max(offset, log.logStart));
-        await this.#broker.clock.turn();
+        await this.#broker.clock.yieldToEventLoop();
       }
     } catch (error) {
       this.#broker.readFailed(replica, error);

@@ -202,15 +202,15 @@ export async function serveSlices(
 
 /** Lets one slice run per event loop iteration, across all requests. */
 export class SliceScheduler {
-  readonly #clock: Pick<Clock, 'turn'>;
+  readonly #clock: Pick<Clock, 'yieldToEventLoop'>;
   #last = Promise.resolve();
 
-  constructor(clock: Pick<Clock, 'turn'>) {
+  constructor(clock: Pick<Clock, 'yieldToEventLoop'>) {
     this.#clock = clock;
   }
 
   next(): Promise<void> {
-    this.#last = this.#last.then(() => this.#clock.turn());
+    this.#last = this.#last.then(() => this.#clock.yieldToEventLoop());
     return this.#last;
   }
 }

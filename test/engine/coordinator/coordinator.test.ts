@@ -14,10 +14,10 @@ test('a start keeps the process alive before there are brokers, and a close unti
   const kept = new Set<object>();
   const clock = {
     ...systemClock,
-    scheduleKept: (delayMs: number, callback: () => void) => {
+    scheduleKeepAlive: (delayMs: number, callback: () => void) => {
       const timer = {};
       kept.add(timer);
-      const cancel = systemClock.scheduleKept(delayMs, () => {
+      const cancel = systemClock.scheduleKeepAlive(delayMs, () => {
         kept.delete(timer);
         callback();
       });

@@ -13,7 +13,7 @@ export const threadEnvironment: BrokerEnvironment = {
   clock: systemClock,
   newUuid: randomUUID,
   openDisk: (home) =>
-    home === undefined ? new MemoryDisk() : new FileDisk(home.path, { isKept: !home.isTemporary }),
+    home === undefined ? new MemoryDisk() : new FileDisk(home.path, { isPersistent: !home.isTemporary }),
   openMetadata: (cluster) => ThreadMetadataCache.open(cluster),
   loadExtension: async (...args) => {
     const { MessageServer } = await import('../../../src/cluster/broker/message-server.ts');
@@ -58,7 +58,7 @@ export class PlayedClock implements Clock {
     return this.#add({ atMs: this.#nowMs + delayMs, everyMs: undefined, callback });
   }
 
-  scheduleKept(delayMs: number, callback: () => void): () => void {
+  scheduleKeepAlive(delayMs: number, callback: () => void): () => void {
     return this.schedule(delayMs, callback);
   }
 
@@ -66,7 +66,7 @@ export class PlayedClock implements Clock {
     return this.#add({ atMs: this.#nowMs + everyMs, everyMs, callback });
   }
 
-  turn(): Promise<void> {
+  yieldToEventLoop(): Promise<void> {
     return Promise.resolve();
   }
 

@@ -70,7 +70,7 @@ class Scene {
     } as unknown as BrokerRegistry;
     const parts = {
       // Keeps the process alive while the test waits.
-      clock: { ...systemClock, schedule: systemClock.scheduleKept },
+      clock: { ...systemClock, schedule: systemClock.scheduleKeepAlive },
       topics,
       brokers: registry,
       availability: { epochOf: (id: number) => this.metadata.epochOf(id) } as BrokerAvailability,

@@ -223,7 +223,7 @@ test('the directory of another cluster or another broker is refused', () =>
     writeFileSync(meta(one, 2), readFileSync(meta(one, 3)));
     await assertRefused(openAll(one), 'DATA_DIRECTORY_INVALID', /broker-2 belongs to broker 3/);
     writeFileSync(meta(one, 2), text.slice(0, 30));
-    await assertRefused(openAll(one), 'DATA_DIRECTORY_INVALID', /meta\.properties is damaged/);
+    await assertRefused(openAll(one), 'DATA_DIRECTORY_INVALID', /meta\.properties is corrupt/);
     writeFileSync(meta(one, 2), text);
     await (await openAll(one)).close();
   }));
@@ -361,7 +361,7 @@ test('voter files of another cluster are refused', () =>
       await here.openVoterFiles(1);
       assert.unreachable();
     } catch (error) {
-      assert.ok(error instanceof QuorumStoreError && error.reason === 'strange', String(error));
+      assert.ok(error instanceof QuorumStoreError && error.reason === 'foreign', String(error));
     }
     for (const directory of [here, there]) await directory.close();
   }));

@@ -189,7 +189,7 @@ test('damaged files are set aside together with their identity', async () => {
     await persist(before, 3);
     await before.store.close();
     corrupt(disk, name, position);
-    assert.is(await refusalOf(openVoterFiles(disk, settings)), 'damaged', name);
+    assert.is(await refusalOf(openVoterFiles(disk, settings)), 'corrupt', name);
     assert.match(setVoterFilesAside(disk), /^memory:__cluster_metadata-0\.damaged-/);
     const after = await openVoterFiles(disk, settings);
     assert.is.not(after.member.directoryId, before.member.directoryId, name);
@@ -217,7 +217,7 @@ test('files of another cluster or another broker are refused', async () => {
     const before = await openVoterFiles(disk, settings);
     await persist(before, 1);
     await before.store.close();
-    assert.is(await refusalOf(openVoterFiles(disk, other)), 'strange');
+    assert.is(await refusalOf(openVoterFiles(disk, other)), 'foreign');
   }
 });
 

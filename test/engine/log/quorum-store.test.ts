@@ -71,7 +71,7 @@ async function acceptedFlips(disk: FaultyDisk, file: string, step = 1): Promise<
     const flipped = disk.kill();
     flipped.flipBit(file, bit);
     const outcome = await found(flipped);
-    if (outcome !== 'damaged') accepted.push(`byte ${bit >> 3}: ${outcome}`);
+    if (outcome !== 'corrupt') accepted.push(`byte ${bit >> 3}: ${outcome}`);
   }
   return accepted;
 }
@@ -133,10 +133,10 @@ test('a log that lost its end after a clean end is damaged, but not one that was
   const log = lost.open(LOG);
   log.truncate(log.size - 1);
   log.close();
-  assert.is(await found(lost), 'damaged');
+  assert.is(await found(lost), 'corrupt');
   const gone = disk.kill();
   gone.remove(LOG);
-  assert.is(await found(gone), 'damaged');
+  assert.is(await found(gone), 'corrupt');
   const again = await open(disk);
   await persist(again, { truncateFrom: 5 });
   assert.is(await found(disk.kill()), '1/1 2/1 3/2 4/2');
@@ -150,7 +150,7 @@ test('opening and closing without a change keeps the index of the clean end', as
   const log = disk.open(LOG);
   log.truncate(log.size - 1);
   log.close();
-  assert.is(await found(disk), 'damaged');
+  assert.is(await found(disk), 'corrupt');
 });
 
 test('a crash at any point of taking over a leader’s snapshot leaves the old log or the new one', async () => {
@@ -191,10 +191,10 @@ test("a log without the last entry of the voter's own snapshot is damaged", asyn
   await persist(store, { snapshot: snapshot(4, 2), firstIndex: 2 });
   const flipped = disk.kill();
   flipped.flipBit(LOG, 8 * 90);
-  assert.is(await found(flipped), 'damaged');
+  assert.is(await found(flipped), 'corrupt');
   const gone = disk.kill();
   gone.remove(LOG);
-  assert.is(await found(gone), 'damaged');
+  assert.is(await found(gone), 'corrupt');
 });
 
 test('damage is noticed in segments that are not scanned', async () => {
@@ -205,7 +205,7 @@ test('damage is noticed in segments that are not scanned', async () => {
   await store.close();
   assert.ok(disk.files().filter((name) => name.endsWith('.log')).length > 2);
   disk.flipBit(LOG, 8 * 4_000);
-  assert.is(await found(disk), 'damaged');
+  assert.is(await found(disk), 'corrupt');
 });
 
 test('files with a term that quorum-state does not know are damaged', async () => {
@@ -217,8 +217,8 @@ test('files with a term that quorum-state does not know are damaged', async () =
     await persist(store, { snapshot: snapshot(2, 1), firstIndex: 1 });
     await persist(store, { hardState: { term: 2, vote: self }, entries: entries(3, 3, 2) });
     const outcome = await found(disk.crash(), { isDurable: false, wasPowerLost: true });
-    assert.ok(['damaged', '', '1/1', '1/1 2/1', '1/1 2/1 3/2'].includes(outcome), outcome);
-    if (outcome === 'damaged') damages += 1;
+    assert.ok(['corrupt', '', '1/1', '1/1 2/1', '1/1 2/1 3/2'].includes(outcome), outcome);
+    if (outcome === 'corrupt') damages += 1;
   }
   assert.ok(damages > 0);
 });

@@ -158,18 +158,18 @@ test('directories that settle at the same time are synced together, each once', 
     for (const name of ['a', 'b']) disk.makeDirectory(name);
     const settled: string[] = [];
     const settle = (name: string): Promise<unknown> =>
-      disk.settleDirectory(name).then(() => settled.push(name));
+      disk.syncDirectoryLater(name).then(() => settled.push(name));
     const all = [settle('a'), settle('b'), settle('a')];
     assert.equal(settled, [], 'nothing has waited for the device yet');
     await Promise.all(all);
     assert.equal([...settled].sort(), ['a', 'a', 'b']);
     disk.remove('b');
-    const refused = await disk.settleDirectory('b').then(
+    const refused = await disk.syncDirectoryLater('b').then(
       () => 'settled',
       (error: DiskError) => error.code,
     );
     assert.is(refused, 'ENOENT');
-    await disk.settleDirectory('a');
+    await disk.syncDirectoryLater('a');
     clearInterval(alive);
   }));
 

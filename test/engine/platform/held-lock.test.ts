@@ -41,7 +41,7 @@ test('a holder that stood still writes nothing once another process has taken it
     );
     assert.is(readFileSync(join(root, 'file'), 'utf8'), 'still mine');
     file.close();
-    lock.end();
+    lock.stop();
   }));
 
 test('a write does not count if the lock was taken while the holder stood still before it', () =>
@@ -62,7 +62,7 @@ test('a write does not count if the lock was taken while the holder stood still 
     };
     assert.throws(() => file.write(0, [Buffer.from('late')]), isGone);
     file.close();
-    lock.end();
+    lock.stop();
   }));
 
 test('a holder that runs touches its lock, and notices when it was taken or deleted', () =>
@@ -79,7 +79,7 @@ test('a holder that runs touches its lock, and notices when it was taken or dele
     assert.not(lock.isOurs);
     rmSync(path);
     assert.not(lock.isOurs);
-    lock.end();
+    lock.stop();
   }));
 
 test.run();

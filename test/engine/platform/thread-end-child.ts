@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Worker } from 'node:worker_threads';
-import { endingThreads } from '../../../src/engine/platform/thread-end.ts';
+import { terminateSafely } from '../../../src/engine/platform/thread-end.ts';
 
 // Ends threads while V8 compiles for them, in two sequences at the same time.
 const [ENDS, LEAST_MS, SPREAD_MS] = [60, 5, 35];
@@ -13,7 +13,7 @@ async function endSome(): Promise<void> {
     });
     while (Atomics.load(begun, 0) === 0) await sleep(1);
     await sleep(LEAST_MS + Math.random() * SPREAD_MS);
-    await endingThreads(() => worker.terminate());
+    await terminateSafely(() => worker.terminate());
   }
 }
 

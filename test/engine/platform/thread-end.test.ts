@@ -7,7 +7,7 @@ import { cachedDataVersionTag } from 'node:v8';
 import { Worker } from 'node:worker_threads';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { afterEnd, endingThreads } from '../../../src/engine/platform/thread-end.ts';
+import { afterThreadExit, terminateSafely } from '../../../src/engine/platform/thread-end.ts';
 import { until, withCluster } from '../../threads/fixtures.ts';
 
 /** V8 computes it from its flags, among other things. */
@@ -49,16 +49,16 @@ test('a process survives ending threads for which V8 is still compiling', async 
 
 test('V8 schedules no marking tasks while threads end, and does again after the last of them', async () => {
   let end = (_: string): void => {};
-  const first = endingThreads(() => new Promise<string>((resolve) => (end = resolve)));
+  const first = terminateSafely(() => new Promise<string>((resolve) => (end = resolve)));
   const unasked = flags();
   assert.is(unasked !== asked, isV8Of20);
   let refuse = (_: Error): void => {};
-  const second = endingThreads(() => new Promise<never>((_, reject) => (refuse = reject)));
+  const second = terminateSafely(() => new Promise<never>((_, reject) => (refuse = reject)));
   end('ended');
   assert.is(await first, 'ended');
   assert.is(flags(), unasked);
   // A thread may have ended by itself meanwhile.
-  afterEnd();
+  afterThreadExit();
   assert.is(flags(), unasked);
   refuse(new Error('refused'));
   assert.is(await second.catch(({ message }: Error) => message), 'refused');

@@ -90,7 +90,7 @@ test('a scrub keeps to its rate, and reports its progress', () =>
     const request = scrubbing(setup, 10 << 20);
     const progress: number[] = [];
     const startMs = performance.now();
-    const fault = await setup.background.run(request, { progress: (bytes) => progress.push(bytes) });
+    const fault = await setup.background.run(request, { onProgress: (bytes) => progress.push(bytes) });
     const tookMs = performance.now() - startMs;
     assert.is(fault, undefined);
     assert.ok(tookMs > (1000 * request.segment.bytes) / (10 << 20) - 1, `${tookMs} ms`);
@@ -107,7 +107,7 @@ test('a scrub in the pool finds a flipped bit', () =>
     setup.disk.open(request.segment.path).write(100_000, [Buffer.from('X')]);
     const fault = await setup.background.run(request);
     assert.is(fault?.offset, 1);
-    assert.match(fault?.sentence ?? '', /does not match its CRC/);
+    assert.match(fault?.message ?? '', /does not match its CRC/);
   }));
 
 test('a disk error in the pool keeps its code and path', () =>
@@ -141,7 +141,7 @@ test('an aborted task rejects, and the pool goes on with the next', () =>
     const slow = rejection(
       setup.background.run(scrubbing(setup, 1 << 10), {
         signal: abort.signal,
-        progress: () => abort.abort(),
+        onProgress: () => abort.abort(),
       }),
     );
     const waiting = rejection(setup.background.run(scrubbing(setup, 1 << 10), { signal: abort.signal }));
@@ -159,7 +159,7 @@ test('closing the pool rejects all tasks', () =>
       isUnderWay = resolve;
     });
     const request = scrubbing(setup, 1 << 10);
-    const tasks = [setup.background.run(request, { progress: () => isUnderWay() })];
+    const tasks = [setup.background.run(request, { onProgress: () => isUnderWay() })];
     for (let count = 0; count < 8; count++) tasks.push(setup.background.run(request));
     const rejections = tasks.map(rejection);
     await underWay;
@@ -193,7 +193,7 @@ test('a broker thread can run tasks in the pool', () =>
     const aborts = new Map<number, AbortController>();
     const client: BackgroundClient = new BackgroundClient((message) => {
       void setup.background.serve(structuredClone(message), aborts, (reply: TaskReply) =>
-        client.settle(structuredClone(reply)),
+        client.handleReply(structuredClone(reply)),
       );
     });
     const abort = new AbortController();
@@ -201,7 +201,7 @@ test('a broker thread can run tasks in the pool', () =>
     const aborted = rejection(
       client.run(scrubbing(setup, 1 << 10), {
         signal: abort.signal,
-        progress: (bytes) => {
+        onProgress: (bytes) => {
           progress.push(bytes);
           abort.abort();
         },

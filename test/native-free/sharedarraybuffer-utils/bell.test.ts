@@ -8,7 +8,7 @@ import {
   ringBell,
   Sleeper,
 } from '../../../native-free/sharedarraybuffer-utils/index.ts';
-import { endingThreads } from '../../../src/engine/platform/thread-end.ts';
+import { terminateSafely } from '../../../src/engine/platform/thread-end.ts';
 import { dyingAtomics } from './dying-atomics.ts';
 import { isRangeError, isTypeError } from './errors.ts';
 import { endWorkers, startWorker, yieldToEventLoop } from './messages.ts';
@@ -172,7 +172,7 @@ test('a sleeper that was terminated does not swallow the wake-up of its successo
   for (let incarnation = 0; incarnation < 20; incarnation += 1) {
     const { worker } = startWorker('./bell-worker.js', { buffer: int32.buffer, mode: 'sleep for ever' });
     while (Atomics.load(int32, 32) !== ASLEEP) await yieldToEventLoop();
-    const exited = endingThreads(() => worker.terminate());
+    const exited = terminateSafely(() => worker.terminate());
     const sleeper = new Sleeper(int32, 32);
     let work = false;
     const slept = sleeper.sleep(() => work);

@@ -1,6 +1,6 @@
 // The messages of these tests. A mixture of two messages can always be recognised.
 import { Worker } from 'node:worker_threads';
-import { endingThreads } from '../../../src/engine/platform/thread-end.ts';
+import { terminateSafely } from '../../../src/engine/platform/thread-end.ts';
 
 /** A reproducible sequence of 32-bit numbers (xorshift). */
 export class Random {
@@ -77,7 +77,7 @@ const running = new Set<Worker>();
 
 /** For test.after.each, so that a failed test leaves no thread behind. */
 export async function endWorkers(): Promise<void> {
-  for (const worker of running) await endingThreads(() => worker.terminate());
+  for (const worker of running) await terminateSafely(() => worker.terminate());
 }
 
 export function yieldToEventLoop(): Promise<void> {

@@ -9,7 +9,7 @@ import {
   RingReader,
   ringBytes,
 } from '../../../native-free/sharedarraybuffer-utils/index.ts';
-import { endingThreads } from '../../../src/engine/platform/thread-end.ts';
+import { terminateSafely } from '../../../src/engine/platform/thread-end.ts';
 import { type Companion, endWorkers, isWhole, pause, Random, startWorker } from './messages.ts';
 import { isConsistent } from './position-values.ts';
 
@@ -120,7 +120,7 @@ test('writers terminated at random moments leave complete messages, and successo
     const untilMs = performance.now() + (random.below(1000) / 1000) * WRITER_MS;
     while (performance.now() < untilMs) reader.read();
     let ended = false;
-    void endingThreads(() => worker.terminate());
+    void terminateSafely(() => worker.terminate());
     void exited.then(() => {
       ended = true;
     });

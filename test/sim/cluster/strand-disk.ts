@@ -27,8 +27,8 @@ export class StrandDisk implements Disk {
     return this.#disk.isVolatile;
   }
 
-  get isKept(): boolean {
-    return this.#disk.isKept;
+  get isPersistent(): boolean {
+    return this.#disk.isPersistent;
   }
 
   open(path: string, mode?: 'create'): DiskFile {
@@ -60,7 +60,7 @@ export class StrandDisk implements Disk {
     return this.#sync(path, () => this.#disk.syncDirectory(path));
   }
 
-  settleDirectory(path: string): Promise<void> {
+  syncDirectoryLater(path: string): Promise<void> {
     return this.syncDirectory(path);
   }
 

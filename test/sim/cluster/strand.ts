@@ -105,7 +105,7 @@ export class Strand {
       nowMs: () => scheduler.nowMs,
       wallClock: () => wallTime(EPOCH_MS + Math.floor(scheduler.nowMs)),
       schedule,
-      scheduleKept: schedule,
+      scheduleKeepAlive: schedule,
       every: (periodMs, callback) => {
         let cancel = (): void => undefined;
         const next = (): void => {
@@ -117,7 +117,7 @@ export class Strand {
         next();
         return () => cancel();
       },
-      turn: () =>
+      yieldToEventLoop: () =>
         new Promise((resolve) => {
           this.after(TURN_MS, 'timer', 'a turn', resolve);
         }),

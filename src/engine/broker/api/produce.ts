@@ -172,7 +172,7 @@ function contentsOf({ bytes, at, end }: Placed): string | undefined {
         add(key);
         add(value);
       },
-      { decompress: decompressAny, decompressedBytesMax: COMPARED_MAX_BYTES },
+      { decompress: decompressAny, maxDecompressedBytes: COMPARED_MAX_BYTES },
     );
   } catch {
     return undefined;
@@ -190,8 +190,8 @@ function codeOfFault(
   { bytes, at, length }: Pick<InboundBatch, 'bytes' | 'at' | 'length'>,
 ): ErrorCode {
   switch (fault) {
-    case BatchFault.HEADER_CUT:
-    case BatchFault.BODY_CUT:
+    case BatchFault.HEADER_TRUNCATED:
+    case BatchFault.BODY_TRUNCATED:
     case BatchFault.OLD_FORMAT:
     case BatchFault.LENGTH_TOO_SMALL:
     case BatchFault.TOO_LARGE:

@@ -159,7 +159,7 @@ export class FetchServer {
           ...answer,
           error: 'OFFSET_OUT_OF_RANGE',
           logStart: begin,
-          producers: log.producers.at(begin),
+          producers: log.producers.snapshotAt(begin),
         };
       copy = copyFrom(log, leo, room, maxBytes, fetch.wasCorrupt);
     } catch (error) {

@@ -142,7 +142,7 @@ export class BrokerCheckpoints {
     this.#closed.delete(directory);
     // Tables that were restored from a copy belong to another shutdown.
     if (closed.topicId !== topicId || closed.leo !== this.recoveryPoints.get(directory)) return undefined;
-    const [, { isUntouched }] = await this.#loadClosedLogModules();
+    const [, { matchesStamp: isUntouched }] = await this.#loadClosedLogModules();
     return { log: closed, isUnchanged: isUntouched(root, closed) };
   }
 

@@ -29,7 +29,7 @@ export function injectDiskFault(disk: Disk, clock: Clock, condition: DiskConditi
   }
   const state: InjectedDiskFault = { clock, condition };
   injectedFaults.set(disk, state);
-  const { open, list, makeDirectory, rename, remove, syncDirectory, settleDirectory } = bound(disk);
+  const { open, list, makeDirectory, rename, remove, syncDirectory, syncDirectoryLater } = bound(disk);
   const opened: Disk['open'] = (path, mode) => {
     if (state.condition !== 'full' || mode === undefined) return open(path, mode);
     try {
@@ -65,14 +65,14 @@ export function injectDiskFault(disk: Disk, clock: Clock, condition: DiskConditi
     await applyFaultLater(state, 'sync directory', disk.locate(path));
     await syncDirectory(path);
   };
-  disk.settleDirectory = async (path) => {
+  disk.syncDirectoryLater = async (path) => {
     await applyFaultLater(state, 'sync directory', disk.locate(path));
-    await settleDirectory(path);
+    await syncDirectoryLater(path);
   };
 }
 
 /** The disk's own methods. */
-function bound(disk: Disk): Omit<Disk, 'isVolatile' | 'isKept' | 'locate'> {
+function bound(disk: Disk): Omit<Disk, 'isVolatile' | 'isPersistent' | 'locate'> {
   return {
     open: disk.open.bind(disk),
     list: disk.list.bind(disk),
@@ -80,7 +80,7 @@ function bound(disk: Disk): Omit<Disk, 'isVolatile' | 'isKept' | 'locate'> {
     rename: disk.rename.bind(disk),
     remove: disk.remove.bind(disk),
     syncDirectory: disk.syncDirectory.bind(disk),
-    settleDirectory: disk.settleDirectory.bind(disk),
+    syncDirectoryLater: disk.syncDirectoryLater.bind(disk),
   };
 }
 

@@ -12,7 +12,7 @@ import { type CompactionPlan, planCompaction } from '../../log/compaction/compac
 import { HeldSegments, swapIn } from '../../log/compaction/compaction-swap.ts';
 import { DiskError } from '../../log/files/disk.ts';
 import type { OpenFiles } from '../../log/files/open-files.ts';
-import { DamagedSegmentError } from '../../log/segments/segment.ts';
+import { CorruptSegmentError } from '../../log/segments/segment.ts';
 import type { SegmentLog } from '../../log/segments/segment-log.ts';
 import type { Clock } from '../../platform/ports.ts';
 import { pause } from '../../platform/timers.ts';
@@ -139,7 +139,7 @@ export class LogCompactor {
     const ageOf = (timestamp: number): number =>
       steadyClock.nowMs() - steadyClock.fromWall(wallTime(timestamp));
     const planTo = (decided: number): CompactionPlan | undefined =>
-      planCompaction(log.sealed, { cleanedTo, decided, ageOf }, log.config);
+      planCompaction(log.sealed, { cleanedTo, lastStableOffset: decided, ageOf }, log.config);
     return this.#readable(replica, log, () => {
       // Plan with the HWM first, because finding open transactions may require reading the log.
       const plan = planTo(replica.hwm);
@@ -153,7 +153,7 @@ export class LogCompactor {
     try {
       return read();
     } catch (error) {
-      if (!(error instanceof DamagedSegmentError)) throw error;
+      if (!(error instanceof CorruptSegmentError)) throw error;
       this.#tools.damages.reportError(replica, error);
       this.#giveUp(log);
       return undefined;
@@ -205,7 +205,7 @@ export class LogCompactor {
     } catch (error) {
       if (error instanceof AbortError || signal.aborted) return undefined;
       // Retention has removed a segment before it was read.
-      if (error instanceof DiskError && error.code === 'ENOENT' && !held.isWhole) return undefined;
+      if (error instanceof DiskError && error.code === 'ENOENT' && !held.isIntact) return undefined;
       this.#giveUp(log);
       const { message: sentence } = error as Error;
       const place = { file: log.directory, position: 0, fromOffset: candidate.plan.firstDirtyOffset };
@@ -214,7 +214,10 @@ export class LogCompactor {
     }
   }
 
-  #reportFault(candidate: Candidate, { path, position, offset, sentence, isDamage }: CompactionFault): void {
+  #reportFault(
+    candidate: Candidate,
+    { path, position, offset, message: sentence, isCorruption: isDamage }: CompactionFault,
+  ): void {
     const { log, replica } = candidate;
     const segment = log.segmentAt(path);
     const fault = { position, fromOffset: offset, sentence };
@@ -278,10 +281,10 @@ function jobOf(
     keepsDeletions: info.isr.length < info.replicas.length,
     segmentBytes: config['segment.bytes'],
     indexIntervalBytes: config['index.interval.bytes'],
-    batchBytesMax: config['max.message.bytes'],
+    maxBatchBytes: config['max.message.bytes'],
     nowMs,
     ...known,
-    mapBytesMax: COMPACTION_MAP_BYTES,
+    maxMapBytes: COMPACTION_MAP_BYTES,
   };
 }
 
@@ -304,7 +307,7 @@ async function inSlices<T>(
       if (step.done) return step.value;
       doneBytes += step.value;
       const aheadMs = (doneBytes / bytesPerSecond) * 1000 - (clock.nowMs() - startMs);
-      await (aheadMs >= PAUSE_MIN_MS ? pause(clock, aheadMs) : clock.turn());
+      await (aheadMs >= PAUSE_MIN_MS ? pause(clock, aheadMs) : clock.yieldToEventLoop());
     }
   } finally {
     // Lets an unfinished generator remove its files. A finished one ignores it.

@@ -238,7 +238,7 @@ export class LogKeeper {
       await this.#pace(1);
       if (replica?.state !== 'online') continue;
       this.#adopt(replica);
-      await this.#damages.guard(replica, () => segmentLogOf(replica)?.retain(nowMs, ageOf));
+      await this.#damages.guard(replica, () => segmentLogOf(replica)?.applyRetention(nowMs, ageOf));
       if (replica.isLeader) this.#logs.publishLogStart(replica, replica.log.logStart);
     }
     for (const { log, replica } of this.#kept())
@@ -266,7 +266,7 @@ export class LogKeeper {
     this.#steps += steps;
     if (this.#steps <= TENDED_A_TURN) return;
     this.#steps = steps;
-    await this.#context.clock.turn();
+    await this.#context.clock.yieldToEventLoop();
   }
 
   /**

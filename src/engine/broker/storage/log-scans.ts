@@ -1,7 +1,7 @@
 import { MAX_INLINE_SCAN_BYTES } from '../../common/limits.ts';
 import { DiskError } from '../../log/files/disk.ts';
 import type { OpenFiles } from '../../log/files/open-files.ts';
-import { type ScanFile, scanHere } from '../../log/recovery/open-log.ts';
+import { type ScanFile, scanOnThisThread } from '../../log/recovery/open-log.ts';
 import type { SegmentScan, SegmentScanOptions } from '../../log/segments/segment-scan.ts';
 import type { Clock } from '../../platform/ports.ts';
 import type { BackgroundClient } from '../../pool/background-client.ts';
@@ -37,7 +37,7 @@ export class LogScans {
     this.#pool = pool;
     this.#clock = clock;
     this.#progress = progress;
-    this.#scanHere = scanHere(files);
+    this.#scanHere = scanOnThisThread(files);
   }
 
   /**
@@ -47,7 +47,7 @@ export class LogScans {
   async scan(path: string, options: SegmentScanOptions): Promise<SegmentScan> {
     const bytes = this.#files.get(path).size;
     this.#totalBytes += bytes;
-    await this.#clock.turn();
+    await this.#clock.yieldToEventLoop();
     const found = await (this.#totalBytes > MAX_INLINE_SCAN_BYTES
       ? this.#scanInPool(path, options)
       : this.#scanHereNext(path, options));
@@ -71,7 +71,7 @@ export class LogScans {
   /** Scans on this thread. Between two files, the event loop has its turn. */
   #scanHereNext(path: string, options: SegmentScanOptions): Promise<SegmentScan> {
     const scan = async (): Promise<SegmentScan> => {
-      await this.#clock.turn();
+      await this.#clock.yieldToEventLoop();
       return this.#scanHere(path, options);
     };
     const mine = this.#last.then(scan, scan);

@@ -102,7 +102,7 @@ export class LogScrubber {
       this.#schedule.checked(segment, this.#context.clock.nowMs());
       const isUnchanged = log.segmentAt(path) === segment && segment.bytes === bytes;
       if (fault === undefined || !isUnchanged || replica.state !== 'online') return true;
-      const { position, offset: fromOffset, sentence } = fault;
+      const { position, offset: fromOffset, message: sentence } = fault;
       damages.report(replica, segment, { position, fromOffset, sentence });
       return true;
     } catch (error) {
@@ -158,7 +158,7 @@ function faultOf(error: unknown, { segment }: Candidate): ScrubFault | undefined
   if (error instanceof AbortError) throw error;
   if (!(error instanceof DiskError) || !LOST.has(error.code)) return undefined;
   const { path, baseOffset: offset } = segment;
-  return { path, position: 0, offset, sentence: error.message };
+  return { path, position: 0, offset, message: error.message };
 }
 
 /**

@@ -15,7 +15,7 @@ import type { Disk } from '../../log/files/disk.ts';
 import { partitionDirectory } from '../../log/files/file-names.ts';
 import { OpenFiles } from '../../log/files/open-files.ts';
 import { knownEnd, newLog, resumeLog } from '../../log/recovery/known-log.ts';
-import type { LogDamage, RecoveryCut } from '../../log/recovery/open-log.ts';
+import type { LogCorruption, RecoveryCut } from '../../log/recovery/open-log.ts';
 import { SegmentLog } from '../../log/segments/segment-log.ts';
 import type { BackgroundClient } from '../../pool/background-client.ts';
 import type {
@@ -33,7 +33,7 @@ interface Fault {
   readonly assignment: PartitionAssignment;
   readonly sentence: string;
   /** Undefined if the whole directory is missing, or belongs to another topic. */
-  readonly damage: LogDamage | undefined;
+  readonly damage: LogCorruption | undefined;
 }
 
 /**
@@ -125,7 +125,7 @@ export class ReplicaOpening {
     await checkpoints.read();
     // Creating files may take a millisecond each. A thread that creates thousands has to send heartbeats
     // meanwhile.
-    if (++this.#asked % OPENED_A_TURN === 0) await this.environment.clock.turn();
+    if (++this.#asked % OPENED_A_TURN === 0) await this.environment.clock.yieldToEventLoop();
     const { info, isKept, topicId } = assignment;
     const directory = partitionDirectory(info.topic, info.partition);
     checkpoints.topicIds.set(directory, topicId);
@@ -263,7 +263,7 @@ export class ReplicaOpening {
     const disk = this.disk;
     if (hasDirectory(disk, directory)) {
       // A file that stayed open under the old name would be mistaken for the new partition's.
-      for (const name of disk.list(directory)) this.files.forget(`${directory}/${name}`);
+      for (const name of disk.list(directory)) this.files.evict(`${directory}/${name}`);
       disk.rename(directory, `${this.environment.newUuid()}-stray`);
     }
     this.#hasNewDirectories = true;
@@ -303,9 +303,13 @@ export class ReplicaOpening {
       knownEnd: knownEnd(recoveryPoints.get(directory), highWatermarks.get(directory)),
       leaderEpoch: assignment.info.epoch,
     };
-    const { log, damage, cuts } = await openLog(this.files, settings, (...file) => scans.scan(...file));
+    const {
+      log,
+      corruption: damage,
+      cuts,
+    } = await openLog(this.files, settings, (...file) => scans.scan(...file));
     if (log !== undefined && damage === undefined) return this.#opened(assignment, log, [...before, ...cuts]);
-    const sentence = `${this.disk.locate(damage?.file ?? directory)} is damaged at byte ${damage?.position}, from offset ${damage?.fromOffset} on: ${damage?.sentence}`;
+    const sentence = `${this.disk.locate(damage?.file ?? directory)} is damaged at byte ${damage?.position}, from offset ${damage?.fromOffset} on: ${damage?.message}`;
     return this.#refuse({ assignment, sentence, damage });
   }
 

@@ -97,7 +97,7 @@ export class ReplicaRemoval {
     this.#opening.checkpoints.forget(directory);
     const removed = `${this.#opening.environment.newUuid()}${REMOVED_SUFFIX}`;
     try {
-      for (const name of disk.list(directory)) files.forget(`${directory}/${name}`);
+      for (const name of disk.list(directory)) files.evict(`${directory}/${name}`);
       disk.rename(directory, removed);
     } catch (error) {
       // A partition that was never written to may have no directory.
@@ -120,7 +120,7 @@ export class ReplicaRemoval {
     for (let next = this.#waiting.shift(); next !== undefined; next = this.#waiting.shift()) {
       try {
         for (const name of disk.list(next)) {
-          await this.#opening.environment.clock.turn();
+          await this.#opening.environment.clock.yieldToEventLoop();
           if (this.#state === 'closed') return;
           disk.remove(`${next}/${name.replace(/\/$/, '')}`);
         }

@@ -1,7 +1,7 @@
 import type { ErrorCode } from '../../common/errors.ts';
 import type { Extent } from '../../common/types.ts';
 import type { Replica } from '../../core/replication/replica.ts';
-import { DamagedSegmentError, type Segment } from '../../log/segments/segment.ts';
+import { CorruptSegmentError, type Segment } from '../../log/segments/segment.ts';
 import type { HealedSegment } from '../../shared/control-messages.ts';
 import type { HandlerHost } from '../api/handler-host.ts';
 import type { BrokerContext } from '../broker-host.ts';
@@ -24,7 +24,7 @@ export function readSound(
   try {
     return log.read(offset, maxBytes, end, true);
   } catch (error) {
-    if (!(error instanceof DamagedSegmentError) || info.isr.length > 1) throw error;
+    if (!(error instanceof CorruptSegmentError) || info.isr.length > 1) throw error;
     broker.readFailed(replica, error);
     return log.read(offset, maxBytes, end);
   }
@@ -65,7 +65,7 @@ export class SegmentDamages {
    * segment, and another in-sync replica soon leads. Anything else takes the broker's replicas offline.
    */
   readFailed(replica: Replica, error: unknown): ErrorCode {
-    if (error instanceof DamagedSegmentError) {
+    if (error instanceof CorruptSegmentError) {
       this.reportError(replica, error);
       return replica.isLeader && replica.info.isr.length > 1 ? 'NOT_LEADER_OR_FOLLOWER' : 'CORRUPT_MESSAGE';
     }
@@ -78,7 +78,7 @@ export class SegmentDamages {
   }
 
   /** Reports the damage that a read of the log has found. */
-  reportError(replica: Replica, error: DamagedSegmentError): void {
+  reportError(replica: Replica, error: CorruptSegmentError): void {
     const { path, position, message: sentence } = error;
     const segment = segmentLogOf(replica)?.segmentAt(path);
     if (segment === undefined) return;
@@ -117,7 +117,7 @@ export class SegmentDamages {
       await act();
       return true;
     } catch (error) {
-      if (!(error instanceof DamagedSegmentError)) throw error;
+      if (!(error instanceof CorruptSegmentError)) throw error;
       this.reportError(replica, error);
       return false;
     }

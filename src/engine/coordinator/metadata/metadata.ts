@@ -6,10 +6,10 @@ import type { MetadataRecord } from '../../core/metadata/records.ts';
 import { nextQuorumChange, type VoterCandidate } from '../../core/metadata/voter-set.ts';
 import type { DataDirectory } from '../../data-directory/data-directory.ts';
 import type { OpenedVoter } from '../../data-directory/voter-files.ts';
-import { DiskError, helpFor } from '../../log/files/disk.ts';
+import { DiskError, diskErrorHint } from '../../log/files/disk.ts';
 import { QuorumStoreError } from '../../log/quorum-store.ts';
 import type { Clock } from '../../platform/ports.ts';
-import { pause, timeLimit } from '../../platform/timers.ts';
+import { pause, withTimeout } from '../../platform/timers.ts';
 import type { NetworkPartitions } from '../../shared/heartbeat.ts';
 import { Controller } from './controller.ts';
 
@@ -119,7 +119,7 @@ export class Metadata {
     const timeoutError = new Error('timed out');
     changed.catch(() => undefined);
     for (let isDone = false; !isDone && this.hasQuorum; ) {
-      isDone = await timeLimit(this.#options.clock, changed, QUORUM_POLL_MS, () => timeoutError).then(
+      isDone = await withTimeout(this.#options.clock, changed, QUORUM_POLL_MS, () => timeoutError).then(
         () => true,
         (error) => {
           if (error === timeoutError) return false;
@@ -139,7 +139,7 @@ export class Metadata {
       try {
         await this.#open(broker);
       } catch (error) {
-        if (!(error instanceof QuorumStoreError) || error.reason !== 'damaged') throw unusableError(error);
+        if (!(error instanceof QuorumStoreError) || error.reason !== 'corrupt') throw unusableError(error);
         corruptionMessages.push(error.message);
         corruptVoters.push(broker);
       }
@@ -184,7 +184,7 @@ export class Metadata {
     }
     this.#retiring.add(broker);
     const { clock } = this.#options;
-    timeLimit(clock, decided, LAST_COMMIT_TIMEOUT_MS, () => new Error('timed out'))
+    withTimeout(clock, decided, LAST_COMMIT_TIMEOUT_MS, () => new Error('timed out'))
       .catch(() => undefined)
       .then(() => clock.schedule(RETIRE_AFTER_MS, () => this.#transferAndRetire(broker)));
   }
@@ -230,7 +230,7 @@ export class Metadata {
         'NOT_CONTROLLER',
         `Broker ${broker} was not removed: it could not leave the metadata quorum in time, because too few of the other voters are running. Start them, and try again.`,
       );
-    await timeLimit(this.#options.clock, removed(), VOTER_CHANGE_TIMEOUT_MS, timeoutError);
+    await withTimeout(this.#options.clock, removed(), VOTER_CHANGE_TIMEOUT_MS, timeoutError);
     this.#retire(broker);
   }
 
@@ -363,7 +363,7 @@ function votersIn(directory: DataDirectory): Pick<DataDirectory, 'voters' | 'los
 
 function unusableError(cause: unknown): TidemarkError {
   const message = (cause as Error).message.replace(/\.?$/, '.');
-  const hint = cause instanceof DiskError ? helpFor(cause) : 'Restore the directories from a copy';
+  const hint = cause instanceof DiskError ? diskErrorHint(cause) : 'Restore the directories from a copy';
   return new TidemarkError(
     'DATA_DIRECTORY_INVALID',
     `The metadata of the cluster cannot be used: ${message} Nothing was changed. ${hint}, and start again.`,

@@ -11,7 +11,7 @@ import {
   readRecordCount,
   UnsupportedCompressionError,
 } from './record-batch.ts';
-import { DECOMPRESSED_BYTES_MAX, type Decompress } from './record-batch-reader.ts';
+import { type Decompress, MAX_DECOMPRESSED_BYTES } from './record-batch-reader.ts';
 
 /** Available in zlib from Node 22.15 on. */
 interface Zstd {
@@ -19,16 +19,15 @@ interface Zstd {
   readonly zstdDecompressSync?: (bytes: Uint8Array, options: { maxOutputLength: number }) => Uint8Array;
 }
 
-/** Gzip's output is put together from chunks. One chunk for all of it saves a third of the time. */
-const GZIP_CHUNK_MIN_BYTES = 64;
-const GZIP_CHUNK_MAX_BYTES = 1 << 20;
+/** Gzip's output is assembled from chunks. A single chunk for all of it saves a third of the time. */
+const MIN_GZIP_CHUNK_BYTES = 64;
+const MAX_GZIP_CHUNK_BYTES = 1 << 20;
 
-/** The bytes with which a frame begins. */
 const ZSTD_MAGIC = [0x28, 0xb5, 0x2f, 0xfd];
 
 export const ZSTD_MISSING = `zstd needs Node.js 22.15 or newer; this is ${process.version}.`;
 
-// Each codec is loaded with the first batch that needs it, so that a thread's start does not wait for it.
+// Each codec is loaded with the first batch that needs it, to keep thread startup fast.
 const zlib = (): typeof import('node:zlib') => process.getBuiltinModule('node:zlib');
 const lz4 = () => packageModule('./lz4.js') as typeof import('../../../../native-free/lz4/index.ts');
 const snappy = () => packageModule('./snappy.js') as typeof import('../../../../native-free/snappy/index.ts');
@@ -36,12 +35,12 @@ const scratchMemory = () =>
   packageModule('./scratch-memory.js') as typeof import('../../../../native-free/kernels/scratch-memory.ts');
 
 /**
- * Decompresses for the log. It reads no zstd, because what compaction can clean must not depend on the
- * version of Node.
+ * Decompresses for the log. Excludes zstd, because what compaction can clean must not depend on the Node
+ * version.
  */
 export const decompress: Decompress = (codec, bytes, limitBytes) => {
   if (codec === CODECS.gzip) {
-    const chunkSize = Math.min(gzipContentBytes(bytes) + 1, GZIP_CHUNK_MAX_BYTES);
+    const chunkSize = Math.min(gzipContentBytes(bytes) + 1, MAX_GZIP_CHUNK_BYTES);
     return zlib().gunzipSync(bytes, { maxOutputLength: limitBytes, chunkSize });
   }
   if (codec === CODECS.snappy) return snappy().snappyDecompress(bytes, limitBytes);
@@ -51,10 +50,10 @@ export const decompress: Decompress = (codec, bytes, limitBytes) => {
   );
 };
 
-/** Returns the size that the last four bytes claim. They may lie. */
+/** Returns the uncompressed size from the gzip trailer, which is untrusted. */
 function gzipContentBytes(bytes: Uint8Array): number {
   const [a = 0, b = 0, c = 0, d = 0] = bytes.subarray(-4);
-  return Math.max((a | (b << 8) | (c << 16) | (d << 24)) >>> 0, GZIP_CHUNK_MIN_BYTES);
+  return Math.max((a | (b << 8) | (c << 16) | (d << 24)) >>> 0, MIN_GZIP_CHUNK_BYTES);
 }
 
 /** Decompresses for readers: like `decompress`, and also zstd if this version of Node has it. */
@@ -62,7 +61,7 @@ export const decompressAny: Decompress = (codec, bytes, limitBytes) => {
   if (codec !== CODECS.zstd) return decompress(codec, bytes, limitBytes);
   const { zstdDecompressSync } = zlib() as Zstd;
   if (zstdDecompressSync === undefined) {
-    // Brokers accept batches that they cannot decompress, but no garbage.
+    // Brokers accept batches that they cannot decompress, but only if they start like a zstd frame.
     const isFrame = ZSTD_MAGIC.every((byte, at) => bytes[at] === byte);
     throw isFrame
       ? new UnsupportedCompressionError(ZSTD_MISSING)
@@ -72,11 +71,11 @@ export const decompressAny: Decompress = (codec, bytes, limitBytes) => {
 };
 
 /**
- * Checks the records of a batch from a producer, whose header is sound. Returns how many of them have no key,
- * or -1 if readers could not decode all of them. Adds to `unpacked` how much was decompressed. Throws an
+ * Validates the records of a produced batch whose header is valid. Returns how many have no key, or -1 if
+ * readers could not decode all of them. Adds the decompressed size to `decompressed`. Throws an
  * UnsupportedCompressionError if this version of Node lacks the codec.
  */
-export function checkRecords(bytes: Uint8Array, at: number, unpacked = { bytes: 0 }): number {
+export function checkRecords(bytes: Uint8Array, at: number, decompressed = { bytes: 0 }): number {
   const codec = codecOf(readAttributes(bytes, at));
   const count = readRecordCount(bytes, at);
   const section = bytes.subarray(at + BATCH_HEADER_BYTES, at + batchBytes(bytes, at));
@@ -86,18 +85,18 @@ export function checkRecords(bytes: Uint8Array, at: number, unpacked = { bytes: 
       scratch.kernels.checkRecords(scratch.copyIn(records), records.length, count),
     );
   if (codec === CODECS.none) return check(section);
-  const limitBytes = DECOMPRESSED_BYTES_MAX;
+  const limitBytes = MAX_DECOMPRESSED_BYTES;
   const checkInPlace: OutputConsumer<number> = ({ kernels }, address, length) => {
-    unpacked.bytes += length - limitBytes;
+    decompressed.bytes += length - limitBytes;
     return kernels.checkRecords(address, length, count);
   };
   // A failed decompression may have taken as long as the largest one.
-  unpacked.bytes += limitBytes;
+  decompressed.bytes += limitBytes;
   try {
     if (codec === CODECS.snappy) return snappy().snappyDecompress(section, limitBytes, checkInPlace);
     if (codec === CODECS.lz4) return lz4().lz4DecompressFrame(section, limitBytes, checkInPlace);
     const records = decompressAny(codec, section, limitBytes);
-    unpacked.bytes += records.length - limitBytes;
+    decompressed.bytes += records.length - limitBytes;
     return check(records);
   } catch (error) {
     if (error instanceof UnsupportedCompressionError) throw error;

@@ -1,5 +1,5 @@
-// Decodes the records of a batch from untrusted bytes, which may lie in a ring and be overwritten meanwhile.
-// The layout of a record is in record-batch-writer.ts.
+// Decodes the records of a batch from untrusted bytes, which may be in a ring buffer and be overwritten
+// concurrently. The record layout is in record-batch-writer.ts.
 //
 // Records are copied in slabs, and keys and values are views of a slab: src/DECISIONS.md says why.
 import { Buffer } from 'node:buffer';
@@ -8,14 +8,14 @@ import {
   BATCH_HEADER_BYTES,
   BatchAttribute,
   batchBytes,
-  batchFaultSentence,
+  batchFaultMessage,
   CODEC_NAMES,
   CorruptBatchError,
   checkBatch,
   codecOf,
   isControl,
+  MIN_RECORD_BYTES,
   nextOffset,
-  RECORD_BYTES_MIN,
   readAttributes,
   readBaseOffset,
   readBaseTimestamp,
@@ -26,7 +26,7 @@ import {
 } from './record-batch.ts';
 import { VarintReader } from './varint.ts';
 
-/** Called for each record, in the order of offsets. Plain arguments let the caller create the only object. */
+/** Called for each record in offset order. Plain arguments let the caller allocate the only object. */
 export type RecordVisitor = (
   offset: number,
   timestamp: number,
@@ -42,16 +42,16 @@ export type RecordVisitor = (
 export type Decompress = (codec: number, bytes: Uint8Array, limitBytes: number) => Uint8Array;
 
 export interface ReadOptions {
-  /** Records below this offset are skipped: a fetch may begin in the middle of a batch. */
+  /** Records below this offset are skipped: a fetch may start in the middle of a batch. */
   readonly fromOffset?: number;
   readonly decompress?: Decompress;
-  readonly decompressedBytesMax?: number;
-  /** By default control records are skipped, because they are not for users. */
+  readonly maxDecompressedBytes?: number;
+  /** Control records are skipped by default. */
   readonly includeControl?: boolean;
 }
 
 /** A batch of a few KiB may decompress into gigabytes. This limit is 64 times the usual largest batch. */
-export const DECOMPRESSED_BYTES_MAX = 64 << 20;
+export const MAX_DECOMPRESSED_BYTES = 64 << 20;
 /** Slabs of half the size cost 5 ns more for each record, and larger ones save nothing. */
 const SLAB_BYTES = 32 << 10;
 const WORD_BYTES = 8;
@@ -69,8 +69,8 @@ const BufferView = (Buffer as unknown as Record<symbol, unknown>)[Symbol.species
 
 /**
  * Visits the records of the batch at `at`, without reading at or beyond `end`, and returns the offset after
- * the batch. Throws a CorruptBatchError if the bytes are no valid batch. Records before the fault have been
- * visited by then, so check the CRC first.
+ * the batch. Throws a CorruptBatchError if the batch is invalid. Earlier records have been visited by then,
+ * so check the CRC first.
  */
 export function readRecords(
   bytes: Uint8Array,
@@ -85,7 +85,7 @@ export function readRecords(
   const header = new Uint8Array(BATCH_HEADER_BYTES);
   header.set(bytes.subarray(at, Math.min(end, at + BATCH_HEADER_BYTES)));
   const fault = checkBatch(header, 0, end - at, Number.MAX_SAFE_INTEGER);
-  if (fault !== 0) throw new CorruptBatchError(batchFaultSentence(fault));
+  if (fault !== 0) throw new CorruptBatchError(batchFaultMessage(fault));
   const attributes = readAttributes(header, 0);
   const next = nextOffset(header, 0);
   const from = options.fromOffset ?? 0;
@@ -93,12 +93,12 @@ export function readRecords(
 
   const codec = codecOf(attributes);
   const section = bytes.subarray(at + BATCH_HEADER_BYTES, at + batchBytes(header, 0));
-  visitSection(codec === 0 ? section : unfold(codec, section, options), header, from, visit);
+  visitSection(codec === 0 ? section : decompressSection(codec, section, options), header, from, visit);
   return next;
 }
 
-function unfold(codec: number, section: Uint8Array, options: ReadOptions): Uint8Array {
-  const { decompress, decompressedBytesMax = DECOMPRESSED_BYTES_MAX } = options;
+function decompressSection(codec: number, section: Uint8Array, options: ReadOptions): Uint8Array {
+  const { decompress, maxDecompressedBytes = MAX_DECOMPRESSED_BYTES } = options;
   if (decompress === undefined) {
     throw new UnsupportedCompressionError(
       `Batches compressed with ${CODEC_NAMES[codec]} cannot be read here.`,
@@ -106,15 +106,15 @@ function unfold(codec: number, section: Uint8Array, options: ReadOptions): Uint8
   }
   let records: Uint8Array;
   try {
-    records = decompress(codec, section, decompressedBytesMax);
+    records = decompress(codec, section, maxDecompressedBytes);
   } catch (error) {
     if (error instanceof UnsupportedCompressionError) throw error;
     throw new CorruptBatchError(`The records do not decompress with ${CODEC_NAMES[codec]}.`, {
       cause: error,
     });
   }
-  if (records.length <= decompressedBytesMax) return records;
-  throw new CorruptBatchError(`The records decompress to more than ${decompressedBytesMax} bytes.`);
+  if (records.length <= maxDecompressedBytes) return records;
+  throw new CorruptBatchError(`The records decompress to more than ${maxDecompressedBytes} bytes.`);
 }
 
 function visitSection(section: Uint8Array, header: Uint8Array, from: number, visit: RecordVisitor): void {
@@ -134,7 +134,7 @@ function visitSection(section: Uint8Array, header: Uint8Array, from: number, vis
     source.end = section.length;
     const length = source.readVarint();
     const end = source.at + length;
-    if (length < RECORD_BYTES_MIN - 1 || end > section.length) {
+    if (length < MIN_RECORD_BYTES - 1 || end > section.length) {
       throw new CorruptBatchError('A record is shorter than its fields, or longer than its batch.');
     }
     source.end = end;
@@ -161,18 +161,15 @@ function visitSection(section: Uint8Array, header: Uint8Array, from: number, vis
     }
     source.at = end;
   }
-  if (source.at !== section.length) throw new CorruptBatchError('Bytes remain behind the last record.');
+  if (source.at !== section.length) throw new CorruptBatchError('Bytes remain after the last record.');
 }
 
-/**
- * A private copy of a part of the records, and the position in it up to which the current record was read.
- */
+/** A private copy of a part of the records section, with a read position in the current record. */
 class Slab extends VarintReader {
   readonly #section: Uint8Array;
   #text: Buffer = noText;
   /** The position in the section of the slab's first byte. The first few bytes may be padding. */
   #from = 0;
-  /** The position in the section where the slab ends. */
   #to = 0;
 
   constructor(section: Uint8Array) {
@@ -180,7 +177,7 @@ class Slab extends VarintReader {
     this.#section = section;
   }
 
-  /** Moves to the range [from, end) of the section, which must not begin before the previous one. */
+  /** Moves to the range [from, end) of the section, which must not start before the previous one. */
   moveTo(from: number, end: number): void {
     if (end > this.#to) this.#fill(from, end);
     this.at = from - this.#from;
@@ -191,7 +188,7 @@ class Slab extends VarintReader {
   readField(): Buffer | null {
     const size = this.readVarint();
     if (size === -1) return null;
-    const from = this.#pass(size);
+    const from = this.#skip(size);
     return new BufferView(this.#text.buffer, from, size);
   }
 
@@ -210,12 +207,12 @@ class Slab extends VarintReader {
 
   #readName(): string {
     const size = this.readVarint();
-    const from = this.#pass(size);
+    const from = this.#skip(size);
     return this.#text.toString('utf8', from, from + size);
   }
 
-  /** Skips `size` bytes and returns where they begin. */
-  #pass(size: number): number {
+  /** Skips `size` bytes and returns where they start. */
+  #skip(size: number): number {
     const from = this.at;
     if (size < 0 || size > this.end - from) {
       throw new CorruptBatchError('A key, value or header is longer than its record, or of negative length.');

@@ -42,7 +42,7 @@ export class BatchWriter {
   #bytes: Uint8Array;
   /** The same memory as #bytes: only a Buffer can write strings at a position. */
   #text: Buffer;
-  /** The end of the last complete record. Bytes behind it are garbage. */
+  /** The end of the last complete record. Bytes after it are garbage. */
   #end = BATCH_HEADER_BYTES;
   #count = 0;
   /** The codec of the compressed records, which end at #compressedEnd. 0 until compress(). */
@@ -88,9 +88,9 @@ export class BatchWriter {
   }
 
   /**
-   * Adds a record. If the record does not fit, returns false and leaves the batch as it was: an empty batch
-   * shows that it fits into none of this capacity. Throws a TypeError for data or a timestamp of the wrong
-   * type.
+   * Appends a record. If it does not fit, returns false and leaves the batch unchanged; if the batch is
+   * empty, the record fits into no batch of this capacity. Throws a TypeError for data or a timestamp of the
+   * wrong type.
    */
   tryAppend(timestampMs: number, key: RecordData, value: RecordData, headers?: HeadersInput): boolean {
     const count = this.#count;
@@ -169,7 +169,6 @@ export class BatchWriter {
     return size;
   }
 
-  /** Does the same as finish(), and adds the CRC. */
   finishWithCrc(crc32c: (bytes: Uint8Array) => number): number {
     const size = this.finish();
     writeCrc(this.#bytes, 0, crc32c(this.#bytes.subarray(CRC_FROM, size)));
@@ -232,8 +231,8 @@ export class BatchWriter {
   }
 }
 
-/** Returns the size of a batch with this record only, which `max.message.bytes` limits. */
-export function loneBatchBytes(key: RecordData, value: RecordData, headers?: HeadersInput): number {
+/** Returns the size of a batch with only this record, which `max.message.bytes` limits. */
+export function singleRecordBatchBytes(key: RecordData, value: RecordData, headers?: HeadersInput): number {
   const pairs = headers === undefined ? noHeaders : headerPairs(headers);
   // In a batch's first record, attributes and both deltas take one byte each.
   const body = 3 + fieldBytes(dataBytes(key)) + fieldBytes(dataBytes(value)) + headersBytes(pairs);

@@ -9,7 +9,7 @@
 // |        |       |       |   |      |    | i32    | i64     | i64     |         |   |      |      |
 // +--------+-------+-------+---+------+----+--------+---------+---------+---------+---+------+------+--------
 // '- stamped by the broker ---'       '------------- covered by the crc (CRC-32C) ----------------------- ...
-//          '- batch length counts everything behind itself ------------------------------------------- ...
+//          '- batch length counts everything after itself -------------------------------------------- ...
 //
 // attributes:  bit 0-2 codec (0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd)   bit 3 timestamps are append times
 //              bit 4 transactional   bit 5 control batch   bit 6 delete horizon set
@@ -38,19 +38,18 @@ const PRODUCER_EPOCH = 51;
 const BASE_SEQUENCE = 53;
 const RECORD_COUNT = 57;
 
-/** Bytes before the first record. */
 export const BATCH_HEADER_BYTES = 61;
-/** Bytes that the batch length does not count: the base offset, and itself. */
+/** The batch length excludes the base offset and itself. */
 const BATCH_LENGTH_FROM = 12;
-/** The CRC covers a batch from here to its end, and nothing that a broker stamps. */
+/** The CRC covers a batch from here to its end, which excludes the fields that a broker assigns. */
 export const CRC_FROM = ATTRIBUTES;
 /** A record has at least seven one-byte fields: length, attributes, two deltas, key, value, header count. */
-export const RECORD_BYTES_MIN = 7;
+export const MIN_RECORD_BYTES = 7;
 
 const BATCH_MAGIC = 2;
 const CODEC_MASK = 0x07;
 
-/** The codecs that can compress a batch's records, with their numbers in its attributes. */
+/** The compression codecs, by their numbers in a batch's attributes. */
 export const CODECS = { none: 0, gzip: 1, snappy: 2, lz4: 3, zstd: 4 } as const;
 export const CODEC_NAMES = Object.keys(CODECS);
 
@@ -61,11 +60,10 @@ export const BatchAttribute = {
   CONTROL: 0x20,
   /** The base timestamp is the time until which the batch's tombstones are kept (KIP-534). */
   DELETE_HORIZON: 0x40,
-  /** The leader of a queue has copied these jobs here from older batches: see src/queue/README.md. */
+  /** The leader of a queue copied these jobs from older batches: see src/queue/README.md. */
   JOB_COPIES: 0x80,
 } as const;
 
-/** Reads the offset of the first record, exact to 2^53. */
 export function readBaseOffset(bytes: Uint8Array, at: number): number {
   return readInt64(bytes, at + BASE_OFFSET);
 }
@@ -80,8 +78,8 @@ export function batchBytes(bytes: Uint8Array, at: number): number {
 }
 
 /**
- * Reads the format: 2 for a record batch, 0 or 1 for the message sets of old clients. All of them have the
- * field at the same place.
+ * Reads the magic byte: 2 for a record batch, 0 or 1 for the message sets of old clients. It has the same
+ * position in all formats.
  */
 export function readFormat(bytes: Uint8Array, at: number): number {
   return bytes[at + MAGIC];
@@ -95,12 +93,10 @@ export function writeLeaderEpoch(bytes: Uint8Array, at: number, epoch: number): 
   writeInt32(bytes, at + LEADER_EPOCH, epoch);
 }
 
-/** Reads the stored CRC-32C as an unsigned number. */
 export function readCrc(bytes: Uint8Array, at: number): number {
   return readInt32(bytes, at + CRC) >>> 0;
 }
 
-/** Whether the batch's bytes are still those that its producer wrote. */
 export function matchesCrc(bytes: Uint8Array, at: number): boolean {
   return crc32c(bytes.subarray(at + CRC_FROM, at + batchBytes(bytes, at))) === readCrc(bytes, at);
 }
@@ -117,7 +113,6 @@ export function writeAttributes(bytes: Uint8Array, at: number, attributes: numbe
   writeInt16(bytes, at + ATTRIBUTES, attributes);
 }
 
-/** Returns the codec that compresses the records, or 0 for none. */
 export function codecOf(attributes: number): number {
   return attributes & CODEC_MASK;
 }
@@ -140,7 +135,7 @@ export function writeLastOffsetDelta(bytes: Uint8Array, at: number, delta: numbe
   writeInt32(bytes, at + LAST_OFFSET_DELTA, delta);
 }
 
-/** Returns the offset after the batch, where the next one begins. */
+/** Returns the offset after the batch. */
 export function nextOffset(bytes: Uint8Array, at: number): number {
   return readBaseOffset(bytes, at) + readLastOffsetDelta(bytes, at) + 1;
 }
@@ -153,7 +148,7 @@ export function readMaxTimestamp(bytes: Uint8Array, at: number): number {
   return readInt64(bytes, at + MAX_TIMESTAMP);
 }
 
-/** Sets the time of all records of the batch, whatever their own timestamps are. The CRC covers it. */
+/** Sets the log append time, which overrides the timestamps of all records. The CRC covers it. */
 export function writeAppendTime(bytes: Uint8Array, at: number, timestamp: number): void {
   writeInt64(bytes, at + MAX_TIMESTAMP, timestamp);
   writeAttributes(bytes, at, readAttributes(bytes, at) | BatchAttribute.LOG_APPEND_TIME);
@@ -168,7 +163,6 @@ export function readProducerEpoch(bytes: Uint8Array, at: number): number {
   return readInt16(bytes, at + PRODUCER_EPOCH);
 }
 
-/** Reads the sequence number of the first record. */
 export function readBaseSequence(bytes: Uint8Array, at: number): number {
   return readInt32(bytes, at + BASE_SEQUENCE);
 }
@@ -192,8 +186,8 @@ export function readRecordCount(bytes: Uint8Array, at: number): number {
 }
 
 /**
- * Writes the header of a batch that no broker has stamped yet: base offset 0, no leader epoch, and a CRC of
- * 0, which the caller computes last.
+ * Writes the header of a batch that is not in a log yet: base offset 0, no leader epoch, and a CRC of 0,
+ * which the caller computes last.
  */
 export function writeBatchHeader(
   bytes: Uint8Array,
@@ -226,8 +220,8 @@ export function checkBatch(
   available: number,
   maxBytes: number,
 ): BatchFault | 0 {
-  if (available < BATCH_HEADER_BYTES) return BatchFault.HEADER_CUT;
-  // The magic byte comes first: it has the same place in all formats, and defines the others.
+  if (available < BATCH_HEADER_BYTES) return BatchFault.HEADER_TRUNCATED;
+  // The magic byte is checked first, because it defines the layout of the other fields.
   if (bytes[at + MAGIC] !== BATCH_MAGIC) return BatchFault.OLD_FORMAT;
   const size = batchBytes(bytes, at);
   if (size < BATCH_HEADER_BYTES) return BatchFault.LENGTH_TOO_SMALL;
@@ -242,9 +236,9 @@ export function checkBatch(
   if (codec > CODECS.zstd) return BatchFault.UNKNOWN_CODEC;
   // After compaction a batch may have fewer records than offsets, or none, but never more.
   if (count < 0 || count - 1 > lastDelta) return BatchFault.COUNT_OUT_OF_RANGE;
-  if (codec === 0 && count * RECORD_BYTES_MIN > size - BATCH_HEADER_BYTES)
+  if (codec === 0 && count * MIN_RECORD_BYTES > size - BATCH_HEADER_BYTES)
     return BatchFault.COUNT_OUT_OF_RANGE;
-  return size > available ? BatchFault.BODY_CUT : 0;
+  return size > available ? BatchFault.BODY_TRUNCATED : 0;
 }
 
 /** Checks the header of a batch that comes from a producer. Returns the fault, or 0. */
@@ -289,9 +283,7 @@ function writeInt32(bytes: Uint8Array, at: number, value: number): void {
   bytes[at + 3] = value;
 }
 
-/**
- * Reads an integer. It is exact up to 2^53 in both directions. Larger values are rounded, and stay larger.
- */
+/** Exact up to ±2^53. Larger values are rounded, but stay beyond that range. */
 function readInt64(bytes: Uint8Array, at: number): number {
   return readInt32(bytes, at) * 4294967296 + (readInt32(bytes, at + 4) >>> 0);
 }
@@ -302,17 +294,14 @@ function writeInt64(bytes: Uint8Array, at: number, value: number): void {
 }
 
 /**
- * Copies bytes quickly to or from shared memory. There TypedArray.set copies word by word, or byte by byte if
- * the two sides are not aligned alike. Buffer.fill with a source of the same length is one plain memory copy.
+ * Copies bytes quickly to or from shared memory, where TypedArray.set copies word by word, or byte by byte if
+ * the two sides are aligned differently. Buffer.fill with a source of the same length is one memcpy.
  */
 export function copyBytes(target: Buffer, position: number, source: Uint8Array): void {
   target.fill(source, position, position + source.length);
 }
 
-/**
- * Copies extents one after the other into a new ArrayBuffer, which can be transferred. (Buffer.slice would be
- * a view.)
- */
+/** Concatenates extents into a new ArrayBuffer, which can be transferred. */
 export function copyOf(extents: readonly Extent[]): Uint8Array<ArrayBuffer> {
   const copy = new Uint8Array(extents.reduce((sum, { from, to }) => sum + to - from, 0));
   let at = 0;
@@ -323,15 +312,12 @@ export function copyOf(extents: readonly Extent[]): Uint8Array<ArrayBuffer> {
   return copy;
 }
 
-/** The faults of a batch's header: small integers, so that the hot path neither throws nor allocates. */
+/** Errors in a batch header, as small integers, so that the hot path neither throws nor allocates. */
 export const BatchFault = {
-  /**
-   * There are fewer bytes than a header. This is normal at the end of a read, which then has to be repeated
-   * with more bytes.
-   */
-  HEADER_CUT: 1,
-  /** The body is incomplete. This is normal at the end of a read, too. */
-  BODY_CUT: 2,
+  /** Normal at the end of a read, which then has to be repeated with more bytes. */
+  HEADER_TRUNCATED: 1,
+  /** Also normal at the end of a read. */
+  BODY_TRUNCATED: 2,
   OLD_FORMAT: 3,
   LENGTH_TOO_SMALL: 4,
   TOO_LARGE: 5,
@@ -345,9 +331,9 @@ export const BatchFault = {
 } as const;
 export type BatchFault = (typeof BatchFault)[keyof typeof BatchFault];
 
-const sentences: Record<BatchFault, string> = {
-  [BatchFault.HEADER_CUT]: 'The bytes end within the 61-byte header of the batch.',
-  [BatchFault.BODY_CUT]: 'The bytes end within the batch.',
+const messages: Record<BatchFault, string> = {
+  [BatchFault.HEADER_TRUNCATED]: 'The bytes end within the 61-byte header of the batch.',
+  [BatchFault.BODY_TRUNCATED]: 'The bytes end within the batch.',
   [BatchFault.OLD_FORMAT]: 'The magic byte is not 2: message sets of format 0 and 1 are not supported.',
   [BatchFault.LENGTH_TOO_SMALL]: 'The batch length does not cover the header.',
   [BatchFault.TOO_LARGE]: 'The batch is larger than the limit.',
@@ -362,18 +348,15 @@ const sentences: Record<BatchFault, string> = {
   [BatchFault.PRODUCER_MISSING]: 'A transactional batch must carry a producer id.',
 };
 
-/** Describes the fault in words. */
-export function batchFaultSentence(fault: BatchFault): string {
-  return sentences[fault];
+export function batchFaultMessage(fault: BatchFault): string {
+  return messages[fault];
 }
 
-/** A batch that cannot be decoded. */
 export class CorruptBatchError extends Error {
   override readonly name = 'CorruptBatchError';
   readonly code = 'CORRUPT_MESSAGE';
 }
 
-/** The records are compressed with a codec for which there is no decoder. */
 export class UnsupportedCompressionError extends Error {
   override readonly name = 'UnsupportedCompressionError';
   readonly code = 'UNSUPPORTED_COMPRESSION_TYPE';

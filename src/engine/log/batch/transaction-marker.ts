@@ -28,10 +28,9 @@ const ABORT = 0;
 const COMMIT = 1;
 const KEY_BYTES = 4;
 const VALUE_BYTES = 6;
-/** The largest size of a batch with a marker. Our own are smaller. */
-const MARKER_BYTES_MAX = 256;
+/** The maximum size of a marker batch. Tidemark's own are smaller. */
+const MAX_MARKER_BYTES = 256;
 
-/** Encodes a marker as a finished batch. */
 export function encodeMarker(
   producerId: number,
   producerEpoch: number,
@@ -42,7 +41,7 @@ export function encodeMarker(
   key.writeInt16BE(isCommit ? COMMIT : ABORT, 2);
   const value = Buffer.alloc(VALUE_BYTES);
   value.writeInt32BE(coordinatorEpoch, 2);
-  const writer = new BatchWriter(MARKER_BYTES_MAX);
+  const writer = new BatchWriter(MAX_MARKER_BYTES);
   writer.setAttributes(BatchAttribute.CONTROL | BatchAttribute.TRANSACTIONAL);
   writer.setProducer(producerId, producerEpoch, -1);
   writer.tryAppend(sinceEpochMs(time), key, value);
@@ -57,8 +56,8 @@ export function isMarkerHeader(bytes: Uint8Array, at: number): boolean {
 }
 
 /**
- * Reads a marker. Returns undefined for all other batches. Never throws, because the bytes may be overwritten
- * meanwhile.
+ * Returns undefined if the batch is not a marker. Never throws, because the bytes may be overwritten
+ * concurrently.
  */
 export function readMarker(bytes: Uint8Array, at: number): TransactionMarker | undefined {
   if (!isMarkerHeader(bytes, at) || codecOf(readAttributes(bytes, at)) !== 0) return undefined;
@@ -89,9 +88,9 @@ function int32(reader: VarintReader): number {
 
 /** Finds the batches of aborted transactions. */
 export class AbortedBatches {
-  /** The transactions that begin later, in reverse order: the next one is last. */
+  /** The transactions that start later, in reverse order: the next one is last. */
   readonly #later: AbortedRecords[];
-  /** The producers whose present transaction is aborted. */
+  /** The producers whose current transaction is aborted. */
   readonly #producers = new Set<number>();
 
   constructor(aborted: readonly AbortedRecords[]) {

@@ -5,16 +5,12 @@
 //   varlong  a 64-bit value,  1 to 10 bytes   timestamp deltas
 import { CorruptBatchError } from './record-batch.ts';
 
-/** Returns the size of a 32-bit integer as varint. */
 export function varintBytes(value: number): number {
   const zigzag = ((value << 1) ^ (value >> 31)) >>> 0;
   return zigzag < 0x80 ? 1 : groupsOf(zigzag);
 }
 
-/**
- * Writes a 32-bit integer as varint and returns the position behind it. The caller ensures that there is
- * room.
- */
+/** Returns the position after the varint. The caller ensures that it fits. */
 export function writeVarint(bytes: Uint8Array, at: number, value: number): number {
   const zigzag = ((value << 1) ^ (value >> 31)) >>> 0;
   // Most deltas take one byte, and most lengths two. These need no loop.
@@ -30,7 +26,7 @@ export function writeVarint(bytes: Uint8Array, at: number, value: number): numbe
   return writeGroups(bytes, at, zigzag);
 }
 
-/** Returns the size of an integer as varlong, for every integer that a JavaScript number holds exactly. */
+/** `value` may be any safe integer. */
 export function varlongBytes(value: number): number {
   if ((value | 0) === value) return varintBytes(value);
   const sign = value < 0 ? -1 : 0;
@@ -41,7 +37,7 @@ export function varlongBytes(value: number): number {
   return high < 0x8 ? 5 : 5 + groupsOf(high >>> 3);
 }
 
-/** Writes an integer as varlong and returns the position behind it. The caller ensures that there is room. */
+/** Returns the position after the varlong. The caller ensures that it fits. */
 export function writeVarlong(bytes: Uint8Array, at: number, value: number): number {
   if ((value | 0) === value) return writeVarint(bytes, at, value);
   const sign = value < 0 ? -1 : 0;
@@ -111,13 +107,12 @@ export class VarintReader {
     return this.bytes[this.at++];
   }
 
-  /** Reads a 32-bit integer of one to five bytes. */
   readVarint(): number {
     const byte = this.readByte();
     return byte < 0x80 ? (byte >>> 1) ^ -(byte & 1) : this.#readLongVarint(byte);
   }
 
-  /** Reads a 64-bit integer of one to ten bytes, exact to 2^53. */
+  /** The result is exact up to 2^53. */
   readVarlong(): number {
     const byte = this.readByte();
     return byte < 0x80 ? (byte >>> 1) ^ -(byte & 1) : this.#readLongVarlong(byte);

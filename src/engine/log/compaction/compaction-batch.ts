@@ -35,10 +35,10 @@ import { firstEndingAt } from '../segments/aborted-index.ts';
 import type { KeyOffsets } from './compaction-keys.ts';
 import { RecordWalker, sectionOf } from './compaction-records.ts';
 
-/** After 2^31 - 1 a producer's sequence numbers start again at 0. */
+/** A producer's sequence numbers wrap around to 0 after 2^31 - 1. */
 const SEQUENCES = 2 ** 31;
-/** The largest size of a record's length, attributes and two deltas, which come before the key. */
-const RECORD_HEAD_BYTES_MAX = 5 + 1 + 10 + 5;
+/** The maximum size of the fields before a record's key: length, attributes and two deltas. */
+const MAX_RECORD_PREFIX_BYTES = 5 + 1 + 10 + 5;
 const NO_TIMESTAMP = -1;
 
 export interface CleaningRules {
@@ -49,10 +49,9 @@ export interface CleaningRules {
   readonly nowMs: number;
   /** How long a tombstone is kept after the records that it deletes are gone. */
   readonly deleteRetentionMs: number;
-  /** See CompactionJob. */
   readonly keepsDeletions: boolean;
   /** A batch that has grown beyond this size is split, because readers could not fetch it. */
-  readonly batchBytesMax: number;
+  readonly maxBatchBytes: number;
   /**
    * Maps a producer id to the offset after the producer's last batch. That batch keeps its header, which has
    * the producer's sequence.
@@ -60,8 +59,8 @@ export interface CleaningRules {
   readonly producerEnds: ReadonlyMap<number, number>;
   readonly transactions: CompactedTransactions;
   /**
-   * Whether markers without records may go. They must stay if some segments are left out, which may have the
-   * records.
+   * Whether markers without records may be removed. They must stay if some segments are skipped, because
+   * those may have the records.
    */
   readonly dropsMarkers: boolean;
 }
@@ -69,14 +68,14 @@ export interface CleaningRules {
 /**
  * The part of a batch that compaction keeps: all bytes, nothing, some records, or the header without records.
  */
-export type Verdict = 'all' | 'none' | 'some' | 'header';
+export type BatchRetention = 'all' | 'none' | 'some' | 'header';
 
 /** Decides which records of a batch compaction keeps, and encodes the batch again if it loses some. */
 export class BatchCleaner {
   readonly #rules: CleaningRules;
   /**
-   * The kept records of the last judged batch: fields that are encoded again, and the position of the
-   * remaining bytes.
+   * The kept records of the last filtered batch: the fields to re-encode, and the range of the remaining
+   * bytes.
    */
   #section: Uint8Array = Buffer.alloc(0);
   readonly #attributes: number[] = [];
@@ -88,30 +87,29 @@ export class BatchCleaner {
   #baseTimestamp = 0;
   #setsHorizon = false;
   #out = Buffer.allocUnsafeSlow(BATCH_HEADER_BYTES);
-  /** How many records judge() has dropped. */
   recordsDropped = 0;
 
   constructor(rules: CleaningRules) {
     this.#rules = rules;
   }
 
-  judge(bytes: Uint8Array, at: number): Verdict {
+  filter(bytes: Uint8Array, at: number): BatchRetention {
     const attributes = readAttributes(bytes, at);
-    if (isMarkerHeader(bytes, at)) return this.#judgeMarker(bytes, at);
+    if (isMarkerHeader(bytes, at)) return this.#filterMarker(bytes, at);
     if (isControl(attributes)) return 'all';
     const { transactions } = this.#rules;
     if (nextOffset(bytes, at) > this.#rules.cleanedTo) {
-      transactions.keeps(bytes, at);
+      transactions.onBatchKept(bytes, at);
       return 'all';
     }
     if (transactions.isAborted(bytes, at)) {
       this.recordsDropped += readRecordCount(bytes, at);
-      return this.#emptied(bytes, at);
+      return this.#retentionOfEmpty(bytes, at);
     }
     const base = readBaseOffset(bytes, at);
     const baseTimestamp = readBaseTimestamp(bytes, at);
     const hasHorizon = (attributes & BatchAttribute.DELETE_HORIZON) !== 0;
-    const isExpired = hasHorizon && this.#isOver(baseTimestamp);
+    const isExpired = hasHorizon && this.#isPastHorizon(baseTimestamp);
     const { keys } = this.#rules;
     this.#clear(sectionOf(bytes, at, decompress));
     const records = new RecordWalker(this.#section, bytes, at);
@@ -129,58 +127,57 @@ export class BatchCleaner {
     }
     const kept = this.#ends.length;
     this.recordsDropped += count - kept;
-    if (kept === 0) return this.#emptied(bytes, at);
-    transactions.keeps(bytes, at);
+    if (kept === 0) return this.#retentionOfEmpty(bytes, at);
+    transactions.onBatchKept(bytes, at);
     this.#baseTimestamp = baseTimestamp;
     this.#setsHorizon = hasTombstone && !hasHorizon && this.#moveToHorizon(baseTimestamp);
     return kept === count && !this.#setsHorizon ? 'all' : 'some';
   }
 
   /**
-   * Judges a marker. Slow readers and followers may have records of the transaction, so its marker is kept as
-   * long as tombstones are.
+   * Slow readers and followers may have records of the transaction, so its marker is kept as long as
+   * tombstones are.
    */
-  #judgeMarker(bytes: Uint8Array, at: number): Verdict {
+  #filterMarker(bytes: Uint8Array, at: number): BatchRetention {
     const { transactions, cleanedTo, dropsMarkers } = this.#rules;
-    const hasRecords = transactions.ends(bytes, at);
+    const hasRecords = transactions.onMarker(bytes, at);
     if (hasRecords || !dropsMarkers || nextOffset(bytes, at) > cleanedTo) return 'all';
     const baseTimestamp = readBaseTimestamp(bytes, at);
     if ((readAttributes(bytes, at) & BatchAttribute.DELETE_HORIZON) !== 0)
-      return this.#isOver(baseTimestamp) ? 'none' : 'all';
+      return this.#isPastHorizon(baseTimestamp) ? 'none' : 'all';
     this.#clear(sectionOf(bytes, at, decompress));
     for (const records = new RecordWalker(this.#section, bytes, at); records.next(); ) this.#keep(records);
     this.#setsHorizon = this.#moveToHorizon(baseTimestamp);
     return this.#setsHorizon ? 'some' : 'all';
   }
 
-  /** Whether the retention of tombstones or of a marker has ended. */
-  #isOver(horizonMs: number): boolean {
+  #isPastHorizon(horizonMs: number): boolean {
     const { keepsDeletions, nowMs } = this.#rules;
     return !keepsDeletions && nowMs >= horizonMs;
   }
 
-  #emptied(bytes: Uint8Array, at: number): Verdict {
+  #retentionOfEmpty(bytes: Uint8Array, at: number): BatchRetention {
     if (!this.#isLastOfProducer(bytes, at)) return 'none';
     return readRecordCount(bytes, at) === 0 ? 'all' : 'header';
   }
 
   /**
-   * Encodes the last judged batch with the records that it keeps. The result is one batch, or several if it
-   * has grown too large.
+   * Encodes the kept records of the last filtered batch: as one batch, or as several if it has grown too
+   * large.
    */
-  encode(bytes: Uint8Array, at: number, take: (bytes: Buffer, length: number) => void): void {
-    this.#encode(bytes, at, 0, this.#ends.length, readBaseOffset(bytes, at), nextOffset(bytes, at), take);
+  encode(bytes: Uint8Array, at: number, onBatch: (bytes: Buffer, length: number) => void): void {
+    this.#encode(bytes, at, 0, this.#ends.length, readBaseOffset(bytes, at), nextOffset(bytes, at), onBatch);
   }
 
   /**
    * Encodes an empty batch with the offsets of this one. It belongs to no transaction, because the marker may
    * be removed before it.
    */
-  encodeEmpty(bytes: Uint8Array, at: number, take: (bytes: Buffer, length: number) => void): void {
+  encodeEmpty(bytes: Uint8Array, at: number, onBatch: (bytes: Buffer, length: number) => void): void {
     this.#clear(this.#section);
-    this.#finish(bytes, at, 0, BATCH_HEADER_BYTES, NO_TIMESTAMP, NO_TIMESTAMP);
-    this.#place(bytes, at, readBaseOffset(bytes, at), nextOffset(bytes, at));
-    this.#seal(BATCH_HEADER_BYTES, 0, take);
+    this.#writeHeader(bytes, at, 0, BATCH_HEADER_BYTES, NO_TIMESTAMP, NO_TIMESTAMP);
+    this.#writeOffsets(bytes, at, readBaseOffset(bytes, at), nextOffset(bytes, at));
+    this.#seal(BATCH_HEADER_BYTES, 0, onBatch);
   }
 
   #isLastOfProducer(bytes: Uint8Array, at: number): boolean {
@@ -232,37 +229,44 @@ export class BatchCleaner {
     to: number,
     base: number,
     next: number,
-    take: (bytes: Buffer, length: number) => void,
+    onBatch: (bytes: Buffer, length: number) => void,
   ): void {
     const attributes = readAttributes(bytes, at);
     const codec = codecOf(attributes);
     const batchBase = readBaseOffset(bytes, at);
     let size = this.#writeRecords(from, to, base - batchBase);
     if (codec !== 0) {
-      const packed = compress(codec, this.#out.subarray(BATCH_HEADER_BYTES, size));
-      size = BATCH_HEADER_BYTES + packed.length;
+      const compressed = compress(codec, this.#out.subarray(BATCH_HEADER_BYTES, size));
+      size = BATCH_HEADER_BYTES + compressed.length;
       this.#reserve(size);
-      this.#out.set(packed, BATCH_HEADER_BYTES);
+      this.#out.set(compressed, BATCH_HEADER_BYTES);
     }
-    if (size > Math.max(this.#rules.batchBytesMax, batchBytes(bytes, at)) && to - from > 1) {
+    if (size > Math.max(this.#rules.maxBatchBytes, batchBytes(bytes, at)) && to - from > 1) {
       const middle = (from + to) >>> 1;
       const middleOffset = batchBase + this.#offsetDeltas[middle];
-      this.#encode(bytes, at, from, middle, base, middleOffset, take);
-      this.#encode(bytes, at, middle, to, middleOffset, next, take);
+      this.#encode(bytes, at, from, middle, base, middleOffset, onBatch);
+      this.#encode(bytes, at, middle, to, middleOffset, next, onBatch);
       return;
     }
-    this.#finish(bytes, at, to - from, size, this.#baseTimestamp, this.#maxTimestamp(bytes, at, from, to));
-    this.#place(bytes, at, base, next);
-    this.#seal(size, this.#setsHorizon ? attributes | BatchAttribute.DELETE_HORIZON : attributes, take);
+    this.#writeHeader(
+      bytes,
+      at,
+      to - from,
+      size,
+      this.#baseTimestamp,
+      this.#maxTimestamp(bytes, at, from, to),
+    );
+    this.#writeOffsets(bytes, at, base, next);
+    this.#seal(size, this.#setsHorizon ? attributes | BatchAttribute.DELETE_HORIZON : attributes, onBatch);
   }
 
-  /** Writes the records behind the room for the header, and returns where they end. */
+  /** Writes the records after the space for the header, and returns where they end. */
   #writeRecords(from: number, to: number, firstDelta: number): number {
     const section = this.#section;
-    let sizeMax = BATCH_HEADER_BYTES;
+    let maxSize = BATCH_HEADER_BYTES;
     for (let index = from; index < to; index++)
-      sizeMax += RECORD_HEAD_BYTES_MAX + this.#ends[index] - this.#restFrom[index];
-    this.#reserve(sizeMax);
+      maxSize += MAX_RECORD_PREFIX_BYTES + this.#ends[index] - this.#restFrom[index];
+    this.#reserve(maxSize);
     const out = this.#out;
     let position = BATCH_HEADER_BYTES;
     for (let index = from; index < to; index++) {
@@ -296,7 +300,7 @@ export class BatchCleaner {
     this.#out = larger;
   }
 
-  #finish(
+  #writeHeader(
     bytes: Uint8Array,
     at: number,
     count: number,
@@ -309,7 +313,7 @@ export class BatchCleaner {
   }
 
   /** Writes the batch's offsets, and the sequence numbers that belong to them. */
-  #place(bytes: Uint8Array, at: number, base: number, next: number): void {
+  #writeOffsets(bytes: Uint8Array, at: number, base: number, next: number): void {
     writeBaseOffset(this.#out, 0, base);
     writeLastOffsetDelta(this.#out, 0, next - 1 - base);
     const sequence = readBaseSequence(bytes, at);
@@ -317,23 +321,23 @@ export class BatchCleaner {
     writeProducer(this.#out, 0, readProducerId(bytes, at), readProducerEpoch(bytes, at), first);
   }
 
-  #seal(size: number, attributes: number, take: (bytes: Buffer, length: number) => void): void {
+  #seal(size: number, attributes: number, onBatch: (bytes: Buffer, length: number) => void): void {
     writeAttributes(this.#out, 0, attributes);
     writeCrc(this.#out, 0, crc32c(this.#out.subarray(CRC_FROM, size)));
-    take(this.#out, size);
+    onBatch(this.#out, size);
   }
 }
 
 /**
- * The transactions in a log that is compacted. All of them have ended, because compaction stays below the
- * last stable offset. Records of committed transactions are like any others, and those of aborted ones are
- * removed. A marker stays as long as its transaction has records, and a while longer.
+ * The transactions in a log under compaction. All of them have ended, because compaction stays below the last
+ * stable offset. Committed records are compacted like any others, and aborted ones are removed. A marker
+ * stays as long as its transaction has records, and for a while after that.
  */
 export class CompactedTransactions {
-  /** Maps a producer id to its aborted transactions, in the order of their offsets. */
+  /** Maps a producer id to its aborted transactions, in offset order. */
   readonly #aborted = new Map<number, AbortedTransaction[]>();
   /** Producers that have kept records since their last marker. */
-  #unended = new Set<number>();
+  #ongoing = new Set<number>();
 
   constructor(aborted: readonly AbortedTransaction[]) {
     for (const each of aborted) {
@@ -351,22 +355,22 @@ export class CompactedTransactions {
     return next !== undefined && next.firstOffset <= offset;
   }
 
-  /** Notes that some records of this batch stay. */
-  keeps(bytes: Uint8Array, at: number): void {
-    if (isTransactional(readAttributes(bytes, at))) this.#unended.add(readProducerId(bytes, at));
+  /** Call it if some records of this batch are kept. */
+  onBatchKept(bytes: Uint8Array, at: number): void {
+    if (isTransactional(readAttributes(bytes, at))) this.#ongoing.add(readProducerId(bytes, at));
   }
 
-  /** Handles a marker. Returns whether records of its transaction stay. */
-  ends(bytes: Uint8Array, at: number): boolean {
-    return this.#unended.delete(readProducerId(bytes, at));
+  /** Returns whether records of the marker's transaction are kept. */
+  onMarker(bytes: Uint8Array, at: number): boolean {
+    return this.#ongoing.delete(readProducerId(bytes, at));
   }
 
-  /** Pass this to resume() to go through the same batches once more. */
-  get unended(): ReadonlySet<number> {
-    return new Set(this.#unended);
+  /** Pass this to resume() to process the same batches again. */
+  get ongoing(): ReadonlySet<number> {
+    return new Set(this.#ongoing);
   }
 
-  resume(unended: ReadonlySet<number>): void {
-    this.#unended = new Set(unended);
+  resume(ongoing: ReadonlySet<number>): void {
+    this.#ongoing = new Set(ongoing);
   }
 }

@@ -1,11 +1,10 @@
 import { Buffer } from 'node:buffer';
 
-/** The number of slots in a new table. */
-const SLOTS_MIN = 1024;
-/** The size of a hash, a place among the keys, and an offset. */
+const MIN_SLOTS = 1024;
+/** A slot holds a hash, a key position and an offset. */
 const SLOT_BYTES = 16;
 /** At least a third of the slots stays empty, so that chains are short. */
-const LOAD_MAX = 2 / 3;
+const MAX_LOAD_FACTOR = 2 / 3;
 /** Up to this size a loop over the bytes is faster than the call that copies or compares them. */
 const SHORT_KEY_BYTES = 64;
 const LENGTH_BYTES = 4;
@@ -17,72 +16,69 @@ const LENGTH_BYTES = 4;
  * forever. The hashes in native-free do not resist deliberate collisions, MD5 costs a microsecond for each
  * key, and most keys are hardly longer than a hash of 128 bits. A slot of the table:
  *
- *   hashes[slot]   32 bits of hash, so that a chain is walked without looking at keys
- *   places[slot]   where the key lies in `keys`, plus one; 0 is an empty slot
- *   offsets[slot]  the last offset
+ *   hashes[slot]         32 bits of hash, so that a chain is walked without looking at keys
+ *   keyPositions[slot]   the key's position in `keys`, plus one; 0 is an empty slot
+ *   offsets[slot]        the last offset
  */
 export class KeyOffsets {
-  readonly #bytesMax: number;
-  #hashes = new Int32Array(SLOTS_MIN);
-  #places = new Uint32Array(SLOTS_MIN);
-  #offsets = new Float64Array(SLOTS_MIN);
+  readonly #maxBytes: number;
+  #hashes = new Int32Array(MIN_SLOTS);
+  #keyPositions = new Uint32Array(MIN_SLOTS);
+  #offsets = new Float64Array(MIN_SLOTS);
   /** The keys one after the other, each with its length in four bytes before it. */
-  #keys = Buffer.allocUnsafeSlow(SLOTS_MIN * SLOT_BYTES);
+  #keys = Buffer.allocUnsafeSlow(MIN_SLOTS * SLOT_BYTES);
   #keysEnd = 0;
   #count = 0;
 
-  constructor(bytesMax: number) {
-    this.#bytesMax = bytesMax;
+  constructor(maxBytes: number) {
+    this.#maxBytes = maxBytes;
   }
 
-  /** The number of different keys. */
   get count(): number {
     return this.#count;
   }
 
-  /**
-   * Whether there is room for this many more keys with this many bytes in all. An empty table always has
-   * room.
-   */
-  hasRoomFor(count: number, keyBytes: number): boolean {
+  /** Whether `count` more keys of `keyBytes` in total fit. They always fit into an empty table. */
+  hasCapacityFor(count: number, keyBytes: number): boolean {
     if (this.#count === 0) return true;
     const tableBytes = slotsFor(this.#count + count) * SLOT_BYTES;
-    return tableBytes + this.#keysEnd + count * LENGTH_BYTES + keyBytes <= this.#bytesMax;
+    return tableBytes + this.#keysEnd + count * LENGTH_BYTES + keyBytes <= this.#maxBytes;
   }
 
   /** Sets the key's last offset. Offsets must come in ascending order. */
   put(bytes: Uint8Array, from: number, length: number, offset: number): void {
-    if (this.#count >= this.#hashes.length * LOAD_MAX) this.#growTable();
+    if (this.#count >= this.#hashes.length * MAX_LOAD_FACTOR) this.#growTable();
     const hash = hashOf(bytes, from, length);
     const slot = this.#find(hash, bytes, from, length);
     this.#offsets[slot] = offset;
-    if (this.#places[slot] !== 0) return;
+    if (this.#keyPositions[slot] !== 0) return;
     this.#hashes[slot] = hash;
-    this.#places[slot] = this.#addKey(bytes, from, length) + 1;
+    this.#keyPositions[slot] = this.#addKey(bytes, from, length) + 1;
     this.#count += 1;
   }
 
   /** Returns the key's last offset, or -1 if the key is unknown. */
   get(bytes: Uint8Array, from: number, length: number): number {
     const slot = this.#find(hashOf(bytes, from, length), bytes, from, length);
-    return this.#places[slot] === 0 ? -1 : this.#offsets[slot];
+    return this.#keyPositions[slot] === 0 ? -1 : this.#offsets[slot];
   }
 
   /** Returns the key's slot, or the empty slot where it belongs. */
   #find(hash: number, bytes: Uint8Array, from: number, length: number): number {
     const mask = this.#hashes.length - 1;
     let slot = hash & mask;
-    while (this.#places[slot] !== 0) {
-      if (this.#hashes[slot] === hash && this.#isKey(this.#places[slot] - 1, bytes, from, length)) break;
+    while (this.#keyPositions[slot] !== 0) {
+      if (this.#hashes[slot] === hash && this.#isKey(this.#keyPositions[slot] - 1, bytes, from, length))
+        break;
       slot = (slot + 1) & mask;
     }
     return slot;
   }
 
-  #isKey(place: number, bytes: Uint8Array, from: number, length: number): boolean {
+  #isKey(keyPosition: number, bytes: Uint8Array, from: number, length: number): boolean {
     const keys = this.#keys;
-    if (keys.readUInt32LE(place) !== length) return false;
-    const start = place + LENGTH_BYTES;
+    if (keys.readUInt32LE(keyPosition) !== length) return false;
+    const start = keyPosition + LENGTH_BYTES;
     if (length > SHORT_KEY_BYTES) {
       return keys.compare(bytes, from, from + length, start, start + length) === 0;
     }
@@ -93,39 +89,39 @@ export class KeyOffsets {
   }
 
   #addKey(bytes: Uint8Array, from: number, length: number): number {
-    const place = this.#keysEnd;
-    const end = place + LENGTH_BYTES + length;
+    const keyPosition = this.#keysEnd;
+    const end = keyPosition + LENGTH_BYTES + length;
     if (end > this.#keys.length) this.#growKeys(end);
     const keys = this.#keys;
-    keys.writeUInt32LE(length, place);
-    const start = place + LENGTH_BYTES;
+    keys.writeUInt32LE(length, keyPosition);
+    const start = keyPosition + LENGTH_BYTES;
     if (length > SHORT_KEY_BYTES) keys.fill(bytes.subarray(from, from + length), start, end);
     else for (let index = 0; index < length; index++) keys[start + index] = bytes[from + index];
     this.#keysEnd = end;
-    return place;
+    return keyPosition;
   }
 
   #growKeys(needed: number): void {
-    const room = this.#bytesMax - this.#hashes.length * SLOT_BYTES;
-    const larger = Buffer.allocUnsafeSlow(Math.max(needed, Math.min(room, this.#keys.length * 2)));
+    const available = this.#maxBytes - this.#hashes.length * SLOT_BYTES;
+    const larger = Buffer.allocUnsafeSlow(Math.max(needed, Math.min(available, this.#keys.length * 2)));
     this.#keys.copy(larger, 0, 0, this.#keysEnd);
     this.#keys = larger;
   }
 
   #growTable(): void {
     const hashes = this.#hashes;
-    const places = this.#places;
+    const keyPositions = this.#keyPositions;
     const offsets = this.#offsets;
     const slots = hashes.length * 2;
     this.#hashes = new Int32Array(slots);
-    this.#places = new Uint32Array(slots);
+    this.#keyPositions = new Uint32Array(slots);
     this.#offsets = new Float64Array(slots);
     for (let old = 0; old < hashes.length; old++) {
-      if (places[old] === 0) continue;
+      if (keyPositions[old] === 0) continue;
       let slot = hashes[old] & (slots - 1);
-      while (this.#places[slot] !== 0) slot = (slot + 1) & (slots - 1);
+      while (this.#keyPositions[slot] !== 0) slot = (slot + 1) & (slots - 1);
       this.#hashes[slot] = hashes[old];
-      this.#places[slot] = places[old];
+      this.#keyPositions[slot] = keyPositions[old];
       this.#offsets[slot] = offsets[old];
     }
   }
@@ -135,8 +131,8 @@ export class KeyOffsets {
  * Returns the number of slots for this many keys. put() doubles the table just before it would be too full.
  */
 function slotsFor(count: number): number {
-  let slots = SLOTS_MIN;
-  while (count > slots * LOAD_MAX) slots *= 2;
+  let slots = MIN_SLOTS;
+  while (count > slots * MAX_LOAD_FACTOR) slots *= 2;
   return slots;
 }
 

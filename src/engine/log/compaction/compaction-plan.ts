@@ -1,14 +1,12 @@
 import { groupSegments } from './compaction.ts';
 import type { SealedSegment } from './compaction-swap.ts';
 
-/** A sealed segment with its timestamps. */
 export interface AgedSegment extends SealedSegment {
   /** The largest timestamp of the first batch. `maxTimestamp` is the largest of all batches. */
   readonly firstTimestamp: number;
   readonly maxTimestamp: number;
 }
 
-/** The topic properties that decide when a log is compacted. */
 export interface CompactionSettings {
   readonly 'min.cleanable.dirty.ratio': number;
   readonly 'min.compaction.lag.ms': number;
@@ -17,14 +15,13 @@ export interface CompactionSettings {
 }
 
 /** Small segments are merged if that saves this many files, or at least half of them. */
-const MERGED_MIN = 8;
+const MIN_FILES_SAVED = 8;
 
 export interface CompactionState {
   /** The cleaner's checkpoint. */
   readonly cleanedTo: number;
-  /** The last stable offset: below it everything is committed, and no transaction is under way. */
-  readonly decided: number;
-  /** Returns how long ago the time of a record was. */
+  readonly lastStableOffset: number;
+  /** Returns the age of a record timestamp, in milliseconds. */
   ageOf(timestamp: number): number;
 }
 
@@ -36,16 +33,13 @@ export interface CompactionPlan {
   readonly dirtyRatio: number;
 }
 
-/**
- * Plans the compaction of a log. Returns undefined while too little is dirty, or while the dirty part is too
- * young.
- */
+/** Returns undefined while too little of the log is dirty, or the dirty part is too recent. */
 export function planCompaction(
   sealed: readonly AgedSegment[],
   state: CompactionState,
   settings: CompactionSettings,
 ): CompactionPlan | undefined {
-  const { cleanedTo, decided } = state;
+  const { cleanedTo, lastStableOffset } = state;
   const lagMs = settings['min.compaction.lag.ms'];
   const segments: SealedSegment[] = [];
   let cleanBytes = 0;
@@ -54,9 +48,9 @@ export function planCompaction(
   let oldestDirtyMs = Number.POSITIVE_INFINITY;
   for (const segment of sealed) {
     const { baseOffset, nextOffset, bytes } = segment;
-    // The segments behind this one are younger. Timestamps may have to be read from files, so they are only
-    // used if needed.
-    if (nextOffset > decided || (lagMs > 0 && state.ageOf(segment.maxTimestamp) < lagMs)) break;
+    // Later segments are newer still. Timestamps may have to be read from files, so they are only used if
+    // needed.
+    if (nextOffset > lastStableOffset || (lagMs > 0 && state.ageOf(segment.maxTimestamp) < lagMs)) break;
     if (bytes === 0) continue;
     segments.push({ baseOffset, nextOffset, bytes });
     if (nextOffset <= cleanedTo) {
@@ -71,8 +65,8 @@ export function planCompaction(
     planMerge(segments.slice(0, cleanSegments), cleanedTo, settings['segment.bytes']);
   if (dirtyBytes === 0) return merge();
   const dirtyRatio = dirtyBytes / (cleanBytes + dirtyBytes);
-  const isLate = state.ageOf(oldestDirtyMs) > settings['max.compaction.lag.ms'];
-  if (dirtyRatio < settings['min.cleanable.dirty.ratio'] && !isLate) return merge();
+  const isOverdue = state.ageOf(oldestDirtyMs) > settings['max.compaction.lag.ms'];
+  if (dirtyRatio < settings['min.cleanable.dirty.ratio'] && !isOverdue) return merge();
   const [first] = segments;
   const last = segments[segments.length - 1];
   return {
@@ -95,6 +89,6 @@ function planMerge(
 ): CompactionPlan | undefined {
   const groups = groupSegments({ segments, segmentBytes }, cleanedTo).length;
   const saved = segments.length - groups;
-  if (saved < MERGED_MIN && (saved === 0 || groups > saved)) return undefined;
+  if (saved < MIN_FILES_SAVED && (saved === 0 || groups > saved)) return undefined;
   return { segments, firstDirtyOffset: cleanedTo, uncleanableFrom: cleanedTo, dirtyRatio: 0 };
 }

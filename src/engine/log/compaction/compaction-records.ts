@@ -3,14 +3,14 @@ import {
   batchBytes,
   CorruptBatchError,
   codecOf,
-  RECORD_BYTES_MIN,
+  MIN_RECORD_BYTES,
   readAttributes,
   readBaseOffset,
   readLastOffsetDelta,
   readRecordCount,
   UnsupportedCompressionError,
 } from '../batch/record-batch.ts';
-import { DECOMPRESSED_BYTES_MAX, type Decompress } from '../batch/record-batch-reader.ts';
+import { type Decompress, MAX_DECOMPRESSED_BYTES } from '../batch/record-batch-reader.ts';
 import { VarintReader } from '../batch/varint.ts';
 
 /** Returns the decompressed records of a batch. Throws if they cannot be decompressed. */
@@ -18,7 +18,7 @@ export function sectionOf(
   bytes: Uint8Array,
   at: number,
   decompress: Decompress,
-  limitBytes = DECOMPRESSED_BYTES_MAX,
+  limitBytes = MAX_DECOMPRESSED_BYTES,
 ): Uint8Array {
   const section = bytes.subarray(at + BATCH_HEADER_BYTES, at + batchBytes(bytes, at));
   const codec = codecOf(readAttributes(bytes, at));
@@ -33,8 +33,8 @@ export function sectionOf(
 }
 
 /**
- * Goes through the records of a batch, and holds the positions of the current record's parts. It copies and
- * allocates nothing for a record, because compaction needs little more than the keys.
+ * Iterates over the records of a batch, and holds the positions of the current record's fields. It copies and
+ * allocates nothing per record, because compaction needs little more than the keys.
  */
 export class RecordWalker {
   readonly section: Uint8Array;
@@ -45,14 +45,14 @@ export class RecordWalker {
   attributes = 0;
   timestampDelta = 0;
   offsetDelta = -1;
-  /** The position behind the offset delta, where the key's length begins. */
+  /** The position of the key's length, after the offset delta. */
   restFrom = 0;
   keyFrom = 0;
   /** -1 if the record has no key. */
   keyBytes = -1;
   /** False for a tombstone. */
   hasValue = false;
-  /** The position of the number of headers. */
+  /** The position of the header count. */
   headersFrom = 0;
   end = 0;
 
@@ -70,13 +70,13 @@ export class RecordWalker {
     source.at = this.end;
     source.end = this.section.length;
     if (this.#index === this.#count) {
-      if (source.at !== source.end) throw new CorruptBatchError('Bytes remain behind the last record.');
+      if (source.at !== source.end) throw new CorruptBatchError('Bytes remain after the last record.');
       return false;
     }
     this.#index += 1;
     const length = source.readVarint();
     const end = source.at + length;
-    if (length < RECORD_BYTES_MIN - 1 || end > this.section.length)
+    if (length < MIN_RECORD_BYTES - 1 || end > this.section.length)
       throw new CorruptBatchError('A record is shorter than its fields, or longer than its batch.');
     source.end = end;
     this.end = end;

@@ -2,7 +2,7 @@
 // ones or the new ones. The suffixes are Kafka's:
 //
 //   .cleaned   being written: the next start removes it
-//   .swap      complete and on the device, under this name: the next start finishes the swap
+//   .swap      complete and durable under this name: the next start finishes the swap
 //
 //   1  X.log.cleaned, X.index.cleaned, X.timeindex.cleaned, and X.txnindex.cleaned if it exists, are synced
 //   2  the indexes are renamed to .swap, and the log last, so that a .log.swap always has its indexes
@@ -10,19 +10,19 @@
 //   4  the replaced segments are removed, except for the one with the same name
 //   5  the indexes are renamed to their final names, and the log last, over the old one
 //
-// Steps 4 and 5 run in one turn of the broker's thread, so that no reader finds a segment missing.
-// Journalling file systems bring changes of one directory to the device in their order.
+// Steps 4 and 5 run synchronously on the broker thread, so that no reader finds a segment missing.
+// Journalling file systems persist the changes of one directory in order.
 import type { Disk } from '../files/disk.ts';
 import { baseOffsetOf, INDEX_SUFFIXES, LOG_SUFFIX, segmentFile } from '../files/file-names.ts';
 import type { OpenFiles } from '../files/open-files.ts';
 import { scan } from '../segments/scan.ts';
-import { DamagedSegmentError, Segment } from '../segments/segment.ts';
+import { CorruptSegmentError, Segment } from '../segments/segment.ts';
 import type { SegmentLog } from '../segments/segment-log.ts';
 
 export const CLEANED_SUFFIX = '.cleaned';
 export const SWAP_SUFFIX = '.swap';
 
-/** The log comes last, because its name decides whether the swap counts. */
+/** The log comes last, because its rename commits the swap. */
 const SUFFIXES = [...INDEX_SUFFIXES, LOG_SUFFIX];
 
 export interface SealedSegment {
@@ -50,14 +50,14 @@ export interface CleanedGroup {
 export interface SwapOwner {
   /** Whether the log still has the segments of the group, unchanged. Called after every wait. */
   stillHas(group: CleanedGroup): boolean;
-  /** Called in the same turn in which the files were replaced: the owner has to close the old ones. */
+  /** Called synchronously after the files are replaced. The owner must close the old ones. */
   swapped(group: CleanedGroup): void;
 }
 
 /**
- * Puts groups in place, the oldest first. Stops at the first group whose segments have left the log, and
- * drops the rest: a tombstone may only go after the records that it deletes, which lie in older groups.
- * Returns true if all groups are in place. Only then may the cleaner's checkpoint rise.
+ * Swaps groups in, oldest first. Stops at the first group whose segments have left the log, and drops the
+ * rest: a tombstone may only be removed after the records that it deletes, which are in older groups. Returns
+ * true if all groups were swapped in. Only then may the cleaner's checkpoint advance.
  */
 export async function swapIn(
   disk: Disk,
@@ -65,12 +65,12 @@ export async function swapIn(
   groups: readonly CleanedGroup[],
   owner: SwapOwner,
 ): Promise<boolean> {
-  let isWhole = true;
+  let isComplete = true;
   for (const group of groups) {
-    isWhole &&= await swapGroup(disk, directory, group, owner);
-    if (!isWhole) dropCleaned(disk, directory, group.baseOffset);
+    isComplete &&= await swapGroup(disk, directory, group, owner);
+    if (!isComplete) dropCleaned(disk, directory, group.baseOffset);
   }
-  return isWhole;
+  return isComplete;
 }
 
 /** Returns false if the log has changed meanwhile. */
@@ -92,7 +92,7 @@ async function swapGroup(
   }
   await disk.syncDirectory(directory);
   if (!owner.stillHas(group)) return false;
-  takePlace(disk, directory, group.baseOffset, group.nextOffset);
+  replaceSegments(disk, directory, group.baseOffset, group.nextOffset);
   owner.swapped(group);
   return true;
 }
@@ -107,16 +107,16 @@ export function dropCleaned(disk: Disk, directory: string, baseOffset: number): 
 }
 
 /**
- * Finishes swaps that a crash has interrupted, and removes incomplete files. Call it before a log is opened.
- * Returns the base offsets of the segments that it has put in place. Throws a DamagedSegmentError if the new
- * segment of a swap is damaged, and leaves that swap as it is.
+ * Finishes swaps that a crash interrupted, and removes incomplete files. Call it before opening a log.
+ * Returns the base offsets of the swapped-in segments. Throws a CorruptSegmentError if the new segment of a
+ * swap is corrupt, and leaves that swap as it is.
  */
 export function finishSwaps(disk: Disk, directory: string): number[] {
   const finished: number[] = [];
   for (const name of disk.list(directory)) {
     const baseOffset = baseOffsetOf(name, `${LOG_SUFFIX}${SWAP_SUFFIX}`);
     if (baseOffset === undefined) continue;
-    takePlace(disk, directory, baseOffset, endOfSwap(disk, `${directory}/${name}`, baseOffset));
+    replaceSegments(disk, directory, baseOffset, endOfSwap(disk, `${directory}/${name}`, baseOffset));
     finished.push(baseOffset);
   }
   for (const name of disk.list(directory)) {
@@ -126,7 +126,7 @@ export function finishSwaps(disk: Disk, directory: string): number[] {
 }
 
 /** Does steps 4 and 5, or what is left of them after a crash. */
-function takePlace(disk: Disk, directory: string, baseOffset: number, nextOffset: number): void {
+function replaceSegments(disk: Disk, directory: string, baseOffset: number, nextOffset: number): void {
   const names = disk.list(directory);
   for (const name of names) {
     const base = baseOffsetOf(name, LOG_SUFFIX);
@@ -153,7 +153,7 @@ function endOfSwap(disk: Disk, path: string, baseOffset: number): number {
       gapsAllowed: true,
     });
     if (fault === undefined && batches > 0) return nextOffset;
-    throw new DamagedSegmentError(path, position, fault?.sentence ?? 'The file holds no batch.');
+    throw new CorruptSegmentError(path, position, fault?.message ?? 'The file holds no batch.');
   } finally {
     file.close();
   }
@@ -169,8 +169,8 @@ async function syncFile(disk: Disk, path: string): Promise<void> {
 }
 
 /**
- * The segments that a compaction reads. Until release() their files are not reused for other segments.
- * Retention and truncation go on meanwhile, and may remove them from the log: then stillHas() is false.
+ * The segments that a compaction reads. Their files are not reused until release(). Retention and truncation
+ * may still remove them from the log: then stillHas() is false.
  */
 export class HeldSegments implements SwapOwner {
   readonly #files: OpenFiles;
@@ -193,8 +193,8 @@ export class HeldSegments implements SwapOwner {
     for (const segment of this.#bytes.keys()) segment.holders -= 1;
   }
 
-  /** Whether the log still has all of these segments. */
-  get isWhole(): boolean {
+  /** Whether the log still has all of these segments, unchanged. */
+  get isIntact(): boolean {
     const present = new Set(this.#log.sealed);
     for (const segment of this.#bytes.keys())
       if (!present.has(segment) || !this.#isUnchanged(segment)) return false;
@@ -216,7 +216,7 @@ export class HeldSegments implements SwapOwner {
     for (const segment of replaced) segment.release();
     const { directory, config } = this.#log;
     const cleaned = new Segment(this.#files, directory, group.baseOffset, config);
-    // The segment's indexes are on the device too.
+    // The segment's indexes are durable too.
     cleaned.adopt(group.bytes, true, group.nextOffset);
     this.#log.replace(replaced, cleaned);
   }
@@ -226,6 +226,6 @@ export class HeldSegments implements SwapOwner {
   }
 
   #isUnchanged(segment: Segment): boolean {
-    return this.#bytes.get(segment) === segment.bytes && segment.damage === undefined;
+    return this.#bytes.get(segment) === segment.bytes && segment.corruption === undefined;
   }
 }

@@ -38,57 +38,56 @@ import {
 } from '../files/file-names.ts';
 import { encodeAborted } from '../segments/aborted-index.ts';
 import { scan } from '../segments/scan.ts';
-import { OFFSETS_A_SEGMENT_MAX, SegmentIndex } from '../segments/segment-index.ts';
+import { MAX_OFFSETS_PER_SEGMENT, SegmentIndex } from '../segments/segment-index.ts';
 import { BatchCleaner, CompactedTransactions } from './compaction-batch.ts';
 import { KeyOffsets } from './compaction-keys.ts';
 import { RecordWalker, sectionOf } from './compaction-records.ts';
 import { CLEANED_SUFFIX, type CleanedGroup, dropCleaned, type SealedSegment } from './compaction-swap.ts';
 
-/** Bytes that are read in one step. */
 const SLICE_BYTES = 256 * 1024;
 
 /** Describes a compaction. It is plain data, because it goes to another thread. */
 export interface CompactionJob {
   readonly directory: string;
-  /** The sealed segments from the log's start on. None of them is empty. */
+  /** The sealed segments from the log start on. None of them is empty. */
   readonly segments: readonly SealedSegment[];
   /** The cleaner's checkpoint: below it each key occurs once. */
   readonly firstDirtyOffset: number;
-  /** Batches that end beyond this offset are not compacted: they are not committed, or too young. */
+  /** Batches that end beyond this offset are not compacted: they are uncommitted, or too recent. */
   readonly uncleanableFrom: number;
   readonly deleteRetentionMs: number;
   /**
-   * Whether tombstones and markers stay even if their time is up. That is needed while a replica is away: it
-   * may have the records that they delete or end, and would keep those forever.
+   * Whether expired tombstones and markers are kept. Required while a replica is offline: it may have the
+   * records that they delete or end, and would keep those forever.
    */
   readonly keepsDeletions: boolean;
-  /** Small neighbouring segments are merged up to this size. */
+  /** Small adjacent segments are merged up to this size. */
   readonly segmentBytes: number;
   readonly indexIntervalBytes: number;
-  readonly batchBytesMax: number;
+  readonly maxBatchBytes: number;
   readonly nowMs: number;
   /** Maps a producer id to the offset after the producer's last batch. */
   readonly producerEnds: ReadonlyMap<number, number>;
   /** Transactions with records below `uncleanableFrom`, in the order of their markers. */
   readonly aborted: readonly AbortedTransaction[];
   /** Limits the memory for keys. If they do not fit, a smaller part of the log is compacted. */
-  readonly mapBytesMax: number;
+  readonly maxMapBytes: number;
 }
 
-/** Describes a batch that compaction could not read. Nothing from there on was compacted. */
+/** A batch that compaction could not read. Nothing from there on was compacted. */
 export interface CompactionFault {
   readonly path: string;
   readonly position: number;
   readonly offset: number;
-  readonly sentence: string;
-  /** Whether the file is damaged. Otherwise a producer has written records that cannot be decoded. */
-  readonly isDamage: boolean;
+  readonly message: string;
+  /** Whether the file is corrupt. Otherwise a producer wrote records that cannot be decoded. */
+  readonly isCorruption: boolean;
 }
 
 export interface CompactionResult {
-  /** The new cleaner's checkpoint, once all groups are in place. */
+  /** The cleaner's new checkpoint, once all groups are swapped in. */
   readonly cleanedTo: number;
-  /** The compacted groups, the oldest first. They are put in place in this order. */
+  /** Oldest first, which is the order in which they are swapped in. */
   readonly groups: readonly CleanedGroup[];
   readonly bytesRead: number;
   readonly bytesWritten: number;
@@ -97,8 +96,8 @@ export interface CompactionResult {
 }
 
 /**
- * Runs a compaction. Each step yields the number of bytes that it has read. To end it early, call return(),
- * which removes the written files. Throws a DiskError.
+ * Runs a compaction. Each step yields the number of bytes read. To abort it, call return(), which removes the
+ * written files. Throws a DiskError.
  */
 export function* compact(disk: Disk, job: CompactionJob): Generator<number, CompactionResult> {
   const groups: CleanedGroup[] = [];
@@ -122,18 +121,16 @@ class Compaction {
   readonly #keys: KeyOffsets;
   readonly #transactions: CompactedTransactions;
   #fault: CompactionFault | undefined;
-  /** Whether the fault is damage of the file. */
-  #isDamaged = false;
+  #isCorrupt = false;
   #bytesRead = 0;
   #bytesWritten = 0;
-  /** A visitor sets this to end the walk through the segment after this batch. */
-  #isEnough = false;
+  #shouldStop = false;
 
   constructor(disk: Disk, job: CompactionJob, groups: CleanedGroup[]) {
     this.#disk = disk;
     this.#job = job;
     this.#groups = groups;
-    this.#keys = new KeyOffsets(job.mapBytesMax);
+    this.#keys = new KeyOffsets(job.maxMapBytes);
     this.#transactions = new CompactedTransactions(job.aborted);
   }
 
@@ -143,7 +140,7 @@ class Compaction {
   }
 
   *run(): Generator<number, CompactionResult> {
-    const { firstDirtyOffset, producerEnds, nowMs, deleteRetentionMs, keepsDeletions, batchBytesMax } =
+    const { firstDirtyOffset, producerEnds, nowMs, deleteRetentionMs, keepsDeletions, maxBatchBytes } =
       this.#job;
     let cleanedTo = yield* this.#collectKeys();
     const cleaner = new BatchCleaner({
@@ -152,20 +149,20 @@ class Compaction {
       nowMs,
       deleteRetentionMs,
       keepsDeletions,
-      batchBytesMax,
+      maxBatchBytes,
       producerEnds,
       transactions: this.#transactions,
       dropsMarkers: !this.#isMerge,
     });
-    // Damage must be healed first: the damaged records may be the last ones of keys whose earlier records
-    // would be dropped. And if the first dirty batch is unreadable, there is nothing to do.
-    const isWorthwhile = this.#fault === undefined || (!this.#isDamaged && cleanedTo > firstDirtyOffset);
+    // Corruption must be repaired first: the corrupt records may be the last ones of keys whose earlier
+    // records would be dropped. And if the first dirty batch is unreadable, there is nothing to do.
+    const isWorthwhile = this.#fault === undefined || (!this.#isCorrupt && cleanedTo > firstDirtyOffset);
     for (const group of isWorthwhile ? groupSegments(this.#job, cleanedTo) : []) {
       if (yield* this.#cleanGroup(group, cleaner)) continue;
       cleanedTo = firstDirtyOffset;
       break;
     }
-    if (this.#isDamaged) cleanedTo = firstDirtyOffset;
+    if (this.#isCorrupt) cleanedTo = firstDirtyOffset;
     return {
       cleanedTo,
       groups: this.#groups,
@@ -177,8 +174,8 @@ class Compaction {
   }
 
   /**
-   * Collects the keys of the dirty part. Returns the end of that part, or the offset where the memory for
-   * keys was full.
+   * Collects the keys of the dirty part. Returns the end of that part, or the offset at which the key map was
+   * full.
    */
   *#collectKeys(): Generator<number, number> {
     const { segments, firstDirtyOffset, uncleanableFrom } = this.#job;
@@ -186,28 +183,28 @@ class Compaction {
     let isFull = false;
     for (const segment of segments) {
       if (segment.nextOffset <= firstDirtyOffset) continue;
-      const isWhole = yield* this.#walk(segment, (bytes, at) => {
+      const isReadable = yield* this.#walk(segment, (bytes, at) => {
         const next = nextOffset(bytes, at);
         if (next <= firstDirtyOffset) return;
         isFull = next > uncleanableFrom || !this.#collectKeysOf(bytes, at);
-        this.#isEnough = isFull;
+        this.#shouldStop = isFull;
         if (!isFull) end = next;
       });
-      if (!isWhole || isFull) break;
+      if (!isReadable || isFull) break;
     }
     return end;
   }
 
   /**
-   * Collects the keys of a batch. Returns false if there is no room for them. If the records cannot be read,
-   * throws before it has added any key.
+   * Returns false if the batch's keys do not fit. If the records cannot be read, throws before adding any
+   * key.
    */
   #collectKeysOf(bytes: Uint8Array, at: number): boolean {
     // Control records and aborted ones supersede nothing.
     if (isControl(readAttributes(bytes, at)) || this.#transactions.isAborted(bytes, at)) return true;
     const keys = this.#keys;
     const section = sectionOf(bytes, at, decompress);
-    if (!keys.hasRoomFor(readRecordCount(bytes, at), section.length)) return false;
+    if (!keys.hasCapacityFor(readRecordCount(bytes, at), section.length)) return false;
     for (const records = new RecordWalker(section, bytes, at); records.next(); );
     const base = readBaseOffset(bytes, at);
     for (const records = new RecordWalker(section, bytes, at); records.next(); ) {
@@ -226,8 +223,8 @@ class Compaction {
     if (group.length === 1) {
       // Without new keys, no record in the group is superseded.
       if (this.#isMerge) return true;
-      const verdict = yield* this.#judge(first, cleaner);
-      if (verdict !== 'changes') return verdict === 'settled';
+      const result = yield* this.#checkSegment(first, cleaner);
+      if (result !== 'changes') return result === 'unchanged';
     }
     const { directory, indexIntervalBytes } = this.#job;
     const last = group[group.length - 1];
@@ -253,38 +250,41 @@ class Compaction {
     }
   }
 
-  /** Whether a segment changes. Most segments of a large log are settled, and need not be written again. */
-  *#judge(
+  /** Finds out whether a segment changes. Most segments of a large log do not, and need not be rewritten. */
+  *#checkSegment(
     segment: SealedSegment,
     cleaner: BatchCleaner,
-  ): Generator<number, 'settled' | 'changes' | 'unreadable'> {
+  ): Generator<number, 'unchanged' | 'changes' | 'unreadable'> {
     const { recordsDropped } = cleaner;
-    const { unended } = this.#transactions;
+    const { ongoing } = this.#transactions;
     let changes = false;
-    const isWhole = yield* this.#walk(segment, (bytes, at, position) => {
+    const isReadable = yield* this.#walk(segment, (bytes, at, position) => {
       const isLast = position + batchBytes(bytes, at) === segment.bytes;
-      const isSettled = isLast && staysAtEnd(bytes, at);
-      changes = !isSettled && cleaner.judge(bytes, at) !== 'all';
-      this.#isEnough = changes;
+      const isUnchanged = isLast && staysAtEnd(bytes, at);
+      changes = !isUnchanged && cleaner.filter(bytes, at) !== 'all';
+      this.#shouldStop = changes;
     });
-    // The batches are judged again when they are written, and their dropped records would count twice.
+    // The batches are filtered again when they are written, and their dropped records would count twice.
     cleaner.recordsDropped = recordsDropped;
     if (changes) {
-      this.#transactions.resume(unended);
+      this.#transactions.resume(ongoing);
       return 'changes';
     }
-    return isWhole ? 'settled' : 'unreadable';
+    return isReadable ? 'unchanged' : 'unreadable';
   }
 
-  /** Visits the batches of a segment until a visitor has enough. Returns false if a batch cannot be read. */
+  /**
+   * Visits the batches of a segment until a visitor sets #shouldStop. Returns false if a batch cannot be
+   * read.
+   */
   *#walk(segment: SealedSegment, visit: Visit): Generator<number, boolean> {
     const path = `${this.#job.directory}/${segmentFile(segment.baseOffset, LOG_SUFFIX)}`;
     const file = this.#disk.open(path);
-    this.#isEnough = false;
+    this.#shouldStop = false;
     try {
       let position = 0;
       let offset = segment.baseOffset;
-      while (position < segment.bytes && !this.#isEnough) {
+      while (position < segment.bytes && !this.#shouldStop) {
         const slice = this.#slice(file, position, offset, segment.bytes, visit);
         if (slice === undefined) return false;
         this.#bytesRead += slice.position - position;
@@ -304,19 +304,19 @@ class Compaction {
     end: number,
     visit: Visit,
   ): { readonly position: number; readonly nextOffset: number } | undefined {
-    const bytesMax = Math.min(SLICE_BYTES, end - position);
-    const unreadable: { position: number; offset: number; sentence: string }[] = [];
-    const shrunk = (): { position: number; sentence: string } | undefined =>
+    const maxBytes = Math.min(SLICE_BYTES, end - position);
+    const unreadable: { position: number; offset: number; message: string }[] = [];
+    const shrunk = (): { position: number; message: string } | undefined =>
       file.size >= end
         ? undefined
-        : { position: file.size, sentence: `${file.path} ends at byte ${file.size}, but had ${end} bytes.` };
+        : { position: file.size, message: `${file.path} ends at byte ${file.size}, but had ${end} bytes.` };
     const result = scan(file, {
       position,
       offset,
       gapsAllowed: true,
-      bytesMax,
-      batch: (bytes, at, batchPosition) => {
-        if (this.#isEnough || unreadable.length > 0) return;
+      maxBytes,
+      onBatch: (bytes, at, batchPosition) => {
+        if (this.#shouldStop || unreadable.length > 0) return;
         try {
           visit(bytes, at, batchPosition);
         } catch (error) {
@@ -324,23 +324,23 @@ class Compaction {
           if (!(error instanceof CorruptBatchError) && !(error instanceof UnsupportedCompressionError))
             throw error;
           const batchOffset = readBaseOffset(bytes, at);
-          const sentence = `${file.path}, byte ${batchPosition}, offset ${batchOffset}: ${error.message}`;
-          unreadable.push({ position: batchPosition, offset: batchOffset, sentence });
+          const message = `${file.path}, byte ${batchPosition}, offset ${batchOffset}: ${error.message}`;
+          unreadable.push({ position: batchPosition, offset: batchOffset, message });
         }
       },
     });
-    const damage = this.#isEnough || unreadable.length > 0 ? undefined : (result.fault ?? shrunk());
-    if (damage === undefined && unreadable.length === 0) return result;
-    this.#isDamaged = damage !== undefined;
+    const corruption = this.#shouldStop || unreadable.length > 0 ? undefined : (result.fault ?? shrunk());
+    if (corruption === undefined && unreadable.length === 0) return result;
+    this.#isCorrupt = corruption !== undefined;
     const { path } = file;
-    const isDamage = this.#isDamaged;
-    const fault = unreadable[0] ?? { ...damage, offset: result.nextOffset };
+    const isCorruption = this.#isCorrupt;
+    const fault = unreadable[0] ?? { ...corruption, offset: result.nextOffset };
     this.#fault = {
       path,
       position: fault.position,
       offset: fault.offset,
-      sentence: fault.sentence,
-      isDamage,
+      message: fault.message,
+      isCorruption,
     };
     return undefined;
   }
@@ -351,16 +351,16 @@ class Compaction {
  * `end`, keeps at least its header: the end offset of the new segment is read from there.
  */
 function copyTo(output: CleanedSegment, cleaner: BatchCleaner, end: number): Visit {
-  const take = (bytes: Uint8Array, length: number): void => output.append(bytes, 0, length);
+  const append = (bytes: Uint8Array, length: number): void => output.append(bytes, 0, length);
   return (bytes, at, position) => {
     const length = batchBytes(bytes, at);
-    const verdict = cleaner.judge(bytes, at);
-    if (verdict === 'some') cleaner.encode(bytes, at, take);
-    else if (verdict === 'all') output.append(bytes, at, length);
-    else if (verdict === 'header') cleaner.encodeEmpty(bytes, at, take);
+    const retention = cleaner.filter(bytes, at);
+    if (retention === 'some') cleaner.encode(bytes, at, append);
+    else if (retention === 'all') output.append(bytes, at, length);
+    else if (retention === 'header') cleaner.encodeEmpty(bytes, at, append);
     else if (position + length === end) {
       if (staysAtEnd(bytes, at)) output.append(bytes, at, length);
-      else cleaner.encodeEmpty(bytes, at, take);
+      else cleaner.encodeEmpty(bytes, at, append);
     }
   };
 }
@@ -373,7 +373,7 @@ function staysAtEnd(bytes: Uint8Array, at: number): boolean {
   return readRecordCount(bytes, at) === 0 || isControl(readAttributes(bytes, at));
 }
 
-/** Groups neighbouring segments that fit into one. */
+/** Groups adjacent segments that fit into one. */
 export function groupSegments(
   job: Pick<CompactionJob, 'segments' | 'segmentBytes'>,
   cleanedTo: number,
@@ -387,7 +387,7 @@ export function groupSegments(
     const fits =
       first !== undefined &&
       bytes + segment.bytes <= job.segmentBytes &&
-      segment.nextOffset - first.baseOffset <= OFFSETS_A_SEGMENT_MAX;
+      segment.nextOffset - first.baseOffset <= MAX_OFFSETS_PER_SEGMENT;
     if (!fits) {
       group = [];
       groups.push(group);
@@ -402,7 +402,7 @@ export function groupSegments(
 /** Batches are collected into writes of this size. */
 const STAGING_BYTES = 256 * 1024;
 
-/** A segment that compaction writes, with its indexes, beside those that it will replace. */
+/** A segment that compaction writes, with its indexes, next to the segments that it will replace. */
 class CleanedSegment {
   readonly #disk: Disk;
   readonly #directory: string;
@@ -435,7 +435,6 @@ class CleanedSegment {
     return this.#index.maxTimestamp;
   }
 
-  /** Appends a whole batch. */
   append(bytes: Uint8Array, at: number, length: number): void {
     const next = nextOffset(bytes, at);
     const maxTimestamp = readMaxTimestamp(bytes, at);
@@ -467,7 +466,7 @@ class CleanedSegment {
       ({ lastOffset }) => lastOffset >= this.#baseOffset && lastOffset < this.nextOffset,
     );
     // An entry without its marker would make readers skip the later records of its producer. A replaced
-    // segment may have had the same name, so an empty file takes the place of its entries.
+    // segment may have had the same name, so the file is written even if it is empty.
     const left = ended.filter(({ lastOffset }) => this.#markers.has(lastOffset));
     if (ended.length > 0) this.#store(TRANSACTION_INDEX_SUFFIX, encodeAborted(left));
   }
@@ -492,7 +491,7 @@ class CleanedSegment {
     }
   }
 
-  /** Creates a file, or empties the one that an earlier attempt has left. */
+  /** Creates a file, or truncates one left by an earlier attempt. */
   #create(suffix: string): DiskFile {
     const name = `${segmentFile(this.#baseOffset, suffix)}${CLEANED_SUFFIX}`;
     const file = this.#disk.open(`${this.#directory}/${name}`, 'create');

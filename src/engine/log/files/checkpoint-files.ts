@@ -1,6 +1,6 @@
-// The small text files beside the segments, in Apache Kafka's formats, and how files are replaced atomically.
-// Kafka's formats have no checksums, so damage may turn a file into other well-formed text: callers check its
-// values against the log.
+// The small text files next to the segments, in Apache Kafka's formats, and atomic file replacement. Kafka's
+// formats have no checksums, so corruption may produce well-formed text: callers check the values against the
+// log.
 import { Buffer } from 'node:buffer';
 import { type Disk, DiskError, type DiskFile } from './disk.ts';
 
@@ -10,11 +10,11 @@ import { type Disk, DiskError, type DiskFile } from './disk.ts';
  */
 export const PARTITION_METADATA_FILE = 'partition.metadata';
 
-/** Identifies a broker's directory, and lies in it. */
+/** Identifies the broker directory that contains it. */
 export const META_PROPERTIES_FILE = 'meta.properties';
 export const CLEAN_SHUTDOWN_FILE = '.kafka_cleanshutdown';
 /**
- * Tidemark's own file, described in closed-logs.ts. It is written before the marker of a clean end, and
+ * Tidemark's own file, described in closed-logs.ts. It is written before the clean shutdown marker, and
  * removed with it.
  */
 export const CLOSED_LOGS_FILE = 'closed-logs-checkpoint';
@@ -40,43 +40,48 @@ export interface MetaProperties {
 export class CheckpointError extends Error {
   override readonly name = 'CheckpointError';
   readonly path: string;
-  readonly reason: 'damaged' | 'newer';
+  readonly reason: 'corrupt' | 'newer';
 
-  constructor(path: string, reason: 'damaged' | 'newer', sentence: string) {
-    super(sentence);
+  constructor(path: string, reason: 'corrupt' | 'newer', message: string) {
+    super(message);
     this.path = path;
     this.reason = reason;
   }
 }
 
 const INT32_MAX = 2 ** 31 - 1;
-const SHOWN_MAX = 60;
+const MAX_QUOTED_LENGTH = 60;
 const READ_BYTES = 256 * 1024;
 /**
- * The size of a page. From a file's start, the system writes this many bytes as a whole or not at all, even
- * if the process is killed.
+ * The size of a page. A write of up to this size at the start of a file is atomic, even if the process is
+ * killed.
  */
-const WHOLE_WRITE_BYTES = 4096;
+const ATOMIC_WRITE_BYTES = 4096;
 
-function damaged(path: string, line: number, expected: string, found: string | undefined): CheckpointError {
+function corruptError(
+  path: string,
+  line: number,
+  expected: string,
+  found: string | undefined,
+): CheckpointError {
   const printable = found?.replace(/[^ -~]/g, '?');
-  const shown = printable === undefined ? 'missing' : `'${printable.slice(0, SHOWN_MAX)}'`;
+  const shown = printable === undefined ? 'missing' : `'${printable.slice(0, MAX_QUOTED_LENGTH)}'`;
   return new CheckpointError(
     path,
-    'damaged',
-    `${path} is damaged: line ${line} should be ${expected}, but is ${shown}.`,
+    'corrupt',
+    `${path} is corrupt: line ${line} should be ${expected}, but is ${shown}.`,
   );
 }
 
 function requireVersion(path: string, line: number, expected: string, text: string, known: number): void {
   const prefix = expected.slice(0, -String(known).length);
-  const version = text.startsWith(prefix) ? wholeNumber(text.slice(prefix.length), INT32_MAX) : undefined;
+  const version = text.startsWith(prefix) ? parseUnsigned(text.slice(prefix.length), INT32_MAX) : undefined;
   if (version === known) return;
-  if (version === undefined || version < known) throw damaged(path, line, `'${expected}'`, text);
-  throw newer(path, version, known);
+  if (version === undefined || version < known) throw corruptError(path, line, `'${expected}'`, text);
+  throw newerVersionError(path, version, known);
 }
 
-function newer(path: string, version: number, known: number): CheckpointError {
+function newerVersionError(path: string, version: number, known: number): CheckpointError {
   return new CheckpointError(
     path,
     'newer',
@@ -88,19 +93,18 @@ function newer(path: string, version: number, known: number): CheckpointError {
  * Parses a number, and accepts only the form that the encoders write: no sign, no leading zeros, exact as a
  * JavaScript number.
  */
-function wholeNumber(text: string | undefined, max: number): number | undefined {
+function parseUnsigned(text: string | undefined, max: number): number | undefined {
   if (text === undefined || !/^(0|[1-9]\d{0,15})$/.test(text)) return undefined;
   const number = Number(text);
   return number <= max ? number : undefined;
 }
 
-function requireWhole(what: string, number: number): void {
-  if (!Number.isSafeInteger(number) || number < 0) throw new Error(`${number} is no ${what} to write down`);
+function requireUnsigned(what: string, number: number): void {
+  if (!Number.isSafeInteger(number) || number < 0) throw new Error(`${number} is not a valid ${what}`);
 }
 
 /**
- * Returns the lines of a file. If the last one has no line end, the file was cut off, and an extra line lets
- * decoding fail.
+ * If the last line has no newline, the file was truncated, and an extra line is added to make decoding fail.
  */
 function linesOf(bytes: Uint8Array): string[] {
   const lines = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString('latin1').split('\n');
@@ -120,28 +124,28 @@ function decodeTable<T>(
   parse: (fields: readonly string[], before: T | undefined) => T | undefined,
 ): T[] {
   const lines = linesOf(bytes);
-  if (lines.length === 0) throw damaged(path, 1, "the version, '0'", undefined);
+  if (lines.length === 0) throw corruptError(path, 1, "the version, '0'", undefined);
   requireVersion(path, 1, '0', lines[0], 0);
-  const count = wholeNumber(lines[1], INT32_MAX);
-  if (count === undefined) throw damaged(path, 2, 'the number of entries', lines[1]);
+  const count = parseUnsigned(lines[1], INT32_MAX);
+  if (count === undefined) throw corruptError(path, 2, 'the number of entries', lines[1]);
   const entries: T[] = [];
   for (let line = 2; line < lines.length && line < count + 2; line++) {
     const entry = parse(lines[line].split(' '), entries.at(-1));
-    if (entry === undefined) throw damaged(path, line + 1, expected, lines[line]);
+    if (entry === undefined) throw corruptError(path, line + 1, expected, lines[line]);
     entries.push(entry);
   }
   if (lines.length > count + 2)
-    throw damaged(path, count + 3, `the end after ${count} entries`, lines[count + 2]);
+    throw corruptError(path, count + 3, `the end after ${count} entries`, lines[count + 2]);
   if (entries.length < count)
-    throw damaged(path, lines.length + 1, `${expected}, one of ${count} entries`, undefined);
+    throw corruptError(path, lines.length + 1, `${expected}, one of ${count} entries`, undefined);
   return entries;
 }
 
 export function encodeEpochs(entries: readonly EpochStart[]): Buffer {
   return encodeTable(
     entries.map(({ epoch, startOffset }) => {
-      requireWhole('epoch', epoch);
-      requireWhole('offset', startOffset);
+      requireUnsigned('epoch', epoch);
+      requireUnsigned('offset', startOffset);
       return `${epoch} ${startOffset}`;
     }),
   );
@@ -150,8 +154,8 @@ export function encodeEpochs(entries: readonly EpochStart[]): Buffer {
 export function decodeEpochs(path: string, bytes: Uint8Array): EpochStart[] {
   const expected = "'<epoch> <start offset>', both above those before";
   return decodeTable<EpochStart>(path, bytes, expected, (fields, before) => {
-    const epoch = wholeNumber(fields[0], INT32_MAX);
-    const startOffset = wholeNumber(fields[1], Number.MAX_SAFE_INTEGER);
+    const epoch = parseUnsigned(fields[0], INT32_MAX);
+    const startOffset = parseUnsigned(fields[1], Number.MAX_SAFE_INTEGER);
     if (epoch === undefined || startOffset === undefined || fields.length !== 2) return undefined;
     const ascends = before === undefined || (epoch > before.epoch && startOffset > before.startOffset);
     return ascends ? { epoch, startOffset } : undefined;
@@ -165,9 +169,9 @@ export function decodeEpochs(path: string, bytes: Uint8Array): EpochStart[] {
 export function encodeOffsets(entries: readonly PartitionOffset[]): Buffer {
   return encodeTable(
     entries.map(({ topic, partition, offset }) => {
-      if (!isTopic(topic)) throw new Error(`'${topic}' is no topic to write down`);
-      requireWhole('partition', partition);
-      requireWhole('offset', offset);
+      if (!isTopic(topic)) throw new Error(`'${topic}' is not a valid topic name`);
+      requireUnsigned('partition', partition);
+      requireUnsigned('offset', offset);
       return `${topic} ${partition} ${offset}`;
     }),
   );
@@ -178,8 +182,8 @@ export function decodeOffsets(path: string, bytes: Uint8Array): PartitionOffset[
   const expected = "'<topic> <partition> <offset>', each partition once";
   return decodeTable<PartitionOffset>(path, bytes, expected, (fields) => {
     const [topic] = fields;
-    const partition = wholeNumber(fields[1], INT32_MAX);
-    const offset = wholeNumber(fields[2], Number.MAX_SAFE_INTEGER);
+    const partition = parseUnsigned(fields[1], INT32_MAX);
+    const offset = parseUnsigned(fields[2], Number.MAX_SAFE_INTEGER);
     if (!isTopic(topic) || partition === undefined || offset === undefined || fields.length !== 3)
       return undefined;
     const key = `${topic} ${partition}`;
@@ -203,25 +207,26 @@ function isUuid(text: string | undefined): text is string {
 
 /** `topicId` is a uuid in Kafka's form. */
 export function encodePartitionMetadata(topicId: string): Buffer {
-  if (!isUuid(topicId)) throw new Error(`'${topicId}' is no topic id to write down`);
+  if (!isUuid(topicId)) throw new Error(`'${topicId}' is not a valid topic id`);
   return Buffer.from(`version: 0\ntopic_id: ${topicId}`, 'latin1');
 }
 
 /** Returns the topic's id. */
 export function decodePartitionMetadata(path: string, bytes: Uint8Array): string {
-  // Kafka writes no line end after the last line. All files have the same length, so a cut one is noticed.
+  // Kafka writes no newline after the last line. All files have the same length, so truncation is still
+  // detected.
   const [version, second, ...more] = Buffer.from(bytes).toString('latin1').split('\n');
   requireVersion(path, 1, 'version: 0', version, 0);
   const topicId = second?.startsWith('topic_id: ') ? second.slice('topic_id: '.length) : undefined;
-  if (!isUuid(topicId)) throw damaged(path, 2, "'topic_id: <22 characters of base64url>'", second);
-  if (more.length > 0) throw damaged(path, 3, 'the end of the file', more[0]);
+  if (!isUuid(topicId)) throw corruptError(path, 2, "'topic_id: <22 characters of base64url>'", second);
+  if (more.length > 0) throw corruptError(path, 3, 'the end of the file', more[0]);
   return topicId;
 }
 
 export function encodeMetaProperties({ clusterId, nodeId, directoryId }: MetaProperties): Buffer {
-  requireWhole('node id', nodeId);
+  requireUnsigned('node id', nodeId);
   if (!isClusterId(clusterId) || !isUuid(directoryId))
-    throw new Error(`'${clusterId}', '${directoryId}' are no ids to write down`);
+    throw new Error(`'${clusterId}', '${directoryId}' are not valid ids`);
   return Buffer.from(
     `version=1\ncluster.id=${clusterId}\nnode.id=${nodeId}\ndirectory.id=${directoryId}\n`,
     'latin1',
@@ -235,17 +240,18 @@ export function decodeMetaProperties(path: string, bytes: Uint8Array): MetaPrope
     if (line.startsWith('#') || line === '') return;
     const [, key, value] = /^(version|cluster\.id|node\.id|directory\.id)=(.*)$/.exec(line) ?? [];
     if (key === undefined || values.has(key))
-      throw damaged(path, index + 1, 'version, cluster.id, node.id or directory.id, each once', line);
+      throw corruptError(path, index + 1, 'version, cluster.id, node.id or directory.id, each once', line);
     values.set(key, value);
   });
-  const version = wholeNumber(values.get('version'), INT32_MAX);
-  if (version !== undefined && version > 1) throw newer(path, version, 1);
+  const version = parseUnsigned(values.get('version'), INT32_MAX);
+  if (version !== undefined && version > 1) throw newerVersionError(path, version, 1);
   const field = (key: string, value: string | undefined): CheckpointError => {
-    const found = value === undefined ? 'missing' : `'${value.replace(/[^ -~]/g, '?').slice(0, SHOWN_MAX)}'`;
-    return new CheckpointError(path, 'damaged', `${path} is damaged: ${key} is ${found}.`);
+    const found =
+      value === undefined ? 'missing' : `'${value.replace(/[^ -~]/g, '?').slice(0, MAX_QUOTED_LENGTH)}'`;
+    return new CheckpointError(path, 'corrupt', `${path} is corrupt: ${key} is ${found}.`);
   };
   if (version !== 1) throw field('version', values.get('version'));
-  const nodeId = wholeNumber(values.get('node.id'), INT32_MAX);
+  const nodeId = parseUnsigned(values.get('node.id'), INT32_MAX);
   if (nodeId === undefined) throw field('node.id', values.get('node.id'));
   const clusterId = values.get('cluster.id');
   if (!isClusterId(clusterId)) throw field('cluster.id', clusterId);
@@ -259,7 +265,7 @@ function isClusterId(text: string | undefined): text is string {
 }
 
 export function encodeCleanShutdown(brokerEpoch: number): Buffer {
-  requireWhole('broker epoch', brokerEpoch);
+  requireUnsigned('broker epoch', brokerEpoch);
   return Buffer.from(`{"version":0,"brokerEpoch":${brokerEpoch}}`, 'latin1');
 }
 
@@ -267,11 +273,11 @@ export function encodeCleanShutdown(brokerEpoch: number): Buffer {
 export function decodeCleanShutdown(path: string, bytes: Uint8Array): number {
   const text = Buffer.from(bytes).toString('latin1');
   const [, versionText, epochText] = /^\{"version":(\d+),"brokerEpoch":(\d+)\}$/.exec(text) ?? [];
-  const version = wholeNumber(versionText, INT32_MAX);
-  const brokerEpoch = wholeNumber(epochText, Number.MAX_SAFE_INTEGER);
-  if (version !== undefined && version > 0) throw newer(path, version, 0);
+  const version = parseUnsigned(versionText, INT32_MAX);
+  const brokerEpoch = parseUnsigned(epochText, Number.MAX_SAFE_INTEGER);
+  if (version !== undefined && version > 0) throw newerVersionError(path, version, 0);
   if (version === undefined || brokerEpoch === undefined)
-    throw damaged(path, 1, `'{"version":0,"brokerEpoch":<number>}'`, text);
+    throw corruptError(path, 1, `'{"version":0,"brokerEpoch":<number>}'`, text);
   return brokerEpoch;
 }
 
@@ -305,15 +311,15 @@ export function readWhole(disk: Disk, path: string): Buffer | undefined {
 }
 
 /**
- * Replaces the contents of an open file. The file is not emptied first: ext4 would take that for the start of
- * a replacement, and write the file to the device when it is closed.
+ * Replaces the contents of an open file. The file is not truncated first: ext4 would treat that as a
+ * replacement, and flush the file when it is closed.
  */
 export function writeWhole(file: DiskFile, bytes: Uint8Array): void {
   if (bytes.length > 0) file.write(0, [bytes]);
   if (file.size > bytes.length) file.truncate(bytes.length);
 }
 
-/** Reads a file with one of the decoders above. Returns undefined if the file is missing. */
+/** Returns undefined if the file is missing. */
 export function readDecoded<T>(
   disk: Disk,
   path: string,
@@ -323,7 +329,7 @@ export function readDecoded<T>(
   return bytes === undefined ? undefined : decode(disk.locate(path), bytes);
 }
 
-/** Replacements that are under way, by disk and path. */
+/** Replacements in progress, by disk and path. */
 const replacing = new WeakMap<Disk, Map<string, Promise<void>>>();
 
 function replacingOn(disk: Disk): Map<string, Promise<void>> {
@@ -335,20 +341,20 @@ function replacingOn(disk: Disk): Map<string, Promise<void>> {
 }
 
 /**
- * Replaces a file atomically and durably. After a crash or a power cut it is the old one or the new one, and
- * certainly the new one once the promise has resolved. Calls for the same path run one after the other.
+ * Replaces a file atomically and durably. After a crash or power loss it is the old one or the new one, and
+ * always the new one once the promise has resolved. Calls for the same path are serialized.
  */
 export function replaceFile(disk: Disk, path: string, bytes: Uint8Array): Promise<void> {
   const waiting = replacingOn(disk);
   const before = waiting.get(path);
   const replace = (): Promise<void> => replaceDurably(disk, path, bytes);
-  const mine = before === undefined ? replace() : before.then(replace, replace);
-  const forget = (): void => {
-    if (waiting.get(path) === mine) waiting.delete(path);
+  const replacement = before === undefined ? replace() : before.then(replace, replace);
+  const cleanUp = (): void => {
+    if (waiting.get(path) === replacement) waiting.delete(path);
   };
-  waiting.set(path, mine);
-  mine.then(forget, forget);
-  return mine;
+  waiting.set(path, replacement);
+  replacement.then(cleanUp, cleanUp);
+  return replacement;
 }
 
 async function replaceDurably(disk: Disk, path: string, bytes: Uint8Array): Promise<void> {
@@ -364,20 +370,20 @@ async function replaceDurably(disk: Disk, path: string, bytes: Uint8Array): Prom
 }
 
 /**
- * Replaces a file without waiting for the device. If the process is killed, the file is the old one or the
- * new one. After a power cut it may hold anything.
+ * Replaces a file without an fsync. If the process is killed, the file is the old one or the new one. After a
+ * power loss it may hold anything.
  */
 export function replaceFileNow(disk: Disk, path: string, bytes: Uint8Array): void {
-  if (replacingOn(disk).has(path)) throw new Error(`${path} is being replaced durably at this moment`);
+  if (replacingOn(disk).has(path)) throw new Error(`${path} has a durable replacement in progress`);
   disk.rename(writeTemporary(disk, path, bytes), path);
 }
 
 /**
- * Overwrites a file that exists and usually grows, which takes less than half the time of replaceFileNow().
- * Replaces the file if old bytes would be left behind the new ones.
+ * Overwrites an existing file that usually grows, which takes less than half the time of replaceFileNow().
+ * Replaces the file if old bytes would remain after the new ones.
  */
 export function overwriteFileNow(disk: Disk, path: string, bytes: Uint8Array): void {
-  if (bytes.length <= WHOLE_WRITE_BYTES) {
+  if (bytes.length <= ATOMIC_WRITE_BYTES) {
     const file = disk.open(path, 'create');
     try {
       if (file.size <= bytes.length) {
@@ -403,7 +409,6 @@ function writeTemporary(disk: Disk, path: string, bytes: Uint8Array): string {
   return temporary;
 }
 
-/** An epoch, and the offset of the first batch that belongs to it. */
 export interface EpochStart {
   readonly epoch: number;
   readonly startOffset: number;

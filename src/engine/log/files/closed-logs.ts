@@ -1,15 +1,15 @@
-// `closed-logs-checkpoint`: a description of each log at the broker's clean end. The next start takes it over
+// `closed-logs-checkpoint`: the state of each log at the broker's clean shutdown. The next start reuses it
 // for every log whose files are unchanged, and opens those files only when they are needed. Kafka has no such
-// file. It only saves time, so a damaged one counts as missing.
+// file. It only saves time, so a corrupt one counts as missing.
 //
-//   | version | CRC-32C of the lines that follow | as JSON, with the end of the line
+//   | version | CRC-32C of the lines that follow | as JSON, with a newline
 //   | a log, as JSON                             | a line each
 import { Buffer } from 'node:buffer';
 import { crc32cByTable } from '../../../../native-free/crc32c/index.ts';
 import type { EpochStart } from './checkpoint-files.ts';
 
 const VERSION = 1;
-const LINE_END = 10;
+const NEWLINE = 10;
 
 export interface ClosedSegment {
   readonly baseOffset: number;
@@ -20,7 +20,7 @@ export interface ClosedSegment {
   readonly maxTimestamp?: number | undefined;
 }
 
-/** A closed log: everything is on the device, and its files are cut to their ends and indexed. */
+/** A closed log: everything is durable, and its files are trimmed and indexed. */
 export interface ClosedLog {
   readonly leo: number;
   readonly segments: readonly ClosedSegment[];
@@ -45,9 +45,9 @@ export function encodeClosedLogs(logs: readonly NamedClosedLog[]): Buffer {
   return Buffer.concat([Buffer.from(`${JSON.stringify(head)}\n`), lines]);
 }
 
-/** Returns an empty list if the file is damaged or has another version. */
+/** Returns an empty list if the file is corrupt or has another version. */
 export function decodeClosedLogs(bytes: Buffer): NamedClosedLog[] {
-  const lines = bytes.subarray(bytes.indexOf(LINE_END) + 1);
+  const lines = bytes.subarray(bytes.indexOf(NEWLINE) + 1);
   const head = `{"version":${VERSION},"crc32c":${crc32cByTable(lines, 0)}}\n`;
   if (bytes.length - lines.length !== head.length || !bytes.toString('latin1').startsWith(head)) return [];
   return lines

@@ -2,16 +2,16 @@ import type { Buffer } from 'node:buffer';
 import { MIN_RESTART_FREE_BYTES } from '../../common/limits.ts';
 
 /**
- * The disk under the logs. Paths are relative to a broker's directory, with '/' between names. Calls are
- * synchronous, because they only reach the page cache; the sync methods alone wait for the device. Every
- * error of the operating system is thrown as a DiskError. Implementations: platform/file-disk.ts,
+ * The file system interface of the logs. Paths are relative to a broker's directory, with '/' as separator.
+ * Calls are synchronous, because they only reach the page cache; only the sync methods wait for the device.
+ * Every operating system error is thrown as a DiskError. Implementations: platform/file-disk.ts,
  * memory-disk.ts, and a faulty one for tests.
  */
 export interface Disk {
-  /** Whether the contents of the disk end with the thread. */
+  /** Whether the contents are lost when the thread exits. */
   readonly isVolatile: boolean;
-  /** Whether the files are used again after the process has ended. Only then do power cuts matter. */
-  readonly isKept: boolean;
+  /** Whether the files are used again after the process exits. Only then does power loss matter. */
+  readonly isPersistent: boolean;
   /**
    * Opens a file for reading and writing. With 'create', a missing file is created. Otherwise it is an ENOENT
    * error.
@@ -22,44 +22,40 @@ export interface Disk {
    * directory is an ENOENT error.
    */
   list(directory: string): string[];
-  /** Creates the directory and the missing ones above it, unless it exists. */
+  /** Like `mkdir -p`. */
   makeDirectory(path: string): void;
-  /** Renames a file or directory, and replaces a file that is called `to`. Open files stay open. */
+  /** Renames a file or directory, replacing any file at `to`. Open files stay open. */
   rename(from: string, to: string): void;
-  /** Removes a file, or a directory with its contents, if it exists. */
+  /** Like `rm -rf`. */
   remove(path: string): void;
   /** Makes creations, renames and removals in the directory durable. */
   syncDirectory(path: string): Promise<void>;
+  /** Like syncDirectory(), but after a delay, so that several calls share one sync. */
+  syncDirectoryLater(path: string): Promise<void>;
   /**
-   * Makes these changes durable a little later, together with others until then. For callers that are in no
-   * hurry.
-   */
-  settleDirectory(path: string): Promise<void>;
-  /**
-   * Resolves when the system has all changes. A disk without this method has passed them on when its calls
-   * return.
+   * Resolves when all changes have reached the operating system. Without this method, they have when each
+   * call returns.
    */
   written?(): Promise<void>;
   /** Returns the full path, for messages. */
   locate(path: string): string;
   /**
-   * Called when the process may open no more files, before a call fails because of it. Returns whether files
-   * were closed: then the call is repeated.
+   * Called on EMFILE or ENFILE. Returns whether files were closed, in which case the failed call is retried.
    */
-  onShortage?: () => boolean;
+  onFileLimit?: () => boolean;
 }
 
 /**
- * An open file. One thread owns it. Opening a path twice gives the same file. It is a bug to use the file
- * after close(), or to leave the disk's directory with a path, so that throws no DiskError.
+ * An open file, owned by one thread. Opening a path twice gives the same file. Use after close(), and a path
+ * outside the disk's directory, are bugs and do not throw a DiskError.
  */
 export interface DiskFile {
   /** The file's path. It follows renames of the file and of the directories above it. */
   readonly path: string;
   readonly size: number;
   /**
-   * Writes the pieces one after the other, from `position` on. After a DiskError any part of them may have
-   * been written.
+   * Writes the pieces consecutively from `position`. After a DiskError any part of them may have been
+   * written.
    */
   write(position: number, pieces: readonly Uint8Array[]): void;
   /**
@@ -77,7 +73,7 @@ export interface DiskFile {
    * without them.
    */
   sync(): Promise<void>;
-  /** Closes the file. A sync that is under way goes on. Closing twice does nothing. */
+  /** Idempotent. A sync in progress continues. */
   close(): void;
 }
 
@@ -86,12 +82,11 @@ export function requireInside(path: string): void {
   if (path === '') return;
   for (const name of path.split('/')) {
     if (name === '' || name === '.' || name === '..' || name.includes('\\') || name.includes('\0'))
-      throw new Error(`'${path}' is no path below a disk's directory`);
+      throw new Error(`'${path}' is not a path inside the disk's directory`);
   }
 }
 
-/** Describes the most frequent error codes in words. */
-const MEANINGS: ReadonlyMap<string, string> = new Map([
+const DESCRIPTIONS: ReadonlyMap<string, string> = new Map([
   ['EACCES', 'permission denied'],
   ['EDQUOT', 'the disk quota is exceeded'],
   ['EEXIST', 'something else has this name'],
@@ -108,14 +103,14 @@ const MEANINGS: ReadonlyMap<string, string> = new Map([
   ['EROFS', 'the file system is read-only'],
 ]);
 
-/** Whether an error says that no more files may be open. This is not the disk's fault. */
-export function isShortage(error: unknown): boolean {
+/** Whether the error is EMFILE or ENFILE, which is not a disk failure. */
+export function isFileLimitError(error: unknown): boolean {
   const { code } = (error ?? {}) as { readonly code?: unknown };
   return code === 'EMFILE' || code === 'ENFILE';
 }
 
-/** Says what the user can do about a DiskError. Returns the beginning of a sentence. */
-export function helpFor({ code }: { readonly code: string }): string {
+/** Says what the user can do about a DiskError. The result is the start of a message. */
+export function diskErrorHint({ code }: { readonly code: string }): string {
   switch (code) {
     case 'ENOSPC':
     case 'EDQUOT':
@@ -136,38 +131,40 @@ export function helpFor({ code }: { readonly code: string }): string {
 }
 
 /**
- * Says what the user can do about a broker that is offline because of a DiskError. `isRevived`: the cluster
- * restarts its brokers by itself.
+ * Says what the user can do about a broker that is offline because of a DiskError. `restartsAutomatically`:
+ * the cluster restarts its brokers by itself.
  */
-export function remedyOf(refused: { readonly code: string }, broker: number, isRevived: boolean): string {
-  const { code } = refused;
-  const help = code === 'ENOENT' ? `${helpFor(refused)} if you need it` : helpFor(refused);
-  if (!isRevived) return `${help}, then call cluster.startBroker(${broker}).`;
-  if (!mayBeRevived(code)) return `${help}, then start this process again.`;
+export function offlineBrokerHint(
+  error: { readonly code: string },
+  broker: number,
+  restartsAutomatically: boolean,
+): string {
+  const { code } = error;
+  const hint = code === 'ENOENT' ? `${diskErrorHint(error)} if you need it` : diskErrorHint(error);
+  if (!restartsAutomatically) return `${hint}, then call cluster.startBroker(${broker}).`;
+  if (!isRestartable(code)) return `${hint}, then start this process again.`;
   const isFull = code === 'ENOSPC' || code === 'EDQUOT';
-  const room = isFull ? `: at least ${MIN_RESTART_FREE_BYTES >> 20} MiB` : '';
-  return `${help}${room}. Then the broker goes on by itself within a minute.`;
+  const space = isFull ? `: at least ${MIN_RESTART_FREE_BYTES >> 20} MiB` : '';
+  return `${hint}${space}. Then the broker goes on by itself within a minute.`;
 }
 
 /**
  * Whether a broker may be restarted after this error. After a failed sync, records may only be in the page
- * cache, and a new thread would take them for durable.
+ * cache, and a new thread would treat them as durable.
  */
-export function mayBeRevived(code: string | undefined): boolean {
+export function isRestartable(code: string | undefined): boolean {
   return code !== 'EIO';
 }
 
-/**
- * Thrown for a call that the disk refused. `code` is the operating system's: ENOSPC, EIO, EACCES, EMFILE, ...
- */
+/** A failed file system call. `code` is the operating system's: ENOSPC, EIO, EACCES, EMFILE, ... */
 export class DiskError extends Error {
   override readonly name = 'DiskError';
   readonly code: string;
   readonly path: string;
 
   constructor(operation: string, path: string, code: string, cause?: unknown) {
-    const meaning = MEANINGS.get(code);
-    super(`${operation} ${path}: ${code}${meaning === undefined ? '' : `, ${meaning}`}`, { cause });
+    const description = DESCRIPTIONS.get(code);
+    super(`${operation} ${path}: ${code}${description === undefined ? '' : `, ${description}`}`, { cause });
     this.code = code;
     this.path = path;
   }

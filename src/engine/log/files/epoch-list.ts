@@ -11,13 +11,13 @@ import {
 import type { Disk } from './disk.ts';
 import { EPOCHS_FILE } from './file-names.ts';
 
-/** The leader epochs of a log, each with the offset where it begins. Both ascend. */
+/** The leader epoch cache: the epochs of a log, each with its start offset. Both ascend. */
 export class EpochList {
   readonly #epochs: number[] = [];
   readonly #starts: number[] = [];
 
   constructor(entries: readonly EpochStart[] = []) {
-    for (const { epoch, startOffset } of entries) this.begin(epoch, startOffset);
+    for (const { epoch, startOffset } of entries) this.assign(epoch, startOffset);
   }
 
   get entries(): EpochStart[] {
@@ -29,8 +29,8 @@ export class EpochList {
     return this.#epochs.at(-1) ?? -1;
   }
 
-  /** Notes that `epoch` begins at `offset`. Forgets earlier epochs without a batch below it. */
-  begin(epoch: number, offset: number): void {
+  /** Records that `epoch` starts at `offset`. Removes earlier epochs without a batch below it. */
+  assign(epoch: number, offset: number): void {
     if (epoch === this.last) return;
     if (epoch < this.last) throw new Error(`epoch ${epoch} begins after epoch ${this.last}`);
     this.truncateTo(offset);
@@ -52,7 +52,7 @@ export class EpochList {
   }
 
   /**
-   * Forgets the epochs without a batch below `leo`, the new end of the log. Returns whether there were any.
+   * Removes the epochs without a batch below `leo`, the new end of the log. Returns whether there were any.
    */
   truncateTo(leo: number): boolean {
     const count = this.#epochs.length;
@@ -64,9 +64,9 @@ export class EpochList {
   }
 
   /**
-   * Forgets the epochs that ended before `logStart`, the new start of the log. Returns whether there were
-   * any. If only the first epoch's start has moved, the file need not be written again: the earlier start in
-   * it is still correct.
+   * Removes the epochs that ended before `logStart`, the new start of the log. Returns whether there were
+   * any. If only the first epoch's start has moved, the file need not be rewritten: the earlier start in it
+   * is still correct.
    */
   startAt(logStart: number): boolean {
     const count = this.#starts.length;
@@ -85,8 +85,8 @@ export class EpochList {
 }
 
 /**
- * Reads the stored epochs of a partition. Returns an empty list if there is no file, and undefined if it is
- * damaged. The batches have the epochs too.
+ * Reads the epoch checkpoint of a partition. Returns an empty list if there is no file, and undefined if it
+ * is corrupt. The epochs can be rebuilt from the batches.
  */
 export function readEpochs(disk: Disk, directory: string): EpochStart[] | undefined {
   const path = `${directory}/${EPOCHS_FILE}`;
@@ -101,9 +101,9 @@ export function readEpochs(disk: Disk, directory: string): EpochStart[] | undefi
 }
 
 /**
- * Writes the file. The log's next sync covers it. The crash of a broker begins another epoch in thousands of
- * logs at once, so a list that `isLonger` overwrites the one before. A torn write would show: the file says
- * how many epochs it has.
+ * Writes the epoch checkpoint. The log's next sync covers it. A broker crash starts a new epoch in thousands
+ * of logs at once, so a list that `isLonger` overwrites the previous one in place. A torn write is detected,
+ * because the file has an entry count.
  */
 export function writeEpochs(
   disk: Disk,

@@ -17,8 +17,8 @@ export const SNAPSHOT_SUFFIX = '.snapshot';
 export const EPOCHS_FILE = 'leader-epoch-checkpoint';
 /** Marks a spare file: its segment was dropped, and a new one may reuse it. */
 export const DELETED_SUFFIX = '.deleted';
-/** Marks a damaged segment that was set aside. It is kept for the user, and never read again. */
-export const DAMAGED_SUFFIX = '.damaged';
+/** Marks a corrupt segment that was set aside. It is kept for the user, and never read again. */
+export const CORRUPT_SUFFIX = '.damaged';
 
 /** Marks the directory of a deleted partition, which is removed in the background. */
 export const REMOVED_SUFFIX = '-delete';

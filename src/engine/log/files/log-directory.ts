@@ -4,12 +4,12 @@ import { writeEpochs } from './epoch-list.ts';
 import { DELETED_SUFFIX, EPOCHS_FILE } from './file-names.ts';
 import type { OpenFiles } from './open-files.ts';
 
-/** The number of spare files that a log keeps, while it rolls segments quickly and while it is at rest. */
-const SPARES_MAX = 16;
-const SPARES_AT_REST = 2;
+/** The number of spare files that a log keeps while it rolls segments quickly, and while it is idle. */
+const MAX_SPARES = 16;
+const IDLE_SPARES = 2;
 
 /**
- * The directory of a log: writes the file of its epochs, and knows whether names have changed since the last
+ * The directory of a log. Writes the epoch checkpoint, and tracks whether entries have changed since the last
  * sync.
  */
 export class LogDirectory {
@@ -17,11 +17,11 @@ export class LogDirectory {
   readonly #path: string;
   #isUnsynced = true;
   #areEpochsUnsynced = false;
-  /** How many epochs the file of epochs has, or 0 if it was not written yet. */
+  /** The number of entries in the epoch checkpoint, or 0 if it was not written yet. */
   #storedEpochs = 0;
-  /** Whether the log's directory is new, and the one above has not been synced since. */
+  /** Whether the directory is new, and its parent has not been synced since. */
   #isNew: boolean;
-  /** The sync that is under way. Later callers wait for it too. */
+  /** The sync in progress. Later callers wait for it too. */
   #sync: Promise<void> = Promise.resolve();
 
   constructor(disk: Disk, path: string, isNew: boolean) {
@@ -30,8 +30,8 @@ export class LogDirectory {
     this.#isNew = isNew;
   }
 
-  /** Notes that a file was created, removed, or renamed. */
-  changed(): void {
+  /** Call it after a file was created, removed, or renamed. */
+  markChanged(): void {
     this.#isUnsynced = true;
   }
 
@@ -43,7 +43,7 @@ export class LogDirectory {
     this.#isUnsynced = true;
   }
 
-  /** Resolves when the device has all changes. */
+  /** Resolves when all changes are durable. */
   sync(): Promise<void> {
     if (this.#isUnsynced) {
       this.#isUnsynced = false;
@@ -71,16 +71,15 @@ interface Spare {
    * Whether the file was renamed to `.deleted`. In memory that is not needed, because no start reads the
    * directory.
    */
-  isNamed: boolean;
-  /** Whether the device has the new name, so that the file may be overwritten. */
+  isRenamed: boolean;
+  /** Whether the new name is durable, so that the file may be overwritten. */
   isReady: boolean;
 }
 
 /**
  * The files of dropped segments, which later segments reuse: overwriting a file is several times cheaper than
- * writing to a new one. A power cut may undo the renaming and keep the overwriting. The old segment would
- * then be back with foreign bytes, which looks like damage. So in a directory that is kept, a file is reused
- * only once its new name is on the device.
+ * writing to a new one. A power loss may undo the rename but keep the new contents, and the old segment would
+ * reappear looking corrupt. So on a persistent disk a file is reused only once its new name is durable.
  */
 export class SpareFiles {
   readonly #files: OpenFiles;
@@ -89,7 +88,7 @@ export class SpareFiles {
   readonly #spares: Spare[];
   /** The smallest number of spares since the last trim(). These were not needed. */
   #unused = 0;
-  #isSettling = false;
+  #isSyncing = false;
   #failure: unknown;
 
   constructor(files: OpenFiles, directory: string, paths: readonly string[]) {
@@ -97,15 +96,15 @@ export class SpareFiles {
     this.#disk = files.disk;
     this.#directory = directory;
     // A killed process may have renamed these files without a sync.
-    this.#spares = paths.map((path) => ({ path, isNamed: true, isReady: !files.disk.isKept }));
+    this.#spares = paths.map((path) => ({ path, isRenamed: true, isReady: !files.disk.isPersistent }));
     this.#unused = paths.length;
     this.trim();
-    if (this.#spares.some(({ isReady }) => !isReady)) this.#settle();
+    if (this.#spares.some(({ isReady }) => !isReady)) this.#syncRenames();
   }
 
   /** In memory one spare is enough: the disk has its own pool of freed buffers. */
   get isFull(): boolean {
-    return this.#spares.length >= (this.#disk.isVolatile ? 1 : SPARES_MAX);
+    return this.#spares.length >= (this.#disk.isVolatile ? 1 : MAX_SPARES);
   }
 
   get paths(): string[] {
@@ -113,29 +112,29 @@ export class SpareFiles {
   }
 
   /**
-   * Adds the file of a dropped segment. It may keep its old name until name(): a file taken before is renamed
-   * only once.
+   * Adds the file of a dropped segment. It may keep its old name until markDeleted(), so that a file taken
+   * before then is renamed only once.
    */
-  give(path: string): void {
-    const isReady = !this.#disk.isKept;
-    this.#spares.push({ path, isNamed: this.#disk.isVolatile, isReady });
+  add(path: string): void {
+    const isReady = !this.#disk.isPersistent;
+    this.#spares.push({ path, isRenamed: this.#disk.isVolatile, isReady });
     if (isReady) return;
-    this.name();
-    if (!this.#isSettling) this.#settle();
+    this.markDeleted();
+    if (!this.#isSyncing) this.#syncRenames();
   }
 
   /**
-   * Renames the added files to `.deleted`. Call it in the same turn as give(): if the process is killed
+   * Renames the added files to `.deleted`. Call it synchronously after add(): if the process is killed
    * before, the next start finds the segments as they were.
    */
-  name(): void {
-    for (let last = this.#spares.length - 1; last >= 0 && !this.#spares[last].isNamed; last--) {
+  markDeleted(): void {
+    for (let last = this.#spares.length - 1; last >= 0 && !this.#spares[last].isRenamed; last--) {
       const spare = this.#spares[last];
       const path = `${spare.path}${DELETED_SUFFIX}`;
       this.#disk.rename(spare.path, path);
       this.#files.renamed(spare.path, path);
       spare.path = path;
-      spare.isNamed = true;
+      spare.isRenamed = true;
     }
   }
 
@@ -147,9 +146,9 @@ export class SpareFiles {
     return taken;
   }
 
-  /** Removes the files that were not needed since the last call, except for SPARES_AT_REST. */
+  /** Removes the files that were not needed since the last call, except for IDLE_SPARES. */
   trim(): void {
-    this.#drop(Math.min(this.#unused, this.#spares.length) - SPARES_AT_REST);
+    this.#drop(Math.min(this.#unused, this.#spares.length) - IDLE_SPARES);
     this.#unused = this.#spares.length;
   }
 
@@ -160,28 +159,28 @@ export class SpareFiles {
   #drop(count: number): void {
     for (let dropped = 0; dropped < count; dropped++) {
       const { path } = this.#spares.shift() as Spare;
-      this.#files.forget(path);
+      this.#files.evict(path);
       this.#disk.remove(path);
     }
   }
 
-  /** Throws the error of a sync in the background, if one has failed. */
+  /** Throws if a background sync has failed. */
   check(): void {
     if (this.#failure !== undefined) throw this.#failure;
   }
 
-  async #settle(): Promise<void> {
-    this.#isSettling = true;
+  async #syncRenames(): Promise<void> {
+    this.#isSyncing = true;
     try {
       for (;;) {
         const waiting = this.#spares.filter(({ isReady }) => !isReady);
         if (waiting.length === 0) break;
-        await this.#disk.settleDirectory(this.#directory);
+        await this.#disk.syncDirectoryLater(this.#directory);
         for (const spare of waiting) spare.isReady = true;
       }
     } catch (error) {
       this.#failure = error;
     }
-    this.#isSettling = false;
+    this.#isSyncing = false;
   }
 }

@@ -3,18 +3,19 @@ import { copyBytes } from '../batch/record-batch.ts';
 import { type Disk, DiskError, type DiskFile, requireInside } from './disk.ts';
 
 /** The size of a file's first buffer. Most of a partition's files hold a few dozen bytes. */
-const FILE_START_BYTES = 1024;
+const INITIAL_FILE_BYTES = 1024;
 
 /**
  * How many freed buffers of each size are kept. Memory that is mapped already is several times cheaper than
  * new memory.
  */
-const POOLED_MAX = 8;
+const MAX_POOLED_PER_SIZE = 8;
 
 /**
- * A freed buffer may be this many times larger than requested: files that have begun to grow usually go on.
+ * A reused buffer may be this many times larger than requested: files that have started to grow usually keep
+ * growing.
  */
-const LARGER_MAX = 4;
+const MAX_OVERSIZE_FACTOR = 4;
 
 const NOTHING = Buffer.alloc(0);
 const DONE = Promise.resolve();
@@ -23,8 +24,8 @@ class BufferPool {
   readonly #free = new Map<number, Buffer[]>();
 
   /** Returns a buffer that is not zeroed. `bytes` is a power of two. */
-  take(bytes: number, path: string): Buffer {
-    for (let size = bytes; size <= LARGER_MAX * bytes; size *= 2) {
+  acquire(bytes: number, path: string): Buffer {
+    for (let size = bytes; size <= MAX_OVERSIZE_FACTOR * bytes; size *= 2) {
       const kept = this.#free.get(size)?.pop();
       if (kept !== undefined) return kept;
     }
@@ -35,14 +36,13 @@ class BufferPool {
     }
   }
 
-  give(buffer: Buffer): void {
+  release(buffer: Buffer): void {
     const kept = this.#free.get(buffer.length);
     if (kept === undefined) this.#free.set(buffer.length, [buffer]);
-    else if (kept.length < POOLED_MAX) kept.push(buffer);
+    else if (kept.length < MAX_POOLED_PER_SIZE) kept.push(buffer);
   }
 }
 
-/** A file or a directory: a name in the directory above it. */
 abstract class Node {
   name: string;
   /** Undefined only for the root. A removed node keeps its parent, so that messages still have its path. */
@@ -54,8 +54,8 @@ abstract class Node {
   }
 
   get path(): string {
-    const above = this.parent?.path ?? '';
-    return above === '' ? this.name : `${above}/${this.name}`;
+    const parentPath = this.parent?.path ?? '';
+    return parentPath === '' ? this.name : `${parentPath}/${this.name}`;
   }
 
   abstract removed(): void;
@@ -85,29 +85,29 @@ class FileNode extends Node {
     this.#pool = pool;
   }
 
-  /** Makes room for bytes up to `end`, and fills the gap between the file's end and `from` with zeros. */
-  reach(from: number, end: number): void {
+  /** Grows the buffer to `end` bytes, and fills the gap between the file's end and `from` with zeros. */
+  ensureCapacity(from: number, end: number): void {
     if (end > this.bytes.length) {
-      const larger = this.#roomFor(end);
+      const larger = this.#allocate(end);
       this.bytes.copy(larger, 0, 0, this.size);
-      if (this.bytes.length > 0) this.#pool.give(this.bytes);
+      if (this.bytes.length > 0) this.#pool.release(this.bytes);
       this.bytes = larger;
     }
     if (from > this.size) this.bytes.fill(0, this.size, from);
   }
 
-  /** Returns a buffer for the expected size. If there is no memory for that, it has room for `end` bytes. */
-  #roomFor(end: number): Buffer {
-    let capacity = Math.max(FILE_START_BYTES, this.bytes.length);
+  /** Returns a buffer of the expected size or, if there is no memory for that, of at least `end` bytes. */
+  #allocate(end: number): Buffer {
+    let capacity = Math.max(INITIAL_FILE_BYTES, this.bytes.length);
     while (capacity < end) capacity *= 2;
     let expected = capacity;
     while (expected < this.expectedBytes) expected *= 2;
     try {
-      return this.#pool.take(expected, this.path);
+      return this.#pool.acquire(expected, this.path);
     } catch (error) {
       if (expected === capacity) throw error;
       this.expectedBytes = 0;
-      return this.#pool.take(capacity, this.path);
+      return this.#pool.acquire(capacity, this.path);
     }
   }
 
@@ -127,7 +127,7 @@ class FileNode extends Node {
    */
   #freeIfUnused(): void {
     if (!this.#isRemoved || this.handles > 0 || this.bytes.length === 0) return;
-    this.#pool.give(this.bytes);
+    this.#pool.release(this.bytes);
     this.bytes = NOTHING;
     this.size = 0;
   }
@@ -155,7 +155,7 @@ class MemoryFile implements DiskFile {
     let end = position;
     for (const piece of pieces) end += piece.length;
     if (end === position) return;
-    if (end > node.bytes.length || position > node.size) node.reach(position, end);
+    if (end > node.bytes.length || position > node.size) node.ensureCapacity(position, end);
     let at = position;
     for (const piece of pieces) {
       if (piece.length > 0) copyBytes(node.bytes, at, piece);
@@ -175,7 +175,7 @@ class MemoryFile implements DiskFile {
 
   truncate(size: number): void {
     const node = this.#checked(size);
-    if (size > node.size) node.reach(size, size);
+    if (size > node.size) node.ensureCapacity(size, size);
     node.size = size;
   }
 
@@ -202,13 +202,13 @@ class MemoryFile implements DiskFile {
  */
 export class MemoryDisk implements Disk {
   readonly isVolatile = true;
-  readonly isKept = false;
+  readonly isPersistent = false;
   readonly #root = new DirectoryNode('', undefined);
   readonly #pool = new BufferPool();
 
   open(path: string, mode?: 'create'): DiskFile {
     requireInside(path);
-    const { directory, name } = this.#placeOf('open', path);
+    const { directory, name } = this.#resolve('open', path);
     let node = name === '' ? this.#root : directory.entries.get(name);
     if (node === undefined) {
       if (mode !== 'create') throw new DiskError('open', path, 'ENOENT');
@@ -241,8 +241,8 @@ export class MemoryDisk implements Disk {
   rename(from: string, to: string): void {
     requireInside(from);
     requireInside(to);
-    const source = this.#placeOf('rename', from);
-    const target = this.#placeOf('rename', to);
+    const source = this.#resolve('rename', from);
+    const target = this.#resolve('rename', to);
     const node = source.directory.entries.get(source.name);
     if (node === undefined) throw new DiskError('rename', from, 'ENOENT');
     const before = target.directory.entries.get(target.name);
@@ -263,14 +263,14 @@ export class MemoryDisk implements Disk {
   remove(path: string): void {
     requireInside(path);
     if (path === '') throw new Error('a disk cannot remove its own directory');
-    const place = this.#find(path.split('/').slice(0, -1));
+    const parent = this.#find(path.split('/').slice(0, -1));
     const name = path.slice(path.lastIndexOf('/') + 1);
-    if (!(place instanceof DirectoryNode)) return;
-    place.entries.get(name)?.removed();
-    place.entries.delete(name);
+    if (!(parent instanceof DirectoryNode)) return;
+    parent.entries.get(name)?.removed();
+    parent.entries.delete(name);
   }
 
-  settleDirectory(path: string): Promise<void> {
+  syncDirectoryLater(path: string): Promise<void> {
     return this.syncDirectory(path);
   }
 
@@ -299,7 +299,7 @@ export class MemoryDisk implements Disk {
     return node;
   }
 
-  #placeOf(operation: string, path: string): { directory: DirectoryNode; name: string } {
+  #resolve(operation: string, path: string): { directory: DirectoryNode; name: string } {
     const names = path.split('/');
     const name = names.pop() as string;
     return { directory: this.#directory(operation, path, names), name };

@@ -1,38 +1,36 @@
-import { type Disk, type DiskFile, isShortage } from './disk.ts';
+import { type Disk, type DiskFile, isFileLimitError } from './disk.ts';
 
-/** The limit never sinks below this, however often descriptors run out. */
-const FEW_FILES = 16;
+/** The limit never drops below this, however often descriptors run out. */
+const MIN_OPEN_FILES = 16;
 
 /** A node of a doubly linked ring, ordered by last use. Unlike in a Map, moving a node allocates nothing. */
 interface OpenFile {
   path: string;
   readonly file: DiskFile | undefined;
-  before: OpenFile;
-  after: OpenFile;
+  previous: OpenFile;
+  next: OpenFile;
 }
 
 /**
- * The files that a broker's logs keep open. Above the limit the least recently used one is closed. Any later
- * call for another path may close the file that get() returns, so callers use it at once and never keep it.
+ * An LRU cache of the open files of a broker's logs. Any later call for another path may close the file that
+ * get() returns, so callers use it at once and never keep it.
  *
- * A file may be closed before its bytes are on the device. Nothing is lost: a sync covers all unwritten data
- * of a file, whichever descriptor wrote it. To make bytes durable, get() the path again and sync that. A sync
- * that is under way is not disturbed when its file is closed.
+ * A file may be closed before it is synced. Nothing is lost: a sync covers all dirty data of a file,
+ * whichever descriptor wrote it. To make bytes durable, get() the path again and sync that. Closing a file
+ * does not disturb a sync in progress.
  */
 export class OpenFiles {
   readonly disk: Disk;
   #max: number;
   readonly #files = new Map<string, OpenFile>();
-  /**
-   * The end of the ring: it lies behind the most recently used file, and before the least recently used one.
-   */
-  readonly #end = newRing();
+  /** The sentinel of the ring: after the most recently used file, and before the least recently used one. */
+  readonly #sentinel = newRing();
 
   constructor(disk: Disk, max: number) {
     if (!(max >= 1)) throw new Error(`at least one file must be allowed open, not ${max}`);
     this.disk = disk;
     this.#max = max;
-    disk.onShortage = () => this.#spare();
+    disk.onFileLimit = () => this.#shrink();
   }
 
   get size(): number {
@@ -50,15 +48,15 @@ export class OpenFiles {
   }
 
   /** Closes the file. Call it before the file is removed, or renamed by other code. */
-  forget(path: string): void {
+  evict(path: string): void {
     if (this.#files.has(path)) this.#close(path);
   }
 
-  /** Notes that the disk has renamed a file. The file stays open under its new name. */
+  /** Call it after renaming a file. The file stays open under its new name. */
   renamed(from: string, to: string): void {
     if (from === to) return;
     // The rename has replaced the file that had this name.
-    this.forget(to);
+    this.evict(to);
     const open = this.#files.get(from);
     if (open === undefined) return;
     this.#files.delete(from);
@@ -71,7 +69,7 @@ export class OpenFiles {
   }
 
   #use(path: string, mode?: 'create'): DiskFile {
-    const latest = this.#end.before;
+    const latest = this.#sentinel.previous;
     if (latest.path === path && latest.file !== undefined) return latest.file;
     const known = this.#files.get(path);
     if (known?.file !== undefined) {
@@ -80,27 +78,27 @@ export class OpenFiles {
       return known.file;
     }
     // One file is closed before the next is opened, so that the limit is never exceeded.
-    if (this.#files.size >= this.#max) this.#close(this.#end.after.path);
+    if (this.#files.size >= this.#max) this.#close(this.#sentinel.next.path);
     const file = this.#open(path, mode);
-    const open = { path, file, before: this.#end, after: this.#end };
+    const open = { path, file, previous: this.#sentinel, next: this.#sentinel };
     this.#files.set(path, open);
     this.#append(open);
     return file;
   }
 
   #append(open: OpenFile): void {
-    const end = this.#end;
-    open.before = end.before;
-    open.after = end;
-    end.before.after = open;
-    end.before = open;
+    const end = this.#sentinel;
+    open.previous = end.previous;
+    open.next = end;
+    end.previous.next = open;
+    end.previous = open;
   }
 
   #open(path: string, mode: 'create' | undefined): DiskFile {
     try {
       return this.disk.open(path, mode);
     } catch (error) {
-      if (!isShortage(error) || !this.#spare()) throw error;
+      if (!isFileLimitError(error) || !this.#shrink()) throw error;
       return this.disk.open(path, mode);
     }
   }
@@ -109,11 +107,11 @@ export class OpenFiles {
    * Closes half of the files when the process has run out of descriptors. Also halves the limit, because
    * other parts of the process need descriptors too. Returns false if no file is open.
    */
-  #spare(): boolean {
+  #shrink(): boolean {
     if (this.#files.size === 0) return false;
-    for (let spared = Math.ceil(this.#files.size / 2); spared > 0; spared--)
-      this.#close(this.#end.after.path);
-    if (this.#max > 2 * FEW_FILES) this.#max = Math.floor(this.#max / 2);
+    for (let count = Math.ceil(this.#files.size / 2); count > 0; count--)
+      this.#close(this.#sentinel.next.path);
+    if (this.#max > 2 * MIN_OPEN_FILES) this.#max = Math.floor(this.#max / 2);
     return true;
   }
 
@@ -128,12 +126,12 @@ export class OpenFiles {
 
 function newRing(): OpenFile {
   const end = { path: '', file: undefined } as OpenFile;
-  end.before = end;
-  end.after = end;
+  end.previous = end;
+  end.next = end;
   return end;
 }
 
-function unlink({ before, after }: OpenFile): void {
-  before.after = after;
-  after.before = before;
+function unlink({ previous, next }: OpenFile): void {
+  previous.next = next;
+  next.previous = previous;
 }

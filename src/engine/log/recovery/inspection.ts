@@ -36,18 +36,17 @@ import {
 } from '../files/file-names.ts';
 import { IndexCheck, type IndexFault } from '../segments/index-check.ts';
 import { decodeProducers } from '../segments/producer-snapshot.ts';
-import { type Damage, type WalkResult, walkSegment } from '../segments/segment-walk.ts';
+import { type Corruption, type WalkResult, walkSegment } from '../segments/segment-walk.ts';
 import { knownEnd } from './known-log.ts';
 
-/** Checkpoints that hold an offset which each log had reached. */
+/** Checkpoints that hold an offset which each log is known to have reached. */
 const END_FILES = [RECOVERY_POINTS_FILE, HIGH_WATERMARKS_FILE] as const;
 
 export interface Problem {
-  /** The file's path on the disk. */
   readonly file: string;
   /** Undefined if the problem concerns the whole file. */
   readonly position: number | undefined;
-  readonly sentence: string;
+  readonly message: string;
 }
 
 export interface InspectedSegment extends WalkResult {
@@ -58,21 +57,20 @@ export interface InspectedSegment extends WalkResult {
 
 export interface InspectedPartition {
   readonly directory: string;
-  /** Whether the directory does not exist. */
   readonly isMissing: boolean;
   readonly gapsAllowed: boolean;
-  /** The segments in the order of their offsets. */
+  /** In offset order. */
   readonly segments: readonly InspectedSegment[];
-  /** Whether the file of epochs exists, and cannot be read or does not match the batches. */
-  readonly areEpochsDamaged: boolean;
-  /** Indexes without a segment, and damaged snapshots of producers. They can be removed without loss. */
+  /** Whether the epoch checkpoint exists, but cannot be read or does not match the batches. */
+  readonly areEpochsCorrupt: boolean;
+  /** Indexes without a segment, and corrupt producer snapshots. They can be removed without loss. */
   readonly orphans: readonly Problem[];
   /** The base offset of the first segment that holds records. */
   readonly startOffset: number;
-  /** The offset where the log had begun. If that is below `startOffset`, records are missing. */
+  /** The known start of the log. If it is below `startOffset`, records are missing. */
   readonly knownStart: number;
   readonly endOffset: number;
-  /** The offset that the log had reached. If that is above `endOffset`, records are missing. */
+  /** The known end of the log. If it is above `endOffset`, records are missing. */
   readonly knownEnd: number;
   readonly problems: readonly Problem[];
 }
@@ -80,12 +78,12 @@ export interface InspectedPartition {
 export interface InspectionOptions {
   /** Whether the topic is, or was, compacted. */
   readonly gapsAllowed: boolean;
-  /** The partition's epoch in the metadata: no batch can have a later one. Default: any may be right. */
+  /** The partition's epoch in the metadata: no batch can have a later one. Default: no limit. */
   readonly leaderEpoch?: number | undefined;
   /** The base offset of the only segment to check. Default: all of them. */
   readonly segment?: number;
   /** Called every few megabytes, with the number of bytes since the last call. */
-  readonly progress?: (bytes: number) => void;
+  readonly onProgress?: (bytes: number) => void;
 }
 
 /** Returns the base offsets of a partition's segments, ascending. */
@@ -99,38 +97,44 @@ export function inspectPartition(
   directory: string,
   options: InspectionOptions,
 ): InspectedPartition {
-  if (!hasDirectory(disk, directory)) return missing(disk, directory, options);
+  if (!hasDirectory(disk, directory)) return missingPartition(disk, directory, options);
   const problems: Problem[] = [];
   const epochs = decoded(disk, `${directory}/${EPOCHS_FILE}`, decodeEpochs, problems);
   decoded(disk, `${directory}/${PARTITION_METADATA_FILE}`, decodePartitionMetadata, problems);
   const areEpochsUnreadable = problems.some(({ file }) => file.endsWith(EPOCHS_FILE));
   const epochCheck = new EpochCheck(epochs ?? [], options.leaderEpoch);
-  const { bases, startOffset, knownStart } = beginOf(disk, directory, options);
+  const { bases, startOffset, knownStart } = findStart(disk, directory, options);
   if (knownStart < startOffset)
-    problems.push({ file: directory, position: undefined, sentence: lateBy(startOffset, knownStart) });
+    problems.push({
+      file: directory,
+      position: undefined,
+      message: missingStartMessage(startOffset, knownStart),
+    });
   const wanted = bases.filter((base) => options.segment === undefined || base === options.segment);
   const segments = wanted.map((base) => {
     const following = bases[bases.indexOf(base) + 1];
     const segment = inspectSegment(disk, directory, base, following, options, epochCheck);
-    for (const { position, sentence } of segment.damages) {
-      problems.push({ file: segment.file, position, sentence });
+    for (const { position, message } of segment.corruptions) {
+      problems.push({ file: segment.file, position, message });
     }
-    for (const { kind, position, sentence } of segment.indexFaults) {
+    for (const { kind, position, message } of segment.indexFaults) {
       const suffix = kind === 'offsets' ? INDEX_SUFFIX : TIME_INDEX_SUFFIX;
       const file = `${directory}/${segmentFile(base, suffix)}`;
-      problems.push({ file, position, sentence: `The index is wrong: ${sentence}.` });
+      problems.push({ file, position, message: `The index is wrong: ${message}.` });
     }
     return segment;
   });
-  // Damaged batches explain wrong epochs, which are then no problem of their own.
-  const mismatch = segments.every(({ damages }) => damages.length === 0) ? epochCheck.mismatch : undefined;
+  // Corrupt batches explain wrong epochs, so those are not reported separately.
+  const mismatch = segments.every(({ corruptions }) => corruptions.length === 0)
+    ? epochCheck.mismatch
+    : undefined;
   if (mismatch !== undefined)
-    problems.push({ file: `${directory}/${EPOCHS_FILE}`, position: undefined, sentence: mismatch });
+    problems.push({ file: `${directory}/${EPOCHS_FILE}`, position: undefined, message: mismatch });
   // If all records were deleted, only the log's start is known.
   const endOffset = segments.at(-1)?.nextOffset ?? checkpointed(disk, LOG_STARTS_FILE, directory) ?? 0;
-  const known = options.segment === undefined ? endKnownOf(disk, directory) : 0;
+  const known = options.segment === undefined ? knownEndOf(disk, directory) : 0;
   if (endOffset < known)
-    problems.push({ file: directory, position: undefined, sentence: shortOf(endOffset, known) });
+    problems.push({ file: directory, position: undefined, message: missingEndMessage(endOffset, known) });
   const orphans =
     options.segment === undefined ? [...orphansIn(disk, directory), ...badSnapshotsIn(disk, directory)] : [];
   problems.push(...orphans);
@@ -140,7 +144,7 @@ export function inspectPartition(
     isMissing: false,
     gapsAllowed,
     segments,
-    areEpochsDamaged: areEpochsUnreadable || mismatch !== undefined,
+    areEpochsCorrupt: areEpochsUnreadable || mismatch !== undefined,
     orphans,
     startOffset,
     knownStart,
@@ -151,29 +155,33 @@ export function inspectPartition(
 }
 
 /** Describes a partition whose directory is missing. Only the broker's checkpoints still know of it. */
-function missing(disk: Disk, directory: string, { gapsAllowed }: InspectionOptions): InspectedPartition {
+function missingPartition(
+  disk: Disk,
+  directory: string,
+  { gapsAllowed }: InspectionOptions,
+): InspectedPartition {
   const endOffset = checkpointed(disk, LOG_STARTS_FILE, directory) ?? 0;
-  const known = Math.max(endOffset, endKnownOf(disk, directory));
+  const known = Math.max(endOffset, knownEndOf(disk, directory));
   return {
     directory,
     isMissing: true,
     gapsAllowed,
     segments: [],
-    areEpochsDamaged: false,
+    areEpochsCorrupt: false,
     orphans: [],
     startOffset: endOffset,
     knownStart: endOffset,
     endOffset,
     knownEnd: known,
-    problems: [{ file: directory, position: undefined, sentence: missingUpTo(known) }],
+    problems: [{ file: directory, position: undefined, message: missingDirectoryMessage(known) }],
   };
 }
 
-export function missingUpTo(known: number): string {
+export function missingDirectoryMessage(known: number): string {
   return `The directory is missing. Its log had reached offset ${known}.`;
 }
 
-function endKnownOf(disk: Disk, directory: string): number {
+function knownEndOf(disk: Disk, directory: string): number {
   const [recoveryPoint, highWatermark] = END_FILES.map((name) => checkpointed(disk, name, directory));
   return knownEnd(recoveryPoint, highWatermark);
 }
@@ -190,11 +198,11 @@ export function knownPartitions(disk: Disk, broker: string): PartitionOffset[] {
 }
 
 /**
- * Returns the segments of a log, and where it should begin. An empty first segment was created by a start
- * that had noticed that the first records are missing. In compacted logs gaps are normal, so nothing can be
- * said.
+ * Returns the segments of a log, and where it should start. An empty first segment was created by a start
+ * that had detected missing first records. Gaps are normal in compacted logs, so there this cannot be
+ * checked.
  */
-function beginOf(
+function findStart(
   disk: Disk,
   directory: string,
   { gapsAllowed, segment }: InspectionOptions,
@@ -204,46 +212,46 @@ function beginOf(
   if (gapsAllowed || segment !== undefined || bases.length === 0)
     return { bases, startOffset: first, knownStart: first };
   const file = disk.open(`${directory}/${segmentFile(first, LOG_SUFFIX)}`);
-  const isHollow = file.size === 0 && bases.length > 1;
+  const isPlaceholder = file.size === 0 && bases.length > 1;
   file.close();
-  if (isHollow) bases.shift();
+  if (isPlaceholder) bases.shift();
   return { bases, startOffset: bases[0], knownStart: Math.min(first, cleanStart(disk, directory) ?? first) };
 }
 
 /**
- * Returns where a log began at the last clean end. Undefined if it has been used since, or if Kafka has
- * written it.
+ * Returns the log's start at the last clean shutdown. Undefined if it has been used since, or if Kafka wrote
+ * it.
  */
 function cleanStart(disk: Disk, directory: string): number | undefined {
-  if (readWhole(disk, besides(directory, CLEAN_SHUTDOWN_FILE)) === undefined) return undefined;
-  const closed = readWhole(disk, besides(directory, CLOSED_LOGS_FILE));
+  if (readWhole(disk, brokerFilePath(directory, CLEAN_SHUTDOWN_FILE)) === undefined) return undefined;
+  const closed = readWhole(disk, brokerFilePath(directory, CLOSED_LOGS_FILE));
   const logs = closed === undefined ? [] : decodeClosedLogs(closed);
   const name = directory.slice(directory.lastIndexOf('/') + 1);
   return logs.find((log) => log.directory === name)?.segments[0]?.baseOffset;
 }
 
-export function lateBy(startOffset: number, known: number): string {
+export function missingStartMessage(startOffset: number, known: number): string {
   return `The log begins at offset ${startOffset}, but had begun at ${known}: the records between are missing.`;
 }
 
-export function shortOf(endOffset: number, known: number): string {
+export function missingEndMessage(endOffset: number, known: number): string {
   return `The log ends at offset ${endOffset}, but had reached offset ${known}: the records between are missing.`;
 }
 
 /** Returns the offset of a partition in one of the broker's checkpoints. */
 function checkpointed(disk: Disk, name: string, directory: string): number | undefined {
-  // inspectBrokerFiles() reports damage in this file.
-  const offsets = decoded(disk, besides(directory, name), decodeOffsets, []) ?? [];
-  return offsets.find((entry) => isOf(entry, directory))?.offset;
+  // inspectBrokerFiles() reports corruption in this file.
+  const offsets = decoded(disk, brokerFilePath(directory, name), decodeOffsets, []) ?? [];
+  return offsets.find((entry) => isEntryOf(entry, directory))?.offset;
 }
 
 /** Returns the path of a broker's file, given the directory of one of its partitions. */
-export function besides(directory: string, name: string): string {
+export function brokerFilePath(directory: string, name: string): string {
   return `${directory.slice(0, directory.lastIndexOf('/') + 1)}${name}`;
 }
 
 /** Whether an entry of a checkpoint belongs to the partition in this directory. */
-export function isOf({ topic, partition }: PartitionOffset, directory: string): boolean {
+export function isEntryOf({ topic, partition }: PartitionOffset, directory: string): boolean {
   return partitionDirectory(topic, partition) === directory.slice(directory.lastIndexOf('/') + 1);
 }
 
@@ -254,8 +262,8 @@ function orphansIn(disk: Disk, directory: string): Problem[] {
     for (const name of names) {
       const base = baseOffsetOf(name, suffix);
       if (base === undefined || names.includes(segmentFile(base, LOG_SUFFIX))) continue;
-      const sentence = `This index has no segment: ${segmentFile(base, LOG_SUFFIX)} is missing. Either it was lost, or the process was killed while it removed both. Nothing reads the index.`;
-      found.push({ file: `${directory}/${name}`, position: undefined, sentence });
+      const message = `This index has no segment: ${segmentFile(base, LOG_SUFFIX)} is missing. Either it was lost, or the process was killed while it removed both. Nothing reads the index.`;
+      found.push({ file: `${directory}/${name}`, position: undefined, message });
     }
   }
   return found;
@@ -269,10 +277,10 @@ function badSnapshotsIn(disk: Disk, directory: string): Problem[] {
     const bytes = offset === undefined ? undefined : readWhole(disk, file);
     if (bytes === undefined) continue;
     const snapshot = decodeProducers(bytes);
-    if (snapshot !== undefined && (snapshot.place?.offset ?? offset) === offset) continue;
-    const sentence =
-      'The snapshot of idempotent producers is damaged, or was renamed. The producers are read from the batches instead.';
-    found.push({ file, position: undefined, sentence });
+    if (snapshot !== undefined && (snapshot.id?.offset ?? offset) === offset) continue;
+    const message =
+      'The snapshot of idempotent producers is corrupt, or was renamed. The producers are read from the batches instead.';
+    found.push({ file, position: undefined, message });
   }
   return found;
 }
@@ -291,61 +299,61 @@ function inspectSegment(
   const indexCheck = new IndexCheck(offsets, times, baseOffset);
   const file = disk.open(path(LOG_SUFFIX));
   let done = 0;
-  const wrongEpochs: Damage[] = [];
+  const wrongEpochs: Corruption[] = [];
   try {
     const walked = walkSegment(file, {
       baseOffset,
       endOffset,
       gapsAllowed: options.gapsAllowed,
-      batch: (bytes, at, position) => {
+      onBatch: (bytes, at, position) => {
         indexCheck.add(bytes, at, position);
         wrongEpochs.push(...epochCheck.add(bytes, at, position));
       },
-      goOn: (position) => {
-        options.progress?.(position - done);
+      onProgress: (position) => {
+        options.onProgress?.(position - done);
         done = position;
         return true;
       },
     });
     // The walk finds wrong epochs that the batches around them contradict.
-    const damages = walked.damages.length === 0 ? wrongEpochs : walked.damages;
-    const indexFaults = damages.length === 0 ? indexCheck.finish(walked.nextOffset) : [];
-    return { ...walked, damages, file: path(LOG_SUFFIX), baseOffset, indexFaults };
+    const corruptions = walked.corruptions.length === 0 ? wrongEpochs : walked.corruptions;
+    const indexFaults = corruptions.length === 0 ? indexCheck.finish(walked.nextOffset) : [];
+    return { ...walked, corruptions, file: path(LOG_SUFFIX), baseOffset, indexFaults };
   } finally {
     file.close();
   }
 }
 
-/** Compares the leader epochs of batches with the file that has the start of each. */
+/** Compares the leader epochs of batches with the epoch checkpoint. */
 class EpochCheck {
   readonly #epochs: readonly EpochStart[];
   readonly #leaderEpoch: number;
   /** Why the file is wrong. Only the first mismatch counts: the later ones usually follow from it. */
   mismatch: string | undefined;
-  #present = -1;
+  #current = -1;
 
   constructor(epochs: readonly EpochStart[], leaderEpoch = Number.POSITIVE_INFINITY) {
     this.#epochs = epochs;
     this.#leaderEpoch = leaderEpoch;
   }
 
-  /** Returns the damage of a batch whose epoch is not possible. */
-  add(bytes: Uint8Array, at: number, position: number): Damage[] {
+  /** Returns a corruption if the batch's epoch is impossible. */
+  add(bytes: Uint8Array, at: number, position: number): Corruption[] {
     const base = readBaseOffset(bytes, at);
-    while ((this.#epochs[this.#present + 1]?.startOffset ?? Number.POSITIVE_INFINITY) <= base)
-      this.#present += 1;
-    const known = this.#epochs[this.#present];
+    while ((this.#epochs[this.#current + 1]?.startOffset ?? Number.POSITIVE_INFINITY) <= base)
+      this.#current += 1;
+    const known = this.#epochs[this.#current];
     const epoch = readLeaderEpoch(bytes, at);
     // A repair fills lost offsets with empty batches, which have the epoch of the batch before them.
     if (readRecordCount(bytes, at) === 0 || known === undefined || known.epoch === epoch) return [];
-    const sentence = `The batch at offset ${base} has leader epoch ${epoch}, and ${EPOCHS_FILE} says ${known.epoch}.`;
+    const message = `The batch at offset ${base} has leader epoch ${epoch}, and ${EPOCHS_FILE} says ${known.epoch}.`;
     if (epoch <= this.#leaderEpoch) {
-      this.mismatch ??= sentence;
+      this.mismatch ??= message;
       return [];
     }
     const offsets = { fromOffset: base, toOffset: nextOffset(bytes, at) };
-    const numbers = { rightNumber: known.epoch, epochBefore: known.epoch };
-    return [{ kind: 'epoch', position, bytes: 0, ...offsets, ...numbers, sentence }];
+    const numbers = { correctValue: known.epoch, epochBefore: known.epoch };
+    return [{ kind: 'epoch', position, bytes: 0, ...offsets, ...numbers, message }];
   }
 }
 
@@ -361,7 +369,7 @@ export function inspectBrokerFiles(disk: Disk, directory: string): Problem[] {
 }
 
 /**
- * Returns the contents of a small file, or undefined if it is missing or damaged. Damage is added to
+ * Returns the contents of a small file, or undefined if it is missing or corrupt. Corruption is added to
  * `problems`.
  */
 function decoded<T>(
@@ -376,7 +384,7 @@ function decoded<T>(
     return decode(file, bytes);
   } catch (error) {
     if (!(error instanceof CheckpointError)) throw error;
-    problems.push({ file, position: undefined, sentence: error.message });
+    problems.push({ file, position: undefined, message: error.message });
     return undefined;
   }
 }

@@ -5,20 +5,20 @@ import type { OpenFiles } from '../files/open-files.ts';
 import { Segment } from '../segments/segment.ts';
 import { SegmentLog } from '../segments/segment-log.ts';
 
-// Logs that need no recovery: new ones, and those that the last run has closed. open-log.ts opens all others.
+// Logs that need no recovery: new ones, and those that the last run closed. open-log.ts opens all others.
 
 /**
- * Returns the offset up to which a log must reach: the lower of the two checkpoints. Neither has a checksum,
- * so damage may have made one of them too high.
+ * Returns the offset that a log must reach: the lower of the two checkpoints. Neither has a checksum, so
+ * corruption may have made one of them too high.
  */
 export function knownEnd(recoveryPoint = 0, highWatermark = 0): number {
   return Math.min(recoveryPoint, highWatermark);
 }
 
 /**
- * Returns where a log begins. `checkpoint` has no checksum either. Segments before the log's start are
- * removed before that is written down. So a start behind the first segment is wrong, unless a power cut has
- * undone the removal.
+ * Returns the log start offset. `checkpoint` has no checksum either. Segments below the log start are removed
+ * before it is checkpointed, so a start beyond the first segment is wrong, unless a power loss has undone the
+ * removal.
  */
 export function startOf(
   segments: readonly Segment[],
@@ -32,7 +32,6 @@ export function startOf(
   return isPossible ? Math.min(Math.max(checkpoint, first.baseOffset), leo) : first.baseOffset;
 }
 
-/** Creates the log of a new partition. */
 export function newLog(files: OpenFiles, directory: string, config: TopicConfig): SegmentLog {
   files.disk.makeDirectory(directory);
   return new SegmentLog(files, directory, config, {

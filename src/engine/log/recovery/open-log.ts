@@ -6,7 +6,7 @@ import { type Disk, DiskError } from '../files/disk.ts';
 import { EpochList, readEpochs } from '../files/epoch-list.ts';
 import {
   baseOffsetOf,
-  DAMAGED_SUFFIX,
+  CORRUPT_SUFFIX,
   DELETED_SUFFIX,
   INDEX_SUFFIX,
   INDEX_SUFFIXES,
@@ -15,7 +15,7 @@ import {
   TIME_INDEX_SUFFIX,
 } from '../files/file-names.ts';
 import type { OpenFiles } from '../files/open-files.ts';
-import { DamagedSegmentError, Segment } from '../segments/segment.ts';
+import { CorruptSegmentError, Segment } from '../segments/segment.ts';
 import { SegmentLog } from '../segments/segment-log.ts';
 import {
   indexOfScan,
@@ -25,7 +25,7 @@ import {
 } from '../segments/segment-scan.ts';
 import { startOf } from './known-log.ts';
 
-// Recovery: opens a partition's log after any end of the last run, and cuts a torn end off. A damaged log is
+// Recovery: opens a partition's log however the last run ended, and truncates a torn tail. A corrupt log is
 // left as it is.
 
 export interface LogSettings {
@@ -36,20 +36,20 @@ export interface LogSettings {
   readonly isClean: boolean;
   /**
    * Whether the machine may have lost power. Then some writes may be missing though later ones are there, and
-   * the log ends at the first fault above the recovery point. Otherwise such a gap is damage.
+   * the log ends at the first fault above the recovery point. Otherwise such a gap is corruption.
    */
   readonly wasPowerLost: boolean;
-  /** Everything below this offset was on the device. */
+  /** Everything below this offset was durable. */
   readonly recoveryPoint: number;
   readonly logStart: number;
   /**
    * The log is known to have reached this offset. If it ends before, records are missing, even if all batches
-   * are sound.
+   * are valid.
    */
   readonly knownEnd?: number;
-  /** The partition's epoch in the metadata: no batch can have a later one. Default: any may be right. */
+  /** The partition's epoch in the metadata: no batch can have a later one. Default: no limit. */
   readonly leaderEpoch?: number;
-  /** The offset where the log began at a clean end. If it begins later, records are missing. */
+  /** The log's start at a clean shutdown. If it starts later now, records are missing. */
   readonly knownStart?: number | undefined;
 }
 
@@ -64,27 +64,27 @@ export interface RecoveryCut {
   readonly reason: string;
 }
 
-/** Damage in the middle of a log, which was left as it is. */
-export interface LogDamage {
+/** Corruption in the middle of a log, which was left as it is. */
+export interface LogCorruption {
   readonly file: string;
-  /** The base offset of the damaged segment. */
+  /** The base offset of the corrupt segment. */
   readonly baseOffset: number;
   readonly position: number;
   readonly fromOffset: number;
-  readonly sentence: string;
+  readonly message: string;
 }
 
 export interface OpenedLog {
-  /** Undefined if the log is damaged. */
+  /** Undefined if the log is corrupt. */
   readonly log: SegmentLog | undefined;
-  readonly damage: LogDamage | undefined;
+  readonly corruption: LogCorruption | undefined;
   readonly cuts: readonly RecoveryCut[];
 }
 
 /** Scans a segment file, on this thread or another. */
 export type ScanFile = (path: string, options: SegmentScanOptions) => SegmentScan | Promise<SegmentScan>;
 
-export function scanHere(files: OpenFiles): ScanFile {
+export function scanOnThisThread(files: OpenFiles): ScanFile {
   return (path, options) => scanSegment(files.get(path), options);
 }
 
@@ -92,52 +92,52 @@ export function scanHere(files: OpenFiles): ScanFile {
 export async function openLog(
   files: OpenFiles,
   settings: LogSettings,
-  scanFile: ScanFile = scanHere(files),
+  scanFile: ScanFile = scanOnThisThread(files),
 ): Promise<OpenedLog> {
   try {
-    return await new Opening(files, settings, scanFile).run();
+    return await new LogLoader(files, settings, scanFile).run();
   } catch (error) {
-    if (!(error instanceof DamagedSegmentError)) throw error;
-    const { path: file, position, message: sentence } = error;
+    if (!(error instanceof CorruptSegmentError)) throw error;
+    const { path: file, position, message } = error;
     const name = file.slice(file.lastIndexOf('/') + 1).replace(SWAP_SUFFIX, '');
     const baseOffset = baseOffsetOf(name, LOG_SUFFIX) ?? 0;
-    const damage = { file, baseOffset, position, fromOffset: baseOffset, sentence };
-    return { log: undefined, damage, cuts: [] };
+    const corruption = { file, baseOffset, position, fromOffset: baseOffset, message };
+    return { log: undefined, corruption, cuts: [] };
   }
 }
 
 /**
- * Renames a damaged segment to `.damaged`, and removes those behind it. Only for a follower, which fetches
- * the records again. The log can then be opened, and ends where the damaged segment began.
+ * Renames a corrupt segment to `.damaged`, and removes those after it. Only for a follower, which fetches the
+ * records again. The log can then be opened, and ends where the corrupt segment began.
  */
-export function setAside(files: OpenFiles, directory: string, damage: LogDamage): RecoveryCut[] {
+export function setAside(files: OpenFiles, directory: string, corruption: LogCorruption): RecoveryCut[] {
   const { disk } = files;
   const cuts: RecoveryCut[] = [];
-  if (damage.file.endsWith(SWAP_SUFFIX)) {
-    // The segments that this swap was to replace may still be there. Opening the log will show that.
-    const { file, baseOffset: fromOffset, sentence: reason } = damage;
+  if (corruption.file.endsWith(SWAP_SUFFIX)) {
+    // The segments that this swap was to replace may still exist. Opening the log will show that.
+    const { file, baseOffset: fromOffset, message: reason } = corruption;
     const { size: bytes } = sized(disk, file);
-    files.forget(file);
-    disk.rename(file, `${file}${DAMAGED_SUFFIX}`);
+    files.evict(file);
+    disk.rename(file, `${file}${CORRUPT_SUFFIX}`);
     return [{ file, position: 0, bytes, fromOffset, action: 'set aside', reason }];
   }
-  for (const base of baseOffsets(disk.list(directory)).filter((offset) => offset >= damage.baseOffset)) {
+  for (const base of baseOffsets(disk.list(directory)).filter((offset) => offset >= corruption.baseOffset)) {
     const file = `${directory}/${segmentFile(base, LOG_SUFFIX)}`;
     const { size: bytes } = sized(disk, file);
-    const isDamaged = base === damage.baseOffset;
+    const isCorrupt = base === corruption.baseOffset;
     // Files that stay open would be used for new segments of the same names.
     for (const suffix of [LOG_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX])
-      files.forget(`${directory}/${segmentFile(base, suffix)}`);
-    if (isDamaged) disk.rename(file, `${file}${DAMAGED_SUFFIX}`);
+      files.evict(`${directory}/${segmentFile(base, suffix)}`);
+    if (isCorrupt) disk.rename(file, `${file}${CORRUPT_SUFFIX}`);
     for (const suffix of [LOG_SUFFIX, ...INDEX_SUFFIXES])
       disk.remove(`${directory}/${segmentFile(base, suffix)}`);
-    const reason = isDamaged ? damage.sentence : 'It lies behind a segment that is damaged.';
+    const reason = isCorrupt ? corruption.message : 'It follows a corrupt segment.';
     cuts.push({
       file,
       position: 0,
       bytes,
       fromOffset: base,
-      action: isDamaged ? 'set aside' : 'removed',
+      action: isCorrupt ? 'set aside' : 'removed',
       reason,
     });
   }
@@ -157,7 +157,7 @@ function sized(disk: Disk, path: string): { size: number } {
 }
 
 /**
- * Returns the log's epochs: from the stored file below the first scanned offset, and from the batches behind
+ * Returns the log's epochs: from the checkpoint below the first scanned offset, and from the batches above
  * it.
  */
 function epochsOf(
@@ -174,7 +174,7 @@ function epochsOf(
   // An epoch that began at the end of the log has no batch yet, but counts.
   const unwritten = last !== undefined && last.startOffset === leo ? [last] : [];
   for (const { epoch, startOffset } of [...scans.flatMap((scan) => scan.epochs), ...unwritten])
-    if (epoch > epochs.last && startOffset <= leo) epochs.begin(epoch, startOffset);
+    if (epoch > epochs.last && startOffset <= leo) epochs.assign(epoch, startOffset);
   return epochs;
 }
 
@@ -185,7 +185,7 @@ function isSame(one: readonly EpochStart[], other: readonly EpochStart[]): boole
   );
 }
 
-class Opening {
+class LogLoader {
   readonly #files: OpenFiles;
   readonly #disk: Disk;
   readonly #settings: LogSettings;
@@ -206,19 +206,20 @@ class Opening {
     const names = this.#names();
     const bases = baseOffsets(names);
     const missingStart = await this.#missingStart(bases[0]);
-    if (missingStart !== undefined) return { log: undefined, damage: missingStart, cuts: [] };
+    if (missingStart !== undefined) return { log: undefined, corruption: missingStart, cuts: [] };
     const stored = readEpochs(this.#disk, directory);
-    let firstScanned = stored === undefined ? 0 : this.#adopt(bases, names);
+    let firstScanned = stored === undefined ? 0 : this.#loadUnscanned(bases, names);
     if (!this.#matchBatches(stored ?? [])) firstScanned = 0;
     this.#segments.length = firstScanned;
     const scans = await this.#scan(bases.slice(firstScanned));
-    const damage = this.#findDamage(bases, firstScanned, scans) ?? this.#unknownEpoch(stored ?? [], scans);
-    if (damage !== undefined) return { log: undefined, damage, cuts: [] };
-    this.#takeOver(bases.slice(firstScanned), scans, names);
+    const corruption =
+      this.#findCorruption(bases, firstScanned, scans) ?? this.#unknownEpoch(stored ?? [], scans);
+    if (corruption !== undefined) return { log: undefined, corruption, cuts: [] };
+    this.#loadScanned(bases.slice(firstScanned), scans, names);
 
     const leo = this.#segments.at(-1)?.nextOffset ?? this.#settings.logStart;
     const missingEnd = this.#missingEnd(leo);
-    if (missingEnd !== undefined) return { log: undefined, damage: missingEnd, cuts: [] };
+    if (missingEnd !== undefined) return { log: undefined, corruption: missingEnd, cuts: [] };
     const { wasPowerLost } = this.#settings;
     const logStart = startOf(this.#segments, leo, this.#settings.logStart, wasPowerLost);
     const scannedFrom = bases[firstScanned] ?? leo;
@@ -228,7 +229,7 @@ class Opening {
     const log = new SegmentLog(this.#files, directory, config, {
       segments: this.#segments,
       epochs,
-      // A power cut may have kept batches of an epoch, but lost its entry in the file.
+      // A power loss may have kept batches of an epoch, but lost its entry in the file.
       areEpochsStale: !isSame(epochs.entries, stored ?? []),
       logStart,
       leo,
@@ -247,35 +248,35 @@ class Opening {
           hasTransactions,
         })),
     });
-    return { log, damage: undefined, cuts: this.#cuts };
+    return { log, corruption: undefined, cuts: this.#cuts };
   }
 
   /**
-   * Finds missing or emptied files at the end of a log. They leave no damaged batch, but the log does not
+   * Finds missing or emptied files at the end of a log. They leave no corrupt batch, but the log does not
    * reach its known end.
    */
-  #missingEnd(leo: number): LogDamage | undefined {
+  #missingEnd(leo: number): LogCorruption | undefined {
     const { directory, knownEnd = 0 } = this.#settings;
     if (leo >= knownEnd) return undefined;
     const file = `${directory}/${segmentFile(leo, LOG_SUFFIX)}`;
-    const sentence = `The log ends there, but had reached offset ${knownEnd}.`;
-    return { file, baseOffset: leo, position: 0, fromOffset: leo, sentence };
+    const message = `The log ends there, but had reached offset ${knownEnd}.`;
+    return { file, baseOffset: leo, position: 0, fromOffset: leo, message };
   }
 
   /**
-   * Finds a missing first segment, which leaves no damaged batch either. Only this start knows where the log
-   * began, because it removes the marker of the clean end. So it creates an empty file for the missing
-   * segment, and later starts find the gap behind that. In a compacted log gaps are normal, so nothing can be
-   * said.
+   * Detects a missing first segment, which leaves no corrupt batch either. Only this start knows where the
+   * log began, because it removes the clean shutdown marker. So it creates an empty file for the missing
+   * segment, and later starts find the gap after that. Gaps are normal in a compacted log, so there this
+   * cannot be checked.
    */
-  async #missingStart(first: number | undefined): Promise<LogDamage | undefined> {
+  async #missingStart(first: number | undefined): Promise<LogCorruption | undefined> {
     const { directory, knownStart: start } = this.#settings;
     if (start === undefined || first === undefined || first <= start || this.#gapsAllowed) return undefined;
     const file = `${directory}/${segmentFile(start, LOG_SUFFIX)}`;
     this.#disk.open(file, 'create').close();
     await this.#disk.syncDirectory(directory);
-    const sentence = `The log had begun there, but its first segment begins at ${first}: the records before that are missing.`;
-    return { file, baseOffset: start, position: 0, fromOffset: start, sentence };
+    const message = `The log had begun there, but its first segment begins at ${first}: the records before that are missing.`;
+    return { file, baseOffset: start, position: 0, fromOffset: start, message };
   }
 
   /** Whether the stored epochs match the batches. Their file has no checksum. */
@@ -288,7 +289,7 @@ class Opening {
       if (lastBatch !== undefined && (last?.epoch ?? -1) !== lastBatch.epoch) return false;
       return stored.every(({ epoch, startOffset }, index) => {
         const from = Math.max(startOffset, start);
-        // This epoch ended before the log begins, or has no batch.
+        // This epoch ended before the log starts, or has no batch.
         if (from >= Math.min(end, stored[index + 1]?.startOffset ?? end)) return true;
         const batch = this.#batchAt(from);
         if (batch === undefined) return this.#gapsAllowed;
@@ -298,7 +299,7 @@ class Opening {
         return batch.baseOffset === startOffset && before !== undefined && before.epoch < epoch;
       });
     } catch (error) {
-      if (error instanceof DamagedSegmentError) return false;
+      if (error instanceof CorruptSegmentError) return false;
       throw error;
     }
   }
@@ -338,8 +339,8 @@ class Opening {
     return new Set(this.#disk.list(directory));
   }
 
-  /** Takes over the segments that need no scan, and returns their number. */
-  #adopt(bases: readonly number[], names: ReadonlySet<string>): number {
+  /** Loads the segments that need no scan, and returns their number. */
+  #loadUnscanned(bases: readonly number[], names: ReadonlySet<string>): number {
     const { isClean, recoveryPoint } = this.#settings;
     const holding = bases.findLastIndex((base) => base <= recoveryPoint);
     const count = isClean ? bases.length : Math.max(holding, 0);
@@ -352,8 +353,8 @@ class Opening {
         const next = bases[index + 1];
         segment.adopt(this.#files.get(segment.path).size, isIndexed, next);
       } catch (error) {
-        // A clean end does not leave a segment like this, so it is scanned.
-        if (!(error instanceof DamagedSegmentError)) throw error;
+        // A clean shutdown does not leave a segment like this, so it is scanned.
+        if (!(error instanceof CorruptSegmentError)) throw error;
         return index;
       }
       this.#segments.push(segment);
@@ -381,46 +382,50 @@ class Opening {
     return new Segment(this.#files, directory, base, config);
   }
 
-  /** Finds damage in the middle of the scanned segments. A torn end is no damage. */
-  #findDamage(bases: readonly number[], first: number, scans: readonly SegmentScan[]): LogDamage | undefined {
+  /** Finds corruption in the middle of the scanned segments. A torn tail is not corruption. */
+  #findCorruption(
+    bases: readonly number[],
+    first: number,
+    scans: readonly SegmentScan[],
+  ): LogCorruption | undefined {
     const { wasPowerLost, recoveryPoint, knownEnd = recoveryPoint } = this.#settings;
     for (let index = 0; index < scans.length; index++) {
-      const { fault, soundBeyond, nextOffset, bytes } = scans[index];
+      const { fault, nextValidPosition, nextOffset, bytes } = scans[index];
       const isLast = index === scans.length - 1;
-      // Records below the recovery point were on the device and must be there. Later ones may be lost in a
-      // power cut. Where nothing follows, the recovery point may be wrong too.
-      const reached = isLast && soundBeyond === undefined ? knownEnd : recoveryPoint;
+      // Records below the recovery point were durable and must exist. Later ones may be lost in a power loss.
+      // If nothing follows, the recovery point may be wrong too.
+      const reached = isLast && nextValidPosition === undefined ? knownEnd : recoveryPoint;
       const isLost = nextOffset < reached;
       if (wasPowerLost && !isLost) return undefined;
       const following = bases[first + index + 1];
       const isTorn = fault !== undefined && fault.kind !== 'end-mark';
       const isGap = !isLast && this.#isGap(nextOffset, following);
-      if (isLast ? !isLost && soundBeyond === undefined : !isTorn && !isGap) continue;
+      if (isLast ? !isLost && nextValidPosition === undefined : !isTorn && !isGap) continue;
       const file = this.#segment(bases[first + index]).path;
       const contradiction = isLast
         ? `but had reached offset ${reached}`
         : `but the next segment begins at ${following}`;
-      const sentence = isTorn ? fault.sentence : `It ends at offset ${nextOffset}, ${contradiction}.`;
+      const message = isTorn ? fault.message : `It ends at offset ${nextOffset}, ${contradiction}.`;
       const baseOffset = bases[first + index];
-      return { file, baseOffset, position: fault?.position ?? bytes, fromOffset: nextOffset, sentence };
+      return { file, baseOffset, position: fault?.position ?? bytes, fromOffset: nextOffset, message };
     }
     return undefined;
   }
 
   /**
-   * Finds a batch with a leader epoch that the partition has not had. The checksum does not cover the epoch.
-   * If the epoch is stored all the same, the metadata are older than the log. If it is possible but not
-   * stored, the file is outdated and the epoch is right.
+   * Finds a batch with a leader epoch that the partition has never had; the checksum does not cover the
+   * epoch. If that epoch is in the checkpoint, the metadata is older than the log. If an epoch is possible
+   * but not in the checkpoint, the checkpoint is outdated and the epoch is right.
    */
-  #unknownEpoch(stored: readonly EpochStart[], scans: readonly SegmentScan[]): LogDamage | undefined {
+  #unknownEpoch(stored: readonly EpochStart[], scans: readonly SegmentScan[]): LogCorruption | undefined {
     const { leaderEpoch = Number.POSITIVE_INFINITY } = this.#settings;
     const known = new Set(stored.map(({ epoch }) => epoch));
     for (const { epochs, baseOffset } of scans) {
       const unknown = epochs.find(({ epoch }) => epoch > leaderEpoch && !known.has(epoch));
       if (unknown === undefined) continue;
       const { epoch, startOffset: fromOffset } = unknown;
-      const sentence = `The batch at offset ${fromOffset} has leader epoch ${epoch}, but the partition has only had ${leaderEpoch}.`;
-      return { file: this.#segment(baseOffset).path, baseOffset, position: 0, fromOffset, sentence };
+      const message = `The batch at offset ${fromOffset} has leader epoch ${epoch}, but the partition has only had ${leaderEpoch}.`;
+      return { file: this.#segment(baseOffset).path, baseOffset, position: 0, fromOffset, message };
     }
     return undefined;
   }
@@ -429,9 +434,9 @@ class Opening {
     return this.#gapsAllowed ? end > next : end !== next;
   }
 
-  /** Takes over the sound part of the scanned segments, and removes the rest. */
-  #takeOver(bases: readonly number[], scans: readonly SegmentScan[], names: ReadonlySet<string>): void {
-    let isOver = false;
+  /** Loads the valid part of the scanned segments, and removes the rest. */
+  #loadScanned(bases: readonly number[], scans: readonly SegmentScan[], names: ReadonlySet<string>): void {
+    let isPastEnd = false;
     let lastEpoch = -1;
     for (let index = 0; index < scans.length; index++) {
       const found = scans[index];
@@ -439,11 +444,11 @@ class Opening {
       for (const suffix of INDEX_SUFFIXES)
         if (names.has(segmentFile(bases[index], suffix))) this.#disk.remove(segment.pathOf(suffix));
       const first = found.epochs[0]?.epoch ?? lastEpoch;
-      isOver ||= index > 0 && this.#isGap(scans[index - 1].nextOffset, bases[index]);
-      // A power cut has undone the removal of a truncated segment, which now lies behind newer ones.
-      isOver ||= first < lastEpoch;
+      isPastEnd ||= index > 0 && this.#isGap(scans[index - 1].nextOffset, bases[index]);
+      // A power loss has undone the removal of a truncated segment, which now follows newer ones.
+      isPastEnd ||= first < lastEpoch;
       lastEpoch = found.epochs.at(-1)?.epoch ?? lastEpoch;
-      if (isOver) {
+      if (isPastEnd) {
         this.#remove(segment, found);
         continue;
       }
@@ -452,10 +457,10 @@ class Opening {
       segment.staleEnd = found.fileBytes;
       const built = indexOfScan(found, this.#scanOptions(bases[index]));
       if (built !== undefined) segment.adoptIndex(built);
-      segment.cut();
+      segment.trim();
       this.#report(segment, found);
       this.#segments.push(segment);
-      isOver = found.fault !== undefined && found.fault.kind !== 'end-mark';
+      isPastEnd = found.fault !== undefined && found.fault.kind !== 'end-mark';
     }
   }
 
@@ -473,17 +478,17 @@ class Opening {
     });
   }
 
-  #report(segment: Segment, { fault, fileBytes, soundBeyond }: SegmentScan): void {
+  #report(segment: Segment, { fault, fileBytes, nextValidPosition }: SegmentScan): void {
     if (fault === undefined || fault.kind === 'end-mark') return;
     // A reused file holds older bytes, which are no loss.
-    if (fault.kind === 'offset' && soundBeyond === undefined) return;
+    if (fault.kind === 'offset' && nextValidPosition === undefined) return;
     this.#cuts.push({
       file: segment.path,
       position: segment.bytes,
       bytes: fileBytes - segment.bytes,
       fromOffset: segment.nextOffset,
       action: 'cut',
-      reason: fault.sentence,
+      reason: fault.message,
     });
   }
 }

@@ -1,6 +1,6 @@
-// Repairs a damaged partition so that it can be opened, and drops what cannot be read. In the middle of a
-// log, an empty batch takes the place of lost offsets, so that there is no gap and everything behind the
-// damage keeps its offsets.
+// Repairs a corrupt partition so that it can be opened, and drops what cannot be read. In the middle of a
+// log, an empty batch replaces lost offsets, so that there is no gap and everything after the corruption
+// keeps its offsets.
 import { Buffer } from 'node:buffer';
 import { crc32c } from '../../../../native-free/crc32c/index.ts';
 import {
@@ -36,25 +36,24 @@ import {
   TIME_INDEX_SUFFIX,
 } from '../files/file-names.ts';
 import { scanSegment } from '../segments/segment-scan.ts';
-import type { Damage } from '../segments/segment-walk.ts';
+import type { Corruption } from '../segments/segment-walk.ts';
 import {
-  besides,
+  brokerFilePath,
   type InspectedPartition,
   type InspectedSegment,
-  isOf,
-  lateBy,
-  missingUpTo,
-  shortOf,
+  isEntryOf,
+  missingDirectoryMessage,
+  missingEndMessage,
+  missingStartMessage,
 } from './inspection.ts';
 
 export interface RepairStep {
-  /** The file's path on the disk. */
   readonly file: string;
   /**
-   * 'cut': cut the file's end off. 'bridge': replace damaged bytes by an empty batch. 'renumber': correct the
-   * offset or epoch in a batch's header. 'rebuild': write the file again from the batches. 'remove': remove a
-   * useless file. 'begin', 'shorten': let the log begin, or end, at its first or last record. 'create':
-   * create an empty log in place of a missing directory. 'impossible': nothing here can repair it.
+   * 'cut': truncate the file. 'bridge': replace corrupt bytes with an empty batch. 'renumber': correct the
+   * offset or epoch in a batch header. 'rebuild': rewrite the file from the batches. 'remove': remove a
+   * useless file. 'begin', 'shorten': move the log's start or end to its first or last record. 'create':
+   * create an empty log in place of a missing directory. 'impossible': this tool cannot repair it.
    */
   readonly action:
     | 'cut'
@@ -72,25 +71,25 @@ export interface RepairStep {
   /** The offsets whose records are lost. `toOffset` is exclusive, and -1 if it is unknown. */
   readonly fromOffset: number;
   readonly toOffset: number;
-  readonly sentence: string;
+  readonly message: string;
 }
 
 /** Kafka's default for index.interval.bytes. */
 const INDEX_INTERVAL_BYTES = 4096;
 const COPY_BYTES = 1 << 20;
-const OFFSETS_A_BATCH_MAX = 0x7fff_ffff;
+const MAX_OFFSETS_PER_BATCH = 0x7fff_ffff;
 
 export function planRepair(partition: InspectedPartition): RepairStep[] {
   const steps: RepairStep[] = [];
   if (partition.isMissing) {
     const { directory: file, endOffset: fromOffset, knownEnd: toOffset } = partition;
-    const sentence = missingUpTo(toOffset);
-    return [{ file, action: 'create', position: 0, bytes: 0, fromOffset, toOffset, sentence }];
+    const message = missingDirectoryMessage(toOffset);
+    return [{ file, action: 'create', position: 0, bytes: 0, fromOffset, toOffset, message }];
   }
   for (const segment of partition.segments) {
     const isLast = segment === partition.segments.at(-1);
-    for (const damage of segment.damages) steps.push(stepOf(segment, damage, isLast));
-    for (const { kind, position, sentence } of segment.indexFaults) {
+    for (const corruption of segment.corruptions) steps.push(stepOf(segment, corruption, isLast));
+    for (const { kind, position, message } of segment.indexFaults) {
       const suffix = kind === 'offsets' ? INDEX_SUFFIX : TIME_INDEX_SUFFIX;
       const file = pathOf(partition, segment, suffix);
       steps.push({
@@ -98,25 +97,25 @@ export function planRepair(partition: InspectedPartition): RepairStep[] {
         file,
         action: 'rebuild',
         position,
-        sentence: `The index is wrong: ${sentence}.`,
+        message: `The index is wrong: ${message}.`,
       });
     }
   }
-  if (partition.areEpochsDamaged) {
+  if (partition.areEpochsCorrupt) {
     const file = `${partition.directory}/${EPOCHS_FILE}`;
-    const { sentence = '' } = partition.problems.find((problem) => problem.file === file) ?? {};
-    steps.push({ file, action: 'rebuild', position: 0, bytes: 0, fromOffset: 0, toOffset: 0, sentence });
+    const { message = '' } = partition.problems.find((problem) => problem.file === file) ?? {};
+    steps.push({ file, action: 'rebuild', position: 0, bytes: 0, fromOffset: 0, toOffset: 0, message });
   }
-  for (const { file, sentence } of partition.orphans)
-    steps.push({ file, action: 'remove', position: 0, bytes: 0, fromOffset: 0, toOffset: 0, sentence });
+  for (const { file, message } of partition.orphans)
+    steps.push({ file, action: 'remove', position: 0, bytes: 0, fromOffset: 0, toOffset: 0, message });
   const { directory: file, startOffset, knownStart, endOffset: fromOffset, knownEnd: toOffset } = partition;
   if (knownStart < startOffset) {
     const lost = { position: 0, bytes: 0, fromOffset: knownStart, toOffset: startOffset };
-    steps.push({ file, action: 'begin', ...lost, sentence: lateBy(startOffset, knownStart) });
+    steps.push({ file, action: 'begin', ...lost, message: missingStartMessage(startOffset, knownStart) });
   }
   if (fromOffset < toOffset) {
-    const sentence = shortOf(fromOffset, toOffset);
-    steps.push({ file, action: 'shorten', position: 0, bytes: 0, fromOffset, toOffset, sentence });
+    const message = missingEndMessage(fromOffset, toOffset);
+    steps.push({ file, action: 'shorten', position: 0, bytes: 0, fromOffset, toOffset, message });
   }
   return steps;
 }
@@ -127,7 +126,7 @@ function nothingLost({
   return { bytes: 0, fromOffset: baseOffset, toOffset: baseOffset };
 }
 
-const actions: Readonly<Record<Damage['kind'], RepairStep['action']>> = {
+const actions: Readonly<Record<Corruption['kind'], RepairStep['action']>> = {
   lost: 'bridge',
   end: 'bridge',
   offset: 'renumber',
@@ -135,10 +134,10 @@ const actions: Readonly<Record<Damage['kind'], RepairStep['action']>> = {
   overlap: 'impossible',
 };
 
-function stepOf(segment: InspectedSegment, damage: Damage, isLast: boolean): RepairStep {
-  const { position, bytes, sentence } = damage;
-  const action = isCut(damage, isLast) ? 'cut' : actions[damage.kind];
-  const lost = action === 'renumber' ? nothingLost(segment) : damage;
+function stepOf(segment: InspectedSegment, corruption: Corruption, isLast: boolean): RepairStep {
+  const { position, bytes, message } = corruption;
+  const action = needsTruncation(corruption, isLast) ? 'cut' : actions[corruption.kind];
+  const lost = action === 'renumber' ? nothingLost(segment) : corruption;
   return {
     file: segment.file,
     action,
@@ -146,15 +145,12 @@ function stepOf(segment: InspectedSegment, damage: Damage, isLast: boolean): Rep
     bytes,
     fromOffset: lost.fromOffset,
     toOffset: lost.toOffset,
-    sentence,
+    message,
   };
 }
 
-/**
- * Whether damage is cut off. That is so at the end of a log, because no offsets follow that would have to be
- * kept.
- */
-function isCut({ kind }: Damage, isLast: boolean): boolean {
+/** Corruption at the end of a log is truncated, because no offsets follow that would have to be kept. */
+function needsTruncation({ kind }: Corruption, isLast: boolean): boolean {
   return kind === 'end' && isLast;
 }
 
@@ -164,8 +160,7 @@ export interface RepairOptions {
 }
 
 /**
- * Carries out the steps of planRepair(), except for impossible ones. Returns the files that hold dropped
- * bytes.
+ * Executes the steps of planRepair(), except for impossible ones. Returns the files that hold dropped bytes.
  */
 export async function repairPartition(
   disk: Disk,
@@ -176,24 +171,24 @@ export async function repairPartition(
   if (partition.isMissing) disk.makeDirectory(partition.directory);
   let epoch = -1;
   for (const segment of partition.segments) {
-    const { damages, file } = segment;
+    const { corruptions, file } = segment;
     const isLast = segment === partition.segments.at(-1);
     if (keepDropped) {
-      for (const damage of damages.filter(({ bytes }) => bytes > 0)) {
-        kept.push(await keepCopy(disk, file, damage));
+      for (const corruption of corruptions.filter(({ bytes }) => bytes > 0)) {
+        kept.push(await keepCopy(disk, file, corruption));
       }
     }
-    const repairs = damages.filter(({ kind }) => kind !== 'overlap');
+    const repairs = corruptions.filter(({ kind }) => kind !== 'overlap');
     if (repairs.length > 0) await rewrite(disk, segment, repairs, isLast, epoch);
     if (repairs.length > 0 || segment.indexFaults.length > 0) await rebuildIndexes(disk, partition, segment);
     epoch = Math.max(epoch, segment.lastEpoch);
   }
-  if (partition.areEpochsDamaged) await rebuildEpochs(disk, partition);
+  if (partition.areEpochsCorrupt) await rebuildEpochs(disk, partition);
   for (const { file } of partition.orphans) disk.remove(file);
   if (partition.knownStart < partition.startOffset) await raiseLogStart(disk, partition);
   if (partition.endOffset < partition.knownEnd) await lowerCheckpoints(disk, partition);
   await disk.syncDirectory(partition.directory);
-  if (partition.isMissing) await disk.syncDirectory(besides(partition.directory, '').slice(0, -1));
+  if (partition.isMissing) await disk.syncDirectory(brokerFilePath(partition.directory, '').slice(0, -1));
   return kept;
 }
 
@@ -205,12 +200,12 @@ async function raiseLogStart(
   disk: Disk,
   { directory, startOffset, knownStart }: InspectedPartition,
 ): Promise<void> {
-  // This file says where the log had begun.
-  disk.remove(besides(directory, CLOSED_LOGS_FILE));
-  const path = besides(directory, LOG_STARTS_FILE);
+  // This file records the old start of the log.
+  disk.remove(brokerFilePath(directory, CLOSED_LOGS_FILE));
+  const path = brokerFilePath(directory, LOG_STARTS_FILE);
   const entries = readDecoded(disk, path, decodeOffsets) ?? [];
-  const others = entries.filter((entry) => !isOf(entry, directory));
-  const before = entries.find((entry) => isOf(entry, directory))?.offset ?? 0;
+  const others = entries.filter((entry) => !isEntryOf(entry, directory));
+  const before = entries.find((entry) => isEntryOf(entry, directory))?.offset ?? 0;
   const name = directory.slice(directory.lastIndexOf('/') + 1);
   const raised = { ...partitionOf(name), offset: Math.max(before, startOffset) };
   await replaceFile(disk, path, encodeOffsets([...others, raised]));
@@ -220,20 +215,20 @@ async function raiseLogStart(
 
 /**
  * Lowers the checkpoints to the end of the log. Otherwise the next start would report the missing records as
- * damage.
+ * corruption.
  */
 async function lowerCheckpoints(disk: Disk, { directory, endOffset }: InspectedPartition): Promise<void> {
   for (const name of [HIGH_WATERMARKS_FILE, RECOVERY_POINTS_FILE]) {
-    const path = besides(directory, name);
+    const path = brokerFilePath(directory, name);
     const entries = readDecoded(disk, path, decodeOffsets) ?? [];
     const lowered = entries.map((entry) =>
-      isOf(entry, directory) ? { ...entry, offset: Math.min(entry.offset, endOffset) } : entry,
+      isEntryOf(entry, directory) ? { ...entry, offset: Math.min(entry.offset, endOffset) } : entry,
     );
     await replaceFile(disk, path, encodeOffsets(lowered));
   }
 }
 
-async function keepCopy(disk: Disk, path: string, { position, bytes }: Damage): Promise<string> {
+async function keepCopy(disk: Disk, path: string, { position, bytes }: Corruption): Promise<string> {
   const slash = path.lastIndexOf('/');
   const names = new Set(disk.list(path.slice(0, Math.max(slash, 0))));
   let number = 1;
@@ -257,41 +252,41 @@ async function keepCopy(disk: Disk, path: string, { position, bytes }: Damage): 
 async function rewrite(
   disk: Disk,
   segment: InspectedSegment,
-  damages: readonly Damage[],
+  corruptions: readonly Corruption[],
   isLast: boolean,
   epochBefore: number,
 ): Promise<void> {
   const file = disk.open(segment.file);
-  const mended = disk.open(`${segment.file}.repaired`, 'create');
+  const repaired = disk.open(`${segment.file}.repaired`, 'create');
   try {
-    mended.truncate(0);
+    repaired.truncate(0);
     let from = 0;
-    for (const damage of damages) {
+    for (const corruption of corruptions) {
       // If a batch has two wrong numbers, this corrects the first, and the next repair the other.
-      if (damage.position < from) continue;
-      copyRange(file, from, damage.position, mended);
-      from = damage.position + damage.bytes;
-      if (damage.kind === 'offset' || damage.kind === 'epoch') {
-        from = damage.position + copyHeader(file, damage, mended);
-      } else if (!isCut(damage, isLast)) {
-        const epoch = Math.max(epochBefore, damage.epochBefore);
-        for (const filler of fillers(damage, epoch)) mended.write(mended.size, [filler]);
+      if (corruption.position < from) continue;
+      copyRange(file, from, corruption.position, repaired);
+      from = corruption.position + corruption.bytes;
+      if (corruption.kind === 'offset' || corruption.kind === 'epoch') {
+        from = corruption.position + copyHeader(file, corruption, repaired);
+      } else if (!needsTruncation(corruption, isLast)) {
+        const epoch = Math.max(epochBefore, corruption.epochBefore);
+        for (const filler of fillers(corruption, epoch)) repaired.write(repaired.size, [filler]);
       }
     }
-    copyRange(file, from, segment.fileBytes - segment.unusedBytes, mended);
-    await mended.sync();
+    copyRange(file, from, segment.fileBytes - segment.unusedBytes, repaired);
+    await repaired.sync();
   } finally {
     file.close();
-    mended.close();
+    repaired.close();
   }
   disk.rename(`${segment.file}.repaired`, segment.file);
 }
 
 /** Copies a batch's header with the correct number. */
-function copyHeader(file: DiskFile, { kind, position, rightNumber }: Damage, to: DiskFile): number {
+function copyHeader(file: DiskFile, { kind, position, correctValue }: Corruption, to: DiskFile): number {
   const header = Buffer.from(file.read(position, BATCH_HEADER_BYTES));
-  if (kind === 'offset') writeBaseOffset(header, 0, rightNumber);
-  else writeLeaderEpoch(header, 0, rightNumber);
+  if (kind === 'offset') writeBaseOffset(header, 0, correctValue);
+  else writeLeaderEpoch(header, 0, correctValue);
   to.write(to.size, [header]);
   return header.length;
 }
@@ -304,21 +299,21 @@ function copyRange(from: DiskFile, start: number, end: number, to: DiskFile): vo
   }
 }
 
-/** Encodes empty batches that take the place of lost offsets. Compaction leaves such batches too. */
-function fillers({ fromOffset, toOffset }: Damage, epoch: number): Buffer[] {
-  const made: Buffer[] = [];
+/** Encodes empty batches that replace lost offsets. Compaction leaves such batches too. */
+function fillers({ fromOffset, toOffset }: Corruption, epoch: number): Buffer[] {
+  const batches: Buffer[] = [];
   for (let from = fromOffset; from < toOffset; ) {
-    const to = Math.min(toOffset, from + OFFSETS_A_BATCH_MAX);
+    const to = Math.min(toOffset, from + MAX_OFFSETS_PER_BATCH);
     const batch = Buffer.alloc(BATCH_HEADER_BYTES);
     writeBatchHeader(batch, 0, batch.length, 0, -1, -1);
     writeBaseOffset(batch, 0, from);
     writeLeaderEpoch(batch, 0, epoch);
     writeLastOffsetDelta(batch, 0, to - from - 1);
     writeCrc(batch, 0, crc32c(batch.subarray(CRC_FROM)));
-    made.push(batch);
+    batches.push(batch);
     from = to;
   }
-  return made;
+  return batches;
 }
 
 async function rebuildIndexes(
@@ -333,7 +328,7 @@ async function rebuildIndexes(
   file.close();
   if (found.hasTransactions) {
     // The segment's index of aborted transactions may be wrong too. Only the whole log shows where they
-    // begin, so the next start builds all indexes.
+    // start, so the indexes are removed, and rebuilt when the log is opened.
     for (const suffix of INDEX_SUFFIXES) disk.remove(pathOf(partition, segment, suffix));
     return;
   }

@@ -2,7 +2,6 @@ import { readLeaderEpoch } from '../batch/record-batch.ts';
 import type { Disk } from '../files/disk.ts';
 import { scan } from '../segments/scan.ts';
 
-/** How many bytes are checked in one step. */
 const STEP_BYTES = 1 << 20;
 
 /** A sealed segment, as its log knows it. It is plain data, because it goes to another thread. */
@@ -14,13 +13,12 @@ export interface ScrubbedSegment {
   readonly gapsAllowed: boolean;
 }
 
-/** Damage in a sealed segment. */
 export interface ScrubFault {
   readonly path: string;
   readonly position: number;
   /** The first offset that cannot be read. */
   readonly offset: number;
-  readonly sentence: string;
+  readonly message: string;
 }
 
 /**
@@ -36,37 +34,37 @@ export function* scrub(disk: Disk, segment: ScrubbedSegment): Generator<number, 
     let offset = segment.baseOffset;
     let epoch = -1;
     while (position < bytes) {
-      const bytesMax = Math.min(STEP_BYTES, bytes - position);
+      const maxBytes = Math.min(STEP_BYTES, bytes - position);
       let firstEpoch = -1;
-      // The CRC does not cover epochs, and a scan does not know those of the step before. So they are
+      // The CRC does not cover epochs, and a scan does not know those of the previous step, so they are
       // compared here.
-      const batch = (batches: Uint8Array, at: number): void => {
+      const onBatch = (batches: Uint8Array, at: number): void => {
         if (firstEpoch === -1) firstEpoch = readLeaderEpoch(batches, at);
       };
-      const found = scan(file, { position, offset, gapsAllowed, bytesMax, batch });
+      const found = scan(file, { position, offset, gapsAllowed, maxBytes, onBatch });
       if (found.fault !== undefined)
         return {
           path,
           position: found.fault.position,
           offset: found.nextOffset,
-          sentence: found.fault.sentence,
+          message: found.fault.message,
         };
       if (found.position === position) {
-        const sentence = `${path} ends at byte ${position}, but had ${bytes} bytes.`;
-        return { path, position, offset, sentence };
+        const message = `${path} ends at byte ${position}, but had ${bytes} bytes.`;
+        return { path, position, offset, message };
       }
       if (firstEpoch < epoch) {
-        const sentence = `${path}, byte ${position}: The batch at offset ${offset} has leader epoch ${firstEpoch}, after one of ${epoch}.`;
-        return { path, position, offset, sentence };
+        const message = `${path}, byte ${position}: The batch at offset ${offset} has leader epoch ${firstEpoch}, after one of ${epoch}.`;
+        return { path, position, offset, message };
       }
       yield found.position - position;
       ({ position, nextOffset: offset, lastEpoch: epoch } = found);
     }
-    // After compaction the next segment may begin behind a gap.
+    // After compaction the next segment may start after a gap.
     const isEnd = gapsAllowed ? offset <= segment.nextOffset : offset === segment.nextOffset;
     if (isEnd && position === bytes) return undefined;
-    const sentence = `${path} ends at offset ${offset} and byte ${position}, but had ended at offset ${segment.nextOffset} and byte ${bytes}.`;
-    return { path, position, offset, sentence };
+    const message = `${path} ends at offset ${offset} and byte ${position}, but had ended at offset ${segment.nextOffset} and byte ${bytes}.`;
+    return { path, position, offset, message };
   } finally {
     file.close();
   }

@@ -15,8 +15,8 @@ import { indexOfSegment, type Segment } from './segment.ts';
 
 const VERSION = 0;
 const ENTRY_BYTES = 34;
-/** How many lists of stored segments are kept in memory. Readers go from one segment to the next. */
-const LOADED_MAX = 4;
+/** How many lists of stored segments are cached. Readers go from one segment to the next. */
+const MAX_CACHED_LISTS = 4;
 const NONE: readonly AbortedTransaction[] = [];
 
 export class AbortedIndex {
@@ -32,7 +32,6 @@ export class AbortedIndex {
   readonly #loaded: Segment[] = [];
   /** The base offsets in the names of the files; undefined if the directory has to be listed. */
   #stored: Set<number> | undefined;
-  /** Files that are not on the device yet. */
   #unsynced: DiskFile[] = [];
 
   constructor(
@@ -53,18 +52,18 @@ export class AbortedIndex {
   overlapping(segments: readonly Segment[], from: number, to: number): AbortedTransaction[] {
     const found: AbortedTransaction[] = [];
     for (let index = indexOfSegment(segments, from); index < segments.length; index++) {
-      const list = this.#of(segments[index]);
+      const list = this.#listOf(segments[index]);
       for (let n = firstEndingAt(list, from); n < list.length; n++) {
         if (list[n].firstOffset < to) found.push(list[n]);
-        // Later markers belong to transactions that begin beyond `to`.
+        // Later markers belong to transactions that start beyond `to`.
         if (list[n].lastStableOffset >= to) return found;
       }
     }
     return found;
   }
 
-  /** Notes that the segment has no aborted transactions, because it is new or a scan has found none. */
-  begin(segment: Segment): void {
+  /** Records that the segment has no aborted transactions, because it is new or a scan found none. */
+  markEmpty(segment: Segment): void {
     this.#lists.set(segment, []);
   }
 
@@ -76,12 +75,12 @@ export class AbortedIndex {
     const list =
       this.#lists.get(segment) ?? (segment.isIndexStored ? this.#load(segment) : this.#find(segment));
     this.#lists.set(segment, list);
-    const place = this.#loaded.indexOf(segment);
-    if (place !== -1) this.#loaded.splice(place, 1);
+    const index = this.#loaded.indexOf(segment);
+    if (index !== -1) this.#loaded.splice(index, 1);
     return list;
   }
 
-  /** Adds a marker that the log's last segment has got. */
+  /** Adds the transaction of a marker that was appended to the log's last segment. */
   add(segment: Segment, aborted: AbortedTransaction): void {
     const list = this.#lists.get(segment) ?? this.reopen(segment);
     // The marker may just have been found in the batches.
@@ -94,8 +93,8 @@ export class AbortedIndex {
     while (list !== undefined && list.length > 0 && list[list.length - 1].lastOffset >= end) list.pop();
   }
 
-  /** Forgets which files exist, because compaction has replaced segments and their files. */
-  replaced(): void {
+  /** Invalidates the set of known files, because compaction has replaced segments and their files. */
+  invalidate(): void {
     this.#stored = undefined;
   }
 
@@ -103,7 +102,7 @@ export class AbortedIndex {
    * Writes the file of a segment, if it needs one. Call it before the segment's other indexes are written.
    */
   store(segment: Segment): void {
-    const list = this.#of(segment);
+    const list = this.#listOf(segment);
     this.#lists.delete(segment);
     if (list.length === 0) {
       this.#stored?.delete(segment.baseOffset);
@@ -120,13 +119,13 @@ export class AbortedIndex {
     const files = this.#unsynced;
     this.#unsynced = [];
     try {
-      if (this.#disk.isKept) await Promise.all(files.map((file) => file.sync()));
+      if (this.#disk.isPersistent) await Promise.all(files.map((file) => file.sync()));
     } finally {
       for (const file of files) file.close();
     }
   }
 
-  #of(segment: Segment): readonly AbortedTransaction[] {
+  #listOf(segment: Segment): readonly AbortedTransaction[] {
     const known = this.#lists.get(segment);
     if (known !== undefined) return known;
     if (!segment.isIndexStored) {
@@ -139,12 +138,12 @@ export class AbortedIndex {
     const list = this.#load(segment);
     this.#lists.set(segment, list);
     this.#loaded.push(segment);
-    const oldest = this.#loaded.length > LOADED_MAX ? this.#loaded.shift() : undefined;
+    const oldest = this.#loaded.length > MAX_CACHED_LISTS ? this.#loaded.shift() : undefined;
     if (oldest?.isIndexStored === true) this.#lists.delete(oldest);
     return list;
   }
 
-  /** Reads the list of a stored segment. A file that does not fit the segment is ignored. */
+  /** Reads the list of a stored segment. A file that does not match the segment is ignored. */
   #load(segment: Segment): AbortedTransaction[] {
     const bytes = readWhole(this.#disk, segment.pathOf(TRANSACTION_INDEX_SUFFIX));
     return bytes === undefined ? [] : (decodeAborted(bytes, segment) ?? this.#find(segment));
@@ -162,7 +161,7 @@ export function encodeAborted(list: readonly AbortedTransaction[]): Buffer {
   return bytes;
 }
 
-/** Decodes a list. Returns undefined if the file does not fit the segment: it has no checksum. */
+/** Returns undefined if the file does not match the segment: it has no checksum. */
 export function decodeAborted(
   bytes: Buffer,
   segment: Pick<Segment, 'baseOffset' | 'nextOffset'>,
@@ -174,7 +173,7 @@ export function decodeAborted(
     const [producerId, firstOffset, lastOffset, lastStableOffset] = [2, 10, 18, 26].map((field) =>
       Number(bytes.readBigInt64BE(at + field)),
     );
-    const isSound =
+    const isValid =
       bytes.readInt16BE(at) === VERSION &&
       producerId >= 0 &&
       firstOffset >= 0 &&
@@ -182,7 +181,7 @@ export function decodeAborted(
       lastOffset > before &&
       lastOffset < segment.nextOffset &&
       lastStableOffset <= lastOffset + 1;
-    if (!isSound) return undefined;
+    if (!isValid) return undefined;
     before = lastOffset;
     list.push({ producerId, firstOffset, lastOffset, lastStableOffset });
   }

@@ -4,7 +4,7 @@ import { nextOffset, readBaseOffset, readMaxTimestamp } from '../batch/record-ba
 
 export interface OffsetEntry {
   readonly offset: number;
-  /** The position of a batch that begins at or before the offset. */
+  /** The position of a batch that starts at or before the offset. */
   readonly position: number;
 }
 
@@ -47,7 +47,7 @@ export interface IndexFault {
   readonly kind: 'offsets' | 'times';
   /** The position in the index file. */
   readonly position: number;
-  readonly sentence: string;
+  readonly message: string;
 }
 
 /** Checks the entries of both indexes against the segment's batches, which are added one by one. */
@@ -59,12 +59,12 @@ export class IndexCheck {
   #nextTimeEntry = 0;
   #maxTimestamp = -1;
 
-  /** A missing index is no fault: it is built again when the log is opened. */
+  /** A missing index is not a fault: it is rebuilt when the log is opened. */
   constructor(offsets: Buffer | undefined, times: Buffer | undefined, baseOffset: number) {
     this.#offsets = offsets === undefined ? [] : offsetEntries(offsets, baseOffset);
     this.#times = times === undefined ? [] : timeEntries(times, baseOffset);
-    this.#requireWhole('offsets', offsets, OFFSET_ENTRY_BYTES);
-    this.#requireWhole('times', times, TIME_ENTRY_BYTES);
+    this.#checkSize('offsets', offsets, OFFSET_ENTRY_BYTES);
+    this.#checkSize('times', times, TIME_ENTRY_BYTES);
   }
 
   add(bytes: Uint8Array, at: number, position: number): void {
@@ -82,16 +82,18 @@ export class IndexCheck {
   finish(segmentNextOffset: number): readonly IndexFault[] {
     const offsetEntry = this.#offsets[this.#nextOffsetEntry];
     if (offsetEntry !== undefined) {
-      this.#blameOffset(`no batch begins at byte ${offsetEntry.position} of the segment`);
+      this.#addOffsetFault(`no batch begins at byte ${offsetEntry.position} of the segment`);
     }
     const last = this.#offsets.at(-1);
     if (last !== undefined && last.offset >= segmentNextOffset) {
-      this.#blameOffset(`offset ${last.offset} lies beyond the segment, which ends at ${segmentNextOffset}`);
+      this.#addOffsetFault(
+        `offset ${last.offset} lies beyond the segment, which ends at ${segmentNextOffset}`,
+      );
     }
     const timeEntry = this.#times[this.#nextTimeEntry];
     if (timeEntry !== undefined) {
       const { offset } = timeEntry;
-      this.#blameTime(`offset ${offset} lies beyond the segment, which ends at ${segmentNextOffset}`);
+      this.#addTimeFault(`offset ${offset} lies beyond the segment, which ends at ${segmentNextOffset}`);
     }
     return [...this.#faults.values()];
   }
@@ -101,11 +103,13 @@ export class IndexCheck {
     if (entry === undefined || entry.position > position) return;
     const before = this.#offsets[this.#nextOffsetEntry - 1];
     if (entry.position < position) {
-      this.#blameOffset(`no batch begins at byte ${entry.position} of the segment`);
+      this.#addOffsetFault(`no batch begins at byte ${entry.position} of the segment`);
     } else if (entry.offset < base) {
-      this.#blameOffset(`offset ${entry.offset} lies before byte ${position}, whose batch begins at ${base}`);
+      this.#addOffsetFault(
+        `offset ${entry.offset} lies before byte ${position}, whose batch begins at ${base}`,
+      );
     } else if (before !== undefined && before.offset >= base) {
-      this.#blameOffset(`offset ${base} and those before it lie behind byte ${before.position}`, -1);
+      this.#addOffsetFault(`offset ${base} and those before it lie after byte ${before.position}`, -1);
     }
     this.#nextOffsetEntry += 1;
   }
@@ -113,30 +117,30 @@ export class IndexCheck {
   #checkTime(entry: TimeEntry, base: number): void {
     const before = this.#times[this.#nextTimeEntry - 1];
     if (entry.offset < base || (before !== undefined && before.offset >= entry.offset)) {
-      this.#blameTime(`offset ${entry.offset} is out of order`);
+      this.#addTimeFault(`offset ${entry.offset} is out of order`);
     } else if (entry.timestamp !== this.#maxTimestamp) {
-      this.#blameTime(
+      this.#addTimeFault(
         `the entry of offset ${entry.offset} has timestamp ${entry.timestamp}, but the largest so far is ${this.#maxTimestamp}`,
       );
     }
   }
 
-  #requireWhole(kind: IndexFault['kind'], bytes: Buffer | undefined, entryBytes: number): void {
+  #checkSize(kind: IndexFault['kind'], bytes: Buffer | undefined, entryBytes: number): void {
     const over = (bytes?.length ?? 0) % entryBytes;
     if (bytes === undefined || over === 0) return;
-    this.#blame(kind, bytes.length - over, `the file ends within an entry of ${entryBytes} bytes`);
+    this.#addFault(kind, bytes.length - over, `the file ends within an entry of ${entryBytes} bytes`);
   }
 
-  #blameOffset(sentence: string, entries = 0): void {
-    this.#blame('offsets', (this.#nextOffsetEntry + entries) * OFFSET_ENTRY_BYTES, sentence);
+  #addOffsetFault(message: string, entries = 0): void {
+    this.#addFault('offsets', (this.#nextOffsetEntry + entries) * OFFSET_ENTRY_BYTES, message);
   }
 
-  #blameTime(sentence: string): void {
-    this.#blame('times', this.#nextTimeEntry * TIME_ENTRY_BYTES, sentence);
+  #addTimeFault(message: string): void {
+    this.#addFault('times', this.#nextTimeEntry * TIME_ENTRY_BYTES, message);
   }
 
-  /** Notes a fault. Only the first one of each file is kept, because later ones may follow from it. */
-  #blame(kind: IndexFault['kind'], position: number, sentence: string): void {
-    if (!this.#faults.has(kind)) this.#faults.set(kind, { kind, position, sentence });
+  /** Only the first fault of each file is kept, because later ones may follow from it. */
+  #addFault(kind: IndexFault['kind'], position: number, message: string): void {
+    if (!this.#faults.has(kind)) this.#faults.set(kind, { kind, position, message });
   }
 }

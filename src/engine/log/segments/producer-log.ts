@@ -24,13 +24,13 @@ import { readMarker } from '../batch/transaction-marker.ts';
 import type { Disk } from '../files/disk.ts';
 import { AbortedIndex } from './aborted-index.ts';
 import { decodeProducers, encodeProducers } from './producer-snapshot.ts';
-import { DamagedSegmentError, type Segment } from './segment.ts';
+import { CorruptSegmentError, type Segment } from './segment.ts';
 import { SnapshotFiles } from './snapshot-files.ts';
 
 /** The log, as its ProducerLog sees it. */
 export interface ProducedLog {
   readonly directory: string;
-  /** The segments in the order of their offsets. */
+  /** In offset order. */
   readonly segments: readonly Segment[];
   readonly written: number;
   /** Everything below this offset is committed. */
@@ -53,10 +53,9 @@ export interface ScannedProducers {
 }
 
 /**
- * The idempotent producers of a log, and their transactions. Their state is read when it is first needed:
- * from the newest snapshot, and the headers of the batches behind it. If that snapshot is damaged, an older
- * one and more headers give the same result. Segments that were scanned when the log was opened are not read
- * again.
+ * The idempotent producers of a log, and their transactions. Their state is loaded lazily, from the newest
+ * snapshot and the headers of the batches after it. If that snapshot is corrupt, an older one and more
+ * headers give the same result. Segments that were scanned when the log was opened are not read again.
  */
 export class ProducerLog implements KnownProducers {
   readonly #disk: Disk;
@@ -81,9 +80,10 @@ export class ProducerLog implements KnownProducers {
     this.#snapshots = new SnapshotFiles(disk, log.directory, names, (offset) => log.epochAt(offset));
     this.abortedIndex = new AbortedIndex(disk, log.directory, names, (segment) => this.#abortedIn(segment));
     for (const segment of log.segments)
-      if (this.#scanned.get(segment.baseOffset)?.hasTransactions === false) this.abortedIndex.begin(segment);
+      if (this.#scanned.get(segment.baseOffset)?.hasTransactions === false)
+        this.abortedIndex.markEmpty(segment);
     // The log is new, so there is nothing to read.
-    if (this.#snapshots.areNone && log.segments.length === 0) this.#states = new ProducerStates();
+    if (this.#snapshots.isKnownEmpty && log.segments.length === 0) this.#states = new ProducerStates();
   }
 
   /** The producers at the end of the log. */
@@ -99,10 +99,10 @@ export class ProducerLog implements KnownProducers {
     return this.#states;
   }
 
-  /** Whether some producer could not be restored from the log's batches and the snapshots on the device. */
-  get isOwed(): boolean {
+  /** Whether some producer could not be restored from the log's batches and the durable snapshots. */
+  get needsSnapshot(): boolean {
     const { segments, written } = this.#log;
-    return this.#states !== undefined && this.#isOwed(segments[0]?.baseOffset ?? written, 'synced');
+    return this.#states !== undefined && this.#needsSnapshot(segments[0]?.baseOffset ?? written, 'synced');
   }
 
   checkSequence(bytes: Uint8Array, at: number): SequenceResult {
@@ -111,14 +111,14 @@ export class ProducerLog implements KnownProducers {
     if (!Number.isSafeInteger(id)) return 'unknown producer';
     const records = readLastOffsetDelta(bytes, at) + 1;
     const { states } = this;
-    const verdict = states.checkSequence(
+    const result = states.checkSequence(
       id,
       readProducerEpoch(bytes, at),
       readBaseSequence(bytes, at),
       records,
     );
     const isOutside = states.transactions.open.has(id) && !isTransactional(readAttributes(bytes, at));
-    return verdict === 'next' && isOutside ? 'outside transaction' : verdict;
+    return result === 'next' && isOutside ? 'outside transaction' : result;
   }
 
   findDuplicate(bytes: Uint8Array, at: number): ProducedBatch | undefined {
@@ -127,7 +127,7 @@ export class ProducerLog implements KnownProducers {
     return this.states.findDuplicate(id, readProducerEpoch(bytes, at), readBaseSequence(bytes, at), records);
   }
 
-  /** Notes a batch that is appended. Call it for each one. */
+  /** Call it for each appended batch. */
   note(batch: ProducedBatch): void {
     try {
       const states = this.#load(Math.min(batch.baseOffset, this.#log.written));
@@ -136,8 +136,9 @@ export class ProducerLog implements KnownProducers {
       states.transactions.dropCommitted(this.#log.committed);
       if (aborted !== undefined) this.abortedIndex.add(this.#log.segments.at(-1) as Segment, aborted);
     } catch (error) {
-      // A leader meets the same damage in checkSequence(), and reports it. A follower needs no states.
-      if (!(error instanceof DamagedSegmentError)) throw error;
+      // A leader hits the same corruption when it checks a sequence, and reports it. A follower needs no
+      // states.
+      if (!(error instanceof CorruptSegmentError)) throw error;
     }
   }
 
@@ -176,7 +177,7 @@ export class ProducerLog implements KnownProducers {
   }
 
   /** Returns a snapshot at an offset of the log. */
-  at(offset: number): Buffer {
+  snapshotAt(offset: number): Buffer {
     const leaderEpoch = this.#log.epochAt(offset - 1);
     return encodeProducers(this.#statesAt(offset), { offset, leaderEpoch });
   }
@@ -185,12 +186,12 @@ export class ProducerLog implements KnownProducers {
     this.#states?.expire(nowMs, afterMs);
   }
 
-  /** Keeps a snapshot for a segment that begins at the end of the log. */
-  rolled(offset: number): void {
+  /** Takes a snapshot for a segment that starts at the end of the log. */
+  onRoll(offset: number): void {
     // On a disk, store() reads the states later. In memory, the batches may have been dropped by then.
     if (this.#states === undefined && !this.#disk.isVolatile) return;
     // A new log without producers needs no snapshot.
-    if (this.#log.segments.length > 0 || this.states.size > 0) this.#snapshots.keep(offset, this.states);
+    if (this.#log.segments.length > 0 || this.states.size > 0) this.#snapshots.add(offset, this.states);
   }
 
   /**
@@ -198,37 +199,37 @@ export class ProducerLog implements KnownProducers {
    * files that are no longer needed. The caller syncs the directory.
    */
   async store(base: number, end: number): Promise<void> {
-    if (this.#snapshots.newest() < base) this.#find(base);
+    if (this.#snapshots.newest() < base) this.#takeSnapshot(base);
     this.#removeUnneeded();
     await Promise.all([
       this.#snapshots.write((offset) => offset <= end || offset >= base),
       this.abortedIndex.sync(),
     ]);
-    this.#snapshots.removeStrays('surplus');
+    this.#snapshots.removeSpares('surplus');
   }
 
   /** Stores a snapshot of the log's end, for the next start. Returns whether it has written files. */
   async close(): Promise<boolean> {
     if (this.#states !== undefined && this.#states.size > 0) {
-      this.#snapshots.keep(this.#log.written, this.#states);
+      this.#snapshots.add(this.#log.written, this.#states);
       this.#removeUnneeded();
     }
     const [hasWritten] = await Promise.all([this.#snapshots.write(), this.abortedIndex.sync()]);
-    this.#snapshots.removeStrays('all');
+    this.#snapshots.removeSpares('all');
     return hasWritten;
   }
 
   /**
-   * Prepares for a log that is about to drop its oldest batches, and will begin at `offset`. If only those
-   * batches show a producer, a snapshot is written first, so that a kill does not lose the producer. A
-   * truncation will not reach below it.
+   * Call it before the log drops its oldest batches and starts at `offset`. If a producer appears only in
+   * those batches, a snapshot is written first, so that a kill does not lose the producer. No truncation will
+   * reach below it.
    */
-  leaves(offset: number): void {
-    if (this.#disk.isVolatile || !this.#isOwed(offset, 'written')) return;
+  beforeDropBelow(offset: number): void {
+    if (this.#disk.isVolatile || !this.#needsSnapshot(offset, 'written')) return;
     let at = this.#snapshots.newest(this.#log.committed);
     if (at < offset) {
       at = offset;
-      this.#find(at);
+      this.#takeSnapshot(at);
     }
     this.#snapshots.writeNow(at);
   }
@@ -238,31 +239,31 @@ export class ProducerLog implements KnownProducers {
     return this.#snapshots.sync();
   }
 
-  /** Notes that the log's batches below this offset are gone. */
+  /** Call it after the log has dropped its batches below this offset. */
   dropBelow(offset: number): void {
     for (const base of this.#scanned.keys()) if (base < offset) this.#scanned.delete(base);
     this.#snapshots.dropBelow(offset);
   }
 
-  /** Notes that staged batches beyond `end` were dropped. Forgets the states if they include those. */
-  undone(end: number): void {
+  /** Call it after staged batches beyond `end` were dropped. Discards the states if they include those. */
+  onUnstaged(end: number): void {
     if (this.#states === undefined || this.#states.end <= end) return;
     this.#states = undefined;
-    this.#cutAborted(end);
+    this.#truncateAborted(end);
   }
 
-  truncatedTo(end: number): void {
-    this.undone(end);
-    this.#cutAborted(end);
+  onTruncated(end: number): void {
+    this.onUnstaged(end);
+    this.#truncateAborted(end);
     for (const [base, { nextOffset }] of this.#scanned) if (nextOffset > end) this.#scanned.delete(base);
     this.#snapshots.truncateTo(end);
   }
 
   /**
-   * Notes that the log is empty and begins at `offset`. `snapshot` has the producers that the leader knew
-   * there.
+   * Call it after the log was emptied to start at `offset`. `snapshot` has the leader's producers at that
+   * offset.
    */
-  restartedAt(offset: number, snapshot: Uint8Array | undefined): void {
+  onRestarted(offset: number, snapshot: Uint8Array | undefined): void {
     this.#scanned.clear();
     this.#snapshots.truncateTo(-1);
     const bytes = snapshot === undefined ? undefined : Buffer.from(snapshot);
@@ -270,13 +271,13 @@ export class ProducerLog implements KnownProducers {
     this.#states = decoded?.states ?? new ProducerStates();
     if (decoded === undefined) return;
     this.#states.restoredAt(offset);
-    this.#snapshots.keep(offset, this.#states, decoded.place?.leaderEpoch ?? -1);
+    this.#snapshots.add(offset, this.#states, decoded.id?.leaderEpoch ?? -1);
     // The batches of these producers will never be in this log.
     if (!this.#disk.isVolatile) this.#snapshots.writeNow(offset);
   }
 
-  /** Drops aborted transactions from `end` on. The segments behind the last one are gone. */
-  #cutAborted(end: number): void {
+  /** Drops aborted transactions from `end` on. The segments after the last one are gone. */
+  #truncateAborted(end: number): void {
     const last = this.#log.segments.at(-1);
     if (last !== undefined) this.abortedIndex.truncate(last, end);
   }
@@ -296,13 +297,13 @@ export class ProducerLog implements KnownProducers {
   #statesAt(end: number): ProducerStates {
     const { segments, written } = this.#log;
     const firstOffset = segments[0]?.baseOffset ?? written;
-    // Behind an older snapshot, batches from before the log's start would be missing.
+    // An older snapshot is useless: the batches between it and the log start are gone.
     const snapshot = this.#snapshots.latest(firstOffset, end);
     const found = snapshot?.states ?? new ProducerStates();
-    const begin = snapshot?.offset ?? firstOffset;
-    let from = begin;
+    const start = snapshot?.offset ?? firstOffset;
+    let from = start;
     const active = segments.at(-1)?.baseOffset ?? written;
-    const take = (bytes: Uint8Array, at: number): void => {
+    const visit = (bytes: Uint8Array, at: number): void => {
       const batch = producedBatch(bytes, at);
       if (batch !== undefined) found.apply(batch);
     };
@@ -311,8 +312,8 @@ export class ProducerLog implements KnownProducers {
       // This snapshot is kept so that neither housekeeping nor a truncation has to read the batches before it
       // again.
       const isWorthKeeping = baseOffset === active || this.#scanned.has(baseOffset);
-      if (isWorthKeeping && begin < baseOffset && baseOffset <= end && !this.#snapshots.has(baseOffset))
-        this.#snapshots.keep(baseOffset, found);
+      if (isWorthKeeping && start < baseOffset && baseOffset <= end && !this.#snapshots.has(baseOffset))
+        this.#snapshots.add(baseOffset, found);
       if (nextOffset <= from || baseOffset >= end) continue;
       const scanned = from <= baseOffset ? this.#scannedOf(baseOffset, Math.min(nextOffset, end)) : undefined;
       if (scanned !== undefined) {
@@ -320,7 +321,7 @@ export class ProducerLog implements KnownProducers {
         if (later !== undefined) found.merge(later, scannedTo);
         from = scannedTo;
       }
-      if (nextOffset > from) segment.eachHeader(from, end, take);
+      if (nextOffset > from) segment.eachHeader(from, end, visit);
     }
     return found;
   }
@@ -339,37 +340,37 @@ export class ProducerLog implements KnownProducers {
   }
 
   /**
-   * Whether a snapshot is needed if the log begins at `first`: some producer has no batch left, and no
+   * Whether a snapshot is needed if the log starts at `first`: some producer has no batch left, and no
    * snapshot has it.
    */
-  #isOwed(first: number, least: 'written' | 'synced'): boolean {
-    if (this.#snapshots.hasStored(first, Math.max(first, this.#log.committed), least)) return false;
+  #needsSnapshot(first: number, level: 'written' | 'synced'): boolean {
+    if (this.#snapshots.hasStored(first, Math.max(first, this.#log.committed), level)) return false;
     try {
       return this.states.reachesBelow(first);
     } catch (error) {
-      if (error instanceof DamagedSegmentError) return false;
+      if (error instanceof CorruptSegmentError) return false;
       throw error;
     }
   }
 
-  #find(offset: number): void {
+  #takeSnapshot(offset: number): void {
     try {
       // From now on the states are known, and rolled() keeps a snapshot of each new segment.
       const { states } = this;
-      this.#snapshots.keep(offset, states.end <= offset ? states : this.#statesAt(offset));
+      this.#snapshots.add(offset, states.end <= offset ? states : this.#statesAt(offset));
     } catch (error) {
-      // Other readers report the damage. Without this snapshot a later start has to read more headers.
-      if (!(error instanceof DamagedSegmentError)) throw error;
+      // Other readers report the corruption. Without this snapshot a later start has to read more headers.
+      if (!(error instanceof CorruptSegmentError)) throw error;
     }
   }
 
-  /** Removes the snapshots that lie neither at the start of a segment nor at the last end of the log. */
+  /** Removes the snapshots that are neither at the start of a segment nor at the last end of the log. */
   #removeUnneeded(): void {
     this.#snapshots.removeOthers(new Set(this.#log.segments.map(({ baseOffset }) => baseOffset)));
   }
 }
 
-/** Returns what a partition remembers of the batch. Undefined if its producer is not idempotent. */
+/** Returns the batch's producer state entry, or undefined if its producer is not idempotent. */
 export function producedBatch(bytes: Uint8Array, at: number): ProducedBatch | undefined {
   const producerId = readProducerId(bytes, at);
   if (producerId < 0 || !Number.isSafeInteger(producerId)) return undefined;
@@ -382,7 +383,7 @@ export function producedBatch(bytes: Uint8Array, at: number): ProducedBatch | un
     timestamp: readMaxTimestamp(bytes, at),
   };
   const attributes = readAttributes(bytes, at);
-  // A batch is empty after compaction has removed its records. Its transaction has ended.
+  // An empty batch was emptied by compaction, so its transaction has ended.
   if (!isTransactional(attributes) || readRecordCount(bytes, at) === 0) return batch;
   const transaction = isControl(attributes) ? readMarker(bytes, at) : 'records';
   return transaction === undefined ? batch : { ...batch, transaction };

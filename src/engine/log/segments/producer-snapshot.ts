@@ -3,7 +3,7 @@
 //
 //   | version i16 = 1 | CRC-32C u32 of all that follows | count i32 | a producer with its last batch ...
 //   | id i64 | epoch i16 | last sequence i32 | last offset i64 | offset delta i32 | timestamp i64 |
-//   |   coordinator epoch of its last marker i32 | first offset of the transaction under way i64 | -1: none
+//   |   coordinator epoch of its last marker i32 | first offset of the open transaction i64 | -1: none
 //
 // Kafka stores only the last batch of each producer. After a restart it cannot tell a repeated older batch
 // from a gap. Tidemark appends the older batches, where Kafka's readers do not look, and identifies the log:
@@ -30,8 +30,8 @@ const ENDED_BYTES = 16;
 const NONE = -1;
 const SEQUENCES = 2 ** 31;
 
-/** The place in a log that a snapshot belongs to. A log that has diverged has another leader epoch there. */
-export interface SnapshotPlace {
+/** The point in a log that a snapshot belongs to. A log that has diverged has another leader epoch there. */
+export interface SnapshotId {
   readonly offset: number;
   /** The leader epoch of the batch before the offset, or -1 if it is unknown. */
   readonly leaderEpoch: number;
@@ -40,10 +40,10 @@ export interface SnapshotPlace {
 export interface ProducerSnapshot {
   readonly states: ProducerStates;
   /** Undefined in a file that Kafka has written. */
-  readonly place: SnapshotPlace | undefined;
+  readonly id: SnapshotId | undefined;
 }
 
-export function encodeProducers(states: ProducerStates, { offset, leaderEpoch }: SnapshotPlace): Buffer {
+export function encodeProducers(states: ProducerStates, { offset, leaderEpoch }: SnapshotId): Buffer {
   const producers = [...states.entries()];
   const older = producers.flatMap(([, { batches }]) => batches.slice(0, -1));
   const trailerAt = ENTRIES_AT + 4 + producers.length * ENTRY_BYTES;
@@ -70,7 +70,7 @@ export function encodeProducers(states: ProducerStates, { offset, leaderEpoch }:
   return bytes;
 }
 
-/** Returns undefined if the file is damaged or has another version. */
+/** Returns undefined if the file is corrupt or has another version. */
 export function decodeProducers(bytes: Buffer): ProducerSnapshot | undefined {
   if (bytes.length < ENTRIES_AT + 4 || bytes.readInt16BE(0) !== VERSION) return undefined;
   if (bytes.readUInt32BE(CRC_AT) !== crc32cByTable(bytes.subarray(ENTRIES_AT), 0)) return undefined;
@@ -95,7 +95,7 @@ export function decodeProducers(bytes: Buffer): ProducerSnapshot | undefined {
     const transactionStart = readInt64(bytes, at + 38);
     if (transactionStart >= 0) states.transactions.addBatch(producerId, transactionStart);
   }
-  if (!isOurs) return { states, place: undefined };
+  if (!isOurs) return { states, id: undefined };
   const endedAt = trailerAt + TRAILER_BYTES + bytes.readInt32BE(trailerAt + TRAILER_BYTES - 4) * OLDER_BYTES;
   for (let at = endedAt; at < bytes.length; at += ENDED_BYTES)
     states.transactions.restoreEnded({
@@ -104,7 +104,7 @@ export function decodeProducers(bytes: Buffer): ProducerSnapshot | undefined {
     });
   return {
     states,
-    place: { offset: readInt64(bytes, trailerAt + 4), leaderEpoch: bytes.readInt32BE(trailerAt + 12) },
+    id: { offset: readInt64(bytes, trailerAt + 4), leaderEpoch: bytes.readInt32BE(trailerAt + 12) },
   };
 }
 
@@ -150,7 +150,7 @@ function readBatch(bytes: Buffer, at: number): OlderBatch | undefined {
   };
 }
 
-/** Writes an integer. Values beyond 2^53 are rounded, and may then exceed an int64. */
+/** Values beyond 2^53 are rounded, and may then exceed an int64. */
 function writeInt64(bytes: Buffer, value: number, at: number): number {
   return bytes.writeBigInt64BE(BigInt.asIntN(64, BigInt(value)), at);
 }

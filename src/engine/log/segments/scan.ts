@@ -1,5 +1,5 @@
 // Checks the batches of a segment file one by one: at recovery, in `tidemark log verify`, and when sealed
-// segments are checked in the background. A batch is sound if its header is plausible, its CRC matches, and
+// segments are checked in the background. A batch is valid if its header is plausible, its CRC matches, and
 // its offset and epoch continue those of the batch before.
 //
 // The file is read in windows into a memory on which the checksum kernel works in place. So a thousand small
@@ -11,7 +11,7 @@ import {
   BATCH_HEADER_BYTES,
   BatchFault,
   batchBytes,
-  batchFaultSentence,
+  batchFaultMessage,
   CRC_FROM,
   checkBatch,
   copyBytes,
@@ -30,27 +30,27 @@ export interface ScanOptions {
   /** The base offset of the first batch there; with gaps, the lowest that it may have. */
   readonly offset: number;
   /**
-   * Whether gaps between batches are allowed, as compaction leaves them. Otherwise each batch begins where
-   * the one before ends.
+   * Whether compaction may have left gaps between batches. Otherwise each batch starts where the previous one
+   * ends.
    */
   readonly gapsAllowed: boolean;
   /** The scan stops after about this many bytes. */
-  readonly bytesMax?: number;
-  /** Called for every sound batch, in order. `bytes` are valid during the call only. */
-  readonly batch?: (bytes: Uint8Array, at: number, position: number) => void;
+  readonly maxBytes?: number;
+  /** Called for every valid batch, in order. `bytes` may only be used during the call. */
+  readonly onBatch?: (bytes: Uint8Array, at: number, position: number) => void;
 }
 
 export interface ScanResult {
-  /** The end of the last sound batch. Everything before it is sound. */
+  /** The end of the last valid batch. */
   readonly position: number;
   readonly nextOffset: number;
   readonly batches: number;
   readonly records: number;
-  /** The largest timestamp, or -1 if no batch was sound. */
+  /** The largest timestamp, or -1 if no batch was valid. */
   readonly maxTimestamp: number;
-  /** The leader epoch of the last batch, or -1 if no batch was sound. */
+  /** The leader epoch of the last batch, or -1 if no batch was valid. */
   readonly lastEpoch: number;
-  /** Why the scan stopped early. Undefined if it reached the end of the file, or `bytesMax`. */
+  /** Why the scan stopped early. Undefined if it reached the end of the file, or `maxBytes`. */
   readonly fault: ScanFault | undefined;
 }
 
@@ -62,7 +62,7 @@ export interface ScanFault {
   readonly kind: 'end-mark' | 'torn' | 'crc' | 'header' | 'offset' | 'epoch';
   readonly position: number;
   /** Names the file, the position, and the reason. */
-  readonly sentence: string;
+  readonly message: string;
   readonly reason: string;
 }
 
@@ -71,9 +71,9 @@ export interface ScanFault {
  */
 const WINDOW_BYTES = 1 << 20;
 const PAGE_BYTES = 65_536;
-/** A segment's index stores offsets as 32-bit distances from its base, so no batch can lie further on. */
-const OFFSETS_MAX = 0x7fff_ffff;
-/** The position of a batch's magic byte, and its value. A search for batches looks for it. */
+/** A segment's index stores offsets as 32-bit deltas from its base, so no batch can be further away. */
+const MAX_OFFSET_DELTA = 0x7fff_ffff;
+/** The position and value of a batch's magic byte, which findValidBatch() searches for. */
 const MAGIC_AT = 16;
 const MAGIC = 2;
 /**
@@ -140,29 +140,29 @@ class Scanner implements ScanResult {
   }
 
   run(): ScanResult {
-    const { position: from, bytesMax = Number.MAX_SAFE_INTEGER } = this.#options;
-    const end = Math.min(this.#file.size, from + bytesMax);
+    const { position: from, maxBytes = Number.MAX_SAFE_INTEGER } = this.#options;
+    const end = Math.min(this.#file.size, from + maxBytes);
     while (this.fault === undefined && this.position < end) {
-      const held = this.#window.fill(this.#file, this.position);
-      if (held === 0) throw new Error(`${this.#file.path} has shrunk while it was scanned`);
-      if (!this.#walk(held, end)) this.#takeLarge();
+      const windowBytes = this.#window.fill(this.#file, this.position);
+      if (windowBytes === 0) throw new Error(`${this.#file.path} has shrunk while it was scanned`);
+      if (!this.#walk(windowBytes, end)) this.#checkLargeBatch();
     }
     const { position, nextOffset, batches, records, maxTimestamp, lastEpoch, fault } = this;
     return { position, nextOffset, batches, records, maxTimestamp, lastEpoch, fault };
   }
 
-  /** Checks the batches that lie wholly in the window. Returns false if not even the first one does. */
-  #walk(held: number, end: number): boolean {
+  /** Checks the batches that are entirely in the window. Returns false if not even the first one is. */
+  #walk(windowBytes: number, end: number): boolean {
     const { bytes } = this.#window;
     const start = this.position;
     let at = 0;
-    while (at < held && this.position < end) {
-      const fault = checkBatch(bytes, at, held - at, Number.MAX_SAFE_INTEGER);
-      const isCut = fault === BatchFault.BODY_CUT || fault === BatchFault.HEADER_CUT;
-      // If the window cuts a batch off, the next window begins with it. If the file does, that is a fault.
-      if (isCut && start + held < this.#file.size) return at > 0;
+    while (at < windowBytes && this.position < end) {
+      const fault = checkBatch(bytes, at, windowBytes - at, Number.MAX_SAFE_INTEGER);
+      const isTruncated = fault === BatchFault.BODY_TRUNCATED || fault === BatchFault.HEADER_TRUNCATED;
+      // A batch that the window truncates starts the next window. A batch that the file truncates is a fault.
+      if (isTruncated && start + windowBytes < this.#file.size) return at > 0;
       if (fault !== 0) {
-        this.#stopAtHeader(fault, bytes.subarray(at, Math.min(held, at + BATCH_HEADER_BYTES)));
+        this.#stopAtHeader(fault, bytes.subarray(at, Math.min(windowBytes, at + BATCH_HEADER_BYTES)));
         return true;
       }
       if (!this.#continues(bytes, at)) return true;
@@ -171,7 +171,7 @@ class Scanner implements ScanResult {
         this.#stopAtCrc(bytes, at);
         return true;
       }
-      this.#take(bytes, at);
+      this.#accept(bytes, at);
       at += size;
     }
     return true;
@@ -179,9 +179,9 @@ class Scanner implements ScanResult {
 
   /**
    * Checks a batch that is larger than the window. Its length cannot be trusted until its CRC has matched, so
-   * the CRC is computed in pieces, and only a sound batch is read as a whole.
+   * the CRC is computed in pieces, and only a valid batch is read as a whole.
    */
-  #takeLarge(): void {
+  #checkLargeBatch(): void {
     const file = this.#file;
     const { bytes } = this.#window;
     const fault = checkBatch(bytes, 0, file.size - this.position, Number.MAX_SAFE_INTEGER);
@@ -192,15 +192,15 @@ class Scanner implements ScanResult {
     if (!this.#continues(bytes, 0)) return;
     if (!crcMatchesInPieces(file, this.position, batchBytes(bytes, 0), readCrc(bytes, 0))) {
       this.#stopAtCrc(bytes, 0);
-    } else if (this.#options.batch === undefined) {
-      this.#take(bytes, 0);
+    } else if (this.#options.onBatch === undefined) {
+      this.#accept(bytes, 0);
     } else {
-      this.#take(file.read(this.position, batchBytes(bytes, 0)), 0);
+      this.#accept(file.read(this.position, batchBytes(bytes, 0)), 0);
     }
   }
 
-  #take(bytes: Uint8Array, at: number): void {
-    this.#options.batch?.(bytes, at, this.position);
+  #accept(bytes: Uint8Array, at: number): void {
+    this.#options.onBatch?.(bytes, at, this.position);
     this.batches += 1;
     this.records += readRecordCount(bytes, at);
     this.maxTimestamp = Math.max(this.maxTimestamp, readMaxTimestamp(bytes, at));
@@ -212,14 +212,14 @@ class Scanner implements ScanResult {
   #continues(bytes: Uint8Array, at: number): boolean {
     const base = readBaseOffset(bytes, at);
     if (base !== this.nextOffset && !(this.#options.gapsAllowed && base > this.nextOffset)) {
-      const wanted = `${this.#options.gapsAllowed ? 'at least ' : ''}${this.nextOffset}`;
-      this.#stop('offset', `The batch begins at offset ${base}, where ${wanted} was expected.`);
+      const expected = `${this.#options.gapsAllowed ? 'at least ' : ''}${this.nextOffset}`;
+      this.#stop('offset', `The batch begins at offset ${base}, where ${expected} was expected.`);
       return false;
     }
     const epoch = readLeaderEpoch(bytes, at);
     if (epoch < this.lastEpoch) {
-      const sentence = `The batch at offset ${base} has leader epoch ${epoch}, after one of ${this.lastEpoch}.`;
-      this.#stop('epoch', sentence);
+      const message = `The batch at offset ${base} has leader epoch ${epoch}, after one of ${this.lastEpoch}.`;
+      this.#stop('epoch', message);
       return false;
     }
     return true;
@@ -230,11 +230,11 @@ class Scanner implements ScanResult {
       this.#stop('end-mark', `Zeros follow the last batch, which ends at offset ${this.nextOffset}.`);
       return;
     }
-    const isTorn = fault === BatchFault.BODY_CUT || fault === BatchFault.HEADER_CUT;
-    const sentence = isTorn
+    const isTorn = fault === BatchFault.BODY_TRUNCATED || fault === BatchFault.HEADER_TRUNCATED;
+    const message = isTorn
       ? `The file ends within the batch that should begin at offset ${this.nextOffset}.`
-      : batchFaultSentence(fault);
-    this.#stop(isTorn ? 'torn' : 'header', sentence);
+      : batchFaultMessage(fault);
+    this.#stop(isTorn ? 'torn' : 'header', message);
   }
 
   #stopAtCrc(bytes: Uint8Array, at: number): void {
@@ -244,27 +244,27 @@ class Scanner implements ScanResult {
 
   #stop(kind: ScanFault['kind'], reason: string): void {
     const { position } = this;
-    this.fault = { kind, position, sentence: `${this.#file.path}, byte ${position}: ${reason}`, reason };
+    this.fault = { kind, position, message: `${this.#file.path}, byte ${position}: ${reason}`, reason };
   }
 }
 
-function crcMatchesInPieces(file: DiskFile, position: number, size: number, wanted: number): boolean {
+function crcMatchesInPieces(file: DiskFile, position: number, size: number, expected: number): boolean {
   let checksum = 0;
   for (let at = CRC_FROM; at < size; at += WINDOW_BYTES) {
     checksum = crc32c(file.read(position + at, Math.min(WINDOW_BYTES, size - at)), checksum);
   }
-  return checksum === wanted;
+  return checksum === expected;
 }
 
 /**
- * Returns the position of a sound batch at or behind `from` that may continue a log which ends at `offset`.
- * If there is one, the log is damaged in the middle, and its end is not just torn. The caller would otherwise
- * cut the log at `from`, so this function is careful: after too many false candidates it takes the next
- * plausible one for a batch.
+ * Returns the position of a valid batch at or after `from` that may continue a log which ends at `offset`. If
+ * there is one, the log is corrupt in the middle, and not just torn at its tail. The caller would otherwise
+ * truncate the log at `from`, so this function is conservative: after too many false candidates it accepts
+ * the next plausible one.
  */
-export function findSoundBatch(file: DiskFile, from: number, offset: number): number | undefined {
+export function findValidBatch(file: DiskFile, from: number, offset: number): number | undefined {
   let effortBytes = SEARCH_EFFORT * Math.max(WINDOW_BYTES, file.size - from);
-  // Windows overlap by a header less one byte, so that each header lies as a whole in one of them.
+  // Windows overlap by a header less one byte, so that each header is entirely in one of them.
   const step = WINDOW_BYTES - BATCH_HEADER_BYTES + 1;
   for (let start = from; start + BATCH_HEADER_BYTES <= file.size; start += step) {
     // The bytes are copied, because checking a candidate reads from the same disk again.
@@ -289,5 +289,5 @@ export function findSoundBatch(file: DiskFile, from: number, offset: number): nu
 function isPlausible(bytes: Uint8Array, at: number, available: number, offset: number): boolean {
   if (checkBatch(bytes, at, available, Number.MAX_SAFE_INTEGER) !== 0) return false;
   const base = readBaseOffset(bytes, at);
-  return base >= offset && base - offset <= OFFSETS_MAX;
+  return base >= offset && base - offset <= MAX_OFFSET_DELTA;
 }

@@ -5,20 +5,19 @@ import { Buffer } from 'node:buffer';
 //   .index      | last offset of a batch - base (i32) | position of that batch (i32) |   8 bytes an entry
 //   .timeindex  | largest timestamp so far (i64) | last offset of its batch - base (i32) |  12 bytes an entry
 //
-// A batch gets an entry if it begins more than `index.interval.bytes` behind the last one that has one. Both
+// A batch gets an entry if it begins more than `index.interval.bytes` after the last one that has one. Both
 // kinds ascend.
 
 const OFFSET_ENTRY_BYTES = 8;
 const TIME_ENTRY_BYTES = 12;
-/** Index entries hold offsets as distances from the segment's base in 32 bits. */
-export const OFFSETS_A_SEGMENT_MAX = 2 ** 31 - 1;
+/** Index entries hold offsets as 32-bit deltas from the segment's base. */
+export const MAX_OFFSETS_PER_SEGMENT = 2 ** 31 - 1;
 
-/** An index entry, and the position that it leads to. */
 export interface IndexEntry {
   readonly position: number;
   readonly lastOffset: number;
   /**
-   * The batch's largest timestamp, in entries of the time index only. The batch then lies at or behind the
+   * The batch's largest timestamp, in entries of the time index only. The batch is then at or after the
    * position.
    */
   readonly timestamp?: number;
@@ -141,13 +140,13 @@ export class SegmentIndex {
       index.#times.push(Number(times.readBigInt64BE(at)));
       index.#timeOffsets.push(baseOffset + times.readInt32BE(at + 8));
     }
-    const sound =
+    const isValid =
       ascends(index.#offsets, baseOffset) &&
       ascends(index.#positions, 0) &&
       ascends(index.#times, 0) &&
       ascends(index.#timeOffsets, baseOffset) &&
       index.lastPosition < Math.max(segmentBytes, 1);
-    if (!sound) return undefined;
+    if (!isValid) return undefined;
     index.#indexedTo = index.lastPosition;
     index.#maxTimestamp = index.#times.at(-1) ?? -1;
     index.#maxTimestampOffset = index.#timeOffsets.at(-1) ?? -1;
@@ -155,8 +154,8 @@ export class SegmentIndex {
   }
 }
 
-function ascends(values: readonly number[], least: number): boolean {
-  let before = least - 1;
+function ascends(values: readonly number[], min: number): boolean {
+  let before = min - 1;
   for (const value of values) {
     if (value <= before) return false;
     before = value;
@@ -165,12 +164,12 @@ function ascends(values: readonly number[], least: number): boolean {
 }
 
 /** Returns the index of the last of the ascending values that is not above `wanted`, or -1. */
-function lastNotAbove(values: readonly number[], wanted: number): number {
+function lastNotAbove(values: readonly number[], target: number): number {
   let low = -1;
   let high = values.length - 1;
   while (low < high) {
     const middle = (low + high + 1) >> 1;
-    if (values[middle] <= wanted) low = middle;
+    if (values[middle] <= target) low = middle;
     else high = middle - 1;
   }
   return low;

@@ -11,25 +11,25 @@ import type {
 import { nextOffset, readBaseOffset, readLeaderEpoch, readMaxTimestamp } from '../batch/record-batch.ts';
 import type { ClosedLog } from '../files/closed-logs.ts';
 import type { EpochList } from '../files/epoch-list.ts';
-import { DAMAGED_SUFFIX, INDEX_SUFFIXES, LOG_SUFFIX } from '../files/file-names.ts';
+import { CORRUPT_SUFFIX, INDEX_SUFFIXES, LOG_SUFFIX } from '../files/file-names.ts';
 import { LogDirectory, SpareFiles } from '../files/log-directory.ts';
 import type { OpenFiles } from '../files/open-files.ts';
 import { type ProducedLog, ProducerLog, producedBatch, type ScannedProducers } from './producer-log.ts';
-import { indexOfSegment, limitIndexes, Segment, soundPart } from './segment.ts';
-import { OFFSETS_A_SEGMENT_MAX } from './segment-index.ts';
+import { indexOfSegment, limitIndexes, Segment, validPrefix } from './segment.ts';
+import { MAX_OFFSETS_PER_SEGMENT } from './segment-index.ts';
 import { firstRecordSince, type SearchBudget } from './timestamp-search.ts';
 
 /** A partition's log: batches in segment files, on a real disk or in memory. One thread owns it. */
 export class SegmentLog implements PartitionLog, ProducedLog {
   readonly directory: string;
   readonly producers: ProducerLog;
-  /** The topic's present properties. Each segment keeps those that it began with. */
+  /** The topic's current configuration. Each segment keeps the one that it was created with. */
   config: TopicConfig;
   readonly #files: OpenFiles;
   readonly #segments: Segment[];
   readonly #epochs: EpochList;
   /**
-   * Whether an epoch has begun that is not in the file of epochs. The file is written before the first batch
+   * Whether an epoch has started that is not in the epoch checkpoint, which is written before the first batch
    * of that epoch.
    */
   #areEpochsUnwritten = false;
@@ -37,7 +37,6 @@ export class SegmentLog implements PartitionLog, ProducedLog {
   #logStart: number;
   #leo: number;
   #written: number;
-  /** The size of all segments. */
   #bytes = 0;
   #recoveryPoint: number;
   committed = 0;
@@ -49,12 +48,14 @@ export class SegmentLog implements PartitionLog, ProducedLog {
 
   readonly #staged = new StagedBatches();
   readonly #spares: SpareFiles;
-  /** Segments with bytes that may not be on the device. */
+  /** Segments with bytes that may not be durable. */
   readonly #unsynced = new Set<Segment>();
   readonly #directory: LogDirectory;
-  /** The active segment at the last retain(), and since when it has been active. */
+  /** The active segment at the last applyRetention(), and since when it has been active. */
   #activeSince = { baseOffset: -1, atMs: 0 };
-  /** Syncs that are under way, and the offset that each will make durable. A truncation lowers that. */
+  /**
+   * The syncs in progress, each with the offset that it will make durable. A truncation lowers that offset.
+   */
   readonly #syncs = new Set<{ end: number }>();
 
   constructor(files: OpenFiles, directory: string, config: TopicConfig, state: LogState) {
@@ -71,8 +72,8 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     this.#directory = new LogDirectory(files.disk, directory, state.isNew);
     this.#spares = new SpareFiles(files, directory, state.spares);
     this.producers = new ProducerLog(files.disk, this, state.names, state.scanned);
-    // A crash may have left snapshots of producers beyond the log's end. They are removed.
-    if (state.names !== undefined) this.producers.truncatedTo(state.leo);
+    // A crash may have left producer snapshots beyond the log's end. They are removed.
+    if (state.names !== undefined) this.producers.onTruncated(state.leo);
     if (state.areEpochsStale) this.#writeEpochs();
     for (const segment of state.segments) {
       this.#bytes += segment.bytes;
@@ -100,12 +101,12 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     return this.#epochs.at(offset);
   }
 
-  /** The segments in the order of their offsets. All but the last are sealed. */
+  /** In offset order. All but the last are sealed. */
   get segments(): readonly Segment[] {
     return this.#segments;
   }
 
-  /** Everything below this offset is on the device, with its indexes. The next start need not scan it. */
+  /** Everything below this offset is durable, with its indexes. The next start need not scan it. */
   get recoveryPoint(): number {
     return this.#recoveryPoint;
   }
@@ -121,8 +122,8 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     const epoch = readLeaderEpoch(source, at);
     const maxTimestamp = readMaxTimestamp(source, at);
     const produced = producedBatch(source, at);
-    // The header was read from a ring that may be overwritten at any time. Only now is it known to be the
-    // batch's own.
+    // The header was read from a ring buffer that may be overwritten at any time. Only this check shows that
+    // it is the batch's own.
     if (guard !== undefined && !guard.intact()) {
       this.#unstage();
       return false;
@@ -134,7 +135,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
       if (!this.#fits(length, next)) this.#roll(baseOffset);
       if (epoch > this.lastEpoch) this.#beginEpoch(epoch, baseOffset);
     }
-    // The next batch of the producer is judged by this one, before it is written. A guarded batch may still
+    // The producer's next batch is checked against this one before it is written. A guarded batch may still
     // be dropped.
     if (produced !== undefined && guard === undefined) this.producers.note(produced);
     else if (produced !== undefined) this.#staged.produced.push(produced);
@@ -149,15 +150,15 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     if (bytes === 0) return true;
     this.#spares.check();
     const segment = this.#segments.at(-1) as Segment;
-    let isWhole = false;
+    let isWritten = false;
     try {
       if (this.#areEpochsUnwritten) this.#writeEpochs();
       if (segment.isIndexStored) this.producers.abortedIndex.reopen(segment);
-      isWhole = segment.write(staged.pieces, bytes, staged.guard, staged.guardFrom);
+      isWritten = segment.write(staged.pieces, bytes, staged.guard, staged.guardFrom);
     } finally {
-      if (!isWhole) this.#unstage();
+      if (!isWritten) this.#unstage();
     }
-    if (!isWhole) return false;
+    if (!isWritten) return false;
     staged.each((size, next, timestamp) => segment.extend(size, next, timestamp));
     this.#bytes += bytes;
     this.#written = this.#leo;
@@ -168,10 +169,10 @@ export class SegmentLog implements PartitionLog, ProducedLog {
   }
 
   async sync(): Promise<number> {
-    const promise = { end: this.#written };
-    this.#syncs.add(promise);
-    await this.#syncAll([...this.#unsynced]).finally(() => this.#syncs.delete(promise));
-    return promise.end;
+    const sync = { end: this.#written };
+    this.#syncs.add(sync);
+    await this.#syncAll([...this.#unsynced]).finally(() => this.#syncs.delete(sync));
+    return sync.end;
   }
 
   read(offset: number, maxBytes: number, endOffset: number, isChecked = false): Extent | undefined {
@@ -181,9 +182,9 @@ export class SegmentLog implements PartitionLog, ProducedLog {
       const segment = this.#segments[index];
       if (segment.baseOffset >= end) return undefined;
       if (!segment.isIndexLoaded) limitIndexes(this.#segments, segment);
-      // After compaction a segment may end before the offset, and the next one begin after it.
+      // After compaction a segment may end before the offset, and the next one start after it.
       const found = segment.nextOffset <= offset ? undefined : segment.read(offset, maxBytes, end);
-      if (found !== undefined) return isChecked ? soundPart(segment, found) : found;
+      if (found !== undefined) return isChecked ? validPrefix(segment, found) : found;
     }
     return undefined;
   }
@@ -203,9 +204,9 @@ export class SegmentLog implements PartitionLog, ProducedLog {
 
   truncateTo(offset: number): void {
     this.#unstage();
-    // An epoch without a batch is forgotten too: the next batch may belong to another one.
+    // An epoch without a batch is removed too: the next batch may belong to another one.
     if (this.#leo <= offset) {
-      this.#forgetEpochs(offset);
+      this.#truncateEpochs(offset);
       return;
     }
     while (this.#segments.length > 0) {
@@ -221,12 +222,12 @@ export class SegmentLog implements PartitionLog, ProducedLog {
       this.#segments.pop();
       this.#remove(segment);
       // The log must be consistent even if truncating the next segment throws.
-      this.#end(segment.baseOffset);
+      this.#setEnd(segment.baseOffset);
     }
     const last = this.#segments.at(-1);
-    this.#end(last === undefined ? offset : last.nextOffset);
+    this.#setEnd(last === undefined ? offset : last.nextOffset);
     this.#logStart = Math.min(this.#logStart, this.#leo);
-    this.#forgetEpochs(this.#leo);
+    this.#truncateEpochs(this.#leo);
   }
 
   restartAt(offset: number, producers?: Uint8Array): void {
@@ -234,11 +235,10 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     for (const segment of this.#segments) this.#remove(segment);
     this.#segments.length = 0;
     this.#bytes = 0;
-    this.#end(offset);
+    this.#setEnd(offset);
     this.#logStart = offset;
     this.#recoveryPoint = offset;
-    this.producers.restartedAt(offset, producers);
-    // The records are gone, and so are their leader epochs.
+    this.producers.onRestarted(offset, producers);
     this.#epochs.truncateTo(0);
     this.#writeEpochs();
   }
@@ -253,7 +253,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     return this.#epochs.endOf(epoch, this.#logStart, this.#leo);
   }
 
-  /** Lets the log begin at `offset`, and drops the segments below it. */
+  /** Advances the log start to `offset`, and drops the segments below it. */
   deleteBefore(offset: number): void {
     if (offset <= this.#logStart) return;
     this.flush();
@@ -264,16 +264,16 @@ export class SegmentLog implements PartitionLog, ProducedLog {
   }
 
   /**
-   * Applies retention: seals the active segment if it is old enough, and drops old segments. `ageOf` says how
-   * long ago the time of a record was: the wall clock may have been set since.
+   * Seals the active segment if it is old enough, and drops old segments. `ageOf` returns the age of a record
+   * timestamp: the wall clock may have been adjusted since.
    */
-  retain(nowMs: number, ageOf = (timestamp: number): number => nowMs - timestamp): void {
+  applyRetention(nowMs: number, ageOf = (timestamp: number): number => nowMs - timestamp): void {
     const { config } = this;
     const active = this.#segments.at(-1);
-    const keptMs = this.#isDeleting ? config['retention.ms'] : -1;
+    const retentionMs = this.#isDeleting ? config['retention.ms'] : -1;
     // Records without a timestamp do not expire.
     const isExpired = ({ maxTimestamp }: Segment): boolean =>
-      keptMs >= 0 && maxTimestamp >= 0 && ageOf(maxTimestamp) > keptMs;
+      retentionMs >= 0 && maxTimestamp >= 0 && ageOf(maxTimestamp) > retentionMs;
     if (active !== undefined && active.bytes > 0 && (this.#isOld(active, nowMs) || isExpired(active))) {
       this.flush();
       this.#roll(this.#leo);
@@ -286,7 +286,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
 
   /**
    * Whether the segment is old enough to be sealed. That depends on the timestamps of its records, as in
-   * Kafka, or on how long retain() has seen it active.
+   * Kafka, or on how long applyRetention() has seen it active.
    */
   #isOld(active: Segment, nowMs: number): boolean {
     if (this.#activeSince.baseOffset !== active.baseOffset)
@@ -300,41 +300,38 @@ export class SegmentLog implements PartitionLog, ProducedLog {
   }
 
   /**
-   * Syncs sealed segments in the background, with their indexes, so that the next start need not scan them:
-   * all that are not stored, or the oldest of them. On a disk that is not kept the page cache is enough.
-   * Snapshots of producers are stored too, if the log has dropped the batches from which they could be read
-   * again.
+   * Syncs sealed segments and their indexes in the background, so that the next start need not scan them.
+   * `sealed` is all unstored segments, or the oldest of them. On a disk that is not persistent, the page
+   * cache is enough. Producer snapshots are stored too, if the log has dropped the batches from which they
+   * could be rebuilt.
    */
   async store(sealed = this.unstored): Promise<void> {
     const base = this.#segments.at(-1)?.baseOffset ?? this.#leo;
-    if (sealed.length === 0 && !this.producers.isOwed) return;
+    if (sealed.length === 0 && !this.producers.needsSnapshot) return;
     if (this.#areEpochsUnwritten) this.#writeEpochs();
     for (const segment of sealed) this.#storeIndex(segment);
     const last = sealed.at(-1);
     const end = last === undefined ? -1 : this.#segments[this.#segments.indexOf(last) + 1].baseOffset;
-    const known = this.producers.store(base, end);
-    this.#directory.changed();
-    await Promise.all([known, this.#settle(sealed)]);
+    const snapshots = this.producers.store(base, end);
+    this.#directory.markChanged();
+    await Promise.all([snapshots, this.#syncIfPersistent(sealed)]);
     const first = this.#segments.findIndex(({ isStored }) => !isStored);
     this.#recoveryPoint = Math.max(this.#recoveryPoint, this.#segments[first]?.baseOffset ?? 0);
-    for (const segment of this.sealed) segment.forgetIndex();
+    for (const segment of this.sealed) segment.evictIndex();
   }
 
-  /**
-   * Syncs everything, with indexes, and cuts the files to their ends, so that the next start has nothing to
-   * do.
-   */
+  /** Syncs everything, with indexes, and trims the files, so that the next start has nothing to do. */
   async close(): Promise<ClosedLog> {
     this.flush();
     if (this.#areEpochsUnwritten) this.#writeEpochs();
     for (const segment of this.#segments) {
-      segment.cut();
+      segment.trim();
       if (segment.isStored) continue;
       this.#storeIndex(segment);
       this.#unsynced.add(segment);
-      this.#directory.changed();
+      this.#directory.markChanged();
     }
-    if (await this.producers.close()) this.#directory.changed();
+    if (await this.producers.close()) this.#directory.markChanged();
     await this.#syncAll([...this.#unsynced]);
     this.#recoveryPoint = this.#leo;
     for (const segment of this.#segments) segment.release();
@@ -352,34 +349,33 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     return this.sealed.filter(({ isStored }) => !isStored);
   }
 
-  /** Returns the segment whose log file has this path. */
   segmentAt(path: string): Segment | undefined {
     return this.#segments.find((segment) => segment.path === path);
   }
 
   /**
-   * Ends the log where a damaged segment begins. The file of that segment is kept under another name, which
-   * is returned. The segments behind it are removed first, so that a crash never leaves a gap in the log.
+   * Truncates the log to the start of a corrupt segment. That segment's file is kept under another name,
+   * which is returned. Later segments are removed first, so that a crash never leaves a gap in the log.
    */
-  setAside(damaged: Segment): string {
+  setAside(corrupt: Segment): string {
     this.#unstage();
-    const index = this.#segments.indexOf(damaged);
+    const index = this.#segments.indexOf(corrupt);
     for (const segment of this.#segments.splice(index + 1).reverse()) {
       this.#bytes -= segment.bytes;
       this.#remove(segment);
     }
-    const kept = `${damaged.path}${DAMAGED_SUFFIX}`;
-    damaged.release();
-    this.#files.disk.rename(damaged.path, kept);
+    const keptPath = `${corrupt.path}${CORRUPT_SUFFIX}`;
+    corrupt.release();
+    this.#files.disk.rename(corrupt.path, keptPath);
     this.#segments.pop();
-    this.#bytes -= damaged.bytes;
-    this.#remove(damaged);
-    this.#end(Math.max(damaged.baseOffset, this.#logStart));
-    this.#forgetEpochs(this.#leo);
-    return kept;
+    this.#bytes -= corrupt.bytes;
+    this.#remove(corrupt);
+    this.#setEnd(Math.max(corrupt.baseOffset, this.#logStart));
+    this.#truncateEpochs(this.#leo);
+    return keptPath;
   }
 
-  /** Puts `cleaned` in the place of these neighbouring sealed segments, which compaction has replaced. */
+  /** Replaces adjacent sealed segments with their compacted version. */
   replace(replaced: readonly Segment[], cleaned: Segment): void {
     this.#segments.splice(this.#segments.indexOf(replaced[0]), replaced.length, cleaned);
     for (const segment of replaced) {
@@ -387,8 +383,8 @@ export class SegmentLog implements PartitionLog, ProducedLog {
       this.#unsynced.delete(segment);
     }
     this.#bytes += cleaned.bytes;
-    this.producers.abortedIndex.replaced();
-    this.#directory.changed();
+    this.producers.abortedIndex.invalidate();
+    this.#directory.markChanged();
   }
 
   get #isDeleting(): boolean {
@@ -397,11 +393,11 @@ export class SegmentLog implements PartitionLog, ProducedLog {
 
   #unstage(): void {
     this.#staged.clear();
-    this.producers.undone(this.#written);
+    this.producers.onUnstaged(this.#written);
     this.#leo = this.#written;
   }
 
-  #end(offset: number): void {
+  #setEnd(offset: number): void {
     // In memory, spare files still have the names of their segments, and new segments may now get the same
     // ones.
     this.#spares.clear();
@@ -409,12 +405,12 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     this.#written = offset;
     this.#recoveryPoint = Math.min(this.#recoveryPoint, offset);
     this.cleanedTo = Math.min(this.cleanedTo, offset);
-    this.producers.truncatedTo(offset);
-    for (const promise of this.#syncs) promise.end = Math.min(promise.end, offset);
+    this.producers.onTruncated(offset);
+    for (const sync of this.#syncs) sync.end = Math.min(sync.end, offset);
   }
 
   #beginEpoch(epoch: number, startOffset: number): void {
-    this.#epochs.begin(epoch, startOffset);
+    this.#epochs.assign(epoch, startOffset);
     this.#areEpochsUnwritten = true;
   }
 
@@ -423,8 +419,8 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     this.#directory.writeEpochs(this.#epochs.entries);
   }
 
-  /** Forgets the epochs without a batch below `end`. */
-  #forgetEpochs(end: number): void {
+  /** Removes the epochs without a batch below `end`. */
+  #truncateEpochs(end: number): void {
     if (this.#epochs.truncateTo(end)) this.#writeEpochs();
   }
 
@@ -432,26 +428,26 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     const active = this.#segments.at(-1);
     if (active === undefined) return false;
     const end = active.bytes + this.#staged.bytes + length;
-    const isInReach = next - active.baseOffset <= OFFSETS_A_SEGMENT_MAX;
-    return (end <= this.config['segment.bytes'] && isInReach) || active.bytes + this.#staged.bytes === 0;
+    const fitsIndex = next - active.baseOffset <= MAX_OFFSETS_PER_SEGMENT;
+    return (end <= this.config['segment.bytes'] && fitsIndex) || active.bytes + this.#staged.bytes === 0;
   }
 
   /**
-   * Seals the active segment and begins a new one, in a spare file if there is one. Nothing may be staged.
+   * Seals the active segment and starts a new one, in a spare file if there is one. Nothing may be staged.
    */
   #roll(baseOffset: number): void {
     const last = this.#segments.at(-1);
     if (last?.bytes === 0 && last.baseOffset === baseOffset) return;
-    last?.cut();
+    last?.trim();
     const segment = new Segment(this.#files, this.directory, baseOffset, this.config);
-    this.producers.rolled(baseOffset);
-    while (this.#isTooLarge() && this.#mayDropOldest(0)) this.#giveOldest();
-    // The last segment's size is passed on, because the segments of a log are mostly of the same size.
-    segment.begin(this.#spares.take(), last?.bytes ?? 0);
-    this.#spares.name();
-    this.#directory.changed();
+    this.producers.onRoll(baseOffset);
+    while (this.#isTooLarge() && this.#mayDropOldest(0)) this.#recycleOldest();
+    // The last segment's size is the hint, because the segments of a log are mostly of the same size.
+    segment.create(this.#spares.take(), last?.bytes ?? 0);
+    this.#spares.markDeleted();
+    this.#directory.markChanged();
     this.#segments.push(segment);
-    this.producers.abortedIndex.begin(segment);
+    this.producers.abortedIndex.markEmpty(segment);
   }
 
   #storeIndex(segment: Segment): void {
@@ -462,32 +458,37 @@ export class SegmentLog implements PartitionLog, ProducedLog {
   }
 
   #isTooLarge(): boolean {
-    const kept = this.config['retention.bytes'];
+    const retentionBytes = this.config['retention.bytes'];
     const first = this.#segments[0];
-    return this.#isDeleting && kept >= 0 && first !== undefined && this.#bytes - first.bytes >= kept;
+    return (
+      this.#isDeleting &&
+      retentionBytes >= 0 &&
+      first !== undefined &&
+      this.#bytes - first.bytes >= retentionBytes
+    );
   }
 
-  /** Whether the oldest segment is sealed and committed as a whole. */
-  #mayDropOldest(behind = 1): boolean {
+  /** Whether the oldest segment is sealed and fully committed. */
+  #mayDropOldest(minRemaining = 1): boolean {
     const first = this.#segments[0];
-    if (first === undefined || this.#segments.length <= behind) return false;
+    if (first === undefined || this.#segments.length <= minRemaining) return false;
     return (this.#segments[1]?.baseOffset ?? first.nextOffset) <= this.committed;
   }
 
   #dropOldest(): void {
-    this.#giveOldest();
-    this.#spares.name();
+    this.#recycleOldest();
+    this.#spares.markDeleted();
   }
 
   /** Drops the oldest segment. Its file becomes a spare file. */
-  #giveOldest(): void {
-    this.producers.leaves(this.#segments[1]?.baseOffset ?? this.#segments[0].nextOffset);
+  #recycleOldest(): void {
+    this.producers.beforeDropBelow(this.#segments[1]?.baseOffset ?? this.#segments[0].nextOffset);
     const segment = this.#segments.shift() as Segment;
     this.#bytes -= segment.bytes;
     this.#unsynced.delete(segment);
     if (segment.holders > 0 || this.#spares.isFull) this.#remove(segment);
-    else this.#spares.give(segment.retire());
-    this.#directory.changed();
+    else this.#spares.add(segment.retire());
+    this.#directory.markChanged();
     this.#logStart = Math.max(this.#logStart, this.#segments[0]?.baseOffset ?? segment.nextOffset);
     this.producers.dropBelow(this.#segments[0]?.baseOffset ?? segment.nextOffset);
     this.#recoveryPoint = Math.max(this.#recoveryPoint, Math.min(this.#logStart, this.#written));
@@ -499,11 +500,11 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     for (const suffix of [LOG_SUFFIX, ...INDEX_SUFFIXES]) {
       if (suffix === LOG_SUFFIX || segment.isIndexStored) this.#files.disk.remove(segment.pathOf(suffix));
     }
-    this.#directory.changed();
+    this.#directory.markChanged();
   }
 
-  async #settle(sealed: readonly Segment[]): Promise<void> {
-    if (this.#files.disk.isKept) return this.#syncAll(sealed);
+  async #syncIfPersistent(sealed: readonly Segment[]): Promise<void> {
+    if (this.#files.disk.isPersistent) return this.#syncAll(sealed);
     for (const segment of sealed) segment.syncedBytes = segment.bytes;
   }
 
@@ -515,18 +516,18 @@ export class SegmentLog implements PartitionLog, ProducedLog {
   }
 }
 
-/** The state in which a SegmentLog begins. It is found by opening the log's files, or empty for a new log. */
+/** The initial state of a SegmentLog: the result of opening its files, or empty for a new log. */
 interface LogState {
   /** The segments in the order of their offsets. All but the last are sealed. */
   readonly segments: Segment[];
   readonly epochs: EpochList;
-  /** Whether the file of epochs differs from `epochs`, and has to be written again. */
+  /** Whether the epoch checkpoint differs from `epochs`, and has to be rewritten. */
   readonly areEpochsStale: boolean;
   readonly logStart: number;
   readonly leo: number;
-  /** Everything below this offset is on the device. */
+  /** Everything below this offset is durable. */
   readonly recoveryPoint: number;
-  /** Whether the directory was just created, so that a power cut may still take it away. */
+  /** Whether the directory was just created, so that a power loss may still remove it. */
   readonly isNew: boolean;
   /** The paths of spare files. */
   readonly spares: readonly string[];
@@ -549,7 +550,7 @@ class StagedBatches {
   readonly produced: ProducedBatch[] = [];
   bytes = 0;
   guard: Guard | undefined;
-  /** The position of the first batch in the guarded ring. */
+  /** The position of the first batch in the guarded ring buffer. */
   guardFrom = 0;
   /** The array is reused, because filling an emptied array allocates again. */
   #numbers = new Float64Array(16 * NUMBERS);

@@ -5,7 +5,7 @@ import type { EpochStart } from '../files/checkpoint-files.ts';
 import type { DiskFile } from '../files/disk.ts';
 import { producedBatch } from './producer-log.ts';
 import { encodeProducers } from './producer-snapshot.ts';
-import { findSoundBatch, type ScanFault, scan } from './scan.ts';
+import { findValidBatch, type ScanFault, scan } from './scan.ts';
 import { SegmentIndex } from './segment-index.ts';
 
 /**
@@ -14,7 +14,7 @@ import { SegmentIndex } from './segment-index.ts';
  */
 export interface SegmentScan {
   readonly baseOffset: number;
-  /** The end of the last sound batch, and the offset after it. */
+  /** The end of the last valid batch, and the offset after it. */
   readonly bytes: number;
   readonly nextOffset: number;
   readonly batches: number;
@@ -22,13 +22,13 @@ export interface SegmentScan {
   /** The leader epochs of its batches, each with its first offset. */
   readonly epochs: readonly EpochStart[];
   readonly fileBytes: number;
-  /** Why the sound batches end before the file does. */
+  /** Why the valid batches end before the file does. */
   readonly fault: ScanFault | undefined;
   /**
-   * The position of a sound batch behind the fault. If there is one, the file is damaged in the middle, and
-   * its end is not just torn.
+   * The position of a valid batch after the fault. If there is one, the file is corrupt in the middle, and
+   * not just torn at its tail.
    */
-  readonly soundBeyond: number | undefined;
+  readonly nextValidPosition: number | undefined;
   /** The indexes in their stored form. */
   readonly offsets: Uint8Array;
   readonly times: Uint8Array;
@@ -36,7 +36,6 @@ export interface SegmentScan {
    * The idempotent producers of the segment's batches, as a snapshot at its end. Undefined if there are none.
    */
   readonly producers: Uint8Array | undefined;
-  /** Whether some of the segment's batches belong to transactions. */
   readonly hasTransactions: boolean;
 }
 
@@ -57,7 +56,7 @@ export function scanSegment(file: DiskFile, options: SegmentScanOptions): Segmen
     position: 0,
     offset: baseOffset,
     gapsAllowed,
-    batch: (bytes, at, position) => {
+    onBatch: (bytes, at, position) => {
       if (position === 0) firstTimestamp = readMaxTimestamp(bytes, at);
       index.add(position, nextOffset(bytes, at) - 1, readMaxTimestamp(bytes, at));
       const epoch = readLeaderEpoch(bytes, at);
@@ -81,7 +80,7 @@ export function scanSegment(file: DiskFile, options: SegmentScanOptions): Segmen
     epochs,
     fileBytes: file.size,
     fault,
-    soundBeyond: isTorn ? findSoundBatch(file, position + 1, end) : undefined,
+    nextValidPosition: isTorn ? findValidBatch(file, position + 1, end) : undefined,
     offsets: index.encodeOffsets(baseOffset),
     times: index.encodeTimes(baseOffset),
     producers:

@@ -1,5 +1,6 @@
-// Goes through a whole segment file, however damaged it is. Where a scan stops at a fault, this searches for
-// the next sound batch and describes the damage between. For `tidemark log verify`, `dump` and `repair`.
+// Walks a whole segment file, however corrupt it is. Where a scan stops at a fault, the walk searches for the
+// next valid batch and describes the corruption in between. Used by `tidemark log verify`, `dump` and
+// `repair`.
 
 import {
   BATCH_HEADER_BYTES,
@@ -13,14 +14,13 @@ import {
   readRecordCount,
 } from '../batch/record-batch.ts';
 import type { DiskFile } from '../files/disk.ts';
-import { findSoundBatch, type ScanFault, scan } from './scan.ts';
+import { findValidBatch, type ScanFault, scan } from './scan.ts';
 
-export interface Damage {
+export interface Corruption {
   /**
-   * 'lost': offsets are missing, or in their place are bytes that are no batch, and sound batches follow.
-   * 'end': the same without a sound batch behind it. 'offset', 'epoch': only this number of a batch is wrong.
-   * Its CRC does not cover the number, but the batches around it show the right one. 'overlap': the next
-   * segment begins before this one ends.
+   * 'lost': offsets are missing or replaced by garbage, and valid batches follow. 'end': the same, but no
+   * valid batch follows. 'offset', 'epoch': only this field of a batch is wrong. The CRC does not cover it,
+   * but the adjacent batches show the correct value. 'overlap': the next segment starts before this one ends.
    */
   readonly kind: 'lost' | 'end' | 'offset' | 'epoch' | 'overlap';
   readonly position: number;
@@ -28,46 +28,45 @@ export interface Damage {
   /** The first affected offset. `toOffset` is exclusive, and -1 if it is unknown. */
   readonly fromOffset: number;
   readonly toOffset: number;
-  /** The correct number, for 'offset' and 'epoch'. */
-  readonly rightNumber: number;
+  /** Set for 'offset' and 'epoch'. */
+  readonly correctValue: number;
   /** The leader epoch of the batch before, or -1 if there is none. */
   readonly epochBefore: number;
-  readonly sentence: string;
+  readonly message: string;
 }
 
 export interface WalkOptions {
   readonly baseOffset: number;
   /**
-   * The base offset of the next segment. Undefined for the last one, whose file may hold older bytes behind
+   * The base offset of the next segment. Undefined for the last one, whose file may hold older bytes after
    * its batches.
    */
   readonly endOffset: number | undefined;
   readonly gapsAllowed: boolean;
-  /** Called for every sound batch, as by scan(). */
-  readonly batch?: (bytes: Uint8Array, at: number, position: number) => void;
-  readonly damage?: (damage: Damage) => void;
+  /** Called for every valid batch, as by scan(). */
+  readonly onBatch?: (bytes: Uint8Array, at: number, position: number) => void;
+  readonly onCorruption?: (corruption: Corruption) => void;
   /** Called every few megabytes. Returning false ends the walk. */
-  readonly goOn?: (position: number) => boolean;
+  readonly onProgress?: (position: number) => boolean;
 }
 
 export interface WalkResult {
   readonly fileBytes: number;
-  /** The size of the sound batches. */
-  readonly soundBytes: number;
+  readonly validBytes: number;
   readonly batches: number;
   readonly records: number;
   readonly nextOffset: number;
   readonly maxTimestamp: number;
   readonly lastEpoch: number;
-  /** The bytes behind the last batch of a file that was preallocated or reused. */
+  /** The bytes after the last batch of a file that was preallocated or reused. */
   readonly unusedBytes: number;
-  readonly damages: readonly Damage[];
+  readonly corruptions: readonly Corruption[];
 }
 
 const PIECE_BYTES = 4 << 20;
 
-/** A batch, remembered until the following ones have confirmed its numbers. */
-interface Seen {
+/** A batch, remembered until the following ones have confirmed its offsets and epoch. */
+interface SeenBatch {
   readonly position: number;
   readonly size: number;
   readonly base: number;
@@ -82,9 +81,9 @@ export function walkSegment(file: DiskFile, options: WalkOptions): WalkResult {
 class Walk implements WalkResult {
   readonly #file: DiskFile;
   readonly #options: WalkOptions;
-  readonly damages: Damage[] = [];
+  readonly corruptions: Corruption[] = [];
   readonly fileBytes: number;
-  soundBytes = 0;
+  validBytes = 0;
   batches = 0;
   records = 0;
   nextOffset: number;
@@ -92,8 +91,8 @@ class Walk implements WalkResult {
   lastEpoch = -1;
   unusedBytes = 0;
   #position = 0;
-  #previous: Seen | undefined;
-  #beforePrevious: Seen | undefined;
+  #previous: SeenBatch | undefined;
+  #beforePrevious: SeenBatch | undefined;
 
   constructor(file: DiskFile, options: WalkOptions) {
     this.#file = file;
@@ -103,44 +102,44 @@ class Walk implements WalkResult {
   }
 
   run(): WalkResult {
-    const { goOn = () => true } = this.#options;
-    let isOver = false;
-    while (!isOver && this.#position < this.fileBytes) {
+    const { onProgress = () => true } = this.#options;
+    let isDone = false;
+    while (!isDone && this.#position < this.fileBytes) {
       const { fault } = this.#scan(PIECE_BYTES);
-      isOver = fault !== undefined && !this.#passOver(fault);
-      if (!goOn(this.#position)) return this.#result();
+      isDone = fault !== undefined && !this.#skipFault(fault);
+      if (!onProgress(this.#position)) return this.#result();
     }
-    this.#meetNextSegment();
+    this.#checkNextSegment();
     return this.#result();
   }
 
   #result(): WalkResult {
-    const { fileBytes, soundBytes, batches, records, nextOffset, maxTimestamp, lastEpoch } = this;
-    const damages = [...this.damages].sort((one, other) => one.position - other.position);
+    const { fileBytes, validBytes, batches, records, nextOffset, maxTimestamp, lastEpoch } = this;
+    const corruptions = [...this.corruptions].sort((one, other) => one.position - other.position);
     const { unusedBytes } = this;
     return {
       fileBytes,
-      soundBytes,
+      validBytes,
       batches,
       records,
       nextOffset,
       maxTimestamp,
       lastEpoch,
       unusedBytes,
-      damages,
+      corruptions,
     };
   }
 
-  #scan(bytesMax: number): { fault: ScanFault | undefined } {
+  #scan(maxBytes: number): { fault: ScanFault | undefined } {
     const result = scan(this.#file, {
       position: this.#position,
       offset: this.nextOffset,
       gapsAllowed: this.#options.gapsAllowed,
-      bytesMax,
-      batch: (bytes, at, position) => {
+      maxBytes,
+      onBatch: (bytes, at, position) => {
         const base = readBaseOffset(bytes, at);
-        this.#options.batch?.(bytes, at, position);
-        this.#note(bytes, at, position, base);
+        this.#options.onBatch?.(bytes, at, position);
+        this.#accept(bytes, at, position, base);
       },
     });
     this.#position = result.position;
@@ -148,14 +147,14 @@ class Walk implements WalkResult {
     return result;
   }
 
-  #note(bytes: Uint8Array, at: number, position: number, base: number): void {
+  #accept(bytes: Uint8Array, at: number, position: number, base: number): void {
     const size = batchBytes(bytes, at);
     const next = base + readLastOffsetDelta(bytes, at) + 1;
     const epoch = this.#checkEpoch(readLeaderEpoch(bytes, at), { position, size, base, next, epoch: 0 });
     this.#beforePrevious = this.#previous;
     this.#previous = { position, size, base, next, epoch };
     this.lastEpoch = epoch;
-    this.soundBytes += size;
+    this.validBytes += size;
     this.batches += 1;
     this.records += readRecordCount(bytes, at);
     this.maxTimestamp = Math.max(this.maxTimestamp, readMaxTimestamp(bytes, at));
@@ -165,27 +164,27 @@ class Walk implements WalkResult {
    * Checks that epochs ascend. If one is lower than the one before, either may be wrong. The wrong one is the
    * one without which the rest ascend.
    */
-  #checkEpoch(epoch: number, batch: Seen): number {
+  #checkEpoch(epoch: number, batch: SeenBatch): number {
     const previous = this.#previous;
     if (previous === undefined || epoch >= previous.epoch) return epoch;
     const isPreviousWrong = (this.#beforePrevious?.epoch ?? -1) <= epoch;
     const wrong = isPreviousWrong ? previous : batch;
-    const [found, right] = isPreviousWrong ? [previous.epoch, epoch] : [epoch, previous.epoch];
+    const [found, correct] = isPreviousWrong ? [previous.epoch, epoch] : [epoch, previous.epoch];
     this.#add({
       kind: 'epoch',
       position: wrong.position,
       bytes: 0,
       fromOffset: wrong.base,
       toOffset: wrong.next,
-      rightNumber: right,
-      sentence: `The batch has leader epoch ${found}, where the batches around it have ${right}.`,
+      correctValue: correct,
+      message: `The batch has leader epoch ${found}, where the batches around it have ${correct}.`,
     });
     return isPreviousWrong ? epoch : previous.epoch;
   }
 
-  /** Continues at the next sound batch. Returns false if there is none. */
-  #passOver(fault: ScanFault): boolean {
-    // The walk checks epochs itself. The next scan begins with this batch, and does not know the epoch before
+  /** Continues at the next valid batch. Returns false if there is none. */
+  #skipFault(fault: ScanFault): boolean {
+    // The walk checks epochs itself. The next scan starts with this batch, and does not know the epoch before
     // it.
     if (fault.kind === 'epoch') return true;
     const isLast = this.#options.endOffset === undefined;
@@ -201,33 +200,33 @@ class Walk implements WalkResult {
         bytes: this.fileBytes - this.#position,
         fromOffset: this.nextOffset,
         toOffset: this.#claimedEnd(),
-        sentence: fault.reason,
+        message: fault.reason,
       });
       this.nextOffset = Math.max(this.nextOffset, this.#options.endOffset ?? 0);
       this.#position = this.fileBytes;
       return false;
     }
-    this.#lose(found, this.#rightBase(found), fault.reason);
+    this.#addLost(found, this.#correctBase(found), fault.reason);
     return true;
   }
 
   /**
-   * Finds the next sound batch. At least one offset is lost with the damaged bytes. So a batch that seems to
-   * begin at the very next offset has a damaged base offset, and does not count.
+   * Finds the next valid batch. At least one offset is lost with the corrupt bytes, so a batch that seems to
+   * start at the very next offset has a corrupt base offset, and does not count.
    */
   #findNext(): number | undefined {
     let found: number | undefined = this.#position;
     do {
-      found = findSoundBatch(this.#file, found + 1, this.nextOffset);
-    } while (found !== undefined && this.#rightBase(found) <= this.nextOffset);
+      found = findValidBatch(this.#file, found + 1, this.nextOffset);
+    } while (found !== undefined && this.#correctBase(found) <= this.nextOffset);
     return found;
   }
 
   /**
-   * Returns the correct base offset of a batch behind damage. That is its own, unless the two batches behind
-   * it, or the next segment, disprove it.
+   * Returns the correct base offset of a batch that follows corruption. That is its own, unless the next two
+   * batches, or the next segment, disprove it.
    */
-  #rightBase(position: number): number {
+  #correctBase(position: number): number {
     const header = this.#header(position);
     const base = readBaseOffset(header, 0);
     const span = nextOffset(header, 0) - base;
@@ -261,8 +260,8 @@ class Walk implements WalkResult {
       position,
       offset: 0,
       gapsAllowed: true,
-      bytesMax: 1,
-      batch: (bytes, at) => {
+      maxBytes: 1,
+      onBatch: (bytes, at) => {
         base = readBaseOffset(bytes, at);
         span = nextOffset(bytes, at) - base;
       },
@@ -278,11 +277,11 @@ class Walk implements WalkResult {
         bytes: 0,
         fromOffset: expected,
         toOffset: expected + span,
-        rightNumber: expected,
-        sentence: `The batch begins at offset ${base}, where the batches around it leave room for ${expected} only.`,
+        correctValue: expected,
+        message: `The batch begins at offset ${base}, where the batches around it allow only ${expected}.`,
       });
       const header = this.#header(position);
-      this.#note(header, 0, position, expected);
+      this.#accept(header, 0, position, expected);
       this.nextOffset = expected + span;
       this.#position = alone.position;
       return true;
@@ -291,13 +290,13 @@ class Walk implements WalkResult {
     if (base < expected && this.#options.gapsAllowed && previous !== undefined) {
       const start = this.#beforePrevious?.next ?? this.#options.baseOffset;
       if (previous.next !== expected || base < start || previous.base <= base) return false;
-      // With gaps allowed, a base offset that is too high is only noticed at the next batch.
+      // With gaps allowed, a base offset that is too high is only detected at the next batch.
       this.#position = previous.position;
-      this.soundBytes -= previous.size;
+      this.validBytes -= previous.size;
       this.batches -= 1;
       this.nextOffset = start;
       this.#previous = this.#beforePrevious;
-      this.#lose(
+      this.#addLost(
         position,
         base,
         `The batch begins at offset ${previous.base}, and the one after it at ${base}.`,
@@ -305,7 +304,7 @@ class Walk implements WalkResult {
       return true;
     }
     if (base < expected) return false;
-    this.#lose(position, base, `The batch begins at offset ${base}, where ${expected} was expected.`);
+    this.#addLost(position, base, `The batch begins at offset ${base}, where ${expected} was expected.`);
     return true;
   }
 
@@ -320,23 +319,23 @@ class Walk implements WalkResult {
     return isBatch ? readBaseOffset(header, 0) : undefined;
   }
 
-  /** Returns the end offset in the header of a damaged batch, or -1 if the header is not plausible. */
+  /** Returns the end offset in the header of a corrupt batch, or -1 if the header is not plausible. */
   #claimedEnd(): number {
     const { endOffset } = this.#options;
     if (endOffset !== undefined) return endOffset;
     const header = this.#header(this.#position);
-    const isSane =
+    const isPlausible =
       header.length === BATCH_HEADER_BYTES &&
       checkBatch(header, 0, Number.MAX_SAFE_INTEGER, Number.MAX_SAFE_INTEGER) === 0 &&
       readBaseOffset(header, 0) === this.nextOffset;
-    return isSane ? nextOffset(header, 0) : -1;
+    return isPlausible ? nextOffset(header, 0) : -1;
   }
 
   #header(position: number): Uint8Array {
     return Uint8Array.from(this.#file.read(position, BATCH_HEADER_BYTES));
   }
 
-  #lose(to: number, toOffset: number, sentence: string): void {
+  #addLost(to: number, toOffset: number, message: string): void {
     const position = this.#position;
     this.#add({
       kind: 'lost',
@@ -344,13 +343,13 @@ class Walk implements WalkResult {
       bytes: to - position,
       fromOffset: this.nextOffset,
       toOffset,
-      sentence,
+      message,
     });
     this.#position = to;
     this.nextOffset = toOffset;
   }
 
-  #meetNextSegment(): void {
+  #checkNextSegment(): void {
     const { endOffset, gapsAllowed } = this.#options;
     if (endOffset === undefined || this.nextOffset === endOffset) return;
     const [from, to] = [this.nextOffset, endOffset];
@@ -361,13 +360,13 @@ class Walk implements WalkResult {
       bytes: 0,
       fromOffset: Math.min(from, to),
       toOffset: Math.max(from, to),
-      sentence: `The segment ends at offset ${from}, and the next one begins at ${to}.`,
+      message: `The segment ends at offset ${from}, and the next one begins at ${to}.`,
     });
   }
 
-  #add(found: Omit<Damage, 'rightNumber' | 'epochBefore'> & { readonly rightNumber?: number }): void {
-    const damage = { rightNumber: -1, ...found, epochBefore: this.lastEpoch };
-    this.damages.push(damage);
-    this.#options.damage?.(damage);
+  #add(found: Omit<Corruption, 'correctValue' | 'epochBefore'> & { readonly correctValue?: number }): void {
+    const corruption = { correctValue: -1, ...found, epochBefore: this.lastEpoch };
+    this.corruptions.push(corruption);
+    this.#options.onCorruption?.(corruption);
   }
 }

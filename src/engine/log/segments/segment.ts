@@ -4,7 +4,7 @@ import type { Extent, Guard } from '../../common/types.ts';
 import {
   BATCH_HEADER_BYTES,
   batchBytes,
-  batchFaultSentence,
+  batchFaultMessage,
   checkBatch,
   matchesCrc,
   nextOffset,
@@ -25,28 +25,27 @@ import type { OpenFiles } from '../files/open-files.ts';
 import { type IndexEntry, SegmentIndex } from './segment-index.ts';
 
 /**
- * Written behind the last batch if the file holds older bytes there. No batch begins with zeros, so the older
- * bytes are never taken for records, whether they were truncated or are left from the segment that had the
- * file before.
+ * Written after the last batch if the file holds older bytes there. No batch starts with zeros, so those
+ * bytes are never mistaken for records, whether they were truncated or belong to the file's previous segment.
  */
 const END_MARK = Buffer.alloc(BATCH_HEADER_BYTES);
 
 /** A search reads the file in pieces of this size, from the index entry to the batch that it looks for. */
 const SEARCH_BYTES = 8192;
 
-/** The pieces grow to this size while the search goes on. */
-const SEARCH_MAX_BYTES = 256 << 10;
+/** The pieces grow up to this size during a search. */
+const MAX_SEARCH_BYTES = 256 << 10;
 
-/** Thrown for a segment whose bytes are no longer what was written. */
-export class DamagedSegmentError extends Error {
-  override readonly name = 'DamagedSegmentError';
+/** A segment's bytes are no longer what was written. */
+export class CorruptSegmentError extends Error {
+  override readonly name = 'CorruptSegmentError';
   readonly path: string;
   readonly position: number;
   /** The first offset that cannot be read. Undefined if it is unknown. */
   readonly fromOffset: number | undefined;
 
-  constructor(path: string, position: number, sentence: string, fromOffset?: number) {
-    super(`${path} is damaged at byte ${position}: ${sentence}`);
+  constructor(path: string, position: number, message: string, fromOffset?: number) {
+    super(`${path} is corrupt at byte ${position}: ${message}`);
     this.path = path;
     this.position = position;
     this.fromOffset = fromOffset;
@@ -54,7 +53,7 @@ export class DamagedSegmentError extends Error {
 }
 
 /** A batch in the bytes of a read, which are valid until the next one. */
-interface Found {
+interface FoundBatch {
   readonly bytes: Buffer;
   readonly at: number;
   /** The batch's position in the file. */
@@ -73,17 +72,17 @@ export class Segment {
   readonly #directory: string;
   readonly #intervalBytes: number;
   /**
-   * Whether gaps between batches are allowed, as compaction leaves them. Otherwise each batch begins where
-   * the one before it ends.
+   * Whether compaction may have left gaps between batches. Otherwise each batch starts where the previous one
+   * ends.
    */
   readonly #gapsAllowed: boolean;
-  /** The end of the last batch. Bytes behind it are not part of the log. */
+  /** The end of the last batch. Bytes after it are not part of the log. */
   bytes = 0;
   /** The offset after the last batch. */
   nextOffset: number;
   /** The file may hold older bytes up to this position. */
   staleEnd = 0;
-  /** Everything up to this position is on the device. */
+  /** Everything up to this position is durable. */
   syncedBytes = 0;
   /** Whether the two index files are on the disk, so that the index in memory can be dropped. */
   isIndexStored = false;
@@ -92,10 +91,10 @@ export class Segment {
    * reused.
    */
   holders = 0;
-  /** Whether its file was begun since the start: its bytes may still be in the page cache. */
+  /** Whether this run created the segment, so that its bytes may still be in the page cache. */
   isRecent = false;
-  /** The first damage that a read has found. Nothing from there on can be read. */
-  damage: DamagedSegmentError | undefined;
+  /** The first corruption that a read has found. Nothing from there on can be read. */
+  corruption: CorruptSegmentError | undefined;
   #index: SegmentIndex | undefined;
   #firstTimestamp: number | undefined;
   /** The largest timestamp. It is kept when the index is dropped from memory. */
@@ -150,19 +149,18 @@ export class Segment {
     return this.#firstTimestamp;
   }
 
-  forgetIndex(): void {
+  evictIndex(): void {
     if (!this.isIndexStored || this.#index === undefined) return;
     this.#maxTimestamp = this.#index.maxTimestamp;
     this.#index = undefined;
   }
 
-  /** Takes over the index that a scan has built. */
   adoptIndex(index: SegmentIndex): void {
     this.#index = index;
   }
 
   /**
-   * Writes batches behind the last one. The caller then extends the segment. Returns false if the guard
+   * Writes batches after the last one. The caller then extends the segment. Returns false if the guard
    * reports that the source was overwritten during the write. An end mark then hides the written bytes.
    */
   write(pieces: Uint8Array[], length: number, guard: Guard | undefined, guardFrom: number): boolean {
@@ -196,7 +194,7 @@ export class Segment {
     let to = from + batchBytes(bytes, from);
     let last = from;
     while (to + BATCH_HEADER_BYTES <= bytes.length) {
-      // This returns the sound batches before damage. The next read begins there, and throws.
+      // The valid batches before a corruption are returned. The next read starts there, and throws.
       const left = this.bytes - found.position - (to - from);
       if (checkBatch(bytes, to, left, left) !== 0) break;
       const gap = readBaseOffset(bytes, to) - nextOffset(bytes, last);
@@ -216,20 +214,23 @@ export class Segment {
    * Finds the first batch that ends beyond `offset`. Returns it whole, with the bytes that follow it, up to
    * `maxBytes` in all.
    */
-  find(offset: number, maxBytes = 0): Found | undefined {
-    const isIt = (bytes: Buffer, at: number): boolean => nextOffset(bytes, at) > offset;
+  find(offset: number, maxBytes = 0): FoundBatch | undefined {
+    const matches = (bytes: Buffer, at: number): boolean => nextOffset(bytes, at) > offset;
     const from = offset === this.#readNext ? this.#readEnd : this.#position((index) => index.entryOf(offset));
-    const found = this.#search(from, maxBytes, isIt);
+    const found = this.#search(from, maxBytes, matches);
     if (found === undefined) {
       if (offset < this.nextOffset && !this.#gapsAllowed)
-        this.#damaged(from, `No batch from there on holds offset ${offset}.`);
+        this.#throwCorrupt(from, `No batch from there on holds offset ${offset}.`);
       return undefined;
     }
     const { bytes, at, position } = found;
     const end = nextOffset(bytes, at);
     if (end > this.nextOffset)
-      this.#damaged(position, `The batch there ends at offset ${end}, the segment at ${this.nextOffset}.`);
-    // The batch may begin behind the offset only if compaction has left a gap there.
+      this.#throwCorrupt(
+        position,
+        `The batch there ends at offset ${end}, the segment at ${this.nextOffset}.`,
+      );
+    // The batch may start after the offset only if compaction has left a gap there.
     if (readBaseOffset(bytes, at) > offset) this.#checkOrder(bytes, at, position, offset);
     return found;
   }
@@ -248,15 +249,13 @@ export class Segment {
   }
 
   /** Finds the first batch, from a position on, whose largest timestamp is at least `timestamp`. */
-  findTime(timestamp: number, position?: number): Found | undefined {
+  findTime(timestamp: number, position?: number): FoundBatch | undefined {
     if (this.maxTimestamp < timestamp) return undefined;
     const from = position ?? this.#position((index) => index.entryOfTime(timestamp));
     return this.#search(from, 0, (bytes, at) => readMaxTimestamp(bytes, at) >= timestamp);
   }
 
-  /**
-   * Takes over a whole file without a scan. Throws a DamagedSegmentError if it cannot find the last batch.
-   */
+  /** Loads a whole file without a scan. Throws a CorruptSegmentError if it cannot find the last batch. */
   adopt(fileBytes: number, isIndexStored: boolean, next: number | undefined): void {
     this.bytes = fileBytes;
     this.syncedBytes = fileBytes;
@@ -264,14 +263,14 @@ export class Segment {
     this.nextOffset = next ?? this.#endOffset();
   }
 
-  /** Describes the segment for the next start, after a clean end. */
+  /** Describes the segment for the next start, after a clean shutdown. */
   get closed(): ClosedSegment {
     const { baseOffset, bytes, nextOffset } = this;
     const maxTimestamp = this.#index?.maxTimestamp ?? this.#maxTimestamp;
     return { baseOffset, bytes, nextOffset, firstTimestamp: this.#firstTimestamp, maxTimestamp };
   }
 
-  /** Takes over the description of a clean end, without opening a file. */
+  /** Restores the state of a clean shutdown, without opening a file. */
   resume({ bytes, nextOffset, firstTimestamp, maxTimestamp }: ClosedSegment): void {
     this.bytes = bytes;
     this.syncedBytes = bytes;
@@ -281,7 +280,7 @@ export class Segment {
     this.#maxTimestamp = maxTimestamp;
   }
 
-  /** Drops all batches that end beyond `offset`, and cuts the file. */
+  /** Drops all batches that end beyond `offset`, and truncates the file. */
   truncateTo(offset: number): void {
     const position = this.find(offset)?.position;
     if (position === undefined) {
@@ -297,20 +296,20 @@ export class Segment {
     this.staleEnd = Math.max(this.staleEnd, this.bytes);
     this.bytes = position;
     this.syncedBytes = Math.min(this.syncedBytes, position);
-    this.cut();
+    this.trim();
     this.nextOffset = this.#endOffset();
     this.#firstTimestamp = undefined;
   }
 
-  /** Cuts off the bytes behind the last batch. */
-  cut(): void {
+  /** Truncates the file after the last batch. */
+  trim(): void {
     if (this.staleEnd <= this.bytes) return;
     this.#files.get(this.path).truncate(this.bytes);
     this.staleEnd = 0;
   }
 
-  /** Begins the segment in a new file, or in a spare one. */
-  begin(spare: string | undefined, expectedBytes: number): void {
+  /** Creates the segment in a new file, or in a spare one. */
+  create(spare: string | undefined, expectedBytes: number): void {
     this.isRecent = true;
     if (spare === undefined) {
       this.#files.create(this.path).expect?.(expectedBytes);
@@ -348,13 +347,13 @@ export class Segment {
 
   /** Closes the segment's files, without removing them. */
   release(): void {
-    this.#files.forget(this.path);
-    this.#forgetIndexFiles();
+    this.#files.evict(this.path);
+    this.#closeIndexFiles();
   }
 
   /**
-   * Continues the index in memory at the first append after a clean start. Its files are removed, because
-   * they are incomplete from now on.
+   * Moves the index into memory at the first append after a clean start. Its files are removed, because they
+   * are incomplete from now on.
    */
   #reopenIndex(): void {
     const { index } = this;
@@ -364,14 +363,14 @@ export class Segment {
 
   #removeIndexFiles(): void {
     if (!this.isIndexStored) return;
-    this.#forgetIndexFiles();
+    this.#closeIndexFiles();
     for (const suffix of INDEX_SUFFIXES) this.#files.disk.remove(this.pathOf(suffix));
     this.isIndexStored = false;
   }
 
-  #forgetIndexFiles(): void {
-    this.#files.forget(this.pathOf(INDEX_SUFFIX));
-    this.#files.forget(this.pathOf(TIME_INDEX_SUFFIX));
+  #closeIndexFiles(): void {
+    this.#files.evict(this.pathOf(INDEX_SUFFIX));
+    this.#files.evict(this.pathOf(TIME_INDEX_SUFFIX));
   }
 
   #store(suffix: string, bytes: Buffer): void {
@@ -384,19 +383,20 @@ export class Segment {
       return Buffer.from(file.read(0, file.size));
     });
     const index = SegmentIndex.decode(this.#intervalBytes, this.baseOffset, this.bytes, offsets, times);
-    const isBelieved = index?.lastEntries.every((entry) => entry === undefined || this.#isTrue(entry, index));
-    return isBelieved ? index : undefined;
+    const isValid = index?.lastEntries.every(
+      (entry) => entry === undefined || this.#isValidEntry(entry, index),
+    );
+    return isValid ? index : undefined;
   }
 
   /**
-   * Returns the position of an index entry. If the entry does not match the segment, the index is built
-   * again.
+   * Returns the position of an index entry. If the entry does not match the segment, the index is rebuilt.
    */
   #position(entryIn: (index: SegmentIndex) => IndexEntry | undefined): number {
     const { index } = this;
     const entry = entryIn(index);
     if (entry === undefined) return 0;
-    if (this.isIndexStored && !this.#isTrue(entry, index)) {
+    if (this.isIndexStored && !this.#isValidEntry(entry, index)) {
       this.#index = this.#buildIndex();
       return entryIn(this.#index)?.position ?? 0;
     }
@@ -404,7 +404,7 @@ export class Segment {
   }
 
   /** Whether an index entry matches the batch that it points to. */
-  #isTrue({ position, lastOffset, timestamp }: IndexEntry, index: SegmentIndex): boolean {
+  #isValidEntry({ position, lastOffset, timestamp }: IndexEntry, index: SegmentIndex): boolean {
     const file = this.#files.get(this.path);
     const isBatch = (bytes: Buffer, at: number): boolean =>
       checkBatch(bytes, 0, this.bytes - at, this.bytes - at) === 0;
@@ -412,7 +412,7 @@ export class Segment {
     const header = file.read(position, BATCH_HEADER_BYTES);
     if (!isBatch(header, position)) return false;
     if (timestamp === undefined) return nextOffset(header, 0) - 1 === lastOffset;
-    // The batch of a time entry lies at the entry of its offset, or within an index interval behind it.
+    // The batch of a time entry lies at the entry of its offset, or within an index interval after it.
     const end = Math.min(this.bytes, position + index.intervalBytes + BATCH_HEADER_BYTES);
     for (let at = position; at < end; ) {
       const bytes = file.read(at, BATCH_HEADER_BYTES);
@@ -444,17 +444,17 @@ export class Segment {
   }
 
   /**
-   * Goes from header to header until `isIt` accepts a batch. Returns that one whole, with what follows it, up
-   * to `maxBytes` in all. Many small batches take few reads, because the pieces grow. Of batches that are
+   * Goes from header to header until `matches` accepts a batch. Returns that batch whole, with what follows
+   * it, up to `maxBytes` in total. Many small batches take few reads, because the pieces grow. For batches
    * larger than a piece, little more than the headers is read.
    */
   #search(
     from: number,
     maxBytes: number,
-    isIt: (bytes: Buffer, at: number, position: number) => boolean,
-  ): Found | undefined {
-    // Batches before the damage can still be read.
-    if (this.damage !== undefined && from >= this.damage.position) throw this.damage;
+    matches: (bytes: Buffer, at: number, position: number) => boolean,
+  ): FoundBatch | undefined {
+    // Batches before the corruption can still be read.
+    if (this.corruption !== undefined && from >= this.corruption.position) throw this.corruption;
     if (from >= this.bytes) return undefined;
     const file = this.#files.get(this.path);
     let step = SEARCH_BYTES;
@@ -462,22 +462,22 @@ export class Segment {
     for (let start = from, at = 0; start + at < this.bytes; ) {
       const position = start + at;
       const left = this.bytes - position;
-      if (isCut(bytes, at)) {
-        step = at - bytes.length < step ? Math.min(2 * step, SEARCH_MAX_BYTES) : SEARCH_BYTES;
+      if (needsMoreBytes(bytes, at)) {
+        step = at - bytes.length < step ? Math.min(2 * step, MAX_SEARCH_BYTES) : SEARCH_BYTES;
         bytes = file.read(position, Math.min(step, left));
-        if (bytes.length < BATCH_HEADER_BYTES) this.#damaged(position, 'The file ends there.');
+        if (bytes.length < BATCH_HEADER_BYTES) this.#throwCorrupt(position, 'The file ends there.');
         start = position;
         at = 0;
       }
-      const length = this.#soundBytes(bytes, at, position);
-      if (!isIt(bytes, at, position)) {
+      const length = this.#checkedBatchBytes(bytes, at, position);
+      if (!matches(bytes, at, position)) {
         at += length;
         continue;
       }
       const wanted = Math.max(length, Math.min(maxBytes, left));
       if (at + wanted <= bytes.length) return { bytes, at, position };
       bytes = file.read(position, wanted);
-      if (bytes.length < length) this.#damaged(position, 'The file ends before the batch does.');
+      if (bytes.length < length) this.#throwCorrupt(position, 'The file ends before the batch does.');
       return { bytes, at: 0, position };
     }
     return undefined;
@@ -491,30 +491,33 @@ export class Segment {
       (this.#gapsAllowed && base > expected && nextOffset(bytes, at) <= this.nextOffset)
     )
       return;
-    this.#damaged(position, `The batch there begins at offset ${base}, and should begin at ${expected}.`);
+    this.#throwCorrupt(
+      position,
+      `The batch there begins at offset ${base}, and should begin at ${expected}.`,
+    );
   }
 
-  /** Returns the size of a batch whose header is in `bytes`. */
-  #soundBytes(bytes: Buffer, at: number, position: number): number {
+  /** Validates the header in `bytes`, and returns the batch's size. */
+  #checkedBatchBytes(bytes: Buffer, at: number, position: number): number {
     const available = this.bytes - position;
     const fault = checkBatch(bytes, at, available, available);
-    return fault === 0 ? batchBytes(bytes, at) : this.#damaged(position, batchFaultSentence(fault));
+    return fault === 0 ? batchBytes(bytes, at) : this.#throwCorrupt(position, batchFaultMessage(fault));
   }
 
-  #damaged(position: number, sentence: string): never {
-    this.damage = new DamagedSegmentError(this.path, position, sentence);
-    throw this.damage;
+  #throwCorrupt(position: number, message: string): never {
+    this.corruption = new CorruptSegmentError(this.path, position, message);
+    throw this.corruption;
   }
 }
 
-/** Whether a header goes beyond the bytes, or a marker, whose body says how its transaction has ended. */
-function isCut(bytes: Buffer, at: number): boolean {
+/** Whether `bytes` ends within the header, or within a marker, whose body says how its transaction ended. */
+function needsMoreBytes(bytes: Buffer, at: number): boolean {
   const left = bytes.length - at;
   return left < BATCH_HEADER_BYTES || (isMarkerHeader(bytes, at) && left < batchBytes(bytes, at));
 }
 
 /** How many stored indexes of sealed segments a log keeps in memory. */
-const LOADED_INDEXES_MAX = 4;
+const MAX_LOADED_INDEXES = 4;
 
 /** Returns the index of the segment that holds `offset`, or of the last one before it. */
 export function indexOfSegment(segments: readonly Segment[], offset: number): number {
@@ -528,22 +531,22 @@ export function indexOfSegment(segments: readonly Segment[], offset: number): nu
   return low;
 }
 
-/** Drops stored indexes from memory, because that of `wanted` is about to be loaded. */
+/** Evicts stored indexes from memory, because the index of `wanted` is about to be loaded. */
 export function limitIndexes(segments: readonly Segment[], wanted: Segment): void {
   const loaded = segments.filter((segment) => segment.isIndexStored && segment.isIndexLoaded);
-  for (const segment of loaded.slice(0, Math.max(0, loaded.length - LOADED_INDEXES_MAX + 1)))
-    if (segment !== wanted) segment.forgetIndex();
+  for (const segment of loaded.slice(0, Math.max(0, loaded.length - MAX_LOADED_INDEXES + 1)))
+    if (segment !== wanted) segment.evictIndex();
 }
 
 /**
  * Returns the batches of a read up to the first that does not match its checksum. Throws if there are none.
  */
-export function soundPart(segment: Segment, { bytes, from, to: end }: Extent): Extent {
+export function validPrefix(segment: Segment, { bytes, from, to: end }: Extent): Extent {
   let to = from;
   while (to < end && matchesCrc(bytes, to)) to += batchBytes(bytes, to);
   if (to > from) return { bytes, from, to };
   const base = readBaseOffset(bytes, from);
   const position = segment.find(base)?.position ?? 0;
-  const sentence = `The batch at offset ${base} does not match its checksum. A reader has noticed it.`;
-  throw new DamagedSegmentError(segment.path, position, sentence, base);
+  const message = `The batch at offset ${base} does not match its checksum. A read detected it.`;
+  throw new CorruptSegmentError(segment.path, position, message, base);
 }

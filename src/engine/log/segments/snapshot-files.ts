@@ -8,15 +8,15 @@ import { decodeProducers, encodeProducers } from './producer-snapshot.ts';
  * How many old files are kept for reuse: about as many as a log with little retention writes in a
  * housekeeping round.
  */
-const STRAYS_KEPT = 4;
+const MAX_SPARE_FILES = 4;
 
 /** A snapshot that is not on the disk yet. */
-interface Kept {
+interface PendingSnapshot {
   readonly states: ProducerStates;
   readonly leaderEpoch: number;
   /** Whether its file may exist already. */
-  isBegun: boolean;
-  /** Whether its file is complete. It may not be on the device yet. */
+  mayHaveFile: boolean;
+  /** Whether its file is complete. It may not be durable yet. */
   isWritten: boolean;
 }
 
@@ -33,10 +33,10 @@ export class SnapshotFiles {
    * Maps an offset to its snapshot, or to undefined if that is on the disk. The map itself is undefined until
    * the directory was listed.
    */
-  #snapshots: Map<number, Kept | undefined> | undefined;
+  #snapshots: Map<number, PendingSnapshot | undefined> | undefined;
   /** Offsets of files from before the log's start. They are reused, because creating a file costs more. */
-  readonly #strays: number[] = [];
-  readonly #unsynced = new Map<number, Kept>();
+  readonly #spares: number[] = [];
+  readonly #unsynced = new Map<number, PendingSnapshot>();
 
   /** `names` are the files in the directory, if they are known. */
   constructor(
@@ -52,7 +52,7 @@ export class SnapshotFiles {
   }
 
   /** Whether it is known, without looking at the disk, that there are no snapshots. */
-  get areNone(): boolean {
+  get isKnownEmpty(): boolean {
     return this.#snapshots?.size === 0;
   }
 
@@ -67,17 +67,17 @@ export class SnapshotFiles {
     return this.#listed().has(offset);
   }
 
-  /** Whether a snapshot from `first` up to `end` is at least written, or synced too. */
-  hasStored(first: number, end: number, least: 'written' | 'synced'): boolean {
-    for (const [offset, kept] of this.#listed()) {
+  /** Whether a snapshot between `first` and `end` has reached this level: written, or also synced. */
+  hasStored(first: number, end: number, level: 'written' | 'synced'): boolean {
+    for (const [offset, pending] of this.#listed()) {
       if (offset < first || offset > end) continue;
-      if (kept === undefined || (kept.isWritten && least === 'written')) return true;
+      if (pending === undefined || (pending.isWritten && level === 'written')) return true;
     }
     return false;
   }
 
   /**
-   * Returns the newest snapshot from `first` up to `end`. Removes those that are damaged, or belong to
+   * Returns the newest snapshot from `first` up to `end`. Removes those that are corrupt, or belong to
    * another leader epoch.
    */
   latest(
@@ -92,35 +92,35 @@ export class SnapshotFiles {
     return undefined;
   }
 
-  keep(offset: number, states: ProducerStates, leaderEpoch = this.#epochAt(offset - 1)): void {
+  add(offset: number, states: ProducerStates, leaderEpoch = this.#epochAt(offset - 1)): void {
     const listed = this.#listed();
-    const isBegun = listed.has(offset) && listed.get(offset)?.isBegun !== false;
-    listed.set(offset, { states: states.copy(), leaderEpoch, isBegun, isWritten: false });
+    const mayHaveFile = listed.has(offset) && listed.get(offset)?.mayHaveFile !== false;
+    listed.set(offset, { states: states.copy(), leaderEpoch, mayHaveFile, isWritten: false });
   }
 
   /** Writes and syncs the snapshots in memory whose offsets are wanted. Returns whether there were any. */
   async write(isWanted: (offset: number) => boolean = () => true): Promise<boolean> {
     const unwritten = [...(this.#snapshots ?? [])].filter(
-      ([offset, kept]) => kept !== undefined && isWanted(offset),
+      ([offset, pending]) => pending !== undefined && isWanted(offset),
     );
-    await Promise.all(unwritten.map(([offset, kept]) => this.#write(offset, kept as Kept)));
+    await Promise.all(unwritten.map(([offset, pending]) => this.#write(offset, pending as PendingSnapshot)));
     return unwritten.length > 0;
   }
 
   /** Writes the snapshot at this offset. It is synced with the log. */
   writeNow(offset: number): void {
-    const kept = this.#listed().get(offset);
-    if (kept === undefined) return;
-    this.#begin(offset, kept).close();
-    kept.isWritten = true;
-    if (this.#disk.isKept) this.#unsynced.set(offset, kept);
+    const pending = this.#listed().get(offset);
+    if (pending === undefined) return;
+    this.#writeFile(offset, pending).close();
+    pending.isWritten = true;
+    if (this.#disk.isPersistent) this.#unsynced.set(offset, pending);
     else this.#listed().set(offset, undefined);
   }
 
   /** Syncs the snapshots that writeNow() has written. */
   async sync(): Promise<void> {
     if (this.#unsynced.size === 0) return;
-    await Promise.all([...this.#unsynced].map(([offset, kept]) => this.#sync(offset, kept)));
+    await Promise.all([...this.#unsynced].map(([offset, pending]) => this.#sync(offset, pending)));
   }
 
   /** Removes all snapshots but the newest one, and those at these offsets. */
@@ -130,34 +130,33 @@ export class SnapshotFiles {
       if (offset !== newest && !offsets.has(offset)) this.#remove(offset);
   }
 
-  /** Removes the snapshots beyond `end`. */
   truncateTo(end: number): void {
     for (const offset of this.#listed().keys()) if (offset > end) this.#remove(offset);
   }
 
-  /** Notes that the log begins at `offset`. The files of earlier snapshots may be reused. */
+  /** Call it when the log starts at `offset`. The files of earlier snapshots may be reused. */
   dropBelow(offset: number): void {
-    for (const [known, kept] of this.#listed()) {
+    for (const [known, pending] of this.#listed()) {
       if (known >= offset) continue;
       this.#listed().delete(known);
-      if (kept === undefined || kept.isBegun) this.#strays.push(known);
+      if (pending === undefined || pending.mayHaveFile) this.#spares.push(known);
     }
   }
 
   /** Removes files that were kept for reuse: all of them, or only the surplus. */
-  removeStrays(which: 'all' | 'surplus'): void {
-    this.#removeFiles(this.#strays.splice(which === 'all' ? 0 : STRAYS_KEPT));
+  removeSpares(which: 'all' | 'surplus'): void {
+    this.#removeFiles(this.#spares.splice(which === 'all' ? 0 : MAX_SPARE_FILES));
   }
 
   #read(offset: number): ProducerStates | undefined {
-    const kept = this.#listed().get(offset);
-    if (kept !== undefined) return kept.states.copy();
+    const pending = this.#listed().get(offset);
+    if (pending !== undefined) return pending.states.copy();
     const bytes = readWhole(this.#disk, this.#path(offset));
     const snapshot = bytes === undefined ? undefined : decodeProducers(bytes);
-    const { states, place } = snapshot ?? {};
+    const { states, id } = snapshot ?? {};
     const epoch = this.#epochAt(offset - 1);
-    const isAnother = epoch !== -1 && place !== undefined && place.leaderEpoch !== epoch;
-    if (states !== undefined && (place === undefined || (place.offset === offset && !isAnother))) {
+    const hasDiverged = epoch !== -1 && id !== undefined && id.leaderEpoch !== epoch;
+    if (states !== undefined && (id === undefined || (id.offset === offset && !hasDiverged))) {
       states.restoredAt(offset);
       return states;
     }
@@ -165,38 +164,38 @@ export class SnapshotFiles {
     return undefined;
   }
 
-  async #write(offset: number, kept: Kept): Promise<void> {
-    const file = this.#begin(offset, kept);
+  async #write(offset: number, pending: PendingSnapshot): Promise<void> {
+    const file = this.#writeFile(offset, pending);
     try {
-      if (this.#disk.isKept) await file.sync();
+      if (this.#disk.isPersistent) await file.sync();
     } finally {
       file.close();
     }
-    this.#synced(offset, kept);
+    this.#synced(offset, pending);
   }
 
-  async #sync(offset: number, kept: Kept): Promise<void> {
+  async #sync(offset: number, pending: PendingSnapshot): Promise<void> {
     // The snapshot may have been removed since.
     const listed = this.#listed();
-    if (listed.has(offset) && listed.get(offset)?.isBegun !== false) {
+    if (listed.has(offset) && listed.get(offset)?.mayHaveFile !== false) {
       const file = this.#disk.open(this.#path(offset));
       await file.sync().finally(() => file.close());
     }
-    this.#synced(offset, kept);
+    this.#synced(offset, pending);
   }
 
-  #synced(offset: number, kept: Kept): void {
-    if (this.#unsynced.get(offset) === kept) this.#unsynced.delete(offset);
+  #synced(offset: number, pending: PendingSnapshot): void {
+    if (this.#unsynced.get(offset) === pending) this.#unsynced.delete(offset);
     // A truncation may have removed the snapshot meanwhile.
-    if (this.#snapshots?.get(offset) === kept) this.#snapshots.set(offset, undefined);
+    if (this.#snapshots?.get(offset) === pending) this.#snapshots.set(offset, undefined);
   }
 
   /** Writes the file of a snapshot, without a sync. */
-  #begin(offset: number, kept: Kept): DiskFile {
-    kept.isBegun = true;
-    const { states, leaderEpoch } = kept;
-    const stray = this.#strays.pop();
-    if (stray !== undefined) this.#disk.rename(this.#path(stray), this.#path(offset));
+  #writeFile(offset: number, pending: PendingSnapshot): DiskFile {
+    pending.mayHaveFile = true;
+    const { states, leaderEpoch } = pending;
+    const spare = this.#spares.pop();
+    if (spare !== undefined) this.#disk.rename(this.#path(spare), this.#path(offset));
     const file = this.#disk.open(this.#path(offset), 'create');
     try {
       writeWhole(file, encodeProducers(states, { offset, leaderEpoch }));
@@ -208,16 +207,16 @@ export class SnapshotFiles {
   }
 
   #remove(offset: number): void {
-    const kept = this.#listed().get(offset);
+    const pending = this.#listed().get(offset);
     this.#listed().delete(offset);
-    if (kept === undefined || kept.isBegun) this.#removeFiles([offset]);
+    if (pending === undefined || pending.mayHaveFile) this.#removeFiles([offset]);
   }
 
   #removeFiles(offsets: readonly number[]): void {
     for (const offset of offsets) this.#disk.remove(this.#path(offset));
   }
 
-  #listed(): Map<number, Kept | undefined> {
+  #listed(): Map<number, PendingSnapshot | undefined> {
     this.#snapshots ??= snapshotsIn(this.#disk.list(this.#directory));
     return this.#snapshots;
   }

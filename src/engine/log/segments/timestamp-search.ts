@@ -15,16 +15,16 @@ import { RecordWalker, sectionOf } from '../compaction/compaction-records.ts';
 import { limitIndexes, type Segment } from './segment.ts';
 
 /**
- * A search must not keep a broker from its other clients. So it decompresses only so much of a batch, and reads only so
- * many whose header promises a newer record than they have.
+ * A search must not block a broker's other clients. So it limits how much of a batch it decompresses, and how
+ * many batches it reads whose header claims a newer record than they have.
  */
-const DECOMPRESSED_MAX_BYTES = 8 << 20;
+const MAX_SEARCH_DECOMPRESSED_BYTES = 8 << 20;
 
-/** How many batches a search may still decode. After that it answers with the beginning of the batch that it finds. */
+/** How many batches a search may still decode. After that it returns the start of the batch that it finds. */
 export interface SearchBudget {
   batches: number;
 }
-const BATCHES_MAX = 4;
+const MAX_DECODED_BATCHES = 4;
 
 /** Finds the first record of a log between `logStart` and `end` that is not older than `timestamp`. */
 export function firstRecordSince(
@@ -32,7 +32,7 @@ export function firstRecordSince(
   timestamp: number,
   logStart: number,
   end: number,
-  budget: SearchBudget = { batches: BATCHES_MAX },
+  budget: SearchBudget = { batches: MAX_DECODED_BATCHES },
 ): TimestampedOffset | undefined {
   for (const segment of segments) {
     if (!segment.isIndexLoaded) limitIndexes(segments, segment);
@@ -40,13 +40,13 @@ export function firstRecordSince(
       const { bytes, at, position } = found;
       const after = at + batchBytes(bytes, at);
       // Deleted records do not count, even those in the first batch that is left.
-      const isLeft = nextOffset(bytes, at) > logStart;
-      if (isLeft && budget.batches-- <= 0) {
-        // A reader that begins here misses nothing.
+      const isRetained = nextOffset(bytes, at) > logStart;
+      if (isRetained && budget.batches-- <= 0) {
+        // A reader that starts here misses nothing.
         const offset = Math.max(readBaseOffset(bytes, at), logStart);
         return offset < end ? { offset, timestamp: readMaxTimestamp(bytes, at) } : undefined;
       }
-      const record = isLeft ? firstRecordIn(bytes, at, timestamp, logStart) : undefined;
+      const record = isRetained ? firstRecordIn(bytes, at, timestamp, logStart) : undefined;
       if (record !== undefined) return record.offset < end ? record : undefined;
       // The batch may have its timestamp from a record that compaction has removed.
       found = segment.findTime(timestamp, position + after - at);
@@ -57,7 +57,7 @@ export function firstRecordSince(
 
 /**
  * Finds the first record of the batch at `at`, from the offset `from` on, that is not older than `timestamp`.
- * If the batch cannot be decoded here, returns the first of these offsets: a reader that begins there misses
+ * If the batch cannot be decoded here, returns the first of these offsets: a reader that starts there misses
  * nothing, and gets the error.
  */
 export function firstRecordIn(
@@ -69,15 +69,15 @@ export function firstRecordIn(
   const newest = readMaxTimestamp(bytes, at);
   if (newest < timestamp) return undefined;
   const base = readBaseOffset(bytes, at);
-  const isStamped = (readAttributes(bytes, at) & BatchAttribute.LOG_APPEND_TIME) !== 0;
+  const isAppendTime = (readAttributes(bytes, at) & BatchAttribute.LOG_APPEND_TIME) !== 0;
   const baseTimestamp = readBaseTimestamp(bytes, at);
   let found: TimestampedOffset | undefined;
   try {
-    const section = sectionOf(bytes, at, decompress, DECOMPRESSED_MAX_BYTES);
-    // The loop goes through all records, because some corrupt batches are only noticed at their end.
+    const section = sectionOf(bytes, at, decompress, MAX_SEARCH_DECOMPRESSED_BYTES);
+    // The loop goes through all records, because some corrupt batches are only detected at their end.
     for (const records = new RecordWalker(section, bytes, at); records.next(); ) {
       const offset = base + records.offsetDelta;
-      const recordTimestamp = isStamped ? newest : baseTimestamp + records.timestampDelta;
+      const recordTimestamp = isAppendTime ? newest : baseTimestamp + records.timestampDelta;
       if (found === undefined && offset >= from && recordTimestamp >= timestamp)
         found = { offset, timestamp: recordTimestamp };
     }

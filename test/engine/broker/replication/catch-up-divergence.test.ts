@@ -137,8 +137,8 @@ test('an empty log that begins elsewhere starts over, and gets the states of ide
     await brokers.settle();
     assert.equal([follower.logStart, follower.leo], [4, 10]);
     assert.ok(brokers.isEqual(partition));
-    assert.ok(leader.producers.at(4).length > 100);
-    assert.equal(Buffer.from(follower.producers.at(4)), Buffer.from(leader.producers.at(4)));
+    assert.ok(leader.producers.snapshotAt(4).length > 100);
+    assert.equal(Buffer.from(follower.producers.snapshotAt(4)), Buffer.from(leader.producers.snapshotAt(4)));
   }));
 
 test('a follower does not count for a commit before its log was compared with the leader’s', () =>

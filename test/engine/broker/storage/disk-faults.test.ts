@@ -77,7 +77,7 @@ test('a failing disk refuses every call, also on files that are open, until it i
     () => disk.remove('d/a'),
   ])
     assert.is(codeOf(act), 'EIO', `${act}`);
-  for (const act of [() => file.sync(), () => disk.syncDirectory('d'), () => disk.settleDirectory('d')]) {
+  for (const act of [() => file.sync(), () => disk.syncDirectory('d'), () => disk.syncDirectoryLater('d')]) {
     const error = await act().then(
       () => undefined,
       (cause) => cause,

@@ -368,7 +368,7 @@ test('a failure of the pool is reported once, and the pool is asked again after 
   let asked = 0;
   const background = new BackgroundClient(({ task }) => {
     asked += 1;
-    queueMicrotask(() => background.settle({ task, failure: { message: 'The thread has died.' } }));
+    queueMicrotask(() => background.handleReply({ task, failure: { message: 'The thread has died.' } }));
   });
   const bench = await benchOn(new FaultyDisk(), { background });
   for (let round = 0; round < 3; round++) {

@@ -106,7 +106,7 @@ test('the producers whose last records are deleted are on the device before the 
       const { error } = await brokers.get(1).deleteRecords(0, 103, 5_000);
       assert.is(error, 'NONE');
       assert.is(log.logStart, 103);
-      assert.is(segmentLogOf(brokers.replica(1, 0))?.producers.isOwed, false);
+      assert.is(segmentLogOf(brokers.replica(1, 0))?.producers.needsSnapshot, false);
     });
   }));
 
@@ -174,7 +174,7 @@ test('housekeeping of many logs lets the broker work in between', () =>
       }));
       await brokers.get(1).assign(partitions, new Map());
       let turns = 0;
-      clock.turn = () => {
+      clock.yieldToEventLoop = () => {
         turns++;
         return yieldToEventLoop();
       };
@@ -194,7 +194,7 @@ test('storing many segments of one log lets the broker work in between', () =>
       await brokers.settle();
       /** The number of index files at each turn of the broker. */
       const seen: number[] = [];
-      clock.turn = () => {
+      clock.yieldToEventLoop = () => {
         seen.push(readdirSync(join(path, 't-0')).filter((name) => name.endsWith('.index')).length);
         return yieldToEventLoop();
       };

@@ -49,7 +49,7 @@ function clientOf(background: Background, asked: TaskMessage[]): BackgroundClien
   const tasks = new Map<number, AbortController>();
   const client = new BackgroundClient((message) => {
     asked.push(message);
-    void background.serve(message, tasks, (reply) => client.settle(structuredClone(reply)));
+    void background.serve(message, tasks, (reply) => client.handleReply(structuredClone(reply)));
   });
   return client;
 }
@@ -128,7 +128,7 @@ test('if the pool fails, a large log is scanned on the thread of its broker', ()
     let refused = 0;
     const client = new BackgroundClient(({ task }) => {
       refused++;
-      queueMicrotask(() => client.settle({ task, failure: { message: 'the thread has died' } }));
+      queueMicrotask(() => client.handleReply({ task, failure: { message: 'the thread has died' } }));
     });
     const opened = await open(root, client);
     assert.is(refused, 5);
@@ -140,7 +140,7 @@ test('a disk error in the pool fails the opening', () =>
     leaveLog(root, MAX_INLINE_SCAN_BYTES + (2 << 20));
     const client = new BackgroundClient(({ task }) => {
       const failure = { message: 'the device failed', code: 'EIO', path: 't-0/0.log' };
-      queueMicrotask(() => client.settle({ task, failure }));
+      queueMicrotask(() => client.handleReply({ task, failure }));
     });
     let caught: unknown;
     await open(root, client).catch((error: unknown) => {

@@ -3,7 +3,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { crc32cByTable } from '../../../../native-free/crc32c/index.ts';
 import * as header from '../../../../src/engine/log/batch/record-batch.ts';
-import { BatchFault, batchFaultSentence } from '../../../../src/engine/log/batch/record-batch.ts';
+import { BatchFault, batchFaultMessage } from '../../../../src/engine/log/batch/record-batch.ts';
 import { attributesOf, encodeBatch, goldenBatch, goldenBatches, readBatch } from './record-batch-fixtures.ts';
 
 const LARGE = 1 << 20;
@@ -122,7 +122,7 @@ test('a broker accepts the batches of other clients, except for control batches'
   for (const { source, golden, bytes } of goldenBatches()) {
     assert.is(header.checkBatch(bytes, 0, bytes.length, LARGE), 0, `${source}: ${golden.name}`);
     const fault = header.checkProducedBatch(bytes, 0, bytes.length, LARGE);
-    if (fault !== 0) refused[golden.name] = batchFaultSentence(fault).length > 0 ? fault : undefined;
+    if (fault !== 0) refused[golden.name] = batchFaultMessage(fault).length > 0 ? fault : undefined;
   }
   assert.equal(refused, {
     'gaps left by compaction': BatchFault.COUNT_MISMATCH,

@@ -3,7 +3,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { checkRecords } from '../../../../src/engine/log/batch/codecs.ts';
 import {
-  batchFaultSentence,
+  batchFaultMessage,
   CODECS,
   CorruptBatchError,
   checkBatch,
@@ -83,7 +83,7 @@ function outcomeOf(mutated: Uint8Array, margin: number): Outcome {
   const end = MARGIN_BYTES + mutated.length;
   const fault = checkBatch(memory, MARGIN_BYTES, mutated.length, mutated.length);
   const produced = checkProducedBatch(memory, MARGIN_BYTES, mutated.length, mutated.length);
-  if (fault !== 0) assert.is(produced, fault, batchFaultSentence(fault));
+  if (fault !== 0) assert.is(produced, fault, batchFaultMessage(fault));
   let visited = '';
   let records = 0;
   let lastOffset = -1;
@@ -92,7 +92,7 @@ function outcomeOf(mutated: Uint8Array, margin: number): Outcome {
   try {
     const options = {
       decompress: gunzip,
-      decompressedBytesMax: DECOMPRESSED_BYTES_MAX,
+      maxDecompressedBytes: DECOMPRESSED_BYTES_MAX,
       includeControl: true,
     };
     const next = readRecords(

@@ -164,7 +164,7 @@ test('a decoder gets the codec, the compressed records and a limit', () => {
     calls.push([codec, section.length, limitBytes]);
     return section;
   };
-  assert.is(readBatch(bytes, { decompress, decompressedBytesMax: 5000 }).length, 10);
+  assert.is(readBatch(bytes, { decompress, maxDecompressedBytes: 5000 }).length, 10);
   assert.equal(calls, [[3, bytes.length - BATCH_HEADER_BYTES, 5000]]);
 });
 
@@ -196,7 +196,7 @@ test('a batch is corrupt if its decoder fails or exceeds the limit', () => {
   }
   const excessive: Decompress = () => new Uint8Array(101);
   const read = (): unknown =>
-    readBatch(compressed(ten), { decompress: excessive, decompressedBytesMax: 100 });
+    readBatch(compressed(ten), { decompress: excessive, maxDecompressedBytes: 100 });
   assert.throws(read, /more than 100 bytes/);
   const refusing: Decompress = () => {
     throw new UnsupportedCompressionError('not this one');
@@ -213,7 +213,7 @@ test('each fault of a record has its own message', () => {
   corrupt(batchWithSection(18, ...sound), shortOrLong);
   corrupt(batchWithSection(0xff, 0xff, 0xff, 0xff, 0x0f, 0, 0, 0), shortOrLong);
   corrupt(batchWithSection(0xff, 0xff, 0xff, 0xff, 0xff, 0, 0, 0), /does not fit 32 bits/);
-  corrupt(batchWithSection(16, ...sound, 0), /remain behind the last record/);
+  corrupt(batchWithSection(16, ...sound, 0), /remain after the last record/);
   corrupt(batchOf(0, 0, 1, 2, 65, 2, 66, 0), /offsets of the records are out of order/);
   corrupt(batchOf(0, 0, 2, 2, 65, 2, 66, 0), /offsets of the records are out of order/);
   corrupt(batchOf(0, 0, 0, 3, 65, 2, 66, 0), /longer than its record, or of negative length/);
@@ -244,7 +244,7 @@ test('records out of order, and counts that do not match, are corrupt', () => {
   corrupt(swapped, /out of order/);
   const fewer = two.slice();
   new DataView(fewer.buffer).setInt32(57, 1);
-  corrupt(fewer, /remain behind the last record/);
+  corrupt(fewer, /remain after the last record/);
   const header = two.slice(0, 40);
   corrupt(header, /end within the 61-byte header/);
   corrupt(two.slice(0, -1), /bytes end within the batch/);

@@ -13,8 +13,8 @@ import {
 } from '../../../../src/engine/log/batch/record-batch.ts';
 import {
   BatchWriter,
-  loneBatchBytes,
   type RecordData,
+  singleRecordBatchBytes,
 } from '../../../../src/engine/log/batch/record-batch-writer.ts';
 import { type PlainRecord, readBatch } from './record-batch-fixtures.ts';
 
@@ -57,7 +57,7 @@ test('a record that does not fit leaves the batch as it was', () => {
 test('a batch can be filled to its last byte', () => {
   // Larger than a writer's first buffer, so that the capacity is the limit.
   const value = new Uint8Array(5000);
-  const size = loneBatchBytes('key', value);
+  const size = singleRecordBatchBytes('key', value);
   const exact = new BatchWriter(size);
   assert.ok(exact.tryAppend(NOW, 'key', value));
   assert.is(exact.finish(), size);
@@ -263,12 +263,12 @@ test('any records can be written and read again', () => {
   fc.assert(property, { numRuns: 300 });
 });
 
-test('loneBatchBytes() is the size of a batch with that record only', () => {
+test('singleRecordBatchBytes() is the size of a batch with that record only', () => {
   const property = fc.property(arbitraryRecord, ({ timestamp, key, value, headers }) => {
     const writer = new BatchWriter(1 << 20);
     writer.tryAppend(timestamp, key, value, headers);
-    assert.is(loneBatchBytes(key, value, headers), writer.finish());
-    assert.is(loneBatchBytes(key, value), loneBatchBytes(key, value, []));
+    assert.is(singleRecordBatchBytes(key, value, headers), writer.finish());
+    assert.is(singleRecordBatchBytes(key, value), singleRecordBatchBytes(key, value, []));
   });
   fc.assert(property, { numRuns: 500 });
 });

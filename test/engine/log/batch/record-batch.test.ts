@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import * as batch from '../../../../src/engine/log/batch/record-batch.ts';
-import { BatchFault, batchFaultSentence } from '../../../../src/engine/log/batch/record-batch.ts';
+import { BatchFault, batchFaultMessage } from '../../../../src/engine/log/batch/record-batch.ts';
 import { encodeBatch } from './record-batch-fixtures.ts';
 
 const LARGE = 1 << 20;
@@ -83,10 +83,10 @@ test('a valid batch passes both checks, with exactly its own bytes', () => {
   for (const check of [batch.checkBatch, batch.checkProducedBatch]) {
     assert.is(check(bytes, 0, bytes.length, bytes.length), 0);
     assert.is(check(bytes, 0, bytes.length, bytes.length - 1), BatchFault.TOO_LARGE);
-    assert.is(check(bytes, 0, bytes.length - 1, LARGE), BatchFault.BODY_CUT);
-    assert.is(check(bytes, 0, batch.BATCH_HEADER_BYTES, LARGE), BatchFault.BODY_CUT);
-    assert.is(check(bytes, 0, batch.BATCH_HEADER_BYTES - 1, LARGE), BatchFault.HEADER_CUT);
-    assert.is(check(bytes, 0, 0, LARGE), BatchFault.HEADER_CUT);
+    assert.is(check(bytes, 0, bytes.length - 1, LARGE), BatchFault.BODY_TRUNCATED);
+    assert.is(check(bytes, 0, batch.BATCH_HEADER_BYTES, LARGE), BatchFault.BODY_TRUNCATED);
+    assert.is(check(bytes, 0, batch.BATCH_HEADER_BYTES - 1, LARGE), BatchFault.HEADER_TRUNCATED);
+    assert.is(check(bytes, 0, 0, LARGE), BatchFault.HEADER_TRUNCATED);
   }
 });
 
@@ -107,7 +107,7 @@ test('each invalid field has its own fault', () => {
     [BatchFault.COUNT_OUT_OF_RANGE, (_, view) => view.setInt32(57, 3)],
   ];
   for (const [fault, change] of faults)
-    assert.is(faultAfter(change), fault, batchFaultSentence(fault as BatchFault));
+    assert.is(faultAfter(change), fault, batchFaultMessage(fault as BatchFault));
   assert.is(
     faultAfter((_, view) => view.setBigInt64(0, 2n ** 53n - 3n)),
     0,
@@ -155,7 +155,7 @@ test('a producer may not send control records, nor a part of its identity only',
 });
 
 test('every fault has its own message', () => {
-  const sentences = Object.values(BatchFault).map(batchFaultSentence);
+  const sentences = Object.values(BatchFault).map(batchFaultMessage);
   assert.is(new Set(sentences).size, Object.keys(BatchFault).length);
   for (const sentence of sentences) assert.match(sentence, /^[A-Z].*\.$/);
 });

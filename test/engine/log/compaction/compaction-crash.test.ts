@@ -37,7 +37,7 @@ interface BatchInput {
 interface Run {
   readonly elapsedMs: number;
   readonly uncleanedBatches: number;
-  readonly mapBytesMax: number;
+  readonly maxMapBytes: number;
   readonly segmentBytes: number;
   /** The number of the change to the disk at which the process is killed. */
   readonly killAt: number;
@@ -60,7 +60,7 @@ const segments = fc.array(fc.array(batch, { minLength: 1, maxLength: 4 }), { min
 const run = fc.record({
   elapsedMs: fc.constantFrom(0, 400, 1100),
   uncleanedBatches: fc.nat(3),
-  mapBytesMax: fc.constantFrom(0, 1 << 20),
+  maxMapBytes: fc.constantFrom(0, 1 << 20),
   segmentBytes: fc.constantFrom(0, 400, 4096),
   killAt: fc.oneof(fc.nat(40), fc.constant(NEVER)),
   killAgainAt: fc.oneof(fc.nat(8), fc.constant(NEVER)),
@@ -103,7 +103,7 @@ class Scenario {
       nowMs: this.#nowMs,
       deleteRetentionMs: RETENTION_MS,
       segmentBytes: options.segmentBytes,
-      mapBytesMax: options.mapBytesMax,
+      maxMapBytes: options.maxMapBytes,
     });
     let isWhole = false;
     try {
@@ -188,7 +188,7 @@ async function secondRun(seed: number): Promise<{ scenario: Scenario; options: R
   const options: Run = {
     elapsedMs: 0,
     uncleanedBatches: 0,
-    mapBytesMax: 1 << 20,
+    maxMapBytes: 1 << 20,
     segmentBytes: 300,
     killAt: NEVER,
     killAgainAt: NEVER,

@@ -120,7 +120,7 @@ function scanned(disk: Disk, baseOffset: number): SegmentScan {
   const file = disk.open(`${DIRECTORY}/${segmentFile(baseOffset, LOG_SUFFIX)}`);
   const found = scanSegment(file, { baseOffset, intervalBytes: INTERVAL_BYTES, gapsAllowed: true });
   file.close();
-  assert.is(found.fault?.sentence, undefined);
+  assert.is(found.fault?.message, undefined);
   return found;
 }
 
@@ -196,11 +196,11 @@ export function jobOf(disk: Disk, given: Partial<CompactionJob> = {}): Compactio
     keepsDeletions: false,
     segmentBytes: 4096,
     indexIntervalBytes: INTERVAL_BYTES,
-    batchBytesMax: 1 << 20,
+    maxBatchBytes: 1 << 20,
     nowMs: NOW_MS,
     producerEnds: new Map(),
     aborted: [],
-    mapBytesMax: 1 << 20,
+    maxMapBytes: 1 << 20,
     ...given,
   };
 }

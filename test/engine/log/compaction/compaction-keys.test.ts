@@ -48,11 +48,12 @@ test('offsets are exact up to 2^53', () => {
 
 test('there is room up to the limit, and always for the first keys', () => {
   const keys = new KeyOffsets(100_000);
-  assert.is(keys.hasRoomFor(1_000_000, 1 << 30), true);
+  assert.is(keys.hasCapacityFor(1_000_000, 1 << 30), true);
   put(keys, Buffer.from('a'), 0);
-  assert.is(keys.hasRoomFor(1, 100_000), false);
+  assert.is(keys.hasCapacityFor(1, 100_000), false);
   let offset = 1;
-  for (; keys.hasRoomFor(1, 16); offset++) put(keys, Buffer.from(`key number ${offset}`.padEnd(16)), offset);
+  for (; keys.hasCapacityFor(1, 16); offset++)
+    put(keys, Buffer.from(`key number ${offset}`.padEnd(16)), offset);
   // Two thirds of 4,096 slots with 16 bytes each, and 20 bytes for each key, are just below the limit.
   assert.ok(offset > 1600 && offset < 2732, `${offset} keys`);
 });

@@ -28,7 +28,7 @@ function state({
   nowMs = 10_000,
   ...given
 }: Partial<CompactionState> & { readonly nowMs?: number } = {}): CompactionState {
-  return { cleanedTo: 0, decided: 1000, ageOf: (timestamp) => nowMs - timestamp, ...given };
+  return { cleanedTo: 0, lastStableOffset: 1000, ageOf: (timestamp) => nowMs - timestamp, ...given };
 }
 
 test('a log is compacted when enough of it is dirty', () => {
@@ -47,7 +47,7 @@ test('a log without a dirty part is not compacted, whatever the ratio', () => {
 });
 
 test('undecided and too young segments are left out', () => {
-  assert.is(planCompaction(segments(4), state({ decided: 29 }), settings)?.uncleanableFrom, 20);
+  assert.is(planCompaction(segments(4), state({ lastStableOffset: 29 }), settings)?.uncleanableFrom, 20);
   const lagging = { ...settings, 'min.compaction.lag.ms': 8000 };
   assert.is(planCompaction(segments(4), state(), lagging)?.uncleanableFrom, 20);
   assert.is(planCompaction(segments(4), state({ nowMs: 8899 }), lagging), undefined);

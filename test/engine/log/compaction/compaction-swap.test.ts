@@ -8,7 +8,7 @@ import {
 } from '../../../../src/engine/log/compaction/compaction-swap.ts';
 import { segmentFile } from '../../../../src/engine/log/files/file-names.ts';
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
-import { DamagedSegmentError } from '../../../../src/engine/log/segments/segment.ts';
+import { CorruptSegmentError } from '../../../../src/engine/log/segments/segment.ts';
 import {
   basesOf,
   batchOf,
@@ -96,7 +96,7 @@ test('a damaged swap stays as it is, and nothing is removed for it', () => {
   assert.throws(
     () => finishSwaps(disk, DIRECTORY),
     (error: unknown) =>
-      error instanceof DamagedSegmentError &&
+      error instanceof CorruptSegmentError &&
       error.path === `${path}.swap` &&
       /is damaged at byte 0: .*CRC/.test(error.message),
   );

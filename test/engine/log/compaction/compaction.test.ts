@@ -219,7 +219,7 @@ test('compaction stops before a batch that cannot be decompressed, and reports i
   assert.is(cleanedTo, 2);
   assert.is(groups.length, 1);
   assert.is(
-    fault?.sentence,
+    fault?.message,
     `topic-0/00000000000000000000.log, byte ${file.size - third.bytes.length}, offset 2: Records that are compressed with zstd cannot be read here.`,
   );
 });
@@ -233,7 +233,7 @@ test('compaction stops before a batch with invalid records, which supersede noth
   file.write(file.size - second.bytes.length, [sealed(second.bytes)]);
   const { cleanedTo, fault, groups, recordsDropped } = drain(disk, jobOf(disk, { segmentBytes: 0 }));
   assert.equal([cleanedTo, groups.length, recordsDropped], [4, 1, 1]);
-  assert.match(fault?.sentence ?? '', /offset 4: A record/);
+  assert.match(fault?.message ?? '', /offset 4: A record/);
 });
 
 test('a damaged segment is not compacted, and its records supersede nothing', () => {
@@ -243,7 +243,7 @@ test('a damaged segment is not compacted, and its records supersede nothing', ()
   file.write(file.size - 1, [Buffer.from([0xff])]);
   const { cleanedTo, fault, groups } = drain(disk, job);
   assert.equal([cleanedTo, groups.length], [0, 0]);
-  assert.match(fault?.sentence ?? '', /^topic-0\/00000000000000000002\.log, byte \d+: .*CRC/);
+  assert.match(fault?.message ?? '', /^topic-0\/00000000000000000002\.log, byte \d+: .*CRC/);
 });
 
 test('a segment that is shorter than before is damaged', () => {
@@ -326,12 +326,12 @@ test('if the keys do not fit into memory, a smaller part of the log is compacted
     batchOf(4001, [{ key: 'key 3999', value: 'w' }]),
   );
   writeSegments(disk, [batches]);
-  const first = await compactNow(disk, { mapBytesMax: 60_000 });
+  const first = await compactNow(disk, { maxMapBytes: 60_000 });
   assert.ok(first.cleanedTo >= 1000 && first.cleanedTo < 4000 && first.cleanedTo % 10 === 0);
   let { cleanedTo } = first;
   let runs = 1;
   for (; cleanedTo < 4002; runs++) {
-    ({ cleanedTo } = await compactNow(disk, { mapBytesMax: 60_000, firstDirtyOffset: cleanedTo }));
+    ({ cleanedTo } = await compactNow(disk, { maxMapBytes: 60_000, firstDirtyOffset: cleanedTo }));
   }
   assert.ok(runs > 2);
   const offsets = recordsOf(disk).map(({ offset }) => offset);
@@ -343,7 +343,7 @@ test('a batch that grows too large because of its tombstones is split', async ()
   const tombstones = Array.from({ length: 64 }, (_, index) => ({ key: `key ${index}`, value: null }));
   const batch = batchOf(0, tombstones, { producer: [9, 1, 2 ** 31 - 20] });
   writeSegments(disk, [[batch], [batchOf(64, puts('x=1'))]]);
-  await compactNow(disk, { batchBytesMax: 300, deleteRetentionMs: 86_400_000 });
+  await compactNow(disk, { maxBatchBytes: 300, deleteRetentionMs: 86_400_000 });
   const all = readLog(disk);
   const parts = all.slice(0, -1);
   assert.ok(parts.length > 1);
@@ -394,7 +394,7 @@ test('any bytes under a matching CRC lead to a reported fault or a valid log', (
       }
       file.write(0, batches.slice(0, 3));
       const { groups, fault, cleanedTo } = drain(disk, job);
-      assert.ok(fault === undefined ? cleanedTo === job.segments[1].nextOffset : fault.sentence.length > 20);
+      assert.ok(fault === undefined ? cleanedTo === job.segments[1].nextOffset : fault.message.length > 20);
       assert.is(await swapIn(disk, DIRECTORY, groups, willing()), true);
       // Building the expected index scans every segment.
       assert.is(jobOf(disk).segments.at(-1)?.nextOffset, job.segments[1].nextOffset);

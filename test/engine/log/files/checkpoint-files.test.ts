@@ -162,7 +162,7 @@ test('a file that was cut, emptied, or extended is damaged', () => {
       broken.push(Buffer.concat([whole.subarray(0, length), Buffer.alloc(whole.length - length)]));
     }
     for (const bytes of broken)
-      assert.is(refusal(() => again(bytes)).reason, 'damaged', `${name}: ${bytes.toString('latin1')}`);
+      assert.is(refusal(() => again(bytes)).reason, 'corrupt', `${name}: ${bytes.toString('latin1')}`);
   }
 });
 
@@ -196,7 +196,7 @@ test('a newer version is no damage, and the message names it', () => {
 test('the message names the line, the expected text and the actual one', () => {
   const sentenceOf = (decode: (path: string, bytes: Buffer) => unknown, text: string): string =>
     refusal(() => decode('/data/file', Buffer.from(text))).message;
-  const start = '/data/file is damaged: ';
+  const start = '/data/file is corrupt: ';
   assert.is(sentenceOf(decodeOffsets, 'zero\n'), `${start}line 1 should be '0', but is 'zero'.`);
   assert.is(
     sentenceOf(decodeOffsets, '0\n'),
@@ -306,7 +306,7 @@ test('overwriting a file leaves nothing of its old contents', () => {
 test('replacements of one file run in the order of their calls', async () => {
   const disk = new MemoryDisk();
   const all = ['one', 'two', 'three'].map((text) => replaceFile(disk, 'a', Buffer.from(text)));
-  assert.throws(() => replaceFileNow(disk, 'a', Buffer.from('now')), /is being replaced durably/);
+  assert.throws(() => replaceFileNow(disk, 'a', Buffer.from('now')), /has a durable replacement in progress/);
   await all[0];
   assert.is(textOf(disk, 'a'), 'one');
   await Promise.all(all);

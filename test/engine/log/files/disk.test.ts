@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { DiskError, helpFor, remedyOf } from '../../../../src/engine/log/files/disk.ts';
+import { DiskError, diskErrorHint, offlineBrokerHint } from '../../../../src/engine/log/files/disk.ts';
 
 test('a DiskError names the operation, the path and the code', () => {
   const refused = new DiskError('open', '/data/voter-id', 'EACCES');
@@ -11,14 +11,14 @@ test('a DiskError names the operation, the path and the code', () => {
 
 test('the remedy depends on the code, and on who starts the broker again', () => {
   const codes = ['EACCES', 'EROFS', 'ENOSPC', 'EMFILE', 'EIO'];
-  assert.is(new Set(codes.map((code) => helpFor({ code }))).size, codes.length);
-  assert.is(helpFor({ code: 'EPERM' }), helpFor({ code: 'EACCES' }));
+  assert.is(new Set(codes.map((code) => diskErrorHint({ code }))).size, codes.length);
+  assert.is(diskErrorHint({ code: 'EPERM' }), diskErrorHint({ code: 'EACCES' }));
   for (const code of ['ENOSPC', 'EIO']) {
-    assert.ok(remedyOf({ code }, 3, false).startsWith(helpFor({ code })));
-    assert.match(remedyOf({ code }, 3, false), /startBroker\(3\)/);
-    assert.not.match(remedyOf({ code }, 3, true), /startBroker/);
+    assert.ok(offlineBrokerHint({ code }, 3, false).startsWith(diskErrorHint({ code })));
+    assert.match(offlineBrokerHint({ code }, 3, false), /startBroker\(3\)/);
+    assert.not.match(offlineBrokerHint({ code }, 3, true), /startBroker/);
   }
-  assert.match(remedyOf({ code: 'ENOSPC' }, 3, true), /16 MiB/);
+  assert.match(offlineBrokerHint({ code: 'ENOSPC' }, 3, true), /16 MiB/);
 });
 
 test.run();

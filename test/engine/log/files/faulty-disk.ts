@@ -52,7 +52,7 @@ const INVALID_BYTE = 0xdd;
 
 export class FaultyDisk implements Disk {
   readonly isVolatile = false;
-  readonly isKept = true;
+  readonly isPersistent = true;
   readonly #random: Random;
   readonly #options: FaultyDiskOptions;
   #names = new Names();
@@ -220,7 +220,7 @@ export class FaultyDisk implements Disk {
     });
   }
 
-  settleDirectory(path: string): Promise<void> {
+  syncDirectoryLater(path: string): Promise<void> {
     return this.syncDirectory(path);
   }
 

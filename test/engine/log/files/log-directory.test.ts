@@ -11,9 +11,9 @@ const NOW_MS = 1_700_000_000_000;
 /** The log files and spare files of the directory. */
 const filesOf = (disk: FaultyDisk): string[] => disk.list(DIRECTORY).filter((name) => /\.log/.test(name));
 
-async function busyLog(isKept: boolean): Promise<{ disk: FaultyDisk; log: SegmentLog }> {
+async function busyLog(isPersistent: boolean): Promise<{ disk: FaultyDisk; log: SegmentLog }> {
   const disk = new FaultyDisk();
-  Object.defineProperty(disk, 'isKept', { value: isKept });
+  Object.defineProperty(disk, 'isPersistent', { value: isPersistent });
   const { log } = await openTestLog({ disk, config: { 'retention.bytes': 0 } });
   return { disk, log };
 }
@@ -27,13 +27,13 @@ function burst(log: SegmentLog): void {
 }
 
 test('in a temporary directory a file is reused at once, without a sync', async () => {
-  for (const isKept of [true, false]) {
-    const { disk, log } = await busyLog(isKept);
+  for (const isPersistent of [true, false]) {
+    const { disk, log } = await busyLog(isPersistent);
     disk.holdSyncs();
     log.committed = COMMITTED;
     fill(log, 600);
     const spares = filesOf(disk).filter((name) => name.endsWith('.deleted')).length;
-    if (isKept) assert.ok(spares > 3, `${spares} wait for the device`);
+    if (isPersistent) assert.ok(spares > 3, `${spares} wait for the device`);
     else assert.ok(filesOf(disk).length <= 3, `${filesOf(disk)}`);
     assert.ok(readAll(log).length > 0);
   }
@@ -42,15 +42,15 @@ test('in a temporary directory a file is reused at once, without a sync', async 
 test('a busy log keeps its spare files, and one at rest removes most of them', async () => {
   const { disk, log } = await busyLog(false);
   burst(log);
-  log.retain(NOW_MS);
+  log.applyRetention(NOW_MS);
   const most = filesOf(disk).length;
   assert.ok(most > 6, `${most} files`);
   for (let round = 0; round < 5; round++) {
     burst(log);
-    log.retain(NOW_MS);
+    log.applyRetention(NOW_MS);
     assert.ok(filesOf(disk).length >= most - 1, `${filesOf(disk).length} of ${most} in round ${round}`);
   }
-  log.retain(NOW_MS);
+  log.applyRetention(NOW_MS);
   const spares = filesOf(disk).filter((name) => name.endsWith('.deleted'));
   assert.is(spares.length, 2);
 });
@@ -80,7 +80,7 @@ test('a kill at any moment while files are reused leaves the log intact', async 
       killed.push({ disk: disk.kill(), logStart, written });
     },
   });
-  Object.defineProperty(disk, 'isKept', { value: false });
+  Object.defineProperty(disk, 'isPersistent', { value: false });
   ({ log } = await openTestLog({ disk, config: { 'retention.bytes': 20_000 } }));
   const batches: ModelBatch[] = [];
   for (let n = 0; n < 150; n++) {

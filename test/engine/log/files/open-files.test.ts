@@ -93,7 +93,7 @@ test('if descriptors run out in another call of the disk, files are closed for i
   const { disk } = limitedDisk();
   const files = new OpenFiles(disk, 100);
   for (let n = 0; n < 3; n++) files.create(`${n}`);
-  const found = [disk.onShortage?.(), files.size, disk.onShortage?.(), files.size, disk.onShortage?.()];
+  const found = [disk.onFileLimit?.(), files.size, disk.onFileLimit?.(), files.size, disk.onFileLimit?.()];
   assert.equal(found, [true, 1, true, 0, false]);
 });
 
@@ -125,8 +125,8 @@ test('forget() closes the file', () => {
   const files = new OpenFiles(disk, 10);
   for (const directory of ['t', 't2']) disk.makeDirectory(directory);
   for (const path of ['t/a', 't/b', 't2/a', 'u']) files.create(path);
-  files.forget('u');
-  files.forget('missing');
+  files.evict('u');
+  files.evict('missing');
   assert.equal(
     [...open].map(({ path }) => path),
     ['t/a', 't/b', 't2/a'],
@@ -152,7 +152,7 @@ test('under random calls the limit holds, and each file belongs to its path', ()
         } else if (action === 'get' && model.has(path)) {
           const file = files.get(path);
           assert.equal([file.path, file.read(0, 9).toString()], [path, model.get(path)]);
-        } else if (action === 'forget') files.forget(path);
+        } else if (action === 'forget') files.evict(path);
         else if (action === 'rename' && model.has(path)) {
           disk.rename(path, to);
           files.renamed(path, to);
@@ -160,7 +160,7 @@ test('under random calls the limit holds, and each file belongs to its path', ()
           model.delete(path);
           model.set(to, text);
         } else if (action === 'remove') {
-          files.forget(path);
+          files.evict(path);
           disk.remove(path);
           model.delete(path);
         }

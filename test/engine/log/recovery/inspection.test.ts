@@ -13,14 +13,14 @@ const strict = { gapsAllowed: false };
 
 function problemsOf(disk: MemoryDisk, gapsAllowed = false): string[] {
   const { problems } = inspectPartition(disk, 't-0', { gapsAllowed });
-  return problems.map(({ file, position, sentence }) => `${file} ${position ?? '-'} ${sentence}`);
+  return problems.map(({ file, position, message }) => `${file} ${position ?? '-'} ${message}`);
 }
 
 test('a partition after a clean stop has no problems, and its contents are counted', () => {
   const disk = new MemoryDisk();
   const written = writePartition(disk);
   let done = 0;
-  const found = inspectPartition(disk, 't-0', { ...strict, progress: (bytes) => (done += bytes) });
+  const found = inspectPartition(disk, 't-0', { ...strict, onProgress: (bytes) => (done += bytes) });
   assert.equal(found.problems, []);
   assert.equal(
     found.segments.map(({ batches, records, nextOffset, lastEpoch }) => [
@@ -94,7 +94,7 @@ test('an index entry without a batch is a problem', () => {
   put(disk, path, entry(500, segment.positions[1]));
   assert.match(problemsOf(disk)[0], /offset 500 lies beyond the segment, which ends at 18/);
   put(disk, path, Buffer.concat([entry(7, segment.positions[1]), entry(8, segment.positions[2])]));
-  assert.match(problemsOf(disk)[0], / 0 .*offset 6 and those before it lie behind byte/);
+  assert.match(problemsOf(disk)[0], / 0 .*offset 6 and those before it lie after byte/);
 });
 
 test('a torn end, a damaged batch and a missing segment are reported with their positions and offsets', () => {
@@ -104,7 +104,7 @@ test('a torn end, a damaged batch and a missing segment are reported with their 
   assert.equal(problemsOf(disk), [
     `${third.path} ${third.positions[5]} The file ends within the batch that should begin at offset 51.`,
   ]);
-  const [damage] = inspectPartition(disk, 't-0', strict).segments[2].damages;
+  const [damage] = inspectPartition(disk, 't-0', strict).segments[2].corruptions;
   assert.is(damage.kind, 'end');
   assert.equal([damage.fromOffset, damage.toOffset], [51, 54]);
   put(disk, third.path, third.bytes);
@@ -128,7 +128,7 @@ test('a missing first segment is reported after a clean end of Tidemark only', (
   const [first] = writePartition(disk, { directory: 'broker-1/t-0' });
   for (const suffix of ['.log', '.index', '.timeindex']) disk.remove(first.path.replace('.log', suffix));
   const problems = (gapsAllowed = false): string[] =>
-    inspectPartition(disk, 'broker-1/t-0', { gapsAllowed }).problems.map(({ sentence }) => sentence);
+    inspectPartition(disk, 'broker-1/t-0', { gapsAllowed }).problems.map(({ message }) => message);
   assert.equal(problems(), []);
   putCleanEnd(disk, 'broker-1/', 0);
   const late = 'The log begins at offset 18, but had begun at 0: the records between are missing.';
@@ -155,7 +155,7 @@ test('a missing directory is reported with the end of its log', () => {
   const found = inspectPartition(disk, 'broker-1/t-0', strict);
   assert.equal([found.isMissing, found.endOffset, found.knownEnd], [true, 18, 54]);
   assert.equal(
-    found.problems.map(({ sentence }) => sentence),
+    found.problems.map(({ message }) => message),
     ['The directory is missing. Its log had reached offset 54.'],
   );
 });
@@ -194,10 +194,10 @@ test('an epoch that the checkpoint does not know is reported once', () => {
   const disk = new MemoryDisk();
   const [, , last] = writePartition(disk);
   flip(disk, last.path, last.positions[5] + 15, 64);
-  const sentence = 'The batch at offset 51 has leader epoch 66, and leader-epoch-checkpoint says 2.';
-  assert.equal(problemsOf(disk), [`t-0/leader-epoch-checkpoint - ${sentence}`]);
+  const message = 'The batch at offset 51 has leader epoch 66, and leader-epoch-checkpoint says 2.';
+  assert.equal(problemsOf(disk), [`t-0/leader-epoch-checkpoint - ${message}`]);
   const { problems } = inspectPartition(disk, 't-0', { ...strict, leaderEpoch: 5 });
-  assert.equal(problems, [{ file: last.path, position: last.positions[5], sentence }]);
+  assert.equal(problems, [{ file: last.path, position: last.positions[5], message }]);
   put(disk, last.path, last.bytes);
   put(disk, 't-0/leader-epoch-checkpoint', encodeEpochs([{ epoch: 7, startOffset: 3 }]));
   assert.is(problemsOf(disk).length, 1);
@@ -209,9 +209,9 @@ test('damaged small files are reported with the expected text', () => {
   put(disk, 't-0/leader-epoch-checkpoint', Buffer.from('0\n1\nx 0\n'));
   put(disk, 't-0/partition.metadata', Buffer.from('version: 0\n'));
   const found = inspectPartition(disk, 't-0', strict);
-  assert.ok(found.areEpochsDamaged);
+  assert.ok(found.areEpochsCorrupt);
   assert.is(found.problems.length, 2);
-  assert.match(found.problems[0].sentence, /line 3 should be/);
+  assert.match(found.problems[0].message, /line 3 should be/);
   put(disk, 'meta.properties', Buffer.from('version=9\n'));
   put(disk, 'replication-offset-checkpoint', Buffer.from('0\n2\nt 0 5\n'));
   const files = inspectBrokerFiles(disk, '').map(({ file }) => file);

@@ -7,7 +7,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { crc32c } from '../../../../native-free/crc32c/index.ts';
 import { CRC_FROM, readCrc } from '../../../../src/engine/log/batch/record-batch.ts';
-import { DamagedSegmentError } from '../../../../src/engine/log/segments/segment.ts';
+import { CorruptSegmentError } from '../../../../src/engine/log/segments/segment.ts';
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
 import { FaultyDisk } from '../files/faulty-disk.ts';
 import { DIRECTORY, fill, type ModelBatch, openTestLog, tryOpen } from '../log-fixtures.ts';
@@ -27,7 +27,7 @@ function judge(log: SegmentLog, batch: ModelBatch): 'as written' | 'seen' | stri
     expected.copy(found, 12, 12, 16);
     return found.equals(expected) ? 'as written' : 'it is another batch';
   } catch (error) {
-    if (error instanceof DamagedSegmentError) return 'seen';
+    if (error instanceof CorruptSegmentError) return 'seen';
     throw error;
   }
 }
@@ -55,7 +55,7 @@ test('no flipped bit leads to a wrong record', async () => {
     const label = `bit ${bit} of ${path}, ${isClean ? 'clean' : 'unclean'} start`;
     const opened = await tryOpen({ disk: hit, isClean, leaderEpoch: 5 });
     if (opened.log === undefined) {
-      assert.ok(opened.damage?.file.startsWith(DIRECTORY), label);
+      assert.ok(opened.corruption?.file.startsWith(DIRECTORY), label);
       count('refused');
       continue;
     }

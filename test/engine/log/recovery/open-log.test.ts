@@ -75,9 +75,9 @@ async function tryOpenWith(
   isClean: boolean,
   scanned: (path: string) => void,
 ): ReturnType<typeof tryOpen> {
-  const { scanHere } = await import('../../../../src/engine/log/recovery/open-log.ts');
+  const { scanOnThisThread } = await import('../../../../src/engine/log/recovery/open-log.ts');
   const files = new OpenFiles(disk, 10);
-  const scan = scanHere(files);
+  const scan = scanOnThisThread(files);
   const config = topicConfig({ 'segment.bytes': 16_384, 'index.interval.bytes': 256 });
   const settings = {
     directory: DIRECTORY,
@@ -189,14 +189,14 @@ test('damage in the middle of a log is reported with its position, and no file i
   const disk = diskOf(broken);
   const opened = await tryOpen({ disk });
   assert.is(opened.log, undefined);
-  assert.is(opened.damage?.file, `${DIRECTORY}/${names[1]}`);
-  assert.is(opened.damage?.baseOffset, Number(names[1].slice(0, 20)));
-  const hit = written.find(({ next }) => next > (opened.damage?.fromOffset ?? -1)) as ModelBatch;
-  assert.is(opened.damage?.fromOffset, hit.base);
+  assert.is(opened.corruption?.file, `${DIRECTORY}/${names[1]}`);
+  assert.is(opened.corruption?.baseOffset, Number(names[1].slice(0, 20)));
+  const hit = written.find(({ next }) => next > (opened.corruption?.fromOffset ?? -1)) as ModelBatch;
+  assert.is(opened.corruption?.fromOffset, hit.base);
   assert.equal([...filesOf(disk).keys()], [...broken.keys()]);
 
-  if (opened.damage === undefined) return;
-  const cuts = setAside(new OpenFiles(disk, 10), DIRECTORY, opened.damage);
+  if (opened.corruption === undefined) return;
+  const cuts = setAside(new OpenFiles(disk, 10), DIRECTORY, opened.corruption);
   assert.equal(
     cuts.map(({ action }) => action),
     ['set aside', ...names.slice(2).map(() => 'removed')],
@@ -224,7 +224,7 @@ test('after a segment was set aside, new records are written to files with the r
     recoveryPoint: 0,
     logStart: 0,
   };
-  const { damage } = await openLog(open, settings);
+  const { corruption: damage } = await openLog(open, settings);
   if (damage === undefined) throw new Error('the damage was not seen');
   setAside(open, DIRECTORY, damage);
   const { log } = await openLog(open, settings);
@@ -247,9 +247,9 @@ test('a damaged swap of compaction is reported, and can be set aside', async () 
   const disk = diskOf(new Map([...files, [`${name}.swap`, swap]]));
   const config = { 'cleanup.policy': 'compact' } as const;
   const opened = await tryOpen({ disk, config });
-  assert.is(opened.damage?.file, `${DIRECTORY}/${name}.swap`);
-  if (opened.damage === undefined) return;
-  setAside(new OpenFiles(disk, 10), DIRECTORY, opened.damage);
+  assert.is(opened.corruption?.file, `${DIRECTORY}/${name}.swap`);
+  if (opened.corruption === undefined) return;
+  setAside(new OpenFiles(disk, 10), DIRECTORY, opened.corruption);
   const { log } = await openTestLog({ disk, config });
   assert.ok(readAll(log).equals(bytesOf(written)));
 });
@@ -259,8 +259,8 @@ test('a missing segment between two others is damage', async () => {
   const names = [...files.keys()].filter((name) => name.endsWith('.log')).sort();
   files.delete(names[1]);
   const opened = await tryOpen({ disk: diskOf(files) });
-  assert.is(opened.damage?.file, `${DIRECTORY}/${names[0]}`);
-  assert.match(opened.damage?.sentence ?? '', 'the next segment begins at');
+  assert.is(opened.corruption?.file, `${DIRECTORY}/${names[0]}`);
+  assert.match(opened.corruption?.message ?? '', 'the next segment begins at');
 });
 
 /** A closed log without its first segment, and the base offset of the second. */
@@ -279,19 +279,22 @@ for (const withIndexes of [true, false])
     const known = { disk, recoveryPoint: 900, knownEnd: 900 };
     const opened = await tryOpen({ ...known, isClean: true, knownStart: 0 });
     assert.is(opened.log, undefined);
-    assert.equal([opened.damage?.file, opened.damage?.baseOffset, opened.damage?.fromOffset], [first, 0, 0]);
-    assert.match(opened.damage?.sentence ?? '', `its first segment begins at ${second}`);
+    assert.equal(
+      [opened.corruption?.file, opened.corruption?.baseOffset, opened.corruption?.fromOffset],
+      [first, 0, 0],
+    );
+    assert.match(opened.corruption?.message ?? '', `its first segment begins at ${second}`);
     for (const wasPowerLost of [false, true]) {
       const again = await tryOpen({ ...known, wasPowerLost });
-      assert.equal([again.damage?.file, again.damage?.fromOffset], [first, 0]);
-      assert.match(again.damage?.sentence ?? '', `the next segment begins at ${second}`);
+      assert.equal([again.corruption?.file, again.corruption?.fromOffset], [first, 0]);
+      assert.match(again.corruption?.message ?? '', `the next segment begins at ${second}`);
     }
   });
 
 test('after the damage was set aside, such a log is empty and keeps its start', async () => {
   const { disk } = await beheaded(true);
   const files = new OpenFiles(disk, 100);
-  const { damage } = await tryOpen({ disk, isClean: true, knownStart: 0 });
+  const { corruption: damage } = await tryOpen({ disk, isClean: true, knownStart: 0 });
   const cuts = setAside(files, DIRECTORY, damage as NonNullable<typeof damage>);
   assert.equal(
     cuts.map(({ action }) => action),
@@ -341,7 +344,7 @@ test('after a power cut, damage below the recovery point does not cut the log', 
   const recoveryPoint = Number(names.at(-1)?.slice(0, 20));
   const opened = await tryOpen({ disk: diskOf(broken), wasPowerLost: true, recoveryPoint });
   assert.is(opened.log, undefined);
-  assert.is(opened.damage?.file, `${DIRECTORY}/${names[1]}`);
+  assert.is(opened.corruption?.file, `${DIRECTORY}/${names[1]}`);
 });
 
 test('a log that ends below its recovery point is damaged', async () => {
@@ -351,7 +354,7 @@ test('a log that ends below its recovery point is damaged', async () => {
   for (const wasPowerLost of [false, true]) {
     const disk = diskOf(new Map([...files, [name, cut]]));
     const opened = await tryOpen({ disk, wasPowerLost, recoveryPoint: 60 });
-    assert.is(opened.damage?.fromOffset, 57);
+    assert.is(opened.corruption?.fromOffset, 57);
   }
 });
 
@@ -428,7 +431,7 @@ test('an outdated epoch file is built again from the batches, unless an epoch ca
       assert.equal(again.endOfEpoch(8), { epoch: 4, endOffset: 120 });
       assert.is(again.lastEpoch, 9);
       const refused = await tryOpen({ disk: diskOf(files), isClean, leaderEpoch: 8 });
-      assert.is(refused.damage?.fromOffset, 120);
+      assert.is(refused.corruption?.fromOffset, 120);
     }
   }
 });

@@ -28,7 +28,7 @@ function batchesOf(disk: MemoryDisk, gapsAllowed = false): Map<number, Buffer> {
       if (readRecordCount(bytes, at) === 0) return;
       found.set(readBaseOffset(bytes, at), Buffer.from(bytes.slice(at, at + batchBytes(bytes, at))));
     };
-    walkSegment(file, { baseOffset, endOffset: undefined, gapsAllowed, batch });
+    walkSegment(file, { baseOffset, endOffset: undefined, gapsAllowed, onBatch: batch });
     file.close();
   }
   return found;

@@ -57,7 +57,7 @@ test('a single flipped bit is reported with its batch', () => {
   file.write(positions[13] + 1000, [Buffer.from([byte ^ 4])]);
   const { fault } = drain(disk, segment);
   assert.equal([fault?.path, fault?.position, fault?.offset], [PATH, positions[13], 113]);
-  assert.match(fault?.sentence ?? '', /The batch of offsets 113 to 113 does not match its CRC\.$/);
+  assert.match(fault?.message ?? '', /The batch of offsets 113 to 113 does not match its CRC\.$/);
 });
 
 test('a segment that is shorter than before is reported, whether or not a batch is cut', () => {
@@ -71,14 +71,14 @@ test('a segment that is shorter than before is reported, whether or not a batch 
 
 test('sound batches with other offsets or epochs than before are reported', () => {
   const { disk, segment, positions } = sealedSegment();
-  assert.match(drain(disk, { ...segment, nextOffset: 200 }).fault?.sentence ?? '', /ended at offset 200/);
+  assert.match(drain(disk, { ...segment, nextOffset: 200 }).fault?.message ?? '', /ended at offset 200/);
   const file = disk.open(PATH);
   const batch = Buffer.from(file.read(positions[4], positions[5] - positions[4]));
   assert.is(batchBytes(batch, 0), batch.length);
   // The CRC does not cover the epoch, and this batch begins a new step.
   writeLeaderEpoch(batch, 0, 1);
   file.write(positions[4], [batch]);
-  assert.match(drain(disk, segment).fault?.sentence ?? '', /epoch/);
+  assert.match(drain(disk, segment).fault?.message ?? '', /epoch/);
 });
 
 test.run();

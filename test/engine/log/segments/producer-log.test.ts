@@ -129,7 +129,7 @@ test('a snapshot beyond the end of the log is removed before the log grows again
   const batches = appendProduced(log, new Producers(2), 4);
   log.flush();
   const stray = `${DIRECTORY}/00000000000000009999.snapshot`;
-  disk.open(stray, 'create').write(0, [log.producers.at(log.leo)]);
+  disk.open(stray, 'create').write(0, [log.producers.snapshotAt(log.leo)]);
   const after = disk.kill();
   const again = await openTestLog({ disk: after });
   assert.equal(snapshots(after), []);
@@ -165,7 +165,7 @@ test('producers stay known after retention has dropped their batches, also after
     log.flush();
     log.committed = log.leo;
     // As in a round of housekeeping.
-    log.retain(0);
+    log.applyRetention(0);
     await log.store();
   }
   assert.ok(log.logStart > 0);
@@ -219,7 +219,7 @@ test('a snapshot from before the oldest batch is not used', async () => {
   const producers = new Producers(5);
   const batches = appendProduced(log, producers, 5);
   log.flush();
-  const old = log.producers.at(log.leo);
+  const old = log.producers.snapshotAt(log.leo);
   const oldPath = `${DIRECTORY}/${String(log.leo).padStart(20, '0')}.snapshot`;
   while (log.logStart === 0) {
     batches.push(...appendProduced(log, producers, 10));
@@ -288,7 +288,7 @@ test('the producers of deleted records stay known', async () => {
 test("a log that restarts takes over the leader's snapshot, and adds later batches", async () => {
   const disk = new FaultyDisk();
   const { log, batches } = await filled({ disk });
-  const told = log.producers.at(log.leo);
+  const told = log.producers.snapshotAt(log.leo);
   const { log: other } = await openTestLog({ disk: new FaultyDisk() });
   appendProduced(other, new Producers(30), 3);
   other.restartAt(log.leo, told);
@@ -303,7 +303,7 @@ test('a log that has restarted keeps the producers after a kill, and after a pow
   const { log, batches } = await filled();
   const disk = new FaultyDisk();
   const { log: other } = await openTestLog({ disk });
-  other.restartAt(log.leo, log.producers.at(log.leo));
+  other.restartAt(log.leo, log.producers.snapshotAt(log.leo));
   const more = appendProduced(other, new Producers(31), 3);
   other.flush();
   const survives = async (left: Disk): Promise<void> => {
@@ -398,7 +398,7 @@ test('after random operations and kills the states match the batches', async () 
       } else if (choice < 8) {
         log.flush();
         log.committed = log.leo;
-        log.retain(0);
+        log.applyRetention(0);
         await log.store();
       } else {
         log.flush();

@@ -80,9 +80,9 @@ test("Kafka's batches give the same producers as Kafka's snapshots", async () =>
   for (const [path, bytes] of snapshots) {
     const [name, file] = path.split('/');
     const found = decodeProducers(bytes);
-    assert.is(found?.place, undefined);
+    assert.is(found?.id, undefined);
     const log = await open(name);
-    const ours = decodeProducers(log.producers.at(Number(file.slice(0, 20))));
+    const ours = decodeProducers(log.producers.snapshotAt(Number(file.slice(0, 20))));
     const expected = lastOfEach(found?.states as ProducerStates);
     assert.equal(lastOfEach(ours?.states as ProducerStates), expected, path);
   }

@@ -41,7 +41,7 @@ test('snapshots can be encoded and decoded', () => {
       const states = statesOf(all);
       const place = { offset: states.end, leaderEpoch: 4 };
       const found = decodeProducers(encodeProducers(states, place));
-      assert.equal(found?.place, place);
+      assert.equal(found?.id, place);
       assert.equal([...(found?.states.entries() ?? [])], [...states.entries()]);
     }),
   );

@@ -8,7 +8,7 @@ import {
   writeCrc,
   writeLeaderEpoch,
 } from '../../../../src/engine/log/batch/record-batch.ts';
-import { findSoundBatch, type ScanResult, scan } from '../../../../src/engine/log/segments/scan.ts';
+import { findValidBatch, type ScanResult, scan } from '../../../../src/engine/log/segments/scan.ts';
 import { fileOf, fromStart, segmentOf } from './scan-fixtures.ts';
 
 const MIB = 1024 * 1024;
@@ -22,7 +22,7 @@ test('a sound file is scanned to its end, and every batch is visited in order', 
   const seen: [number, number][] = [];
   const result = scan(fileOf(bytes), {
     ...fromStart,
-    batch: (window, at, position) => {
+    onBatch: (window, at, position) => {
       seen.push([readBaseOffset(window, at), position]);
       assert.equal(
         Buffer.from(window.subarray(at, at + batchBytes(window, at))),
@@ -59,7 +59,7 @@ test('batches across window borders, and larger than a window, are scanned', () 
     let reached = 0;
     const result = scan(fileOf(bytes), {
       ...fromStart,
-      batch: (window, at, position) => {
+      onBatch: (window, at, position) => {
         assert.is(position, reached);
         reached += batchBytes(window, at);
         const inFile = bytes.subarray(position, reached);
@@ -74,7 +74,7 @@ test('batches across window borders, and larger than a window, are scanned', () 
     damaged[damaged.length - 5] ^= 1;
     const last = result.batches - 1;
     for (const batch of [undefined, () => undefined]) {
-      const partial = scan(fileOf(damaged), { ...fromStart, ...(batch && { batch }) });
+      const partial = scan(fileOf(damaged), { ...fromStart, ...(batch && { onBatch: batch }) });
       assert.is(partial.fault?.kind, 'crc');
       assert.is(partial.batches, last);
     }
@@ -121,7 +121,7 @@ test('every flipped bit of a batch is noticed, except in the epoch of the last o
       assert.ok(fault !== undefined, `bit ${bit} of byte ${at}`);
       // An epoch that is too high is noticed at the next batch, and a negative one at its own.
       if (!inEpoch) assert.is(position, positions[batch], `bit ${bit} of byte ${at}`);
-      assert.ok(fault.sentence.startsWith(`t-0/00000000000000000000.log, byte ${fault.position}: `));
+      assert.ok(fault.message.startsWith(`t-0/00000000000000000000.log, byte ${fault.position}: `));
     }
   }
 });
@@ -131,12 +131,12 @@ test('offsets must continue, with gaps only if these are allowed', () => {
   const strict = scanned(bytes);
   assert.is(strict.fault?.kind, 'offset');
   assert.is(strict.position, positions[2]);
-  assert.match(strict.fault?.sentence ?? '', /begins at offset 16, where 6 was expected/);
+  assert.match(strict.fault?.message ?? '', /begins at offset 16, where 6 was expected/);
   assert.is(scan(fileOf(bytes), { ...fromStart, gapsAllowed: true }).fault, undefined);
   const back = Buffer.concat([bytes.subarray(positions[1]), bytes]);
   const result = scan(fileOf(back), { position: 0, offset: 3, gapsAllowed: true });
   assert.is(result.fault?.kind, 'offset');
-  assert.match(result.fault?.sentence ?? '', /begins at offset 0, where at least 22 was expected/);
+  assert.match(result.fault?.message ?? '', /begins at offset 0, where at least 22 was expected/);
 });
 
 test('the first batch must begin at the given offset, or, with gaps, not before it', () => {
@@ -157,7 +157,7 @@ test('a lower epoch than before is a fault', () => {
   const { fault, batches } = scanned(bytes);
   assert.is(fault?.kind, 'epoch');
   assert.is(batches, 1);
-  assert.match(fault?.sentence ?? '', /offset 3 has leader epoch 3, after one of 4/);
+  assert.match(fault?.message ?? '', /offset 3 has leader epoch 3, after one of 4/);
 });
 
 test('an invalid header and a header that is cut off are different faults', () => {
@@ -165,12 +165,12 @@ test('an invalid header and a header that is cut off are different faults', () =
   bytes[positions[1] + 16] = 1;
   const { fault } = scanned(bytes);
   assert.is(fault?.kind, 'header');
-  assert.match(fault?.sentence ?? '', /The magic byte is not 2/);
+  assert.match(fault?.message ?? '', /The magic byte is not 2/);
 });
 
-test('a scan stops after about `bytesMax` bytes, and can be continued there', () => {
+test('a scan stops after about `maxBytes` bytes, and can be continued there', () => {
   const { bytes, positions, offsets } = segmentOf({ batches: 6 });
-  const first = scan(fileOf(bytes), { ...fromStart, bytesMax: positions[2] + 1 });
+  const first = scan(fileOf(bytes), { ...fromStart, maxBytes: positions[2] + 1 });
   assert.is(first.position, positions[3]);
   assert.is(first.fault, undefined);
   const rest = scan(fileOf(bytes), {
@@ -188,35 +188,35 @@ test('a scan inside the callback of another does not disturb it', () => {
   const inner: number[] = [];
   const result = scan(fileOf(bytes), {
     ...fromStart,
-    batch: () => inner.push(scan(fileOf(other), { ...fromStart, offset: 900 }).batches),
+    onBatch: () => inner.push(scan(fileOf(other), { ...fromStart, offset: 900 }).batches),
   });
   assert.is(result.batches, 4);
   assert.equal(inner, [50, 50, 50, 50]);
 });
 
-test('findSoundBatch() finds a sound batch behind damage, wherever it is', () => {
+test('findValidBatch() finds a sound batch behind damage, wherever it is', () => {
   const { bytes, positions, offsets } = segmentOf({ batches: 6, valueBytes: 100 });
   for (let from = 1; from <= positions[5]; from += 13) {
     const expected = positions.find((position) => position >= from);
     const offset = offsets[positions.indexOf(expected as number)];
-    assert.is(findSoundBatch(fileOf(bytes), from, offset), expected);
+    assert.is(findValidBatch(fileOf(bytes), from, offset), expected);
   }
-  assert.is(findSoundBatch(fileOf(bytes), positions[5] + 1, 0), undefined);
+  assert.is(findValidBatch(fileOf(bytes), positions[5] + 1, 0), undefined);
   // Across the borders of the windows.
   for (const shift of [-70, -61, -60, -17, -16, -1, 0, 1]) {
     const far = Buffer.concat([Buffer.alloc(MIB + shift, 2), bytes]);
-    assert.is(findSoundBatch(fileOf(far), 0, 0), MIB + shift, `shifted by ${shift}`);
+    assert.is(findValidBatch(fileOf(far), 0, 0), MIB + shift, `shifted by ${shift}`);
   }
 });
 
-test('findSoundBatch() ignores older batches, damaged ones and random bytes', () => {
+test('findValidBatch() ignores older batches, damaged ones and random bytes', () => {
   const { bytes, positions, offsets } = segmentOf({ batches: 3 });
-  assert.is(findSoundBatch(fileOf(bytes), 0, offsets[2] + 1), undefined);
-  assert.is(findSoundBatch(fileOf(bytes), 0, offsets[2]), positions[2]);
+  assert.is(findValidBatch(fileOf(bytes), 0, offsets[2] + 1), undefined);
+  assert.is(findValidBatch(fileOf(bytes), 0, offsets[2]), positions[2]);
   for (const position of positions.slice(0, 3)) bytes[position + 70] ^= 4;
-  assert.is(findSoundBatch(fileOf(bytes), 0, 0), undefined);
-  assert.is(findSoundBatch(fileOf(Buffer.alloc(3 * MIB, 2)), 0, 0), undefined);
-  assert.is(findSoundBatch(fileOf(Buffer.alloc(30)), 0, 0), undefined);
+  assert.is(findValidBatch(fileOf(bytes), 0, 0), undefined);
+  assert.is(findValidBatch(fileOf(Buffer.alloc(3 * MIB, 2)), 0, 0), undefined);
+  assert.is(findValidBatch(fileOf(Buffer.alloc(30)), 0, 0), undefined);
 });
 
 test('a search through many false headers ends, and does not declare the rest as empty', () => {
@@ -228,7 +228,7 @@ test('a search through many false headers ends, and does not declare the rest as
     bytes.writeInt32BE(bytes.length - at - 12, at + 8);
   }
   const startedMs = Date.now();
-  const found = findSoundBatch(fileOf(bytes), 0, 0);
+  const found = findValidBatch(fileOf(bytes), 0, 0);
   assert.ok(found !== undefined && found > 0);
   assert.ok(Date.now() - startedMs < 2_000);
 });

@@ -151,9 +151,9 @@ async function tryOpen(disk: Disk, name: string, settings: Partial<LogSettings> 
 }
 
 async function open(disk: Disk, name: string, settings: Partial<LogSettings> = {}): Promise<SegmentLog> {
-  const { log, damage, cuts } = await tryOpen(disk, name, settings);
+  const { log, corruption: damage, cuts } = await tryOpen(disk, name, settings);
   assert.equal(cuts, []);
-  if (log === undefined) throw new Error(`the log is damaged: ${damage?.sentence}`);
+  if (log === undefined) throw new Error(`the log is damaged: ${damage?.message}`);
   return log;
 }
 

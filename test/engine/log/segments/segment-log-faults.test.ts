@@ -92,7 +92,7 @@ function act(log: SegmentLog, model: Model, random: Random, step: number): Promi
     });
   }
   if (choice === 18) {
-    log.retain(1_700_000_000_000);
+    log.applyRetention(1_700_000_000_000);
     return undefined;
   }
   truncate(log, model, Math.max(log.committed, log.leo - random(10)));

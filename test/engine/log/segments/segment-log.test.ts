@@ -3,7 +3,7 @@ import * as assert from 'uvu/assert';
 import type { Guard } from '../../../../src/engine/common/types.ts';
 import { batchBytes, readBaseOffset } from '../../../../src/engine/log/batch/record-batch.ts';
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
-import { DamagedSegmentError } from '../../../../src/engine/log/segments/segment.ts';
+import { CorruptSegmentError } from '../../../../src/engine/log/segments/segment.ts';
 import { FaultyDisk } from '../files/faulty-disk.ts';
 import {
   append,
@@ -237,7 +237,7 @@ test('a truncation that fails because of damage leaves a consistent log', async 
   disk.flipBit(`${DIRECTORY}/${names[1]}`, 8 * (batchAt(0).bytes.length * 40 + 16));
   assert.throws(
     () => log.truncateTo(base + 200),
-    (error: unknown) => error instanceof DamagedSegmentError,
+    (error: unknown) => error instanceof CorruptSegmentError,
   );
   const end = Number(names[2].slice(0, 20));
   assert.is(log.leo, end);
@@ -260,7 +260,7 @@ test('a read returns the batches before damage, and the next one throws', async 
       assert.is(extent && extent.to - extent.from, before.length - batches[0].bytes.length, what);
       assert.throws(
         () => log.read(30, 1 << 20, log.leo),
-        (error: unknown) => error instanceof DamagedSegmentError && error.position === before.length,
+        (error: unknown) => error instanceof CorruptSegmentError && error.position === before.length,
         what,
       );
     }
@@ -305,16 +305,16 @@ test('retain() seals and drops segments by their age', async () => {
   const { log, disk } = await openTestLog({ config });
   log.committed = Number.MAX_SAFE_INTEGER;
   fill(log, 2, { timestamp: start });
-  for (const laterMs of [0, 500, 999]) log.retain(start + laterMs);
+  for (const laterMs of [0, 500, 999]) log.applyRetention(start + laterMs);
   assert.is(segmentFiles(disk).length, 1);
-  log.retain(start + 1_000);
+  log.applyRetention(start + 1_000);
   assert.is(segmentFiles(disk).length, 2);
   fill(log, 2, { timestamp: start + 5_000 });
-  log.retain(start + 10_000);
+  log.applyRetention(start + 10_000);
   assert.is(log.logStart, 0);
-  log.retain(start + 10_001);
+  log.applyRetention(start + 10_001);
   assert.is(log.logStart, 6);
-  log.retain(start + 15_001);
+  log.applyRetention(start + 15_001);
   assert.is(log.logStart, 12);
   assert.is(log.leo, 12);
 });
@@ -325,7 +325,7 @@ test('old timestamps do not seal a segment in every round, and records without o
   const now = 1_700_000_000_000;
   fill(log, 1, { timestamp: -1 });
   for (let tick = 0; tick < 5; tick++) {
-    log.retain(now + tick * 5_000);
+    log.applyRetention(now + tick * 5_000);
     fill(log, 1, { timestamp: -1 });
   }
   assert.is(segmentFiles(disk).length, 1);
@@ -335,10 +335,10 @@ test('old timestamps do not seal a segment in every round, and records without o
 test('uncommitted records do not expire', async () => {
   const { log } = await openTestLog({ config: { 'retention.ms': 1 } });
   fill(log, 2);
-  log.retain(2_000_000_000_000);
+  log.applyRetention(2_000_000_000_000);
   assert.is(log.logStart, 0);
   log.committed = 6;
-  log.retain(2_000_000_000_000);
+  log.applyRetention(2_000_000_000_000);
   assert.is(log.logStart, 6);
 });
 
@@ -357,7 +357,7 @@ test('a read that checks ends before a damaged batch, and those behind it can be
   assert.is(read(0, true), before.length);
   assert.throws(
     () => read(batches[2].base, true),
-    (error: unknown) => error instanceof DamagedSegmentError && error.fromOffset === batches[2].base,
+    (error: unknown) => error instanceof CorruptSegmentError && error.fromOffset === batches[2].base,
   );
   assert.is(read(batches[3].base, true), bytesOf(batches.slice(3)).length);
 });
