@@ -1,4 +1,4 @@
-// The public API. src/docs/README.md is its documentation.
+// The public API, documented in src/docs/README.md.
 
 export type {
   Admin,

@@ -1,9 +1,8 @@
-// Builds dist/: TypeScript to JavaScript, the WebAssembly kernels, and in dist/package what is published. It
-// builds only what has changed since the last build; `--clean` starts from nothing.
+// Builds dist/: the compiled TypeScript, the WebAssembly kernels, and the published files in dist/package.
+// The build is incremental; `--clean` starts from scratch.
 //
-// npm runs it after `npm ci` too, as the script "dependencies": npm warns everyone who installs a package
-// with a "prepare" script. An install without development dependencies has no compiler, and keeps what is
-// built.
+// npm also runs it after `npm ci`, as the "dependencies" script, because npm warns everyone who installs a
+// package that has a "prepare" script. A production install has no compiler and keeps the existing build.
 import { spawn } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { once } from 'node:events';
@@ -31,30 +30,28 @@ const KERNELS = join('native-free', 'kernels');
 const ASSEMBLY = join(KERNELS, 'assembly');
 /** Everything that is published, apart from package.json and the documentation. */
 const PACKAGE = join('dist', 'package');
-/** The bundles that programs import, with their first modules. */
+/** The bundles that applications import, with their entry points. */
 const EXPORTED = { index: 'src/index.ts', test: 'src/test-kit/index.ts' };
 const MAIN_THREAD = { ...EXPORTED, cli: 'src/cli/main.ts' };
-/** The broker thread is one file, because each broker waits for its thread to load. */
+/** The broker thread is a single file, because each broker waits for its thread to load. */
 const BROKER_THREAD = { 'broker-thread': 'src/cluster/broker/thread.ts' };
-const LOADED_LATER = {
+const LAZY_LOADED = {
   'pool-thread': 'src/engine/pool/background-worker.ts',
   'job-thread': 'src/queue/client/module-thread.ts',
   lz4: 'native-free/lz4/index.ts',
   snappy: 'native-free/snappy/index.ts',
   'scratch-memory': 'native-free/kernels/scratch-memory.ts',
 };
-/** The files of the live page, which become one file. */
+/** The sources of the web console, which are bundled into one file. */
 const PAGE = join('src', 'console', 'page');
 const BUILD_INFO = join('dist', 'tsconfig.tsbuildinfo');
-/** With less free space than this, the disk counts as full. A build writes half of it. */
-const ROOM_BYTES = 64 * 2 ** 20;
+/** With less free space than this, the disk counts as full. A build writes about half as much. */
+const MIN_FREE_BYTES = 64 * 2 ** 20;
 
-/**
- * Ends the build with a reason. npm runs it even on a full disk, and the compilers then name other reasons.
- */
+/** Exits with an error. Checks for a full disk first, because the compilers report misleading errors then. */
 function fail(reason) {
   const { bavail, bsize } = statfsSync(root);
-  const isFull = bavail * bsize < ROOM_BYTES;
+  const isFull = bavail * bsize < MIN_FREE_BYTES;
   console.error(
     `tidemark: ${isFull ? `the disk is full at ${root}. Free 400 MB, and run \`npm ci\` again.` : reason}`,
   );
@@ -70,7 +67,6 @@ function manifestOf(packageName) {
   }
 }
 
-/** Returns the paths of all files below a folder, relative to the root. */
 function filesIn(folder) {
   return readdirSync(join(root, folder), { recursive: true }).map((path) => join(folder, path));
 }
@@ -79,14 +75,14 @@ function isMissing(path) {
   return !existsSync(join(root, path));
 }
 
-/** Runs a step, unless it has succeeded with the same inputs before and its outputs are still there. */
+/** Runs a step, unless it has already succeeded with the same inputs and its outputs still exist. */
 async function ifChanged(name, inputs, outputs, step) {
   const hash = createHash('sha256');
   for (const path of inputs) hash.update(`\0${path}\0`).update(readFileSync(resolve(root, path)));
   const digest = hash.digest('hex');
   const stamp = join(root, 'dist', `${name}.sha256`);
   if (existsSync(stamp) && readFileSync(stamp, 'utf8') === digest && !outputs.some(isMissing)) return;
-  // A step that was interrupted has to run again, even if its inputs are changed back.
+  // An interrupted step must run again, even if its inputs are reverted.
   rmSync(stamp, { force: true });
   await step();
   writeFileSync(stamp, digest);
@@ -110,7 +106,7 @@ async function compile(outputs) {
   const args = ['-p', 'tsconfig.json', '--incremental', '--tsBuildInfoFile', BUILD_INFO];
   await run(tsc, args);
   if (!outputs.some(isMissing)) return;
-  // The compiler does not notice when a file that it wrote earlier has been deleted.
+  // An incremental compile does not detect deleted output files.
   rmSync(join(root, BUILD_INFO));
   await run(tsc, args);
 }
@@ -128,9 +124,8 @@ function compileKernels() {
 }
 
 /**
- * Puts modules into few files, because loading one takes up to a millisecond. `entries` has the first modules
- * by the names of their bundles. With `splitting`, code that they share, or import later, gets files of its
- * own.
+ * Bundles modules, because loading each one takes up to a millisecond. `entries` maps bundle names to entry
+ * points. With `splitting`, shared and dynamically imported code goes into separate chunks.
  */
 async function bundled(entries, options) {
   const { build } = await import('esbuild');
@@ -154,8 +149,8 @@ async function bundled(entries, options) {
 }
 
 /**
- * Returns the page with its script and its style inside. The replacements are functions, so that `$` in the
- * text has no special meaning.
+ * Returns the page with its script and style inlined. The replacements are functions, so that `$` in the text
+ * has no special meaning.
  */
 async function page() {
   const entries = [join(PAGE, 'main.ts'), join(PAGE, 'page.css')];
@@ -172,13 +167,13 @@ async function page() {
     .replace('</script>', () => `${script.text.trim()}</script>`);
 }
 
-/** Writes the files of the package, and removes those of an earlier build. */
+/** Writes the files of the package and removes stale ones. */
 function writePackage(files) {
   const directory = join(root, PACKAGE);
   mkdirSync(directory, { recursive: true });
   for (const [name, contents] of files) writeFileSync(join(directory, name), contents);
   for (const name of readdirSync(directory)) if (!files.has(name)) rmSync(join(directory, name));
-  // npm does this where it installs the package. In a checkout whose dist/ is new, nobody else would.
+  // npm does this when it installs the package, but not in a checkout.
   chmodSync(join(directory, 'cli.js'), 0o755);
 }
 
@@ -222,15 +217,15 @@ const inputs = [
 ];
 
 async function build() {
-  // Threads load minified code in half the time. Names stay, and lines are short enough for a stack trace.
-  // What programs import stays readable, because Node.js prints the line that has thrown an error.
+  // Threads load minified code in half the time. Names are kept, and lines are short enough for a stack
+  // trace. The bundles that applications import stay readable, because Node.js prints the line that threw.
   const small = { minifyWhitespace: true, minifySyntax: true, lineLimit: 160 };
   const [html, bundles] = await Promise.all([
     page(),
     Promise.all([
       bundled(MAIN_THREAD, { splitting: true }),
       bundled(BROKER_THREAD, small),
-      bundled(LOADED_LATER, { ...small, splitting: true }),
+      bundled(LAZY_LOADED, { ...small, splitting: true }),
     ]),
     compile(compiled),
     ifChanged('kernels', kernelInputs, [wasm], compileKernels),
@@ -250,7 +245,7 @@ async function build() {
 try {
   if (clean) rmSync(join(root, 'dist'), { recursive: true, force: true });
   mkdirSync(join(root, 'dist', KERNELS), { recursive: true });
-  const bundles = Object.keys({ ...MAIN_THREAD, ...BROKER_THREAD, ...LOADED_LATER });
+  const bundles = Object.keys({ ...MAIN_THREAD, ...BROKER_THREAD, ...LAZY_LOADED });
   const outputs = [...compiled, wasm, ...bundles.map((name) => join(PACKAGE, `${name}.js`))];
   await ifChanged('everything', inputs, outputs, build);
 } catch (error) {

@@ -1,6 +1,5 @@
-// Collects the types of the package: what its entries export, and the declarations that these refer to. It
-// reads the compiler's output, where each statement begins at the start of a line, and its other lines do
-// not.
+// Bundles the package's type declarations: the exports of its entry points and everything they refer to. It
+// relies on the compiler's output format, in which only the first line of a statement is not indented.
 import { readFileSync } from 'node:fs';
 import { join, posix } from 'node:path';
 
@@ -24,7 +23,7 @@ function readModule(directory, path) {
         names.set(name, { name, path, isExported: keyword === 'export', from });
     } else if (declaration !== null) {
       const [, exported, code, name] = declaration;
-      // A function has several declarations, and a type may have the name of a value.
+      // A function may have overloads, and a type may share its name with a value.
       const parts = [...(names.get(name)?.parts ?? []), { comment, code }];
       names.set(name, { name, path, isExported: exported !== undefined, parts });
     } else if (!statement.startsWith('/**') && statement !== 'export {};\n') {
@@ -35,7 +34,7 @@ function readModule(directory, path) {
   return names;
 }
 
-/** Returns the words that may be names of other declarations. The name of a value follows `typeof`. */
+/** Returns the identifiers that may refer to other declarations. The name of a value follows `typeof`. */
 function namesIn({ parts }) {
   const code = parts.map((part) => part.code.replace(COMMENT_OR_STRING, '')).join('');
   return code.match(/\b[A-Z][\w$]*|(?<=\btypeof )[\w$]+/g) ?? [];
@@ -57,9 +56,9 @@ function textOf(imported, exported, internal) {
 }
 
 /**
- * Returns the names of the entries, each with the text of its declaration file. `entries` has their modules,
- * and `directory` what the compiler has made of them. An entry imports what an earlier one exports, because a
- * class that is declared twice is two types.
+ * Returns the name and the declaration file of each entry point. `entries` maps names to modules, and
+ * `directory` holds the compiler's output. An entry point imports what an earlier one exports, because a
+ * class that is declared twice is two distinct types.
  */
 export function publicTypes(directory, entries) {
   const modules = new Map();
@@ -73,17 +72,17 @@ export function publicTypes(directory, entries) {
   };
 
   /** Maps a declaration that an earlier entry exports to the module from which later entries import it. */
-  const homes = new Map();
+  const exportedFrom = new Map();
   return Object.entries(entries).map(([entry, path]) => {
     const listed = [...moduleAt(path).values()].filter(({ isExported }) => isExported);
     const exported = listed.map(({ name }) => find(path, name));
     const imported = new Map();
     const declared = new Map();
-    // The loop also goes through the names that it adds.
+    // The loop also visits the names that it adds.
     const needed = new Set(exported);
     for (const found of needed) {
       const { name } = found;
-      const from = found.from ?? homes.get(found);
+      const from = found.from ?? exportedFrom.get(found);
       if (from !== undefined) {
         imported.set(from, (imported.get(from) ?? new Set()).add(name));
         continue;
@@ -98,7 +97,7 @@ export function publicTypes(directory, entries) {
         if (used !== undefined) needed.add(used);
       }
     }
-    for (const found of exported) homes.set(found, `./${entry}.cjs`);
+    for (const found of exported) exportedFrom.set(found, `./${entry}.cjs`);
     const internal = [...declared.values()].filter((found) => !exported.includes(found));
     internal.sort((a, b) => (a.name < b.name ? -1 : 1));
     return [entry, textOf(imported, exported, internal)];

@@ -1,5 +1,5 @@
 import { Command, InvalidArgumentError } from 'commander';
-import { lacksRight } from '../engine/client/common-errors.ts';
+import { notAuthorizedMessage } from '../engine/client/common-errors.ts';
 import { didYouMean } from '../engine/common/did-you-mean.ts';
 import { printable, TidemarkError } from '../engine/common/errors.ts';
 import type {
@@ -66,7 +66,7 @@ function listCommand(context: CommandContext): Command {
       for (const { group, hiddenTopics = [] } of groups) {
         for (const topic of hiddenTopics) {
           const message = `Group '${group}' also consumes '${topic}', which is not shown.`;
-          context.terminal.err(`tidemark: ${message} ${lacksRight('describe', topic)}\n`);
+          context.terminal.err(`tidemark: ${message} ${notAuthorizedMessage('describe', topic)}\n`);
           context.done(ExitCode.FAILED);
         }
       }

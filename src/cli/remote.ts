@@ -105,9 +105,9 @@ async function connectToDirectory(dataDir: string): Promise<RemoteCluster> {
       ? {
           ...settings,
           hosts: 'at first',
-          advice: 'Start the application that uses it, or run this command again.',
+          hint: 'Start the application that uses it, or run this command again.',
         }
-      : { ...settings, advice: 'Start the application that uses it, or run this command as its owner.' },
+      : { ...settings, hint: 'Start the application that uses it, or run this command as its owner.' },
   );
   return {
     client,

@@ -28,28 +28,28 @@ import type {
 import type { DeletedRecords } from '../engine/shared/control-messages.ts';
 import type { Users } from '../kafka/main/users.ts';
 
-/** How much longer to wait than the leader does. Its answer says more than a timeout here. */
-const ANSWER_MS = 1_000;
+/** Added to the leader's own timeout, because its response is more informative than a local timeout. */
+const RESPONSE_GRACE_MS = 1_000;
 
-/** Carries out the requests of Admin, which may come from any thread. */
+/** Handles the requests of Admin, which may come from any thread. */
 export class AdminRequests {
   readonly #coordinator: Coordinator;
   #users: Promise<Users> | undefined;
-  /** The limit for reassignments that set none. */
+  /** The default throttle for reassignments. */
   #throttle: number | undefined;
 
   constructor(coordinator: Coordinator) {
     this.#coordinator = coordinator;
   }
 
-  /** The users who may log in. A start does not wait for this code. */
+  /** The SCRAM users. Loaded lazily, so that it does not delay startup. */
   users(): Promise<Users> {
     this.#users ??= import('../kafka/main/users.ts').then(({ Users }) => new Users(this.#coordinator));
     return this.#users;
   }
 
-  async answer(request: AdminRequest): Promise<unknown> {
-    checkTransactionsStay(request);
+  async handle(request: AdminRequest): Promise<unknown> {
+    protectTransactionsTopic(request);
     const { topicChanges, reassignments, rebalancer } = this.#coordinator;
     switch (request.type) {
       case 'create-topic':
@@ -166,36 +166,36 @@ export class AdminRequests {
     const starts = infos.map(async ({ info, offset }): Promise<[number, number]> => {
       requireLeader(info);
       const request = { type: 'delete-records', partition: info.id, offset, timeoutMs } as const;
-      const answer = this.#coordinator.request(info.leader, request, timeoutMs + ANSWER_MS);
-      const { error, logStart, hwm } = (await answer.catch((cause: TidemarkError) => {
-        this.#requireThere(topic, topicId);
-        throw new TidemarkError(cause.code, `${mayComeBack(info)} ${cause.message}`, { cause });
+      const response = this.#coordinator.request(info.leader, request, timeoutMs + RESPONSE_GRACE_MS);
+      const { error, logStart, hwm } = (await response.catch((cause: TidemarkError) => {
+        this.#requireTopicExists(topic, topicId);
+        throw new TidemarkError(cause.code, `${partialDeletionMessage(info)} ${cause.message}`, { cause });
       })) as DeletedRecords;
       if (error === 'NONE') return [info.partition, logStart];
-      this.#requireThere(topic, topicId);
-      throw new TidemarkError(error, whyNotDeleted(error, info, offset, hwm));
+      this.#requireTopicExists(topic, topicId);
+      throw new TidemarkError(error, deletionErrorMessage(error, info, offset, hwm));
     });
     return new Map(await Promise.all(starts));
   }
 
-  /** Throws if the topic was deleted meanwhile: its brokers give other reasons. */
-  #requireThere(topic: string, topicId: string): void {
+  /** Throws if the topic was deleted in the meantime, for which brokers report misleading errors. */
+  #requireTopicExists(topic: string, topicId: string): void {
     if (this.#coordinator.knownTopic(topic)?.topicId !== topicId) throw deletedTopic(topic);
   }
 }
 
 /**
- * Refuses changes that would hide open transactions from their coordinators. Readers would wait forever for
- * those to end.
+ * Rejects changes that would hide open transactions from their coordinators. Consumers would wait forever for
+ * those transactions to end.
  */
-function checkTransactionsStay(request: AdminRequest): void {
+function protectTransactionsTopic(request: AdminRequest): void {
   const { type } = request;
   let topic: string | undefined;
   if (type === 'delete-records') ({ topic } = request);
   else if (type === 'delete-topic' || type === 'create-partitions') topic = request.name;
   if (topic !== TRANSACTIONS_TOPIC) return;
-  const sentence = `The topic '${TRANSACTIONS_TOPIC}' cannot be deleted, emptied or given more partitions: it says which transactions are under way, and their readers would wait for ever.`;
-  throw new TidemarkError('INVALID_TOPIC_EXCEPTION', sentence);
+  const message = `The topic '${TRANSACTIONS_TOPIC}' cannot be deleted, emptied or given more partitions: it records the open transactions, and consumers would wait forever for them to end.`;
+  throw new TidemarkError('INVALID_TOPIC_EXCEPTION', message);
 }
 
 function describeConfig(config: TopicConfig, given: object): TopicConfigDescription {
@@ -206,18 +206,18 @@ function describeConfig(config: TopicConfig, given: object): TopicConfigDescript
   return Object.fromEntries(rows) as TopicConfigDescription;
 }
 
-function mayComeBack({ partition, topic }: PartitionInfo): string {
-  return `Not all replicas have deleted the records of partition ${partition} of '${topic}', so they may come back. Call deleteRecords again.`;
+function partialDeletionMessage({ partition, topic }: PartitionInfo): string {
+  return `Not all replicas have deleted the records of partition ${partition} of '${topic}', so they may reappear. Call deleteRecords again.`;
 }
 
-function whyNotDeleted(error: ErrorCode, info: PartitionInfo, offset: number, hwm: number): string {
+function deletionErrorMessage(error: ErrorCode, info: PartitionInfo, offset: number, hwm: number): string {
   const none = `No records of partition ${info.partition} of '${info.topic}' were deleted:`;
   switch (error) {
     case 'OFFSET_OUT_OF_RANGE':
       return `${none} offset ${offset} is above the high watermark of ${hwm}, and only committed records can be deleted.`;
     case 'NOT_ENOUGH_REPLICAS':
-      return `${none} fewer replicas are in sync than min.insync.replicas asks for. Start the brokers that are down.`;
+      return `${none} fewer replicas are in sync than min.insync.replicas requires. Start the brokers that are down.`;
     default:
-      return `${mayComeBack(info)} Its leader, broker ${info.leader}, answered ${error}.`;
+      return `${partialDeletionMessage(info)} Its leader, broker ${info.leader}, responded with ${error}.`;
   }
 }

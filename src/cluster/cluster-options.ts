@@ -32,56 +32,48 @@ import { checkRegistry, type MetricRegistry } from '../monitor/exposition.ts';
 import type { MonitorOptions } from '../monitor/monitor.ts';
 
 export interface ClusterOptions {
-  /**
-   * The number of brokers. Each is a thread of its own. Default: as many as dataDir has, or 1 for a new one.
-   */
+  /** The number of brokers, each in its own thread. Default: as many as `dataDir` has, or 1 for a new one. */
   readonly brokers?: number;
   /**
-   * The largest number of brokers that vote on the metadata: 1, 3 or 5. More than half of them must run for
-   * any change of topics, leaders or in-sync replicas. Default: the largest odd number up to 5 for which
-   * there are brokers.
+   * The maximum number of brokers that vote in the metadata quorum: 1, 3 or 5. A majority of them must be
+   * running for any change to topics, leaders or in-sync replicas. Default: the largest of these numbers for
+   * which there are enough brokers.
    */
   readonly controllers?: number;
   /**
-   * The brokers' racks. A topic's replicas are spread over them. A dataDir keeps the racks until others are
-   * given.
+   * The racks of the brokers. A topic's replicas are spread across them. They are stored in `dataDir` until
+   * others are given.
    */
   readonly racks?: Racks;
   /**
-   * What an acknowledgement means. Default 'os': the in-sync replicas have written the record to the page
-   * cache.
+   * What an acknowledgement guarantees. Default: 'os', the in-sync replicas have written the record to the
+   * page cache.
    */
   readonly durability?: Durability;
-  /** The directory of all data. Default: a temporary one, which is removed on close. */
+  /** The data directory. Default: a temporary directory that is removed on close. */
   readonly dataDir?: string | URL;
-  /**
-   * Serves clients in other processes, which speak the protocol of Kafka. `true`: on port 9092 and the
-   * following ones.
-   */
+  /** Serves Kafka clients over TCP. `true` listens on consecutive ports from 9092. */
   readonly listen?: boolean | ListenOptions;
-  /** Serves the live page, metrics and health checks over HTTP. `true`: on port 8080 of this machine. */
+  /** Serves the web console, metrics and health checks over HTTP. `true` listens on localhost, port 8080. */
   readonly http?: boolean | HttpOptions;
-  /** Defaults for topics, and properties of the cluster, under Kafka's names. */
+  /** Topic defaults and cluster properties, under their Kafka names. */
   readonly config?: TopicConfigInput & ClusterConfigInput;
-  /**
-   * Gets a line for each event that somebody may have to know about. A pino logger, or one with the same
-   * interface.
-   */
+  /** Receives a log entry for each operational event. Takes a pino logger, or one with the same interface. */
   readonly logger?: Logger;
-  /** A registry of prom-client, to which the metrics are added. */
+  /** A prom-client registry to add the metrics to. */
   readonly registry?: MetricRegistry;
-  /** How long sends and reads are retried before they fail. Default 120,000. */
+  /** How long sends and reads are retried before they fail. Default: 120,000. */
   readonly deliveryTimeoutMs?: number;
-  /** Called with the progress while a start checks logs that were not closed cleanly. */
+  /** Reports progress while startup recovers logs that were not closed cleanly. */
   readonly onRecovery?: (progress: RecoveryProgress) => void;
   /**
-   * Whether the open cluster keeps the process alive. Default true. With false, the process ends after the
-   * calls that are under way when it has nothing else to do. The next start then checks the logs.
+   * Whether the open cluster keeps the process alive. Default: true. With false, the process exits once
+   * pending calls have completed and it has nothing else to do. The next start then recovers the logs.
    */
   readonly ref?: boolean;
   /**
-   * Whether brokers restart by themselves after a crash, or when their disk was full or out of reach. Default
-   * false. Brokers that `stopBroker` or `faults` have ended stay down.
+   * Whether brokers restart automatically after a crash, or after their disk was full or unavailable.
+   * Default: false. Brokers that were stopped with `stopBroker` or `faults` stay down.
    */
   readonly restartBrokers?: boolean;
   /**
@@ -120,11 +112,10 @@ export interface CheckedOptions {
   readonly http: HttpSettings | undefined;
   readonly monitoring: MonitorOptions;
   readonly isRef: boolean;
-  /** What the data directory keeps of these options, for the next host. */
+  /** The options that are stored in the data directory for the next host. */
   readonly stored: HostSettings;
 }
 
-/** Checks `dataDir`. */
 export function directoryPath(dataDir: unknown): string {
   const path = dataDir instanceof URL && dataDir.protocol === 'file:' ? fileURLToPath(dataDir) : dataDir;
   if (typeof path !== 'string' || path === '') {
@@ -162,7 +153,7 @@ export function checkedOptions(options: ClusterOptions): CheckedOptions {
   const http = checkHttp(options.http);
   if (http !== undefined && !isLoopback(http.host) && listen?.users === undefined)
     process.emitWarning(
-      `The live page listens on ${http.host}, and everybody who reaches that may read records and kill brokers. Set listen.users to let only your users in.`,
+      `The web console listens on ${http.host}, and anyone who can reach it can read records and kill brokers. Set listen.users to require a login.`,
     );
   const { topics, ...settings } = clusterConfig(options.config);
   const config = topicConfig(topics, topicDefaults(durability));

@@ -1,5 +1,3 @@
-// The Cluster that a user starts: the coordinator with its brokers, and a client to them in this thread.
-
 import { EventEmitter } from 'node:events';
 import type { HttpServer } from '../console/http-server.ts';
 import {
@@ -11,7 +9,7 @@ import {
   checkRemoval,
   type RemoveBrokerOptions,
 } from '../engine/client/argument-checks.ts';
-import { cutShortError } from '../engine/client/common-errors.ts';
+import { operationAbortedError } from '../engine/client/common-errors.ts';
 import type { LocalSession } from '../engine/client/local/local-session.ts';
 import type { ProducerOptions } from '../engine/client/producer-options.ts';
 import { type ReadOptions, read } from '../engine/client/read.ts';
@@ -49,7 +47,7 @@ import type { QueueOptions } from '../queue/client/types.ts';
 import type { Producer } from '../transactions/client/producer.ts';
 import { AdminRequests } from './admin-requests.ts';
 import { Admin } from './client/admin.ts';
-import { SessionUsers, STORE_LIMIT_MS } from './client/session-users.ts';
+import { FLUSH_TIMEOUT_MS, SessionUsers } from './client/session-users.ts';
 import type { ThreadAttachment } from './client/thread-client.ts';
 import { type CheckedOptions, type ClusterOptions, checkedOptions } from './cluster-options.ts';
 import { Faults } from './faults.ts';
@@ -65,17 +63,17 @@ export interface InspectOptions {
 }
 
 const INSPECT_BYTES = 1 << 20;
-/** How often a closing cluster checks whether the records that it waits for can still be stored. */
-const STUCK_LOOK_MS = 100;
-/** How long the brokers may take to close their files if close() has a time limit. */
-const FILES_LIMIT_MS = 3_000;
-/** How long they may take if close() has none. By then, slow brokers have been ended. */
-const FILES_PATIENCE_MS = BROKER_STORE_TIMEOUT_MS + BROKER_STOP_TIMEOUT_MS;
+/** How often a closing cluster checks whether pending records can still be written. */
+const STUCK_CHECK_INTERVAL_MS = 100;
+/** How long the brokers may take to close their files if close() has a timeout. */
+const FILE_CLOSE_TIMEOUT_MS = 3_000;
+/** The same if close() has no timeout. Slow brokers have been terminated by then. */
+const DEFAULT_FILE_CLOSE_TIMEOUT_MS = BROKER_STORE_TIMEOUT_MS + BROKER_STOP_TIMEOUT_MS;
 
-/** Brokers in this process, and a client to them. */
+/** Brokers that run in this process, and a client connected to them. */
 export class Cluster extends EventEmitter<ClusterEvents> {
   readonly admin: Admin;
-  /** Makes brokers, disks and links fail, for tests and demonstrations. */
+  /** Injects broker, disk and network faults, for tests and demonstrations. */
   readonly faults: Faults;
   readonly #coordinator: Coordinator;
   readonly #requests: AdminRequests;
@@ -89,8 +87,8 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   #listeners: Listeners | undefined;
   #http: HttpServer | undefined;
   #closing: Promise<void> | undefined;
-  /** Stops keeping the process alive. The brokers keep it alive too, unless all of them have crashed. */
-  #letProcessEnd: () => void = () => undefined;
+  /** Stops keeping the process alive. The broker threads also keep it alive, unless all have crashed. */
+  #unref: () => void = () => undefined;
 
   private constructor(
     coordinator: Coordinator,
@@ -100,19 +98,19 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     monitoring: MonitorOptions,
   ) {
     super();
-    // TypeScript refuses `new Cluster()`, JavaScript does not.
+    // TypeScript rejects `new Cluster()`, but JavaScript does not.
     if (!(coordinator instanceof Coordinator))
       throw new TidemarkError('INVALID_ARGUMENT', 'Use `await Cluster.start()` instead of `new Cluster()`.');
     this.#coordinator = coordinator;
     this.#session = session;
     this.#users = new SessionUsers(session);
-    this.faults = new Faults(coordinator, (act, started) => this.#whileOpen(act, started));
+    this.faults = new Faults(coordinator, (operation, started) => this.#whileOpen(operation, started));
     this.#config = config;
     this.#requests = new AdminRequests(coordinator);
-    this.admin = new Admin((request) => this.#whileOpen(() => this.#requests.answer(request)), session);
+    this.admin = new Admin((request) => this.#whileOpen(() => this.#requests.handle(request)), session);
     this.#server = new AttachServer(coordinator.handle, (name, argument) => {
       this.#checkOpen();
-      return this.#answerThread(name, argument);
+      return this.#handleThreadRequest(name, argument);
     });
     this.#processes = processes;
     this.#unwatch = watchThreads((threadId) => coordinator.attachments.threadExited(threadId));
@@ -136,7 +134,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   }
 
   /**
-   * Starts the brokers of a directory whose lock this thread has won, and links a session to them.
+   * Starts the brokers of a directory whose lock this thread has acquired, and attaches a session to them.
    *
    * @internal
    */
@@ -156,7 +154,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
       get processes() {
         return hosted.#processes.processes;
       },
-      ask: async (name, argument) => hosted.#answer(name, argument),
+      request: async (name, argument) => hosted.#handleRequest(name, argument),
       close: () => hosted.close(),
     };
   }
@@ -165,7 +163,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     const { http, listen, isRef } = options;
     if (http === undefined) return Cluster.#start(options, openDirectory);
     const { HttpServer } = await import('../console/http-server.ts');
-    // The page may need the certificate of the brokers, which exists once they listen.
+    // The web console may need the brokers' certificate, which exists only once they listen.
     const isSecure =
       listen?.tls !== undefined && (!isLoopback(http.host) || requiresClientCertificate(listen));
     let server = isSecure ? undefined : await HttpServer.listen(http, listen?.advertisedHost, isRef);
@@ -198,7 +196,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
         directory.isKept ? processes.processes : undefined,
       );
       cluster = new Cluster(coordinator, session, processes, config, monitoring);
-      if (isRef) cluster.#letProcessEnd = keepProcessAlive();
+      if (isRef) cluster.#unref = keepProcessAlive();
     } catch (error) {
       await coordinator.close().catch(() => undefined);
       throw error;
@@ -207,37 +205,36 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     return cluster;
   }
 
-  /** Plain data with which other threads of this process connect: `connect(handle)`. */
+  /** A cloneable handle with which other threads of this process connect: `connect(handle)`. */
   get handle(): ClusterHandle {
     return this.#server.handle;
   }
 
   /**
-   * The addresses of the brokers, each as 'host:port', for clients in other processes. Empty without the
-   * option `listen`.
+   * The broker addresses as 'host:port', for clients in other processes. Empty without the `listen` option.
    */
   get addresses(): readonly string[] {
     return this.#listeners?.addresses ?? [];
   }
 
   /**
-   * The certificate of the brokers, in PEM, for clients to trust. Undefined without the option `listen.tls`.
+   * The brokers' certificate in PEM format, for clients to trust. Undefined without the `listen.tls` option.
    */
   get certificate(): string | undefined {
     return this.#listeners?.certificate;
   }
 
-  /** The file with the certificate that the cluster has made for itself. */
+  /** The path of the certificate that the cluster generated for itself. */
   get certificatePath(): string | undefined {
     return this.#listeners?.certificatePath;
   }
 
-  /** The address of the live page, such as 'http://127.0.0.1:8080'. Undefined without the option `http`. */
+  /** The URL of the web console, such as 'http://127.0.0.1:8080'. Undefined without the `http` option. */
   get httpAddress(): string | undefined {
     return this.#http?.address;
   }
 
-  /** Writes records. Name their type with a serializer: `producer<Order>({ value: json })`. */
+  /** Creates a producer. A serializer sets the value type: `producer<Order>({ value: json })`. */
   producer<V>(options: ProducerOptions<V> & { readonly value: ValueEncoder<V> }): Producer<V>;
   producer(options?: ProducerOptions): Producer;
   producer<V>(options: ProducerOptions<V> = {}): Producer<V> {
@@ -245,7 +242,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     return this.#users.producer(options);
   }
 
-  /** Reads topics, as a member of a group or alone. */
+  /** Creates a consumer, either standalone or as a member of a group. */
   consumer<V>(options: ConsumerOptions<V> & { readonly value: ValueDecoder<V> }): Consumer<V>;
   consumer(options: ConsumerOptions): Consumer;
   consumer<V>(options: ConsumerOptions<V>): Consumer<V> {
@@ -254,15 +251,15 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   }
 
   /**
-   * Opens a queue, and creates it if it does not exist. Each job is delivered at least once, to a worker in
-   * any thread or process.
+   * Opens a queue, creating it if it does not exist. Each job is delivered at least once, to a worker in any
+   * thread or process.
    */
   queue<V = unknown>(name: string, options: QueueOptions<V> = {}): Queue<V> {
     this.#checkOpen();
     return this.#users.queue(name, options, this.admin);
   }
 
-  /** Reads committed records of one partition. */
+  /** Reads committed records from one partition. */
   read(topic: string, options: ReadOptions): Promise<ReadResult> {
     return read(this.#session, topic, options);
   }
@@ -276,46 +273,46 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   }
 
   /**
-   * Damage in the brokers' files: what the start removed, such as torn ends, and what was found since then.
+   * Corruption in the brokers' files: what recovery removed at startup, such as torn writes, and what was
+   * found since.
    */
   get recovery(): readonly RecoveryReport[] {
     return this.#coordinator.recovery;
   }
 
-  /** The counters and lags of the brokers since they started. Reading them costs the brokers nothing. */
+  /** Returns each broker's counters and lags since it started. Reading them puts no load on the brokers. */
   metrics(): BrokerMetrics[] {
     return this.#coordinator.brokers.all.map(({ handle, metrics }) => metrics.read(handle.id));
   }
 
-  /** All metrics in the text format of Prometheus, for an answer with the type METRICS_CONTENT_TYPE. */
+  /** Returns all metrics in the Prometheus text format. Serve them with METRICS_CONTENT_TYPE. */
   metricsText(): Promise<string> {
     return this.#monitor.metricsText();
   }
 
-  /** Whether the cluster works, and whether it is ready for use. */
+  /** Returns the liveness and readiness of the cluster. */
   health(options?: HealthOptions): Health {
     return { ...this.#monitor.health(options), processes: this.#processes.processes };
   }
 
   /**
-   * Lists what needs attention: a sentence for each problem, with what to do. The cluster may go on for a
-   * while in spite of it. Examples are a broker that is down, a disk that is nearly full, or a group that
-   * makes no progress.
+   * Lists the problems that need attention, each as a message that says what to do: for example a broker that
+   * is down, a disk that is nearly full, or a group that makes no progress. The cluster may still be working.
    */
   problems(options?: ProblemsOptions): Promise<string[]> {
     return this.#monitor.problems(options);
   }
 
   /**
-   * Returns a meter for throughput, latencies and lags. Each reading covers the time since the one before.
+   * Returns a meter for throughput, latencies and lags. Each reading covers the time since the previous one.
    */
   meter(): TrafficMeter {
     return this.#monitor.meter();
   }
 
   /**
-   * For the benchmark: the histograms behind metrics(). The difference of two readings gives the percentiles
-   * of the time between them.
+   * Returns the histograms behind metrics(), for benchmarks. The difference of two snapshots gives the
+   * percentiles of the interval between them.
    *
    * @internal
    */
@@ -345,7 +342,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     return this.#coordinator.inspect(broker, info.id, offset, maxBytes);
   }
 
-  /** Adds a broker, which gets replicas of new topics. Resolves to its id when it is ready. */
+  /** Adds a broker, which receives replicas of new topics. Resolves to its id when it is ready. */
   async addBroker(options: AddBrokerOptions = {}): Promise<number> {
     const rack = checkAddition(options);
     return this.#whileOpen(async () => {
@@ -356,8 +353,8 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   }
 
   /**
-   * Removes a broker that holds no replica. With `reassign: true` its replicas are first moved to other
-   * brokers. The broker's directory stays. Resolves to its path, if it has one.
+   * Removes a broker that holds no replicas. With `reassign: true`, its replicas are first moved to other
+   * brokers. The broker's directory is not deleted. Resolves to its path, if there is one.
    */
   async removeBroker(id: number, options: RemoveBrokerOptions = {}): Promise<string | undefined> {
     checkBroker(id);
@@ -369,22 +366,22 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     );
   }
 
-  /** Hands the broker's partitions to other leaders, then stops it cleanly. */
+  /** Transfers leadership of the broker's partitions to other replicas, then shuts it down cleanly. */
   async stopBroker(id: number): Promise<void> {
     checkBroker(id);
     return this.#whileOpen(() => this.#coordinator.lifecycle.stop(id));
   }
 
-  /** Starts a broker that was stopped, has failed or is offline, with the data it had. */
+  /** Starts a stopped, failed or offline broker with its existing data. */
   async startBroker(id: number): Promise<void> {
     checkBroker(id);
     return this.#whileOpen(() => this.#coordinator.lifecycle.start(id), id);
   }
 
   /**
-   * Waits for handlers, flushes the producers, then stops the brokers. Rejects with KAFKA_STORAGE_ERROR if
-   * files could not be closed cleanly; the cluster is closed all the same, and the next start checks the
-   * files.
+   * Waits for running handlers, flushes the producers, then stops the brokers. Rejects with
+   * KAFKA_STORAGE_ERROR if files could not be closed cleanly. The cluster is closed even then, and the next
+   * start recovers the files.
    */
   close(options: CloseOptions = {}): Promise<void> {
     checkClose(options);
@@ -396,13 +393,13 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     return this.close();
   }
 
-  /** Other processes are served until the brokers stop, also while close() waits for handlers. */
+  /** Other processes are served until the brokers stop, even while close() waits for handlers. */
   #serveProcesses(): void {
-    const answer = (name: string, argument: unknown): unknown => this.#answer(name, argument);
-    this.#processes.serve({ coordinator: this.#coordinator, answer });
+    const handle = (name: string, argument: unknown): unknown => this.#handleRequest(name, argument);
+    this.#processes.serve({ coordinator: this.#coordinator, handle });
   }
 
-  /** Lets those use the page whom the brokers let in. */
+  /** The web console uses the same authentication and ACLs as the brokers. */
   async #serveHttp(server: HttpServer, listen: ListenSettings | undefined): Promise<void> {
     this.#http = server;
     this.#listeners?.onRenewal((keys) => server.renewKeys(keys));
@@ -419,7 +416,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   }
 
   async #listen(settings: ListenSettings, directory: string | undefined): Promise<void> {
-    // With `ref: false` nothing else keeps the process alive meanwhile.
+    // With `ref: false`, nothing else keeps the process alive during this step.
     this.#session.hold();
     try {
       if (settings.users !== undefined) await (await this.#requests.users()).configure(settings.users);
@@ -434,35 +431,36 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   }
 
   async #close(options: CloseOptions): Promise<void> {
-    const filesDueMs = nowMs() + checkClose(options) + STORE_LIMIT_MS + FILES_LIMIT_MS;
+    const filesDeadlineMs = nowMs() + checkClose(options) + FLUSH_TIMEOUT_MS + FILE_CLOSE_TIMEOUT_MS;
     this.#http?.close();
     this.#listeners?.close();
     this.#monitor.close();
-    const unwatch = this.#giveUpIfStuck();
+    const unwatch = this.#abortIfStuck();
     await this.#users.close(options).finally(unwatch);
     this.#unwatch();
     this.#processes.close();
     this.#server.announceEnd();
     await this.#session.close('cluster');
-    // A thread does not end while it waits for a disk that does not answer.
-    const limitMs = options.timeoutMs === undefined ? FILES_PATIENCE_MS : filesDueMs - nowMs();
+    // A thread cannot exit while it is blocked on an unresponsive disk.
+    const timeoutMs =
+      options.timeoutMs === undefined ? DEFAULT_FILE_CLOSE_TIMEOUT_MS : filesDeadlineMs - nowMs();
     try {
-      await withTimeout(systemClock, this.#coordinator.close(), limitMs, stillOpen);
+      await withTimeout(systemClock, this.#coordinator.close(), timeoutMs, filesStillOpenError);
     } finally {
       this.#server.close();
-      this.#letProcessEnd();
+      this.#unref();
     }
   }
 
   /**
-   * Ends the session if close() waits for brokers that are down. They stay down during a close, so the wait
-   * would last until the delivery timeout.
+   * Closes the session if close() is waiting for brokers that are down. They are not restarted during a
+   * close, so the wait would last until the delivery timeout.
    */
-  #giveUpIfStuck(): () => void {
+  #abortIfStuck(): () => void {
     let storedAtMs = nowMs();
-    return systemClock.every(STUCK_LOOK_MS, () => {
-      if (this.#users.areWorking || healthOf(this.#coordinator, true).ready.ok) storedAtMs = nowMs();
-      else if (nowMs() - storedAtMs >= STORE_LIMIT_MS) void this.#session.close('cluster');
+    return systemClock.every(STUCK_CHECK_INTERVAL_MS, () => {
+      if (this.#users.hasRunningHandlers || healthOf(this.#coordinator, true).ready.ok) storedAtMs = nowMs();
+      else if (nowMs() - storedAtMs >= FLUSH_TIMEOUT_MS) void this.#session.close('cluster');
     });
   }
 
@@ -471,25 +469,25 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   }
 
   /**
-   * Keeps the event loop alive during a change. If a close interrupts the change, it fails with CLOSED. If a
-   * broker starts with it, other processes can reach that broker afterwards.
+   * Keeps the event loop alive during an operation, which fails with CLOSED if a close interrupts it. If it
+   * starts a broker (`started`), this also waits until that broker is reachable from other processes.
    */
-  async #whileOpen<T>(act: () => Promise<T>, started?: number): Promise<T> {
+  async #whileOpen<T>(operation: () => Promise<T>, started?: number): Promise<T> {
     this.#checkOpen();
     this.#session.hold();
     try {
-      const result = await act();
+      const result = await operation();
       if (started !== undefined) await this.#listeners?.opened(started);
       return result;
     } catch (error) {
-      const isCutShort = this.#closing !== undefined && error instanceof TidemarkError && error.retriable;
-      throw isCutShort ? cutShortError(error) : error;
+      const isInterrupted = this.#closing !== undefined && error instanceof TidemarkError && error.retriable;
+      throw isInterrupted ? operationAbortedError(error) : error;
     } finally {
       this.#session.release();
     }
   }
 
-  /** The information that brokers give to clients in other processes. */
+  /** The metadata that brokers serve to TCP clients. */
   get #view(): ClusterView {
     const { clusterId, topics, topicsVersion: version, image } = this.#coordinator;
     return {
@@ -509,12 +507,12 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     return { memory: arena.memory, module, attachment, settings };
   }
 
-  #topicAnswer(name: string): TopicAnswer {
+  #topicResponse(name: string): TopicAnswer {
     return { version: this.#coordinator.topicsVersion, topic: this.#coordinator.topics.get(name) };
   }
 
-  /** Answers a question of an attached thread, or of a broker. */
-  #answerThread(request: string, argument: unknown): unknown {
+  /** Handles a request from an attached thread or a broker. */
+  #handleThreadRequest(request: string, argument: unknown): unknown {
     switch (request) {
       case 'view':
         return this.#view;
@@ -523,28 +521,28 @@ export class Cluster extends EventEmitter<ClusterEvents> {
       case 'detach':
         return this.#coordinator.attachments.detach(argument as number);
       case 'link': {
-        // A broker has started again, and the thread needs a link to its new incarnation.
+        // A broker has restarted, and the thread needs a link to its new incarnation.
         const { client, broker } = argument as { client: number; broker: number };
         return this.#coordinator.attachments.link(client, broker);
       }
       case 'credential':
         return this.#requests.users().then((users) => users.credentialOf(argument as CredentialRequest));
       default:
-        return this.#answer(request, argument);
+        return this.#handleRequest(request, argument);
     }
   }
 
-  /** Answers a question that clients in any thread or process may ask. */
-  #answer(request: string, argument: unknown): unknown {
+  /** Handles a request that any thread or process may send. */
+  #handleRequest(request: string, argument: unknown): unknown {
     switch (request) {
       case 'topic':
-        return this.#topicAnswer(argument as string);
+        return this.#topicResponse(argument as string);
       case 'provide':
         return this.#coordinator.provisioner
           .getOrCreate(argument as string)
-          .then(() => this.#topicAnswer(argument as string));
+          .then(() => this.#topicResponse(argument as string));
       case 'admin':
-        return this.#requests.answer(argument as AdminRequest);
+        return this.#requests.handle(argument as AdminRequest);
       case 'producer-id':
         return this.#session.metadata.newProducerId();
       case 'status':
@@ -559,9 +557,9 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   }
 }
 
-function stillOpen(): TidemarkError {
+function filesStillOpenError(): TidemarkError {
   return new TidemarkError(
     'KAFKA_STORAGE_ERROR',
-    'The cluster is closed, but its files are not: the disk does not answer, or is slow. The data directory stays locked until they are closed or this process ends. The next start checks them.',
+    'The cluster is closed, but its files are not: the disk is slow or unresponsive. The data directory stays locked until they are closed or this process exits. The next start checks them.',
   );
 }

@@ -18,14 +18,14 @@ import {
 } from './processes/directory-client.ts';
 
 export interface ConnectOptions {
-  /** Reads of this client prefer a replica in this rack, unless they name another. */
+  /** Reads prefer a replica in this rack, unless they specify another. */
   readonly rack?: string;
 }
 
 export interface ConnectToBrokersOptions extends ConnectOptions, SecurityOptions {
-  /** Addresses such as '127.0.0.1:9092'. One is enough, more help while a broker is down. */
+  /** Bootstrap addresses, such as '127.0.0.1:9092'. One is enough; more help while a broker is down. */
   readonly brokers: readonly string[];
-  /** How long sends and reads are retried before they fail. Default 120,000. */
+  /** How long sends and reads are retried before they fail. Default: 120,000. */
   readonly deliveryTimeoutMs?: number;
 }
 
@@ -36,31 +36,31 @@ const BROKERS_OPTIONS = ['brokers', 'deliveryTimeoutMs', 'rack', 'tls', 'sasl'];
 
 /** Connects to the process that hosts a data directory. With `host`, this process may become the host. */
 export function connect(options: ConnectToDirectoryOptions): Promise<DirectoryClient>;
-/** Connects the calling thread to a cluster that another thread of this process has started. */
+/** Connects the calling thread to a cluster that was started by another thread of this process. */
 export function connect(handle: ClusterHandle, options?: ConnectOptions): Promise<ThreadClient>;
-/** Connects over TCP to a cluster of Tidemark or Apache Kafka, also from another process. */
+/** Connects to a Tidemark or Apache Kafka cluster over TCP. */
 export function connect(options: ConnectToBrokersOptions): Promise<Client>;
 export async function connect(
-  to: ClusterHandle | ConnectToBrokersOptions | ConnectToDirectoryOptions,
+  target: ClusterHandle | ConnectToBrokersOptions | ConnectToDirectoryOptions,
   options: ConnectOptions = {},
 ): Promise<Client> {
-  if (to !== null && typeof to === 'object' && 'dataDir' in to) return connectToDirectory(to);
-  if (to !== null && typeof to === 'object' && 'brokers' in to) return connectToBrokers(to);
-  // This suggests the name of an option that was misspelled.
-  if (isPlainObject(to) && !('kind' in to))
-    requireOptions('connect options', to, [...new Set([...DIRECTORY_OPTIONS, ...BROKERS_OPTIONS])]);
-  if (to === null || typeof to !== 'object' || to.kind !== 'tidemark-cluster') {
+  if (target !== null && typeof target === 'object' && 'dataDir' in target) return connectToDirectory(target);
+  if (target !== null && typeof target === 'object' && 'brokers' in target) return connectToBrokers(target);
+  // Suggests the correct name for a misspelled option.
+  if (isPlainObject(target) && !('kind' in target))
+    requireOptions('connect options', target, [...new Set([...DIRECTORY_OPTIONS, ...BROKERS_OPTIONS])]);
+  if (target === null || typeof target !== 'object' || target.kind !== 'tidemark-cluster') {
     throw new TidemarkError(
       'INVALID_ARGUMENT',
-      `connect takes a directory, such as { dataDir: './data' }, the handle of a cluster (cluster.handle), or addresses, such as { brokers: ['127.0.0.1:9092'] }; got ${show(to)}.`,
+      `connect takes a directory, such as { dataDir: './data' }, the handle of a cluster (cluster.handle), or addresses, such as { brokers: ['127.0.0.1:9092'] }; got ${show(target)}.`,
     );
   }
   requireOptions('connect options', options, ['rack']);
-  return attach(to, rackOf(options));
+  return attach(target, rackOf(options));
 }
 
 function connectToDirectory(options: ConnectToDirectoryOptions): Promise<DirectoryClient> {
-  const inHost = (example: string): string => `Give it within host, such as host: { ${example} }.`;
+  const inHost = (example: string): string => `Set it inside host, such as host: { ${example} }.`;
   requireOptions('connect options', options, DIRECTORY_OPTIONS, {
     brokers: `Addresses are not needed with dataDir. The number of brokers goes into host: { brokers: 3 }.`,
     config: inHost("config: { 'retention.ms': -1 }"),
@@ -71,8 +71,8 @@ function connectToDirectory(options: ConnectToDirectoryOptions): Promise<Directo
   return DirectoryClient.open(checkDirectoryOptions(options, rackOf(options)));
 }
 
-/** Options of kafkajs, with what to use instead. */
-const ELSEWHERE = {
+/** Hints for options of kafkajs. */
+const KAFKAJS_OPTION_HINTS = {
   ssl: 'Use tls.',
   clientId: 'It is an option of consumer().',
   connectionTimeout: 'Use deliveryTimeoutMs.',
@@ -81,11 +81,11 @@ const ELSEWHERE = {
 };
 
 async function connectToBrokers(options: ConnectToBrokersOptions): Promise<Client> {
-  requireOptions('connect options', options, BROKERS_OPTIONS, ELSEWHERE);
+  requireOptions('connect options', options, BROKERS_OPTIONS, KAFKAJS_OPTION_HINTS);
   const { brokers, deliveryTimeoutMs = DEFAULT_DELIVERY_TIMEOUT_MS } = options;
   requireInteger('deliveryTimeoutMs', deliveryTimeoutMs, 1);
   const rack = rackOf(options);
-  // This code is loaded only here, because most programs never need it.
+  // Loaded lazily, because most applications never need it.
   const { clientOf, openSession } = await import('./client/open.ts');
   return clientOf(await openSession(brokers, deliveryTimeoutMs, rack, options));
 }

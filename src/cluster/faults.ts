@@ -3,10 +3,10 @@ import { requireOneOf, show, TidemarkError } from '../engine/common/errors.ts';
 import type { DiskFault } from '../engine/common/status-types.ts';
 import type { Coordinator } from '../engine/coordinator/coordinator.ts';
 
-/** Runs `act` while the cluster is open. `started` is the broker that starts with it. */
-type WhileOpen = <T>(act: () => Promise<T>, started?: number) => Promise<T>;
+/** Runs an operation while the cluster is open. `started` is the broker that the operation starts. */
+type WhileOpen = <T>(operation: () => Promise<T>, started?: number) => Promise<T>;
 
-/** Makes brokers, their disks and the links between them fail. */
+/** Injects broker, disk and network faults. */
 export class Faults {
   readonly #coordinator: Coordinator;
   readonly #whileOpen: WhileOpen;
@@ -17,19 +17,21 @@ export class Faults {
     this.#whileOpen = whileOpen;
   }
 
-  /** Ends a broker's thread at once, as a crash would. Resolves when other brokers lead in its place. */
+  /**
+   * Terminates a broker's thread immediately, like a crash. Resolves when its partitions have failed over.
+   */
   async kill(broker: number): Promise<void> {
     checkBroker(broker);
     await this.#whileOpen(() => this.#coordinator.lifecycle.kill(broker));
   }
 
-  /** Starts a broker again, with the data it had. A running broker is killed first. */
+  /** Restarts a broker with its existing data. A running broker is killed first. */
   async restart(broker: number): Promise<void> {
     checkBroker(broker);
     await this.#whileOpen(() => this.#coordinator.lifecycle.restart(broker), broker);
   }
 
-  /** Blocks a broker's thread until resume(), as a hang would. */
+  /** Blocks a broker's thread until resume(), like a hang. */
   async pause(broker: number): Promise<void> {
     checkBroker(broker);
     await this.#whileOpen(async () => this.#coordinator.brokers.pause(broker));
@@ -41,9 +43,9 @@ export class Faults {
   }
 
   /**
-   * Cuts the links between these brokers and all others, and between them and the coordinator. Brokers of one
-   * call still see each other: isolate([2, 3]) leaves 2 and 3 together, while isolate([2]) and isolate([3])
-   * leave each alone. Clients can reach all brokers.
+   * Disconnects these brokers from all other brokers and from the coordinator. The brokers of one call can
+   * still reach each other: isolate([2, 3]) keeps 2 and 3 connected, while isolate([2]) and isolate([3])
+   * isolate each on its own. Clients can still reach all brokers.
    */
   async isolate(brokers: readonly number[]): Promise<void> {
     if (!Array.isArray(brokers) || brokers.length === 0)
@@ -55,15 +57,15 @@ export class Faults {
     await this.#whileOpen(async () => this.#coordinator.brokers.isolate(ids));
   }
 
-  /** Restores all links that isolate() has cut. Brokers that were fenced meanwhile return as followers. */
+  /** Reconnects all isolated brokers. Brokers that were fenced in the meantime return as followers. */
   async heal(): Promise<void> {
     await this.#whileOpen(async () => this.#coordinator.heal());
   }
 
   /**
-   * Makes a broker's disk slow, full or failing until 'sound' ends it, even after restarts. A broker that
-   * went offline stays offline until restart(). 'wiped' stops the broker, deletes all its data and its
-   * vote's, and starts it again.
+   * Makes a broker's disk slow, full or failing. The fault persists across restarts until 'sound' clears it.
+   * A broker that went offline stays offline until restart(). 'wiped' stops the broker, deletes all its data,
+   * including its Raft state, and starts it again.
    */
   async disk(broker: number, fault: DiskFault): Promise<void> {
     checkBroker(broker);

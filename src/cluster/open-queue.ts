@@ -14,54 +14,54 @@ export interface OpenQueueOptions<V = unknown> extends QueueOptions<V> {
   /** The directory that holds the jobs. Any number of queues, and of processes on one machine, can share it. */
   readonly dataDir?: string | URL;
   /**
-   * What an acknowledgement means. Default: what it meant with the last host of the directory, or 'os'. With
-   * 'memory', jobs are lost when the last queue closes, and no dataDir is needed.
+   * What an acknowledgement guarantees. Default: the setting of the directory's last host, or 'os'. With
+   * 'memory', no `dataDir` is needed, and jobs are lost when the last queue closes.
    */
   readonly durability?: Durability;
   /**
-   * Whether this process runs the broker if no other one does, and takes over when the host has gone. Default true.
-   * Set it to false in short scripts, and in processes that may be frozen.
+   * Whether this process runs the broker if no other process does, and takes over when the host exits.
+   * Default: true. Set it to false in short-lived scripts and in processes that may be frozen.
    */
   readonly host?: boolean;
   /**
-   * How long opening waits for a host that is missing or does not answer, and closing for one that is missing.
-   * Default 10,000.
+   * How long opening waits for a missing or unresponsive host, and closing for a missing one. Default:
+   * 10,000.
    */
   readonly hostTimeoutMs?: number;
-  /** Lets Kafka clients use the queue, while this process is the host. `true`: on port 9092. */
+  /** Lets Kafka clients use the queue while this process is the host. `true` listens on port 9092. */
   readonly listen?: boolean | ListenOptions;
   /**
-   * Shows the queues of the directory, and their failed jobs, in the browser, while this process is the host.
-   * `true`: on port 8080 of this machine.
+   * Serves the web console, with the directory's queues and their failed jobs, while this process is the
+   * host. `true` listens on localhost, port 8080.
    */
   readonly http?: boolean | HttpOptions;
 }
 
-/** The options that concern the directory. Queues of one thread share them. */
+/** Options that apply to the directory, and so to all its queues in this thread. */
 const SHARED = ['durability', 'host', 'listen', 'http'] as const;
 type SharedOptions = Pick<OpenQueueOptions, (typeof SHARED)[number]>;
 
-/** The client of several queues. It closes with the last of them. */
+/** A client that several queues share. It closes with the last of them. */
 interface SharedClient {
   readonly opened: Promise<Cluster | DirectoryClient>;
   readonly options: SharedOptions;
   /** How many queues have not finished closing. */
   queues: number;
-  /** How many of them have not begun to close. */
+  /** How many of them have not started closing. */
   open: number;
 }
 
 /**
- * Maps a directory to its client. Queues without a directory share one cluster too, so that one module can
- * process the jobs of another.
+ * Clients by directory. In-memory queues also share one cluster, so that one module can process the jobs of
+ * another.
  */
 const clients = new Map<string, SharedClient>();
 const IN_MEMORY = '';
 
 /**
- * Opens a queue without a server: its jobs are kept in `dataDir`. The first process that opens the directory runs
- * a broker thread, the others connect to it, and one of them takes over when it has gone. The process ends when it
- * has nothing else to do, unless it processes jobs.
+ * Opens a queue that needs no server: its jobs are stored in `dataDir`. The first process to open the
+ * directory runs a broker thread. The others connect to it, and one of them takes over when it exits. An open
+ * queue keeps the process alive only while it processes jobs.
  */
 export async function openQueue<V = unknown>(
   name: string,
@@ -71,7 +71,7 @@ export async function openQueue<V = unknown>(
   const names = [...QUEUE_OPTIONS, 'dataDir', 'hostTimeoutMs', ...SHARED];
   requireOptions('openQueue options', options, names, QUEUE_OPTIONS_ELSEWHERE);
   const { dataDir: _, hostTimeoutMs: __, durability, host, listen, http, ...queueOptions } = options;
-  const { directory, open } = placeOf(name, options);
+  const { directory, open } = resolveStorage(name, options);
   const shared = share(directory, { durability, host, listen, http }, open);
   const release = async (): Promise<void> => {
     if (--shared.queues > 0) return;
@@ -84,7 +84,7 @@ export async function openQueue<V = unknown>(
     queue = client.queue<V>(name, queueOptions);
     queue.onClose((closeOptions) => {
       if (--shared.open > 0 || !(client instanceof DirectoryClient)) return;
-      // This client may give up waiting for a host, so later queues get another one.
+      // This client may stop waiting for a host, so queues that open later get a new one.
       clients.delete(directory);
       client.beginClose(closeOptions);
     }, release);
@@ -102,7 +102,7 @@ export async function openQueue<V = unknown>(
   }
 }
 
-function placeOf(
+function resolveStorage(
   name: string,
   {
     dataDir,
@@ -122,7 +122,7 @@ function placeOf(
   if (!host && (durability === 'memory' || listen !== false || http !== false)) {
     throw new TidemarkError(
       'INVALID_ARGUMENT',
-      "With host: false this process runs no broker, so it cannot have listen, http or durability 'memory'. Give them to the processes that host.",
+      "With host: false this process runs no broker, so it cannot have listen, http or durability 'memory'. Set them in the processes that may become the host.",
     );
   }
   if (dataDir !== undefined) {
@@ -138,7 +138,7 @@ function placeOf(
   if (durability !== 'memory') {
     throw new TidemarkError(
       'INVALID_ARGUMENT',
-      `openQueue needs a directory for the jobs, such as openQueue('${name}', { dataDir: './data' }). Only with durability: 'memory' they may be lost.`,
+      `openQueue needs a directory for the jobs, such as openQueue('${name}', { dataDir: './data' }). If jobs may be lost, use durability: 'memory' instead.`,
     );
   }
   const open = (): Promise<Cluster> =>
@@ -151,12 +151,12 @@ const DEFAULTS: SharedOptions = { durability: 'os', host: true };
 function share(directory: string, options: SharedOptions, open: () => SharedClient['opened']): SharedClient {
   const shared = clients.get(directory) ?? { opened: open(), options, queues: 0, open: 0 };
   for (const name of SHARED) {
-    const asked = options[name];
-    const isAny = asked === undefined || (asked === false && name !== 'host');
-    if (isAny || isDeepStrictEqual(shared.options[name] ?? DEFAULTS[name], asked)) continue;
+    const requested = options[name];
+    const isAny = requested === undefined || (requested === false && name !== 'host');
+    if (isAny || isDeepStrictEqual(shared.options[name] ?? DEFAULTS[name], requested)) continue;
     throw new TidemarkError(
       'INVALID_ARGUMENT',
-      `A queue in ${directory || 'memory'} is open already, with another option ${name} or without it. Give all of them the same.`,
+      `A queue in ${directory || 'memory'} is open already, with a different value for the option ${name}. Use the same value for all queues there.`,
     );
   }
   clients.set(directory, shared);

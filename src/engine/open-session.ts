@@ -1,4 +1,4 @@
-// Joins the two halves of the engine that run on the main thread: the coordinator, and a client's session.
+// Connects the two parts of the engine that run on the main thread: the coordinator and a client's session.
 import { LocalSession } from './client/local/local-session.ts';
 import type { ClientMetadata } from './client/session.ts';
 import type { Coordinator } from './coordinator/coordinator.ts';
@@ -27,7 +27,7 @@ export async function openLocalSession(
   }
 }
 
-/** Links a session of this thread to the brokers, and passes the cluster's events on to it. */
+/** Attaches a session of this thread to the brokers, and forwards the cluster's events to it. */
 export async function attachSession(coordinator: Coordinator, session: LocalSession): Promise<void> {
   const { attachments, arena, module, brokers } = coordinator;
   const attachment = await attachments.attach();
@@ -37,7 +37,7 @@ export async function attachSession(coordinator: Coordinator, session: LocalSess
     brokerEnded: (broker, incarnation, cause) => session.brokerEnded(broker, incarnation, cause),
     brokerHangs: (broker, incarnation, cause) => session.brokerHangs(broker, incarnation, cause),
     brokerStarted(broker) {
-      // If the broker ends meanwhile, another event reports it, and so does its next start.
+      // If the broker stops in the meantime, later events report that and its restart.
       attachments.link(client, broker).then(
         (endpoint) => session.brokerStarted(endpoint),
         () => undefined,
@@ -48,7 +48,7 @@ export async function attachSession(coordinator: Coordinator, session: LocalSess
     },
     topicsChanged: () => session.topicsChanged(),
   });
-  // A broker that ended before the session listened was not reported.
+  // Brokers that stopped before the listener was registered have not been reported.
   for (const { handle } of brokers.all) {
     if (!handle.hasEnded) continue;
     session.brokerEnded(handle.id, handle.incarnation, new Error('its thread ended during the start'));

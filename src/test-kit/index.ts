@@ -1,4 +1,4 @@
-// `tidemark/test`: a Kafka cluster for tests. src/docs/kafka/testing.md is its guide.
+// `tidemark/test`: a Kafka cluster for tests, documented in src/docs/kafka/testing.md.
 import type { CreateTopicOptions } from '../cluster/client/admin.ts';
 import { Cluster } from '../cluster/cluster.ts';
 import type { ClusterOptions } from '../cluster/cluster-options.ts';
@@ -11,36 +11,36 @@ import { isInternalTopic } from '../engine/core/coordinator-partition.ts';
 
 export interface KafkaOptions {
   /**
-   * The topics to create, each with its number of partitions or with options of `createTopic`. Others are
-   * created when they are first used.
+   * The topics to create, each with its partition count or its `createTopic` options. Other topics are
+   * created on first use.
    */
   readonly topics?: { readonly [name: string]: number | CreateTopicOptions };
-  /** Default 3. */
+  /** Default: 3. */
   readonly brokers?: number;
-  /** Defaults for topics, and properties of the cluster, under Kafka's names. */
+  /** Topic defaults and cluster properties, under their Kafka names. */
   readonly config?: ClusterOptions['config'];
 }
 
-const BROKERS_DEFAULT = 3;
+const DEFAULT_BROKERS = 3;
 /**
- * A consumer of kafkajs disconnects only after its last fetch. By default that waits 5 seconds, as long as a
- * test may take in vitest and jest.
+ * A kafkajs consumer disconnects only after its last fetch, which waits 5 seconds by default: the whole test
+ * timeout of Vitest and Jest.
  */
-const CONFIG_DEFAULT = { 'fetch.max.wait.ms': 100 } as const;
+const DEFAULT_CONFIG = { 'fetch.max.wait.ms': 100 } as const;
 
-/** Starts brokers that keep their records in memory, on free ports of this machine. */
+/** Starts in-memory brokers on free local ports. */
 export async function startKafka(options: KafkaOptions = {}): Promise<TestKafka> {
   requireOptions('startKafka options', options, ['topics', 'brokers', 'config']);
-  const { brokers = BROKERS_DEFAULT, config = {} } = options;
+  const { brokers = DEFAULT_BROKERS, config = {} } = options;
   const topics = checkTopics(options.topics);
   const cluster = await Cluster.start({
     brokers,
     durability: 'memory',
     listen: { port: 0 },
-    // A test run ends although a test has forgotten to close the cluster.
+    // The test run exits even if a test forgets to close the cluster.
     ref: false,
-    // Cluster.start() refuses anything but an object.
-    config: isPlainObject(config) ? { ...CONFIG_DEFAULT, ...config } : config,
+    // Cluster.start() rejects anything but an object.
+    config: isPlainObject(config) ? { ...DEFAULT_CONFIG, ...config } : config,
   });
   try {
     await createTopics(cluster, topics);
@@ -48,14 +48,14 @@ export async function startKafka(options: KafkaOptions = {}): Promise<TestKafka>
     await cluster.close();
     throw error;
   }
-  return new TestKafka(cluster, withPlaces(cluster, topics));
+  return new TestKafka(cluster, withAssignments(cluster, topics));
 }
 
 type Topics = ReadonlyMap<string, CreateTopicOptions>;
 
-/** A running cluster, and what tests need of it. */
+/** A running cluster with helpers for tests. */
 export class TestKafka {
-  /** The cluster itself, for everything else that it can do. */
+  /** The underlying cluster, with its full API. */
   readonly cluster: Cluster;
   /** The topics that the cluster was started with. */
   readonly #topics: Topics;
@@ -66,22 +66,22 @@ export class TestKafka {
     this.#topics = topics;
   }
 
-  /** The addresses of the brokers, each as 'host:port': most clients for Node.js take an array. */
+  /** The broker addresses as 'host:port', in the array form that most Node.js clients take. */
   get brokers(): string[] {
     return [...this.cluster.addresses];
   }
 
-  /** The addresses as one text, which other clients take. */
+  /** The broker addresses as a comma-separated string, for other clients. */
   get bootstrap(): string {
     return this.brokers.join(',');
   }
 
-  /** Makes brokers, their disks and the links between them fail. */
+  /** Injects broker, disk and network faults. */
   get faults(): Faults {
     return this.cluster.faults;
   }
 
-  /** The broker that leads a partition, for example to kill it. */
+  /** Returns the id of a partition's leader, for example to kill it. */
   leaderOf(topic: string, partition = 0): number {
     const partitions = this.#partitionsOf(topic);
     if (partitions === undefined) throw unknownTopic(topic);
@@ -93,8 +93,8 @@ export class TestKafka {
   }
 
   /**
-   * All committed records of a topic, by partition and offset. A topic that does not exist has none: the
-   * program under test may not have used it yet.
+   * Returns all committed records of a topic, ordered by partition and offset. A missing topic has none,
+   * because the application under test may not have used it yet.
    */
   async records(topic: string): Promise<ReadRecord[]> {
     const partitions = this.#partitionsOf(topic) ?? [];
@@ -103,21 +103,20 @@ export class TestKafka {
   }
 
   /**
-   * Brings the cluster back to where it was after the start: the topics of the start are there and empty,
-   * other topics and groups are gone, and faults have ended. Clients may stay connected, and their groups
-   * stay without offsets.
+   * Restores the initial state: the initial topics exist and are empty, other topics and groups are deleted,
+   * and all faults are cleared. Clients may stay connected; their groups remain, without offsets.
    */
   async reset(): Promise<void> {
-    await this.#mend();
+    await this.#clearFaults();
     const { admin } = this.cluster;
-    // Consumers that are connected stay in their groups: to join again would take kafkajs seconds.
+    // Connected consumers stay in their groups, because rejoining takes kafkajs seconds.
     const groups = await admin.listGroups();
-    await Promise.all(groups.map(({ group }) => admin.deleteGroup(group).catch(unlessInUse)));
-    // Offsets of a deleted topic do not count in the next one. Transactions have to stay known.
+    await Promise.all(groups.map(({ group }) => admin.deleteGroup(group).catch(ignoreInUseOrMissing)));
+    // A deleted topic's offsets do not apply to its successor. The transaction state must be kept.
     const topics = (await admin.listTopics()).filter((name) => !isInternalTopic(name));
     const deletions = topics.map((name) => admin.deleteTopic(name));
-    // The topics are created at the same time, because a client that misses one creates it with other
-    // properties.
+    // The topics are recreated concurrently, because a client that finds one missing would create it with
+    // other properties.
     const creations = createTopics(this.cluster, this.#topics);
     await Promise.all([...deletions, creations]);
   }
@@ -145,7 +144,7 @@ export class TestKafka {
     }
   }
 
-  async #mend(): Promise<void> {
+  async #clearFaults(): Promise<void> {
     const { faults } = this;
     await faults.heal();
     const brokers = this.cluster.status().brokers.map(async ({ id, state }) => {
@@ -162,10 +161,10 @@ async function createTopics({ admin }: Cluster, topics: Topics): Promise<void> {
 }
 
 /**
- * Adds the present replicas to the topics, so that reset() creates them with the same leaders: a consumer of
- * kafkajs looks for moved partitions only every 5 seconds.
+ * Pins the current replica assignments, so that reset() recreates the topics with the same leaders: a kafkajs
+ * consumer checks for moved partitions only every 5 seconds.
  */
-function withPlaces(cluster: Cluster, topics: Topics): Topics {
+function withAssignments(cluster: Cluster, topics: Topics): Topics {
   const { topics: created } = cluster.status();
   return new Map(
     created.map(({ name, partitions }) => {
@@ -175,7 +174,7 @@ function withPlaces(cluster: Cluster, topics: Topics): Topics {
   );
 }
 
-function unlessInUse(error: TidemarkError): void {
+function ignoreInUseOrMissing(error: TidemarkError): void {
   if (error.code !== 'NON_EMPTY_GROUP' && error.code !== 'GROUP_ID_NOT_FOUND') throw error;
 }
 

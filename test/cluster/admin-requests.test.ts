@@ -15,7 +15,7 @@ test('what would make transactions under way unknown to their coordinators is re
     { type: 'create-partitions', name, total: 100, timeoutMs },
     { type: 'delete-records', topic: name, offsets: [], timeoutMs },
   ] as const)
-    await assertRefused(requests.answer(request), 'INVALID_TOPIC_EXCEPTION');
+    await assertRefused(requests.handle(request), 'INVALID_TOPIC_EXCEPTION');
 });
 
 test.run();

@@ -88,7 +88,7 @@ export class IdempotentClient {
       const { id, leader, epoch } = topic.partitions[0];
       for (const batch of this.#unanswered)
         if (batch.state === 'waiting') this.#send(batch, id, leader, epoch);
-      this.#session.engaged();
+      this.#session.ref();
       await sleep(1);
       // Failed batches are repeated in order, once every batch in flight has its answer.
       if (this.#unanswered.some(({ state }) => state === 'sent')) continue;

@@ -21,13 +21,13 @@ import { MalformedMessageError } from '../../rpc/protocol/schema/reader.ts';
 import { transactionHandlers } from '../../transactions/broker/handlers.ts';
 import { TransactionCoordinator } from '../../transactions/broker/transaction-coordinator.ts';
 
-/** Responses of Kafka's protocol begin with their length. Here the frame has it. */
+/** The size prefix of a Kafka response. It is stripped here, because the frame carries the length. */
 const LENGTH_BYTES = 4;
 
 /**
- * Has the coordinators, and serves the messages of clients in this process and of other brokers. The listener serves
- * clients in other processes with the same coordinators. Records of clients in this process take a shorter way, through
- * shared memory.
+ * Owns a broker's group, queue and transaction coordinators, and serves Kafka requests from local clients and
+ * from other brokers. The listener serves TCP clients with the same coordinators. Local clients produce and
+ * fetch records through shared memory instead.
  */
 export class MessageServer implements BrokerExtension, Services {
   readonly groups: GroupCoordinator;
@@ -36,7 +36,7 @@ export class MessageServer implements BrokerExtension, Services {
   readonly host: BrokerHost;
   readonly handlers: RequestHandlers;
   readonly scheduler: SliceScheduler;
-  /** Lets a pass follow. */
+  /** Schedules an iteration of the broker loop. */
   readonly #wake: () => void;
   readonly #newUuid: () => string;
   #listener: Listener | undefined;
@@ -57,14 +57,14 @@ export class MessageServer implements BrokerExtension, Services {
     broker.attach(this.queues);
   }
 
-  /** Serves clients with a link, and other brokers. */
+  /** Serves a request from a local client or from another broker. */
   serve(message: InboundMessage, clientHost: string, respond: (response: Buffer) => void): void {
     const { client, bytes, coordinatorPartition, waits } = message;
     const end = (): void => this.host.cut(client, 'Its request could not be served.');
     try {
       serveRequest(bytes, this, { clientHost, coordinatorPartition, waits, end }, (pieces) => {
         respond((pieces.length === 1 ? pieces[0] : Buffer.concat(pieces)).subarray(LENGTH_BYTES));
-        // Answers are sent by passes, and this one may come between two of them.
+        // The broker loop sends the responses, and this one may complete between two iterations.
         this.#wake();
       });
     } catch (error) {
@@ -75,7 +75,7 @@ export class MessageServer implements BrokerExtension, Services {
   }
 
   async listen(address: ListenAddress): Promise<ListenResult> {
-    // Most brokers never open a port, so the code for it is loaded only now.
+    // Loaded lazily, because most brokers never open a port.
     const { Listener } = await import('../../kafka/broker/listener.ts');
     const listener = new Listener(this, await this.host.metadata(), this.#newUuid, this.#wake);
     const result = await listener.listen(address);
@@ -108,7 +108,7 @@ export class MessageServer implements BrokerExtension, Services {
     };
   }
 
-  /** Called a few times a second. Returns whether a pass has to follow, to write new records. */
+  /** Called a few times per second. Returns whether the broker loop must run to write new records. */
   tick(): boolean {
     return [this.groups, this.queues, this.transactions].map((each) => each.tick()).includes(true);
   }

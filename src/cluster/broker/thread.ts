@@ -1,4 +1,4 @@
-// The entry of a broker's thread. The package has it as broker-thread.js.
+// The entry point of a broker thread, published as broker-thread.js.
 import { runBrokerThread } from '../../engine/broker/broker-thread.ts';
 
 await runBrokerThread(async (...args) => {

@@ -39,28 +39,28 @@ import type {
 
 export interface ChangeTopicOptions {
   /**
-   * How long to wait for this change and for earlier ones; default 30 seconds. Then the call rejects:
-   * NOT_CONTROLLER means that nothing was changed, REQUEST_TIMED_OUT that the change may be done or still go
-   * on.
+   * How long to wait for this change and for earlier ones. Default: 30 seconds. After that the call rejects:
+   * NOT_CONTROLLER means that nothing was changed, REQUEST_TIMED_OUT that the change may have completed or
+   * may still be in progress.
    */
   readonly timeoutMs?: number;
 }
 
-/** Options of changes that can be checked without making them. */
+/** Options for changes that can be validated without being applied. */
 export interface TriedChangeOptions extends ChangeTopicOptions {
-  /** Only finds out whether the change is possible: the call rejects if it is not. */
+  /** Validates the change without applying it. The call rejects if the change is not possible. */
   readonly validateOnly?: boolean;
 }
 
 export interface CreateTopicOptions extends ChangeTopicOptions {
-  /** Default 1. */
+  /** Default: 1. */
   readonly partitions?: number;
-  /** Default: one for each running broker, up to 3. */
+  /** Default: the number of running brokers, up to 3. */
   readonly replicationFactor?: number;
-  /** Topic properties under Kafka's names. Others keep the cluster's defaults. */
+  /** Topic properties, under their Kafka names. Properties that are not set use the cluster's defaults. */
   readonly config?: TopicConfigInput;
   /**
-   * The brokers of each partition, the preferred leader first. Replaces the first two options.
+   * The replicas of each partition, preferred leader first. Overrides `partitions` and `replicationFactor`.
    *
    * @internal
    */
@@ -76,43 +76,45 @@ export interface ElectLeadersOptions extends ChangeTopicOptions {
   /** Default: all topics. */
   readonly topics?: readonly string[];
   /**
-   * 'preferred' (default): the first replica of each partition leads again, if it is in sync. 'unclean': a
-   * partition without a leader gets the running replica with the longest log; acknowledged records that it
-   * lacks are lost.
+   * 'preferred' (default): the first replica of each partition becomes leader, if it is in sync. 'unclean': a
+   * partition without a leader elects the running replica with the longest log; acknowledged records that
+   * this replica lacks are lost.
    */
   readonly type?: 'preferred' | 'unclean';
 }
 
 export interface AlterTopicConfigOptions extends TriedChangeOptions {
-  /** Properties with their new values, under Kafka's names. */
+  /** The properties to set, under their Kafka names. */
   readonly set?: TopicConfigInput;
   /** Names of properties to reset to their defaults. */
   readonly remove?: readonly PropertyName[];
 }
 
 export interface RebalanceOptions extends ReassignOptions {
-  /** Only returns the plan, and changes nothing. */
+  /** Returns the plan without applying it. */
   readonly dryRun?: boolean;
-  /** The brokers that get the partitions. All others give theirs away. Default: all running brokers. */
+  /**
+   * The brokers to spread the partitions over. All other brokers are drained. Default: all running brokers.
+   */
   readonly brokers?: readonly number[];
 }
 
 const NO_COUNTS = { partitions: undefined, replicationFactor: undefined } as const;
-/** One day. A timer can take at most 24 days. */
-const ADMIN_TIMEOUT_MAX_MS = 24 * 60 * 60 * 1000;
+/** One day. A timer cannot exceed 24 days. */
+const MAX_ADMIN_TIMEOUT_MS = 24 * 60 * 60 * 1000;
 
-/** Changes topics, partitions and their replicas, and looks after consumer groups. */
+/** Manages topics, partitions, replicas, consumer groups, users and ACLs. */
 export class Admin {
-  readonly #ask: (request: AdminRequest) => Promise<unknown>;
+  readonly #send: (request: AdminRequest) => Promise<unknown>;
   readonly #groups: GroupAdmin;
 
   /** @internal */
-  constructor(ask: (request: AdminRequest) => Promise<unknown>, session: Session) {
-    this.#ask = ask;
+  constructor(send: (request: AdminRequest) => Promise<unknown>, session: Session) {
+    this.#send = send;
     this.#groups = new GroupAdmin(session);
   }
 
-  /** Creates a topic; resolves when every replica is ready for records. */
+  /** Creates a topic. Resolves when every replica is ready to accept records. */
   async createTopic(name: string, options: CreateTopicOptions = {}): Promise<void> {
     if (isPlainObject(name) && 'topic' in name)
       throw new TidemarkError(
@@ -131,29 +133,29 @@ export class Admin {
     topicConfig(config);
     const timeoutMs = checkTimeout(options);
     const counts = assignments === undefined ? { partitions, replicationFactor } : NO_COUNTS;
-    await this.#ask({ type: 'create-topic', name, ...counts, assignments, config, timeoutMs });
+    await this.#send({ type: 'create-topic', name, ...counts, assignments, config, timeoutMs });
   }
 
   /** Deletes a topic and its records, on every replica. */
   async deleteTopic(name: string, options: ChangeTopicOptions = {}): Promise<void> {
     checkTopicName(name);
     requireOptions('deleteTopic options', options, ['timeoutMs']);
-    await this.#ask({ type: 'delete-topic', name, timeoutMs: checkTimeout(options) });
+    await this.#send({ type: 'delete-topic', name, timeoutMs: checkTimeout(options) });
   }
 
-  /**
-   * Raises the number of a topic's partitions to `total`. Keys may belong to other partitions from then on.
-   */
+  /** Increases a topic's partition count to `total`. Keys may map to different partitions afterwards. */
   async createPartitions(name: string, total: number, options: TriedChangeOptions = {}): Promise<void> {
     checkTopicName(name);
     requireOptions('createPartitions options', options, ['validateOnly', 'timeoutMs']);
     requireInteger('the number of partitions', total, 1, MAX_PARTITIONS_PER_TOPIC);
     const validateOnly = checkValidateOnly(options);
     const timeoutMs = checkTimeout(options);
-    await this.#ask({ type: 'create-partitions', name, total, validateOnly, timeoutMs });
+    await this.#send({ type: 'create-partitions', name, total, validateOnly, timeoutMs });
   }
 
-  /** Changes properties of a topic, also while it is in use. The active segment keeps its old settings. */
+  /**
+   * Changes the properties of a topic, even while it is in use. The active segment keeps its old settings.
+   */
   async alterTopicConfig(name: string, options: AlterTopicConfigOptions): Promise<void> {
     checkTopicName(name);
     requireOptions('alterTopicConfig options', options, ['set', 'remove', 'validateOnly', 'timeoutMs']);
@@ -162,19 +164,19 @@ export class Admin {
     checkNames('remove', 'properties', remove);
     const validateOnly = checkValidateOnly(options);
     const timeoutMs = checkTimeout(options);
-    await this.#ask({ type: 'alter-config', name, set, remove, validateOnly, timeoutMs });
+    await this.#send({ type: 'alter-config', name, set, remove, validateOnly, timeoutMs });
   }
 
-  /** The value of every property of a topic, and where it comes from. */
+  /** Returns the value and the source of every property of a topic. */
   async describeTopicConfig(name: string): Promise<TopicConfigDescription> {
     checkTopicName(name);
-    return (await this.#ask({ type: 'describe-config', name })) as TopicConfigDescription;
+    return (await this.#send({ type: 'describe-config', name })) as TopicConfigDescription;
   }
 
   /**
-   * Moves partitions to other brokers, or changes the replication factor of a topic. Partitions stay in use
-   * meanwhile: the new replicas copy the log, and once all are in sync the old ones are removed. Resolves
-   * when all moves have begun, or rejects and begins none; listReassignments shows the progress.
+   * Moves partitions to other brokers, or changes the replication factor of a topic. The partitions stay
+   * available: the new replicas copy the log, and the old ones are removed once all are in sync. Resolves
+   * when all moves have started, or rejects and starts none. listReassignments() reports the progress.
    */
   reassign(partitions: readonly PartitionReplicas[], options?: ReassignOptions): Promise<void>;
   reassign(topic: string, options: ReassignOptions & { readonly replicationFactor: number }): Promise<void>;
@@ -183,26 +185,26 @@ export class Admin {
     options: ReassignOptions & { readonly replicationFactor?: number } = {},
   ): Promise<void> {
     const isTopic = typeof what === 'string';
-    // A wrong first argument is reported before wrong options.
+    // An invalid first argument is reported before invalid options.
     const targets = isTopic ? [] : checkReassignments(what);
     const names = ['throttleBytesPerSecond', 'timeoutMs'];
     requireOptions('reassign options', options, isTopic ? ['replicationFactor', ...names] : names);
     const throttle = checkThrottle(options.throttleBytesPerSecond);
     const timeoutMs = checkTimeout(options);
     if (!isTopic) {
-      await this.#ask({ type: 'reassign', targets, throttle, timeoutMs });
+      await this.#send({ type: 'reassign', targets, throttle, timeoutMs });
       return;
     }
     checkTopicName(what);
     const replicationFactor = requireInteger('replicationFactor', options.replicationFactor, 1);
-    await this.#ask({ type: 'resize', topic: what, replicationFactor, throttle, timeoutMs });
+    await this.#send({ type: 'resize', topic: what, replicationFactor, throttle, timeoutMs });
   }
 
   /**
-   * Spreads partitions over the brokers, so that none leads or stores much more than the others: after a
-   * broker has joined, or to replace a disk that has failed. Copies as little as possible, and keeps replicas
-   * in different racks. Resolves to the plan when its moves have begun; listReassignments shows the progress,
-   * cancelReassignments ends them.
+   * Spreads leaders and replicas evenly over the brokers, for example after adding a broker or replacing a
+   * failed disk. It moves as little data as possible and keeps replicas in different racks. Resolves to the
+   * plan once its moves have started. listReassignments() reports the progress, and cancelReassignments()
+   * stops them.
    */
   async rebalance(options: RebalanceOptions = {}): Promise<Rebalance> {
     requireOptions('rebalance options', options, [
@@ -216,42 +218,44 @@ export class Admin {
     const throttle = checkThrottle(options.throttleBytesPerSecond);
     const timeoutMs = checkTimeout(options);
     if (brokers !== undefined) checkBrokers(brokers);
-    return (await this.#ask({ type: 'rebalance', brokers, throttle, dryRun, timeoutMs })) as Rebalance;
+    return (await this.#send({ type: 'rebalance', brokers, throttle, dryRun, timeoutMs })) as Rebalance;
   }
 
-  /** The reassignments under way, with their progress. */
+  /** Lists the ongoing reassignments and their progress. */
   async listReassignments(): Promise<Reassignment[]> {
-    return (await this.#ask({ type: 'list-reassignments' })) as Reassignment[];
+    return (await this.#send({ type: 'list-reassignments' })) as Reassignment[];
   }
 
-  /** Cancels the reassignments of these partitions, or all: they keep the replicas that they had before. */
+  /**
+   * Cancels the reassignments of these partitions, or of all. The partitions keep their original replicas.
+   */
   async cancelReassignments(
     partitions?: readonly PartitionName[],
     options: ChangeTopicOptions = {},
   ): Promise<void> {
     requireOptions('cancelReassignments options', options, ['timeoutMs']);
     const names = partitions === undefined ? undefined : checkPartitionNames('partitions', partitions);
-    await this.#ask({ type: 'cancel-reassignments', partitions: names, timeoutMs: checkTimeout(options) });
+    await this.#send({ type: 'cancel-reassignments', partitions: names, timeoutMs: checkTimeout(options) });
   }
 
-  /** Elects leaders where that is needed; resolves to one result for each of those partitions. */
+  /** Elects leaders for the partitions that need one. Resolves to one result for each of those partitions. */
   async electLeaders(options: ElectLeadersOptions = {}): Promise<ElectionResult[]> {
     requireOptions('electLeaders options', options, ['topics', 'type', 'timeoutMs']);
     const { type: election = 'preferred' } = options;
     requireOneOf('type', election, ['preferred', 'unclean'] as const);
     const topics = options.topics === undefined ? undefined : checkNames('topics', 'topics', options.topics);
     const timeoutMs = checkTimeout(options);
-    return (await this.#ask({ type: 'elect-leaders', topics, election, timeoutMs })) as ElectionResult[];
+    return (await this.#send({ type: 'elect-leaders', topics, election, timeoutMs })) as ElectionResult[];
   }
 
-  /** The names of all topics, sorted. The topic with the offsets of consumer groups is left out. */
+  /** Lists the names of all topics, sorted, except for the consumer offsets topic. */
   async listTopics(): Promise<string[]> {
-    return (await this.#ask({ type: 'list-topics' })) as string[];
+    return (await this.#send({ type: 'list-topics' })) as string[];
   }
 
   /**
-   * Deletes the records before an offset of each partition; -1 deletes up to the high watermark. Resolves to
-   * the offset at which each partition then begins, once all its in-sync replicas have followed.
+   * Deletes the records before the given offset of each partition; -1 deletes up to the high watermark.
+   * Resolves to the new log start offset of each partition, once all its in-sync replicas have applied it.
    */
   async deleteRecords(
     topic: string,
@@ -262,88 +266,87 @@ export class Admin {
     requireOptions('deleteRecords options', options, ['timeoutMs']);
     const timeoutMs = checkTimeout(options);
     const request = { type: 'delete-records', topic, offsets: checkOffsets(offsets), timeoutMs } as const;
-    return Object.fromEntries((await this.#ask(request)) as Map<number, number>);
+    return Object.fromEntries((await this.#send(request)) as Map<number, number>);
   }
 
-  /** Adds access rules for clients in other processes. Rules that exist already stay as they are. */
+  /** Adds ACLs for clients in other processes. ACLs that already exist are left unchanged. */
   async createAcls(acls: readonly Acl[], options: ChangeTopicOptions = {}): Promise<void> {
     requireOptions('createAcls options', options, ['timeoutMs']);
     const checked = requireList('createAcls', 'access rules', acls).map(checkAcl);
-    await this.#ask({ type: 'create-acls', acls: checked, timeoutMs: checkTimeout(options) });
+    await this.#send({ type: 'create-acls', acls: checked, timeoutMs: checkTimeout(options) });
   }
 
-  /** Returns the access rules whose fields have these values. Default: all rules. */
+  /** Lists the ACLs that match the filter. Default: all. */
   async listAcls(filter: AclFilter = {}): Promise<Acl[]> {
-    return (await this.#ask({ type: 'list-acls', filter: checkAclFilter(filter) })) as Acl[];
+    return (await this.#send({ type: 'list-acls', filter: checkAclFilter(filter) })) as Acl[];
   }
 
-  /** Deletes the access rules whose fields have these values, and resolves to them. `{}` deletes all. */
+  /** Deletes the ACLs that match the filter, and resolves to them. `{}` deletes all. */
   async deleteAcls(filter: AclFilter, options: ChangeTopicOptions = {}): Promise<Acl[]> {
     requireOptions('deleteAcls options', options, ['timeoutMs']);
     const filters = [checkAclFilter(filter)];
     const request = { type: 'delete-acls', filters, timeoutMs: checkTimeout(options) } as const;
-    return ((await this.#ask(request)) as Acl[][])[0];
+    return ((await this.#send(request)) as Acl[][])[0];
   }
 
   /**
-   * Lets a user log in with this password from other processes, also after a restart. Where a listener has no
-   * `users`, nobody has to log in.
+   * Creates a user or changes their password. Users persist across restarts. A listener without the `users`
+   * option does not require authentication.
    */
   async setUser(name: string, password: string): Promise<void> {
     checkUser(name);
     // Error messages never show the password.
     if (typeof password !== 'string' || password === '' || password.includes('\0'))
-      throw new TidemarkError('INVALID_ARGUMENT', 'The password must be a string that is not empty.');
+      throw new TidemarkError('INVALID_ARGUMENT', 'The password must be a non-empty string.');
     const { saltedPasswords } = await import('../../kafka/security/scram.ts');
     const set = await saltedPasswords(password, newSalt());
-    await this.#ask({ type: 'alter-user', name, set, remove: [], timeoutMs: DEFAULT_ADMIN_TIMEOUT_MS });
+    await this.#send({ type: 'alter-user', name, set, remove: [], timeoutMs: DEFAULT_ADMIN_TIMEOUT_MS });
   }
 
-  /** Deletes a user, who cannot log in any more. Open connections stay open until their session ends. */
+  /**
+   * Deletes a user, who can then no longer authenticate. Open connections last until their session expires.
+   */
   async deleteUser(name: string): Promise<void> {
     checkUser(name);
     const [{ credentials }] = await this.#describeUsers([name]);
     if (credentials.length === 0)
       throw new TidemarkError('RESOURCE_NOT_FOUND', `There is no user '${name}'.`);
     const remove = credentials.map(({ mechanism }) => mechanism);
-    await this.#ask({ type: 'alter-user', name, set: [], remove, timeoutMs: DEFAULT_ADMIN_TIMEOUT_MS });
+    await this.#send({ type: 'alter-user', name, set: [], remove, timeoutMs: DEFAULT_ADMIN_TIMEOUT_MS });
   }
 
-  /** The names of all users, sorted. */
+  /** Lists the names of all users, sorted. */
   async listUsers(): Promise<string[]> {
     return (await this.#describeUsers(undefined)).map(({ name }) => name);
   }
 
   #describeUsers(names: readonly string[] | undefined): Promise<UserDescription[]> {
-    return this.#ask({ type: 'describe-users', names }) as Promise<UserDescription[]>;
+    return this.#send({ type: 'describe-users', names }) as Promise<UserDescription[]>;
   }
 
-  /** All groups, sorted by name: those with members, and those that have committed offsets. */
+  /** Lists all groups that have members or committed offsets, sorted by name. */
   listGroups(): Promise<GroupListing[]> {
     return this.#groups.list();
   }
 
-  /** The members of a group, and how far the group is behind in each partition. */
+  /** Returns the members of a group and its lag in each partition. */
   describeGroup(group: string): Promise<GroupDescription> {
     return this.#groups.describe(group);
   }
 
-  /** Deletes a group without members, and its offsets. */
+  /** Deletes a group and its offsets. The group must have no members. */
   deleteGroup(group: string): Promise<void> {
     return this.#groups.delete(group);
   }
 
-  /**
-   * Deletes the offsets that a group has committed for these topics. No member of the group may be reading
-   * them.
-   */
+  /** Deletes a group's committed offsets for these topics. No member of the group may be consuming them. */
   deleteOffsets(group: string, topics: string | readonly string[]): Promise<void> {
     return this.#groups.deleteOffsets(group, topics);
   }
 
   /**
-   * Changes the offsets at which a group continues. The group must have no members: they would commit their
-   * own offsets again. Resolves to the change of each partition.
+   * Resets a group's committed offsets. The group must have no members, because they would overwrite the new
+   * offsets. Resolves to the change in each partition.
    */
   resetOffsets(group: string, options: ResetOffsetsOptions): Promise<OffsetReset[]> {
     return this.#groups.resetOffsets(group, options);
@@ -357,12 +360,12 @@ function requireList<T>(call: string, what: string, value: readonly T[]): readon
 
 function checkUser(name: unknown): void {
   if (typeof name === 'string' && USER_NAME.test(name)) return;
-  const sentence = `A user needs a name of 1 to 255 characters; got ${show(name)}.`;
-  throw new TidemarkError('INVALID_ARGUMENT', sentence);
+  const message = `A user needs a name of 1 to 255 characters; got ${show(name)}.`;
+  throw new TidemarkError('INVALID_ARGUMENT', message);
 }
 
 function checkTimeout({ timeoutMs = DEFAULT_ADMIN_TIMEOUT_MS }: ChangeTopicOptions): number {
-  return requireInteger('timeoutMs', timeoutMs, 1, ADMIN_TIMEOUT_MAX_MS);
+  return requireInteger('timeoutMs', timeoutMs, 1, MAX_ADMIN_TIMEOUT_MS);
 }
 
 function checkValidateOnly({ validateOnly = false }: TriedChangeOptions): boolean {

@@ -14,23 +14,23 @@ import type { Producer } from '../../transactions/client/producer.ts';
 import { Admin } from './admin.ts';
 import { SessionUsers } from './session-users.ts';
 
-/** A client of a cluster that another thread or another process has started. */
+/** A client of a cluster that runs in another thread or process. */
 export class Client {
   readonly admin: Admin;
   readonly #session: Session;
   readonly #users: SessionUsers;
-  /** What was closed: this client, or the cluster before it. */
+  /** Which was closed first: this client or the cluster. */
   #closed: Closed = 'client';
   #closing: Promise<void> | undefined;
 
   /** @internal */
-  constructor(session: Session, administer: (request: AdminRequest) => Promise<unknown>) {
+  constructor(session: Session, sendAdminRequest: (request: AdminRequest) => Promise<unknown>) {
     this.#session = session;
     this.#users = new SessionUsers(session);
-    this.admin = new Admin(administer, session);
+    this.admin = new Admin(sendAdminRequest, session);
   }
 
-  /** Writes records. Name their type with a serializer: `producer<Order>({ value: json })`. */
+  /** Creates a producer. A serializer sets the value type: `producer<Order>({ value: json })`. */
   producer<V>(options: ProducerOptions<V> & { readonly value: ValueEncoder<V> }): Producer<V>;
   producer(options?: ProducerOptions): Producer;
   producer<V>(options: ProducerOptions<V> = {}): Producer<V> {
@@ -38,7 +38,7 @@ export class Client {
     return this.#users.producer(options);
   }
 
-  /** Reads topics, as a member of a group or alone. */
+  /** Creates a consumer, either standalone or as a member of a group. */
   consumer<V>(options: ConsumerOptions<V> & { readonly value: ValueDecoder<V> }): Consumer<V>;
   consumer(options: ConsumerOptions): Consumer;
   consumer<V>(options: ConsumerOptions<V>): Consumer<V> {
@@ -47,20 +47,20 @@ export class Client {
   }
 
   /**
-   * Opens a queue, and creates it if it does not exist. Each job is delivered at least once, to a worker in
-   * any thread or process.
+   * Opens a queue, creating it if it does not exist. Each job is delivered at least once, to a worker in any
+   * thread or process.
    */
   queue<V = unknown>(name: string, options: QueueOptions<V> = {}): Queue<V> {
     if (this.#closing !== undefined) throw closedError(this.#closed);
     return this.#users.queue(name, options, this.admin);
   }
 
-  /** Reads committed records of one partition. */
+  /** Reads committed records from one partition. */
   read(topic: string, options: ReadOptions): Promise<ReadResult> {
     return read(this.#session, topic, options);
   }
 
-  /** Waits for handlers, flushes the producers, and disconnects. The cluster goes on. */
+  /** Waits for running handlers, flushes the producers, and disconnects. The cluster keeps running. */
   close(options: CloseOptions = {}): Promise<void> {
     checkClose(options);
     this.#closing ??= this.#close(options);
@@ -79,7 +79,7 @@ export class Client {
   async abandon(): Promise<void> {
     if (this.#closing === undefined) this.#closed = 'cluster';
     this.#closing ??= Promise.resolve();
-    // A close() that is under way waits for requests; this fails them.
+    // A close() in progress waits for pending requests; this fails them.
     await this.#session.close('cluster');
   }
 

@@ -9,10 +9,10 @@ import type { QueueOptions } from '../../queue/client/types.ts';
 import { Producer } from '../../transactions/client/producer.ts';
 import type { Admin } from './admin.ts';
 
-/** A close() with a limit waits this long for the last records and outcomes, after the handlers. */
-export const STORE_LIMIT_MS = 2_000;
+/** How long a close() with a timeout waits, after the handlers, for the last records and job outcomes. */
+export const FLUSH_TIMEOUT_MS = 2_000;
 
-/** The producers, consumers and queues that a session serves. They close before it. */
+/** The producers, consumers and queues of a session. They are closed before the session. */
 export class SessionUsers {
   readonly #session: Session;
   readonly #producers = new Set<Pick<Producer, 'close'>>();
@@ -23,8 +23,8 @@ export class SessionUsers {
     this.#session = session;
   }
 
-  /** Whether handlers are running. They may have more to store. */
-  get areWorking(): boolean {
+  /** Whether any handler is running. It may still write records. */
+  get hasRunningHandlers(): boolean {
     return [...this.#queues, ...this.#consumers].some(({ isWorking }) => isWorking);
   }
 
@@ -56,18 +56,18 @@ export class SessionUsers {
   }
 
   /**
-   * Closes all of them. With a time limit, some may still wait for the cluster after that: the end of the
-   * session fails what they wait for.
+   * Closes them all. After a timeout some may still be waiting for the cluster; closing the session fails
+   * those requests.
    */
   async close(options: CloseOptions): Promise<void> {
     const timeoutMs = checkClose(options);
     const closed = this.#close(timeoutMs);
     if (options.timeoutMs === undefined) return closed;
     let cancel = (): void => undefined;
-    const late = new Promise<void>((resolve) => {
-      cancel = systemClock.scheduleKeepAlive(timeoutMs + STORE_LIMIT_MS, resolve);
+    const timeout = new Promise<void>((resolve) => {
+      cancel = systemClock.scheduleKeepAlive(timeoutMs + FLUSH_TIMEOUT_MS, resolve);
     });
-    await Promise.race([closed, late]).finally(cancel);
+    await Promise.race([closed, timeout]).finally(cancel);
   }
 
   async #close(timeoutMs: number): Promise<void> {

@@ -19,23 +19,23 @@ import {
 } from '../../engine/shared/client-messages.ts';
 import { Client } from './client.ts';
 
-const TRIES_MAX = 5;
+const MAX_ATTEMPTS = 5;
 
-/** A client of a cluster that another thread of this process has started. */
+/** A client of a cluster that was started by another thread of this process. */
 export class ThreadClient extends Client {
   readonly #channel: AttachClient;
   readonly #topics: KnownTopics;
-  readonly #number: number;
+  readonly #clientId: number;
 
   /** @internal */
-  constructor(session: Session, channel: AttachClient, topics: KnownTopics, number: number) {
+  constructor(session: Session, channel: AttachClient, topics: KnownTopics, clientId: number) {
     super(session, (request) => channel.ask('admin', request));
     this.#channel = channel;
     this.#topics = topics;
-    this.#number = number;
+    this.#clientId = clientId;
   }
 
-  /** The last entry of the metadata log that this thread has heard of; 0 before the first notice. */
+  /** The latest offset of the metadata log that this thread has seen; 0 before the first update. */
   get metadataOffset(): number {
     return this.#topics.offset;
   }
@@ -45,13 +45,13 @@ export class ThreadClient extends Client {
   }
 
   protected override async leave(): Promise<void> {
-    // This fails if the cluster has closed meanwhile, and with it the memory of this client.
-    await this.#channel.ask('detach', this.#number).catch(() => undefined);
+    // This fails if the cluster has closed in the meantime, which also frees this client's memory.
+    await this.#channel.ask('detach', this.#clientId).catch(() => undefined);
     this.#channel.close();
   }
 }
 
-/** What a client in another thread gets from the one that has started the cluster. */
+/** What the cluster's thread sends to a client thread that attaches. */
 export interface ThreadAttachment {
   readonly memory: WebAssembly.Memory;
   readonly module: WebAssembly.Module;
@@ -60,7 +60,7 @@ export interface ThreadAttachment {
 }
 
 function requireShared(handle: ClusterHandle): void {
-  // Messages to other processes and JSON copy the memory that the threads of one process share.
+  // IPC and JSON copy the buffer, so it is no longer shared memory.
   if (types.isSharedArrayBuffer(handle.state?.buffer)) return;
   throw new TidemarkError(
     'INVALID_ARGUMENT',
@@ -68,16 +68,16 @@ function requireShared(handle: ClusterHandle): void {
   );
 }
 
-/** Connects the calling thread to a cluster that another thread of this process has started. */
+/** Connects the calling thread to a cluster that was started by another thread of this process. */
 export async function attach(handle: ClusterHandle, rack: string | undefined): Promise<ThreadClient> {
   requireShared(handle);
   findKernels();
   const topics = new KnownTopics();
-  /** Notices that arrived before there was a session. */
-  const early: (() => void)[] = [];
+  /** Notifications that arrived before the session existed. */
+  const pendingNotifications: (() => void)[] = [];
   let client: ThreadClient | undefined;
   let session: LocalSession | undefined;
-  let number = 0;
+  let clientId = 0;
   const channel = new AttachClient(handle, (name, argument) => {
     if (name === 'closing') {
       if (client === undefined) channel.close();
@@ -85,21 +85,21 @@ export async function attach(handle: ClusterHandle, rack: string | undefined): P
       return;
     }
     const apply = (): void => {
-      if (name === 'topics') topics.change(argument as TopicNotice);
+      if (name === 'topics') topics.applyUpdate(argument as TopicNotice);
       if (name === 'topics') session?.topicsChanged();
       if (name === 'broker') brokerChanged(argument as BrokerEvent);
     };
-    if (client === undefined) early.push(apply);
+    if (client === undefined) pendingNotifications.push(apply);
     else apply();
   });
   const brokerChanged = (event: BrokerEvent): void => {
     const { broker, incarnation, what, message } = event;
-    const isCut = what === 'cut' && event.client === number;
-    if (what === 'ended' || isCut) session?.brokerEnded(broker, incarnation, new Error(message));
+    const isDisconnected = what === 'cut' && event.client === clientId;
+    if (what === 'ended' || isDisconnected) session?.brokerEnded(broker, incarnation, new Error(message));
     if (what === 'hangs') session?.brokerHangs(broker, incarnation, new Error(message));
     if (what !== 'started' || client === undefined) return;
-    // If the broker ends meanwhile, another event says so, and when it starts again.
-    channel.ask('link', { client: number, broker }).then(
+    // If the broker stops in the meantime, later events report that and its restart.
+    channel.ask('link', { client: clientId, broker }).then(
       (endpoint) => session?.brokerStarted(endpoint as ClientEndpoint),
       () => undefined,
     );
@@ -109,12 +109,12 @@ export async function attach(handle: ClusterHandle, rack: string | undefined): P
       'attach',
       channel.threadId,
     )) as ThreadAttachment;
-    number = attachment.client;
+    clientId = attachment.client;
     const metadata = metadataOver(channel, topics);
     session = new LocalSession(metadata, settings, rack);
     session.useMemory(new ArenaView(memory), module, attachment);
-    client = new ThreadClient(session, channel, topics, number);
-    for (const apply of early) apply();
+    client = new ThreadClient(session, channel, topics, clientId);
+    for (const apply of pendingNotifications) apply();
     return client;
   } catch (error) {
     channel.close();
@@ -135,13 +135,13 @@ function metadataOver(channel: AttachClient, topics: KnownTopics) {
   };
 }
 
-/** The topics that an attached thread has asked for. Notices from the cluster keep them up to date. */
+/** An attached thread's cache of topic metadata. Notifications from the cluster keep it up to date. */
 export class KnownTopics {
   readonly #byName = new Map<string, TopicInfo>();
   #version = 0;
   #offset = 0;
 
-  /** The last entry of the metadata log that this thread has heard of. */
+  /** The latest offset of the metadata log that this thread has seen. */
   get offset(): number {
     return this.#offset;
   }
@@ -150,25 +150,25 @@ export class KnownTopics {
     return this.#byName.get(name);
   }
 
-  /** Asks again if a notice that arrived meanwhile is newer than the answer. */
-  async find(name: string, ask: (name: string) => Promise<TopicAnswer>): Promise<TopicInfo | undefined> {
-    let answer = await ask(name);
-    for (let tries = 1; answer.version < this.#version && tries < TRIES_MAX; tries++)
-      answer = await ask(name);
-    if (answer.topic !== undefined) this.#byName.set(name, answer.topic);
-    return answer.topic;
+  /** Retries if a notification that arrived in the meantime is newer than the response. */
+  async find(name: string, request: (name: string) => Promise<TopicAnswer>): Promise<TopicInfo | undefined> {
+    let response = await request(name);
+    for (let attempts = 1; response.version < this.#version && attempts < MAX_ATTEMPTS; attempts++)
+      response = await request(name);
+    if (response.topic !== undefined) this.#byName.set(name, response.topic);
+    return response.topic;
   }
 
-  change({ version, offset, changed, removed }: TopicNotice): void {
+  applyUpdate({ version, offset, changed, removed }: TopicNotice): void {
     this.#version = version;
     this.#offset = offset;
     for (const topic of changed) this.#update(topic);
     for (const name of removed) this.#byName.delete(name);
   }
 
-  /** Notices arrive in order, and none is lost: partitions that a notice does not name have not changed. */
-  #update(change: TopicChange): void {
-    const known = this.#byName.get(change.name);
-    if (known !== undefined) this.#byName.set(change.name, withChange(known, change));
+  /** Notifications are ordered and never lost, so partitions that one omits are unchanged. */
+  #update(applyUpdate: TopicChange): void {
+    const known = this.#byName.get(applyUpdate.name);
+    if (known !== undefined) this.#byName.set(applyUpdate.name, withChange(known, applyUpdate));
   }
 }

@@ -14,12 +14,11 @@ import type { TopicInfo } from '../../engine/shared/client-messages.ts';
 import type { Health } from '../../monitor/health.ts';
 import type { StorageUse } from '../../monitor/status.ts';
 import { Client } from '../client/client.ts';
-import { STORE_LIMIT_MS } from '../client/session-users.ts';
+import { FLUSH_TIMEOUT_MS } from '../client/session-users.ts';
 import { type ClusterOptions, checkedOptions, directoryPath } from '../cluster-options.ts';
 import { type FinderSettings, HostFinder } from './host-finder.ts';
 
-/** Health checks need an answer soon. */
-const HEALTH_LIMIT_MS = 2_000;
+const HEALTH_TIMEOUT_MS = 2_000;
 
 const HOST_OPTIONS = [
   'brokers',
@@ -33,7 +32,7 @@ const HOST_OPTIONS = [
   'onRecovery',
 ] as const;
 
-/** The options of the cluster, for the time in which this process hosts it. */
+/** The cluster options that apply while this process is the host. */
 export type HostOptions = Pick<
   ClusterOptions,
   'brokers' | 'controllers' | 'racks' | 'config' | 'listen' | 'http' | 'logger' | 'registry' | 'onRecovery'
@@ -43,28 +42,31 @@ export interface DirectoryOptions {
   /** The data directory. Any number of processes on one machine can use it. */
   readonly dataDir: string | URL;
   /**
-   * Whether this process runs the brokers if no other one does, and takes over when the host has gone. Options of
-   * the cluster count as true. Default false.
+   * Whether this process runs the brokers if no other process does, and takes over when the host exits. An
+   * object of cluster options counts as true. Default: false.
    */
   readonly host?: boolean | HostOptions;
-  /** What an acknowledgement has to mean at least. Default: that of the last host, or 'os' for a new directory. */
+  /**
+   * The minimum that an acknowledgement must guarantee. Default: the setting of the last host, or 'os' for a
+   * new directory.
+   */
   readonly durability?: 'os' | 'fsync';
   /**
-   * How long opening waits for a host that is missing or does not answer, and closing for one that is missing.
-   * Default 10,000.
+   * How long opening waits for a missing or unresponsive host, and closing for a missing one. Default:
+   * 10,000.
    */
   readonly hostTimeoutMs?: number;
-  /** How long sends and reads are retried before they fail, also while there is no host. Default 120,000. */
+  /** How long sends and reads are retried before they fail, even while there is no host. Default: 120,000. */
   readonly deliveryTimeoutMs?: number;
 }
 
-/** A client of a data directory that several processes may share. It goes on when the host changes. */
+/** A client of a data directory that several processes may share. It keeps working when the host changes. */
 export class DirectoryClient extends Client {
   readonly #finder: HostFinder;
   readonly #hostTimeoutMs: number;
 
   private constructor(finder: HostFinder, { path, hostTimeoutMs }: FinderSettings) {
-    super(finder.session, (request) => administer(finder, request));
+    super(finder.session, (request) => sendAdminRequest(finder, request));
     this.#finder = finder;
     this.#hostTimeoutMs = hostTimeoutMs;
     finder.session.named = namedIn(path);
@@ -75,20 +77,20 @@ export class DirectoryClient extends Client {
     return new DirectoryClient(await HostFinder.open(settings), settings);
   }
 
-  /** Whether this client runs the brokers at the moment. */
+  /** Whether this client currently runs the brokers. */
   get isHost(): boolean {
     return this.#finder.isHost;
   }
 
-  /** The brokers, topics and processes, as the host sees them. */
+  /** Returns the brokers, topics and processes, as the host sees them. */
   status(): Promise<ClusterStatus> {
-    return this.#ask('status', this.#hostTimeoutMs) as Promise<ClusterStatus>;
+    return this.#request('status', this.#hostTimeoutMs) as Promise<ClusterStatus>;
   }
 
-  /** Asks the host whether the cluster works. Without a host that answers, it is live and not ready. */
+  /** Returns the health that the host reports. If no host responds, the cluster is live but not ready. */
   async health(): Promise<Health> {
     try {
-      return (await this.#ask('health', HEALTH_LIMIT_MS)) as Health;
+      return (await this.#request('health', HEALTH_TIMEOUT_MS)) as Health;
     } catch (error) {
       const failed = { ok: false, problems: [(error as Error).message] };
       const live = (error as TidemarkError).code === 'HOST_UNAVAILABLE' ? { ok: true, problems: [] } : failed;
@@ -97,8 +99,8 @@ export class DirectoryClient extends Client {
   }
 
   /**
-   * Waits for handlers, flushes the producers, and disconnects. If this client hosts, another process takes over. It
-   * waits for a missing host for no longer than `hostTimeoutMs`.
+   * Waits for running handlers, flushes the producers, and disconnects. If this client is the host, another
+   * process takes over. Waits at most `hostTimeoutMs` for a missing host.
    */
   override close(options: CloseOptions = {}): Promise<void> {
     this.beginClose(options);
@@ -106,32 +108,32 @@ export class DirectoryClient extends Client {
   }
 
   /**
-   * Call it when the last queue begins to close, and close() afterwards.
+   * Call this when the last queue starts closing, and close() afterwards.
    *
    * @internal
    */
   beginClose(options: CloseOptions): void {
     const timeoutMs = checkClose(options);
-    this.#finder.beginClose(options.timeoutMs === undefined ? undefined : timeoutMs + STORE_LIMIT_MS);
+    this.#finder.beginClose(options.timeoutMs === undefined ? undefined : timeoutMs + FLUSH_TIMEOUT_MS);
   }
 
   /** @internal */
   storage(): Promise<StorageUse> {
-    return this.#ask('storage', this.#hostTimeoutMs) as Promise<StorageUse>;
+    return this.#request('storage', this.#hostTimeoutMs) as Promise<StorageUse>;
   }
 
   protected override leave(): Promise<void> {
     return this.#finder.close();
   }
 
-  async #ask(name: string, limitMs: number): Promise<unknown> {
+  async #request(name: string, timeoutMs: number): Promise<unknown> {
     this.#finder.session.requireOpen();
-    return this.#finder.ask((host) => host.ask(name), limitMs);
+    return this.#finder.request((host) => host.request(name), timeoutMs);
   }
 }
 
 /**
- * Checks the options, all of them now: this process may become the host much later.
+ * Validates all options up front, because this process may become the host much later.
  *
  * @internal
  */
@@ -146,30 +148,34 @@ export function checkDirectoryOptions(options: DirectoryOptions, rack?: string):
     );
   }
   const cluster = typeof host === 'boolean' ? {} : host;
-  requireOptions('host', cluster, HOST_OPTIONS, { durability: 'Give it beside host.' });
+  requireOptions('host', cluster, HOST_OPTIONS, { durability: 'Set it next to host, not inside it.' });
   const durability: Durability | undefined = options.durability;
   checkedOptions({ ...cluster, dataDir: path, durability, deliveryTimeoutMs });
   requireInteger('hostTimeoutMs', hostTimeoutMs, 1, 2 ** 31 - 1);
   const hosts = host === false ? 'never' : 'always';
-  const advice = 'Start the application that uses it, or let this process host it with host: true.';
-  return { path, hosts, cluster, durability, hostTimeoutMs, deliveryTimeoutMs, rack, advice };
+  const hint = 'Start the application that uses it, or let this process host it with host: true.';
+  return { path, hosts, cluster, durability, hostTimeoutMs, deliveryTimeoutMs, rack, hint };
 }
 
-/** Sends the request again if a host ends before it answers, unless that host has made the change. */
-async function administer(finder: HostFinder, request: AdminRequest): Promise<unknown> {
+/** Resends the request if the host exits before it responds, unless that host has applied the change. */
+async function sendAdminRequest(finder: HostFinder, request: AdminRequest): Promise<unknown> {
   finder.session.requireOpen();
-  const limitMs = 'timeoutMs' in request ? request.timeoutMs + 2 * REQUEST_GRACE_MS : undefined;
+  const timeoutMs = 'timeoutMs' in request ? request.timeoutMs + 2 * REQUEST_GRACE_MS : undefined;
   let before: TopicInfo | undefined;
-  return finder.ask(async (host, isRepeated) => {
+  return finder.request(async (host, isRetry) => {
     const topic = 'name' in request ? host.topics.get(request.name) : undefined;
-    if (!isRepeated) before = topic;
-    else if (isDone(request, before, topic)) return undefined;
-    return host.ask('admin', request);
-  }, limitMs);
+    if (!isRetry) before = topic;
+    else if (isApplied(request, before, topic)) return undefined;
+    return host.request('admin', request);
+  }, timeoutMs);
 }
 
-/** Whether a topic has changed as a request says. Other requests are always sent again. */
-function isDone(request: AdminRequest, before: TopicInfo | undefined, now: TopicInfo | undefined): boolean {
+/** Whether the topic already reflects the request. Other kinds of request are always resent. */
+function isApplied(
+  request: AdminRequest,
+  before: TopicInfo | undefined,
+  now: TopicInfo | undefined,
+): boolean {
   switch (request.type) {
     case 'create-topic':
       return before === undefined && now !== undefined;
@@ -183,8 +189,8 @@ function isDone(request: AdminRequest, before: TopicInfo | undefined, now: Topic
 }
 
 /**
- * Returns the named workers and schedules of this thread in a directory. They are kept on globalThis, because a
- * development server may load Tidemark again together with the application.
+ * Returns this thread's named workers and schedules for a directory. They are kept on globalThis, because a
+ * development server may reload Tidemark together with the application.
  */
 function namedIn(path: string): Session['named'] {
   const key = Symbol.for('tidemark.named');

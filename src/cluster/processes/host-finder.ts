@@ -1,4 +1,4 @@
-import { cutOffError } from '../../engine/client/common-errors.ts';
+import { requestAbortedError } from '../../engine/client/common-errors.ts';
 import { LocalSession } from '../../engine/client/local/local-session.ts';
 import type { ClientMetadata } from '../../engine/client/session.ts';
 import { TidemarkError } from '../../engine/common/errors.ts';
@@ -36,53 +36,56 @@ import { type ClusterOptions, checkedOptions } from '../cluster-options.ts';
 import { describeThisProcess, PROTOCOL } from './host-protocol.ts';
 import { type Host, HostEnded, RemoteHost } from './remote-host.ts';
 
-/** The pause between two looks at the lock doubles from the first to the last. */
-const LOOK_FIRST_MS = 5;
-const LOOK_LAST_MS = 250;
-/** The pause after a takeover has failed. Other processes have their turn meanwhile. */
-const FAILED_PAUSE_MS = 1_000;
-/** After this time without a host, a warning says why calls wait. */
+/** The interval for polling the lock doubles from the minimum to the maximum. */
+const MIN_POLL_INTERVAL_MS = 5;
+const MAX_POLL_INTERVAL_MS = 250;
+/** The backoff after a failed takeover, which gives other processes a chance. */
+const TAKEOVER_BACKOFF_MS = 1_000;
+/** After this long without a host, a warning explains why calls are waiting. */
 const WARN_AFTER_MS = 3_000;
 
 export interface FinderSettings {
   /** The absolute path of the data directory. */
   readonly path: string;
-  /** When this thread may run the brokers. 'at first': if it finds no host, but not after a host has gone. */
+  /**
+   * When this thread may run the brokers. 'at first': if it finds no host on opening, but never as a
+   * failover.
+   */
   readonly hosts: 'always' | 'at first' | 'never';
-  /** The options of its cluster then. */
+  /** The cluster options to use as the host. */
   readonly cluster: ClusterOptions;
   readonly durability: Durability | undefined;
   readonly hostTimeoutMs: number;
   readonly deliveryTimeoutMs: number;
   readonly rack: string | undefined;
-  /** What to do if no process hosts the directory, and this one may not. */
-  readonly advice: string;
+  /** Tells the user what to do if there is no host and this process may not become one. */
+  readonly hint: string;
 }
 
 /**
- * Gives a session a host for as long as it is open. It connects to the holder of the directory's lock, or takes the
- * lock and hosts. When the host has gone, it does the same again. Producers, consumers and workers see only what
- * they see when a broker restarts: their links fail, and new ones come.
+ * Keeps a session connected to a host. It connects to the holder of the directory lock, or acquires the lock
+ * and becomes the host, and repeats this whenever the host exits. To producers, consumers and workers a
+ * failover looks like a broker restart: their links fail and are replaced.
  */
 export class HostFinder implements ClientMetadata {
   readonly session: LocalSession;
   readonly #settings: FinderSettings;
   readonly #name = `${process.pid} ${newUuid()}`;
   #host: Host | undefined;
-  /** The topics of the host. Without a host, those of the last one, marked as unavailable. */
+  /** The host's topics. While there is no host, the last known topics, marked as unavailable. */
   #topics: ReadonlyMap<string, TopicInfo> = new Map();
-  /** Undefined until the first host was found. */
+  /** Undefined until the first host is found. */
   #clusterId: string | undefined;
-  /** Why there is no host at the moment. */
-  #absence = '';
-  /** A host that has not welcomed this process yet. */
+  /** Why there is currently no host. */
+  #noHostReason = '';
+  /** A host with which the handshake is still in progress. */
   #joining: RemoteHost | undefined;
-  /** The present step of the search, which may be the start of a cluster. */
+  /** The current attempt to connect or take over, which may be starting a cluster. */
   #attempt: Promise<unknown> = Promise.resolve();
   /** How much longer a closing client waits for a missing host. */
-  #patienceMs = Number.POSITIVE_INFINITY;
-  #cancelLimit: (() => void) | undefined;
-  /** Wakes the questions that wait for a host. */
+  #closeWaitMs = Number.POSITIVE_INFINITY;
+  #cancelCloseTimer: (() => void) | undefined;
+  /** Wakes the requests that wait for a host. */
   readonly #waiting = new Set<() => void>();
 
   private constructor(settings: FinderSettings) {
@@ -119,11 +122,11 @@ export class HostFinder implements ClientMetadata {
   }
 
   find(name: string): Promise<TopicInfo | undefined> {
-    return this.#askForTopic('topic', name);
+    return this.#requestTopic('topic', name);
   }
 
   provide(name: string): Promise<TopicInfo | undefined> {
-    return this.#askForTopic('provide', name);
+    return this.#requestTopic('provide', name);
   }
 
   async names(): Promise<readonly string[]> {
@@ -131,131 +134,140 @@ export class HostFinder implements ClientMetadata {
   }
 
   newProducerId(): Promise<NewProducer> {
-    return this.ask((host) => host.ask('producer-id')) as Promise<NewProducer>;
+    return this.request((host) => host.request('producer-id')) as Promise<NewProducer>;
   }
 
-  /** Asks the host, and the next one if that ends before it answers. `isRepeated`: an earlier host was asked. */
-  ask<T>(
-    question: (host: Host, isRepeated: boolean) => Promise<T>,
+  /** Sends a request to the host, and retries with the next host if this one exits before it responds. */
+  request<T>(
+    send: (host: Host, isRetry: boolean) => Promise<T>,
     limitMs = this.#settings.deliveryTimeoutMs,
   ): Promise<T> {
-    let isLate = false;
-    const ask = async (): Promise<T> => {
-      for (let isRepeated = false; ; ) {
-        if (!this.session.isOpen || isLate) throw cutOffError('client');
+    let isTimedOut = false;
+    const retry = async (): Promise<T> => {
+      for (let isRetry = false; ; ) {
+        if (!this.session.isOpen || isTimedOut) throw requestAbortedError('client');
         const host = this.#host;
         try {
-          if (host !== undefined) return await question(host, isRepeated);
+          if (host !== undefined) return await send(host, isRetry);
         } catch (error) {
           if (!(error instanceof HostEnded)) throw error;
-          isRepeated = true;
+          isRetry = true;
         }
         if (this.#host === host && this.session.isOpen)
           await new Promise<void>((wake) => this.#waiting.add(wake));
       }
     };
-    return withTimeout(systemClock, ask(), limitMs, () => {
-      isLate = true;
+    return withTimeout(systemClock, retry(), limitMs, () => {
+      isTimedOut = true;
       this.#wake();
-      if (this.#host === undefined) return unavailable(this.#absence);
+      if (this.#host === undefined) return unavailable(this.#noHostReason);
       const name = `the process with pid ${this.#host.processes.host.pid}`;
-      return unavailable(silence(this.#settings.path, name, limitMs));
+      return unavailable(unresponsiveMessage(this.#settings.path, name, limitMs));
     });
   }
 
   /**
-   * Limits how long a close waits for another process: for a missing host as long as opening does, and for any host
-   * no longer than `limitMs`. Then the session ends, and fails what is not stored.
+   * Bounds how long a close waits for another process: `hostTimeoutMs` for a missing host, and `limitMs` for
+   * any host. Then the session closes, which fails all unacknowledged writes.
    */
   beginClose(limitMs: number | undefined): void {
-    this.#patienceMs = Math.min(this.#patienceMs, this.#settings.hostTimeoutMs);
+    this.#closeWaitMs = Math.min(this.#closeWaitMs, this.#settings.hostTimeoutMs);
     if (limitMs === undefined) return;
-    this.#cancelLimit ??= systemClock.schedule(limitMs, () => this.isHost || this.session.close('client'));
+    this.#cancelCloseTimer ??= systemClock.schedule(
+      limitMs,
+      () => this.isHost || this.session.close('client'),
+    );
   }
 
-  /** Call it after the session has closed. If this thread hosts, another process takes over afterwards. */
+  /** Call this after the session has closed. If this thread is the host, another process then takes over. */
   async close(): Promise<void> {
-    this.#cancelLimit?.();
+    this.#cancelCloseTimer?.();
     this.#wake();
     await this.#joining?.close();
     await this.#attempt;
     await this.#host?.close();
   }
 
-  async #askForTopic(question: string, name: string): Promise<TopicInfo | undefined> {
-    const { topic } = (await this.ask((host) => host.ask(question, name))) as TopicAnswer;
-    // Notices that arrive together with the answer may be newer.
+  async #requestTopic(method: string, name: string): Promise<TopicInfo | undefined> {
+    const { topic } = (await this.request((host) => host.request(method, name))) as TopicAnswer;
+    // Notifications that arrive together with the response may be newer.
     return topic && (this.known(name) ?? topic);
   }
 
   async #findFirst(): Promise<void> {
-    // Only the pauses count. A host that answers may take longer to start, or to close.
-    let leftMs = this.#settings.hostTimeoutMs;
-    for (let pauseMs = LOOK_FIRST_MS; ; pauseMs = Math.min(2 * pauseMs, LOOK_LAST_MS)) {
+    // Only the pauses count toward the timeout: a responsive host may take longer to start or to close.
+    let remainingMs = this.#settings.hostTimeoutMs;
+    for (let pauseMs = MIN_POLL_INTERVAL_MS; ; pauseMs = Math.min(2 * pauseMs, MAX_POLL_INTERVAL_MS)) {
       const reason = await this.#tryOnce();
       if (reason === undefined) return;
-      if (leftMs <= 0) throw reason;
-      leftMs -= pauseMs;
+      if (remainingMs <= 0) throw reason;
+      remainingMs -= pauseMs;
       await pause(systemClock, pauseMs);
     }
   }
 
-  /** Gives up only when the client closes. Calls wait meanwhile, each for as long as its own time limit allows. */
+  /** Retries until the client closes. Meanwhile each call waits until its own timeout. */
   async #findNext(): Promise<void> {
     this.#host = undefined;
     if (!this.session.isOpen) return;
-    this.#absence = '';
-    this.#showAbsence(`The host of ${this.#settings.path} has gone, and no process has taken over yet.`);
+    this.#noHostReason = '';
+    this.#markUnavailable(
+      `The host of ${this.#settings.path} has exited, and no process has taken over yet.`,
+    );
     let warned = '';
     let waitedMs = 0;
-    for (let pauseMs = LOOK_FIRST_MS; this.session.isOpen; pauseMs = Math.min(2 * pauseMs, LOOK_LAST_MS)) {
+    for (
+      let pauseMs = MIN_POLL_INTERVAL_MS;
+      this.session.isOpen;
+      pauseMs = Math.min(2 * pauseMs, MAX_POLL_INTERVAL_MS)
+    ) {
       const attempt = this.#tryOnce().catch((error: Error) => {
-        pauseMs = FAILED_PAUSE_MS;
+        pauseMs = TAKEOVER_BACKOFF_MS;
         waitedMs += WARN_AFTER_MS;
         return error;
       });
       this.#attempt = attempt;
-      const sentence = (await attempt)?.message;
-      if (sentence === undefined || !this.session.isOpen) return;
-      this.#showAbsence(sentence);
-      if (waitedMs >= WARN_AFTER_MS && sentence !== warned) {
-        warned = sentence;
-        this.#warn(`${sentence} Calls wait meanwhile.`);
+      const message = (await attempt)?.message;
+      if (message === undefined || !this.session.isOpen) return;
+      this.#markUnavailable(message);
+      if (waitedMs >= WARN_AFTER_MS && message !== warned) {
+        warned = message;
+        this.#warn(`${message} Calls are waiting for a host.`);
       }
-      if (this.#patienceMs <= 0) return this.session.close('client', unavailable(sentence));
+      if (this.#closeWaitMs <= 0) return this.session.close('client', unavailable(message));
       await pause(systemClock, pauseMs);
       waitedMs += pauseMs;
-      this.#patienceMs -= pauseMs;
+      this.#closeWaitMs -= pauseMs;
     }
   }
 
-  /** Connects or hosts. Resolves to the reason if that may succeed in a moment, and rejects with any other. */
+  /** Connects or takes over. Resolves to the error if it is retriable, and rejects with any other. */
   async #tryOnce(): Promise<TidemarkError | undefined> {
-    const { path, hosts, advice } = this.#settings;
+    const { path, hosts, hint } = this.#settings;
     const isFirst = this.#clusterId === undefined;
     const mayHost = hosts === 'always' || (hosts === 'at first' && isFirst);
     if (isDirectory(path)) {
       requireAccess(path);
       const origin = readClusterFile(path);
-      if (!isFirst) this.#requireSame(origin?.clusterId);
+      if (!isFirst) this.#requireSameCluster(origin?.clusterId);
       const connection = await connectToHolder(path).catch((cause) => {
         throw directoryError('used', path, cause);
       });
       if (connection !== undefined) return this.#join(connection);
-    } else if (!isFirst) this.#requireSame(undefined);
+    } else if (!isFirst) this.#requireSameCluster(undefined);
     else if (!mayHost)
-      throw invalidDirectoryError(`The path ${path} is no directory, or does not exist. ${advice}`);
+      throw invalidDirectoryError(`The path ${path} is not a directory, or does not exist. ${hint}`);
     if (!this.session.isOpen) return undefined;
-    if (!mayHost) return noHost(path, advice);
+    if (!mayHost) return noHost(path, hint);
     if (isFirst || isPackageUnchanged()) return this.#takeOver(isFirst);
     return noHost(
       path,
-      'This process cannot, because its files of Tidemark were replaced or removed. Restart it.',
+      'This process cannot take over, because its Tidemark package was replaced or removed. Restart it.',
     );
   }
 
-  /** A session knows the topics and producers of one cluster, and cannot go on with another. */
-  #requireSame(clusterId: string | undefined): void {
+  /** A session caches the topics and producer ids of one cluster, so it cannot continue with another. */
+  #requireSameCluster(clusterId: string | undefined): void {
     if (clusterId === this.#clusterId) return;
     const { path } = this.#settings;
     throw invalidDirectoryError(
@@ -271,17 +283,19 @@ export class HostFinder implements ClientMetadata {
     try {
       this.session.requireOpen();
       if (connection.holder.secret === '') {
-        const sentence = `The data directory ${path} is in use by ${name}, which runs an older Tidemark that does not share it. End that process first.`;
-        throw new TidemarkError('DATA_DIRECTORY_LOCKED', sentence);
+        const message = `The data directory ${path} is in use by ${name}, which runs an older Tidemark that does not share it. Stop that process first.`;
+        throw new TidemarkError('DATA_DIRECTORY_LOCKED', message);
       }
       const hello = { protocol: PROTOCOL, process: describeThisProcess(), durability };
-      await host.join(hello, hostTimeoutMs, () => unavailable(silence(path, name, hostTimeoutMs)));
-      if (this.#clusterId !== undefined) this.#requireSame(host.clusterId);
+      await host.join(hello, hostTimeoutMs, () =>
+        unavailable(unresponsiveMessage(path, name, hostTimeoutMs)),
+      );
+      if (this.#clusterId !== undefined) this.#requireSameCluster(host.clusterId);
     } catch (error) {
       await host.close();
       if (!(error instanceof HostEnded)) throw error;
-      const sentence = `The data directory ${path} is in use by ${name}, which does not serve other processes. If it repairs a log, wait until it is done.`;
-      return new TidemarkError('DATA_DIRECTORY_LOCKED', sentence);
+      const message = `The data directory ${path} is in use by ${name}, which does not serve other processes. If it is repairing a log, wait until it is done.`;
+      return new TidemarkError('DATA_DIRECTORY_LOCKED', message);
     } finally {
       this.#joining = undefined;
     }
@@ -304,12 +318,12 @@ export class HostFinder implements ClientMetadata {
     } catch (error) {
       if (!(error instanceof LockTakenError)) throw error;
       return unavailable(
-        `The directory ${this.#settings.path} is locked by ${error.holder}, which does not answer. If that is paused, let it go on or end it.`,
+        `The directory ${this.#settings.path} is locked by ${error.holder}, which does not respond. If it is paused, resume or stop it.`,
       );
     }
   }
 
-  /** Options that are not given stay as the last host had them. */
+  /** Options that are not given keep the values of the last host. */
   #optionsToHost(isFirst: boolean): ClusterOptions {
     const { path, cluster, durability, deliveryTimeoutMs } = this.#settings;
     const stored = (isDirectory(path) ? readSettings(path) : {}) as ClusterOptions;
@@ -320,7 +334,7 @@ export class HostFinder implements ClientMetadata {
       durability: isFirst ? (durability ?? stored.durability) : (stored.durability ?? durability),
       config: cluster.config ?? stored.config,
       controllers: cluster.controllers ?? stored.controllers,
-      // Brokers may have been added or removed since this process began.
+      // Brokers may have been added or removed since this process started.
       ...(!isFirst && { brokers: undefined, racks: undefined }),
       deliveryTimeoutMs,
       ref: false,
@@ -331,7 +345,7 @@ export class HostFinder implements ClientMetadata {
   async #startCluster(options: ClusterOptions): Promise<void> {
     const checked = checkedOptions(options);
     const { durability, brokers, controllers } = checked.coordinator;
-    // The lock comes before any port, because only its winner may have the ports.
+    // The lock is acquired first, because only its holder may bind the ports.
     const directory = await openDataDirectory(checked.dataDir, durability, brokers, controllers);
     this.#use(await Cluster.host(checked, directory, this.session), directory.clusterId);
   }
@@ -344,15 +358,15 @@ export class HostFinder implements ClientMetadata {
     this.#wake();
   }
 
-  #showAbsence(sentence: string): void {
-    if (sentence === this.#absence) return;
-    this.#absence = sentence;
+  #markUnavailable(message: string): void {
+    if (message === this.#noHostReason) return;
+    this.#noHostReason = message;
     const topics = new Map<string, TopicInfo>();
     for (const [name, topic] of this.#topics) {
-      // Without `failure`, calls wait for the next host. It may find room on the disk, for example.
+      // Without `failure`, calls wait for the next host, which may find free disk space, for example.
       const partitions = topic.partitions.map(({ failure: _, ...info }) => ({
         ...info,
-        unavailable: sentence,
+        unavailable: message,
       }));
       topics.set(name, { ...topic, partitions });
     }
@@ -365,14 +379,14 @@ export class HostFinder implements ClientMetadata {
     this.#waiting.clear();
   }
 
-  #warn(sentence: string): void {
+  #warn(message: string): void {
     const { logger } = this.#settings.cluster;
-    if (logger === undefined) process.emitWarning(sentence);
-    else logger.warn({ event: 'warning' }, sentence);
+    if (logger === undefined) process.emitWarning(message);
+    else logger.warn({ event: 'warning' }, message);
   }
 }
 
-/** Brokers load their code from the package's files. After a deploy, these may not fit the code that runs here. */
+/** Brokers load their code from the package's files, which may not match the running code after a deploy. */
 function isPackageUnchanged(): boolean {
   try {
     return JSON.parse(readIfExists(packageFile('tidemark/package.json')) ?? '').version === packageVersion();
@@ -381,19 +395,19 @@ function isPackageUnchanged(): boolean {
   }
 }
 
-function noHost(path: string, advice: string): TidemarkError {
+function noHost(path: string, hint: string): TidemarkError {
   const holder = readHolder(path);
   if (holder === undefined || !isElsewhere(holder))
-    return unavailable(`No process hosts the directory ${path}. ${advice}`);
+    return unavailable(`No process hosts the directory ${path}. ${hint}`);
   return unavailable(
     `The directory ${path} is locked by ${describeHolder(holder)}. ${unreachableReason(holder)}`,
   );
 }
 
-function silence(path: string, host: string, forMs: number): string {
-  return `The host of ${path}, ${host}, has not answered for ${forMs} ms. It may be paused, or its main thread may be blocked. Let it go on or end it: no process takes over from a host that is alive.`;
+function unresponsiveMessage(path: string, host: string, forMs: number): string {
+  return `The host of ${path}, ${host}, has not responded for ${forMs} ms. It may be paused, or its main thread may be blocked. Resume or stop it: no process takes over from a host that is alive.`;
 }
 
-function unavailable(sentence: string): TidemarkError {
-  return new TidemarkError('HOST_UNAVAILABLE', sentence);
+function unavailable(message: string): TidemarkError {
+  return new TidemarkError('HOST_UNAVAILABLE', message);
 }

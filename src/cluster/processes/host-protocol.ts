@@ -1,5 +1,5 @@
-// What a connected process and the main thread of its host say to each other: lines of JSON on the socket of
-// the directory's lock. Records take other sockets, to the brokers' threads.
+// The protocol between a connected process and the main thread of its host: newline-delimited JSON on the
+// socket of the directory lock. Records use separate sockets to the broker threads.
 import type { Socket } from 'node:net';
 import type { ErrorCode } from '../../engine/common/errors.ts';
 import { packageVersion } from '../../engine/common/package-files.ts';
@@ -9,23 +9,25 @@ import { thisProgram } from '../../engine/platform/process-identity.ts';
 import type { TopicInfo } from '../../engine/shared/client-messages.ts';
 
 /**
- * Two versions of Tidemark share a directory if they have the same number here. Raise it with each change that an
- * earlier version would not understand: of these messages, of shared/admin-requests.ts or shared/client-frames.ts,
- * or of the newest version of a request in wire/. `Hello` and `Answer` must stay as they are, because they carry
- * the refusal.
+ * Two versions of Tidemark can share a directory if this number is equal. Increment it for every incompatible
+ * change to these messages, to shared/admin-requests.ts or shared/client-frames.ts, or to the newest version
+ * of a request in wire/. `Hello` and `HostResponse` must never change, because they carry the version check.
  */
 export const PROTOCOL = 1;
 
-/** The argument of the first question, 'hello'. The host answers at once, and sends a Welcome when it is ready. */
+/**
+ * The argument of the first request, 'hello'. The host responds immediately, and sends a Welcome when it is
+ * ready.
+ */
 export interface Hello {
   readonly secret: string;
   readonly protocol: number;
   readonly process: ProcessInfo;
-  /** What the process expects of an acknowledgement. */
+  /** The durability that the process requires. */
   readonly durability: Durability | undefined;
 }
 
-/** The cluster at the moment when a process joins. Notices report all later changes. */
+/** A snapshot of the cluster for a process that joins. Notifications report all later changes. */
 export interface Welcome {
   readonly clusterId: string;
   readonly topics: readonly TopicInfo[];
@@ -39,19 +41,19 @@ export interface ListeningBroker {
   readonly rack: string | null;
 }
 
-export interface Question {
+export interface HostRequest {
   readonly sequence: number;
   readonly name: string;
   readonly argument?: unknown;
 }
 
-export interface Answer {
+export interface HostResponse {
   readonly sequence: number;
   readonly value?: unknown;
   readonly error?: { readonly code: ErrorCode; readonly message: string };
 }
 
-export interface Notice {
+export interface HostNotification {
   readonly notice: string;
   readonly argument: unknown;
 }
@@ -63,28 +65,34 @@ export function describeThisProcess(): ProcessInfo {
   return described;
 }
 
-export function encodeLine(message: Question | Answer | Notice): string {
+export function encodeLine(message: HostRequest | HostResponse | HostNotification): string {
   return `${JSON.stringify(message, toJson)}\n`;
 }
 
-/** Calls `take` with each message. Ends the connection if a line is not JSON, or is longer than `maxBytes()`. */
-export function readLines(socket: Socket, take: (message: object) => void, maxBytes: () => number): void {
-  let pieces: Buffer[] = [];
-  let heldBytes = 0;
+/**
+ * Calls `onMessage` for each message. Closes the connection if a line is not JSON or exceeds `maxBytes()`.
+ */
+export function readLines(
+  socket: Socket,
+  onMessage: (message: object) => void,
+  maxBytes: () => number,
+): void {
+  let chunks: Buffer[] = [];
+  let bufferedBytes = 0;
   socket.on('data', (bytes: Buffer) => {
     let from = 0;
     for (let end = bytes.indexOf('\n'); end !== -1 && !socket.destroyed; end = bytes.indexOf('\n', from)) {
-      const message = decodeLine(Buffer.concat([...pieces, bytes.subarray(from, end)]).toString());
-      pieces = [];
-      heldBytes = 0;
+      const message = decodeLine(Buffer.concat([...chunks, bytes.subarray(from, end)]).toString());
+      chunks = [];
+      bufferedBytes = 0;
       from = end + 1;
       if (message === undefined) socket.destroy();
-      else take(message);
+      else onMessage(message);
     }
     // The next read overwrites these bytes.
-    if (from < bytes.length) pieces.push(Buffer.from(bytes.subarray(from)));
-    heldBytes += bytes.length - from;
-    if (heldBytes > maxBytes()) socket.destroy();
+    if (from < bytes.length) chunks.push(Buffer.from(bytes.subarray(from)));
+    bufferedBytes += bytes.length - from;
+    if (bufferedBytes > maxBytes()) socket.destroy();
   });
 }
 
@@ -97,8 +105,8 @@ function decodeLine(line: string): object | undefined {
   }
 }
 
-// JSON has no maps, bytes or infinite numbers. V8's serializer has, but a version of Node.js may not read what a
-// later one writes, and deploys replace Node.js too.
+// JSON has no maps, bytes or infinite numbers. V8's serializer does, but an older Node.js may be unable to
+// read what a newer one writes, and deploys upgrade Node.js too.
 function toJson(this: Record<string, unknown>, key: string, value: unknown): unknown {
   const original = this[key];
   if (original instanceof Map) return { $map: [...original] };

@@ -13,26 +13,27 @@ import {
   describeThisProcess,
   encodeLine,
   type Hello,
+  type HostRequest,
   type ListeningBroker,
   PROTOCOL,
-  type Question,
   readLines,
   type Welcome,
 } from './host-protocol.ts';
 
-/** How long the first process waits for a broker that hangs. It gets that broker's socket later. */
-const LISTEN_PATIENCE_MS = 2_000;
-const LISTEN_AGAIN_MS = 1_000;
+/** How long the first process waits for a hung broker. It learns of that broker's socket later. */
+const LISTEN_TIMEOUT_MS = 2_000;
+const LISTEN_RETRY_MS = 1_000;
 
 /** A cluster that is ready for other processes. */
 interface Served {
   readonly coordinator: Coordinator;
-  answer(name: string, argument: unknown): unknown;
+  handle(name: string, argument: unknown): unknown;
 }
 
 /**
- * The host's side: lets other processes in, tells them of topics and brokers, and answers their questions. It
- * begins as soon as the lock is taken, so that they can tell a long recovery from a host that does not answer.
+ * The host's side of the protocol: accepts other processes, notifies them of topics and brokers, and handles
+ * their requests. It starts as soon as the lock is acquired, so that they can distinguish a long recovery
+ * from an unresponsive host.
  */
 export class ProcessServer implements ClusterListener {
   /** Read at the start, because a deploy may replace the package's files later. */
@@ -40,16 +41,16 @@ export class ProcessServer implements ClusterListener {
   readonly #hostSocket: HostSocket | undefined;
   readonly #path: string | undefined;
   readonly #durability: Durability;
-  /** Processes that have said hello, and wait for their welcome. */
+  /** Processes that have sent Hello and wait for Welcome. */
   readonly #waiting = new Map<Socket, ProcessInfo>();
   readonly #connected = new Map<Socket, ProcessInfo>();
   readonly #brokers = new Map<number, ListeningBroker>();
   #served: Served | undefined;
-  /** Set when the first process comes. Until then the brokers open no socket. */
+  /** Set when the first process connects. The brokers open no sockets until then. */
   #listening: Promise<unknown> | undefined;
   #isClosed = false;
 
-  /** Without a host socket, the cluster has no directory that others could share. */
+  /** The host socket is missing if the cluster has no directory to share. */
   constructor(directory: Pick<DataDirectory, 'hostSocket' | 'path'>, durability: Durability) {
     this.#hostSocket = directory.hostSocket;
     this.#path = directory.path;
@@ -61,7 +62,7 @@ export class ProcessServer implements ClusterListener {
     return { host: this.#self, connected: [...this.#connected.values()] };
   }
 
-  /** Welcomes the processes, now and later. */
+  /** Starts sending Welcome to waiting and future processes. */
   serve(served: Served): void {
     this.#served = served;
     served.coordinator.addListener(this);
@@ -75,8 +76,8 @@ export class ProcessServer implements ClusterListener {
   }
 
   /**
-   * Answers no more questions, because the errors of a closing cluster are of no use to the others. Their
-   * connections end with the lock, and they ask the next host.
+   * Stops handling requests, because the errors of a closing cluster are useless to other processes. Their
+   * connections close when the lock is released, and they retry with the next host.
    */
   close(): void {
     this.#isClosed = true;
@@ -94,25 +95,25 @@ export class ProcessServer implements ClusterListener {
 
   #accept(socket: Socket): void {
     const isKnown = (): boolean => this.#waiting.has(socket) || this.#connected.has(socket);
-    const take = (message: object): void => {
-      const question = message as Question;
-      if (isKnown()) void this.#answer(socket, question, () => this.#ask(question));
-      else void this.#answer(socket, question, () => this.#greet(socket, question));
+    const onMessage = (message: object): void => {
+      const request = message as HostRequest;
+      if (isKnown()) void this.#respond(socket, request, () => this.#handle(request));
+      else void this.#respond(socket, request, () => this.#handleHello(socket, request));
     };
-    readLines(socket, take, () => (isKnown() ? MAX_HOST_MESSAGE_BYTES : MAX_HELLO_BYTES));
+    readLines(socket, onMessage, () => (isKnown() ? MAX_HOST_MESSAGE_BYTES : MAX_HELLO_BYTES));
     socket.on('close', () => {
       this.#waiting.delete(socket);
       if (this.#connected.delete(socket)) this.notify('processes', this.processes);
     });
   }
 
-  async #answer(socket: Socket, { sequence, name }: Question, answer: () => unknown): Promise<void> {
-    // A host that takes long to close its files still shows that it is alive.
+  async #respond(socket: Socket, { sequence, name }: HostRequest, handler: () => unknown): Promise<void> {
+    // A host that is slow to close its files still shows that it is alive.
     const isServed = (): boolean => !this.#isClosed || name === 'hello' || name === 'ping';
     if (!isServed()) return;
     let line: string;
     try {
-      line = encodeLine({ sequence, value: await answer() });
+      line = encodeLine({ sequence, value: await handler() });
     } catch (cause) {
       const { code = 'UNKNOWN_SERVER_ERROR', message } = cause as TidemarkError;
       line = encodeLine({ sequence, error: { code, message } });
@@ -120,12 +121,12 @@ export class ProcessServer implements ClusterListener {
     if (isServed()) send(socket, line);
   }
 
-  #ask({ name, argument }: Question): unknown {
-    return name === 'ping' ? undefined : this.#served?.answer(name, argument);
+  #handle({ name, argument }: HostRequest): unknown {
+    return name === 'ping' ? undefined : this.#served?.handle(name, argument);
   }
 
   /** Throws if the process cannot use this host. */
-  #greet(socket: Socket, { name, argument }: Question): void {
+  #handleHello(socket: Socket, { name, argument }: HostRequest): void {
     const hello = argument as Hello | undefined;
     if (name !== 'hello' || hello === undefined || hello.secret !== this.#hostSocket?.secret) {
       socket.destroy();
@@ -142,7 +143,7 @@ export class ProcessServer implements ClusterListener {
     if (hello.durability === 'fsync' && this.#durability !== 'fsync') {
       throw new TidemarkError(
         'INVALID_ARGUMENT',
-        `${where} runs with durability '${this.#durability}', and this process asks for 'fsync'. Stop all processes, and start them with the same durability.`,
+        `${where} runs with durability '${this.#durability}', and this process requires 'fsync'. Stop all processes, and start them with the same durability.`,
       );
     }
     this.#waiting.set(socket, hello.process);
@@ -154,7 +155,7 @@ export class ProcessServer implements ClusterListener {
     const { clusterId, topics, brokers } = this.#served.coordinator;
     this.#listening ??= Promise.race([
       Promise.all(brokers.all.map(({ handle }) => this.#listen(handle.id))),
-      pause(systemClock, LISTEN_PATIENCE_MS),
+      pause(systemClock, LISTEN_TIMEOUT_MS),
     ]);
     await this.#listening;
     if (this.#waiting.size === 0 || this.#isClosed) return;
@@ -176,12 +177,12 @@ export class ProcessServer implements ClusterListener {
     }
   }
 
-  /** Lets a broker open its socket, and announces it. Tries again for as long as this incarnation runs. */
+  /** Makes a broker open its socket, and announces it. Retries for as long as this incarnation runs. */
   async #listen(broker: number): Promise<void> {
     const { coordinator } = this.#served as Served;
     const { secret, brokerSocket } = this.#hostSocket as HostSocket;
     const handle = coordinator.brokers.find(broker)?.handle;
-    for (let tries = 1; handle?.hasEnded === false && !this.#isClosed; tries++) {
+    for (let attempts = 1; handle?.hasEnded === false && !this.#isClosed; attempts++) {
       const { incarnation } = handle;
       const request = { type: 'listen-for-processes', path: brokerSocket(incarnation), secret } as const;
       try {
@@ -190,16 +191,16 @@ export class ProcessServer implements ClusterListener {
         this.notify('brokers', [...this.#brokers.values()]);
         return;
       } catch (error) {
-        const sentence = `Broker ${broker} cannot open its socket for other processes, and goes on trying: ${(error as Error).message}`;
-        if (tries === 1 && !handle.hasEnded) coordinator.warn(sentence);
-        await pause(systemClock, LISTEN_AGAIN_MS);
+        const message = `Broker ${broker} cannot open its socket for other processes, and will keep retrying: ${(error as Error).message}`;
+        if (attempts === 1 && !handle.hasEnded) coordinator.warn(message);
+        await pause(systemClock, LISTEN_RETRY_MS);
       }
     }
   }
 }
 
 function send(socket: Socket, line: string): void {
-  // A process that is paused reads nothing. It connects again when it wakes up.
+  // A paused process reads nothing. It reconnects when it resumes.
   if (socket.writableLength > MAX_HOST_MESSAGE_BYTES) socket.destroy();
   else if (socket.writable) socket.write(line);
 }

@@ -16,32 +16,32 @@ import {
 } from '../../engine/shared/client-messages.ts';
 import { SocketPipe } from '../../engine/shared/socket-pipe.ts';
 import {
-  type Answer,
   encodeLine,
   type Hello,
+  type HostNotification,
+  type HostResponse,
   type ListeningBroker,
-  type Notice,
   readLines,
   type Welcome,
 } from './host-protocol.ts';
 
-/** The pause before a broker is called again, if its socket has closed and the host still lists it. */
-const CALL_AGAIN_MS = 100;
+/** The delay before reconnecting to a broker whose socket has closed while the host still lists it. */
+const RECONNECT_DELAY_MS = 100;
 /** How long a closing client waits for brokers to read its last requests. */
 const LINGER_MS = 2_000;
 
-/** The cluster that a session uses at the moment. It runs in this thread, or in another process. */
+/** The cluster that a session currently uses, in this thread or in another process. */
 export interface Host {
   readonly topics: ReadonlyMap<string, TopicInfo>;
   readonly processes: Processes;
-  /** Rejects with HostEnded if the next host has to be asked. */
-  ask(name: string, argument?: unknown): Promise<unknown>;
+  /** Rejects with HostEnded if the request must be retried with the next host. */
+  request(name: string, argument?: unknown): Promise<unknown>;
   close(): Promise<void>;
 }
 
 export class HostEnded extends Error {}
 
-interface Asked {
+interface PendingRequest {
   resolve(value: unknown): void;
   reject(error: Error): void;
 }
@@ -55,12 +55,12 @@ export class RemoteHost implements Host {
   clusterId = '';
   readonly #connection: HolderConnection;
   readonly #session: LocalSession;
-  /** Brokers know the workers and consumers of this process by this name. */
+  /** Identifies this process's workers and consumers to the brokers. */
   readonly #name: string;
-  readonly #asked = new Map<number, Asked>();
+  readonly #pending = new Map<number, PendingRequest>();
   readonly #sockets = new Map<number, { readonly incarnation: number; readonly socket: Socket }>();
   #brokers: readonly ListeningBroker[] = [];
-  #welcomed: () => void = () => undefined;
+  #onWelcome: () => void = () => undefined;
   #sequence = 0;
   #state: 'joining' | 'used' | 'ended' = 'joining';
 
@@ -71,7 +71,7 @@ export class RemoteHost implements Host {
     this.#name = name;
     readLines(
       socket,
-      (message) => this.#take(message as Answer | Notice),
+      (message) => this.#handleMessage(message as HostResponse | HostNotification),
       () => Number.POSITIVE_INFINITY,
     );
     this.ended = new Promise((resolve) => {
@@ -83,41 +83,41 @@ export class RemoteHost implements Host {
   }
 
   /**
-   * Resolves when the host is ready, however long it has to check its files. Rejects if it refuses this process,
-   * or with the error of `silent` if it does not answer for `silenceMs`.
+   * Resolves when the host is ready, however long its recovery takes. Rejects if the host rejects this
+   * process, or with `timeoutError()` if it does not respond for `timeoutMs`.
    */
-  async join(hello: Omit<Hello, 'secret'>, silenceMs: number, silent: () => Error): Promise<void> {
+  async join(hello: Omit<Hello, 'secret'>, timeoutMs: number, timeoutError: () => Error): Promise<void> {
     const welcome = new Promise<true>((resolve) => {
-      this.#welcomed = () => resolve(true);
+      this.#onWelcome = () => resolve(true);
     });
     const { secret } = this.#connection.holder;
-    const inTime = (answer: Promise<unknown>): Promise<unknown> =>
-      // If this thread has stood still, the answer may be in the socket when the time is up.
-      withTimeout(systemClock, answer, silenceMs, silent).catch(() =>
-        withTimeout(systemClock, answer, 10, silent),
+    const inTime = (response: Promise<unknown>): Promise<unknown> =>
+      // If this thread was stalled, the response may already be in the socket when the timer fires.
+      withTimeout(systemClock, response, timeoutMs, timeoutError).catch(() =>
+        withTimeout(systemClock, response, 10, timeoutError),
       );
-    await inTime(this.ask('hello', { ...hello, secret }));
+    await inTime(this.request('hello', { ...hello, secret }));
     for (;;) {
-      const next = new Promise<false>((resolve) => systemClock.schedule(silenceMs / 4, () => resolve(false)));
+      const next = new Promise<false>((resolve) => systemClock.schedule(timeoutMs / 4, () => resolve(false)));
       if (await Promise.race([welcome, this.ended, next])) return;
-      await inTime(this.ask('ping'));
+      await inTime(this.request('ping'));
     }
   }
 
   /** Links the session to the brokers. */
   use(): void {
     if (this.#state === 'joining') this.#state = 'used';
-    this.#callBrokers();
+    this.#connectBrokers();
   }
 
-  ask(name: string, argument?: unknown): Promise<unknown> {
+  request(name: string, argument?: unknown): Promise<unknown> {
     if (this.#state === 'ended') return Promise.reject(new HostEnded());
     const sequence = ++this.#sequence;
     this.#connection.socket.write(encodeLine({ sequence, name, argument }));
-    return new Promise((resolve, reject) => this.#asked.set(sequence, { resolve, reject }));
+    return new Promise((resolve, reject) => this.#pending.set(sequence, { resolve, reject }));
   }
 
-  /** Lets the brokers read what was sent, which matters for records with acks 0. Then disconnects. */
+  /** Disconnects after the brokers have read everything that was sent, which matters with acks 0. */
   async close(): Promise<void> {
     this.#brokers = [];
     const closed = Array.from(this.#sockets.values(), ({ socket }) => {
@@ -130,32 +130,32 @@ export class RemoteHost implements Host {
     this.#end();
   }
 
-  #take(message: Answer | Notice): void {
+  #handleMessage(message: HostResponse | HostNotification): void {
     if ('notice' in message) {
-      this.#notice(message);
+      this.#handleNotification(message);
       return;
     }
     const { sequence, value, error } = message;
-    const asked = this.#asked.get(sequence);
-    this.#asked.delete(sequence);
+    const pending = this.#pending.get(sequence);
+    this.#pending.delete(sequence);
     if (error === undefined) {
-      asked?.resolve(value);
+      pending?.resolve(value);
       return;
     }
-    // The code may be one of Node.js, or of a later version.
+    // The code may come from Node.js or from a newer version of Tidemark.
     const code = Object.hasOwn(errorCodes, error.code) ? error.code : 'UNKNOWN_SERVER_ERROR';
-    asked?.reject(new TidemarkError(code, error.message));
+    pending?.reject(new TidemarkError(code, error.message));
   }
 
-  /** Ignores unknown notices, so that a later version may add some. */
-  #notice({ notice, argument }: Notice): void {
+  /** Ignores unknown notifications, so that newer versions can add some. */
+  #handleNotification({ notice, argument }: HostNotification): void {
     if (notice === 'welcome') {
       const { clusterId, topics, brokers, processes } = argument as Welcome;
       for (const topic of topics) this.topics.set(topic.name, topic);
       this.clusterId = clusterId;
       this.#brokers = brokers;
       this.processes = processes;
-      this.#welcomed();
+      this.#onWelcome();
     } else if (notice === 'topics') {
       const { changed, removed } = argument as TopicNotice;
       for (const change of changed)
@@ -164,27 +164,27 @@ export class RemoteHost implements Host {
       if (this.#state === 'used') this.#session.topicsChanged();
     } else if (notice === 'brokers') {
       this.#brokers = argument as ListeningBroker[];
-      this.#callBrokers();
+      this.#connectBrokers();
     } else if (notice === 'broker') {
       const { what, broker, incarnation, message } = argument as BrokerEvent;
       if (what === 'hangs' && this.#sockets.get(broker)?.incarnation === incarnation)
-        this.#session.giveUpOn(broker, new Error(message));
+        this.#session.failPending(broker, new Error(message));
     } else if (notice === 'processes') this.processes = argument as Processes;
   }
 
-  /** Never closes a socket: the broker would take this process for dead, and give its jobs to others. */
-  readonly #callBrokers = (): void => {
+  /** Never closes a socket: the broker would consider this process dead and redeliver its jobs. */
+  readonly #connectBrokers = (): void => {
     if (this.#state !== 'used') return;
-    for (const broker of this.#brokers) if (!this.#sockets.has(broker.broker)) this.#call(broker);
+    for (const broker of this.#brokers) if (!this.#sockets.has(broker.broker)) this.#connect(broker);
   };
 
-  #call({ broker, incarnation, rack }: ListeningBroker): void {
+  #connect({ broker, incarnation, rack }: ListeningBroker): void {
     const session = this.#session;
     const { holder, brokerSocket } = this.#connection;
     const socket = connectTo(brokerSocket(incarnation));
     const pipe = new SocketPipe(socket, {
       changed: () => session.pump(link),
-      sent: () => session.engaged(),
+      sent: () => session.ref(),
       closed: () => {
         if (this.#state === 'ended') return;
         this.#sockets.delete(broker);
@@ -192,7 +192,7 @@ export class RemoteHost implements Host {
         const isReplaced = this.#brokers.some(
           (each) => each.broker === broker && each.incarnation !== incarnation,
         );
-        systemClock.schedule(isReplaced ? 0 : CALL_AGAIN_MS, this.#callBrokers);
+        systemClock.schedule(isReplaced ? 0 : RECONNECT_DELAY_MS, this.#connectBrokers);
       },
     });
     const checksums = {
@@ -201,7 +201,7 @@ export class RemoteHost implements Host {
     const link = new BrokerLink(broker, pipe, checksums, nowMs);
     this.#sockets.set(broker, { incarnation, socket });
     pipe.greet(`${holder.secret} ${this.#name}`);
-    session.addLink(link, rack, ` It runs in ${describeHolder(holder)}. Is that paused?`);
+    session.addLink(link, rack, ` It runs in ${describeHolder(holder)}. Is that process paused?`);
   }
 
   #end(): void {
@@ -212,7 +212,7 @@ export class RemoteHost implements Host {
       this.#session.dropLink(broker);
     }
     this.#sockets.clear();
-    for (const { reject } of this.#asked.values()) reject(new HostEnded());
-    this.#asked.clear();
+    for (const { reject } of this.#pending.values()) reject(new HostEnded());
+    this.#pending.clear();
   }
 }

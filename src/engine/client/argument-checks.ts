@@ -1,5 +1,4 @@
-// Checks of arguments that need no knowledge of the cluster: brokers, racks, and lists of partitions and
-// names.
+// Argument validation that needs no cluster state.
 
 import {
   isPlainObject,
@@ -13,51 +12,51 @@ import type { Isolation } from '../common/types.ts';
 import { RACK } from '../core/metadata/records.ts';
 import type { PartitionName, PartitionReplicas } from '../shared/admin-requests.ts';
 
-/** Maps broker ids to racks, or lists the racks of the brokers from 1 on. */
+/** Maps broker ids to racks, or lists the racks in order, starting with broker 1. */
 export type Racks = readonly string[] | { readonly [broker: number]: string };
 
 export interface AddBrokerOptions {
-  /** The broker's rack: a topic's replicas are spread over racks. */
+  /** The broker's rack. A topic's replicas are spread across racks. */
   readonly rack?: string;
 }
 
 export interface RemoveBrokerOptions {
-  /** Move its replicas to other brokers first. */
+  /** Moves the broker's replicas to other brokers first. */
   readonly reassign?: boolean;
-  /** Limits the copies, like the option of admin.reassign. */
+  /** Throttles the moves, like the option of `admin.reassign`. */
   readonly throttleBytesPerSecond?: number;
-  /** How long to wait for the moves; default ten minutes. Moves that have begun go on after that. */
+  /** How long to wait for the moves. Default: 10 minutes. Moves that have started continue after that. */
   readonly timeoutMs?: number;
 }
 
 export interface CloseOptions {
   /**
-   * How long to wait for the records and jobs that are being processed. Default: 30 s. If this is set, the
-   * cluster closes its files within 5 s more, even if a disk does not answer.
+   * How long to wait for records and jobs that are being processed. Default: 30 seconds. If set, the cluster
+   * takes at most 5 more seconds to close its files, even if a disk is unresponsive.
    */
   readonly timeoutMs?: number;
 }
 
-const REMOVAL_TIMEOUT_DEFAULT_MS = 600_000;
-const CLOSE_LIMIT_MS = 30_000;
-/** The largest value of a timer, and of a time in a request. */
-export const TIME_MAX_MS = 2 ** 31 - 1;
+const DEFAULT_REMOVAL_TIMEOUT_MS = 600_000;
+const DEFAULT_CLOSE_TIMEOUT_MS = 30_000;
+/** The maximum delay of a timer, and the maximum timeout in a request. */
+export const MAX_TIMEOUT_MS = 2 ** 31 - 1;
 
 export function checkBroker(id: unknown, what = 'the id of a broker'): number {
   return requireInteger(what, id, 1);
 }
 
-export function checkRacks(given: unknown): ReadonlyMap<number, string> {
-  if (given === undefined) return new Map();
-  if (!Array.isArray(given) && !isPlainObject(given)) {
+export function checkRacks(value: unknown): ReadonlyMap<number, string> {
+  if (value === undefined) return new Map();
+  if (!Array.isArray(value) && !isPlainObject(value)) {
     throw new TidemarkError(
       'INVALID_ARGUMENT',
-      `racks must be an array of names, one for each broker, or an object of names by broker id, such as { 1: 'a', 2: 'b' }; got ${show(given)}.`,
+      `racks must be an array of names, one for each broker, or an object of names by broker id, such as { 1: 'a', 2: 'b' }; got ${show(value)}.`,
     );
   }
-  const named = Array.isArray(given)
-    ? Array.from(given, (rack, n): [number, unknown] => [n + 1, rack])
-    : Object.entries(given).map(([id, rack]): [number, unknown] => [checkRackKey(id), rack]);
+  const named = Array.isArray(value)
+    ? Array.from(value, (rack, n): [number, unknown] => [n + 1, rack])
+    : Object.entries(value).map(([id, rack]): [number, unknown] => [checkRackKey(id), rack]);
   return new Map(named.map(([id, rack]) => [id, checkRack(`the rack of broker ${id}`, rack)]));
 }
 
@@ -88,7 +87,7 @@ export function checkRemoval(options: RemoveBrokerOptions): {
   readonly timeoutMs: number;
 } {
   requireOptions('removeBroker options', options, ['reassign', 'throttleBytesPerSecond', 'timeoutMs']);
-  const { reassign = false, throttleBytesPerSecond, timeoutMs = REMOVAL_TIMEOUT_DEFAULT_MS } = options;
+  const { reassign = false, throttleBytesPerSecond, timeoutMs = DEFAULT_REMOVAL_TIMEOUT_MS } = options;
   return {
     reassign: requireOneOf('reassign', reassign, [true, false]),
     throttle: checkThrottle(throttleBytesPerSecond),
@@ -99,34 +98,39 @@ export function checkRemoval(options: RemoveBrokerOptions): {
 /** Returns how long to wait for handlers. */
 export function checkClose(options: CloseOptions): number {
   requireOptions('close options', options, ['timeoutMs']);
-  const timeoutMs = requireInteger('timeoutMs', options.timeoutMs ?? CLOSE_LIMIT_MS, 0, TIME_MAX_MS);
-  // Callers add a few seconds, and a longer timer would end at once.
-  return Math.min(timeoutMs, TIME_MAX_MS / 2);
+  const timeoutMs = requireInteger(
+    'timeoutMs',
+    options.timeoutMs ?? DEFAULT_CLOSE_TIMEOUT_MS,
+    0,
+    MAX_TIMEOUT_MS,
+  );
+  // Callers add a few seconds, and a timer above the maximum would fire immediately.
+  return Math.min(timeoutMs, MAX_TIMEOUT_MS / 2);
 }
 
-export function checkBrokers(given: unknown): void {
-  if (!Array.isArray(given) || given.length === 0) {
+export function checkBrokers(value: unknown): void {
+  if (!Array.isArray(value) || value.length === 0) {
     throw new TidemarkError(
       'INVALID_ARGUMENT',
-      `brokers must be an array of at least one broker id; got ${show(given)}.`,
+      `brokers must be an array of at least one broker id; got ${show(value)}.`,
     );
   }
-  for (const id of given) checkBroker(id, 'a broker in brokers');
+  for (const id of value) checkBroker(id, 'a broker in brokers');
 }
 
-export function checkThrottle(given: unknown): number | undefined {
-  return given === undefined ? undefined : requireInteger('throttleBytesPerSecond', given, 1);
+export function checkThrottle(value: unknown): number | undefined {
+  return value === undefined ? undefined : requireInteger('throttleBytesPerSecond', value, 1);
 }
 
-export function checkReassignments(given: unknown): PartitionReplicas[] {
+export function checkReassignments(value: unknown): PartitionReplicas[] {
   const example = "[{ topic: 'orders', partition: 0, replicas: [1, 2] }]";
-  if (!Array.isArray(given) || given.length === 0) {
+  if (!Array.isArray(value) || value.length === 0) {
     throw new TidemarkError(
       'INVALID_ARGUMENT',
-      `reassign takes the name of a topic, or an array of partitions such as ${example}; got ${show(given)}.`,
+      `reassign takes the name of a topic, or an array of partitions such as ${example}; got ${show(value)}.`,
     );
   }
-  return given.map((each) => {
+  return value.map((each) => {
     requireOptions('a reassignment', each, ['topic', 'partition', 'replicas']);
     const { replicas } = each;
     if (!Array.isArray(replicas)) {
@@ -143,14 +147,14 @@ export function checkReassignments(given: unknown): PartitionReplicas[] {
 }
 
 /** `what` names the argument in error messages. */
-export function checkPartitionNames(what: string, given: unknown): PartitionName[] {
-  if (!Array.isArray(given) || given.length === 0) {
+export function checkPartitionNames(what: string, value: unknown): PartitionName[] {
+  if (!Array.isArray(value) || value.length === 0) {
     throw new TidemarkError(
       'INVALID_ARGUMENT',
-      `${what} must be an array of partitions such as [{ topic: 'orders', partition: 0 }]; got ${show(given)}.`,
+      `${what} must be an array of partitions such as [{ topic: 'orders', partition: 0 }]; got ${show(value)}.`,
     );
   }
-  return given.map((each) => {
+  return value.map((each) => {
     requireOptions('a partition', each, ['topic', 'partition']);
     return checkPartitionName(each);
   });
@@ -162,11 +166,11 @@ function checkPartitionName({ topic, partition }: { topic?: unknown; partition?:
   return { topic, partition: requireInteger('partition', partition, 0) };
 }
 
-/** `what` names the argument in error messages, `ofWhat` the kind of things that it lists. */
-export function checkNames(what: string, ofWhat: string, given: unknown): string[] {
-  const wrong = Array.isArray(given) ? given.findIndex((name) => typeof name !== 'string') : undefined;
-  if (wrong === -1) return [...(given as string[])];
-  const got = wrong === undefined ? show(given) : `${show((given as unknown[])[wrong])} in it`;
+/** `what` names the argument in error messages, and `ofWhat` the kind of its items. */
+export function checkNames(what: string, ofWhat: string, value: unknown): string[] {
+  const wrong = Array.isArray(value) ? value.findIndex((name) => typeof name !== 'string') : undefined;
+  if (wrong === -1) return [...(value as string[])];
+  const got = wrong === undefined ? show(value) : `${show((value as unknown[])[wrong])} in it`;
   throw new TidemarkError(
     'INVALID_ARGUMENT',
     `${what} must be an array of the names of ${ofWhat}; got ${got}.`,
@@ -174,10 +178,10 @@ export function checkNames(what: string, ofWhat: string, given: unknown): string
 }
 
 /**
- * The default differs from that of Kafka's Java client, which also reads aborted records, for the sake of
- * programs from before transactions. Every program with transactions needs 'read_committed', and without
- * transactions there is no difference.
+ * Unlike in Kafka's Java client, the default is 'read_committed'. Java reads aborted records for
+ * compatibility with applications that predate transactions. Every application with transactions needs
+ * 'read_committed', and without transactions it makes no difference.
  */
-export function checkIsolation(given: unknown = 'read_committed'): Isolation {
-  return requireOneOf('isolation', given as Isolation, ['read_committed', 'read_uncommitted']);
+export function checkIsolation(value: unknown = 'read_committed'): Isolation {
+  return requireOneOf('isolation', value as Isolation, ['read_committed', 'read_uncommitted']);
 }

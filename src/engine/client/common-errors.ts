@@ -1,21 +1,16 @@
-// Errors that several parts of the client raise.
-
 import { type Closed, type ErrorCode, responseError, show, TidemarkError } from '../common/errors.ts';
 import type { PartitionInfo } from '../common/types.ts';
 import { checkTopicName } from '../core/metadata/topic-name.ts';
 
-/** The error of a request that the close interrupted. */
-export function cutOffError(what: Closed): TidemarkError {
-  return new TidemarkError('CLOSED', `The ${what} was closed before the request was answered.`);
+export function requestAbortedError(what: Closed): TidemarkError {
+  return new TidemarkError('CLOSED', `The ${what} was closed before the request completed.`);
 }
 
-/**
- * The error of a change of topics or brokers that the close interrupted. `cause` is the error it failed with.
- */
-export function cutShortError(cause: unknown): TidemarkError {
+/** The error for a topic or broker operation that a close interrupted. */
+export function operationAbortedError(cause: unknown): TidemarkError {
   return new TidemarkError(
     'CLOSED',
-    'The cluster was closed during this change, which may be done in part. With a dataDir, check the result after the next start.',
+    'The cluster was closed during this change, which may have been partly applied. With a dataDir, check the result after the next start.',
     { cause },
   );
 }
@@ -25,15 +20,16 @@ export function requireTopicName(name: unknown, what = 'topic'): asserts name is
     throw new TidemarkError('INVALID_ARGUMENT', `The name of a ${what} must be a string; got ${show(name)}.`);
 }
 
-/** The result of one part of a request, as the response contains it. */
+/** The result of one part of a request, as it appears in the response. */
 export interface Outcome {
   readonly errorCode: number;
   readonly errorMessage?: string | null;
 }
 
-/** Some responses have no message. */
-const SENTENCES: Partial<Record<ErrorCode, string>> = {
-  CLUSTER_AUTHORIZATION_FAILED: "This client's user lacks a right on the cluster that this takes.",
+/** Fallbacks for responses without an error message. */
+const DEFAULT_MESSAGES: Partial<Record<ErrorCode, string>> = {
+  CLUSTER_AUTHORIZATION_FAILED:
+    "This client's user lacks the cluster permission that this operation requires.",
 };
 
 export function requireSuccess({ errorCode, errorMessage }: Outcome): void {
@@ -41,20 +37,18 @@ export function requireSuccess({ errorCode, errorMessage }: Outcome): void {
   if (error !== 'NONE')
     throw new TidemarkError(
       error,
-      errorMessage || (SENTENCES[error] ?? `The cluster has refused this: ${error}.`),
+      errorMessage || (DEFAULT_MESSAGES[error] ?? `The cluster rejected the request: ${error}.`),
     );
 }
 
-/** The error of a client that may not do this with the topic or group. */
-export function lacksRight(
+export function notAuthorizedMessage(
   operation: 'describe' | 'read' | 'write',
   name: string,
   type: 'topic' | 'group' = 'topic',
 ): string {
-  return `This client's user lacks the right '${operation}' on the ${type} '${name}'. Who may alter the cluster can give it: npx tidemark acls add USER ${operation} --${type} ${name}.`;
+  return `This client's user lacks the permission '${operation}' on the ${type} '${name}'. A user who may alter the cluster can grant it: npx tidemark acls add USER ${operation} --${type} ${name}.`;
 }
 
-/** The error of a partition without a leader, if the reason is known. */
 export function noLeader({ unavailable = '', failure }: PartitionInfo): TidemarkError {
   return new TidemarkError(failure ?? 'LEADER_NOT_AVAILABLE', unavailable);
 }
@@ -63,10 +57,7 @@ export function requireLeader(info: PartitionInfo): void {
   if (info.unavailable !== undefined) throw noLeader(info);
 }
 
-/**
- * The error of a topic that does not exist. Throws if no topic can have that name, because creating it would
- * not help.
- */
+/** Throws instead if the name is invalid, because creating the topic would not help. */
 export function unknownTopic(name: string): TidemarkError {
   checkTopicName(name);
   return new TidemarkError(
@@ -79,11 +70,11 @@ export function deletedTopic(name: string): TidemarkError {
   return new TidemarkError('UNKNOWN_TOPIC_OR_PARTITION', `Topic '${name}' was deleted.`);
 }
 
-/** The error of a partition whose leader has ended, while this client knows of no other. */
+/** The error for a partition whose leader has stopped, while this client knows of no new leader. */
 export function leaderStopped({ topic, partition, leader }: PartitionInfo): TidemarkError {
   return new TidemarkError(
     'BROKER_FAILED',
-    `Broker ${leader}, which leads partition ${partition} of '${topic}', is not running, and no other has taken over. That takes more than half of the voting brokers: status().quorum.voters lists them. Start those that are down.`,
+    `Broker ${leader}, which leads partition ${partition} of '${topic}', is not running, and no other has taken over. A failover needs a majority of the voting brokers: status().quorum.voters lists them. Start those that are down.`,
   );
 }
 

@@ -1,11 +1,11 @@
-// What an error means for a batch: whether it is sent again, whether it may be written, and what the caller
-// is told.
+// Classifies produce errors: whether the batch is retried, whether it may have been written, and which
+// message the caller gets.
 import { type ErrorCode, TidemarkError } from '../common/errors.ts';
 import type { PartitionInfo } from '../common/types.ts';
-import { lacksRight } from './common-errors.ts';
+import { notAuthorizedMessage } from './common-errors.ts';
 
-/** Errors that can pass: with another leader, with a replica that returns, with room, or with time. */
-const RETRIED: ReadonlySet<ErrorCode> = new Set([
+/** Transient errors, which a new leader, a returning replica, free disk space or time can resolve. */
+const RETRIABLE: ReadonlySet<ErrorCode> = new Set([
   'BROKER_FAILED',
   'FENCED_LEADER_EPOCH',
   'INVALID_PRODUCER_EPOCH',
@@ -21,17 +21,15 @@ const RETRIED: ReadonlySet<ErrorCode> = new Set([
   'UNKNOWN_TOPIC_OR_PARTITION',
 ]);
 
-/** Errors of a partition for which the batch does not continue the producer's sequence. */
+/** Errors for a batch that does not continue the producer's sequence. */
 const OUT_OF_SEQUENCE: ReadonlySet<ErrorCode> = new Set([
   'INVALID_PRODUCER_EPOCH',
   'OUT_OF_ORDER_SEQUENCE_NUMBER',
   'UNKNOWN_PRODUCER_ID',
 ]);
 
-/**
- * Errors of a batch that was refused before the append: this attempt wrote nothing. Earlier ones may have.
- */
-const REFUSED: ReadonlySet<ErrorCode> = new Set([
+/** Errors raised before the append: this attempt wrote nothing, though earlier ones may have. */
+const REJECTED: ReadonlySet<ErrorCode> = new Set([
   ...OUT_OF_SEQUENCE,
   'CORRUPT_MESSAGE',
   'FENCED_LEADER_EPOCH',
@@ -44,70 +42,69 @@ const REFUSED: ReadonlySet<ErrorCode> = new Set([
   'UNSUPPORTED_COMPRESSION_TYPE',
 ]);
 
-export function isRetried(code: ErrorCode): boolean {
-  return RETRIED.has(code);
+export function isRetriable(code: ErrorCode): boolean {
+  return RETRIABLE.has(code);
 }
 
 export function isSequenceError(code: ErrorCode): boolean {
   return OUT_OF_SEQUENCE.has(code);
 }
 
-export function isRefusal(code: ErrorCode): boolean {
-  return REFUSED.has(code);
+export function isRejection(code: ErrorCode): boolean {
+  return REJECTED.has(code);
 }
 
-/** A topic may ask for more replicas in sync than it has. Then no send with acks 'all' can ever succeed. */
-export function isHopeless(code: ErrorCode, { replicas }: PartitionInfo, minInSync: number): boolean {
-  return code === 'NOT_ENOUGH_REPLICAS' && minInSync > replicas.length;
+/** If min.insync.replicas exceeds the replication factor, no send with acks 'all' can ever succeed. */
+export function isMinIsrUnreachable(code: ErrorCode, { replicas }: PartitionInfo, minIsr: number): boolean {
+  return code === 'NOT_ENOUGH_REPLICAS' && minIsr > replicas.length;
 }
 
-/** What `undelivered` uses of a batch. */
 interface Undelivered {
   readonly mayBeWritten: boolean;
   readonly sentTo: PartitionInfo | undefined;
 }
 
-/** The error of a batch that is given up: the last error, and whether the records may be written. */
-export function undelivered(
+/** The final error of a failed batch: the last error, and whether the records may have been written. */
+export function deliveryError(
   { mayBeWritten, sentTo }: Undelivered,
   last: TidemarkError | undefined,
   info: PartitionInfo,
-  minInSync: number,
+  minIsr: number,
   afterMs: number | undefined,
 ): TidemarkError {
   const late = afterMs === undefined ? '' : `The records were not acknowledged within ${afterMs} ms. `;
-  const known = last === undefined ? 'No broker has answered.' : reasonOf(last, sentTo ?? info, minInSync);
+  const known = last === undefined ? 'No broker has responded.' : reasonOf(last, sentTo ?? info, minIsr);
   const reason = info.failure !== undefined ? info.unavailable : known;
-  const fate = mayBeWritten
-    ? 'The records may be written; sending them again may write them twice.'
+  const outcome = mayBeWritten
+    ? 'The records may have been written; sending them again may duplicate them.'
     : 'Nothing was written.';
-  return new TidemarkError(last?.code ?? 'REQUEST_TIMED_OUT', `${late}${reason} ${fate}`, {
+  return new TidemarkError(last?.code ?? 'REQUEST_TIMED_OUT', `${late}${reason} ${outcome}`, {
     cause: last?.cause ?? last,
   });
 }
 
-function reasonOf({ code, message }: TidemarkError, info: PartitionInfo, minInSync: number): string {
+function reasonOf({ code, message }: TidemarkError, info: PartitionInfo, minIsr: number): string {
   const { topic, partition, replicas, leader } = info;
   const name = `Partition ${partition} of '${topic}'`;
-  if (code === 'KAFKA_STORAGE_ERROR') return diskFailed(leader);
-  if (code === 'TOPIC_AUTHORIZATION_FAILED') return lacksRight('write', topic);
+  if (code === 'KAFKA_STORAGE_ERROR') return diskFailedMessage(leader);
+  if (code === 'TOPIC_AUTHORIZATION_FAILED') return notAuthorizedMessage('write', topic);
   if (code === 'UNKNOWN_PRODUCER_ID') {
-    return `${name} no longer knows this producer: it forgets one after producer.id.expiration.ms, or when too many others write to it.`;
+    return `${name} no longer knows this producer: producer state expires after producer.id.expiration.ms, or when too many other producers write to the partition.`;
   }
-  if (isHopeless(code, info, minInSync)) {
-    return `${name} has ${replicas.length} replicas, fewer than its min.insync.replicas of ${minInSync}, so acks 'all' can never succeed. Add replicas, lower min.insync.replicas, or send with acks 1.`;
+  if (isMinIsrUnreachable(code, info, minIsr)) {
+    return `${name} has ${replicas.length} replicas, fewer than its min.insync.replicas of ${minIsr}, so acks 'all' can never succeed. Add replicas, lower min.insync.replicas, or send with acks 1.`;
   }
   if (code === 'NOT_ENOUGH_REPLICAS') {
-    return `${name} has fewer replicas in sync than its min.insync.replicas of ${minInSync}; status() shows which brokers are missing.`;
+    return `${name} has fewer replicas in sync than its min.insync.replicas of ${minIsr}; status() shows which brokers are missing.`;
   }
   return message;
 }
 
-export function diskFailed(broker: number): string {
-  return `The disk of broker ${broker} has failed or is full; status() gives the reason. Fix it, then call cluster.startBroker(${broker}), unless the broker starts again by itself, as with openQueue().`;
+export function diskFailedMessage(broker: number): string {
+  return `The disk of broker ${broker} has failed or is full; status() gives the reason. Fix it, then call cluster.startBroker(${broker}), unless the broker restarts automatically, as with openQueue().`;
 }
 
-const sentences: Partial<Record<ErrorCode, string>> = {
+const MESSAGES: Partial<Record<ErrorCode, string>> = {
   NOT_ENOUGH_REPLICAS: 'Fewer replicas are in sync than min.insync.replicas requires.',
   NOT_ENOUGH_REPLICAS_AFTER_APPEND:
     'The leader has written the batch, but then too few replicas were left in sync to commit it.',
@@ -127,7 +124,7 @@ const sentences: Partial<Record<ErrorCode, string>> = {
   KAFKA_STORAGE_ERROR: 'The broker cannot use its disk.',
 };
 
-/** The error of a batch that a broker has refused, or could not commit. */
+/** The error for a batch that a broker rejected or could not commit. */
 export function produceError(code: ErrorCode, reason?: string | null): TidemarkError {
-  return new TidemarkError(code, sentences[code] ?? `The broker rejected the batch: ${reason ?? code}.`);
+  return new TidemarkError(code, MESSAGES[code] ?? `The broker rejected the batch: ${reason ?? code}.`);
 }

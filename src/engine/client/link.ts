@@ -1,4 +1,4 @@
-// A client's way to one broker. The requests are the same whatever carries them: see local/ and tcp/.
+// A client's connection to one broker, independent of the transport (shared memory, host socket or TCP).
 
 import type { TidemarkError } from '../common/errors.ts';
 import type {
@@ -12,52 +12,51 @@ import type {
 
 /** An encoded batch on its way to the leader of its partition. */
 export interface OutboundBatch extends Readonly<ProduceRequest> {
-  /** Complete except for the CRC, which the link computes where it copies the batch to. */
+  /** Complete except for the CRC, which the link computes on its own copy. */
   readonly bytes: Uint8Array;
   readonly transactionalId?: string | null;
-  /** The bytes have been copied: the caller may reuse their memory. */
+  /** Called once the bytes are copied, so that their memory can be reused. */
   sent(): void;
   settle(baseOffset: number): void;
   fail(error: TidemarkError): void;
 }
 
-/** Sends batches to one broker. */
 export interface BatchLink {
-  /** Calls settle() or fail() of the batch, at once or later, unless it is abandoned first. */
+  /** Calls the batch's settle() or fail(), synchronously or later, unless the batch is abandoned first. */
   produce(batch: OutboundBatch): void;
-  /** Ignores the answer to this batch. */
+  /** Ignores the response to this batch. */
   abandon(batch: OutboundBatch): void;
 }
 
-/** How long a client waits for an answer, besides the time that it allows the broker to wait for records. */
-export interface Patience {
+/** How long a client waits for a response, in addition to the time that the broker may wait for records. */
+export interface RequestTimeout {
   readonly timeoutMs: number;
 }
 
-export interface RequestOptions extends Patience {
-  /** A name for the logs of brokers and for descriptions of groups. Default: 'tidemark'. */
+export interface RequestOptions extends RequestTimeout {
+  /** Appears in broker logs and group descriptions. Default: 'tidemark'. */
   readonly clientId?: string;
   /** The newest version that the caller can use. Default: the newest one that is declared. */
   readonly version?: number;
 }
 
-/** Sends requests of Kafka's protocol to one broker: everything that is not about records. */
+/** Sends Kafka requests to one broker, other than those that read or write records. */
 export interface RequestLink {
-  /** Rejects if there is no response. Errors in the response are the caller's. */
+  /** Rejects if there is no response. The caller must check the response for error codes. */
   request<Q, A>(api: RequestType<Q, A>, request: NoInfer<Q>, options: RequestOptions): Promise<A>;
 }
 
 export interface Link extends BatchLink, RequestLink {
-  /** Calls `take` or `fail`, at once or later. The returned function cancels that. */
+  /** Calls `onResponse` or `onError`, synchronously or later. The returned function cancels the request. */
   fetch(
-    request: FetchRequest & Patience,
-    take: (answer: FetchAnswer) => void,
-    fail: (error: TidemarkError) => void,
+    request: FetchRequest & RequestTimeout,
+    onResponse: (response: FetchAnswer) => void,
+    onError: (error: TidemarkError) => void,
   ): () => void;
-  /** Finds the first record that is not older than a timestamp. Calls back as fetch() does. */
+  /** Finds the first record at or after a timestamp. Calls back like fetch(). */
   offsetForTime(
-    request: ListOffsetsRequest & Patience,
-    take: (answer: ListOffsetsAnswer) => void,
-    fail: (error: TidemarkError) => void,
+    request: ListOffsetsRequest & RequestTimeout,
+    onResponse: (response: ListOffsetsAnswer) => void,
+    onError: (error: TidemarkError) => void,
   ): () => void;
 }

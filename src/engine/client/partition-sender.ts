@@ -4,60 +4,59 @@ import type { BatchWriter } from '../log/batch/record-batch-writer.ts';
 import { nowMs } from '../platform/clock.ts';
 import type { NewProducer } from '../shared/client-messages.ts';
 import { leaderStopped, noLeader } from './common-errors.ts';
-import { isHopeless, isRetried, undelivered } from './delivery-errors.ts';
+import { deliveryError, isMinIsrUnreachable, isRetriable } from './delivery-errors.ts';
 import type { BatchLink } from './link.ts';
 import { type BatchOwner, ProducerBatch } from './producer-batch.ts';
 import type { SendBuffer, TransactionContext } from './send-buffer.ts';
 
-/** Sequence numbers start again at 0 after 2^31 - 1. */
+/** Sequence numbers wrap to 0 after 2^31 - 1. */
 const SEQUENCE_MASK = 0x7fffffff;
-const PRODUCER_EPOCH_MAX = 32_767;
+const MAX_PRODUCER_EPOCH = 32_767;
 
-/** What a partition's sender takes from the topic's configuration. */
+/** The topic properties that a partition's sender needs. */
 export interface SendLimits {
   readonly maxBytes: number;
-  readonly minInSync: number;
+  readonly minIsr: number;
 }
 
 /**
- * Sends the records of one partition: it gathers them into a batch, and delivers sealed batches in order.
+ * Accumulates the records of one partition into batches, and delivers sealed batches in order.
  *
- *   sending    the first batches are in flight; others follow as these are acknowledged
- *   draining   a batch in flight has failed: nothing is sent before the rest of them is answered too
- *   waiting    nothing is in flight: for a pause, or until something changes, such as the leader
- *   ended      the topic or the cluster is gone
+ *   sending    the oldest batches are in flight; others follow as these are acknowledged
+ *   draining   an in-flight batch has failed: nothing is sent until the others have completed too
+ *   waiting    nothing is in flight, until the backoff ends or something changes, such as the leader
+ *   ended      the topic was deleted or the session has closed
  *
- * A batch that failed goes back to its position in the queue and is sent again, with the same sequence
- * numbers. A batch that is given up leaves a gap in them: once certainly no later batch is written, they
- * start again from 0 in a new producer epoch. In a transaction nothing more is sent then, because all of it
- * has to be aborted.
+ * A failed batch returns to its position in the queue and is retried with the same sequence numbers. A batch
+ * that fails permanently leaves a gap in the sequence. Once it is certain that no later batch was written,
+ * the sequence restarts at 0 in a new producer epoch. In a transaction nothing more is sent instead, because
+ * the whole transaction must be aborted.
  */
 export class PartitionSender implements BatchOwner {
-  /** Whether the buffer will look at this sender at the end of the turn. */
+  /** Whether the buffer will check this sender in its next microtask. */
   isMarked = false;
   readonly #buffer: SendBuffer;
   #info: PartitionInfo;
   #limits: SendLimits;
-  /** The batch that takes the next record. */
   #open: ProducerBatch | undefined;
-  /** Batches that are sealed and not in flight. */
+  /** Sealed batches that are not in flight. */
   readonly #queue: ProducerBatch[] = [];
-  /** Batches without an answer. They are older than all of the queue, unless one of them has failed. */
+  /** These are older than all queued batches, unless one of them has failed. */
   readonly #inFlight: ProducerBatch[] = [];
   #state: 'sending' | 'draining' | 'waiting' | 'ended' = 'sending';
-  /** Why nothing is sent any more. */
-  #end: TidemarkError | undefined;
-  /** Failures since the last acknowledgement, and the last of them. */
+  /** The error that stopped this sender. */
+  #endError: TidemarkError | undefined;
+  /** Failures since the last acknowledgement. */
   #failures = 0;
   #lastError: TidemarkError | undefined;
   #identity: NewProducer | undefined;
   #nextSequence = 0;
-  /** The sequence has a gap: no batch gets a number of it any more. */
-  #isBroken = false;
-  /** The topic was created again: its new partition does not know this producer. */
-  #isReplaced = false;
-  /** A batch of the sequence was acknowledged: the partition has known it. */
-  #isKnown = false;
+  /** The sequence has a gap, so no further batch gets a number from it. */
+  #hasSequenceGap = false;
+  /** The topic was recreated, so the new partition does not know this producer. */
+  #isRecreated = false;
+  /** A batch of this sequence was acknowledged, so the partition has had state for the producer. */
+  #wasAcknowledged = false;
   /** Why there was no link to the leader at the last attempt. */
   #noLink: { readonly info: PartitionInfo; readonly error: TidemarkError } | undefined;
   #sealed = 0;
@@ -80,16 +79,16 @@ export class PartitionSender implements BatchOwner {
     return this.#sealed;
   }
 
-  /** The batch that takes the next record. */
+  /** Returns the open batch, creating it if necessary. */
   batch(): ProducerBatch {
     if (this.#open === undefined) {
-      const writer = this.#buffer.writers.take(this.#limits.maxBytes);
+      const writer = this.#buffer.writers.acquire(this.#limits.maxBytes);
       this.#open = new ProducerBatch(this, writer, nowMs() + this.settings.deliveryTimeoutMs);
     }
     return this.#open;
   }
 
-  /** Sends what was gathered. */
+  /** Seals the open batch and sends it. */
   seal(): void {
     const batch = this.#open;
     if (batch === undefined || batch.writer.isEmpty) return;
@@ -102,8 +101,8 @@ export class PartitionSender implements BatchOwner {
   }
 
   /**
-   * Sends a batch that is not full, unless it still lingers, or another one is under way: until that is
-   * answered, more records may join.
+   * Sends a batch that is not full, unless it is lingering or another batch is outstanding. More records can
+   * join it until then.
    */
   sealIfIdle(): void {
     if (this.settings.lingerMs > 0 && this.#lingers()) return;
@@ -111,8 +110,8 @@ export class PartitionSender implements BatchOwner {
   }
 
   #lingers(): boolean {
-    // Without room no record can join.
-    if (this.#open === undefined || !this.#buffer.hasRoom) return false;
+    // No record can join while the buffer is full.
+    if (this.#open === undefined || !this.#buffer.hasCapacity) return false;
     const { lingerMs, deliveryTimeoutMs } = this.settings;
     const untilMs = this.#open.deadlineMs - deliveryTimeoutMs + lingerMs;
     if (nowMs() >= untilMs) return false;
@@ -120,14 +119,16 @@ export class PartitionSender implements BatchOwner {
     return true;
   }
 
-  /** Takes over what has changed of the partition or its topic. `isReplaced`: the topic was created again. */
-  update(info: PartitionInfo, limits: SendLimits, isReplaced: boolean): void {
+  /**
+   * Applies new partition metadata and topic limits. `isRecreated`: the topic was deleted and created again.
+   */
+  update(info: PartitionInfo, limits: SendLimits, isRecreated: boolean): void {
     this.#limits = limits;
     const before = this.#info;
     this.#info = info;
-    if (isReplaced) {
-      this.#isReplaced = true;
-      // The batches that the old partition has got are answered first.
+    if (isRecreated) {
+      this.#isRecreated = true;
+      // Wait for the responses from the old partition first.
       if (this.#inFlight.length === 0) this.resume();
       else if (this.#state === 'sending') this.#state = 'draining';
       return;
@@ -135,87 +136,85 @@ export class PartitionSender implements BatchOwner {
     if (isSame(before, info)) return;
     const hasMoved = info.leader !== before.leader || info.epoch !== before.epoch;
     if (hasMoved && this.#inFlight.length > 0) {
-      // The new leader recognises numbered batches that it already has. For other batches, the old leader may
-      // still say what was written.
-      if (this.settings.isIdempotent) this.#recall();
+      // The new leader deduplicates batches that have sequence numbers. For other batches, only the old
+      // leader can still report what was written.
+      if (this.settings.isIdempotent) this.#requeueInFlight();
       else if (this.#state === 'sending') this.#state = 'draining';
     }
     if (this.#inFlight.length === 0) this.resume();
   }
 
-  /** Tries again, after a pause or a change. */
+  /** Retries after a backoff or a metadata change. */
   resume(): void {
     if (this.#state === 'ended' || this.#inFlight.length > 0) return;
     this.expire(nowMs());
     this.#becomeSending();
   }
 
-  /** A broker has acknowledged the batch. */
+  /** Called when a broker has acknowledged the batch. */
   settled(batch: ProducerBatch): void {
-    this.#leaveFlight(batch);
-    this.#isKnown = true;
+    this.#removeInFlight(batch);
+    this.#wasAcknowledged = true;
     this.#failures = 0;
     this.#lastError = undefined;
     this.#continue();
   }
 
-  /** The batch was refused, or its fate is unknown. */
+  /** Called when the batch was rejected, or its outcome is unknown. */
   failed(batch: ProducerBatch, error: TidemarkError): void {
     const { code } = error;
-    this.#leaveFlight(batch);
-    batch.refused(code, this.#isKnown);
+    this.#removeInFlight(batch);
+    batch.recordError(code, this.#wasAcknowledged);
     this.#lastError = error;
-    const isForgotten = code === 'UNKNOWN_PRODUCER_ID' && batch.mayBeWritten;
-    const isLost = isForgotten || !isRetried(code) || isHopeless(code, this.#info, this.#limits.minInSync);
-    const isOver = this.#state === 'ended' || isLost;
-    if (isOver || batch.deadlineMs <= nowMs()) {
-      // The end of the topic explains more than the last answer of its leader.
-      this.#giveUp(batch, isLost ? error : (this.#end ?? error), !isOver);
+    const isStateExpired = code === 'UNKNOWN_PRODUCER_ID' && batch.mayBeWritten;
+    const isFatal =
+      isStateExpired || !isRetriable(code) || isMinIsrUnreachable(code, this.#info, this.#limits.minIsr);
+    const isFinal = this.#state === 'ended' || isFatal;
+    if (isFinal || batch.deadlineMs <= nowMs()) {
+      // The error that stopped the sender is more informative than the leader's last response.
+      this.#failBatch(batch, isFatal ? error : (this.#endError ?? error), !isFinal);
     } else {
-      this.#putBack(batch);
+      this.#requeue(batch);
       if (this.#state === 'sending') this.#becomeDraining();
     }
     this.#continue();
   }
 
   closed(batch: ProducerBatch, writer: BatchWriter): void {
-    if (writer.capacityBytes === this.#limits.maxBytes) this.#buffer.writers.giveBack(writer);
+    if (writer.capacityBytes === this.#limits.maxBytes) this.#buffer.writers.release(writer);
     this.#buffer.closed(batch);
     if (this.#open !== undefined) this.#buffer.mark(this);
   }
 
-  /** Gives up what was not delivered in time. */
+  /** Fails the batches whose delivery timeout has passed. */
   expire(now: number): void {
     for (const batch of [...this.#inFlight, ...this.#queue]) {
       if (batch.deadlineMs > now) continue;
       batch.link?.abandon(batch);
-      this.#leaveFlight(batch);
+      this.#removeInFlight(batch);
       const index = this.#queue.indexOf(batch);
       if (index !== -1) this.#queue.splice(index, 1);
-      this.#giveUp(batch, this.#lastError, true);
+      this.#failBatch(batch, this.#lastError, true);
     }
     this.#continue();
   }
 
-  /**
-   * The topic or the cluster is gone. Batches in flight may still be answered; all others fail, as do later
-   * ones.
-   */
+  /** Stops the sender. In-flight batches may still complete; queued and future ones fail. */
   end(error: TidemarkError): void {
-    this.#leaveWaiting();
+    this.#cancelBackoff();
     this.#state = 'ended';
-    this.#end ??= error;
+    this.#endError ??= error;
     this.#send();
     this.seal();
   }
 
-  /** Notes an error that holds up the queue, although no batch of it has failed with it. */
-  heldUpBy(error: TidemarkError): void {
+  /** Records an error that blocks the queue, although no batch has failed with it. */
+  blockedBy(error: TidemarkError): void {
     this.#lastError = error;
   }
 
   #becomeSending(): void {
-    this.#leaveWaiting();
+    this.#cancelBackoff();
     this.#state = 'sending';
     this.#send();
   }
@@ -232,7 +231,7 @@ export class PartitionSender implements BatchOwner {
     this.#buffer.session.retries.waitAfter(this.#failures, this);
   }
 
-  #leaveWaiting(): void {
+  #cancelBackoff(): void {
     if (this.#state === 'waiting') this.#buffer.session.retries.cancel(this);
   }
 
@@ -242,49 +241,48 @@ export class PartitionSender implements BatchOwner {
   }
 
   /**
-   * Called once everything in flight is answered. Sends again at once if that can help, and otherwise after a
-   * pause.
+   * Called once no batch is in flight. Retries immediately if that can help, and otherwise after a backoff.
    */
   #drained(): void {
     const head = this.#queue[0];
     const error = this.#lastError;
-    // No batch before the head is missing. If it does not fit all the same, the partition has lost what it
-    // knew.
-    if (head?.sequenceFault !== undefined) this.#isBroken = true;
-    if (this.#isBroken && error !== undefined && this.#buffer.transaction !== undefined) {
+    // No batch before the head is missing, so a sequence error means that the partition lost its producer
+    // state.
+    if (head?.sequenceError !== undefined) this.#hasSequenceGap = true;
+    if (this.#hasSequenceGap && error !== undefined && this.#buffer.transaction !== undefined) {
       this.end(error);
       return;
     }
-    if (head?.sequenceFault === 'INVALID_PRODUCER_EPOCH') this.#renewIdentity();
-    const hasChanged = this.#isReplaced || head?.sentTo === undefined || !isSame(head.sentTo, this.#info);
-    const isMended = this.#isBroken && this.#failures === 1;
-    if (hasChanged || isMended || error === undefined) this.#becomeSending();
+    if (head?.sequenceError === 'INVALID_PRODUCER_EPOCH') this.#renewIdentity();
+    const hasChanged = this.#isRecreated || head?.sentTo === undefined || !isSame(head.sentTo, this.#info);
+    const isFirstGap = this.#hasSequenceGap && this.#failures === 1;
+    if (hasChanged || isFirstGap || error === undefined) this.#becomeSending();
     else this.#becomeWaiting(error);
   }
 
   #send(): void {
-    if (this.#end !== undefined) {
-      for (const batch of this.#queue.splice(0)) this.#giveUp(batch, this.#end, false);
+    if (this.#endError !== undefined) {
+      for (const batch of this.#queue.splice(0)) this.#failBatch(batch, this.#endError, false);
       return;
     }
     if (this.#info.failure !== undefined && this.#inFlight.length === 0) {
       const error = noLeader(this.#info);
-      for (const batch of this.#queue.splice(0)) this.#giveUp(batch, error, false);
+      for (const batch of this.#queue.splice(0)) this.#failBatch(batch, error, false);
       return;
     }
-    const { batchesInFlightMax, firstBatchesInFlightMax } = this.#buffer.session;
-    const isFirst = this.settings.isIdempotent && !this.#isKnown;
-    const inFlightMax = isFirst ? firstBatchesInFlightMax : batchesInFlightMax;
+    const { maxBatchesInFlight, maxInitialBatchesInFlight } = this.#buffer.session;
+    const isFirst = this.settings.isIdempotent && !this.#wasAcknowledged;
+    const maxInFlight = isFirst ? maxInitialBatchesInFlight : maxBatchesInFlight;
     while (this.#state === 'sending' && this.#queue.length > 0) {
       const batch = this.#queue[0];
-      // The limit counts from the oldest batch in flight: if that one is sent again, the partition must still
-      // know it among the latest batches.
-      if (batch.order - (this.#inFlight[0]?.order ?? batch.order) >= inFlightMax) return;
+      // The limit counts from the oldest in-flight batch: if that one is retried, it must still be among the
+      // recent batches that the partition remembers.
+      if (batch.order - (this.#inFlight[0]?.order ?? batch.order) >= maxInFlight) return;
       const link = this.#linkToLeader();
-      if (link === undefined || !this.#ensureNumbered(batch)) return;
+      if (link === undefined || !this.#ensureSequence(batch)) return;
       this.#queue.shift();
       this.#inFlight.push(batch);
-      batch.goesTo(this.#info, link);
+      batch.startAttempt(this.#info, link);
       link.produce(batch);
     }
   }
@@ -292,15 +290,15 @@ export class PartitionSender implements BatchOwner {
   #linkToLeader(): BatchLink | undefined {
     const { unavailable, leader } = this.#info;
     const link = unavailable === undefined ? this.#buffer.session.link(leader) : undefined;
-    if (link === undefined) this.#becomeWaiting(this.#whyNoLink());
+    if (link === undefined) this.#becomeWaiting(this.#noLinkError());
     return link;
   }
 
   /**
-   * Returns the same error for each attempt, because creating one takes longer than all else, and thousands
-   * of partitions may wait.
+   * Caches the error, because creating one dominates the cost of an attempt, and thousands of partitions may
+   * be waiting.
    */
-  #whyNoLink(): TidemarkError {
+  #noLinkError(): TidemarkError {
     const info = this.#info;
     if (this.#noLink?.info !== info) {
       const error = info.unavailable === undefined ? leaderStopped(info) : noLeader(info);
@@ -310,62 +308,60 @@ export class PartitionSender implements BatchOwner {
   }
 
   /**
-   * Gives the batch its sequence numbers, if the producer is idempotent. Returns false if the batch has to
-   * wait for them.
+   * Assigns sequence numbers, if the producer is idempotent. Returns false if the batch must wait for them.
    */
-  #ensureNumbered(batch: ProducerBatch): boolean {
+  #ensureSequence(batch: ProducerBatch): boolean {
     if (!this.settings.isIdempotent) return true;
     if (this.#buffer.transaction !== undefined) return this.#joinTransaction(batch, this.#buffer.transaction);
-    if (this.#isReplaced) this.#beginAnew();
-    if (this.#isBroken) {
+    if (this.#isRecreated) this.#resetForNewPartition();
+    if (this.#hasSequenceGap) {
       if (this.#inFlight.length > 0) return false;
-      // A log may hold the batch, and would recognise it only by the numbers that it had.
-      if (batch.isNumbered && batch.mayBeWritten) return true;
+      // A log may contain the batch, and can deduplicate it only by its original sequence numbers.
+      if (batch.hasSequence && batch.mayBeWritten) return true;
       this.#restartSequence();
     }
-    if (batch.isNumbered) return true;
+    if (batch.hasSequence) return true;
     this.#identity ??= this.#buffer.identity.get(undefined);
     if (this.#identity === undefined) return false;
-    this.#number(batch, this.#identity);
+    this.#assignSequence(batch, this.#identity);
     return true;
   }
 
   /** Returns false if the partition does not belong to the transaction yet. */
   #joinTransaction(batch: ProducerBatch, transaction: TransactionContext): boolean {
-    if (batch.isNumbered) return true;
+    if (batch.hasSequence) return true;
     const identity = transaction.join(this.#info);
     if (identity === undefined) return false;
     if (identity !== this.#identity) this.#nextSequence = 0;
     this.#identity = identity;
-    this.#number(batch, identity);
+    this.#assignSequence(batch, identity);
     return true;
   }
 
-  #number(batch: ProducerBatch, identity: NewProducer): void {
-    batch.number(identity, this.#nextSequence);
+  #assignSequence(batch: ProducerBatch, identity: NewProducer): void {
+    batch.assignSequence(identity, this.#nextSequence);
     this.#nextSequence = (this.#nextSequence + batch.records) & SEQUENCE_MASK;
   }
 
-  /** Begins with the new partition, once everything in flight is answered. */
-  #beginAnew(): void {
-    this.#isReplaced = false;
-    this.#isBroken = true;
-    for (const batch of this.#queue) batch.replaced();
+  /** Switches to the recreated partition. No batch may be in flight. */
+  #resetForNewPartition(): void {
+    this.#isRecreated = false;
+    this.#hasSequenceGap = true;
+    for (const batch of this.#queue) batch.topicRecreated();
     this.#renewIdentity();
   }
 
   /**
-   * Begins a new sequence. Nothing of the queue is written, because a partition refuses every batch after one
-   * that it lacks.
+   * Starts a new sequence. No queued batch was written, because a partition rejects every batch after a gap.
    */
   #restartSequence(): void {
-    for (const batch of this.#queue) batch.unnumber();
-    this.#isBroken = false;
-    this.#isKnown = false;
+    for (const batch of this.#queue) batch.clearSequence();
+    this.#hasSequenceGap = false;
+    this.#wasAcknowledged = false;
     this.#nextSequence = 0;
     if (this.#identity === undefined) return;
     const { producerId, producerEpoch } = this.#identity;
-    if (producerEpoch < PRODUCER_EPOCH_MAX) this.#identity = { producerId, producerEpoch: producerEpoch + 1 };
+    if (producerEpoch < MAX_PRODUCER_EPOCH) this.#identity = { producerId, producerEpoch: producerEpoch + 1 };
     else this.#renewIdentity();
   }
 
@@ -373,34 +369,34 @@ export class PartitionSender implements BatchOwner {
     if (this.#identity !== undefined) this.#identity = this.#buffer.identity.get(this.#identity);
   }
 
-  /** The leader has changed: batches in flight go to the new one, and answers of the old one are ignored. */
-  #recall(): void {
+  /** Requeues the in-flight batches for a new leader. Responses from the old leader are ignored. */
+  #requeueInFlight(): void {
     for (const batch of this.#inFlight.splice(0)) {
       batch.link?.abandon(batch);
-      this.#putBack(batch);
+      this.#requeue(batch);
     }
   }
 
-  #putBack(batch: ProducerBatch): void {
+  #requeue(batch: ProducerBatch): void {
     let index = 0;
     while (index < this.#queue.length && this.#queue[index].order < batch.order) index++;
     this.#queue.splice(index, 0, batch);
   }
 
-  #giveUp(batch: ProducerBatch, error: TidemarkError | undefined, isLate: boolean): void {
-    if (batch.isNumbered) this.#isBroken = true;
-    if (this.#end?.code === 'UNKNOWN_TOPIC_OR_PARTITION' && this.#buffer.transaction === undefined) {
-      // The topic was deleted, with everything of this batch that it may have had.
-      batch.giveUp(this.#end);
+  #failBatch(batch: ProducerBatch, error: TidemarkError | undefined, isExpired: boolean): void {
+    if (batch.hasSequence) this.#hasSequenceGap = true;
+    if (this.#endError?.code === 'UNKNOWN_TOPIC_OR_PARTITION' && this.#buffer.transaction === undefined) {
+      // The topic was deleted, along with anything that this batch wrote.
+      batch.reject(this.#endError);
       return;
     }
-    const afterMs = isLate ? this.settings.deliveryTimeoutMs : undefined;
-    const reason = undelivered(batch, error, this.#info, this.#limits.minInSync, afterMs);
-    if (this.#buffer.transaction !== undefined) this.#end ??= reason;
-    batch.giveUp(reason);
+    const afterMs = isExpired ? this.settings.deliveryTimeoutMs : undefined;
+    const reason = deliveryError(batch, error, this.#info, this.#limits.minIsr, afterMs);
+    if (this.#buffer.transaction !== undefined) this.#endError ??= reason;
+    batch.reject(reason);
   }
 
-  #leaveFlight(batch: ProducerBatch): void {
+  #removeInFlight(batch: ProducerBatch): void {
     const index = this.#inFlight.indexOf(batch);
     if (index !== -1) this.#inFlight.splice(index, 1);
   }

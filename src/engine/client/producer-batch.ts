@@ -3,21 +3,21 @@ import type { PartitionInfo, RecordPlace } from '../common/types.ts';
 import { BatchAttribute, CODECS } from '../log/batch/record-batch.ts';
 import type { BatchWriter } from '../log/batch/record-batch-writer.ts';
 import type { NewProducer } from '../shared/client-messages.ts';
-import { isRefusal, isSequenceError } from './delivery-errors.ts';
+import { isRejection, isSequenceError } from './delivery-errors.ts';
 import type { BatchLink, OutboundBatch } from './link.ts';
 import type { SendSettings } from './producer-options.ts';
 
-/** Errors that prove that a broker has not written the batch, because the partition is elsewhere. */
-const NOT_THERE: ReadonlySet<ErrorCode> = new Set([
+/** Errors that prove that the broker did not write the batch, because the partition is elsewhere. */
+const WRONG_BROKER_ERRORS: ReadonlySet<ErrorCode> = new Set([
   'NOT_LEADER_OR_FOLLOWER',
   'UNKNOWN_TOPIC_ID',
   'UNKNOWN_TOPIC_OR_PARTITION',
 ]);
 
-/** Resolves the promise of one record: with its place, or with a rejected promise. */
+/** Settles the promise of one record, with its position or with a rejected promise. */
 export type Resolve = (place: RecordPlace | Promise<never>) => void;
 
-/** Records of a call that were written: `count` of them from `first` on, at `offset` and after it. */
+/** A range of a call's records that was written: `count` records from index `first`, starting at `offset`. */
 interface Written {
   readonly first: number;
   readonly count: number;
@@ -26,36 +26,36 @@ interface Written {
   readonly step: number;
 }
 
-/** The promise of a sendBatch, whose records may be spread over several batches. */
+/** The promise of a sendBatch() call, whose records may span several batches. */
 export class BatchCall {
   readonly #records: number;
   readonly #resolve: (places: RecordPlace[] | Promise<never>) => void;
   readonly #written: Written[] = [];
-  /** Records that have no place yet; negative once the call has failed. */
-  #left: number;
+  /** The number of unacknowledged records; negative once the call has failed. */
+  #remaining: number;
 
   constructor(records: number, resolve: (places: RecordPlace[] | Promise<never>) => void) {
     this.#records = records;
-    this.#left = records;
+    this.#remaining = records;
     this.#resolve = resolve;
   }
 
   place(first: number, count: number, partition: number, offset: number, step: number): void {
-    if (this.#left < 0) return;
+    if (this.#remaining < 0) return;
     this.#written.push({ first, count, partition, offset, step });
-    this.#left -= count;
-    if (this.#left === 0) this.#resolve(this.#places());
+    this.#remaining -= count;
+    if (this.#remaining === 0) this.#resolve(this.#places());
   }
 
-  /** Only the first failure counts: a second rejected promise would have no handler and end the process. */
+  /** Only the first failure counts: a second rejected promise would be unhandled and crash the process. */
   fail(error: TidemarkError): void {
-    if (this.#left < 0) return;
-    this.#left = -1;
+    if (this.#remaining < 0) return;
+    this.#remaining = -1;
     this.#resolve(Promise.reject(error));
   }
 
   /**
-   * Builds all places at once at the end. If they had to wait for others, V8 would promote them to its old
+   * Builds all results at the end. If they waited for other batches, V8 would promote them to the old
    * generation.
    */
   #places(): RecordPlace[] {
@@ -74,38 +74,38 @@ interface Run {
   readonly count: number;
 }
 
-/** The sender of a partition: it decides whether a batch that failed is sent again. */
+/** The partition's sender, which decides whether a failed batch is retried. */
 export interface BatchOwner {
   readonly settings: Pick<SendSettings, 'acks' | 'codec' | 'requestTimeoutMs' | 'transactionalId'>;
   settled(batch: ProducerBatch): void;
   failed(batch: ProducerBatch, error: TidemarkError): void;
-  /** The batch is acknowledged or given up: its writer is free for other records. */
+  /** Called when the batch is acknowledged or has failed permanently. Its writer can be reused. */
   closed(batch: ProducerBatch, writer: BatchWriter): void;
 }
 
 /**
- * A batch of a producer, from its first record to its acknowledgement. It keeps its bytes until then, to be
- * sent again, and one promise for each record or run of records.
+ * A producer's batch, from its first record to its acknowledgement. It keeps its bytes for retries, and one
+ * promise for each record or run of records.
  */
 export class ProducerBatch implements OutboundBatch {
   readonly deadlineMs: number;
-  /** Its position in the order of its partition's batches. */
+  /** The batch's position among the batches of its partition. */
   order = -1;
-  /** Callbacks of flush(), for when the batch is acknowledged or given up. */
+  /** Callbacks of flush(), called when the batch is acknowledged or has failed permanently. */
   onClosed: (() => void)[] | undefined;
   readonly #owner: BatchOwner;
   #writer: BatchWriter | undefined;
   #size = 0;
-  /** In the order of the records: a function stands for one record, a run for several. */
+  /** In record order: a function stands for one record, a run for several. */
   readonly #waiting: (Resolve | Run)[] = [];
-  /** The partition as it was when the batch was last sent, and the link it was sent on. */
+  /** The partition metadata and the link of the last attempt. */
   #sentTo: PartitionInfo | undefined;
   #link: BatchLink | undefined;
-  #isNumbered = false;
+  #hasSequence = false;
   #mayBeWritten = false;
   /** `mayBeWritten` as it was before the last attempt. */
   #couldBeWrittenBefore = false;
-  #sequenceFault: ErrorCode | undefined;
+  #sequenceError: ErrorCode | undefined;
   #lastError: ErrorCode | undefined;
 
   constructor(owner: BatchOwner, writer: BatchWriter, deadlineMs: number) {
@@ -119,7 +119,7 @@ export class ProducerBatch implements OutboundBatch {
     return this.#writer;
   }
 
-  /** Bytes that the sealed batch has taken of the producer's buffer, header included. */
+  /** The bytes that the sealed batch occupies in the producer's buffer, including its header. */
   get size(): number {
     return this.#size;
   }
@@ -160,19 +160,18 @@ export class ProducerBatch implements OutboundBatch {
     return this.#link;
   }
 
-  /** Whether it has the sequence numbers of an idempotent producer. */
-  get isNumbered(): boolean {
-    return this.#isNumbered;
+  get hasSequence(): boolean {
+    return this.#hasSequence;
   }
 
-  /** Whether a log may hold it, as far as this client knows. */
+  /** Whether a log may contain the batch, as far as this client knows. */
   get mayBeWritten(): boolean {
     return this.#mayBeWritten;
   }
 
-  /** The error with which the partition refused its sequence numbers in the last attempt. */
-  get sequenceFault(): ErrorCode | undefined {
-    return this.#sequenceFault;
+  /** The sequence error of the last attempt, if any. */
+  get sequenceError(): ErrorCode | undefined {
+    return this.#sequenceError;
   }
 
   await(resolve: Resolve): void {
@@ -183,7 +182,7 @@ export class ProducerBatch implements OutboundBatch {
     this.#waiting.push({ call, first, count });
   }
 
-  /** Compresses the records and writes the header: no more records follow. */
+  /** Compresses the records and writes the header. No records can be added afterwards. */
   seal(): void {
     const { writer } = this;
     this.#size = writer.bytes;
@@ -192,55 +191,53 @@ export class ProducerBatch implements OutboundBatch {
     writer.finish();
   }
 
-  number({ producerId, producerEpoch }: NewProducer, baseSequence: number): void {
+  assignSequence({ producerId, producerEpoch }: NewProducer, baseSequence: number): void {
     this.writer.setProducer(producerId, producerEpoch, baseSequence);
     if (this.transactionalId !== null) this.writer.setAttributes(BatchAttribute.TRANSACTIONAL);
     this.writer.finish();
-    this.#isNumbered = true;
+    this.#hasSequence = true;
   }
 
   /**
-   * Removes the sequence numbers, so that the batch may get others. Call this only if certainly no log holds
-   * the batch.
+   * Lets the batch get new sequence numbers. Call this only if it is certain that no log contains the batch.
    */
-  unnumber(): void {
-    this.#isNumbered = false;
+  clearSequence(): void {
+    this.#hasSequence = false;
     this.#mayBeWritten = false;
   }
 
-  goesTo(info: PartitionInfo, link: BatchLink): void {
+  startAttempt(info: PartitionInfo, link: BatchLink): void {
     this.#sentTo = info;
     this.#link = link;
     this.#couldBeWrittenBefore = this.#mayBeWritten;
-    this.#sequenceFault = undefined;
+    this.#sequenceError = undefined;
   }
 
-  /** The link has handed the bytes to the broker. */
   sent(): void {
     this.#mayBeWritten = true;
   }
 
   /**
-   * Concludes from an error whether the batch may be written. `wasKnown`: the partition has acknowledged a
-   * batch of this sequence. Then UNKNOWN_PRODUCER_ID proves nothing about earlier attempts: the partition may
-   * have forgotten the producer since.
+   * Infers from an error whether the batch may have been written. If the partition has acknowledged a batch
+   * of this sequence (`wasAcknowledged`), UNKNOWN_PRODUCER_ID proves nothing about earlier attempts: the
+   * producer's state may have expired since.
    */
-  refused(code: ErrorCode, wasKnown: boolean): void {
+  recordError(code: ErrorCode, wasAcknowledged: boolean): void {
     this.#lastError = code;
     if (isSequenceError(code)) {
-      this.#sequenceFault = code;
-      this.#mayBeWritten = code === 'UNKNOWN_PRODUCER_ID' && wasKnown && this.#couldBeWrittenBefore;
-    } else if (isRefusal(code)) {
+      this.#sequenceError = code;
+      this.#mayBeWritten = code === 'UNKNOWN_PRODUCER_ID' && wasAcknowledged && this.#couldBeWrittenBefore;
+    } else if (isRejection(code)) {
       this.#mayBeWritten = this.#couldBeWrittenBefore;
     }
   }
 
-  /** The topic was created again. The old partition has refused only batches that it did not have. */
-  replaced(): void {
-    if (this.#lastError !== undefined && NOT_THERE.has(this.#lastError)) this.#mayBeWritten = false;
+  /** Called when the topic was recreated. The old partition rejected only batches that it did not contain. */
+  topicRecreated(): void {
+    if (this.#lastError !== undefined && WRONG_BROKER_ERRORS.has(this.#lastError)) this.#mayBeWritten = false;
   }
 
-  /** With acks 0 the offset is unknown: every record gets -1. */
+  /** With acks 0 the offset is unknown, and every record gets -1. */
   settle(baseOffset: number): void {
     const { partition } = this.#sentTo as PartitionInfo;
     const step = baseOffset < 0 ? 0 : 1;
@@ -258,13 +255,13 @@ export class ProducerBatch implements OutboundBatch {
     this.#close();
   }
 
-  /** This attempt failed; the owner may send the batch again. */
+  /** Fails this attempt. The owner may retry the batch. */
   fail(error: TidemarkError): void {
     this.#owner.failed(this, error);
   }
 
-  /** Rejects the promises of its records. */
-  giveUp(error: TidemarkError): void {
+  /** Fails the batch permanently, rejecting the promises of its records. */
+  reject(error: TidemarkError): void {
     for (const waiting of this.#waiting) {
       if (typeof waiting === 'function') waiting(Promise.reject(error));
       else waiting.call.fail(error);

@@ -9,59 +9,57 @@ import {
 import type { Acks, Compression } from '../common/types.ts';
 import { isCodecAvailable, ZSTD_MISSING } from '../log/batch/codecs.ts';
 import { CODEC_NAMES, CODECS } from '../log/batch/record-batch.ts';
-import { TIME_MAX_MS } from './argument-checks.ts';
+import { MAX_TIMEOUT_MS } from './argument-checks.ts';
 import type { ValueEncoder } from './serializers.ts';
 
 export interface ProducerOptions<V = Uint8Array | string> {
   /**
-   * When a send counts as done: 0 handed to the broker, 1 appended by the leader, 'all' (default) committed.
+   * When a send is acknowledged: 0 once it is handed to the broker, 1 once the leader has appended it, 'all'
+   * (default) once it is committed.
    */
   readonly acks?: Acks;
-  /**
-   * The size at which a batch is sent. It is sent earlier if no other batch of its partition is under way.
-   */
+  /** The size at which a batch is sent. It is sent earlier if its partition has no other batch in flight. */
   readonly batchBytes?: number;
-  /** How many bytes of unacknowledged records the producer holds; further sends wait for room. */
+  /** How many bytes of unacknowledged records the producer buffers. Further sends wait for buffer space. */
   readonly bufferBytes?: number;
-  /** How long a send may wait for room before it fails with BUFFER_EXHAUSTED. */
+  /** How long a send may wait for buffer space before it fails with BUFFER_EXHAUSTED. */
   readonly maxBlockMs?: number;
   /** How long a record is retried before its send fails. Default: the cluster's deliveryTimeoutMs. */
   readonly deliveryTimeoutMs?: number;
   /**
-   * How long a leader waits for a batch to be committed before it answers REQUEST_TIMED_OUT; then the batch
-   * is sent again.
+   * How long the leader waits for a batch to be committed before it responds with REQUEST_TIMED_OUT. The
+   * batch is then retried.
    */
   readonly requestTimeoutMs?: number;
   /**
-   * Whether a record is written once, in order, however often it is sent. Needs acks 'all', where it is the
-   * default.
+   * Whether each record is written exactly once and in order, despite retries. Requires acks 'all', and is
+   * the default then.
    */
   readonly idempotent?: boolean;
-  /** How batches are compressed: 'none' by default. 'zstd' needs Node.js 22.15. */
+  /** The compression codec. Default: 'none'. 'zstd' requires Node.js 22.15. */
   readonly compression?: Compression;
-  /** How long a batch that is not full waits for more records. Default 0: until the end of the turn. */
+  /** How long a batch that is not full waits for more records. Default: 0, until the next microtask. */
   readonly lingerMs?: number;
   /**
-   * A lasting name for the producer's transactions. When a producer begins to use it, the one before it
-   * cannot write transactions any more, and its open transaction is aborted. Default: no name, and
-   * transactions may run side by side.
+   * A stable id for the producer's transactions. A producer that starts using it fences the previous one,
+   * whose open transaction is aborted. Default: none, and transactions may run concurrently.
    */
   readonly transactionalId?: string;
   /**
-   * A transaction that takes longer is aborted. Until then it holds up readers of its partitions. Default:
+   * A transaction that takes longer is aborted. Until then it blocks consumers of its partitions. Default:
    * 10,000.
    */
   readonly transactionTimeoutMs?: number;
-  /** Encodes the values, for example `json`. */
+  /** The serializer for values, for example `json`. */
   readonly value?: ValueEncoder<V>;
 }
 
-/** The options of a producer, checked and with their defaults. */
+/** Validated producer options, with defaults applied. */
 export interface SendSettings {
-  /** 0, 1, or -1 for all, like in the protocol. */
+  /** 0, 1, or -1 for all, as in the Kafka protocol. */
   readonly acks: number;
   readonly isIdempotent: boolean;
-  /** The compression, as its number in a batch's attributes: 0 for none. */
+  /** The codec's number in the batch attributes; 0 for none. */
   readonly codec: number;
   readonly lingerMs: number;
   readonly batchBytes: number;
@@ -101,7 +99,7 @@ export function settingsOf(options: ProducerOptions<never>, deliveryDefaultMs: n
       `An idempotent producer needs acks 'all'; got acks ${acks}. Leave idempotent out, or set it to false.`,
     );
   }
-  // The cluster's default may be longer than an idempotent producer can use.
+  // The cluster's default may exceed the maximum for an idempotent producer.
   const defaultMs = isIdempotent
     ? Math.min(deliveryDefaultMs, MAX_IDEMPOTENT_DELIVERY_MS)
     : deliveryDefaultMs;
@@ -110,7 +108,7 @@ export function settingsOf(options: ProducerOptions<never>, deliveryDefaultMs: n
   if (isIdempotent && deliveryTimeoutMs > MAX_IDEMPOTENT_DELIVERY_MS) {
     throw new TidemarkError(
       'INVALID_ARGUMENT',
-      `deliveryTimeoutMs must be at most ${MAX_IDEMPOTENT_DELIVERY_MS} for an idempotent producer, because partitions may forget it after that time; got ${deliveryTimeoutMs}. Lower it, or set idempotent to false.`,
+      `deliveryTimeoutMs must be at most ${MAX_IDEMPOTENT_DELIVERY_MS} for an idempotent producer, because its state in the partitions may expire after that time; got ${deliveryTimeoutMs}. Lower it, or set idempotent to false.`,
     );
   }
   const { compression = 'none', lingerMs = 0 } = options;
@@ -130,13 +128,13 @@ export function settingsOf(options: ProducerOptions<never>, deliveryDefaultMs: n
     batchBytes: requireInteger('batchBytes', batchBytes, 1, MAX_MESSAGE_BYTES),
     bufferBytes: requireInteger('bufferBytes', bufferBytes, 1),
     deliveryTimeoutMs,
-    requestTimeoutMs: requireInteger('requestTimeoutMs', requestTimeoutMs, 1, TIME_MAX_MS),
+    requestTimeoutMs: requireInteger('requestTimeoutMs', requestTimeoutMs, 1, MAX_TIMEOUT_MS),
     transactionalId: null,
   };
 }
 
 /**
- * The settings for the transactions of a producer. Their records are always written as with acks 'all'.
+ * Returns the settings for a producer's transactions, which always use acks 'all'.
  *
  * @internal
  */

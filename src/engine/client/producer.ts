@@ -6,7 +6,7 @@ import { Backlog } from './backlog.ts';
 import { deletedTopic } from './common-errors.ts';
 import { BatchCall, type Resolve } from './producer-batch.ts';
 import { type ProducerOptions, settingsOf, transactionSettings } from './producer-options.ts';
-import { ANY_TOPIC, checkFields, checkRecord, refuseCall, snapshotOf } from './record-check.ts';
+import { ANY_TOPIC, checkFields, checkRecord, snapshotOf, throwInvalidCall } from './record-check.ts';
 import { SendBuffer, type TransactionContext } from './send-buffer.ts';
 import { encodeValue, requireSerializer, type ValueEncoder } from './serializers.ts';
 import type { Session, SessionListener } from './session.ts';
@@ -14,15 +14,15 @@ import { TopicSender } from './topic-sender.ts';
 
 let capturedResolve: Resolve;
 /**
- * One executor for the promises of all records: a closure for each would cost more than the rest of a send.
+ * One executor shared by all record promises: a closure per record would cost more than the rest of a send.
  */
 const capture = (resolve: (place: RecordPlace) => void): void => {
   capturedResolve = resolve as Resolve;
 };
 
 /**
- * Writes records: gathers them into a batch for each partition, and sends each batch to the partition's
- * leader. The public Producer adds transactions.
+ * Accumulates records into a batch per partition, and sends each batch to the partition's leader. The public
+ * Producer adds transactions.
  */
 export class BaseProducer<V = Uint8Array | string> {
   /** @internal */
@@ -68,19 +68,19 @@ export class BaseProducer<V = Uint8Array | string> {
     if (settings.isIdempotent && transaction === undefined) this.#buffer.identity.request();
   }
 
-  /** Bytes of records that are not acknowledged. */
+  /** The size of the records that are not yet acknowledged. */
   get bufferedBytes(): number {
     return this.#buffer.bytes;
   }
 
-  /** Writes one record; resolves to its place once it is acknowledged as `acks` asks. */
+  /** Writes one record. Resolves to its partition and offset once it is acknowledged according to `acks`. */
   send(topic: string, record: RecordInput<V>): Promise<RecordPlace>;
-  send(topic: string, record: RecordInput<V>, surplus?: unknown): Promise<RecordPlace> {
-    return this.#send(topic, record, this.#encoder, surplus);
+  send(topic: string, record: RecordInput<V>, extraArgument?: unknown): Promise<RecordPlace> {
+    return this.#send(topic, record, this.#encoder, extraArgument);
   }
 
   /**
-   * Writes a record whose value needs no serializer any more.
+   * Writes a record whose value is already serialized.
    *
    * @internal
    */
@@ -92,13 +92,14 @@ export class BaseProducer<V = Uint8Array | string> {
     topic: string,
     input: RecordInput<T>,
     encoder: ValueEncoder<T> | undefined,
-    surplus?: unknown,
+    extraArgument?: unknown,
   ): Promise<RecordPlace> {
     const sender = this.#senderFor(topic);
     let record = input as RecordInput;
     try {
       this.requireOpen();
-      if (typeof topic !== 'string' || surplus !== undefined) refuseCall('send', topic, surplus);
+      if (typeof topic !== 'string' || extraArgument !== undefined)
+        throwInvalidCall('send', topic, extraArgument);
       if (encoder !== undefined) record = encodeValue(encoder, topic, input);
       checkRecord(record, sender ?? ANY_TOPIC);
       checkFields(record);
@@ -112,17 +113,22 @@ export class BaseProducer<V = Uint8Array | string> {
   }
 
   /**
-   * Writes many records with one promise, which resolves to their places in the order of the records. If one
-   * of them is invalid, nothing is written. If a broker refuses a batch, the call rejects, though others of
-   * its records may be written.
+   * Writes many records with one promise, which resolves to their partitions and offsets in the same order.
+   * If any record is invalid, nothing is written. If a broker rejects a batch, the call rejects, although
+   * some of its records may have been written.
    */
   sendBatch(topic: string, records: readonly RecordInput<V>[]): Promise<RecordPlace[]>;
-  sendBatch(topic: string, inputs: readonly RecordInput<V>[], surplus?: unknown): Promise<RecordPlace[]> {
+  sendBatch(
+    topic: string,
+    inputs: readonly RecordInput<V>[],
+    extraArgument?: unknown,
+  ): Promise<RecordPlace[]> {
     const sender = this.#senderFor(topic);
     let records = inputs as readonly RecordInput[];
     try {
       this.requireOpen();
-      if (typeof topic !== 'string' || surplus !== undefined) refuseCall('sendBatch', topic, surplus);
+      if (typeof topic !== 'string' || extraArgument !== undefined)
+        throwInvalidCall('sendBatch', topic, extraArgument);
       if (!Array.isArray(inputs)) {
         throw new TidemarkError(
           'INVALID_ARGUMENT',
@@ -145,14 +151,14 @@ export class BaseProducer<V = Uint8Array | string> {
     });
   }
 
-  /** Resolves when everything sent before is acknowledged or has failed. */
+  /** Resolves when all earlier sends have been acknowledged or have failed. */
   async flush(): Promise<void> {
-    if (!this.#waiting.isEmpty) await this.#waiting.passed();
+    if (!this.#waiting.isEmpty) await this.#waiting.drained();
     for (const { partitions } of this.#topics.values()) for (const partition of partitions) partition.seal();
     await this.#buffer.drained();
   }
 
-  /** Flushes, and refuses further sends. A second call waits for the same. */
+  /** Flushes, and rejects further sends. Repeated calls return the same promise. */
   close(): Promise<void> {
     this.#closing ??= this.#close();
     return this.#closing;
@@ -163,7 +169,7 @@ export class BaseProducer<V = Uint8Array | string> {
   }
 
   /**
-   * Gives up everything that is not acknowledged.
+   * Fails all unacknowledged records.
    *
    * @internal
    */
@@ -191,17 +197,17 @@ export class BaseProducer<V = Uint8Array | string> {
   }
 
   #mustWait(): boolean {
-    return !this.#waiting.isEmpty || !this.#buffer.hasRoom;
+    return !this.#waiting.isEmpty || !this.#buffer.hasCapacity;
   }
 
-  /** Copies the record, because the caller may use its memory again. */
+  /** Copies the record, because the caller may reuse its memory. */
   #sendLater(topic: string, record: RecordInput): Promise<RecordPlace> {
-    this.#waiting.requireRoomFor(1);
+    this.#waiting.requireCapacity(1);
     const copy = snapshotOf(record);
     return new Promise((resolve, reject) => {
       const resume = (): boolean => {
         const sender = this.#senderFor(topic);
-        if (sender === undefined || !this.#buffer.hasRoom) return false;
+        if (sender === undefined || !this.#buffer.hasCapacity) return false;
         checkRecord(copy, sender);
         sender.append(copy, resolve as Resolve);
         return true;
@@ -211,14 +217,14 @@ export class BaseProducer<V = Uint8Array | string> {
   }
 
   #sendBatchLater(topic: string, records: readonly RecordInput[]): Promise<RecordPlace[]> {
-    this.#waiting.requireRoomFor(records.length);
+    this.#waiting.requireCapacity(records.length);
     return new Promise((resolve) => {
       const call = new BatchCall(records.length, resolve);
       this.#waitWithRun(topic, records.slice(), 0, call);
     });
   }
 
-  /** `records` are the rest of a call whose first `written` records are written. */
+  /** `records` are the rest of a call whose first `written` records are already in batches. */
   #waitWithRun(topic: string, records: readonly RecordInput[], written: number, call: BatchCall): void {
     const copies = records.map(snapshotOf);
     let isChecked = false;
@@ -252,7 +258,7 @@ export class BaseProducer<V = Uint8Array | string> {
     return sender;
   }
 
-  /** Asks the coordinator for a topic, once for all sends that wait for it. */
+  /** Requests a topic's metadata, once for all sends that wait for it. */
   #lookUp(topic: string): void {
     if (this.#lookups.has(topic)) return;
     this.#lookups.add(topic);
@@ -277,14 +283,14 @@ export class BaseProducer<V = Uint8Array | string> {
     }
   }
 
-  /** The connection to the cluster has ended. */
+  /** Called when the session has closed. */
   #end(error: TidemarkError): void {
     for (const sender of this.#topics.values()) sender.end(error);
     this.#buffer.end(error);
   }
 
   #expire(): void {
-    // Calls that waited too long fail before expired batches make room for them.
+    // Calls that have timed out must fail before expired batches free buffer space for them.
     this.#waiting.expire();
     this.#buffer.expire(nowMs());
   }
@@ -299,11 +305,11 @@ export class BaseProducer<V = Uint8Array | string> {
 }
 
 function partlyWritten({ code, message, cause }: TidemarkError, written: number): TidemarkError {
-  const warning = `The first ${written} records of the call may be written; sending them again may write them twice.`;
+  const warning = `The first ${written} records of the call may have been written; sending them again may duplicate them.`;
   return new TidemarkError(code, `${message} ${warning}`, { cause });
 }
 
-/** A call whose records wait for room in the buffer, or for their topic to be looked up. */
+/** A call that waits for buffer space or for its topic's metadata. */
 interface WaitingSend {
   readonly topic: string;
   readonly records: number;
@@ -312,7 +318,7 @@ interface WaitingSend {
   fail(error: TidemarkError): void;
 }
 
-/** The queue of a producer's calls that cannot write their records yet. Each waits for all before it. */
+/** The FIFO queue of a producer's calls that cannot append their records yet. */
 class WaitingSends {
   readonly #bufferBytes: number;
   readonly #maxBlockMs: number;
@@ -329,12 +335,12 @@ class WaitingSends {
     return this.#queue.length === 0;
   }
 
-  /** Waiting calls keep copies of their records: the queue has to be bounded too. */
-  requireRoomFor(records: number): void {
+  /** Waiting calls hold copies of their records, so this queue must be bounded too. */
+  requireCapacity(records: number): void {
     if (this.#records === 0 || this.#records + records <= MAX_WAITING_RECORDS) return;
     throw new TidemarkError(
       'BUFFER_EXHAUSTED',
-      `The producer has ${this.#records} records that wait for their topic, or for room in its buffer of ${this.#bufferBytes} bytes. Await earlier sends before sending more.`,
+      `The producer has ${this.#records} records waiting for topic metadata or for space in its buffer of ${this.#bufferBytes} bytes. Await earlier sends before sending more.`,
     );
   }
 
@@ -343,8 +349,8 @@ class WaitingSends {
     this.#records += send.records;
   }
 
-  /** Resolves when everything that waits now has been written or has failed. */
-  passed(): Promise<void> {
+  /** Resolves when all calls that are waiting now have been appended or have failed. */
+  drained(): Promise<void> {
     return new Promise((resolve) => {
       const resume = (): boolean => {
         resolve();
@@ -355,7 +361,7 @@ class WaitingSends {
   }
 
   resume(): void {
-    // With acks 0 a batch is settled while it is sent, inside the call that is being resumed.
+    // With acks 0 a batch settles synchronously, inside the call that is being resumed.
     if (this.#isResuming) return;
     this.#isResuming = true;
     for (let next = this.#queue.first; next !== undefined; next = this.#queue.first) {
@@ -369,9 +375,9 @@ class WaitingSends {
     this.#isResuming = false;
   }
 
-  /** The topic does not exist, or could not be looked up. */
+  /** Fails the calls for a topic that does not exist or could not be looked up. */
   failTopic(topic: string, error: TidemarkError): void {
-    for (const { send } of this.#queue.takeOut(({ send }) => send.topic === topic && send.records > 0)) {
+    for (const { send } of this.#queue.removeWhere(({ send }) => send.topic === topic && send.records > 0)) {
       this.#records -= send.records;
       send.fail(error);
     }
@@ -382,12 +388,11 @@ class WaitingSends {
     while (!this.isEmpty) this.#failFirst(error);
   }
 
-  /** Fails the calls that have waited too long. */
   expire(): void {
     const latestMs = nowMs() - this.#maxBlockMs;
     while (this.#queue.first !== undefined && this.#queue.first.sinceMs < latestMs) {
-      const sentence = `The producer's buffer of ${this.#bufferBytes} bytes had no room for ${this.#maxBlockMs} ms. Await earlier sends before sending more, or give the producer more bufferBytes.`;
-      this.#failFirst(new TidemarkError('BUFFER_EXHAUSTED', sentence));
+      const message = `The producer's buffer of ${this.#bufferBytes} bytes was full for ${this.#maxBlockMs} ms. Await earlier sends before sending more, or increase bufferBytes.`;
+      this.#failFirst(new TidemarkError('BUFFER_EXHAUSTED', message));
     }
     this.resume();
   }

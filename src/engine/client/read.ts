@@ -1,28 +1,28 @@
 import { requireInteger, requireOptions, TidemarkError } from '../common/errors.ts';
 import { MAX_READ_BYTES } from '../common/limits.ts';
 import type { Isolation, ReadResult } from '../common/types.ts';
-import { checkBroker, checkIsolation, checkRack, TIME_MAX_MS } from './argument-checks.ts';
+import { checkBroker, checkIsolation, checkRack, MAX_TIMEOUT_MS } from './argument-checks.ts';
 import { Reading } from './reading.ts';
 import type { Session } from './session.ts';
 
 export interface ReadOptions {
   readonly partition: number;
-  /** The first offset to read. Give this or `timestamp`. */
+  /** The first offset to read. Set either this or `timestamp`. */
   readonly offset?: number;
   /**
-   * Starts at the first record that is not older than this, in milliseconds since 1970, or at the end if all
-   * are older.
+   * Starts at the first record at or after this time, in milliseconds since the Unix epoch, or at the end if
+   * all records are older.
    */
   readonly timestamp?: number;
-  /** How many bytes of batches to read; default 1 MiB. At least one batch is read, however large it is. */
+  /** How many bytes of batches to read. Default: 1 MiB. At least one batch is read, however large it is. */
   readonly maxBytes?: number;
-  /** How long to wait for a record if there is none yet; default 0. */
+  /** How long to wait for a record if there is none yet. Default: 0. */
   readonly waitMs?: number;
-  /** Reads from this replica instead of the leader, up to the high watermark that it knows. */
+  /** Reads from this replica instead of the leader, up to the replica's own high watermark. */
   readonly broker?: number;
   /**
-   * Reads from an in-sync replica in this rack, or from the leader if there is none. Default: the rack given
-   * to connect.
+   * Reads from an in-sync replica in this rack, or from the leader if there is none. Default: the rack passed
+   * to connect().
    */
   readonly rack?: string;
   /**
@@ -30,13 +30,13 @@ export interface ReadOptions {
    */
   readonly timeoutMs?: number;
   /**
-   * Which records of transactions are read. Default: 'read_committed', only those of committed transactions.
-   * Records behind a transaction that is under way have to wait for its end.
+   * The isolation level. Default: 'read_committed', which skips aborted transactions. Records after an open
+   * transaction become visible only once it ends.
    */
   readonly isolation?: Isolation;
 }
 
-const READ_DEFAULT_BYTES = 1 << 20;
+const DEFAULT_READ_BYTES = 1 << 20;
 
 const OPTIONS = [
   'partition',
@@ -61,13 +61,13 @@ export async function read(session: Session, topic: string, options: ReadOptions
   if (options === undefined)
     throw new TidemarkError('INVALID_ARGUMENT', `read options must be an object, such as ${EXAMPLE}.`);
   requireOptions('read options', options, OPTIONS);
-  const { maxBytes = READ_DEFAULT_BYTES, waitMs = 0, timeoutMs = session.deliveryTimeoutMs } = options;
+  const { maxBytes = DEFAULT_READ_BYTES, waitMs = 0, timeoutMs = session.deliveryTimeoutMs } = options;
   const request = {
     topic,
     ...startOf(options),
     partition: requireInteger('partition', options.partition, 0),
     maxBytes: Math.min(requireInteger('maxBytes', maxBytes, 1), MAX_READ_BYTES),
-    waitMs: requireInteger('waitMs', waitMs, 0, TIME_MAX_MS),
+    waitMs: requireInteger('waitMs', waitMs, 0, MAX_TIMEOUT_MS),
     timeoutMs: requireInteger('timeoutMs', timeoutMs, 1),
     broker: options.broker === undefined ? undefined : checkBroker(options.broker, 'broker'),
     rack: rackOf(options, session),
@@ -78,10 +78,10 @@ export async function read(session: Session, topic: string, options: ReadOptions
   const { partitions } = await session.topic(topic);
   // Another client may just have added the partition.
   if (request.partition >= partitions.length) await session.metadata.find(topic);
-  return new Reading(session, request).answer;
+  return new Reading(session, request).result;
 }
 
-/** The session's rack does not apply if a broker was named. */
+/** The session's rack does not apply if a broker is specified. */
 function rackOf({ rack, broker }: ReadOptions, session: Session): string | undefined {
   if (rack !== undefined) return checkRack('rack', rack);
   return broker === undefined ? session.rack : undefined;

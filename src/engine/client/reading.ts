@@ -4,26 +4,29 @@ import type { Isolation, PartitionInfo, ReadResult } from '../common/types.ts';
 import { ANY_EPOCH } from '../core/replication/partition-leader.ts';
 import { nowMs } from '../platform/clock.ts';
 import type { FetchAnswer } from '../shared/client-requests.ts';
-import { deletedTopic, lacksRight, leaderStopped, noLeader, unknownPartition } from './common-errors.ts';
-import { diskFailed } from './delivery-errors.ts';
+import {
+  deletedTopic,
+  leaderStopped,
+  noLeader,
+  notAuthorizedMessage,
+  unknownPartition,
+} from './common-errors.ts';
+import { diskFailedMessage } from './delivery-errors.ts';
 import type { Link } from './link.ts';
 import { RecordDecoder } from './record-decoding.ts';
 import type { Session, SessionListener } from './session.ts';
 
-/** A read with checked arguments. It begins at an offset or at a timestamp. */
+/** A validated read, which starts at an offset or at a timestamp. */
 interface ReadRequest {
   readonly topic: string;
   readonly partition: number;
   readonly offset?: number;
   readonly timestamp?: number;
-  /**
-   * With 0, the read only finds the offset, and no records. For that the right to describe the topic is
-   * enough.
-   */
+  /** With 0, the read only looks up the offset, which requires only the describe permission on the topic. */
   readonly maxBytes: number;
   readonly waitMs: number;
   readonly timeoutMs: number;
-  /** Only this replica is asked. */
+  /** Reads from this replica only. */
   readonly broker: number | undefined;
   /** A replica in this rack is preferred, if one is in sync. */
   readonly rack: string | undefined;
@@ -32,13 +35,13 @@ interface ReadRequest {
   readonly decodeAtOnce?: number;
 }
 
-export interface Answer extends ReadResult {
+export interface PartialReadResult extends ReadResult {
   /** Batches that are still to be decoded. */
   readonly rest?: RecordDecoder;
 }
 
-/** Errors that can pass, with another leader or with time. */
-const RETRIED: ReadonlySet<ErrorCode> = new Set([
+/** Transient errors, which a new leader or time can resolve. */
+const RETRIABLE: ReadonlySet<ErrorCode> = new Set([
   'BROKER_FAILED',
   'FENCED_LEADER_EPOCH',
   'KAFKA_STORAGE_ERROR',
@@ -50,29 +53,29 @@ const RETRIED: ReadonlySet<ErrorCode> = new Set([
   'UNKNOWN_TOPIC_OR_PARTITION',
 ]);
 
-/** One read, from the call to its answer. While the leader changes, it tries again. */
+/** One read, from the call to its result, including retries across leader changes. */
 export class Reading implements SessionListener {
-  readonly answer: Promise<Answer>;
+  readonly result: Promise<PartialReadResult>;
   readonly #session: Session;
   readonly #request: ReadRequest;
   readonly #waitUntilMs: number;
   readonly #deadlineMs: number;
-  #state: 'asking' | 'waiting' | 'done' = 'waiting';
-  /** The next offset to read; undefined until a search by time has found it. */
+  #state: 'requesting' | 'waiting' | 'done' = 'waiting';
+  /** The next offset to read; undefined until the timestamp lookup has found it. */
   #offset: number | undefined;
   /** The topic to which the offset belongs. */
   #topicId: string | undefined;
   #failures = 0;
-  #damagedAt: number | undefined;
+  #corruptOffset: number | undefined;
   #lastError: TidemarkError | undefined;
-  /** A replica in the rack could not answer: from now on the leader is asked. */
-  #isRackSpent = false;
-  /** The broker that the present attempt asks, and the partition as it was then. */
+  /** A replica in the rack has failed, so further attempts go to the leader. */
+  #hasRackFailed = false;
+  /** The broker and the partition metadata of the current attempt. */
   #broker = -1;
   #info: PartitionInfo | undefined;
-  /** Drops the present request: its answer is ignored. */
+  /** Cancels the current request, so that its response is ignored. */
   #cancel: () => void = () => undefined;
-  #resolve: (result: Answer) => void = () => undefined;
+  #resolve: (result: PartialReadResult) => void = () => undefined;
   #reject: (error: unknown) => void = () => undefined;
 
   constructor(session: Session, request: ReadRequest) {
@@ -81,7 +84,7 @@ export class Reading implements SessionListener {
     this.#offset = request.offset;
     this.#waitUntilMs = nowMs() + request.waitMs;
     this.#deadlineMs = this.#waitUntilMs + request.timeoutMs;
-    this.answer = new Promise((resolve, reject) => {
+    this.result = new Promise((resolve, reject) => {
       this.#resolve = resolve;
       this.#reject = reject;
     });
@@ -92,9 +95,9 @@ export class Reading implements SessionListener {
 
   /** Makes another attempt. */
   resume(): void {
-    this.#state = 'asking';
+    this.#state = 'requesting';
     try {
-      this.#ask();
+      this.#sendRequest();
     } catch (error) {
       this.#fail(error);
     }
@@ -104,10 +107,7 @@ export class Reading implements SessionListener {
     if (this.#state === 'waiting' && nowMs() >= this.#deadlineMs) this.#fail(this.#lastError);
   }
 
-  /**
-   * A request that waits at a former leader, or at a replica that left the ISR, would not hear of new
-   * records.
-   */
+  /** A fetch that waits at a former leader, or at a replica that left the ISR, would miss new records. */
   topicsChanged(): void {
     if (this.#state === 'done' || this.#request.broker !== undefined) return;
     const topic = this.#session.metadata.known(this.#request.topic);
@@ -126,12 +126,12 @@ export class Reading implements SessionListener {
     this.#fail(error);
   }
 
-  /** Nobody waits for the answer any more: it never settles. */
+  /** Abandons the read. Its promise never settles. */
   cancel(): void {
     this.#finish();
   }
 
-  #ask(): void {
+  #sendRequest(): void {
     const info = this.#partition();
     this.#info = info;
     this.#broker = this.#chooseBroker(info);
@@ -152,13 +152,13 @@ export class Reading implements SessionListener {
   #chooseBroker({ id, leader, isr }: PartitionInfo): number {
     const { broker, rack } = this.#request;
     if (broker !== undefined) return broker;
-    if (rack === undefined || this.#isRackSpent || this.#session.rackOf(leader) === rack) return leader;
-    const near = isr.filter((each) => this.#session.rackOf(each) === rack);
-    return near.length === 0 ? leader : near[id % near.length];
+    if (rack === undefined || this.#hasRackFailed || this.#session.rackOf(leader) === rack) return leader;
+    const inRack = isr.filter((each) => this.#session.rackOf(each) === rack);
+    return inRack.length === 0 ? leader : inRack[id % inRack.length];
   }
 
-  /** Whether a follower is asked because of its rack. */
-  get #isNear(): boolean {
+  /** Whether the current attempt reads from a follower because of its rack. */
+  get #isFollowerRead(): boolean {
     return this.#request.broker === undefined && this.#broker !== this.#info?.leader;
   }
 
@@ -186,36 +186,36 @@ export class Reading implements SessionListener {
       offset,
       maxBytes: this.#request.maxBytes,
       waitMs: Math.max(0, Math.ceil(this.#waitUntilMs - nowMs())),
-      ...this.#addressee(info),
+      ...this.#requestFields(info),
     };
     this.#cancel = link.fetch(
       request,
-      (answer) => this.#fetched(info, offset, answer),
+      (response) => this.#handleFetchResponse(info, offset, response),
       (error) => this.#attemptFailed(error),
     );
-    this.#session.engaged();
+    this.#session.ref();
   }
 
-  #fetched(info: PartitionInfo, offset: number, answer: FetchAnswer): void {
-    const { error, logStart, hwm } = answer;
-    if (error === 'OFFSET_OUT_OF_RANGE' && !this.#isNear) {
-      const sentence = `Offset ${offset} is out of range: partition ${info.partition} of '${info.topic}' can be read from ${logStart} up to ${hwm}.`;
-      this.#fail(new TidemarkError(error, sentence));
+  #handleFetchResponse(info: PartitionInfo, offset: number, response: FetchAnswer): void {
+    const { error, logStart, hwm } = response;
+    if (error === 'OFFSET_OUT_OF_RANGE' && !this.#isFollowerRead) {
+      const message = `Offset ${offset} is out of range: partition ${info.partition} of '${info.topic}' can be read from ${logStart} up to ${hwm}.`;
+      this.#fail(new TidemarkError(error, message));
     } else if (error !== 'NONE') {
-      this.#refused(error, offset);
+      this.#handleErrorCode(error, offset);
     } else {
       try {
         const { decodeAtOnce } = this.#request;
-        const decoder = new RecordDecoder(info, offset, answer);
+        const decoder = new RecordDecoder(info, offset, response);
         const result = decoder.next(decodeAtOnce);
-        if (result === 'corrupt') this.#gotDamaged(offset);
+        if (result === 'corrupt') this.#handleCorruptBatch(offset);
         else if (decodeAtOnce !== undefined && result.records.length > 0 && !decoder.isAtEnd) {
-          decoder.keep();
+          decoder.retain();
           this.#succeed({ ...result, rest: decoder });
         } else if (result.records.length > 0 || result.nextOffset === offset || result.nextOffset >= hwm)
           this.#succeed(result);
         else {
-          // There was nothing for users, such as the end of a transaction. Records follow.
+          // The batches had no user records, only transaction markers for example, and more records follow.
           this.#offset = result.nextOffset;
           this.resume();
         }
@@ -226,70 +226,68 @@ export class Reading implements SessionListener {
   }
 
   /**
-   * Tries again after a damaged batch. Brokers send what they have. One that is asked for the same again
-   * compares the checksums, and lets another replica lead.
+   * Retries once after a corrupt batch. Brokers normally send batches unverified. A broker that gets the same
+   * request again verifies the checksums, and lets another replica lead.
    */
-  #gotDamaged(offset: number): void {
-    if (this.#damagedAt === offset) this.#refused('CORRUPT_MESSAGE', offset);
+  #handleCorruptBatch(offset: number): void {
+    if (this.#corruptOffset === offset) this.#handleErrorCode('CORRUPT_MESSAGE', offset);
     else {
-      this.#damagedAt = offset;
+      this.#corruptOffset = offset;
       this.resume();
     }
   }
 
-  /**
-   * Reads from the first committed record that is not older than the timestamp, or from the HWM if there is
-   * none.
-   */
+  /** Reads from the first committed record at or after the timestamp, or from the HWM if there is none. */
   #findOffset(link: Link, info: PartitionInfo, timestamp: number): void {
     this.#cancel = link.offsetForTime(
-      { partitionId: info.id, timestamp, ...this.#addressee(info) },
+      { partitionId: info.id, timestamp, ...this.#requestFields(info) },
       ({ error, offset, hwm }) => {
-        if (error !== 'NONE') this.#refused(error);
-        else this.#located(link, info, offset === -1 ? hwm : offset, hwm);
+        if (error !== 'NONE') this.#handleErrorCode(error);
+        else this.#handleOffset(link, info, offset === -1 ? hwm : offset, hwm);
       },
       (error) => this.#attemptFailed(error),
     );
-    this.#session.engaged();
+    this.#session.ref();
   }
 
-  #located(link: Link, info: PartitionInfo, offset: number, hwm: number): void {
+  #handleOffset(link: Link, info: PartitionInfo, offset: number, hwm: number): void {
     if (this.#request.maxBytes === 0) this.#succeed({ records: [], nextOffset: offset, hwm });
     else this.#fetch(link, info, offset);
   }
 
-  /** Requests go to the leader of an epoch, or to any replica in whatever role it has. */
-  #addressee({ epoch }: PartitionInfo): {
+  /** A request targets either the leader of an epoch or any replica, whatever its role. */
+  #requestFields({ epoch }: PartitionInfo): {
     fromAnyReplica: boolean;
     epoch: number;
     isolation: Isolation;
     timeoutMs: number;
   } {
-    const fromAnyReplica = this.#request.broker !== undefined || this.#isNear;
+    const fromAnyReplica = this.#request.broker !== undefined || this.#isFollowerRead;
     const timeoutMs = Math.min(DEFAULT_REQUEST_TIMEOUT_MS, Math.max(1, this.#deadlineMs - nowMs()));
     const { isolation } = this.#request;
     return { fromAnyReplica, epoch: fromAnyReplica ? ANY_EPOCH : epoch, isolation, timeoutMs };
   }
 
-  #refused(code: ErrorCode, offset?: number): void {
-    this.#attemptFailed(refusal(this.#broker, this.#info as PartitionInfo, code, offset));
+  #handleErrorCode(code: ErrorCode, offset?: number): void {
+    this.#attemptFailed(readError(this.#broker, this.#info as PartitionInfo, code, offset));
   }
 
   #attemptFailed(error: TidemarkError): void {
     if (this.#state === 'done') return;
-    if (this.#isNear && error.code !== 'CLOSED') {
-      this.#isRackSpent = true;
+    if (this.#isFollowerRead && error.code !== 'CLOSED') {
+      this.#hasRackFailed = true;
       this.resume();
       return;
     }
     this.#lastError = error;
     this.#state = 'waiting';
-    const isRetried = RETRIED.has(error.code) && this.#request.broker === undefined && this.#session.isOpen;
-    if (isRetried && nowMs() < this.#deadlineMs) this.#session.retries.waitAfter(++this.#failures, this);
+    const isRetriable =
+      RETRIABLE.has(error.code) && this.#request.broker === undefined && this.#session.isOpen;
+    if (isRetriable && nowMs() < this.#deadlineMs) this.#session.retries.waitAfter(++this.#failures, this);
     else this.#fail(error);
   }
 
-  #succeed(result: Answer): void {
+  #succeed(result: PartialReadResult): void {
     if (this.#finish()) this.#resolve(result);
   }
 
@@ -309,18 +307,19 @@ export class Reading implements SessionListener {
   }
 }
 
-function refusal(broker: number, info: PartitionInfo, code: ErrorCode, offset?: number): TidemarkError {
+function readError(broker: number, info: PartitionInfo, code: ErrorCode, offset?: number): TidemarkError {
   const { topic, partition, replicas } = info;
   const what = `Broker ${broker} could not read partition ${partition} of '${topic}'`;
   const other = replicas.find((id) => id !== broker);
   const elsewhere =
     other === undefined ? '' : ` Read from another replica, for example with broker: ${other}.`;
   if (code === 'KAFKA_STORAGE_ERROR')
-    return new TidemarkError(code, `${what}. ${diskFailed(broker)}${elsewhere}`);
-  if (code === 'TOPIC_AUTHORIZATION_FAILED') return new TidemarkError(code, lacksRight('read', topic));
+    return new TidemarkError(code, `${what}. ${diskFailedMessage(broker)}${elsewhere}`);
+  if (code === 'TOPIC_AUTHORIZATION_FAILED')
+    return new TidemarkError(code, notAuthorizedMessage('read', topic));
   if (code !== 'CORRUPT_MESSAGE') return new TidemarkError(code, `${what}: ${code}.`);
   const at = offset === undefined ? '' : ` at offset ${offset}`;
   const repair =
-    '`npx tidemark log verify` on the data directory shows the damage; `log repair` drops it while the cluster is closed.';
-  return new TidemarkError(code, `${what}: its log is damaged${at}.${elsewhere || ` ${repair}`}`);
+    '`npx tidemark log verify` on the data directory shows the corruption; `log repair` drops it while the cluster is closed.';
+  return new TidemarkError(code, `${what}: its log is corrupt${at}.${elsewhere || ` ${repair}`}`);
 }

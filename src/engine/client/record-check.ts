@@ -6,11 +6,11 @@ import type { HeaderValueInput, ReadRecord, RecordInput } from '../common/types.
 import { singleRecordBatchBytes } from '../log/batch/record-batch-writer.ts';
 import { requireTopicName } from './common-errors.ts';
 
-/** More than a batch header and a record's own fields take. */
+/** An upper bound for the batch header plus a record's own fields. */
 const OVERHEAD_BYTES = 128;
 
-/** An upper bound of the bytes of a key or value: a UTF-16 unit takes at most three bytes as UTF-8. */
-function bytesAtMost(data: Uint8Array | string | null | undefined, what: string): number {
+/** An upper bound for the size of a key or value: a UTF-16 code unit takes at most three bytes in UTF-8. */
+function maxBytesOf(data: Uint8Array | string | null | undefined, what: string): number {
   if (data === null || data === undefined) return 0;
   if (typeof data === 'string') return 3 * data.length;
   if (data instanceof Uint8Array || isUint8Array(data)) return data.length;
@@ -21,7 +21,7 @@ function bytesAtMost(data: Uint8Array | string | null | undefined, what: string)
   );
 }
 
-function headersAtMost(headers: RecordInput['headers']): number {
+function maxHeaderBytesOf(headers: RecordInput['headers']): number {
   if (headers === undefined) return 0;
   if (!Array.isArray(headers) && !isPlainObject(headers)) {
     throw new TidemarkError(
@@ -37,31 +37,31 @@ function headersAtMost(headers: RecordInput['headers']): number {
         `A record's header must be a pair [name, value]; got ${show(pair)}.`,
       );
     }
-    bytes += 10 + 3 * pair[0].length + bytesAtMost(pair[1], 'header value');
+    bytes += 10 + 3 * pair[0].length + maxBytesOf(pair[1], 'header value');
   }
   return bytes;
 }
 
-function ownBytes<T extends Uint8Array | string | null | undefined>(data: T): T | Uint8Array {
+function copyBytes<T extends Uint8Array | string | null | undefined>(data: T): T | Uint8Array {
   return data === null || data === undefined || typeof data === 'string'
     ? data
     : Uint8Array.from(data as Uint8Array);
 }
 
-/** Copies a checked record that is written later. */
+/** Copies a validated record that will be written later. */
 export function snapshotOf(record: RecordInput): RecordInput {
   const { key, value, headers, timestamp } = record;
   const pairs = headers === undefined ? [] : Array.isArray(headers) ? headers : Object.entries(headers);
-  const own = pairs.map(([name, data]): [string, HeaderValueInput] => [name, ownBytes(data)]);
+  const own = pairs.map(([name, data]): [string, HeaderValueInput] => [name, copyBytes(data)]);
   const partition = chosenPartition(record);
-  return { key: ownBytes(key), value: ownBytes(value), headers: headers && own, timestamp, partition };
+  return { key: copyBytes(key), value: copyBytes(value), headers: headers && own, timestamp, partition };
 }
 
 /** What a topic requires of its records. */
 export interface RecordRules {
-  /** The topic's max.message.bytes, or less if this client cannot send as much. It bounds a whole batch. */
+  /** The maximum batch size: the topic's max.message.bytes, or this client's limit if that is lower. */
   readonly maxBytes: number;
-  /** A compacted topic keeps the last record of each key. */
+  /** True for compacted topics. */
   readonly needsKey: boolean;
   readonly partitions: { readonly length: number };
 }
@@ -75,14 +75,11 @@ export const ANY_TOPIC: RecordRules = {
 
 const FIELDS = ['key', 'value', 'headers', 'timestamp', 'partition'];
 /**
- * Further fields of a record that was read: it may be sent on as it is, and its key chooses the partition.
+ * Extra fields of a consumed record. It can be forwarded as it is, and its key then selects the partition.
  */
 const READ_FIELDS = ['topic', 'offset'];
 
-/**
- * The partition that the caller wants. A record that was read has an offset, and its partition does not
- * count.
- */
+/** Returns the explicit partition, if any. That of a consumed record, which has an offset, is ignored. */
 export function chosenPartition(record: RecordInput<unknown>): number | undefined {
   const { partition } = record;
   return partition === undefined || (record as Partial<ReadRecord>).offset !== undefined
@@ -90,7 +87,7 @@ export function chosenPartition(record: RecordInput<unknown>): number | undefine
     : partition;
 }
 
-/** Refuses unknown fields: the content of a misspelt one would be lost silently. */
+/** Rejects unknown fields, because the content of a misspelled one would be lost silently. */
 export function checkFields(record: RecordInput<unknown>): void {
   for (const name in record) {
     // Comparisons instead of a list, because this runs for every field.
@@ -108,11 +105,11 @@ function checkOtherField(record: RecordInput<unknown>, name: string): void {
   );
 }
 
-function refuseForeign(record: unknown): never {
-  const advice = Array.isArray(record) ? ' Use sendBatch for several records.' : '';
+function throwNotARecord(record: unknown): never {
+  const hint = Array.isArray(record) ? ' Use sendBatch for several records.' : '';
   throw new TidemarkError(
     'INVALID_RECORD',
-    `A record must be an object, such as { value: 'text' }; got ${show(record)}.${advice}`,
+    `A record must be an object, such as { value: 'text' }; got ${show(record)}.${hint}`,
   );
 }
 
@@ -122,7 +119,7 @@ function checkPartition(record: RecordInput, partitions: number): void {
   if (!Number.isInteger(partition) || partition < 0) {
     throw new TidemarkError(
       'INVALID_RECORD',
-      `A record's partition must be a whole number from 0; got ${show(partition)}. Leave it out to let the key choose.`,
+      `A record's partition must be a whole number from 0; got ${show(partition)}. Omit it to partition by key.`,
     );
   }
   if (partition < partitions) return;
@@ -133,17 +130,17 @@ function checkPartition(record: RecordInput, partitions: number): void {
 }
 
 /**
- * Throws unless the record can be written to the topic. Listing all fields would add half to the cost of this
- * check, so it is done only if a field is missing here; callers also do it for the first record of each call,
- * with checkFields.
+ * Throws unless the record can be written to the topic. Enumerating the fields would add 50% to the cost of
+ * this check, so it happens here only if the value is missing. Callers also run checkFields() on the first
+ * record of each call.
  */
 export function checkRecord(record: RecordInput, { maxBytes, needsKey, partitions }: RecordRules): void {
   if (record === null || typeof record !== 'object' || Array.isArray(record) || isUint8Array(record))
-    refuseForeign(record);
+    throwNotARecord(record);
   const { key, value, headers, timestamp } = record;
   if (value === undefined) {
     // A Map or a Date would pass for an empty record.
-    if (key === undefined && !isPlainObject(record)) refuseForeign(record);
+    if (key === undefined && !isPlainObject(record)) throwNotARecord(record);
     checkFields(record);
   }
   if (record.partition !== undefined) checkPartition(record, partitions.length);
@@ -154,7 +151,7 @@ export function checkRecord(record: RecordInput, { maxBytes, needsKey, partition
     );
   }
   const bytes =
-    OVERHEAD_BYTES + bytesAtMost(key, 'key') + bytesAtMost(value, 'value') + headersAtMost(headers);
+    OVERHEAD_BYTES + maxBytesOf(key, 'key') + maxBytesOf(value, 'value') + maxHeaderBytesOf(headers);
   if (timestamp !== undefined && !Number.isSafeInteger(timestamp)) {
     throw new TidemarkError(
       'INVALID_RECORD',
@@ -166,23 +163,27 @@ export function checkRecord(record: RecordInput, { maxBytes, needsKey, partition
   if (exact <= maxBytes) return;
   throw new TidemarkError(
     'MESSAGE_TOO_LARGE',
-    `The record takes ${exact} bytes, more than the ${maxBytes} that the topic takes from this client. Split the record, or raise max.message.bytes, which counts up to ${MAX_MESSAGE_BYTES} here.`,
+    `The record takes ${exact} bytes, more than the ${maxBytes} that the topic accepts from this client. Split the record, or raise max.message.bytes, which counts up to ${MAX_MESSAGE_BYTES} here.`,
   );
 }
 
-/** Explains calls in the shape of other clients, which only JavaScript can make. */
-export function refuseCall(method: 'send' | 'sendBatch', topic: unknown, surplus: unknown): never {
-  const right =
+/** Explains calls that use the signature of another client library, which only plain JavaScript can make. */
+export function throwInvalidCall(
+  method: 'send' | 'sendBatch',
+  topic: unknown,
+  extraArgument: unknown,
+): never {
+  const example =
     method === 'send' ? "send('orders', { key, value })" : "sendBatch('orders', [{ key, value }, ...])";
   if (isPlainObject(topic) && 'topic' in topic) {
     throw new TidemarkError(
       'INVALID_ARGUMENT',
-      `${method} takes the topic first, and then what to send: ${right}. For an array of messages use sendBatch(topic, messages).`,
+      `${method} takes the topic first, and then what to send: ${example}. For an array of messages use sendBatch(topic, messages).`,
     );
   }
   requireTopicName(topic);
   throw new TidemarkError(
     'INVALID_ARGUMENT',
-    `${method} takes two arguments; the third was ${show(surplus)}. Key, headers, timestamp and partition are fields of a record: ${right}.`,
+    `${method} takes two arguments; the third was ${show(extraArgument)}. Key, headers, timestamp and partition are fields of a record: ${example}.`,
   );
 }

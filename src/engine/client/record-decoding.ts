@@ -13,18 +13,18 @@ import { AbortedBatches } from '../log/batch/transaction-marker.ts';
 import type { FetchAnswer } from '../shared/client-requests.ts';
 
 /**
- * The records that a broker has sent, from `offset` on. They end before a batch that is damaged or cannot be
- * decoded. If that is the first one, returns 'corrupt' for damage, and throws otherwise.
+ * Decodes the records of a fetch response from `offset` on, stopping before a corrupt or undecodable batch.
+ * If that is the first batch, returns 'corrupt' for a checksum mismatch, and throws otherwise.
  */
 export function decodeRecords(
   info: PartitionInfo,
   offset: number,
-  answer: FetchAnswer,
+  response: FetchAnswer,
 ): ReadResult | 'corrupt' {
-  return new RecordDecoder(info, offset, answer).next();
+  return new RecordDecoder(info, offset, response).next();
 }
 
-/** Decodes an answer piece by piece: a large one at once would keep the event loop busy for long. */
+/** Decodes a fetch response incrementally, so that a large one does not block the event loop. */
 export class RecordDecoder {
   readonly #info: PartitionInfo;
   readonly #hwm: number;
@@ -34,13 +34,13 @@ export class RecordDecoder {
   #to: number;
   #offset: number;
 
-  constructor(info: PartitionInfo, offset: number, answer: FetchAnswer) {
+  constructor(info: PartitionInfo, offset: number, response: FetchAnswer) {
     this.#info = info;
-    this.#hwm = answer.hwm;
-    this.#aborted = new AbortedBatches(answer.aborted);
-    this.#bytes = answer.bytes;
-    this.#at = answer.from;
-    this.#to = answer.to;
+    this.#hwm = response.hwm;
+    this.#aborted = new AbortedBatches(response.aborted);
+    this.#bytes = response.bytes;
+    this.#at = response.from;
+    this.#to = response.to;
     this.#offset = offset;
   }
 
@@ -56,15 +56,15 @@ export class RecordDecoder {
     return end;
   }
 
-  /** Copies what is left, because the memory of an answer is valid only while the answer is being taken. */
-  keep(): void {
+  /** Copies the remaining bytes, because a response's memory is valid only during its callback. */
+  retain(): void {
     this.#bytes = new Uint8Array(this.#bytes.subarray(this.#at, this.#to));
     this.#to -= this.#at;
     this.#at = 0;
   }
 
-  /** The records of the next whole batches, until there are `recordsMin`. */
-  next(recordsMin = Number.POSITIVE_INFINITY): ReadResult | 'corrupt' {
+  /** Decodes whole batches until there are at least `minRecords` records. */
+  next(minRecords = Number.POSITIVE_INFINITY): ReadResult | 'corrupt' {
     const { topic, partition } = this.#info;
     const offset = this.#offset;
     const bytes = this.#bytes;
@@ -80,7 +80,7 @@ export class RecordDecoder {
     };
     // A single batch may decompress to as much as MAX_DECOMPRESSED_BYTES, so the rest is left to the next
     // call.
-    while (!this.isAtEnd && records.length < recordsMin && decompressedBytes < MAX_DECOMPRESSED_BYTES) {
+    while (!this.isAtEnd && records.length < minRecords && decompressedBytes < MAX_DECOMPRESSED_BYTES) {
       const at = this.#at;
       const end = at + batchBytes(bytes, at);
       const isIntact = matchesCrc(bytes, at);
@@ -111,10 +111,7 @@ export class RecordDecoder {
   }
 }
 
-/**
- * The error of a batch that cannot be decoded although its checksum is right: it is as its producer has
- * written it.
- */
+/** The error for a batch that has a valid checksum but cannot be decoded: its producer wrote it that way. */
 function undecodable(info: PartitionInfo, offset: number, next: number, cause: unknown): unknown {
   if (!(cause instanceof UnsupportedCompressionError || cause instanceof CorruptBatchError)) return cause;
   return new UnreadableBatchError(cause.code, info, offset, next, cause);

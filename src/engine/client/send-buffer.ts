@@ -16,46 +16,53 @@ export interface TransactionContext {
   /** Returns the identity for batches to this partition, or undefined until it has joined the transaction. */
   join(partition: PartitionInfo): NewProducer | undefined;
   listener?: {
-    /** join() has an identity for more partitions now. */
+    /** Called when more partitions have joined the transaction. */
     joined(): void;
-    /** Partitions cannot join, so the transaction has to be aborted. */
+    /** Called when partitions cannot join, so that the transaction must be aborted. */
     failed(error: TidemarkError): void;
   };
 }
 
-/** What the buffer needs of a partition's sender. */
 interface Sender {
   isMarked: boolean;
   sealIfIdle(): void;
   resume(): void;
-  heldUpBy(error: TidemarkError): void;
+  blockedBy(error: TidemarkError): void;
   expire(nowMs: number): void;
   end(error: TidemarkError): void;
 }
 
-/** What the partitions of one producer share: its settings, its bounded memory, and the batches under way. */
+/**
+ * The state that a producer's partitions share: its settings, its bounded memory, and the outstanding
+ * batches.
+ */
 export class SendBuffer {
   readonly settings: SendSettings;
   readonly session: Session;
   readonly identity: ProducerIdentity;
-  /** Set if the records belong to transactions. Then their identity comes from here. */
+  /** Set if the records belong to transactions, which then provide the producer id and epoch. */
   readonly transaction: TransactionContext | undefined;
   readonly writers: WriterPool;
-  /** Batches that are sealed, and neither acknowledged nor given up. */
+  /** Sealed batches that have been neither acknowledged nor failed permanently. */
   readonly #sent = new Map<ProducerBatch, Sender>();
-  readonly #freed: () => void;
+  readonly #onFreed: () => void;
   #bytes = 0;
-  /** Senders that got records in this turn. */
+  /** Senders to check in the next microtask. */
   #marked: Sender[] = [];
-  /** Senders whose batch waits for more records, with the option lingerMs. */
+  /** Senders whose open batch is waiting for `lingerMs`. */
   readonly #lingering = new Set<Sender>();
-  readonly #alarm = new DeadlineTimer(systemClock, () => this.#endLinger());
+  readonly #lingerTimer = new DeadlineTimer(systemClock, () => this.#endLinger());
 
-  /** `freed` is called whenever a batch has left the buffer. */
-  constructor(session: Session, settings: SendSettings, freed: () => void, transaction?: TransactionContext) {
+  /** `onFreed` is called whenever a batch leaves the buffer. */
+  constructor(
+    session: Session,
+    settings: SendSettings,
+    onFreed: () => void,
+    transaction?: TransactionContext,
+  ) {
     this.session = session;
     this.settings = settings;
-    this.#freed = freed;
+    this.#onFreed = onFreed;
     this.writers = new WriterPool(settings.batchBytes, settings.bufferBytes);
     this.identity = new ProducerIdentity(session, (error) => this.#identityChanged(error));
     this.transaction = transaction;
@@ -66,12 +73,12 @@ export class SendBuffer {
       };
   }
 
-  /** Bytes of records that are not acknowledged. */
+  /** The size of the records that are not yet acknowledged. */
   get bytes(): number {
     return this.#bytes;
   }
 
-  get hasRoom(): boolean {
+  get hasCapacity(): boolean {
     return this.#bytes < this.settings.bufferBytes;
   }
 
@@ -88,22 +95,22 @@ export class SendBuffer {
     this.#sent.delete(batch);
     if (this.#sent.size === 0) this.session.release();
     this.#bytes -= batch.size - BATCH_HEADER_BYTES;
-    this.#freed();
+    this.#onFreed();
   }
 
-  /** Looks at the sender at the end of this turn, because the caller may still add records to its batch. */
+  /** Checks the sender in a microtask, because the caller may still add records to its batch. */
   mark(sender: Sender): void {
     if (sender.isMarked) return;
     sender.isMarked = true;
-    // A microtask of its own runs after the callers' continuations, which may add to the same batches.
-    if (this.#marked.push(sender) === 1) queueMicrotask(this.#endTurn);
+    // A new microtask runs after the callers' continuations, which may add to the same batches.
+    if (this.#marked.push(sender) === 1) queueMicrotask(this.#sealMarked);
   }
 
-  /** Looks at the sender again at this time. */
+  /** Checks the sender again at `untilMs`. */
   linger(sender: Sender, untilMs: number): void {
     if (this.#lingering.size === 0) this.session.hold();
     this.#lingering.add(sender);
-    this.#alarm.set(untilMs);
+    this.#lingerTimer.set(untilMs);
   }
 
   /** Resolves when all batches that are sealed now have left the buffer. */
@@ -118,20 +125,20 @@ export class SendBuffer {
     await Promise.all(closed);
   }
 
-  /** Gives up the batches whose time is over. */
+  /** Fails the batches whose delivery timeout has passed. */
   expire(nowMs: number): void {
-    const late = new Set<Sender>();
-    for (const [batch, sender] of this.#sent) if (batch.deadlineMs <= nowMs) late.add(sender);
-    for (const sender of late) sender.expire(nowMs);
+    const expired = new Set<Sender>();
+    for (const [batch, sender] of this.#sent) if (batch.deadlineMs <= nowMs) expired.add(sender);
+    for (const sender of expired) sender.expire(nowMs);
   }
 
-  /** The connection has ended: nothing more can be sent. */
+  /** Called when nothing more can be sent. */
   end(error: TidemarkError): void {
     this.#endLinger();
     for (const sender of this.#senders()) sender.end(error);
   }
 
-  readonly #endTurn = (): void => {
+  readonly #sealMarked = (): void => {
     const marked = this.#marked;
     this.#marked = [];
     for (const sender of marked) {
@@ -142,7 +149,7 @@ export class SendBuffer {
 
   #endLinger(): void {
     if (this.#lingering.size === 0) return;
-    this.#alarm.clear();
+    this.#lingerTimer.clear();
     const lingering = [...this.#lingering];
     this.#lingering.clear();
     this.session.release();
@@ -150,15 +157,12 @@ export class SendBuffer {
     for (const sender of lingering) this.mark(sender);
   }
 
-  /**
-   * Batches that have waited for their identity, or for their transaction, can be sent, unless there is an
-   * error.
-   */
+  /** Resumes the batches that waited for a producer id or for their transaction, unless there is an error. */
   #identityChanged(error: TidemarkError | undefined): boolean {
     const senders = this.#senders();
     for (const sender of senders) {
       if (error === undefined) sender.resume();
-      else sender.heldUpBy(error);
+      else sender.blockedBy(error);
     }
     return senders.size > 0;
   }
@@ -171,24 +175,20 @@ export class SendBuffer {
 /** The id and epoch of an idempotent producer, which the coordinator assigns. */
 class ProducerIdentity {
   readonly #session: Session;
-  /**
-   * Called when the id has arrived, or the request for it has failed. Returns whether batches wait for it.
-   */
-  readonly #changed: (error: TidemarkError | undefined) => boolean;
+  /** Called when the id has arrived or its request has failed. Returns whether batches are waiting for it. */
+  readonly #onChange: (error: TidemarkError | undefined) => boolean;
   #identity: NewProducer | undefined;
   #isRequested = false;
   #failures = 0;
 
-  constructor(session: Session, changed: (error: TidemarkError | undefined) => boolean) {
+  constructor(session: Session, onChange: (error: TidemarkError | undefined) => boolean) {
     this.#session = session;
-    this.#changed = changed;
+    this.#onChange = onChange;
   }
 
-  /**
-   * Returns undefined while the id is being requested. `spent` is an id that no partition accepts any more.
-   */
-  get(spent: NewProducer | undefined): NewProducer | undefined {
-    if (this.#identity?.producerId === spent?.producerId) this.#identity = undefined;
+  /** Returns undefined while the id is being requested. `stale` is an id that partitions no longer accept. */
+  get(stale: NewProducer | undefined): NewProducer | undefined {
+    if (this.#identity?.producerId === stale?.producerId) this.#identity = undefined;
     if (this.#identity === undefined) this.request();
     return this.#identity;
   }
@@ -201,12 +201,12 @@ class ProducerIdentity {
         this.#isRequested = false;
         this.#failures = 0;
         this.#identity = identity;
-        this.#changed(undefined);
+        this.#onChange(undefined);
       },
       (error: TidemarkError) => {
         this.#isRequested = false;
         this.#failures++;
-        if (this.#changed(error))
+        if (this.#onChange(error))
           this.#session.retries.waitAfter(this.#failures, { resume: () => this.request() });
       },
     );
@@ -214,36 +214,35 @@ class ProducerIdentity {
 }
 
 /**
- * Reuses the writers of acknowledged batches, the latest first because it is still in a CPU cache. It keeps
- * as much memory as unacknowledged records may take: with less, a producer for many partitions would allocate
- * all the time, and the garbage collector would pay for it.
+ * Reuses the writers of acknowledged batches, most recent first because it is still in a CPU cache. The pool
+ * may hold as much memory as the send buffer: with less, a producer with many partitions would allocate
+ * constantly and load the garbage collector.
  */
 export class WriterPool {
   readonly #batchBytes: number;
-  readonly #bytesMax: number;
+  readonly #maxBytes: number;
   readonly #byCapacity = new Map<number, BatchWriter[]>();
   #bytes = 0;
 
-  constructor(batchBytes: number, bytesMax: number) {
+  constructor(batchBytes: number, maxBytes: number) {
     this.#batchBytes = batchBytes;
-    this.#bytesMax = Math.max(batchBytes, bytesMax);
+    this.#maxBytes = Math.max(batchBytes, maxBytes);
   }
 
-  /** An empty writer. */
-  take(capacityBytes: number): BatchWriter {
+  acquire(capacityBytes: number): BatchWriter {
     const writer = this.#byCapacity.get(capacityBytes)?.pop();
     if (writer === undefined) return new BatchWriter(capacityBytes);
     this.#bytes -= writer.allocatedBytes;
     return writer;
   }
 
-  giveBack(writer: BatchWriter): void {
+  release(writer: BatchWriter): void {
     const bytes = writer.allocatedBytes;
-    // A large record has made this one grow: it would waste memory.
+    // This writer has grown for a large record, so keeping it would waste memory.
     if (writer.bytes > this.#batchBytes) return;
     // Writers of another size may belong to a topic that is gone or idle.
-    if (this.#bytes + bytes > this.#bytesMax) this.#keepOnly(writer.capacityBytes);
-    if (this.#bytes + bytes > this.#bytesMax) return;
+    if (this.#bytes + bytes > this.#maxBytes) this.#keepOnly(writer.capacityBytes);
+    if (this.#bytes + bytes > this.#maxBytes) return;
     writer.reset();
     const known = this.#byCapacity.get(writer.capacityBytes);
     if (known === undefined) this.#byCapacity.set(writer.capacityBytes, [writer]);

@@ -4,10 +4,7 @@ import { messageOfThrown, show, TidemarkError } from '../common/errors.ts';
 import type { RecordInput } from '../common/types.ts';
 import { checkFields, chosenPartition } from './record-check.ts';
 
-/**
- * Turns the values of an application into those of records, and back. Producers write null as it is, as a
- * tombstone.
- */
+/** Converts application values to record values and back. Producers write null unchanged, as a tombstone. */
 export interface Serializer<T> {
   encode(value: T): Uint8Array | string | null;
   /** The bytes are null for a tombstone. */
@@ -15,14 +12,14 @@ export interface Serializer<T> {
 }
 
 /**
- * Everything that JSON can represent. A tombstone is read as null: where there are some, name the type `Order
- * | null`.
+ * Serializes values as JSON. A tombstone is read as null, so use a type such as `Order | null` if the topic
+ * has tombstones.
  */
 // biome-ignore lint/suspicious/noExplicitAny: the producer or consumer that uses it names the type.
 export const json: Serializer<any> = {
   encode(value) {
     if (isUint8Array(value)) throw new TypeError('Bytes are not JSON. Use a producer without a serializer.');
-    if (isMap(value) || isSet(value)) throw new TypeError(`JSON makes {} of ${show(value)}. Use an array`);
+    if (isMap(value) || isSet(value)) throw new TypeError(`JSON turns ${show(value)} into {}. Use an array`);
     const encoded = JSON.stringify(value);
     if (encoded === undefined) throw new TypeError(`JSON cannot represent ${show(value)}.`);
     return encoded;
@@ -30,7 +27,7 @@ export const json: Serializer<any> = {
   decode: (bytes) => (bytes === null ? null : JSON.parse(bytes.toString())),
 };
 
-/** Strings, as UTF-8. A tombstone is read as null. */
+/** Serializes strings as UTF-8. A tombstone is read as null. */
 export const text: Serializer<string | null> = {
   encode(value) {
     if (typeof value === 'string' || value === null) return value;
@@ -43,9 +40,9 @@ export const text: Serializer<string | null> = {
 export type ValueEncoder<T> = Pick<Serializer<T>, 'encode'>;
 export type ValueDecoder<T> = Pick<Serializer<T>, 'decode'>;
 
-/** Checks the option `value`. A producer needs only the half that encodes, and a consumer the other one. */
-export function requireSerializer(value: unknown, half: keyof Serializer<unknown>): void {
-  if (value === undefined || typeof (value as Partial<Serializer<unknown>> | null)?.[half] === 'function')
+/** Validates the `value` option. A producer needs only encode(), and a consumer only decode(). */
+export function requireSerializer(value: unknown, method: keyof Serializer<unknown>): void {
+  if (value === undefined || typeof (value as Partial<Serializer<unknown>> | null)?.[method] === 'function')
     return;
   throw new TidemarkError(
     'INVALID_ARGUMENT',
@@ -53,14 +50,14 @@ export function requireSerializer(value: unknown, half: keyof Serializer<unknown
   );
 }
 
-/** The record with its encoded value. `index` is its position in the call, if there are several. */
+/** Returns the record with its value encoded. `index` is its position in a sendBatch() call. */
 export function encodeValue<T>(
   encoder: ValueEncoder<T>,
   topic: string,
   record: RecordInput<T>,
   index?: number,
 ): RecordInput {
-  // What is not a record at all is refused later, as without a serializer.
+  // A non-record is rejected later, as it is without a serializer.
   const value = record?.value;
   if (value === undefined || value === null) return record as RecordInput;
   const { key, headers, timestamp } = record;
@@ -70,7 +67,7 @@ export function encodeValue<T>(
   } catch (cause) {
     const which = index === undefined ? 'the record' : `record ${index} of the call`;
     const name = key === undefined || key === null ? '' : ` with key ${show(key)}`;
-    // Some messages of Node have several lines and no full stop.
+    // Some Node.js error messages have several lines and no full stop.
     const [reason] = messageOfThrown(cause).split(/\.?(?:\n|$)/, 1);
     throw new TidemarkError(
       'INVALID_RECORD',

@@ -4,74 +4,64 @@ import { nowMs, systemClock } from '../platform/clock.ts';
 import { randomFraction } from '../platform/random.ts';
 import { DeadlineTimer, KeepAlive } from '../platform/timers.ts';
 import type { NewProducer, TopicInfo } from '../shared/client-messages.ts';
-import { cutOffError, requireTopicName, unknownTopic } from './common-errors.ts';
+import { requestAbortedError, requireTopicName, unknownTopic } from './common-errors.ts';
 import type { Link, RequestLink } from './link.ts';
 
-const TICK_EVERY_MS = 500;
-const BACKOFF_FIRST_MS = 10;
-const BACKOFF_MAX_MS = 1_000;
-/**
- * Each pause is up to this much shorter or longer, so that clients that failed together do not retry
- * together.
- */
-const BACKOFF_SPREAD = 0.2;
+const TICK_INTERVAL_MS = 500;
+const INITIAL_BACKOFF_MS = 10;
+const MAX_BACKOFF_MS = 1_000;
+/** Each backoff varies by up to this fraction, so that clients that failed together do not retry together. */
+const BACKOFF_JITTER = 0.2;
 
-/** Producers and reads listen to their session. */
 export interface SessionListener {
-  /** Called about twice a second while requests are unanswered or the session is held. */
+  /** Called about twice per second while requests are pending or the session is held. */
   tick(): void;
-  /** Topics, their leaders or their configurations have changed. */
+  /** Called when topics, their leaders or their configurations have changed. */
   topicsChanged(): void;
-  /** The connection has ended. All links fail after this call. */
+  /** Called when the session closes. All links fail after this call. */
   ended(error: TidemarkError): void;
 }
 
 export type CoordinatedKind = 'group' | 'transactional id';
 
-/** What a session can ask the cluster about topics and producers. */
+/** A session's source of topic metadata and producer ids. */
 export interface ClientMetadata {
-  /** The topic, if this client knows it. */
+  /** Returns the cached topic, if any. */
   known(name: string): TopicInfo | undefined;
-  /** Asks the cluster for the topic; undefined if it does not exist. */
+  /** Fetches the topic from the cluster. Resolves to undefined if it does not exist. */
   find(name: string): Promise<TopicInfo | undefined>;
-  /**
-   * Does the same as find(), but creates the topic if it does not exist, unless the cluster leaves that to
-   * its users.
-   */
+  /** Like find(), but creates a missing topic if automatic topic creation is enabled. */
   provide(name: string): Promise<TopicInfo | undefined>;
   names(): Promise<readonly string[]>;
-  /** Learns what has changed of the known topics, if the cluster does not announce it. */
+  /** Refreshes the cached topics, for clusters that do not push changes. */
   refresh?(): Promise<void>;
-  /** A new id for an idempotent producer. */
+  /** Allocates an id for an idempotent producer. */
   newProducerId(): Promise<NewProducer>;
   /** The processes that share the data directory, if this client knows them. */
   processes?(): Processes | undefined;
 }
 
 /**
- * A client's connection to a cluster. Producers and reads find here all that they need of it: topics, a link
- * to each broker, and retries. There is one implementation for the cluster's machine, and one for
- * TCP.
+ * A client's connection to a cluster. It gives producers and reads the topic metadata, a link to each broker,
+ * and retry timers. There is one implementation for the cluster's machine and one for TCP.
  */
 export abstract class Session {
   abstract readonly metadata: ClientMetadata;
-  /**
-   * How many batches of a partition may be unanswered: those that brokers recognise when they are sent again.
-   */
-  abstract readonly batchesInFlightMax: number;
+  /** The limit per partition: as many batches as brokers can deduplicate on a retry. */
+  abstract readonly maxBatchesInFlight: number;
   readonly deliveryTimeoutMs: number;
-  /** Reads prefer a replica in this rack, unless they name another. */
+  /** Reads prefer a replica in this rack, unless they specify another. */
   readonly rack: string | undefined;
   readonly retries = new Retries();
-  /** The queues that this client has opened, by name. Whoever sends to one first creates it as a queue. */
+  /** The queues that this client has opened, by name. A send to one of them first creates it as a queue. */
   readonly queues = new Map<string, { ready(): Promise<void> }>();
   /** Maps a name to the workers or schedules that have it: see claim(). */
   named = new Map<string, Set<{ readonly content: string | undefined; end(): void }>>();
-  readonly #keepAlive = new KeepAlive(TICK_EVERY_MS, () => this.#tick());
+  readonly #keepAlive = new KeepAlive(TICK_INTERVAL_MS, () => this.#tick());
   readonly #listeners = new Set<SessionListener>();
-  /** Producers and reads with work that no link knows of yet. */
+  /** The number of producers and reads with work that no link knows of yet. */
   #holders = 0;
-  /** What was closed, once the session is. */
+  /** Whether the client or the cluster was closed. Valid once the session is closed. */
   #closed: Closed = 'cluster';
   #state: 'open' | 'closed' = 'open';
 
@@ -81,15 +71,14 @@ export abstract class Session {
   }
 
   /**
-   * How many batches may be unanswered before a partition has got a batch of the producer. Over the protocol
-   * of Kafka, new producers may begin with any sequence number, so that others could overtake the first
-   * batch.
+   * The in-flight limit until a partition has acknowledged a batch of the producer. The Kafka protocol lets a
+   * new producer start at any sequence number, so later batches could overtake the first.
    */
-  get firstBatchesInFlightMax(): number {
-    return this.batchesInFlightMax;
+  get maxInitialBatchesInFlight(): number {
+    return this.maxBatchesInFlight;
   }
 
-  /** Whether the brokers serve this API. Some APIs exist only in Tidemark. */
+  /** Whether the brokers support this API. Some APIs exist only in Tidemark. */
   serves(_api: { readonly key: number }): boolean {
     return true;
   }
@@ -101,21 +90,21 @@ export abstract class Session {
   abstract rackOf(broker: number): string | null;
 
   /**
-   * The broker that coordinates a consumer group or a transactional id. `hasFailed`: the one that this call
-   * has returned before could not serve it.
+   * Finds the coordinator of a consumer group or transactional id. `hasFailed` means that the previously
+   * returned coordinator could not serve it.
    */
   abstract coordinatorOf(key: string, hasFailed: boolean, kind?: CoordinatedKind): Promise<RequestLink>;
 
-  /** All brokers that coordinate groups; none if there was no group yet. */
+  /** Returns all group coordinators; none if no group has existed yet. */
   abstract coordinators(): Promise<readonly RequestLink[]>;
 
-  /** How many requests have not been answered. */
+  /** The number of requests that await a response. */
   protected abstract get outstanding(): number;
 
-  /** Fails the requests whose time is up. */
+  /** Fails the requests that have timed out. */
   protected abstract expire(nowMs: number): void;
 
-  /** Fails all requests, and those that are still to come. */
+  /** Fails all pending and future requests. */
   protected abstract fail(error: TidemarkError): void;
 
   /** Called after fail(). */
@@ -129,25 +118,25 @@ export abstract class Session {
     if (!this.isOpen) throw closedError(this.#closed);
   }
 
-  /** Does the same as link(), but throws if the broker is not running. */
+  /** Like link(), but throws if the broker is not running. */
   requireLink(broker: number): Link {
     const link = this.link(broker);
     if (link !== undefined) return link;
     throw new TidemarkError('BROKER_FAILED', `Broker ${broker} is not running.`);
   }
 
-  /** The id of a topic, if this client knows it. A topic that is created again has another one. */
+  /** Returns the id of a cached topic. A recreated topic has a different id. */
   topicId(name: string): string | undefined {
     return this.metadata.known(name)?.topicId || undefined;
   }
 
-  /** Whether another topic has taken the place of the one with this id, because that was deleted. */
+  /** Whether the topic with this id was deleted and recreated. */
   isReplaced(name: string, id: string): boolean {
     const topic = this.metadata.known(name);
     return topic !== undefined && topic.topicId !== id;
   }
 
-  /** Rejects if the topic does not exist, and was not created either. */
+  /** Rejects if the topic does not exist and was not created. */
   async topic(name: string, mayCreate = false): Promise<TopicInfo> {
     requireTopicName(name);
     this.requireOpen();
@@ -156,7 +145,7 @@ export abstract class Session {
     if (known !== undefined) return known;
     this.hold();
     try {
-      // If this fails, the topic may be an ordinary one, and takes records all the same.
+      // If this fails, the topic may be an ordinary one, which still accepts records.
       if (mayCreate)
         await this.queues
           .get(name)
@@ -171,8 +160,9 @@ export abstract class Session {
   }
 
   /**
-   * Gives a name to a worker or a schedule, and ends the others with this name, such as those of a module that was
-   * reloaded since. Those with the same `content` go on. The returned function frees the name.
+   * Registers a worker or schedule under a name and stops the others with that name, such as those of a
+   * module that was since reloaded. Those with the same `content` keep running. The returned function
+   * releases the name.
    */
   claim(name: string, end: () => void, content?: string): () => void {
     for (const other of [...(this.named.get(name) ?? [])])
@@ -207,8 +197,8 @@ export abstract class Session {
     this.#holders--;
   }
 
-  /** Call after making a request: keeps the event loop alive while one is unanswered. */
-  engaged(): void {
+  /** Call after sending a request, to keep the event loop alive until its response. */
+  ref(): void {
     this.#keepAlive.hold(true);
   }
 
@@ -217,10 +207,8 @@ export abstract class Session {
     for (const listener of this.#listeners) listener.topicsChanged();
   }
 
-  /**
-   * Fails unanswered requests, with `error` or because of the close. Resolves when the connection has ended.
-   */
-  async close(what: Closed, error = cutOffError(what)): Promise<void> {
+  /** Fails pending requests with `error`. Resolves when the connection has closed. */
+  async close(what: Closed, error = requestAbortedError(what)): Promise<void> {
     if (this.#state === 'open') {
       this.#state = 'closed';
       this.#closed = what;
@@ -232,75 +220,72 @@ export abstract class Session {
     this.#keepAlive.stop();
   }
 
-  /** Whether somebody waits for the cluster. */
   protected get isBusy(): boolean {
     return this.#holders > 0 || this.outstanding > 0;
   }
 
-  /** Lets the process end if nobody waits for the cluster. */
-  protected rest(): void {
+  /** Lets the process exit if nothing is waiting for the cluster. */
+  protected unrefIfIdle(): void {
     if (!this.isBusy) this.#keepAlive.hold(false);
   }
 
   #tick(): void {
     for (const listener of this.#listeners) listener.tick();
     this.expire(nowMs());
-    this.rest();
+    this.unrefIfIdle();
   }
 }
 
-interface Retried {
+interface Retryable {
   resume(): void;
 }
 
-/** Sends and reads that pause before they try again. */
+/** Schedules the retries of sends and reads. */
 export class Retries {
-  readonly #dueMs = new Map<Retried, number>();
-  readonly #alarm = new DeadlineTimer(systemClock, () => this.#resumeDue());
+  readonly #dueMs = new Map<Retryable, number>();
+  readonly #timer = new DeadlineTimer(systemClock, () => this.#resumeDue());
 
-  /**
-   * Calls `resume` once, after a pause that grows with the number of failures, or earlier if a broker starts.
-   */
-  waitAfter(failures: number, retried: Retried): void {
+  /** Calls `resume` once, after an exponential backoff, or earlier if a broker starts. */
+  waitAfter(failures: number, retryable: Retryable): void {
     const atMs = nowMs() + backoffMs(failures, randomFraction());
-    this.#dueMs.set(retried, atMs);
-    this.#alarm.set(atMs);
+    this.#dueMs.set(retryable, atMs);
+    this.#timer.set(atMs);
   }
 
-  cancel(retried: Retried): void {
-    this.#dueMs.delete(retried);
+  cancel(retryable: Retryable): void {
+    this.#dueMs.delete(retryable);
   }
 
   resumeAll(): void {
     this.#resume([...this.#dueMs.keys()]);
   }
 
-  /** Resumes all at once when the session has ended, so that they find that out. */
+  /** Resumes all retries immediately, so that they detect that the session has closed. */
   end(): void {
-    this.#alarm.clear();
+    this.#timer.clear();
     this.resumeAll();
   }
 
   #resumeDue(): void {
     const now = nowMs();
-    const due: Retried[] = [];
+    const due: Retryable[] = [];
     let nextMs = Number.POSITIVE_INFINITY;
-    for (const [retried, atMs] of this.#dueMs) {
-      if (atMs <= now) due.push(retried);
+    for (const [retryable, atMs] of this.#dueMs) {
+      if (atMs <= now) due.push(retryable);
       else nextMs = Math.min(nextMs, atMs);
     }
-    if (nextMs < Number.POSITIVE_INFINITY) this.#alarm.set(nextMs);
+    if (nextMs < Number.POSITIVE_INFINITY) this.#timer.set(nextMs);
     this.#resume(due);
   }
 
-  /** Looks again whether each one still waits, because one that resumes may cancel another. */
-  #resume(due: readonly Retried[]): void {
-    for (const retried of due) if (this.#dueMs.delete(retried)) retried.resume();
+  /** Rechecks each entry, because one that resumes may cancel another. */
+  #resume(due: readonly Retryable[]): void {
+    for (const retryable of due) if (this.#dueMs.delete(retryable)) retryable.resume();
   }
 }
 
-/** `random` is from 0 up to 1. */
+/** `random` is in [0, 1). */
 export function backoffMs(failures: number, random: number): number {
-  const doubled = BACKOFF_FIRST_MS * 2 ** Math.min(failures - 1, 10);
-  return Math.min(doubled, BACKOFF_MAX_MS) * (1 + BACKOFF_SPREAD * (2 * random - 1));
+  const doubled = INITIAL_BACKOFF_MS * 2 ** Math.min(failures - 1, 10);
+  return Math.min(doubled, MAX_BACKOFF_MS) * (1 + BACKOFF_JITTER * (2 * random - 1));
 }

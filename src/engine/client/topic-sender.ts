@@ -20,7 +20,7 @@ export class TopicSender {
   /** The topic as of the last update. A change replaces the object. */
   #topic: TopicInfo;
   /**
-   * The partition that gets records without a key until it has sent a batch; then it is the next one's turn.
+   * The sticky partition gets the records without a key until it has sealed a batch; then the next one does.
    */
   #sticky = 0;
   #stickySince = 0;
@@ -38,9 +38,8 @@ export class TopicSender {
   }
 
   /**
-   * Takes over what has changed. If the topic was deleted and created again, what is not written goes to the
-   * new one. This is not possible in a transaction: then this returns false, and the sender is of no use any
-   * more.
+   * Applies new topic metadata. If the topic was recreated, unwritten records go to the new topic. Where that
+   * is impossible, as in a transaction, this returns false and the sender must be discarded.
    */
   update(topic: TopicInfo): boolean {
     if (topic === this.#topic) return true;
@@ -50,23 +49,23 @@ export class TopicSender {
       (this.#buffer.transaction !== undefined || topic.partitions.length < this.partitions.length)
     )
       return false;
-    const isCreatedAgain = topic.topicId !== this.#topic.topicId;
+    const isRecreated = topic.topicId !== this.#topic.topicId;
     this.#topic = topic;
     this.#limits = limitsOf(topic.config);
     for (const [n, info] of topic.partitions.entries()) {
       if (this.partitions[n] === undefined)
         this.partitions.push(new PartitionSender(this.#buffer, info, this.#limits));
-      else this.partitions[n].update(info, this.#limits, isCreatedAgain);
+      else this.partitions[n].update(info, this.#limits, isRecreated);
     }
     return true;
   }
 
-  /** The topic or the cluster is gone: all that was gathered fails. */
+  /** Fails all buffered records, because the topic was deleted or the session has closed. */
   end(error: TidemarkError): void {
     for (const partition of this.partitions) partition.end(error);
   }
 
-  /** Adds a checked record; `resolve` settles its promise. */
+  /** Appends a validated record. `resolve` settles its promise. */
   append(record: RecordInput, resolve: Resolve): void {
     const partition = this.#partitionFor(record);
     const timestamp = sinceEpochMs(wallClock());
@@ -82,19 +81,19 @@ export class TopicSender {
   }
 
   /**
-   * Adds checked records from index `first` on while the buffer has room; returns the index of the first that
-   * found none. `written` records of the same call came before these.
+   * Appends validated records from index `first` while the buffer has capacity, and returns the index of the
+   * first one that did not fit. `written` records of the same call came before these.
    */
   appendRun(records: readonly RecordInput[], first: number, call: BatchCall, written = 0): number {
     const timestamp = sinceEpochMs(wallClock());
     let next = first;
-    while (next < records.length && this.#buffer.hasRoom) {
+    while (next < records.length && this.#buffer.hasCapacity) {
       next = this.#appendTo(this.#partitionFor(records[next]), records, next, timestamp, call, written);
     }
     return next;
   }
 
-  /** Adds records for as long as they belong to this partition and fit its open batch. */
+  /** Appends records for as long as they belong to this partition and fit into its open batch. */
   #appendTo(
     partition: PartitionSender,
     records: readonly RecordInput[],
@@ -107,12 +106,12 @@ export class TopicSender {
     const { writer } = partition.batch();
     let next = first;
     let isFull = false;
-    while (next < records.length && !isFull && this.#buffer.hasRoom) {
+    while (next < records.length && !isFull && this.#buffer.hasCapacity) {
       const record = records[next];
       if (next > first && this.#partitionFor(record) !== partition) break;
       const added = this.#add(partition, record, timestamp);
       if (added > 0) next++;
-      // Full means: no room for another record of this size. So the memory of a batch stays within a power of
+      // A batch is full if another record of this size would not fit. This keeps its memory within a power of
       // two.
       isFull = added === 0 || writer.bytes + added > batchBytes;
     }
@@ -135,10 +134,7 @@ export class TopicSender {
     return this.partitions[this.#sticky];
   }
 
-  /**
-   * Returns the bytes that the record has added to the partition's batch, or 0 if it does not fit beside the
-   * others.
-   */
+  /** Returns the bytes that the record added to the open batch, or 0 if it does not fit. */
   #add(partition: PartitionSender, record: RecordInput, timestamp: number): number {
     const { writer } = partition.batch();
     const before = writer.bytes;
@@ -156,13 +152,13 @@ export class TopicSender {
 function limitsOf(config: TopicConfig): SendLimits {
   return {
     maxBytes: Math.min(config['max.message.bytes'], MAX_MESSAGE_BYTES),
-    minInSync: config['min.insync.replicas'],
+    minIsr: config['min.insync.replicas'],
   };
 }
 
 const encoder = new TextEncoder();
 
-/** Where a record with a key goes: the same partition as with every Kafka client, for the same key. */
+/** Maps a key to its partition in the same way as Kafka's default partitioner. */
 export function partitionOfKey(key: Uint8Array | string, partitions: number): number {
   if (partitions === 1) return 0;
   return toPositive(murmur2(typeof key === 'string' ? encoder.encode(key) : key)) % partitions;

@@ -1,5 +1,5 @@
 import { isDate, isRegExp } from 'node:util/types';
-import { checkIsolation, TIME_MAX_MS } from '../../engine/client/argument-checks.ts';
+import { checkIsolation, MAX_TIMEOUT_MS } from '../../engine/client/argument-checks.ts';
 import { requireSerializer, type ValueDecoder } from '../../engine/client/serializers.ts';
 import {
   requireInteger,
@@ -156,8 +156,8 @@ export function checkOptions<V>(options: ConsumerOptions<V>): CheckedOptions<V> 
       MAX_HEARTBEAT_INTERVAL_MS,
       Math.ceil(sessionTimeoutMs / HEARTBEATS_PER_SESSION),
     ),
-    rebalanceTimeoutMs: requireInteger('rebalanceTimeoutMs', rebalanceTimeoutMs, 1, TIME_MAX_MS),
-    commitEveryMs: requireInteger('commitEveryMs', commitEveryMs, 1, TIME_MAX_MS),
+    rebalanceTimeoutMs: requireInteger('rebalanceTimeoutMs', rebalanceTimeoutMs, 1, MAX_TIMEOUT_MS),
+    commitEveryMs: requireInteger('commitEveryMs', commitEveryMs, 1, MAX_TIMEOUT_MS),
     maxBytes: Math.min(requireInteger('maxBytes', options.maxBytes ?? MAX_BYTES, 1), MAX_READ_BYTES),
     isolation: checkIsolation(options.isolation),
     skipUnreadable: requireOneOf('skipUnreadable', options.skipUnreadable ?? false, [true, false]),

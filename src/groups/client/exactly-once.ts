@@ -8,8 +8,8 @@ import {
   ANY_TOPIC,
   checkFields,
   checkRecord,
-  refuseCall,
   snapshotOf,
+  throwInvalidCall,
 } from '../../engine/client/record-check.ts';
 import { TidemarkError } from '../../engine/common/errors.ts';
 import type { ReadRecord, RecordInput } from '../../engine/common/types.ts';
@@ -260,7 +260,7 @@ export class RecordOutput {
   /** Writes a record once the handler has succeeded. There is nothing to await. */
   send(topic: string, record: RecordInput): void;
   send(topic: string, record: RecordInput, surplus?: unknown): void {
-    if (typeof topic !== 'string' || surplus !== undefined) refuseCall('send', topic, surplus);
+    if (typeof topic !== 'string' || surplus !== undefined) throwInvalidCall('send', topic, surplus);
     checkRecord(record, ANY_TOPIC);
     checkFields(record);
     if (this.#records === undefined) {

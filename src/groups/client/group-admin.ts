@@ -286,7 +286,7 @@ export class GroupAdmin {
       broker: undefined,
       rack: undefined,
       isolation: 'read_uncommitted',
-    }).answer;
+    }).result;
   }
 }
 

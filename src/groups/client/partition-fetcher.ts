@@ -214,7 +214,7 @@ export class PartitionFetcher {
       decodeAtOnce: RECORDS_PER_SLICE,
     });
     this.#reading = reading;
-    reading.answer.then(
+    reading.result.then(
       ({ records, nextOffset, hwm, rest }) => {
         if (this.#reading !== reading) return;
         this.#reading = undefined;

@@ -1,4 +1,4 @@
-import { lacksRight } from '../../engine/client/common-errors.ts';
+import { notAuthorizedMessage } from '../../engine/client/common-errors.ts';
 import { didYouMean } from '../../engine/common/did-you-mean.ts';
 import { responseError, TidemarkError } from '../../engine/common/errors.ts';
 import { TIMESTAMP } from '../../engine/shared/client-requests.ts';
@@ -60,7 +60,7 @@ async function describe(session: TcpSession, names: readonly string[] | null): P
     // Some brokers return an error while partitions have no leader.
     if (error === 'NONE' || partitions.length > 0) continue;
     if (error === 'TOPIC_AUTHORIZATION_FAILED')
-      throw new TidemarkError(error, lacksRight('describe', name as string));
+      throw new TidemarkError(error, notAuthorizedMessage('describe', name as string));
     if (error !== 'UNKNOWN_TOPIC_OR_PARTITION')
       throw new TidemarkError(error, `Topic '${name}' cannot be described: ${error}.`);
     const all = await session.cluster.request(metadata, { ...request, topics: null }, OPTIONS);

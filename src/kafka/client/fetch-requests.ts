@@ -1,4 +1,4 @@
-import type { Patience } from '../../engine/client/link.ts';
+import type { RequestTimeout } from '../../engine/client/link.ts';
 import { responseError, TidemarkError } from '../../engine/common/errors.ts';
 import { DEFAULT_REQUEST_TIMEOUT_MS, FETCH_RESPONSE_BYTES } from '../../engine/common/limits.ts';
 import { BATCH_HEADER_BYTES, batchBytes } from '../../engine/log/batch/record-batch.ts';
@@ -64,7 +64,7 @@ export class FetchRequests {
 
   /** Calls back as Link.fetch does. */
   fetch(
-    request: FetchRequest & Patience,
+    request: FetchRequest & RequestTimeout,
     onResponse: (response: FetchAnswer) => void,
     fail: (error: TidemarkError) => void,
   ): () => void {

@@ -1,6 +1,12 @@
 import { crc32c } from '../../../native-free/crc32c/index.ts';
 import { produceError } from '../../engine/client/delivery-errors.ts';
-import type { BatchLink, Link, OutboundBatch, Patience, RequestOptions } from '../../engine/client/link.ts';
+import type {
+  BatchLink,
+  Link,
+  OutboundBatch,
+  RequestOptions,
+  RequestTimeout,
+} from '../../engine/client/link.ts';
 import { responseError, type TidemarkError } from '../../engine/common/errors.ts';
 import { REQUEST_GRACE_MS } from '../../engine/common/limits.ts';
 import { CRC_FROM, writeCrc } from '../../engine/log/batch/record-batch.ts';
@@ -58,7 +64,7 @@ export class TcpLink implements Link {
   }
 
   fetch(
-    request: FetchRequest & Patience,
+    request: FetchRequest & RequestTimeout,
     onResponse: (result: FetchAnswer) => void,
     fail: (error: TidemarkError) => void,
   ): () => void {
@@ -84,7 +90,7 @@ export class TcpLink implements Link {
   }
 
   offsetForTime(
-    request: ListOffsetsRequest & Patience,
+    request: ListOffsetsRequest & RequestTimeout,
     onResponse: (result: ListOffsetsAnswer) => void,
     fail: (error: TidemarkError) => void,
   ): () => void {
@@ -122,7 +128,7 @@ export class TcpLink implements Link {
    * Finds the offset for a timestamp. If all records are older, Kafka does not report the log end, so this
    * requests it. A record that arrives before that response is found by the second search.
    */
-  async #locate(request: ListOffsetsRequest & Patience): Promise<ListOffsetsAnswer> {
+  async #locate(request: ListOffsetsRequest & RequestTimeout): Promise<ListOffsetsAnswer> {
     const found = await this.#find(request);
     if (found.error !== 'NONE' || found.offset !== -1) return found;
     const end = await this.#find({ ...request, timestamp: TIMESTAMP.latest });
@@ -137,7 +143,7 @@ export class TcpLink implements Link {
     epoch: currentLeaderEpoch,
     isolation,
     timeoutMs,
-  }: ListOffsetsRequest & Patience): Promise<ListOffsetsAnswer> {
+  }: ListOffsetsRequest & RequestTimeout): Promise<ListOffsetsAnswer> {
     const { topic: name, partition: partitionIndex } = this.#host.partition(partitionId);
     const partitions = [{ partitionIndex, timestamp, currentLeaderEpoch }];
     const isolationLevel = isolationLevelOf(isolation);

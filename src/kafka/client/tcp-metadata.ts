@@ -1,4 +1,4 @@
-import { lacksRight } from '../../engine/client/common-errors.ts';
+import { notAuthorizedMessage } from '../../engine/client/common-errors.ts';
 import type { RequestLink } from '../../engine/client/link.ts';
 import type { ClientMetadata } from '../../engine/client/session.ts';
 import { type TopicConfig, topicConfig } from '../../engine/common/config.ts';
@@ -128,7 +128,8 @@ export class TcpMetadata implements ClientMetadata {
   async #lookUp(name: string, mayCreate: boolean): Promise<TopicInfo | undefined> {
     const [topic] = (await this.#request([name], mayCreate)).topics;
     const error = responseError(topic?.errorCode ?? 0);
-    if (error === 'TOPIC_AUTHORIZATION_FAILED') throw new TidemarkError(error, lacksRight('describe', name));
+    if (error === 'TOPIC_AUTHORIZATION_FAILED')
+      throw new TidemarkError(error, notAuthorizedMessage('describe', name));
     if (error === 'INVALID_TOPIC_EXCEPTION') checkTopicName(name);
     if (error !== 'NONE' && !NOT_READY.has(error))
       throw new TidemarkError(error, `The cluster does not give access to topic '${name}': ${error}.`);

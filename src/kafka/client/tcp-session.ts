@@ -1,4 +1,4 @@
-import { lacksRight } from '../../engine/client/common-errors.ts';
+import { notAuthorizedMessage } from '../../engine/client/common-errors.ts';
 import type { RequestLink, RequestOptions } from '../../engine/client/link.ts';
 import { backoffMs, type CoordinatedKind, Session } from '../../engine/client/session.ts';
 import { type ErrorCode, responseError, TidemarkError } from '../../engine/common/errors.ts';
@@ -40,7 +40,7 @@ const MOVED: ReadonlySet<ErrorCode> = new Set([
 /** The session of a remote client, over Kafka's protocol. */
 export class TcpSession extends Session {
   readonly metadata: TcpMetadata;
-  readonly batchesInFlightMax = MAX_BATCHES_IN_FLIGHT;
+  readonly maxBatchesInFlight = MAX_BATCHES_IN_FLIGHT;
   /** Sends to any broker. */
   readonly cluster: RequestLink;
   /** The bootstrap addresses. They are tried when no other broker responds. */
@@ -96,7 +96,7 @@ export class TcpSession extends Session {
 
   override release(): void {
     super.release();
-    this.rest();
+    this.unrefIfIdle();
   }
 
   link(broker: number): TcpLink | undefined {
@@ -109,7 +109,7 @@ export class TcpSession extends Session {
     return this.#served.has(key);
   }
 
-  override get firstBatchesInFlightMax(): number {
+  override get maxInitialBatchesInFlight(): number {
     return 1;
   }
 
@@ -140,7 +140,7 @@ export class TcpSession extends Session {
     const { nodeId, errorCode, errorMessage } = coordinators[0];
     const error = responseError(errorCode);
     if (error === 'GROUP_AUTHORIZATION_FAILED')
-      throw new TidemarkError(error, lacksRight('describe', key, 'group'));
+      throw new TidemarkError(error, notAuthorizedMessage('describe', key, 'group'));
     if (error !== 'NONE')
       throw new TidemarkError(error, `The ${name} has no coordinator: ${errorMessage ?? error}`);
     this.#coordinators.set(name, nodeId);
@@ -217,8 +217,8 @@ export class TcpSession extends Session {
   get #linkHost(): LinkHost {
     return {
       security: this.#security,
-      onRequestSent: (): void => this.engaged(),
-      onSettled: (): void => this.rest(),
+      onRequestSent: (): void => this.ref(),
+      onSettled: (): void => this.unrefIfIdle(),
       outdated: (): void => this.outdated(),
       onApiVersions: (versions): void => {
         this.#served = versions;

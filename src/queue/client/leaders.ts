@@ -1,6 +1,11 @@
 // Requests about the jobs of a queue go to the leaders of its partitions.
 
-import { deletedTopic, lacksRight, leaderStopped, requireLeader } from '../../engine/client/common-errors.ts';
+import {
+  deletedTopic,
+  leaderStopped,
+  notAuthorizedMessage,
+  requireLeader,
+} from '../../engine/client/common-errors.ts';
 import type { Link } from '../../engine/client/link.ts';
 import { decodeRecords } from '../../engine/client/record-decoding.ts';
 import type { Session } from '../../engine/client/session.ts';
@@ -79,7 +84,8 @@ export function requireServed(
   { partition, errorCode }: { readonly partition: number; readonly errorCode: number },
 ): void {
   const code = responseError(errorCode);
-  if (code === 'TOPIC_AUTHORIZATION_FAILED') throw new TidemarkError(code, lacksRight('read', queue));
+  if (code === 'TOPIC_AUTHORIZATION_FAILED')
+    throw new TidemarkError(code, notAuthorizedMessage('read', queue));
   if (code === 'INVALID_ARGUMENT') throw noQueue(queue);
   if (code !== 'NONE')
     throw new TidemarkError(

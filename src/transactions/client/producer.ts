@@ -1,4 +1,4 @@
-import { TIME_MAX_MS } from '../../engine/client/argument-checks.ts';
+import { MAX_TIMEOUT_MS } from '../../engine/client/argument-checks.ts';
 import { BaseProducer } from '../../engine/client/producer.ts';
 import type { ProducerOptions } from '../../engine/client/producer-options.ts';
 import type { Session } from '../../engine/client/session.ts';
@@ -34,7 +34,7 @@ export class Producer<V = Uint8Array | string> extends BaseProducer<V> {
         `transactionalId must be a non-empty string; got ${show(transactionalId)}.`,
       );
     this.#transactionalId = transactionalId;
-    this.#timeoutMs = requireInteger('transactionTimeoutMs', transactionTimeoutMs, 1, TIME_MAX_MS);
+    this.#timeoutMs = requireInteger('transactionTimeoutMs', transactionTimeoutMs, 1, MAX_TIMEOUT_MS);
     if (transactionalId === undefined) return;
     const runner = this.#newRunner(transactionalId);
     this.#idle.push(runner);

@@ -219,7 +219,7 @@ test('a holder that serves no other process is named: an older version, or a rep
   withSharing(async ({ dataDir, open }) => {
     mkdirSync(dataDir);
     const lock = await DirectoryLock.acquire(dataDir);
-    await assertRefused(open({ hostTimeoutMs: 20 }), 'DATA_DIRECTORY_LOCKED', /repairs/);
+    await assertRefused(open({ hostTimeoutMs: 20 }), 'DATA_DIRECTORY_LOCKED', /repairing/);
     changeLock(dataDir, { secret: undefined });
     await assertRefused(open(), 'DATA_DIRECTORY_LOCKED', /older Tidemark/);
     await lock.release();

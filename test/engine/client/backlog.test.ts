@@ -23,7 +23,7 @@ test('those that are taken out from anywhere leave the others in their order', (
   for (let n = 0; n < 8; n++) backlog.push(n);
   backlog.shift();
   assert.equal(
-    backlog.takeOut((n) => n % 2 === 0),
+    backlog.removeWhere((n) => n % 2 === 0),
     [2, 4, 6],
   );
   assert.equal([backlog.shift(), backlog.shift(), backlog.first, backlog.length], [1, 3, 5, 2]);

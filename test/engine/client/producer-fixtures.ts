@@ -22,7 +22,7 @@ export interface BenchOptions extends ProducerOptions {
   readonly brokers?: number;
   readonly config?: TopicConfigInput;
   /** Before a partition has got a batch of the producer. */
-  readonly firstBatchesInFlightMax?: number;
+  readonly maxInitialBatchesInFlight?: number;
   /** Whether there is a link to any broker. */
   readonly isRunning?: boolean;
   /** Answers requests for a producer id. */
@@ -63,7 +63,7 @@ export class ProducerBench {
       partitions = 1,
       brokers = 1,
       config,
-      firstBatchesInFlightMax = MAX_IN_FLIGHT_BATCHES,
+      maxInitialBatchesInFlight = MAX_IN_FLIGHT_BATCHES,
       isRunning = true,
       newProducerId,
       ...producerOptions
@@ -84,8 +84,8 @@ export class ProducerBench {
         if (!bench.isOpen) throw closedError('cluster');
       },
       deliveryTimeoutMs: 60_000,
-      batchesInFlightMax: MAX_IN_FLIGHT_BATCHES,
-      firstBatchesInFlightMax,
+      maxBatchesInFlight: MAX_IN_FLIGHT_BATCHES,
+      maxInitialBatchesInFlight,
       metadata: {
         known: (name: string) => (this.isKnown && name === topic.name ? this.#topic : undefined),
         find,
@@ -98,7 +98,7 @@ export class ProducerBench {
         return found;
       },
       link: (broker: number) => (this.stopped.has(broker) ? undefined : this.#link(broker)),
-      engaged: () => {},
+      ref: () => {},
       retries: this.#retries,
       hold: () => undefined,
       release: () => undefined,

@@ -97,7 +97,7 @@ test('no more than twenty batches of a partition are in flight, and sequences co
 });
 
 test('no batch overtakes the first one where a new producer may begin with any number', async () => {
-  const { bench } = await benchWith(10, { firstBatchesInFlightMax: 1 });
+  const { bench } = await benchWith(10, { maxInitialBatchesInFlight: 1 });
   assert.equal(namesOf(bench.sent), [0]);
   take(bench).fail(failure('NOT_LEADER_OR_FOLLOWER'));
   bench.announce(0, { epoch: 1 });
@@ -204,7 +204,7 @@ test('after deliveryTimeoutMs a record fails with the last error, which says whe
   batches[1].fail(failure('NOT_ENOUGH_REPLICAS'));
   await sleep(80);
   bench.tick();
-  assert.ok(refusal('NOT_ENOUGH_REPLICAS', /60 ms.*may be written/s)(await sends[0]));
+  assert.ok(refusal('NOT_ENOUGH_REPLICAS', /60 ms.*may have been written/s)(await sends[0]));
   assert.ok(refusal('NOT_ENOUGH_REPLICAS', /60 ms.*Nothing was written/s)(await sends[1]));
   assert.is(bench.producer.bufferedBytes, 0);
   // Late copies of them may still arrive: the new epoch keeps later batches apart from those.
@@ -222,7 +222,7 @@ test('a batch without an answer fails after deliveryTimeoutMs, and a later answe
   const [first, second] = [...bench.sent];
   await sleep(50);
   bench.tick();
-  assert.ok(refusal('REQUEST_TIMED_OUT', /may be written/)(await sends[0]));
+  assert.ok(refusal('REQUEST_TIMED_OUT', /may have been written/)(await sends[0]));
   assert.ok(refusal('REQUEST_TIMED_OUT')(await sends[1]));
   assert.is(bench.sent.length, 0, 'both are abandoned');
   assert.not(first === second);
@@ -277,7 +277,8 @@ test('a batch that may be written is given up if the partition has forgotten the
     assert.is(again.producer.epoch, 0);
     again.fail(failure('UNKNOWN_PRODUCER_ID'));
   }
-  for (const send of sends.slice(1)) assert.ok(refusal('UNKNOWN_PRODUCER_ID', /may be written/)(await send));
+  for (const send of sends.slice(1))
+    assert.ok(refusal('UNKNOWN_PRODUCER_ID', /may have been written/)(await send));
   await turn();
   assert.equal(bench.sent, []);
   const next = outcomeOf(bench.producer.send('t', { value: 'v' }));

@@ -240,7 +240,7 @@ test('a send that waits longer than maxBlockMs for room fails, and later ones go
   bench.tick();
   await sleep(40);
   bench.tick();
-  await assertRefused(late, 'BUFFER_EXHAUSTED', /1 bytes had no room for 20 ms/);
+  await assertRefused(late, 'BUFFER_EXHAUSTED', /1 bytes was full for 20 ms/);
   await assertRefused(lateCall, 'BUFFER_EXHAUSTED');
   const next = bench.producer.send('t', { value: 'next' });
   assert.equal(

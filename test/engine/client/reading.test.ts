@@ -39,7 +39,7 @@ class RefusingSession {
     this.holders--;
   }
 
-  engaged(): void {}
+  ref(): void {}
 
   topicId(): undefined {}
 
@@ -73,20 +73,20 @@ function readFrom(session: RefusingSession, broker: number | undefined, timeoutM
 for (const error of ['CORRUPT_MESSAGE', 'KAFKA_STORAGE_ERROR'] as const) {
   test(`a read from a named broker fails at once with ${error}, and names another replica`, async () => {
     const session = new RefusingSession(error, [1, 2]);
-    await assertRefused(readFrom(session, 1, 60_000).answer, error, /broker: 2/);
+    await assertRefused(readFrom(session, 1, 60_000).result, error, /broker: 2/);
     assert.equal([session.fetches, session.holders, session.listeners.size], [1, 0, 0]);
   });
 }
 
 test('a read of a damaged log without another replica names the commands that help', async () => {
   const session = new RefusingSession('CORRUPT_MESSAGE', [1]);
-  await assertRefused(readFrom(session, undefined, 60_000).answer, 'CORRUPT_MESSAGE', /tidemark log verify/);
+  await assertRefused(readFrom(session, undefined, 60_000).result, 'CORRUPT_MESSAGE', /tidemark log verify/);
 });
 
 test('a read tries its leader again until the session ends, and has no other end than that', async () => {
   const session = new RefusingSession('NOT_LEADER_OR_FOLLOWER', [1, 2]);
-  const { answer } = readFrom(session, undefined, 60_000);
-  const outcome = outcomeOf(answer);
+  const { result } = readFrom(session, undefined, 60_000);
+  const outcome = outcomeOf(result);
   while (session.fetches < 3) await new Promise((resolve) => setTimeout(resolve, 5));
   for (const listener of session.listeners) {
     listener.ended(new TidemarkError('CLOSED', 'The session was closed.'));

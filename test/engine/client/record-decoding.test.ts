@@ -120,7 +120,7 @@ test('pieces of an answer have the same records as the whole, and remember which
   const decoder = new RecordDecoder(INFO, 0, answer);
   assert.is(decoder.endOffset, 7);
   const pieces = [valuesOf(decoder.next(1))];
-  decoder.keep();
+  decoder.retain();
   answer.bytes.fill(0);
   while (!decoder.isAtEnd) pieces.push(valuesOf(decoder.next(1)));
   assert.equal(pieces, [['0 one'], ['2 two'], ['5 three'], []]);

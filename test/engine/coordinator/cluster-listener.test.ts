@@ -30,7 +30,7 @@ test('a notice carries only the partitions that have changed, and attached threa
   const known = new KnownTopics();
   const heard = (): TopicNotice => {
     const notice = notices.shift() as TopicNotice;
-    known.change(notice);
+    known.applyUpdate(notice);
     return notice;
   };
   let topic: TopicInfo = {

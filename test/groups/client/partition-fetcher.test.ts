@@ -55,7 +55,7 @@ function sessionWith(
     },
   };
   const nothing = (): undefined => undefined;
-  const calls = { listen: nothing, unlisten: nothing, hold: nothing, release: nothing, engaged: nothing };
+  const calls = { listen: nothing, unlisten: nothing, hold: nothing, release: nothing, ref: nothing };
   const topics = {
     metadata: { known: () => ({ partitions: [INFO] }) },
     topicId: nothing,

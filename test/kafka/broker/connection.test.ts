@@ -28,7 +28,7 @@ interface Served {
   readonly client: WireClient;
   readonly connection: Connection;
   /** How much the owner believes to be held. */
-  heldBytes: number;
+  bufferedBytes: number;
   isClosed: boolean;
   /** Timers that were neither cancelled nor due. */
   timers: number;
@@ -41,14 +41,14 @@ async function withConnection(run: (served: Served) => Promise<void>): Promise<v
   const accepted = once(server, 'connection');
   const client = await WireClient.connect(`127.0.0.1:${(server.address() as AddressInfo).port}`);
   const [socket] = await accepted;
-  const state = { heldBytes: 0, isClosed: false, timers: 0 };
+  const state = { bufferedBytes: 0, isClosed: false, timers: 0 };
   const owner: ConnectionOwner = {
     cluster: {} as MetadataCache,
     buffers: new BufferPool(),
     onRequests: () => undefined,
     onResponses: () => undefined,
     onBufferChange: (deltaBytes) => {
-      state.heldBytes += deltaBytes;
+      state.bufferedBytes += deltaBytes;
     },
     onFrameError: () => undefined,
     onClose: () => {
@@ -142,9 +142,12 @@ test('nothing more is read while too many requests wait, and none is lost', () =
     const { client, connection } = served;
     const count = 400;
     for (let n = 1; n <= count; n++) client.socket.write(request(produce, n, 30_000));
-    await until('the client has to wait', () => served.heldBytes >= CONNECTION_BUFFER_BYTES);
+    await until('the client has to wait', () => served.bufferedBytes >= CONNECTION_BUFFER_BYTES);
     await sleep(50);
-    assert.ok(served.heldBytes < CONNECTION_BUFFER_BYTES + SLACK_BYTES, `${served.heldBytes} bytes are held`);
+    assert.ok(
+      served.bufferedBytes < CONNECTION_BUFFER_BYTES + SLACK_BYTES,
+      `${served.bufferedBytes} bytes are held`,
+    );
     assert.ok(client.socket.writableLength > 0);
     for (let n = 1; n <= count; n++) {
       const taken = await take(served);
@@ -152,7 +155,7 @@ test('nothing more is read while too many requests wait, and none is lost', () =
       connection.reserveResponse()([]);
       connection.flush();
     }
-    assert.is(served.heldBytes, 0);
+    assert.is(served.bufferedBytes, 0);
   }));
 
 test('less waits for a client that has not logged in, and nothing once it has left', () =>
@@ -162,9 +165,9 @@ test('less waits for a client that has not logged in, and nothing once it has le
     connection.expectLogin(login as Login, 60_000);
     const count = 100;
     for (let n = 1; n <= count; n++) client.socket.write(request(produce, n, 30_000));
-    await until('something waits', () => served.heldBytes > 0);
+    await until('something waits', () => served.bufferedBytes > 0);
     await sleep(200);
-    assert.ok(served.heldBytes < CONNECTION_BUFFER_BYTES / 2, `${served.heldBytes} bytes are held`);
+    assert.ok(served.bufferedBytes < CONNECTION_BUFFER_BYTES / 2, `${served.bufferedBytes} bytes are held`);
     login.user = 'alice';
     for (let n = 1; n <= count; n++) {
       assert.is((await take(served)).readInt32BE(4), n);
@@ -196,7 +199,7 @@ test('a client that does not read its answers gets no more requests served', () 
       connection.flush();
     }
     assert.ok(answered < count / 2, `${answered} requests were served`);
-    assert.ok(served.heldBytes < CONNECTION_BUFFER_BYTES + LARGE_BYTES + SLACK_BYTES);
+    assert.ok(served.bufferedBytes < CONNECTION_BUFFER_BYTES + LARGE_BYTES + SLACK_BYTES);
     client.socket.resume();
     await until('the answers have arrived', () => client.answered.length === answered);
     assert.is((await take(served)).readInt32BE(4), answered + 1);
@@ -270,7 +273,7 @@ test('records that arrived before the client closed are still taken, even behind
     connection.reserveResponse()([]);
     assert.is(connection.nextRequest(), undefined);
     connection.flush();
-    assert.is(served.heldBytes, 0);
+    assert.is(served.bufferedBytes, 0);
   }));
 
 test('what was answered is sent before the connection ends', () =>
@@ -308,16 +311,16 @@ test('records count even if their client never took the answers before them', ()
     const first = await take(served);
     connection.reserveResponse()(answerTo(first, HUGE_BYTES));
     connection.flush();
-    const { heldBytes } = served;
+    const { bufferedBytes } = served;
     client.socket.write(request(produce, 2));
-    await until('the next request is there', () => served.heldBytes > heldBytes);
+    await until('the next request is there', () => served.bufferedBytes > bufferedBytes);
     assert.is(connection.nextRequest(), undefined);
     await client.close();
     await until('it is closed', () => served.isClosed);
     assert.is(connection.nextRequest()?.readInt32BE(4), 2);
     connection.reserveResponse()([]);
     connection.flush();
-    assert.is(served.heldBytes, 0);
+    assert.is(served.bufferedBytes, 0);
   }));
 
 test.run();

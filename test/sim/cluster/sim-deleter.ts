@@ -54,7 +54,7 @@ export class SimDeleter {
       timeoutMs,
     } as const;
     try {
-      const starts = await new AdminRequests(coordinator).answer(request);
+      const starts = await new AdminRequests(coordinator).handle(request);
       const logStart = (starts as Map<number, number>).get(partition) as number;
       scheduler.note(`partition ${id} begins at ${logStart} after a deletion`);
       for (const observer of this.#world.observers) observer.deleted?.(id, logStart);

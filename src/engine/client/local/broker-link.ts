@@ -36,21 +36,21 @@ import type {
 } from '../../shared/client-requests.ts';
 import type { FramePipe, FrameReader, FrameWriter } from '../../shared/frame-pipe.ts';
 import { produceError } from '../delivery-errors.ts';
-import type { Link, OutboundBatch, Patience, RequestOptions } from '../link.ts';
+import type { Link, OutboundBatch, RequestOptions, RequestTimeout } from '../link.ts';
 
-/** A request that was sent and not answered yet. */
+/** A request that was sent and awaits its response. */
 interface PendingRequest {
   readonly expiresAtMs: number;
   readonly batch?: OutboundBatch;
-  readonly takeRecords?: (answer: FetchAnswer) => void;
-  /** The first pieces of an answer whose rest is still to come. */
-  pieces?: Uint8Array[];
-  readonly takeMessage?: (response: Buffer) => void;
-  readonly takeOffsets?: (answer: ListOffsetsAnswer) => void;
+  readonly onRecords?: (response: FetchAnswer) => void;
+  /** The chunks of a partly received fetch response. */
+  chunks?: Uint8Array[];
+  readonly onMessage?: (response: Buffer) => void;
+  readonly onOffsets?: (response: ListOffsetsAnswer) => void;
   fail(error: TidemarkError): void;
 }
 
-/** A request that found no room in the channel. */
+/** A request that waits for capacity in the pipe. */
 interface WaitingRequest {
   readonly expiresAtMs: number;
   readonly batch?: OutboundBatch;
@@ -72,14 +72,17 @@ export class BrokerLink implements Link {
   readonly #responses: FrameReader;
   readonly #now: () => number;
   readonly #pending = new Map<number, PendingRequest>();
-  /** Requests that wait for room, in the order in which they are to be sent. */
+  /** In send order. */
   #waiting: WaitingRequest[] = [];
   #correlation = 0;
-  /** Bytes published since the broker's bell was rung: one ring serves all requests of a turn. */
+  /**
+   * Bytes published since the broker's doorbell was last rung. One ring, deferred to a microtask, covers many
+   * requests.
+   */
   #unrungBytes = 0;
   #failure: TidemarkError | undefined;
-  /** The answer to a batch that is being taken: one object serves all of them. */
-  readonly #produced: ProduceAnswer = { error: 'NONE', baseOffset: -1 };
+  /** Reused for every produce response, to avoid an allocation. */
+  readonly #produceResponse: ProduceAnswer = { error: 'NONE', baseOffset: -1 };
 
   constructor(broker: number, pipe: FramePipe, checksums: Checksums, now: () => number) {
     this.broker = broker;
@@ -102,7 +105,7 @@ export class BrokerLink implements Link {
     if (this.#failure !== undefined) batch.fail(this.#failure);
     else if (this.#waiting.length > 0 || !this.#writeProduce(batch))
       this.#waiting.push({
-        expiresAtMs: this.#expiryOf(batch),
+        expiresAtMs: this.#deadlineOf(batch),
         batch,
         write: () => this.#writeProduce(batch),
         fail: (error) => batch.fail(error),
@@ -117,12 +120,12 @@ export class BrokerLink implements Link {
   }
 
   fetch(
-    request: FetchRequest & Patience,
-    take: (answer: FetchAnswer) => void,
+    request: FetchRequest & RequestTimeout,
+    onResponse: (response: FetchAnswer) => void,
     fail: (error: TidemarkError) => void,
   ): () => void {
     const expiresAtMs = this.#now() + request.waitMs + request.timeoutMs;
-    return this.#submit({ expiresAtMs, takeRecords: take, fail }, (correlation) => {
+    return this.#submit({ expiresAtMs, onRecords: onResponse, fail }, (correlation) => {
       const at = this.#requests.reserve(FETCH_BYTES, REQUEST_FETCH);
       if (at === -1) return false;
       encodeFetch(this.#pipe.outgoing, at, correlation, request);
@@ -132,12 +135,12 @@ export class BrokerLink implements Link {
   }
 
   offsetForTime(
-    request: ListOffsetsRequest & Patience,
-    take: (answer: ListOffsetsAnswer) => void,
+    request: ListOffsetsRequest & RequestTimeout,
+    onResponse: (response: ListOffsetsAnswer) => void,
     fail: (error: TidemarkError) => void,
   ): () => void {
     const expiresAtMs = this.#now() + request.timeoutMs;
-    return this.#submit({ expiresAtMs, takeOffsets: take, fail }, (correlation) => {
+    return this.#submit({ expiresAtMs, onOffsets: onResponse, fail }, (correlation) => {
       const at = this.#requests.reserve(LIST_OFFSETS_BYTES, REQUEST_LIST_OFFSETS);
       if (at === -1) return false;
       encodeListOffsets(this.#pipe.outgoing, at, correlation, request);
@@ -147,8 +150,8 @@ export class BrokerLink implements Link {
   }
 
   /**
-   * `coordinatorPartition`: the partition whose leader coordinates the group or the transactional id of the
-   * request; -1 if it has none.
+   * `coordinatorPartition` is the partition whose leader coordinates the request's group or transactional id,
+   * or -1 if there is none.
    */
   request<Q, A>(
     api: RequestType<Q, A>,
@@ -156,13 +159,13 @@ export class BrokerLink implements Link {
     { clientId, timeoutMs, version = api.maxVersion }: RequestOptions,
     coordinatorPartition = -1,
   ): Promise<A> {
-    // The frame has the correlation number.
+    // The frame carries the correlation id.
     const bytes = api.encodeRequest(request, version, { clientId });
     const length = MESSAGE_HEADER_BYTES + bytes.length;
     const expiresAtMs = this.#now() + timeoutMs;
     return new Promise((resolve, fail) => {
-      const takeMessage = (response: Buffer): void => resolve(api.decodeResponse(response, version));
-      this.#submit({ expiresAtMs, takeMessage, fail }, (correlation) => {
+      const onMessage = (response: Buffer): void => resolve(api.decodeResponse(response, version));
+      this.#submit({ expiresAtMs, onMessage, fail }, (correlation) => {
         const at = this.#requests.reserve(length, REQUEST_MESSAGE);
         if (at === -1) return false;
         encodeMessage(this.#pipe.outgoing, at, correlation, coordinatorPartition, bytes);
@@ -172,30 +175,30 @@ export class BrokerLink implements Link {
     });
   }
 
-  /** Takes the answers that have arrived, and sends requests that waited for room. */
+  /** Handles the responses that have arrived, and sends the requests that waited for capacity. */
   pump(): void {
-    let taken = false;
+    let hasRead = false;
     while (this.#responses.next()) {
-      taken = true;
-      this.#take(this.#responses);
+      hasRead = true;
+      this.#handleResponse(this.#responses);
     }
-    if (taken) this.#pipe.release();
+    if (hasRead) this.#pipe.release();
     if (this.#waiting.length > 0) this.#sendWaiting();
   }
 
-  /** Fails the requests whose time is up. Nobody knows what became of those that were sent. */
+  /** Fails the requests that have timed out. The outcome of those that were sent is unknown. */
   expire(nowMs: number, error: () => TidemarkError): void {
-    const isLate = ({ expiresAtMs }: { expiresAtMs: number }): boolean => expiresAtMs <= nowMs;
-    const late = this.#waiting.filter(isLate);
-    if (late.length > 0) this.#waiting = this.#waiting.filter((request) => !isLate(request));
-    const unanswered = [...this.#pending].filter(([, request]) => isLate(request));
-    for (const [correlation] of unanswered) this.#pending.delete(correlation);
-    // Last, because a caller that fails may send the next request at once.
-    for (const [, request] of unanswered) request.fail(error());
-    for (const request of late) request.fail(error());
+    const isExpired = ({ expiresAtMs }: { expiresAtMs: number }): boolean => expiresAtMs <= nowMs;
+    const expiredWaiting = this.#waiting.filter(isExpired);
+    if (expiredWaiting.length > 0) this.#waiting = this.#waiting.filter((request) => !isExpired(request));
+    const expiredPending = [...this.#pending].filter(([, request]) => isExpired(request));
+    for (const [correlation] of expiredPending) this.#pending.delete(correlation);
+    // Callbacks run last, because they may send the next request synchronously.
+    for (const [, request] of expiredPending) request.fail(error());
+    for (const request of expiredWaiting) request.fail(error());
   }
 
-  /** The broker has ended, or the client closes: fails all requests, and those that are still to come. */
+  /** Fails all pending and future requests, because the broker has stopped or the client is closing. */
   fail(error: TidemarkError): void {
     this.#failure ??= error;
     const pending = [...this.#pending.values()];
@@ -205,7 +208,7 @@ export class BrokerLink implements Link {
     for (const request of waiting) request.fail(error);
   }
 
-  /** Sends a request, now or once there is room. The returned function cancels it. */
+  /** Sends a request, now or once there is capacity. The returned function cancels it. */
   #submit(pending: PendingRequest, write: (correlation: number) => boolean): () => void {
     const correlation = this.#nextCorrelation();
     const { expiresAtMs, fail } = pending;
@@ -227,10 +230,10 @@ export class BrokerLink implements Link {
   }
 
   /**
-   * When the answer to a batch is late. The broker answers within the timeout, whatever became of the batch;
-   * the grace covers the way there and back.
+   * The deadline for a produce response. The broker always responds within the timeout; the grace period
+   * covers the round trip.
    */
-  #expiryOf({ timeoutMs }: OutboundBatch): number {
+  #deadlineOf({ timeoutMs }: OutboundBatch): number {
     return this.#now() + timeoutMs + REQUEST_GRACE_MS;
   }
 
@@ -249,7 +252,7 @@ export class BrokerLink implements Link {
     const copy = encodeProduce(outgoing, at, correlation, batch, batch.bytes);
     writeCrc(outgoing.bytes, copy, this.#checksums.crc32c(copy + CRC_FROM, length - CRC_FROM));
     if (batch.acks !== 0) {
-      const expiresAtMs = this.#expiryOf(batch);
+      const expiresAtMs = this.#deadlineOf(batch);
       this.#pending.set(correlation, { expiresAtMs, batch, fail: (error) => batch.fail(error) });
     }
     this.#send(length);
@@ -258,33 +261,33 @@ export class BrokerLink implements Link {
     return true;
   }
 
-  #take({ kind, offset: at, length }: FrameReader): void {
+  #handleResponse({ kind, offset: at, length }: FrameReader): void {
     const { incoming } = this.#pipe;
     const correlation = correlationOf(incoming, at);
     const pending = this.#pending.get(correlation);
-    // The client has given up on this request.
+    // The request was cancelled or has timed out.
     if (pending === undefined) return;
     if (kind === RESPONSE_FETCH && toFollowBytes(incoming, at) > 0) {
       const { bytes, from, to } = decodeFetchResponse(incoming, at, length);
-      pending.pieces = [...(pending.pieces ?? []), new Uint8Array(bytes.subarray(from, to))];
+      pending.chunks = [...(pending.chunks ?? []), new Uint8Array(bytes.subarray(from, to))];
       return;
     }
     this.#pending.delete(correlation);
     if (kind === RESPONSE_FETCH) {
-      pending.takeRecords?.(joined(pending.pieces, decodeFetchResponse(incoming, at, length)));
+      pending.onRecords?.(joinChunks(pending.chunks, decodeFetchResponse(incoming, at, length)));
       return;
     }
     if (kind === RESPONSE_MESSAGE) {
-      pending.takeMessage?.(copyOfMessage(incoming, at, length));
+      pending.onMessage?.(copyOfMessage(incoming, at, length));
       return;
     }
     if (kind === RESPONSE_LIST_OFFSETS) {
-      pending.takeOffsets?.(decodeListOffsetsResponse(incoming, at));
+      pending.onOffsets?.(decodeListOffsetsResponse(incoming, at));
       return;
     }
     if (kind !== RESPONSE_PRODUCE) throw new Error(`a broker sent a response of the unknown kind ${kind}`);
-    decodeProduceResponse(incoming, at, this.#produced);
-    const { error, baseOffset } = this.#produced;
+    decodeProduceResponse(incoming, at, this.#produceResponse);
+    const { error, baseOffset } = this.#produceResponse;
     if (error === 'NONE') pending.batch?.settle(baseOffset);
     else pending.fail(produceError(error));
   }
@@ -299,10 +302,10 @@ export class BrokerLink implements Link {
     this.#requests.publish();
     this.#unrungBytes += bytes;
     if (this.#unrungBytes >= BELL_INTERVAL_BYTES) this.#ring();
-    else if (this.#unrungBytes === bytes) queueMicrotask(this.#ringLate);
+    else if (this.#unrungBytes === bytes) queueMicrotask(this.#ringDeferred);
   }
 
-  readonly #ringLate = (): void => {
+  readonly #ringDeferred = (): void => {
     if (this.#unrungBytes > 0) this.#ring();
   };
 
@@ -312,9 +315,9 @@ export class BrokerLink implements Link {
   }
 }
 
-/** The last response of an answer, with the batches of those before it. */
-function joined(pieces: readonly Uint8Array[] | undefined, last: FetchAnswer): FetchAnswer {
-  if (pieces === undefined) return last;
-  const bytes = Buffer.concat([...pieces, last.bytes.subarray(last.from, last.to)]);
+/** Joins the chunks of a fetch response. */
+function joinChunks(chunks: readonly Uint8Array[] | undefined, last: FetchAnswer): FetchAnswer {
+  if (chunks === undefined) return last;
+  const bytes = Buffer.concat([...chunks, last.bytes.subarray(last.from, last.to)]);
   return { ...last, bytes, from: 0, to: bytes.length };
 }

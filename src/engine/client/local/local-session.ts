@@ -12,7 +12,7 @@ import type { Link, RequestLink } from '../link.ts';
 import { type ClientMetadata, type CoordinatedKind, Session } from '../session.ts';
 import { BrokerLink } from './broker-link.ts';
 
-/** What the clients in all threads of the cluster's process have in common. */
+/** Settings that the clients in all threads of the cluster's process share. */
 export interface ThreadSettings {
   readonly deliveryTimeoutMs: number;
 }
@@ -22,27 +22,27 @@ interface SharedMemory {
   readonly arena: ArenaView;
   readonly kernels: Kernels;
   readonly bell: number;
-  /** Resolves when the loop that takes the answers has ended. */
+  /** Resolves when the response loop has exited. */
   readonly ended: Promise<void>;
 }
 
 interface Linked {
   readonly link: BrokerLink;
   readonly rack: string | null;
-  /** Ends the sentence about a request that was not answered in time. */
-  readonly advice: string;
+  /** Appended to the message of a request timeout. */
+  readonly hint: string;
 }
 
 /**
- * The connection of a client on the cluster's machine. In the cluster's process its links are shared memory: one
- * loop takes the answers of all of them, and sleeps on one bell. In other processes they are sockets, until that
- * process becomes the host.
+ * The session of a client on the cluster's machine. In the cluster's process its links use shared memory: one
+ * loop handles the responses of all links and sleeps on one doorbell. In other processes they use sockets,
+ * until that process becomes the host.
  */
 export class LocalSession extends Session {
   readonly settings: ThreadSettings;
   readonly metadata: ClientMetadata;
   readonly #linked = new Map<number, Linked>();
-  /** Maps each broker to the incarnation that its link in shared memory belongs to. */
+  /** Maps each broker to the incarnation that its shared-memory link belongs to. */
   readonly #incarnations = new Map<number, number>();
   #memory: SharedMemory | undefined;
 
@@ -56,12 +56,12 @@ export class LocalSession extends Session {
   useMemory(arena: ArenaView, module: WebAssembly.Module, attachment: Attachment): void {
     const kernels = kernelsOver(arena, attachment.workspace, module);
     const bell = attachment.bell / 4;
-    const ended = this.#run(new Sleeper(arena.int32, bell)).catch((cause) => this.#broken(cause));
+    const ended = this.#run(new Sleeper(arena.int32, bell)).catch((cause) => this.#closeOnInvalidData(cause));
     this.#memory = { arena, kernels, bell, ended };
     for (const endpoint of attachment.endpoints) this.brokerStarted(endpoint);
   }
 
-  get batchesInFlightMax(): number {
+  get maxBatchesInFlight(): number {
     return MAX_IN_FLIGHT_BATCHES;
   }
 
@@ -73,7 +73,7 @@ export class LocalSession extends Session {
     return this.#linked.get(broker)?.rack ?? null;
   }
 
-  /** The broker that leads the partition which stores the group or the transactional id. */
+  /** The coordinator is the leader of the partition that stores the group or transactional id. */
   async coordinatorOf(
     key: string,
     _hasFailed = false,
@@ -101,7 +101,7 @@ export class LocalSession extends Session {
     return Array.from(leaders, (leader) => this.requireLink(leader));
   }
 
-  /** Opens a link in shared memory to a broker that has started. */
+  /** Opens a shared-memory link to a broker that has started. */
   brokerStarted({ broker, incarnation, rack, addresses }: ClientEndpoint): void {
     if (this.#memory === undefined || (this.#incarnations.get(broker) ?? 0) >= incarnation) return;
     const { arena, kernels } = this.#memory;
@@ -110,7 +110,7 @@ export class LocalSession extends Session {
       this.addLink(new BrokerLink(broker, new MemoryPipe(arena, addresses, 'client'), kernels, nowMs), rack);
   }
 
-  /** Ends the link to a broker that has ended. From here on the memory of the link is not used any more. */
+  /** Closes the link to a broker that has stopped. The link's memory is not accessed afterwards. */
   brokerEnded(broker: number, incarnation: number, cause: unknown): void {
     if ((this.#incarnations.get(broker) ?? 0) > incarnation) return;
     this.#incarnations.set(broker, incarnation);
@@ -118,12 +118,12 @@ export class LocalSession extends Session {
   }
 
   brokerHangs(broker: number, incarnation: number, cause: unknown): void {
-    if (this.#incarnations.get(broker) === incarnation) this.giveUpOn(broker, cause);
+    if (this.#incarnations.get(broker) === incarnation) this.failPending(broker, cause);
   }
 
-  addLink(link: BrokerLink, rack: string | null, advice = ''): void {
+  addLink(link: BrokerLink, rack: string | null, hint = ''): void {
     if (!this.isOpen) return;
-    this.#linked.set(link.broker, { link, rack, advice });
+    this.#linked.set(link.broker, { link, rack, hint });
     this.retries.resumeAll();
   }
 
@@ -133,26 +133,26 @@ export class LocalSession extends Session {
     link?.fail(new TidemarkError('BROKER_FAILED', `Broker ${broker} has stopped.`, { cause }));
   }
 
-  /** Fails the requests that a hanging broker has not answered. The link stays: the broker may go on. */
-  giveUpOn(broker: number, cause: unknown): void {
-    const error = new TidemarkError('BROKER_FAILED', `Broker ${broker} does not answer.`, { cause });
+  /** Fails the pending requests to a hung broker. The link stays open, because the broker may recover. */
+  failPending(broker: number, cause: unknown): void {
+    const error = new TidemarkError('BROKER_FAILED', `Broker ${broker} is not responding.`, { cause });
     this.#linked.get(broker)?.link.expire(Number.POSITIVE_INFINITY, () => error);
   }
 
-  /** Takes the answers that have arrived on the socket of a link. */
+  /** Handles the responses that have arrived on a link's socket. */
   pump(link: BrokerLink): void {
     try {
       link.pump();
     } catch (cause) {
-      this.#broken(cause);
+      this.#closeOnInvalidData(cause);
     }
-    this.rest();
+    this.unrefIfIdle();
   }
 
   override release(): void {
     super.release();
-    // With shared memory, the loop does this.
-    if (this.#memory === undefined) this.rest();
+    // With shared memory, the response loop does this.
+    if (this.#memory === undefined) this.unrefIfIdle();
   }
 
   protected get outstanding(): number {
@@ -162,11 +162,10 @@ export class LocalSession extends Session {
   }
 
   protected expire(now: number): void {
-    for (const { link, advice } of this.#linked.values()) {
+    for (const { link, hint } of this.#linked.values()) {
       link.expire(
         now,
-        () =>
-          new TidemarkError('REQUEST_TIMED_OUT', `Broker ${link.broker} did not answer in time.${advice}`),
+        () => new TidemarkError('REQUEST_TIMED_OUT', `Broker ${link.broker} did not respond in time.${hint}`),
       );
     }
   }
@@ -177,13 +176,12 @@ export class LocalSession extends Session {
 
   protected override async disconnect(): Promise<void> {
     if (this.#memory === undefined) return;
-    // A wait that is never notified would keep the memory of the cluster.
+    // A wait that is never notified would leak the cluster's memory.
     ringBell(this.#memory.arena.int32, this.#memory.bell);
     await this.#memory.ended;
   }
 
-  /** A broker has sent invalid data: the session cannot go on. */
-  #broken(cause: unknown): void {
+  #closeOnInvalidData(cause: unknown): void {
     const error = new TidemarkError(
       'BROKER_FAILED',
       'A broker sent invalid data, so the connection was closed. Connect again, or restart the cluster.',
@@ -199,19 +197,19 @@ export class LocalSession extends Session {
   };
 
   async #run(sleeper: Sleeper): Promise<void> {
-    let turnStartedMs = nowMs();
+    let sliceStartedMs = nowMs();
     while (this.isOpen) {
       for (const { link } of this.#linked.values()) link.pump();
-      this.rest();
+      this.unrefIfIdle();
       if (!this.#hasWork()) {
         await sleeper.sleep(this.#hasWork);
-        turnStartedMs = nowMs();
-      } else if (nowMs() - turnStartedMs < YIELD_INTERVAL_MS) {
+        sliceStartedMs = nowMs();
+      } else if (nowMs() - sliceStartedMs < YIELD_INTERVAL_MS) {
         // Lets the callers' continuations run first: they may have more to send.
         await null;
       } else {
         await yieldToEventLoop();
-        turnStartedMs = nowMs();
+        sliceStartedMs = nowMs();
       }
     }
   }
