@@ -10,12 +10,12 @@ import {
   storePosition,
 } from '../native-free/sharedarraybuffer-utils/index.ts';
 import { CRC_FROM, copyBytes, readCrc, writeCrc } from '../src/engine/log/batch/record-batch.ts';
-import { ArenaView, kernelsOver } from '../src/engine/shared/arena.ts';
+import { ArenaView, createKernels } from '../src/engine/shared/arena.ts';
 import { LIMIT_CHANNEL_BYTES, LIMIT_RING_BYTES, type LimitThreadData } from './limit.ts';
 
 const { memory, module, workspace, role, index, addresses, template } = workerData as LimitThreadData;
 const arena = new ArenaView(memory);
-const kernels = kernelsOver(arena, workspace, module);
+const kernels = createKernels(arena, workspace, module);
 const { buffer, bytes, int32 } = arena;
 const { valuesAt, values } = template;
 const batch = Buffer.from(template.bytes);

@@ -18,12 +18,12 @@ import { TRANSACTIONS_TOPIC } from '../engine/core/coordinator-partition.ts';
 import type {
   AdminRequest,
   ConfigChange,
-  DeletionRequest,
-  GrowthRequest,
+  CreatePartitionsRequest,
+  CreateTopicRequest,
+  DeleteRecordsRequest,
   QuorumDescription,
   TopicConfigDescription,
   TopicCreated,
-  TopicRequest,
 } from '../engine/shared/admin-requests.ts';
 import type { DeletedRecords } from '../engine/shared/control-messages.ts';
 import type { Users } from '../kafka/main/users.ts';
@@ -109,7 +109,7 @@ export class AdminRequests {
     }
   }
 
-  async #createTopic(request: TopicRequest): Promise<TopicCreated> {
+  async #createTopic(request: CreateTopicRequest): Promise<TopicCreated> {
     const { topicChanges, provisioner } = this.#coordinator;
     const { name, assignments, config, validateOnly, timeoutMs } = request;
     const defaults = assignments === undefined ? provisioner.defaults() : {};
@@ -134,7 +134,13 @@ export class AdminRequests {
     };
   }
 
-  #createPartitions({ name, total, assignments, validateOnly, timeoutMs }: GrowthRequest): Promise<void> {
+  #createPartitions({
+    name,
+    total,
+    assignments,
+    validateOnly,
+    timeoutMs,
+  }: CreatePartitionsRequest): Promise<void> {
     const options = { assignments, validateOnly, timeoutMs };
     return this.#coordinator.topicChanges.createPartitions(name, total, options);
   }
@@ -154,7 +160,7 @@ export class AdminRequests {
     return describeConfig(topic.config, topic.given);
   }
 
-  async #deleteRecords({ topic, offsets, timeoutMs }: DeletionRequest): Promise<Map<number, number>> {
+  async #deleteRecords({ topic, offsets, timeoutMs }: DeleteRecordsRequest): Promise<Map<number, number>> {
     const found = this.#coordinator.topics.get(topic);
     if (found === undefined) throw unknownTopic(topic);
     const { partitions, topicId } = found;

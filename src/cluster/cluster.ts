@@ -31,7 +31,7 @@ import { watchThreads } from '../engine/platform/thread-end.ts';
 import { keepProcessAlive, withTimeout } from '../engine/platform/timers.ts';
 import type { AdminRequest } from '../engine/shared/admin-requests.ts';
 import { AttachServer, type ClusterHandle } from '../engine/shared/attach-channel.ts';
-import type { TopicAnswer } from '../engine/shared/client-messages.ts';
+import type { TopicResponse } from '../engine/shared/client-messages.ts';
 import type { ClusterView, CredentialRequest } from '../engine/shared/control-messages.ts';
 import type { Consumer } from '../groups/client/consumer.ts';
 import type { ConsumerOptions } from '../groups/client/consumer-options.ts';
@@ -439,7 +439,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     await this.#users.close(options).finally(unwatch);
     this.#unwatch();
     this.#processes.close();
-    this.#server.announceEnd();
+    this.#server.announceClosing();
     await this.#session.close('cluster');
     // A thread cannot exit while it is blocked on an unresponsive disk.
     const timeoutMs =
@@ -507,7 +507,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     return { memory: arena.memory, module, attachment, settings };
   }
 
-  #topicResponse(name: string): TopicAnswer {
+  #topicResponse(name: string): TopicResponse {
     return { version: this.#coordinator.topicsVersion, topic: this.#coordinator.topics.get(name) };
   }
 

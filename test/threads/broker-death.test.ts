@@ -56,7 +56,7 @@ test('stack traces in the errors and warnings of a broker point to the lines of 
 
     const bundle = new URL('../../package/broker-thread.js', import.meta.url);
     const warned = once(process, 'warning');
-    other.emit('message', { notice: 'warning', message: `at serve (${bundle}:100:1)` });
+    other.emit('message', { type: 'warning', message: `at serve (${bundle}:100:1)` });
     assert.match((await warned)[0].message, /at serve \(tidemark\/\S+\.ts:\d+:\d+\)/);
   }));
 

@@ -16,7 +16,7 @@ const dist = fileURLToPath(new URL('../../', import.meta.url));
 const PROGRAM = `
   import { Cluster, connect } from 'tidemark';
   async function run() {
-    const maintenance = { everyMs: 30, compactionBytesPerSecond: 1 << 30 };
+    const maintenance = { intervalMs: 30, compactionBytesPerSecond: 1 << 30 };
     const cluster = await Cluster.start({ maintenance, ref: false });
     const config = { 'cleanup.policy': 'compact', 'segment.bytes': 16384, 'min.cleanable.dirty.ratio': 0.1 };
     await cluster.admin.createTopic('t', { config });

@@ -15,7 +15,7 @@ const WRITE_MS = 1_000;
 const RECORDS_MIN = 3_000;
 const ROUNDS_MIN = 3;
 /** Starts soon, without a limit on its speed. */
-const maintenance = { everyMs: 50, compactionBytesPerSecond: 1 << 30 };
+const maintenance = { intervalMs: 50, compactionBytesPerSecond: 1 << 30 };
 const config: TopicConfigInput = {
   'cleanup.policy': 'compact',
   'segment.bytes': 32_768,
@@ -212,7 +212,7 @@ test('a reader that follows nextOffset passes the gaps that compaction leaves, a
   withCluster(
     {
       durability: 'os',
-      maintenance: { everyMs: 50 },
+      maintenance: { intervalMs: 50 },
       topicConfig: {
         'cleanup.policy': 'compact',
         'segment.bytes': 16_384,

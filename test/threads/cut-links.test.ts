@@ -12,17 +12,17 @@ import { partitionOf, until, withCluster } from './fixtures.ts';
 
 /** Connects a client, and returns the addresses of its links too. */
 async function attached<T>(attach: () => Promise<T>): Promise<[T, ThreadAttachment]> {
-  const { ask } = AttachClient.prototype;
+  const { request } = AttachClient.prototype;
   let seen: ThreadAttachment | undefined;
-  AttachClient.prototype.ask = async function (name, argument) {
-    const answer = await ask.call(this, name, argument);
+  AttachClient.prototype.request = async function (name, argument) {
+    const answer = await request.call(this, name, argument);
     if (name === 'attach') seen = answer as ThreadAttachment;
     return answer;
   };
   try {
     return [await attach(), seen as unknown as ThreadAttachment];
   } finally {
-    AttachClient.prototype.ask = ask;
+    AttachClient.prototype.request = request;
   }
 }
 

@@ -9,7 +9,7 @@ import type {
   BrokerEvent,
   ClientEndpoint,
   NewProducer,
-  TopicAnswer,
+  TopicResponse,
 } from '../../src/engine/shared/client-messages.ts';
 import type { Cluster } from '../../src/index.ts';
 import { encodeBatch } from '../engine/log/batch/record-batch-fixtures.ts';
@@ -58,14 +58,15 @@ export class IdempotentClient {
       if (what === 'ended') session?.brokerEnded(broker, incarnation, new Error(message));
       if (what === 'hangs') session?.brokerHangs(broker, incarnation, new Error(message));
     });
-    const { memory, module, attachment } = (await channel.ask('attach', 0)) as ThreadAttachment;
+    const { memory, module, attachment } = (await channel.request('attach', 0)) as ThreadAttachment;
     const topics = new KnownTopics();
     const directory = {
       known: () => undefined,
-      find: (name: string) => topics.find(name, (each) => channel.ask('topic', each) as Promise<TopicAnswer>),
+      find: (name: string) =>
+        topics.find(name, (each) => channel.request('topic', each) as Promise<TopicResponse>),
       provide: () => Promise.resolve(undefined),
       names: () => Promise.resolve([]),
-      newProducerId: () => channel.ask('producer-id', undefined) as Promise<NewProducer>,
+      newProducerId: () => channel.request('producer-id', undefined) as Promise<NewProducer>,
     };
     session = new LocalSession(directory, { deliveryTimeoutMs: 2_000 });
     session.useMemory(new ArenaView(memory), module, attachment);
@@ -98,7 +99,7 @@ export class IdempotentClient {
 
   async close(): Promise<void> {
     await this.#session.close('client');
-    await this.#channel.ask('detach', this.#client);
+    await this.#channel.request('detach', this.#client);
     this.#channel.close();
   }
 
@@ -165,7 +166,9 @@ export class IdempotentClient {
   /** The leader may have restarted. */
   async #relink(broker: number): Promise<void> {
     if (broker === -1 || this.#session.link(broker) !== undefined) return;
-    const endpoint = await this.#channel.ask('link', { client: this.#client, broker }).catch(() => undefined);
+    const endpoint = await this.#channel
+      .request('link', { client: this.#client, broker })
+      .catch(() => undefined);
     if (endpoint !== undefined) this.#session.brokerStarted(endpoint as ClientEndpoint);
   }
 }

@@ -11,7 +11,7 @@ import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { allInSync, assertReplicated, numbered, partitionOf, text, until } from './fixtures.ts';
 
 const RECORDS = 2_000;
-const maintenance = { everyMs: 30, scrubIntervalMs: 200, scrubBytesPerSecond: 1 << 30 };
+const maintenance = { intervalMs: 30, scrubIntervalMs: 200, scrubBytesPerSecond: 1 << 30 };
 
 async function withKept(options: ClusterOptions, run: (cluster: Cluster) => Promise<void>): Promise<void> {
   const cluster = await Cluster.start({ brokers: 3, ...options });

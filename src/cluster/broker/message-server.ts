@@ -60,7 +60,7 @@ export class MessageServer implements BrokerExtension, Services {
   /** Serves a request from a local client or from another broker. */
   serve(message: InboundMessage, clientHost: string, respond: (response: Buffer) => void): void {
     const { client, bytes, coordinatorPartition, waits } = message;
-    const end = (): void => this.host.cut(client, 'Its request could not be served.');
+    const end = (): void => this.host.disconnect(client, 'Its request could not be served.');
     try {
       serveRequest(bytes, this, { clientHost, coordinatorPartition, waits, end }, (pieces) => {
         respond((pieces.length === 1 ? pieces[0] : Buffer.concat(pieces)).subarray(LENGTH_BYTES));
@@ -70,7 +70,7 @@ export class MessageServer implements BrokerExtension, Services {
     } catch (error) {
       if (!(error instanceof MalformedMessageError)) throw error;
       this.host.metrics.count('corruptRequests');
-      this.host.cut(client, error.message);
+      this.host.disconnect(client, error.message);
     }
   }
 

@@ -11,10 +11,10 @@ import {
   type BrokerEvent,
   type ClientEndpoint,
   type NewProducer,
-  type TopicAnswer,
   type TopicChange,
   type TopicInfo,
-  type TopicNotice,
+  type TopicNotification,
+  type TopicResponse,
   withChange,
 } from '../../engine/shared/client-messages.ts';
 import { Client } from './client.ts';
@@ -29,7 +29,7 @@ export class ThreadClient extends Client {
 
   /** @internal */
   constructor(session: Session, channel: AttachClient, topics: KnownTopics, clientId: number) {
-    super(session, (request) => channel.ask('admin', request));
+    super(session, (request) => channel.request('admin', request));
     this.#channel = channel;
     this.#topics = topics;
     this.#clientId = clientId;
@@ -41,12 +41,12 @@ export class ThreadClient extends Client {
   }
 
   async status(): Promise<ClusterStatus> {
-    return (await this.#channel.ask('status', undefined)) as ClusterStatus;
+    return (await this.#channel.request('status', undefined)) as ClusterStatus;
   }
 
   protected override async leave(): Promise<void> {
     // This fails if the cluster has closed in the meantime, which also frees this client's memory.
-    await this.#channel.ask('detach', this.#clientId).catch(() => undefined);
+    await this.#channel.request('detach', this.#clientId).catch(() => undefined);
     this.#channel.close();
   }
 }
@@ -85,7 +85,7 @@ export async function attach(handle: ClusterHandle, rack: string | undefined): P
       return;
     }
     const apply = (): void => {
-      if (name === 'topics') topics.applyUpdate(argument as TopicNotice);
+      if (name === 'topics') topics.applyUpdate(argument as TopicNotification);
       if (name === 'topics') session?.topicsChanged();
       if (name === 'broker') brokerChanged(argument as BrokerEvent);
     };
@@ -99,13 +99,13 @@ export async function attach(handle: ClusterHandle, rack: string | undefined): P
     if (what === 'hangs') session?.brokerHangs(broker, incarnation, new Error(message));
     if (what !== 'started' || client === undefined) return;
     // If the broker stops in the meantime, later events report that and its restart.
-    channel.ask('link', { client: clientId, broker }).then(
+    channel.request('link', { client: clientId, broker }).then(
       (endpoint) => session?.brokerStarted(endpoint as ClientEndpoint),
       () => undefined,
     );
   };
   try {
-    const { memory, module, attachment, settings } = (await channel.ask(
+    const { memory, module, attachment, settings } = (await channel.request(
       'attach',
       channel.threadId,
     )) as ThreadAttachment;
@@ -123,15 +123,16 @@ export async function attach(handle: ClusterHandle, rack: string | undefined): P
 }
 
 function metadataOver(channel: AttachClient, topics: KnownTopics) {
-  const find = (name: string): Promise<TopicAnswer> => channel.ask('topic', name) as Promise<TopicAnswer>;
-  const provide = (name: string): Promise<TopicAnswer> =>
-    channel.ask('provide', name) as Promise<TopicAnswer>;
+  const find = (name: string): Promise<TopicResponse> =>
+    channel.request('topic', name) as Promise<TopicResponse>;
+  const provide = (name: string): Promise<TopicResponse> =>
+    channel.request('provide', name) as Promise<TopicResponse>;
   return {
     known: (name: string) => topics.get(name),
     find: (name: string) => topics.find(name, find),
     provide: (name: string) => topics.find(name, provide),
-    names: () => channel.ask('admin', { type: 'list-topics' }) as Promise<string[]>,
-    newProducerId: () => channel.ask('producer-id', undefined) as Promise<NewProducer>,
+    names: () => channel.request('admin', { type: 'list-topics' }) as Promise<string[]>,
+    newProducerId: () => channel.request('producer-id', undefined) as Promise<NewProducer>,
   };
 }
 
@@ -151,7 +152,7 @@ export class KnownTopics {
   }
 
   /** Retries if a notification that arrived in the meantime is newer than the response. */
-  async find(name: string, request: (name: string) => Promise<TopicAnswer>): Promise<TopicInfo | undefined> {
+  async find(name: string, request: (name: string) => Promise<TopicResponse>): Promise<TopicInfo | undefined> {
     let response = await request(name);
     for (let attempts = 1; response.version < this.#version && attempts < MAX_ATTEMPTS; attempts++)
       response = await request(name);
@@ -159,7 +160,7 @@ export class KnownTopics {
     return response.topic;
   }
 
-  applyUpdate({ version, offset, changed, removed }: TopicNotice): void {
+  applyUpdate({ version, offset, changed, removed }: TopicNotification): void {
     this.#version = version;
     this.#offset = offset;
     for (const topic of changed) this.#update(topic);

@@ -30,7 +30,7 @@ import { isElsewhere } from '../../engine/data-directory/lock-holder.ts';
 import { systemClock } from '../../engine/platform/clock.ts';
 import { newUuid } from '../../engine/platform/random.ts';
 import { pause, withTimeout } from '../../engine/platform/timers.ts';
-import type { NewProducer, TopicAnswer, TopicInfo } from '../../engine/shared/client-messages.ts';
+import type { NewProducer, TopicInfo, TopicResponse } from '../../engine/shared/client-messages.ts';
 import { Cluster } from '../cluster.ts';
 import { type ClusterOptions, checkedOptions } from '../cluster-options.ts';
 import { describeThisProcess, PROTOCOL } from './host-protocol.ts';
@@ -189,7 +189,7 @@ export class HostFinder implements ClientMetadata {
   }
 
   async #requestTopic(method: string, name: string): Promise<TopicInfo | undefined> {
-    const { topic } = (await this.request((host) => host.request(method, name))) as TopicAnswer;
+    const { topic } = (await this.request((host) => host.request(method, name))) as TopicResponse;
     // Notifications that arrive together with the response may be newer.
     return topic && (this.known(name) ?? topic);
   }

@@ -11,7 +11,7 @@ import { withTimeout } from '../../engine/platform/timers.ts';
 import {
   type BrokerEvent,
   type TopicInfo,
-  type TopicNotice,
+  type TopicNotification,
   withChange,
 } from '../../engine/shared/client-messages.ts';
 import { SocketPipe } from '../../engine/shared/socket-pipe.ts';
@@ -157,7 +157,7 @@ export class RemoteHost implements Host {
       this.processes = processes;
       this.#onWelcome();
     } else if (notice === 'topics') {
-      const { changed, removed } = argument as TopicNotice;
+      const { changed, removed } = argument as TopicNotification;
       for (const change of changed)
         this.topics.set(change.name, withChange(this.topics.get(change.name), change));
       for (const name of removed) this.topics.delete(name);
@@ -183,9 +183,9 @@ export class RemoteHost implements Host {
     const { holder, brokerSocket } = this.#connection;
     const socket = connectTo(brokerSocket(incarnation));
     const pipe = new SocketPipe(socket, {
-      changed: () => session.pump(link),
-      sent: () => session.ref(),
-      closed: () => {
+      onChange: () => session.pump(link),
+      onSent: () => session.ref(),
+      onClose: () => {
         if (this.#state === 'ended') return;
         this.#sockets.delete(broker);
         session.dropLink(broker);

@@ -10,26 +10,26 @@ import { type BrokerMeasurements, packReplicas, UNUSED_LIMITS } from '../shared/
 import type { Broker } from './broker.ts';
 import { ClientLink } from './client-link.ts';
 
-interface Control {
+interface ControlMessage {
   readonly sequence: number;
   readonly request: ControlRequest;
 }
 
-/** What the control requests need from the broker's thread. */
+/** What control requests need from the broker's thread. */
 export interface ControlledThread {
   readonly broker: Broker;
   readonly heartbeat: Heartbeat;
   readonly background: BackgroundClient | undefined;
   reply(reply: ControlReply): void;
-  /** Wakes the thread for a pass. */
+  /** Wakes the broker loop. */
   ring(): void;
-  /** Ends the passes. */
-  closing(): void;
-  /** The broker is closed: the thread may end. */
-  closed(): void;
+  /** Stops the broker loop. */
+  onClosing(): void;
+  /** Lets the thread exit. */
+  onClosed(): void;
 }
 
-/** Performs the requests of the main thread, and answers each of them. */
+/** Handles the main thread's control requests, and replies to each. */
 export class BrokerControl {
   readonly #thread: ControlledThread;
 
@@ -37,47 +37,47 @@ export class BrokerControl {
     this.#thread = thread;
   }
 
-  take(message: Control | TaskReply): void {
+  onMessage(message: ControlMessage | TaskReply): void {
     if ('task' in message) this.#thread.background?.handleReply(message);
-    else void this.#answer(message);
+    else void this.#respond(message);
   }
 
-  async #answer({ sequence, request }: Control): Promise<void> {
-    const { reply, ring, closed } = this.#thread;
-    let answer: ControlReply;
+  async #respond({ sequence, request }: ControlMessage): Promise<void> {
+    const { reply, ring, onClosed } = this.#thread;
+    let response: ControlReply;
     try {
-      answer = { sequence, value: await this.#perform(request) };
+      response = { sequence, value: await this.#handle(request) };
     } catch (error) {
       const code = error instanceof CorruptSegmentError ? 'CORRUPT_MESSAGE' : undefined;
-      answer = { sequence, error: (error as Error).message, code };
+      response = { sequence, error: (error as Error).message, code };
     }
-    reply(answer);
+    reply(response);
     ring();
-    if (request.type === 'close') closed();
+    if (request.type === 'close') onClosed();
   }
 
-  #perform(request: ControlRequest): unknown {
-    const { broker, heartbeat, closing, ring } = this.#thread;
+  #handle(request: ControlRequest): unknown {
+    const { broker, heartbeat, onClosing, ring } = this.#thread;
     switch (request.type) {
       case 'partitions':
-        return broker.assign(request.partitions, request.chunks, request.areAll);
-      case 'hand-over':
-        return broker.handOver(request.partitions);
-      case 'reform':
-        return broker.reform(request.partitions);
+        return broker.assign(request.partitions, request.chunks, request.isComplete);
+      case 'transfer-leadership':
+        return broker.transferLeadership(request.partitions);
+      case 'leader-and-isr':
+        return broker.applyLeaderAndIsr(request.partitions);
       case 'lead':
         broker.lead(request.assignments);
         return undefined;
       case 'admit':
         return broker.admit(request.partition, request.epoch, request.follower);
       case 'peer-joined':
-        broker.peerJoined(request.addresses, request.port);
+        broker.addPeer(request.addresses, request.port);
         return undefined;
       case 'peer-left':
-        broker.peerLeft(request.broker);
+        broker.removePeer(request.broker);
         return undefined;
-      case 'heal':
-        return broker.heal(request.partition);
+      case 're-replicate':
+        return broker.reReplicate(request.partition);
       case 'delete-records':
         return broker.deleteRecords(request.partition, request.offset, request.timeoutMs);
       case 'remove':
@@ -116,20 +116,20 @@ export class BrokerControl {
       case 'inject-disk-fault':
         return broker.injectDiskFault(request.condition);
       case 'close':
-        closing();
+        onClosing();
         ring();
         return broker.close();
     }
   }
 }
 
-/** Collects the measurements that only this thread has in memory. */
+/** Collects the measurements that are not in shared memory. */
 export async function measure(broker: Broker, memory: NodeJS.MemoryUsage): Promise<BrokerMeasurements> {
   const { metrics, messages } = broker;
   const held = broker.replicas.filter((replica) => replica !== undefined);
-  // Jobs have to be counted even if no worker has asked this leader for any yet.
+  // Jobs have to be counted even if no worker has contacted this leader yet.
   const leadsQueue = held.some(({ isLeader, config }) => isLeader && isQueue(config));
-  const extension = leadsQueue ? await messages.prepare() : messages.extension;
+  const extension = leadsQueue ? await messages.loadExtension() : messages.extension;
   return {
     replicas: packReplicas(held.map(({ id, log, traffic }) => ({ id, logBytes: log.bytes, ...traffic }))),
     requests: metrics.requests.read(),
@@ -157,7 +157,7 @@ export function inspectReplica(
     const extent = replica.log.read(from, maxBytes, written);
     bytes = copyOf(extent === undefined ? [] : [extent]);
   } catch (error) {
-    broker.readFailed(replica, error);
+    broker.handleReadError(replica, error);
     throw error;
   }
   let next = from;

@@ -9,8 +9,8 @@ import type { ArenaView } from '../shared/arena.ts';
 import type { ClusterHandle } from '../shared/attach-channel.ts';
 import type { RequestType } from '../shared/client-requests.ts';
 import type {
-  BrokerHome,
-  BrokerNotice,
+  BrokerLogDir,
+  BrokerNotification,
   BrokerThreadData,
   CredentialRequest,
   DeletedRecords,
@@ -23,8 +23,8 @@ import type { ClientConnection, HandlerHost, MetadataCache } from './api/handler
 import type { Meters } from './meters.ts';
 
 /**
- * Negative numbers stand for connections that are not links of clients. Client threads have numbers above 0, and
- * the processes that share the data directory from `firstProcess` on.
+ * Negative numbers identify connections other than client links. Client threads have positive numbers, and
+ * processes that share the data directory start at `firstProcess`.
  */
 export const CONNECTION_NUMBERS = {
   listener: -1,
@@ -34,12 +34,12 @@ export const CONNECTION_NUMBERS = {
   firstProcess: 2 ** 29,
 } as const;
 
-/** A request of Kafka's protocol, with what is known about its connection. */
+/** A Kafka protocol request, with what is known about its connection. */
 export interface InboundMessage {
   readonly client: number;
-  /** The request, beginning with its header. The bytes must not change afterwards. */
+  /** The request, including its header. The bytes must not change afterwards. */
   readonly bytes: Buffer;
-  /** Undefined for a client with a link: the broker knows its name. */
+  /** Undefined for a client with a link, whose name the broker knows. */
   readonly clientHost?: string;
   /**
    * The partition of __consumer_offsets or __transaction_state that stores the request's group or
@@ -78,20 +78,16 @@ export type ExtensionLoader = (
   wake: () => void,
 ) => Promise<BrokerExtension>;
 
-/** Options of a request to another broker. */
 export interface PeerRequestOptions {
   readonly version: number;
   readonly timeoutMs: number;
   readonly coordinatorPartition?: number;
 }
 
-/** Sends requests of Kafka's protocol to other brokers, and to this one. */
+/** Sends Kafka protocol requests to other brokers, or to this one. */
 export interface PeerLink {
-  /**
-   * Resolves to undefined if the broker cannot be reached, or does not answer in time. It may still carry out
-   * the request.
-   */
-  ask<Q, A>(
+  /** Resolves to undefined if the broker is unreachable or times out. It may still execute the request. */
+  request<Q, A>(
     broker: number,
     api: RequestType<Q, A>,
     request: NoInfer<Q>,
@@ -99,35 +95,31 @@ export interface PeerLink {
   ): Promise<A | undefined>;
 }
 
-/** What the rest of a broker may use of it, such as the coordinators of groups and queues. */
+/** The broker as its extension sees it, such as the coordinators of groups and queues. */
 export interface BrokerHost extends HandlerHost {
   readonly clock: Clock;
   /** The clock for times that are stored, or were read from storage. */
   readonly steadyClock: SteadyClock;
   readonly arena: ArenaView;
   readonly metrics: Meters;
-  /**
-   * Deletes the records before `offset` from a partition led here and from its followers; -1 stands for the
-   * HWM.
-   */
+  /** Deletes the records before `offset` on this leader and its followers. -1 means the HWM. */
   deleteRecords(partition: number, offset: number, timeoutMs: number): Promise<DeletedRecords>;
   /** Whether another broker may already lead the partition without this leader knowing it yet. */
   mayHaveBeenReplaced(replica: Replica): boolean;
-  /** Resolves to what the main thread knows about topics and brokers. Changes to them go through it too. */
+  /** Resolves to the cache of the main thread's topics and brokers. */
   metadata(): Promise<BrokerMetadataCache>;
   readonly peerMessages: PeerLink;
   /**
-   * Serves a message of Kafka's protocol. `respond` gets the response, at once or later, possibly between two
-   * passes.
+   * Serves a Kafka protocol request. `respond` is called at once or later, possibly between two iterations.
    */
   serveMessage(message: InboundMessage, respond: (response: Buffer) => void): void;
   attach(connection: ClientConnection): void;
-  /** The client has ended, together with its workers and members of groups. */
+  /** Drops a client that has closed, with its workers and group members. */
   detach(client: number): void;
   /** Warns the user, at most once a minute for each `kind`, because clients can cause very many warnings. */
-  complain(kind: string, sentence: string): void;
-  /** Closes the connection of a client that has sent invalid frames, and reports why to the main thread. */
-  cut(client: number, why: string): void;
+  warn(kind: string, message: string): void;
+  /** Closes the connection of a client that has sent invalid frames, and notifies the main thread. */
+  disconnect(client: number, reason: string): void;
 }
 
 /** What all parts of a broker share. A part that calls other parts gets those in its constructor. */
@@ -139,8 +131,8 @@ export interface BrokerContext
   /** The offsets that this broker publishes. Only the owner of a field gets the methods that write it. */
   readonly table: ReadonlyPartitionTable;
   /** Posts a notification to the main thread. */
-  notify(notice: BrokerNotice): void;
-  /** Schedules a pass of the broker loop. */
+  notify(notification: BrokerNotification): void;
+  /** Schedules an iteration of the broker loop. */
   wake(): void;
 }
 
@@ -149,9 +141,9 @@ export interface BrokerEnvironment {
   readonly clock: Clock;
   /** Makes the names of deleted directories unique. */
   newUuid(): string;
-  /** Returns a disk in memory if there is no home. */
-  openDisk(home: BrokerHome | undefined): Disk;
-  /** Ends the sleep of the broker's own thread, for a pass. */
+  /** Returns an in-memory disk if there is no log directory. */
+  openDisk(logDir: BrokerLogDir | undefined): Disk;
+  /** Wakes the broker's own thread. */
   wake?(): void;
   /** Connects to the main thread. */
   openMetadata(cluster: ClusterHandle): Promise<BrokerMetadataCache>;
@@ -159,11 +151,10 @@ export interface BrokerEnvironment {
   readonly loadExtension?: ExtensionLoader | undefined;
 }
 
-/** The cluster as the main thread describes it to a broker. */
 export interface BrokerMetadataCache extends MetadataCache {
   /**
-   * Resolves to what is stored of a user's password. An unknown user gets a decoy, so that a login does not
-   * reveal which users exist.
+   * Resolves to a user's stored credential. An unknown user gets a decoy, so that a login does not reveal
+   * which users exist.
    */
   credentialOf(request: CredentialRequest): Promise<ScramCredential>;
   /** Replaces the whole list of brokers. */

@@ -34,13 +34,15 @@ export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<
   process.once('uncaughtExceptionMonitor', beforeThreadExit);
   const data = workerData as BrokerThreadData;
   const background = new BackgroundClient((message) => parent.postMessage(message));
-  const lock = data.home?.lock && new HeldLock(data.home.lock);
-  const own = data.brokers.find(({ id }) => id === data.id);
-  if (own === undefined) throw new Error(`the list of brokers lacks broker ${data.id} itself`);
-  const sleeper = new Sleeper(new ArenaView(data.memory).int32, own.bell / 4);
+  const lock = data.logDir?.lock && new HeldLock(data.logDir.lock);
+  const addresses = data.brokers.find(({ id }) => id === data.id);
+  if (addresses === undefined) throw new Error(`broker ${data.id} is missing from the list of brokers`);
+  const sleeper = new Sleeper(new ArenaView(data.memory).int32, addresses.bell / 4);
   let isWaking = false;
 
-  /** Ends the sleep once the event loop has looked at all sockets, so that one pass serves them all. */
+  /**
+   * Wakes the loop only after the event loop has polled all sockets, so that one iteration serves them all.
+   */
   function wake(): void {
     if (isWaking || !sleeper.isAsleep) return;
     isWaking = true;
@@ -55,18 +57,23 @@ export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<
     wake,
     // platform/uuid.ts would load node:crypto, which slows down the start of the thread.
     newUuid: () => crypto.randomUUID(),
-    openDisk: (home) => {
-      if (home === undefined) return new MemoryDisk();
-      const { path, root, isTemporary } = home;
+    openDisk: (logDir) => {
+      if (logDir === undefined) return new MemoryDisk();
+      const { path, root, isTemporary } = logDir;
       return new FileDisk(path, { root, isPersistent: !isTemporary, requireLock: lock?.require });
     },
-    // Most brokers never need it, and a start does not wait for it.
+    // Loaded lazily: most brokers never need it.
     openMetadata: async (cluster) => (await import('./metadata-cache.ts')).ThreadMetadataCache.open(cluster),
     loadExtension,
   };
-  const broker = new Broker(data, environment, (notice) => parent.postMessage(notice), background);
+  const broker = new Broker(
+    data,
+    environment,
+    (notification) => parent.postMessage(notification),
+    background,
+  );
   const heartbeat = new Heartbeat(broker.arena, data.heartbeat);
-  // Beats come from the event loop, so that the coordinator notices a thread that never gets back to it.
+  // Heartbeats come from the event loop, so that the coordinator detects a thread that never returns to it.
   let beatAtMs = nowMs();
   setInterval(() => {
     const beforeMs = beatAtMs;
@@ -75,14 +82,13 @@ export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<
     heartbeat.beat(beatAtMs);
   }, HEARTBEAT_INTERVAL_MS).unref();
   let closing = false;
-  // Files that are open can still be written after their directory was deleted, so nothing else notices that
-  // soon.
-  const stopLooking = systemClock.every(LOG_DIR_CHECK_INTERVAL_MS, () => {
-    const { home } = data;
-    if (closing || home === undefined) return;
-    if (leadsTo(home.path, home.root ?? home.path) && lock?.isOurs !== false) return;
-    stopLooking();
-    broker.logs.failed(new DiskError('find', home.path, 'ENOENT'));
+  // Open files stay writable after their directory was deleted, so nothing else would detect that soon.
+  const stopLogDirCheck = systemClock.every(LOG_DIR_CHECK_INTERVAL_MS, () => {
+    const { logDir } = data;
+    if (closing || logDir === undefined) return;
+    if (leadsTo(logDir.path, logDir.root ?? logDir.path) && lock?.isOurs !== false) return;
+    stopLogDirCheck();
+    broker.logs.handleError(new DiskError('find', logDir.path, 'ENOENT'));
   });
 
   const control = new BrokerControl({
@@ -91,32 +97,32 @@ export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<
     background,
     reply: (reply) => parent.postMessage(reply),
     ring: () => sleeper.ring(),
-    closing: () => {
+    onClosing: () => {
       closing = true;
     },
-    closed: () => parent.close(),
+    onClosed: () => parent.close(),
   });
   if (data.disk !== undefined) await broker.injectDiskFault(data.disk);
-  parent.on('message', (message) => control.take(message));
+  parent.on('message', (message) => control.onMessage(message));
 
   const hasWork = (): boolean => closing || heartbeat.isPaused || broker.hasWork();
 
   /** Followers wake a throttled broker. If they do not, it continues without them after a while. */
   async function sleep(): Promise<void> {
-    const patience = broker.isThrottled ? setTimeout(() => sleeper.ring(), MAX_THROTTLE_MS) : undefined;
+    const timer = broker.isThrottled ? setTimeout(() => sleeper.ring(), MAX_THROTTLE_MS) : undefined;
     await sleeper.sleep(hasWork);
-    clearTimeout(patience);
+    clearTimeout(timer);
   }
 
-  /** How long a busy broker runs passes before it returns to the event loop. */
-  const patienceMs = (): number =>
+  /** How long a busy broker runs before it yields to the event loop. */
+  const sliceMs = (): number =>
     broker.isSyncing || broker.messages.hasSockets ? SYNC_YIELD_INTERVAL_MS : YIELD_INTERVAL_MS;
 
   let yieldedMs = nowMs();
   while (!closing) {
-    if (heartbeat.isPaused) heartbeat.hold();
-    while (broker.pass() && !heartbeat.isPaused && nowMs() - yieldedMs < patienceMs());
-    if (nowMs() - yieldedMs > patienceMs()) {
+    if (heartbeat.isPaused) heartbeat.blockWhilePaused();
+    while (broker.runOnce() && !heartbeat.isPaused && nowMs() - yieldedMs < sliceMs());
+    if (nowMs() - yieldedMs > sliceMs()) {
       await yieldToEventLoop();
       yieldedMs = nowMs();
     } else if (

@@ -13,16 +13,16 @@ import type { DiskError } from '../log/files/disk.ts';
 import { missingPart } from '../platform/file-disk.ts';
 import type { Clock, Port } from '../platform/ports.ts';
 import type { BackgroundClient } from '../pool/background-client.ts';
-import { ArenaView, kernelsOver } from '../shared/arena.ts';
+import { ArenaView, createKernels } from '../shared/arena.ts';
 import type {
   BrokerAddresses,
-  BrokerNotice,
+  BrokerNotification,
   BrokerThreadData,
   DeletedRecords,
-  HealedSegment,
   LeaderAssignment,
   OpenedReplica,
   PartitionAssignment,
+  SetAsideSegment,
 } from '../shared/control-messages.ts';
 import { PartitionTable, type ReadonlyPartitionTable } from '../shared/partition-table.ts';
 import { ProgressRow } from '../shared/progress.ts';
@@ -37,22 +37,23 @@ import { Peers } from './replication/peers.ts';
 import { ReplicaRoles } from './replication/replica-roles.ts';
 import { TailRing } from './replication/tail-ring.ts';
 import { DurableLogs } from './storage/durable-logs.ts';
-import { LogKeeper } from './storage/log-keeper.ts';
-import { ReplicaOpening } from './storage/replica-opening.ts';
+import { LogManager } from './storage/log-keeper.ts';
+import { ReplicaLoader } from './storage/replica-opening.ts';
 import { ReplicaRemoval } from './storage/replica-removal.ts';
-import { SegmentDamages } from './storage/segment-damages.ts';
+import { CorruptSegments } from './storage/segment-damages.ts';
 
-/** A complaint is not repeated within this time: a health check may cause one every second. */
-const COMPLAINT_EVERY_MS = 60_000;
-/** The most complaints within that time: a port scanner would cause very many. */
-const COMPLAINTS_MAX = 10;
+/** Minimum interval between warnings of one kind. A health check may cause one every second. */
+const WARN_INTERVAL_MS = 60_000;
+/** Bounds the warnings that a port scanner can cause. */
+const MAX_WARNINGS_PER_INTERVAL = 10;
 
 /**
- * One broker: its replicas, the ring that it publishes to, the rings that it follows, and its clients. It
- * does its work in passes on its own thread. A pass never blocks.
+ * One broker: its replicas, the ring that it publishes to, the rings that it follows, and its clients. Its
+ * thread calls `runOnce` in a loop, and an iteration never blocks.
  *
- * A batch is validated in api/produce.ts. `append` publishes it to the TailRing and stages it in its log. In `pass`,
- * DurableLogs writes it, and Commits raises the HWM once the ISR has it. Each piece of state has one owner:
+ * A batch is validated in api/produce.ts. `append` publishes it to the TailRing and stages it in its log. In
+ * `runOnce`, DurableLogs writes it, and Commits raises the HWM once the ISR has it. Each piece of state has
+ * one owner:
  *
  *   ReplicaRoles   the list of replicas, and their leader epochs
  *   DurableLogs    the published LEOs and log starts
@@ -60,21 +61,21 @@ const COMPLAINTS_MAX = 10;
  *   Peers          the progress of followers, and which of them lag and have to leave an ISR
  *   TailRing       the batches for followers, and when they are woken
  *   CatchUp        the fetches of followers that cannot continue from a ring
- *   LogKeeper      retention and checkpoints
+ *   LogManager     retention and checkpoints
  */
 export class Broker implements BrokerHost {
   readonly id: number;
-  readonly home: string | undefined;
+  readonly logDir: string | undefined;
   readonly clock: Clock;
   readonly steadyClock: SteadyClock;
   readonly arena: ArenaView;
   readonly table: ReadonlyPartitionTable;
   readonly metrics: Meters;
-  /** The replicas, indexed by partition id. */
+  /** Indexed by partition id. */
   readonly replicas: BrokerContext['replicas'];
   readonly ring: TailRing;
   readonly logs: DurableLogs;
-  readonly notify: (notice: BrokerNotice) => void;
+  readonly notify: (notification: BrokerNotification) => void;
   readonly peers: Peers;
   readonly catchUp: CatchUp;
   readonly peerMessages: BrokerHost['peerMessages'];
@@ -85,28 +86,28 @@ export class Broker implements BrokerHost {
   readonly #wakeThread: () => void;
   readonly #connections = new Map<number, ClientConnection>();
   readonly #commits: Commits;
-  readonly #damages: SegmentDamages;
-  readonly #keeper: LogKeeper;
+  readonly #corruptSegments: CorruptSegments;
+  readonly #logManager: LogManager;
   readonly #roles: ReplicaRoles;
   readonly #removal: ReplicaRemoval;
-  readonly #endTicks: () => void;
-  /** Something was done on the event loop, and a pass has to write or send it. */
-  #isPassDue = false;
-  /** True while replication or a log is being changed. It stays true after an exception. */
-  #isMidway = false;
-  /** Maps the kind of a warning to when the broker last gave it. */
-  readonly #complainedAtMs = new Map<string, number>();
-  /** When the batches whose lag is being recorded became durable. The clock is read once for all of them. */
-  #settledAtMs = 0;
+  readonly #stopTicking: () => void;
+  /** Set by work on the event loop whose results the next iteration has to write or send. */
+  #isIterationDue = false;
+  /** True while replication or a log is being changed. It stays true if that change throws. */
+  #inCriticalSection = false;
+  /** The time of the last warning of each kind. */
+  readonly #warnedAtMs = new Map<string, number>();
+  /** When the batches passed to #recordLag became durable. The clock is read once for all of them. */
+  #durableAtMs = 0;
 
-  /** `notify` posts to the main thread. Without `background` all work is done on this thread. */
+  /** `notify` posts to the main thread. Without `background`, all work runs on this thread. */
   constructor(
     data: Omit<BrokerThreadData, 'heartbeat'>,
     environment: BrokerEnvironment,
-    notify: (notice: BrokerNotice) => void,
+    notify: (notification: BrokerNotification) => void,
     background?: BackgroundClient,
   ) {
-    const { id, home, maintenance } = data;
+    const { id, logDir, maintenance } = data;
     const { clock } = environment;
     const own = data.brokers.find((addresses) => addresses.id === id) as BrokerAddresses;
     const arena = new ArenaView(data.memory);
@@ -117,7 +118,7 @@ export class Broker implements BrokerHost {
       clock,
       steadyClock: new SteadyClock(clock),
       arena,
-      kernels: kernelsOver(arena, data.workspace, data.module),
+      kernels: createKernels(arena, data.workspace, data.module),
       metrics: new Meters(arena, own.metrics, clock),
       replicas,
       table,
@@ -125,7 +126,7 @@ export class Broker implements BrokerHost {
       wake: () => this.wake(),
     };
     this.id = id;
-    this.home = home?.path;
+    this.logDir = logDir?.path;
     this.clock = clock;
     this.steadyClock = context.steadyClock;
     this.arena = arena;
@@ -136,19 +137,19 @@ export class Broker implements BrokerHost {
     this.#wakeThread = environment.wake ?? (() => ringBell(arena.int32, own.bell / 4));
 
     // Each part gets the earlier parts that it uses, and callbacks for its calls to later ones.
-    const opening = new ReplicaOpening(data, environment, notify, background);
+    const loader = new ReplicaLoader(data, environment, notify, background);
     const logs = new DurableLogs(data.durability, table, {
-      settled: this.#settled,
-      synced: this.#synced,
-      diskFailed: this.#diskFailed,
+      onDurable: this.#onDurable,
+      onSynced: this.#onSynced,
+      onDiskFailed: this.#onDiskFailed,
     });
     const peers = new Peers(
       context,
       {
         logs,
         flush: () => this.flush(),
-        readLog: (replica) => this.catchUp.readLog(replica),
-        reconnected: (peer) => this.catchUp.reconnected(peer),
+        switchToLog: (replica) => this.catchUp.switchToLog(replica),
+        onReconnected: (peer) => this.catchUp.onReconnected(peer),
       },
       new ProgressRow(arena, own.progress),
       data.network,
@@ -168,66 +169,66 @@ export class Broker implements BrokerHost {
         hasWork: this.hasWork,
         serveMessage: this.serveMessage,
         flush: () => this.flush(),
-        readFailed: (replica, error) => this.readFailed(replica, error),
+        handleReadError: (replica, error) => this.handleReadError(replica, error),
         validateLeo: (replica) => this.#roles.validateLeo(replica),
         invalidateLeo: (replica) => this.#roles.invalidateLeo(replica),
-        followLogStarts: () => this.#keeper.followLogStarts(),
+        followLogStarts: () => this.#logManager.followLogStarts(),
       },
       data.peers,
     );
-    const damages = new SegmentDamages(context, logs, catchUp);
+    const corruptSegments = new CorruptSegments(context, logs, catchUp);
     this.logs = logs;
     this.peers = peers;
     this.ring = ring;
     this.catchUp = catchUp;
     this.#commits = commits;
-    this.#damages = damages;
-    this.#roles = new ReplicaRoles(context, { replicas, table, opening, logs, peers, commits, catchUp });
-    this.#keeper = new LogKeeper(context, {
-      opening,
+    this.#corruptSegments = corruptSegments;
+    this.#roles = new ReplicaRoles(context, { replicas, table, loader, logs, peers, commits, catchUp });
+    this.#logManager = new LogManager(context, {
+      loader,
       logs,
       peers,
       catchUp,
-      damages,
+      corruptSegments,
       background,
-      home,
+      logDir,
       maintenance,
     });
-    this.#removal = new ReplicaRemoval(logs, this.#keeper, opening);
+    this.#removal = new ReplicaRemoval(logs, this.#logManager, loader);
     this.#removal.sweep();
 
-    this.injectDiskFault = (condition) => opening.injectDiskFault(condition);
+    this.injectDiskFault = (condition) => loader.injectDiskFault(condition);
     this.appendOwn = appends.appendOwn;
     this.produce = appends.produce;
     this.peerMessages = catchUp.messages;
     this.messages = new Messages(this, data, environment, () => this.wake());
-    this.#endTicks = this.clock.every(TICK_INTERVAL_MS, this.#tick);
+    this.#stopTicking = this.clock.every(TICK_INTERVAL_MS, this.#tick);
   }
 
-  /** Whether producers wait for a sync. Only the event loop can report its end. */
+  /** Whether producers wait for an fsync, which can only complete on the event loop. */
   get isSyncing(): boolean {
     return this.logs.isSyncing;
   }
 
-  readonly replicaOf = (topic: string, partition: number) => this.#roles.named(topic, partition);
+  readonly replicaOf = (topic: string, partition: number) => this.#roles.find(topic, partition);
 
-  readonly mayHaveBeenReplaced = (replica: Replica): boolean => this.peers.mayHaveLeft(replica);
+  readonly mayHaveBeenReplaced = (replica: Replica): boolean => this.peers.mayHaveNewLeader(replica);
 
-  /** A broker has started or restarted, with new memory. Its logs are read through the port. */
-  peerJoined(addresses: BrokerAddresses, port: Port | undefined): void {
+  /** Adds a broker that has started or restarted, with new memory. Its logs are fetched through the port. */
+  addPeer(addresses: BrokerAddresses, port: Port | undefined): void {
     this.peers.add(addresses);
     this.catchUp.connect(addresses.id, port);
     this.#commits.markDirty();
   }
 
-  /** A broker was removed from the cluster: its memory must not be used any more. */
-  peerLeft(brokerId: number): void {
+  /** Drops a broker that was removed from the cluster. Its memory must not be used any more. */
+  removePeer(brokerId: number): void {
     this.peers.remove(brokerId);
     this.catchUp.disconnect(brokerId);
   }
 
   readonly hasWork = (): boolean => {
-    if (this.#isPassDue || this.#commits.isDirty || this.peers.hasNews()) return true;
+    if (this.#isIterationDue || this.#commits.isDirty || this.peers.hasWork()) return true;
     if (!this.isThrottled)
       for (const connection of this.#connections.values()) if (connection.hasWork()) return true;
     return false;
@@ -235,39 +236,39 @@ export class Broker implements BrokerHost {
 
   /**
    * Whether requests have to wait until the followers have caught up, so that even a producer with acks 0
-   * cannot drive a leader far ahead of them. A follower that makes no progress for a while does not count.
+   * cannot drive a leader far ahead of them. A follower that has stalled for a while does not count.
    */
   get isThrottled(): boolean {
     return this.peers.areFollowersBehind(this.ring.position);
   }
 
-  /** Looks once for work of every kind. Returns whether there was any. */
-  pass(): boolean {
+  /** Runs one iteration of the broker loop. Returns whether there was any work. */
+  runOnce(): boolean {
     let worked = false;
-    this.#isPassDue = false;
+    this.#isIterationDue = false;
     if (!this.isThrottled)
       for (const connection of this.#connections.values()) if (connection.serve()) worked = true;
     this.ring.wakeFollowers();
-    // Followers read the ring while the logs write. Nothing is answered or committed before it is written
+    // Followers read the ring while the logs write. Nothing is acknowledged or committed before it is written
     // here.
     this.flush();
     if (this.#commit()) worked = true;
     for (const { tail, isLinked } of this.peers.all) {
-      if (!isLinked || !tail.pass()) continue;
+      if (!isLinked || !tail.poll()) continue;
       worked = true;
       // Clients wait for commits, so check the followers' progress after each piece of work.
       this.#commit();
     }
-    this.peers.answerReads();
-    this.#sendAnswers();
+    this.peers.completeReads();
+    this.#flushResponses();
     return worked;
   }
 
-  readonly prepare = (bytes: Uint8Array, at: number, length: number): number => {
-    this.#isMidway = true;
+  readonly stage = (bytes: Uint8Array, at: number, length: number): number => {
+    this.#inCriticalSection = true;
     if (this.ring.isFull) this.flush();
-    const crc = this.ring.prepare(bytes, at, length);
-    this.#isMidway = false;
+    const crc = this.ring.stage(bytes, at, length);
+    this.#inCriticalSection = false;
     return crc;
   };
 
@@ -279,7 +280,7 @@ export class Broker implements BrokerHost {
     waitsFor: PendingBatch['waitsFor'],
     timeoutMs: number,
   ): void {
-    this.#isMidway = true;
+    this.#inCriticalSection = true;
     const { log } = replica;
     const baseOffset = log.leo;
     const appendedAtMs = this.clock.nowMs();
@@ -287,8 +288,7 @@ export class Broker implements BrokerHost {
     const bytes = large ?? this.arena.bytes;
     const batch = large === undefined ? this.ring.publish(replica, length, appendedAtMs) : 0;
 
-    // Add the request before the log appends: if that fails, this client gets the error together with all
-    // others.
+    // Queue the request before the append: if that fails, this client gets the error along with all others.
     replica.pending.push({
       nextOffset: nextOffset(bytes, batch),
       baseOffset,
@@ -304,9 +304,9 @@ export class Broker implements BrokerHost {
       this.metrics.appended(replica.traffic, log.leo - baseOffset, length);
       this.logs.add(replica);
     } catch (error) {
-      this.logs.failed(error);
+      this.logs.handleError(error);
     }
-    this.#isMidway = false;
+    this.#inCriticalSection = false;
   }
 
   readonly metadata: BrokerHost['metadata'] = () => this.messages.metadata();
@@ -315,61 +315,61 @@ export class Broker implements BrokerHost {
     this.messages.serve(message, respond);
 
   /**
-   * Writes the staged batches, and publishes the new LEOs; with `fsync` only after the sync. Returns false if the
-   * ring had already overwritten some of them: their logs drop all that was staged.
+   * Writes the staged batches and publishes the new LEOs, with `fsync` only after the sync. Returns false if
+   * the ring had already overwritten some batches: their logs then drop everything staged.
    */
   flush(): boolean {
-    this.ring.written();
+    this.ring.markWritten();
     return this.logs.flush();
   }
 
-  readFailed(replica: Replica, error: unknown): ErrorCode {
-    this.#isMidway = true;
-    const code = this.#damages.readFailed(replica, error);
-    this.#isMidway = false;
+  handleReadError(replica: Replica, error: unknown): ErrorCode {
+    this.#inCriticalSection = true;
+    const code = this.#corruptSegments.handleReadError(replica, error);
+    this.#inCriticalSection = false;
     return code;
   }
 
-  requestFailed(api: string, error: unknown): void {
-    if (this.#isMidway) throw error;
-    const what = error instanceof Error ? error.stack : error;
-    this.complain(api, `Broker ${this.id} could not serve a request for ${api}, and goes on. ${what}`);
+  handleRequestError(api: string, error: unknown): void {
+    if (this.#inCriticalSection) throw error;
+    const detail = error instanceof Error ? error.stack : error;
+    this.warn(api, `Broker ${this.id} could not serve a request for ${api}, and keeps running. ${detail}`);
   }
 
   attach(connection: ClientConnection): void {
     this.#connections.set(connection.client, connection);
   }
 
-  complain(kind: string, message: string): void {
+  warn(kind: string, message: string): void {
     const nowMs = this.clock.nowMs();
-    for (const [known, atMs] of this.#complainedAtMs)
-      if (nowMs - atMs >= COMPLAINT_EVERY_MS) this.#complainedAtMs.delete(known);
-    if (this.#complainedAtMs.has(kind) || this.#complainedAtMs.size >= COMPLAINTS_MAX) return;
-    this.#complainedAtMs.set(kind, nowMs);
-    this.notify({ notice: 'warning', message });
+    for (const [known, atMs] of this.#warnedAtMs)
+      if (nowMs - atMs >= WARN_INTERVAL_MS) this.#warnedAtMs.delete(known);
+    if (this.#warnedAtMs.has(kind) || this.#warnedAtMs.size >= MAX_WARNINGS_PER_INTERVAL) return;
+    this.#warnedAtMs.set(kind, nowMs);
+    this.notify({ type: 'warning', message });
   }
 
   detach(client: number): void {
     this.#connections.get(client)?.close();
     this.#connections.delete(client);
-    this.messages.clientEnded(client);
+    this.messages.onClientClosed(client);
   }
 
-  cut(client: number, why: string): void {
-    // The requests before the invalid one still get their answers.
+  disconnect(client: number, reason: string): void {
+    // The requests before the invalid one still get their responses.
     this.#connections.get(client)?.flush();
     this.detach(client);
-    this.notify({ notice: 'link-cut', client, why });
+    this.notify({ type: 'client-disconnected', client, reason });
   }
 
   assign(
     partitions: readonly PartitionAssignment[],
     chunks: ReadonlyMap<number, readonly number[]>,
-    areAll = false,
+    isComplete = false,
   ): Promise<OpenedReplica[]> {
     for (const [brokerId, addresses] of chunks) this.peers.tableOf(brokerId).extendTo(addresses);
-    if (partitions.some(({ info }) => isInternalTopic(info.topic))) void this.messages.prepare();
-    return this.#roles.assign(partitions, areAll).finally(() => this.#keeper.saveForgotten());
+    if (partitions.some(({ info }) => isInternalTopic(info.topic))) void this.messages.loadExtension();
+    return this.#roles.assign(partitions, isComplete).finally(() => this.#logManager.saveRemovals());
   }
 
   lead(assignments: readonly LeaderAssignment[]): void {
@@ -378,17 +378,17 @@ export class Broker implements BrokerHost {
     this.#commits.markDirty();
   }
 
-  /** Takes no more records for these partitions. Resolves when their next leaders have all of them. */
-  handOver(partitions: readonly PartitionInfo[]): Promise<void> {
+  /** Stops accepting records for these partitions. Resolves when their new leaders have caught up. */
+  transferLeadership(partitions: readonly PartitionInfo[]): Promise<void> {
     this.wake();
-    return this.#commits.handOver(partitions);
+    return this.#commits.transferLeadership(partitions);
   }
 
-  reform(partitions: readonly PartitionInfo[]): Promise<OpenedReplica[]> {
-    const mended = this.#roles.reform(partitions);
+  applyLeaderAndIsr(partitions: readonly PartitionInfo[]): Promise<OpenedReplica[]> {
+    const repaired = this.#roles.applyLeaderAndIsr(partitions);
     this.peers.updateAwaited();
     this.#commits.markDirty();
-    return mended;
+    return repaired;
   }
 
   admit(partition: number, epoch: number, follower: number): boolean {
@@ -396,13 +396,13 @@ export class Broker implements BrokerHost {
   }
 
   add(partitions: readonly PartitionAssignment[]): Promise<OpenedReplica[]> {
-    return this.#roles.add(partitions).finally(() => this.#keeper.saveForgotten());
+    return this.#roles.add(partitions).finally(() => this.#logManager.saveRemovals());
   }
 
   /** Resolves when a topic of the same name can be created. */
   remove(partitions: readonly number[], haveMoved: boolean): Promise<void> {
     const reason = haveMoved ? 'NOT_LEADER_OR_FOLLOWER' : 'UNKNOWN_TOPIC_OR_PARTITION';
-    return this.#roles.remove(partitions, reason, (...ended) => this.#removal.remove(...ended));
+    return this.#roles.remove(partitions, reason, (...args) => this.#removal.remove(...args));
   }
 
   /** Deletes the directories of partitions that no longer exist. Called before any log is opened. */
@@ -415,37 +415,33 @@ export class Broker implements BrokerHost {
     this.#commits.markDirty();
   }
 
-  /**
-   * Deletes the records before `offset` from a partition led here and from its followers; -1 stands for the
-   * HWM.
-   */
   deleteRecords(partition: number, offset: number, timeoutMs: number): Promise<DeletedRecords> {
-    return this.#keeper.deleteRecords(this.replicas[partition], offset, timeoutMs);
+    return this.#logManager.deleteRecords(this.replicas[partition], offset, timeoutMs);
   }
 
-  /** Sets a damaged segment aside, to fetch it from the leader again. This replica must not be in the ISR. */
-  heal(partition: number): HealedSegment | undefined {
-    return this.#damages.heal(this.replicas[partition]);
+  /** Sets a corrupt segment aside, to fetch it from the leader again. This replica must not be in the ISR. */
+  reReplicate(partition: number): SetAsideSegment | undefined {
+    return this.#corruptSegments.reReplicate(this.replicas[partition]);
   }
 
-  /** Releases everything that keeps the thread alive, and leaves the logs in order. */
+  /** Releases everything that keeps the thread alive, and shuts the logs down cleanly. */
   async close(): Promise<void> {
-    this.#endTicks();
+    this.#stopTicking();
     this.flush();
     this.logs.close();
-    this.#sendAnswers();
+    this.#flushResponses();
     for (const connection of this.#connections.values()) connection.close();
     this.#connections.clear();
     this.messages.close();
     this.catchUp.close();
     await this.#roles.close();
     await this.#removal.close();
-    await this.#keeper.close();
+    await this.#logManager.close();
   }
 
   readonly refreshHwm = (replica: Replica): void => this.peers.refreshHwm(replica);
 
-  readonly readWaits = (replica: Replica): void => this.peers.readWaits(replica);
+  readonly watchHwm = (replica: Replica): void => this.peers.watchHwm(replica);
 
   #commit(): boolean {
     if (this.peers.refresh()) this.#commits.markDirty();
@@ -459,51 +455,51 @@ export class Broker implements BrokerHost {
     const nowMs = this.clock.nowMs();
     const led = this.#commits.expire(nowMs);
     this.peers.maybeShrinkIsrs(nowMs, led);
-    this.#sendAnswers();
+    this.#flushResponses();
   };
 
-  readonly #settled = (replica: Replica): void => {
+  readonly #onDurable = (replica: Replica): void => {
     if (replica.isLeader) {
-      this.#commits.becameDurable(replica);
+      this.#commits.onDurable(replica);
       return;
     }
-    this.#settledAtMs = this.clock.nowMs();
+    this.#durableAtMs = this.clock.nowMs();
     replica.unpublished.drain(replica.durableEnd, this.#recordLag);
-    this.peers.noteProgress(replica.info.leader);
+    this.peers.markProgress(replica.info.leader);
   };
 
-  /** Schedules a pass. */
+  /** Schedules an iteration of the broker loop. */
   wake(): void {
-    this.#isPassDue = true;
+    this.#isIterationDue = true;
     this.#wakeThread();
   }
 
   readonly #recordLag = (appendedAtMs: number): void => {
-    this.metrics.lagFollower.record(this.#settledAtMs - appendedAtMs);
+    this.metrics.lagFollower.record(this.#durableAtMs - appendedAtMs);
   };
 
-  /** After a sync, on the event loop: reports progress to the leaders, commits, and sends answers. */
-  readonly #synced = (): void => {
+  /** Runs on the event loop after an fsync. */
+  readonly #onSynced = (): void => {
     this.peers.reportAllProgress();
     this.#commit();
-    this.#sendAnswers();
+    this.#flushResponses();
   };
 
   /**
    * Fails all requests, and reports the error to the main thread, which removes the broker from every ISR.
    */
-  readonly #diskFailed = (error: DiskError): void => {
+  readonly #onDiskFailed = (error: DiskError): void => {
     this.#commits.stop();
     this.#roles.takeOffline();
-    this.#sendAnswers();
+    this.#flushResponses();
     const isLost = error.code === 'ENOENT';
-    const why = isLost ? `${missingPart(error.path)} was deleted or moved` : 'its disk failed';
-    const message = `Broker ${this.id} has taken its partitions offline because ${why} (${error.message}).`;
-    this.notify({ notice: 'disk-failed', code: error.code, message });
+    const reason = isLost ? `${missingPart(error.path)} was deleted or moved` : 'its disk failed';
+    const message = `Broker ${this.id} has taken its partitions offline because ${reason} (${error.message}).`;
+    this.notify({ type: 'disk-failed', code: error.code, message });
   };
 
-  /** Sends all answers since the last call, with one ring for each client. */
-  #sendAnswers(): void {
+  /** Sends the buffered responses, and wakes each client once. */
+  #flushResponses(): void {
     for (const connection of this.#connections.values()) connection.flush();
   }
 }

@@ -11,16 +11,15 @@ import { type BrokerHost, CONNECTION_NUMBERS } from './broker-host.ts';
 type Done = (error: ErrorCode, baseOffset: number) => void;
 
 /**
- * Appends batches, and calls a function with the outcome: batches of clients in other processes, and the broker's own,
- * such as transaction markers.
+ * Appends batches and reports the result to a callback. Used for clients in other processes, and for the
+ * broker's own batches, such as transaction markers.
  */
 export class CallbackAppends implements AppendClient, Pick<HandlerHost, 'appendOwn' | 'produce'> {
   readonly client = CONNECTION_NUMBERS.ownAppends;
   readonly #broker: BrokerHost;
-  /** Requests a pass, which writes the batch. */
   readonly #wake: () => void;
-  /** Maps a batch's correlation number to what to call when it is written or committed. */
-  readonly #appending = new Map<number, Done>();
+  /** By correlation id. */
+  readonly #callbacks = new Map<number, Done>();
   #correlation = 0;
 
   constructor(broker: BrokerHost, wake: () => void) {
@@ -29,43 +28,43 @@ export class CallbackAppends implements AppendClient, Pick<HandlerHost, 'appendO
   }
 
   readonly produce: HandlerHost['produce'] = (batch, done) => {
-    produce(this.#broker, this, batch.acks === 0 ? 0 : this.#expect(done), batch);
+    produce(this.#broker, this, batch.acks === 0 ? 0 : this.#register(done), batch);
   };
 
   readonly appendOwn: HandlerHost['appendOwn'] = (replica, batch, done, isForced = false) => {
-    const refusal = isForced ? 'NONE' : this.#refusalOf(replica, batch);
-    if (refusal !== 'NONE') {
-      done(refusal);
+    const error = isForced ? 'NONE' : this.#validate(replica, batch);
+    if (error !== 'NONE') {
+      done(error);
       return;
     }
-    this.#broker.prepare(batch, 0, batch.length);
-    // Staging may have to write earlier batches first, and find that the disk has failed.
+    this.#broker.stage(batch, 0, batch.length);
+    // Staging may flush earlier batches, and detect a disk failure.
     if (replica.state !== 'online') {
       done('KAFKA_STORAGE_ERROR');
       return;
     }
-    const correlation = this.#expect(done);
+    const correlation = this.#register(done);
     const timeoutMs = DEFAULT_REQUEST_TIMEOUT_MS;
     this.#broker.append(replica, batch.length, this.client, correlation, 'committed', timeoutMs);
     this.#wake();
   };
 
   respondProduced(correlation: number, error: ErrorCode, baseOffset: number): void {
-    const done = this.#appending.get(correlation);
-    this.#appending.delete(correlation);
+    const done = this.#callbacks.get(correlation);
+    this.#callbacks.delete(correlation);
     done?.(error, baseOffset);
   }
 
-  #expect(done: Done): number {
+  #register(done: Done): number {
     this.#correlation = (this.#correlation + 1) & 0x7fffffff;
-    this.#appending.set(this.#correlation, done);
+    this.#callbacks.set(this.#correlation, done);
     return this.#correlation;
   }
 
-  #refusalOf(replica: Replica, batch: Uint8Array): ErrorCode {
+  #validate(replica: Replica, batch: Uint8Array): ErrorCode {
     const error = leadershipError(replica, replica.info.epoch);
     if (error !== 'NONE') return error;
-    // This broker hands the partition over, and leads it only for a few more milliseconds.
+    // A leadership transfer is in progress, so this broker leads only for a few more milliseconds.
     if (replica.successor !== undefined) return 'NOT_LEADER_OR_FOLLOWER';
     if (!replica.hasMinIsr) return 'NOT_ENOUGH_REPLICAS';
     const producerId = readProducerId(batch, 0);

@@ -28,7 +28,7 @@ import {
   RESPONSE_MESSAGE,
   RESPONSE_PRODUCE,
 } from '../shared/client-frames.ts';
-import type { FetchAnswer, InboundBatch, ListOffsetsAnswer } from '../shared/client-requests.ts';
+import type { FetchResponse, InboundBatch, ListOffsetsResponse } from '../shared/client-requests.ts';
 import type { FramePipe, FrameReader, FrameWriter } from '../shared/frame-pipe.ts';
 import { countServed, type FetchedPartition, fetch, listOffsets, readRecords } from './api/fetch.ts';
 import type { ClientConnection, FetchClient } from './api/handler-host.ts';
@@ -36,8 +36,8 @@ import { produce } from './api/produce.ts';
 import type { BrokerHost } from './broker-host.ts';
 
 /**
- * Serves a client on this machine. It takes requests from the client's pipe, lets the handlers in api/ serve
- * them, and writes the answers to the pipe.
+ * Serves a client on this machine: reads requests from its pipe, passes them to the handlers in api/, and
+ * writes the responses to the pipe.
  */
 export class ClientLink implements ClientConnection, FetchClient {
   readonly client: number;
@@ -46,16 +46,15 @@ export class ClientLink implements ClientConnection, FetchClient {
   readonly #pipe: FramePipe;
   readonly #requests: FrameReader;
   readonly #responses: FrameWriter;
-  /** The batch that is being handled. The object is reused for all of them. */
+  /** Reused for every produce request. */
   readonly #batch: InboundBatch;
-  /** Answers that found no room in the channel, in order. No request is taken while there are any. */
+  /** Responses that did not fit into the channel, in order. No request is read until they are written. */
   readonly #backlog: (() => boolean)[] = [];
   /** Once the link is closed, the memory of its channels may belong to another one. */
   #isClosed = false;
-  /** Maps a partition id to the offset of the last fetch that was answered with records. */
-  readonly #served = new Map<number, number>();
-  /** Whether answers have been written since the last flush. */
-  #hasAnswered = false;
+  /** Maps a partition id to the offset of the last fetch that returned records. */
+  readonly #lastFetchOffsets = new Map<number, number>();
+  #needsFlush = false;
 
   constructor(broker: BrokerHost, client: number, pipe: FramePipe) {
     this.client = client;
@@ -69,34 +68,34 @@ export class ClientLink implements ClientConnection, FetchClient {
 
   hasWork(): boolean {
     if (this.#isClosed) return false;
-    return this.#backlog.length > 0 ? this.#responses.hasMoreRoom : this.#requests.hasWork();
+    return this.#backlog.length > 0 ? this.#responses.hasMoreSpace : this.#requests.hasWork();
   }
 
-  /** Takes requests up to the limit of a pass. Returns whether there were any. */
+  /** Handles requests up to the byte limit of an iteration. Returns whether there were any. */
   serve(): boolean {
     if (this.#backlog.length > 0 && !this.#drainBacklog()) return false;
-    let taken = 0;
+    let handledBytes = 0;
     try {
-      while (taken < ITERATION_BYTES && this.#backlog.length === 0 && this.#requests.next()) {
-        taken += Math.max(this.#requests.length, MIN_BATCH_COST_BYTES);
+      while (handledBytes < ITERATION_BYTES && this.#backlog.length === 0 && this.#requests.next()) {
+        handledBytes += Math.max(this.#requests.length, MIN_BATCH_COST_BYTES);
         this.#handle(this.#requests);
       }
     } catch (error) {
       if (!(error instanceof CorruptFrameError)) throw error;
-      // Nothing says where the next request would begin, so the link cannot go on.
+      // The start of the next frame is unknown, so the link cannot continue.
       this.#broker.metrics.count('corruptRequests');
-      this.#broker.cut(this.client, error.message);
+      this.#broker.disconnect(this.client, error.message);
       return true;
     }
-    if (taken === 0) return false;
+    if (handledBytes === 0) return false;
     this.#pipe.release();
     return true;
   }
 
-  /** Publishes the answers of a pass, and rings the client once for all of them. */
+  /** Publishes the responses of an iteration, and wakes the client once for all of them. */
   flush(): void {
-    if (!this.#hasAnswered) return;
-    this.#hasAnswered = false;
+    if (!this.#needsFlush) return;
+    this.#needsFlush = false;
     this.#pipe.flush();
   }
 
@@ -117,16 +116,16 @@ export class ClientLink implements ClientConnection, FetchClient {
     const { incoming } = this.#pipe;
     if (kind === REQUEST_PRODUCE && length >= PRODUCE_HEADER_BYTES) {
       decodeProduce(incoming, at, length, this.#batch);
-      this.#broker.metrics.requests.arrived('Produce');
+      this.#broker.metrics.requests.countRequest('Produce');
       produce(this.#broker, this, correlationOf(incoming, at), this.#batch);
     } else if (kind === REQUEST_FETCH && length === FETCH_BYTES) {
       this.#fetch(at);
     } else if (kind === REQUEST_LIST_OFFSETS && length === LIST_OFFSETS_BYTES) {
-      const answered = this.#broker.metrics.requests.begin('ListOffsets');
+      const stopTimer = this.#broker.metrics.requests.startTimer('ListOffsets');
       const correlation = correlationOf(incoming, at);
-      const answer = listOffsets(this.#broker, decodeListOffsets(incoming, at));
-      this.#respond(() => this.#writeOffsets(correlation, answer));
-      answered();
+      const response = listOffsets(this.#broker, decodeListOffsets(incoming, at));
+      this.#respond(() => this.#writeOffsets(correlation, response));
+      stopTimer();
     } else if (kind === REQUEST_MESSAGE && length > MESSAGE_HEADER_BYTES) {
       this.#serveMessage(at, length);
     } else throw new CorruptFrameError(`A request of kind ${kind} cannot have ${length} bytes.`);
@@ -135,13 +134,13 @@ export class ClientLink implements ClientConnection, FetchClient {
   #fetch(at: number): void {
     const { incoming } = this.#pipe;
     const correlation = correlationOf(incoming, at);
-    const asked = decodeFetch(incoming, at);
-    // Limit the answer so that it fits the channel. Only a first batch that is too large may exceed it.
-    const request = { ...asked, maxBytes: Math.min(asked.maxBytes, MAX_READ_BYTES) };
-    const answered = this.#broker.metrics.requests.begin('Fetch');
+    const decoded = decodeFetch(incoming, at);
+    // Limit the response so that it fits the channel. Only an oversized first batch may exceed the limit.
+    const request = { ...decoded, maxBytes: Math.min(decoded.maxBytes, MAX_READ_BYTES) };
+    const stopTimer = this.#broker.metrics.requests.startTimer('Fetch');
     fetch(this.#broker, this, [request], request.waitMs, ([partition]) => {
       this.#respond(() => this.#writeFetched(correlation, partition));
-      answered();
+      stopTimer();
     });
   }
 
@@ -155,12 +154,12 @@ export class ClientLink implements ClientConnection, FetchClient {
       waits: this.waits,
     };
     this.#broker.serveMessage(message, (response) => {
-      // The client may have ended while a member of a group still waited.
+      // The client may have closed while a group member was waiting.
       if (this.#isClosed) return;
       if (MESSAGE_HEADER_BYTES + response.length > this.#responses.maxMessageBytes) {
-        // Cut the link later, because a group may be in the middle of answering its members.
-        const why = `An answer of ${response.length} bytes is too long for its channel.`;
-        void this.#broker.clock.yieldToEventLoop().then(() => this.#broker.cut(this.client, why));
+        // Disconnect later, because a group may be in the middle of responding to its members.
+        const reason = `A response of ${response.length} bytes is too large for its channel.`;
+        void this.#broker.clock.yieldToEventLoop().then(() => this.#broker.disconnect(this.client, reason));
       } else this.#respond(() => this.#writeMessage(correlation, response));
     });
   }
@@ -187,41 +186,46 @@ export class ClientLink implements ClientConnection, FetchClient {
   /** Reads the records again on every attempt, because those of an earlier read are no longer valid. */
   #writeFetched(correlation: number, partition: FetchedPartition): boolean {
     const { partitionId, offset, maxBytes } = partition.request;
-    const wasServed = this.#served.get(partitionId) === offset;
-    const answer = readRecords(this.#broker, partition, maxBytes, wasServed);
-    const { bytes, from, to } = answer;
-    const headerBytes = fetchHeaderBytes(answer);
+    const isRefetch = this.#lastFetchOffsets.get(partitionId) === offset;
+    const response = readRecords(this.#broker, partition, maxBytes, isRefetch);
+    const { bytes, from, to } = response;
+    const headerBytes = fetchHeaderBytes(response);
     if (headerBytes + to - from > this.#responses.maxMessageBytes) {
       const copy = new Uint8Array(bytes.subarray(from, to));
-      const isBegun = this.#writeInPieces(correlation, { ...answer, bytes: copy, from: 0, to: copy.length });
-      if (isBegun) this.#count(partition, answer);
-      return isBegun;
+      const isStarted = this.#writeChunked(correlation, {
+        ...response,
+        bytes: copy,
+        from: 0,
+        to: copy.length,
+      });
+      if (isStarted) this.#count(partition, response);
+      return isStarted;
     }
     const at = this.#responses.reserve(headerBytes + to - from, RESPONSE_FETCH);
     if (at === -1) return false;
-    encodeFetchResponse(this.#pipe.outgoing, at, correlation, answer);
-    this.#count(partition, answer);
+    encodeFetchResponse(this.#pipe.outgoing, at, correlation, response);
+    this.#count(partition, response);
     return this.#commit();
   }
 
-  #count({ request, replica }: FetchedPartition, answer: FetchAnswer): void {
-    if (answer.to > answer.from) this.#served.set(request.partitionId, request.offset);
-    countServed(replica, answer);
+  #count({ request, replica }: FetchedPartition, response: FetchResponse): void {
+    if (response.to > response.from) this.#lastFetchOffsets.set(request.partitionId, request.offset);
+    countServed(replica, response);
   }
 
   /**
-   * Writes the first piece of an answer whose batch is too large for one response. The others follow through
-   * the backlog.
+   * Writes the first chunk of a response that is too large for one frame. The rest follows through the
+   * backlog.
    */
-  #writeInPieces(correlation: number, answer: FetchAnswer): boolean {
-    const headerBytes = fetchHeaderBytes(answer);
-    const to = Math.min(answer.to, answer.from + this.#responses.maxMessageBytes - headerBytes);
-    const at = this.#responses.reserve(headerBytes + to - answer.from, RESPONSE_FETCH);
+  #writeChunked(correlation: number, response: FetchResponse): boolean {
+    const headerBytes = fetchHeaderBytes(response);
+    const to = Math.min(response.to, response.from + this.#responses.maxMessageBytes - headerBytes);
+    const at = this.#responses.reserve(headerBytes + to - response.from, RESPONSE_FETCH);
     if (at === -1) return false;
-    encodeFetchResponse(this.#pipe.outgoing, at, correlation, { ...answer, to }, answer.to - to);
-    if (to < answer.to) {
-      this.#backlog.push(() => this.#writeInPieces(correlation, { ...answer, from: to }));
-      this.#responses.expectRoom();
+    encodeFetchResponse(this.#pipe.outgoing, at, correlation, { ...response, to }, response.to - to);
+    if (to < response.to) {
+      this.#backlog.push(() => this.#writeChunked(correlation, { ...response, from: to }));
+      this.#responses.expectSpace();
     }
     return this.#commit();
   }
@@ -233,16 +237,16 @@ export class ClientLink implements ClientConnection, FetchClient {
     return this.#commit();
   }
 
-  #writeOffsets(correlation: number, answer: ListOffsetsAnswer): boolean {
+  #writeOffsets(correlation: number, response: ListOffsetsResponse): boolean {
     const at = this.#responses.reserve(LIST_OFFSETS_RESPONSE_BYTES, RESPONSE_LIST_OFFSETS);
     if (at === -1) return false;
-    encodeListOffsetsResponse(this.#pipe.outgoing, at, correlation, answer);
+    encodeListOffsetsResponse(this.#pipe.outgoing, at, correlation, response);
     return this.#commit();
   }
 
   #commit(): true {
     this.#responses.commit();
-    this.#hasAnswered = true;
+    this.#needsFlush = true;
     return true;
   }
 }

@@ -9,12 +9,12 @@ import type { BrokerContext } from './broker-host.ts';
 import type { Peers } from './replication/peers.ts';
 import type { DurableLogs } from './storage/durable-logs.ts';
 
-interface HandOver {
+interface LeadershipTransfer {
   readonly replicas: readonly Replica[];
   readonly done: () => void;
 }
 
-/** Finds who waits for an append. Undefined if the client has gone. */
+/** Returns undefined if the client has disconnected. */
 type ClientOf = (client: number) => Partial<AppendClient> | undefined;
 
 /**
@@ -29,8 +29,8 @@ export class Commits {
   readonly #clientOf: ClientOf;
   /** The partitions led here that have records above the HWM. */
   #uncommitted: Replica[] = [];
-  /** Partitions that other brokers will lead next, and what to call when those brokers have all records. */
-  #handOvers: HandOver[] = [];
+  /** Leadership transfers that wait for the new leaders to catch up. */
+  #transfers: LeadershipTransfer[] = [];
   #isDirty = false;
 
   constructor(
@@ -52,7 +52,7 @@ export class Commits {
     return this.#isDirty;
   }
 
-  /** An HWM may rise, because an LEO, a follower's progress or an ISR has changed. */
+  /** Call this when an HWM may rise: an LEO, a follower's progress or an ISR has changed. */
   markDirty(): void {
     this.#isDirty = true;
   }
@@ -64,48 +64,48 @@ export class Commits {
     this.#uncommitted.push(replica);
   }
 
-  /** The disk has failed: no HWM rises any more. */
+  /** Stops raising HWMs, after a disk failure. */
   stop(): void {
     for (const replica of this.#uncommitted) replica.uncommitted = false;
     this.#uncommitted = [];
   }
 
-  /** Takes no more records for these partitions. Resolves when their next leaders have all of them. */
-  handOver(partitions: readonly PartitionInfo[]): Promise<void> {
+  /** Stops accepting records for these partitions. Resolves when their new leaders have caught up. */
+  transferLeadership(partitions: readonly PartitionInfo[]): Promise<void> {
     const replicas: Replica[] = [];
     for (const info of partitions) {
       const replica = this.#context.replicas[info.id];
       if (replica !== undefined && startTransfer(replica, info)) replicas.push(replica);
     }
     this.#isDirty = true;
-    return new Promise((done) => this.#handOvers.push({ replicas, done }));
+    return new Promise((done) => this.#transfers.push({ replicas, done }));
   }
 
   /** Raises HWMs as far as the followers' LEOs allow. Returns false if nothing had changed. */
   advance(): boolean {
     if (!this.#isDirty) return false;
     this.#isDirty = false;
-    const still: Replica[] = [];
-    let isRisen = false;
+    const remaining: Replica[] = [];
+    let hasRisen = false;
     for (const replica of this.#uncommitted) {
       if (replica.state !== 'online' || !replica.isLeader) {
         replica.uncommitted = false;
         continue;
       }
       const hwm = replica.committable(this.#peers.leoOf);
-      if (hwm > replica.hwm) isRisen = this.#raiseHwm(replica, hwm);
-      if (hwm < replica.log.leo) still.push(replica);
+      if (hwm > replica.hwm) hasRisen = this.#raiseHwm(replica, hwm);
+      if (hwm < replica.log.leo) remaining.push(replica);
       else replica.uncommitted = false;
     }
-    this.#uncommitted = still;
-    if (isRisen) this.#peers.ringReaders();
-    if (this.#handOvers.length > 0) this.#endHandOvers();
+    this.#uncommitted = remaining;
+    if (hasRisen) this.#peers.ringReaders();
+    if (this.#transfers.length > 0) this.#completeTransfers();
     return true;
   }
 
-  #endHandOvers(): void {
+  #completeTransfers(): void {
     const { leoOf } = this.#peers;
-    this.#handOvers = this.#handOvers.filter(({ replicas, done }) => {
+    this.#transfers = this.#transfers.filter(({ replicas, done }) => {
       if (!replicas.every((replica) => isTransferDone(replica, leoOf))) return true;
       done();
       return false;
@@ -118,28 +118,28 @@ export class Commits {
     for (const replica of led) {
       for (const batch of replica.pending.expire(nowMs)) {
         this.#context.metrics.count('requestsTimedOut');
-        this.#answer(batch, batch.client, 'REQUEST_TIMED_OUT');
+        this.#respond(batch, batch.client, 'REQUEST_TIMED_OUT');
       }
     }
     return led;
   }
 
-  /** The leader's log has become durable up to `durableEnd`. Answers the clients that wait only for that. */
-  becameDurable(replica: Replica): void {
+  /** Responds to the clients with acks 1, once the leader's `durableEnd` has advanced. */
+  onDurable(replica: Replica): void {
     this.#isDirty = true;
-    replica.pending.completeDurable(replica.durableEnd, this.#answerDurable);
+    replica.pending.completeDurable(replica.durableEnd, this.#respondDurable);
   }
 
-  /** Too few replicas are in sync: fails the requests that wait for a commit. */
+  /** Fails the requests that wait for a commit, when too few replicas are in sync. */
   failUncommitted(replica: Replica): void {
     for (const batch of replica.pending.cancelCommits())
-      this.#answer(batch, batch.client, 'NOT_ENOUGH_REPLICAS_AFTER_APPEND');
+      this.#respond(batch, batch.client, 'NOT_ENOUGH_REPLICAS_AFTER_APPEND');
   }
 
   /** Fails all requests and reads that wait for this replica. */
   failRequests(replica: Replica, error: ErrorCode): void {
-    for (const batch of replica.pending.cancelAll()) this.#answer(batch, batch.client, error);
-    // An answer may end other reads, or begin one that waits here for the next leader.
+    for (const batch of replica.pending.cancelAll()) this.#respond(batch, batch.client, error);
+    // Iterate over a copy: a response may end other reads, or start one that waits here for the next leader.
     for (const read of [...replica.reads]) if (replica.reads.has(read)) read.respond(error);
   }
 
@@ -158,27 +158,27 @@ export class Commits {
     ) {
       metrics.lagHwm.record(committedAtMs - batch.appendedAtMs);
       if (batch.client === NO_CLIENT) continue;
-      this.#time(batch, batch.client, committedAtMs);
-      this.#answer(batch, batch.client, 'NONE');
+      this.#recordLatency(batch, batch.client, committedAtMs);
+      this.#respond(batch, batch.client, 'NONE');
     }
     for (const read of replica.reads) if (read.offset < hwm) read.respond('NONE');
     return true;
   }
 
-  readonly #answerDurable = (client: number, batch: PendingBatch): void => {
-    this.#time(batch, client, this.#context.clock.nowMs());
-    this.#answer(batch, client, 'NONE');
+  readonly #respondDurable = (client: number, batch: PendingBatch): void => {
+    this.#recordLatency(batch, client, this.#context.clock.nowMs());
+    this.#respond(batch, client, 'NONE');
   };
 
   /**
-   * Records how long an append took. Listeners and coordinators, which have negative numbers, time whole
+   * Records the latency of an append. Listeners and coordinators, which have negative numbers, time whole
    * requests instead.
    */
-  #time({ appendedAtMs }: PendingBatch, client: number, nowMs: number): void {
-    if (client > 0) this.#context.metrics.requests.answered('Produce', nowMs - appendedAtMs);
+  #recordLatency({ appendedAtMs }: PendingBatch, client: number, nowMs: number): void {
+    if (client > 0) this.#context.metrics.requests.recordLatency('Produce', nowMs - appendedAtMs);
   }
 
-  #answer({ correlation, baseOffset }: WaitingClient, client: number, error: ErrorCode): void {
+  #respond({ correlation, baseOffset }: WaitingClient, client: number, error: ErrorCode): void {
     this.#clientOf(client)?.respondProduced?.(correlation, error, baseOffset);
   }
 }

@@ -25,7 +25,6 @@ export class Messages {
   readonly #broker: BrokerHost;
   readonly #settings: MessageSettings & { readonly cluster: ClusterHandle };
   readonly #environment: BrokerEnvironment;
-  /** Lets a pass follow, which writes and sends what was done on the event loop. */
   readonly #wake: () => void;
   #extension: BrokerExtension | undefined;
   #loading: Promise<BrokerExtension | undefined> | undefined;
@@ -49,30 +48,27 @@ export class Messages {
       this.#extension.serve(message, message.clientHost ?? this.#hostOf(message.client), respond);
       return;
     }
-    void this.prepare().then((extension) => {
-      if (extension === undefined) this.#broker.cut(message.client, NO_EXTENSION);
+    void this.loadExtension().then((extension) => {
+      if (extension === undefined) this.#broker.disconnect(message.client, NO_EXTENSION);
       else this.serve(message, respond);
       this.#wake();
     });
   }
 
-  /**
-   * Resolves to what the main thread knows about the cluster. Only clients in other processes and
-   * transactions need it here.
-   */
+  /** Opens the metadata cache on first use. Only transactions and clients in other processes need it. */
   metadata(): Promise<BrokerMetadataCache> {
     this.#metadata ??= this.#openMetadata();
     return this.#metadata;
   }
 
-  /** Serves clients over TCP too. */
+  /** Serves clients over TCP. */
   async listen(address: ListenAddress): Promise<ListenResult> {
-    return (await this.prepare())?.listen(address) ?? { failure: NO_EXTENSION };
+    return (await this.loadExtension())?.listen(address) ?? { failure: NO_EXTENSION };
   }
 
   /** Serves the processes that share the data directory. */
   async listenForProcesses(path: string, secret: string): Promise<void> {
-    const [{ ProcessLinks }] = await Promise.all([import('./process-links.ts'), this.prepare()]);
+    const [{ ProcessLinks }] = await Promise.all([import('./process-links.ts'), this.loadExtension()]);
     this.#processes ??= new ProcessLinks(this.#broker, this.#wake);
     await this.#processes.listen(path, secret);
   }
@@ -97,7 +93,7 @@ export class Messages {
   }
 
   /** Loads the extension, once. Resolves to undefined if the broker has none. */
-  prepare(): Promise<BrokerExtension | undefined> {
+  loadExtension(): Promise<BrokerExtension | undefined> {
     this.#loading ??= this.#load();
     return this.#loading;
   }
@@ -112,8 +108,8 @@ export class Messages {
     if (this.#extension?.tick() === true) this.#wake();
   }
 
-  /** The members of groups of that client are gone, so the others need not wait until their sessions end. */
-  clientEnded(client: number): void {
+  /** Removes the client's group members at once, so that the others need not wait for a session timeout. */
+  onClientClosed(client: number): void {
     if (this.#extension === undefined) return;
     this.#extension.clientClosed(this.#hostOf(client));
     this.#wake();
@@ -139,14 +135,14 @@ export class Messages {
     try {
       return await this.#environment.openMetadata(this.#settings.cluster);
     } catch (error) {
-      // Lets the next caller try again.
+      // Let the next caller retry.
       this.#metadata = undefined;
       throw error;
     }
   }
 
   /** Ignores errors, because the caller that opened the metadata handles them. */
-  #withMetadata(act: (metadata: BrokerMetadataCache) => void): void {
-    void this.#metadata?.then(act, () => undefined);
+  #withMetadata(callback: (metadata: BrokerMetadataCache) => void): void {
+    void this.#metadata?.then(callback, () => undefined);
   }
 }

@@ -5,17 +5,17 @@ import type { AdminRequest } from '../shared/admin-requests.ts';
 import { AttachClient, type ClusterHandle } from '../shared/attach-channel.ts';
 import {
   type NewProducer,
-  type TopicAnswer,
   type TopicInfo,
-  type TopicNotice,
+  type TopicNotification,
+  type TopicResponse,
   withChange,
 } from '../shared/client-messages.ts';
 import type { AccessRules, ClusterView, CredentialRequest } from '../shared/control-messages.ts';
 import type { BrokerMetadataCache } from './broker-host.ts';
 
 /**
- * All topics and brokers of the cluster. The main thread sends every change, so that requests for metadata
- * are answered without asking it. Changes that clients request go to the main thread.
+ * All topics and brokers of the cluster. The main thread pushes every change, so that Metadata requests are
+ * served locally. Changes that clients request are forwarded to the main thread.
  */
 export class ThreadMetadataCache implements BrokerMetadataCache {
   clusterId = '';
@@ -26,17 +26,17 @@ export class ThreadMetadataCache implements BrokerMetadataCache {
   readonly #channel: AttachClient;
   readonly #namesById = new Map<string, string>();
   #brokers: ReadonlyMap<number, BrokerEndpoint> = new Map();
-  /** Notices that arrive before the view. The view may already contain their changes. */
-  #early: TopicNotice[] | undefined = [];
+  /** Notifications that arrive before the initial view, which may already contain their changes. */
+  #buffered: TopicNotification[] | undefined = [];
 
   private constructor(handle: ClusterHandle) {
-    this.#channel = new AttachClient(handle, (name, argument) => this.#notice(name, argument));
+    this.#channel = new AttachClient(handle, (name, argument) => this.#onNotification(name, argument));
   }
 
   static async open(handle: ClusterHandle): Promise<ThreadMetadataCache> {
     const metadata = new ThreadMetadataCache(handle);
     try {
-      metadata.#begin((await metadata.#channel.ask('view', undefined)) as ClusterView);
+      metadata.#initialize((await metadata.#channel.request('view', undefined)) as ClusterView);
       return metadata;
     } catch (error) {
       metadata.close();
@@ -61,50 +61,54 @@ export class ThreadMetadataCache implements BrokerMetadataCache {
   }
 
   find(name: string, partition = 0): Promise<TopicInfo | undefined> {
-    return this.#ask('topic', name, partition);
+    return this.#lookUp('topic', name, partition);
   }
 
-  provide(name: string): Promise<TopicInfo | undefined> {
-    return this.#ask('provide', name, 0);
+  findOrCreate(name: string): Promise<TopicInfo | undefined> {
+    return this.#lookUp('provide', name, 0);
   }
 
-  async #ask(question: 'topic' | 'provide', name: string, partition: number): Promise<TopicInfo | undefined> {
-    const known = (): TopicInfo | undefined => {
+  async #lookUp(
+    requestName: 'topic' | 'provide',
+    name: string,
+    partition: number,
+  ): Promise<TopicInfo | undefined> {
+    const cached = (): TopicInfo | undefined => {
       const topic = this.topics.get(name);
       return topic?.partitions[partition] === undefined ? undefined : topic;
     };
-    const before = known();
+    const before = cached();
     if (before !== undefined) return before;
-    const { topic } = (await this.#channel.ask(question, name)) as TopicAnswer;
-    return known() ?? topic;
+    const { topic } = (await this.#channel.request(requestName, name)) as TopicResponse;
+    return cached() ?? topic;
   }
 
   administer(request: AdminRequest): Promise<unknown> {
-    return this.#channel.ask('admin', request);
+    return this.#channel.request('admin', request);
   }
 
   newProducer(): Promise<NewProducer> {
-    return this.#channel.ask('producer-id', undefined) as Promise<NewProducer>;
+    return this.#channel.request('producer-id', undefined) as Promise<NewProducer>;
   }
 
   credentialOf(request: CredentialRequest): Promise<ScramCredential> {
-    return this.#channel.ask('credential', request) as Promise<ScramCredential>;
+    return this.#channel.request('credential', request) as Promise<ScramCredential>;
   }
 
   close(): void {
     this.#channel.close();
   }
 
-  #begin({ clusterId, config, brokers, topics, access, version }: ClusterView): void {
+  #initialize({ clusterId, config, brokers, topics, access, version }: ClusterView): void {
     this.clusterId = clusterId;
     this.config = config;
     this.#setAccess(access);
     this.#setBrokers(brokers);
     for (const name of this.topics.keys()) this.#remove(name);
     for (const topic of topics) this.#put(topic);
-    const early = this.#early ?? [];
-    this.#early = undefined;
-    for (const notice of early) if (notice.version > version) this.#change(notice);
+    const buffered = this.#buffered ?? [];
+    this.#buffered = undefined;
+    for (const notification of buffered) if (notification.version > version) this.#applyChanges(notification);
   }
 
   /** The main thread sends rules in order, so the rules of the view replace all earlier ones. */
@@ -112,14 +116,14 @@ export class ThreadMetadataCache implements BrokerMetadataCache {
     this.authorizer = new Authorizer(acls, authorizerSettings(this.config));
   }
 
-  #notice(name: string, argument: unknown): void {
+  #onNotification(name: string, argument: unknown): void {
     if (name === 'access') this.#setAccess(argument as AccessRules);
     if (name !== 'topics') return;
-    if (this.#early === undefined) this.#change(argument as TopicNotice);
-    else this.#early.push(argument as TopicNotice);
+    if (this.#buffered === undefined) this.#applyChanges(argument as TopicNotification);
+    else this.#buffered.push(argument as TopicNotification);
   }
 
-  #change({ changed, removed }: TopicNotice): void {
+  #applyChanges({ changed, removed }: TopicNotification): void {
     for (const change of changed) this.#put(withChange(this.topics.get(change.name), change));
     for (const name of removed) this.#remove(name);
   }

@@ -4,14 +4,11 @@ import type { ArenaView } from '../shared/arena.ts';
 import type { MeasuredRequests } from '../shared/measurements.ts';
 import { Histogram, Metrics } from '../shared/metrics.ts';
 
-/**
- * Everything that a broker measures: the metrics in shared memory, and here those that it only reports on
- * request.
- */
+/** A broker's metrics in shared memory, plus those that it reports only on request. */
 export class Meters extends Metrics {
   readonly requests: RequestTimes;
   /** How late heartbeats are, because the thread was busy or blocked. */
-  readonly loopDelays = Histogram.own();
+  readonly loopDelays = Histogram.local();
 
   constructor(arena: ArenaView, address: number, clock: Pick<Clock, 'nowMs'>) {
     super(arena, address);
@@ -31,7 +28,7 @@ interface Times {
   readonly histogram: Histogram;
 }
 
-/** Counts the requests that a broker gets for each API, and measures how long the answers take. */
+/** Counts a broker's requests by API, and measures their latency. */
 export class RequestTimes {
   readonly #clock: Pick<Clock, 'nowMs'>;
   readonly #byApi = new Map<string, Times>();
@@ -40,20 +37,20 @@ export class RequestTimes {
     this.#clock = clock;
   }
 
-  /** Counts a request. Returns a function that must be called when the request is answered. */
-  begin(api: string): () => void {
+  /** Counts a request. Call the returned function when responding to it. */
+  startTimer(api: string): () => void {
     const startedAtMs = this.#clock.nowMs();
-    this.arrived(api);
-    return () => this.answered(api, this.#clock.nowMs() - startedAtMs);
+    this.countRequest(api);
+    return () => this.recordLatency(api, this.#clock.nowMs() - startedAtMs);
   }
 
-  /** Counts a request. With answered(), this replaces begin() for requests that come by the thousand. */
-  arrived(api: string): void {
+  /** Counts a request. With recordLatency(), this replaces startTimer() on hot paths. */
+  countRequest(api: string): void {
     this.#timesOf(api).count++;
   }
 
-  answered(api: string, tookMs: number): void {
-    this.#timesOf(api).histogram.record(tookMs);
+  recordLatency(api: string, latencyMs: number): void {
+    this.#timesOf(api).histogram.record(latencyMs);
   }
 
   read(): MeasuredRequests[] {
@@ -65,7 +62,7 @@ export class RequestTimes {
   #timesOf(api: string): Times {
     let times = this.#byApi.get(api);
     if (times === undefined) {
-      times = { count: 0, histogram: Histogram.own() };
+      times = { count: 0, histogram: Histogram.local() };
       this.#byApi.set(api, times);
     }
     return times;

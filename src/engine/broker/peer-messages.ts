@@ -6,7 +6,7 @@ import {
   type PeerRequestOptions,
 } from './broker-host.ts';
 
-/** A request of Kafka's protocol from one broker to another. */
+/** A Kafka protocol request from one broker to another. */
 export interface PeerRequest {
   readonly type: 'kafka-request';
   readonly sequence: number;
@@ -23,21 +23,21 @@ export interface PeerResponse {
 
 export type PeerMessageHost = Pick<BrokerHost, 'id' | 'clock' | 'serveMessage'>;
 
-interface Unanswered {
+interface PendingRequest {
   readonly peer: number;
-  /** Undefined if there will be no answer. */
+  /** `response` is undefined if none will come. */
   settle(response: Buffer | undefined): void;
 }
 
 /**
- * Brokers send each other requests of Kafka's protocol, over the ports by which followers read logs. The
- * handlers are the same as for clients. Answers to requests that have timed out are ignored.
+ * Sends Kafka protocol requests between brokers, over the ports that followers use to fetch. The handlers are
+ * the same as for clients. Responses to requests that have timed out are ignored.
  */
 export class PeerMessages implements PeerLink {
   readonly #broker: PeerMessageHost;
   /** Returns false if that broker cannot be reached now. */
   readonly #post: (peer: number, message: PeerRequest | PeerResponse) => boolean;
-  readonly #unanswered = new Map<number, Unanswered>();
+  readonly #pending = new Map<number, PendingRequest>();
   #sequence = 0;
 
   constructor(broker: PeerMessageHost, post: (peer: number, message: PeerRequest | PeerResponse) => boolean) {
@@ -45,12 +45,12 @@ export class PeerMessages implements PeerLink {
     this.#post = post;
   }
 
-  /** Whether answers are expected. The thread must then check its ports. */
+  /** Whether responses are outstanding. The thread must then poll its ports. */
   get isWaiting(): boolean {
-    return this.#unanswered.size > 0;
+    return this.#pending.size > 0;
   }
 
-  async ask<Q, A>(
+  async request<Q, A>(
     peer: number,
     api: RequestType<Q, A>,
     request: NoInfer<Q>,
@@ -59,22 +59,22 @@ export class PeerMessages implements PeerLink {
     const bytes = api.encodeRequest(request, version, { clientId: `broker ${this.#broker.id}` });
     const response = await new Promise<Buffer | undefined>((resolve) => {
       if (peer === this.#broker.id) {
-        // A request that fails may get no answer.
+        // A request that fails may get no response.
         const cancel = this.#broker.clock.schedule(timeoutMs, () => resolve(undefined));
-        this.#serve(bytes, peer, coordinatorPartition, (answer) => {
+        this.#serve(bytes, peer, coordinatorPartition, (reply) => {
           cancel();
-          resolve(answer);
+          resolve(reply);
         });
         return;
       }
       const sequence = ++this.#sequence;
       const settle = (response: Buffer | undefined): void => {
-        this.#unanswered.delete(sequence);
+        this.#pending.delete(sequence);
         cancel();
         resolve(response);
       };
       const cancel = this.#broker.clock.schedule(timeoutMs, () => settle(undefined));
-      this.#unanswered.set(sequence, { peer, settle });
+      this.#pending.set(sequence, { peer, settle });
       const copy = copyOf(bytes);
       if (!this.#post(peer, { type: 'kafka-request', sequence, bytes: copy, coordinatorPartition }))
         settle(undefined);
@@ -82,11 +82,11 @@ export class PeerMessages implements PeerLink {
     return response === undefined ? undefined : api.decodeResponse(response, version);
   }
 
-  take(peer: number, message: PeerRequest | PeerResponse): void {
+  onMessage(peer: number, message: PeerRequest | PeerResponse): void {
     const { sequence } = message;
     const bytes = Buffer.from(message.bytes.buffer, message.bytes.byteOffset, message.bytes.length);
     if (message.type === 'kafka-response') {
-      this.#unanswered.get(sequence)?.settle(bytes);
+      this.#pending.get(sequence)?.settle(bytes);
       return;
     }
     this.#serve(bytes, peer, message.coordinatorPartition, (response) => {
@@ -94,10 +94,9 @@ export class PeerMessages implements PeerLink {
     });
   }
 
-  /** A broker has ended or was cut off, so it may never answer. */
-  lost(peer: number): void {
-    for (const request of [...this.#unanswered.values()])
-      if (request.peer === peer) request.settle(undefined);
+  /** Fails the requests to a broker that has stopped or become unreachable. */
+  onPeerLost(peer: number): void {
+    for (const request of [...this.#pending.values()]) if (request.peer === peer) request.settle(undefined);
   }
 
   #serve(

@@ -6,8 +6,8 @@ import { ClientLink } from './client-link.ts';
 
 /**
  * Serves the processes that share the data directory. Each has one socket to this broker, which carries the
- * same frames as the channels of a thread. A process keeps that socket open for as long as it and this broker
- * run. So the end of the socket means that its workers and consumers have ended.
+ * same frames as a thread's channels. The socket stays open as long as both sides run, so its closing means
+ * that the process's workers and consumers are gone.
  */
 export class ProcessLinks {
   readonly #broker: BrokerHost;
@@ -16,22 +16,23 @@ export class ProcessLinks {
   /** Maps a client to the name of its process, which stays the same when another process becomes the host. */
   readonly #names = new Map<number, string>();
   #server: Server | undefined;
-  #next: number = CONNECTION_NUMBERS.firstProcess;
+  #nextClient: number = CONNECTION_NUMBERS.firstProcess;
   #isClosed = false;
 
-  /** `wake` requests a pass. */
   constructor(broker: BrokerHost, wake: () => void) {
     this.#broker = broker;
     this.#wake = wake;
   }
 
-  /** A process begins with the secret of the directory's lock, and its name. */
+  /** A process first sends the secret of the directory's lock, and its name. */
   async listen(path: string, secret: string): Promise<void> {
     this.#server ??= await listenAt(path, (socket) => this.#accept(socket, secret));
     if (this.#isClosed) this.close();
   }
 
-  /** Whether processes are connected. The thread must not block then, because it would not hear them. */
+  /**
+   * Whether processes are connected. The thread must not block then, or their sockets would not be polled.
+   */
   get hasSockets(): boolean {
     return this.#sockets.size > 0;
   }
@@ -41,7 +42,7 @@ export class ProcessLinks {
     return this.#names.get(client);
   }
 
-  /** Disconnects the processes. Their jobs stay theirs, for the next leader. */
+  /** Disconnects the processes. They keep their jobs under the next leader. */
   close(): void {
     this.#isClosed = true;
     this.#server?.close();
@@ -49,30 +50,30 @@ export class ProcessLinks {
   }
 
   #accept(socket: Socket, secret: string): void {
-    const client = this.#next++;
+    const client = this.#nextClient++;
     let link: ClientLink | undefined;
-    const changed = (): void => {
-      link ??= this.#admit(client, socket, pipe, secret);
+    const onChange = (): void => {
+      link ??= this.#authenticate(client, socket, pipe, secret);
       this.#wake();
     };
-    // A producer with acks 0 may close right after its last batch. So the requests are served first.
-    const closed = (): void => {
+    // A producer with acks 0 may close right after its last batch, so serve the remaining requests first.
+    const onClose = (): void => {
       if (this.#isClosed) return;
       if (link?.hasWork() === true) {
         this.#wake();
-        this.#broker.clock.schedule(1, closed);
+        this.#broker.clock.schedule(1, onClose);
         return;
       }
       if (link !== undefined) this.#broker.detach(client);
       this.#names.delete(client);
       this.#sockets.delete(socket);
     };
-    const pipe = new SocketPipe(socket, { changed, closed });
+    const pipe = new SocketPipe(socket, { onChange, onClose });
     this.#sockets.add(socket);
   }
 
   /** Returns undefined until the process has sent the secret. */
-  #admit(client: number, socket: Socket, pipe: SocketPipe, secret: string): ClientLink | undefined {
+  #authenticate(client: number, socket: Socket, pipe: SocketPipe, secret: string): ClientLink | undefined {
     const greeting = pipe.readGreeting();
     if (greeting === undefined) return undefined;
     if (this.#isClosed || !greeting.startsWith(`${secret} `)) {

@@ -2,10 +2,10 @@
 
 import type { TidemarkError } from '../common/errors.ts';
 import type {
-  FetchAnswer,
   FetchRequest,
-  ListOffsetsAnswer,
+  FetchResponse,
   ListOffsetsRequest,
+  ListOffsetsResponse,
   ProduceRequest,
   RequestType,
 } from '../shared/client-requests.ts';
@@ -50,13 +50,13 @@ export interface Link extends BatchLink, RequestLink {
   /** Calls `onResponse` or `onError`, synchronously or later. The returned function cancels the request. */
   fetch(
     request: FetchRequest & RequestTimeout,
-    onResponse: (response: FetchAnswer) => void,
+    onResponse: (response: FetchResponse) => void,
     onError: (error: TidemarkError) => void,
   ): () => void;
   /** Finds the first record at or after a timestamp. Calls back like fetch(). */
   offsetForTime(
     request: ListOffsetsRequest & RequestTimeout,
-    onResponse: (response: ListOffsetsAnswer) => void,
+    onResponse: (response: ListOffsetsResponse) => void,
     onError: (error: TidemarkError) => void,
   ): () => void;
 }

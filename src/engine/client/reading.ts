@@ -3,7 +3,7 @@ import { DEFAULT_REQUEST_TIMEOUT_MS } from '../common/limits.ts';
 import type { Isolation, PartitionInfo, ReadResult } from '../common/types.ts';
 import { ANY_EPOCH } from '../core/replication/partition-leader.ts';
 import { nowMs } from '../platform/clock.ts';
-import type { FetchAnswer } from '../shared/client-requests.ts';
+import type { FetchResponse } from '../shared/client-requests.ts';
 import {
   deletedTopic,
   leaderStopped,
@@ -196,7 +196,7 @@ export class Reading implements SessionListener {
     this.#session.ref();
   }
 
-  #handleFetchResponse(info: PartitionInfo, offset: number, response: FetchAnswer): void {
+  #handleFetchResponse(info: PartitionInfo, offset: number, response: FetchResponse): void {
     const { error, logStart, hwm } = response;
     if (error === 'OFFSET_OUT_OF_RANGE' && !this.#isFollowerRead) {
       const message = `Offset ${offset} is out of range: partition ${info.partition} of '${info.topic}' can be read from ${logStart} up to ${hwm}.`;

@@ -10,7 +10,7 @@ import {
 } from '../log/batch/record-batch.ts';
 import { MAX_DECOMPRESSED_BYTES, readRecords } from '../log/batch/record-batch-reader.ts';
 import { AbortedBatches } from '../log/batch/transaction-marker.ts';
-import type { FetchAnswer } from '../shared/client-requests.ts';
+import type { FetchResponse } from '../shared/client-requests.ts';
 
 /**
  * Decodes the records of a fetch response from `offset` on, stopping before a corrupt or undecodable batch.
@@ -19,7 +19,7 @@ import type { FetchAnswer } from '../shared/client-requests.ts';
 export function decodeRecords(
   info: PartitionInfo,
   offset: number,
-  response: FetchAnswer,
+  response: FetchResponse,
 ): ReadResult | 'corrupt' {
   return new RecordDecoder(info, offset, response).next();
 }
@@ -34,7 +34,7 @@ export class RecordDecoder {
   #to: number;
   #offset: number;
 
-  constructor(info: PartitionInfo, offset: number, response: FetchAnswer) {
+  constructor(info: PartitionInfo, offset: number, response: FetchResponse) {
     this.#info = info;
     this.#hwm = response.hwm;
     this.#aborted = new AbortedBatches(response.aborted);

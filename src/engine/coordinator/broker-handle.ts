@@ -13,7 +13,7 @@ import { withTimeout } from '../platform/timers.ts';
 import type { Background } from '../pool/background.ts';
 import type { TaskMessage, TaskReply } from '../pool/background-client.ts';
 import type {
-  BrokerNotice,
+  BrokerNotification,
   BrokerThreadData,
   ControlReply,
   ControlRequest,
@@ -83,7 +83,7 @@ export interface HandleOwner {
   onStateChange(broker: BrokerHandle, previous: BrokerState): void;
   /** Called when the thread exits unexpectedly. */
   onFailure(broker: BrokerHandle, cause: Error): void;
-  onNotification(broker: BrokerHandle, notice: BrokerNotice): void;
+  onNotification(broker: BrokerHandle, notice: BrokerNotification): void;
 }
 
 export interface HandleDeps {
@@ -124,12 +124,13 @@ export class BrokerHandle {
     this.#clock = deps.clock;
     this.#owner = deps.owner;
     this.#background = deps.background;
-    this.#stopTimeoutMs = data.home?.isTemporary === false ? BROKER_STORE_TIMEOUT_MS : BROKER_STOP_TIMEOUT_MS;
+    this.#stopTimeoutMs =
+      data.logDir?.isTemporary === false ? BROKER_STORE_TIMEOUT_MS : BROKER_STOP_TIMEOUT_MS;
     this.#threadExit = new Promise((resolve) => this.#thread.once('exit', () => resolve()));
     // The pool must be done with the broker's files before the next thread opens them.
     this.exited = this.#threadExit.then(() => Promise.allSettled(this.#runningTasks)).then(() => undefined);
-    this.#thread.on('message', (message: ControlReply | BrokerNotice | TaskMessage) => {
-      if ('notice' in message) this.messages.send(() => this.#handleNotification(message));
+    this.#thread.on('message', (message: ControlReply | BrokerNotification | TaskMessage) => {
+      if ('type' in message) this.messages.send(() => this.#handleNotification(message));
       else if ('task' in message) this.#runTask(message);
       else this.#handleReply(message);
     });
@@ -311,8 +312,8 @@ export class BrokerHandle {
     }
   }
 
-  #handleNotification(notice: BrokerNotice): void {
-    if (notice.notice === 'disk-failed') {
+  #handleNotification(notice: BrokerNotification): void {
+    if (notice.type === 'disk-failed') {
       this.#error = `${notice.message} ${offlineBrokerHint(notice, this.id, this.restartsAutomatically)}`;
       this.#diskError = notice.code;
       this.#transition('disk failed', this.#error);

@@ -12,13 +12,13 @@ import type { Arena } from '../shared/arena.ts';
 import type { ClusterHandle } from '../shared/attach-channel.ts';
 import type {
   BrokerAddresses,
-  BrokerHome,
+  BrokerLogDir,
   MaintenanceSettings,
   OpenedReplica,
   PartitionAssignment,
 } from '../shared/control-messages.ts';
 import {
-  COORDINATORS_SIDE,
+  COORDINATOR_SIDE,
   HEARTBEAT_BYTES,
   Heartbeat,
   NETWORK_PARTITIONS_BYTES,
@@ -57,7 +57,7 @@ export interface BrokerRegistryOptions {
   readonly transactions: TransactionSettings;
   readonly cluster: ClusterHandle;
   readonly maintenance: Partial<MaintenanceSettings> | undefined;
-  logDirOf(broker: number): BrokerHome | undefined;
+  logDirOf(broker: number): BrokerLogDir | undefined;
 }
 
 /**
@@ -83,7 +83,7 @@ export class BrokerRegistry {
   /** Injected disk faults by broker id. */
   readonly #diskFaults = new Map<number, DiskCondition>();
   #incarnations = 0;
-  #lastNetworkSide = COORDINATORS_SIDE;
+  #lastNetworkSide = COORDINATOR_SIDE;
 
   constructor(options: BrokerRegistryOptions) {
     this.#options = options;
@@ -188,7 +188,7 @@ export class BrokerRegistry {
   }
 
   /** Starts a broker's thread. If it had one before, await waitUntilStartable() first. */
-  start(id: number, logDir: BrokerHome | undefined): HostedBroker {
+  start(id: number, logDir: BrokerLogDir | undefined): HostedBroker {
     const { connect } = this.#options.environment;
     const previous = this.#byId.get(id);
     const others = this.all.filter(({ handle }) => handle.id !== id && !handle.hasEnded);
@@ -215,7 +215,7 @@ export class BrokerRegistry {
     const broker = this.get(id);
     await broker.handle.exited;
     this.#byId.delete(id);
-    this.network.put([id], COORDINATORS_SIDE);
+    this.network.moveToSide([id], COORDINATOR_SIDE);
     const others = this.all.filter(({ handle }) => !handle.hasEnded);
     const notified = others.map(({ handle }) =>
       handle.request({ type: 'peer-left', broker: id }, Number.POSITIVE_INFINITY),
@@ -242,9 +242,12 @@ export class BrokerRegistry {
   async assign(
     partitions: readonly PartitionAssignment[],
     timeoutMs: number,
-    { mayFail = () => false, areAll = false }: { mayFail?(broker: number): boolean; areAll?: boolean } = {},
+    {
+      mayFail = () => false,
+      isComplete = false,
+    }: { mayFail?(broker: number): boolean; isComplete?: boolean } = {},
   ): Promise<Map<number, Map<number, OpenedReplica>>> {
-    const request = { type: 'partitions', partitions, chunks: this.extendTables(), areAll } as const;
+    const request = { type: 'partitions', partitions, chunks: this.extendTables(), isComplete } as const;
     const openedByBroker = new Map<number, Map<number, OpenedReplica>>();
     for (const { handle } of this.all)
       if (handle.state === 'fenced') handle.request(request, Number.POSITIVE_INFINITY).catch(() => undefined);
@@ -282,14 +285,14 @@ export class BrokerRegistry {
   isolate(ids: readonly number[]): void {
     const brokers = ids.map((id) => this.get(id));
     this.#lastNetworkSide += 1;
-    this.network.put(ids, this.#lastNetworkSide);
+    this.network.moveToSide(ids, this.#lastNetworkSide);
     for (const { handle } of brokers) handle.messages.hold();
     this.ringAll();
   }
 
   /** Reconnects all brokers, and delivers the messages that were held back. */
   heal(): void {
-    this.network.put(this.ids, COORDINATORS_SIDE);
+    this.network.moveToSide(this.ids, COORDINATOR_SIDE);
     for (const { handle } of this.all) handle.messages.release();
     this.ringAll();
   }
@@ -358,7 +361,7 @@ export class BrokerRegistry {
     const disk = this.#diskFaults.get(id);
     const startId = this.#startId;
     const settings = { durability, groups, transactions, cluster, maintenance };
-    const data = { ...memory, ...settings, home: logDir, disk, id, brokers, peers, startId };
+    const data = { ...memory, ...settings, logDir, disk, id, brokers, peers, startId };
     const { clock } = environment;
     const thread = environment.startThread(data);
     const handle = new BrokerHandle(thread, data, ++this.#incarnations, { clock, owner, background });

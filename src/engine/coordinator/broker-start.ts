@@ -78,7 +78,7 @@ export class BrokerStarter {
       if (directories.size > 0) handle.request({ type: 'discard', directories }).catch(() => undefined);
       const chunks = brokers.extendTables();
       const partitions = this.#assignmentsOf(id);
-      const request = { type: 'partitions', partitions, chunks, areAll: true } as const;
+      const request = { type: 'partitions', partitions, chunks, isComplete: true } as const;
       const opened = (await handle.request(request, Number.POSITIVE_INFINITY)) as OpenedReplica[];
       this.#deps.onLogsOpened(id, opened);
       this.#explainLeaderless(id, opened);

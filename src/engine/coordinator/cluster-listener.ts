@@ -1,5 +1,5 @@
 import type { BrokerChange, QuorumStatus, RecoveryReport } from '../common/status-types.ts';
-import type { BrokerEvent, TopicChange, TopicInfo, TopicNotice } from '../shared/client-messages.ts';
+import type { BrokerEvent, TopicChange, TopicInfo, TopicNotification } from '../shared/client-messages.ts';
 import type { AccessRules } from '../shared/control-messages.ts';
 
 /** Receives the broker and topic events that clients need, and those that need an operator's attention. */
@@ -54,7 +54,7 @@ export function clusterNotifications(
       const version = coordinator.topicsVersion;
       const { offset } = coordinator.quorum;
       for (const name of removed) announced.delete(name);
-      const notification: TopicNotice = { version, offset, changed: changed.map(changeOf), removed };
+      const notification: TopicNotification = { version, offset, changed: changed.map(changeOf), removed };
       notify('topics', notification);
     },
   };

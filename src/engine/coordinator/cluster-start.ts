@@ -56,7 +56,7 @@ export async function reopenTopics(deps: Deps): Promise<void> {
   const openedByBroker: OpenedByBroker =
     before.size === 0 && !deps.hasRunBefore
       ? new Map()
-      : await brokers.assign(assignments, Number.POSITIVE_INFINITY, { areAll: true });
+      : await brokers.assign(assignments, Number.POSITIVE_INFINITY, { isComplete: true });
   const { wasPowerLost } = deps;
   const found = onlineReplicas(openedByBroker);
   const command = { type: 'start-cluster', brokers: identities, found, wasPowerLost } as const;
@@ -109,7 +109,7 @@ async function announce(
     }),
   );
   const updated = alive.map(async ({ handle }) => {
-    const request = { type: 'reform', partitions: infos } as const;
+    const request = { type: 'leader-and-isr', partitions: infos } as const;
     onLogsOpened(handle.id, (await handle.request(request, Number.POSITIVE_INFINITY)) as OpenedReplica[]);
   });
   await Promise.all(updated);

@@ -26,7 +26,7 @@ import type { Arena } from '../shared/arena.ts';
 import { type ClusterHandle, newClusterHandle } from '../shared/attach-channel.ts';
 import type { NewProducer, TopicInfo } from '../shared/client-messages.ts';
 import type {
-  BrokerNotice,
+  BrokerNotification,
   ControlRequest,
   MaintenanceSettings,
   OpenedReplica,
@@ -527,9 +527,9 @@ export class Coordinator {
     for (const listener of this.#listeners) listener.topicsChanged?.(shown, []);
   }
 
-  #handleNotification(handle: BrokerHandle, notice: BrokerNotice): void {
+  #handleNotification(handle: BrokerHandle, notice: BrokerNotification): void {
     const { id, incarnation } = handle;
-    switch (notice.notice) {
+    switch (notice.type) {
       case 'disk-failed':
         void this.lifecycle.fence(id);
         if (notice.code === 'ENOENT') this.#reportDirectoryLoss(this.#metadata.directoryLossFor(id));
@@ -540,9 +540,9 @@ export class Coordinator {
       case 'lagging':
         void this.#isr.shrink(handle, notice.partition, notice.epoch, notice.followers);
         break;
-      case 'link-cut': {
+      case 'client-disconnected': {
         const cause = new Error(
-          `it got an invalid message from this client, and closed the link: ${notice.why}`,
+          `it got an invalid message from this client, and closed the link: ${notice.reason}`,
         );
         for (const listener of this.#listeners)
           listener.clientDisconnected?.(notice.client, id, incarnation, cause);
@@ -552,7 +552,7 @@ export class Coordinator {
         this.warn(notice.message);
         break;
       case 'recovering': {
-        const { notice: _, ...progress } = notice;
+        const { type: _, ...progress } = notice;
         this.#options.onRecovery?.({ broker: id, ...progress });
         break;
       }

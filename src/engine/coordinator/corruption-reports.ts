@@ -4,14 +4,14 @@ import type { PartitionInfo } from '../common/types.ts';
 import { partitionDirectory } from '../log/files/file-names.ts';
 import type { Clock } from '../platform/ports.ts';
 import { pause } from '../platform/timers.ts';
-import type { BrokerNotice, HealedSegment } from '../shared/control-messages.ts';
+import type { BrokerNotification, SetAsideSegment } from '../shared/control-messages.ts';
 import type { BrokerRegistry } from './broker-registry.ts';
 import type { IsrChanges } from './isr-changes.ts';
 import type { PartitionChanges } from './partition-changes.ts';
 import type { TopicRegistry } from './topic-registry.ts';
 
-type Corruption = Extract<BrokerNotice, { notice: 'damaged' }>;
-type Uncompacted = Extract<BrokerNotice, { notice: 'uncompacted' }>;
+type Corruption = Extract<BrokerNotification, { type: 'corrupt-segment' }>;
+type Uncompacted = Extract<BrokerNotification, { type: 'compaction-failed' }>;
 
 const ELECTION_TIMEOUT_MS = 5_000;
 const RETRY_MS = 500;
@@ -42,34 +42,34 @@ export class CorruptionReports {
   }
 
   add(broker: number, notice: Corruption | Uncompacted): void {
-    if (notice.notice === 'uncompacted') this.#reportUncompacted(broker, notice);
+    if (notice.type === 'compaction-failed') this.#reportUncompacted(broker, notice);
     else this.#handling = this.#handling.then(() => this.#handleCorruption(broker, notice));
   }
 
-  #reportUncompacted(broker: number, { notice: _, sentence, file, ...fault }: Uncompacted): void {
+  #reportUncompacted(broker: number, { type: _, message, file, ...fault }: Uncompacted): void {
     this.#deps.report({
       ...fault,
       broker,
       bytes: 0,
       file: join(this.#deps.logDirOf(broker), file),
       action: 'reported',
-      reason: `Compaction stopped here, and is tried again when the log has changed: ${sentence}`,
+      reason: `Compaction stopped here, and is tried again when the log has changed: ${message}`,
     });
   }
 
   async #handleCorruption(broker: number, corruption: Corruption): Promise<void> {
     const replaced = await this.#rereplicate(broker, corruption);
     if (replaced === 'gone') return;
-    const { topic, partition, position, fromOffset, bytes, sentence } = corruption;
+    const { topic, partition, position, fromOffset, bytes, message } = corruption;
     const path = this.#deps.logDirOf(broker);
     const report = { broker, topic, partition, position, fromOffset };
     if (replaced !== undefined) {
-      const reason = `${sentence} The records from here on are fetched again from the leader.`;
+      const reason = `${message} The records from here on are fetched again from the leader.`;
       const file = join(path, replaced.file);
       this.#deps.report({ ...report, ...replaced, file, position: 0, action: 'set aside', reason });
       return;
     }
-    const reason = `${sentence} ${this.#hintFor(broker, corruption)}`;
+    const reason = `${message} ${this.#hintFor(broker, corruption)}`;
     this.#deps.report({ ...report, file: join(path, corruption.file), bytes, action: 'reported', reason });
   }
 
@@ -77,7 +77,7 @@ export class CorruptionReports {
    * Returns undefined if no other replica has the segment, and 'gone' if the corrupt segment was deleted
    * meanwhile.
    */
-  async #rereplicate(broker: number, { id }: Corruption): Promise<HealedSegment | 'gone' | undefined> {
+  async #rereplicate(broker: number, { id }: Corruption): Promise<SetAsideSegment | 'gone' | undefined> {
     const { clock, changes, isr, topics, brokers } = this.#deps;
     for (;;) {
       const info = topics.find(id);
@@ -90,9 +90,9 @@ export class CorruptionReports {
         return await isr.whileOutOfIsr(broker, id, async () => {
           // This request has no timeout: a hung broker may still execute it, and its replica must stay out of
           // the ISR until then.
-          const request = { type: 'heal', partition: id } as const;
+          const request = { type: 're-replicate', partition: id } as const;
           const replaced = (await handle.request(request, Number.POSITIVE_INFINITY)) as
-            | HealedSegment
+            | SetAsideSegment
             | undefined;
           return replaced ?? 'gone';
         });

@@ -217,7 +217,7 @@ export class PartitionChanges {
     // A leader that fails or hangs meanwhile is replaced anyway.
     await Promise.allSettled(
       [...leaving].map(([handle, partitions]) =>
-        handle.request({ type: 'hand-over', partitions }, LEADER_TRANSFER_TIMEOUT_MS),
+        handle.request({ type: 'transfer-leadership', partitions }, LEADER_TRANSFER_TIMEOUT_MS),
       ),
     );
   }
@@ -244,7 +244,7 @@ export class PartitionChanges {
     const ready = alive.map(async (handle) => {
       const led = (updates.get(handle) ?? []).filter(({ leader }) => leader === handle.id);
       if (led.length === 0) return;
-      const confirmed = handle.request({ type: 'reform', partitions: led });
+      const confirmed = handle.request({ type: 'leader-and-isr', partitions: led });
       await withTimeout(clock, confirmed, LEADER_READY_TIMEOUT_MS, () => new Error('timed out'));
     });
     // A leader that fails or hangs meanwhile causes another change.
@@ -253,7 +253,7 @@ export class PartitionChanges {
       const gone = topics.infosOf(movedAway.get(handle.id) ?? []);
       const others = [...(updates.get(handle) ?? []), ...gone].filter(({ leader }) => leader !== handle.id);
       if (others.length === 0) continue;
-      handle.request({ type: 'reform', partitions: others }, Number.POSITIVE_INFINITY).then(
+      handle.request({ type: 'leader-and-isr', partitions: others }, Number.POSITIVE_INFINITY).then(
         (opened) => this.#deps.onLogsOpened(handle.id, opened as OpenedReplica[]),
         () => undefined,
       );

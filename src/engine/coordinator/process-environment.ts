@@ -10,7 +10,7 @@ import { profileFlags } from '../platform/profile-flags.ts';
 import { newUuid } from '../platform/random.ts';
 import { afterThreadExit, beforeThreadExit, terminateSafely } from '../platform/thread-end.ts';
 import { Arena } from '../shared/arena.ts';
-import type { BrokerNotice, BrokerThreadData } from '../shared/control-messages.ts';
+import type { BrokerNotification, BrokerThreadData } from '../shared/control-messages.ts';
 import type { ClusterEnvironment } from './environment.ts';
 
 /** How many broker threads run in this process, over all clusters. */
@@ -42,7 +42,7 @@ class BrokerWorker extends Worker {
   constructor(script: string | URL, data: BrokerThreadData) {
     super(script, {
       name: `tidemark broker ${data.id}`,
-      workerData: { ...data, openFilesMax: openFilesPerBroker(data.brokers.length) },
+      workerData: { ...data, maxOpenFiles: openFilesPerBroker(data.brokers.length) },
       transferList: [...data.peers.values()] as unknown as MessagePort[],
       // A broker must not inherit the caller's loader and inspector flags.
       execArgv: profileFlags(`broker-${data.id}`),
@@ -58,8 +58,8 @@ class BrokerWorker extends Worker {
     this.on('error', (error) => {
       if (typeof error?.stack === 'string') error.stack = withSourceLocations(error.stack);
     });
-    this.on('message', (message: BrokerNotice) => {
-      if (message.notice === 'warning')
+    this.on('message', (message: BrokerNotification) => {
+      if (message.type === 'warning')
         Object.assign(message, { message: withSourceLocations(message.message) });
     });
   }

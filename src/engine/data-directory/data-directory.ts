@@ -23,7 +23,7 @@ import { systemClock } from '../platform/clock.ts';
 import { leadsTo } from '../platform/open-directory.ts';
 import { isAlive, type ProcessIdentity, thisProcess } from '../platform/process-identity.ts';
 import { newUuid } from '../platform/random.ts';
-import type { BrokerHome } from '../shared/control-messages.ts';
+import type { BrokerLogDir } from '../shared/control-messages.ts';
 import { CLUSTER_FILE, type ClusterFile, decodeClusterFile, writeClusterFile } from './cluster-file.ts';
 import {
   brokerName,
@@ -142,7 +142,7 @@ export class DataDirectory {
     return this.#layout?.lock?.wasPowerLost === true;
   }
 
-  logDir(id: number): BrokerHome | undefined {
+  logDir(id: number): BrokerLogDir | undefined {
     if (this.#layout === undefined) return undefined;
     const { path, lock } = this.#layout;
     return {

@@ -1,4 +1,4 @@
-// Requests to the cluster's administration, from callers on any thread.
+// Admin requests, from callers on any thread.
 import type { PropertyName, TopicConfig, TopicConfigInput } from '../common/config.ts';
 import type { QuorumStatus } from '../common/status-types.ts';
 import type { ScramCredential, ScramMechanism } from '../common/types.ts';
@@ -11,26 +11,24 @@ export interface PartitionName {
 
 /** A partition, and the brokers that will hold its replicas. */
 export interface PartitionReplicas extends PartitionName {
-  /** The replicas, beginning with the preferred leader. */
+  /** The replicas, starting with the preferred leader. */
   readonly replicas: readonly number[];
 }
 
-/** A request with arguments that were checked as far as possible without the state of the cluster. */
-export interface TopicRequest {
+/** The arguments are validated as far as possible without the cluster's state. */
+export interface CreateTopicRequest {
   readonly type: 'create-topic';
   readonly name: string;
-  /** Undefined stands for the cluster's default, here and in the next field. */
+  /** Undefined means the cluster's default, here and in the next field. */
   readonly partitions: number | undefined;
   readonly replicationFactor: number | undefined;
-  /** The replicas of each partition, beginning with the preferred leader. Replaces the two fields above. */
+  /** The replicas of each partition, preferred leader first. Replaces the two fields above. */
   readonly assignments?: readonly (readonly number[])[] | undefined;
   readonly config: TopicConfigInput | undefined;
-  /** Only checks whether the topic could be created. */
   readonly validateOnly?: boolean;
   readonly timeoutMs: number;
 }
 
-/** The answer to a TopicRequest. */
 export interface TopicCreated {
   readonly topicId: string;
   readonly partitions: number;
@@ -38,19 +36,18 @@ export interface TopicCreated {
   readonly config: TopicConfigDescription;
 }
 
-export interface GrowthRequest {
+export interface CreatePartitionsRequest {
   readonly type: 'create-partitions';
   readonly name: string;
   readonly total: number;
-  /** The replicas of each new partition, beginning with the preferred leader. */
+  /** The replicas of each new partition, preferred leader first. */
   readonly assignments?: readonly (readonly number[])[] | undefined;
-  /** Only checks whether the partitions could be created. */
   readonly validateOnly?: boolean;
   readonly timeoutMs: number;
 }
 
-/** Pairs of a partition and its new first offset. -1 stands for the high watermark. */
-export interface DeletionRequest {
+/** `offsets` pairs a partition with its new log start offset. -1 means the high watermark. */
+export interface DeleteRecordsRequest {
   readonly type: 'delete-records';
   readonly topic: string;
   readonly offsets: readonly (readonly [number, number])[];
@@ -62,41 +59,38 @@ export interface ConfigChange {
   readonly name: string;
   readonly set: TopicConfigInput;
   readonly remove: readonly string[];
-  /** Only checks whether the change is possible. */
   readonly validateOnly?: boolean;
   readonly timeoutMs: number;
 }
 
 export interface ElectionRequest {
   readonly type: 'elect-leaders';
-  /** Undefined stands for all, here and in the next field. */
+  /** Undefined means all, here and in the next field. */
   readonly topics?: readonly string[] | undefined;
   readonly partitions?: readonly PartitionName[] | undefined;
   readonly election: 'preferred' | 'unclean';
   readonly timeoutMs: number;
 }
 
-/** Answered with a Rebalance, once its moves have begun. */
+/** The response is a Rebalance, sent once its moves have started. */
 export interface RebalanceRequest {
   readonly type: 'rebalance';
   /**
-   * The brokers that share the partitions. All others give theirs away. Undefined stands for all running
-   * brokers.
+   * The brokers to spread the partitions over. All others are drained. Undefined means all running brokers.
    */
   readonly brokers: readonly number[] | undefined;
   readonly throttle: number | undefined;
-  /** Only plans the moves. */
   readonly dryRun: boolean;
   readonly timeoutMs: number;
 }
 
-/** The brokers that keep the metadata log, and those that only follow it. */
+/** The voters and observers of the metadata log. */
 export interface QuorumDescription extends Pick<QuorumStatus, 'leaderId' | 'term' | 'offset' | 'voters'> {
   /** Maps a broker to the last entry of the metadata log that it has. */
   readonly logEnds: ReadonlyMap<number, number>;
 }
 
-/** Sets and removes passwords of a user. */
+/** Sets and removes a user's credentials. */
 export interface UserChange {
   readonly type: 'alter-user';
   readonly name: string;
@@ -111,7 +105,6 @@ export interface UserChange {
   readonly timeoutMs: number;
 }
 
-/** The ways in which a user can log in. */
 export interface UserDescription {
   readonly name: string;
   readonly credentials: readonly Pick<ScramCredential, 'mechanism' | 'iterations'>[];
@@ -119,12 +112,12 @@ export interface UserDescription {
 
 export type AdminRequest =
   | UserChange
-  /** Answered with a UserDescription for each user. Undefined stands for all users. */
+  /** The response has a UserDescription for each user. Undefined means all users. */
   | { readonly type: 'describe-users'; readonly names: readonly string[] | undefined }
-  | TopicRequest
-  | DeletionRequest
+  | CreateTopicRequest
+  | DeleteRecordsRequest
   | ConfigChange
-  | GrowthRequest
+  | CreatePartitionsRequest
   | ElectionRequest
   | {
       readonly type: 'delete-topic';
@@ -148,7 +141,7 @@ export type AdminRequest =
     }
   | RebalanceRequest
   | { readonly type: 'list-reassignments' }
-  /** Limits reassignments that begin later and have no throttle of their own. */
+  /** Throttles later reassignments that have no throttle of their own. */
   | { readonly type: 'limit-reassignments'; readonly bytesPerSecond: number | undefined }
   | {
       readonly type: 'cancel-reassignments';
@@ -156,7 +149,7 @@ export type AdminRequest =
       readonly timeoutMs: number;
     }
   | { readonly type: 'create-acls'; readonly acls: readonly Acl[]; readonly timeoutMs: number }
-  /** Answered with the deleted rules of each filter. */
+  /** The response lists the deleted ACLs for each filter. */
   | { readonly type: 'delete-acls'; readonly filters: readonly AclFilter[]; readonly timeoutMs: number }
   | { readonly type: 'list-acls'; readonly filter: AclFilter }
   | { readonly type: 'describe-config'; readonly name: string }

@@ -5,7 +5,7 @@ import { TidemarkError } from '../common/errors.ts';
 /** Two cache lines, because processors prefetch lines in pairs. */
 const ALIGN_BYTES = 128;
 
-function aligned(bytes: number): number {
+function alignUp(bytes: number): number {
   return Math.ceil(bytes / ALIGN_BYTES) * ALIGN_BYTES;
 }
 
@@ -31,8 +31,8 @@ export class ArenaView {
 
 /**
  * The memory has its full size from the start, so every view reaches all regions that are allocated later. It
- * only takes address space, because the system provides a page when it is first touched. If 4 GiB are
- * refused, a smaller memory is used.
+ * only takes address space, because the system provides a page when it is first touched. If 4 GiB cannot be
+ * reserved, a smaller memory is used.
  */
 function newMemory(): WebAssembly.Memory {
   for (let pages = 65536; ; pages /= 2) {
@@ -56,7 +56,7 @@ export class Arena extends ArenaView {
   }
 
   allocate(bytes: number): number {
-    const size = aligned(bytes);
+    const size = alignUp(bytes);
     const reused = this.#free.get(size)?.pop();
     if (reused !== undefined) {
       this.bytes.fill(0, reused, reused + size);
@@ -76,10 +76,10 @@ export class Arena extends ArenaView {
 
   /** Frees a region that no thread uses any more. The next allocation of the same size reuses it. */
   release(address: number, bytes: number): void {
-    const size = aligned(bytes);
-    const same = this.#free.get(size);
-    if (same === undefined) this.#free.set(size, [address]);
-    else same.push(address);
+    const size = alignUp(bytes);
+    const freeList = this.#free.get(size);
+    if (freeList === undefined) this.#free.set(size, [address]);
+    else freeList.push(address);
   }
 
   allocateWorkspace(): number {
@@ -92,6 +92,6 @@ export class Arena extends ArenaView {
 }
 
 /** Instantiates the kernels for one thread. Each thread needs a workspace of its own in the arena. */
-export function kernelsOver(view: ArenaView, workspace: number, module: WebAssembly.Module): Kernels {
+export function createKernels(view: ArenaView, workspace: number, module: WebAssembly.Module): Kernels {
   return new Kernels(view.memory, workspace, module);
 }

@@ -6,15 +6,15 @@ import { randomFraction } from '../platform/random.ts';
 import { withTimeout } from '../platform/timers.ts';
 
 /**
- * How another thread finds a cluster: by a broadcast channel that is named after it. Unlike a port, a handle
- * is plain data, and can be passed on to any number of threads.
+ * Lets another thread connect to a cluster. Unlike a port, a handle is plain data, and can be passed on to
+ * any number of threads.
  */
 export interface ClusterHandle {
   readonly kind: 'tidemark-cluster';
   readonly clusterId: string;
   /**
-   * Shared memory. The first word says whether the cluster is open, because a closed cluster could not answer a
-   * question about that. The second is random: a copy of a data directory has the same clusterId.
+   * Shared memory. The first word says whether the cluster is open, because a closed cluster cannot respond
+   * to requests. The second is random: a copy of a data directory has the same clusterId.
    */
   readonly state: Int32Array;
 }
@@ -27,27 +27,27 @@ export function newClusterHandle(clusterId: string): ClusterHandle {
   return { kind: 'tidemark-cluster', clusterId, state };
 }
 
-interface Question {
+interface AttachRequest {
   readonly sequence: number;
   readonly name: string;
   readonly argument: unknown;
 }
 
-interface Asked {
-  readonly question: Question;
+interface PendingRequest {
+  readonly request: AttachRequest;
   resolve(value: unknown): void;
   reject(error: Error): void;
 }
 
-interface Answer {
+interface AttachResponse {
   readonly to: string;
   readonly sequence: number;
   readonly value?: unknown;
   readonly error?: { readonly code: TidemarkError['code']; readonly message: string };
 }
 
-interface Notice {
-  readonly type: 'notice';
+interface Notification {
+  readonly type: 'notification';
   readonly name: string;
   readonly argument: unknown;
 }
@@ -55,46 +55,46 @@ interface Notice {
 const OPENED = 'opened';
 
 /**
- * A message contains everything that one turn asks or answers, because every thread of the cluster receives
- * each message.
+ * Requests and responses are batched per microtask, because every thread of the cluster receives each
+ * message.
  */
 type Message =
-  | { readonly type: 'questions'; readonly from: string; readonly questions: readonly Question[] }
-  | { readonly type: 'answers'; readonly answers: readonly Answer[] }
-  | Notice;
+  | { readonly type: 'requests'; readonly from: string; readonly requests: readonly AttachRequest[] }
+  | { readonly type: 'responses'; readonly responses: readonly AttachResponse[] }
+  | Notification;
 
 function channelName({ clusterId, state }: ClusterHandle): string {
   return `tidemark ${clusterId} ${state[1]}`;
 }
 
-/** The cluster's side. It answers questions, and sends notices to all attached threads. */
+/** The cluster's side of the broadcast channel. It serves requests, and notifies all attached threads. */
 export class AttachServer {
   readonly handle: ClusterHandle;
   readonly #channel: BroadcastChannel;
-  readonly #answer: (name: string, argument: unknown) => unknown;
-  #answers: Answer[] = [];
+  readonly #handler: (name: string, argument: unknown) => unknown;
+  #responses: AttachResponse[] = [];
   #isClosed = false;
 
-  constructor(handle: ClusterHandle, answer: (name: string, argument: unknown) => unknown) {
+  constructor(handle: ClusterHandle, handler: (name: string, argument: unknown) => unknown) {
     this.handle = handle;
-    this.#answer = answer;
+    this.#handler = handler;
     this.#channel = new BroadcastChannel(channelName(handle));
     this.#channel.unref();
     this.#channel.onmessage = (event) => {
       const message = (event as { data: Message }).data;
-      if (message.type !== 'questions') return;
-      for (const question of message.questions) void this.#take(message.from, question);
+      if (message.type !== 'requests') return;
+      for (const request of message.requests) void this.#serve(message.from, request);
     };
-    // Brokers may have asked before this thread could receive their questions.
+    // Brokers may have sent requests before this thread could receive them.
     this.notify(OPENED, undefined);
   }
 
-  async #take(to: string, { sequence, name, argument }: Question): Promise<void> {
+  async #serve(to: string, { sequence, name, argument }: AttachRequest): Promise<void> {
     try {
-      const answered = this.#answer(name, argument);
-      // Answer at once if possible: no notice may come between the moment that the answer describes and the
-      // answer itself.
-      const value = answered instanceof Promise ? await answered : answered;
+      const result = this.#handler(name, argument);
+      // Respond synchronously if possible: no notification may come between the state that the response
+      // describes and the response itself.
+      const value = result instanceof Promise ? await result : result;
       this.#send({ to, sequence, value });
     } catch (cause) {
       const { code = 'BROKER_FAILED', message } = cause as TidemarkError;
@@ -102,27 +102,27 @@ export class AttachServer {
     }
   }
 
-  #send(answer: Answer): void {
-    // An answer may be ready only after the end. Nobody waits for it any more.
+  #send(response: AttachResponse): void {
+    // A response may be ready only after close(), when nothing waits for it any more.
     if (this.#isClosed) return;
-    this.#answers.push(answer);
-    if (this.#answers.length === 1) queueMicrotask(() => this.#flush());
+    this.#responses.push(response);
+    if (this.#responses.length === 1) queueMicrotask(() => this.#flush());
   }
 
   #flush(): void {
-    if (this.#answers.length === 0) return;
-    const answers = this.#answers;
-    this.#answers = [];
-    this.#channel.postMessage({ type: 'answers', answers } satisfies Message);
+    if (this.#responses.length === 0) return;
+    const responses = this.#responses;
+    this.#responses = [];
+    this.#channel.postMessage({ type: 'responses', responses } satisfies Message);
   }
 
   notify(name: string, argument: unknown): void {
     this.#flush();
-    this.#channel.postMessage({ type: 'notice', name, argument } satisfies Notice);
+    this.#channel.postMessage({ type: 'notification', name, argument } satisfies Notification);
   }
 
   /** Prevents further threads from attaching, and notifies the attached ones. */
-  announceEnd(): void {
+  announceClosing(): void {
     Atomics.store(this.handle.state, 0, 0);
     this.notify('closing', undefined);
   }
@@ -134,78 +134,81 @@ export class AttachServer {
   }
 }
 
-/** The side of an attached thread. It keeps that thread's event loop alive until it is closed. */
+/**
+ * An attached thread's side of the broadcast channel. It keeps that thread's event loop alive until it is
+ * closed.
+ */
 export class AttachClient {
   readonly threadId = threadId;
   readonly #handle: ClusterHandle;
   readonly #channel: BroadcastChannel;
   /** Unique among the threads of this process. A UUID would load node:crypto with every broker. */
   readonly #self = `${threadId} ${randomFraction()}`;
-  readonly #asked = new Map<number, Asked>();
-  #questions: Question[] = [];
+  readonly #pending = new Map<number, PendingRequest>();
+  #requests: AttachRequest[] = [];
   #sequence = 0;
   #isClosed = false;
 
-  constructor(handle: ClusterHandle, notice: (name: string, argument: unknown) => void) {
-    if (!isOpen(handle)) throw endedError(handle);
+  constructor(handle: ClusterHandle, onNotification: (name: string, argument: unknown) => void) {
+    if (!isOpen(handle)) throw closedErrorOf(handle);
     this.#handle = handle;
     this.#channel = new BroadcastChannel(channelName(handle));
     this.#channel.onmessage = (event) => {
       const message = (event as { data: Message }).data;
-      if (message.type === 'notice') {
-        if (message.name === OPENED) this.#askAgain();
-        else notice(message.name, message.argument);
+      if (message.type === 'notification') {
+        if (message.name === OPENED) this.#resendPending();
+        else onNotification(message.name, message.argument);
       }
-      if (message.type !== 'answers') return;
-      for (const { to, sequence, value, error } of message.answers) {
-        const asked = to === this.#self ? this.#asked.get(sequence) : undefined;
-        if (error === undefined) asked?.resolve(value);
-        else asked?.reject(new TidemarkError(error.code, error.message));
+      if (message.type !== 'responses') return;
+      for (const { to, sequence, value, error } of message.responses) {
+        const pending = to === this.#self ? this.#pending.get(sequence) : undefined;
+        if (error === undefined) pending?.resolve(value);
+        else pending?.reject(new TidemarkError(error.code, error.message));
       }
     };
   }
 
-  ask(name: string, argument: unknown): Promise<unknown> {
-    if (this.#isClosed) return Promise.reject(endedError(this.#handle));
+  request(name: string, argument: unknown): Promise<unknown> {
+    if (this.#isClosed) return Promise.reject(closedErrorOf(this.#handle));
     const sequence = ++this.#sequence;
-    const question = { sequence, name, argument };
-    const answered = new Promise((resolve, reject) => {
-      this.#asked.set(sequence, { question, resolve, reject });
+    const request = { sequence, name, argument };
+    const result = new Promise((resolve, reject) => {
+      this.#pending.set(sequence, { request, resolve, reject });
     });
-    this.#send(question);
-    const late = () =>
+    this.#send(request);
+    const timeoutError = () =>
       new TidemarkError(
         'REQUEST_TIMED_OUT',
-        `The cluster did not answer within ${CONTROL_TIMEOUT_MS} ms. Is the thread that started it blocked?`,
+        `The cluster did not respond within ${CONTROL_TIMEOUT_MS} ms. Is the thread that started it blocked?`,
       );
-    return withTimeout(systemClock, answered, CONTROL_TIMEOUT_MS, late).finally(() =>
-      this.#asked.delete(sequence),
+    return withTimeout(systemClock, result, CONTROL_TIMEOUT_MS, timeoutError).finally(() =>
+      this.#pending.delete(sequence),
     );
   }
 
-  #askAgain(): void {
-    for (const { question } of this.#asked.values())
-      if (!this.#questions.includes(question)) this.#send(question);
+  #resendPending(): void {
+    for (const { request } of this.#pending.values())
+      if (!this.#requests.includes(request)) this.#send(request);
   }
 
-  #send(question: Question): void {
-    this.#questions.push(question);
-    if (this.#questions.length === 1) queueMicrotask(() => this.#flush());
+  #send(request: AttachRequest): void {
+    this.#requests.push(request);
+    if (this.#requests.length === 1) queueMicrotask(() => this.#flush());
   }
 
   #flush(): void {
-    if (this.#questions.length === 0) return;
-    const questions = this.#questions;
-    this.#questions = [];
-    this.#channel.postMessage({ type: 'questions', from: this.#self, questions } satisfies Message);
+    if (this.#requests.length === 0) return;
+    const requests = this.#requests;
+    this.#requests = [];
+    this.#channel.postMessage({ type: 'requests', from: this.#self, requests } satisfies Message);
   }
 
-  /** Rejects the questions that were not answered. */
+  /** Rejects the pending requests. */
   close(): void {
     this.#flush();
     this.#isClosed = true;
     this.#channel.close();
-    for (const { reject } of this.#asked.values()) reject(endedError(this.#handle));
+    for (const { reject } of this.#pending.values()) reject(closedErrorOf(this.#handle));
   }
 }
 
@@ -213,6 +216,6 @@ function isOpen({ state }: ClusterHandle): boolean {
   return Atomics.load(state, 0) === OPEN;
 }
 
-function endedError(handle: ClusterHandle): TidemarkError {
+function closedErrorOf(handle: ClusterHandle): TidemarkError {
   return closedError(isOpen(handle) ? 'client' : 'cluster');
 }

@@ -2,13 +2,13 @@ import { channelBytes } from '../../../native-free/sharedarraybuffer-utils/index
 import { errorCode, errorNumber } from '../common/errors.ts';
 import { copyBytes } from '../log/batch/record-batch.ts';
 import type {
-  FetchAnswer,
   FetchRequest,
+  FetchResponse,
   InboundBatch,
-  ListOffsetsAnswer,
   ListOffsetsRequest,
-  ProduceAnswer,
+  ListOffsetsResponse,
   ProduceRequest,
+  ProduceResponse,
 } from './client-requests.ts';
 
 /**
@@ -48,7 +48,7 @@ const ABORTED_BYTES = 16;
 export const LIST_OFFSETS_RESPONSE_BYTES = 32;
 export const MESSAGE_HEADER_BYTES = 16;
 
-/** Bits of the role field: whether any replica may answer or only the leader, and the isolation level. */
+/** Bits of the role field: whether followers may serve the request, and the isolation level. */
 const ANY_REPLICA = 1;
 const READ_COMMITTED = 2;
 
@@ -60,7 +60,7 @@ export interface FrameMemory {
   readonly bytes: Buffer;
 }
 
-function putWide(words: Int32Array, index: number, value: number): void {
+function putInt64(words: Int32Array, index: number, value: number): void {
   words[index] = Math.floor(value / TWO_32);
   words[index + 1] = (value % TWO_32) | 0;
 }
@@ -76,13 +76,11 @@ function fromRole(role: number): Pick<FetchRequest, 'fromAnyReplica' | 'isolatio
   };
 }
 
-function getWide(words: Int32Array, index: number): number {
+function getInt64(words: Int32Array, index: number): number {
   return words[index] * TWO_32 + (words[index + 1] >>> 0);
 }
 
-/**
- * Returns the client's number for a request, which the answer repeats. It is the first word of every frame.
- */
+/** Returns the correlation id, which is the first word of every frame. */
 export function correlationOf({ int32 }: FrameMemory, at: number): number {
   return int32[at / 4];
 }
@@ -133,7 +131,7 @@ export function encodeFetch(
   int32[word + 1] = request.partitionId;
   int32[word + 2] = request.maxBytes;
   int32[word + 3] = request.waitMs;
-  putWide(int32, word + 4, request.offset);
+  putInt64(int32, word + 4, request.offset);
   int32[word + 6] = roleOf(request);
   int32[word + 7] = request.epoch;
 }
@@ -144,7 +142,7 @@ export function decodeFetch({ int32 }: FrameMemory, at: number): FetchRequest {
     partitionId: int32[word + 1],
     maxBytes: int32[word + 2],
     waitMs: int32[word + 3],
-    offset: getWide(int32, word + 4),
+    offset: getInt64(int32, word + 4),
     ...fromRole(int32[word + 6]),
     epoch: int32[word + 7],
   };
@@ -159,7 +157,7 @@ export function encodeListOffsets(
   const word = at / 4;
   int32[word] = correlation;
   int32[word + 1] = request.partitionId;
-  putWide(int32, word + 2, request.timestamp);
+  putInt64(int32, word + 2, request.timestamp);
   int32[word + 4] = roleOf(request);
   int32[word + 5] = request.epoch;
 }
@@ -168,16 +166,13 @@ export function decodeListOffsets({ int32 }: FrameMemory, at: number): ListOffse
   const word = at / 4;
   return {
     partitionId: int32[word + 1],
-    timestamp: getWide(int32, word + 2),
+    timestamp: getInt64(int32, word + 2),
     ...fromRole(int32[word + 4]),
     epoch: int32[word + 5],
   };
 }
 
-/**
- * Encodes a message of Kafka's protocol, a request or a response. Everything except records is sent in this
- * form.
- */
+/** Encodes a Kafka protocol request or response. Everything except records is sent in this form. */
 export function encodeMessage(
   { int32, bytes }: FrameMemory,
   at: number,
@@ -207,69 +202,73 @@ export function encodeProduceResponse(
   { int32 }: FrameMemory,
   at: number,
   correlation: number,
-  error: ProduceAnswer['error'],
+  error: ProduceResponse['error'],
   baseOffset: number,
 ): void {
   const word = at / 4;
   int32[word] = correlation;
   int32[word + 1] = errorNumber(error);
-  putWide(int32, word + 2, baseOffset);
+  putInt64(int32, word + 2, baseOffset);
 }
 
 /** Decodes into an object that the caller reuses, like decodeProduce(). */
-export function decodeProduceResponse({ int32 }: FrameMemory, at: number, into: ProduceAnswer): void {
+export function decodeProduceResponse({ int32 }: FrameMemory, at: number, into: ProduceResponse): void {
   const word = at / 4;
   into.error = errorCode(int32[word + 1]);
-  into.baseOffset = getWide(int32, word + 2);
+  into.baseOffset = getInt64(int32, word + 2);
 }
 
 /** Returns the length of a response before its batches. */
-export function fetchHeaderBytes({ aborted }: Pick<FetchAnswer, 'aborted'>): number {
+export function fetchHeaderBytes({ aborted }: Pick<FetchResponse, 'aborted'>): number {
   return FETCH_RESPONSE_HEADER_BYTES + aborted.length * ABORTED_BYTES;
 }
 
-/** The frame must have room for the header and for `to - from` bytes. */
+/** The frame must be large enough for the header and `to - from` bytes. */
 export function encodeFetchResponse(
   { int32, bytes }: FrameMemory,
   at: number,
   correlation: number,
-  answer: FetchAnswer,
+  response: FetchResponse,
   toFollowBytes = 0,
 ): void {
   const word = at / 4;
   int32[word] = correlation;
-  int32[word + 1] = errorNumber(answer.error);
-  putWide(int32, word + 2, answer.hwm);
-  putWide(int32, word + 4, answer.logStart);
+  int32[word + 1] = errorNumber(response.error);
+  putInt64(int32, word + 2, response.hwm);
+  putInt64(int32, word + 4, response.logStart);
   int32[word + 6] = toFollowBytes;
-  const { from, to, aborted } = answer;
+  const { from, to, aborted } = response;
   int32[word + 7] = aborted.length;
   let next = (at + FETCH_RESPONSE_HEADER_BYTES) / 4;
   for (const { producerId, firstOffset } of aborted) {
-    putWide(int32, next, producerId);
-    putWide(int32, next + 2, firstOffset);
+    putInt64(int32, next, producerId);
+    putInt64(int32, next + 2, firstOffset);
     next += ABORTED_BYTES / 4;
   }
-  if (to > from) copyBytes(bytes, next * 4, answer.bytes.subarray(from, to));
+  if (to > from) copyBytes(bytes, next * 4, response.bytes.subarray(from, to));
 }
 
-/** Returns how many bytes of the same answer will follow in the next responses. */
+/** Returns how many bytes of the same response follow in later frames. */
 export function toFollowBytes({ int32 }: FrameMemory, at: number): number {
   return int32[at / 4 + 6];
 }
 
 /** The batches are not copied out of the frame. */
-export function decodeFetchResponse({ int32, bytes }: FrameMemory, at: number, length: number): FetchAnswer {
+export function decodeFetchResponse(
+  { int32, bytes }: FrameMemory,
+  at: number,
+  length: number,
+): FetchResponse {
   const word = at / 4;
-  const begin = (at + FETCH_RESPONSE_HEADER_BYTES) / 4;
+  const start = (at + FETCH_RESPONSE_HEADER_BYTES) / 4;
   const aborted = Array.from({ length: int32[word + 7] }, (_, n) => ({
-    producerId: getWide(int32, begin + (n * ABORTED_BYTES) / 4),
-    firstOffset: getWide(int32, begin + (n * ABORTED_BYTES) / 4 + 2),
+    producerId: getInt64(int32, start + (n * ABORTED_BYTES) / 4),
+    firstOffset: getInt64(int32, start + (n * ABORTED_BYTES) / 4 + 2),
   }));
   return {
     error: errorCode(int32[word + 1]),
-    hwm: getWide(int32, word + 2),
-    logStart: getWide(int32, word + 4),
+    hwm: getInt64(int32, word + 2),
+    logStart: getInt64(int32, word + 4),
     aborted,
     bytes,
     from: at + fetchHeaderBytes({ aborted }),
@@ -281,23 +280,23 @@ export function encodeListOffsetsResponse(
   { int32 }: FrameMemory,
   at: number,
   correlation: number,
-  answer: ListOffsetsAnswer,
+  response: ListOffsetsResponse,
 ): void {
   const word = at / 4;
   int32[word] = correlation;
-  int32[word + 1] = errorNumber(answer.error);
-  putWide(int32, word + 2, answer.offset);
-  putWide(int32, word + 4, answer.timestamp);
-  putWide(int32, word + 6, answer.hwm);
+  int32[word + 1] = errorNumber(response.error);
+  putInt64(int32, word + 2, response.offset);
+  putInt64(int32, word + 4, response.timestamp);
+  putInt64(int32, word + 6, response.hwm);
 }
 
-export function decodeListOffsetsResponse({ int32 }: FrameMemory, at: number): ListOffsetsAnswer {
+export function decodeListOffsetsResponse({ int32 }: FrameMemory, at: number): ListOffsetsResponse {
   const word = at / 4;
   return {
     error: errorCode(int32[word + 1]),
-    offset: getWide(int32, word + 2),
-    timestamp: getWide(int32, word + 4),
-    hwm: getWide(int32, word + 6),
+    offset: getInt64(int32, word + 2),
+    timestamp: getInt64(int32, word + 4),
+    hwm: getInt64(int32, word + 6),
   };
 }
 
@@ -306,9 +305,9 @@ export function decodeListOffsetsResponse({ int32 }: FrameMemory, at: number): L
  *
  *   | request blocked | ... 128 B | response blocked | ... 128 B | request channel | response channel |
  *
- * A side that finds its channel full raises its own flag, tries once more, and only then sleeps. The other
- * side looks at the flag after it has released space, and rings the sleeper's bell. So one of the two always
- * notices the other.
+ * A side that finds its channel full sets its own flag, tries once more, and only then sleeps. The other side
+ * checks the flag after it has released space, and rings the sleeper's bell. So one of the two always sees
+ * the other's write.
  */
 export const REQUEST_BLOCKED_AT = 0;
 export const RESPONSE_BLOCKED_AT = 128;

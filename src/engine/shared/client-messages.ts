@@ -2,7 +2,7 @@ import type { TopicConfig } from '../common/config.ts';
 import type { PartitionInfo } from '../common/types.ts';
 import type { LinkAddresses } from './client-frames.ts';
 
-// Messages about the cluster between the main thread and the threads of clients.
+// Messages about the cluster between the main thread and client threads.
 
 /** The identity of an idempotent producer. */
 export interface NewProducer {
@@ -10,7 +10,7 @@ export interface NewProducer {
   readonly producerEpoch: number;
 }
 
-/** The way in which a client reaches one incarnation of a broker. */
+/** A client's link to one incarnation of a broker. */
 export interface ClientEndpoint {
   readonly broker: number;
   readonly incarnation: number;
@@ -49,22 +49,22 @@ export function withChange(known: TopicInfo | undefined, { changed, ...topic }: 
 }
 
 /** Topics that were changed or deleted. */
-export interface TopicNotice {
+export interface TopicNotification {
   /** The version of the cluster's topics after these changes. */
   readonly version: number;
-  /** The offset in the metadata log up to which the client is informed by these changes. */
+  /** The offset in the metadata log that these changes bring the client up to. */
   readonly offset: number;
   readonly changed: readonly TopicChange[];
   readonly removed: readonly string[];
 }
 
 /** A topic as of this version of the cluster's topics. Undefined if there was no topic with this name. */
-export interface TopicAnswer {
+export interface TopicResponse {
   readonly version: number;
   readonly topic: TopicInfo | undefined;
 }
 
-/** The state of a broker, or of a client's link to it, has changed. */
+/** A change in the state of a broker, or of a client's link to it. */
 export interface BrokerEvent {
   readonly what: 'ended' | 'hangs' | 'started' | 'cut';
   readonly broker: number;

@@ -1,5 +1,4 @@
-// Requests of clients about a broker's partitions, and the answers. They are the same for every kind of
-// connection.
+// Client requests about a broker's partitions, and their responses. They are the same for every transport.
 import type { ErrorCode } from '../common/errors.ts';
 import type { AbortedRecords, Isolation } from '../common/types.ts';
 
@@ -9,23 +8,23 @@ export interface ProduceRequest {
   epoch: number;
   /** 0, 1, or -1 for all replicas, as in Kafka's protocol. */
   acks: number;
-  /** How long the broker may take to answer once it has appended the batch. */
+  /** How long the broker may take to respond once it has appended the batch. */
   timeoutMs: number;
 }
 
-/** A batch that has arrived at a broker, and where it lies. */
+/** A batch that has arrived at a broker, and its location in memory. */
 export interface InboundBatch extends ProduceRequest {
   bytes: Uint8Array;
   at: number;
   length: number;
   /**
-   * How many bytes the batches of this request have decompressed to, for the check of their records.
-   * Undefined for producers in this process, whose records need no check.
+   * How many bytes were decompressed so far to validate this request's batches. Undefined for producers in
+   * this process, whose records need no validation.
    */
-  unpacked?: { bytes: number } | undefined;
+  decompressed?: { bytes: number } | undefined;
 }
 
-export interface ProduceAnswer {
+export interface ProduceResponse {
   error: ErrorCode;
   /** -1 after an error. */
   baseOffset: number;
@@ -34,9 +33,9 @@ export interface ProduceAnswer {
 export interface PartitionFetch {
   readonly partitionId: number;
   readonly offset: number;
-  /** The answer contains at least one batch, however large it is. */
+  /** The response contains at least one batch, however large it is. */
   readonly maxBytes: number;
-  /** Whether a follower may answer too. */
+  /** Whether a follower may serve the fetch. */
   readonly fromAnyReplica: boolean;
   /** The leader epoch that the client knows, or ANY_EPOCH. */
   readonly epoch: number;
@@ -48,8 +47,8 @@ export interface FetchRequest extends PartitionFetch {
   readonly waitMs: number;
 }
 
-/** Whole batches: `bytes` from `from` up to `to`. They are valid only while the answer is being taken. */
-export interface FetchAnswer {
+/** Whole batches: `bytes` from `from` up to `to`. They are valid only while the response is being handled. */
+export interface FetchResponse {
   readonly error: ErrorCode;
   /**
    * The end of what the reader may read: the HWM, or with 'read_committed' the last stable offset. This field
@@ -64,11 +63,11 @@ export interface FetchAnswer {
   readonly to: number;
 }
 
-/** Special timestamps in ListOffsets, which ask for a place in the log. */
+/** Special timestamps of ListOffsets. */
 export const TIMESTAMP = {
   latest: -1,
   earliest: -2,
-  /** The place of the record with the largest timestamp. */
+  /** The record with the largest timestamp. */
   largest: -3,
   /**
    * The earliest record on the broker itself. Kafka can move older records to a remote store, which does not
@@ -79,14 +78,14 @@ export const TIMESTAMP = {
 
 export interface ListOffsetsRequest {
   readonly partitionId: number;
-  /** Asks for the first record that is not older than this. For negative numbers, see TIMESTAMP. */
+  /** Finds the first record at or after this time. For negative numbers, see TIMESTAMP. */
   readonly timestamp: number;
   readonly fromAnyReplica: boolean;
   readonly epoch: number;
   readonly isolation: Isolation;
 }
 
-export interface ListOffsetsAnswer {
+export interface ListOffsetsResponse {
   readonly error: ErrorCode;
   /** -1 if no record was found. */
   readonly offset: number;

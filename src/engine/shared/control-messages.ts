@@ -20,7 +20,7 @@ import type { ClusterHandle } from './attach-channel.ts';
 import type { LinkAddresses } from './client-frames.ts';
 import type { TopicInfo } from './client-messages.ts';
 
-// Messages between the main thread and the threads of brokers.
+// Messages between the main thread and broker threads.
 
 /** The addresses of one broker's regions in shared memory. */
 export interface BrokerAddresses {
@@ -35,7 +35,6 @@ export interface BrokerAddresses {
   readonly chunks: readonly number[];
 }
 
-/** The data with which a broker thread is started. */
 export interface BrokerThreadData {
   readonly memory: WebAssembly.Memory;
   readonly module: WebAssembly.Module;
@@ -48,10 +47,10 @@ export interface BrokerThreadData {
   readonly brokers: readonly BrokerAddresses[];
   /** How durable a batch has to be before it counts for the HWM and is acknowledged. */
   readonly durability: Durability;
-  /** Where the broker's files lie. Undefined: it keeps its logs in memory. */
-  readonly home?: BrokerHome;
+  /** Undefined if the logs are in memory. */
+  readonly logDir?: BrokerLogDir;
   /** How many files the broker's logs may keep open. Default: MAX_OPEN_FILES. */
-  readonly openFilesMax?: number;
+  readonly maxOpenFiles?: number;
   /** A port to each other broker. Followers read their leader's log over it. */
   readonly peers: ReadonlyMap<number, Port>;
   /** An injected disk fault that already exists at the start. */
@@ -68,8 +67,8 @@ export interface BrokerThreadData {
 
 /** How often and how fast sealed segments are compacted and scrubbed. */
 export interface MaintenanceSettings {
-  /** How often the broker looks for segments that need maintenance. */
-  readonly everyMs: number;
+  /** How often the broker checks for segments that need maintenance. */
+  readonly intervalMs: number;
   readonly compactionBytesPerSecond: number;
   /** The shortest time between two scrubs of a segment. */
   readonly scrubIntervalMs: number;
@@ -91,21 +90,21 @@ export interface PartitionAssignment {
    */
   readonly isUnseen?: boolean;
   /**
-   * Everything below this offset was committed before the broker ended. Its files may have an older HWM, or
+   * Everything below this offset was committed before the broker stopped. Its files may have an older HWM, or
    * none.
    */
   readonly hwm?: number;
 }
 
-/** The directory of one broker, and how the last run ended. */
-export interface BrokerHome {
+/** A broker's log directory, and how the last run ended. */
+export interface BrokerLogDir {
   readonly path: string;
   /**
    * A path that leads to the directory even if another volume is mounted over its own path. Default: the
    * path.
    */
   readonly root?: string;
-  /** The directory is removed when the cluster closes, so the broker need not leave it in order. */
+  /** The directory is removed when the cluster closes, so the broker needs no clean shutdown. */
   readonly isTemporary: boolean;
   /** The machine may have lost power after the files were written: some of their bytes may be missing. */
   readonly wasPowerLost: boolean;
@@ -118,9 +117,7 @@ export interface BrokerHome {
 /** The result of opening a replica's log. */
 export interface OpenedReplica {
   readonly id: number;
-  /**
-   * Damaged: there are wrong bytes before the end, and the log was not changed. Offline: the disk has failed.
-   */
+  /** 'damaged': the log is corrupt before its end, and was not changed. 'offline': the disk has failed. */
   readonly state: 'online' | 'damaged' | 'offline';
   readonly leo: number;
   /** -1 if the partition has never had a leader. */
@@ -142,15 +139,15 @@ export interface LeaderAssignment {
   readonly followers: readonly LogEnd[];
 }
 
-/** A damaged segment that was set aside. */
-export interface HealedSegment {
+/** A corrupt segment that was set aside. */
+export interface SetAsideSegment {
   readonly file: string;
   readonly bytes: number;
   /** The end of the log without this segment. The replica fetches everything from here on from its leader. */
   readonly fromOffset: number;
 }
 
-/** A leader's answer to a 'delete-records' request. */
+/** A leader's response to 'delete-records'. */
 export interface DeletedRecords {
   readonly error:
     | 'NONE'
@@ -164,8 +161,7 @@ export interface DeletedRecords {
 }
 
 /**
- * The main thread's requests to a broker thread. Each is answered by one ControlReply with the same sequence
- * number.
+ * The main thread's requests to a broker thread. Each gets one ControlReply with the same sequence number.
  */
 export type ControlRequest =
   | {
@@ -174,22 +170,23 @@ export type ControlRequest =
       /** Maps each broker to the chunks of its partition table. */
       readonly chunks: ReadonlyMap<number, readonly number[]>;
       /** The broker holds no other partitions than these. Set once, when it starts. */
-      readonly areAll?: boolean;
+      readonly isComplete?: boolean;
     }
   /**
-   * Other brokers are about to lead these partitions. This one accepts no more records for them, and answers
-   * once the next leaders have all records that it accepted.
+   * Other brokers are about to lead these partitions. This one accepts no more records for them, and responds
+   * once the new leaders have all records that it accepted.
    */
-  | { readonly type: 'hand-over'; readonly partitions: readonly PartitionInfo[] }
+  | { readonly type: 'transfer-leadership'; readonly partitions: readonly PartitionInfo[] }
   /** Partitions whose leader or ISR has changed. */
-  | { readonly type: 'reform'; readonly partitions: readonly PartitionInfo[] }
+  | { readonly type: 'leader-and-isr'; readonly partitions: readonly PartitionInfo[] }
   /**
    * Makes the broker a leader. This is sent before followers learn of it, so that the leader is ready for
    * them.
    */
   | { readonly type: 'lead'; readonly assignments: readonly LeaderAssignment[] }
   /**
-   * From now on the HWM waits for this follower. Answered with false if the follower has not reached the HWM.
+   * From now on the HWM waits for this follower. The response is false if the follower has not reached the
+   * HWM.
    */
   | {
       readonly type: 'admit';
@@ -198,15 +195,15 @@ export type ControlRequest =
       readonly follower: number;
     }
   /**
-   * A broker has started. The request has its memory, and a port to it unless it has already ended again. The
-   * memory of its last incarnation must not be used any more.
+   * A broker has started. The request has its memory, and a port to it unless it has already stopped again.
+   * The memory of its last incarnation must not be used any more.
    */
   | { readonly type: 'peer-joined'; readonly addresses: BrokerAddresses; readonly port: Port | undefined }
   /** A broker was removed: its memory must not be used any more. */
   | { readonly type: 'peer-left'; readonly broker: number }
-  /** Sets a damaged segment aside, once the broker has left the ISR. Answered with a HealedSegment. */
-  | { readonly type: 'heal'; readonly partition: number }
-  /** Deletes records. Answered when all in-sync replicas begin at the offset, or after `timeoutMs`. */
+  /** Sets a corrupt segment aside, once the broker has left the ISR. The response is a SetAsideSegment. */
+  | { readonly type: 're-replicate'; readonly partition: number }
+  /** Deletes records. Responds when all in-sync replicas start at the offset, or after `timeoutMs`. */
   | {
       readonly type: 'delete-records';
       readonly partition: number;
@@ -226,7 +223,7 @@ export type ControlRequest =
   | { readonly type: 'discard'; readonly directories: ReadonlyMap<string, string> }
   /** Changes the properties of a topic. */
   | { readonly type: 'configure'; readonly partitions: readonly number[]; readonly config: TopicConfig }
-  /** Serves Kafka's protocol on a port. Answered with a ListenResult. */
+  /** Serves the Kafka protocol on a port. The response is a ListenResult. */
   | { readonly type: 'listen'; readonly address: ListenAddress }
   /** Serves the processes that share the data directory, at this socket. */
   | { readonly type: 'listen-for-processes'; readonly path: string; readonly secret: string }
@@ -242,11 +239,10 @@ export type ControlRequest =
       readonly offset: number;
       readonly maxBytes: number;
     }
-  /** Answered with BrokerMeasurements. */
+  /** The response is BrokerMeasurements. */
   | { readonly type: 'measure' }
   /** All requests that result from the metadata log up to this offset have been sent. */
   | { readonly type: 'metadata'; readonly offset: number }
-  /** Gives the broker's disk this condition from now on. */
   | { readonly type: 'inject-disk-fault'; readonly condition: DiskCondition }
   | { readonly type: 'close' };
 
@@ -265,41 +261,40 @@ export interface SegmentFault {
   readonly file: string;
   readonly position: number;
   readonly fromOffset: number;
-  readonly sentence: string;
+  readonly message: string;
 }
 
-/** Messages that a broker thread sends to the main thread unasked. */
-export type BrokerNotice =
+export type BrokerNotification =
   /** The broker's partitions are offline, but its thread keeps running. */
   | {
-      readonly notice: 'disk-failed';
+      readonly type: 'disk-failed';
       /** The operating system's error code, such as ENOSPC. */
       readonly code: string;
       readonly message: string;
     }
   /** A replica outside of the ISR has caught up with its leader. */
-  | { readonly notice: 'caught-up'; readonly partition: number }
+  | { readonly type: 'caught-up'; readonly partition: number }
   /**
    * The leader of this epoch reports that these followers have lagged for too long. The HWM still waits for
    * them.
    */
   | {
-      readonly notice: 'lagging';
+      readonly type: 'lagging';
       readonly partition: number;
       readonly epoch: number;
       readonly followers: readonly number[];
     }
   /** A client has sent an invalid frame, so the broker has closed its link. */
-  | { readonly notice: 'link-cut'; readonly client: number; readonly why: string }
+  | { readonly type: 'client-disconnected'; readonly client: number; readonly reason: string }
   /** A warning for the user, about a client that was disconnected or a request that could not be served. */
-  | { readonly notice: 'warning'; readonly message: string }
-  /** Bytes of a segment have changed since they were written. The first known ones are at `position`. */
-  | ({ readonly notice: 'damaged'; readonly id: number; readonly bytes: number } & SegmentFault)
+  | { readonly type: 'warning'; readonly message: string }
+  /** Bytes of a segment have changed since they were written, starting at `position` as far as is known. */
+  | ({ readonly type: 'corrupt-segment'; readonly id: number; readonly bytes: number } & SegmentFault)
   /** A log, or part of it, cannot be compacted. */
-  | ({ readonly notice: 'uncompacted' } & SegmentFault)
-  /** The progress of scanning a log after an unclean end. */
+  | ({ readonly type: 'compaction-failed' } & SegmentFault)
+  /** The progress of scanning a log after an unclean shutdown. */
   | {
-      readonly notice: 'recovering';
+      readonly type: 'recovering';
       readonly topic: string;
       readonly partition: number;
       readonly doneBytes: number;
@@ -308,12 +303,11 @@ export type BrokerNotice =
 
 // Descriptions of the whole cluster, which the main thread sends to brokers that serve other processes.
 
-/** What each user may do. */
 export interface AccessRules {
   readonly acls: readonly Acl[];
 }
 
-/** The cluster at the moment when a broker begins to listen. Notices report all later changes. */
+/** A snapshot of the cluster for a broker's metadata cache. Notifications report all later changes. */
 export interface ClusterView {
   readonly clusterId: string;
   readonly config: ClusterConfigDescription;
@@ -324,21 +318,20 @@ export interface ClusterView {
   readonly version: number;
 }
 
-/** The address on which a broker listens. Port 0 stands for any free one. */
+/** The address on which a broker listens. Port 0 means any free port. */
 export interface ListenAddress {
   readonly host: string;
   readonly port: number;
-  /** Whether clients have to log in. */
-  readonly asksForLogin?: boolean;
+  readonly requiresLogin?: boolean;
   /** Undefined: connections are not encrypted. */
   readonly tls?: TlsKeys | undefined;
   /** Default: MAX_CONNECTIONS. */
-  readonly connectionsMax?: number;
+  readonly maxConnections?: number;
 }
 
 /**
- * A broker's question to the main thread when a client logs in. It is answered with a ScramCredential even if
- * there is no such user.
+ * Sent to the main thread when a client logs in. The response is a ScramCredential even if there is no such
+ * user.
  */
 export interface CredentialRequest {
   readonly user: string;

@@ -18,15 +18,15 @@ export type FrameReader = Pick<ChannelReader, 'next' | 'kind' | 'offset' | 'leng
 
 export interface FrameWriter {
   readonly maxMessageBytes: number;
-  /** Whether there is more room than when a frame last found too little, so that another attempt may succeed. */
-  readonly hasMoreRoom: boolean;
-  /** Returns the address of the frame, or -1 if there is no room now. */
+  /** Whether space was freed since reserve() last failed, so that a retry may succeed. */
+  readonly hasMoreSpace: boolean;
+  /** Returns the address of the frame, or -1 if the pipe is full. */
   reserve(length: number, kind: number): number;
   commit(): void;
-  /** Lets an end that is awake read the committed frames before flush(), if that costs nothing. */
+  /** Lets a reader that is awake see the committed frames before flush(), if that costs nothing. */
   publish(): void;
-  /** Call this if other frames wait behind the last one. There may be room for them. */
-  expectRoom(): void;
+  /** Sets `hasMoreSpace`. Call this if more frames are queued after the last one, because they may fit. */
+  expectSpace(): void;
 }
 
 /** One end of a link. Frames are read and written in place. */
@@ -39,7 +39,7 @@ export interface FramePipe {
   release(): void;
   /** Hands the committed frames to the other end, and wakes it. */
   flush(): void;
-  /** Tells the other end that the link has ended. In shared memory the main thread does that. */
+  /** Closes the link. In shared memory the main thread does that instead. */
   close?(): void;
 }
 
@@ -49,7 +49,7 @@ export class MemoryPipe implements FramePipe {
   readonly incoming: ArenaView;
   readonly writer: FlaggingWriter;
   readonly outgoing: ArenaView;
-  /** The indexes of the other end's bell, and of the flag that it raises when it finds no room. */
+  /** The indexes of the other end's bell, and of the flag that it sets when its channel is full. */
   readonly #otherBell: number;
   readonly #otherBlocked: number;
 
@@ -79,7 +79,7 @@ export class MemoryPipe implements FramePipe {
 
   release(): void {
     this.reader.release();
-    // The other end sets its flag and then looks for space again; this end releases space and then looks at
+    // The other end sets its flag and then checks for space again; this end releases space and then checks
     // the flag. In this order one of the two always sees the other.
     const { int32 } = this.incoming;
     if (Atomics.load(int32, this.#otherBlocked) === 1) ringBell(int32, this.#otherBell);
@@ -91,13 +91,12 @@ export class MemoryPipe implements FramePipe {
   }
 }
 
-/** Writes to a channel. If it finds no room, it raises a flag that asks the reader to ring once there is some. */
+/** Writes to a channel. If that is full, sets a flag that makes the reader ring once it has freed space. */
 class FlaggingWriter extends ChannelWriter implements FrameWriter {
   readonly #arena: ArenaView;
   /** The address of the flag. */
   readonly #blockedAt: number;
   #isBlocked = false;
-  /** The free space when a message last found no room. */
   #freeBytesWhenBlocked = 0;
 
   constructor(arena: ArenaView, blockedAt: number, channel: number, capacity: number) {
@@ -106,7 +105,7 @@ class FlaggingWriter extends ChannelWriter implements FrameWriter {
     this.#blockedAt = blockedAt;
   }
 
-  get hasMoreRoom(): boolean {
+  get hasMoreSpace(): boolean {
     return this.freeBytes !== this.#freeBytesWhenBlocked;
   }
 
@@ -122,7 +121,7 @@ class FlaggingWriter extends ChannelWriter implements FrameWriter {
     return at;
   }
 
-  expectRoom(): void {
+  expectSpace(): void {
     this.#freeBytesWhenBlocked = -1;
   }
 

@@ -3,8 +3,8 @@ import { MAX_BROKERS } from '../common/limits.ts';
 import type { ArenaView } from './arena.ts';
 
 /**
- * One broker's heartbeat. The coordinator fences a broker that has not beaten for a while. A test can pause
- * the broker here, to see how the others do without it.
+ * One broker's heartbeat. The coordinator fences a broker whose heartbeats stop. A test can pause the broker
+ * here, to see how the others do without it.
  */
 const layout = defineLayout('heartbeat', [
   { field: 'beat', type: 'int32', writer: 'broker' },
@@ -41,7 +41,7 @@ export class Heartbeat {
     return word === 0 ? undefined : Math.trunc(nowMs) - ((wordOf(nowMs) - word) | 0);
   }
 
-  /** The broker has applied the metadata log up to this offset. */
+  /** Records that the broker has applied the metadata log up to this offset. */
   storeMetadata(offset: number): void {
     Atomics.store(this.#int32, this.#base + layout.index.metadata, offset);
   }
@@ -65,7 +65,7 @@ export class Heartbeat {
   }
 
   /** Blocks the broker's thread, including its event loop, while it is paused. */
-  hold(): void {
+  blockWhilePaused(): void {
     new Sleeper(this.#int32, this.#base + layout.index.bell).sleepSync(() => !this.isPaused);
   }
 }
@@ -74,7 +74,7 @@ export class Heartbeat {
 export const NETWORK_PARTITIONS_BYTES = MAX_BROKERS * 4;
 const CHANGES = 0;
 /** The side of the coordinator, and of every broker that was not cut off. */
-export const COORDINATORS_SIDE = 0;
+export const COORDINATOR_SIDE = 0;
 
 /**
  * Simulated network partitions: the side on which each broker is. The main thread writes it, every thread
@@ -90,27 +90,27 @@ export class NetworkPartitions {
     this.#base = address / 4;
   }
 
-  /** The number of changes so far. Brokers compare this one word in every pass. */
+  /** The number of changes so far. Brokers compare this one word in every iteration. */
   get changes(): number {
     return Atomics.load(this.#int32, this.#base + CHANGES);
   }
 
-  of(broker: number): number {
+  sideOf(broker: number): number {
     return Atomics.load(this.#int32, this.#base + broker);
   }
 
   areLinked(one: number, other: number): boolean {
-    return this.of(one) === this.of(other);
+    return this.sideOf(one) === this.sideOf(other);
   }
 
   isWithCoordinator(broker: number): boolean {
-    return this.of(broker) === COORDINATORS_SIDE;
+    return this.sideOf(broker) === COORDINATOR_SIDE;
   }
 
   /**
    * Moves brokers to a side. The change is counted last, so that a thread that sees it also sees the sides.
    */
-  put(brokers: readonly number[], side: number): void {
+  moveToSide(brokers: readonly number[], side: number): void {
     for (const broker of brokers) Atomics.store(this.#int32, this.#base + broker, side);
     Atomics.add(this.#int32, this.#base + CHANGES, 1);
   }

@@ -1,14 +1,14 @@
 import type { Traffic } from '../core/replication/replica.ts';
 
-// What a broker's thread reports about its load when it is asked. Everything else can be read from shared
-// memory. There may be tens of thousands of partitions, which are sent as numbers, because copying objects
-// would keep the thread busy for too long.
+// The load that a broker thread reports on request. Everything else can be read from shared memory.
+// Partitions are packed as numbers, because cloning tens of thousands of objects would block the thread for
+// too long.
 
 /** The requests of one API since the broker started. */
 export interface MeasuredRequests {
   readonly api: string;
   readonly count: number;
-  /** How long answers took, as the counts of a Histogram. */
+  /** Latencies, as the counts of a Histogram. */
   readonly times: Uint32Array;
 }
 
@@ -17,21 +17,21 @@ export interface MeasuredReplica extends Readonly<Traffic> {
   readonly logBytes: number;
 }
 
-const REPLICA_NUMBERS = 6;
+const FIELDS_PER_REPLICA = 6;
 
 export function packReplicas(replicas: readonly MeasuredReplica[]): Float64Array {
-  const numbers = new Float64Array(replicas.length * REPLICA_NUMBERS);
+  const numbers = new Float64Array(replicas.length * FIELDS_PER_REPLICA);
   let at = 0;
   for (const { id, logBytes, recordsIn, bytesIn, recordsOut, bytesOut } of replicas) {
     numbers.set([id, logBytes, recordsIn, bytesIn, recordsOut, bytesOut], at);
-    at += REPLICA_NUMBERS;
+    at += FIELDS_PER_REPLICA;
   }
   return numbers;
 }
 
 export function unpackReplicas(numbers: Float64Array): MeasuredReplica[] {
-  return Array.from({ length: numbers.length / REPLICA_NUMBERS }, (_, n) => {
-    const [id, logBytes, recordsIn, bytesIn, recordsOut, bytesOut] = numbers.subarray(n * REPLICA_NUMBERS);
+  return Array.from({ length: numbers.length / FIELDS_PER_REPLICA }, (_, n) => {
+    const [id, logBytes, recordsIn, bytesIn, recordsOut, bytesOut] = numbers.subarray(n * FIELDS_PER_REPLICA);
     return { id, logBytes, recordsIn, bytesIn, recordsOut, bytesOut };
   });
 }

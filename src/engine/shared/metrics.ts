@@ -12,7 +12,7 @@ import type { ArenaView } from './arena.ts';
 const SUB_BUCKET_BITS = 4;
 const SUB_BUCKETS = 1 << SUB_BUCKET_BITS;
 const BUCKETS = (31 - SUB_BUCKET_BITS + 1) * SUB_BUCKETS;
-const MICROSECONDS_MAX = 2 ** 31 - 1;
+const MAX_MICROSECONDS = 2 ** 31 - 1;
 
 export const HISTOGRAM_BYTES = BUCKETS * 4;
 
@@ -39,12 +39,12 @@ export class Histogram {
   }
 
   /** Creates a histogram in the memory of this thread. */
-  static own(): Histogram {
+  static local(): Histogram {
     return new Histogram(new Int32Array(BUCKETS), 0);
   }
 
   record(milliseconds: number): void {
-    const microseconds = Math.min(Math.max(Math.round(milliseconds * 1000), 0), MICROSECONDS_MAX);
+    const microseconds = Math.min(Math.max(Math.round(milliseconds * 1000), 0), MAX_MICROSECONDS);
     // A plain increment is enough for a single writer. Readers may see it a little later.
     this.#counts[this.#base + bucketOf(microseconds)]++;
   }
@@ -80,8 +80,8 @@ export function percentiles(counts: Uint32Array): Percentiles {
   return { p50: at(0.5), p95: at(0.95), p99: at(0.99), p999: at(0.999), max: at(1) };
 }
 
-/** The index of each counter, in words. The type requires one for each name, so no counter lies outside. */
-const COUNTER_AT: Readonly<Record<CounterName, number>> = {
+/** The index of each counter, in words. The type ensures that every counter has one. */
+const COUNTER_INDEX: Readonly<Record<CounterName, number>> = {
   batchesAppended: 0,
   batchesRefused: 1,
   duplicateBatches: 2,
@@ -113,7 +113,7 @@ export const METRICS_BYTES = LAGS_AT + MAX_BROKERS * LAG_BYTES;
 const INT32_MAX = 0x7fff_ffff;
 
 /**
- * One broker's counters and replication lags. They lie in shared memory, so that reading them does not
+ * One broker's counters and replication lags. They are in shared memory, so that reading them does not
  * disturb it.
  */
 export class Metrics {
@@ -132,7 +132,7 @@ export class Metrics {
   }
 
   count(name: CounterName): void {
-    this.#int32[this.#base + COUNTER_AT[name]]++;
+    this.#int32[this.#base + COUNTER_INDEX[name]]++;
   }
 
   storeLag(follower: number, behindMs: number, records: number): void {
@@ -152,7 +152,7 @@ export class Metrics {
   }
 
   read(broker: number): BrokerMetrics {
-    const values = Object.entries(COUNTER_AT).map(([name, at]) => [
+    const values = Object.entries(COUNTER_INDEX).map(([name, at]) => [
       name,
       Atomics.load(this.#int32, this.#base + at) >>> 0,
     ]);

@@ -109,9 +109,9 @@ export class PartitionTable {
   loadHwmIn(epoch: number, id: number): number {
     const { int32 } = this.#arena;
     const leaderEpoch = this.#slot(id) + slot.index.leaderEpoch;
-    const isBefore = Atomics.load(int32, leaderEpoch) === epoch + 1;
+    const matchedBefore = Atomics.load(int32, leaderEpoch) === epoch + 1;
     const hwm = this.loadHwm(id);
-    return isBefore && Atomics.load(int32, leaderEpoch) === epoch + 1 ? hwm : -1;
+    return matchedBefore && Atomics.load(int32, leaderEpoch) === epoch + 1 ? hwm : -1;
   }
 
   /**
@@ -122,17 +122,16 @@ export class PartitionTable {
     return { epoch, hwm: this.loadHwm(id) };
   }
 
-  /** Returns where this follower's log begins, if it follows in this leader epoch, and otherwise -1. */
+  /** Returns this follower's log start, if it follows in this leader epoch, and otherwise -1. */
   loadLogStartIn(epoch: number, id: number): number {
     // The epoch is stored after the log start that belongs to it.
     return this.loadLeoIn(epoch, id) === -1 ? -1 : this.loadLogStart(id);
   }
 
-  /** The broker begins to lead with this HWM. */
   beginLeading(id: number, epoch: number, hwm: number): void {
     this.storeHwm(id, hwm);
     Atomics.store(this.#arena.int32, this.#slot(id) + slot.index.ledEpoch, epoch + 1);
-    // Store the epoch last, because followers read the HWM by it.
+    // Store the epoch last, because it tells followers that the HWM is valid.
     this.storeLeaderEpoch(id, epoch);
   }
 

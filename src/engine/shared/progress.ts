@@ -12,7 +12,7 @@ const line = defineLayout(
   [
     { field: 'cursor', type: 'position', writer: 'follower' },
     { field: 'changes', type: 'int32', writer: 'follower' },
-    // 1 while clients at the follower wait for records that this leader is to commit.
+    // 1 while clients at the follower wait for this leader to commit records.
     { field: 'readers', type: 'int32', writer: 'follower' },
   ],
   { alignBytes: 64 },
@@ -55,7 +55,7 @@ export class ProgressRow {
   }
 
   /**
-   * Set the flag before checking the HWM again, because the leader only looks at the flag when the HWM rises.
+   * Set the flag before checking the HWM again, because the leader only checks the flag when the HWM rises.
    */
   storeReaders(leader: number, readers: number): void {
     Atomics.store(this.#arena.int32, this.#line(leader) + line.index.readers, readers);

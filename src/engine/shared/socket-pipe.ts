@@ -9,16 +9,16 @@ import type { FrameMemory } from './client-frames.ts';
 import type { FramePipe, FrameReader, FrameWriter } from './frame-pipe.ts';
 
 const HEADER_BYTES = 16;
-/** Each direction has as much room as a channel in shared memory, and takes frames that are as long. */
+/** Each direction has the same capacity and maximum frame size as a channel in shared memory. */
 const CAPACITY = REQUEST_CHANNEL_BYTES;
-const PAYLOAD_MAX_BYTES = CAPACITY / 2;
+const MAX_PAYLOAD_BYTES = CAPACITY / 2;
 
 export interface SocketEvents {
-  /** Frames have arrived, or there is room for more. */
-  changed(): void;
-  /** The socket has closed. Frames that arrived before can still be read. */
-  closed(): void;
-  sent?(): void;
+  /** Called when frames have arrived, or there is space for more outgoing ones. */
+  onChange(): void;
+  /** Frames that arrived before the socket closed can still be read. */
+  onClose(): void;
+  onSent?(): void;
 }
 
 export class SocketPipe implements FramePipe, FrameReader, FrameWriter {
@@ -26,11 +26,11 @@ export class SocketPipe implements FramePipe, FrameReader, FrameWriter {
   readonly incoming = newMemory();
   readonly writer: FrameWriter = this;
   readonly outgoing = newMemory();
-  readonly maxMessageBytes = PAYLOAD_MAX_BYTES;
+  readonly maxMessageBytes = MAX_PAYLOAD_BYTES;
   kind = 0;
   offset = 0;
   length = 0;
-  hasMoreRoom = false;
+  hasMoreSpace = false;
   readonly #socket: Socket;
   readonly #events: SocketEvents;
   /** Incoming bytes: the end of the current frame, and of all that has arrived. */
@@ -41,7 +41,7 @@ export class SocketPipe implements FramePipe, FrameReader, FrameWriter {
   #sent = 0;
   #committed = 0;
   #reserved = 0;
-  /** A frame has found no room, and its writer waits to hear of more. */
+  /** Whether reserve() has failed, and the writer waits for `onChange`. */
   #isBlocked = false;
 
   /** The socket's 'data' events must have at most READ_BYTES. */
@@ -51,11 +51,11 @@ export class SocketPipe implements FramePipe, FrameReader, FrameWriter {
     socket.on('data', (bytes: Buffer) => {
       this.#arrived += bytes.copy(this.incoming.bytes, this.#arrived);
       if (CAPACITY - this.#arrived < READ_BYTES) this.#setPaused(true);
-      events.changed();
+      events.onChange();
     });
     socket.on('close', () => {
-      this.#drained();
-      events.closed();
+      this.#resetIfDrained();
+      events.onClose();
     });
   }
 
@@ -63,14 +63,14 @@ export class SocketPipe implements FramePipe, FrameReader, FrameWriter {
     const left = this.#arrived - this.#read;
     if (left < HEADER_BYTES) return false;
     const length = this.incoming.int32[this.#read / 4];
-    return !isLength(length) || left >= frameBytes(length);
+    return !isValidLength(length) || left >= frameBytes(length);
   }
 
   next(): boolean {
     if (!this.hasWork()) return false;
     const { int32 } = this.incoming;
     this.length = int32[this.#read / 4];
-    if (!isLength(this.length)) throw new CorruptFrameError(`A frame cannot have ${this.length} bytes.`);
+    if (!isValidLength(this.length)) throw new CorruptFrameError(`A frame cannot have ${this.length} bytes.`);
     this.kind = int32[this.#read / 4 + 1];
     this.offset = this.#read + HEADER_BYTES;
     this.#read += frameBytes(this.length);
@@ -87,10 +87,10 @@ export class SocketPipe implements FramePipe, FrameReader, FrameWriter {
   }
 
   reserve(length: number, kind: number): number {
-    if (!isLength(length)) throw new RangeError(`A frame cannot have ${length} bytes.`);
+    if (!isValidLength(length)) throw new RangeError(`A frame cannot have ${length} bytes.`);
     const at = this.#committed;
     if (at + frameBytes(length) > CAPACITY) {
-      this.hasMoreRoom = false;
+      this.hasMoreSpace = false;
       this.#isBlocked = true;
       return -1;
     }
@@ -108,17 +108,17 @@ export class SocketPipe implements FramePipe, FrameReader, FrameWriter {
     // Each write is a system call, so frames wait for flush().
   }
 
-  expectRoom(): void {
-    this.hasMoreRoom = true;
+  expectSpace(): void {
+    this.hasMoreSpace = true;
   }
 
   flush(): void {
     if (this.#sent === this.#committed) return;
     const bytes = this.outgoing.bytes.subarray(this.#sent, this.#committed);
     this.#sent = this.#committed;
-    if (this.#socket.writable) this.#socket.write(bytes, this.#written);
-    this.#drained();
-    this.#events.sent?.();
+    if (this.#socket.writable) this.#socket.write(bytes, this.#onWritten);
+    this.#resetIfDrained();
+    this.#events.onSent?.();
   }
 
   /** Sends a text before the first frame, for the other end to read with readGreeting(). */
@@ -130,7 +130,7 @@ export class SocketPipe implements FramePipe, FrameReader, FrameWriter {
 
   /** Returns undefined if the greeting has not arrived yet, and '' for bytes that are not a frame. */
   readGreeting(): string | undefined {
-    if (this.hasWork() && !isLength(this.incoming.int32[this.#read / 4])) return '';
+    if (this.hasWork() && !isValidLength(this.incoming.int32[this.#read / 4])) return '';
     if (!this.next()) return undefined;
     const greeting = this.incoming.bytes.toString('utf8', this.offset, this.offset + this.length);
     this.release();
@@ -142,20 +142,20 @@ export class SocketPipe implements FramePipe, FrameReader, FrameWriter {
     this.#socket.destroy();
   }
 
-  readonly #written = (): void => {
-    this.#drained();
-    if (!this.#isBlocked || !this.hasMoreRoom) return;
+  readonly #onWritten = (): void => {
+    this.#resetIfDrained();
+    if (!this.#isBlocked || !this.hasMoreSpace) return;
     this.#isBlocked = false;
-    this.#events.changed();
+    this.#events.onChange();
   };
 
-  /** Uses the outgoing memory again, once the system has copied all of it. */
-  #drained(): void {
+  /** Reuses the outgoing buffer, once the system has copied all of it. */
+  #resetIfDrained(): void {
     const isWriting = this.#socket.writableLength > 0 && !this.#socket.destroyed;
     if (isWriting || this.#sent !== this.#committed) return;
     this.#sent = 0;
     this.#committed = 0;
-    this.hasMoreRoom = true;
+    this.hasMoreSpace = true;
   }
 
   #setPaused(isPaused: boolean): void {
@@ -172,8 +172,8 @@ function newMemory(): FrameMemory {
   return { int32: new Int32Array(buffer), bytes: Buffer.from(buffer) };
 }
 
-function isLength(length: number): boolean {
-  return length >= 0 && length <= PAYLOAD_MAX_BYTES;
+function isValidLength(length: number): boolean {
+  return length >= 0 && length <= MAX_PAYLOAD_BYTES;
 }
 
 function frameBytes(length: number): number {

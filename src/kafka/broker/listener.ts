@@ -68,8 +68,8 @@ export class Listener implements ClientConnection, ConnectionOwner {
   }
 
   async listen(address: ListenAddress): Promise<ListenResult> {
-    const { host, port, asksForLogin, tls, connectionsMax = MAX_CONNECTIONS } = address;
-    if (asksForLogin)
+    const { host, port, requiresLogin, tls, maxConnections = MAX_CONNECTIONS } = address;
+    if (requiresLogin)
       this.#logins = {
         clock: this.#broker.clock,
         credentialOf: (user, mechanism) => this.cluster.credentialOf({ user, mechanism }),
@@ -84,11 +84,11 @@ export class Listener implements ClientConnection, ConnectionOwner {
         onHandshakeError: (client: string, code: string) =>
           this.#warn(`TLS ${code}`, `/${client}`, tlsFailureReason(code)),
       };
-      const quotas = new ConnectionQuotas(connectionsMax, (client) =>
+      const quotas = new ConnectionQuotas(maxConnections, (client) =>
         this.#warn(
           'connections',
           `/${client}`,
-          `It has the most of the ${connectionsMax} connections that this broker can have, and the limit is reached.`,
+          `It has the most of the ${maxConnections} connections that this broker can have, and the limit is reached.`,
         ),
       );
       this.#quotas = quotas;
@@ -255,7 +255,7 @@ export class Listener implements ClientConnection, ConnectionOwner {
 
   #warn(kind: string, clientHost: string, reason: string): void {
     const message = `Broker ${this.#broker.id} has closed a connection from ${clientHost.slice(1)}. ${reason}`;
-    this.#broker.complain(kind, message);
+    this.#broker.warn(kind, message);
   }
 }
 

@@ -3,7 +3,7 @@ import { responseError, TidemarkError } from '../../engine/common/errors.ts';
 import { DEFAULT_REQUEST_TIMEOUT_MS, FETCH_RESPONSE_BYTES } from '../../engine/common/limits.ts';
 import { BATCH_HEADER_BYTES, batchBytes } from '../../engine/log/batch/record-batch.ts';
 import { nowMs, queueMicrotask } from '../../engine/platform/clock.ts';
-import type { FetchAnswer, FetchRequest } from '../../engine/shared/client-requests.ts';
+import type { FetchRequest, FetchResponse } from '../../engine/shared/client-requests.ts';
 import { byTopic } from '../../rpc/protocol/by-topic.ts';
 import { isolationLevelOf } from '../../rpc/protocol/numbers.ts';
 import { ZERO_UUID } from '../../rpc/protocol/schema/fields.ts';
@@ -35,7 +35,7 @@ interface PendingRead {
   readonly expiresAtMs: number;
   /** The number of the last request that included this read. */
   poll: number;
-  onResponse(response: FetchAnswer): void;
+  onResponse(response: FetchResponse): void;
   fail(error: TidemarkError): void;
 }
 
@@ -65,7 +65,7 @@ export class FetchRequests {
   /** Calls back as Link.fetch does. */
   fetch(
     request: FetchRequest & RequestTimeout,
-    onResponse: (response: FetchAnswer) => void,
+    onResponse: (response: FetchResponse) => void,
     fail: (error: TidemarkError) => void,
   ): () => void {
     const untilMs = nowMs() + request.waitMs;
@@ -201,7 +201,7 @@ function readableEnd(
   return isolation === 'read_committed' && lastStableOffset >= 0 ? lastStableOffset : highWatermark;
 }
 
-function toFetchResponse(response: FetchedPartition, request: FetchRequest): FetchAnswer {
+function toFetchResponse(response: FetchedPartition, request: FetchRequest): FetchResponse {
   const { errorCode, logStartOffset, abortedTransactions, records } = response;
   const bytes = records ?? NO_BYTES;
   return {

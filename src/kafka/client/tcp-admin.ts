@@ -12,7 +12,7 @@ import type { Acl, AclFilter } from '../../engine/core/access/acl.ts';
 import type {
   AdminRequest,
   ConfigChange,
-  DeletionRequest,
+  DeleteRecordsRequest,
   TopicConfigDescription,
   UserChange,
   UserDescription,
@@ -134,7 +134,7 @@ export class TcpAdmin {
     });
   }
 
-  async #deleteRecords({ topic, offsets, timeoutMs }: DeletionRequest): Promise<Map<number, number>> {
+  async #deleteRecords({ topic, offsets, timeoutMs }: DeleteRecordsRequest): Promise<Map<number, number>> {
     const starts = offsets.map(async ([partition, offset]): Promise<[number, number]> => {
       const partitions = [{ partitionIndex: partition, offset }];
       const request = { topics: [{ name: topic, partitions }], timeoutMs };

@@ -12,10 +12,10 @@ import { REQUEST_GRACE_MS } from '../../engine/common/limits.ts';
 import { CRC_FROM, writeCrc } from '../../engine/log/batch/record-batch.ts';
 import { queueMicrotask } from '../../engine/platform/clock.ts';
 import {
-  type FetchAnswer,
   type FetchRequest,
-  type ListOffsetsAnswer,
+  type FetchResponse,
   type ListOffsetsRequest,
+  type ListOffsetsResponse,
   type RequestType,
   TIMESTAMP,
 } from '../../engine/shared/client-requests.ts';
@@ -65,11 +65,11 @@ export class TcpLink implements Link {
 
   fetch(
     request: FetchRequest & RequestTimeout,
-    onResponse: (result: FetchAnswer) => void,
+    onResponse: (result: FetchResponse) => void,
     fail: (error: TidemarkError) => void,
   ): () => void {
     let isCancelled = false;
-    const onFetched = (result: FetchAnswer): void => {
+    const onFetched = (result: FetchResponse): void => {
       if (result.error !== 'OFFSET_OUT_OF_RANGE' || result.hwm >= 0) {
         onResponse(result);
         return;
@@ -91,7 +91,7 @@ export class TcpLink implements Link {
 
   offsetForTime(
     request: ListOffsetsRequest & RequestTimeout,
-    onResponse: (result: ListOffsetsAnswer) => void,
+    onResponse: (result: ListOffsetsResponse) => void,
     fail: (error: TidemarkError) => void,
   ): () => void {
     let isCancelled = false;
@@ -128,7 +128,7 @@ export class TcpLink implements Link {
    * Finds the offset for a timestamp. If all records are older, Kafka does not report the log end, so this
    * requests it. A record that arrives before that response is found by the second search.
    */
-  async #locate(request: ListOffsetsRequest & RequestTimeout): Promise<ListOffsetsAnswer> {
+  async #locate(request: ListOffsetsRequest & RequestTimeout): Promise<ListOffsetsResponse> {
     const found = await this.#find(request);
     if (found.error !== 'NONE' || found.offset !== -1) return found;
     const end = await this.#find({ ...request, timestamp: TIMESTAMP.latest });
@@ -143,7 +143,7 @@ export class TcpLink implements Link {
     epoch: currentLeaderEpoch,
     isolation,
     timeoutMs,
-  }: ListOffsetsRequest & RequestTimeout): Promise<ListOffsetsAnswer> {
+  }: ListOffsetsRequest & RequestTimeout): Promise<ListOffsetsResponse> {
     const { topic: name, partition: partitionIndex } = this.#host.partition(partitionId);
     const partitions = [{ partitionIndex, timestamp, currentLeaderEpoch }];
     const isolationLevel = isolationLevelOf(isolation);

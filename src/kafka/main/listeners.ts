@@ -152,9 +152,9 @@ export class Listeners implements ClusterListener {
     const address = {
       host,
       port,
-      asksForLogin: users !== undefined,
+      requiresLogin: users !== undefined,
       tls: this.#certificates?.keys,
-      connectionsMax: connectionsPerBroker(this.#coordinator.brokers.ids.length),
+      maxConnections: connectionsPerBroker(this.#coordinator.brokers.ids.length),
     };
     // On an overloaded machine, a broker may be fenced while it loads its code, but it still responds.
     const response = await handle.request({ type: 'listen', address }, Number.POSITIVE_INFINITY);

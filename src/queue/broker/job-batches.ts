@@ -1,6 +1,6 @@
 import { crc32c } from '../../../native-free/crc32c/index.ts';
 import type { HandlerHost } from '../../engine/broker/api/handler-host.ts';
-import { readSound } from '../../engine/broker/storage/segment-damages.ts';
+import { readVerified } from '../../engine/broker/storage/segment-damages.ts';
 import {
   MAX_JOB_ATTEMPTS,
   MAX_JOB_DEDUPE_ID_BYTES,
@@ -161,11 +161,11 @@ export interface Capacity {
  * gets a batch with only its jobs. The rest of the large batch is kept for the next worker.
  */
 export class JobReader {
-  readonly #broker: Pick<HandlerHost, 'readFailed'>;
+  readonly #broker: Pick<HandlerHost, 'handleReadError'>;
   readonly #replica: Replica;
   #open: OpenBatch | undefined;
 
-  constructor(broker: Pick<HandlerHost, 'readFailed'>, replica: Replica) {
+  constructor(broker: Pick<HandlerHost, 'handleReadError'>, replica: Replica) {
     this.#broker = broker;
     this.#replica = replica;
   }
@@ -214,7 +214,7 @@ export class JobReader {
 
   #openAt(offset: number): OpenBatch | undefined {
     if (!this.#hasOpen(offset)) {
-      const extent = readSound(this.#broker, this.#replica, offset, 1, this.#replica.hwm);
+      const extent = readVerified(this.#broker, this.#replica, offset, 1, this.#replica.hwm);
       this.#open = extent === undefined ? undefined : openBatch(extent.bytes, extent.from);
     }
     return this.#open;
@@ -234,7 +234,7 @@ export class JobReader {
     const expectedBytes = Math.ceil(((to - from) * log.bytes) / Math.max(1, log.leo - log.logStart));
     const maxBytes = Math.max(1, Math.min(capacity.bytes, expectedBytes));
     // Check the records: a worker would treat corrupt jobs as failed ones.
-    const extent = readSound(this.#broker, this.#replica, from, maxBytes, hwm);
+    const extent = readVerified(this.#broker, this.#replica, from, maxBytes, hwm);
     if (extent === undefined) throw new Error(`partition ${id} has no job at offset ${from}`);
     const { bytes } = extent;
     let end = extent.from;

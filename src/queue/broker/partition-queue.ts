@@ -1,5 +1,5 @@
 import type { BrokerHost } from '../../engine/broker/broker-host.ts';
-import { readSound } from '../../engine/broker/storage/segment-damages.ts';
+import { readVerified } from '../../engine/broker/storage/segment-damages.ts';
 import { isQueue } from '../../engine/common/config.ts';
 import type { ErrorCode } from '../../engine/common/errors.ts';
 import { DEFAULT_REQUEST_TIMEOUT_MS, MAX_READ_BYTES, TICK_INTERVAL_MS } from '../../engine/common/limits.ts';
@@ -190,7 +190,7 @@ export class PartitionQueue {
       }
     } catch (cause) {
       // The jobs that were read before the error are valid.
-      error = this.#host.broker.readFailed(this.replica, cause);
+      error = this.#host.broker.handleReadError(this.replica, cause);
     }
     capacity.jobs += heldBack;
     if (changes.length > 0) this.#log({ jobs: changes, holder }, jobs.length > 0 ? done : undefined);
@@ -278,7 +278,7 @@ export class PartitionQueue {
         span = this.#jobs.since(span.to);
       }
     } catch (cause) {
-      error = this.#host.broker.readFailed(this.replica, cause);
+      error = this.#host.broker.handleReadError(this.replica, cause);
     }
     const counts = { ...this.#jobs.counts };
     const firstIds = dedupeIds.map((id) => this.#ids.jobOf(id));
@@ -387,7 +387,7 @@ export class PartitionQueue {
       const batches = [copied.batch, ...encodeChanges({ jobs: copied.moves }, this.#clock)];
       this.#append(batches, () => this.#host.changed(this));
     } catch (error) {
-      this.#host.broker.readFailed(replica, error);
+      this.#host.broker.handleReadError(replica, error);
     }
   }
 
@@ -450,7 +450,7 @@ export class PartitionQueue {
         await this.#host.broker.clock.yieldToEventLoop();
       }
     } catch (error) {
-      this.#fail(this.#host.broker.readFailed(replica, error));
+      this.#fail(this.#host.broker.handleReadError(replica, error));
       return;
     }
     // Waiting requests then look up the leader again. It may still be this broker, in another epoch.
@@ -488,14 +488,14 @@ export class PartitionQueue {
     try {
       this.#scan(hwm, false);
     } catch (error) {
-      this.#fail(this.#host.broker.readFailed(this.replica, error));
+      this.#fail(this.#host.broker.handleReadError(this.replica, error));
     }
   }
 
   #scan(end: number, isReplay: boolean): void {
     const { replica } = this;
     const extent = isReplay
-      ? readSound(this.#host.broker, replica, this.#scanned, MAX_READ_BYTES, end)
+      ? readVerified(this.#host.broker, replica, this.#scanned, MAX_READ_BYTES, end)
       : replica.log.read(this.#scanned, MAX_READ_BYTES, end);
     if (extent === undefined) return;
     // The wall clock may have been set right before new jobs were sent.

@@ -56,7 +56,7 @@ export interface RequestContext {
   /** Returns the id of the partition of an internal topic that stores `key`, or -1 if there is none. */
   partitionFor(topic: string, key: string): number;
   /** The number of bytes in this request's batches after decompression. */
-  readonly unpacked: { bytes: number };
+  readonly decompressed: { bytes: number };
   /** Reports an exception that was thrown after the handler returned. */
   onError(error: unknown): void;
   /** Finishes the request without a response, for clients that expect none. */

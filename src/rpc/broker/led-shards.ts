@@ -1,6 +1,6 @@
 import { crc32c } from '../../../native-free/crc32c/index.ts';
 import type { BrokerHost } from '../../engine/broker/broker-host.ts';
-import { readSound } from '../../engine/broker/storage/segment-damages.ts';
+import { readVerified } from '../../engine/broker/storage/segment-damages.ts';
 import type { ErrorCode } from '../../engine/common/errors.ts';
 import { DEFAULT_MESSAGE_BYTES, MAX_READ_BYTES } from '../../engine/common/limits.ts';
 import { sinceEpochMs } from '../../engine/common/wall-time.ts';
@@ -190,7 +190,7 @@ export class LedShards<S extends Shard> {
         await this.#broker.clock.yieldToEventLoop();
       }
     } catch (error) {
-      this.#broker.readFailed(replica, error);
+      this.#broker.handleReadError(replica, error);
       this.#discard(led);
       return;
     }
@@ -214,7 +214,7 @@ export class LedShards<S extends Shard> {
 
   /** Returns the offset after the records that were read. */
   #replay({ replica, shard }: LedShard<S>, offset: number): number {
-    const extent = readSound(this.#broker, replica, offset, MAX_READ_BYTES, replica.log.written);
+    const extent = readVerified(this.#broker, replica, offset, MAX_READ_BYTES, replica.log.written);
     // The end of the log may be staged, and not written yet.
     if (extent === undefined) return offset;
     const { bytes, from, to } = extent;

@@ -55,7 +55,7 @@ export function serveRequest(
   const limits = remote?.admit(api);
   const reader = new Reader(request, 0, request.length, limits?.maxElements);
 
-  const stopTiming = host.metrics.requests.begin(api.name);
+  const stopTiming = host.metrics.requests.startTimer(api.name);
   let state: 'open' | 'failed' | 'responded' = 'open';
   const sendResponse = (response: Partially<Message<Fields>>, responseVersion = version): void => {
     if (state === 'responded') return;
@@ -76,7 +76,7 @@ export function serveRequest(
   // An exception fails only this request: the client gets an error or loses its connection, and the broker
   // continues.
   const onError = (error: unknown): void => {
-    host.requestFailed(api.name, error);
+    host.handleRequestError(api.name, error);
     if (state !== 'open') return;
     state = 'failed';
     try {
@@ -109,7 +109,7 @@ export function serveRequest(
   }
 
   const clientId = head.clientId ?? '';
-  const unpacked = { bytes: 0 };
+  const decompressed = { bytes: 0 };
   // Use one literal, because on Node.js 20 a spread takes a microsecond for each field that it adds.
   const context: RequestContext = {
     version,
@@ -121,7 +121,7 @@ export function serveRequest(
     cluster: remote?.cluster,
     partitionFor: (topic, name) =>
       client.coordinatorPartition ?? partitionOf(name, remote?.cluster.topics.get(topic)),
-    unpacked,
+    decompressed,
     onError,
     skipResponse: () => {
       respond([]);
@@ -136,7 +136,7 @@ export function serveRequest(
       onError(error);
     }
   else serveSlices(handler, context, slices, services.scheduler).then(sendResponse).catch(onError);
-  return unpacked.bytes;
+  return decompressed.bytes;
 }
 
 /** Returns the id of the partition that stores a group or a transactional id, or -1 if there is none. */

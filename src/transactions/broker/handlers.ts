@@ -241,7 +241,7 @@ export async function offsetsPartitionOf(
   group: string,
 ): Promise<TopicPartitions | undefined> {
   try {
-    const partitions = (await (await context.host.metadata()).provide(OFFSETS_TOPIC))?.partitions;
+    const partitions = (await (await context.host.metadata()).findOrCreate(OFFSETS_TOPIC))?.partitions;
     if (partitions === undefined) return undefined;
     return { topic: OFFSETS_TOPIC, partitions: [coordinatorPartition(group, partitions.length)] };
   } catch (error) {

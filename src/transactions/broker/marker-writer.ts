@@ -79,7 +79,12 @@ async function sendToLeader(
     topics: topics.map(({ topic: name, partitions }) => ({ name, partitionIndexes: [...partitions] })),
   };
   const options = { version: writeTxnMarkers.maxVersion, timeoutMs: REQUEST_TIMEOUT_MS };
-  const response = await broker.peerMessages.ask(leader, writeTxnMarkers, { markers: [request] }, options);
+  const response = await broker.peerMessages.request(
+    leader,
+    writeTxnMarkers,
+    { markers: [request] },
+    options,
+  );
   if (response === undefined) return topics;
   return response.markers.flatMap((each) =>
     each.topics.flatMap(({ name: topic, partitions }) => {

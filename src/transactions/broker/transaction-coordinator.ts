@@ -171,7 +171,7 @@ export class TransactionCoordinator {
       verifyOnly: !shouldAdd,
       topics: topics.map(({ topic: name, partitions }) => ({ name, partitions: [...partitions] })),
     };
-    const response = await this.#broker.peerMessages.ask(
+    const response = await this.#broker.peerMessages.request(
       partition.leader,
       addPartitionsToTxn,
       { transactions: [request] },

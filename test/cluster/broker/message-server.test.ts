@@ -6,7 +6,7 @@ import { measure } from '../../../src/engine/broker/broker-control.ts';
 import type { BrokerLink } from '../../../src/engine/client/local/broker-link.ts';
 import { errorCode } from '../../../src/engine/common/errors.ts';
 import { OFFSETS_TOPIC } from '../../../src/engine/core/coordinator-partition.ts';
-import type { BrokerNotice } from '../../../src/engine/shared/control-messages.ts';
+import type { BrokerNotification } from '../../../src/engine/shared/control-messages.ts';
 import { CONSUMER_PROTOCOL } from '../../../src/groups/protocol/consumer-protocol.ts';
 import {
   heartbeat,
@@ -133,8 +133,8 @@ test('a handler that throws loses its client, and the broker goes on', () =>
       .connect(1, CLIENT + 1)
       .request(offsetCommit, { groupId: 'g' }, options, 0)
       .catch(() => undefined);
-    const seen = (kind: string): BrokerNotice[] => brokers.notices.filter(({ notice }) => notice === kind);
-    while (seen('link-cut').length === 0) await brokers.settle();
+    const seen = (kind: string): BrokerNotification[] => brokers.notices.filter(({ type }) => type === kind);
+    while (seen('client-disconnected').length === 0) await brokers.settle();
     const [warning] = seen('warning') as { message: string }[];
     assert.match(warning.message, /OffsetCommit.*a fault of the group/s);
     groups.shardOf = shardOf;

@@ -263,7 +263,7 @@ test('a host refuses another protocol with a sentence, and disconnects callers w
     for (const greet of [(pipe: SocketPipe) => pipe.greet('a-guess name'), undefined]) {
       const socket = connectTo(join(dataDir, name)).ref();
       if (greet === undefined) socket.write(Buffer.alloc(64, 0xff));
-      else greet(new SocketPipe(socket, { changed: ignore, closed: ignore }));
+      else greet(new SocketPipe(socket, { onChange: ignore, onClose: ignore }));
       await once(socket, 'close');
     }
     await host.producer().send('t', { value: 'v' });

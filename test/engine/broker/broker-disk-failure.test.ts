@@ -36,7 +36,7 @@ test('a failed write answers every waiting request once, and is reported to the 
     const log = brokers.stageLog(1, partition);
     const answers = brokers.attach(1, CLIENT);
     produce(brokers, other, 1);
-    brokers.get(1).pass();
+    brokers.get(1).runOnce();
     produce(brokers, partition, 2);
     produce(brokers, partition, 3, 'durable');
     let reads = 0;
@@ -48,7 +48,7 @@ test('a failed write answers every waiting request once, and is reported to the 
       },
     });
     log.failure = diskFull();
-    brokers.get(1).pass();
+    brokers.get(1).runOnce();
     assert.equal(
       answers.map(({ correlation, error }) => [correlation, error]).sort(),
       [1, 2, 3].map((correlation) => [correlation, 'KAFKA_STORAGE_ERROR']),
@@ -56,10 +56,10 @@ test('a failed write answers every waiting request once, and is reported to the 
     assert.is(reads, 1);
     assert.is(brokers.notices.length, 1);
     const [notice] = brokers.notices;
-    assert.is(notice.notice, 'disk-failed');
+    assert.is(notice.type, 'disk-failed');
     assert.match((notice as { message: string }).message, /Broker 1 .*00000000000000000000\.log: ENOSPC/);
     await brokers.settle();
-    brokers.get(1).logs.failed(diskFull());
+    brokers.get(1).logs.handleError(diskFull());
     assert.is(answers.length, 3);
     assert.is(brokers.notices.length, 1);
     assert.is(brokers.get(1).table.loadHwm(partition), 0, 'nothing is committed without the leader');
@@ -77,7 +77,7 @@ test('a failed append answers its own producer too', () =>
       throw diskFull();
     };
     produce(brokers, partition, 5);
-    brokers.get(1).pass();
+    brokers.get(1).runOnce();
     assert.equal(answers, [{ correlation: 5, error: 'KAFKA_STORAGE_ERROR', baseOffset: 0 }]);
   }));
 
@@ -115,9 +115,9 @@ test('a failed fsync is not repeated, and the batches that it was to cover are n
     const log = brokers.stageLog(1, partition);
     const answers = brokers.attach(1, CLIENT);
     produce(brokers, partition, 1);
-    brokers.get(1).pass();
+    brokers.get(1).runOnce();
     produce(brokers, partition, 2, 'durable');
-    brokers.get(1).pass();
+    brokers.get(1).runOnce();
     log.syncs.shift()?.fail();
     await brokers.settle();
     assert.equal(
@@ -141,7 +141,7 @@ test('a follower whose disk fails appends nothing more, and the others go on onc
     await brokers.settle();
     log.failure = diskFull();
     brokers.appendStaged(partition);
-    brokers.get(2).pass();
+    brokers.get(2).runOnce();
     assert.is(brokers.get(2).table.loadLeo(partition), 1);
     assert.is(brokers.notices.length, 1);
     brokers.appendStaged(partition);
@@ -154,8 +154,8 @@ test('a follower whose disk fails appends nothing more, and the others go on onc
       'it is in the ISR until the coordinator removes it',
     );
     const info = { ...brokers.replica(1, partition).info, isr: [1, 3] };
-    brokers.get(1).reform([info]);
-    brokers.get(1).pass();
+    brokers.get(1).applyLeaderAndIsr([info]);
+    brokers.get(1).runOnce();
     assert.is(brokers.get(1).table.loadHwm(partition), 3);
   }));
 
@@ -165,7 +165,7 @@ test('after a failure nothing is written to the other logs either', () =>
     const logs = partitions.map((partition) => brokers.stageLog(1, partition));
     for (const partition of partitions) brokers.appendStaged(partition);
     logs[0].failure = diskFull();
-    brokers.get(1).pass();
+    brokers.get(1).runOnce();
     assert.is(logs[1].writes, 0);
     assert.is(brokers.get(1).table.loadLeo(partitions[1]), 0);
   }));
@@ -174,15 +174,15 @@ test('a failure during a commit ends it: no other HWM rises', () =>
   withBrokers({ durability: 'os' }, (brokers) => {
     const partitions = [brokers.addPartition(), brokers.addPartition()];
     for (const partition of partitions) brokers.appendStaged(partition);
-    brokers.get(2).pass();
+    brokers.get(2).runOnce();
     let answered = 0;
     brokers.replica(1, partitions[0]).reads.add({
       offset: 0,
       respond: () => {
-        if (answered++ === 0) brokers.get(1).logs.failed(diskFull());
+        if (answered++ === 0) brokers.get(1).logs.handleError(diskFull());
       },
     });
-    brokers.get(1).pass();
+    brokers.get(1).runOnce();
     assert.equal(
       partitions.map((partition) => brokers.get(1).table.loadHwm(partition)),
       [1, 0],
@@ -195,13 +195,13 @@ test('an error that is no disk error is thrown', () =>
     const log = brokers.stageLog(1, partition);
     brokers.appendStaged(partition);
     log.failure = new Error('a mistake');
-    assert.throws(() => brokers.get(1).pass(), /a mistake/);
+    assert.throws(() => brokers.get(1).runOnce(), /a mistake/);
     assert.equal(brokers.notices, []);
   }));
 
 test('partitions that are added after the failure are offline from the start', () =>
   withBrokers({ durability: 'os' }, (brokers) => {
-    brokers.get(1).logs.failed(diskFull());
+    brokers.get(1).logs.handleError(diskFull());
     const partition = brokers.addPartition();
     assert.is(brokers.replica(1, partition).state, 'offline');
     assert.is(brokers.replica(2, partition).state, 'online');

@@ -7,7 +7,7 @@ import { ringBytes, Sleeper } from '../../../native-free/sharedarraybuffer-utils
 import { Broker } from '../../../src/engine/broker/broker.ts';
 import { inspectReplica } from '../../../src/engine/broker/broker-control.ts';
 import { ClientLink } from '../../../src/engine/broker/client-link.ts';
-import { LogKeeper } from '../../../src/engine/broker/storage/log-keeper.ts';
+import { LogManager } from '../../../src/engine/broker/storage/log-keeper.ts';
 import { BrokerLink } from '../../../src/engine/client/local/broker-link.ts';
 import { clusterConfig } from '../../../src/engine/common/cluster-config.ts';
 import { type TopicConfigInput, topicConfig } from '../../../src/engine/common/config.ts';
@@ -16,13 +16,13 @@ import type { Durability, PartitionInfo } from '../../../src/engine/common/types
 import { NO_CLIENT, type PendingBatch } from '../../../src/engine/core/replication/commit-queue.ts';
 import type { Replica } from '../../../src/engine/core/replication/replica.ts';
 import type { Clock } from '../../../src/engine/platform/ports.ts';
-import { Arena, ArenaView, kernelsOver } from '../../../src/engine/shared/arena.ts';
+import { Arena, ArenaView, createKernels } from '../../../src/engine/shared/arena.ts';
 import { type ClusterHandle, newClusterHandle } from '../../../src/engine/shared/attach-channel.ts';
 import { channelsOf } from '../../../src/engine/shared/client-frames.ts';
 import type {
   BrokerAddresses,
-  BrokerHome,
-  BrokerNotice,
+  BrokerLogDir,
+  BrokerNotification,
 } from '../../../src/engine/shared/control-messages.ts';
 import { MemoryPipe } from '../../../src/engine/shared/frame-pipe.ts';
 import { NETWORK_PARTITIONS_BYTES, NetworkPartitions } from '../../../src/engine/shared/heartbeat.ts';
@@ -48,7 +48,7 @@ export interface BrokersOptions {
   readonly ringCapacity?: number;
   readonly durability?: Durability;
   /** Where a broker's files lie. Default: in memory. */
-  readonly logDirOf?: (brokerId: number) => BrokerHome;
+  readonly logDirOf?: (brokerId: number) => BrokerLogDir;
   /** A clock that the test controls. Default: the system's. */
   readonly clock?: Clock;
   /** By which brokers find the main thread. Default: there is none. */
@@ -67,7 +67,7 @@ export interface Waiter {
 export class Brokers {
   readonly arena = new Arena();
   /** The notices to the main thread. */
-  readonly notices: BrokerNotice[] = [];
+  readonly notices: BrokerNotification[] = [];
   readonly #brokers = new Map<number, Broker>();
   readonly #ports: MessagePort[] = [];
   readonly #chunks = new Map<number, number>();
@@ -116,7 +116,7 @@ export class Brokers {
         id,
         brokers: addresses,
         durability,
-        home: logDirOf?.(id),
+        logDir: logDirOf?.(id),
         peers: peers[id - 1],
         groups: clusterConfig(undefined).groups,
         transactions: clusterConfig(undefined).transactions,
@@ -183,7 +183,7 @@ export class Brokers {
     const broker = this.get(brokerId);
     broker.attach(new ClientLink(broker, client, new MemoryPipe(broker.arena, addresses, 'broker')));
     const view = new ArenaView(arena.memory);
-    const kernels = kernelsOver(view, arena.allocateWorkspace(), module);
+    const kernels = createKernels(view, arena.allocateWorkspace(), module);
     return new BrokerLink(brokerId, new MemoryPipe(view, addresses, 'client'), kernels, () => 0);
   }
 
@@ -211,7 +211,7 @@ export class Brokers {
     const batch = encodeBatch(Array.from({ length: records }, () => ({ value })));
     damage(batch);
     this.arena.bytes.set(batch, this.#scratch);
-    leader.prepare(this.arena.bytes, this.#scratch, batch.length);
+    leader.stage(this.arena.bytes, this.#scratch, batch.length);
     leader.append(this.replica(1, partition), batch.length, client, correlation, waitsFor, timeoutMs);
   }
 
@@ -220,7 +220,7 @@ export class Brokers {
     for (let rounds = 0, quiet = 0; quiet < 3; rounds++) {
       if (rounds > ROUNDS_MAX) throw new Error('the brokers still have work after many rounds');
       let worked = false;
-      for (const broker of this.#brokers.values()) if (broker.pass()) worked = true;
+      for (const broker of this.#brokers.values()) if (broker.runOnce()) worked = true;
       quiet = worked ? 0 : quiet + 1;
       await new Promise((resolve) => setTimeout(resolve, 1));
     }
@@ -267,9 +267,9 @@ export async function withBrokers(
 
 /** Moves the clock to the next round of housekeeping, and waits until that round has ended. */
 export async function keepHouse(clock: PlayedClock): Promise<void> {
-  const { maintain: tend } = LogKeeper.prototype;
+  const { maintain: tend } = LogManager.prototype;
   const rounds: Promise<void>[] = [];
-  LogKeeper.prototype.maintain = function () {
+  LogManager.prototype.maintain = function () {
     const round = tend.call(this);
     rounds.push(round);
     return round;
@@ -277,7 +277,7 @@ export async function keepHouse(clock: PlayedClock): Promise<void> {
   try {
     clock.pass(CHECKPOINT_INTERVAL_MS);
   } finally {
-    LogKeeper.prototype.maintain = tend;
+    LogManager.prototype.maintain = tend;
   }
   assert.is(rounds.length, 1);
   await rounds[0];

@@ -25,7 +25,7 @@ function announce(
   ...to: number[]
 ): void {
   const info = { ...brokers.replica(1, partition).info, ...change };
-  for (const id of to) void brokers.get(id).reform([info]);
+  for (const id of to) void brokers.get(id).applyLeaderAndIsr([info]);
 }
 
 function hwmOf(brokers: Brokers, partition: number): number {
@@ -36,16 +36,16 @@ test('a follower that lags is reported, and the HWM waits for it until the small
   withTime({}, (brokers, clock) => {
     const partition = brokers.addPartition(config);
     brokers.append(partition, 3);
-    brokers.get(2).pass();
+    brokers.get(2).runOnce();
     clock.pass(LIMIT_MS + TICK_INTERVAL_MS);
     assert.equal(brokers.notices, []);
     clock.pass(TICK_INTERVAL_MS);
-    assert.equal(brokers.notices, [{ notice: 'lagging', partition, epoch: 3, followers: [3] }]);
+    assert.equal(brokers.notices, [{ type: 'lagging', partition, epoch: 3, followers: [3] }]);
     // The report alone changes nothing: the controller decides on the ISR.
-    brokers.get(1).pass();
+    brokers.get(1).runOnce();
     assert.is(hwmOf(brokers, partition), 0);
     announce(brokers, partition, { isr: [1, 2] }, 1);
-    brokers.get(1).pass();
+    brokers.get(1).runOnce();
     assert.is(hwmOf(brokers, partition), 3);
     assert.is(brokers.counters(1).isrShrinks, 1);
   }));
@@ -65,10 +65,10 @@ test('a follower that keeps up is not reported, even if it never has the newest 
     const partition = brokers.addPartition(config);
     for (let n = 0; n < 50; n++) {
       brokers.append(partition);
-      brokers.get(2).pass();
-      brokers.get(3).pass();
+      brokers.get(2).runOnce();
+      brokers.get(3).runOnce();
       brokers.append(partition);
-      brokers.get(1).pass();
+      brokers.get(1).runOnce();
       clock.pass(TICK_INTERVAL_MS);
     }
     assert.equal(brokers.notices, []);
@@ -79,7 +79,7 @@ test('metrics show how far each follower is behind, in time and in records', () 
   withTime({}, async (brokers, clock) => {
     const partition = brokers.addPartition(config);
     brokers.append(partition, 7);
-    brokers.get(2).pass();
+    brokers.get(2).runOnce();
     clock.pass(6 * TICK_INTERVAL_MS);
     const lags = () => brokers.get(1).metrics.read(1).followers;
     assert.equal(lags(), [
@@ -98,7 +98,7 @@ test('a batch that is not committed in time gets one REQUEST_TIMED_OUT, and is c
     const answers = brokers.attach(1, 7);
     brokers.appendStaged(partition, 2, 100, undefined, { client: 7, correlation: 1, timeoutMs: 500 });
     brokers.appendStaged(partition, 1, 100, undefined, { client: 7, correlation: 2, timeoutMs: 5_000 });
-    brokers.get(1).pass();
+    brokers.get(1).runOnce();
     clock.pass(400);
     assert.equal(answers, []);
     clock.pass(TICK_INTERVAL_MS);
@@ -120,14 +120,14 @@ test('an admitted follower that lags is reported, and the HWM waits until the IS
     await brokers.settle();
     assert.is(brokers.get(1).admit(partition, 3, 3), true);
     brokers.append(partition);
-    brokers.get(2).pass();
-    brokers.get(1).pass();
+    brokers.get(2).runOnce();
+    brokers.get(1).runOnce();
     assert.is(hwmOf(brokers, partition), 0);
     brokers.notices.length = 0;
     clock.pass(LIMIT_MS + 2 * TICK_INTERVAL_MS);
-    assert.equal(brokers.notices, [{ notice: 'lagging', partition, epoch: 3, followers: [3] }]);
+    assert.equal(brokers.notices, [{ type: 'lagging', partition, epoch: 3, followers: [3] }]);
     announce(brokers, partition, {}, 1);
-    brokers.get(1).pass();
+    brokers.get(1).runOnce();
     assert.is(hwmOf(brokers, partition), 1);
   }));
 
@@ -137,14 +137,14 @@ test('requests are not throttled for a follower outside of the ISR', () =>
     announce(brokers, partition, { isr: [1, 2] }, 2, 3);
     for (let n = 0; n < 45; n++) {
       brokers.append(partition, 1, 60_000);
-      brokers.get(2).pass();
+      brokers.get(2).runOnce();
     }
-    brokers.get(3).pass();
+    brokers.get(3).runOnce();
     for (let n = 0; n < 45; n++) {
       brokers.append(partition, 1, 60_000);
-      brokers.get(2).pass();
+      brokers.get(2).runOnce();
     }
-    brokers.get(1).pass();
+    brokers.get(1).runOnce();
     assert.is(brokers.get(1).isThrottled, true);
     announce(brokers, partition, { isr: [1, 2] }, 1);
     assert.is(brokers.get(1).isThrottled, false);

@@ -85,7 +85,7 @@ class RawClient {
   #ask(): ErrorCode {
     this.#requests.commit();
     this.#requests.publish();
-    for (const id of [1, 2]) this.#brokers.get(id).pass();
+    for (const id of [1, 2]) this.#brokers.get(id).runOnce();
     if (!this.#responses.next()) throw new Error('the broker has not answered');
     // All answers have their error in the same place.
     const answer = { error: 'NONE' as ErrorCode, baseOffset: 0 };
@@ -137,7 +137,7 @@ test('an invalid batch is refused and counted, and neither appended nor publishe
     for (const id of [1, 2]) assert.is(brokers.replica(id, partition).log.leo, 2);
     // A sound batch is still accepted.
     assert.is(client.produce(sound), 'NONE');
-    brokers.get(2).pass();
+    brokers.get(2).runOnce();
     assert.ok(brokers.isEqual(partition));
     assert.is(brokers.replica(2, partition).log.leo, 4);
   }));
@@ -210,16 +210,16 @@ for (const [name, request] of Object.entries(garbage)) {
       assert.is(bad.produce(sound), 'NONE');
       bad.sendRaw(...request);
       const broker = brokers.get(1);
-      broker.pass();
+      broker.runOnce();
       assert.is(brokers.counters(1).corruptRequests, 1);
-      const cuts = brokers.notices.filter(({ notice }) => notice === 'link-cut');
+      const cuts = brokers.notices.filter(({ type }) => type === 'client-disconnected');
       assert.equal(
         cuts.map((notice) => (notice as { readonly client: number }).client),
         [7],
       );
       assert.is(broker.hasWork(), false);
       bad.sendRaw(REQUEST_FETCH, FETCH_BYTES);
-      broker.pass();
+      broker.runOnce();
       assert.is(bad.hasAnswer, false);
       assert.is(good.produce(sound), 'NONE');
       assert.is(brokers.replica(1, partition).log.leo, 4);

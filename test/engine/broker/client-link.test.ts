@@ -60,7 +60,7 @@ class Client {
 
   /** Lets the broker do a pass, and takes the answers. */
   take(): void {
-    this.#brokers.get(this.#broker).pass();
+    this.#brokers.get(this.#broker).runOnce();
     this.link.pump();
   }
 }
@@ -76,8 +76,8 @@ function batchesOf(count: number): Sent[] {
 async function lead(brokers: Brokers, leader: number, epoch: number, isr: readonly number[]): Promise<void> {
   const { info } = brokers.replica(leader, 0);
   const next: PartitionInfo = { ...info, leader, epoch, isr };
-  await brokers.get(leader).reform([next]);
-  for (const id of [1, 2, 3]) if (id !== leader) await brokers.get(id).reform([next]);
+  await brokers.get(leader).applyLeaderAndIsr([next]);
+  for (const id of [1, 2, 3]) if (id !== leader) await brokers.get(id).applyLeaderAndIsr([next]);
 }
 
 test('batches of one pass are judged in their order, and repeated ones are not appended again', () =>
@@ -146,7 +146,7 @@ test('a new leader recognises batches that it got as a follower, and continues t
     await brokers.settle();
     // The last batch has reached only one follower, and was not answered.
     old.send({ producer: [5, 0, 6], records: 2 });
-    brokers.get(2).pass();
+    brokers.get(2).runOnce();
     await lead(brokers, 2, EPOCH + 1, [2, 3]);
     const client = new Client(brokers, partition, 2);
     const epoch = EPOCH + 1;
@@ -193,7 +193,7 @@ test('a follower whose log starts after deleted records knows the producers of t
   withBrokers({ count: 2 }, async (brokers) => {
     const partition = brokers.addPartition({}, { 2: { leader: -1 } });
     const { info } = brokers.replica(1, partition);
-    await brokers.get(1).reform([{ ...info, isr: [1] }]);
+    await brokers.get(1).applyLeaderAndIsr([{ ...info, isr: [1] }]);
     const old = new Client(brokers, partition);
     old.send({ producer: [5, 0, 0] }, { producer: [5, 0, 1] });
     await brokers.get(1).deleteRecords(partition, -1, 1_000);
@@ -202,7 +202,7 @@ test('a follower whose log starts after deleted records knows the producers of t
     await brokers.settle();
     assert.is(brokers.replica(2, partition).log.logStart, 2);
     const next = { ...info, leader: 2, epoch: EPOCH + 2, isr: [2] };
-    await brokers.get(2).reform([next]);
+    await brokers.get(2).applyLeaderAndIsr([next]);
     const client = new Client(brokers, partition, 2);
     const outcomes = client.send(
       { producer: [5, 0, 1], epoch: EPOCH + 2 },

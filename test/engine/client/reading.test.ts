@@ -4,7 +4,7 @@ import type { Link } from '../../../src/engine/client/link.ts';
 import { Reading } from '../../../src/engine/client/reading.ts';
 import { Retries, type Session, type SessionListener } from '../../../src/engine/client/session.ts';
 import { TidemarkError } from '../../../src/engine/common/errors.ts';
-import type { FetchAnswer } from '../../../src/engine/shared/client-requests.ts';
+import type { FetchResponse } from '../../../src/engine/shared/client-requests.ts';
 import { assertRefused, outcomeOf } from './refusals.ts';
 
 /** A session whose brokers answer every fetch with the same error. */
@@ -15,9 +15,9 @@ class RefusingSession {
   readonly metadata: { known(): unknown };
   holders = 0;
   fetches = 0;
-  readonly #error: FetchAnswer['error'];
+  readonly #error: FetchResponse['error'];
 
-  constructor(error: FetchAnswer['error'], replicas: readonly number[]) {
+  constructor(error: FetchResponse['error'], replicas: readonly number[]) {
     this.#error = error;
     const info = { topic: 't', partition: 0, id: 0, leader: 1, epoch: 0, replicas, isr: replicas };
     this.metadata = { known: () => ({ partitions: [info] }) };

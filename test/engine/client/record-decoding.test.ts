@@ -14,7 +14,7 @@ import {
   writeBaseOffset,
 } from '../../../src/engine/log/batch/record-batch.ts';
 import { encodeMarker } from '../../../src/engine/log/batch/transaction-marker.ts';
-import type { FetchAnswer } from '../../../src/engine/shared/client-requests.ts';
+import type { FetchResponse } from '../../../src/engine/shared/client-requests.ts';
 import { encodeBatch } from '../log/batch/record-batch-fixtures.ts';
 import { refusal } from './refusals.ts';
 
@@ -42,7 +42,7 @@ function batchWith(
 const plainBatch = (baseOffset: number, value: string) =>
   batchWith(baseOffset, 0, (section) => section, value);
 
-function answerOf(batches: readonly Uint8Array[], aborted: FetchAnswer['aborted'] = []): FetchAnswer {
+function answerOf(batches: readonly Uint8Array[], aborted: FetchResponse['aborted'] = []): FetchResponse {
   const bytes = Buffer.concat(batches);
   return { error: 'NONE', logStart: 0, hwm: 100, aborted, bytes, from: 0, to: bytes.length };
 }

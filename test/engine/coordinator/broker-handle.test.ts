@@ -45,7 +45,7 @@ function handleOf(thread: BrokerThread): BrokerHandle {
 test('a broker whose disk fails during the start is offline, not running', () => {
   const thread = new SilentThread();
   const handle = handleOf(thread);
-  thread.emit('message', { notice: 'disk-failed', code: 'ENOSPC', message: 'No room is left.' });
+  thread.emit('message', { type: 'disk-failed', code: 'ENOSPC', message: 'No room is left.' });
   handle.markReady();
   assert.is(handle.state, 'offline');
   assert.match(handle.error ?? '', /^No room is left\. /);
@@ -62,7 +62,7 @@ test('fencing a broker rejects its open requests, except those without a time li
   const handle = handleOf(thread);
   handle.markReady();
   const limited = outcomeOf(handle.request({ type: 'metadata', offset: 1 }));
-  const unlimited = handle.request({ type: 'heal', partition: 0 }, Number.POSITIVE_INFINITY);
+  const unlimited = handle.request({ type: 're-replicate', partition: 0 }, Number.POSITIVE_INFINITY);
   handle.fence('Broker 3 has sent no heartbeat.');
   assert.ok(refusal('BROKER_FAILED')(await limited));
   // The answer to the first request arrives late, and is ignored.

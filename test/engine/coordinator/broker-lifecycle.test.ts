@@ -199,13 +199,13 @@ test('a broker that was stopped or killed on purpose stays down, and so does one
     const { lifecycle, brokers } = coordinator;
     await lifecycle.stop(1);
     await lifecycle.kill(2);
-    threads[2].emit('message', { notice: 'disk-failed', code: 'EIO', message: 'The disk has failed.' });
+    threads[2].emit('message', { type: 'disk-failed', code: 'EIO', message: 'The disk has failed.' });
     await brokers.injectDiskFault(4, 'full');
     threads[3].end();
     await pass(20);
     assert.equal([1, 2, 3, 4].map(stateOf), ['closed', 'failed', 'offline', 'failed']);
     await brokers.injectDiskFault(4, 'sound');
-    threads[2].emit('message', { notice: 'disk-failed', code: 'ENOSPC', message: 'The disk is full.' });
+    threads[2].emit('message', { type: 'disk-failed', code: 'ENOSPC', message: 'The disk is full.' });
     await pass(1);
     while (stateOf(3) !== 'running' || stateOf(4) !== 'running') await settled();
   }));

@@ -5,7 +5,7 @@ import { KnownTopics } from '../../../src/cluster/client/thread-client.ts';
 import { topicDefaults } from '../../../src/engine/common/config.ts';
 import type { PartitionInfo } from '../../../src/engine/common/types.ts';
 import { clusterNotifications } from '../../../src/engine/coordinator/cluster-listener.ts';
-import type { TopicInfo, TopicNotice } from '../../../src/engine/shared/client-messages.ts';
+import type { TopicInfo, TopicNotification } from '../../../src/engine/shared/client-messages.ts';
 
 const config = topicDefaults('os');
 
@@ -22,14 +22,14 @@ function partition(index: number, leader = 1): PartitionInfo {
 }
 
 test('a notice carries only the partitions that have changed, and attached threads keep the others', async () => {
-  const notices: TopicNotice[] = [];
+  const notices: TopicNotification[] = [];
   const cluster = { topicsVersion: 1, quorum: { offset: 5 } };
   const events = clusterNotifications(cluster as Parameters<typeof clusterNotifications>[0], (_, notice) =>
-    notices.push(structuredClone(notice as TopicNotice)),
+    notices.push(structuredClone(notice as TopicNotification)),
   );
   const known = new KnownTopics();
-  const heard = (): TopicNotice => {
-    const notice = notices.shift() as TopicNotice;
+  const heard = (): TopicNotification => {
+    const notice = notices.shift() as TopicNotification;
     known.applyUpdate(notice);
     return notice;
   };

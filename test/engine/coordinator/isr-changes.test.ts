@@ -34,7 +34,7 @@ class FakeBroker {
   }
 
   request(request: ControlRequest): Promise<unknown> {
-    if (request.type === 'reform') this.heard.push(...request.partitions.map(({ isr }) => [...isr]));
+    if (request.type === 'leader-and-isr') this.heard.push(...request.partitions.map(({ isr }) => [...isr]));
     if (request.type !== 'admit') return Promise.resolve([]);
     this.asked += 1;
     return this.answers.shift()?.() ?? Promise.resolve(true);

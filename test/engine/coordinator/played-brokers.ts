@@ -66,7 +66,7 @@ class PlayedThread extends EventEmitter implements BrokerThread {
 
   #answerTo(request: ControlRequest): unknown {
     if (request.type !== 'partitions' && request.type !== 'add')
-      return request.type === 'reform' ? [] : undefined;
+      return request.type === 'leader-and-isr' ? [] : undefined;
     return request.partitions
       .filter(({ info }) => info.replicas.includes(this.id))
       .map(

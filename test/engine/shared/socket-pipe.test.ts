@@ -43,8 +43,8 @@ test('frames of any length arrive whole and in order, and a reader that waits ho
       }
       writer.flush();
     };
-    const writer = new SocketPipe(one, { changed: write, closed: ignore });
-    const reader = new SocketPipe(other, { changed: ignore, closed: ignore });
+    const writer = new SocketPipe(one, { onChange: write, onClose: ignore });
+    const reader = new SocketPipe(other, { onChange: ignore, onClose: ignore });
     write();
     await sleep(100);
     assert.ok(written < lengths.length);
@@ -62,8 +62,8 @@ test('frames of any length arrive whole and in order, and a reader that waits ho
 
 test('frames can be read after their socket has closed, up to one with an impossible length', () =>
   withSockets(async (one, other) => {
-    const reader = new SocketPipe(other.ref(), { changed: ignore, closed: ignore });
-    new SocketPipe(one, { changed: ignore, closed: ignore }).greet('hello');
+    const reader = new SocketPipe(other.ref(), { onChange: ignore, onClose: ignore });
+    new SocketPipe(one, { onChange: ignore, onClose: ignore }).greet('hello');
     one.end(Buffer.alloc(16, 0x7f));
     await once(other, 'close');
     assert.is(reader.readGreeting(), 'hello');

@@ -63,7 +63,7 @@ class Coordinators {
     const { info } = this.brokers.replica(brokerId, this.partition);
     const next = { ...info, leader: brokerId, epoch: ++this.#epoch };
     this.brokers.get(brokerId).lead([{ info: next, followers: [{ leo, lastEpoch }] }]);
-    return () => this.brokers.get(other).reform([next]);
+    return () => this.brokers.get(other).applyLeaderAndIsr([next]);
   }
 }
 
@@ -99,7 +99,7 @@ test('an offset is acknowledged once the followers have its record, which has th
   withCoordinators(async (coordinators) => {
     const { brokers, partition } = coordinators;
     const answers = commit(await coordinators.settled(1), 7);
-    brokers.get(1).pass();
+    brokers.get(1).runOnce();
     assert.equal(answers, []);
     await brokers.settle();
     assert.equal(answers, ['NONE']);
@@ -164,11 +164,11 @@ test('groups are served only once everything that the new leader has read is com
   withCoordinators(async (coordinators) => {
     const { brokers, partition } = coordinators;
     const answers = commit(await coordinators.settled(1), 7);
-    brokers.get(1).pass();
+    brokers.get(1).runOnce();
     const follow = coordinators.lead(1);
     for (let n = 0; n < 20; n++) {
       assert.is(coordinators.at(1), 'COORDINATOR_LOAD_IN_PROGRESS');
-      brokers.get(1).pass();
+      brokers.get(1).runOnce();
       await new Promise((resolve) => setImmediate(resolve));
     }
     assert.is(brokers.replica(1, partition).hwm, 0);

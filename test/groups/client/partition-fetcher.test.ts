@@ -5,7 +5,7 @@ import type { Link } from '../../../src/engine/client/link.ts';
 import { Retries, type Session } from '../../../src/engine/client/session.ts';
 import type { TidemarkError, UnreadableBatchError } from '../../../src/engine/common/errors.ts';
 import { BATCH_HEADER_BYTES, CRC_FROM, writeCrc } from '../../../src/engine/log/batch/record-batch.ts';
-import type { FetchAnswer } from '../../../src/engine/shared/client-requests.ts';
+import type { FetchResponse } from '../../../src/engine/shared/client-requests.ts';
 import {
   type FetchedBatch,
   type FetcherHost,
@@ -37,7 +37,7 @@ function sessionWith(
       fetched.push(offset);
       const bytes = Buffer.concat(log.slice(Math.floor(offset / BATCH_RECORDS)));
       damage(bytes, fetched.length);
-      const answer: FetchAnswer = {
+      const answer: FetchResponse = {
         error: 'NONE',
         hwm,
         logStart: 0,

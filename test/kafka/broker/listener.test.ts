@@ -206,8 +206,8 @@ test('a client with very many requests does not keep the others waiting', () =>
     await until('the busy client is heard', () => broker.hasWork());
     other.socket.write(request);
     await sleep(20);
-    broker.pass();
-    broker.pass();
+    broker.runOnce();
+    broker.runOnce();
     await until('the other client is answered', () => other.answered.length === 1);
     assert.ok(busy.answered.length < 2 * inPass);
     await Promise.all([busy.close(), other.close()]);

@@ -385,7 +385,7 @@ test('a worker keeps its jobs when the leader is confirmed, also while the queue
     while (jobs[0].value !== 'urgent') jobs = await worker.receive({ maxJobs: 1 });
     leadAnew(stage);
     const settled = worker.settle(jobs, 'DONE');
-    stage.brokers.get(1).pass();
+    stage.brokers.get(1).runOnce();
     leadAnew(stage);
     assert.equal(await settled, [0]);
   }));
@@ -405,7 +405,7 @@ test('a client that has gone while the queue was loading takes no job', () =>
     assert.is((await other.list(JobState.WAITING)).waiting, 1);
     leadAnew(stage);
     void gone.receive().catch(() => undefined);
-    stage.brokers.get(1).pass();
+    stage.brokers.get(1).runOnce();
     stage.brokers.get(1).detach(2);
     const [job] = await other.receive();
     assert.equal([job?.value, job?.attempt], ['a', 1]);
@@ -429,7 +429,7 @@ test('a queue that cannot be loaded for want of replicas sets no timers', () =>
     };
     for (let passes = 0; passes < 2_000; passes++) {
       clock.pass(1);
-      brokers.get(1).pass();
+      brokers.get(1).runOnce();
       await Promise.resolve();
     }
     assert.ok(timers < 100, `${timers} timers`);

@@ -202,7 +202,7 @@ export function leadAnew({ brokers }: Stage): void {
   const { leo, lastEpoch } = brokers.replica(2, 0).log;
   const next = { ...info, epoch: info.epoch + 1 };
   brokers.get(1).lead([{ info: next, followers: [{ leo, lastEpoch }] }]);
-  void brokers.get(2).reform([next]);
+  void brokers.get(2).applyLeaderAndIsr([next]);
 }
 
 /** Two brokers with a partition; the first leads it. */

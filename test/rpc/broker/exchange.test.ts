@@ -17,8 +17,8 @@ function open(api: Api) {
     exchange = { answer, onError };
   });
   const host = {
-    metrics: { requests: { begin: () => () => undefined } },
-    requestFailed: (name: string, error: Error) => events.push(`${name}: ${error.message}`),
+    metrics: { requests: { startTimer: () => () => undefined } },
+    handleRequestError: (name: string, error: Error) => events.push(`${name}: ${error.message}`),
   };
   const services = { handlers: new Map([[api.key, served]]), host } as unknown as Services;
   const client = { clientHost: '', waits: new Set<() => void>(), end: () => events.push('disconnected') };

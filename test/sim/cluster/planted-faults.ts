@@ -55,7 +55,7 @@ export const clusterFaults: readonly PlantedFault[] = [
     name: 'a read returns records above the HWM',
     seed: 1,
     module: 'engine/broker/api/fetch',
-    find: 'extent = log.read(offset, maxBytes, end, isChecked);',
+    find: 'extent = log.read(offset, maxBytes, end, verifyCrc);',
     replace: 'extent = log.read(offset, maxBytes, log.written);',
   },
   {
@@ -69,8 +69,8 @@ export const clusterFaults: readonly PlantedFault[] = [
     name: 'an LEO is published before the records are synced',
     seed: 2,
     module: 'engine/broker/storage/durable-logs',
-    find: 'if (this.#groups === undefined)\n            this.#settle',
-    replace: 'if (true)\n            this.#settle',
+    find: 'if (this.#groupCommit === undefined)\n            this.#markDurable',
+    replace: 'if (true)\n            this.#markDurable',
   },
   {
     name: 'a leader uses a smaller ISR before the metadata has it',
@@ -155,8 +155,8 @@ export const clusterFaults: readonly PlantedFault[] = [
     name: 'a deletion of records does not wait for the followers',
     seed: 1,
     module: 'engine/broker/storage/log-keeper',
-    find: 'answer(await this.#followersBegin(replica, info.epoch, logStart, timeoutMs))',
-    replace: "answer('NONE')",
+    find: 'result(await this.#awaitLogStarts(replica, info.epoch, logStart, timeoutMs))',
+    replace: "result('NONE')",
   },
   {
     name: 'a replica returns to the ISR with deleted records',

@@ -3,7 +3,7 @@ import { BrokerLink } from '../../../src/engine/client/local/broker-link.ts';
 import { TidemarkError } from '../../../src/engine/common/errors.ts';
 import type { PartitionInfo } from '../../../src/engine/common/types.ts';
 import type { Coordinator } from '../../../src/engine/coordinator/coordinator.ts';
-import { type ArenaView, kernelsOver } from '../../../src/engine/shared/arena.ts';
+import { type ArenaView, createKernels } from '../../../src/engine/shared/arena.ts';
 import type { ClientEndpoint } from '../../../src/engine/shared/client-messages.ts';
 import { MemoryPipe } from '../../../src/engine/shared/frame-pipe.ts';
 import type { Dice } from '../dice.ts';
@@ -36,7 +36,7 @@ export class SimClient {
   #client = 0;
   #bell = 0;
   #arena: ArenaView | undefined;
-  #kernels: ReturnType<typeof kernelsOver> | undefined;
+  #kernels: ReturnType<typeof createKernels> | undefined;
   #isWaiting = false;
 
   constructor(
@@ -86,7 +86,7 @@ export class SimClient {
     this.#client = attachment.client;
     this.#bell = attachment.bell;
     this.#arena = coordinator.arena;
-    this.#kernels = kernelsOver(coordinator.arena, attachment.workspace, coordinator.module);
+    this.#kernels = createKernels(coordinator.arena, attachment.workspace, coordinator.module);
     const isCurrent = (): boolean => this.world.coordinator === coordinator;
     coordinator.addListener({
       brokerEnded: (broker, incarnation) => {
@@ -129,7 +129,7 @@ export class SimClient {
     if ((this.#links.get(broker)?.incarnation ?? 0) >= incarnation) return;
     const arena = this.#arena as ArenaView;
     const now = (): number => this.world.nowMs;
-    const kernels = this.#kernels as ReturnType<typeof kernelsOver>;
+    const kernels = this.#kernels as ReturnType<typeof createKernels>;
     const link = new BrokerLink(broker, new MemoryPipe(arena, addresses, 'client'), kernels, now);
     this.#links.get(broker)?.link.fail(lost(`Broker ${broker} has restarted.`));
     this.#links.set(broker, { incarnation, link });

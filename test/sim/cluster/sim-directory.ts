@@ -77,7 +77,7 @@ export class SimDirectory implements BrokerMetadataCache {
     return this.#ask('topic', async () => this.#coordinator.topics.get(name));
   }
 
-  provide(name: string): Promise<TopicInfo | undefined> {
+  findOrCreate(name: string): Promise<TopicInfo | undefined> {
     return this.#ask('provide', () => this.#coordinator.provisioner.getOrCreate(name));
   }
 

@@ -2,7 +2,7 @@ import { decodeRecords } from '../../../src/engine/client/record-decoding.ts';
 import type { Isolation, PartitionInfo } from '../../../src/engine/common/types.ts';
 import { ANY_EPOCH } from '../../../src/engine/core/replication/partition-leader.ts';
 import { batchBytes, nextOffset } from '../../../src/engine/log/batch/record-batch.ts';
-import type { FetchAnswer } from '../../../src/engine/shared/client-requests.ts';
+import type { FetchResponse } from '../../../src/engine/shared/client-requests.ts';
 import { type IdentifiedRecord, idOf, recordsIn } from './canon.ts';
 import type { ReadRecord } from './observer.ts';
 import { REQUEST_TIMEOUT_MS, type SimClient } from './sim-client.ts';
@@ -66,7 +66,7 @@ export class SimReader {
     );
   }
 
-  #take(info: PartitionInfo, answer: FetchAnswer, asked: Asked): void {
+  #take(info: PartitionInfo, answer: FetchResponse, asked: Asked): void {
     const { partition } = info;
     const { error, hwm, logStart } = answer;
     const { world, name } = this.#client;
@@ -93,7 +93,7 @@ interface Taken {
   readonly next: number;
 }
 
-function allOf({ bytes, from, to }: FetchAnswer): Taken {
+function allOf({ bytes, from, to }: FetchResponse): Taken {
   const copy = Buffer.from(bytes.subarray(from, to));
   const records: IdentifiedRecord[] = [];
   let next = 0;
@@ -105,7 +105,7 @@ function allOf({ bytes, from, to }: FetchAnswer): Taken {
 }
 
 /** What the product's readers get of committed transactions. */
-function committedOf(info: PartitionInfo, offset: number, answer: FetchAnswer): Taken {
+function committedOf(info: PartitionInfo, offset: number, answer: FetchResponse): Taken {
   const result = decodeRecords(info, offset, answer);
   if (result === 'corrupt') return { records: [], next: offset };
   const records = result.records.map((record) => ({ offset: record.offset, id: idOf(record.value) }));

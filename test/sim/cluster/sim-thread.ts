@@ -7,7 +7,7 @@ import { HEARTBEAT_INTERVAL_MS, MAX_THROTTLE_MS } from '../../../src/engine/comm
 import type { BrokerThread } from '../../../src/engine/coordinator/environment.ts';
 import type {
   BrokerAddresses,
-  BrokerNotice,
+  BrokerNotification,
   BrokerThreadData,
   ControlReply,
   ControlRequest,
@@ -71,7 +71,7 @@ export class SimThread extends EventEmitter implements BrokerThread {
     if (request?.type === 'peer-joined' && request.port !== undefined) this.#take(request.port as SimPort);
     const copy = cloned(message);
     this.#toThread.send(request?.type ?? 'a message', () =>
-      this.strand.run(() => this.#control?.take(copy as Control)),
+      this.strand.run(() => this.#control?.onMessage(copy as Control)),
     );
   }
 
@@ -110,13 +110,13 @@ export class SimThread extends EventEmitter implements BrokerThread {
   /** Does a pass while another thread is within a disk call. */
   passMeanwhile(): void {
     if (this.#state !== 'waiting' || this.strand.isStill) return;
-    this.strand.run(() => void this.broker?.pass());
+    this.strand.run(() => void this.broker?.runOnce());
   }
 
   #begin(): void {
-    const notify = (notice: BrokerNotice): void => {
+    const notify = (notice: BrokerNotification): void => {
       // A handler has failed. The broker would go on, but the fault must be found.
-      if (notice.notice === 'warning') throw new Error(notice.message);
+      if (notice.type === 'warning') throw new Error(notice.message);
       this.#post(notice, 'notice');
     };
     this.broker = new Broker(this.#data, this.#world.environmentOf(this), notify);
@@ -132,10 +132,10 @@ export class SimThread extends EventEmitter implements BrokerThread {
       background: undefined,
       reply: (reply: ControlReply) => this.#post(reply, 'reply'),
       ring: () => this.#schedulePass(0.001, true),
-      closing: () => {
+      onClosing: () => {
         this.#state = 'closing';
       },
-      closed: () => this.die('it was closed'),
+      onClosed: () => this.die('it was closed'),
     });
     this.#toMain.send('online', () => this.#deliver('online', undefined));
     this.#schedulePass(0, true);
@@ -152,7 +152,7 @@ export class SimThread extends EventEmitter implements BrokerThread {
   #pass(isAsked: boolean): void {
     const { broker } = this;
     if (broker === undefined || this.#state !== 'waiting') return;
-    const worked = (isAsked || broker.hasWork()) && broker.pass();
+    const worked = (isAsked || broker.hasWork()) && broker.runOnce();
     if (this.#state !== 'waiting' || this.strand.isDead) return;
     this.#state = 'asleep';
     if (worked) this.#schedulePass(this.#world.dice.between(...this.#world.plan.passMs), true);

@@ -175,7 +175,7 @@ export class SimPartition {
       replicas: [replica],
       replicaOf: () => replica,
       appendOwn: (_replica, batch, done) => this.#append(leader, new Uint8Array(batch), done),
-      readFailed: (_replica, error) => {
+      handleReadError: (_replica, error) => {
         throw error;
       },
       deleteRecords: async (_partition, offset) => {

@@ -34,7 +34,7 @@ async function markedAfter(view: number, now: number): Promise<number[]> {
   );
   const metadata = await ThreadMetadataCache.open(server.handle);
   const marked: number[] = [];
-  const ask = async (leader: number, _api: unknown, { markers: [{ topics }] }: Request) => {
+  const request = async (leader: number, _api: unknown, { markers: [{ topics }] }: Request) => {
     assert.is(leader, 7);
     marked.push(...topics[0].partitionIndexes);
     const partitions = topics[0].partitionIndexes.map((partitionIndex) => ({
@@ -43,7 +43,7 @@ async function markedAfter(view: number, now: number): Promise<number[]> {
     }));
     return { markers: [{ producerId: 1, topics: [{ name: 't', partitions }] }] };
   };
-  const broker = { clock: systemClock, metadata: async () => metadata, peerMessages: { ask } };
+  const broker = { clock: systemClock, metadata: async () => metadata, peerMessages: { request } };
   const marker = { producerId: 1, producerEpoch: 1, isCommit: true, version: 2 };
   const topics = [{ topic: 't', partitions: [0, 1] }];
   try {
@@ -74,7 +74,7 @@ test('a partition that has no leader for long is asked less often', async () => 
   const broker = {
     clock: { schedule, nowMs: () => nowMs },
     metadata: async () => ({ find: async () => topicWith(1) }),
-    peerMessages: { ask: async () => undefined },
+    peerMessages: { request: async () => undefined },
   };
   const topics = [{ topic: 't', partitions: [0] }];
   const marker = { producerId: 1, producerEpoch: 1, isCommit: true, version: 2, topics };

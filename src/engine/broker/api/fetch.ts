@@ -17,8 +17,12 @@ import {
   readProducerId,
   readRecordCount,
 } from '../../log/batch/record-batch.ts';
-import type { FetchAnswer, PartitionFetch } from '../../shared/client-requests.ts';
-import { type ListOffsetsAnswer, type ListOffsetsRequest, TIMESTAMP } from '../../shared/client-requests.ts';
+import type { FetchResponse, PartitionFetch } from '../../shared/client-requests.ts';
+import {
+  type ListOffsetsRequest,
+  type ListOffsetsResponse,
+  TIMESTAMP,
+} from '../../shared/client-requests.ts';
 import type { FetchClient, HandlerHost } from './handler-host.ts';
 
 const NO_BYTES = new Uint8Array(0);
@@ -32,50 +36,49 @@ export interface FetchedPartition {
 }
 
 /**
- * Calls `answer` once, as soon as one of the partitions has records or an error, and after `waitMs` at the
- * latest. This may happen before the function returns. If the connection closes first, the fetch is cancelled
- * through `client.waits`.
+ * Calls `respond` once, as soon as a partition has records or an error, and after `waitMs` at the latest. It
+ * may be called synchronously. If the connection closes first, the fetch is cancelled through `client.waits`.
  */
 export function fetch(
   host: HandlerHost,
   client: FetchClient,
   requests: readonly PartitionFetch[],
   waitMs: number,
-  answer: (partitions: readonly FetchedPartition[]) => void,
+  respond: (partitions: readonly FetchedPartition[]) => void,
 ): void {
-  const partitions = requests.map((request) => admitFetch(host, request));
+  const partitions = requests.map((request) => validateFetch(host, request));
   const isReady = partitions.some((partition) => partition.error !== 'NONE' || hasRecords(host, partition));
-  if (isReady || waitMs <= 0) answer(partitions);
-  else waitForRecords(host, client, partitions, waitMs, answer);
+  if (isReady || waitMs <= 0) respond(partitions);
+  else waitForRecords(host, client, partitions, waitMs, respond);
 }
 
 /**
- * Reads the records of one partition. The bytes are in the log's memory, and valid only until this broker
- * next reads or writes any log, so the connection has to copy them at once. `isChecked` is for a client that
- * has already got records from this offset, and asks again because they were damaged.
+ * Reads the records of one partition. The bytes point into the log's memory and are valid only until this
+ * broker next reads or writes any log, so the caller has to copy them at once. `verifyCrc` is for a client
+ * that fetches the same offset again because the records were corrupt.
  */
 export function readRecords(
   host: HandlerHost,
   { request, replica, error }: FetchedPartition,
   maxBytes = request.maxBytes,
-  isChecked = false,
-): FetchAnswer {
+  verifyCrc = false,
+): FetchResponse {
   let extent: Extent | undefined;
   let aborted = NONE_ABORTED;
   let end = replica?.hwm ?? -1;
-  let outcome = error;
+  let errorCode = error;
   if (replica !== undefined && error === 'NONE') {
     const { offset, isolation } = request;
-    outcome = readLog(host, replica, (log) => {
-      end = readableTo(replica, isolation);
+    errorCode = readLog(host, replica, (log) => {
+      end = readableEnd(replica, isolation);
       // The log start offset may have advanced since the request was admitted.
       if (offset < log.logStart) return;
-      if (isolation === 'read_uncommitted') extent = log.read(offset, maxBytes, end, isChecked);
-      else ({ extent, aborted } = readDecided(log, offset, maxBytes, end, isChecked));
+      if (isolation === 'read_uncommitted') extent = log.read(offset, maxBytes, end, verifyCrc);
+      else ({ extent, aborted } = readCommitted(log, offset, maxBytes, end, verifyCrc));
     });
   }
   return {
-    error: outcome,
+    error: errorCode,
     hwm: end,
     logStart: replica?.log.logStart ?? -1,
     aborted,
@@ -86,12 +89,12 @@ export function readRecords(
 }
 
 /**
- * Counts the records that a client gets, and returns the offset after them. This is separate from reading,
- * because an answer may be read several times before there is room for it.
+ * Counts the records sent to a client, and returns the offset after them. This is separate from reading,
+ * because records may be read several times before their response fits into the channel.
  */
 export function countServed(
   replica: Replica | undefined,
-  { bytes, from, to }: Pick<FetchAnswer, 'bytes' | 'from' | 'to'>,
+  { bytes, from, to }: Pick<FetchResponse, 'bytes' | 'from' | 'to'>,
 ): number {
   let next = -1;
   if (replica === undefined) return next;
@@ -104,19 +107,19 @@ export function countServed(
 }
 
 /** Reads below the last stable offset, and finds the aborted transactions that have records there. */
-function readDecided(
+function readCommitted(
   log: PartitionLog,
   offset: number,
   maxBytes: number,
   stableEnd: number,
-  isChecked = false,
+  verifyCrc = false,
 ): { readonly extent: Extent | undefined; readonly aborted: readonly AbortedRecords[] } {
-  const extent = log.read(offset, maxBytes, stableEnd, isChecked);
+  const extent = log.read(offset, maxBytes, stableEnd, verifyCrc);
   if (extent === undefined) return { extent, aborted: NONE_ABORTED };
   const { producers, to } = transactionsIn(extent);
   if (producers.size === 0) return { extent, aborted: NONE_ABORTED };
   const aborted = log.producers.aborted(offset, to).filter(({ producerId }) => producers.has(producerId));
-  // The search may have read other files into the same memory, so the records are read again.
+  // The lookup may have reused the read buffer, so read the records again.
   return { extent: log.read(offset, maxBytes, to), aborted };
 }
 
@@ -124,7 +127,7 @@ function readDecided(
  * Returns the offset up to which a client may read: the HWM, or the last stable offset. Throws if the log
  * cannot be read.
  */
-function readableTo({ log, hwm }: Replica, isolation: Isolation): number {
+function readableEnd({ log, hwm }: Replica, isolation: Isolation): number {
   if (isolation === 'read_uncommitted') return hwm;
   // The last stable offset may be below the log start, if the first records of a long transaction were
   // deleted.
@@ -132,14 +135,14 @@ function readableTo({ log, hwm }: Replica, isolation: Isolation): number {
 }
 
 /**
- * Returns readableTo() for a partition of a fetch. If the log cannot be read, its next read reports the
+ * Returns readableEnd() for a partition of a fetch. If the log cannot be read, its next read reports the
  * error.
  */
 export function endOfRecords(host: HandlerHost, { request, replica }: FetchedPartition): number {
   let end = replica?.hwm ?? 0;
   if (replica === undefined || request.isolation === 'read_uncommitted') return end;
   readLog(host, replica, () => {
-    end = readableTo(replica, request.isolation);
+    end = readableEnd(replica, request.isolation);
   });
   return end;
 }
@@ -160,16 +163,16 @@ function transactionsIn({ bytes, from, to }: Extent): { producers: Set<number>; 
   return { producers, to: next };
 }
 
-function admitFetch(host: HandlerHost, request: PartitionFetch): FetchedPartition {
+function validateFetch(host: HandlerHost, request: PartitionFetch): FetchedPartition {
   const { partitionId, offset } = request;
   const replica = host.replicas[partitionId];
-  let error = admitReader(host, request);
+  let error = validateReader(host, request);
   if (error === 'NONE') {
     const { log, hwm } = replica as Replica;
-    // A client may be ahead of this replica's HWM, if another replica has told it a higher one.
+    // A client may be ahead of this replica's HWM if it has seen a higher one at another replica.
     if (offset < log.logStart || offset > Math.max(hwm, log.leo)) error = 'OFFSET_OUT_OF_RANGE';
   }
-  if (error !== 'NONE') countRefusedRead(host, error);
+  if (error !== 'NONE') countRejectedRead(host, error);
   return { request, replica, error };
 }
 
@@ -177,12 +180,12 @@ function admitFetch(host: HandlerHost, request: PartitionFetch): FetchedPartitio
  * Returns an error if this broker may not serve the reader. A follower serves only clients that accept any
  * replica.
  */
-export function admitReader(
+export function validateReader(
   host: HandlerHost,
   { partitionId, epoch, fromAnyReplica }: Pick<PartitionFetch, 'partitionId' | 'epoch' | 'fromAnyReplica'>,
 ): ErrorCode {
   const replica = host.replicas[partitionId];
-  if (replica === undefined) return missingReplica(partitionId);
+  if (replica === undefined) return missingReplicaError(partitionId);
   host.refreshHwm(replica);
   const error = leadershipError(replica, epoch === ANY_EPOCH ? replica.info.epoch : epoch);
   if (error !== 'NONE' && !(fromAnyReplica && error === 'NOT_LEADER_OR_FOLLOWER')) return error;
@@ -190,53 +193,53 @@ export function admitReader(
 }
 
 /**
- * Returns the error for a partition that has no replica on this broker. A negative id means that there is no
- * such partition.
+ * Returns the error for a partition without a replica on this broker. A negative id means an unknown
+ * partition.
  */
-export function missingReplica(partitionId: number): ErrorCode {
+export function missingReplicaError(partitionId: number): ErrorCode {
   return partitionId < 0 ? 'UNKNOWN_TOPIC_OR_PARTITION' : 'NOT_LEADER_OR_FOLLOWER';
 }
 
-function countRefusedRead({ metrics }: HandlerHost, error: ErrorCode): void {
+function countRejectedRead({ metrics }: HandlerHost, error: ErrorCode): void {
   metrics.count('readsRefused');
   if (isEpochMismatch(error)) metrics.count('requestsFenced');
 }
 
-/** Calls `read` with the log. Returns an error code if the disk fails or a segment is damaged. */
+/** Calls `read` with the log. Returns an error code if the disk fails or a segment is corrupt. */
 export function readLog(host: HandlerHost, replica: Replica, read: (log: PartitionLog) => void): ErrorCode {
   if (replica.state !== 'online') return 'KAFKA_STORAGE_ERROR';
   try {
     read(replica.log);
     return 'NONE';
   } catch (error) {
-    return host.readFailed(replica, error);
+    return host.handleReadError(replica, error);
   }
 }
 
 /**
- * Starts a long poll. It ends when the HWM passes a requested offset, a replica is lost, or the time is up.
+ * Starts a long poll. It ends when the HWM passes a requested offset, a replica is lost, or `waitMs` expires.
  */
 function waitForRecords(
   host: HandlerHost,
   client: FetchClient,
   partitions: readonly FetchedPartition[],
   waitMs: number,
-  answer: (partitions: readonly FetchedPartition[]) => void,
+  respond: (partitions: readonly FetchedPartition[]) => void,
 ): void {
-  const stops: (() => void)[] = [];
+  const cleanups: (() => void)[] = [];
   const cancel = (): void => {
-    for (const stop of stops) stop();
+    for (const cleanup of cleanups) cleanup();
     client.waits.delete(cancel);
   };
   client.waits.add(cancel);
-  const timeUp = (): void => {
+  const onTimeout = (): void => {
     cancel();
     for (const { replica } of partitions) host.refreshHwm(replica as Replica);
-    answer(partitions);
-    // The broker flushes at the end of each pass, but timers run between passes.
+    respond(partitions);
+    // The broker flushes at the end of each iteration, but timers run between iterations.
     client.flush();
   };
-  stops.push(host.clock.schedule(waitMs, timeUp));
+  cleanups.push(host.clock.schedule(waitMs, onTimeout));
   for (const partition of partitions) {
     const replica = partition.replica as Replica;
     const read = {
@@ -251,25 +254,25 @@ function waitForRecords(
         // A replica that no longer leads still serves clients that accept any replica.
         const isServed = reason === 'NOT_LEADER_OR_FOLLOWER' && partition.request.fromAnyReplica;
         partition.error = isServed ? 'NONE' : reason;
-        answer(partitions);
+        respond(partitions);
       },
     };
-    stops.push(() => replica.reads.delete(read));
+    cleanups.push(() => replica.reads.delete(read));
     replica.reads.add(read);
-    host.readWaits(replica);
+    host.watchHwm(replica);
   }
 }
 
-/** Finds the first committed record of a partition that is not older than a timestamp. */
-export function listOffsets(host: HandlerHost, request: ListOffsetsRequest): ListOffsetsAnswer {
+/** Finds the first committed record at or after a timestamp. */
+export function listOffsets(host: HandlerHost, request: ListOffsetsRequest): ListOffsetsResponse {
   const replica = host.replicas[request.partitionId];
-  let error = admitReader(host, request);
-  if (error !== 'NONE') countRefusedRead(host, error);
+  let error = validateReader(host, request);
+  if (error !== 'NONE') countRejectedRead(host, error);
   let found: TimestampedOffset | undefined;
   let hwm = replica?.hwm ?? -1;
   if (replica !== undefined && error === 'NONE') {
     error = readLog(host, replica, (log) => {
-      hwm = readableTo(replica, request.isolation);
+      hwm = readableEnd(replica, request.isolation);
       found = findOffset(log, hwm, request.timestamp);
     });
   }
@@ -291,15 +294,14 @@ function findOffset(log: PartitionLog, hwm: number, timestamp: number): Timestam
   }
 }
 
-/** How many batches a search for the newest record may decode. */
-const DECODED_MAX = 20;
+const MAX_SEARCHED_BATCHES = 20;
 
 /**
- * Finds the first record with the largest timestamp. Only if that record is not committed yet, this takes a binary
- * search over time.
+ * Finds the first record with the largest timestamp. Falls back to a binary search over time if that record
+ * is not committed yet.
  */
 function findNewest(log: PartitionLog, hwm: number): TimestampedOffset | undefined {
-  const budget = { batches: DECODED_MAX };
+  const budget = { batches: MAX_SEARCHED_BATCHES };
   const last = log.offsetForTimestamp(log.maxTimestamp, hwm, budget);
   if (last !== undefined) return last;
   let newest = log.offsetForTimestamp(0, hwm, budget);

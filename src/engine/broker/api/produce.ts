@@ -22,16 +22,16 @@ import {
 } from '../../log/batch/record-batch.ts';
 import { readRecords } from '../../log/batch/record-batch-reader.ts';
 import type { InboundBatch } from '../../shared/client-requests.ts';
-import { missingReplica } from './fetch.ts';
+import { missingReplicaError } from './fetch.ts';
 import type { AppendClient, HandlerHost } from './handler-host.ts';
 
-/** Up to these limits, a repeated batch whose bytes have changed is compared with the stored one. */
-const COMPARED_MAX_RECORDS = 5_000;
-const COMPARED_MAX_BYTES = 2 << 20;
+/** Up to these limits, a retried batch whose bytes have changed is compared with the stored one. */
+const MAX_COMPARED_RECORDS = 5_000;
+const MAX_COMPARED_BYTES = 2 << 20;
 
 /**
- * Appends a batch to a partition, or refuses it. Calls connection.respondProduced() once with `correlation`,
- * now or later, but never with acks 0. Keeps no reference to `batch`.
+ * Appends a batch to a partition, or rejects it. Calls connection.respondProduced() once with `correlation`,
+ * now or later, except with acks 0. Keeps no reference to `batch`.
  */
 export function produce(
   host: HandlerHost,
@@ -42,64 +42,65 @@ export function produce(
   const { acks, length, timeoutMs } = batch;
   const replica = host.replicas[batch.partitionId];
   if (replica?.successor !== undefined) {
-    // Answer once there is a new leader. A client that asked for the leader now would be sent here again.
-    countRefusal(host, 'NOT_LEADER_OR_FOLLOWER');
+    // Respond only once there is a new leader. A client that refreshed its metadata now would be sent here
+    // again.
+    countRejection(host, 'NOT_LEADER_OR_FOLLOWER');
     if (acks !== 0) replica.pending.pushLate(connection.client, correlation);
     return;
   }
-  const error = admitBatch(host, replica, batch);
+  const error = validateBatch(host, replica, batch);
   if (error === 'NONE') {
     const client = acks === 0 ? NO_CLIENT : connection.client;
     const waitsFor = acks === 1 ? 'durable' : 'committed';
     host.append(replica as Replica, length, client, correlation, waitsFor, timeoutMs);
   } else if (error === 'DUPLICATE_SEQUENCE_NUMBER') {
-    answerDuplicate(host, connection, correlation, replica as Replica, batch);
+    respondToDuplicate(host, connection, correlation, replica as Replica, batch);
   } else {
-    countRefusal(host, error);
+    countRejection(host, error);
     if (acks !== 0) connection.respondProduced(correlation, error, -1);
   }
 }
 
-/** Checks everything before the append, so that a refused batch leaves no trace in the log. */
-function admitBatch(host: HandlerHost, replica: Replica | undefined, batch: InboundBatch): ErrorCode {
+/** Checks everything before the append, so that a rejected batch leaves no trace in the log. */
+function validateBatch(host: HandlerHost, replica: Replica | undefined, batch: InboundBatch): ErrorCode {
   const { acks, epoch, bytes, at, length, partitionId } = batch;
   if (acks < -1 || acks > 1) return 'INVALID_REQUIRED_ACKS';
-  if (replica === undefined) return missingReplica(partitionId);
+  if (replica === undefined) return missingReplicaError(partitionId);
   const leadership = leadershipError(replica, epoch === ANY_EPOCH ? replica.info.epoch : epoch);
   if (leadership !== 'NONE') return leadership;
   if (replica.state !== 'online') return 'KAFKA_STORAGE_ERROR';
   if (length > replica.config['max.message.bytes']) return 'MESSAGE_TOO_LARGE';
   const fault = checkProducedBatch(bytes, at, length, length);
-  if (fault !== 0) return codeOfFault(host, fault, batch);
+  if (fault !== 0) return errorCodeOf(host, fault, batch);
   if (batchBytes(bytes, at) !== length) return 'CORRUPT_MESSAGE';
   if (acks === -1 && !replica.hasMinIsr) return 'NOT_ENOUGH_REPLICAS';
   // This comes after the cheap checks, because staging copies the batch.
-  const staged = prepareBatch(host, replica, batch);
+  const staged = stageBatch(host, replica, batch);
   if (staged !== 'NONE') return staged;
-  const error = admitRecords(replica, batch);
+  const error = validateRecords(replica, batch);
   if (error !== 'NONE' || readProducerId(bytes, at) < 0) return error;
   try {
-    const verdict = admitToSequence(replica.log.producers, batch);
-    // Otherwise the log would lack records that their producer takes for stored.
-    const isForeign = verdict === 'DUPLICATE_SEQUENCE_NUMBER' && !isRepetition(replica, batch);
-    return isForeign ? 'OUT_OF_ORDER_SEQUENCE_NUMBER' : verdict;
+    const result = validateSequence(replica.log.producers, batch);
+    // Acknowledging another client's batch as a duplicate would lose its records.
+    const isForeign = result === 'DUPLICATE_SEQUENCE_NUMBER' && !matchesOriginal(replica, batch);
+    return isForeign ? 'OUT_OF_ORDER_SEQUENCE_NUMBER' : result;
   } catch (cause) {
-    // The log may have to read its producers from the disk first.
-    return host.readFailed(replica, cause);
+    // The log may have had to load its producer state from disk.
+    return host.handleReadError(replica, cause);
   }
 }
 
-function prepareBatch(host: HandlerHost, replica: Replica, { bytes, at, length }: InboundBatch): ErrorCode {
-  if (host.prepare(bytes, at, length) !== readCrc(bytes, at)) return 'CORRUPT_MESSAGE';
-  // Staging may have to write earlier batches to the logs first, and find out that the disk has failed.
+function stageBatch(host: HandlerHost, replica: Replica, { bytes, at, length }: InboundBatch): ErrorCode {
+  if (host.stage(bytes, at, length) !== readCrc(bytes, at)) return 'CORRUPT_MESSAGE';
+  // Staging may flush earlier batches, and detect a disk failure.
   return replica.state === 'online' ? 'NONE' : 'KAFKA_STORAGE_ERROR';
 }
 
 /**
- * Checks that the batch is the next one of its idempotent producer. This must be the last check: an admitted
+ * Checks that the batch is the next one of its idempotent producer. This must be the last check: an accepted
  * batch is appended at once, and the producer's next batch is compared with it.
  */
-function admitToSequence(producers: KnownProducers, { bytes, at, unpacked }: InboundBatch): ErrorCode {
+function validateSequence(producers: KnownProducers, { bytes, at, decompressed }: InboundBatch): ErrorCode {
   switch (producers.checkSequence(bytes, at)) {
     case 'next':
       return 'NONE';
@@ -110,20 +111,20 @@ function admitToSequence(producers: KnownProducers, { bytes, at, unpacked }: Inb
     case 'stale epoch':
       return 'INVALID_PRODUCER_EPOCH';
     case 'unknown producer':
-      // Producers in this process send several batches before the first is acknowledged, and these must stay
-      // in order. Kafka's producers keep counting, even if the topic was deleted and created again, and would
-      // never get past an error.
-      return unpacked === undefined ? 'UNKNOWN_PRODUCER_ID' : 'NONE';
+      // Producers in this process pipeline their first batches, which must stay in order. Kafka's producers
+      // keep their sequence even if the topic was recreated, and would never get past an error.
+      return decompressed === undefined ? 'UNKNOWN_PRODUCER_ID' : 'NONE';
     case 'outside transaction':
       return 'INVALID_TXN_STATE';
   }
 }
 
 /**
- * Whether the log has the records of this batch. The numbers of producers are no secret: another client may have used
- * them. Some clients encode a batch again before they repeat it, with other times.
+ * Whether the log really has the records of this batch. Producer ids are not secret, so another client may
+ * have used the same id and sequence. Some clients re-encode a batch with new timestamps before they retry
+ * it.
  */
-function isRepetition({ log }: Replica, { bytes, at, length, unpacked }: InboundBatch): boolean {
+function matchesOriginal({ log }: Replica, { bytes, at, length, decompressed }: InboundBatch): boolean {
   const { baseOffset } = log.producers.findDuplicate(bytes, at) as ProducedBatch;
   const original = baseOffset < log.logStart ? undefined : log.read(baseOffset, 1, log.written);
   // Without the original, the batches cannot be compared. Compaction may have removed some of its records.
@@ -135,28 +136,28 @@ function isRepetition({ log }: Replica, { bytes, at, length, unpacked }: Inbound
   };
   const sent = { bytes, at, end: at + length };
   const count = readRecordCount(bytes, at);
-  if (readRecordCount(stored.bytes, stored.at) !== count || haveSameSections(stored, sent)) return true;
+  if (readRecordCount(stored.bytes, stored.at) !== count || haveSameRecordBytes(stored, sent)) return true;
   // Comparing very many records would take too long.
-  if (count > COMPARED_MAX_RECORDS) return true;
-  if (unpacked !== undefined) unpacked.bytes += 2 * COMPARED_MAX_BYTES;
-  const [one, other] = [contentsOf(stored), contentsOf(sent)];
+  if (count > MAX_COMPARED_RECORDS) return true;
+  if (decompressed !== undefined) decompressed.bytes += 2 * MAX_COMPARED_BYTES;
+  const [one, other] = [hashRecords(stored), hashRecords(sent)];
   return one === undefined || other === undefined || one === other;
 }
 
-interface Placed {
+interface BatchSlice {
   readonly bytes: Uint8Array;
   readonly at: number;
   readonly end: number;
 }
 
 /** Whether two batches differ at most in their headers. */
-function haveSameSections(one: Placed, other: Placed): boolean {
-  const sections = [one, other].map(({ bytes, at, end }) => bytes.subarray(at + BATCH_HEADER_BYTES, end));
-  return Buffer.from(sections[0]).equals(sections[1]);
+function haveSameRecordBytes(one: BatchSlice, other: BatchSlice): boolean {
+  const records = [one, other].map(({ bytes, at, end }) => bytes.subarray(at + BATCH_HEADER_BYTES, end));
+  return Buffer.from(records[0]).equals(records[1]);
 }
 
 /** Returns a hash of the keys and values of a batch, or undefined if it is too large, or cannot be read here. */
-function contentsOf({ bytes, at, end }: Placed): string | undefined {
+function hashRecords({ bytes, at, end }: BatchSlice): string | undefined {
   const { createHash } = process.getBuiltinModule('node:crypto');
   const hash = createHash('sha256');
   const add = (part: Uint8Array | null): void => {
@@ -172,7 +173,7 @@ function contentsOf({ bytes, at, end }: Placed): string | undefined {
         add(key);
         add(value);
       },
-      { decompress: decompressAny, maxDecompressedBytes: COMPARED_MAX_BYTES },
+      { decompress: decompressAny, maxDecompressedBytes: MAX_COMPARED_BYTES },
     );
   } catch {
     return undefined;
@@ -181,10 +182,10 @@ function contentsOf({ bytes, at, end }: Placed): string | undefined {
 }
 
 /**
- * Returns the error code for a fault. Some codes blame the producer, which is only right if the checksum
- * matches. Otherwise the batch was damaged on its way.
+ * Returns the error code for an invalid batch. Some codes blame the producer, which is only right if the
+ * checksum matches. Otherwise the batch was corrupted in transit.
  */
-function codeOfFault(
+function errorCodeOf(
   host: HandlerHost,
   fault: BatchFault,
   { bytes, at, length }: Pick<InboundBatch, 'bytes' | 'at' | 'length'>,
@@ -197,26 +198,26 @@ function codeOfFault(
     case BatchFault.TOO_LARGE:
       return 'CORRUPT_MESSAGE';
   }
-  const isAsSent = batchBytes(bytes, at) === length && host.prepare(bytes, at, length) === readCrc(bytes, at);
-  if (!isAsSent) return 'CORRUPT_MESSAGE';
+  const isIntact = batchBytes(bytes, at) === length && host.stage(bytes, at, length) === readCrc(bytes, at);
+  if (!isIntact) return 'CORRUPT_MESSAGE';
   return fault === BatchFault.UNKNOWN_CODEC ? 'UNSUPPORTED_COMPRESSION_TYPE' : 'INVALID_RECORD';
 }
 
 /**
- * Checks that consumers can decode the records. They would not get past a batch that they cannot decode, and
- * compaction would clean nothing behind it. Producers in this process encode batches with the code that
- * decodes them, so their batches are checked only in compacted topics, where each record needs a key.
+ * Checks that the records can be decoded, because an undecodable batch would block consumers and compaction.
+ * Producers in this process share their codec with the broker, so their batches are checked only in compacted
+ * topics, where each record needs a key.
  */
-function admitRecords({ config }: Replica, { bytes, at, unpacked }: InboundBatch): ErrorCode {
+function validateRecords({ config }: Replica, { bytes, at, decompressed }: InboundBatch): ErrorCode {
   const needsKeys = isCompacted(config);
-  if (unpacked === undefined && !needsKeys) return 'NONE';
+  if (decompressed === undefined && !needsKeys) return 'NONE';
   const codec = codecOf(readAttributes(bytes, at));
   if (codec === CODECS.zstd && needsKeys) return 'UNSUPPORTED_COMPRESSION_TYPE';
-  // This request has used up its limit for decompression. The producer retries with another request.
-  if (codec !== CODECS.none && unpacked !== undefined && unpacked.bytes >= MAX_DECOMPRESSED_BYTES)
+  // This request has used up its decompression budget. The producer retries in another request.
+  if (codec !== CODECS.none && decompressed !== undefined && decompressed.bytes >= MAX_DECOMPRESSED_BYTES)
     return 'REQUEST_TIMED_OUT';
   try {
-    const withoutKey = checkRecords(bytes, at, unpacked);
+    const withoutKey = checkRecords(bytes, at, decompressed);
     return withoutKey === -1 || (needsKeys && withoutKey > 0) ? 'INVALID_RECORD' : 'NONE';
   } catch (error) {
     if (error instanceof UnsupportedCompressionError) return 'NONE';
@@ -224,11 +225,8 @@ function admitRecords({ config }: Replica, { bytes, at, unpacked }: InboundBatch
   }
 }
 
-/**
- * Answers a batch that the log already has. The client gets the offset of the original, once that is as safe
- * as `acks` asks.
- */
-function answerDuplicate(
+/** Responds to a duplicate with the offset of the original, once that is as durable as `acks` requires. */
+function respondToDuplicate(
   host: HandlerHost,
   connection: AppendClient,
   correlation: number,
@@ -254,7 +252,7 @@ function answerDuplicate(
   });
 }
 
-function countRefusal({ metrics }: HandlerHost, error: ErrorCode): void {
+function countRejection({ metrics }: HandlerHost, error: ErrorCode): void {
   metrics.count('batchesRefused');
   if (isEpochMismatch(error)) metrics.count('requestsFenced');
   const isOutOfSequence =

@@ -16,37 +16,38 @@ import {
   FetchServer,
   type FetchServerHost,
   type Joined,
-  type LogAnswer,
   type LogRequest,
+  type LogResponse,
   type LogResult,
   type LogStartMoved,
   type Message,
 } from './fetch-server.ts';
 
-/** A throttled replica asks for as many bytes as its rate allows in this time. */
-const THROTTLED_MS = 100;
+/** A throttled replica fetches as many bytes as its rate allows in this time. */
+const THROTTLE_WINDOW_MS = 100;
 /** For this long after a message the broker does not block, because another one usually follows soon. */
 const BUSY_MS = 20;
 
 /**
- * Replicas outside the ISR wait with their return to the ring until this broker has read its leaders' logs,
- * apart from the newest records. A leader takes no more records than the followers in its ring can handle, so
- * an early return would slow down its producers. This is the longest that they wait.
+ * Replicas outside the ISR rejoin the ring only after this broker has fetched all but the newest records from
+ * its leaders, or after this time. A leader throttles its producers to the followers in its ring, so
+ * rejoining early would slow them down.
  */
-const REJOIN_WAIT_MAX_MS = 10_000;
-/** How soon a replica that is held back asks for new records. */
-const HELD_BACK_MS = 25;
+const MAX_REJOIN_WAIT_MS = 10_000;
+/** The fetch interval of a replica that may not rejoin the ring yet. */
+const HELD_BACK_INTERVAL_MS = 25;
 
-/** One answer only has room for a few partitions, so a request does not list them all. */
-const FETCHES_MAX = 64;
+/** A response only holds a few partitions, so a request does not list them all. */
+const MAX_PARTITIONS_PER_FETCH = 64;
 
-/** What to do with a result: ask again later, do nothing, or append it to the replica. */
+/** What to do with a result: retry later, nothing, or append it to the replica. */
 type Outcome = 'wait' | 'done' | { readonly replica: Replica; readonly result: LogResult };
 
 /**
- * Maps each replica to its LEO once this answer is appended, for the next request. Undefined leaves it out.
+ * Each replica's LEO once the current response is appended, for the next request. Undefined leaves the
+ * replica out.
  */
-type Plan = ReadonlyMap<Replica, number | undefined>;
+type NextLeos = ReadonlyMap<Replica, number | undefined>;
 
 /** The calls that CatchUp makes to its broker. */
 interface CatchUpHost extends FetchServerHost, Pick<BrokerHost, 'serveMessage'> {
@@ -57,15 +58,15 @@ interface CatchUpHost extends FetchServerHost, Pick<BrokerHost, 'serveMessage'> 
   validateLeo(replica: Replica): void;
   /** Stops the replica's LEO from counting for any leader's HWM. */
   invalidateLeo(replica: Replica): void;
-  /** A leader has deleted records, and waits until the logs here start where its own do. */
+  /** Advances the log starts here to those of the leaders, after a leader has deleted records. */
   followLogStarts(): void;
 }
 
 /**
- * Lets followers catch up over ports. As a follower, a broker reads its leaders' logs for partitions that
- * cannot continue from the ring, until they reach the ring again. As a leader, it answers such reads. One
- * request to each leader is in flight at a time, and its answer is limited in bytes. The follower sends the
- * next request before it appends the answer, so that both sides work at the same time.
+ * Lets followers catch up over ports. As a follower, a broker fetches from its leaders' logs for partitions
+ * that cannot continue from the ring, until they reach the ring again. As a leader, it serves such fetches.
+ * One request per leader is in flight at a time, and its response is limited in bytes. The follower sends the
+ * next request before it appends the response, so that both sides work in parallel.
  */
 export class CatchUp {
   /** Other messages between brokers, which use the same ports. */
@@ -74,15 +75,15 @@ export class CatchUp {
   readonly #host: CatchUpHost;
   readonly #ports = new Map<number, Port>();
   readonly #server: FetchServer;
-  /** Maps a leader to the replicas that read its log. */
+  /** Maps a leader to the replicas that fetch from its log. */
   readonly #fetching = new Map<number, Set<Replica>>();
-  /** Leaders whose last answer did not reach the end of each log. */
-  readonly #unread = new Set<number>();
+  /** Leaders whose last response did not reach the end of every log. */
+  readonly #leadersAhead = new Set<number>();
   /** When #isReading last became true. */
-  #readingSinceMs = 0;
-  /** Leaders that have not answered yet. */
-  readonly #awaiting = new Set<number>();
-  /** Maps a leader to the number of answers in a row that made no progress. */
+  #behindSinceMs = 0;
+  /** Leaders with a request in flight. */
+  readonly #inFlight = new Set<number>();
+  /** Maps a leader to the number of consecutive responses without progress. */
   readonly #failures = new Map<number, number>();
   #busyUntilMs = 0;
   /**
@@ -92,10 +93,10 @@ export class CatchUp {
   #throttledUntilMs = 0;
   /** Leaders for which a throttled request is scheduled. */
   readonly #scheduled = new Set<number>();
-  /** How many answers in a row contained damaged batches. */
-  readonly #damagedAnswers = new WeakMap<Replica, number>();
+  /** The number of consecutive responses with corrupt batches. */
+  readonly #corruptResponses = new WeakMap<Replica, number>();
   /** Maps a leader to a buffer that goes back to it with the next request. */
-  readonly #memory = new Map<number, ArrayBuffer>();
+  readonly #buffers = new Map<number, ArrayBuffer>();
 
   constructor(context: BrokerContext, host: CatchUpHost, ports: ReadonlyMap<number, Port>) {
     this.#context = context;
@@ -110,25 +111,27 @@ export class CatchUp {
     for (const [peer, port] of ports) this.connect(peer, port);
   }
 
-  /** A broker has joined or restarted. Without a port, it has already ended again. */
+  /**
+   * Connects to a broker that has joined or restarted. `port` is undefined if it has already stopped again.
+   */
   connect(peer: number, port: Port | undefined): void {
     this.#ports.get(peer)?.close();
     this.#ports.delete(peer);
     if (!this.#fetching.has(peer)) this.#fetching.set(peer, new Set());
-    this.#awaiting.delete(peer);
-    this.messages.lost(peer);
+    this.#inFlight.delete(peer);
+    this.messages.onPeerLost(peer);
     if (port === undefined) return;
     this.#ports.set(peer, port);
     port.on('message', (received) => {
-      // A network partition drops messages. Both sides ask again when it has healed.
+      // A network partition drops messages. Both sides retry when it has healed.
       if (this.#ports.get(peer) !== port || !this.#host.peers.isLinked(peer)) return;
       const message = received as Message;
       this.#busyUntilMs = this.#context.clock.nowMs() + BUSY_MS;
       if (message.type === 'request') this.#server.serve(peer, port, message);
-      else if (message.type === 'answer') this.#receive(peer, message);
+      else if (message.type === 'response') this.#onResponse(peer, message);
       else if (message.type === 'log-start-moved') this.#host.followLogStarts();
-      else if (message.type !== 'joined') this.messages.take(peer, message);
-      else this.#host.peers.rejoined(peer, message.count);
+      else if (message.type !== 'joined') this.messages.onMessage(peer, message);
+      else this.#host.peers.onRejoined(peer, message.count);
     });
     this.#request(peer);
   }
@@ -137,35 +140,34 @@ export class CatchUp {
     this.#ports.get(peer)?.close();
     this.#ports.delete(peer);
     this.#fetching.delete(peer);
-    this.#awaiting.delete(peer);
-    this.messages.lost(peer);
-    this.#server.forget(peer);
+    this.#inFlight.delete(peer);
+    this.messages.onPeerLost(peer);
+    this.#server.remove(peer);
   }
 
-  /** A network partition may have dropped a request or its answer, so the leader is asked again. */
-  reconnected(peer: number): void {
-    this.#awaiting.delete(peer);
-    this.messages.lost(peer);
+  /** Repeats the fetch, because a network partition may have dropped the request or its response. */
+  onReconnected(peer: number): void {
+    this.#inFlight.delete(peer);
+    this.messages.onPeerLost(peer);
     this.#request(peer);
   }
 
   /** Whether messages from other brokers are likely to arrive soon. */
   get isBusy(): boolean {
     return (
-      this.#awaiting.size > 0 || this.messages.isWaiting || this.#context.clock.nowMs() < this.#busyUntilMs
+      this.#inFlight.size > 0 || this.messages.isWaiting || this.#context.clock.nowMs() < this.#busyUntilMs
     );
   }
 
   /**
-   * As a leader: asks a follower to begin its logs where their leaders do. The message may get lost, so
-   * callers repeat it.
+   * As a leader: tells a follower to advance its log starts. The message may get lost, so callers repeat it.
    */
   announceLogStart(follower: number): void {
     this.#ports.get(follower)?.postMessage({ type: 'log-start-moved' } satisfies LogStartMoved);
   }
 
-  /** The ring lacks batches that this replica needs, so it fetches them from its leader's log. */
-  readLog(replica: Replica): void {
+  /** Switches a replica to fetching from its leader's log, because the ring lacks batches that it needs. */
+  switchToLog(replica: Replica): void {
     if (replica.source === 'ring') replica.source = 'log';
     this.fetch(replica);
   }
@@ -175,37 +177,41 @@ export class CatchUp {
     const { leader } = replica.info;
     const fetching = this.#fetching.get(leader);
     if (fetching === undefined) return;
-    if (!this.#isReading) this.#readingSinceMs = this.#context.clock.nowMs();
-    this.#unread.add(leader);
+    if (!this.#isBehind) this.#behindSinceMs = this.#context.clock.nowMs();
+    this.#leadersAhead.add(leader);
     fetching.add(replica);
     this.#request(leader);
   }
 
   /**
-   * The replica has a new leader. It first removes what the leader does not have, by epoch (KIP-101,
-   * KIP-279). Only then is its LEO published.
+   * Starts following a new leader. The replica first truncates what the leader does not have, by epoch
+   * (KIP-101, KIP-279). Only then is its LEO published.
    */
   follow(replica: Replica): void {
     this.leave(replica);
     this.fetch(replica);
   }
 
-  /** This replica is outside the ISR. It reads the leader's log again, to report that it has caught up. */
-  reportAgain(replica: Replica): void {
-    if (replica.source === 'ring' && replica.state === 'online') this.readLog(replica);
+  /**
+   * Makes a replica outside the ISR fetch from the log once more, so that it reports that it has caught up.
+   */
+  recheckCaughtUp(replica: Replica): void {
+    if (replica.source === 'ring' && replica.state === 'online') this.switchToLog(replica);
     // The throttle may have been removed in the meantime.
     else this.#request(replica.info.leader);
   }
 
-  /** This broker is leaving the partition. The replica takes no more records. */
+  /** Stops the replica from accepting records, from the ring or the log. */
   leave(replica: Replica): void {
-    this.forget(replica);
+    this.remove(replica);
     replica.source = 'unverified';
   }
 
-  /** This replica no longer follows, or another replica of the same partition has replaced it. */
-  forget(replica: Replica): void {
-    this.#damagedAnswers.delete(replica);
+  /**
+   * Stops fetching for a replica that no longer follows, or was replaced by another of the same partition.
+   */
+  remove(replica: Replica): void {
+    this.#corruptResponses.delete(replica);
     for (const fetching of this.#fetching.values()) fetching.delete(replica);
   }
 
@@ -213,39 +219,39 @@ export class CatchUp {
     for (const port of this.#ports.values()) port.close();
   }
 
-  #request(leader: number, plan?: Plan): void {
+  #request(leader: number, nextLeos?: NextLeos): void {
     const fetching = this.#fetching.get(leader);
     if (fetching === undefined) return;
     for (const replica of fetching) if (replica.state !== 'online') fetching.delete(replica);
-    if (fetching.size === 0 || this.#awaiting.has(leader) || !this.#host.peers.isLinked(leader)) return;
+    if (fetching.size === 0 || this.#inFlight.has(leader) || !this.#host.peers.isLinked(leader)) return;
     const waitMs = this.#throttledUntilMs - this.#context.clock.nowMs();
     const partitions: ReplicaFetch[] = [];
     for (const replica of fetching) {
       const rate = this.#throttleOf(replica);
-      const leo = plan?.has(replica) === true ? plan.get(replica) : replica.log.leo;
+      const leo = nextLeos?.has(replica) === true ? nextLeos.get(replica) : replica.log.leo;
       if (leo === undefined || (rate !== undefined && waitMs > 0)) continue;
-      const maxBytes = rate === undefined ? undefined : Math.ceil((rate * THROTTLED_MS) / 1_000);
-      const wasCorrupt = this.#damagedAnswers.has(replica);
+      const maxBytes = rate === undefined ? undefined : Math.ceil((rate * THROTTLE_WINDOW_MS) / 1_000);
+      const wasCorrupt = this.#corruptResponses.has(replica);
       partitions.push({ ...replicaFetchOf(replica), leo, maxBytes, wasCorrupt });
-      if (partitions.length === FETCHES_MAX) break;
+      if (partitions.length === MAX_PARTITIONS_PER_FETCH) break;
     }
     if (partitions.length === 0) {
-      if (plan === undefined) this.#requestLater(leader, waitMs);
+      if (nextLeos === undefined) this.#requestLater(leader, waitMs);
       return;
     }
-    this.#awaiting.add(leader);
+    this.#inFlight.add(leader);
     this.#context.metrics.count('catchUps');
-    const memory = this.#memory.get(leader);
-    this.#memory.delete(leader);
-    const readingMs = this.#context.clock.nowMs() - this.#readingSinceMs;
-    const mayRejoin = !this.#isReading || readingMs >= REJOIN_WAIT_MAX_MS;
+    const memory = this.#buffers.get(leader);
+    this.#buffers.delete(leader);
+    const behindMs = this.#context.clock.nowMs() - this.#behindSinceMs;
+    const mayRejoin = !this.#isBehind || behindMs >= MAX_REJOIN_WAIT_MS;
     const request: LogRequest = { type: 'request', partitions, mayRejoin, memory };
     this.#ports.get(leader)?.postMessage(request, memory === undefined ? [] : [memory]);
   }
 
-  /** Whether some leader has more for this broker than the newest records. */
-  get #isReading(): boolean {
-    for (const leader of this.#unread) if ((this.#fetching.get(leader)?.size ?? 0) > 0) return true;
+  /** Whether this broker lacks more than the newest records of some leader. */
+  get #isBehind(): boolean {
+    for (const leader of this.#leadersAhead) if ((this.#fetching.get(leader)?.size ?? 0) > 0) return true;
     return false;
   }
 
@@ -258,100 +264,99 @@ export class CatchUp {
     });
   }
 
-  /** Only replicas that are being added are throttled. Commits wait for the others. */
+  /** Only replicas that are being added are throttled, because commits wait for the others. */
   #throttleOf({ info, brokerId }: Replica): number | undefined {
     return info.adding?.includes(brokerId) === true ? (info.throttle ?? undefined) : undefined;
   }
 
-  #receive(leader: number, answer: LogAnswer): void {
-    this.#awaiting.delete(leader);
+  #onResponse(leader: number, response: LogResponse): void {
+    this.#inFlight.delete(leader);
     // Replicas that were added since the request do not count.
-    const asked = Math.min(this.#fetching.get(leader)?.size ?? 0, FETCHES_MAX);
-    if (answer.results.length < asked || answer.results.some(hasMore)) this.#unread.add(leader);
-    else this.#unread.delete(leader);
-    const plan = new Map<Replica, number | undefined>();
-    const outcomes = answer.results.map((result) => this.#apply(leader, result, plan));
+    const requested = Math.min(this.#fetching.get(leader)?.size ?? 0, MAX_PARTITIONS_PER_FETCH);
+    if (response.results.length < requested || response.results.some(hasMore)) this.#leadersAhead.add(leader);
+    else this.#leadersAhead.delete(leader);
+    const nextLeos = new Map<Replica, number | undefined>();
+    const outcomes = response.results.map((result) => this.#apply(leader, result, nextLeos));
     // Send the next request first, so that the leader reads the next batches while this broker appends these.
-    if ([...plan.values()].some((leo) => leo !== undefined)) this.#request(leader, plan);
-    const damaged = new Set<Replica>();
-    for (const one of outcomes) {
-      if (typeof one === 'string') continue;
+    if ([...nextLeos.values()].some((leo) => leo !== undefined)) this.#request(leader, nextLeos);
+    const corrupt = new Set<Replica>();
+    for (const outcome of outcomes) {
+      if (typeof outcome === 'string') continue;
       try {
-        if (this.#append(one.replica, one.result)) this.#damagedAnswers.delete(one.replica);
-        else damaged.add(one.replica);
+        if (this.#append(outcome.replica, outcome.result)) this.#corruptResponses.delete(outcome.replica);
+        else corrupt.add(outcome.replica);
       } catch (error) {
-        this.#host.readFailed(one.replica, error);
+        this.#host.handleReadError(outcome.replica, error);
       }
     }
     this.#host.flush();
-    for (const one of outcomes) {
-      if (typeof one === 'string') continue;
-      this.#learnHwm(one.replica);
-      this.#rejoin(one.replica, one.result);
+    for (const outcome of outcomes) {
+      if (typeof outcome === 'string') continue;
+      this.#updateHwm(outcome.replica);
+      this.#rejoin(outcome.replica, outcome.result);
     }
     this.#host.peers.reportProgress(leader);
-    const granted = answer.results.filter(({ ringPosition }) => ringPosition !== undefined).length;
+    const granted = response.results.filter(({ ringPosition }) => ringPosition !== undefined).length;
     if (granted > 0)
       this.#ports.get(leader)?.postMessage({ type: 'joined', count: granted } satisfies Joined);
-    const memory = answer.results.find(({ bytes }) => bytes !== undefined)?.bytes?.buffer;
-    if (memory?.byteLength === CATCH_UP_BYTES) this.#memory.set(leader, memory);
-    for (const replica of damaged) this.#pause(leader, replica);
-    const madeProgress = outcomes.length === 0 || outcomes.some((one) => one !== 'wait');
+    const memory = response.results.find(({ bytes }) => bytes !== undefined)?.bytes?.buffer;
+    if (memory?.byteLength === CATCH_UP_BYTES) this.#buffers.set(leader, memory);
+    for (const replica of corrupt) this.#backOff(leader, replica);
+    const madeProgress = outcomes.length === 0 || outcomes.some((outcome) => outcome !== 'wait');
     const failures = madeProgress ? 0 : (this.#failures.get(leader) ?? 0) + 1;
     this.#failures.set(leader, failures);
-    if (this.#isReading && answer.results.every(isHeldBack))
-      this.#context.clock.schedule(HELD_BACK_MS, () => this.#request(leader));
+    if (this.#isBehind && response.results.every(isHeldBack))
+      this.#context.clock.schedule(HELD_BACK_INTERVAL_MS, () => this.#request(leader));
     else if (madeProgress) this.#request(leader);
     else this.#context.clock.schedule(retryAfterMs(failures), () => this.#request(leader));
   }
 
-  /** Applies a result to the replica. If there are batches to append, `plan` gets the LEO after them. */
-  #apply(leader: number, result: LogResult, plan: Map<Replica, number | undefined>): Outcome {
+  /** Applies a result to the replica. If there are batches to append, `nextLeos` gets the LEO after them. */
+  #apply(leader: number, result: LogResult, nextLeos: Map<Replica, number | undefined>): Outcome {
     const replica = this.#context.replicas[result.id];
-    // The replica may have left the partition since it asked.
+    // The replica may have left the partition since the request.
     if (replica?.info.replicas.includes(replica.brokerId) !== true) return 'done';
     try {
       const wasUnproven = replica.source === 'unverified';
       const step = handleFetchResponse(replica, leader, result);
       if (step === 'ignore') return 'done';
-      // The published LEO no longer counts. Say so before the log is truncated.
+      // Invalidate the published LEO before the log is truncated.
       if (!wasUnproven && replica.source === 'unverified') this.#host.invalidateLeo(replica);
       if (step === 'restarted' || (wasUnproven && replica.source !== 'unverified'))
         this.#host.validateLeo(replica);
-      // The log may have been truncated. Publish its LEO, because an election without in-sync replicas
-      // compares LEOs.
+      // The log may have been truncated. Publish its LEO, because an unclean election compares LEOs.
       if (step === 'refetch') {
-        this.#host.logs.restarted(replica);
+        this.#host.logs.republish(replica);
         return 'done';
       }
-      // Move it to the end: a request has a limited number of replicas, and they must not all be waiting
-      // ones.
+      // Move the replica to the end, so that waiting replicas cannot fill all the slots of a request.
       const fetching = this.#fetching.get(leader);
       if (step === 'wait' && fetching?.delete(replica) === true) fetching.add(replica);
       const isSteady = result.ringPosition === undefined && this.#throttleOf(replica) === undefined;
-      plan.set(replica, step === 'append' && isSteady && result.bytes !== undefined ? result.end : undefined);
+      nextLeos.set(
+        replica,
+        step === 'append' && isSteady && result.bytes !== undefined ? result.end : undefined,
+      );
       return step === 'wait' ? 'wait' : { replica, result };
     } catch (error) {
-      this.#host.readFailed(replica, error);
+      this.#host.handleReadError(replica, error);
       return 'wait';
     }
   }
 
-  /**
-   * The leader sent damaged batches. The replica asks again later, and the others continue in the meantime.
-   */
-  #pause(leader: number, replica: Replica): void {
+  /** Backs off after the leader has sent corrupt batches. The other replicas continue meanwhile. */
+  #backOff(leader: number, replica: Replica): void {
     const fetching = this.#fetching.get(leader);
     if (fetching?.delete(replica) !== true) return;
-    const times = (this.#damagedAnswers.get(replica) ?? 0) + 1;
-    this.#damagedAnswers.set(replica, times);
-    this.#context.clock.schedule(retryAfterMs(times), () => {
-      // Do nothing if the replica has changed its role since, or has received damaged batches again.
-      if (this.#damagedAnswers.get(replica) === times) this.fetch(replica);
+    const attempts = (this.#corruptResponses.get(replica) ?? 0) + 1;
+    this.#corruptResponses.set(replica, attempts);
+    this.#context.clock.schedule(retryAfterMs(attempts), () => {
+      // Skip if the replica has changed its role since, or has received corrupt batches again.
+      if (this.#corruptResponses.get(replica) === attempts) this.fetch(replica);
     });
   }
 
-  #charge(replica: Replica, bytes: number): void {
+  #chargeThrottle(replica: Replica, bytes: number): void {
     const rate = this.#throttleOf(replica);
     if (rate === undefined) return;
     const fromMs = Math.max(this.#throttledUntilMs, this.#context.clock.nowMs());
@@ -359,25 +364,25 @@ export class CatchUp {
   }
 
   /** Adopts the leader's HWM, as far as this replica has written its log. */
-  #learnHwm(replica: Replica): void {
+  #updateHwm(replica: Replica): void {
     const { leader, epoch } = replica.info;
     replica.updateHwm(this.#host.peers.tableOf(leader).loadHwmIn(epoch, replica.id));
   }
 
-  /** Returns false if a batch is damaged. The batches before it are staged. */
+  /** Returns false if a batch is corrupt. The batches before it are staged. */
   #append(replica: Replica, { bytes }: LogResult): boolean {
-    this.#learnHwm(replica);
+    this.#updateHwm(replica);
     if (bytes === undefined) return true;
-    this.#charge(replica, bytes.length);
+    this.#chargeThrottle(replica, bytes.length);
     const { log } = replica;
-    let isSound = true;
-    for (let at = 0; at < bytes.length && isSound; ) {
-      const sound = checkBatch(bytes, at, bytes.length - at, bytes.length) === 0;
-      const length = sound ? batchBytes(bytes, at) : 0;
-      const isAhead = sound && readBaseOffset(bytes, at) > log.leo && !isCompacted(replica.config);
-      if (!sound || isAhead || !matchesCrc(bytes, at)) {
+    let isValid = true;
+    for (let at = 0; at < bytes.length && isValid; ) {
+      const isWellFormed = checkBatch(bytes, at, bytes.length - at, bytes.length) === 0;
+      const length = isWellFormed ? batchBytes(bytes, at) : 0;
+      const isAhead = isWellFormed && readBaseOffset(bytes, at) > log.leo && !isCompacted(replica.config);
+      if (!isWellFormed || isAhead || !matchesCrc(bytes, at)) {
         this.#context.metrics.count('corruptFrames');
-        isSound = false;
+        isValid = false;
         continue;
       }
       // A batch that begins below the LEO was requested from its middle: the replica already has all of it.
@@ -387,10 +392,13 @@ export class CatchUp {
       }
       at += length;
     }
-    return isSound;
+    return isValid;
   }
 
-  /** Returns to the ring if the leader had no more. Otherwise the replica goes to the end of the queue. */
+  /**
+   * Rejoins the ring if the replica has reached the leader's log end. Otherwise it goes to the end of the
+   * queue.
+   */
   #rejoin(replica: Replica, { ringPosition, end }: LogResult): void {
     const { leader } = replica.info;
     const fetching = this.#fetching.get(leader);
@@ -402,7 +410,7 @@ export class CatchUp {
     replica.source = 'ring';
     this.#host.peers.rejoinRing(leader, ringPosition);
     if (!replica.info.isr.includes(this.#context.id))
-      this.#context.notify({ notice: 'caught-up', partition: replica.id });
+      this.#context.notify({ type: 'caught-up', partition: replica.id });
   }
 }
 
@@ -411,7 +419,7 @@ function hasMore({ error, end, logEnd }: LogResult): boolean {
   return error === 'NONE' && end !== undefined && end < logEnd;
 }
 
-/** Whether the replica has the whole log, but may not return to the ring yet. */
+/** Whether the replica has the whole log, but may not rejoin the ring yet. */
 function isHeldBack({ error, end, logEnd, bytes, ringPosition }: LogResult): boolean {
   return error === 'NONE' && end === logEnd && bytes === undefined && ringPosition === undefined;
 }

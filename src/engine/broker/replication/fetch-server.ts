@@ -17,15 +17,15 @@ import type { TailRing } from './tail-ring.ts';
 export interface LogRequest {
   readonly type: 'request';
   readonly partitions: readonly ReplicaFetch[];
-  /** Whether replicas outside the ISR may return to the ring once they have the whole log. */
+  /** Whether replicas outside the ISR may rejoin the ring once they have the whole log. */
   readonly mayRejoin: boolean;
-  /** The buffer of an earlier answer, to be reused: touching new memory costs more than copying into it. */
+  /** The buffer of an earlier response, for reuse: touching new memory costs more than copying into it. */
   readonly memory?: ArrayBuffer | undefined;
 }
 
 export interface LogResult extends FetchAnswer {
   readonly id: number;
-  /** Whole batches from the follower's LEO on, if there are any and the answer has room. */
+  /** Whole batches from the follower's LEO on, if there are any and they fit into the response. */
   readonly bytes?: Uint8Array<ArrayBuffer> | undefined;
   /** The offset after these batches. */
   readonly end?: number;
@@ -33,61 +33,57 @@ export interface LogResult extends FetchAnswer {
   readonly ringPosition?: number | undefined;
 }
 
-export interface LogAnswer {
-  readonly type: 'answer';
+export interface LogResponse {
+  readonly type: 'response';
   readonly results: readonly LogResult[];
 }
 
 /**
- * A follower's message that it reads the ring again for `count` partitions. Its cursor protects its place
- * there.
+ * Confirms that a follower reads the ring again for `count` partitions. From now on its cursor protects its
+ * position.
  */
 export interface Joined {
   readonly type: 'joined';
   readonly count: number;
 }
 
-/**
- * A leader's message that it has deleted records. The receiver's logs have to begin where their leaders' logs
- * do.
- */
+/** Tells a follower that a leader has deleted records, so that it advances its log starts. */
 export interface LogStartMoved {
   readonly type: 'log-start-moved';
 }
 
-export type Message = LogRequest | LogAnswer | Joined | LogStartMoved | PeerRequest | PeerResponse;
+export type Message = LogRequest | LogResponse | Joined | LogStartMoved | PeerRequest | PeerResponse;
 
 /**
- * How long a busy leader pauses between two answers to a follower that is in no ISR. This leaves processor
- * time to producers. Longer pauses gained producers hardly anything on two cores, because the follower took
- * longer to catch up. With 11 ms it never did.
+ * How long a busy leader pauses between two responses to a follower that is in no ISR, to leave CPU time to
+ * producers. On two cores, longer pauses hardly helped producers, because the follower took longer to catch
+ * up. With 11 ms it never did.
  */
-const REST_MS = 1;
+const PAUSE_MS = 1;
 
-/** The last answer to a follower. */
-interface Served {
-  /** Where this broker's ring ended at that moment. */
+interface LastResponse {
+  /** The end of this broker's ring at the time of the response. */
   readonly position: number;
-  /** Until this time the follower may have to wait, unless it is urgent. */
+  /** The next response may be delayed until this time, unless it is urgent. */
   readonly untilMs: number;
 }
 
 /** The calls that a FetchServer makes to its broker. */
-export interface FetchServerHost extends Pick<BrokerHost, 'readFailed'> {
+export interface FetchServerHost extends Pick<BrokerHost, 'handleReadError'> {
   readonly peers: Peers;
   readonly ring: Pick<TailRing, 'position'>;
-  /** Whether a pass would find something to do. */
+  /** Whether the broker loop has work to do. */
   hasWork(): boolean;
 }
 
-/** Answers followers that read this broker's logs, as the leader of their partitions. */
+/** Serves the followers that fetch from this leader's logs. */
 export class FetchServer {
   readonly #context: BrokerContext;
   readonly #host: FetchServerHost;
   /** Maps a follower to its port. The caller replaces the port of a follower that restarts. */
   readonly #ports: ReadonlyMap<number, Port>;
-  /** Maps a follower to its last answer. */
-  readonly #served = new Map<number, Served>();
+  /** By follower. */
+  readonly #lastResponses = new Map<number, LastResponse>();
   /** A buffer for followers that sent none back. */
   #spare: ArrayBuffer | undefined;
 
@@ -97,85 +93,85 @@ export class FetchServer {
     this.#ports = ports;
   }
 
-  forget(follower: number): void {
-    this.#served.delete(follower);
+  remove(follower: number): void {
+    this.#lastResponses.delete(follower);
   }
 
-  /** Answers at once if a commit waits for this follower. Otherwise busy producers go first for a moment. */
+  /** Responds at once if a commit waits for this follower. Otherwise busy producers go first for a moment. */
   serve(peer: number, port: Port, request: LogRequest): void {
     const { clock } = this.#context;
     const startedMs = clock.nowMs();
     const isUrgent = request.partitions.some(
       ({ id }) => this.#context.replicas[id]?.isAwaited(peer) === true,
     );
-    const restMs = (this.#served.get(peer)?.untilMs ?? 0) - startedMs;
-    if (!isUrgent && restMs > 0 && this.#host.hasWork()) {
-      clock.schedule(restMs, () => {
+    const pauseMs = (this.#lastResponses.get(peer)?.untilMs ?? 0) - startedMs;
+    if (!isUrgent && pauseMs > 0 && this.#host.hasWork()) {
+      clock.schedule(pauseMs, () => {
         if (this.#ports.get(peer) === port) this.serve(peer, port, request);
       });
       return;
     }
     const position = this.#host.ring.position;
-    const last = this.#served.get(peer);
+    const last = this.#lastResponses.get(peer);
     const isLoaded = last !== undefined && position !== last.position;
-    this.#answer(peer, port, request);
-    this.#served.set(peer, { position, untilMs: isLoaded ? clock.nowMs() + REST_MS : 0 });
+    this.#respond(peer, port, request);
+    this.#lastResponses.set(peer, { position, untilMs: isLoaded ? clock.nowMs() + PAUSE_MS : 0 });
   }
 
-  #answer(peer: number, port: Port, request: LogRequest): void {
+  #respond(peer: number, port: Port, request: LogRequest): void {
     const memory = request.memory ?? this.#spare ?? new ArrayBuffer(CATCH_UP_BYTES);
     if (memory === this.#spare) this.#spare = undefined;
-    const room = new Uint8Array(memory);
+    const target = new Uint8Array(memory);
     const results: LogResult[] = [];
     let used = 0;
     for (const fetch of request.partitions) {
-      const result = this.#read(peer, fetch, room.subarray(used), request.mayRejoin);
+      const result = this.#read(peer, fetch, target.subarray(used), request.mayRejoin);
       if (result.ringPosition !== undefined) this.#host.peers.expectRejoin(peer, result.ringPosition);
       results.push(result);
       this.#countRejection(result.error);
       used += result.bytes?.length ?? 0;
     }
     if (used === 0) this.#spare = memory;
-    port.postMessage({ type: 'answer', results } satisfies LogAnswer, used === 0 ? [] : [memory]);
+    port.postMessage({ type: 'response', results } satisfies LogResponse, used === 0 ? [] : [memory]);
   }
 
-  #read(peer: number, fetch: ReplicaFetch, room: Uint8Array<ArrayBuffer>, mayRejoin: boolean): LogResult {
+  #read(peer: number, fetch: ReplicaFetch, target: Uint8Array<ArrayBuffer>, mayRejoin: boolean): LogResult {
     const { id, epoch, leo, maxBytes = CATCH_UP_BYTES } = fetch;
     const replica = this.#context.replicas[id];
-    const answer = { id, epoch, leo, ...handleReplicaFetch(replica, fetch) };
-    const isOutside = answer.error === 'OFFSET_OUT_OF_RANGE';
+    const response = { id, epoch, leo, ...handleReplicaFetch(replica, fetch) };
+    const isOutOfRange = response.error === 'OFFSET_OUT_OF_RANGE';
     // An empty log starts over too, because its end may lie in the middle of this log's first batch.
     const startsOver =
-      (isOutside && leo < answer.logStart) ||
-      ((isOutside || answer.error === 'NONE') && fetch.lastEpoch === -1);
-    if (replica === undefined || (answer.error !== 'NONE' && !startsOver)) return answer;
+      (isOutOfRange && leo < response.logStart) ||
+      ((isOutOfRange || response.error === 'NONE') && fetch.lastEpoch === -1);
+    if (replica === undefined || (response.error !== 'NONE' && !startsOver)) return response;
     const { log } = replica;
     let copy: LogCopy;
     try {
       // A log that starts over gets the whole first batch.
-      const begin = startsOver ? firstBatchOf(log) : leo;
-      if (leo !== begin)
+      const start = startsOver ? firstBatchOf(log) : leo;
+      if (leo !== start)
         return {
-          ...answer,
+          ...response,
           error: 'OFFSET_OUT_OF_RANGE',
-          logStart: begin,
-          producers: log.producers.snapshotAt(begin),
+          logStart: start,
+          producers: log.producers.snapshotAt(start),
         };
-      copy = copyFrom(log, leo, room, maxBytes, fetch.wasCorrupt);
+      copy = copyFrom(log, leo, target, maxBytes, fetch.wasCorrupt);
     } catch (error) {
-      this.#host.readFailed(replica, error);
-      return { ...answer, error: 'NOT_READABLE' };
+      this.#host.handleReadError(replica, error);
+      return { ...response, error: 'NOT_READABLE' };
     }
     const { bytes, end } = copy;
-    // Producers wait for a replica if nothing can be committed without it.
+    // Producers depend on a replica if nothing can be committed without it.
     const isNeeded = replica.isAwaited(peer) || !replica.hasMinIsr;
-    // If the answer reaches the end of the leader's log, everything later is in the ring from here on.
+    // If the response reaches the log end, all later batches are in the ring from this position on.
     const ringPosition = end === log.leo && (mayRejoin || isNeeded) ? this.#host.ring.position : undefined;
-    return { ...answer, error: 'NONE', bytes, end, ringPosition };
+    return { ...response, error: 'NONE', bytes, end, ringPosition };
   }
 
   #countRejection(error: LogResult['error']): void {
-    // Divergence is a normal answer: followers ask where their logs diverge.
+    // DIVERGED is a normal response: it is how followers find their truncation point.
     if (error === 'NONE' || error === 'DIVERGED') return;
     const { metrics } = this.#context;
     metrics.count('replicaFetchesRejected');
@@ -184,7 +180,8 @@ export class FetchServer {
 }
 
 /**
- * Returns where the batch begins that contains the log's start. A deletion may end in the middle of a batch.
+ * Returns the base offset of the batch that contains the log start. A deletion may end in the middle of a
+ * batch.
  */
 function firstBatchOf(log: PartitionLog): number {
   const { logStart } = log;
@@ -198,31 +195,31 @@ interface LogCopy {
   readonly end: number;
 }
 
-/** Copies whole batches from `offset` on: about `maxBytes`, and no more than `room` holds. */
+/** Copies whole batches from `offset` on: about `maxBytes`, and no more than `target` holds. */
 function copyFrom(
   log: PartitionLog,
   offset: number,
-  room: Uint8Array<ArrayBuffer>,
+  target: Uint8Array<ArrayBuffer>,
   maxBytes: number,
-  isChecked?: boolean,
+  verifyCrc?: boolean,
 ): LogCopy {
-  const least = Math.min(room.length, maxBytes);
+  const limit = Math.min(target.length, maxBytes);
   let length = 0;
   let next = offset;
-  while (length < least && next < log.written) {
-    const extent = log.read(next, least - length, log.written, isChecked);
+  while (length < limit && next < log.written) {
+    const extent = log.read(next, limit - length, log.written, verifyCrc);
     if (extent === undefined) break;
     const { bytes, from, to } = extent;
-    // A batch that no answer has room for gets memory of its own.
+    // A batch that is larger than any response buffer gets a buffer of its own.
     if (length === 0 && to - from > CATCH_UP_BYTES)
       return { bytes: new Uint8Array(bytes.subarray(from, to)), end: endOf(extent) };
-    // A read returns at least one whole batch, which may be larger than the room that is left.
-    if (to - from > room.length - length) break;
-    room.set(bytes.subarray(from, to), length);
+    // A read returns at least one whole batch, which may not fit into the remaining space.
+    if (to - from > target.length - length) break;
+    target.set(bytes.subarray(from, to), length);
     length += to - from;
     next = endOf(extent);
   }
-  return { bytes: length === 0 ? undefined : room.subarray(0, length), end: next };
+  return { bytes: length === 0 ? undefined : target.subarray(0, length), end: next };
 }
 
 /** Returns the offset after an extent's last batch. */

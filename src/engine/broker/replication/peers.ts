@@ -21,13 +21,12 @@ interface Peer {
   isFollower: boolean;
   /** Whether an HWM here waits for the peer, because it is in an ISR or about to be added to one. */
   isAwaited: boolean;
-  /**
-   * The peer's progress counter as a follower of this broker, as last read. The next field says when it last
-   * changed.
-   */
+  /** The peer's progress counter as a follower of this broker, as last read, and when it last changed. */
   seenChanges: number;
   seenAtMs: number;
-  /** The number of partitions that the peer was told to read from the ring, and has not confirmed yet. */
+  /**
+   * The number of partitions for which the peer was sent back to the ring, and has not confirmed that yet.
+   */
   rejoining: number;
   /** The lowest ring position that the peer needs for them. */
   rejoinsAt: number;
@@ -35,7 +34,7 @@ interface Peer {
   hasUnreportedProgress: boolean;
   /** Until this time, requests wait for the peer as if it were in sync, because it is about to be. */
   guardedUntilMs: number;
-  /** How far the peer is behind as a follower, in the partition where it lags most. Set by `maybeShrinkIsrs`. */
+  /** The peer's lag as a follower, in the partition where it lags most. Set by `maybeShrinkIsrs`. */
   behindMs: number;
   behindRecords: number;
   /**
@@ -47,13 +46,16 @@ interface Peer {
 
 /** The calls that Peers makes to its broker, mostly for the readers of the peers' rings. */
 interface PeersHost extends Omit<TailHost, 'reportProgress'> {
-  /** The peer can be reached after a change of network partitions. Requests to it may have been dropped. */
-  reconnected(peer: number): void;
+  /**
+   * Called for each reachable peer after network partitions have changed. Requests to it may have been
+   * dropped.
+   */
+  onReconnected(peer: number): void;
 }
 
 /** The other brokers. A restarted one has new memory, so it is a new peer and starts from zero. */
 export class Peers {
-  /** The same peers as an array, because every pass iterates over them. */
+  /** The peers as an array, because the broker loop iterates over them. */
   readonly #all: Peer[] = [];
   readonly #context: BrokerContext;
   readonly #host: PeersHost;
@@ -61,11 +63,11 @@ export class Peers {
   readonly #byId = new Map<number, Peer>();
   /** This broker's own progress as a follower. */
   readonly #progress: ProgressRow;
-  /** Reads by clients that wait at this follower. Undefined if there are none. */
-  #reads: FollowedReads | undefined;
-  readonly #isrJudge = new IsrTracker(TICK_INTERVAL_MS);
+  /** Undefined while no client read waits at this follower. */
+  #reads: FollowerReads | undefined;
+  readonly #isrTracker = new IsrTracker(TICK_INTERVAL_MS);
   readonly #network: NetworkPartitions;
-  /** The state of the network partitions that each `isLinked` reflects. */
+  /** The change count of the network partitions that each `isLinked` reflects. */
   #networkChanges: number;
 
   constructor(context: BrokerContext, host: PeersHost, progress: ProgressRow, network: number) {
@@ -89,7 +91,7 @@ export class Peers {
     return this.#byId.get(id);
   }
 
-  /** What a broker has published about its replicas: this one, or a peer. */
+  /** Returns the partition table of this broker or of a peer. */
   tableOf(id: number): ReadonlyPartitionTable {
     const table = id === this.#context.id ? this.#context.table : this.#byId.get(id)?.table;
     if (table === undefined) throw new Error(`broker ${this.#context.id} does not know broker ${id}`);
@@ -102,10 +104,10 @@ export class Peers {
     return peer?.isLinked === true ? peer : undefined;
   }
 
-  /** A broker has joined or restarted. */
+  /** Adds a broker that has joined, or replaces one that has restarted. */
   add(addresses: BrokerAddresses): void {
     const { id, arena, replicas } = this.#context;
-    const isBack = this.#byId.has(addresses.id);
+    const hasRestarted = this.#byId.has(addresses.id);
     this.remove(addresses.id);
     const table = new PartitionTable(arena, addresses.chunks);
     const peer: Peer = {
@@ -131,7 +133,7 @@ export class Peers {
     this.updateAwaited();
     this.#all.push(peer);
     // The restarted broker's ring begins at zero, and so does this broker's cursor in it.
-    if (isBack) this.#progress.advance(addresses.id, 0);
+    if (hasRestarted) this.#progress.advance(addresses.id, 0);
   }
 
   remove(id: number): void {
@@ -141,14 +143,13 @@ export class Peers {
     this.#all.splice(this.#all.indexOf(peer), 1);
   }
 
-  /** As a follower: the durable end of a partition has moved. The next report tells its leader. */
-  noteProgress(leader: number): void {
+  /** As a follower: marks that a partition's durable end has moved, for the next report to its leader. */
+  markProgress(leader: number): void {
     const peer = this.#byId.get(leader);
-    // A sync may end after the leader has been removed.
+    // An fsync may complete after the leader has been removed.
     if (peer !== undefined) peer.hasUnreportedProgress = true;
   }
 
-  /** Reports to each leader with unreported progress. */
   reportAllProgress(): void {
     for (const { addresses, hasUnreportedProgress } of this.#all)
       if (hasUnreportedProgress) this.reportProgress(addresses.id);
@@ -180,13 +181,13 @@ export class Peers {
     }
   }
 
-  /** An HWM here has begun to wait for this follower, so requests wait for it too if it falls behind. */
+  /** Call this when an HWM starts to wait for a follower. Requests are then throttled if it falls behind. */
   markAwaited(follower: number): void {
     const peer = this.#byId.get(follower);
     if (peer !== undefined) peer.isAwaited = true;
   }
 
-  /** ISRs may have shrunk. Requests no longer wait for peers that no HWM waits for. */
+  /** Call this when ISRs may have shrunk. Requests are not throttled for peers that no HWM waits for. */
   updateAwaited(): void {
     for (const peer of this.#all) peer.isAwaited = false;
     for (const replica of this.#context.replicas) {
@@ -208,7 +209,7 @@ export class Peers {
    * Whether an in-sync replica may already follow another leader. A leader that was blocked learns of that
    * late.
    */
-  readonly mayHaveLeft = ({ id, info }: Replica): boolean =>
+  readonly mayHaveNewLeader = ({ id, info }: Replica): boolean =>
     this.#all.some(
       ({ addresses, isLinked, table }) =>
         info.isr.includes(addresses.id) && !(isLinked && table.loadLeoIn(info.epoch, id) !== -1),
@@ -221,14 +222,14 @@ export class Peers {
   maybeShrinkIsrs(nowMs: number, led: Iterable<Replica>): void {
     for (const peer of this.#all) {
       peer.behindMs = peer.behindRecords = 0;
-      this.#endGuard(peer, nowMs);
+      this.#expireGuard(peer, nowMs);
     }
-    this.#isrJudge.startRound(nowMs);
+    this.#isrTracker.startRound(nowMs);
     for (const replica of led) {
-      const followers = this.#isrJudge.check(replica, this.leoOf, this.#noteLag);
+      const followers = this.#isrTracker.check(replica, this.leoOf, this.#recordLag);
       if (followers.length === 0) continue;
       this.#context.notify({
-        notice: 'lagging',
+        type: 'lagging',
         partition: replica.id,
         epoch: replica.info.epoch,
         followers,
@@ -238,16 +239,16 @@ export class Peers {
       if (isFollower) this.#context.metrics.storeLag(addresses.id, behindMs, behindRecords);
   }
 
-  readonly #noteLag = (follower: number, behindMs: number, records: number): void => {
+  readonly #recordLag = (follower: number, behindMs: number, records: number): void => {
     const peer = this.#byId.get(follower);
     if (peer === undefined) return;
     peer.behindMs = Math.max(peer.behindMs, behindMs);
     peer.behindRecords = Math.max(peer.behindRecords, records);
   };
 
-  /** Whether there is something to read, a waiting read to answer, or new progress of a follower. */
-  hasNews(): boolean {
-    if (this.#network.changes !== this.#networkChanges || this.#reads?.canAnswer() === true) return true;
+  /** Whether a ring has new frames, a waiting read can complete, or a follower has made progress. */
+  hasWork(): boolean {
+    if (this.#network.changes !== this.#networkChanges || this.#reads?.canComplete() === true) return true;
     for (const { tail, progress, seenChanges, isLinked } of this.#all)
       if (isLinked && (tail.hasWork() || progress.loadChanges(this.#context.id) !== seenChanges)) return true;
     return false;
@@ -268,7 +269,10 @@ export class Peers {
     return hasProgress;
   }
 
-  /** Whether this broker's ring, ending at `ringEnd`, is far ahead of an awaited follower that moves. */
+  /**
+   * Whether this broker's ring, ending at `ringEnd`, is far ahead of an awaited follower that has not
+   * stalled.
+   */
   areFollowersBehind(ringEnd: number): boolean {
     for (const peer of this.#all) {
       if (!peer.isLinked || !(peer.isAwaited || peer.guardedUntilMs > 0)) continue;
@@ -294,15 +298,15 @@ export class Peers {
   }
 
   /**
-   * As a leader: a follower that has read a log to its end will continue in the ring at `position`. This
-   * protects that position from being overwritten until the follower is in the ISR. Otherwise it would fall
-   * behind again and again under load.
+   * As a leader: expects a follower that has reached the log end to continue in the ring at `position`. That
+   * position is not overwritten until the follower is in the ISR. Otherwise it would fall behind again and
+   * again under load.
    */
   expectRejoin(id: number, position: number): void {
     const peer = this.#byId.get(id);
     if (peer === undefined) return;
     const nowMs = this.#context.clock.nowMs();
-    this.#endGuard(peer, nowMs);
+    this.#expireGuard(peer, nowMs);
     peer.rejoinsAt = peer.rejoining === 0 ? position : Math.min(peer.rejoinsAt, position);
     peer.rejoining++;
     peer.guardedUntilMs = nowMs + MAX_THROTTLE_MS;
@@ -311,19 +315,19 @@ export class Peers {
   /**
    * As a leader: the follower now reads the ring, for `count` of the partitions announced by `expectRejoin`.
    */
-  rejoined(id: number, count: number): void {
+  onRejoined(id: number, count: number): void {
     const peer = this.#byId.get(id);
     if (peer === undefined) return;
     const nowMs = this.#context.clock.nowMs();
-    this.#endGuard(peer, nowMs);
+    this.#expireGuard(peer, nowMs);
     peer.rejoining = Math.max(0, peer.rejoining - count);
     peer.guardedUntilMs = nowMs + MAX_THROTTLE_MS;
     // Requests may have been throttled until now.
     this.#context.wake();
   }
 
-  /** Stops expecting a follower that has not returned to the ring in time. */
-  #endGuard(peer: Peer, nowMs: number): void {
+  /** Stops expecting a follower that has not rejoined the ring in time. */
+  #expireGuard(peer: Peer, nowMs: number): void {
     if (nowMs >= peer.guardedUntilMs) peer.rejoining = peer.guardedUntilMs = 0;
   }
 
@@ -333,30 +337,30 @@ export class Peers {
       if (isFollower && isLinked) ringBell(this.#context.arena.int32, addresses.bell / 4);
   }
 
-  /** As a follower: takes over the HWM that the leader has published. */
+  /** As a follower: adopts the HWM that the leader has published. */
   refreshHwm(replica: Replica): void {
     const { id, table } = this.#context;
     const { leader, epoch } = replica.info;
     if (leader === id || leader === -1 || !this.isLinked(leader)) return;
-    // As long as the log has not been compared with the leader's, the leader's HWM says nothing about it.
+    // Until the log has been compared with the leader's, the leader's HWM says nothing about it.
     if (table.loadLeoIn(epoch, replica.id) === -1) return;
     replica.updateHwm(this.tableOf(leader).loadHwmIn(epoch, replica.id));
   }
 
-  /** A read has begun to wait for the next commit. */
-  readWaits(replica: Replica): void {
+  /** Call this when a read starts to wait for the next commit. */
+  watchHwm(replica: Replica): void {
     if (replica.isLeader) return;
-    this.#reads ??= new FollowedReads(this.#progress, (waiting) => this.refreshHwm(waiting));
+    this.#reads ??= new FollowerReads(this.#progress, (waiting) => this.refreshHwm(waiting));
     this.#reads.add(replica);
   }
 
-  /** Answers reads at followers here if their leaders have committed what they wait for. */
-  answerReads(): void {
-    this.#reads?.answer();
+  /** Completes the reads at followers here whose records the leaders have committed. */
+  completeReads(): void {
+    this.#reads?.complete();
     if (this.#reads?.isEmpty === true) this.#reads = undefined;
   }
 
-  /** An HWM has risen: rings the followers where reads wait for it. */
+  /** Wakes the followers that have waiting reads, after an HWM has risen. */
   ringReaders(): void {
     const { id, arena } = this.#context;
     for (const { isFollower, isLinked, progress, addresses } of this.#all)
@@ -367,24 +371,23 @@ export class Peers {
     this.#networkChanges = this.#network.changes;
     for (const peer of this.#all) {
       peer.isLinked = this.isLinked(peer.addresses.id);
-      if (peer.isLinked) this.#host.reconnected(peer.addresses.id);
+      if (peer.isLinked) this.#host.onReconnected(peer.addresses.id);
     }
   }
 }
 
 /**
- * Reads that wait at followers for their leaders to commit. A leader does not normally tell its followers
- * that an HWM has risen. So a follower with waiting reads raises a flag beside its progress, and a leader
- * whose HWM has risen rings the followers with a flag. The follower raises the flag before it checks the HWM
- * a last time, and the leader stores the HWM before it checks the flag. So at least one of them sees the
- * other's change, and no wake-up is lost.
+ * Reads that wait at followers for their leaders to commit. A leader does not normally notify its followers
+ * that an HWM has risen. So a follower with waiting reads sets a flag next to its progress, and a leader
+ * whose HWM has risen rings the followers whose flag is set. The follower sets the flag before it checks the
+ * HWM a last time, and the leader stores the HWM before it checks the flag. So at least one of them sees the
+ * other's write, and no wake-up is lost.
  */
-class FollowedReads {
+class FollowerReads {
   readonly #refreshHwm: (replica: Replica) => void;
-  /** This broker's own progress as a follower. */
   readonly #progress: ProgressRow;
   readonly #replicas = new Set<Replica>();
-  /** Leaders for which this broker has raised the flag. */
+  /** Leaders for which this broker has set the flag. */
   readonly #flagged = new Set<number>();
 
   constructor(progress: ProgressRow, refreshHwm: (replica: Replica) => void) {
@@ -392,10 +395,9 @@ class FollowedReads {
     this.#progress = progress;
   }
 
-  /** A read has begun to wait at this replica. */
   add(replica: Replica): void {
     this.#replicas.add(replica);
-    this.#flag();
+    this.#updateFlags();
   }
 
   get isEmpty(): boolean {
@@ -403,7 +405,7 @@ class FollowedReads {
   }
 
   /** Whether the leaders have committed what one of the reads waits for. */
-  canAnswer(): boolean {
+  canComplete(): boolean {
     for (const replica of this.#replicas) {
       this.#refreshHwm(replica);
       for (const { offset } of replica.reads) if (offset < replica.hwm) return true;
@@ -411,18 +413,18 @@ class FollowedReads {
     return false;
   }
 
-  /** Answers the reads whose records are committed by now. */
-  answer(): void {
+  /** Completes the reads whose records are committed by now. */
+  complete(): void {
     for (const replica of this.#replicas) {
       this.#refreshHwm(replica);
       for (const read of replica.reads) if (read.offset < replica.hwm) read.respond('NONE');
-      // A replica that has become the leader answers its reads itself.
+      // A replica that has become the leader completes its reads in Commits.
       if (replica.isLeader || replica.reads.size === 0) this.#replicas.delete(replica);
     }
-    this.#flag();
+    this.#updateFlags();
   }
 
-  #flag(): void {
+  #updateFlags(): void {
     const leaders = new Set<number>();
     for (const { info } of this.#replicas) if (info.leader !== -1) leaders.add(info.leader);
     for (const leader of this.#flagged) if (!leaders.has(leader)) this.#progress.storeReaders(leader, 0);

@@ -39,7 +39,7 @@ import type { DurableLogs } from '../storage/durable-logs.ts';
  *
  * If a batch is too large for the ring, the frame ends after the batch's own header.
  *
- * The check covers what followers rely on and the batch's CRC leaves out: see checkOfFrame.
+ * The check covers what followers rely on and the batch's CRC leaves out: see frameChecksum.
  */
 export const RING_HEADER_BYTES = 16;
 
@@ -56,27 +56,27 @@ const RING_TIME_WORD = 0;
  */
 const BATCH_WORD = RING_HEADER_BYTES / 4;
 
-/** The initial value, so that a frame of zeros does not have the check 0. */
+/** Keeps a frame of zeros from having the checksum 0. */
 const CHECK_SEED = 0x7469_6465;
 
 /**
  * A checksum of the frame's header, its length, and the words of its batch that the CRC does not cover. It
- * always detects damage to a single word, because each step maps different inputs to different outputs.
+ * always detects the corruption of a single word, because each step is injective.
  */
-export function checkOfFrame(int32: Int32Array, frame: number, length: number): number {
+export function frameChecksum(int32: Int32Array, frame: number, length: number): number {
   const at = frame / 4;
-  let check = mixed(CHECK_SEED, length);
-  check = mixed(check, int32[at]);
-  check = mixed(check, int32[at + 1]);
-  check = mixed(check, int32[at + RING_PARTITION_WORD]);
-  check = mixed(check, int32[at + BATCH_WORD]);
-  check = mixed(check, int32[at + BATCH_WORD + 1]);
-  check = mixed(check, int32[at + BATCH_WORD + 2]);
-  return mixed(check, int32[at + BATCH_WORD + 3]);
+  let check = mix(CHECK_SEED, length);
+  check = mix(check, int32[at]);
+  check = mix(check, int32[at + 1]);
+  check = mix(check, int32[at + RING_PARTITION_WORD]);
+  check = mix(check, int32[at + BATCH_WORD]);
+  check = mix(check, int32[at + BATCH_WORD + 1]);
+  check = mix(check, int32[at + BATCH_WORD + 2]);
+  return mix(check, int32[at + BATCH_WORD + 3]);
 }
 
 /** Multiplying by an odd number and a shifted xor are reversible: changing one input changes the output. */
-function mixed(check: number, word: number): number {
+function mix(check: number, word: number): number {
   const product = Math.imul(check ^ word, 0x9e37_79b1);
   return product ^ (product >>> 15);
 }
@@ -88,10 +88,10 @@ export class TailRing {
   readonly #clock: Clock;
   readonly #writer: RingWriter;
   readonly #ringBells: () => void;
-  /** How many staged bytes may lie in the ring before this broker's own logs must write them. */
-  readonly #stagedMaxBytes: number;
-  /** The frame that holds the staged batch. */
-  #prepared = 0;
+  /** How many unwritten bytes the ring may hold before this broker's own logs must write them. */
+  readonly #maxStagedBytes: number;
+  /** The address of the frame that holds the staged batch. */
+  #stagedFrame = 0;
   /** The staged batch, if it is too large for the ring. */
   #large: Uint8Array | undefined;
   /** Ring position of the first frame that this broker's own logs may not have written yet, or -1. */
@@ -99,7 +99,6 @@ export class TailRing {
   /** Bytes published since the followers' bells were last rung. */
   #unrungBytes = 0;
 
-  /** `ringBells` wakes the followers. */
   constructor(
     { arena, kernels, clock }: BrokerContext,
     { ring, ringCapacity }: BrokerAddresses,
@@ -110,7 +109,7 @@ export class TailRing {
     this.#kernels = kernels;
     this.#clock = clock;
     this.#writer = new RingWriter(arena.buffer, ring, ringCapacity);
-    this.#stagedMaxBytes = ringCapacity / 4;
+    this.#maxStagedBytes = ringCapacity / 4;
   }
 
   /** The end of what has been published. */
@@ -124,11 +123,11 @@ export class TailRing {
    * each take at most a quarter of the ring.
    */
   get isFull(): boolean {
-    return this.#unwrittenFrom !== -1 && this.#writer.position - this.#unwrittenFrom >= this.#stagedMaxBytes;
+    return this.#unwrittenFrom !== -1 && this.#writer.position - this.#unwrittenFrom >= this.#maxStagedBytes;
   }
 
-  /** This broker's logs have written everything they had staged. */
-  written(): void {
+  /** Call this when this broker's logs have written everything that they had staged. */
+  markWritten(): void {
     this.#unwrittenFrom = -1;
   }
 
@@ -137,15 +136,15 @@ export class TailRing {
    * batch in the arena, both take one pass. A batch from elsewhere, such as a socket's buffer, is copied
    * first.
    */
-  prepare(source: Uint8Array, at: number, length: number): number {
+  stage(source: Uint8Array, at: number, length: number): number {
     const { bytes } = this.#arena;
     this.#large = undefined;
     if (RING_HEADER_BYTES + length > this.#writer.maxMessageBytes) {
       this.#large = new Uint8Array(source.subarray(at, at + length));
       return crc32c(this.#large.subarray(CRC_FROM));
     }
-    this.#prepared = this.#writer.reserve(RING_HEADER_BYTES + length);
-    const batch = this.#prepared + RING_HEADER_BYTES;
+    this.#stagedFrame = this.#writer.reserve(RING_HEADER_BYTES + length);
+    const batch = this.#stagedFrame + RING_HEADER_BYTES;
     if (source !== bytes) {
       copyBytes(bytes, batch, source.subarray(at, at + length));
       return this.#kernels.crc32c(batch + CRC_FROM, length - CRC_FROM);
@@ -157,7 +156,7 @@ export class TailRing {
   /** Stamps the staged batch as the partition's next one, publishes it, and returns its address. */
   publish(replica: Replica, length: number, appendedAtMs: number): number {
     const { bytes } = this.#arena;
-    const batch = this.#prepared + RING_HEADER_BYTES;
+    const batch = this.#stagedFrame + RING_HEADER_BYTES;
     writeBaseOffset(bytes, batch, replica.log.leo);
     writeLeaderEpoch(bytes, batch, replica.info.epoch);
     if (replica.config['message.timestamp.type'] === 'LogAppendTime') this.#stampTime(batch, length);
@@ -166,8 +165,8 @@ export class TailRing {
   }
 
   /**
-   * Like publish(), if the staged batch is too large for the ring: returns the batch itself, and undefined
-   * otherwise. The ring only gets its header, which sends the followers to the log.
+   * Like publish(), for a staged batch that is too large for the ring. The ring gets only its header, which
+   * sends the followers to the log. Returns the batch, or undefined if it is not that large.
    */
   publishLarge(replica: Replica, appendedAtMs: number): Uint8Array | undefined {
     const large = this.#large;
@@ -179,13 +178,12 @@ export class TailRing {
       writeAppendTime(large, 0, sinceEpochMs(this.#clock.wallClock()));
       writeCrc(large, 0, crc32c(large.subarray(CRC_FROM)));
     }
-    this.#prepared = this.#writer.reserve(RING_HEADER_BYTES + BATCH_HEADER_BYTES);
-    this.#arena.bytes.set(large.subarray(0, BATCH_HEADER_BYTES), this.#prepared + RING_HEADER_BYTES);
+    this.#stagedFrame = this.#writer.reserve(RING_HEADER_BYTES + BATCH_HEADER_BYTES);
+    this.#arena.bytes.set(large.subarray(0, BATCH_HEADER_BYTES), this.#stagedFrame + RING_HEADER_BYTES);
     this.#publishFrame(replica, BATCH_HEADER_BYTES, appendedAtMs);
     return large;
   }
 
-  /** Wakes the followers, if anything was published since they were last woken. */
   wakeFollowers(): void {
     if (this.#unrungBytes === 0) return;
     this.#unrungBytes = 0;
@@ -194,10 +192,10 @@ export class TailRing {
 
   #publishFrame(replica: Replica, length: number, appendedAtMs: number): void {
     const { int32, float64 } = this.#arena;
-    const frame = this.#prepared;
+    const frame = this.#stagedFrame;
     float64[frame / 8 + RING_TIME_WORD] = appendedAtMs;
     int32[frame / 4 + RING_PARTITION_WORD] = replica.id;
-    int32[frame / 4 + RING_CHECK_WORD] = checkOfFrame(int32, frame, RING_HEADER_BYTES + length);
+    int32[frame / 4 + RING_CHECK_WORD] = frameChecksum(int32, frame, RING_HEADER_BYTES + length);
     if (this.#unwrittenFrom === -1) this.#unwrittenFrom = this.#writer.position;
     this.#writer.commit();
     this.#writer.publish();
@@ -219,7 +217,7 @@ export interface TailHost {
   /** Writes the staged batches. Returns false if the ring had already overwritten some of them. */
   flush(): boolean;
   /** Makes the replica fetch from its leader's log, because the ring lacks batches that it needs. */
-  readLog(replica: Replica): void;
+  switchToLog(replica: Replica): void;
   /** Tells a leader how far its ring has been read, and that LEOs may have risen. */
   reportProgress(leader: number): void;
 }
@@ -234,10 +232,10 @@ export class LeaderTail {
   readonly #host: TailHost;
   readonly #leaderTable: ReadonlyPartitionTable;
   readonly #reader: RingReader;
-  /** Whether this broker follows any partition of that leader. If not, it does not read the ring. */
+  /** The ring is read only if this broker follows a partition of that leader. */
   #isActive = false;
-  /** Whether the next frame is damaged. */
-  #isDamaged = false;
+  /** Whether the next frame is corrupt. */
+  #isCorrupt = false;
 
   constructor(
     context: BrokerContext,
@@ -257,7 +255,10 @@ export class LeaderTail {
     return this.#reader.position;
   }
 
-  /** This broker now follows partitions of that leader. None of their batches is published yet. */
+  /**
+   * Starts reading at the end of the ring. Call this before any batch of the followed partitions is
+   * published.
+   */
   activate(): void {
     if (this.#isActive) return;
     this.#isActive = true;
@@ -268,23 +269,26 @@ export class LeaderTail {
     return this.#isActive && this.#reader.hasWork();
   }
 
-  /** Takes what the leader has published, up to the limit of a pass. Returns whether there was anything. */
-  pass(): boolean {
+  /**
+   * Reads what the leader has published, up to the byte limit of an iteration. Returns whether there was
+   * anything.
+   */
+  poll(): boolean {
     const reader = this.#reader;
-    let taken = 0;
+    let readBytes = 0;
     if (!this.#isActive) return false;
-    while (taken < ITERATION_BYTES && this.#next()) {
-      taken += Math.max(reader.length, MIN_BATCH_COST_BYTES);
+    while (readBytes < ITERATION_BYTES && this.#next()) {
+      readBytes += Math.max(reader.length, MIN_BATCH_COST_BYTES);
       // Nothing read from an overwritten frame can be trusted, not even that the frame could be skipped.
-      if (!this.#take() && !reader.intact()) break;
+      if (!this.#stageFrame() && !reader.intact()) break;
     }
-    // Write before the cursor moves elsewhere or is reported: the staged batches are still in the ring.
-    const isWhole = this.#host.flush();
-    const isDamaged = this.#isDamaged;
-    if (isDamaged) this.#recover('corruptFrames');
-    else if (!isWhole || reader.lapped || (taken > 0 && !reader.intact())) this.#recover('laps');
-    if (taken > 0) this.#host.reportProgress(this.leader);
-    return taken > 0 || isDamaged;
+    // Write before the cursor is moved or reported: the staged batches are still in the ring.
+    const isIntact = this.#host.flush();
+    const isCorrupt = this.#isCorrupt;
+    if (isCorrupt) this.#recover('corruptFrames');
+    else if (!isIntact || reader.lapped || (readBytes > 0 && !reader.intact())) this.#recover('laps');
+    if (readBytes > 0) this.#host.reportProgress(this.leader);
+    return readBytes > 0 || isCorrupt;
   }
 
   /** Moves to the next frame and checks its header before anything in it is used. */
@@ -294,18 +298,18 @@ export class LeaderTail {
       if (!reader.next()) return false;
     } catch (error) {
       if (!(error instanceof CorruptFrameError)) throw error;
-      this.#isDamaged = true;
+      this.#isCorrupt = true;
       return false;
     }
     const { int32 } = this.#context.arena;
     const { offset, length } = reader;
-    if (checkOfFrame(int32, offset, length) === int32[offset / 4 + RING_CHECK_WORD]) return true;
-    // The check of an overwritten frame fails too. Then the reader is lapped, and nothing is damaged.
-    this.#isDamaged = reader.intact();
+    if (frameChecksum(int32, offset, length) === int32[offset / 4 + RING_CHECK_WORD]) return true;
+    // An overwritten frame fails the check too. Then the reader was lapped, and nothing is corrupt.
+    this.#isCorrupt = reader.intact();
     return false;
   }
 
-  /** Returns to `position`, where an answer of the leader was current, to read what came later. */
+  /** Rewinds to `position`, the end of the ring when the leader sent its fetch response. */
   rejoinAt(position: number): void {
     if (position < this.#reader.position) this.#reader.seek(position);
   }
@@ -314,7 +318,7 @@ export class LeaderTail {
    * Stages the current frame's batch. Returns false if it is not needed, or has to come from the leader's
    * log.
    */
-  #take(): boolean {
+  #stageFrame(): boolean {
     const { arena, kernels, metrics, replicas } = this.#context;
     const { bytes } = arena;
     const frame = this.#reader.offset;
@@ -325,27 +329,26 @@ export class LeaderTail {
     const at = frame + RING_HEADER_BYTES;
     const length = this.#reader.length - RING_HEADER_BYTES;
     const { log } = replica;
-    const place = checkFrame(replica, readBaseOffset(bytes, at), readLeaderEpoch(bytes, at));
-    if (place === 'known') return false;
+    const status = checkFrame(replica, readBaseOffset(bytes, at), readLeaderEpoch(bytes, at));
+    if (status === 'known') return false;
     if (length === BATCH_HEADER_BYTES && batchBytes(bytes, at) > length) {
-      if (this.#reader.intact()) this.#host.readLog(replica);
+      if (this.#reader.intact()) this.#host.switchToLog(replica);
       return false;
     }
-    const isSound =
-      place === 'next' &&
+    const isValid =
+      status === 'next' &&
       checkBatch(bytes, at, length, length) === 0 &&
       batchBytes(bytes, at) === length &&
       kernels.crc32c(at + CRC_FROM, length - CRC_FROM) === readCrc(bytes, at);
-    if (!isSound) {
+    if (!isValid) {
       if (!this.#reader.intact()) return false;
-      metrics.count(place === 'next' ? 'corruptFrames' : 'unfitFrames');
-      this.#host.readLog(replica);
+      metrics.count(status === 'next' ? 'corruptFrames' : 'unfitFrames');
+      this.#host.switchToLog(replica);
       return false;
     }
     const appendedAtMs = arena.float64[frame / 8 + RING_TIME_WORD];
     replica.updateHwm(this.#leaderTable.loadHwmIn(replica.info.epoch, replica.id));
-    // If this reader was lapped, what it took is undone before it becomes visible: here, or at the next
-    // flush.
+    // If this reader was lapped, the append is undone before it becomes visible: here, or at the next flush.
     if (!this.#append(replica, at, length)) {
       replica.unpublished.truncateTo(log.leo);
       return false;
@@ -359,21 +362,21 @@ export class LeaderTail {
     try {
       return replica.log.append(this.#context.arena.bytes, at, length, this.#reader);
     } catch (error) {
-      this.#host.logs.failed(error);
+      this.#host.logs.handleError(error);
       return false;
     }
   }
 
   /**
-   * The reader was lapped, or a frame is so damaged that its partition is unknown. Any partition followed
-   * here may have missed a batch, so each reads its leader's log.
+   * Recovers after the reader was lapped, or a frame is so corrupt that its partition is unknown. Any
+   * partition followed here may have missed a batch, so each fetches from its leader's log.
    */
   #recover(reason: 'laps' | 'corruptFrames'): void {
     this.#context.metrics.count(reason);
-    this.#isDamaged = false;
+    this.#isCorrupt = false;
     this.#reader.seekToEnd();
     for (const replica of this.#context.replicas) {
-      if (replica?.info.leader === this.leader && replica.source === 'ring') this.#host.readLog(replica);
+      if (replica?.info.leader === this.leader && replica.source === 'ring') this.#host.switchToLog(replica);
     }
   }
 }

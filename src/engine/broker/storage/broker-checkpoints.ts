@@ -1,6 +1,5 @@
-// The files in a broker's directory that say how far its logs are: Kafka's four tables of offsets, the marker
-// of a clean end, and a description of the logs that were closed then.
-// src/docs/operations/data-directory.md lists them.
+// The checkpoint files in a broker's log directory: Kafka's four offset tables, the clean shutdown marker,
+// and a description of the logs that were closed then. src/docs/operations/data-directory.md lists them.
 import {
   CheckpointError,
   CLEAN_SHUTDOWN_FILE,
@@ -20,7 +19,7 @@ import {
 import type { ClosedLog, NamedClosedLog } from '../../log/files/closed-logs.ts';
 import type { Disk } from '../../log/files/disk.ts';
 import { partitionDirectory, partitionOf } from '../../log/files/file-names.ts';
-import type { BrokerHome } from '../../shared/control-messages.ts';
+import type { BrokerLogDir } from '../../shared/control-messages.ts';
 
 /**
  * The files are written in this order: the high watermarks may lag behind the logs, but must not be ahead of
@@ -35,10 +34,7 @@ const FILES = {
 type TableName = keyof typeof FILES;
 const TABLE_NAMES = Object.keys(FILES) as TableName[];
 
-/**
- * Kafka's controller numbers the incarnations of its brokers, and Kafka stores that number here. Tidemark has
- * none.
- */
+/** Kafka stores the broker epoch in the clean shutdown marker. Tidemark has none. */
 const BROKER_EPOCH = 0;
 
 /** The modules that read and write the description of closed logs. */
@@ -47,10 +43,7 @@ type ClosedLogModules = readonly [
   typeof import('../../platform/file-stamps.ts'),
 ];
 
-/**
- * What a broker's directory says about its logs. It is read before the first log is opened, and written every
- * few seconds.
- */
+/** A broker's checkpoints. They are read before the first log is opened, and written every few seconds. */
 export class BrokerCheckpoints {
   /** Maps a partition's directory to an offset. */
   readonly recoveryPoints = new Map<string, number>();
@@ -59,22 +52,22 @@ export class BrokerCheckpoints {
   readonly cleanedOffsets = new Map<string, number>();
   /** Maps the directory of each log that was opened to its topic id. */
   readonly topicIds = new Map<string, string>();
-  /** Whether the last run closed all logs, and the tables that prove it are sound. */
+  /** Whether the last run shut down cleanly, and its tables are intact. */
   isClean = false;
   readonly #disk: Disk;
-  readonly #home: BrokerHome | undefined;
+  readonly #logDir: BrokerLogDir | undefined;
   /** The description that the last run left of each log, until that log is opened. */
   readonly #closed = new Map<string, NamedClosedLog>();
-  /** The present contents of each file. */
+  /** The current contents of each file. */
   readonly #written = new Map<TableName, string>();
   #isRead = false;
   #reading: Promise<void> | undefined;
-  #hasForgotten = false;
+  #hasRemovals = false;
   #closedLogModules: Promise<ClosedLogModules> | undefined;
 
-  constructor(disk: Disk, home: BrokerHome | undefined) {
+  constructor(disk: Disk, logDir: BrokerLogDir | undefined) {
     this.#disk = disk;
-    this.#home = home;
+    this.#logDir = logDir;
   }
 
   /**
@@ -98,46 +91,46 @@ export class BrokerCheckpoints {
     const logStarts = this.#load('logStarts');
     const highWatermarks = this.#load('highWatermarks');
     this.#load('cleanedOffsets');
-    // Without sound tables nothing shows how far the logs should go, so they are scanned.
-    this.isClean = isMarked && ![recoveryPoints, logStarts, highWatermarks].includes('damaged');
+    // Without valid tables it is unknown where the logs should end, so they are scanned.
+    this.isClean = isMarked && ![recoveryPoints, logStarts, highWatermarks].includes('corrupt');
     const closed = this.isClean ? readWhole(disk, CLOSED_LOGS_FILE) : undefined;
     if (closed !== undefined) {
       const [{ decodeClosedLogs }] = await this.#loadClosedLogModules();
       for (const log of decodeClosedLogs(closed)) this.#closed.set(log.directory, log);
     }
-    // Both files describe the last end. They must be gone from the device before anything else is written.
+    // Both files describe the last shutdown. Their removal must be durable before anything else is written.
     disk.remove(CLEAN_SHUTDOWN_FILE);
     disk.remove(CLOSED_LOGS_FILE);
-    if (this.#home?.isTemporary !== true) await disk.syncDirectory('');
+    if (this.#logDir?.isTemporary !== true) await disk.syncDirectory('');
     this.#isRead = true;
   }
 
   /**
-   * Loads a table. A damaged one counts as missing, because tables only save time: the logs contain the same
+   * Loads a table. A corrupt one counts as missing, because tables only save time: the logs contain the same
    * facts.
    */
-  #load(name: TableName): 'sound' | 'damaged' | 'missing' {
+  #load(name: TableName): 'valid' | 'corrupt' | 'missing' {
     try {
       const entries = readDecoded(this.#disk, FILES[name], decodeOffsets);
       for (const { topic, partition, offset } of entries ?? [])
         this[name].set(partitionDirectory(topic, partition), offset);
-      return entries === undefined ? 'missing' : 'sound';
+      return entries === undefined ? 'missing' : 'valid';
     } catch (error) {
-      if (error instanceof CheckpointError) return 'damaged';
+      if (error instanceof CheckpointError) return 'corrupt';
       throw error;
     }
   }
 
   /**
-   * Returns the description that the last run left of a log, if the log's files are unchanged. Each
-   * description is only returned once.
+   * Returns the description that the last run left of a log, at most once, and whether the log's files are
+   * unchanged.
    */
   async takeClosedLog(
     directory: string,
     topicId: string,
   ): Promise<{ readonly log: ClosedLog; readonly isUnchanged: boolean } | undefined> {
     const closed = this.#closed.get(directory);
-    const root = this.#home?.root ?? this.#home?.path;
+    const root = this.#logDir?.root ?? this.#logDir?.path;
     if (closed === undefined || root === undefined) return undefined;
     this.#closed.delete(directory);
     // Tables that were restored from a copy belong to another shutdown.
@@ -147,11 +140,11 @@ export class BrokerCheckpoints {
   }
 
   /**
-   * Writes the description of the closed logs, by directory, and then the marker of a clean end. The logs'
-   * files must not change any more.
+   * Writes the description of the closed logs, by directory, and then the clean shutdown marker. The logs'
+   * files must not change afterwards.
    */
-  async writeCleanEnd(logs: ReadonlyMap<string, ClosedLog>): Promise<void> {
-    const root = this.#home?.root ?? this.#home?.path;
+  async writeCleanShutdown(logs: ReadonlyMap<string, ClosedLog>): Promise<void> {
+    const root = this.#logDir?.root ?? this.#logDir?.path;
     if (root === undefined) return;
     const [{ encodeClosedLogs }, { stampOf }] = await this.#loadClosedLogModules();
     const stamped: NamedClosedLog[] = [];
@@ -166,10 +159,10 @@ export class BrokerCheckpoints {
 
   /** Writes a table's file, if the table has changed. */
   async write(name: TableName): Promise<void> {
-    const { isTemporary = true } = this.#home ?? {};
+    const { isTemporary = true } = this.#logDir ?? {};
     // In a temporary directory only the log starts matter to a broker that restarts: deleted records must not
     // come back.
-    const isNeeded = !isTemporary || (this.#home !== undefined && name === 'logStarts');
+    const isNeeded = !isTemporary || (this.#logDir !== undefined && name === 'logStarts');
     if (!isNeeded || !this.#isRead) return;
     const entries = [...this[name]].map(([directory, offset]) => ({ ...partitionOf(directory), offset }));
     const bytes = encodeOffsets(entries);
@@ -184,35 +177,35 @@ export class BrokerCheckpoints {
     for (const name of TABLE_NAMES) await this.write(name);
   }
 
-  /** The log in this directory is gone, or another one takes its place. */
-  forget(directory: string): void {
-    for (const name of TABLE_NAMES) if (this[name].delete(directory)) this.#hasForgotten = true;
+  /** Removes the entries of a log that was deleted or replaced. */
+  remove(directory: string): void {
+    for (const name of TABLE_NAMES) if (this[name].delete(directory)) this.#hasRemovals = true;
   }
 
   /**
-   * Removes the entries of all partitions that the broker does not hold. There may be some after a crash
-   * between the removal of a log and the next write of the tables, or if partitions were deleted while the
-   * broker was stopped.
+   * Removes the entries of all partitions that the broker does not hold. They are left by a crash between the
+   * removal of a log and the next checkpoint, or by partitions that were deleted while the broker was
+   * stopped.
    */
-  async forgetAllBut(directories: ReadonlySet<string>): Promise<void> {
+  async retainOnly(directories: ReadonlySet<string>): Promise<void> {
     // A broker that holds nothing and has no tables keeps its directory as it is.
     const tableFiles: readonly string[] = Object.values(FILES);
     if (directories.size === 0 && !this.#disk.list('').some((name) => tableFiles.includes(name))) return;
     await this.read();
     for (const name of TABLE_NAMES)
-      for (const directory of this[name].keys()) if (!directories.has(directory)) this.forget(directory);
+      for (const directory of this[name].keys()) if (!directories.has(directory)) this.remove(directory);
   }
 
-  /** Writes the tables if logs were forgotten since the last call. */
-  async writeForgotten(): Promise<void> {
-    if (!this.#hasForgotten) return;
-    this.#hasForgotten = false;
+  /** Writes the tables if entries were removed since the last call. */
+  async writeRemovals(): Promise<void> {
+    if (!this.#hasRemovals) return;
+    this.#hasRemovals = false;
     await this.writeAll();
   }
 
   /**
-   * Loads these modules only when they are needed: a first start, or one after a crash, does without them.
-   * The promise is kept because each `import()` takes time.
+   * Loads these modules lazily: a first start, or one after a crash, does not need them. The promise is
+   * cached because each `import()` takes time.
    */
   #loadClosedLogModules(): Promise<ClosedLogModules> {
     this.#closedLogModules ??= Promise.all([

@@ -7,7 +7,7 @@ import { type Disk, DiskError, type DiskFile } from '../../log/files/disk.ts';
 import type { Clock } from '../../platform/ports.ts';
 import { pause } from '../../platform/timers.ts';
 
-/** The present condition of a disk, shared by the disk and its open files. */
+/** The current condition of a disk, shared by the disk and its open files. */
 interface InjectedDiskFault {
   condition: DiskCondition;
   readonly clock: Clock;
@@ -17,9 +17,8 @@ const injectedFaults = new WeakMap<Disk, InjectedDiskFault>();
 const sleeper = new Sleeper(new Int32Array(new SharedArrayBuffer(4)), 0);
 
 /**
- * Gives the disk this condition from now on. The disk's own methods are replaced, so that a disk without a
- * fault costs nothing, not even a call. Files that are open are not affected: the caller has to open them
- * again.
+ * Sets the disk's condition. The disk's methods are patched, so that a disk without a fault costs nothing,
+ * not even a call. Open files are not affected: the caller has to reopen them.
  */
 export function injectDiskFault(disk: Disk, clock: Clock, condition: DiskCondition): void {
   const before = injectedFaults.get(disk);
@@ -29,20 +28,21 @@ export function injectDiskFault(disk: Disk, clock: Clock, condition: DiskConditi
   }
   const state: InjectedDiskFault = { clock, condition };
   injectedFaults.set(disk, state);
-  const { open, list, makeDirectory, rename, remove, syncDirectory, syncDirectoryLater } = bound(disk);
-  const opened: Disk['open'] = (path, mode) => {
+  const { open, list, makeDirectory, rename, remove, syncDirectory, syncDirectoryLater } =
+    originalMethods(disk);
+  const openFile: Disk['open'] = (path, mode) => {
     if (state.condition !== 'full' || mode === undefined) return open(path, mode);
     try {
       return open(path);
     } catch (error) {
-      // A full disk has no room for a new file.
+      // A full disk cannot create files.
       const isNew = error instanceof DiskError && error.code === 'ENOENT';
       throw isNew ? new DiskError('open', disk.locate(path), 'ENOSPC') : error;
     }
   };
   disk.open = (path, mode) => {
     applyFault(state, 'open', disk.locate(path));
-    return new FaultyFile(opened(path, mode), state, disk);
+    return new FaultyFile(openFile(path, mode), state, disk);
   };
   disk.list = (directory) => {
     applyFault(state, 'list', disk.locate(directory));
@@ -62,17 +62,16 @@ export function injectDiskFault(disk: Disk, clock: Clock, condition: DiskConditi
     remove(path);
   };
   disk.syncDirectory = async (path) => {
-    await applyFaultLater(state, 'sync directory', disk.locate(path));
+    await applyFaultAsync(state, 'sync directory', disk.locate(path));
     await syncDirectory(path);
   };
   disk.syncDirectoryLater = async (path) => {
-    await applyFaultLater(state, 'sync directory', disk.locate(path));
+    await applyFaultAsync(state, 'sync directory', disk.locate(path));
     await syncDirectoryLater(path);
   };
 }
 
-/** The disk's own methods. */
-function bound(disk: Disk): Omit<Disk, 'isVolatile' | 'isPersistent' | 'locate'> {
+function originalMethods(disk: Disk): Omit<Disk, 'isVolatile' | 'isPersistent' | 'locate'> {
   return {
     open: disk.open.bind(disk),
     list: disk.list.bind(disk),
@@ -86,14 +85,14 @@ function bound(disk: Disk): Omit<Disk, 'isVolatile' | 'isPersistent' | 'locate'>
 
 /**
  * Applies the condition to an operation. `slow` blocks the thread, as the operating system does while its
- * page cache is full of unwritten data.
+ * page cache is full of dirty pages.
  */
 function applyFault({ condition }: InjectedDiskFault, operation: string, location: string): void {
   if (condition === 'failing') throw new DiskError(operation, location, 'EIO');
   if (condition === 'slow') sleeper.sleepSync(() => false, SLOW_DISK_MS);
 }
 
-async function applyFaultLater(
+async function applyFaultAsync(
   { condition, clock }: InjectedDiskFault,
   operation: string,
   location: string,
@@ -129,7 +128,7 @@ class FaultyFile implements DiskFile {
     this.#applyFault('write');
     let end = position;
     for (const piece of pieces) end += piece.length;
-    this.#requireRoom('write', end);
+    this.#requireSpace('write', end);
     this.#file.write(position, pieces);
   }
 
@@ -140,14 +139,14 @@ class FaultyFile implements DiskFile {
 
   truncate(size: number): void {
     this.#applyFault('truncate');
-    this.#requireRoom('truncate', size);
+    this.#requireSpace('truncate', size);
     this.#file.truncate(size);
   }
 
   async sync(): Promise<void> {
-    // The real sync begins at once: it must not cover what is written during the delay.
+    // The real sync starts at once: it must not cover what is written during the delay.
     const synced = this.#file.sync();
-    await Promise.all([synced, applyFaultLater(this.#state, 'sync', this.#disk.locate(this.path))]);
+    await Promise.all([synced, applyFaultAsync(this.#state, 'sync', this.#disk.locate(this.path))]);
   }
 
   close(): void {
@@ -159,7 +158,7 @@ class FaultyFile implements DiskFile {
   }
 
   /** On a full disk a file may be overwritten, but not grow. */
-  #requireRoom(operation: string, end: number): void {
+  #requireSpace(operation: string, end: number): void {
     if (this.#state.condition === 'full' && end > this.size)
       throw new DiskError(operation, this.#disk.locate(this.path), 'ENOSPC');
   }

@@ -6,17 +6,13 @@ import type { PartitionTable } from '../../shared/partition-table.ts';
 
 type LogOffsets = Pick<PartitionTable, 'storeEnd' | 'storeLogStart'>;
 
-/** The broker, which is notified about its logs. */
-interface LogsOwner {
-  /** The replica's durable end has moved, and its LEO is published. */
-  settled(replica: Replica): void;
-  /**
-   * A group of logs was synced, and their durable ends have moved. Called from the event loop, outside of any
-   * pass.
-   */
-  synced(): void;
+interface LogsListener {
+  /** Called when the replica's durable end has moved and its LEO is published. */
+  onDurable(replica: Replica): void;
+  /** Called after a group of logs was synced, from the event loop and outside the broker loop. */
+  onSynced(): void;
   /** Called once, for the first error of the disk. */
-  diskFailed(error: DiskError): void;
+  onDiskFailed(error: DiskError): void;
 }
 
 /**
@@ -26,26 +22,26 @@ interface LogsOwner {
  */
 export class DurableLogs {
   readonly #table: LogOffsets;
-  readonly #owner: LogsOwner;
+  readonly #listener: LogsListener;
   /** Undefined unless the durability is `fsync`. */
-  readonly #groups: GroupCommit | undefined;
+  readonly #groupCommit: GroupCommit | undefined;
   readonly #staged: Replica[] = [];
   #isDiskFailed = false;
 
-  constructor(durability: Durability, table: LogOffsets, owner: LogsOwner) {
+  constructor(durability: Durability, table: LogOffsets, listener: LogsListener) {
     this.#table = table;
-    this.#owner = owner;
+    this.#listener = listener;
     if (durability !== 'fsync') return;
-    this.#groups = new GroupCommit(
-      (replica, end) => this.#settle(replica, end),
-      () => owner.synced(),
-      (error) => this.failed(error),
+    this.#groupCommit = new GroupCommit(
+      (replica, end) => this.#markDurable(replica, end),
+      () => listener.onSynced(),
+      (error) => this.handleError(error),
     );
   }
 
-  /** Whether a sync is in progress. It will end on the event loop. */
+  /** Whether an fsync is in progress. It completes on the event loop. */
   get isSyncing(): boolean {
-    return this.#groups?.isSyncing === true;
+    return this.#groupCommit?.isSyncing === true;
   }
 
   get isDiskFailed(): boolean {
@@ -65,76 +61,79 @@ export class DurableLogs {
    */
   flush(): boolean {
     if (this.#staged.length === 0) return true;
-    let isWhole = true;
+    let isIntact = true;
     for (const replica of this.#staged) {
       replica.isStaged = false;
-      if (replica.state === 'online' && !this.#write(replica)) isWhole = false;
+      if (replica.state === 'online' && !this.#write(replica)) isIntact = false;
     }
     this.#staged.length = 0;
-    this.#groups?.begin();
-    return isWhole;
+    this.#groupCommit?.start();
+    return isIntact;
   }
 
-  /** The log was opened, truncated, or restarted at another offset: publishes its start and LEO again. */
-  restarted(replica: Replica): void {
+  /**
+   * Publishes the log start and the LEO again, after the log was opened, truncated, or restarted at another
+   * offset.
+   */
+  republish(replica: Replica): void {
     replica.onTruncated();
-    // A follower publishes its log start only after the housekeeping has stored it.
+    // A follower publishes its log start only after LogManager has checkpointed it.
     this.publishLogStart(replica, replica.isLeader ? replica.log.logStart : 0);
     this.#table.storeEnd(replica.id, replica.durableEnd, replica.log.lastEpoch);
   }
 
-  /** Publishes where a log starts. A follower must have stored that offset in its checkpoint first. */
+  /** Publishes where a log starts. A follower must have checkpointed that offset first. */
   publishLogStart(replica: Replica, logStart: number): void {
     this.#table.storeLogStart(replica.id, logStart);
   }
 
   /**
    * Handles an error that a log has thrown. A DiskError takes the broker's replicas offline. Anything else is
-   * a bug, and ends the thread.
+   * a bug, and is rethrown to stop the thread.
    */
-  failed(error: unknown): void {
+  handleError(error: unknown): void {
     if (!(error instanceof DiskError)) throw error;
     this.close();
     if (this.#isDiskFailed) return;
     this.#isDiskFailed = true;
-    this.#owner.diskFailed(error);
+    this.#listener.onDiskFailed(error);
   }
 
-  /** Resolves when the sync in progress has ended. */
-  async rested(): Promise<void> {
-    await this.#groups?.rested();
+  /** Resolves when the fsync in progress has completed. */
+  async whenIdle(): Promise<void> {
+    await this.#groupCommit?.whenIdle();
   }
 
   close(): void {
-    this.#groups?.close();
+    this.#groupCommit?.close();
   }
 
   #write(replica: Replica): boolean {
     const { log } = replica;
-    let isWhole = true;
+    let isIntact = true;
     try {
-      isWhole = log.flush();
+      isIntact = log.flush();
     } catch (error) {
-      this.failed(error);
+      this.handleError(error);
       return true;
     }
-    if (!isWhole) replica.unpublished.truncateTo(log.leo);
-    if (this.#groups === undefined) this.#settle(replica, log.written);
-    else if (log.written > replica.durableEnd) this.#groups.add(replica);
-    return isWhole;
+    if (!isIntact) replica.unpublished.truncateTo(log.leo);
+    if (this.#groupCommit === undefined) this.#markDurable(replica, log.written);
+    else if (log.written > replica.durableEnd) this.#groupCommit.add(replica);
+    return isIntact;
   }
 
-  #settle(replica: Replica, end: number): void {
+  #markDurable(replica: Replica, end: number): void {
     if (end === replica.durableEnd || replica.state !== 'online') return;
     replica.markDurable(end);
     // Publishes the batches. They must be durable before other threads can see the LEO.
     this.#table.storeEnd(replica.id, end, replica.log.lastEpoch);
-    this.#owner.settled(replica);
+    this.#listener.onDurable(replica);
   }
 }
 
 /** A replica in a group, and the offset up to which the group's sync makes it durable. */
-interface Synced {
+interface GroupMember {
   readonly replica: Replica;
   readonly restarts: number;
   end: number;
@@ -142,28 +141,28 @@ interface Synced {
 
 /**
  * Syncs logs in groups, one group at a time. Logs that are written during a sync join the next group, however
- * many records that is. Nothing here blocks, because syncs end on the event loop. A failed sync is never
- * repeated: the operating system may have dropped the data that it could not write, and a second sync would
+ * many records that is. Nothing here blocks, because syncs complete on the event loop. A failed sync is never
+ * retried: the operating system may have dropped the data that it could not write, and a second sync would
  * succeed without it.
  */
 export class GroupCommit {
-  readonly #settled: (replica: Replica, end: number) => void;
-  readonly #finished: () => void;
-  readonly #failed: (error: unknown) => void;
+  readonly #onDurable: (replica: Replica, end: number) => void;
+  readonly #onGroupDone: () => void;
+  readonly #onError: (error: unknown) => void;
   readonly #waiting = new Set<Replica>();
-  #state: 'idle' | 'syncing' | 'ended' = 'idle';
+  #state: 'idle' | 'syncing' | 'closed' = 'idle';
   /** The group in progress, or the last one. */
   #group: Promise<unknown> = Promise.resolve();
 
-  /** Calls `settled` for each log of a group, and then `finished` once. */
+  /** Calls `onDurable` for each log of a group, and then `onGroupDone` once. */
   constructor(
-    settled: (replica: Replica, end: number) => void,
-    finished: () => void,
-    failed: (error: unknown) => void,
+    onDurable: (replica: Replica, end: number) => void,
+    onGroupDone: () => void,
+    onError: (error: unknown) => void,
   ) {
-    this.#settled = settled;
-    this.#finished = finished;
-    this.#failed = failed;
+    this.#onDurable = onDurable;
+    this.#onGroupDone = onGroupDone;
+    this.#onError = onError;
   }
 
   get isSyncing(): boolean {
@@ -176,10 +175,10 @@ export class GroupCommit {
   }
 
   /**
-   * Begins a group with all logs that wait. Does nothing while a group is in progress, because its end begins
-   * the next one.
+   * Starts a group with all waiting logs. Does nothing while a group is in progress, because that starts the
+   * next one when it completes.
    */
-  begin(): void {
+  start(): void {
     if (this.#state !== 'idle' || this.#waiting.size === 0) return;
     this.#state = 'syncing';
     const online = [...this.#waiting].filter(({ state }) => state === 'online');
@@ -188,50 +187,50 @@ export class GroupCommit {
     const synced = syncAll(group);
     this.#group = synced.catch(() => undefined);
     synced.then(
-      () => this.#end(group),
+      () => this.#complete(group),
       (error) => {
         this.close();
-        this.#failed(error);
+        this.#onError(error);
       },
     );
   }
 
-  /** Resolves when the group in progress has ended. Later groups leave out replicas that are offline. */
-  async rested(): Promise<void> {
+  /** Resolves when the group in progress has completed. Later groups leave out offline replicas. */
+  async whenIdle(): Promise<void> {
     await this.#group;
   }
 
-  /** Stops all notifications. */
+  /** Stops all callbacks. */
   close(): void {
-    this.#state = 'ended';
+    this.#state = 'closed';
     this.#waiting.clear();
   }
 
-  #end(group: readonly Synced[]): void {
-    if (this.#state === 'ended') return;
+  #complete(group: readonly GroupMember[]): void {
+    if (this.#state === 'closed') return;
     this.#state = 'idle';
     for (const { replica, restarts, end } of group) {
-      if (replica.truncations === restarts) this.#settled(replica, end);
+      if (replica.truncations === restarts) this.#onDurable(replica, end);
       // The log was truncated during the sync, which may therefore not cover what was written since.
       else if (replica.state === 'online' && replica.log.written > replica.durableEnd) this.add(replica);
     }
-    // The next group begins before the owner handles this one, so that the device is never idle.
-    this.begin();
-    this.#finished();
+    // Start the next group before the callback handles this one, so that the device is never idle.
+    this.start();
+    this.#onGroupDone();
   }
 }
 
 /** The syncs of a group run in parallel, as many at a time as Node's thread pool has threads. */
-async function syncAll(group: Synced[]): Promise<void> {
+async function syncAll(group: GroupMember[]): Promise<void> {
   let next = 0;
   const work = async (): Promise<void> => {
     while (next < group.length) {
-      const each = group[next++];
+      const member = group[next++];
       try {
-        each.end = await each.replica.log.sync();
+        member.end = await member.replica.log.sync();
       } catch (error) {
         // The files of an offline replica may have been removed, so this error says nothing about the disk.
-        if (each.replica.state === 'online') throw error;
+        if (member.replica.state === 'online') throw error;
       }
     }
   };

@@ -22,21 +22,21 @@ import type { BrokerContext } from '../broker-host.ts';
 import type { Peers } from '../replication/peers.ts';
 import type { DurableLogs } from './durable-logs.ts';
 import { segmentLogOf } from './replica-opening.ts';
-import type { SegmentDamages } from './segment-damages.ts';
+import type { CorruptSegments } from './segment-damages.ts';
 
-/** The shortest pause. Shorter ones cost more than they save. */
-const PAUSE_MIN_MS = 5;
+/** Shorter pauses cost more than they save. */
+const MIN_PAUSE_MS = 5;
 
-export interface CompactorTools {
-  readonly logs: Pick<DurableLogs, 'failed'>;
+export interface CompactorDeps {
+  readonly logs: Pick<DurableLogs, 'handleError'>;
   readonly peers: Pick<Peers, 'refreshHwm'>;
-  readonly damages: SegmentDamages;
+  readonly corruptSegments: CorruptSegments;
   readonly files: OpenFiles;
   /** Where the pool finds the files. Without it, or without a pool, compaction runs on this thread. */
   readonly root: string | undefined;
   readonly background: BackgroundClient | undefined;
   readonly settings: MaintenanceSettings;
-  /** Saves the cleaner's checkpoint, after it has risen for a log. */
+  /** Saves the cleaner checkpoint after it has advanced for a log. */
   saveCleaned(): Promise<void>;
 }
 
@@ -48,16 +48,16 @@ interface Candidate {
 
 /**
  * Compacts a broker's logs, one at a time, the dirtiest first. The pool reads the old segments and writes the
- * new ones. It cannot see logs in memory, so these are compacted here, in slices. Appends and reads continue
- * in the meantime. This thread then puts the new segments in place.
+ * new ones, and this thread swaps them in. The pool cannot see in-memory logs, so these are compacted here,
+ * in slices. Appends and reads continue meanwhile.
  */
 export class LogCompactor {
   readonly #context: BrokerContext;
-  readonly #tools: CompactorTools;
+  readonly #deps: CompactorDeps;
   readonly #closing = new AbortController();
   /**
-   * Maps a log whose compaction achieved nothing to its shape at that time. It is tried again once the shape
-   * has changed.
+   * Maps a log whose compaction made no progress to its fingerprint at that time. It is retried once that has
+   * changed.
    */
   readonly #givenUp = new WeakMap<SegmentLog, string>();
   /** Maps a log to the reason that was reported last. */
@@ -68,9 +68,9 @@ export class LogCompactor {
   #compacting: Promise<void> = Promise.resolve();
   #releasing = new AbortController();
 
-  constructor(context: BrokerContext, tools: CompactorTools) {
+  constructor(context: BrokerContext, deps: CompactorDeps) {
     this.#context = context;
-    this.#tools = tools;
+    this.#deps = deps;
   }
 
   /** The log that is being compacted. */
@@ -79,18 +79,18 @@ export class LogCompactor {
   }
 
   /**
-   * Compacts all logs that are dirty enough, unless a compaction is in progress. Calls `taking` with each log
-   * first.
+   * Compacts all logs that are dirty enough, unless a compaction is in progress. Calls `onStart` before each
+   * log.
    */
-  start(taking: (log: SegmentLog) => void): void {
-    this.#running ??= this.#run(taking)
-      .catch((error) => this.#tools.logs.failed(error))
+  start(onStart: (log: SegmentLog) => void): void {
+    this.#running ??= this.#run(onStart)
+      .catch((error) => this.#deps.logs.handleError(error))
       .finally(() => {
         this.#running = undefined;
       });
   }
 
-  /** Ends the compaction of this log, if it is in progress. */
+  /** Aborts the compaction of this log, if it is in progress. */
   async release(log: SegmentLog): Promise<void> {
     if (this.#current !== log) return;
     this.#releasing.abort();
@@ -102,12 +102,12 @@ export class LogCompactor {
     await this.#running;
   }
 
-  async #run(taking: (log: SegmentLog) => void): Promise<void> {
+  async #run(onStart: (log: SegmentLog) => void): Promise<void> {
     while (!this.#closing.signal.aborted) {
       const dirtiest = this.#next();
       if (dirtiest === undefined) return;
       this.#current = dirtiest.log;
-      taking(dirtiest.log);
+      onStart(dirtiest.log);
       try {
         this.#releasing = new AbortController();
         this.#compacting = this.#compact(dirtiest);
@@ -121,10 +121,10 @@ export class LogCompactor {
   #next(): Candidate | undefined {
     let dirtiest: Candidate | undefined;
     for (const replica of this.#context.replicas) {
-      if (replica === undefined || !isSettled(replica)) continue;
+      if (replica === undefined || !matchesLeader(replica)) continue;
       const log = segmentLogOf(replica);
       if (log === undefined || !isCompacted(log.config)) continue;
-      if (this.#givenUp.get(log) === shapeOf(log)) continue;
+      if (this.#givenUp.get(log) === fingerprintOf(log)) continue;
       const plan = this.#plan(replica, log);
       if (plan !== undefined && plan.dirtyRatio > (dirtiest?.plan.dirtyRatio ?? -1))
         dirtiest = { replica, log, plan };
@@ -133,14 +133,14 @@ export class LogCompactor {
   }
 
   #plan(replica: Replica, log: SegmentLog): CompactionPlan | undefined {
-    this.#tools.peers.refreshHwm(replica);
+    this.#deps.peers.refreshHwm(replica);
     const { cleanedTo } = log;
     const { steadyClock } = this.#context;
     const ageOf = (timestamp: number): number =>
       steadyClock.nowMs() - steadyClock.fromWall(wallTime(timestamp));
     const planTo = (decided: number): CompactionPlan | undefined =>
       planCompaction(log.sealed, { cleanedTo, lastStableOffset: decided, ageOf }, log.config);
-    return this.#readable(replica, log, () => {
+    return this.#tryRead(replica, log, () => {
       // Plan with the HWM first, because finding open transactions may require reading the log.
       const plan = planTo(replica.hwm);
       const stableEnd = plan === undefined ? replica.hwm : log.producers.stableEnd(replica.hwm);
@@ -148,13 +148,13 @@ export class LogCompactor {
     });
   }
 
-  /** Calls `read`, which reads the log's segments. Returns undefined if one of them is damaged. */
-  #readable<T>(replica: Replica, log: SegmentLog, read: () => T): T | undefined {
+  /** Calls `read`, which reads the log's segments. Returns undefined if one of them is corrupt. */
+  #tryRead<T>(replica: Replica, log: SegmentLog, read: () => T): T | undefined {
     try {
       return read();
     } catch (error) {
       if (!(error instanceof CorruptSegmentError)) throw error;
-      this.#tools.damages.reportError(replica, error);
+      this.#deps.corruptSegments.reportError(replica, error);
       this.#giveUp(log);
       return undefined;
     }
@@ -162,18 +162,18 @@ export class LogCompactor {
 
   async #compact(candidate: Candidate): Promise<void> {
     const { log, plan, replica } = candidate;
-    const { files } = this.#tools;
+    const { files } = this.#deps;
     const { truncations: restarts } = replica;
     const held = new HeldSegments(files, log, plan.segments);
     try {
-      const result = await this.#perform(candidate, held);
+      const result = await this.#runJob(candidate, held);
       if (result === undefined) return;
-      const isInPlace = await swapIn(files.disk, log.directory, result.groups, held);
+      const isSwapped = await swapIn(files.disk, log.directory, result.groups, held);
       // If the log was truncated in the meantime, what was written since is dirty, though it may lie below
       // `cleanedTo`.
-      if (isInPlace && replica.truncations === restarts && result.cleanedTo > log.cleanedTo) {
+      if (isSwapped && replica.truncations === restarts && result.cleanedTo > log.cleanedTo) {
         log.cleanedTo = result.cleanedTo;
-        await this.#tools.saveCleaned();
+        await this.#deps.saveCleaned();
       }
       if (result.fault !== undefined) this.#reportFault(candidate, result.fault);
       if (result.fault !== undefined || result.cleanedTo <= plan.firstDirtyOffset) this.#giveUp(log);
@@ -183,16 +183,16 @@ export class LogCompactor {
   }
 
   /**
-   * Resolves to undefined if the compaction failed or was ended. It only writes its own files, so the log
+   * Resolves to undefined if the compaction failed or was aborted. It only writes its own files, so the log
    * stays intact whatever happens.
    */
-  async #perform(candidate: Candidate, held: HeldSegments): Promise<CompactionResult | undefined> {
+  async #runJob(candidate: Candidate, held: HeldSegments): Promise<CompactionResult | undefined> {
     const { log, replica } = candidate;
-    const { files, root, background, settings } = this.#tools;
+    const { files, root, background, settings } = this.#deps;
     const signal = AbortSignal.any([this.#closing.signal, this.#releasing.signal]);
     const bytesPerSecond = settings.compactionBytesPerSecond;
     const { segments, uncleanableFrom } = candidate.plan;
-    const known = this.#readable(replica, log, () => ({
+    const known = this.#tryRead(replica, log, () => ({
       producerEnds: log.producers.ends(),
       aborted: log.producers.aborted(segments[0].baseOffset, uncleanableFrom),
     }));
@@ -200,30 +200,33 @@ export class LogCompactor {
     const job = jobOf(candidate, known, sinceEpochMs(this.#context.clock.wallClock()));
     try {
       if (root === undefined || background === undefined)
-        return await inSlices(this.#context.clock, compact(files.disk, job), bytesPerSecond, signal);
+        return await runInSlices(this.#context.clock, compact(files.disk, job), bytesPerSecond, signal);
       return await background.run({ kind: 'compact', root, job, bytesPerSecond }, { signal });
     } catch (error) {
       if (error instanceof AbortError || signal.aborted) return undefined;
       // Retention has removed a segment before it was read.
       if (error instanceof DiskError && error.code === 'ENOENT' && !held.isIntact) return undefined;
       this.#giveUp(log);
-      const { message: sentence } = error as Error;
+      const { message } = error as Error;
       const place = { file: log.directory, position: 0, fromOffset: candidate.plan.firstDirtyOffset };
-      this.#report(candidate, error instanceof DiskError ? error.code : sentence, { ...place, sentence });
+      this.#report(candidate, error instanceof DiskError ? error.code : message, {
+        ...place,
+        message,
+      });
       return undefined;
     }
   }
 
   #reportFault(
     candidate: Candidate,
-    { path, position, offset, message: sentence, isCorruption: isDamage }: CompactionFault,
+    { path, position, offset, message, isCorruption }: CompactionFault,
   ): void {
     const { log, replica } = candidate;
     const segment = log.segmentAt(path);
-    const fault = { position, fromOffset: offset, sentence };
+    const fault = { position, fromOffset: offset, message };
     // The offset identifies the batch. Its position changes whenever something before it is compacted.
-    if (!isDamage) this.#report(candidate, `${offset}`, { ...fault, file: path });
-    else if (segment !== undefined) this.#tools.damages.report(replica, segment, fault);
+    if (!isCorruption) this.#report(candidate, `${offset}`, { ...fault, file: path });
+    else if (segment !== undefined) this.#deps.corruptSegments.report(replica, segment, fault);
   }
 
   /**
@@ -237,11 +240,11 @@ export class LogCompactor {
     if (this.#reported.get(log) === reason) return;
     this.#reported.set(log, reason);
     const { topic, partition } = replica.info;
-    this.#context.notify({ notice: 'uncompacted', topic, partition, ...fault });
+    this.#context.notify({ type: 'compaction-failed', topic, partition, ...fault });
   }
 
   #giveUp(log: SegmentLog): void {
-    this.#givenUp.set(log, shapeOf(log));
+    this.#givenUp.set(log, fingerprintOf(log));
   }
 }
 
@@ -249,13 +252,13 @@ export class LogCompactor {
  * Whether the replica's records below the HWM are certainly those of its leader. For a follower this is known
  * once it reads the ring.
  */
-function isSettled(replica: Replica): boolean {
+function matchesLeader(replica: Replica): boolean {
   const { info, state, isLeader, source } = replica;
   return state === 'online' && info.leader !== -1 && (isLeader || source === 'ring');
 }
 
 /** Returns a string that changes whenever the sealed segments do. */
-function shapeOf({ sealed, bytes }: SegmentLog): string {
+function fingerprintOf({ sealed, bytes }: SegmentLog): string {
   const last = sealed.at(-1);
   return [
     sealed.length,
@@ -292,7 +295,7 @@ function jobOf(
  * Runs a generator on this thread. Each step yields the number of bytes that it has processed. Between two
  * steps the thread has time for other work, and pauses keep the rate at or below `bytesPerSecond`.
  */
-async function inSlices<T>(
+async function runInSlices<T>(
   clock: Clock,
   steps: Generator<number, T>,
   bytesPerSecond: number,
@@ -307,7 +310,7 @@ async function inSlices<T>(
       if (step.done) return step.value;
       doneBytes += step.value;
       const aheadMs = (doneBytes / bytesPerSecond) * 1000 - (clock.nowMs() - startMs);
-      await (aheadMs >= PAUSE_MIN_MS ? pause(clock, aheadMs) : clock.yieldToEventLoop());
+      await (aheadMs >= MIN_PAUSE_MS ? pause(clock, aheadMs) : clock.yieldToEventLoop());
     }
   } finally {
     // Lets an unfinished generator remove its files. A finished one ignores it.

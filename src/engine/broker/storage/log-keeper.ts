@@ -15,71 +15,72 @@ import { partitionDirectory } from '../../log/files/file-names.ts';
 import type { SegmentLog } from '../../log/segments/segment-log.ts';
 import { pause } from '../../platform/timers.ts';
 import type { BackgroundClient } from '../../pool/background-client.ts';
-import type { BrokerHome, BrokerThreadData, DeletedRecords } from '../../shared/control-messages.ts';
+import type { BrokerLogDir, BrokerThreadData, DeletedRecords } from '../../shared/control-messages.ts';
 import type { BrokerContext } from '../broker-host.ts';
 import type { CatchUp } from '../replication/catch-up.ts';
 import type { Peers } from '../replication/peers.ts';
 import type { DurableLogs } from './durable-logs.ts';
 import { LogMaintenance } from './log-maintenance.ts';
-import { type ReplicaOpening, segmentLogOf } from './replica-opening.ts';
-import type { SegmentDamages } from './segment-damages.ts';
-
-/** After this many logs or stored segments, the event loop has its turn. They take a few dozen disk calls. */
-const TENDED_A_TURN = 4;
+import { type ReplicaLoader, segmentLogOf } from './replica-opening.ts';
+import type { CorruptSegments } from './segment-damages.ts';
 
 /**
- * How often a leader checks the log starts of its followers, and how long a follower collects such requests.
+ * How many logs or segments to process before yielding to the event loop. They take a few dozen disk calls.
  */
-const LOG_STARTS_EVERY_MS = 10;
+const STEPS_PER_YIELD = 4;
 
-interface LogKeeperOptions extends Pick<BrokerThreadData, 'home' | 'maintenance'> {
-  readonly opening: ReplicaOpening;
+/**
+ * How often a leader polls the log starts of its followers, and how long a follower batches such requests.
+ */
+const LOG_START_POLL_MS = 10;
+
+interface LogManagerOptions extends Pick<BrokerThreadData, 'logDir' | 'maintenance'> {
+  readonly loader: ReplicaLoader;
   readonly logs: DurableLogs;
   readonly peers: Peers;
   readonly catchUp: Pick<CatchUp, 'announceLogStart'>;
-  readonly damages: SegmentDamages;
+  readonly corruptSegments: CorruptSegments;
   readonly background: BackgroundClient | undefined;
 }
 
 /**
- * A broker's housekeeping, every few seconds and when it closes: applies retention, brings sealed segments to
- * the device, and writes the checkpoints. The broker never waits for a device because of it.
+ * A broker's housekeeping, every few seconds and on close: applies retention, flushes sealed segments to
+ * disk, and writes the checkpoints. It never blocks the broker on the disk.
  */
-export class LogKeeper {
+export class LogManager {
   readonly maintenance: LogMaintenance;
   readonly #context: BrokerContext;
   readonly #logs: DurableLogs;
   readonly #peers: Peers;
-  readonly #catchUp: LogKeeperOptions['catchUp'];
-  readonly #damages: SegmentDamages;
-  readonly #opening: ReplicaOpening;
-  readonly #home: BrokerHome | undefined;
-  readonly #lost: LostFiles;
+  readonly #catchUp: LogManagerOptions['catchUp'];
+  readonly #corruptSegments: CorruptSegments;
+  readonly #loader: ReplicaLoader;
+  readonly #logDir: BrokerLogDir | undefined;
+  readonly #lostFiles: LostFiles;
   readonly #stopMaintenance: () => void;
   #maintaining: Promise<void> | undefined;
   #following: Promise<void> | undefined;
-  /** The number of logs and segments since the last turn of the event loop. */
-  #steps = 0;
+  #stepsSinceYield = 0;
   #state: 'open' | 'failed' | 'closed' = 'open';
 
   constructor(
     context: BrokerContext,
-    { opening, logs, peers, catchUp, damages, background, home, maintenance }: LogKeeperOptions,
+    { loader, logs, peers, catchUp, corruptSegments, background, logDir, maintenance }: LogManagerOptions,
   ) {
     this.#context = context;
     this.#logs = logs;
     this.#peers = peers;
     this.#catchUp = catchUp;
-    this.#damages = damages;
-    this.#opening = opening;
-    this.#home = home;
-    this.#lost = new LostFiles(opening.disk);
+    this.#corruptSegments = corruptSegments;
+    this.#loader = loader;
+    this.#logDir = logDir;
+    this.#lostFiles = new LostFiles(loader.disk);
     this.maintenance = new LogMaintenance(context, {
       logs,
       peers,
-      damages,
-      files: opening.files,
-      root: home?.root ?? home?.path,
+      corruptSegments,
+      files: loader.files,
+      root: logDir?.root ?? logDir?.path,
       background,
       settings: maintenance,
       saveCleaned: () => this.#saveCleaned(),
@@ -90,7 +91,7 @@ export class LogKeeper {
   /** Runs one round of housekeeping, or waits for the one in progress. */
   maintain(): Promise<void> {
     this.#maintaining ??= this.#maintain()
-      .catch((error) => this.#failed(error))
+      .catch((error) => this.#handleError(error))
       .finally(() => {
         this.#maintaining = undefined;
       });
@@ -98,13 +99,13 @@ export class LogKeeper {
   }
 
   /** Resolves when no round is in progress. */
-  async rested(): Promise<void> {
+  async whenIdle(): Promise<void> {
     await this.#maintaining;
   }
 
   /**
    * Handles Kafka's DeleteRecords at a leader. Records below the HWM may be deleted, on all in-sync replicas.
-   * -1 stands for the HWM.
+   * -1 means the HWM.
    */
   async deleteRecords(
     replica: Replica | undefined,
@@ -116,23 +117,23 @@ export class LogKeeper {
     const { hwm, log, info } = replica;
     // A later deletion may move the log's start while this one still waits for the followers.
     let { logStart } = log;
-    const answer = (error: DeletedRecords['error']): DeletedRecords => ({ error, logStart, hwm });
-    if (replica.state !== 'online') return answer('KAFKA_STORAGE_ERROR');
-    if (offset > hwm) return answer('OFFSET_OUT_OF_RANGE');
+    const result = (error: DeletedRecords['error']): DeletedRecords => ({ error, logStart, hwm });
+    if (replica.state !== 'online') return result('KAFKA_STORAGE_ERROR');
+    if (offset > hwm) return result('OFFSET_OUT_OF_RANGE');
     // A replica that has left the ISR, but may still become the leader, would bring the records back.
-    if (!replica.hasMinIsr) return answer('NOT_ENOUGH_REPLICAS');
+    if (!replica.hasMinIsr) return result('NOT_ENOUGH_REPLICAS');
     try {
       logStart = await this.#deleteBefore(replica, offset === -1 ? hwm : offset);
     } catch (error) {
-      this.#failed(error);
-      return answer('KAFKA_STORAGE_ERROR');
+      this.#handleError(error);
+      return result('KAFKA_STORAGE_ERROR');
     }
-    return answer(await this.#followersBegin(replica, info.epoch, logStart, timeoutMs));
+    return result(await this.#awaitLogStarts(replica, info.epoch, logStart, timeoutMs));
   }
 
   /**
-   * Moves the start of a partition led here to `offset`, unless it is already later. This also holds after a
-   * restart. Returns the new log start.
+   * Durably advances the log start of a partition led here to `offset`, unless it is already later. Returns
+   * the new log start.
    */
   async #deleteBefore(replica: Replica, offset: number): Promise<number> {
     replica.log.deleteBefore(offset);
@@ -145,10 +146,10 @@ export class LogKeeper {
   }
 
   /**
-   * Waits until the log of every replica that may lead next begins at `logStart` or later. As for the HWM,
+   * Waits until the log of every replica that may lead next starts at `logStart` or later. As for the HWM,
    * these are the in-sync replicas, and those that are about to join the ISR.
    */
-  async #followersBegin(
+  async #awaitLogStarts(
     replica: Replica,
     epoch: number,
     logStart: number,
@@ -156,124 +157,123 @@ export class LogKeeper {
   ): Promise<DeletedRecords['error']> {
     const { clock } = this.#context;
     const deadlineMs = clock.nowMs() + timeoutMs;
-    const beginsEarlier = (id: number): boolean =>
+    const startsEarlier = (id: number): boolean =>
       !this.#peers.isLinked(id) || this.#peers.tableOf(id).loadLogStartIn(epoch, replica.id) < logStart;
     for (;;) {
       if (replica.state !== 'online') return 'KAFKA_STORAGE_ERROR';
       if (!replica.isLeader || replica.info.epoch !== epoch) return 'NOT_LEADER_OR_FOLLOWER';
-      const late = replica.info.replicas.filter((id) => replica.isAwaited(id) && beginsEarlier(id));
+      const late = replica.info.replicas.filter((id) => replica.isAwaited(id) && startsEarlier(id));
       if (late.length === 0 && replica.hasMinIsr) return 'NONE';
       if (clock.nowMs() >= deadlineMs) return 'REQUEST_TIMED_OUT';
       for (const id of late) this.#catchUp.announceLogStart(id);
-      await pause(clock, LOG_STARTS_EVERY_MS);
+      await pause(clock, LOG_START_POLL_MS);
     }
   }
 
   /**
-   * Lets the logs of followers here begin where their leaders' logs do. Leaders repeat this request until it
+   * Advances the log starts of followers here to those of their leaders. Leaders repeat this request until it
    * is done.
    */
   followLogStarts(): void {
     this.#following ??= this.#followLogStarts()
-      .catch((error) => this.#failed(error))
+      .catch((error) => this.#handleError(error))
       .finally(() => {
         this.#following = undefined;
       });
   }
 
   /**
-   * Removes deleted logs from the checkpoints. An entry that stayed would count for the next topic of that
-   * name, whose log would then be reported as too short.
+   * Removes deleted logs from the checkpoints. A stale entry would apply to the next topic of that name,
+   * whose log would then be reported as too short.
    */
-  async saveForgotten(): Promise<void> {
-    await this.#opening.checkpoints.writeForgotten().catch((error) => this.#failed(error));
+  async saveRemovals(): Promise<void> {
+    await this.#loader.checkpoints.writeRemovals().catch((error) => this.#handleError(error));
   }
 
-  /** Makes everything durable, and then writes the marker of a clean end. Call this after the last append. */
+  /** Makes everything durable, and then writes the clean shutdown marker. Call this after the last append. */
   async close(): Promise<void> {
     this.#stopMaintenance();
     await this.maintenance.close();
     await this.#maintaining;
-    if (this.#state === 'open' && this.#home?.isTemporary === false) {
-      await this.#store().catch((error) => this.#failed(error));
+    if (this.#state === 'open' && this.#logDir?.isTemporary === false) {
+      await this.#closeLogs().catch((error) => this.#handleError(error));
     }
     this.#state = 'closed';
-    this.#opening.files.closeAll();
+    this.#loader.files.closeAll();
   }
 
-  async #store(): Promise<void> {
-    const kept = this.#kept();
-    this.#lost.check(kept.map(({ log }) => log));
+  async #closeLogs(): Promise<void> {
+    const persistent = this.#persistentLogs();
+    this.#lostFiles.check(persistent.map(({ log }) => log));
     const closed = new Map<string, ClosedLog>();
     let next = 0;
-    let areSound = true;
+    let areIntact = true;
     const work = async (): Promise<void> => {
-      while (next < kept.length) {
-        const { replica, log } = kept[next++];
+      while (next < persistent.length) {
+        const { replica, log } = persistent[next++];
         const close = async (): Promise<void> => {
           closed.set(log.directory, await log.close());
         };
-        if (!(await this.#damages.guard(replica, close))) areSound = false;
-        if (this.#recoveryPointOf(replica, log) < log.recoveryPoint) areSound = false;
+        if (!(await this.#corruptSegments.guard(replica, close))) areIntact = false;
+        if (this.#recoveryPointOf(replica, log) < log.recoveryPoint) areIntact = false;
       }
     };
-    await Promise.all(Array.from({ length: Math.min(MAX_CONCURRENT_SYNCS, kept.length) }, work));
-    for (const { replica } of kept) this.#peers.refreshHwm(replica);
+    await Promise.all(Array.from({ length: Math.min(MAX_CONCURRENT_SYNCS, persistent.length) }, work));
+    for (const { replica } of persistent) this.#peers.refreshHwm(replica);
     await this.#checkpoint();
-    // A log that could not be opened, or was found damaged, must be checked by the next start.
-    const { isSettled, hasFaults } = this.#opening;
-    if (!areSound || !isSettled || hasFaults || kept.length < this.#context.replicas.filter(Boolean).length)
+    // A log that could not be opened, or is corrupt, must be checked by the next start.
+    const { isSettled, hasFaults } = this.#loader;
+    if (
+      !areIntact ||
+      !isSettled ||
+      hasFaults ||
+      persistent.length < this.#context.replicas.filter(Boolean).length
+    )
       return;
-    await this.#opening.checkpoints.writeCleanEnd(closed);
+    await this.#loader.checkpoints.writeCleanShutdown(closed);
   }
 
   async #maintain(): Promise<void> {
     if (this.#state !== 'open') return;
-    // Look for lost files first, because another cluster may already use the directory.
-    this.#lost.check(this.#kept().map(({ log }) => log));
+    // Check for lost files first, because another cluster may already use the directory.
+    this.#lostFiles.check(this.#persistentLogs().map(({ log }) => log));
     const { steadyClock } = this.#context;
     const nowMs = steadyClock.nowMs();
     const ageOf = (timestamp: number): number => nowMs - steadyClock.fromWall(wallTime(timestamp));
     for (const replica of this.#context.replicas) {
-      await this.#pace(1);
+      await this.#maybeYield(1);
       if (replica?.state !== 'online') continue;
-      this.#adopt(replica);
-      await this.#damages.guard(replica, () => segmentLogOf(replica)?.applyRetention(nowMs, ageOf));
+      this.#followLogStart(replica);
+      await this.#corruptSegments.guard(replica, () => segmentLogOf(replica)?.applyRetention(nowMs, ageOf));
       if (replica.isLeader) this.#logs.publishLogStart(replica, replica.log.logStart);
     }
-    for (const { log, replica } of this.#kept())
-      await this.#damages.guard(replica, () => this.#storeSealed(replica, log));
+    for (const { log, replica } of this.#persistentLogs())
+      await this.#corruptSegments.guard(replica, () => this.#storeSealed(replica, log));
     await this.#checkpoint();
   }
 
-  /** Stores a few segments at a time: after an unclean end there may be very many. */
+  /** Stores a few segments at a time: after an unclean shutdown there may be very many. */
   async #storeSealed(replica: Replica, log: SegmentLog): Promise<void> {
     let left = isWorthStoring(log) ? log.unstored.length : 0;
     do {
-      const part = Math.min(left, TENDED_A_TURN);
-      await this.#pace(Math.max(part, 1));
+      const part = Math.min(left, STEPS_PER_YIELD);
+      await this.#maybeYield(Math.max(part, 1));
       if (replica.state !== 'online') return;
       await log.store(log.unstored.slice(0, part));
       left -= part;
     } while (left > 0);
   }
 
-  /**
-   * Call this before doing `steps` steps. Lets the event loop have its turn if there were enough steps since
-   * the last one.
-   */
-  async #pace(steps: number): Promise<void> {
-    this.#steps += steps;
-    if (this.#steps <= TENDED_A_TURN) return;
-    this.#steps = steps;
+  /** Call this before doing `steps` steps. */
+  async #maybeYield(steps: number): Promise<void> {
+    this.#stepsSinceYield += steps;
+    if (this.#stepsSinceYield <= STEPS_PER_YIELD) return;
+    this.#stepsSinceYield = steps;
     await this.#context.clock.yieldToEventLoop();
   }
 
-  /**
-   * Lets a follower's log begin where its leader's does. It may drop what the leader has committed. Returns
-   * whether it begins later now.
-   */
-  #adopt(replica: Replica): boolean {
+  /** Advances a follower's log start to its leader's, but not past the HWM. Returns whether it has moved. */
+  #followLogStart(replica: Replica): boolean {
     const { info, log, id } = replica;
     const { logStart } = log;
     if (replica.isLeader || info.leader === -1 || !this.#peers.isLinked(info.leader)) return false;
@@ -284,21 +284,21 @@ export class LogKeeper {
   }
 
   /**
-   * Stores the state of producers after a deletion. A power cut must not lose the producers whose last
-   * batches were deleted.
+   * Stores the producer state after a deletion. A power loss must not lose the producers whose last batches
+   * were deleted.
    */
   async #storeProducers(replicas: readonly Replica[]): Promise<void> {
-    for (const { replica, log } of this.#kept())
-      if (replicas.includes(replica)) await this.#damages.guard(replica, () => log.store([]));
+    for (const { replica, log } of this.#persistentLogs())
+      if (replicas.includes(replica)) await this.#corruptSegments.guard(replica, () => log.store([]));
   }
 
   async #followLogStarts(): Promise<void> {
-    await pause(this.#context.clock, LOG_STARTS_EVERY_MS);
+    await pause(this.#context.clock, LOG_START_POLL_MS);
     if (this.#state !== 'open') return;
-    const begunLater = this.#context.replicas.filter(
-      (replica) => replica?.state === 'online' && this.#adopt(replica),
+    const advanced = this.#context.replicas.filter(
+      (replica) => replica?.state === 'online' && this.#followLogStart(replica),
     ) as Replica[];
-    await this.#storeProducers(begunLater);
+    await this.#storeProducers(advanced);
     await this.#saveLogStarts();
   }
 
@@ -309,8 +309,8 @@ export class LogKeeper {
   async #saveLogStarts(): Promise<void> {
     const { replicas } = this.#context;
     const starts = replicas.map((replica) => ({ replica, logStart: replica?.log.logStart ?? 0 }));
-    this.#note();
-    await this.#opening.checkpoints.write('logStarts');
+    this.#updateCheckpoints();
+    await this.#loader.checkpoints.write('logStarts');
     for (const [id, { replica, logStart }] of starts.entries()) {
       if (replica === undefined || replica !== replicas[id] || replica.isLeader) continue;
       // The log may have been restarted at a lower offset meanwhile.
@@ -318,9 +318,8 @@ export class LogKeeper {
     }
   }
 
-  /** The replicas that are online and have files. */
-  #kept(): { replica: Replica; log: SegmentLog }[] {
-    if (this.#opening.disk.isVolatile) return [];
+  #persistentLogs(): { replica: Replica; log: SegmentLog }[] {
+    if (this.#loader.disk.isVolatile) return [];
     return this.#context.replicas.flatMap((replica) => {
       const log = replica?.state === 'online' ? segmentLogOf(replica) : undefined;
       return replica === undefined || log === undefined ? [] : [{ replica, log }];
@@ -328,28 +327,24 @@ export class LogKeeper {
   }
 
   async #checkpoint(): Promise<void> {
-    this.#note();
-    await this.#opening.checkpoints.writeAll();
+    this.#updateCheckpoints();
+    await this.#loader.checkpoints.writeAll();
   }
 
-  /** Saves the checkpoints after a compaction. */
   async #saveCleaned(): Promise<void> {
-    this.#note();
-    await this.#opening.checkpoints.write('cleanedOffsets');
+    this.#updateCheckpoints();
+    await this.#loader.checkpoints.write('cleanedOffsets');
   }
 
-  /**
-   * Returns the log's recovery point. It is at most where damage begins, so that the next start scans the
-   * damage.
-   */
+  /** Caps the recovery point at the first corrupt segment, so that the next start scans it. */
   #recoveryPointOf(replica: Replica, log: SegmentLog): number {
-    return Math.min(log.recoveryPoint, this.#damages.recoveryPointMax(replica));
+    return Math.min(log.recoveryPoint, this.#corruptSegments.maxRecoveryPoint(replica));
   }
 
   /** Copies the state of all open logs into the checkpoints. Other entries stay as they are. */
-  #note(): void {
-    const { recoveryPoints, logStarts, highWatermarks, cleanedOffsets } = this.#opening.checkpoints;
-    for (const { replica, log } of this.#kept()) {
+  #updateCheckpoints(): void {
+    const { recoveryPoints, logStarts, highWatermarks, cleanedOffsets } = this.#loader.checkpoints;
+    for (const { replica, log } of this.#persistentLogs()) {
       const { topic, partition } = replica.info;
       const directory = partitionDirectory(topic, partition);
       recoveryPoints.set(directory, this.#recoveryPointOf(replica, log));
@@ -359,9 +354,9 @@ export class LogKeeper {
     }
   }
 
-  #failed(error: unknown): void {
+  #handleError(error: unknown): void {
     if (this.#state === 'open') this.#state = 'failed';
-    this.#logs.failed(error);
+    this.#logs.handleError(error);
   }
 }
 
@@ -378,15 +373,12 @@ function isWorthStoring({ unstored: waiting, config }: SegmentLog): boolean {
   return bytes >= enoughBytes || waiting.length >= INDEX_THRESHOLD_SEGMENTS;
 }
 
-/**
- * How many logs are checked each time, in turn. A check takes microseconds, but there may be thousands of
- * logs.
- */
-const LOGS_A_LOOK = 64;
+/** How many logs each check covers, round-robin. One takes microseconds, but there may be thousands. */
+const LOGS_PER_CHECK = 64;
 
 /**
- * Notices when files that a broker uses were deleted, moved or replaced. An open file still accepts records,
- * but the next start would not find them.
+ * Detects that a broker's files were deleted, moved or replaced. An open file still accepts records, but the
+ * next start would not find them.
  */
 export class LostFiles {
   readonly #disk: Disk;
@@ -405,8 +397,8 @@ export class LostFiles {
   }
 
   /**
-   * Throws a DiskError with ENOENT if the broker's directory, or the file to which one of these logs appends,
-   * is gone.
+   * Throws a DiskError with ENOENT if the broker's directory, or the active segment of one of these logs, is
+   * gone.
    */
   check(logs: readonly Pick<SegmentLog, 'directory' | 'segments'>[]): void {
     if (this.#disk.isVolatile) return;
@@ -421,7 +413,7 @@ export class LostFiles {
   #requireFiles(logs: readonly Pick<SegmentLog, 'directory' | 'segments'>[]): void {
     if (this.#identity !== undefined && this.#readIdentity() !== this.#identity)
       throw this.#missing(META_PROPERTIES_FILE);
-    for (let left = Math.min(LOGS_A_LOOK, logs.length); left > 0; left--) {
+    for (let left = Math.min(LOGS_PER_CHECK, logs.length); left > 0; left--) {
       const { directory, segments } = logs[this.#next++ % logs.length];
       const names = this.#disk.list(directory);
       const path = segments.at(-1)?.path;

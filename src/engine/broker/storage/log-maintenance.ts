@@ -7,18 +7,18 @@ import {
 import type { SegmentLog } from '../../log/segments/segment-log.ts';
 import type { MaintenanceSettings } from '../../shared/control-messages.ts';
 import type { BrokerContext } from '../broker-host.ts';
-import type { CompactorTools, LogCompactor } from './log-compactor.ts';
-import type { LogScrubber, ScrubberTools } from './log-scrubber.ts';
+import type { CompactorDeps, LogCompactor } from './log-compactor.ts';
+import type { LogScrubber, ScrubberDeps } from './log-scrubber.ts';
 
 const defaults: MaintenanceSettings = {
-  everyMs: MAINTENANCE_INTERVAL_MS,
+  intervalMs: MAINTENANCE_INTERVAL_MS,
   compactionBytesPerSecond: COMPACTION_BYTES_PER_SECOND,
   scrubIntervalMs: SCRUB_INTERVAL_MS,
   scrubBytesPerSecond: SCRUB_BYTES_PER_SECOND,
 };
 
-/** What the compactor and the scrubber work with. Settings that are left out get their defaults. */
-type MaintenanceTools = Omit<CompactorTools & ScrubberTools, 'settings'> & {
+/** Settings that are left out get their defaults. */
+type MaintenanceDeps = Omit<CompactorDeps & ScrubberDeps, 'settings'> & {
   readonly settings: Partial<MaintenanceSettings> | undefined;
 };
 
@@ -28,27 +28,26 @@ interface Workers {
 }
 
 /**
- * Works on a broker's sealed segments in the background: compacts them, and checks them for corruption.
- * The code of the compactor and the scrubber is large. It is loaded with the first round, so that a
- * start does not wait for it.
+ * Compacts and scrubs a broker's sealed segments in the background. The compactor and the scrubber are large,
+ * so they are loaded with the first round, and start-up does not wait for them.
  */
 export class LogMaintenance {
   readonly #context: BrokerContext;
-  readonly #tools: MaintenanceTools;
+  readonly #deps: MaintenanceDeps;
   readonly #settings: MaintenanceSettings;
   readonly #stopTicking: () => void;
   #workers: Promise<Workers> | undefined;
   #isClosing = false;
 
-  constructor(context: BrokerContext, tools: MaintenanceTools) {
+  constructor(context: BrokerContext, deps: MaintenanceDeps) {
     this.#context = context;
-    this.#tools = tools;
-    this.#settings = { ...defaults, ...tools.settings };
-    this.#stopTicking = context.clock.every(this.#settings.everyMs, () => void this.#tick());
+    this.#deps = deps;
+    this.#settings = { ...defaults, ...deps.settings };
+    this.#stopTicking = context.clock.every(this.#settings.intervalMs, () => void this.#tick());
   }
 
   /**
-   * Resolves when no maintenance works on this log. No other begins, because the log's replica is offline.
+   * Resolves when no maintenance works on this log. None starts afterwards, because its replica is offline.
    */
   async release(log: SegmentLog): Promise<void> {
     const workers = await this.#workers;
@@ -56,7 +55,7 @@ export class LogMaintenance {
     await workers?.compactor.release(log);
   }
 
-  /** Ends the maintenance in progress, because the logs are about to be closed. */
+  /** Aborts the maintenance in progress. Call this before the logs are closed. */
   async close(): Promise<void> {
     this.#stopTicking();
     this.#isClosing = true;
@@ -77,10 +76,10 @@ export class LogMaintenance {
       import('./log-compactor.ts'),
       import('./log-scrubber.ts'),
     ]);
-    const tools = { ...this.#tools, settings: this.#settings };
+    const deps = { ...this.#deps, settings: this.#settings };
     return {
-      compactor: new LogCompactor(this.#context, tools),
-      scrubber: new LogScrubber(this.#context, tools),
+      compactor: new LogCompactor(this.#context, deps),
+      scrubber: new LogScrubber(this.#context, deps),
     };
   }
 }

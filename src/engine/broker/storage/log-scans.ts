@@ -13,15 +13,15 @@ interface ScanPool {
 }
 
 /**
- * Scans the segments of one log after an unclean end. The segments of a small log are scanned on this thread,
- * those of a large one by the pool, in parallel.
+ * Scans the segments of one log after an unclean shutdown: those of a small log on this thread, those of a
+ * large one in the pool, in parallel.
  */
 export class LogScans {
   readonly #files: OpenFiles;
   readonly #pool: ScanPool | undefined;
   readonly #clock: Clock;
-  readonly #progress: (doneBytes: number, totalBytes: number) => void;
-  readonly #scanHere: ScanFile;
+  readonly #onProgress: (doneBytes: number, totalBytes: number) => void;
+  readonly #scanFile: ScanFile;
   #totalBytes = 0;
   #doneBytes = 0;
   /** The last scan on this thread. Scans run one after the other. */
@@ -31,18 +31,18 @@ export class LogScans {
     files: OpenFiles,
     pool: ScanPool | undefined,
     clock: Clock,
-    progress: (doneBytes: number, totalBytes: number) => void,
+    onProgress: (doneBytes: number, totalBytes: number) => void,
   ) {
     this.#files = files;
     this.#pool = pool;
     this.#clock = clock;
-    this.#progress = progress;
-    this.#scanHere = scanOnThisThread(files);
+    this.#onProgress = onProgress;
+    this.#scanFile = scanOnThisThread(files);
   }
 
   /**
-   * Scans one segment. All segments of a log are requested in the same turn, so the log's size is known in
-   * the next.
+   * Scans one segment. All segments of a log are requested in the same event loop iteration, so the log's
+   * size is known in the next.
    */
   async scan(path: string, options: SegmentScanOptions): Promise<SegmentScan> {
     const bytes = this.#files.get(path).size;
@@ -50,32 +50,32 @@ export class LogScans {
     await this.#clock.yieldToEventLoop();
     const found = await (this.#totalBytes > MAX_INLINE_SCAN_BYTES
       ? this.#scanInPool(path, options)
-      : this.#scanHereNext(path, options));
+      : this.#scanInline(path, options));
     this.#doneBytes += bytes;
-    this.#progress(this.#doneBytes, this.#totalBytes);
+    this.#onProgress(this.#doneBytes, this.#totalBytes);
     return found;
   }
 
   async #scanInPool(path: string, options: SegmentScanOptions): Promise<SegmentScan> {
-    if (this.#pool === undefined) return this.#scanHereNext(path, options);
+    if (this.#pool === undefined) return this.#scanInline(path, options);
     const { background, root } = this.#pool;
     try {
       return await background.run({ kind: 'scan', root, path, options });
     } catch (error) {
       if (error instanceof DiskError) throw error;
       // A failure of the pool says nothing about the log.
-      return this.#scanHereNext(path, options);
+      return this.#scanInline(path, options);
     }
   }
 
-  /** Scans on this thread. Between two files, the event loop has its turn. */
-  #scanHereNext(path: string, options: SegmentScanOptions): Promise<SegmentScan> {
+  /** Scans on this thread, and yields to the event loop between two files. */
+  #scanInline(path: string, options: SegmentScanOptions): Promise<SegmentScan> {
     const scan = async (): Promise<SegmentScan> => {
       await this.#clock.yieldToEventLoop();
-      return this.#scanHere(path, options);
+      return this.#scanFile(path, options);
     };
-    const mine = this.#last.then(scan, scan);
-    this.#last = mine;
-    return mine;
+    const result = this.#last.then(scan, scan);
+    this.#last = result;
+    return result;
   }
 }

@@ -9,14 +9,14 @@ import type { MaintenanceSettings } from '../../shared/control-messages.ts';
 import type { BrokerContext } from '../broker-host.ts';
 import type { DurableLogs } from './durable-logs.ts';
 import { segmentLogOf } from './replica-opening.ts';
-import type { SegmentDamages } from './segment-damages.ts';
+import type { CorruptSegments } from './segment-damages.ts';
 
 /** The pause between two segments, so that many small ones do not keep a broker busy. */
-const REST_MS = 50;
+const PAUSE_MS = 50;
 
-export interface ScrubberTools {
-  readonly logs: Pick<DurableLogs, 'failed'>;
-  readonly damages: SegmentDamages;
+export interface ScrubberDeps {
+  readonly logs: Pick<DurableLogs, 'handleError'>;
+  readonly corruptSegments: CorruptSegments;
   /** Where the pool finds the files. Without it, or without a pool, nothing is checked. */
   readonly root: string | undefined;
   readonly background: BackgroundClient | undefined;
@@ -29,64 +29,65 @@ interface Candidate {
   readonly segment: Segment;
 }
 
-/** Checks a broker's sealed segments again, one at a time, in the pool. Logs in memory are not checked. */
+/**
+ * Verifies a broker's sealed segments periodically, one at a time, in the pool. In-memory logs are not
+ * scrubbed.
+ */
 export class LogScrubber {
   readonly #context: BrokerContext;
-  readonly #tools: ScrubberTools;
+  readonly #deps: ScrubberDeps;
   readonly #schedule: ScrubSchedule<Segment>;
-  /** The segments that were due when the schedule was last asked. The one that has waited longest is last. */
+  /** The segments that were due when the schedule was last read. The most overdue one is last. */
   #due: Candidate[] = [];
   #running: Promise<void> | undefined;
   #current: { readonly log: SegmentLog; readonly abort: AbortController } | undefined;
-  #stopResting: (() => void) | undefined;
+  #cancelPause: (() => void) | undefined;
   #state: 'open' | 'closed' = 'open';
 
-  constructor(context: BrokerContext, tools: ScrubberTools) {
+  constructor(context: BrokerContext, deps: ScrubberDeps) {
     this.#context = context;
-    this.#tools = tools;
-    this.#schedule = new ScrubSchedule(tools.settings.scrubIntervalMs);
+    this.#deps = deps;
+    this.#schedule = new ScrubSchedule(deps.settings.scrubIntervalMs);
   }
 
-  /**
-   * Checks the segments that are due, unless a check is in progress. Logs that are `busy` are checked later.
-   */
-  start(busy: (log: SegmentLog) => boolean): void {
-    if (this.#running !== undefined || this.#stopResting !== undefined || this.#state === 'closed') return;
-    this.#running = this.#checkNext(busy)
+  /** Checks the segments that are due, unless a check is in progress. Busy logs are checked later. */
+  start(isBusy: (log: SegmentLog) => boolean): void {
+    if (this.#running !== undefined || this.#cancelPause !== undefined || this.#state === 'closed') return;
+    this.#running = this.#checkNext(isBusy)
       .catch((error) => {
-        this.#tools.logs.failed(error);
+        this.#deps.logs.handleError(error);
         return false;
       })
-      .then((isMore) => {
+      .then((hasMore) => {
         this.#running = undefined;
-        if (isMore && this.#state === 'open') this.#rest(busy);
+        if (hasMore && this.#state === 'open') this.#scheduleNext(isBusy);
       });
   }
 
-  /** Ends the check of this log's segment, if one is in progress. */
+  /** Aborts the check of this log's segment, if one is in progress. */
   release(log: SegmentLog): void {
     if (this.#current?.log === log) this.#current.abort.abort();
   }
 
   async close(): Promise<void> {
     this.#state = 'closed';
-    this.#stopResting?.();
+    this.#cancelPause?.();
     this.#current?.abort.abort();
     await this.#running;
   }
 
-  #rest(busy: (log: SegmentLog) => boolean): void {
-    this.#stopResting = this.#context.clock.schedule(REST_MS, () => {
-      this.#stopResting = undefined;
-      this.start(busy);
+  #scheduleNext(isBusy: (log: SegmentLog) => boolean): void {
+    this.#cancelPause = this.#context.clock.schedule(PAUSE_MS, () => {
+      this.#cancelPause = undefined;
+      this.start(isBusy);
     });
   }
 
   /** Resolves to false if nothing is due. */
-  async #checkNext(busy: (log: SegmentLog) => boolean): Promise<boolean> {
-    const { root, background, settings, damages } = this.#tools;
+  async #checkNext(isBusy: (log: SegmentLog) => boolean): Promise<boolean> {
+    const { root, background, settings, corruptSegments } = this.#deps;
     if (root === undefined || background === undefined) return false;
-    const candidate = this.#next(busy);
+    const candidate = this.#next(isBusy);
     if (candidate === undefined) return false;
     const { replica, log, segment } = candidate;
     const { path, baseOffset, nextOffset, bytes } = segment;
@@ -99,11 +100,11 @@ export class LogScrubber {
       const fault = await background
         .run({ kind: 'scrub', root, segment: scrubbed, bytesPerSecond }, { signal: abort.signal })
         .catch((error: unknown) => faultOf(error, candidate));
-      this.#schedule.checked(segment, this.#context.clock.nowMs());
+      this.#schedule.markChecked(segment, this.#context.clock.nowMs());
       const isUnchanged = log.segmentAt(path) === segment && segment.bytes === bytes;
       if (fault === undefined || !isUnchanged || replica.state !== 'online') return true;
-      const { position, offset: fromOffset, message: sentence } = fault;
-      damages.report(replica, segment, { position, fromOffset, sentence });
+      const { position, offset: fromOffset, message } = fault;
+      corruptSegments.report(replica, segment, { position, fromOffset, message });
       return true;
     } catch (error) {
       // This segment is still due, and others may be due too.
@@ -115,23 +116,23 @@ export class LogScrubber {
     }
   }
 
-  /** The next segment that is due and whose log is not busy. Those that are passed over keep their place. */
-  #next(busy: (log: SegmentLog) => boolean): Candidate | undefined {
+  /** Returns the next segment that is due and whose log is not busy. Skipped ones keep their place. */
+  #next(isBusy: (log: SegmentLog) => boolean): Candidate | undefined {
     if (this.#due.length === 0) this.#due = this.#findDue();
-    const passedOver: Candidate[] = [];
-    for (let each = this.#due.pop(); each !== undefined; each = this.#due.pop()) {
-      if (busy(each.log)) passedOver.push(each);
-      else if (this.#isToBeChecked(each)) {
-        this.#due.push(...passedOver.reverse());
-        return each;
+    const skipped: Candidate[] = [];
+    for (let candidate = this.#due.pop(); candidate !== undefined; candidate = this.#due.pop()) {
+      if (isBusy(candidate.log)) skipped.push(candidate);
+      else if (this.#needsCheck(candidate)) {
+        this.#due.push(...skipped.reverse());
+        return candidate;
       }
     }
     return undefined;
   }
 
-  #isToBeChecked({ replica, log, segment }: Candidate): boolean {
-    const isThere = replica.state === 'online' && log.segmentAt(segment.path) === segment;
-    return isThere && segment !== log.segments.at(-1) && !this.#tools.damages.isKnown(segment);
+  #needsCheck({ replica, log, segment }: Candidate): boolean {
+    const exists = replica.state === 'online' && log.segmentAt(segment.path) === segment;
+    return exists && segment !== log.segments.at(-1) && !this.#deps.corruptSegments.isKnown(segment);
   }
 
   #findDue(): Candidate[] {
@@ -150,21 +151,18 @@ export class LogScrubber {
   }
 }
 
-/** Errors which mean that the segment is lost: the device cannot read it, or the file is gone. */
-const LOST = new Set(['EIO', 'ENOENT']);
+/** Error codes that mean that the segment is lost: the device cannot read it, or the file is gone. */
+const LOST_SEGMENT_CODES = new Set(['EIO', 'ENOENT']);
 
 /** Returns undefined for other errors, because they say nothing about the segment. */
 function faultOf(error: unknown, { segment }: Candidate): ScrubFault | undefined {
   if (error instanceof AbortError) throw error;
-  if (!(error instanceof DiskError) || !LOST.has(error.code)) return undefined;
+  if (!(error instanceof DiskError) || !LOST_SEGMENT_CODES.has(error.code)) return undefined;
   const { path, baseOffset: offset } = segment;
   return { path, position: 0, offset, message: error.message };
 }
 
-/**
- * Decides which sealed segments are checked next: each once in an interval, the one that has been due for
- * longest first.
- */
+/** Schedules each sealed segment for one check per interval. */
 export class ScrubSchedule<T> {
   readonly #intervalMs: number;
   /** Maps a segment to when it became due, or will. */
@@ -175,9 +173,9 @@ export class ScrubSchedule<T> {
   }
 
   /**
-   * Returns the sealed segments that are due, the longest due first. Those that are not known yet are due at once, and
-   * recent ones after an interval: their bytes are still in the page cache, and reading them there would say nothing
-   * about the disk. Segments that are gone are forgotten.
+   * Returns the sealed segments that are due, the most overdue first. New ones are due at once, but recently
+   * written ones only after an interval: their bytes are still in the page cache, and reading them there
+   * would say nothing about the disk. Segments that are gone are dropped.
    */
   due(sealed: Iterable<T>, nowMs: number, isRecent: (segment: T) => boolean = () => false): T[] {
     const present = new Map<T, number>();
@@ -191,7 +189,7 @@ export class ScrubSchedule<T> {
   }
 
   /** Call this after each check, whatever it found. */
-  checked(segment: T, nowMs: number): void {
+  markChecked(segment: T, nowMs: number): void {
     this.#dueMs.set(segment, nowMs + this.#intervalMs);
   }
 }

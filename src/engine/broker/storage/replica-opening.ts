@@ -19,8 +19,8 @@ import type { LogCorruption, RecoveryCut } from '../../log/recovery/open-log.ts'
 import { SegmentLog } from '../../log/segments/segment-log.ts';
 import type { BackgroundClient } from '../../pool/background-client.ts';
 import type {
-  BrokerHome,
-  BrokerNotice,
+  BrokerLogDir,
+  BrokerNotification,
   BrokerThreadData,
   OpenedReplica,
   PartitionAssignment,
@@ -31,66 +31,63 @@ import { BrokerCheckpoints } from './broker-checkpoints.ts';
 /** Why a partition's log was not opened. */
 interface Fault {
   readonly assignment: PartitionAssignment;
-  readonly sentence: string;
+  readonly message: string;
   /** Undefined if the whole directory is missing, or belongs to another topic. */
-  readonly damage: LogCorruption | undefined;
+  readonly corruption: LogCorruption | undefined;
 }
 
-/**
- * The result of opening a replica: the replica, if its log could be opened, and what the main thread is told.
- */
-export interface Opening {
+/** The replica, if its log could be opened, and the report for the main thread. */
+export interface OpenResult {
   readonly opened: OpenedReplica;
   readonly replica: Replica | undefined;
 }
 
-/** After opening this many logs, the event loop has its turn. */
-const OPENED_A_TURN = 32;
+/** How many logs to open before yielding to the event loop. */
+const OPENS_PER_YIELD = 32;
 
 /** Opens a broker's logs: those that were on its disk when it started, and new ones. */
-export class ReplicaOpening {
+export class ReplicaLoader {
   readonly environment: BrokerEnvironment;
   readonly disk: Disk;
   readonly files: OpenFiles;
   readonly checkpoints: BrokerCheckpoints;
   readonly #brokerId: number;
   readonly #durability: Durability;
-  readonly #home: BrokerHome | undefined;
-  readonly #notify: (notice: BrokerNotice) => void;
+  readonly #logDir: BrokerLogDir | undefined;
+  readonly #notify: (notification: BrokerNotification) => void;
   readonly #background: BackgroundClient | undefined;
-  /** Maps a partition id to why its log was not opened. */
+  /** By partition id. */
   readonly #faults = new Map<number, Fault>();
-  /** The number of logs that this thread was asked to open. */
-  #asked = 0;
+  #openCount = 0;
   /**
-   * The number of requested logs that are neither open nor known to be faulty. A log that the disk refused to
-   * open stays in this number.
+   * The number of requested logs that are neither open nor known to be faulty. A log whose opening hit a disk
+   * error stays counted.
    */
   #unsettled = 0;
   #hasNewDirectories = false;
 
   constructor(
-    data: Pick<BrokerThreadData, 'id' | 'durability' | 'home' | 'openFilesMax'>,
+    data: Pick<BrokerThreadData, 'id' | 'durability' | 'logDir' | 'maxOpenFiles'>,
     environment: BrokerEnvironment,
-    notify: (notice: BrokerNotice) => void,
+    notify: (notification: BrokerNotification) => void,
     background: BackgroundClient | undefined,
   ) {
     this.#brokerId = data.id;
     this.environment = environment;
     this.#durability = data.durability;
-    this.#home = data.home;
+    this.#logDir = data.logDir;
     this.#notify = notify;
     this.#background = background;
-    this.disk = environment.openDisk(data.home);
-    this.files = new OpenFiles(this.disk, data.openFilesMax ?? MAX_OPEN_FILES);
-    this.checkpoints = new BrokerCheckpoints(this.disk, data.home);
+    this.disk = environment.openDisk(data.logDir);
+    this.files = new OpenFiles(this.disk, data.maxOpenFiles ?? MAX_OPEN_FILES);
+    this.checkpoints = new BrokerCheckpoints(this.disk, data.logDir);
   }
 
-  /** Gives the disk this condition until the next call, or until this thread ends. */
+  /** Sets the disk's condition until the next call, or until this thread exits. */
   async injectDiskFault(condition: DiskCondition): Promise<void> {
     const { injectDiskFault } = await import('./disk-faults.ts');
     injectDiskFault(this.disk, this.environment.clock, condition);
-    // Files that are open do not have the fault. Close them, so that their next use opens them again.
+    // Open files do not have the fault. Close them, so that their next use reopens them.
     this.files.closeAll();
   }
 
@@ -99,7 +96,9 @@ export class ReplicaOpening {
     return this.#faults.size > 0;
   }
 
-  /** Whether every requested log is open or known to be faulty. Only then may a clean end be recorded. */
+  /**
+   * Whether every requested log is open or known to be faulty. Only then may a clean shutdown be recorded.
+   */
   get isSettled(): boolean {
     return this.checkpoints.isRead && this.#unsettled === 0;
   }
@@ -109,50 +108,48 @@ export class ReplicaOpening {
     this.#unsettled += logs;
   }
 
-  /**
-   * Opens a log in memory, which is new and takes no time. Returns undefined if the disk outlives the thread.
-   */
-  openNow(assignment: PartitionAssignment): Opening | undefined {
+  /** Opens an in-memory log, which is always new. Returns undefined if the disk is persistent. */
+  openInMemory(assignment: PartitionAssignment): OpenResult | undefined {
     if (!this.disk.isVolatile) return undefined;
     const { info, config } = assignment;
     const directory = partitionDirectory(info.topic, info.partition);
-    return this.#found(assignment, newLog(this.files, directory, config), []);
+    return this.#createReplica(assignment, newLog(this.files, directory, config), []);
   }
 
-  /** Recovers a log and opens it. A damaged log is left as it is, and reported. Throws a DiskError. */
-  async open(assignment: PartitionAssignment): Promise<Opening> {
+  /** Recovers a log and opens it. A corrupt log is left as it is, and reported. Throws a DiskError. */
+  async open(assignment: PartitionAssignment): Promise<OpenResult> {
     const { checkpoints } = this;
     await checkpoints.read();
     // Creating files may take a millisecond each. A thread that creates thousands has to send heartbeats
     // meanwhile.
-    if (++this.#asked % OPENED_A_TURN === 0) await this.environment.clock.yieldToEventLoop();
+    if (++this.#openCount % OPENS_PER_YIELD === 0) await this.environment.clock.yieldToEventLoop();
     const { info, isKept, topicId } = assignment;
     const directory = partitionDirectory(info.topic, info.partition);
     checkpoints.topicIds.set(directory, topicId);
     const closed = isKept ? await checkpoints.takeClosedLog(directory, topicId) : undefined;
     if (closed?.isUnchanged === true) {
       const logStart = checkpoints.logStarts.get(directory) ?? 0;
-      return this.#opened(
+      return this.#finishOpen(
         assignment,
         resumeLog(this.files, directory, assignment.config, logStart, closed.log),
       );
     }
-    let writtenId = isKept ? this.#topicIdIn(directory, topicId) : undefined;
+    let writtenId = isKept ? this.#readTopicId(directory, topicId) : undefined;
     // After a crash during the creation of a topic, the directory of a deleted one may still be in its place.
     const isLeftOver = writtenId !== undefined && writtenId !== topicId && !this.#wasWritten(info, directory);
     const isNew = !isKept || isLeftOver;
     if (!isNew) {
       const fault = this.#faultOf(assignment, directory, writtenId);
-      if (fault !== undefined) return this.#refuse({ assignment, sentence: fault, damage: undefined });
+      if (fault !== undefined) return this.#reject({ assignment, message: fault, corruption: undefined });
     } else {
       writtenId = undefined;
-      await this.#makeRoom(directory);
+      await this.#moveStrayAside(directory);
     }
-    const opening = await (isNew
-      ? this.#opened(assignment, newLog(this.files, directory, assignment.config))
+    const result = await (isNew
+      ? this.#finishOpen(assignment, newLog(this.files, directory, assignment.config))
       : this.#openLog(assignment, directory, [], closed?.log.segments[0]?.baseOffset));
-    if (writtenId === undefined && opening.replica !== undefined) this.#writeTopicId(directory, topicId);
-    return opening;
+    if (writtenId === undefined && result.replica !== undefined) this.#writeTopicId(directory, topicId);
+    return result;
   }
 
   /**
@@ -160,23 +157,20 @@ export class ReplicaOpening {
    * logs are durable.
    */
   async settle(logs: number): Promise<void> {
-    if (this.#hasNewDirectories && this.#home?.isTemporary !== true) {
+    if (this.#hasNewDirectories && this.#logDir?.isTemporary !== true) {
       this.#hasNewDirectories = false;
       await this.disk.syncDirectory('');
     }
     this.#unsettled -= logs;
   }
 
-  /** Whether this replica's log was found damaged, or missing. */
+  /** Whether this replica's log was found corrupt or missing. */
   isFaulty(id: number): boolean {
     return this.#faults.has(id);
   }
 
-  /**
-   * Adds the directory of a faulty replica to `directories`, with its topic's id, because the topic was
-   * deleted.
-   */
-  forgetFault(id: number, directories: Map<string, string>): void {
+  /** Clears the fault of a deleted replica, and adds its directory and topic id to `directories`. */
+  clearFault(id: number, directories: Map<string, string>): void {
     const fault = this.#faults.get(id);
     if (fault === undefined) return;
     this.#faults.delete(id);
@@ -188,44 +182,44 @@ export class ReplicaOpening {
    * Removes the checkpoints of all partitions that are not in `held`, which lists everything that the broker
    * holds.
    */
-  forgetAllBut(held: readonly PartitionAssignment[]): Promise<void> {
+  retainOnly(held: readonly PartitionAssignment[]): Promise<void> {
     const directories = held.map(({ info }) => partitionDirectory(info.topic, info.partition));
-    return this.checkpoints.forgetAllBut(new Set(directories));
+    return this.checkpoints.retainOnly(new Set(directories));
   }
 
   /**
-   * Sets a damaged segment aside, and opens the log before it. Another replica leads and has all records, so
+   * Sets a corrupt segment aside, and opens the log before it. Another replica leads and has all records, so
    * the rest is fetched from there.
    */
-  async repair(id: number): Promise<Opening> {
-    const { assignment, damage } = this.#faults.get(id) as Fault;
+  async repair(id: number): Promise<OpenResult> {
+    const { assignment, corruption } = this.#faults.get(id) as Fault;
     const { info } = assignment;
     const directory = partitionDirectory(info.topic, info.partition);
     this.#faults.delete(id);
     let cuts: RecoveryCut[] = [];
-    if (damage === undefined) await this.#makeRoom(directory);
+    if (corruption === undefined) await this.#moveStrayAside(directory);
     else {
-      cuts = (await import('../../log/recovery/open-log.ts')).setAside(this.files, directory, damage);
-      // The log now ends before the damage. With a higher recovery point it would count as damaged again.
+      cuts = (await import('../../log/recovery/open-log.ts')).setAside(this.files, directory, corruption);
+      // The log now ends before the corruption. With a higher recovery point it would count as corrupt again.
       const { recoveryPoints } = this.checkpoints;
-      recoveryPoints.set(directory, Math.min(recoveryPoints.get(directory) ?? 0, damage.baseOffset));
+      recoveryPoints.set(directory, Math.min(recoveryPoints.get(directory) ?? 0, corruption.baseOffset));
     }
-    const opening = await this.#openLog(assignment, directory, cuts);
-    if (opening.replica !== undefined) this.#writeTopicId(directory, assignment.topicId);
-    return opening;
+    const result = await this.#openLog(assignment, directory, cuts);
+    if (result.replica !== undefined) this.#writeTopicId(directory, assignment.topicId);
+    return result;
   }
 
-  /** Reads the topic id in a partition's directory. Returns undefined if it is missing or damaged. */
-  #topicIdIn(directory: string, topicId: string): string | undefined {
+  /** Reads the topic id in a partition's directory. Returns undefined if it is missing or corrupt. */
+  #readTopicId(directory: string, topicId: string): string | undefined {
     try {
       const path = `${directory}/${PARTITION_METADATA_FILE}`;
       const found = readDecoded(this.disk, path, decodePartitionMetadata);
-      // Ids are random. One that differs in a single character does not belong to another topic, but has a
-      // flipped bit.
+      // Ids are random, so one that differs in a single character has a flipped bit, and is not another
+      // topic's.
       const differing = [...topicId].filter((character, index) => character !== found?.[index]);
       return differing.length === 1 ? undefined : found;
     } catch (error) {
-      // The metadata contain the id too, so a damaged file does not contradict them.
+      // The cluster metadata has the id too, and a corrupt file does not contradict it.
       if (error instanceof CheckpointError) return undefined;
       throw error;
     }
@@ -247,8 +241,8 @@ export class ReplicaOpening {
     const path = this.disk.locate(directory);
     if (found !== undefined && found !== topicId)
       return `${path} belongs to another topic '${info.topic}', with the id ${found} instead of ${topicId}.`;
-    // During the first leader epoch a power cut may come before the directory is on the device.
-    const isKnown = !isUnseen && (this.#wasWritten(info, directory) || this.#home?.hasLostAll === true);
+    // During the first leader epoch, power may be lost before the directory is durable.
+    const isKnown = !isUnseen && (this.#wasWritten(info, directory) || this.#logDir?.hasLostAll === true);
     if (found === undefined && isKnown && !hasDirectory(this.disk, directory)) return `${path} is missing.`;
     return undefined;
   }
@@ -258,8 +252,8 @@ export class ReplicaOpening {
     return epoch > 0 || (this.checkpoints.highWatermarks.get(directory) ?? 0) > 0;
   }
 
-  /** Renames a directory that already has the name of a new partition. It is left over from another one. */
-  async #makeRoom(directory: string): Promise<void> {
+  /** Renames a leftover directory that has the name of a new partition. */
+  async #moveStrayAside(directory: string): Promise<void> {
     const disk = this.disk;
     if (hasDirectory(disk, directory)) {
       // A file that stayed open under the old name would be mistaken for the new partition's.
@@ -267,75 +261,72 @@ export class ReplicaOpening {
       disk.rename(directory, `${this.environment.newUuid()}-stray`);
     }
     this.#hasNewDirectories = true;
-    this.checkpoints.forget(directory);
+    this.checkpoints.remove(directory);
   }
 
-  /** Loads the recovery code with the first log that needs it: after a clean end a start does without it. */
+  /** Loads the recovery code lazily: a start after a clean shutdown does not need it. */
   async #openLog(
     assignment: PartitionAssignment,
     directory: string,
     before: readonly RecoveryCut[],
     knownStart?: number,
-  ): Promise<Opening> {
+  ): Promise<OpenResult> {
     const [{ openLog }, { LogScans }] = await Promise.all([
       import('../../log/recovery/open-log.ts'),
       import('./log-scans.ts'),
     ]);
     const { topic, partition } = assignment.info;
-    const root = this.#home?.root ?? this.#home?.path;
+    const root = this.#logDir?.root ?? this.#logDir?.path;
     const background = this.#background;
     const scans = new LogScans(
       this.files,
       root === undefined || background === undefined ? undefined : { root, background },
       this.environment.clock,
       (doneBytes, totalBytes) =>
-        this.#notify({ notice: 'recovering', topic, partition, doneBytes, totalBytes }),
+        this.#notify({ type: 'recovering', topic, partition, doneBytes, totalBytes }),
     );
     const { isClean, recoveryPoints, logStarts, highWatermarks } = this.checkpoints;
     const settings = {
       directory,
       config: assignment.config,
       isClean,
-      wasPowerLost: this.#home?.wasPowerLost === true,
+      wasPowerLost: this.#logDir?.wasPowerLost === true,
       recoveryPoint: recoveryPoints.get(directory) ?? 0,
       logStart: logStarts.get(directory) ?? 0,
       knownStart,
       knownEnd: knownEnd(recoveryPoints.get(directory), highWatermarks.get(directory)),
       leaderEpoch: assignment.info.epoch,
     };
-    const {
-      log,
-      corruption: damage,
-      cuts,
-    } = await openLog(this.files, settings, (...file) => scans.scan(...file));
-    if (log !== undefined && damage === undefined) return this.#opened(assignment, log, [...before, ...cuts]);
-    const sentence = `${this.disk.locate(damage?.file ?? directory)} is damaged at byte ${damage?.position}, from offset ${damage?.fromOffset} on: ${damage?.message}`;
-    return this.#refuse({ assignment, sentence, damage });
+    const { log, corruption, cuts } = await openLog(this.files, settings, (...file) => scans.scan(...file));
+    if (log !== undefined && corruption === undefined)
+      return this.#finishOpen(assignment, log, [...before, ...cuts]);
+    const message = `${this.disk.locate(corruption?.file ?? directory)} is corrupt at byte ${corruption?.position}, from offset ${corruption?.fromOffset} on: ${corruption?.message}`;
+    return this.#reject({ assignment, message, corruption });
   }
 
-  async #opened(
+  async #finishOpen(
     assignment: PartitionAssignment,
     log: SegmentLog,
     cuts: readonly RecoveryCut[] = [],
-  ): Promise<Opening> {
+  ): Promise<OpenResult> {
     const { isClean, cleanedOffsets } = this.checkpoints;
-    // After an unclean end the log may have been truncated and written again below its cleaner's checkpoint.
+    // After an unclean shutdown the log may have been truncated and rewritten below its cleaner checkpoint.
     if (isClean) log.cleanedTo = Math.min(cleanedOffsets.get(log.directory) ?? 0, log.leo);
     // Data that a killed process has written may still be in the page cache only, and is about to count as
     // durable.
     if (this.#durability === 'fsync' && !isClean) await log.sync();
-    return this.#found(assignment, log, cuts);
+    return this.#createReplica(assignment, log, cuts);
   }
 
-  #found(
-    { info, config, hwm: told = 0 }: PartitionAssignment,
+  #createReplica(
+    { info, config, hwm: announced = 0 }: PartitionAssignment,
     log: SegmentLog,
     cuts: readonly RecoveryCut[],
-  ): Opening {
+  ): OpenResult {
     const replica = new Replica(info, config, log, this.#brokerId);
     const { leo, lastEpoch, logStart } = log;
     const saved = this.checkpoints.highWatermarks.get(partitionDirectory(info.topic, info.partition)) ?? 0;
-    const known = Math.max(saved, told);
+    const known = Math.max(saved, announced);
     replica.hwm = Math.min(Math.max(known, logStart), leo);
     log.committed = replica.hwm;
     // The coordinator gets the HWM that was stored, even if this log has lost records below it: other
@@ -344,15 +335,15 @@ export class ReplicaOpening {
     return { replica, opened: { id: info.id, state: 'online', leo, lastEpoch, logStart, hwm, cuts } };
   }
 
-  #refuse(fault: Fault): Opening {
+  #reject(fault: Fault): OpenResult {
     const { id } = fault.assignment.info;
     this.#faults.set(id, fault);
-    return { replica: undefined, opened: unopened(id, 'damaged', fault.sentence) };
+    return { replica: undefined, opened: unopened(id, 'damaged', fault.message) };
   }
 }
 
-/** The result for a replica whose log the disk refused to open. */
-export function failedOpening(id: number, error: unknown): Opening {
+/** Returns the result for a replica whose log could not be opened because of a disk error. */
+export function offlineResult(id: number, error: unknown): OpenResult {
   return { replica: undefined, opened: unopened(id, 'offline', (error as Error).message) };
 }
 
@@ -360,7 +351,10 @@ function unopened(id: number, state: 'damaged' | 'offline', error: string): Open
   return { id, state, error, leo: 0, lastEpoch: -1, logStart: 0, hwm: 0, cuts: [] };
 }
 
-/** Returns a replica's log with everything that housekeeping needs. The protocol only sees a PartitionLog. */
+/**
+ * Returns a replica's log as a SegmentLog, for housekeeping. The replication protocol only sees a
+ * PartitionLog.
+ */
 export function segmentLogOf({ log }: Replica): SegmentLog | undefined {
   return log instanceof SegmentLog ? log : undefined;
 }

@@ -7,8 +7,8 @@ import {
 import { DiskError } from '../../log/files/disk.ts';
 import { partitionDirectory, REMOVED_SUFFIX } from '../../log/files/file-names.ts';
 import type { DurableLogs } from './durable-logs.ts';
-import type { LogKeeper } from './log-keeper.ts';
-import { type ReplicaOpening, segmentLogOf } from './replica-opening.ts';
+import type { LogManager } from './log-keeper.ts';
+import { type ReplicaLoader, segmentLogOf } from './replica-opening.ts';
 
 /**
  * Removes the files of deleted replicas. The directory is renamed to `...-delete` at once, so that a new
@@ -16,22 +16,22 @@ import { type ReplicaOpening, segmentLogOf } from './replica-opening.ts';
  */
 export class ReplicaRemoval {
   readonly #logs: DurableLogs;
-  readonly #keeper: LogKeeper;
-  readonly #opening: ReplicaOpening;
+  readonly #logManager: LogManager;
+  readonly #loader: ReplicaLoader;
   /** Directories to empty, one after the other. */
   readonly #waiting: string[] = [];
   #emptying: Promise<void> | undefined;
   #state: 'open' | 'closed' = 'open';
 
-  constructor(logs: DurableLogs, keeper: LogKeeper, opening: ReplicaOpening) {
+  constructor(logs: DurableLogs, logManager: LogManager, loader: ReplicaLoader) {
     this.#logs = logs;
-    this.#keeper = keeper;
-    this.#opening = opening;
+    this.#logManager = logManager;
+    this.#loader = loader;
   }
 
   /** Empties the directories that an earlier run has left behind. */
   sweep(): void {
-    const { disk } = this.#opening;
+    const { disk } = this.#loader;
     if (disk.isVolatile) return;
     try {
       for (const name of disk.list(''))
@@ -48,12 +48,12 @@ export class ReplicaRemoval {
    * topic, and stays.
    */
   discard(directories: ReadonlyMap<string, string>): void {
-    const { disk } = this.#opening;
+    const { disk } = this.#loader;
     if (disk.isVolatile) return;
     try {
-      const there = new Set(disk.list(''));
+      const existing = new Set(disk.list(''));
       for (const [directory, topicId] of directories) {
-        if (!there.has(`${directory}/`)) continue;
+        if (!existing.has(`${directory}/`)) continue;
         const path = `${directory}/${PARTITION_METADATA_FILE}`;
         if (readDecoded(disk, path, decodePartitionMetadata) === topicId) this.#rename(directory);
       }
@@ -69,20 +69,20 @@ export class ReplicaRemoval {
    * form that discard() takes.
    */
   async remove(replicas: readonly Replica[], faulty: ReadonlyMap<string, string>): Promise<void> {
-    // First end everything that works on the files: a missing file would be mistaken for a fault of the disk.
+    // First stop everything that works on the files: a missing file would be mistaken for a disk failure.
     for (const replica of replicas) {
       const log = segmentLogOf(replica);
-      if (log !== undefined) await this.#keeper.maintenance.release(log);
+      if (log !== undefined) await this.#logManager.maintenance.release(log);
     }
-    await this.#keeper.rested();
-    await this.#logs.rested();
+    await this.#logManager.whenIdle();
+    await this.#logs.whenIdle();
     if (this.#logs.isDiskFailed) return;
     this.discard(faulty);
     try {
       for (const { info } of replicas) this.#rename(partitionDirectory(info.topic, info.partition));
-      await this.#keeper.saveForgotten();
+      await this.#logManager.saveRemovals();
     } catch (error) {
-      this.#logs.failed(error);
+      this.#logs.handleError(error);
     }
   }
 
@@ -93,9 +93,9 @@ export class ReplicaRemoval {
   }
 
   #rename(directory: string): void {
-    const { files, disk } = this.#opening;
-    this.#opening.checkpoints.forget(directory);
-    const removed = `${this.#opening.environment.newUuid()}${REMOVED_SUFFIX}`;
+    const { files, disk } = this.#loader;
+    this.#loader.checkpoints.remove(directory);
+    const removed = `${this.#loader.environment.newUuid()}${REMOVED_SUFFIX}`;
     try {
       for (const name of disk.list(directory)) files.evict(`${directory}/${name}`);
       disk.rename(directory, removed);
@@ -116,17 +116,17 @@ export class ReplicaRemoval {
 
   /** Removes one file at a time, because a large one takes milliseconds. */
   async #run(): Promise<void> {
-    const { disk } = this.#opening;
+    const { disk } = this.#loader;
     for (let next = this.#waiting.shift(); next !== undefined; next = this.#waiting.shift()) {
       try {
         for (const name of disk.list(next)) {
-          await this.#opening.environment.clock.yieldToEventLoop();
+          await this.#loader.environment.clock.yieldToEventLoop();
           if (this.#state === 'closed') return;
           disk.remove(`${next}/${name.replace(/\/$/, '')}`);
         }
         disk.remove(next);
       } catch (error) {
-        // The next start tries again.
+        // The next start retries.
         if (!(error instanceof DiskError)) throw error;
       }
     }

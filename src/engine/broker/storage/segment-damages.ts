@@ -2,7 +2,7 @@ import type { ErrorCode } from '../../common/errors.ts';
 import type { Extent } from '../../common/types.ts';
 import type { Replica } from '../../core/replication/replica.ts';
 import { CorruptSegmentError, type Segment } from '../../log/segments/segment.ts';
-import type { HealedSegment } from '../../shared/control-messages.ts';
+import type { SetAsideSegment } from '../../shared/control-messages.ts';
 import type { HandlerHost } from '../api/handler-host.ts';
 import type { BrokerContext } from '../broker-host.ts';
 import type { CatchUp } from '../replication/catch-up.ts';
@@ -10,11 +10,12 @@ import type { DurableLogs } from './durable-logs.ts';
 import { segmentLogOf } from './replica-opening.ts';
 
 /**
- * Reads a log for the broker itself, which must not act on damaged records. Throws if another replica has the
- * records and can lead. Otherwise the damage is reported, and the records are returned as they are.
+ * Reads a log with CRC checks for the broker itself, which must not act on corrupt records. Throws on
+ * corruption if another replica has the records and can lead. Otherwise reports it, and returns the records
+ * as they are.
  */
-export function readSound(
-  broker: Pick<HandlerHost, 'readFailed'>,
+export function readVerified(
+  broker: Pick<HandlerHost, 'handleReadError'>,
   replica: Replica,
   offset: number,
   maxBytes: number,
@@ -25,34 +26,34 @@ export function readSound(
     return log.read(offset, maxBytes, end, true);
   } catch (error) {
     if (!(error instanceof CorruptSegmentError) || info.isr.length > 1) throw error;
-    broker.readFailed(replica, error);
+    broker.handleReadError(replica, error);
     return log.read(offset, maxBytes, end);
   }
 }
 
-interface Damage {
+interface Corruption {
   readonly position: number;
   /** The first offset that cannot be read. */
   readonly fromOffset: number;
-  readonly sentence: string;
+  readonly message: string;
 }
 
 /**
- * The damaged segments of this broker, found by a background check or by a reader. Each is counted and
- * reported to the main thread once. The replica then leaves the ISR and fetches the segment from the leader
- * again. If this broker leads, another one takes over first. If none can, the segment stays as it is.
+ * Tracks this broker's corrupt segments, found by the scrubber or by a read. Each is counted and reported to
+ * the main thread once. The replica then leaves the ISR and fetches the segment from the leader again. If
+ * this broker leads, another one takes over first. If none can, the segment stays as it is.
  */
-export class SegmentDamages {
+export class CorruptSegments {
   readonly #context: BrokerContext;
-  readonly #logs: Pick<DurableLogs, 'failed' | 'restarted'>;
+  readonly #logs: Pick<DurableLogs, 'handleError' | 'republish'>;
   readonly #catchUp: Pick<CatchUp, 'follow'>;
   readonly #known = new WeakSet<Segment>();
-  /** Maps a partition id to its damaged segment with the lowest offsets, until that is healed. */
+  /** Maps a partition id to its corrupt segment with the lowest offsets, until that is re-replicated. */
   readonly #first = new Map<number, Segment>();
 
   constructor(
     context: BrokerContext,
-    logs: Pick<DurableLogs, 'failed' | 'restarted'>,
+    logs: Pick<DurableLogs, 'handleError' | 'republish'>,
     catchUp: Pick<CatchUp, 'follow'>,
   ) {
     this.#context = context;
@@ -61,15 +62,15 @@ export class SegmentDamages {
   }
 
   /**
-   * Handles an error that a read has thrown, and returns the code for the client. Corruption concerns only one
+   * Handles an error that a read has thrown, and returns the code for the client. Corruption affects only one
    * segment, and another in-sync replica soon leads. Anything else takes the broker's replicas offline.
    */
-  readFailed(replica: Replica, error: unknown): ErrorCode {
+  handleReadError(replica: Replica, error: unknown): ErrorCode {
     if (error instanceof CorruptSegmentError) {
       this.reportError(replica, error);
       return replica.isLeader && replica.info.isr.length > 1 ? 'NOT_LEADER_OR_FOLLOWER' : 'CORRUPT_MESSAGE';
     }
-    this.#logs.failed(error);
+    this.#logs.handleError(error);
     return 'KAFKA_STORAGE_ERROR';
   }
 
@@ -77,26 +78,25 @@ export class SegmentDamages {
     return this.#known.has(segment);
   }
 
-  /** Reports the damage that a read of the log has found. */
   reportError(replica: Replica, error: CorruptSegmentError): void {
-    const { path, position, message: sentence } = error;
+    const { path, position, message } = error;
     const segment = segmentLogOf(replica)?.segmentAt(path);
     if (segment === undefined) return;
     const { fromOffset = segment.baseOffset } = error;
-    this.report(replica, segment, { position, fromOffset, sentence });
+    this.report(replica, segment, { position, fromOffset, message });
   }
 
-  report(replica: Replica, segment: Segment, { position, fromOffset, sentence }: Damage): void {
+  report(replica: Replica, segment: Segment, { position, fromOffset, message }: Corruption): void {
     if (this.#known.has(segment)) return;
     this.#known.add(segment);
     const { id } = replica;
-    const first = this.#presentFirst(replica);
+    const first = this.#firstCorrupt(replica);
     if (first === undefined || segment.baseOffset < first.baseOffset) this.#first.set(id, segment);
     this.#context.metrics.count('damagedSegments');
     const { topic, partition } = replica.info;
     const { path: file, bytes } = segment;
     this.#context.notify({
-      notice: 'damaged',
+      type: 'corrupt-segment',
       id,
       topic,
       partition,
@@ -104,17 +104,16 @@ export class SegmentDamages {
       position,
       bytes: bytes - position,
       fromOffset,
-      sentence,
+      message,
     });
   }
 
   /**
-   * Runs `act`, which uses a replica's log. Resolves to false if it failed because of damage, which is then
-   * reported.
+   * Runs `action`, which uses a replica's log. If it fails on corruption, reports that and resolves to false.
    */
-  async guard(replica: Replica, act: () => void | Promise<void>): Promise<boolean> {
+  async guard(replica: Replica, action: () => void | Promise<void>): Promise<boolean> {
     try {
-      await act();
+      await action();
       return true;
     } catch (error) {
       if (!(error instanceof CorruptSegmentError)) throw error;
@@ -124,55 +123,55 @@ export class SegmentDamages {
   }
 
   /**
-   * The highest recovery point that this replica may have. The next start scans from there, finds the damage,
-   * and lets another in-sync replica lead. Unlimited if no other is in sync.
+   * The highest recovery point that this replica may have. The next start scans from there, finds the
+   * corruption, and lets another in-sync replica lead. Unlimited if no other is in sync.
    */
-  recoveryPointMax(replica: Replica): number {
+  maxRecoveryPoint(replica: Replica): number {
     const hasPeers = replica.info.isr.some((broker) => broker !== this.#context.id);
-    return (hasPeers ? this.#presentFirst(replica)?.baseOffset : undefined) ?? Number.POSITIVE_INFINITY;
+    return (hasPeers ? this.#firstCorrupt(replica)?.baseOffset : undefined) ?? Number.POSITIVE_INFINITY;
   }
 
   /**
-   * Sets the damaged segment of a follower that has left the ISR aside, and removes the segments after it.
+   * Sets aside the corrupt segment of a follower that has left the ISR, and removes the segments after it.
    * The follower fetches all of them again. Returns undefined if the segment is already gone; the follower
    * still catches up and rejoins the ISR.
    */
-  heal(replica: Replica | undefined): HealedSegment | undefined {
+  reReplicate(replica: Replica | undefined): SetAsideSegment | undefined {
     if (replica === undefined || replica.state !== 'online' || replica.isLeader) return undefined;
     const { replicas, isr } = replica.info;
     if (isr.includes(this.#context.id)) return undefined;
     if (!replicas.includes(this.#context.id)) {
-      // The replica has moved to another broker, so it fetches nothing. If it comes back, the damage may be
-      // reported again.
-      const segment = this.#presentFirst(replica);
+      // The replica has moved to another broker, so it fetches nothing. If it comes back, the corruption may
+      // be reported again.
+      const segment = this.#firstCorrupt(replica);
       this.#first.delete(replica.id);
       if (segment !== undefined) this.#known.delete(segment);
       return undefined;
     }
-    let healed: HealedSegment | undefined;
+    let setAside: SetAsideSegment | undefined;
     try {
-      healed = this.#setAside(replica);
+      setAside = this.#setAside(replica);
     } catch (error) {
-      this.#logs.failed(error);
+      this.#logs.handleError(error);
       return undefined;
     }
     this.#catchUp.follow(replica);
-    return healed;
+    return setAside;
   }
 
-  #setAside(replica: Replica): HealedSegment | undefined {
-    const segment = this.#presentFirst(replica);
+  #setAside(replica: Replica): SetAsideSegment | undefined {
+    const segment = this.#firstCorrupt(replica);
     const log = segmentLogOf(replica);
     if (segment === undefined || log === undefined) return undefined;
     this.#first.delete(replica.id);
     const { bytes, baseOffset: fromOffset } = segment;
     const file = log.setAside(segment);
     replica.hwm = Math.min(replica.hwm, log.leo);
-    this.#logs.restarted(replica);
+    this.#logs.republish(replica);
     return { file, bytes, fromOffset };
   }
 
-  #presentFirst(replica: Replica): Segment | undefined {
+  #firstCorrupt(replica: Replica): Segment | undefined {
     const segment = this.#first.get(replica.id);
     const isPresent = segment !== undefined && segmentLogOf(replica)?.segmentAt(segment.path) === segment;
     return isPresent ? segment : undefined;

@@ -27,11 +27,11 @@ import {
   toFollowBytes,
 } from '../../shared/client-frames.ts';
 import type {
-  FetchAnswer,
   FetchRequest,
-  ListOffsetsAnswer,
+  FetchResponse,
   ListOffsetsRequest,
-  ProduceAnswer,
+  ListOffsetsResponse,
+  ProduceResponse,
   RequestType,
 } from '../../shared/client-requests.ts';
 import type { FramePipe, FrameReader, FrameWriter } from '../../shared/frame-pipe.ts';
@@ -42,11 +42,11 @@ import type { Link, OutboundBatch, RequestOptions, RequestTimeout } from '../lin
 interface PendingRequest {
   readonly expiresAtMs: number;
   readonly batch?: OutboundBatch;
-  readonly onRecords?: (response: FetchAnswer) => void;
+  readonly onRecords?: (response: FetchResponse) => void;
   /** The chunks of a partly received fetch response. */
   chunks?: Uint8Array[];
   readonly onMessage?: (response: Buffer) => void;
-  readonly onOffsets?: (response: ListOffsetsAnswer) => void;
+  readonly onOffsets?: (response: ListOffsetsResponse) => void;
   fail(error: TidemarkError): void;
 }
 
@@ -82,7 +82,7 @@ export class BrokerLink implements Link {
   #unrungBytes = 0;
   #failure: TidemarkError | undefined;
   /** Reused for every produce response, to avoid an allocation. */
-  readonly #produceResponse: ProduceAnswer = { error: 'NONE', baseOffset: -1 };
+  readonly #produceResponse: ProduceResponse = { error: 'NONE', baseOffset: -1 };
 
   constructor(broker: number, pipe: FramePipe, checksums: Checksums, now: () => number) {
     this.broker = broker;
@@ -98,7 +98,7 @@ export class BrokerLink implements Link {
   }
 
   hasWork(): boolean {
-    return this.#responses.hasWork() || (this.#waiting.length > 0 && this.#requests.hasMoreRoom);
+    return this.#responses.hasWork() || (this.#waiting.length > 0 && this.#requests.hasMoreSpace);
   }
 
   produce(batch: OutboundBatch): void {
@@ -121,7 +121,7 @@ export class BrokerLink implements Link {
 
   fetch(
     request: FetchRequest & RequestTimeout,
-    onResponse: (response: FetchAnswer) => void,
+    onResponse: (response: FetchResponse) => void,
     fail: (error: TidemarkError) => void,
   ): () => void {
     const expiresAtMs = this.#now() + request.waitMs + request.timeoutMs;
@@ -136,7 +136,7 @@ export class BrokerLink implements Link {
 
   offsetForTime(
     request: ListOffsetsRequest & RequestTimeout,
-    onResponse: (response: ListOffsetsAnswer) => void,
+    onResponse: (response: ListOffsetsResponse) => void,
     fail: (error: TidemarkError) => void,
   ): () => void {
     const expiresAtMs = this.#now() + request.timeoutMs;
@@ -316,7 +316,7 @@ export class BrokerLink implements Link {
 }
 
 /** Joins the chunks of a fetch response. */
-function joinChunks(chunks: readonly Uint8Array[] | undefined, last: FetchAnswer): FetchAnswer {
+function joinChunks(chunks: readonly Uint8Array[] | undefined, last: FetchResponse): FetchResponse {
   if (chunks === undefined) return last;
   const bytes = Buffer.concat([...chunks, last.bytes.subarray(last.from, last.to)]);
   return { ...last, bytes, from: 0, to: bytes.length };

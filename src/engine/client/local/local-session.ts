@@ -4,7 +4,7 @@ import { TidemarkError } from '../../common/errors.ts';
 import { MAX_IN_FLIGHT_BATCHES, YIELD_INTERVAL_MS } from '../../common/limits.ts';
 import { coordinatorPartition, OFFSETS_TOPIC, TRANSACTIONS_TOPIC } from '../../core/coordinator-partition.ts';
 import { nowMs, yieldToEventLoop } from '../../platform/clock.ts';
-import { type ArenaView, kernelsOver } from '../../shared/arena.ts';
+import { type ArenaView, createKernels } from '../../shared/arena.ts';
 import type { Attachment, ClientEndpoint } from '../../shared/client-messages.ts';
 import { MemoryPipe } from '../../shared/frame-pipe.ts';
 import { requireLeader } from '../common-errors.ts';
@@ -54,7 +54,7 @@ export class LocalSession extends Session {
 
   /** Links the session to brokers in this process. Call it once. */
   useMemory(arena: ArenaView, module: WebAssembly.Module, attachment: Attachment): void {
-    const kernels = kernelsOver(arena, attachment.workspace, module);
+    const kernels = createKernels(arena, attachment.workspace, module);
     const bell = attachment.bell / 4;
     const ended = this.#run(new Sleeper(arena.int32, bell)).catch((cause) => this.#closeOnInvalidData(cause));
     this.#memory = { arena, kernels, bell, ended };

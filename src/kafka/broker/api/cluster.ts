@@ -82,7 +82,7 @@ const findCoordinatorHandler = asyncHandler(
 
 async function partitionsOf(cluster: MetadataCache, topic: string): Promise<readonly PartitionInfo[]> {
   try {
-    return (await cluster.provide(topic))?.partitions ?? [];
+    return (await cluster.findOrCreate(topic))?.partitions ?? [];
   } catch (error) {
     if (!(error instanceof TidemarkError)) throw error;
     return [];
@@ -202,7 +202,7 @@ const describeLogDirsHandler = handler(
       })),
     }));
     const errorCode = errorNumber(hasFailed ? 'KAFKA_STORAGE_ERROR' : 'NONE');
-    respond({ results: [{ errorCode, logDir: host.home ?? MEMORY, topics: described }] });
+    respond({ results: [{ errorCode, logDir: host.logDir ?? MEMORY, topics: described }] });
   },
   MAX_DESCRIBE_LOG_DIRS_VERSION,
 );

@@ -107,7 +107,7 @@ function findAll(
 export async function findTopic(cluster: MetadataCache, name: string, mayCreate = false) {
   try {
     checkNewTopicName(name);
-    const topic = await (mayCreate ? cluster.provide(name) : cluster.find(name));
+    const topic = await (mayCreate ? cluster.findOrCreate(name) : cluster.find(name));
     if (topic !== undefined) return describeTopic(cluster, topic);
     return { name, errorCode: errorNumber('UNKNOWN_TOPIC_OR_PARTITION') };
   } catch (error) {

@@ -1,4 +1,4 @@
-import { admitReader, listOffsets, readLog } from '../../../engine/broker/api/fetch.ts';
+import { listOffsets, readLog, validateReader } from '../../../engine/broker/api/fetch.ts';
 import { errorNumber } from '../../../engine/common/errors.ts';
 import type { EpochEnd, PartitionLog, ProducerState } from '../../../engine/common/types.ts';
 import { isInternalTopic } from '../../../engine/core/coordinator-partition.ts';
@@ -84,7 +84,7 @@ const offsetForLeaderEpochHandler = handler(
         topic,
         partitions: partitions.map(({ partition, currentLeaderEpoch: epoch, leaderEpoch }) => {
           const partitionId = partitionIdOf(context, topic, partition) ?? -1;
-          let error = admitReader(host, { partitionId, epoch, fromAnyReplica: false });
+          let error = validateReader(host, { partitionId, epoch, fromAnyReplica: false });
           const replica = host.replicas[partitionId];
           let end: EpochEnd | undefined;
           if (replica !== undefined && error === 'NONE') {
@@ -123,7 +123,7 @@ const describeProducersHandler = handler(describeProducers, (context: RemoteCont
       partitions: partitionIndexes.map((partitionIndex) => {
         const partitionId = partitionIdOf(context, name, partitionIndex) ?? -1;
         const replica = host.replicas[partitionId];
-        let error = admitReader(host, { partitionId, epoch: ANY_EPOCH, fromAnyReplica: true });
+        let error = validateReader(host, { partitionId, epoch: ANY_EPOCH, fromAnyReplica: true });
         let activeProducers: (ReturnType<typeof describe> & { currentTxnStartOffset: number })[] = [];
         if (replica !== undefined && error === 'NONE') {
           error = readLog(host, replica, ({ producers }) => {

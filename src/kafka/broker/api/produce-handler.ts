@@ -93,10 +93,19 @@ export const produceHandler = (transactions: TransactionCoordinator) =>
         else if (rejection !== 'NONE') done(rejection, -1);
         else if (records !== null) {
           const { length } = records;
-          const { unpacked } = context;
+          const { decompressed } = context;
           const append = (bytes: Uint8Array): void =>
             host.produce(
-              { partitionId: id, epoch: ANY_EPOCH, acks, timeoutMs, bytes, at: 0, length, unpacked },
+              {
+                partitionId: id,
+                epoch: ANY_EPOCH,
+                acks,
+                timeoutMs,
+                bytes,
+                at: 0,
+                length,
+                decompressed,
+              },
               done,
             );
           const batch: TransactionalBatch = { transactionalId, id, topic, index, records };

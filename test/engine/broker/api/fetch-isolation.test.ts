@@ -7,7 +7,7 @@ import { fetch, listOffsets, readRecords } from '../../../../src/engine/broker/a
 import { decodeRecords } from '../../../../src/engine/client/record-decoding.ts';
 import type { PartitionLog } from '../../../../src/engine/common/types.ts';
 import type { Replica } from '../../../../src/engine/core/replication/replica.ts';
-import type { FetchAnswer } from '../../../../src/engine/shared/client-requests.ts';
+import type { FetchResponse } from '../../../../src/engine/shared/client-requests.ts';
 import { TIMESTAMP } from '../../../../src/engine/shared/client-requests.ts';
 import { FaultyDisk } from '../../log/files/faulty-disk.ts';
 import { openTestLog } from '../../log/log-fixtures.ts';
@@ -29,8 +29,8 @@ function replicaWith(log: PartitionLog, hwm: number): Replica {
   return replica;
 }
 
-function fetchFrom(host: TestHost, offset: number, maxBytes: number): FetchAnswer {
-  const answers: FetchAnswer[] = [];
+function fetchFrom(host: TestHost, offset: number, maxBytes: number): FetchResponse {
+  const answers: FetchResponse[] = [];
   fetch(host, new TestConnection(), [{ ...read, offset, maxBytes }], 0, ([partition]) =>
     answers.push(readRecords(host, partition)),
   );

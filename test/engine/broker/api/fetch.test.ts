@@ -5,7 +5,7 @@ import type { ErrorCode } from '../../../../src/engine/common/errors.ts';
 import type { Extent } from '../../../../src/engine/common/types.ts';
 import { ANY_EPOCH } from '../../../../src/engine/core/replication/partition-leader.ts';
 import type { Replica } from '../../../../src/engine/core/replication/replica.ts';
-import type { FetchAnswer, PartitionFetch } from '../../../../src/engine/shared/client-requests.ts';
+import type { FetchResponse, PartitionFetch } from '../../../../src/engine/shared/client-requests.ts';
 import { EPOCH, replicaOf, TestConnection, TestHost } from './fixtures.ts';
 
 const WAIT_MS = 100;
@@ -42,7 +42,7 @@ class Fetch {
   }
 
   /** The records of each partition, after the only answer. */
-  read(): FetchAnswer[] {
+  read(): FetchResponse[] {
     assert.is(this.answers.length, 1);
     return this.answers[0].map((partition) => readRecords(this.host, partition));
   }

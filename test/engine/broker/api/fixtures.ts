@@ -70,7 +70,7 @@ export class TestHost implements HandlerHost {
   readonly id = 1;
   readonly clock = new PlayedClock();
   readonly steadyClock = new SteadyClock(this.clock);
-  readonly home = undefined;
+  readonly logDir = undefined;
   readonly counters: Record<string, number> = {};
   readonly metrics = {
     count: (name: string): void => {
@@ -94,7 +94,7 @@ export class TestHost implements HandlerHost {
     return this.replicas.find((each) => each?.info.topic === topic && each.info.partition === partition);
   }
 
-  prepare(bytes: Uint8Array, at: number, length: number): number {
+  stage(bytes: Uint8Array, at: number, length: number): number {
     return crc32cByTable(bytes.subarray(at + CRC_FROM, at + length));
   }
 
@@ -119,15 +119,15 @@ export class TestHost implements HandlerHost {
 
   refreshHwm(): void {}
 
-  readWaits(replica: Replica): void {
+  watchHwm(replica: Replica): void {
     this.readers.push(replica);
   }
 
-  readFailed(): ErrorCode {
+  handleReadError(): ErrorCode {
     return 'CORRUPT_MESSAGE';
   }
 
-  requestFailed(_api: string, error: unknown): void {
+  handleRequestError(_api: string, error: unknown): void {
     throw error;
   }
 }
@@ -145,7 +145,7 @@ export function serveWith(
   const clock = { nowMs };
   const host = {
     ...{ clock, steadyClock: clock, metrics: { requests: new RequestTimes(clock) } },
-    requestFailed: (_api: string, error: unknown) => {
+    handleRequestError: (_api: string, error: unknown) => {
       throw error;
     },
   };

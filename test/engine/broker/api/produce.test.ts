@@ -30,19 +30,19 @@ interface Case {
   readonly batch?: Uint8Array;
   readonly length?: number;
   /** From another process. */
-  readonly unpacked?: { bytes: number };
+  readonly decompressed?: { bytes: number };
 }
 
 const sound = encodeBatch([{ value: Buffer.from('one') }, { value: Buffer.from('two') }]);
 
 /** Produces one batch, which lies somewhere in shared memory. */
 function send(options: Case): { host: TestHost; connection: TestConnection } {
-  const { epoch = EPOCH, acks = -1, batch = sound, length = batch.length, unpacked } = options;
+  const { epoch = EPOCH, acks = -1, batch = sound, length = batch.length, decompressed } = options;
   const host = new TestHost('replica' in options ? options.replica : replicaOf());
   const connection = new TestConnection();
   const bytes = new Uint8Array(new SharedArrayBuffer(AT + batch.length + 64));
   bytes.set(batch, AT);
-  const request = { partitionId: 0, epoch, acks, timeoutMs: 1_000, bytes, at: AT, length, unpacked };
+  const request = { partitionId: 0, epoch, acks, timeoutMs: 1_000, bytes, at: AT, length, decompressed };
   produce(host, connection, CORRELATION, request);
   return { host, connection };
 }
@@ -205,18 +205,18 @@ test('a batch of another process is refused if consumers could not decode all of
   const garbage = withSoundCrc(sound.slice().fill(0xab, BATCH_HEADER_BYTES));
   const short = withSoundCrc(withByte(BATCH_HEADER_BYTES, (byte) => byte - 2));
   for (const batch of [garbage, short]) {
-    assert.is(admit({ batch, unpacked: { bytes: 0 } }), 'INVALID_RECORD');
+    assert.is(admit({ batch, decompressed: { bytes: 0 } }), 'INVALID_RECORD');
     for (const codec of [1, 2, 3])
-      assert.is(admit({ batch: compressed(batch, codec), unpacked: { bytes: 0 } }), 'INVALID_RECORD');
+      assert.is(admit({ batch: compressed(batch, codec), decompressed: { bytes: 0 } }), 'INVALID_RECORD');
   }
   // Garbage instead of compressed records.
   for (const codec of [1, 2, 3, 4]) {
     const batch = garbage.slice();
     writeAttributes(batch, 0, codec);
-    assert.is(admit({ batch: withSoundCrc(batch), unpacked: { bytes: 0 } }), 'INVALID_RECORD');
+    assert.is(admit({ batch: withSoundCrc(batch), decompressed: { bytes: 0 } }), 'INVALID_RECORD');
   }
   assert.is(
-    admit({ batch: garbage.map((byte, at) => (at === 70 ? 0 : byte)), unpacked: { bytes: 0 } }),
+    admit({ batch: garbage.map((byte, at) => (at === 70 ? 0 : byte)), decompressed: { bytes: 0 } }),
     'CORRUPT_MESSAGE',
   );
 });
@@ -228,7 +228,7 @@ test('a batch that another implementation has encoded is taken', () => {
     if (!isFromProducer || bytes.length > 1 << 20) continue;
     const replica = replicaWith('next');
     assert.is(
-      admit({ batch: bytes, replica, unpacked: { bytes: 0 } }),
+      admit({ batch: bytes, replica, decompressed: { bytes: 0 } }),
       'NONE',
       `${golden.name} of ${source}`,
     );
@@ -238,11 +238,11 @@ test('a batch that another implementation has encoded is taken', () => {
 });
 
 test('a request whose batches decompress to very much is served in parts', () => {
-  const unpacked = { bytes: MAX_DECOMPRESSED_BYTES - 1_500 };
+  const decompressed = { bytes: MAX_DECOMPRESSED_BYTES - 1_500 };
   const batch = compressed(encodeBatch([{ value: Buffer.alloc(1_000) }]), 1);
-  const codes = [1, 2, 3].map(() => admit({ batch, unpacked }));
+  const codes = [1, 2, 3].map(() => admit({ batch, decompressed }));
   assert.equal(codes, ['NONE', 'NONE', 'REQUEST_TIMED_OUT']);
-  assert.is(admit({ unpacked }), 'NONE', 'what is not compressed takes no time');
+  assert.is(admit({ decompressed }), 'NONE', 'what is not compressed takes no time');
 });
 
 test('producers in this process encode sound records, which are not checked', () => {
@@ -280,7 +280,7 @@ test('of an idempotent producer only the next batch is appended', () => {
 
 test('a producer of Kafka that the partition does not know may begin with any sequence number', () => {
   const replica = replicaWith('unknown producer');
-  assert.is(admit({ replica, batch: idempotent, unpacked: { bytes: 0 } }), 'NONE');
+  assert.is(admit({ replica, batch: idempotent, decompressed: { bytes: 0 } }), 'NONE');
 });
 
 test('a duplicate is answered with the offset of its original, once that is as safe as acks asks', () => {

@@ -69,7 +69,7 @@ async function reopen(brokers: Brokers, partition: number, epoch: number): Promi
   const parting = partingOf(leader.log, follower.log);
   brokers.get(1).lead([{ info, followers: [{ leo, lastEpoch }] }]);
   assert.ok(leader.hwm <= parting, `HWM ${leader.hwm}, but the logs diverge at ${parting}`);
-  await brokers.get(2).reform([info]);
+  await brokers.get(2).applyLeaderAndIsr([info]);
   await brokers.settle();
   assert.ok(brokers.isEqual(partition));
   assert.is(follower.log.leo, leader.log.leo);
@@ -133,7 +133,7 @@ test('an empty log that begins elsewhere starts over, and gets the states of ide
     const [replica] = opened(brokers, partition);
     const info: PartitionInfo = { ...replica.info, leader: 1, epoch: 2 };
     brokers.get(1).lead([{ info, followers: [{ leo: 7, lastEpoch: -1 }] }]);
-    await brokers.get(2).reform([info]);
+    await brokers.get(2).applyLeaderAndIsr([info]);
     await brokers.settle();
     assert.equal([follower.logStart, follower.leo], [4, 10]);
     assert.ok(brokers.isEqual(partition));
@@ -151,8 +151,8 @@ test('a follower does not count for a commit before its log was compared with th
     const [replica] = opened(brokers, partition);
     const info: PartitionInfo = { ...replica.info, leader: 1, epoch: 4 };
     brokers.get(1).lead([{ info, followers: [{ leo: follower.leo, lastEpoch: follower.lastEpoch }] }]);
-    const reformed = brokers.get(2).reform([info]);
-    brokers.get(1).pass();
+    const reformed = brokers.get(2).applyLeaderAndIsr([info]);
+    brokers.get(1).runOnce();
     assert.is(brokers.get(2).table.loadLeo(partition), 0);
     assert.is(brokers.get(1).table.loadHwm(partition), 0);
     await reformed;

@@ -10,7 +10,7 @@ import { type Brokers, withBrokers } from '../broker-fixtures.ts';
 /** Makes the follower read the leader's log, as if it had been lapped. */
 function readLeaderLog(brokers: Brokers, partition: number): void {
   const replica = brokers.replica(2, partition);
-  brokers.get(2).catchUp.readLog(replica);
+  brokers.get(2).catchUp.switchToLog(replica);
 }
 
 test('a follower reads a long log in several pieces and then returns to the ring', () =>
@@ -60,14 +60,14 @@ test('a follower on its way back to the ring finds its position there not overwr
     const partition = brokers.addPartition();
     const replica = brokers.replica(1, partition);
     replica.update({ ...replica.info, isr: [1, 3] });
-    brokers.get(1).reform([replica.info]);
+    brokers.get(1).applyLeaderAndIsr([replica.info]);
     brokers.append(partition);
     await brokers.settle();
     const leader = brokers.get(1);
     const isThrottledAfterALap = (): boolean => {
       for (let n = 0; n < 100 && !leader.isThrottled; n++) {
         brokers.append(partition, 1, 100_000);
-        brokers.get(3).pass();
+        brokers.get(3).runOnce();
       }
       return leader.isThrottled;
     };
@@ -75,8 +75,8 @@ test('a follower on its way back to the ring finds its position there not overwr
     await brokers.settle();
     leader.peers.expectRejoin(2, leader.ring.position);
     assert.is(isThrottledAfterALap(), true, 'on its way back');
-    leader.peers.rejoined(2, 1);
-    brokers.get(2).pass();
+    leader.peers.onRejoined(2, 1);
+    brokers.get(2).runOnce();
     assert.is(leader.isThrottled, false, 'back in the ring');
   }));
 
@@ -87,7 +87,7 @@ test('a follower that does not come back to the ring in time is not waited for, 
     const replica = brokers.replica(1, partition);
     replica.update({ ...replica.info, isr: [1] });
     const leader = brokers.get(1);
-    leader.reform([replica.info]);
+    leader.applyLeaderAndIsr([replica.info]);
     leader.peers.expectRejoin(2, leader.ring.position);
     for (let n = 0; n < 30; n++) brokers.append(partition, 1, 100_000);
     assert.is(leader.isThrottled, true);
@@ -160,7 +160,7 @@ test('batches that pass in the ring while an answer is on its way are read again
       // The leader has read its whole log, and the follower does not have the answer yet.
       queueMicrotask(() => {
         brokers.append(partition, 2);
-        brokers.get(2).pass();
+        brokers.get(2).runOnce();
         assert.is(brokers.replica(2, partition).log.leo, 0);
       });
     };
@@ -215,7 +215,7 @@ test('a batch that is damaged in the leader’s log is reported, and not sent ag
     // Once in the ring, and once in an answer.
     assert.is(brokers.counters(2).corruptFrames, 2);
     assert.is(brokers.counters(1).damagedSegments, 1);
-    const damages = brokers.notices.filter((notice) => notice.notice === 'damaged');
+    const damages = brokers.notices.filter((notice) => notice.type === 'corrupt-segment');
     assert.is(damages.length, 1);
     const [{ id, fromOffset, position }] = damages;
     assert.equal([id, fromOffset], [partition, 2]);
@@ -267,7 +267,7 @@ test('a follower that sleeps when it returns to the ring is woken for what it sk
     // answer.
     replica.source = 'log';
     brokers.append(partition);
-    while (follower.pass());
+    while (follower.runOnce());
     assert.is(replica.log.leo, 1);
     let isAwake = false;
     const sleeping = brokers.sleep(2).then(() => {
@@ -291,11 +291,11 @@ test('an answer for a log that has been truncated since is ignored', () =>
     const replica = brokers.replica(2, partition);
     replica.source = 'log';
     brokers.append(partition);
-    while (brokers.get(2).pass());
+    while (brokers.get(2).runOnce());
     readLeaderLog(brokers, partition);
     // The log is truncated before the answer arrives. A compacted log would not notice the gap.
     replica.log.truncateTo(4);
-    brokers.get(2).logs.restarted(replica);
+    brokers.get(2).logs.republish(replica);
     await brokers.settle();
     assert.is(replica.log.leo, 11);
     assert.ok(brokers.isEqual(partition));
@@ -311,11 +311,11 @@ test('a follower whose leader cannot answer yet pauses before it asks again', ()
   withBrokers({}, async (brokers) => {
     // Broker 1 leads, but does not know it yet.
     const partition = brokers.addPartition({}, { 1: { leader: -1 } });
-    brokers.get(2).catchUp.readLog(brokers.replica(2, partition));
+    brokers.get(2).catchUp.switchToLog(brokers.replica(2, partition));
     const untilMs = performance.now() + 300;
     while (performance.now() < untilMs) {
-      brokers.get(1).pass();
-      brokers.get(2).pass();
+      brokers.get(1).runOnce();
+      brokers.get(2).runOnce();
       await yieldToEventLoop();
     }
     const { catchUps } = brokers.counters(2);

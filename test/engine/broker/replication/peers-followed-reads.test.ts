@@ -16,7 +16,7 @@ function readAt(brokers: Brokers, partition: number, offset: number): ErrorCode[
     },
   };
   replica.reads.add(read);
-  brokers.get(2).readWaits(replica);
+  brokers.get(2).watchHwm(replica);
   return answers;
 }
 
@@ -28,7 +28,7 @@ async function isWoken(brokers: Brokers): Promise<boolean> {
   });
   await turn();
   assert.is(isAwake, false, 'broker 2 had work to do');
-  brokers.get(1).pass();
+  brokers.get(1).runOnce();
   await turn();
   return isAwake;
 }
@@ -40,7 +40,7 @@ function turn(): Promise<void> {
 /** Broker 2 gets a record that broker 1 has not committed yet. */
 function appendUncommitted(brokers: Brokers, partition: number): void {
   brokers.append(partition);
-  while (brokers.get(2).pass());
+  while (brokers.get(2).runOnce());
 }
 
 test('a follower with a waiting read is woken by the commit, without a timer', () =>
@@ -50,7 +50,7 @@ test('a follower with a waiting read is woken by the commit, without a timer', (
     appendUncommitted(brokers, partition);
     assert.equal(answers, []);
     assert.is(await isWoken(brokers), true);
-    brokers.get(2).pass();
+    brokers.get(2).runOnce();
     assert.equal(answers, ['NONE']);
     assert.is(brokers.replica(2, partition).hwm, 1);
   }));
@@ -75,10 +75,10 @@ test('a read that begins just after the commit is answered', () =>
   withBrokers({}, async (brokers) => {
     const partition = brokers.addPartition();
     appendUncommitted(brokers, partition);
-    brokers.get(1).pass();
+    brokers.get(1).runOnce();
     const answers = readAt(brokers, partition, 0);
     assert.is(brokers.get(2).hasWork(), true);
-    brokers.get(2).pass();
+    brokers.get(2).runOnce();
     assert.equal(answers, ['NONE']);
     assert.is(brokers.get(2).hasWork(), false);
   }));

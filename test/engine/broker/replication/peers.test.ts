@@ -20,7 +20,7 @@ test('nothing passes between two sides of a network partition, and what was miss
     produce(brokers, partition, 1);
     await brokers.settle();
     assert.is(answers.length, 1);
-    brokers.network.put([2], 1);
+    brokers.network.moveToSide([2], 1);
     for (let n = 2; n <= LAP; n++) produce(brokers, partition, n);
     await brokers.settle();
     assert.is(brokers.replica(3, partition).log.leo, LAP);
@@ -29,7 +29,7 @@ test('nothing passes between two sides of a network partition, and what was miss
     assert.is(answers.length, 1);
     // No broker is kept awake by work that it cannot reach.
     for (const id of [1, 2, 3]) assert.is(brokers.get(id).hasWork(), false, `broker ${id}`);
-    brokers.network.put([2], 0);
+    brokers.network.moveToSide([2], 0);
     assert.ok(brokers.get(2).hasWork());
     await brokers.settle();
     assert.is(brokers.replica(2, partition).log.leo, LAP);
@@ -42,7 +42,7 @@ test('nothing passes between two sides of a network partition, and what was miss
 test('a leader that is cut off with one follower still waits for the other', () =>
   withBrokers({ count: 3 }, async (brokers) => {
     const partition = brokers.addPartition();
-    brokers.network.put([1, 2], 1);
+    brokers.network.moveToSide([1, 2], 1);
     brokers.append(partition);
     await brokers.settle();
     assert.is(brokers.replica(2, partition).log.leo, 1);
@@ -54,12 +54,12 @@ test('what a follower had before the partition counts once its leader can reach 
   withBrokers({}, async (brokers) => {
     const partition = brokers.addPartition();
     brokers.append(partition);
-    brokers.get(2).pass();
+    brokers.get(2).runOnce();
     assert.is(brokers.get(2).table.loadLeo(partition), 1);
-    brokers.network.put([2], 1);
+    brokers.network.moveToSide([2], 1);
     await brokers.settle();
     assert.is(brokers.replica(1, partition).hwm, 0);
-    brokers.network.put([2], 0);
+    brokers.network.moveToSide([2], 0);
     await brokers.settle();
     assert.is(brokers.replica(1, partition).hwm, 1);
   }));
@@ -69,11 +69,11 @@ test('a request that was lost in a network partition is repeated', () =>
     const partition = brokers.addPartition();
     brokers.append(partition);
     // The partition drops the request, and ends before the follower has noticed it.
-    brokers.get(2).catchUp.readLog(brokers.replica(2, partition));
-    brokers.network.put([2], 1);
+    brokers.get(2).catchUp.switchToLog(brokers.replica(2, partition));
+    brokers.network.moveToSide([2], 1);
     await new Promise((resolve) => setTimeout(resolve, 20));
     assert.is(brokers.replica(2, partition).log.leo, 0);
-    brokers.network.put([2], 0);
+    brokers.network.moveToSide([2], 0);
     await brokers.settle();
     assert.is(brokers.replica(2, partition).log.leo, 1);
     assert.is(brokers.replica(2, partition).source, 'ring');
@@ -83,9 +83,9 @@ test('a follower that its leader cannot reach is not admitted', () =>
   withBrokers({}, async (brokers) => {
     const partition = brokers.addPartition();
     await brokers.settle();
-    brokers.network.put([2], 1);
+    brokers.network.moveToSide([2], 1);
     assert.is(brokers.get(1).admit(partition, 3, 2), false);
-    brokers.network.put([2], 0);
+    brokers.network.moveToSide([2], 0);
     assert.is(brokers.get(1).admit(partition, 3, 2), true);
   }));
 

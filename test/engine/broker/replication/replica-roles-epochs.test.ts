@@ -26,7 +26,7 @@ test('a leader that has not heard of its successor commits nothing more, and dro
     assert.is(hwmOf(brokers, 1, partition), 5);
     const answers = brokers.attach(1, 7);
     const next = infoOf(brokers, partition, { leader: 2, epoch: FIRST + 1, isr: [2, 3] });
-    await brokers.get(2).reform([next]);
+    await brokers.get(2).applyLeaderAndIsr([next]);
     assert.is(hwmOf(brokers, 2, partition), 5);
     // Broker 3 still follows broker 1 and takes its batch.
     brokers.appendStaged(partition, 1, 100, undefined, { client: 7, correlation: 1 });
@@ -34,8 +34,8 @@ test('a leader that has not heard of its successor commits nothing more, and dro
     assert.is(brokers.replica(3, partition).log.leo, 6);
     assert.is(hwmOf(brokers, 1, partition), 5);
     assert.equal(answers, []);
-    await brokers.get(1).reform([next]);
-    await brokers.get(3).reform([next]);
+    await brokers.get(1).applyLeaderAndIsr([next]);
+    await brokers.get(3).applyLeaderAndIsr([next]);
     await brokers.settle();
     assert.equal(answers, [{ correlation: 1, error: 'NOT_LEADER_OR_FOLLOWER', baseOffset: 5 }]);
     for (const id of [1, 2, 3]) assert.is(brokers.replica(id, partition).log.leo, 5);
@@ -56,22 +56,22 @@ test('a leader that hands over takes no more records, and is done when the next 
     brokers.append(partition, 5);
     const next = infoOf(brokers, partition, { leader: 2, epoch: FIRST + 1 });
     let isDone = false;
-    const done = leader.handOver([next]).then(() => {
+    const done = leader.transferLeadership([next]).then(() => {
       isDone = true;
     });
     send(1);
-    other.pass();
-    leader.pass();
+    other.runOnce();
+    leader.runOnce();
     await Promise.resolve();
     assert.is(isDone, false);
-    successor.pass();
-    leader.pass();
+    successor.runOnce();
+    leader.runOnce();
     await done;
     // The client is answered when there is another leader to turn to.
     assert.equal([leader.replicas[partition]?.log.leo, answers], [5, []]);
-    await successor.reform([next]);
+    await successor.applyLeaderAndIsr([next]);
     assert.is(brokers.replica(2, partition).leaderEpochStart, 5);
-    await leader.reform([next]);
+    await leader.applyLeaderAndIsr([next]);
     assert.equal(answers, [{ correlation: 1, error: 'NOT_LEADER_OR_FOLLOWER', baseOffset: -1 }]);
   }));
 
@@ -79,10 +79,10 @@ test('a leader that leads again after it began to hand over takes records again'
   withBrokers({ count: 2 }, async (brokers) => {
     const partition = brokers.addPartition();
     const leader = brokers.get(1);
-    void leader.handOver([infoOf(brokers, partition, { leader: 2, epoch: FIRST + 1 })]);
+    void leader.transferLeadership([infoOf(brokers, partition, { leader: 2, epoch: FIRST + 1 })]);
     const answers = brokers.attach(1, 7);
     brokers.replica(1, partition).pending.pushLate(7, 1);
-    await leader.reform([infoOf(brokers, partition, { epoch: FIRST + 2 })]);
+    await leader.applyLeaderAndIsr([infoOf(brokers, partition, { epoch: FIRST + 2 })]);
     assert.is(brokers.replica(1, partition).successor, undefined);
     assert.equal(answers, [{ correlation: 1, error: 'NOT_LEADER_OR_FOLLOWER', baseOffset: -1 }]);
   }));
@@ -92,18 +92,18 @@ test('a new leader counts a follower’s LEO only after the follower has compare
     const partition = brokers.addPartition();
     // Broker 3 gets records that broker 2 lacks.
     brokers.append(partition, 4);
-    brokers.get(3).pass();
+    brokers.get(3).runOnce();
     const next = infoOf(brokers, partition, { leader: 2, epoch: FIRST + 1, isr: [2, 3] });
-    await brokers.get(2).reform([next]);
+    await brokers.get(2).applyLeaderAndIsr([next]);
     assert.is(brokers.get(3).table.loadLeo(partition), 4);
     assert.is(brokers.get(3).table.loadLeoIn(FIRST, partition), 4);
     assert.is(brokers.get(3).table.loadLeoIn(FIRST + 1, partition), -1);
-    brokers.get(2).pass();
+    brokers.get(2).runOnce();
     assert.is(hwmOf(brokers, 2, partition), 0);
     assert.is(brokers.get(2).admit(partition, FIRST + 1, 3), false);
     assert.is(brokers.get(2).admit(partition, FIRST, 3), false);
-    await brokers.get(3).reform([next]);
-    await brokers.get(1).reform([next]);
+    await brokers.get(3).applyLeaderAndIsr([next]);
+    await brokers.get(1).applyLeaderAndIsr([next]);
     assert.is(brokers.get(3).table.loadLeoIn(FIRST, partition), -1);
     await brokers.settle();
     for (const id of [1, 2, 3]) assert.is(brokers.replica(id, partition).log.leo, 0);
@@ -116,8 +116,8 @@ test('a broker that leads again takes none of its own old frames, and all logs a
     for (let epoch = FIRST; epoch < FIRST + 6; epoch++) {
       const leader = 1 + ((epoch - FIRST) % 2);
       const info = infoOf(brokers, partition, { leader, epoch, isr: [1, 2, 3] });
-      await brokers.get(leader).reform([info]);
-      for (const id of [1, 2, 3]) if (id !== leader) await brokers.get(id).reform([info]);
+      await brokers.get(leader).applyLeaderAndIsr([info]);
+      for (const id of [1, 2, 3]) if (id !== leader) await brokers.get(id).applyLeaderAndIsr([info]);
       if (leader === 1) brokers.append(partition, 3);
       await brokers.settle();
     }
@@ -131,7 +131,7 @@ test('a replica that has left takes nothing more, so that its log can be compare
     brokers.append(partition, 5);
     await brokers.settle();
     const next = infoOf(brokers, partition, { epoch: FIRST + 1, isr: [1, 2], replicas: [1, 2] });
-    for (const id of [1, 2, 3]) await brokers.get(id).reform([next]);
+    for (const id of [1, 2, 3]) await brokers.get(id).applyLeaderAndIsr([next]);
     brokers.append(partition, 2);
     await brokers.settle();
     assert.is(brokers.replica(2, partition).log.leo, 7);
@@ -139,7 +139,7 @@ test('a replica that has left takes nothing more, so that its log can be compare
     assert.equal([log.leo, log.lastEpoch], [5, FIRST]);
     // Broker 3 returns before its files are removed.
     const back = { ...next, replicas: [1, 2, 3] };
-    for (const id of [1, 2, 3]) await brokers.get(id).reform([back]);
+    for (const id of [1, 2, 3]) await brokers.get(id).applyLeaderAndIsr([back]);
     await brokers.settle();
     assert.is(log.leo, 7);
     assert.ok(brokers.isEqual(partition, 1, 3));
@@ -152,12 +152,12 @@ test('a follower learns the HWM with each batch, and later leads from there', ()
     await brokers.settle();
     assert.is(hwmOf(brokers, 1, partition), 4);
     brokers.append(partition, 2);
-    brokers.get(2).pass();
+    brokers.get(2).runOnce();
     assert.is(brokers.replica(2, partition).hwm, 4);
     // Broker 2 can no longer read the old leader's HWM.
-    brokers.network.put([1], 1);
+    brokers.network.moveToSide([1], 1);
     const next = infoOf(brokers, partition, { leader: 2, epoch: FIRST + 1, isr: [2] });
-    await brokers.get(2).reform([{ ...next, eligible: [3] }]);
+    await brokers.get(2).applyLeaderAndIsr([{ ...next, eligible: [3] }]);
     assert.is(hwmOf(brokers, 2, partition), 4);
   }));
 
@@ -171,7 +171,7 @@ test('a follower ignores an HWM of another leader epoch', () =>
     const table = brokers.get(1).table as PartitionTable;
     table.storeLeaderEpoch(partition, FIRST + 2);
     table.storeHwm(partition, 6);
-    brokers.get(2).pass();
+    brokers.get(2).runOnce();
     brokers.get(2).refreshHwm(brokers.replica(2, partition));
     assert.is(brokers.replica(2, partition).log.leo, 6);
     assert.is(brokers.replica(2, partition).hwm, 0);
@@ -183,10 +183,10 @@ test('a follower that was removed from the ISR reports once more that it has cau
     brokers.append(partition);
     await brokers.settle();
     const info = infoOf(brokers, partition, { isr: [1] });
-    await brokers.get(1).reform([info]);
-    await brokers.get(2).reform([info]);
+    await brokers.get(1).applyLeaderAndIsr([info]);
+    await brokers.get(2).applyLeaderAndIsr([info]);
     await brokers.settle();
-    assert.equal(brokers.notices, [{ notice: 'caught-up', partition }]);
+    assert.equal(brokers.notices, [{ type: 'caught-up', partition }]);
   }));
 
 test.run();

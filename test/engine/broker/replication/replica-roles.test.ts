@@ -83,7 +83,10 @@ test('a replica whose log is being repaired takes the role that was announced la
       // The partition was written, but its directory is missing: all its records are lost.
       const [opened] = await broker.assign([{ info: beginLeading(1), ...rest }], new Map());
       assert.is(opened.state, 'damaged');
-      const answers = await Promise.all([broker.reform([beginLeading(2)]), broker.reform([beginLeading(3)])]);
+      const answers = await Promise.all([
+        broker.applyLeaderAndIsr([beginLeading(2)]),
+        broker.applyLeaderAndIsr([beginLeading(3)]),
+      ]);
       assert.equal(
         answers.flat().map(({ state }) => state),
         ['online'],
@@ -152,7 +155,7 @@ test('a change that is announced while a log is being created applies once it is
       const creating = broker.assign(created, new Map());
       await new Promise((resolve) => setImmediate(resolve));
       const announced = created.map(({ info }) => ({ ...info, epoch: 4, leader: -1, isr: [] }));
-      await broker.reform(announced);
+      await broker.applyLeaderAndIsr(announced);
       await creating;
       const epochs = new Set(created.map(({ info: { id } }) => brokers.replica(1, id).info.epoch));
       assert.equal([...epochs], [4]);
@@ -179,8 +182,8 @@ test('a change that is announced while a replica is removed applies to its succe
       const ended = broker.remove([0], true);
       const back = { ...followed, epoch: 1, isr: [2], adding: [1] };
       const added = broker.add([{ ...rest, info: back }]);
-      await broker.reform([back]);
-      await broker.reform([{ ...back, epoch: 2 }]);
+      await broker.applyLeaderAndIsr([back]);
+      await broker.applyLeaderAndIsr([{ ...back, epoch: 2 }]);
       FileDisk.prototype.syncDirectory = syncDirectory;
       release();
       await Promise.all([created, ended, added]);
@@ -202,7 +205,7 @@ test('if the directory sync fails, none of the new partitions is there', () =>
         FileDisk.prototype.syncDirectory = syncDirectory;
       }
       assert.equal(
-        brokers.notices.map(({ notice }) => notice),
+        brokers.notices.map(({ type }) => type),
         ['disk-failed'],
       );
     }),

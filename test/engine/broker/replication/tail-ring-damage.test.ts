@@ -3,7 +3,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { crc32cByTable } from '../../../../native-free/crc32c/index.ts';
 import {
-  checkOfFrame,
+  frameChecksum,
   RING_CHECK_WORD,
   RING_HEADER_BYTES,
   RING_PARTITION_WORD,
@@ -37,7 +37,7 @@ for (const [name, { epoch, leo, isFenced }] of Object.entries(invalidFetches)) {
       replica.log.restartAt(leo);
       replica.onTruncated();
       replica.source = 'log';
-      brokers.get(2).catchUp.readLog(replica);
+      brokers.get(2).catchUp.switchToLog(replica);
       await brokers.settle();
       const { replicaFetchesRejected, replicaFetchesFenced } = brokers.counters(1);
       assert.ok(replicaFetchesRejected >= 1);
@@ -79,13 +79,13 @@ for (const [name, damage] of [...Object.entries(damages), ...Object.entries(misf
       const { batch, check } = published(brokers);
       damage(batch);
       if (name in misfits) check();
-      brokers.get(2).pass();
+      brokers.get(2).runOnce();
       assert.is(brokers.replica(2, partition).log.leo, 2);
       assert.is(brokers.get(2).table.loadLeo(partition), 2);
       assert.is(brokers.counters(2).corruptFrames, name in misfits ? 0 : 1);
       assert.is(brokers.counters(2).unfitFrames, name in misfits ? 1 : 0);
       assert.is(brokers.replica(2, partition).source, 'log');
-      brokers.get(1).pass();
+      brokers.get(1).runOnce();
       const leader = brokers.get(1);
       assert.ok(leader.table.loadHwm(partition) <= 2);
       await brokers.settle();
@@ -133,7 +133,7 @@ for (const [name, damage] of Object.entries(headers)) {
       brokers.append(other, 2);
       const { words, length } = published(brokers);
       damage(words, other, length);
-      brokers.get(2).pass();
+      brokers.get(2).runOnce();
       for (const id of [partition, other]) {
         assert.is(brokers.replica(2, id).log.leo, 2);
         assert.is(brokers.replica(2, id).source, 'log');
@@ -167,7 +167,7 @@ interface Published {
  */
 function published(brokers: Brokers): Published {
   brokers.append(0, 2);
-  brokers.get(2).pass();
+  brokers.get(2).runOnce();
   const from = brokers.get(1).ring.position;
   brokers.append(0, 2);
   const { bytes, int32 } = brokers.arena;
@@ -184,7 +184,7 @@ function published(brokers: Brokers): Published {
     const frame = at - RING_HEADER_BYTES;
     const words = int32.subarray(frame / 4, at / 4);
     const check = (): void => {
-      words[RING_CHECK_WORD] = checkOfFrame(int32, frame, RING_HEADER_BYTES + needle.length);
+      words[RING_CHECK_WORD] = frameChecksum(int32, frame, RING_HEADER_BYTES + needle.length);
     };
     const length = int32.subarray(frame / 4 - 2, frame / 4 - 1);
     return { batch: bytes.subarray(at, at + needle.length), words, length, check };

@@ -34,11 +34,11 @@ test("a follower reads the leader's log when a batch in the ring leaves a gap", 
   withBrokers({}, async (brokers) => {
     const partition = brokers.addPartition();
     brokers.append(partition);
-    brokers.get(2).pass();
+    brokers.get(2).runOnce();
     const { log } = brokers.replica(1, partition);
     log.restartAt(10);
     brokers.append(partition);
-    brokers.get(2).pass();
+    brokers.get(2).runOnce();
     assert.is(brokers.replica(2, partition).log.leo, 1);
     assert.is(brokers.replica(2, partition).source, 'log');
     assert.is(brokers.counters(2).catchUps, 1);
@@ -58,7 +58,7 @@ test('a follower that was lapped counts it and ends with the same bytes', () =>
     for (const partition of partitions) brokers.append(partition, 3);
     await brokers.settle();
     for (const partition of partitions.slice(1)) lap(brokers, partition);
-    brokers.get(2).pass();
+    brokers.get(2).runOnce();
     assert.is(brokers.counters(2).laps, 1);
     await brokers.settle();
     for (const partition of partitions) {
@@ -67,7 +67,7 @@ test('a follower that was lapped counts it and ends with the same bytes', () =>
       assert.ok(brokers.isEqual(partition));
     }
     brokers.append(partitions[0]);
-    brokers.get(2).pass();
+    brokers.get(2).runOnce();
     assert.ok(brokers.isEqual(partitions[0]), 'it follows the ring again');
   }));
 
@@ -80,7 +80,7 @@ for (const moment of ['before the append', 'before the copy'] as const) {
       await brokers.settle();
       for (let n = 0; n < 10; n++) brokers.append(partition, 3, 500);
       interrupt(brokers, partition, moment, () => lap(brokers, other));
-      brokers.get(2).pass();
+      brokers.get(2).runOnce();
       assert.is(brokers.get(2).table.loadLeo(partition), 3, 'what was taken is not visible');
       assert.is(brokers.replica(2, partition).log.leo, 3, 'what was taken is undone');
       assert.is(brokers.counters(2).laps, 1);
@@ -100,7 +100,7 @@ for (const moment of ['before the append', 'before the copy'] as const) {
       interrupt(brokers, partition, moment, () => {
         for (let n = 0; n < 70; n++) brokers.append(other, 1, 1_000);
       });
-      brokers.get(2).pass();
+      brokers.get(2).runOnce();
       assert.is(brokers.replica(2, partition).log.leo, 3);
       await brokers.settle();
       assert.ok(brokers.isEqual(partition));

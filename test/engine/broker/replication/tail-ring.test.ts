@@ -14,8 +14,8 @@ test('a follower takes what the leader has published, and publishes its LEO', ()
     brokers.append(partition, 2);
     const follower = brokers.get(2);
     assert.is(follower.hasWork(), true);
-    assert.is(follower.pass(), true);
-    assert.is(follower.pass(), false);
+    assert.is(follower.runOnce(), true);
+    assert.is(follower.runOnce(), false);
     assert.is(follower.table.loadLeo(partition), 5);
     assert.is(brokers.replica(2, partition).log.leo, 5);
     assert.ok(brokers.isEqual(partition));
@@ -61,17 +61,17 @@ test('the HWM follows the slowest replica of the ISR', () =>
   withBrokers({ count: 3 }, (brokers) => {
     const partition = brokers.addPartition();
     brokers.append(partition, 3);
-    brokers.get(1).pass();
+    brokers.get(1).runOnce();
     assert.is(brokers.get(1).table.loadHwm(partition), 0);
-    brokers.get(2).pass();
-    brokers.get(1).pass();
+    brokers.get(2).runOnce();
+    brokers.get(1).runOnce();
     assert.is(brokers.get(1).table.loadHwm(partition), 0);
     brokers.append(partition, 4);
-    brokers.get(3).pass();
-    brokers.get(1).pass();
+    brokers.get(3).runOnce();
+    brokers.get(1).runOnce();
     assert.is(brokers.get(1).table.loadHwm(partition), 3);
-    brokers.get(2).pass();
-    brokers.get(1).pass();
+    brokers.get(2).runOnce();
+    brokers.get(1).runOnce();
     assert.is(brokers.get(1).table.loadHwm(partition), 7);
   }));
 
@@ -81,7 +81,7 @@ test('a follower skips batches that it already has', () =>
     for (let n = 0; n < 5; n++) brokers.append(partition, 2);
     await brokers.settle();
     brokers.get(2).peers.rejoinRing(1, 0);
-    assert.is(brokers.get(2).pass(), true);
+    assert.is(brokers.get(2).runOnce(), true);
     assert.is(brokers.replica(2, partition).log.leo, 10);
     assert.is(brokers.replica(2, partition).source, 'ring');
     assert.ok(brokers.isEqual(partition));
@@ -92,7 +92,7 @@ test('returning to the ring never skips what other partitions still have to read
     const partition = brokers.addPartition();
     brokers.append(partition);
     brokers.get(2).peers.rejoinRing(1, brokers.get(1).ring.position);
-    brokers.get(2).pass();
+    brokers.get(2).runOnce();
     assert.is(brokers.replica(2, partition).log.leo, 1);
   }));
 
@@ -103,7 +103,7 @@ test('a batch with a damaged body is counted and not appended', () =>
     brokers.append(partition, 2, 100, (batch) => {
       batch[batch.length - 20] ^= 1;
     });
-    brokers.get(2).pass();
+    brokers.get(2).runOnce();
     assert.is(brokers.replica(2, partition).log.leo, 2);
     assert.is(brokers.get(2).table.loadLeo(partition), 2);
     assert.is(brokers.counters(2).corruptFrames, 1);
@@ -114,7 +114,7 @@ test('a batch of an unknown leader epoch is not appended', () =>
   withBrokers({}, (brokers) => {
     const partition = brokers.addPartition({}, { 2: { epoch: 4 } });
     brokers.append(partition, 2);
-    brokers.get(2).pass();
+    brokers.get(2).runOnce();
     assert.is(brokers.replica(2, partition).log.leo, 0);
     assert.is(brokers.get(2).table.loadLeo(partition), 0);
   }));
@@ -123,7 +123,7 @@ test('a batch from a broker that does not lead the partition is ignored', () =>
   withBrokers({ count: 3 }, (brokers) => {
     const partition = brokers.addPartition({}, { 2: { leader: 3 } });
     brokers.append(partition, 2);
-    brokers.get(2).pass();
+    brokers.get(2).runOnce();
     assert.is(brokers.replica(2, partition).log.leo, 0);
     assert.is(brokers.replica(2, partition).source, 'ring');
   }));
@@ -132,7 +132,7 @@ test('stamping epoch and offset does not invalidate the checksum', () =>
   withBrokers({}, (brokers) => {
     const partition = brokers.addPartition();
     brokers.append(partition, 2, 100, (batch) => writeLeaderEpoch(batch, 0, 77));
-    brokers.get(2).pass();
+    brokers.get(2).runOnce();
     assert.is(brokers.replica(2, partition).log.leo, 2);
     assert.ok(brokers.isEqual(partition));
   }));

@@ -63,14 +63,14 @@ test('one group runs at a time, and logs added meanwhile go with the next', asyn
   const two = replicaOf(2);
   one.log.written = 5;
   groups.add(one.replica);
-  groups.begin();
+  groups.start();
   assert.is(groups.isSyncing, true);
   for (let n = 6; n < 10; n++) {
     one.log.written = n;
     two.log.written = n;
     groups.add(one.replica);
     groups.add(two.replica);
-    groups.begin();
+    groups.start();
   }
   assert.is(one.log.ends.length, 1);
   assert.is(two.log.ends.length, 0);
@@ -91,7 +91,7 @@ test('the syncs of a group run in parallel, but never more than MAX_CONCURRENT_S
   const { groups, events } = newGroups();
   const all = Array.from({ length: 3 * MAX_CONCURRENT_SYNCS }, (_, id) => replicaOf(id));
   for (const { replica } of all) groups.add(replica);
-  groups.begin();
+  groups.start();
   let ended = 0;
   while (ended < all.length) {
     const running = all.filter(({ log }) => log.ends.length > 0);
@@ -104,7 +104,7 @@ test('the syncs of a group run in parallel, but never more than MAX_CONCURRENT_S
 
 test('an empty group does not begin', () => {
   const { groups, events } = newGroups();
-  groups.begin();
+  groups.start();
   assert.is(groups.isSyncing, false);
   assert.equal(events, []);
 });
@@ -117,7 +117,7 @@ test('a log that was truncated during a sync is not settled by it, and the other
     log.written = 9;
     groups.add(replica);
   }
-  groups.begin();
+  groups.start();
   one.log.written = 4;
   one.replica.onTruncated();
   one.log.written = 12;
@@ -133,7 +133,7 @@ test('after a failed sync nothing is settled or synced any more', async () => {
   const two = replicaOf(2);
   groups.add(one.replica);
   groups.add(two.replica);
-  groups.begin();
+  groups.start();
   const error = diskFull();
   one.log.fails[0](error);
   await turn();
@@ -143,7 +143,7 @@ test('after a failed sync nothing is settled or synced any more', async () => {
   assert.equal(events, []);
   assert.is(groups.isSyncing, false);
   groups.add(one.replica);
-  groups.begin();
+  groups.start();
   assert.is(one.log.ends.length, 1);
 });
 
@@ -154,7 +154,7 @@ test('a failed sync of an offline replica does not stop the others', async () =>
     log.written = 9;
     groups.add(replica);
   }
-  groups.begin();
+  groups.start();
   gone.replica.becomeOffline();
   gone.log.fails[0](diskFull());
   other.log.ends[0]();
@@ -162,7 +162,7 @@ test('a failed sync of an offline replica does not stop the others', async () =>
   assert.equal(errors, []);
   assert.ok(events.includes('2 to 9'));
   groups.add(other.replica);
-  groups.begin();
+  groups.start();
   assert.is(other.log.ends.length, 2, 'the next group goes on');
 });
 
@@ -170,7 +170,7 @@ test('after close() there are no notifications', async () => {
   const { groups, events, errors } = newGroups();
   const { replica, log } = replicaOf(1);
   groups.add(replica);
-  groups.begin();
+  groups.start();
   groups.close();
   log.ends[0]();
   await turn();
@@ -183,7 +183,7 @@ test('a log that was truncated during its sync is synced again, even without ano
   const { replica, log } = replicaOf(1);
   log.written = 9;
   groups.add(replica);
-  groups.begin();
+  groups.start();
   await turn();
   log.written = 7;
   replica.onTruncated();

@@ -42,11 +42,11 @@ test('acks 1 is answered once the leader has written the batch, without any foll
     assert.equal(answers, []);
     assert.is(brokers.get(1).table.loadLeo(partition), 0, 'what is staged is not published as the LEO');
     assert.is(log.written, 0);
-    brokers.get(1).pass();
+    brokers.get(1).runOnce();
     assert.is(log.written, 1);
     assert.is(brokers.get(1).table.loadLeo(partition), 1);
     assert.equal(answers, [{ correlation: 7, error: 'NONE', baseOffset: 0 }]);
-    brokers.get(1).pass();
+    brokers.get(1).runOnce();
     assert.is(answers.length, 1, 'once');
     assert.is(brokers.get(1).table.loadHwm(partition), 0);
   }));
@@ -56,8 +56,8 @@ test('the batches of a pass are written together', () =>
     const partition = brokers.addPartition();
     const logs = [brokers.stageLog(1, partition), brokers.stageLog(2, partition)];
     for (let n = 0; n < 20; n++) brokers.appendStaged(partition);
-    brokers.get(1).pass();
-    brokers.get(2).pass();
+    brokers.get(1).runOnce();
+    brokers.get(2).runOnce();
     assert.equal(
       logs.map(({ writes, written }) => [writes, written]),
       [
@@ -74,10 +74,10 @@ test('the HWM waits until the leader has written a batch, even if the followers 
     brokers.stageLog(1, partition);
     const answers = brokers.attach(1, CLIENT);
     produce(brokers, partition, {});
-    brokers.get(2).pass();
+    brokers.get(2).runOnce();
     assert.is(brokers.get(2).table.loadLeo(partition), 1);
     assert.is(brokers.get(1).table.loadHwm(partition), 0);
-    brokers.get(1).pass();
+    brokers.get(1).runOnce();
     assert.is(brokers.get(1).table.loadHwm(partition), 1);
     assert.is(answers.length, 1);
   }));
@@ -87,7 +87,7 @@ test('the leader writes staged batches before its ring overwrites them', () =>
     const partition = brokers.addPartition();
     brokers.stageLog(1, partition);
     for (let n = 0; n < 300; n++) brokers.appendStaged(partition, 1, 1_000 + 7 * n);
-    brokers.get(1).pass();
+    brokers.get(1).runOnce();
     assert.is(brokers.replica(1, partition).log.written, 300);
     const bytes = brokers.bytes(1, partition);
     for (let at = 0, n = 0; at < bytes.length; n++) {
@@ -108,9 +108,9 @@ test('fsync: neither acks 1 nor the HWM counts a batch that is written but not s
     produce(brokers, partition, { correlation: 1, waitsFor: 'durable' });
     produce(brokers, partition, { correlation: 2 });
     const both = (): void => {
-      brokers.get(1).pass();
-      brokers.get(2).pass();
-      brokers.get(1).pass();
+      brokers.get(1).runOnce();
+      brokers.get(2).runOnce();
+      brokers.get(1).runOnce();
     };
     both();
     assert.equal([leader.written, follower.written], [2, 2]);
@@ -128,7 +128,7 @@ test('fsync: neither acks 1 nor the HWM counts a batch that is written but not s
 
     await endSync(follower);
     assert.is(brokers.get(2).table.loadLeo(partition), 2, 'without a pass');
-    brokers.get(1).pass();
+    brokers.get(1).runOnce();
     assert.is(brokers.get(1).table.loadHwm(partition), 2);
     assert.equal(answers.slice(1), [{ correlation: 2, error: 'NONE', baseOffset: 1 }]);
   }));
@@ -139,10 +139,10 @@ test('fsync: the end of a sync commits and answers without a pass, if the follow
     const leader = brokers.stageLog(1, partition);
     const answers = brokers.attach(1, CLIENT);
     produce(brokers, partition, {});
-    brokers.get(2).pass();
+    brokers.get(2).runOnce();
     await turn();
     assert.is(brokers.get(2).table.loadLeo(partition), 1, 'a log in memory is synced at once');
-    brokers.get(1).pass();
+    brokers.get(1).runOnce();
     assert.equal(answers, []);
     await endSync(leader);
     assert.is(brokers.get(1).table.loadHwm(partition), 1);
@@ -155,10 +155,10 @@ test('fsync: batches written during a sync count after the next one', () =>
     const log = brokers.stageLog(1, partition);
     const answers = brokers.attach(1, CLIENT);
     produce(brokers, partition, { correlation: 1, waitsFor: 'durable' });
-    brokers.get(1).pass();
+    brokers.get(1).runOnce();
     for (let n = 2; n <= 5; n++) {
       produce(brokers, partition, { correlation: n, waitsFor: 'durable' });
-      brokers.get(1).pass();
+      brokers.get(1).runOnce();
     }
     assert.is(log.syncs.length, 1);
     await endSync(log);
@@ -208,7 +208,7 @@ for (const flushes of ['at the end of the pass', 'in the middle of it'] as const
           return append.apply(log, batch);
         };
       }
-      brokers.get(2).pass();
+      brokers.get(2).runOnce();
       assert.is(log.written, 3);
       assert.is(log.leo, 3, 'no staged batch is kept');
       assert.is(brokers.get(2).table.loadLeo(partition), 3, 'no staged batch is published');
@@ -242,7 +242,7 @@ test('CreateTime: the leader does not stamp the batch', () =>
   withBrokers({}, (brokers) => {
     const partition = brokers.addPartition();
     brokers.appendStaged(partition, 3);
-    brokers.get(1).pass();
+    brokers.get(1).runOnce();
     const bytes = brokers.bytes(1, partition);
     assert.is(readAttributes(bytes, 0) & BatchAttribute.LOG_APPEND_TIME, 0);
   }));
@@ -253,7 +253,7 @@ test('fsync: a batch is acknowledged once every in-sync replica has it on its de
     const logs = [1, 2, 3].map((id) => brokers.stageLog(id, partition));
     const answers = brokers.attach(1, CLIENT);
     const work = async (): Promise<void> => {
-      for (const id of [1, 2, 3]) brokers.get(id).pass();
+      for (const id of [1, 2, 3]) brokers.get(id).runOnce();
       await turn();
     };
     for (let n = 0; n < 3; n++) {
@@ -280,7 +280,7 @@ test('fsync: the pass that writes a batch also starts its sync', () =>
     const log = brokers.stageLog(1, partition);
     brokers.appendStaged(partition);
     assert.is(log.syncs.length, 0);
-    brokers.get(1).pass();
+    brokers.get(1).runOnce();
     assert.is(log.syncs.length, 1);
     await endSync(log);
     assert.is(brokers.replica(1, partition).hwm, 1);

@@ -6,7 +6,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { BrokerContext } from '../../../../src/engine/broker/broker-host.ts';
 import { LogCompactor } from '../../../../src/engine/broker/storage/log-compactor.ts';
-import { SegmentDamages } from '../../../../src/engine/broker/storage/segment-damages.ts';
+import { CorruptSegments } from '../../../../src/engine/broker/storage/segment-damages.ts';
 import type { TopicConfigInput } from '../../../../src/engine/common/config.ts';
 import { Replica } from '../../../../src/engine/core/replication/replica.ts';
 import { batchBytes } from '../../../../src/engine/log/batch/record-batch.ts';
@@ -16,7 +16,7 @@ import { OpenFiles } from '../../../../src/engine/log/files/open-files.ts';
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
 import { systemClock } from '../../../../src/engine/platform/clock.ts';
 import { BackgroundClient } from '../../../../src/engine/pool/background-client.ts';
-import type { BrokerNotice } from '../../../../src/engine/shared/control-messages.ts';
+import type { BrokerNotification } from '../../../../src/engine/shared/control-messages.ts';
 import { steadyClock } from '../../coordinator/environment-fixtures.ts';
 import {
   batchOf,
@@ -31,7 +31,7 @@ import { seededRandom } from '../../log/seeded-random.ts';
 
 const KEYS = 12;
 const settings = {
-  everyMs: 1,
+  intervalMs: 1,
   compactionBytesPerSecond: 2 ** 40,
   scrubIntervalMs: 1,
   scrubBytesPerSecond: 1,
@@ -48,7 +48,7 @@ interface Bench {
   readonly log: SegmentLog;
   readonly replica: Replica;
   readonly compactor: LogCompactor;
-  readonly notices: BrokerNotice[];
+  readonly notices: BrokerNotification[];
   /** Errors that take the broker's replicas offline. */
   readonly failures: unknown[];
   /** All appended records, by offset. */
@@ -83,16 +83,19 @@ async function benchOn(
   replica.hwm = log.leo;
   log.committed = log.leo;
   const failures: unknown[] = [];
-  const notices: BrokerNotice[] = [];
+  const notices: BrokerNotification[] = [];
   const host = {
     id: 1,
     clock: systemClock,
     steadyClock,
     replicas: [replica],
     metrics: { count: () => {} },
-    notify: (notice: BrokerNotice) => notices.push(notice),
+    notify: (notice: BrokerNotification) => notices.push(notice),
   } as unknown as BrokerContext;
-  const logs = { restarted: () => replica.onTruncated(), failed: (error: unknown) => failures.push(error) };
+  const logs = {
+    republish: () => replica.onTruncated(),
+    handleError: (error: unknown) => failures.push(error),
+  };
   let saves = 0;
   const compactor = new LogCompactor(host, {
     files: new OpenFiles(disk, 100),
@@ -101,7 +104,7 @@ async function benchOn(
     logs,
     peers: { refreshHwm: () => {} },
     settings,
-    damages: new SegmentDamages(host, logs, { follow: () => {} }),
+    corruptSegments: new CorruptSegments(host, logs, { follow: () => {} }),
     saveCleaned: async () => {
       saves += 1;
     },
@@ -349,9 +352,9 @@ test('an unreadable batch is reported once, and the log is tried again only afte
   await start();
   const [notice] = notices;
   assert.is(notices.length, 1);
-  assert.ok(notice.notice === 'uncompacted');
+  assert.ok(notice.type === 'compaction-failed');
   assert.is(notice.fromOffset, 180);
-  assert.match(notice.sentence, /offset 180: A record is/);
+  assert.match(notice.message, /offset 180: A record is/);
   assert.ok(log.cleanedTo > 0 && log.cleanedTo <= 180, 'what lies before it was cleaned');
   const { length } = log.sealed;
   const rounds = begun;
@@ -382,7 +385,7 @@ test('a failure of the pool is reported once, and the pool is asked again after 
   await untilIdle(bench);
   assert.is(asked, 2);
   assert.is(bench.notices.length, 1);
-  assert.match((bench.notices[0] as { sentence: string }).sentence, /thread has died/);
+  assert.match((bench.notices[0] as { message: string }).message, /thread has died/);
   check(bench);
 });
 

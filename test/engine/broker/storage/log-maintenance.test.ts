@@ -3,7 +3,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { BrokerContext } from '../../../../src/engine/broker/broker-host.ts';
 import { LogMaintenance } from '../../../../src/engine/broker/storage/log-maintenance.ts';
-import type { SegmentDamages } from '../../../../src/engine/broker/storage/segment-damages.ts';
+import type { CorruptSegments } from '../../../../src/engine/broker/storage/segment-damages.ts';
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
 import { OpenFiles } from '../../../../src/engine/log/files/open-files.ts';
 import { systemClock } from '../../../../src/engine/platform/clock.ts';
@@ -15,7 +15,7 @@ interface Bench {
   readonly looks: () => number;
 }
 
-function maintenanceOf(everyMs: number): Bench {
+function maintenanceOf(intervalMs: number): Bench {
   let looks = 0;
   const host = {
     id: 1,
@@ -29,10 +29,10 @@ function maintenanceOf(everyMs: number): Bench {
     files: new OpenFiles(new MemoryDisk(), 10),
     root: undefined,
     background: undefined,
-    logs: { failed: assert.unreachable },
+    logs: { handleError: assert.unreachable },
     peers: { refreshHwm: () => {} },
-    damages: {} as SegmentDamages,
-    settings: { everyMs },
+    corruptSegments: {} as CorruptSegments,
+    settings: { intervalMs },
     saveCleaned: () => Promise.resolve(),
   });
   return { maintenance, looks: () => looks };

@@ -9,7 +9,7 @@ test('segments are due in order, and again after the interval', () => {
   for (let nowMs = 0; nowMs <= 120; nowMs += 10) {
     const [path] = schedule.due(['a', 'b', 'c'], nowMs);
     turns.push(path);
-    if (path !== undefined) schedule.checked(path, nowMs);
+    if (path !== undefined) schedule.markChecked(path, nowMs);
   }
   const none = Array(7).fill(undefined);
   assert.equal(turns, ['a', 'b', 'c', ...none, 'a', 'b', 'c']);
@@ -17,8 +17,8 @@ test('segments are due in order, and again after the interval', () => {
 
 test('the segment that has been due for longest comes first', () => {
   const schedule = new ScrubSchedule<string>(100);
-  schedule.checked('a', 50);
-  schedule.checked('b', 0);
+  schedule.markChecked('a', 50);
+  schedule.markChecked('b', 0);
   assert.equal(schedule.due(['a', 'b'], 99), []);
   assert.equal(schedule.due(['a', 'b'], 100), ['b']);
   assert.equal(schedule.due(['a', 'b'], 500), ['b', 'a']);
@@ -26,7 +26,7 @@ test('the segment that has been due for longest comes first', () => {
 
 test('a segment that is gone is forgotten', () => {
   const schedule = new ScrubSchedule<string>(100);
-  schedule.checked('a', 0);
+  schedule.markChecked('a', 0);
   assert.equal(schedule.due([], 10), []);
   assert.equal(schedule.due(['a'], 10), ['a']);
 });
@@ -35,14 +35,14 @@ test('a recent segment is due after an interval', () => {
   const schedule = new ScrubSchedule<string>(100);
   const due = (nowMs: number): string[] => schedule.due(['old', 'new'], nowMs, (path) => path === 'new');
   assert.equal(due(10), ['old']);
-  schedule.checked('old', 10);
+  schedule.markChecked('old', 10);
   assert.equal(due(109), []);
   assert.equal(due(110), ['old', 'new']);
 });
 
 test('new segments, however many, do not keep an old one from its check', () => {
   const schedule = new ScrubSchedule<string>(100);
-  schedule.checked('old', 0);
+  schedule.markChecked('old', 0);
   const paths = ['old'];
   let checkedMs: number | undefined;
   for (let nowMs = 10; nowMs < 400 && checkedMs === undefined; nowMs += 10) {
@@ -50,7 +50,7 @@ test('new segments, however many, do not keep an old one from its check', () => 
     paths.push(`new ${nowMs}, one`, `new ${nowMs}, two`);
     const [path] = schedule.due(paths, nowMs);
     if (path === 'old') checkedMs = nowMs;
-    schedule.checked(path, nowMs);
+    schedule.markChecked(path, nowMs);
   }
   // Eighteen new ones were due before it. Nine of them had been checked by then, and the other nine come
   // first.
@@ -59,12 +59,12 @@ test('new segments, however many, do not keep an old one from its check', () => 
 
 test('a segment that is not checked when it is due keeps its place', () => {
   const schedule = new ScrubSchedule<string>(100);
-  schedule.checked('a', 0);
-  schedule.checked('b', 5);
+  schedule.markChecked('a', 0);
+  schedule.markChecked('b', 5);
   assert.equal(schedule.due(['b', 'a'], 110), ['a', 'b']);
-  schedule.checked('b', 110);
+  schedule.markChecked('b', 110);
   assert.equal(schedule.due(['b', 'a', 'c'], 111), ['a', 'c']);
-  schedule.checked('a', 111);
+  schedule.markChecked('a', 111);
   assert.equal(schedule.due(['b', 'a', 'c'], 150), ['c']);
 });
 
@@ -78,7 +78,7 @@ test('with frequent checks, no segment waits longer than the interval and one ro
         const [path] = schedule.due(paths, nowMs);
         if (path === undefined) continue;
         assert.ok(nowMs - (lastMs.get(path) ?? Number.NEGATIVE_INFINITY) >= count * tickMs);
-        schedule.checked(path, nowMs);
+        schedule.markChecked(path, nowMs);
         lastMs.set(path, nowMs);
       }
       assert.is(lastMs.size, count);

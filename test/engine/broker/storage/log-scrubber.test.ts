@@ -4,7 +4,7 @@ import * as assert from 'uvu/assert';
 import type { BrokerContext } from '../../../../src/engine/broker/broker-host.ts';
 import { LogScrubber } from '../../../../src/engine/broker/storage/log-scrubber.ts';
 import { segmentLogOf } from '../../../../src/engine/broker/storage/replica-opening.ts';
-import type { SegmentDamages } from '../../../../src/engine/broker/storage/segment-damages.ts';
+import type { CorruptSegments } from '../../../../src/engine/broker/storage/segment-damages.ts';
 import { topicConfig } from '../../../../src/engine/common/config.ts';
 import type { Replica } from '../../../../src/engine/core/replication/replica.ts';
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
@@ -52,13 +52,19 @@ async function withScrubber(run: (scene: Scene) => Promise<void>): Promise<void>
         replicas: [replica],
       } as unknown as BrokerContext;
       const settings = {
-        everyMs: 1,
+        intervalMs: 1,
         compactionBytesPerSecond: 1,
         scrubBytesPerSecond: 1,
         scrubIntervalMs: INTERVAL_MS,
       };
-      const damages = { isKnown: () => false } as unknown as SegmentDamages;
-      const tools = { logs: { failed: assert.unreachable }, root: path, background, settings, damages };
+      const corruptSegments = { isKnown: () => false } as unknown as CorruptSegments;
+      const tools = {
+        logs: { handleError: assert.unreachable },
+        root: path,
+        background,
+        settings,
+        corruptSegments,
+      };
       const scrubber = new LogScrubber(host, tools);
       const scene: Scene = {
         clock,

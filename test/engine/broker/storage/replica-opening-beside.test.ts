@@ -4,7 +4,7 @@ import { join, relative } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { crc32c } from '../../../../native-free/crc32c/index.ts';
-import { ReplicaOpening } from '../../../../src/engine/broker/storage/replica-opening.ts';
+import { ReplicaLoader } from '../../../../src/engine/broker/storage/replica-opening.ts';
 import { topicConfig } from '../../../../src/engine/common/config.ts';
 import {
   BatchAttribute,
@@ -81,9 +81,9 @@ async function open(files: ReadonlyMap<string, Buffer>): Promise<string | Buffer
     if (path.includes('/')) disk.makeDirectory(path.slice(0, path.lastIndexOf('/')));
     put(disk, path, bytes);
   }
-  const home = { path: '/none', isTemporary: false, wasPowerLost: false };
+  const logDir = { path: '/none', isTemporary: false, wasPowerLost: false };
   const environment = { ...threadEnvironment, openDisk: () => disk };
-  const opening = new ReplicaOpening({ id: 1, durability: 'os', home }, environment, () => {}, undefined);
+  const opening = new ReplicaLoader({ id: 1, durability: 'os', logDir }, environment, () => {}, undefined);
   opening.expect(1);
   const info = { ...assignment.info, epoch: EPOCHS };
   const { opened, replica } = await opening.open({ ...assignment, info, isKept: true });

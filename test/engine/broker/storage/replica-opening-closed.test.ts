@@ -22,8 +22,8 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import {
-  type Opening,
-  ReplicaOpening,
+  type OpenResult,
+  ReplicaLoader,
   segmentLogOf,
 } from '../../../../src/engine/broker/storage/replica-opening.ts';
 import { topicConfig } from '../../../../src/engine/common/config.ts';
@@ -65,15 +65,15 @@ async function runBroker(path: string, isKept = false): Promise<void> {
 }
 
 interface Start {
-  readonly opening: ReplicaOpening;
-  readonly found: Opening;
+  readonly opening: ReplicaLoader;
+  readonly found: OpenResult;
   /** Whether it opened files of the log. */
   readonly hasOpenedFiles: boolean;
 }
 
 async function open(path: string, partition = 0, topicId = TOPIC_ID): Promise<Start> {
-  const opening = new ReplicaOpening(
-    { id: 1, durability: 'os', home: logDirOf(path) },
+  const opening = new ReplicaLoader(
+    { id: 1, durability: 'os', logDir: logDirOf(path) },
     threadEnvironment,
     () => {},
     undefined,
@@ -186,8 +186,8 @@ for (const [what, touch] of Object.entries(touches)) {
     withDirectory(async (path) => {
       await runBroker(path);
       touch(path);
-      const opening = new ReplicaOpening(
-        { id: 1, durability: 'os', home: logDirOf(path) },
+      const opening = new ReplicaLoader(
+        { id: 1, durability: 'os', logDir: logDirOf(path) },
         threadEnvironment,
         () => {},
         undefined,

@@ -2,7 +2,7 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { ReplicaOpening } from '../../../../src/engine/broker/storage/replica-opening.ts';
+import { ReplicaLoader } from '../../../../src/engine/broker/storage/replica-opening.ts';
 import { topicConfig } from '../../../../src/engine/common/config.ts';
 import type { PartitionAssignment } from '../../../../src/engine/shared/control-messages.ts';
 import { threadEnvironment } from '../../coordinator/environment-fixtures.ts';
@@ -12,9 +12,9 @@ import { withDirectory } from '../../data-directory/directory-fixtures.ts';
 async function openMissing(epoch: number, others: Partial<PartitionAssignment>): Promise<string> {
   let state = '';
   await withDirectory(async (path) => {
-    const home = { path, isTemporary: false, wasPowerLost: false };
-    const data = { id: 1, durability: 'os', home } as const;
-    const opening = new ReplicaOpening(data, threadEnvironment, () => {}, undefined);
+    const logDir = { path, isTemporary: false, wasPowerLost: false };
+    const data = { id: 1, durability: 'os', logDir } as const;
+    const opening = new ReplicaLoader(data, threadEnvironment, () => {}, undefined);
     opening.expect(1);
     const info = { id: 0, topic: 't', partition: 0, replicas: [1, 2], isr: [1, 2], leader: -1, epoch };
     const topic = { config: topicConfig({}), topicId: 'AAAAAAAAAAAAAAAAAAAAAA' };

@@ -98,7 +98,7 @@ test('a damaged swap stays as it is, and nothing is removed for it', () => {
     (error: unknown) =>
       error instanceof CorruptSegmentError &&
       error.path === `${path}.swap` &&
-      /is damaged at byte 0: .*CRC/.test(error.message),
+      /is corrupt at byte 0: .*CRC/.test(error.message),
   );
   assert.equal([basesOf(disk), offsets(disk).length], [[0, 2, 4], 6]);
 });

@@ -2,7 +2,10 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { listOffsets } from '../../../../src/engine/broker/api/fetch.ts';
 import type { Replica } from '../../../../src/engine/core/replication/replica.ts';
-import type { ListOffsetsAnswer, ListOffsetsRequest } from '../../../../src/engine/shared/client-requests.ts';
+import type {
+  ListOffsetsRequest,
+  ListOffsetsResponse,
+} from '../../../../src/engine/shared/client-requests.ts';
 import { EPOCH, replicaOf, TestHost } from '../../../engine/broker/api/fixtures.ts';
 
 const LOG_START = 2;
@@ -23,7 +26,7 @@ function replicaWith(timestamps: readonly number[], brokerId = 1): Replica {
   return replicaOf({ brokerId, log: { logStart: LOG_START, offsetForTimestamp }, hwm: HWM });
 }
 
-function list(replica: Replica | undefined, change: Partial<ListOffsetsRequest> = {}): ListOffsetsAnswer {
+function list(replica: Replica | undefined, change: Partial<ListOffsetsRequest> = {}): ListOffsetsResponse {
   const isolation = 'read_uncommitted' as const;
   const request = {
     partitionId: 0,
