@@ -4,7 +4,7 @@ import { BROKER_STOP_TIMEOUT_MS, PARTITIONS_PER_CHUNK } from '../common/limits.t
 import type { DiskCondition } from '../common/status-types.ts';
 import type { Durability, GroupSettings, PartitionInfo, TransactionSettings } from '../common/types.ts';
 import type { LogEnd } from '../core/metadata/startup-election.ts';
-import type { DiskSpace } from '../platform/disk-room.ts';
+import type { DiskSpace } from '../platform/disk-space.ts';
 import type { Port } from '../platform/ports.ts';
 import { withTimeout } from '../platform/timers.ts';
 import type { Background } from '../pool/background.ts';

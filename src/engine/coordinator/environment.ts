@@ -1,5 +1,5 @@
 import type { EventEmitter } from 'node:events';
-import type { DiskSpace } from '../platform/disk-room.ts';
+import type { DiskSpace } from '../platform/disk-space.ts';
 import type { Clock, Port } from '../platform/ports.ts';
 import type { Arena } from '../shared/arena.ts';
 import type { BrokerThreadData } from '../shared/control-messages.ts';

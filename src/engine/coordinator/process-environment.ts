@@ -5,7 +5,7 @@ import { REQUEST_CHANNEL_BYTES, RESPONSE_CHANNEL_BYTES, TAIL_RING_BYTES } from '
 import { findKernels, packageFile } from '../common/package-files.ts';
 import { systemClock } from '../platform/clock.ts';
 import { openFilesPerBroker } from '../platform/descriptors.ts';
-import { diskSpaceOf } from '../platform/disk-room.ts';
+import { diskSpaceOf } from '../platform/disk-space.ts';
 import { profileFlags } from '../platform/profile-flags.ts';
 import { newUuid } from '../platform/random.ts';
 import { afterThreadExit, beforeThreadExit, terminateSafely } from '../platform/thread-end.ts';

@@ -1,6 +1,6 @@
 // Runs in the threads of a pool: calls the function that a module of the user exports, for one job at a time.
 import { inspect } from 'node:util';
-import { moduleErrorLocation } from '../../engine/platform/module-fault.ts';
+import { moduleErrorLocation } from '../../engine/platform/module-error.ts';
 import type { ModuleJob } from './types.ts';
 
 interface ModuleTask {
