@@ -152,7 +152,10 @@ export class KnownTopics {
   }
 
   /** Retries if a notification that arrived in the meantime is newer than the response. */
-  async find(name: string, request: (name: string) => Promise<TopicResponse>): Promise<TopicInfo | undefined> {
+  async find(
+    name: string,
+    request: (name: string) => Promise<TopicResponse>,
+  ): Promise<TopicInfo | undefined> {
     let response = await request(name);
     for (let attempts = 1; response.version < this.#version && attempts < MAX_ATTEMPTS; attempts++)
       response = await request(name);

@@ -36,11 +36,11 @@ import { CatchUp } from './replication/catch-up.ts';
 import { Peers } from './replication/peers.ts';
 import { ReplicaRoles } from './replication/replica-roles.ts';
 import { TailRing } from './replication/tail-ring.ts';
+import { CorruptSegments } from './storage/corrupt-segments.ts';
 import { DurableLogs } from './storage/durable-logs.ts';
-import { LogManager } from './storage/log-keeper.ts';
-import { ReplicaLoader } from './storage/replica-opening.ts';
+import { LogManager } from './storage/log-manager.ts';
+import { ReplicaLoader } from './storage/replica-loader.ts';
 import { ReplicaRemoval } from './storage/replica-removal.ts';
-import { CorruptSegments } from './storage/segment-damages.ts';
 
 /** Minimum interval between warnings of one kind. A health check may cause one every second. */
 const WARN_INTERVAL_MS = 60_000;

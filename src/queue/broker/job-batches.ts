@@ -1,6 +1,6 @@
 import { crc32c } from '../../../native-free/crc32c/index.ts';
 import type { HandlerHost } from '../../engine/broker/api/handler-host.ts';
-import { readVerified } from '../../engine/broker/storage/segment-damages.ts';
+import { readVerified } from '../../engine/broker/storage/corrupt-segments.ts';
 import {
   MAX_JOB_ATTEMPTS,
   MAX_JOB_DEDUPE_ID_BYTES,

@@ -1,5 +1,5 @@
 import type { BrokerHost } from '../../engine/broker/broker-host.ts';
-import { readVerified } from '../../engine/broker/storage/segment-damages.ts';
+import { readVerified } from '../../engine/broker/storage/corrupt-segments.ts';
 import { isQueue } from '../../engine/common/config.ts';
 import type { ErrorCode } from '../../engine/common/errors.ts';
 import { DEFAULT_REQUEST_TIMEOUT_MS, MAX_READ_BYTES, TICK_INTERVAL_MS } from '../../engine/common/limits.ts';

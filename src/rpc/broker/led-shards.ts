@@ -1,6 +1,6 @@
 import { crc32c } from '../../../native-free/crc32c/index.ts';
 import type { BrokerHost } from '../../engine/broker/broker-host.ts';
-import { readVerified } from '../../engine/broker/storage/segment-damages.ts';
+import { readVerified } from '../../engine/broker/storage/corrupt-segments.ts';
 import type { ErrorCode } from '../../engine/common/errors.ts';
 import { DEFAULT_MESSAGE_BYTES, MAX_READ_BYTES } from '../../engine/common/limits.ts';
 import { sinceEpochMs } from '../../engine/common/wall-time.ts';

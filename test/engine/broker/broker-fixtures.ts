@@ -7,7 +7,7 @@ import { ringBytes, Sleeper } from '../../../native-free/sharedarraybuffer-utils
 import { Broker } from '../../../src/engine/broker/broker.ts';
 import { inspectReplica } from '../../../src/engine/broker/broker-control.ts';
 import { ClientLink } from '../../../src/engine/broker/client-link.ts';
-import { LogManager } from '../../../src/engine/broker/storage/log-keeper.ts';
+import { LogManager } from '../../../src/engine/broker/storage/log-manager.ts';
 import { BrokerLink } from '../../../src/engine/client/local/broker-link.ts';
 import { clusterConfig } from '../../../src/engine/common/cluster-config.ts';
 import { type TopicConfigInput, topicConfig } from '../../../src/engine/common/config.ts';

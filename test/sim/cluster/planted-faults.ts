@@ -154,7 +154,7 @@ export const clusterFaults: readonly PlantedFault[] = [
   {
     name: 'a deletion of records does not wait for the followers',
     seed: 1,
-    module: 'engine/broker/storage/log-keeper',
+    module: 'engine/broker/storage/log-manager',
     find: 'result(await this.#awaitLogStarts(replica, info.epoch, logStart, timeoutMs))',
     replace: "result('NONE')",
   },

@@ -15,7 +15,7 @@ import {
   offlineResult,
   type ReplicaLoader,
   segmentLogOf,
-} from '../storage/replica-opening.ts';
+} from '../storage/replica-loader.ts';
 import type { CatchUp } from './catch-up.ts';
 import type { Peers } from './peers.ts';
 

@@ -7,7 +7,7 @@ import type { HandlerHost } from '../api/handler-host.ts';
 import type { BrokerContext } from '../broker-host.ts';
 import type { CatchUp } from '../replication/catch-up.ts';
 import type { DurableLogs } from './durable-logs.ts';
-import { segmentLogOf } from './replica-opening.ts';
+import { segmentLogOf } from './replica-loader.ts';
 
 /**
  * Reads a log with CRC checks for the broker itself, which must not act on corrupt records. Throws on

@@ -20,9 +20,9 @@ import { AbortError, type BackgroundClient } from '../../pool/background-client.
 import type { MaintenanceSettings, SegmentFault } from '../../shared/control-messages.ts';
 import type { BrokerContext } from '../broker-host.ts';
 import type { Peers } from '../replication/peers.ts';
+import type { CorruptSegments } from './corrupt-segments.ts';
 import type { DurableLogs } from './durable-logs.ts';
-import { segmentLogOf } from './replica-opening.ts';
-import type { CorruptSegments } from './segment-damages.ts';
+import { segmentLogOf } from './replica-loader.ts';
 
 /** Shorter pauses cost more than they save. */
 const MIN_PAUSE_MS = 5;

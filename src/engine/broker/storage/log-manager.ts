@@ -19,10 +19,10 @@ import type { BrokerLogDir, BrokerThreadData, DeletedRecords } from '../../share
 import type { BrokerContext } from '../broker-host.ts';
 import type { CatchUp } from '../replication/catch-up.ts';
 import type { Peers } from '../replication/peers.ts';
+import type { CorruptSegments } from './corrupt-segments.ts';
 import type { DurableLogs } from './durable-logs.ts';
 import { LogMaintenance } from './log-maintenance.ts';
-import { type ReplicaLoader, segmentLogOf } from './replica-opening.ts';
-import type { CorruptSegments } from './segment-damages.ts';
+import { type ReplicaLoader, segmentLogOf } from './replica-loader.ts';
 
 /**
  * How many logs or segments to process before yielding to the event loop. They take a few dozen disk calls.

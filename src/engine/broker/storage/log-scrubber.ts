@@ -7,9 +7,9 @@ import type { SegmentLog } from '../../log/segments/segment-log.ts';
 import { AbortError, type BackgroundClient } from '../../pool/background-client.ts';
 import type { MaintenanceSettings } from '../../shared/control-messages.ts';
 import type { BrokerContext } from '../broker-host.ts';
+import type { CorruptSegments } from './corrupt-segments.ts';
 import type { DurableLogs } from './durable-logs.ts';
-import { segmentLogOf } from './replica-opening.ts';
-import type { CorruptSegments } from './segment-damages.ts';
+import { segmentLogOf } from './replica-loader.ts';
 
 /** The pause between two segments, so that many small ones do not keep a broker busy. */
 const PAUSE_MS = 50;

@@ -7,8 +7,8 @@ import {
 import { DiskError } from '../../log/files/disk.ts';
 import { partitionDirectory, REMOVED_SUFFIX } from '../../log/files/file-names.ts';
 import type { DurableLogs } from './durable-logs.ts';
-import type { LogManager } from './log-keeper.ts';
-import { type ReplicaLoader, segmentLogOf } from './replica-opening.ts';
+import type { LogManager } from './log-manager.ts';
+import { type ReplicaLoader, segmentLogOf } from './replica-loader.ts';
 
 /**
  * Removes the files of deleted replicas. The directory is renamed to `...-delete` at once, so that a new

@@ -5,8 +5,8 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { BrokerContext } from '../../../../src/engine/broker/broker-host.ts';
+import { CorruptSegments } from '../../../../src/engine/broker/storage/corrupt-segments.ts';
 import { LogCompactor } from '../../../../src/engine/broker/storage/log-compactor.ts';
-import { CorruptSegments } from '../../../../src/engine/broker/storage/segment-damages.ts';
 import type { TopicConfigInput } from '../../../../src/engine/common/config.ts';
 import { Replica } from '../../../../src/engine/core/replication/replica.ts';
 import { batchBytes } from '../../../../src/engine/log/batch/record-batch.ts';

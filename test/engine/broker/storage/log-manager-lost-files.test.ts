@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { LostFiles } from '../../../../src/engine/broker/storage/log-keeper.ts';
+import { LostFiles } from '../../../../src/engine/broker/storage/log-manager.ts';
 import { META_PROPERTIES_FILE } from '../../../../src/engine/log/files/checkpoint-files.ts';
 import { DiskError } from '../../../../src/engine/log/files/disk.ts';
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';

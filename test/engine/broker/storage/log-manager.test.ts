@@ -2,7 +2,7 @@ import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { segmentLogOf } from '../../../../src/engine/broker/storage/replica-opening.ts';
+import { segmentLogOf } from '../../../../src/engine/broker/storage/replica-loader.ts';
 import { type TopicConfigInput, topicConfig } from '../../../../src/engine/common/config.ts';
 import { CHECKPOINT_INTERVAL_MS } from '../../../../src/engine/common/limits.ts';
 import { ProducerStates } from '../../../../src/engine/core/replication/producer-states.ts';

@@ -2,9 +2,9 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { BrokerContext } from '../../../../src/engine/broker/broker-host.ts';
+import type { CorruptSegments } from '../../../../src/engine/broker/storage/corrupt-segments.ts';
 import { LogScrubber } from '../../../../src/engine/broker/storage/log-scrubber.ts';
-import { segmentLogOf } from '../../../../src/engine/broker/storage/replica-opening.ts';
-import type { CorruptSegments } from '../../../../src/engine/broker/storage/segment-damages.ts';
+import { segmentLogOf } from '../../../../src/engine/broker/storage/replica-loader.ts';
 import { topicConfig } from '../../../../src/engine/common/config.ts';
 import type { Replica } from '../../../../src/engine/core/replication/replica.ts';
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';

@@ -4,7 +4,7 @@ import { join, relative } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { crc32c } from '../../../../native-free/crc32c/index.ts';
-import { ReplicaLoader } from '../../../../src/engine/broker/storage/replica-opening.ts';
+import { ReplicaLoader } from '../../../../src/engine/broker/storage/replica-loader.ts';
 import { topicConfig } from '../../../../src/engine/common/config.ts';
 import {
   BatchAttribute,

@@ -25,7 +25,7 @@ import {
   type OpenResult,
   ReplicaLoader,
   segmentLogOf,
-} from '../../../../src/engine/broker/storage/replica-opening.ts';
+} from '../../../../src/engine/broker/storage/replica-loader.ts';
 import { topicConfig } from '../../../../src/engine/common/config.ts';
 import type { PartitionAssignment } from '../../../../src/engine/shared/control-messages.ts';
 import { threadEnvironment } from '../../coordinator/environment-fixtures.ts';

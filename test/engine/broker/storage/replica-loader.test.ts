@@ -2,7 +2,7 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { ReplicaLoader } from '../../../../src/engine/broker/storage/replica-opening.ts';
+import { ReplicaLoader } from '../../../../src/engine/broker/storage/replica-loader.ts';
 import { topicConfig } from '../../../../src/engine/common/config.ts';
 import type { PartitionAssignment } from '../../../../src/engine/shared/control-messages.ts';
 import { threadEnvironment } from '../../coordinator/environment-fixtures.ts';
