@@ -12,8 +12,8 @@ function changesWith(...reachable: readonly boolean[]): { changes: ClusterChange
   const sent: number[] = [];
   let present = 0;
   const controllers = reachable.map((isReachable, id) => ({
-    reserve: async () => {
-      if (isReachable) return { release: () => undefined };
+    connect: async () => {
+      if (isReachable) return;
       throw new TidemarkError('BROKER_FAILED', `Nothing listens at broker ${id}.`);
     },
     request: async () => {
