@@ -10,9 +10,8 @@ import {
   type ResourceType,
 } from '../engine/core/access/acl.ts';
 import { CommandError, examples, type Terminal } from './command-line.ts';
-import { Output } from './output.ts';
-import { BOOTSTRAP, JSON_LINES, type RemoteOptions, withCluster } from './remote.ts';
-import { table } from './table.ts';
+import { printResults, table } from './output.ts';
+import { JSON_LINES, type RemoteOptions, remoteCommand, withCluster } from './remote.ts';
 import { unknownUserWarning } from './users.ts';
 
 interface ResourceOptions extends RemoteOptions {
@@ -62,19 +61,14 @@ async function aclWarning(admin: Client['admin'], principal: string): Promise<st
 }
 
 function listCommand(terminal: Terminal): Command {
-  return new Command('list')
-    .description('list all ACLs, or those of the given users (default)')
+  return remoteCommand('list', 'list all ACLs, or those of the given users (default)')
     .argument('[user...]')
-    .addOption(BOOTSTRAP)
     .option(...JSON_LINES)
     .action(async (users: string[], options: RemoteOptions) => {
       const principals = users.map(principalOf);
       const all = await withCluster(options, ({ client }) => client.admin.listAcls());
       const acls = all.filter(({ principal }) => users.length === 0 || principals.includes(principal));
-      const output = new Output(terminal, options.json === true);
-      if (options.json) for (const acl of acls) output.line('', acl);
-      output.text(acls.length === 0 ? ['There are no ACLs.'] : table([HEADERS, ...acls.map(rowOf)]));
-      output.flush();
+      printResults(terminal, options, acls, table([HEADERS, ...acls.map(rowOf)], 'There are no ACLs.'));
     });
 }
 
@@ -91,8 +85,7 @@ function changeCommand(
   description: string,
   change: (client: Client, acls: readonly Acl[]) => Promise<void>,
 ): Command {
-  return new Command(name)
-    .description(description)
+  return remoteCommand(name, description)
     .addHelpText(
       ...examples(
         `tidemark acls ${name} alice read,write --topic orders`,
@@ -108,7 +101,6 @@ function changeCommand(
     .option('--prefix', 'match the names as prefixes')
     .addOption(new Option('--host <address>', 'only for clients with this IP address').default('*', 'any'))
     .option('--deny', 'deny the operations, even if other ACLs allow them')
-    .addOption(BOOTSTRAP)
     .action(async (user: string, operations: Operation[], options: ResourceOptions) => {
       const acls = resourcesIn(options).flatMap(([resourceType, resourceName]) =>
         operations.map(

@@ -12,6 +12,10 @@ export interface Terminal {
   readonly keys: ReadStream | undefined;
 }
 
+export interface CommandContext extends Terminal {
+  setExitCode(code: ExitCode): void;
+}
+
 export const ExitCode = {
   OK: 0,
   /** The command failed, or found problems in files. The same command line may succeed later. */

@@ -1,15 +1,22 @@
-import { Command } from 'commander';
+import type { Command } from 'commander';
 import type { TopicConfigDescription } from '../engine/shared/admin-requests.ts';
-import type { ExitCode, Terminal } from './command-line.ts';
-import { Output } from './output.ts';
-import { BOOTSTRAP, forEachName, JSON_LINES, type RemoteOptions, withCluster, withTopic } from './remote.ts';
-import { table } from './table.ts';
+import type { CommandContext } from './command-line.ts';
+import { printResults, table } from './output.ts';
+import {
+  forEachName,
+  JSON_LINES,
+  type RemoteOptions,
+  remoteCommand,
+  withCluster,
+  withTopic,
+} from './remote.ts';
 
-export function configsCommand(terminal: Terminal, done: (code: ExitCode) => void): Command {
-  return new Command('configs')
-    .description('show the overridden properties of all topics, or all properties of the given ones')
+export function configsCommand(context: CommandContext): Command {
+  return remoteCommand(
+    'configs',
+    'show the overridden properties of all topics, or all properties of the given ones',
+  )
     .argument('[topic...]')
-    .addOption(BOOTSTRAP)
     .option(...JSON_LINES)
     .action(async (names: string[], options: RemoteOptions) => {
       const rows = await withCluster(options, async (cluster) => {
@@ -18,23 +25,20 @@ export function configsCommand(terminal: Terminal, done: (code: ExitCode) => voi
         const rowsFor = async (topic: string) =>
           rowsOf(topic, await withTopic(cluster, topic, admin.describeTopicConfig(topic)));
         const topics = isListed ? await admin.listTopics() : names;
-        return (await forEachName(topics, rowsFor, { terminal, done }, isListed)).flat();
+        return (await forEachName(topics, rowsFor, context, isListed)).flat();
       });
       const shown = names.length > 0 ? rows : rows.filter(({ source }) => source === 'topic');
-      const output = new Output(terminal, options.json === true);
-      if (options.json) for (const row of shown) output.line('', row);
       const cells = shown.map(({ topic, property, value, source }) => [
         topic,
         property,
         String(value),
         source,
       ]);
-      output.text(
-        cells.length === 0
-          ? ['All topics have the default properties.']
-          : table([['topic', 'property', 'value', 'source'], ...cells]),
+      const text = table(
+        [['topic', 'property', 'value', 'source'], ...cells],
+        'All topics have the default properties.',
       );
-      output.flush();
+      printResults(context, options, shown, text);
     });
 }
 

@@ -1,11 +1,11 @@
-import { Command, Option } from 'commander';
+import { type Command, Option } from 'commander';
 import type { Isolation, ReadRecord } from '../engine/common/types.ts';
 import type { Consumer } from '../groups/client/consumer.ts';
 import { POSITIONS_HELP, type Position, positionOrOffset, wholeNumber } from './arguments.ts';
 import { CommandError, examples, type Terminal } from './command-line.ts';
 import { Output } from './output.ts';
 import { encodeRecord } from './records.ts';
-import { BOOTSTRAP, JSON_LINES, type RemoteCluster, type RemoteOptions, withCluster } from './remote.ts';
+import { JSON_LINES, type RemoteCluster, type RemoteOptions, remoteCommand, withCluster } from './remote.ts';
 import { StopSignals } from './stop-signals.ts';
 
 /** How often the command flushes its output and checks for the end of the topic. */
@@ -27,8 +27,7 @@ interface ConsumeOptions extends RemoteOptions {
 }
 
 export function consumeCommand(terminal: Terminal): Command {
-  return new Command('consume')
-    .description('print the records of a topic')
+  return remoteCommand('consume', 'print the records of a topic')
     .addHelpText(
       ...examples(
         'tidemark consume orders --from 2h --count 10',
@@ -37,7 +36,6 @@ export function consumeCommand(terminal: Terminal): Command {
       ),
     )
     .argument('<topic>')
-    .addOption(BOOTSTRAP)
     .option(
       '--from <position>',
       `where to start: ${POSITIONS_HELP}; with --partition, also an offset`,

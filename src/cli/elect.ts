@@ -1,25 +1,22 @@
-import { Command } from 'commander';
+import type { Command } from 'commander';
 import type { ElectionResult } from '../engine/common/status-types.ts';
 import type { DescribedTopic } from '../kafka/client/cluster-description.ts';
-import { ExitCode, type Terminal } from './command-line.ts';
-import { Output } from './output.ts';
-import { BOOTSTRAP, type ChangeOptions, DRY_RUN, JSON_LINES, withCluster } from './remote.ts';
-import { table } from './table.ts';
+import { type CommandContext, ExitCode } from './command-line.ts';
+import { printResults, table } from './output.ts';
+import { type ChangeOptions, DRY_RUN, JSON_LINES, remoteCommand, withCluster } from './remote.ts';
 
 interface ElectOptions extends ChangeOptions {
   readonly unclean?: true;
 }
 
-export function electCommand(terminal: Terminal, done: (code: ExitCode) => void): Command {
-  return new Command('elect')
-    .description('elect the preferred (first) replica of each partition as its leader')
+export function electCommand(context: CommandContext): Command {
+  return remoteCommand('elect', 'elect the preferred (first) replica of each partition as its leader')
     .argument('[topic...]', 'only the partitions of these topics')
     .option(
       '--unclean',
       'instead, elect the replica with the longest log for leaderless partitions; records that it lacks are lost',
     )
     .option(...DRY_RUN)
-    .addOption(BOOTSTRAP)
     .option(...JSON_LINES)
     .action(async (names: string[], options: ElectOptions) => {
       const topics = names.length > 0 ? names : undefined;
@@ -30,21 +27,18 @@ export function electCommand(terminal: Terminal, done: (code: ExitCode) => void)
           ? described.topics.flatMap((topic) => predictElection(topic, type))
           : client.admin.electLeaders({ type, ...(topics !== undefined && { topics }) });
       });
-      const output = new Output(terminal, options.json === true);
-      if (options.json) for (const result of results) output.line('', result);
       const rows = results.map(({ topic, partition, leader, error = '' }) => [
         topic,
         partition,
         leader === -1 ? 'none' : leader,
         error,
       ]);
-      output.text(
-        rows.length === 0
-          ? ['No partition needs an election.']
-          : table([['topic', 'partition', 'leader', 'error'], ...rows]),
+      const text = table(
+        [['topic', 'partition', 'leader', 'error'], ...rows],
+        'No partition needs an election.',
       );
-      output.flush();
-      if (results.some(({ error }) => error !== undefined)) done(ExitCode.FAILED);
+      printResults(context, options, results, text);
+      if (results.some(({ error }) => error !== undefined)) context.setExitCode(ExitCode.FAILED);
     });
 }
 

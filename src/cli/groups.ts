@@ -2,12 +2,7 @@ import { Command, InvalidArgumentError } from 'commander';
 import { notAuthorizedMessage } from '../engine/client/common-errors.ts';
 import { didYouMean } from '../engine/common/did-you-mean.ts';
 import { printable, TidemarkError } from '../engine/common/errors.ts';
-import type {
-  GroupDescription,
-  GroupListing,
-  OffsetReset,
-  ResetOffsetsOptions,
-} from '../groups/client/types.ts';
+import type { GroupDescription, GroupListing, ResetOffsetsOptions } from '../groups/client/types.ts';
 import {
   POSITIONS_HELP,
   positionOrOffset,
@@ -15,19 +10,17 @@ import {
   type TopicSelection,
   topicSelection,
 } from './arguments.ts';
-import { CommandError, ExitCode, examples, type Terminal } from './command-line.ts';
-import { Output } from './output.ts';
+import { type CommandContext, CommandError, ExitCode, examples, type Terminal } from './command-line.ts';
+import { printResults, table } from './output.ts';
 import {
-  BOOTSTRAP,
   type ChangeOptions,
-  type CommandContext,
   DRY_RUN,
   forEachName,
   JSON_LINES,
   type RemoteOptions,
+  remoteCommand,
   withCluster,
 } from './remote.ts';
-import { table } from './table.ts';
 
 interface ResetOptions extends ChangeOptions {
   readonly to?: ResetOffsetsOptions['to'];
@@ -39,19 +32,17 @@ interface DeleteOptions extends RemoteOptions {
   readonly topic?: readonly string[];
 }
 
-export function groupsCommand(terminal: Terminal, done: (code: ExitCode) => void): Command {
+export function groupsCommand(context: CommandContext): Command {
   return new Command('groups')
     .description('list consumer groups and their lag, reset offsets, delete groups')
-    .addCommand(listCommand({ terminal, done }), { isDefault: true })
-    .addCommand(resetCommand(terminal))
-    .addCommand(deleteCommand({ terminal, done }));
+    .addCommand(listCommand(context), { isDefault: true })
+    .addCommand(resetCommand(context))
+    .addCommand(deleteCommand(context));
 }
 
 function listCommand(context: CommandContext): Command {
-  return new Command('list')
-    .description('list all groups, or the partitions of the given ones (default)')
+  return remoteCommand('list', 'list all groups, or the partitions of the given ones (default)')
     .argument('[group...]')
-    .addOption(BOOTSTRAP)
     .option(...JSON_LINES)
     .action(async (names: string[], options: RemoteOptions) => {
       const groups = await withCluster(options, async ({ client: { admin } }) => {
@@ -59,23 +50,19 @@ function listCommand(context: CommandContext): Command {
         const all = isListed ? (await admin.listGroups()).map(({ group }) => group) : names;
         return forEachName(all, (name) => admin.describeGroup(name), context, isListed);
       });
-      const output = new Output(context.terminal, options.json === true);
-      if (options.json) for (const group of groups) output.line('', group);
-      output.text(names.length > 0 ? partitionsText(groups) : groupsText(groups));
-      output.flush();
+      printResults(context, options, groups, names.length > 0 ? partitionsText(groups) : groupsText(groups));
       for (const { group, hiddenTopics = [] } of groups) {
         for (const topic of hiddenTopics) {
           const message = `Group '${group}' also consumes '${topic}', which is not shown.`;
-          context.terminal.err(`tidemark: ${message} ${notAuthorizedMessage('describe', topic)}\n`);
-          context.done(ExitCode.FAILED);
+          context.err(`tidemark: ${message} ${notAuthorizedMessage('describe', topic)}\n`);
+          context.setExitCode(ExitCode.FAILED);
         }
       }
     });
 }
 
 function resetCommand(terminal: Terminal): Command {
-  return new Command('reset')
-    .description('reset the offsets of a group without members')
+  return remoteCommand('reset', 'reset the offsets of a group without members')
     .addHelpText(
       ...examples(
         'tidemark groups reset billing --to 2h --dry-run',
@@ -91,7 +78,6 @@ function resetCommand(terminal: Terminal): Command {
       topicSelection,
     )
     .option(...DRY_RUN)
-    .addOption(BOOTSTRAP)
     .option(...JSON_LINES)
     .action(async (group: string, options: ResetOptions) => {
       const { to, shiftBy, dryRun = false } = options;
@@ -111,7 +97,20 @@ function resetCommand(terminal: Terminal): Command {
         if (warning !== undefined) terminal.err(`${warning}\n`);
         return resets;
       });
-      showResets(changes, new Output(terminal, options.json === true), options.json === true);
+      const rows = changes.map(({ topic, partition, previous: before, offset: after }) => ({
+        topic,
+        partition,
+        before,
+        after,
+      }));
+      const cells = rows.map((row) => [row.topic, row.partition, offsetText(row.before), row.after]);
+      const ifEmpty = 'Nothing changes: the group has no committed offsets there.';
+      printResults(
+        terminal,
+        options,
+        rows,
+        table([['topic', 'partition', 'before', 'after'], ...cells], ifEmpty),
+      );
     });
 }
 
@@ -142,38 +141,14 @@ function suggestGroup(name: string, groups: readonly GroupListing[]): string {
   return known.includes(name) ? '' : didYouMean(name, known);
 }
 
-function showResets(changes: readonly OffsetReset[], output: Output, isJson: boolean): void {
-  const rows = changes.map(({ topic, partition, previous, offset }) => ({
-    topic,
-    partition,
-    before: previous,
-    after: offset,
-  }));
-  if (isJson) for (const row of rows) output.line('', row);
-  const cells = rows.map(({ topic, partition, before, after }) => [
-    topic,
-    partition,
-    offsetText(before),
-    after,
-  ]);
-  output.text(
-    rows.length === 0
-      ? ['Nothing changes: the group has no committed offsets there.']
-      : table([['topic', 'partition', 'before', 'after'], ...cells]),
-  );
-  output.flush();
-}
-
 function deleteCommand(context: CommandContext): Command {
-  return new Command('delete')
-    .description('delete groups without members, and their offsets')
+  return remoteCommand('delete', 'delete groups without members, and their offsets')
     .argument('<group...>')
     .option(
       '--topic <name>',
       'delete only the offsets of this topic, which no member may be consuming; repeatable',
       repeated,
     )
-    .addOption(BOOTSTRAP)
     .action(async (names: string[], { topic, ...options }: DeleteOptions) => {
       await withCluster(options, ({ client: { admin } }) =>
         forEachName(
@@ -200,14 +175,13 @@ function lagText(lag: number): number | string {
 }
 
 function groupsText(groups: readonly GroupDescription[]): string[] {
-  if (groups.length === 0) return ['There are no groups.'];
   const rows = groups.map(({ group, state, members, partitions }) => [
     group,
     state,
     members.length,
     partitions.reduce((sum, { lag }) => sum + Math.max(lag, 0), 0),
   ]);
-  return table([['group', 'state', 'members', 'lag'], ...rows]);
+  return table([['group', 'state', 'members', 'lag'], ...rows], 'There are no groups.');
 }
 
 function partitionsText(groups: readonly GroupDescription[]): string[] {

@@ -76,10 +76,9 @@ export function dumpSnapshot(name: string, bytes: Uint8Array, output: Output): b
   const [, next, term] = SNAPSHOT_NAME.exec(name) ?? [];
   const matchesName = position?.index === Number(next) - 1 && position.term === Number(term);
   if (found === undefined || position === undefined || !matchesName) {
-    const message =
-      'The file is corrupt, or not a Tidemark snapshot: expected a single batch with a valid CRC, whose index and term match the file name.';
-    output.line(message, { damage: message });
-    return false;
+    return output.corrupt(
+      'The file is corrupt, or not a Tidemark snapshot: expected a single batch with a valid CRC, whose index and term match the file name.',
+    );
   }
   output.line(`snapshot of entry ${position.index}  term ${position.term}`, { snapshot: position });
   for (const { key, value } of found)
@@ -92,9 +91,7 @@ export function dumpSnapshot(name: string, bytes: Uint8Array, output: Output): b
 export function dumpChecksummed(path: string, bytes: Uint8Array, output: Output): boolean {
   const line = decodeChecked(bytes);
   if (line === undefined) {
-    const message = `${path} is corrupt, or not written by Tidemark: its checksum does not match.`;
-    output.line(message, { damage: message });
-    return false;
+    return output.corrupt(`${path} is corrupt, or not written by Tidemark: its checksum does not match.`);
   }
   for (const { text, value } of linesOf(Buffer.from(line)))
     output.line(text, typeof value === 'object' && value !== null ? value : { value });

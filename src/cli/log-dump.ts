@@ -58,7 +58,7 @@ import { FileDisk } from '../engine/platform/file-disk.ts';
 import { controlKey, JOB_CHANGES_TYPE, JobState, jobChanges } from '../queue/protocol/queues.ts';
 import type { Message } from '../rpc/protocol/schema/types.ts';
 import { wholeNumber } from './arguments.ts';
-import { CommandError, ExitCode, type Terminal } from './command-line.ts';
+import { type CommandContext, CommandError, ExitCode } from './command-line.ts';
 import {
   dumpChecksummed,
   dumpEntry,
@@ -81,7 +81,7 @@ interface DumpOptions {
 /** Longer keys and values are truncated in text output. */
 const MAX_PRINTED_BYTES = 120;
 
-export function logDumpCommand(terminal: Terminal, done: (code: ExitCode) => void): Command {
+export function logDumpCommand(context: CommandContext): Command {
   return new Command('dump')
     .description('print the contents of a log: batches, records, index entries, checkpoints')
     .argument('<path>', "a segment file, an index, a checkpoint, or a partition's directory")
@@ -95,10 +95,10 @@ export function logDumpCommand(terminal: Terminal, done: (code: ExitCode) => voi
     .option('--json', 'print one JSON object per line')
     .addHelpText('after', '\nChanges nothing. Exits with 1 if it finds corruption.')
     .action((path: string, options: DumpOptions) => {
-      const output = new Output(terminal, options.json === true);
+      const output = new Output(context, options.json === true);
       const isValid = dump(path, options, output);
       output.flush();
-      done(isValid ? ExitCode.OK : ExitCode.FAILED);
+      context.setExitCode(isValid ? ExitCode.OK : ExitCode.FAILED);
     });
 }
 
@@ -172,9 +172,10 @@ function dumpFile({ directory, name, segment }: FilePath, options: DumpOptions, 
   }
   const trailingBytes = bytes.length % (isOffsets ? 8 : 12);
   if (trailingBytes === 0) return true;
-  const message = `The file ends within an entry, ${trailingBytes} bytes after the last complete one.`;
-  output.line(message, { damage: message, position: bytes.length - trailingBytes });
-  return false;
+  return output.corrupt(
+    `The file ends within an entry, ${trailingBytes} bytes after the last complete one.`,
+    { position: bytes.length - trailingBytes },
+  );
 }
 
 /** `batches` counts the printed ones. `nextOffset` is the segment's end only if it was read completely. */
@@ -349,8 +350,7 @@ function dumpSmallFile(disk: Disk, name: string, output: Output): boolean {
     return true;
   } catch (error) {
     if (!(error instanceof CheckpointError)) throw error;
-    output.line(error.message, { damage: error.message });
-    return false;
+    return output.corrupt(error.message);
   }
 }
 
@@ -437,9 +437,9 @@ function isProducerSnapshot(name: string): boolean {
 function dumpProducers(path: string, bytes: Buffer, output: Output): boolean {
   const found = decodeProducers(bytes);
   if (found === undefined) {
-    const damage = `${path} is corrupt, or not a producer snapshot: its checksum or its fields are invalid.`;
-    output.line(damage, { damage });
-    return false;
+    return output.corrupt(
+      `${path} is corrupt, or not a producer snapshot: its checksum or its fields are invalid.`,
+    );
   }
   for (const [producerId, { epoch, batches }] of found.states.entries()) {
     const shown = batches.map(({ firstSequence, baseOffset, nextOffset }) => ({
@@ -475,9 +475,7 @@ function isTransactionIndex(name: string): boolean {
 function dumpAborted(path: string, bytes: Buffer, output: Output): boolean {
   const found = decodeAborted(bytes, { baseOffset: 0, nextOffset: Number.POSITIVE_INFINITY });
   if (found === undefined) {
-    const damage = `${path} is corrupt, or not a transaction index: its fields are invalid.`;
-    output.line(damage, { damage });
-    return false;
+    return output.corrupt(`${path} is corrupt, or not a transaction index: its fields are invalid.`);
   }
   for (const aborted of found) {
     const { producerId, firstOffset, lastOffset, lastStableOffset } = aborted;

@@ -4,7 +4,7 @@ import { DirectoryLock } from '../engine/data-directory/directory-lock.ts';
 import { inspectPartition } from '../engine/log/recovery/inspection.ts';
 import { planRepair, type RepairStep, repairPartition } from '../engine/log/recovery/repair.ts';
 import { FileDisk } from '../engine/platform/file-disk.ts';
-import { CommandError, ExitCode, isSystemError, type Terminal } from './command-line.ts';
+import { type CommandContext, CommandError, ExitCode, isSystemError, type Terminal } from './command-line.ts';
 import { type DirectoryPath, isCompacted, isMetadataLog, leaderEpochOf, partitionsAt } from './log-paths.ts';
 import { COMPACTED_HELP, logsAt, metadataOf, pluralize } from './log-verify.ts';
 import { ProgressLine } from './progress.ts';
@@ -22,7 +22,7 @@ interface RepairOptions {
   readonly compacted?: true;
 }
 
-export function logRepairCommand(terminal: Terminal, done: (code: ExitCode) => void): Command {
+export function logRepairCommand(context: CommandContext): Command {
   return new Command('repair')
     .description('drop unreadable bytes from a corrupt log, so that it can be opened')
     .argument('<path>', "a data directory, a broker's directory, or a partition's")
@@ -35,7 +35,7 @@ export function logRepairCommand(terminal: Terminal, done: (code: ExitCode) => v
         'Repair a replica only if no other replica has the lost records. Otherwise the next start fetches them from there.',
     )
     .action(async (path: string, options: RepairOptions) => {
-      done(await repair(path, options, terminal));
+      context.setExitCode(await repair(path, options, context));
     });
 }
 

@@ -12,7 +12,7 @@ import {
   type Problem,
 } from '../engine/log/recovery/inspection.ts';
 import { FileDisk } from '../engine/platform/file-disk.ts';
-import { CommandError, ExitCode, type Terminal } from './command-line.ts';
+import { type CommandContext, CommandError, ExitCode, type Terminal } from './command-line.ts';
 import {
   classify,
   type DirectoryPath,
@@ -31,7 +31,7 @@ interface VerifyOptions {
   readonly json?: true;
 }
 
-export function logVerifyCommand(terminal: Terminal, done: (code: ExitCode) => void): Command {
+export function logVerifyCommand(context: CommandContext): Command {
   return new Command('verify')
     .description('check every byte of a log: checksums, offsets, epochs, indexes, checkpoints')
     .argument('<path>', "a data directory, a broker's directory, a partition's, or a segment file")
@@ -42,7 +42,7 @@ export function logVerifyCommand(terminal: Terminal, done: (code: ExitCode) => v
       '\nChanges nothing. Exits with 1 if there are problems; `tidemark log repair` shows how to repair them.',
     )
     .action(async (path: string, options: VerifyOptions) => {
-      done((await verify(path, options, terminal)) === 0 ? ExitCode.OK : ExitCode.FAILED);
+      context.setExitCode((await verify(path, options, context)) === 0 ? ExitCode.OK : ExitCode.FAILED);
     });
 }
 

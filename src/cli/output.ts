@@ -1,9 +1,10 @@
+import { printable } from '../engine/common/errors.ts';
 import type { Terminal } from './command-line.ts';
 
-/** Output is buffered, because each write to a pipe wakes its reader. */
+/** Each write to a pipe wakes its reader, so writes should be few. */
 const MAX_BUFFERED_CHARACTERS = 64 * 1024;
 
-/** The output of a command, as text or as JSON. */
+/** Buffers long output, as text or as JSON. */
 export class Output {
   readonly #terminal: Terminal;
   readonly #isJson: boolean;
@@ -20,6 +21,12 @@ export class Output {
     if (this.#buffer.length >= MAX_BUFFERED_CHARACTERS) this.flush();
   }
 
+  /** Reports a corrupt file. Returns false, the result of dumping such a file. */
+  corrupt(message: string, details?: object): false {
+    this.line(message, { damage: message, ...details });
+    return false;
+  }
+
   /** Prints nothing with --json. */
   text(lines: readonly string[]): void {
     if (!this.#isJson) for (const line of lines) this.line(line, {});
@@ -29,4 +36,37 @@ export class Output {
     this.#terminal.out(this.#buffer);
     this.#buffer = '';
   }
+}
+
+/** Prints the lines of `text`, or with --json a line for each result. */
+export function printResults(
+  terminal: Terminal,
+  { json }: { readonly json?: true },
+  results: readonly object[],
+  text: readonly string[],
+): void {
+  const lines = json ? results.map((result) => JSON.stringify(result)) : text;
+  terminal.out(lines.map((line) => `${line}\n`).join(''));
+}
+
+/**
+ * Aligns columns, numeric ones to the right. The first row holds the headers. If there is no other
+ * row, `ifEmpty` replaces the table.
+ */
+export function table(given: readonly (readonly (string | number)[])[], ifEmpty?: string): string[] {
+  if (given.length === 1 && ifEmpty !== undefined) return [ifEmpty];
+  const rows = given.map((row) => row.map((cell) => (typeof cell === 'string' ? printable(cell) : cell)));
+  const widths = rows[0].map((_, column) => Math.max(...rows.map((row) => String(row[column]).length)));
+  return rows.map((row) =>
+    row
+      .map((cell, column) =>
+        isNumeric(rows, column) ? String(cell).padStart(widths[column]) : String(cell).padEnd(widths[column]),
+      )
+      .join('  ')
+      .trimEnd(),
+  );
+}
+
+function isNumeric(rows: readonly (readonly (string | number)[])[], column: number): boolean {
+  return rows.length > 1 && rows.slice(1).every((row) => typeof row[column] === 'number');
 }

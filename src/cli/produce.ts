@@ -1,10 +1,10 @@
-import { Command } from 'commander';
+import type { Command } from 'commander';
 import { MAX_WAITING_RECORDS } from '../engine/common/limits.ts';
 import type { RecordInput } from '../engine/common/types.ts';
 import type { Producer } from '../transactions/client/producer.ts';
 import { CommandError, examples, type Terminal } from './command-line.ts';
 import { decodeRecord } from './records.ts';
-import { BOOTSTRAP, type RemoteOptions, withCluster } from './remote.ts';
+import { type RemoteOptions, remoteCommand, withCluster } from './remote.ts';
 
 const NEWLINE = 10;
 const CARRIAGE_RETURN = 13;
@@ -16,8 +16,7 @@ interface ProduceOptions extends RemoteOptions {
 }
 
 export function produceCommand(terminal: Terminal): Command {
-  return new Command('produce')
-    .description('write each line of stdin as a record')
+  return remoteCommand('produce', 'write each line of stdin as a record')
     .addHelpText(
       ...examples(
         "echo 'two teapots' | tidemark produce orders",
@@ -25,7 +24,6 @@ export function produceCommand(terminal: Terminal): Command {
       ),
     )
     .argument('<topic>')
-    .addOption(BOOTSTRAP)
     .option('--key-separator <text>', 'the separator between key and value in each line (default: no keys)')
     .option('--json', 'read each line as a JSON record, as printed by consume --json')
     .action((topic: string, options: ProduceOptions) =>

@@ -3,6 +3,7 @@ import { TidemarkError } from '../engine/common/errors.ts';
 import { packageVersion } from '../engine/common/package-files.ts';
 import { DiskError } from '../engine/log/files/disk.ts';
 import {
+  type CommandContext,
   CommandError,
   ExitCode,
   exitCodeOf,
@@ -12,7 +13,7 @@ import {
 } from './command-line.ts';
 import { addConnectionOptions } from './security-options.ts';
 
-type CommandFactory = (terminal: Terminal, done: (code: ExitCode) => void) => Command;
+type CommandFactory = (context: CommandContext) => Command;
 
 /** Commands are imported lazily, so that each loads only its own modules. */
 const COMMANDS: Readonly<Record<string, () => Promise<CommandFactory>>> = {
@@ -35,10 +36,10 @@ const COMMANDS: Readonly<Record<string, () => Promise<CommandFactory>>> = {
 
 export async function runCommandLine(args: readonly string[], terminal: Terminal): Promise<ExitCode> {
   let exitCode: ExitCode = ExitCode.OK;
-  const done = (code: ExitCode): void => {
+  const setExitCode = (code: ExitCode): void => {
     exitCode = code;
   };
-  const root = await program(args, terminal, done);
+  const root = await program(args, { ...terminal, setExitCode });
   try {
     await root.parseAsync(args, { from: 'user' });
     return exitCode;
@@ -67,25 +68,21 @@ export async function runCommandLine(args: readonly string[], terminal: Terminal
   }
 }
 
-async function program(
-  args: readonly string[],
-  terminal: Terminal,
-  done: (code: ExitCode) => void,
-): Promise<Command> {
+async function program(args: readonly string[], context: CommandContext): Promise<Command> {
   const root = new Command('tidemark')
     .description('A replicated log for Node.js, which Kafka clients can use too.')
     .version(packageVersion(), '-V, --version', 'print the version')
     .exitOverride()
     .showHelpAfterError('(run it with --help to see its arguments)')
     .configureOutput({
-      writeOut: (text) => terminal.out(text),
-      writeErr: (text) => terminal.err(text),
+      writeOut: (text) => context.out(text),
+      writeErr: (text) => context.err(text),
     });
   // Help and unknown commands need the list of all commands.
   const names = Object.hasOwn(COMMANDS, args[0] ?? '') ? [args[0]] : Object.keys(COMMANDS);
   for (const name of names) {
     const createCommand = await COMMANDS[name]();
-    root.addCommand(inheritSettings(createCommand(terminal, done), root));
+    root.addCommand(inheritSettings(createCommand(context), root));
   }
   return root;
 }

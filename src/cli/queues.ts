@@ -3,18 +3,16 @@ import type { Client } from '../cluster/client/client.ts';
 import { TidemarkError } from '../engine/common/errors.ts';
 import type { Queue } from '../queue/client/queue.ts';
 import { wholeNumber } from './arguments.ts';
-import { CommandError, type ExitCode, type Terminal } from './command-line.ts';
-import { Output } from './output.ts';
+import { type CommandContext, CommandError, type Terminal } from './command-line.ts';
+import { printResults, table } from './output.ts';
 import {
-  BOOTSTRAP,
-  type CommandContext,
   forEachName,
   JSON_LINES,
   type RemoteCluster,
   type RemoteOptions,
+  remoteCommand,
   withCluster,
 } from './remote.ts';
-import { table } from './table.ts';
 
 /** Errors after which a topic may still be a queue. Deleted topics are skipped later. */
 const UNKNOWN_POLICY_CODES: ReadonlySet<string> = new Set([
@@ -28,24 +26,24 @@ interface PeekOptions extends RemoteOptions {
   readonly count: number;
 }
 
-export function queuesCommand(terminal: Terminal, done: (code: ExitCode) => void): Command {
+export function queuesCommand(context: CommandContext): Command {
   return new Command('queues')
     .description('list queues, inspect and manage jobs, retry dead letters')
-    .addCommand(listCommand({ terminal, done }), { isDefault: true })
-    .addCommand(peekCommand(terminal))
-    .addCommand(findCommand(terminal))
+    .addCommand(listCommand(context), { isDefault: true })
+    .addCommand(peekCommand(context))
+    .addCommand(findCommand(context))
     .addCommand(
-      changeCommand(terminal, 'retry', 'move dead letters back to the queue', (queue, ids) =>
+      changeCommand(context, 'retry', 'move dead letters back to the queue', (queue, ids) =>
         queue.deadLetters.resend(ids),
       ).argument('[id...]', 'only these jobs'),
     )
     .addCommand(
-      changeCommand(terminal, 'promote', 'make delayed jobs available now', (queue, ids) =>
+      changeCommand(context, 'promote', 'make delayed jobs available now', (queue, ids) =>
         queue.promote(ids),
       ).argument('[id...]', 'only these jobs'),
     )
     .addCommand(
-      changeCommand(terminal, 'remove', 'delete jobs that are not running', (queue, ids = []) =>
+      changeCommand(context, 'remove', 'delete jobs that are not running', (queue, ids = []) =>
         queue.remove(ids),
       ).argument('<id...>'),
     )
@@ -53,7 +51,7 @@ export function queuesCommand(terminal: Terminal, done: (code: ExitCode) => void
     .addCommand(pauseCommand('resume', 'resume delivering jobs to workers', (queue) => queue.resume()))
     .addCommand(
       changeCommand(
-        terminal,
+        context,
         'purge',
         'delete all jobs that are not running, including dead letters',
         (queue) => queue.purge(),
@@ -62,10 +60,8 @@ export function queuesCommand(terminal: Terminal, done: (code: ExitCode) => void
 }
 
 function listCommand(context: CommandContext): Command {
-  return new Command('list')
-    .description('count the jobs of all queues, or of the given ones (default)')
+  return remoteCommand('list', 'count the jobs of all queues, or of the given ones (default)')
     .argument('[queue...]')
-    .addOption(BOOTSTRAP)
     .option(...JSON_LINES)
     .action(async (names: string[], options: RemoteOptions) => {
       const queues = await withCluster(options, async (cluster) => {
@@ -77,8 +73,6 @@ function listCommand(context: CommandContext): Command {
         });
         return forEachName(all, statsOf, context, isListed);
       });
-      const output = new Output(context.terminal, options.json === true);
-      if (options.json) for (const queue of queues) output.line('', queue);
       const rows = queues.map((queue) => [
         queue.name,
         ...STATES.map((state) => queue[state]),
@@ -88,8 +82,7 @@ function listCommand(context: CommandContext): Command {
         queue.isPaused ? 'paused' : '',
       ]);
       const headers = ['queue', ...STATES, 'done/min', 'failed/min', 'oldest', ''];
-      output.text(rows.length === 0 ? ['There are no queues.'] : table([headers, ...rows]));
-      output.flush();
+      printResults(context, options, queues, table([headers, ...rows], 'There are no queues.'));
     });
 }
 
@@ -98,20 +91,14 @@ function minutes(ms: number): string {
 }
 
 function peekCommand(terminal: Terminal): Command {
-  return new Command('peek')
-    .description('show jobs without receiving them')
+  return remoteCommand('peek', 'show jobs without receiving them')
     .argument('<queue>')
     .addOption(new Option('--state <state>', 'show jobs in this state').choices(STATES).default('waiting'))
     .option('--count <number>', 'show at most this many jobs', wholeNumber, 10)
-    .addOption(BOOTSTRAP)
     .option(...JSON_LINES)
     .action(async (name: string, options: PeekOptions) => {
       const { state, count: max } = options;
-      const jobs = await withCluster(options, async (cluster) =>
-        (await existingQueue(cluster, name)).peek({ state, max }),
-      );
-      const output = new Output(terminal, options.json === true);
-      if (options.json) for (const job of jobs) output.line('', job);
+      const jobs = await withQueue(options, name, (queue) => queue.peek({ state, max }));
       const isDelayed = state === 'delayed';
       const rows = jobs.map(({ id, priority, attempts, dueMs = 0, value, reason }) => [
         id,
@@ -122,35 +109,25 @@ function peekCommand(terminal: Terminal): Command {
         reason,
       ]);
       const due = isDelayed ? ['due'] : [];
-      output.text(table([['id', 'priority', 'attempts', ...due, 'value', 'error'], ...rows]));
-      output.flush();
+      const text = table([['id', 'priority', 'attempts', ...due, 'value', 'error'], ...rows]);
+      printResults(terminal, options, jobs, text);
     });
 }
 
 function findCommand(terminal: Terminal): Command {
-  return new Command('find')
-    .description('show the state of a job')
+  return remoteCommand('find', 'show the state of a job')
     .argument('<queue>')
     .argument('<id>')
-    .addOption(BOOTSTRAP)
     .option(...JSON_LINES)
     .action(async (name: string, id: string, options: RemoteOptions) => {
-      const job = await withCluster(options, async (cluster) =>
-        (await existingQueue(cluster, name)).find(id),
-      );
+      const job = await withQueue(options, name, (queue) => queue.find(id));
       if (job.state === 'unknown')
         throw new CommandError(`The queue '${name}' has never had a job with the id ${id}.`);
-      const output = new Output(terminal, options.json === true);
-      if (options.json) output.line('', job);
       const { state, attempts = '', dueMs, value, reason = '' } = job;
       const due = dueMs === undefined ? '' : new Date(dueMs).toISOString();
-      output.text(
-        table([
-          ['id', 'state', 'attempts', 'due', 'value', 'error'],
-          [id, state, attempts, due, JSON.stringify(value) ?? '', reason],
-        ]),
-      );
-      output.flush();
+      const headers = ['id', 'state', 'attempts', 'due', 'value', 'error'];
+      const row = [id, state, attempts, due, JSON.stringify(value) ?? '', reason];
+      printResults(terminal, options, [job], table([headers, row]));
     });
 }
 
@@ -160,16 +137,12 @@ function changeCommand(
   description: string,
   change: (queue: Queue, ids: readonly string[] | undefined) => Promise<number>,
 ): Command {
-  return new Command(name)
-    .description(description)
+  return remoteCommand(name, description)
     .argument('<queue>')
-    .addOption(BOOTSTRAP)
     .action(async (queue: string, ...rest: unknown[]) => {
       const ids = Array.isArray(rest[0]) && rest[0].length > 0 ? (rest[0] as string[]) : undefined;
       const options = rest.find((each) => !Array.isArray(each)) as RemoteOptions;
-      const changed = await withCluster(options, async (cluster) =>
-        change(await existingQueue(cluster, queue), ids),
-      );
+      const changed = await withQueue(options, queue, (opened) => change(opened, ids));
       terminal.out(`${changed}\n`);
       const missing = (ids?.length ?? changed) - changed;
       if (missing > 0)
@@ -178,13 +151,9 @@ function changeCommand(
 }
 
 function pauseCommand(name: string, description: string, act: (queue: Queue) => Promise<void>): Command {
-  return new Command(name)
-    .description(description)
+  return remoteCommand(name, description)
     .argument('<queue>')
-    .addOption(BOOTSTRAP)
-    .action(async (queue: string, options: RemoteOptions) => {
-      await withCluster(options, async (cluster) => act(await existingQueue(cluster, queue)));
-    });
+    .action((queue: string, options: RemoteOptions) => withQueue(options, queue, act));
 }
 
 /** Returns the topics that are queues, and those whose properties this user may not describe. */
@@ -201,6 +170,10 @@ async function possibleQueues({ admin }: Client): Promise<string[]> {
   );
   const found = await Promise.all(policies);
   return names.filter((_, n) => found[n] === 'queue');
+}
+
+function withQueue<T>(options: RemoteOptions, name: string, use: (queue: Queue) => Promise<T>): Promise<T> {
+  return withCluster(options, async (cluster) => use(await existingQueue(cluster, name)));
 }
 
 /** Fails if the queue does not exist, where `client.queue()` alone would create it. */

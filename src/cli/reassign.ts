@@ -1,4 +1,4 @@
-import { Command } from 'commander';
+import type { Command } from 'commander';
 import { didYouMean } from '../engine/common/did-you-mean.ts';
 import type { Reassignment } from '../engine/common/status-types.ts';
 import { Replacement } from '../engine/core/metadata/replacement.ts';
@@ -6,9 +6,8 @@ import type { PartitionName } from '../engine/shared/admin-requests.ts';
 import type { ClusterDescription } from '../kafka/client/cluster-description.ts';
 import { wholeNumber, wholeNumbers } from './arguments.ts';
 import { CommandError, examples, type Terminal } from './command-line.ts';
-import { Output } from './output.ts';
-import { BOOTSTRAP, type ChangeOptions, DRY_RUN, JSON_LINES, withCluster } from './remote.ts';
-import { table } from './table.ts';
+import { printResults, table } from './output.ts';
+import { type ChangeOptions, DRY_RUN, JSON_LINES, remoteCommand, withCluster } from './remote.ts';
 
 interface ReassignOptions extends ChangeOptions {
   readonly all?: true;
@@ -23,8 +22,7 @@ interface Move extends PartitionName {
 }
 
 export function reassignCommand(terminal: Terminal): Command {
-  return new Command('reassign')
-    .description('move replicas to other brokers, or list ongoing reassignments')
+  return remoteCommand('reassign', 'move replicas to other brokers, or list ongoing reassignments')
     .addHelpText(...examples('tidemark reassign orders --brokers 1,2 --replicas 2 --dry-run'))
     .argument('[topic...]')
     .option('--all', 'all topics, including internal ones')
@@ -32,7 +30,6 @@ export function reassignCommand(terminal: Terminal): Command {
     .option('--replicas <number>', 'the new replication factor', wholeNumber)
     .option('--cancel', 'cancel ongoing reassignments and keep the original replicas')
     .option(...DRY_RUN)
-    .addOption(BOOTSTRAP)
     .option(...JSON_LINES)
     .action(async (topics: string[], options: ReassignOptions) => {
       const { all: isAll = false, brokers, replicas, cancel, dryRun } = options;
@@ -60,15 +57,9 @@ export function reassignCommand(terminal: Terminal): Command {
         if (!dryRun && named.length > 0) await admin.cancelReassignments(named);
         return ongoing.map(moveOf).map((move) => ({ ...move, before: move.after, after: move.before }));
       });
-      const output = new Output(terminal, options.json === true);
-      if (options.json) for (const move of moves) output.line('', move);
       const rows = moves.map((each) => [each.topic, each.partition, each.before.join(), each.after.join()]);
-      output.text(
-        rows.length === 0
-          ? ['No replicas move.']
-          : table([['topic', 'partition', 'before', 'after'], ...rows]),
-      );
-      output.flush();
+      const text = table([['topic', 'partition', 'before', 'after'], ...rows], 'No replicas move.');
+      printResults(terminal, options, moves, text);
     });
 }
 

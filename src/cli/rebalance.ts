@@ -1,19 +1,18 @@
 import { setTimeout as pause } from 'node:timers/promises';
-import { Command } from 'commander';
+import type { Command } from 'commander';
 import type { BrokerLoad, PlannedMove, Rebalance } from '../engine/common/status-types.ts';
 import { wholeNumber, wholeNumbers } from './arguments.ts';
 import { CommandError, ExitCode, type Terminal } from './command-line.ts';
-import { Output } from './output.ts';
+import { printResults, table } from './output.ts';
 import { mebibytes, ProgressLine } from './progress.ts';
 import {
-  BOOTSTRAP,
   type ChangeOptions,
   DRY_RUN,
   JSON_LINES,
   type RemoteCluster,
+  remoteCommand,
   withCluster,
 } from './remote.ts';
-import { table } from './table.ts';
 
 const POLL_INTERVAL_MS = 250;
 
@@ -23,8 +22,10 @@ interface RebalanceOptions extends ChangeOptions {
 }
 
 export function rebalanceCommand(terminal: Terminal): Command {
-  return new Command('rebalance')
-    .description('spread partitions evenly over the brokers, and wait until they have moved')
+  return remoteCommand(
+    'rebalance',
+    'spread partitions evenly over the brokers, and wait until they have moved',
+  )
     .option(
       '--brokers <ids>',
       'comma-separated ids of the target brokers; the others are drained (default: all)',
@@ -32,7 +33,6 @@ export function rebalanceCommand(terminal: Terminal): Command {
     )
     .option('--throttle <bytes>', 'maximum bytes per second that each broker copies', wholeNumber)
     .option(...DRY_RUN)
-    .addOption(BOOTSTRAP)
     .option(...JSON_LINES)
     .addHelpText(
       'after',
@@ -46,10 +46,7 @@ export function rebalanceCommand(terminal: Terminal): Command {
           ...(brokers !== undefined && { brokers }),
           ...(throttle !== undefined && { throttleBytesPerSecond: throttle }),
         });
-        const output = new Output(terminal, options.json === true);
-        if (options.json) output.line('', plan);
-        output.text(planText(plan));
-        output.flush();
+        printResults(terminal, options, [plan], planText(plan));
         if (!dryRun) await waitForMoves(cluster, plan.moves, new ProgressLine(terminal));
       });
     });

@@ -1,7 +1,7 @@
 // Shared by the commands that connect to a running Tidemark or Apache Kafka cluster.
 import { accessSync, constants, statSync } from 'node:fs';
 import { join } from 'node:path';
-import { Option } from 'commander';
+import { Command, Option } from 'commander';
 import type { Client } from '../cluster/client/client.ts';
 import { clientOf, openSession } from '../cluster/client/open.ts';
 import { TidemarkError } from '../engine/common/errors.ts';
@@ -16,7 +16,7 @@ import {
   unknownName,
 } from '../kafka/client/cluster-description.ts';
 import { usableTopics } from '../monitor/status.ts';
-import { CommandError, ExitCode, exitCodeOf, type Terminal } from './command-line.ts';
+import { type CommandContext, CommandError, ExitCode, exitCodeOf } from './command-line.ts';
 import { type LoginOptions, securityOf } from './security-options.ts';
 
 /** A command should not retry for minutes if the cluster is unreachable. */
@@ -31,11 +31,6 @@ export interface RemoteOptions extends LoginOptions {
 
 export interface ChangeOptions extends RemoteOptions {
   readonly dryRun?: true;
-}
-
-export interface CommandContext {
-  readonly terminal: Terminal;
-  readonly done: (code: ExitCode) => void;
 }
 
 export interface RemoteCluster {
@@ -53,6 +48,11 @@ export const BOOTSTRAP = new Option('--bootstrap <addresses>', 'comma-separated 
   .env('TIDEMARK_BOOTSTRAP');
 export const JSON_LINES = ['--json', 'print one JSON object per line'] as const;
 export const DRY_RUN = ['--dry-run', 'only show what would change'] as const;
+
+/** Creates a command that connects to a cluster. */
+export function remoteCommand(name: string, description: string): Command {
+  return new Command(name).description(description).addOption(BOOTSTRAP);
+}
 
 export async function withCluster<T>(
   options: RemoteOptions,
@@ -184,7 +184,7 @@ const SKIPPED_CODES: ReadonlySet<string> = new Set([
 export async function forEachName<T>(
   names: readonly string[],
   action: (name: string) => Promise<T>,
-  { terminal, done }: CommandContext,
+  context: CommandContext,
   isListed = false,
 ): Promise<T[]> {
   const results = await Promise.allSettled(names.map(action));
@@ -202,7 +202,7 @@ export async function forEachName<T>(
   }
   if (messages.length === 0) return values;
   if (values.length === 0) throw new CommandError(messages.join('\ntidemark: '), exitCode);
-  for (const message of messages) terminal.err(`tidemark: ${message}\n`);
-  done(exitCode);
+  for (const message of messages) context.err(`tidemark: ${message}\n`);
+  context.setExitCode(exitCode);
   return values;
 }

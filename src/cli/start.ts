@@ -12,12 +12,12 @@ import { CLUSTER_FILE } from '../engine/data-directory/cluster-file.ts';
 import type { Logger } from '../monitor/event-log.ts';
 import { listenAddress, property, type TopicArgument, topic, wholeNumber } from './arguments.ts';
 import { CommandError, examples, exitCodeOf, type Terminal } from './command-line.ts';
+import { table } from './output.ts';
 import { recordProfiles, writeProfileText } from './profile.ts';
 import { ProgressLine } from './progress.ts';
 import { readUsers } from './security-options.ts';
 import { statusText } from './status-text.ts';
 import { StopSignals } from './stop-signals.ts';
-import { table } from './table.ts';
 
 const DEFAULT_BROKERS = 3;
 const STOP_KEYS = ['q', '\u0003', '\u0004'];

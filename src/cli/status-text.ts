@@ -1,4 +1,4 @@
-import { table } from './table.ts';
+import { table } from './output.ts';
 
 interface ShownPartition {
   readonly leader: number;
@@ -37,7 +37,6 @@ export function statusText({ brokers, topics }: ShownStatus): string[] {
 
 export function topicsText(topics: readonly ShownTopic[]): string[] {
   const shown = topics.filter(({ isInternal }) => !isInternal);
-  if (shown.length === 0) return ['There are no topics yet.'];
   const rows = shown.map(({ name, partitions }) => [
     name,
     partitions.length,
@@ -45,7 +44,10 @@ export function topicsText(topics: readonly ShownTopic[]): string[] {
     offsetCount(partitions),
     healthOf(partitions),
   ]);
-  return table([['topic', 'partitions', 'replicas', 'offsets', 'health'], ...rows]);
+  return table(
+    [['topic', 'partitions', 'replicas', 'offsets', 'health'], ...rows],
+    'There are no topics yet.',
+  );
 }
 
 /**

@@ -1,20 +1,16 @@
 import { hostname } from 'node:os';
-import { Command } from 'commander';
+import type { Command } from 'commander';
 import type { Processes } from '../engine/common/status-types.ts';
 import type { ClusterDescription } from '../kafka/client/cluster-description.ts';
 import type { Terminal } from './command-line.ts';
-import { Output } from './output.ts';
-import { BOOTSTRAP, type RemoteOptions, withCluster } from './remote.ts';
+import { printResults, table } from './output.ts';
+import { type RemoteOptions, remoteCommand, withCluster } from './remote.ts';
 import { type ShownStatus, statusText } from './status-text.ts';
-import { table } from './table.ts';
 
 export function statusCommand(terminal: Terminal): Command {
-  return new Command('status')
-    .description('show the brokers and topics of a cluster, and with --data its processes')
-    .addOption(BOOTSTRAP)
+  return remoteCommand('status', 'show the brokers and topics of a cluster, and with --data its processes')
     .option('--json', 'print one JSON object')
     .action(async (options: RemoteOptions) => {
-      const output = new Output(terminal, options.json === true);
       const [description, { failed }] = await withCluster(options, ({ describe, describeStorage }) =>
         Promise.all([describe(), describeStorage()]),
       );
@@ -23,8 +19,7 @@ export function statusCommand(terminal: Terminal): Command {
         ...(processes ? [...processesText(processes), ''] : []),
         ...statusText(withStates(description, failed)),
       ];
-      output.line(lines.join('\n'), description);
-      output.flush();
+      printResults(terminal, options, [description], lines);
     });
 }
 

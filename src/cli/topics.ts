@@ -4,59 +4,51 @@ import type { PropertyName, TopicConfigInput } from '../engine/common/config.ts'
 import { didYouMean } from '../engine/common/did-you-mean.ts';
 import type { DescribedTopic } from '../kafka/client/cluster-description.ts';
 import { property, repeated, type TopicArgument, topic, wholeNumber } from './arguments.ts';
-import { CommandError, type ExitCode, examples, type Terminal } from './command-line.ts';
-import { Output } from './output.ts';
+import { type CommandContext, CommandError, examples, type Terminal } from './command-line.ts';
+import { printResults, table } from './output.ts';
 import {
-  BOOTSTRAP,
   type ChangeOptions,
-  type CommandContext,
   DRY_RUN,
   forEachName,
   JSON_LINES,
   type RemoteCluster,
   type RemoteOptions,
+  remoteCommand,
   withCluster,
   withTopic,
 } from './remote.ts';
 import { topicsText } from './status-text.ts';
-import { table } from './table.ts';
 
 interface CreateOptions extends RemoteOptions {
   readonly replicas?: number;
   readonly config?: Readonly<Record<string, string>>;
 }
 
-export function topicsCommand(terminal: Terminal, done: (code: ExitCode) => void): Command {
-  const context = { terminal, done };
+export function topicsCommand(context: CommandContext): Command {
   return new Command('topics')
     .description('list, create, alter and delete topics')
     .addCommand(listCommand(context), { isDefault: true })
     .addCommand(createCommand(context))
-    .addCommand(alterCommand(terminal))
+    .addCommand(alterCommand(context))
     .addCommand(deleteCommand(context));
 }
 
 function listCommand(context: CommandContext): Command {
-  return new Command('list')
-    .description('list all topics, or the partitions of the given ones (default)')
+  return remoteCommand('list', 'list all topics, or the partitions of the given ones (default)')
     .argument('[topic...]')
-    .addOption(BOOTSTRAP)
     .option(...JSON_LINES)
     .action(async (names: string[], options: RemoteOptions) => {
-      const output = new Output(context.terminal, options.json === true);
       const shown = await withCluster(options, async ({ describe }) => {
         if (names.length === 0) return (await describe()).topics.filter(({ isInternal }) => !isInternal);
         return forEachName(names, async (name) => (await describe([name])).topics[0], context);
       });
-      if (options.json) for (const each of shown) output.line('', each);
-      output.text(names.length === 0 ? topicsText(shown) : table(partitionRows(shown)));
-      output.flush();
+      const text = names.length === 0 ? topicsText(shown) : table(partitionRows(shown));
+      printResults(context, options, shown, text);
     });
 }
 
 function createCommand(context: CommandContext): Command {
-  return new Command('create')
-    .description('create topics')
+  return remoteCommand('create', 'create topics')
     .addHelpText(
       ...examples(
         'tidemark topics create orders:3 invoices',
@@ -64,7 +56,6 @@ function createCommand(context: CommandContext): Command {
       ),
     )
     .argument('<topic...>', 'a name, or a name with its number of partitions: orders:3', topic)
-    .addOption(BOOTSTRAP)
     .option(
       '--replicas <number>',
       'the replication factor (default: the number of brokers, up to 3)',
@@ -89,10 +80,8 @@ function createCommand(context: CommandContext): Command {
 }
 
 function deleteCommand(context: CommandContext): Command {
-  return new Command('delete')
-    .description('delete topics and their records')
+  return remoteCommand('delete', 'delete topics and their records')
     .argument('<topic...>')
-    .addOption(BOOTSTRAP)
     .action(async (names: string[], options: RemoteOptions) => {
       await withCluster(options, (cluster) => {
         const remove = (name: string) => withTopic(cluster, name, cluster.client.admin.deleteTopic(name));
@@ -131,8 +120,7 @@ interface Change {
 }
 
 function alterCommand(terminal: Terminal): Command {
-  return new Command('alter')
-    .description('change topic properties, or add partitions')
+  return remoteCommand('alter', 'change topic properties, or add partitions')
     .addHelpText(
       ...examples('tidemark topics alter orders --partitions 6 --config retention.ms=3600000 --dry-run'),
     )
@@ -141,7 +129,6 @@ function alterCommand(terminal: Terminal): Command {
     .option('--reset <name>', 'reset a property to its default; repeatable', repeated)
     .option('--partitions <number>', 'the new total number of partitions', wholeNumber)
     .option(...DRY_RUN)
-    .addOption(BOOTSTRAP)
     .option(...JSON_LINES)
     .action(async (topics: string[], options: AlterOptions) => {
       const { partitions, config, reset, dryRun } = options;
@@ -155,13 +142,9 @@ function alterCommand(terminal: Terminal): Command {
         if (!dryRun) for (const topic of topics) await alter(cluster, topic, options, false);
         return found;
       });
-      const output = new Output(terminal, options.json === true);
-      if (options.json) for (const change of changes) output.line('', change);
       const rows = changes.map(({ topic, what, before, after }) => [topic, what, `${before}`, `${after}`]);
-      output.text(
-        rows.length === 0 ? ['Nothing changes.'] : table([['topic', 'what', 'before', 'after'], ...rows]),
-      );
-      output.flush();
+      const text = table([['topic', 'what', 'before', 'after'], ...rows], 'Nothing changes.');
+      printResults(terminal, options, changes, text);
     });
 }
 

@@ -1,27 +1,20 @@
 import { Command } from 'commander';
 import type { Client } from '../cluster/client/client.ts';
 import { didYouMean } from '../engine/common/did-you-mean.ts';
-import { CommandError, type ExitCode, type Terminal } from './command-line.ts';
-import { Output } from './output.ts';
-import {
-  BOOTSTRAP,
-  type CommandContext,
-  forEachName,
-  JSON_LINES,
-  type RemoteOptions,
-  withCluster,
-} from './remote.ts';
+import { type CommandContext, CommandError, type Terminal } from './command-line.ts';
+import { printResults } from './output.ts';
+import { forEachName, JSON_LINES, type RemoteOptions, remoteCommand, withCluster } from './remote.ts';
 
 const ENTER = /[\r\n]/;
 const INTERRUPT = '\u0003';
 const BACKSPACE = '\u007f';
 
-export function usersCommand(terminal: Terminal, done: (code: ExitCode) => void): Command {
+export function usersCommand(context: CommandContext): Command {
   return new Command('users')
     .description('list, add and delete users, and change passwords')
-    .addCommand(listCommand(terminal), { isDefault: true })
-    .addCommand(setCommand(terminal))
-    .addCommand(deleteCommand({ terminal, done }));
+    .addCommand(listCommand(context), { isDefault: true })
+    .addCommand(setCommand(context))
+    .addCommand(deleteCommand(context));
 }
 
 /** Returns a warning if the name may be mistyped. A cluster without users has no logins, so it gets none. */
@@ -35,24 +28,18 @@ export async function unknownUserWarning(admin: Client['admin'], name: string): 
 }
 
 function listCommand(terminal: Terminal): Command {
-  return new Command('list')
-    .description('list all users (default)')
-    .addOption(BOOTSTRAP)
+  return remoteCommand('list', 'list all users (default)')
     .option(...JSON_LINES)
     .action(async (options: RemoteOptions) => {
-      const output = new Output(terminal, options.json === true);
       const names = await withCluster(options, ({ client }) => client.admin.listUsers());
-      for (const name of names) output.line(name, { name });
-      if (names.length === 0) output.text(['There are no users.']);
-      output.flush();
+      const users = names.map((name) => ({ name }));
+      printResults(terminal, options, users, names.length === 0 ? ['There are no users.'] : names);
     });
 }
 
 function setCommand(terminal: Terminal): Command {
-  return new Command('set')
-    .description('add a user or change a password, which is read from stdin')
+  return remoteCommand('set', 'add a user or change a password, which is read from stdin')
     .argument('<name>')
-    .addOption(BOOTSTRAP)
     .action(async (name: string, options: RemoteOptions) => {
       const password = await readPassword(name, terminal);
       if (password === '') throw new CommandError('The input has no password.');
@@ -65,10 +52,8 @@ function setCommand(terminal: Terminal): Command {
 }
 
 function deleteCommand(context: CommandContext): Command {
-  return new Command('delete')
-    .description('delete users')
+  return remoteCommand('delete', 'delete users')
     .argument('<name...>')
-    .addOption(BOOTSTRAP)
     .action((names: string[], options: RemoteOptions) =>
       withCluster(options, async ({ client }) => {
         await forEachName(names, (name) => client.admin.deleteUser(name), context);
