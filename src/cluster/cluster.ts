@@ -47,7 +47,7 @@ import type { QueueOptions } from '../queue/client/types.ts';
 import type { Producer } from '../transactions/client/producer.ts';
 import { AdminRequests } from './admin-requests.ts';
 import { Admin } from './client/admin.ts';
-import { FLUSH_TIMEOUT_MS, SessionUsers } from './client/session-users.ts';
+import { FLUSH_TIMEOUT_MS, SessionResources } from './client/session-users.ts';
 import type { ThreadAttachment } from './client/thread-client.ts';
 import { type CheckedOptions, type ClusterOptions, checkedOptions } from './cluster-options.ts';
 import { Faults } from './faults.ts';
@@ -81,7 +81,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   readonly #session: LocalSession;
   readonly #server: AttachServer;
   readonly #processes: ProcessServer;
-  readonly #users: SessionUsers;
+  readonly #resources: SessionResources;
   readonly #unwatch: () => void;
   readonly #monitor: Monitor;
   #listeners: Listeners | undefined;
@@ -103,7 +103,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
       throw new TidemarkError('INVALID_ARGUMENT', 'Use `await Cluster.start()` instead of `new Cluster()`.');
     this.#coordinator = coordinator;
     this.#session = session;
-    this.#users = new SessionUsers(session);
+    this.#resources = new SessionResources(session);
     this.faults = new Faults(coordinator, (operation, started) => this.#whileOpen(operation, started));
     this.#config = config;
     this.#requests = new AdminRequests(coordinator);
@@ -239,7 +239,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   producer(options?: ProducerOptions): Producer;
   producer<V>(options: ProducerOptions<V> = {}): Producer<V> {
     this.#checkOpen();
-    return this.#users.producer(options);
+    return this.#resources.producer(options);
   }
 
   /** Creates a consumer, either standalone or as a member of a group. */
@@ -247,7 +247,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   consumer(options: ConsumerOptions): Consumer;
   consumer<V>(options: ConsumerOptions<V>): Consumer<V> {
     this.#checkOpen();
-    return this.#users.consumer(options);
+    return this.#resources.consumer(options);
   }
 
   /**
@@ -256,7 +256,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
    */
   queue<V = unknown>(name: string, options: QueueOptions<V> = {}): Queue<V> {
     this.#checkOpen();
-    return this.#users.queue(name, options, this.admin);
+    return this.#resources.queue(name, options, this.admin);
   }
 
   /** Reads committed records from one partition. */
@@ -436,7 +436,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     this.#listeners?.close();
     this.#monitor.close();
     const unwatch = this.#abortIfStuck();
-    await this.#users.close(options).finally(unwatch);
+    await this.#resources.close(options).finally(unwatch);
     this.#unwatch();
     this.#processes.close();
     this.#server.announceClosing();
@@ -459,7 +459,8 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   #abortIfStuck(): () => void {
     let storedAtMs = nowMs();
     return systemClock.every(STUCK_CHECK_INTERVAL_MS, () => {
-      if (this.#users.hasRunningHandlers || healthOf(this.#coordinator, true).ready.ok) storedAtMs = nowMs();
+      if (this.#resources.hasRunningHandlers || healthOf(this.#coordinator, true).ready.ok)
+        storedAtMs = nowMs();
       else if (nowMs() - storedAtMs >= FLUSH_TIMEOUT_MS) void this.#session.close('cluster');
     });
   }

@@ -12,13 +12,13 @@ import type { Queue } from '../../queue/client/queue.ts';
 import type { QueueOptions } from '../../queue/client/types.ts';
 import type { Producer } from '../../transactions/client/producer.ts';
 import { Admin } from './admin.ts';
-import { SessionUsers } from './session-users.ts';
+import { SessionResources } from './session-users.ts';
 
 /** A client of a cluster that runs in another thread or process. */
 export class Client {
   readonly admin: Admin;
   readonly #session: Session;
-  readonly #users: SessionUsers;
+  readonly #resources: SessionResources;
   /** Which was closed first: this client or the cluster. */
   #closed: Closed = 'client';
   #closing: Promise<void> | undefined;
@@ -26,7 +26,7 @@ export class Client {
   /** @internal */
   constructor(session: Session, sendAdminRequest: (request: AdminRequest) => Promise<unknown>) {
     this.#session = session;
-    this.#users = new SessionUsers(session);
+    this.#resources = new SessionResources(session);
     this.admin = new Admin(sendAdminRequest, session);
   }
 
@@ -35,7 +35,7 @@ export class Client {
   producer(options?: ProducerOptions): Producer;
   producer<V>(options: ProducerOptions<V> = {}): Producer<V> {
     if (this.#closing !== undefined) throw closedError(this.#closed);
-    return this.#users.producer(options);
+    return this.#resources.producer(options);
   }
 
   /** Creates a consumer, either standalone or as a member of a group. */
@@ -43,7 +43,7 @@ export class Client {
   consumer(options: ConsumerOptions): Consumer;
   consumer<V>(options: ConsumerOptions<V>): Consumer<V> {
     if (this.#closing !== undefined) throw closedError(this.#closed);
-    return this.#users.consumer(options);
+    return this.#resources.consumer(options);
   }
 
   /**
@@ -52,7 +52,7 @@ export class Client {
    */
   queue<V = unknown>(name: string, options: QueueOptions<V> = {}): Queue<V> {
     if (this.#closing !== undefined) throw closedError(this.#closed);
-    return this.#users.queue(name, options, this.admin);
+    return this.#resources.queue(name, options, this.admin);
   }
 
   /** Reads committed records from one partition. */
@@ -84,7 +84,7 @@ export class Client {
   }
 
   async #close(options: CloseOptions): Promise<void> {
-    await this.#users.close(options);
+    await this.#resources.close(options);
     await this.#session.close('client');
     await this.leave();
   }

@@ -13,7 +13,7 @@ import type { Admin } from './admin.ts';
 export const FLUSH_TIMEOUT_MS = 2_000;
 
 /** The producers, consumers and queues of a session. They are closed before the session. */
-export class SessionUsers {
+export class SessionResources {
   readonly #session: Session;
   readonly #producers = new Set<Pick<Producer, 'close'>>();
   readonly #consumers = new Set<Pick<Consumer, 'close' | 'isWorking'>>();

@@ -2,7 +2,7 @@ import { requireInteger, requireOptions, TidemarkError } from '../common/errors.
 import { MAX_READ_BYTES } from '../common/limits.ts';
 import type { Isolation, ReadResult } from '../common/types.ts';
 import { checkBroker, checkIsolation, checkRack, MAX_TIMEOUT_MS } from './argument-checks.ts';
-import { Reading } from './reading.ts';
+import { ReadOperation } from './reading.ts';
 import type { Session } from './session.ts';
 
 export interface ReadOptions {
@@ -78,7 +78,7 @@ export async function read(session: Session, topic: string, options: ReadOptions
   const { partitions } = await session.topic(topic);
   // Another client may just have added the partition.
   if (request.partition >= partitions.length) await session.metadata.find(topic);
-  return new Reading(session, request).result;
+  return new ReadOperation(session, request).result;
 }
 
 /** The session's rack does not apply if a broker is specified. */

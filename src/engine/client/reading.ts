@@ -54,7 +54,7 @@ const RETRIABLE: ReadonlySet<ErrorCode> = new Set([
 ]);
 
 /** One read, from the call to its result, including retries across leader changes. */
-export class Reading implements SessionListener {
+export class ReadOperation implements SessionListener {
   readonly result: Promise<PartialReadResult>;
   readonly #session: Session;
   readonly #request: ReadRequest;

@@ -1,7 +1,7 @@
 import { isDate } from 'node:util/types';
 import { checkNames, checkPartitionNames } from '../../engine/client/argument-checks.ts';
 import { unknownPartition } from '../../engine/client/common-errors.ts';
-import { Reading } from '../../engine/client/reading.ts';
+import { ReadOperation } from '../../engine/client/reading.ts';
 import type { Session } from '../../engine/client/session.ts';
 import { didYouMean } from '../../engine/common/did-you-mean.ts';
 import {
@@ -276,7 +276,7 @@ export class GroupAdmin {
     maxBytes: number,
     timeoutMs = TIMEOUT_MS,
   ): Promise<ReadResult> {
-    return new Reading(this.#session, {
+    return new ReadOperation(this.#session, {
       topic,
       partition,
       ...positionOf(start),

@@ -1,4 +1,4 @@
-import { Reading } from '../../engine/client/reading.ts';
+import { ReadOperation } from '../../engine/client/reading.ts';
 import type { RecordDecoder } from '../../engine/client/record-decoding.ts';
 import type { Session } from '../../engine/client/session.ts';
 import { TidemarkError, UnreadableBatchError } from '../../engine/common/errors.ts';
@@ -53,7 +53,7 @@ export class PartitionFetcher {
   readonly #host: FetcherHost;
   readonly #fetched: Fetched[] = [];
   /** The in-flight fetch, or the lookup of the start offset. */
-  #reading: Pick<Reading, 'cancel'> | undefined;
+  #reading: Pick<ReadOperation, 'cancel'> | undefined;
   /** Where the next fetch starts. */
   #next: StartPosition;
   #isPaused = false;
@@ -199,7 +199,7 @@ export class PartitionFetcher {
       return;
     }
     const offset = offsetOf(this.#next);
-    const reading = new Reading(session, {
+    const reading = new ReadOperation(session, {
       topic,
       partition,
       ...positionOf(this.#next),

@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Link } from '../../../src/engine/client/link.ts';
-import { Reading } from '../../../src/engine/client/reading.ts';
+import { ReadOperation } from '../../../src/engine/client/reading.ts';
 import { Retries, type Session, type SessionListener } from '../../../src/engine/client/session.ts';
 import { TidemarkError } from '../../../src/engine/common/errors.ts';
 import type { FetchResponse } from '../../../src/engine/shared/client-requests.ts';
@@ -64,10 +64,10 @@ class RefusingSession {
   }
 }
 
-function readFrom(session: RefusingSession, broker: number | undefined, timeoutMs: number): Reading {
+function readFrom(session: RefusingSession, broker: number | undefined, timeoutMs: number): ReadOperation {
   const request = { topic: 't', partition: 0, offset: 0, maxBytes: 1, waitMs: 0, timeoutMs, broker };
   const options = { rack: undefined, isolation: 'read_committed' } as const;
-  return new Reading(session as unknown as Session, { ...request, ...options });
+  return new ReadOperation(session as unknown as Session, { ...request, ...options });
 }
 
 for (const error of ['CORRUPT_MESSAGE', 'KAFKA_STORAGE_ERROR'] as const) {
