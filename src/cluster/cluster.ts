@@ -47,7 +47,7 @@ import type { QueueOptions } from '../queue/client/types.ts';
 import type { Producer } from '../transactions/client/producer.ts';
 import { AdminRequests } from './admin-requests.ts';
 import { Admin } from './client/admin.ts';
-import { FLUSH_TIMEOUT_MS, SessionResources } from './client/session-users.ts';
+import { FLUSH_TIMEOUT_MS, SessionResources } from './client/session-resources.ts';
 import type { ThreadAttachment } from './client/thread-client.ts';
 import { type CheckedOptions, type ClusterOptions, checkedOptions } from './cluster-options.ts';
 import { Faults } from './faults.ts';

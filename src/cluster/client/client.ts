@@ -12,7 +12,7 @@ import type { Queue } from '../../queue/client/queue.ts';
 import type { QueueOptions } from '../../queue/client/types.ts';
 import type { Producer } from '../../transactions/client/producer.ts';
 import { Admin } from './admin.ts';
-import { SessionResources } from './session-users.ts';
+import { SessionResources } from './session-resources.ts';
 
 /** A client of a cluster that runs in another thread or process. */
 export class Client {

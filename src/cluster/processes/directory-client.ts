@@ -14,7 +14,7 @@ import type { TopicInfo } from '../../engine/shared/client-messages.ts';
 import type { Health } from '../../monitor/health.ts';
 import type { StorageUse } from '../../monitor/status.ts';
 import { Client } from '../client/client.ts';
-import { FLUSH_TIMEOUT_MS } from '../client/session-users.ts';
+import { FLUSH_TIMEOUT_MS } from '../client/session-resources.ts';
 import { type ClusterOptions, checkedOptions, directoryPath } from '../cluster-options.ts';
 import { type FinderSettings, HostFinder } from './host-finder.ts';
 

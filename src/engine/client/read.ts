@@ -2,7 +2,7 @@ import { requireInteger, requireOptions, TidemarkError } from '../common/errors.
 import { MAX_READ_BYTES } from '../common/limits.ts';
 import type { Isolation, ReadResult } from '../common/types.ts';
 import { checkBroker, checkIsolation, checkRack, MAX_TIMEOUT_MS } from './argument-checks.ts';
-import { ReadOperation } from './reading.ts';
+import { ReadOperation } from './read-operation.ts';
 import type { Session } from './session.ts';
 
 export interface ReadOptions {

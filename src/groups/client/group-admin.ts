@@ -1,7 +1,7 @@
 import { isDate } from 'node:util/types';
 import { checkNames, checkPartitionNames } from '../../engine/client/argument-checks.ts';
 import { unknownPartition } from '../../engine/client/common-errors.ts';
-import { ReadOperation } from '../../engine/client/reading.ts';
+import { ReadOperation } from '../../engine/client/read-operation.ts';
 import type { Session } from '../../engine/client/session.ts';
 import { didYouMean } from '../../engine/common/did-you-mean.ts';
 import {

@@ -1,4 +1,4 @@
-import { ReadOperation } from '../../engine/client/reading.ts';
+import { ReadOperation } from '../../engine/client/read-operation.ts';
 import type { RecordDecoder } from '../../engine/client/record-decoding.ts';
 import type { Session } from '../../engine/client/session.ts';
 import { TidemarkError, UnreadableBatchError } from '../../engine/common/errors.ts';

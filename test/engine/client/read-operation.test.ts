@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Link } from '../../../src/engine/client/link.ts';
-import { ReadOperation } from '../../../src/engine/client/reading.ts';
+import { ReadOperation } from '../../../src/engine/client/read-operation.ts';
 import { Retries, type Session, type SessionListener } from '../../../src/engine/client/session.ts';
 import { TidemarkError } from '../../../src/engine/common/errors.ts';
 import type { FetchResponse } from '../../../src/engine/shared/client-requests.ts';
