@@ -111,8 +111,6 @@ export class ChangeTracker implements ClusterListener {
   // brokerChanged() reports these starts too.
   brokerStarted(): void {}
   brokerEnded(): void {}
-  brokerHangs(): void {}
-  clientDisconnected(): void {}
 }
 
 /** Passes each change to the user, and to tools that watch the process through diagnostics_channel. */
