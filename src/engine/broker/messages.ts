@@ -20,7 +20,7 @@ export function isStaleHost(clientHost: string, startId: string): boolean {
   return clientHost.startsWith(THREAD_HOST) && !clientHost.endsWith(startId);
 }
 
-/** Passes requests to the broker's extension, which is loaded on first use so that start-up does not wait for it. */
+/** Passes requests to the broker's extension, which is loaded on first use to keep start-up fast. */
 export class Messages {
   readonly #broker: BrokerHost;
   readonly #settings: MessageSettings & { readonly cluster: ClusterHandle };

@@ -91,7 +91,7 @@ export interface ListOffsetsResponse {
   readonly offset: number;
   /** The timestamp of the record that was found, or -1. */
   readonly timestamp: number;
-  /** The same as `hwm` in a FetchAnswer. */
+  /** The same as `hwm` in a FetchResponse. */
   readonly hwm: number;
 }
 

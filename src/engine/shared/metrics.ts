@@ -110,7 +110,7 @@ const LAG_BYTES = 8;
 const LAGS_AT = COUNTERS_BYTES + 2 * HISTOGRAM_BYTES;
 export const METRICS_BYTES = LAGS_AT + MAX_BROKERS * LAG_BYTES;
 
-const INT32_MAX = 0x7fff_ffff;
+const MAX_INT32 = 0x7fff_ffff;
 
 /**
  * One broker's counters and replication lags. They are in shared memory, so that reading them does not
@@ -137,8 +137,8 @@ export class Metrics {
 
   storeLag(follower: number, behindMs: number, records: number): void {
     const index = this.#base + (LAGS_AT + follower * LAG_BYTES) / 4;
-    Atomics.store(this.#int32, index + 1, Math.min(records, INT32_MAX));
-    Atomics.store(this.#int32, index, Math.min(Math.round(behindMs) + 1, INT32_MAX));
+    Atomics.store(this.#int32, index + 1, Math.min(records, MAX_INT32));
+    Atomics.store(this.#int32, index, Math.min(Math.round(behindMs) + 1, MAX_INT32));
   }
 
   #loadLags(): FollowerLag[] {

@@ -13,12 +13,12 @@ import type { BrokerContext, BrokerHost } from '../broker-host.ts';
 import { PeerMessages } from '../peer-messages.ts';
 import type { DurableLogs } from '../storage/durable-logs.ts';
 import {
+  type CatchUpRequest,
+  type CatchUpResponse,
+  type CatchUpResult,
   FetchServer,
   type FetchServerHost,
   type Joined,
-  type LogRequest,
-  type LogResponse,
-  type LogResult,
   type LogStartMoved,
   type Message,
 } from './fetch-server.ts';
@@ -41,7 +41,7 @@ const HELD_BACK_INTERVAL_MS = 25;
 const MAX_PARTITIONS_PER_FETCH = 64;
 
 /** What to do with a result: retry later, nothing, or append it to the replica. */
-type Outcome = 'wait' | 'done' | { readonly replica: Replica; readonly result: LogResult };
+type Outcome = 'wait' | 'done' | { readonly replica: Replica; readonly result: CatchUpResult };
 
 /**
  * Each replica's LEO once the current response is appended, for the next request. Undefined leaves the
@@ -245,7 +245,7 @@ export class CatchUp {
     this.#buffers.delete(leader);
     const behindMs = this.#context.clock.nowMs() - this.#behindSinceMs;
     const mayRejoin = !this.#isBehind || behindMs >= MAX_REJOIN_WAIT_MS;
-    const request: LogRequest = { type: 'request', partitions, mayRejoin, memory };
+    const request: CatchUpRequest = { type: 'request', partitions, mayRejoin, memory };
     this.#ports.get(leader)?.postMessage(request, memory === undefined ? [] : [memory]);
   }
 
@@ -269,7 +269,7 @@ export class CatchUp {
     return info.adding?.includes(brokerId) === true ? (info.throttle ?? undefined) : undefined;
   }
 
-  #onResponse(leader: number, response: LogResponse): void {
+  #onResponse(leader: number, response: CatchUpResponse): void {
     this.#inFlight.delete(leader);
     // Replicas that were added since the request do not count.
     const requested = Math.min(this.#fetching.get(leader)?.size ?? 0, MAX_PARTITIONS_PER_FETCH);
@@ -312,7 +312,7 @@ export class CatchUp {
   }
 
   /** Applies a result to the replica. If there are batches to append, `nextLeos` gets the LEO after them. */
-  #apply(leader: number, result: LogResult, nextLeos: Map<Replica, number | undefined>): Outcome {
+  #apply(leader: number, result: CatchUpResult, nextLeos: Map<Replica, number | undefined>): Outcome {
     const replica = this.#context.replicas[result.id];
     // The replica may have left the partition since the request.
     if (replica?.info.replicas.includes(replica.brokerId) !== true) return 'done';
@@ -370,7 +370,7 @@ export class CatchUp {
   }
 
   /** Returns false if a batch is corrupt. The batches before it are staged. */
-  #append(replica: Replica, { bytes }: LogResult): boolean {
+  #append(replica: Replica, { bytes }: CatchUpResult): boolean {
     this.#updateHwm(replica);
     if (bytes === undefined) return true;
     this.#chargeThrottle(replica, bytes.length);
@@ -399,7 +399,7 @@ export class CatchUp {
    * Rejoins the ring if the replica has reached the leader's log end. Otherwise it goes to the end of the
    * queue.
    */
-  #rejoin(replica: Replica, { ringPosition, end }: LogResult): void {
+  #rejoin(replica: Replica, { ringPosition, end }: CatchUpResult): void {
     const { leader } = replica.info;
     const fetching = this.#fetching.get(leader);
     if (fetching?.delete(replica) !== true) return;
@@ -415,11 +415,11 @@ export class CatchUp {
 }
 
 /** Whether the leader's log continues after this result. */
-function hasMore({ error, end, logEnd }: LogResult): boolean {
+function hasMore({ error, end, logEnd }: CatchUpResult): boolean {
   return error === 'NONE' && end !== undefined && end < logEnd;
 }
 
 /** Whether the replica has the whole log, but may not rejoin the ring yet. */
-function isHeldBack({ error, end, logEnd, bytes, ringPosition }: LogResult): boolean {
+function isHeldBack({ error, end, logEnd, bytes, ringPosition }: CatchUpResult): boolean {
   return error === 'NONE' && end === logEnd && bytes === undefined && ringPosition === undefined;
 }

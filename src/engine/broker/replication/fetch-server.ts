@@ -1,6 +1,6 @@
 import { CATCH_UP_BYTES } from '../../common/limits.ts';
 import type { Extent, PartitionLog } from '../../common/types.ts';
-import type { LogResponse as FetchAnswer } from '../../core/replication/partition-follower.ts';
+import type { LogResponse } from '../../core/replication/partition-follower.ts';
 import {
   handleReplicaFetch,
   isEpochMismatch,
@@ -14,7 +14,7 @@ import type { Peers } from './peers.ts';
 import type { TailRing } from './tail-ring.ts';
 
 /** A follower's request to a leader. */
-export interface LogRequest {
+export interface CatchUpRequest {
   readonly type: 'request';
   readonly partitions: readonly ReplicaFetch[];
   /** Whether replicas outside the ISR may rejoin the ring once they have the whole log. */
@@ -23,7 +23,7 @@ export interface LogRequest {
   readonly memory?: ArrayBuffer | undefined;
 }
 
-export interface LogResult extends FetchAnswer {
+export interface CatchUpResult extends LogResponse {
   readonly id: number;
   /** Whole batches from the follower's LEO on, if there are any and they fit into the response. */
   readonly bytes?: Uint8Array<ArrayBuffer> | undefined;
@@ -33,9 +33,9 @@ export interface LogResult extends FetchAnswer {
   readonly ringPosition?: number | undefined;
 }
 
-export interface LogResponse {
+export interface CatchUpResponse {
   readonly type: 'response';
-  readonly results: readonly LogResult[];
+  readonly results: readonly CatchUpResult[];
 }
 
 /**
@@ -52,7 +52,7 @@ export interface LogStartMoved {
   readonly type: 'log-start-moved';
 }
 
-export type Message = LogRequest | LogResponse | Joined | LogStartMoved | PeerRequest | PeerResponse;
+export type Message = CatchUpRequest | CatchUpResponse | Joined | LogStartMoved | PeerRequest | PeerResponse;
 
 /**
  * How long a busy leader pauses between two responses to a follower that is in no ISR, to leave CPU time to
@@ -98,7 +98,7 @@ export class FetchServer {
   }
 
   /** Responds at once if a commit waits for this follower. Otherwise busy producers go first for a moment. */
-  serve(peer: number, port: Port, request: LogRequest): void {
+  serve(peer: number, port: Port, request: CatchUpRequest): void {
     const { clock } = this.#context;
     const startedMs = clock.nowMs();
     const isUrgent = request.partitions.some(
@@ -118,11 +118,11 @@ export class FetchServer {
     this.#lastResponses.set(peer, { position, untilMs: isLoaded ? clock.nowMs() + PAUSE_MS : 0 });
   }
 
-  #respond(peer: number, port: Port, request: LogRequest): void {
+  #respond(peer: number, port: Port, request: CatchUpRequest): void {
     const memory = request.memory ?? this.#spare ?? new ArrayBuffer(CATCH_UP_BYTES);
     if (memory === this.#spare) this.#spare = undefined;
     const target = new Uint8Array(memory);
-    const results: LogResult[] = [];
+    const results: CatchUpResult[] = [];
     let used = 0;
     for (const fetch of request.partitions) {
       const result = this.#read(peer, fetch, target.subarray(used), request.mayRejoin);
@@ -132,10 +132,15 @@ export class FetchServer {
       used += result.bytes?.length ?? 0;
     }
     if (used === 0) this.#spare = memory;
-    port.postMessage({ type: 'response', results } satisfies LogResponse, used === 0 ? [] : [memory]);
+    port.postMessage({ type: 'response', results } satisfies CatchUpResponse, used === 0 ? [] : [memory]);
   }
 
-  #read(peer: number, fetch: ReplicaFetch, target: Uint8Array<ArrayBuffer>, mayRejoin: boolean): LogResult {
+  #read(
+    peer: number,
+    fetch: ReplicaFetch,
+    target: Uint8Array<ArrayBuffer>,
+    mayRejoin: boolean,
+  ): CatchUpResult {
     const { id, epoch, leo, maxBytes = CATCH_UP_BYTES } = fetch;
     const replica = this.#context.replicas[id];
     const response = { id, epoch, leo, ...handleReplicaFetch(replica, fetch) };
@@ -170,7 +175,7 @@ export class FetchServer {
     return { ...response, error: 'NONE', bytes, end, ringPosition };
   }
 
-  #countRejection(error: LogResult['error']): void {
+  #countRejection(error: CatchUpResult['error']): void {
     // DIVERGED is a normal response: it is how followers find their truncation point.
     if (error === 'NONE' || error === 'DIVERGED') return;
     const { metrics } = this.#context;
