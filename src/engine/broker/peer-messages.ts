@@ -75,7 +75,8 @@ export class PeerMessages implements PeerLink {
       };
       const cancel = this.#broker.clock.schedule(timeoutMs, () => settle(undefined));
       this.#pending.set(sequence, { peer, settle });
-      const copy = copyOf(bytes);
+      // The port transfers the buffer, so the bytes need one of their own.
+      const copy = new Uint8Array(bytes);
       if (!this.#post(peer, { type: 'kafka-request', sequence, bytes: copy, coordinatorPartition }))
         settle(undefined);
     });
@@ -90,7 +91,7 @@ export class PeerMessages implements PeerLink {
       return;
     }
     this.#serve(bytes, peer, message.coordinatorPartition, (response) => {
-      this.#post(peer, { type: 'kafka-response', sequence, bytes: copyOf(response) });
+      this.#post(peer, { type: 'kafka-response', sequence, bytes: new Uint8Array(response) });
     });
   }
 
@@ -112,9 +113,4 @@ export class PeerMessages implements PeerLink {
     };
     this.#broker.serveMessage({ ...from, bytes, coordinatorPartition }, respond);
   }
-}
-
-/** Copies bytes into a buffer of their own, which can be transferred to the other thread. */
-function copyOf(bytes: Uint8Array): Uint8Array<ArrayBuffer> {
-  return new Uint8Array(bytes);
 }
