@@ -17,8 +17,8 @@ const LAST_MATCH_START: usize = 12;
 const FARTHEST: usize = 65535;
 /** The limit for summing up a length, so that it cannot overflow. */
 const LONGEST: usize = 0x7fffff00;
-/** The search step grows by one byte after every 2^PATIENCE consecutive misses. */
-const PATIENCE: u32 = 6;
+/** The search step grows by one byte after every 2^SKIP_SHIFT consecutive misses. */
+const SKIP_SHIFT: u32 = 6;
 
 /** Writes the part of a length above the 15 in its token. */
 // @ts-ignore: decorator
@@ -56,14 +56,14 @@ function compress<Entry>(workspace: usize, source: usize, length: usize, to: usi
     const matchEnd = sourceEnd - LAST_LITERALS;
     clearMatches(workspace);
     let at = source + 1;
-    let failures: u32 = 1 << PATIENCE;
+    let failures: u32 = 1 << SKIP_SHIFT;
     while (at <= lastStart) {
       const word = load<u32>(at);
       const slot = slotOf<Entry>(table, word);
       let match = source + <usize>load<Entry>(slot);
       store<Entry>(slot, <Entry>(at - source));
       if (load<u32>(match) != word || (sizeof<Entry>() == 4 && at - match > FARTHEST)) {
-        at += failures++ >> PATIENCE;
+        at += failures++ >> SKIP_SHIFT;
         continue;
       }
       while (at > anchor && match > source && load<u8>(at - 1) == load<u8>(match - 1)) {
@@ -84,7 +84,7 @@ function compress<Entry>(workspace: usize, source: usize, length: usize, to: usi
       store<u8>(token, <u8>((min<usize>(literals, 15) << 4) | min<usize>(extra, 15)));
       at += SHORTEST_MATCH + extra;
       anchor = at;
-      failures = 1 << PATIENCE;
+      failures = 1 << SKIP_SHIFT;
       if (at <= lastStart) store<Entry>(slotOf<Entry>(table, load<u32>(at - 2)), <Entry>(at - 2 - source));
     }
   }

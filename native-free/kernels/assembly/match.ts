@@ -67,13 +67,13 @@ export function copyBySixteens(to: usize, from: usize, length: usize): void {
 
 /**
  * Repeats the bytes that begin `distance` before `to`. A distance shorter than the length makes a pattern, as
- * the formats define it. Copies vectors as long as the output capacity, `room`, allows an overrun of 15
+ * the formats define it. Copies vectors as long as the output `capacity` allows an overrun of 15
  * bytes.
  */
 // @ts-ignore: decorator
 @inline
-export function repeat(to: usize, distance: usize, length: usize, room: usize): void {
-  const wide = room - length >= 16 ? length : length > 16 ? length - 16 : 0;
+export function repeat(to: usize, distance: usize, length: usize, capacity: usize): void {
+  const wide = capacity - length >= 16 ? length : length > 16 ? length - 16 : 0;
   if (wide > 0) {
     if (distance >= 16) copyBySixteens(to, to - distance, wide);
     else repeatPattern(to, distance, wide);

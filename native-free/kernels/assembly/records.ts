@@ -12,7 +12,7 @@
  * is never null.
  */
 
-const UNSOUND: i32 = -1;
+const INVALID: i32 = -1;
 /** Marks a varint that does not end within its record, or overflows its type. */
 const NO_INTEGER: i64 = 0;
 
@@ -79,33 +79,33 @@ export function checkRecords(address: usize, length: usize, count: i32): i32 {
   for (let index: i32 = 0; index < count; index++) {
     const size = read(address, end);
     let at = behind(size, address, end, 1);
-    if (at === 0) return UNSOUND;
+    if (at === 0) return INVALID;
     // The next record's position comes from this record's length, not from the end of its fields, so the CPU
     // can check several records in parallel.
     const recordEnd = at;
     at -= <usize><i32>size;
     at = skipLong(at + 1, recordEnd);
-    if (at === 0) return UNSOUND;
+    if (at === 0) return INVALID;
     const offsetDelta = read(at, recordEnd);
-    if (offsetDelta === NO_INTEGER || <i32>offsetDelta !== index) return UNSOUND;
+    if (offsetDelta === NO_INTEGER || <i32>offsetDelta !== index) return INVALID;
     at += <usize>(offsetDelta >> 32);
     const key = read(at, recordEnd);
     if (<i32>key === -1) withoutKey++;
     at = behind(key, at, recordEnd, -1);
-    if (at === 0) return UNSOUND;
+    if (at === 0) return INVALID;
     at = behind(read(at, recordEnd), at, recordEnd, -1);
-    if (at === 0) return UNSOUND;
+    if (at === 0) return INVALID;
     const headers = read(at, recordEnd);
-    if (headers === NO_INTEGER || <i32>headers < 0) return UNSOUND;
+    if (headers === NO_INTEGER || <i32>headers < 0) return INVALID;
     at += <usize>(headers >> 32);
     for (let left = <i32>headers; left > 0; left--) {
       at = behind(read(at, recordEnd), at, recordEnd, 0);
-      if (at === 0) return UNSOUND;
+      if (at === 0) return INVALID;
       at = behind(read(at, recordEnd), at, recordEnd, -1);
-      if (at === 0) return UNSOUND;
+      if (at === 0) return INVALID;
     }
-    if (at !== recordEnd) return UNSOUND;
+    if (at !== recordEnd) return INVALID;
     address = recordEnd;
   }
-  return address === end ? withoutKey : UNSOUND;
+  return address === end ? withoutKey : INVALID;
 }

@@ -17,7 +17,7 @@ const SHORTEST_MATCH: usize = 4;
 const FRAGMENT_BYTES: usize = 65536;
 /** No match starts in the last bytes of a fragment, so that wide loads stay within it. */
 const MARGIN: usize = 15;
-const PATIENCE: u32 = 5;
+const SKIP_SHIFT: u32 = 5;
 
 /** Writes the tag and the length of literals. */
 // @ts-ignore: decorator
@@ -73,14 +73,14 @@ function compressFragment(workspace: usize, source: usize, length: usize, to: us
     const lastStart = end - MARGIN;
     clearMatches(workspace);
     let at = source + 1;
-    let failures: u32 = 1 << PATIENCE;
+    let failures: u32 = 1 << SKIP_SHIFT;
     while (at <= lastStart) {
       const word = load<u32>(at);
       const slot = slotOf<u16>(table, word);
       const match = source + <usize>load<u16>(slot);
       store<u16>(slot, <u16>(at - source));
       if (load<u32>(match) != word) {
-        at += failures++ >> PATIENCE;
+        at += failures++ >> SKIP_SHIFT;
         continue;
       }
       const literals = at - anchor;
@@ -93,7 +93,7 @@ function compressFragment(workspace: usize, source: usize, length: usize, to: us
       to = putCopies(to, at - match, length);
       at += length;
       anchor = at;
-      failures = 1 << PATIENCE;
+      failures = 1 << SKIP_SHIFT;
       if (at <= lastStart) store<u16>(slotOf<u16>(table, load<u32>(at - 1)), <u16>(at - 1 - source));
     }
   }
