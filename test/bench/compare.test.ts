@@ -35,7 +35,7 @@ test('a slower machine is no regression', () => {
   assert.equal(outcomes(run(2000, 600, 5), run(1000, 600)), ['slower', 'no difference']);
 });
 
-test('on a noisy machine only what ran next to bare copying is judged', () => {
+test('on a noisy machine only what ran next to bare copying is compared', () => {
   const then = run(1000, 600);
   const now = run(1000, 400, 30);
   const busy = { ...now, host: { ...now.host, busyShare: 0.9 } };

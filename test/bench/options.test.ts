@@ -53,7 +53,7 @@ test('an unknown benchmark is a usage error that suggests the nearest name', () 
   );
 });
 
-test('a question needs only what is unusual', () => {
+test('a workload needs only what is unusual', () => {
   assert.is(workloadOf({}), undefined);
   const usual = { callers: 128, size: 256, seconds: 10, brokers: [1, 3], acks: 'all', over: 'memory' };
   assert.equal(workloadOf({ callers: 128 }), usual);
@@ -64,9 +64,9 @@ test('a question needs only what is unusual', () => {
   );
 });
 
-test('each cluster of a question is a scenario that its name describes', () => {
-  const question = workloadOf({ callers: 5, size: 10 });
-  const names = question?.brokers.map((brokers) => scenarioNameOf(question, brokers)) ?? [];
+test('each cluster of a workload is a scenario that its name describes', () => {
+  const workload = workloadOf({ callers: 5, size: 10 });
+  const names = workload?.brokers.map((brokers) => scenarioNameOf(workload, brokers)) ?? [];
   assert.equal(
     names.map((name) => scenarioNamed(name).recordBytes),
     [10, 10],
@@ -78,7 +78,7 @@ test('each cluster of a question is a scenario that its name describes', () => {
   assert.throws(() => scenarioNamed('brokers=0.5'));
 });
 
-test('an unknown scenario is refused with the nearest known one', () => {
+test('an unknown scenario is rejected with the nearest known one', () => {
   const isHelpful = (error: Error): boolean =>
     error instanceof UsageError && /'lag\.half'/.test(error.message);
   assert.throws(() => chosen({ only: 'lag.hlaf' }), isHelpful);

@@ -31,7 +31,7 @@ test('a ratio whose range includes 1 is no difference', () => {
   assert.match(lineWith(summary, 'three brokers'), /no clear difference/);
 });
 
-test('each answer comes from the scenario that it is about', () => {
+test('each finding comes from the scenario that it is about', () => {
   const results = [
     result('limit.3', { rates: steady(7_000_000) }),
     result('cluster.acksAll', { rates: steady(3_500_000) }),
@@ -41,7 +41,7 @@ test('each answer comes from the scenario that it is about', () => {
     result('lag.half', { lagMs: { p50: 0.271, p99: 4.607, max: 20 }, latencyMs }),
     result('failover.kill', { latencyMs, latencySamples: 14 }),
   ];
-  const numbers = findingsOf(report(results)).map(([, answer]) => answer.match(/[\d.,]*\d/g));
+  const numbers = findingsOf(report(results)).map(([, finding]) => finding.match(/[\d.,]*\d/g));
   assert.equal(numbers, [
     ['50', '50', '50'],
     ['50,000', '99', '19', '62,000'],
@@ -77,14 +77,14 @@ test('a client has one row for both systems, with the processor time of their br
   assert.not.match(summary, /kafkajs, 8 callers/);
 });
 
-test('the answer to a question compares its clusters, and tells how much was acknowledged', () => {
-  const question = { callers: 128, size: 256, acks: 'all', over: 'memory' } as const;
-  const [one, three] = [1, 3].map((brokers) => scenarioNameOf(question, brokers));
+test('the table of a workload compares its clusters, and tells how much was acknowledged', () => {
+  const workload = { callers: 128, size: 256, acks: 'all', over: 'memory' } as const;
+  const [one, three] = [1, 3].map((brokers) => scenarioNameOf(workload, brokers));
   const results = [
     result(one, { rates: steady(200), latencyMs }),
     result(three, { rates: steady(100), records: 999, failed: 1 }),
   ];
-  const [, , , first, second] = workloadTable(results, question).split('\n');
+  const [, , , first, second] = workloadTable(results, workload).split('\n');
   assert.match(first, /1 +200 +9\.10 +19\.45 +100 %$/);
   assert.match(second, /3 +100 .* 99\.9 % +round by round 50 % of the first row/);
 });

@@ -173,9 +173,9 @@ test('a group has to handle every record, and its commits and assignments hold',
 });
 
 test('an anomaly names its place, the expected record and the one found', () => {
-  const [{ partition, sentence }] = check(history({ acknowledged: [at(a1, 1)], logs: [log([a0, b0])] }));
+  const [{ partition, message }] = check(history({ acknowledged: [at(a1, 1)], logs: [log([a0, b0])] }));
   assert.is(partition, 0);
-  assert.match(sentence, /w1#1.* 1 .*w2#0/);
+  assert.match(message, /w1#1.* 1 .*w2#0/);
 });
 
 test.run();

@@ -16,7 +16,7 @@ export type AnomalyKind =
   | 'unseen'
   /** One value of an idempotent writer at two offsets. */
   | 'duplicate'
-  /** Two values at one offset, by the answers to readers and writers. */
+  /** Two values at one offset, according to the responses to readers and writers. */
   | 'inconsistent-offset'
   /** A value that was never sent. */
   | 'phantom'
@@ -38,7 +38,7 @@ export type AnomalyKind =
 export interface Anomaly {
   readonly kind: AnomalyKind;
   readonly partition: number;
-  readonly sentence: string;
+  readonly message: string;
 }
 
 /** Everything known about one partition. */
@@ -48,7 +48,7 @@ interface Partition {
   readonly final: Map<number, number>;
   /** Maps each value to its first offset in the final log. */
   readonly places: Map<number, number>;
-  /** Maps each offset to the first value that an answer reported there, and the source of that answer. */
+  /** Maps each offset to the first value that a response reported there, and the source of that response. */
   readonly reported: Map<number, { readonly value: number; readonly by: string }>;
   end: number;
 }
@@ -84,22 +84,22 @@ function ofGroup({ isHandled, commits, generations }: GroupHistory, logs: readon
   for (const { partition, offsets } of logs) {
     for (const offset of offsets) {
       if (isHandled(partition, offset)) continue;
-      const sentence = `no member has handled offset ${offset} of partition ${partition}`;
-      found.push({ kind: 'unhandled', partition, sentence });
+      const message = `no member has handled offset ${offset} of partition ${partition}`;
+      found.push({ kind: 'unhandled', partition, message });
     }
   }
   const committed = new Map<number, number>();
   for (const { partition, offset } of commits) {
     const before = committed.get(partition) ?? 0;
-    const sentence = `offset ${offset} of partition ${partition} was committed after ${before}`;
-    if (offset < before) found.push({ kind: 'commit-went-back', partition, sentence });
+    const message = `offset ${offset} of partition ${partition} was committed after ${before}`;
+    if (offset < before) found.push({ kind: 'commit-went-back', partition, message });
     committed.set(partition, offset);
   }
   for (const { generation, assigned } of generations) {
     const all = assigned.flat();
     for (const partition of new Set(all.filter((each, n) => all.indexOf(each) !== n))) {
-      const sentence = `two members of generation ${generation} had partition ${partition}`;
-      found.push({ kind: 'shared-partition', partition, sentence });
+      const message = `two members of generation ${generation} had partition ${partition}`;
+      found.push({ kind: 'shared-partition', partition, message });
     }
   }
   return found;
@@ -115,7 +115,7 @@ function readLog(log: FinalLog, partition: Partition, isOnce: (value: number) =>
       found.push({
         kind: 'broken-log',
         partition: partition.id,
-        sentence: `the log of partition ${partition.id} has offset ${offset} after ${before}, and its HWM is ${log.hwm}`,
+        message: `the log of partition ${partition.id} has offset ${offset} after ${before}, and its HWM is ${log.hwm}`,
       });
     before = offset;
     const other = partition.places.get(value);
@@ -127,23 +127,23 @@ function readLog(log: FinalLog, partition: Partition, isOnce: (value: number) =>
 }
 
 function twice(partition: number, value: number, one: number, other: number): Anomaly {
-  const sentence = `${nameOf(value)} is at the offsets ${one} and ${other} of partition ${partition}`;
-  return { kind: 'duplicate', partition, sentence };
+  const message = `${nameOf(value)} is at the offsets ${one} and ${other} of partition ${partition}`;
+  return { kind: 'duplicate', partition, message };
 }
 
 function acrossPartitions(partitions: Iterable<Partition>, isOnce: (value: number) => boolean): Anomaly[] {
   const found: Anomaly[] = [];
-  const homes = new Map<number, Partition>();
+  const partitionOfValue = new Map<number, Partition>();
   for (const partition of partitions) {
     for (const [value, offset] of partition.places) {
-      const other = homes.get(value);
-      homes.set(value, partition);
+      const other = partitionOfValue.get(value);
+      partitionOfValue.set(value, partition);
       if (other === undefined || !isOnce(value)) continue;
       const where = `at ${other.places.get(value)} of partition ${other.id} and at ${offset} of partition ${partition.id}`;
       found.push({
         kind: 'duplicate',
         partition: partition.id,
-        sentence: `${nameOf(value)} is there twice: ${where}`,
+        message: `${nameOf(value)} is there twice: ${where}`,
       });
     }
   }
@@ -158,8 +158,8 @@ function phantoms(partition: Partition, begun: History['begun']): Anomaly[] {
   const found: Anomaly[] = [];
   for (const [offset, value] of partition.final) {
     if (isBegun(value, begun)) continue;
-    const sentence = `partition ${partition.id} has ${nameOf(value)} at ${offset}, which was never sent`;
-    found.push({ kind: 'phantom', partition: partition.id, sentence });
+    const message = `partition ${partition.id} has ${nameOf(value)} at ${offset}, which was never sent`;
+    found.push({ kind: 'phantom', partition: partition.id, message });
   }
   return found;
 }
@@ -173,8 +173,8 @@ function reordered(partition: Partition, writers: ReadonlyMap<number, WriterSetu
     const before = latest.get(writer) ?? -1;
     // An equal value is a duplicate, which is reported elsewhere.
     if (value < before) {
-      const sentence = `partition ${partition.id} has ${nameOf(value)} at ${offset}, after ${nameOf(before)}`;
-      found.push({ kind: 'reordered', partition: partition.id, sentence });
+      const message = `partition ${partition.id} has ${nameOf(value)} at ${offset}, after ${nameOf(before)}`;
+      found.push({ kind: 'reordered', partition: partition.id, message });
     }
     latest.set(writer, Math.max(before, value));
   }
@@ -196,30 +196,30 @@ function acknowledgements(
     const place = partition.places.get(value);
     found.push(...compareReports(partition, offset, value, by));
     if (there === value) continue;
-    const sentence = `${nameOf(value)} was acknowledged at ${offset} of partition ${id}`;
+    const message = `${nameOf(value)} was acknowledged at ${offset} of partition ${id}`;
     if (place !== undefined)
       found.push({
         kind: 'inconsistent-offset',
         partition: id,
-        sentence: `${sentence}, but is at ${place} in the log`,
+        message: `${message}, but is at ${place} in the log`,
       });
     else if (offset >= partition.end)
       found.push({
         kind: 'unseen',
         partition: id,
-        sentence: `${sentence}, but the log ends at ${partition.end}`,
+        message: `${message}, but the log ends at ${partition.end}`,
       });
     else
       found.push({
         kind: 'lost-write',
         partition: id,
-        sentence: `${sentence}, but the log has ${there === undefined ? 'nothing' : nameOf(there)} there`,
+        message: `${message}, but the log has ${there === undefined ? 'nothing' : nameOf(there)} there`,
       });
   }
   return found;
 }
 
-/** Compares an answer that reports a value at an offset with earlier answers about that offset. */
+/** Compares a response that reports a value at an offset with earlier responses about that offset. */
 function compareReports(partition: Partition, offset: number, value: number, by: string): Anomaly[] {
   const before = partition.reported.get(offset);
   if (before === undefined) {
@@ -227,18 +227,18 @@ function compareReports(partition: Partition, offset: number, value: number, by:
     return [];
   }
   if (before.value === value) return [];
-  const sentence = `offset ${offset} of partition ${partition.id} has ${nameOf(before.value)} according to ${before.by}, and ${nameOf(value)} according to ${by}`;
-  return [{ kind: 'inconsistent-offset', partition: partition.id, sentence }];
+  const message = `offset ${offset} of partition ${partition.id} has ${nameOf(before.value)} according to ${before.by}, and ${nameOf(value)} according to ${by}`;
+  return [{ kind: 'inconsistent-offset', partition: partition.id, message }];
 }
 
 function ofPoll(poll: Poll, partition: Partition, begun: History['begun']): Anomaly[] {
   const { reader, from, next, offsets, values } = poll;
   const found: Anomaly[] = [];
-  const add = (kind: AnomalyKind, sentence: string): void => {
+  const add = (kind: AnomalyKind, message: string): void => {
     found.push({
       kind,
       partition: partition.id,
-      sentence: `${reader}, partition ${partition.id}: ${sentence}`,
+      message: `${reader}, partition ${partition.id}: ${message}`,
     });
   };
   let before = from - 1;

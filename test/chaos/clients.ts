@@ -1,15 +1,15 @@
-// The writers and readers of one thread. They record every answer.
+// The writers and readers of one thread. They record every response.
 import type { Client, Cluster, Producer, ReadOptions, RecordInput } from '../../src/index.ts';
 import { seededRandom } from '../engine/log/seeded-random.ts';
 import { sleep } from '../threads/fixtures.ts';
-import { consumeInTurns, type Handled } from './group.ts';
+import { consumeRepeatedly, type Handled } from './group.ts';
 import { type Acknowledgement, type Poll, valueNumbered, type WriterSetup } from './history.ts';
 
 export const TOPIC = 'chaos';
 /** The pause after an error, so that clients do not spin while a partition has no leader. */
 const ERROR_PAUSE_MS = 10;
-const RECORDS_A_CALL_MAX = 20;
-const VALUE_MAX_BYTES = 400;
+const MAX_RECORDS_PER_CALL = 20;
+const MAX_VALUE_BYTES = 400;
 /** The size of a few records that exceed a batch. */
 const LARGE_VALUE_BYTES = 30_000;
 
@@ -61,7 +61,7 @@ export class ChaosClient {
     ];
   }
 
-  /** Resolves when every call has its answer. */
+  /** Resolves when every call has its response. */
   async stop(): Promise<ClientHistory> {
     this.#isOver = true;
     await Promise.all(this.#running);
@@ -76,7 +76,7 @@ export class ChaosClient {
   async #write({ id, acks }: WriterSetup): Promise<void> {
     const producer = this.#access.producer({ acks, batchBytes: 16_384 });
     for (let n = 0; !this.#isOver; ) {
-      const count = 1 + this.#random(RECORDS_A_CALL_MAX);
+      const count = 1 + this.#random(MAX_RECORDS_PER_CALL);
       const values = Array.from({ length: count }, (_, m) => valueNumbered(id, n + m));
       n += count;
       // Before a reader can see one of them.
@@ -115,7 +115,7 @@ export class ChaosClient {
 
   #recordOf(value: number): RecordInput {
     const isLarge = this.#random(300) === 0;
-    const length = isLarge ? LARGE_VALUE_BYTES : this.#random(VALUE_MAX_BYTES);
+    const length = isLarge ? LARGE_VALUE_BYTES : this.#random(MAX_VALUE_BYTES);
     return { key: `key ${this.#random(1_000)}`, value: `${value}`.padEnd(length) };
   }
 
@@ -126,12 +126,12 @@ export class ChaosClient {
 
   async #consume(): Promise<void> {
     if (this.#task.members === undefined) return;
-    await consumeInTurns(this.#access, {
+    await consumeRepeatedly(this.#access, {
       ...this.#task.members,
       topic: TOPIC,
       random: this.#random,
       isOver: () => this.#isOver,
-      refused: (error) => this.#countError(error),
+      onError: (error) => this.#countError(error),
     });
   }
 

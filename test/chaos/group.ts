@@ -10,14 +10,14 @@ import type { FinalLog, GroupHistory } from './history.ts';
 
 const GROUP = 'chaos-group';
 const SESSION_MS = 600;
-const OFFSETS_MAX = 1 << 20;
+const MAX_OFFSETS = 1 << 20;
 const STAY_MS = 4_000;
 
 /** How often each record was handled, at its partition and offset. All threads write it, also those that are terminated. */
 export type Handled = Uint8Array;
 
 export function newHandled(partitions: number): Handled {
-  return new Uint8Array(new SharedArrayBuffer(partitions * OFFSETS_MAX));
+  return new Uint8Array(new SharedArrayBuffer(partitions * MAX_OFFSETS));
 }
 
 function consumerOf(access: Cluster | Client, topic: string): Consumer {
@@ -35,18 +35,18 @@ export interface MemberOptions {
   /** Whether it may block its thread for longer than a session. */
   readonly mayStall: boolean;
   isOver(): boolean;
-  refused(error: unknown): void;
+  onError(error: unknown): void;
 }
 
 /** Joins the group and leaves it, again and again. */
-export async function consumeInTurns(access: Cluster | Client, options: MemberOptions): Promise<void> {
-  const { topic, handled, random, mayStall, isOver, refused } = options;
+export async function consumeRepeatedly(access: Cluster | Client, options: MemberOptions): Promise<void> {
+  const { topic, handled, random, mayStall, isOver, onError } = options;
   const handle = async ({ partition, offset }: ConsumedRecord<unknown>): Promise<void> => {
     if (random(500) === 0) await sleep(random(20));
     if (random(2_000) === 0) throw new Error('The handler fails now and then.');
     if (mayStall && random(20_000) === 0)
       Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, SESSION_MS * 2);
-    Atomics.add(handled, partition * OFFSETS_MAX + offset, 1);
+    Atomics.add(handled, partition * MAX_OFFSETS + offset, 1);
   };
   while (!isOver()) {
     const consumer = consumerOf(access, topic);
@@ -58,7 +58,7 @@ export async function consumeInTurns(access: Cluster | Client, options: MemberOp
       if (random(2) === 0) await consumer.run(handle, { concurrency: 1 + random(20), retries: random(3) });
       else for await (const record of consumer) await handle(record);
     } catch (error) {
-      refused(error);
+      onError(error);
     }
     clearInterval(leaving);
     await consumer.close();
@@ -74,7 +74,7 @@ export async function drain(
 ): Promise<void> {
   const consumer = consumerOf(cluster, topic);
   const run = consumer.run(({ partition, offset }) => {
-    Atomics.add(handled, partition * OFFSETS_MAX + offset, 1);
+    Atomics.add(handled, partition * MAX_OFFSETS + offset, 1);
   });
   const isAtEnd = ({ partition, hwm }: FinalLog): boolean =>
     consumer.lag.some((each) => each.partition === partition && each.offset >= hwm);
@@ -112,6 +112,6 @@ export async function readGroup(cluster: Cluster, handled: Handled): Promise<Gro
     }
   }
   const isHandled = (partition: number, offset: number): boolean =>
-    handled[partition * OFFSETS_MAX + offset] > 0;
+    handled[partition * MAX_OFFSETS + offset] > 0;
   return { isHandled, commits, generations };
 }

@@ -31,13 +31,13 @@ export interface Acknowledgement {
   readonly offset: number;
 }
 
-/** The answer to a read from the offset `from`. The next read begins at `next`. */
+/** The response to a read from the offset `from`. The next read begins at `next`. */
 export interface Poll {
   readonly reader: string;
   readonly partition: number;
   readonly from: number;
   readonly next: number;
-  /** The offsets and values of the records, in the order of the answer. */
+  /** The offsets and values of the records, in the order of the response. */
   readonly offsets: readonly number[];
   readonly values: readonly number[];
 }

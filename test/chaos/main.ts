@@ -1,28 +1,28 @@
 // `npm run chaos`: real threads under random faults, and a checker for what the clients saw.
 import { parseArgs } from 'node:util';
 import { beGreedy } from './greedy/greedy.ts';
-import { liveFor, liveThrough } from './life/lives.ts';
+import { replaySteps, runLifecycles } from './life/lives.ts';
 import { shareDirectory } from './processes/sharing.ts';
 import { addUp, type Progress, type Round, runRound } from './round.ts';
-import { play, SCENARIOS } from './scenarios.ts';
+import { runScenario, SCENARIOS } from './scenarios.ts';
 
 /** Each round has a new cluster. Its seed decides the number of brokers, the durability and the timeouts. */
 const ROUND_SECONDS = 20;
 /** How many anomalies of each kind are printed. */
-const SHOWN_MAX = 8;
-const PROGRESS_EVERY_MS = 5_000;
+const MAX_SHOWN = 8;
+const PROGRESS_INTERVAL_MS = 5_000;
 
 const USAGE = `Usage: npm run chaos -- [options]
 
   --seconds N    how long to inject faults, in rounds of about ${ROUND_SECONDS} s with a new cluster each (default: 45)
   --seed S       the seed of the first round; the next round has S + 1 (default: random)
   --verbose      print every fault with its time
-  --life         live like a user instead: public calls in random order, checked against a model
+  --life         test the lifecycle instead: public calls in random order, checked against a model
   --processes    let eight processes share a directory, and kill or pause one of them each second
   --greedy       ask for as much as the protocol allows, and show how long others wait
   --clients N    with --greedy: how many ask at once (default: 8)
   --only X       with --greedy: only the APIs whose names contain X
-  --steps 'X Y'  live through these steps, as a life that failed has printed them
+  --steps 'X Y'  replay these steps, as a failed run with --life has printed them
   --scenario X   run one scenario and print what happens; 'all' runs every scenario
   --list         list the scenarios
 
@@ -56,10 +56,10 @@ async function main(): Promise<number> {
     },
   });
   if (values.help) print(USAGE);
-  if (values.list) for (const { name, sentence } of SCENARIOS) print(`${name.padEnd(26)} ${sentence}`);
+  if (values.list) for (const { name, description } of SCENARIOS) print(`${name.padEnd(26)} ${description}`);
   if (values.help || values.list) return 0;
   if (values.scenario !== undefined) return showScenario(values.scenario);
-  if (values.steps !== undefined) return liveThrough(values.steps, print);
+  if (values.steps !== undefined) return replaySteps(values.steps, print);
   const seconds = wholeNumber(values.seconds, 'seconds');
   const seed = wholeNumber(values.seed, 'seed');
   if (values.greedy) {
@@ -67,7 +67,7 @@ async function main(): Promise<number> {
     return beGreedy(seconds * 1_000, clients, seed, values.only, print);
   }
   if (values.processes) return shareDirectory(seconds * 1_000, seed, print);
-  if (values.life) return liveFor(seconds * 1_000, seed, print);
+  if (values.life) return runLifecycles(seconds * 1_000, seed, print);
   const startedMs = performance.now();
   const count = Math.max(1, Math.round(seconds / ROUND_SECONDS));
   const rounds: Round[] = [];
@@ -106,7 +106,7 @@ async function showScenario(name: string): Promise<number> {
   let failed = 0;
   for (const scenario of chosen) {
     try {
-      await play(scenario, 'usual', print);
+      await runScenario(scenario, 'usual', print);
       print(`${scenario.name} passed.\n`);
     } catch (error) {
       failed += 1;
@@ -127,7 +127,7 @@ function clockOf(startedMs: number): string {
 function progressPrinter(seed: number, startedMs: number): (now: Progress) => void {
   let shownMs = performance.now();
   return ({ plan, acknowledged, faults }) => {
-    if (performance.now() - shownMs < PROGRESS_EVERY_MS) return;
+    if (performance.now() - shownMs < PROGRESS_INTERVAL_MS) return;
     shownMs = performance.now();
     const { durability, brokers } = plan;
     print(
@@ -144,9 +144,9 @@ function listed(counts: Readonly<Record<string, number>>): string {
 function report(round: Round, startedMs: number, isVerbose: boolean): void {
   const { seed, durability, brokers, acknowledged, faults, errors, anomalies, trouble, story, times } = round;
   const group = `${round.generations} generations and ${round.commits} commits of the group, ${round.transactions} transactions`;
-  const verdict = isBad(round) ? 'FAILED' : 'passed';
+  const result = isBad(round) ? 'FAILED' : 'passed';
   print(
-    `${clockOf(startedMs)}: seed ${seed} ${verdict}: ${brokers} brokers, ${durability}: ${acknowledged} acknowledged; faults: ${listed(faults)}; errors: ${listed(errors)}; ${group}; ${times}`,
+    `${clockOf(startedMs)}: seed ${seed} ${result}: ${brokers} brokers, ${durability}: ${acknowledged} acknowledged; faults: ${listed(faults)}; errors: ${listed(errors)}; ${group}; ${times}`,
   );
   if (isVerbose || isBad(round)) for (const line of story) print(line);
   if (!isBad(round)) return;
@@ -154,8 +154,8 @@ function report(round: Round, startedMs: number, isVerbose: boolean): void {
   if (!round.replicasEqual) print('Replicas differ.');
   for (const kind of new Set(anomalies.map((anomaly) => anomaly.kind))) {
     const same = anomalies.filter((anomaly) => anomaly.kind === kind);
-    for (const { sentence } of same.slice(0, SHOWN_MAX)) print(`${kind}: ${sentence}`);
-    if (same.length > SHOWN_MAX) print(`${kind}: and ${same.length - SHOWN_MAX} more`);
+    for (const { message } of same.slice(0, MAX_SHOWN)) print(`${kind}: ${message}`);
+    if (same.length > MAX_SHOWN) print(`${kind}: and ${same.length - MAX_SHOWN} more`);
   }
   print(`To repeat these faults: npm run chaos -- --seconds ${ROUND_SECONDS} --seed ${seed} --verbose`);
 }

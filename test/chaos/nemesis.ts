@@ -7,7 +7,7 @@ import { type Fault, type FaultPlan, faultsOf, type Undo, unthrottle } from './f
 const FAULT_LIMIT_MS = 10_000;
 /** The cluster must recover within this time after the last fault. */
 const HEAL_LIMIT_MS = 60_000;
-const HEAL_LOOK_MS = 20;
+const HEAL_POLL_INTERVAL_MS = 20;
 
 export interface NemesisPlan extends FaultPlan {
   readonly sessionMs: number;
@@ -35,7 +35,7 @@ export class Nemesis {
     this.#faults = faultsOf(cluster, plan, random);
   }
 
-  async play(runMs: number): Promise<void> {
+  async run(runMs: number): Promise<void> {
     const untilMs = performance.now() + runMs;
     while (performance.now() < untilMs) {
       const broker = 1 + this.#random(this.#plan.brokers);
@@ -61,7 +61,7 @@ export class Nemesis {
       for (const { id, state } of this.#cluster.status().brokers)
         if (['closed', 'failed', 'offline'].includes(state))
           await this.#within(`restart ${id}`, () => this.#cluster.faults.restart(id));
-      await sleep(HEAL_LOOK_MS);
+      await sleep(HEAL_POLL_INTERVAL_MS);
     }
     this.#log('the cluster has recovered');
     return undefined;
@@ -101,7 +101,7 @@ export class Nemesis {
 
   async #untilRecovered(): Promise<void> {
     const untilMs = performance.now() + HEAL_LIMIT_MS;
-    while (this.#trouble() !== undefined && performance.now() < untilMs) await sleep(HEAL_LOOK_MS);
+    while (this.#trouble() !== undefined && performance.now() < untilMs) await sleep(HEAL_POLL_INTERVAL_MS);
   }
 
   async #within(label: string, act: () => Promise<void>): Promise<void> {

@@ -102,7 +102,7 @@ export async function runRound(
     const report = (): void => progress({ plan, acknowledged: counter[0], faults: nemesis.counts });
     const ticker = setInterval(report, 1_000);
     const watch = stopwatch();
-    await nemesis.play(runMs);
+    await nemesis.run(runMs);
     watch('faults');
     let trouble = await nemesis.heal();
     watch('healing');

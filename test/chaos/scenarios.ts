@@ -4,7 +4,7 @@ import { Stage, type StageOptions } from './stage.ts';
 
 export interface Scenario {
   readonly name: string;
-  readonly sentence: string;
+  readonly description: string;
   readonly options?: Partial<StageOptions>;
   run(stage: Stage, paceMs: number): Promise<void>;
 }
@@ -15,7 +15,7 @@ const THREE = { brokers: 3, replicationFactor: 3, config: { 'min.insync.replicas
 
 const leaderKilled: Scenario = {
   name: 'leader-killed',
-  sentence: 'the leader dies, another broker takes over, and the old leader returns as a follower',
+  description: 'the leader dies, another broker takes over, and the old leader returns as a follower',
   async run(stage, paceMs) {
     const { leader } = stage;
     await stage.work(paceMs);
@@ -32,11 +32,11 @@ const leaderKilled: Scenario = {
 
 const partition: Scenario = {
   name: 'partition-2-1',
-  sentence: 'the leader is cut off from the two others, which go on; no acknowledged record is lost',
+  description: 'the leader is isolated from the two others, which go on; no acknowledged record is lost',
   async run(stage, paceMs) {
     const { leader, cluster } = stage;
     await stage.work(paceMs);
-    await stage.act(`broker ${leader}, the leader, is cut off from the others and the coordinator`, () =>
+    await stage.act(`broker ${leader}, the leader, is isolated from the others and the coordinator`, () =>
       cluster.faults.isolate([leader]),
     );
     await stage.until('another broker leads', () => ![leader, -1].includes(stage.leader));
@@ -54,18 +54,18 @@ const partition: Scenario = {
 
 const minorityUnavailable: Scenario = {
   name: 'minority-unavailable',
-  sentence:
-    'two of five brokers are cut off, and the others go on; with a third one writes stop, and nothing is lost',
+  description:
+    'two of five brokers are isolated, and the others go on; with a third one writes stop, and nothing is lost',
   options: { brokers: 5, replicationFactor: 5, config: { 'min.insync.replicas': 3 } },
   async run(stage, paceMs) {
     const { leader, replicas, cluster } = stage;
     const [one, two, three] = replicas.filter((id) => id !== leader);
     await stage.work(paceMs);
-    await stage.act(`the brokers ${one} and ${two} are cut off`, () => cluster.faults.isolate([one, two]));
+    await stage.act(`the brokers ${one} and ${two} are isolated`, () => cluster.faults.isolate([one, two]));
     await stage.until('they have left the ISR', () => stage.isr.length === 3);
     await stage.untilAcknowledged();
     await stage.work(paceMs);
-    await stage.act(`broker ${three} is cut off too: no majority of voters is left`, () =>
+    await stage.act(`broker ${three} is isolated too: no majority of voters is left`, () =>
       cluster.faults.isolate([one, two, three]),
     );
     await stage.requireSilence(paceMs * 2);
@@ -81,8 +81,8 @@ const minorityUnavailable: Scenario = {
 
 const diskFull: Scenario = {
   name: 'disk-full',
-  sentence:
-    "the leader's disk is full: another broker leads, and the old leader catches up when there is room",
+  description:
+    "the leader's disk is full: another broker leads, and the old leader catches up when there is free space",
   async run(stage, paceMs) {
     const { leader, cluster } = stage;
     await stage.work(paceMs);
@@ -94,7 +94,7 @@ const diskFull: Scenario = {
     await stage.until('another broker leads', () => ![leader, -1].includes(stage.leader));
     await stage.untilAcknowledged();
     await stage.work(paceMs);
-    await stage.act(`the disk has room again, and broker ${leader} is restarted`, async () => {
+    await stage.act(`the disk has free space again, and broker ${leader} is restarted`, async () => {
       await cluster.faults.disk(leader, 'sound');
       await cluster.faults.restart(leader);
     });
@@ -105,7 +105,7 @@ const diskFull: Scenario = {
 
 const slowFollower: Scenario = {
   name: 'slow-follower',
-  sentence: 'a follower that does not keep up leaves the ISR, and returns when it has caught up',
+  description: 'a follower that does not keep up leaves the ISR, and returns when it has caught up',
   options: { config: { 'min.insync.replicas': 2, 'replica.lag.time.max.ms': LAG_MS }, sessionMs: 20_000 },
   async run(stage, paceMs) {
     const { leader, replicas, cluster } = stage;
@@ -125,7 +125,7 @@ const slowFollower: Scenario = {
 
 const twoAtOnce: Scenario = {
   name: 'two-at-once',
-  sentence:
+  description:
     'two of three brokers die at once: nothing is acknowledged until one of them returns, and nothing is lost',
   async run(stage, paceMs) {
     const { leader, replicas, cluster } = stage;
@@ -145,7 +145,7 @@ const twoAtOnce: Scenario = {
 
 const killDuringReassignment: Scenario = {
   name: 'kill-during-reassignment',
-  sentence: 'a partition moves to another broker, and both that broker and the leader die meanwhile',
+  description: 'a partition moves to another broker, and both that broker and the leader die meanwhile',
   options: { brokers: 4 },
   async run(stage, paceMs) {
     const { leader, replicas, cluster } = stage;
@@ -191,14 +191,14 @@ export const SCENARIOS: readonly Scenario[] = [
  * Runs a scenario. Rejects if something does not happen as it must. `fast` shortens the broker sessions and
  * the pauses.
  */
-export async function play(
+export async function runScenario(
   scenario: Scenario,
   speed: 'fast' | 'usual',
   print: (line: string) => void,
 ): Promise<void> {
   const isFast = speed === 'fast';
   const options = { ...THREE, ...(isFast ? { sessionMs: 2_500 } : {}), ...scenario.options };
-  print(`${scenario.name}: ${scenario.sentence}.`);
+  print(`${scenario.name}: ${scenario.description}.`);
   const stage = await Stage.open(options, print);
   try {
     await scenario.run(stage, isFast ? 150 : 1_000);

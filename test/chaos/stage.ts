@@ -8,7 +8,7 @@ import { type Acknowledgement, valueNumbered } from './history.ts';
 import { readLogs } from './logs.ts';
 
 const WRITERS = [1, 2, 3, 4];
-const LOOK_MS = 2;
+const POLL_INTERVAL_MS = 2;
 const WAIT_LIMIT_MS = 30_000;
 const ERROR_PAUSE_MS = 5;
 const DELIVERY_TIMEOUT_MS = 10_000;
@@ -53,7 +53,7 @@ export class Stage {
     this.#print = print;
     this.#states = statesOf(cluster.status());
     for (const [subject, state] of this.#states) this.log(`${subject}: ${state}`);
-    this.#watcher = setInterval(() => this.#logChanges(), LOOK_MS);
+    this.#watcher = setInterval(() => this.#logChanges(), POLL_INTERVAL_MS);
     this.#writing = WRITERS.map((id) => this.#write(id));
   }
 
@@ -112,22 +112,22 @@ export class Stage {
   }
 
   /** Throws unless a condition holds now. */
-  require(holds: boolean, sentence: string): void {
+  require(holds: boolean, description: string): void {
     this.#logChanges();
-    if (!holds) throw new Error(`This should be true, but is not: ${sentence}.`);
-    this.log(`    as expected: ${sentence}`);
+    if (!holds) throw new Error(`This should be true, but is not: ${description}.`);
+    this.log(`    as expected: ${description}`);
   }
 
   /** Waits until a condition holds. */
-  async until(sentence: string, holds: () => boolean): Promise<void> {
+  async until(description: string, holds: () => boolean): Promise<void> {
     const sinceMs = performance.now();
     while (!holds()) {
       if (performance.now() - sinceMs > WAIT_LIMIT_MS)
-        throw new Error(`This did not happen within ${WAIT_LIMIT_MS / 1_000} s: ${sentence}.`);
-      await sleep(LOOK_MS);
+        throw new Error(`This did not happen within ${WAIT_LIMIT_MS / 1_000} s: ${description}.`);
+      await sleep(POLL_INTERVAL_MS);
     }
     this.#logChanges();
-    this.log(`    after ${(performance.now() - sinceMs).toFixed(0)} ms: ${sentence}`);
+    this.log(`    after ${(performance.now() - sinceMs).toFixed(0)} ms: ${description}`);
   }
 
   /** Waits until another record is acknowledged. */
@@ -167,7 +167,7 @@ export class Stage {
       polls: [],
       logs,
     });
-    for (const { kind, sentence } of anomalies.slice(0, 10)) this.log(`${kind}: ${sentence}`);
+    for (const { kind, message } of anomalies.slice(0, 10)) this.log(`${kind}: ${message}`);
     this.require(
       anomalies.length === 0,
       `all ${this.acknowledged} acknowledged records are in the log once and in order; it has ${hwm} records`,

@@ -8,7 +8,7 @@ import { countError } from './clients.ts';
 const SOURCE = 'chaos-transactions';
 const COPY = 'chaos-copies';
 const GROUP = 'chaos-copiers';
-const RECORDS_MAX = 12;
+const MAX_RECORDS = 12;
 const STAY_MS = 3_000;
 const TIMEOUT_MS = 4_000;
 const READ_BYTES = 1 << 16;
@@ -44,7 +44,7 @@ export interface TransactionAnomaly {
     /** A record without its copy: its offset was committed, and its output was not. */
     | 'missing-copy';
   readonly partition: number;
-  readonly sentence: string;
+  readonly message: string;
 }
 
 /** All anomalies of a history. Knows nothing of clusters. */
@@ -55,8 +55,8 @@ export function checkTransactions({
   copy,
 }: TransactionHistory): TransactionAnomaly[] {
   const found: TransactionAnomaly[] = [];
-  const add = (kind: TransactionAnomaly['kind'], sentence: string): void =>
-    void found.push({ kind, partition: -1, sentence });
+  const add = (kind: TransactionAnomaly['kind'], message: string): void =>
+    void found.push({ kind, partition: -1, message });
   const nameOf = ({ transaction, index, size }: Part): string =>
     `record ${index} of ${size} of ${transaction}`;
   const inSource = new Set<string>();
@@ -160,7 +160,7 @@ export class TransactionClients {
     let producer = this.#access.producer(options);
     for (let n = 0; this.#state === 'writing'; n++) {
       const transaction = `${name}${n}`;
-      const size = 1 + this.#random(RECORDS_MAX);
+      const size = 1 + this.#random(MAX_RECORDS);
       const isAborted = this.#random(4) === 0;
       try {
         await producer.transaction(async (tx) => {

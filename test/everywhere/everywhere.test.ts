@@ -9,7 +9,7 @@ import * as assert from 'uvu/assert';
 import { makeTemporaryDirectory } from '../../src/engine/data-directory/data-directory.ts';
 import { Cluster, connect } from '../../src/index.ts';
 import { connectAsToKafka } from '../threads/kafka-client.ts';
-import { checksOf, documentedAnswer, type Findings, type Place, tryAll } from './suite.ts';
+import { checksOf, documentedResult, type Findings, type Place, tryAll } from './suite.ts';
 import type { AnyClient } from './trial.ts';
 
 const SIDE_BY_SIDE = 8;
@@ -29,7 +29,7 @@ function testIn(where: string, tried: AnyClient, names: readonly string[], place
       findings ??= await tryAll(tried, names, SIDE_BY_SIDE);
       const finding = findings.get(name);
       if (finding?.error !== undefined) throw finding.error;
-      assert.is(finding?.answer, documentedAnswer(name, place));
+      assert.is(finding?.result, documentedResult(name, place));
     });
   }
 }

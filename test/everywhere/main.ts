@@ -27,8 +27,8 @@ const WARM_UP = ['a handler writes its output exactly once'];
 const print = (line: string): void => void process.stdout.write(`${line}\n`);
 
 async function tryPlace(place: Place, client: AnyClient, names: readonly string[]): Promise<Findings> {
-  return tryAll(client, names, SIDE_BY_SIDE, (name, { answer, error, seconds }: Finding) => {
-    print(`${answer === 'failed' ? 'FAILED' : answer.padEnd(6)} ${place}: ${name} (${seconds.toFixed(1)} s)`);
+  return tryAll(client, names, SIDE_BY_SIDE, (name, { result, error, seconds }: Finding) => {
+    print(`${result === 'failed' ? 'FAILED' : result.padEnd(6)} ${place}: ${name} (${seconds.toFixed(1)} s)`);
     if (error !== undefined) print(indented(described(error)));
   });
 }

@@ -21,9 +21,9 @@ const suite: Checks = {
 export const PLACES = ['in the process', 'over TCP', 'Apache Kafka'] as const;
 export type Place = (typeof PLACES)[number];
 
-/** What a check has shown: an answer for the table, or why it has failed. */
+/** What a check has shown: a result for the table, or why it has failed. */
 export interface Finding {
-  readonly answer: string;
+  readonly result: string;
   readonly error?: unknown;
   readonly seconds: number;
 }
@@ -60,10 +60,10 @@ async function findingOf(check: Check, trial: Parameters<Check>[0]): Promise<Fin
   const sinceMs = performance.now();
   const seconds = (): number => (performance.now() - sinceMs) / 1_000;
   try {
-    const answer = await check(trial);
-    return { answer: typeof answer === 'string' ? answer : YES, seconds: seconds() };
+    const result = await check(trial);
+    return { result: typeof result === 'string' ? result : YES, seconds: seconds() };
   } catch (error) {
-    return { answer: 'failed', error, seconds: seconds() };
+    return { result: 'failed', error, seconds: seconds() };
   }
 }
 
@@ -71,16 +71,16 @@ const PAGE = new URL('../../../src/docs/kafka/migration.md', import.meta.url);
 const FIRST_HEADER = 'what differs';
 
 /** What the page says of a check in this place. */
-export function documentedAnswer(name: string, place: Place): string {
+export function documentedResult(name: string, place: Place): string {
   const row = tableOf(readFileSync(PAGE, 'utf8'), FIRST_HEADER).find(([each]) => each === name);
   return row?.[PLACES.indexOf(place) + 1] ?? YES;
 }
 
-/** Writes the checks whose answers differ into the page. */
+/** Writes the checks whose results differ into the page. */
 export function documentDifferences(findings: Readonly<Record<Place, Findings>>): void {
   const rows = Object.keys(suite).flatMap((name) => {
-    const answers = PLACES.map((place) => findings[place].get(name)?.answer ?? documentedAnswer(name, place));
-    return answers.every((answer) => answer === YES) ? [] : [[name, ...answers]];
+    const results = PLACES.map((place) => findings[place].get(name)?.result ?? documentedResult(name, place));
+    return results.every((result) => result === YES) ? [] : [[name, ...results]];
   });
   const lines = [[FIRST_HEADER, ...PLACES], ['', ...PLACES].map(() => '---'), ...rows];
   const table = lines.map((row) => `| ${row.join(' | ')} |\n`).join('');

@@ -17,7 +17,7 @@ const NO = 'no';
 /** What a check may use. */
 export interface Trial {
   readonly client: AnyClient;
-  /** A name for a topic, a queue or a group that nobody else uses. */
+  /** A name for a topic, a queue or a group that no other check uses. */
   name(): string;
   /** Creates a topic, and resolves to its name. */
   topic(partitions?: number, config?: TopicConfigInput): Promise<string>;

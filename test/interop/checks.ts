@@ -1,4 +1,4 @@
-const DETAILS_LENGTH_MAX = 2000;
+const MAX_DETAILS_LENGTH = 2000;
 
 /** Runs checks, prints their results at once, and counts them. */
 export class Checks {
@@ -40,7 +40,7 @@ export class Checks {
 export function described(error: unknown): string {
   if (!(error instanceof Error)) return String(error);
   const { details } = error as { details?: unknown };
-  const shown = typeof details === 'string' ? `\n${details.slice(0, DETAILS_LENGTH_MAX)}` : '';
+  const shown = typeof details === 'string' ? `\n${details.slice(0, MAX_DETAILS_LENGTH)}` : '';
   return `${error.message}${shown}`;
 }
 

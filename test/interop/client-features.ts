@@ -118,7 +118,7 @@ export const clients: Readonly<Record<string, Connect>> = {
         const producer = new Producer({ ...options, serializers: stringSerializers });
         const write = async (value: string, attempts = 5): Promise<void> => {
           try {
-            // By default it only waits for the leader, and the last record may not be committed when the test looks.
+            // By default it only waits for the leader, and the last record may not be committed when the test checks.
             await producer.send({ acks: ProduceAcks.ALL, messages: [{ topic, value }] });
           } catch (error) {
             // It asks the dead broker again for three seconds, and looks for the next leader in a later send().
@@ -304,7 +304,7 @@ export function documentedFeatures(): Readonly<Record<string, Readonly<Record<st
   return Object.fromEntries(columns);
 }
 
-/** Tries all clients, and writes the table into the documentation. Clients that were not tried keep their answers. */
+/** Tries all clients, and writes the table into the documentation. Clients that were not tried keep their results. */
 export async function documentFeatures(checks: Checks, print: (line: string) => void): Promise<void> {
   const columns = { ...documentedFeatures() };
   for (const name of NAMES) {

@@ -24,8 +24,8 @@ import type { ProgramEnd } from './programs.ts';
 const SEGMENT_BYTES = 16_384;
 const INTERVAL_BYTES = 1024;
 const ROUNDS = 24;
-const RECORDS_A_ROUND = 40;
-const ROUNDS_MAX = 100;
+const RECORDS_PER_ROUND = 40;
+const MAX_ROUNDS = 100;
 const T0 = 1_700_000_000_000;
 const BROKERS = [1, 2];
 /** What the tool prints when it reaches the zeros after the last batch of a file in use. */
@@ -47,8 +47,8 @@ function logFiles(directory: string, suffix = '.log'): string[] {
 
 /** Sends records of various sizes, some without a key or value, and some with an earlier timestamp. */
 async function sendRound(producer: Producer, topic: string, round: number, sent: Sent): Promise<void> {
-  const records = Array.from({ length: RECORDS_A_ROUND }, (_, n) => {
-    const id = round * RECORDS_A_ROUND + n;
+  const records = Array.from({ length: RECORDS_PER_ROUND }, (_, n) => {
+    const id = round * RECORDS_PER_ROUND + n;
     return {
       key: id % 5 === 0 ? null : `key-${id}`,
       value: id % 11 === 0 ? null : `${id}-`.padEnd(8 + ((id * 7) % 120), 'v'),
@@ -59,7 +59,7 @@ async function sendRound(producer: Producer, topic: string, round: number, sent:
   const places = await producer.sendBatch(topic, records);
   records.forEach(({ key, value, timestamp }, n) => {
     const { offset } = places[n];
-    const id = round * RECORDS_A_ROUND + n;
+    const id = round * RECORDS_PER_ROUND + n;
     sent.push({ offset, timestamp, key, value, headers: id % 3 === 0 ? 'trace' : '' });
   });
 }
@@ -198,7 +198,7 @@ class ClusterFiles {
     const [broker] = BROKERS;
     const directory = this.#directory(broker, 'recycled');
     let active = '';
-    for (let round = 0; round < ROUNDS_MAX; round++) {
+    for (let round = 0; round < MAX_ROUNDS; round++) {
       await sendRound(producer, 'recycled', round, sent);
       const newest = logFiles(directory).at(-1) as string;
       const isNew = newest !== active;
@@ -207,7 +207,7 @@ class ClusterFiles {
       const { staleBytes } = await checkActive(this.#tools, active, sent);
       if (staleBytes > 0) return;
     }
-    throw new Error(`after ${ROUNDS_MAX} rounds no file in ${directory} was recycled`);
+    throw new Error(`after ${MAX_ROUNDS} rounds no file in ${directory} was recycled`);
   }
 
   async #checkClosed(broker: number, kept: Sent, recycled: Sent): Promise<void> {

@@ -23,7 +23,7 @@ const RECORD =
   /^\| offset: (\d+) (?:CreateTime|LogAppendTime): (-?\d+) keySize: (-?\d+) valueSize: (-?\d+) sequence: -?\d+ headerKeys: \[(.*?)\](?: key: (\S*))?(?: payload: (\S*))?$/;
 const FILE = /^Dumping (\S+)$/;
 
-/** Throws on any unknown line, such as a complaint of the tool. */
+/** Throws on any unknown line, such as a warning from the tool. */
 export function parseDump(output: string): Map<string, DumpedLog> {
   const logs = new Map<string, DumpedLog & { records: DumpedRecord[]; endBytes: number; batches: number }>();
   let log: ReturnType<typeof logs.get>;

@@ -79,8 +79,8 @@ export async function findKafka(
   if (!existsSync(jars)) {
     if (!(await isInstalled('mvn', '--version'))) return 'mvn is missing: it fetches the jars of Kafka';
     print(`fetching org.apache.kafka:kafka_${SCALA}:${version} into ${jars}`);
-    const refusal = await fetchJars(cache, jars, projectOf(version, [`kafka_${SCALA}`, ...others]), signal);
-    if (refusal !== undefined) return `mvn could not fetch the jars of Kafka: ${refusal}`;
+    const failure = await fetchJars(cache, jars, projectOf(version, [`kafka_${SCALA}`, ...others]), signal);
+    if (failure !== undefined) return `mvn could not fetch the jars of Kafka: ${failure}`;
   }
   return { jars };
 }

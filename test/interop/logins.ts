@@ -15,9 +15,9 @@ import type { TestedClient } from './tested-client.ts';
 const DAY_MS = 86_400_000;
 const LIMIT_MS = 10_000;
 const TOPIC = 'found';
-const SAID_LENGTH_MAX = 300;
+const MAX_MESSAGE_LENGTH = 300;
 /** Few clients find out why the broker has closed the connection. Its warning says so. */
-const NO_ANSWER = /TLS|closed|timed out|are down/i;
+const NO_RESPONSE = /TLS|closed|timed out|are down/i;
 const user = { username: 'alice', password: 'p=ss, wörd' } as const;
 const mechanisms = ['PLAIN', 'SCRAM-SHA-256', 'SCRAM-SHA-512'] as const;
 
@@ -40,7 +40,7 @@ interface Way {
   readonly listen: ListenOptions;
   readonly security: Security;
   /** What the client says if it must not get in. */
-  readonly refusal?: RegExp;
+  readonly rejection?: RegExp;
 }
 
 const ownClients: Readonly<Record<string, ListTopics>> = {
@@ -200,7 +200,7 @@ function ways(expired: Awaited<ReturnType<typeof expiredCertificate>>): Way[] {
       name: 'a wrong password',
       listen: { users },
       security: { sasl: { ...sasl, password: 'wrong' } },
-      refusal: /authentication|password/i,
+      rejection: /authentication|password/i,
     },
     ...(expired === undefined
       ? []
@@ -209,11 +209,11 @@ function ways(expired: Awaited<ReturnType<typeof expiredCertificate>>): Way[] {
             name: 'an expired certificate',
             listen: { tls: { cert: expired.cert, key: expired.key } },
             security: { tls: { ca: expired.ca } },
-            refusal: /expired|certificate|PKIX/i,
+            rejection: /expired|certificate|PKIX/i,
           },
         ]),
-    { name: 'TLS on a port without it', listen: {}, security: { tls }, refusal: NO_ANSWER },
-    { name: 'no TLS on a port with it', listen: { tls: server }, security: {}, refusal: NO_ANSWER },
+    { name: 'TLS on a port without it', listen: {}, security: { tls }, rejection: NO_RESPONSE },
+    { name: 'no TLS on a port with it', listen: { tls: server }, security: {}, rejection: NO_RESPONSE },
   ];
 }
 
@@ -234,7 +234,7 @@ export async function loginChecks(checks: Checks, print: (line: string) => void)
       }
     }
     const expired = await expiredCertificate(directory);
-    if (expired === undefined) checks.skip('clients refuse an expired certificate', 'openssl is missing');
+    if (expired === undefined) checks.skip('clients reject an expired certificate', 'openssl is missing');
     for (const way of ways(expired)) await tryWay(way, clients, checks);
   } finally {
     for (const client of programs) await client.close();
@@ -244,7 +244,7 @@ export async function loginChecks(checks: Checks, print: (line: string) => void)
 }
 
 async function tryWay(
-  { name, listen, security, refusal }: Way,
+  { name, listen, security, rejection }: Way,
   clients: Readonly<Record<string, ListTopics>>,
   checks: Checks,
 ): Promise<void> {
@@ -253,14 +253,14 @@ async function tryWay(
     await cluster.admin.createTopic(TOPIC);
     for (const [client, topicsOf] of Object.entries(clients)) {
       const listing = topicsOf([...cluster.addresses], security);
-      if (refusal === undefined)
+      if (rejection === undefined)
         await checks.check(`${client} connects with ${name}`, async () => {
           assert.equal(await listing, [TOPIC]);
         });
       else {
         const said = await listing.then(String, saidIn);
         await checks.check(`${client} does not connect with ${name}: ${said}`, () => {
-          assert.match(said, refusal);
+          assert.match(said, rejection);
         });
       }
     }
@@ -273,5 +273,5 @@ async function tryWay(
 function saidIn(error: Error): string {
   const { message, cause, errors = [] } = error as AggregateError;
   const inner = [...errors, ...(cause instanceof Error ? [cause] : [])].map(saidIn);
-  return [...new Set([message, ...inner])].join(' ').slice(0, SAID_LENGTH_MAX);
+  return [...new Set([message, ...inner])].join(' ').slice(0, MAX_MESSAGE_LENGTH);
 }

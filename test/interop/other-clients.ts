@@ -34,23 +34,23 @@ const commands: Readonly<Record<string, (print: (line: string) => void) => Promi
   },
   async librdkafka() {
     if (!(await isInstalled('python3', '--version'))) return 'python3 is missing';
-    const home = join(tmpdir(), `tidemark-interop-confluent-kafka-${CONFLUENT_KAFKA}`);
-    const install = ['-m', 'pip', 'install', '--quiet', '--target', home];
-    if (!existsSync(home)) await run('python3', [...install, `confluent-kafka==${CONFLUENT_KAFKA}`]);
-    const environment = { ...process.env, PYTHONPATH: home };
+    const installDir = join(tmpdir(), `tidemark-interop-confluent-kafka-${CONFLUENT_KAFKA}`);
+    const install = ['-m', 'pip', 'install', '--quiet', '--target', installDir];
+    if (!existsSync(installDir)) await run('python3', [...install, `confluent-kafka==${CONFLUENT_KAFKA}`]);
+    const environment = { ...process.env, PYTHONPATH: installDir };
     return { program: 'python3', args: [join(PROGRAMS, 'librdkafka.py')], environment };
   },
   async 'franz-go'() {
     if (!(await isInstalled('go', 'version'))) return 'go is missing';
-    const home = join(tmpdir(), `tidemark-interop-franz-go-${FRANZ_GO_ADMIN}`);
-    mkdirSync(home, { recursive: true });
-    cpSync(join(PROGRAMS, 'franz.go'), join(home, 'main.go'));
-    if (!existsSync(join(home, 'go.sum'))) {
-      writeFileSync(join(home, 'go.mod'), 'module interop\n');
-      await run('go', ['get', `github.com/twmb/franz-go/pkg/kadm@v${FRANZ_GO_ADMIN}`], home);
+    const installDir = join(tmpdir(), `tidemark-interop-franz-go-${FRANZ_GO_ADMIN}`);
+    mkdirSync(installDir, { recursive: true });
+    cpSync(join(PROGRAMS, 'franz.go'), join(installDir, 'main.go'));
+    if (!existsSync(join(installDir, 'go.sum'))) {
+      writeFileSync(join(installDir, 'go.mod'), 'module interop\n');
+      await run('go', ['get', `github.com/twmb/franz-go/pkg/kadm@v${FRANZ_GO_ADMIN}`], installDir);
     }
-    await run('go', ['build', '-o', 'client', 'main.go'], home);
-    return { program: join(home, 'client'), args: [] };
+    await run('go', ['build', '-o', 'client', 'main.go'], installDir);
+    return { program: join(installDir, 'client'), args: [] };
   },
 };
 

@@ -9,7 +9,7 @@ export interface ProgramEnd {
 }
 
 const VERSION_LIMIT_MS = 60_000;
-const OUTPUT_LENGTH_MAX = 256 << 20;
+const MAX_OUTPUT_LENGTH = 256 << 20;
 
 /** Rejects if the program cannot be started, prints too much, exceeds its time limit, or is interrupted. */
 export function runProgram(
@@ -38,10 +38,10 @@ export function runProgram(
     const limit = setTimeout(() => fail(`took longer than ${limitMs / 1000} s`), limitMs);
     child.stdout.setEncoding('utf8').on('data', (chunk: string) => {
       output += chunk;
-      if (output.length > OUTPUT_LENGTH_MAX) fail('printed too much');
+      if (output.length > MAX_OUTPUT_LENGTH) fail('printed too much');
     });
     child.stderr.setEncoding('utf8').on('data', (chunk: string) => {
-      errors = (errors + chunk).slice(-OUTPUT_LENGTH_MAX);
+      errors = (errors + chunk).slice(-MAX_OUTPUT_LENGTH);
     });
     child.on('error', (error) => {
       clearTimeout(limit);

@@ -42,7 +42,7 @@ export interface TestedClient {
   deleteTopic(name: string): Promise<unknown>;
   groups(): Promise<readonly string[]>;
   setProperty?(topic: string, name: string, value: string): Promise<unknown>;
-  /** Connects anew with these settings. The answer is 'topics' and their names, or 'refused' and the reason. */
+  /** Connects anew with these settings. The result is 'topics' and their names, or 'rejected' and the reason. */
   topics?(settings: Readonly<Record<string, string>>, limitMs: number): Promise<readonly string[]>;
   close(): Promise<unknown>;
 }

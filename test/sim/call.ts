@@ -7,7 +7,7 @@ export interface Call {
   readonly what: string;
   readonly data: Uint8Array | undefined;
   readonly beganMs: number;
-  outcome: 'pending' | 'succeeded' | 'refused' | 'unknown';
+  outcome: 'pending' | 'succeeded' | 'rejected' | 'unknown';
 }
 
 const MARK = Buffer.from('"retention.ms":');

@@ -10,7 +10,7 @@ import type { Dice } from './dice.ts';
 import type { World } from './world.ts';
 
 const BROKERS = [1, 2, 3, 4, 5];
-const TOPICS_MAX = 6;
+const MAX_TOPICS = 6;
 const LIMIT_MS = 1_500;
 const ALPHABET = 'ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_';
 
@@ -111,7 +111,7 @@ export class Clients {
     const topics = image.topics();
     const partitions = image.partitions();
     if (topics.length === 0 || dice.percent(20)) {
-      if (topics.length >= TOPICS_MAX) return { type: 'delete-topic', name: dice.pick(topics).name };
+      if (topics.length >= MAX_TOPICS) return { type: 'delete-topic', name: dice.pick(topics).name };
       this.#topics += 1;
       const name = `topic-${this.#topics}`;
       return {

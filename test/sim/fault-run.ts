@@ -16,7 +16,7 @@ export const FAULTS: Readonly<Record<Kind, readonly PlantedFault[]>> = {
   groups: groupFaults,
 };
 /** Every fault must be found within so many seeds. */
-export const FAULT_SEEDS_MAX = 500;
+export const MAX_SEEDS_PER_FAULT = 500;
 const LIMIT_MS = 600_000;
 const SHOWN_CHARACTERS = 2_000;
 /** The same size as in seeds.ts. */
@@ -62,7 +62,7 @@ export async function simulateWith(
 
 /** Finds the first seed from `first` on that shows a fault. Undefined if none of them does. */
 export async function findFault(kind: Kind, fault: string, first = 1): Promise<Finding | undefined> {
-  const which = ['--from', String(first), '--seeds', String(FAULT_SEEDS_MAX)];
+  const which = ['--from', String(first), '--seeds', String(MAX_SEEDS_PER_FAULT)];
   const { code, output } = await simulateWith(fault, ['--only', kind, ...which, '--jobs', '1', '--brief']);
   const [, seed, invariant] = /^Seed (\d+) violates an invariant at [\d.]+ ms: (.+)\.$/m.exec(output) ?? [];
   if (code === 1 && invariant !== undefined) return { seed: Number(seed), invariant };

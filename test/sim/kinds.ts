@@ -18,7 +18,7 @@ export const SECONDS: Readonly<Record<Kind, number>> = {
   groups: 10,
 };
 
-export interface Played {
+export interface SimResult {
   readonly kind: Kind;
   readonly seed: number;
   readonly violation: Violation | undefined;
@@ -31,14 +31,14 @@ export interface Played {
   readonly counts: Readonly<Record<string, number>>;
 }
 
-export interface PlayOptions {
+export interface SimOptions {
   readonly seconds: number;
   /** Gets a line for every event. */
   readonly trace?: ((line: string) => void) | undefined;
 }
 
 /** Loads only the simulation that runs, because each planted fault pays for the start of a process. */
-export async function play(kind: Kind, seed: number, options: PlayOptions): Promise<Played> {
+export async function runKind(kind: Kind, seed: number, options: SimOptions): Promise<SimResult> {
   if (kind === 'quorum') {
     const { runSeed } = await import('./simulation.ts');
     const { plan, entries, terms, ...rest } = await runSeed(seed, options);

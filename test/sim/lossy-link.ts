@@ -1,11 +1,11 @@
 import type { Dice } from './dice.ts';
 import type { Scheduler } from './scheduler.ts';
 
-const DELAY_MAX_MS = 5;
+const MAX_DELAY_MS = 5;
 /** What is not lost has arrived by then. */
-export const SLOW_MAX_MS = 500;
+export const MAX_SLOW_DELAY_MS = 500;
 
-/** Carries requests and answers, each with a delay of its own. Some are lost. */
+/** Carries requests and responses, each with a delay of its own. Some are lost. */
 export class LossyLink {
   areFaultsOver = false;
   readonly #scheduler: Scheduler;
@@ -16,18 +16,18 @@ export class LossyLink {
     this.#dice = dice;
   }
 
-  /** Calls `serve` where the request arrives. Resolves to undefined if no answer has come in time. */
-  ask<T>(
+  /** Calls `serve` where the request arrives. Resolves to undefined if no response has come in time. */
+  request<T>(
     what: string,
     timeoutMs: number,
-    serve: (answer: (answer: T) => void) => void,
+    serve: (respond: (response: T) => void) => void,
   ): Promise<T | undefined> {
     return new Promise((resolve) => {
       this.#carry(what, () =>
-        serve((answer) =>
-          this.#carry(`${what} is answered`, () => {
+        serve((response) =>
+          this.#carry(`the response to ${what}`, () => {
             timer.action = undefined;
-            resolve(answer);
+            resolve(response);
           }),
         ),
       );
@@ -43,7 +43,7 @@ export class LossyLink {
   #carry(what: string, arrive: () => void): void {
     const isFaulty = !this.areFaultsOver;
     if (isFaulty && this.#dice.percent(2)) return;
-    const delayMs = this.#dice.below(isFaulty && this.#dice.percent(5) ? SLOW_MAX_MS : DELAY_MAX_MS);
+    const delayMs = this.#dice.below(isFaulty && this.#dice.percent(5) ? MAX_SLOW_DELAY_MS : MAX_DELAY_MS);
     this.#scheduler.schedule(delayMs, 'message', () => what, arrive);
   }
 }

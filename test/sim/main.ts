@@ -2,8 +2,8 @@
 import { availableParallelism } from 'node:os';
 import { parseArgs } from 'node:util';
 import { simulateWith } from './fault-run.ts';
-import { KINDS, type Kind, type Played, play, SECONDS } from './kinds.ts';
-import { lookForFaults } from './planted-run.ts';
+import { KINDS, type Kind, runKind, SECONDS, type SimResult } from './kinds.ts';
+import { findPlantedFaults } from './planted-run.ts';
 import { runSeeds } from './seeds.ts';
 
 const LINES_SHOWN = 50;
@@ -86,7 +86,7 @@ async function main(): Promise<number> {
   const seconds = values.seconds === undefined ? undefined : wholeNumber(values.seconds, 'seconds');
   const only = values.only === undefined ? undefined : kindOf(values.only);
   const kinds = only === undefined ? KINDS : [only];
-  if (values.planted) return lookForFaults(kinds, positionals, print);
+  if (values.planted) return findPlantedFaults(kinds, positionals, print);
   if (values.fault !== undefined) {
     const args = tokens.flatMap((token) => {
       if (token.kind !== 'option' || token.name === 'fault') return [];
@@ -143,24 +143,24 @@ async function runAll(
 }
 
 async function replay(kind: Kind, seed: number, seconds = SECONDS[kind]): Promise<number> {
-  const result = await play(kind, seed, { seconds, trace: print });
+  const result = await runKind(kind, seed, { seconds, trace: print });
   print(describe(result));
   return result.violation === undefined ? 0 : 1;
 }
 
 /** Prints the violation, and runs the seed again to print the events before it. */
-async function show({ kind, seed, violation }: Played, seconds: number, isBrief: boolean): Promise<void> {
+async function show({ kind, seed, violation }: SimResult, seconds: number, isBrief: boolean): Promise<void> {
   print(`Seed ${seed} violates an invariant at ${violation?.atMs.toFixed(3)} ms: ${violation?.invariant}.`);
   print(`  ${violation?.detail}`);
   if (isBrief) return;
   const lines: string[] = [];
-  await play(kind, seed, { seconds, trace: (line) => lines.push(line) });
+  await runKind(kind, seed, { seconds, trace: (line) => lines.push(line) });
   print(`The last ${LINES_SHOWN} events:`);
   for (const line of lines.slice(-LINES_SHOWN)) print(line);
   print(`For all events: npm run sim -- --only ${kind} --seed ${seed} --seconds ${seconds}`);
 }
 
-function describe({ seed, what, violation, events, counts, hash }: Played): string {
+function describe({ seed, what, violation, events, counts, hash }: SimResult): string {
   const sums = Object.entries(counts).map(([name, count]) => `${count} ${name}`);
   const end = violation === undefined ? 'no violation' : `${violation.invariant}: ${violation.detail}`;
   return `seed ${seed} (${[what, `${events} events`, ...sums].join(', ')}, hash ${hash.toString(16)}): ${end}`;

@@ -32,8 +32,8 @@ export class Nemesis {
   begin(): void {
     const { rates } = this.#world.plan;
     this.#every(rates.kill, () => this.#strike('kill'));
-    this.#every(rates.powerCut, () => this.#powerCut());
-    this.#every(rates.powerCutOfAll, () => this.#endAll(this.#world.isDurable ? 'power cut' : 'kill'));
+    this.#every(rates.powerLoss, () => this.#powerLoss());
+    this.#every(rates.powerLossOfAll, () => this.#endAll(this.#world.isDurable ? 'power loss' : 'kill'));
     this.#every(rates.pause, () => this.#pause());
     this.#every(rates.partition, () => this.#partition());
     this.#every(rates.lostDirectory, () => this.#loseDirectory());
@@ -117,11 +117,11 @@ export class Nemesis {
     this.#restartLater(node);
   }
 
-  #powerCut(): void {
-    // In one process a power cut hits all voters.
+  #powerLoss(): void {
+    // In one process a power loss hits all voters.
     if (this.#world.plan.layout === 'one thread')
-      this.#endAll(this.#dice.pick(['kill', 'power cut'] as const));
-    else this.#strike('power cut');
+      this.#endAll(this.#dice.pick(['kill', 'power loss'] as const));
+    else this.#strike('power loss');
   }
 
   #endAll(end: End): void {
@@ -160,8 +160,8 @@ export class Nemesis {
         if (!isOneWay) links.push([other.id, one.id]);
       }
     }
-    scheduler.note(`cut: ${links.map(([from, to]) => `${from}->${to}`).join(' ')}`);
-    for (const [from, to] of links) network.cut(from, to);
+    scheduler.note(`disconnected: ${links.map(([from, to]) => `${from}->${to}`).join(' ')}`);
+    for (const [from, to] of links) network.disconnect(from, to);
     this.#later(dice.between(100, 3_000), 'links are restored', () => {
       for (const [from, to] of links) network.restore(from, to);
     });

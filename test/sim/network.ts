@@ -15,14 +15,14 @@ const KINDS: readonly Message['kind'][] = [
   'timeout-now',
 ];
 
-/** Links that lose, duplicate, delay and reorder messages. A link can be cut in one direction. */
+/** Links that lose, duplicate, delay and reorder messages. A link can be disconnected in one direction. */
 export class Network {
   readonly #scheduler: Scheduler;
   readonly #dice: Dice;
   readonly #arrive: (message: Message) => void;
   #settings: Plan['network'];
-  /** The cut links as `from * 100 + to`. */
-  readonly #cut = new Set<number>();
+  /** The disconnected links as `from * 100 + to`. */
+  readonly #disconnected = new Set<number>();
 
   constructor(
     scheduler: Scheduler,
@@ -39,7 +39,7 @@ export class Network {
   send(message: Message): void {
     const dice = this.#dice;
     const { lossPercent, doublePercent } = this.#settings;
-    const isLost = this.#cut.has(message.from.id * 100 + message.to.id) || dice.percent(lossPercent);
+    const isLost = this.#disconnected.has(message.from.id * 100 + message.to.id) || dice.percent(lossPercent);
     this.#scheduler.mix(KINDS.indexOf(message.kind) * 100 + message.from.id * 10 + message.to.id);
     this.#scheduler.mix(message.term * 2 + (isLost ? 1 : 0));
     if (isLost) {
@@ -50,16 +50,16 @@ export class Network {
     if (dice.percent(doublePercent)) this.#carry(message);
   }
 
-  cut(from: number, to: number): void {
-    this.#cut.add(from * 100 + to);
+  disconnect(from: number, to: number): void {
+    this.#disconnected.add(from * 100 + to);
   }
 
   restore(from: number, to: number): void {
-    this.#cut.delete(from * 100 + to);
+    this.#disconnected.delete(from * 100 + to);
   }
 
   heal(): void {
-    this.#cut.clear();
+    this.#disconnected.clear();
     this.#settings = healedNetwork;
   }
 
@@ -85,11 +85,11 @@ function describeMessage(message: Message): string {
 function contentOf(message: Message): string {
   switch (message.kind) {
     case 'vote-request': {
-      const question = `${message.isPreVote ? ' (pre-vote)' : ''}${message.isTransfer ? ' (transfer)' : ''}`;
-      return `${question}, log ends at ${message.lastIndex}/${message.lastTerm}`;
+      const flags = `${message.isPreVote ? ' (pre-vote)' : ''}${message.isTransfer ? ' (transfer)' : ''}`;
+      return `${flags}, log ends at ${message.lastIndex}/${message.lastTerm}`;
     }
     case 'vote-response':
-      return `${message.isPreVote ? ' (pre-vote)' : ''} ${message.isGranted ? 'granted' : 'refused'}`;
+      return `${message.isPreVote ? ' (pre-vote)' : ''} ${message.isGranted ? 'granted' : 'rejected'}`;
     case 'append': {
       const entries = message.entries.map((entry) => `${entry.index}/${entry.term} ${entry.kind}`);
       return ` after ${message.prevIndex}/${message.prevTerm} commit ${message.commit} [${entries.join(', ')}]`;
@@ -97,7 +97,7 @@ function contentOf(message: Message): string {
     case 'append-response':
       return message.isAccepted
         ? ` accepted up to ${message.index}`
-        : ` refused at ${message.index}, has term ${message.conflictTerm} from ${message.conflictIndex}`;
+        : ` rejected at ${message.index}, has term ${message.conflictTerm} from ${message.conflictIndex}`;
     case 'heartbeat':
       return ` round ${message.round} commit ${message.commit}`;
     case 'heartbeat-response':

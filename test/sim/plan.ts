@@ -5,8 +5,8 @@ import type { Dice } from './dice.ts';
 /** The average time between two faults of a kind, in milliseconds. Infinity means never. */
 export interface FaultRates {
   readonly kill: number;
-  readonly powerCut: number;
-  readonly powerCutOfAll: number;
+  readonly powerLoss: number;
+  readonly powerLossOfAll: number;
   readonly pause: number;
   readonly partition: number;
   readonly lostDirectory: number;
@@ -20,7 +20,7 @@ export interface Plan {
   readonly layout: 'processes' | 'one thread';
   readonly voters: number;
   readonly nodes: number;
-  /** Whether voters sync their files. If not, there are no power cuts. */
+  /** Whether voters sync their files. If not, there are no power failures. */
   readonly isDurable: boolean;
   readonly options: RaftOptions;
   readonly snapshotIntervalEntries: number;
@@ -89,8 +89,8 @@ export function drawPlan(dice: Dice): Plan {
     ] as const),
     rates: {
       kill: maybe(60, 2_500),
-      powerCut: isDurable ? maybe(60, 2_500) : Number.POSITIVE_INFINITY,
-      powerCutOfAll: isDurable ? maybe(30, 8_000) : Number.POSITIVE_INFINITY,
+      powerLoss: isDurable ? maybe(60, 2_500) : Number.POSITIVE_INFINITY,
+      powerLossOfAll: isDurable ? maybe(30, 8_000) : Number.POSITIVE_INFINITY,
       pause: maybe(40, 3_000),
       partition: maybe(65, 2_000),
       lostDirectory: maybe(30, 5_000),

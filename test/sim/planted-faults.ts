@@ -115,7 +115,7 @@ export const plantedFaults: readonly PlantedFault[] = [
     replace: 'false',
   },
   {
-    name: 'a read is answered without a confirmation from the other voters',
+    name: 'a read is served without a confirmation from the other voters',
     seed: 31,
     module: 'engine/core/raft/replication',
     find: 'index === undefined || round > confirmed',
@@ -204,7 +204,7 @@ export const queueFaults: readonly PlantedFault[] = [
     replace: 'if (hwm < doneBefore)',
   },
   {
-    name: 'each leader judges anew which jobs are repetitions',
+    name: 'each leader decides again which jobs are duplicates',
     seed: 17,
     module: 'queue/broker/partition-queue',
     find: 'checkedTo: this.#scanned',

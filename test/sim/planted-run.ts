@@ -1,9 +1,9 @@
 // `npm run sim -- --planted`: how soon the simulator finds each planted fault.
-import { FAULT_SEEDS_MAX, FAULTS, type Finding, findFault } from './fault-run.ts';
+import { FAULTS, type Finding, findFault, MAX_SEEDS_PER_FAULT } from './fault-run.ts';
 import type { Kind } from './kinds.ts';
 
 /** Plants the faults whose names contain one of `parts`, one after another, and prints a line for each. */
-export async function lookForFaults(
+export async function findPlantedFaults(
   kinds: readonly Kind[],
   parts: readonly string[],
   print: (line: string) => void,
@@ -24,7 +24,7 @@ export async function lookForFaults(
     if (finding !== undefined) found += 1;
     print(`${kind.padEnd(12)} ${name.padEnd(width)} ${describe(finding, seconds)}`);
   }
-  print(`${found} of ${wanted.length} planted faults were found within ${FAULT_SEEDS_MAX} seeds.`);
+  print(`${found} of ${wanted.length} planted faults were found within ${MAX_SEEDS_PER_FAULT} seeds.`);
   return found === wanted.length ? 0 : 1;
 }
 

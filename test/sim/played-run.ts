@@ -1,4 +1,4 @@
-// What the simulations of queues and groups have in common: each plays one part of a cluster, on a clock of its own.
+// What the simulations of queues and groups have in common: each runs one part of a cluster, on a clock of its own.
 
 import { wallTime } from '../../src/engine/common/wall-time.ts';
 import type { Clock } from '../../src/engine/platform/ports.ts';
@@ -21,10 +21,10 @@ export interface RunResult {
   readonly hash: number;
 }
 
-/** Calls `play`, and turns whatever goes wrong into a violation. */
-export async function playRun(
+/** Calls `body`, and turns whatever goes wrong into a violation. */
+export async function runComponent(
   trace: RunOptions['trace'],
-  play: (scheduler: Scheduler, violate: Violate) => Promise<void>,
+  body: (scheduler: Scheduler, violate: Violate) => Promise<void>,
 ): Promise<RunResult> {
   const scheduler = new Scheduler(trace);
   let violation: Violation | undefined;
@@ -34,10 +34,10 @@ export async function playRun(
   };
   const fail = (error: unknown): void =>
     violate('No error is left unhandled', String((error as Error).stack));
-  scheduler.stuck = (sentence) => violate('The simulated part comes to rest', sentence);
+  scheduler.stuck = (message) => violate('The simulated part comes to rest', message);
   process.on('unhandledRejection', fail);
   try {
-    await play(scheduler, violate);
+    await body(scheduler, violate);
   } catch (error) {
     fail(error);
   } finally {

@@ -24,8 +24,8 @@ test('events run in the order of their times, and then of their scheduling', asy
 test('an endless loop without progress of time is reported', async () => {
   const scheduler = new Scheduler(undefined);
   const reports: string[] = [];
-  scheduler.stuck = (sentence) => {
-    reports.push(sentence);
+  scheduler.stuck = (message) => {
+    reports.push(message);
     scheduler.stop();
   };
   const again = (): void => void scheduler.schedule(0, 'timer', () => 'the loop', again);

@@ -1,7 +1,7 @@
 // Runs events in the order of their simulated times. Events with the same time run in the order of their
 // scheduling.
 
-export type EventKind = 'message' | 'timer' | 'disk' | 'client' | 'fault' | 'check' | 'pass';
+export type EventKind = 'message' | 'timer' | 'disk' | 'client' | 'fault' | 'check' | 'iteration';
 
 export interface ScheduledEvent {
   readonly atMs: number;
@@ -12,11 +12,11 @@ export interface ScheduledEvent {
   action: (() => void) | undefined;
 }
 
-/** How many turns of the event loop are requested at once. Between two turns all promises settle. */
-const TURNS_AT_ONCE = 512;
+/** How many event loop iterations are scheduled at once. Between two of them all promises settle. */
+const TICKS_AT_ONCE = 512;
 
 /** More events within a millisecond count as an endless loop. */
-const EVENTS_A_MS_MAX = 100_000;
+const MAX_EVENTS_PER_MS = 100_000;
 
 const CODES: Readonly<Record<EventKind, number>> = {
   message: 1,
@@ -25,7 +25,7 @@ const CODES: Readonly<Record<EventKind, number>> = {
   client: 4,
   fault: 5,
   check: 6,
-  pass: 7,
+  iteration: 7,
 };
 
 export class Scheduler {
@@ -41,14 +41,14 @@ export class Scheduler {
     client: 0,
     fault: 0,
     check: 0,
-    pass: 0,
+    iteration: 0,
   };
   isStopped = false;
   /** Called between two events, when all promises have settled. */
   between: () => void = () => undefined;
   /** Called when events go on without any progress of time. */
-  stuck: (sentence: string) => void = (sentence) => {
-    throw new Error(sentence);
+  stuck: (message: string) => void = (message) => {
+    throw new Error(message);
   };
   /** The number of events before this millisecond. */
   #eventsBefore = 0;
@@ -90,7 +90,7 @@ export class Scheduler {
   run(untilMs: number): Promise<void> {
     return new Promise((resolve, reject) => {
       let isOver = false;
-      const turn = (): void => {
+      const tick = (): void => {
         if (isOver) return;
         try {
           isOver = !this.#next(untilMs);
@@ -100,12 +100,12 @@ export class Scheduler {
           reject(error);
         }
       };
-      const ask = (): void => {
+      const scheduleTicks = (): void => {
         if (isOver) return;
-        for (let n = 0; n < TURNS_AT_ONCE; n++) setImmediate(turn);
-        setImmediate(ask);
+        for (let n = 0; n < TICKS_AT_ONCE; n++) setImmediate(tick);
+        setImmediate(scheduleTicks);
       };
-      ask();
+      scheduleTicks();
     });
   }
 
@@ -124,8 +124,8 @@ export class Scheduler {
       if (Math.floor(event.atMs) > Math.floor(this.nowMs)) this.#eventsBefore = this.events;
       this.nowMs = event.atMs;
       this.events += 1;
-      if (this.events - this.#eventsBefore === EVENTS_A_MS_MAX)
-        this.stuck(`${EVENTS_A_MS_MAX} events within a millisecond, the last of them: ${event.describe()}`);
+      if (this.events - this.#eventsBefore === MAX_EVENTS_PER_MS)
+        this.stuck(`${MAX_EVENTS_PER_MS} events within a millisecond, the last of them: ${event.describe()}`);
       this.counts[event.kind] += 1;
       this.mix((event.atMs * 1024) | 0);
       this.mix(CODES[event.kind]);

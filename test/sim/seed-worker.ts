@@ -1,11 +1,11 @@
 // Runs the seeds that its parent sends.
 import { parentPort, workerData } from 'node:worker_threads';
-import { type Kind, play } from './kinds.ts';
+import { type Kind, runKind } from './kinds.ts';
 
 const { kind, seconds } = workerData as { readonly kind: Kind; readonly seconds: number };
 
 parentPort?.on('message', async (seeds: readonly number[]) => {
-  for (const seed of seeds) parentPort?.postMessage(await play(kind, seed, { seconds }));
+  for (const seed of seeds) parentPort?.postMessage(await runKind(kind, seed, { seconds }));
   parentPort?.postMessage('more');
 });
 parentPort?.postMessage('more');

@@ -1,6 +1,6 @@
 import { Worker } from 'node:worker_threads';
 import { terminateSafely } from '../../src/engine/platform/thread-end.ts';
-import { type Kind, type Played, play } from './kinds.ts';
+import { type Kind, runKind, type SimResult } from './kinds.ts';
 
 export interface SeedsOptions {
   readonly kind: Kind;
@@ -9,7 +9,7 @@ export interface SeedsOptions {
   readonly seconds: number;
   /** The number of threads. 1 runs the seeds in this thread. */
   readonly jobs: number;
-  readonly done: (result: Played, count: number) => void;
+  readonly done: (result: SimResult, count: number) => void;
 }
 
 export interface SeedsSummary {
@@ -18,7 +18,7 @@ export interface SeedsSummary {
   readonly events: number;
   readonly counts: Readonly<Record<string, number>>;
   /** The lowest seed with a violation. */
-  readonly failed: Played | undefined;
+  readonly failed: SimResult | undefined;
 }
 
 /** How many seeds a thread takes at once. */
@@ -36,7 +36,7 @@ export async function runSeeds(options: SeedsOptions): Promise<SeedsSummary> {
     counts: {},
     failed: undefined,
   };
-  const add = (result: Played): void => {
+  const add = (result: SimResult): void => {
     const { failed } = summary;
     const isFirst = result.violation !== undefined && (failed === undefined || result.seed < failed.seed);
     summary = {
@@ -60,7 +60,7 @@ export async function runSeeds(options: SeedsOptions): Promise<SeedsSummary> {
 }
 
 /** Runs the first seeds, and throws if one of them violates an invariant. */
-export async function runSoundSeeds(kind: Kind, count: number, seconds: number): Promise<SeedsSummary> {
+export async function assertSeedsPass(kind: Kind, count: number, seconds: number): Promise<SeedsSummary> {
   const summary = await runSeeds({ kind, first: 1, count, seconds, jobs: 1, done: () => undefined });
   const { failed } = summary;
   if (failed === undefined) return summary;
@@ -71,10 +71,10 @@ async function runHere(
   kind: Kind,
   seeds: readonly number[],
   seconds: number,
-  add: (result: Played) => void,
+  add: (result: SimResult) => void,
 ): Promise<void> {
   for (const seed of seeds) {
-    const result = await play(kind, seed, { seconds });
+    const result = await runKind(kind, seed, { seconds });
     add(result);
     if (result.violation !== undefined) return;
   }
@@ -84,7 +84,7 @@ function runThread(
   kind: Kind,
   seconds: number,
   take: () => readonly number[],
-  add: (result: Played) => void,
+  add: (result: SimResult) => void,
 ): Promise<void> {
   const worker = new Worker(new URL('./seed-worker.js', import.meta.url), {
     workerData: { kind, seconds },
@@ -92,7 +92,7 @@ function runThread(
   });
   return new Promise((resolve, reject) => {
     worker.on('error', reject);
-    worker.on('message', (message: Played | 'more') => {
+    worker.on('message', (message: SimResult | 'more') => {
       if (message !== 'more') {
         add(message);
         return;

@@ -17,8 +17,8 @@ export class SimDisk implements Disk {
     disk.holdSyncs();
   }
 
-  /** The disk after a kill of the process or a power cut. */
-  after(end: 'kill' | 'power cut'): FaultyDisk {
+  /** The disk after a kill of the process or a power loss. */
+  after(end: 'kill' | 'power loss'): FaultyDisk {
     return end === 'kill' ? this.#disk.kill() : this.#disk.crash();
   }
 

@@ -20,7 +20,7 @@ export class SimNode implements NodeView {
   simDisk: SimDisk | undefined;
   process: SimProcess | undefined;
   machine: SimMachine | undefined;
-  /** Set by a power cut, until its files are open again. */
+  /** Set by a power loss, until its files are open again. */
   wasPowerLost = false;
   /** Changes with every start and end, so that callbacks of earlier incarnations can be ignored. */
   incarnation = 0;

@@ -3,7 +3,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { isQuick } from '../tools/quick.ts';
-import { runSoundSeeds } from './seeds.ts';
+import { assertSeedsPass } from './seeds.ts';
 import { runSeed } from './simulation.ts';
 
 const SEEDS = isQuick ? 8 : 25;
@@ -26,7 +26,7 @@ test('different seeds give different runs', async () => {
 });
 
 test('no invariant is violated, and entries are committed', async () => {
-  const { seeds, simulatedMs, counts } = await runSoundSeeds('quorum', SEEDS, 30);
+  const { seeds, simulatedMs, counts } = await assertSeedsPass('quorum', SEEDS, 30);
   assert.is(seeds, SEEDS);
   assert.ok(simulatedMs >= SEEDS * 30_000);
   const { entries, terms } = counts;

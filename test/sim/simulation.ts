@@ -11,7 +11,7 @@ import { type Violation, World } from './world.ts';
 const FAULTY_PART = 0.75;
 /** How long the quorum may take to recover after the last fault, with elections and changes of voters. */
 const RECOVERY_LIMIT_MS = 15_000;
-const LOOK_EVERY_MS = 50;
+const POLL_INTERVAL_MS = 50;
 /** For so many election timeouts the recovered quorum must stay as it is. */
 const QUIET_TIMEOUTS = 4;
 
@@ -51,7 +51,7 @@ async function simulate(seed: number, { seconds, trace }: SeedOptions): Promise<
   const scheduler = new Scheduler(trace);
   if (trace !== undefined) trace(JSON.stringify(plan));
   const world = new World(plan, dice, scheduler);
-  scheduler.stuck = (sentence) => world.violate('No endless loop', sentence);
+  scheduler.stuck = (message) => world.violate('No endless loop', message);
   const clients = new Clients(world, dice.fork());
   const nemesis = new Nemesis(world, dice.fork(), (leader) => clients.write(leader));
   for (const node of world.nodes) world.start(node);
@@ -76,22 +76,22 @@ async function recover(world: World, nemesis: Nemesis, clients: Clients): Promis
   const invariant = 'After the last fault the quorum recovers soon, and accepts proposals';
   const { scheduler } = world;
   const limitMs = scheduler.nowMs + RECOVERY_LIMIT_MS;
-  const look = async (isThere: () => boolean, otherwise: () => string): Promise<void> => {
+  const waitUntil = async (isThere: () => boolean, otherwise: () => string): Promise<void> => {
     while (!scheduler.isStopped && !isThere()) {
       if (scheduler.nowMs >= limitMs) {
         world.violate(invariant, otherwise());
         return;
       }
-      await scheduler.run(scheduler.nowMs + LOOK_EVERY_MS);
+      await scheduler.run(scheduler.nowMs + POLL_INTERVAL_MS);
     }
   };
-  await look(
+  await waitUntil(
     () => world.leader !== undefined && nemesis.isAsWanted(world.leader.node.configuration),
     () => (world.leader === undefined ? 'there is no leader' : 'the voters are not the wanted ones'),
   );
   clients.end();
   let probe = 'not begun';
-  await look(
+  await waitUntil(
     () => {
       if (probe === 'pending') return false;
       if (probe === 'succeeded') return true;
@@ -110,14 +110,14 @@ async function recover(world: World, nemesis: Nemesis, clients: Clients): Promis
     },
     () => `no read succeeds: ${probe}`,
   );
-  await look(
+  await waitUntil(
     () => world.pendingCalls.length === 0,
     () => {
       const calls = world.pendingCalls.map(({ id, kind, what, node }) => `${kind} ${id} ${what} of ${node}`);
-      return `these calls are never answered: ${calls.join(', ')}`;
+      return `these calls never complete: ${calls.join(', ')}`;
     },
   );
-  await look(
+  await waitUntil(
     // A change of voters may get lost with its leader. The administrator then repeats it.
     () =>
       isConverged(world) && world.leader !== undefined && nemesis.isAsWanted(world.leader.node.configuration),

@@ -7,12 +7,12 @@ export async function showWide(
   print: (line: string) => void,
 ): Promise<number> {
   const result = await runWide(brokers, seconds);
-  const { simulatedMs, wallMs, events, messages, passes, records, violation } = result;
+  const { simulatedMs, wallMs, events, messages, iterations, records, violation } = result;
   const { behindRecords, behindMs, commitMs, inSync, failoverMs, returnMs } = result;
   const ms = (value: number): string => `${value.toFixed(value < 10 ? 2 : 0)} ms`;
   print(`${brokers} brokers, one partition with a leader and ${result.followers} followers`);
   print(
-    `  simulated  ${(simulatedMs / 1_000).toFixed(1)} s in ${(wallMs / 1_000).toFixed(1)} s; ${events} events, ${passes} passes, ${messages} messages`,
+    `  simulated  ${(simulatedMs / 1_000).toFixed(1)} s in ${(wallMs / 1_000).toFixed(1)} s; ${events} events, ${iterations} iterations, ${messages} messages`,
   );
   print(`  committed  ${records} records; after the append p50 ${ms(commitMs.p50)}, max ${ms(commitMs.max)}`);
   print(

@@ -25,7 +25,7 @@ export interface Violation {
   readonly atMs: number;
 }
 
-export type End = 'kill' | 'power cut';
+export type End = 'kill' | 'power loss';
 
 export class World implements WorldView {
   readonly plan: Plan;
@@ -163,7 +163,7 @@ export class World implements WorldView {
     } catch (error) {
       this.violate(
         'A voter can start with the state that it has persisted',
-        `${nameOf(member)}: ${sentenceOf(error)}`,
+        `${nameOf(member)}: ${messageOf(error)}`,
       );
     }
   }
@@ -203,7 +203,7 @@ export class World implements WorldView {
 
   #down(node: SimNode, end: End): void {
     if (node.simDisk !== undefined) node.disk = node.simDisk.after(end);
-    node.wasPowerLost ||= end === 'power cut';
+    node.wasPowerLost ||= end === 'power loss';
     node.simDisk = undefined;
     node.machine = undefined;
     node.state = 'down';
@@ -232,13 +232,13 @@ export class World implements WorldView {
     if (!isDisk) {
       this.violate(
         'A voter fails only because of a disk error',
-        `${nameOf(node.member)}: ${sentenceOf(cause)}`,
+        `${nameOf(node.member)}: ${messageOf(cause)}`,
       );
       return;
     }
     this.scheduler.note(`${nameOf(node.member)} has failed: ${(cause as DiskError).message}`);
-    // After a failed sync the content of the page cache may be lost, as in a power cut.
-    this.#down(node, (cause as DiskError).code === 'EIO' ? 'power cut' : 'kill');
+    // After a failed sync the content of the page cache may be lost, as in a power loss.
+    this.#down(node, (cause as DiskError).code === 'EIO' ? 'power loss' : 'kill');
     if (node.process !== this.#common) node.process?.end();
   }
 
@@ -305,7 +305,7 @@ export class World implements WorldView {
   ask(
     asked: Pick<Call, 'kind' | 'node' | 'what' | 'data'>,
     request: (call: Call) => Promise<LogPosition>,
-    answered: (call: Call) => void = () => undefined,
+    onSettled: (call: Call) => void = () => undefined,
   ): Call {
     const call: Call = { ...asked, id: this.#calls, beganMs: this.nowMs, outcome: 'pending' };
     this.#calls += 1;
@@ -316,26 +316,26 @@ export class World implements WorldView {
         if (!this.#pending.has(call)) return;
         call.outcome = 'succeeded';
         for (const checker of this.#checkers) checker.succeeded?.(call, place);
-        this.#settled(call, answered);
+        this.#settled(call, onSettled);
       },
       (error: unknown) => {
         if (!(error instanceof ProposalError)) {
           this.violate(
             'A call fails only with a ProposalError',
-            `${call.kind} ${call.what}: ${sentenceOf(error)}`,
+            `${call.kind} ${call.what}: ${messageOf(error)}`,
           );
           return;
         }
-        if (this.#pending.has(call)) this.#fail(call, error.isUnknown, answered);
+        if (this.#pending.has(call)) this.#fail(call, error.isUnknown, onSettled);
       },
     );
     return call;
   }
 
-  #fail(call: Call, isUnknown: boolean, answered: (call: Call) => void): void {
-    call.outcome = isUnknown ? 'unknown' : 'refused';
+  #fail(call: Call, isUnknown: boolean, onSettled: (call: Call) => void): void {
+    call.outcome = isUnknown ? 'unknown' : 'rejected';
     for (const checker of this.#checkers) checker.failed?.(call, isUnknown);
-    this.#settled(call, answered);
+    this.#settled(call, onSettled);
   }
 
   /** The id of the next call. */
@@ -343,12 +343,12 @@ export class World implements WorldView {
     return this.#calls;
   }
 
-  #settled(call: Call, answered: (call: Call) => void): void {
+  #settled(call: Call, onSettled: (call: Call) => void): void {
     this.#pending.delete(call);
     this.scheduler.mix(call.id * 4 + call.outcome.length);
     if (this.scheduler.isTraced)
       this.scheduler.note(`call ${call.id}, ${call.kind} ${call.what}: ${call.outcome}`);
-    answered(call);
+    onSettled(call);
   }
 
   // The end.
@@ -368,6 +368,6 @@ export class World implements WorldView {
   }
 }
 
-function sentenceOf(error: unknown): string {
+function messageOf(error: unknown): string {
   return error instanceof Error ? (error.stack ?? error.message) : String(error);
 }

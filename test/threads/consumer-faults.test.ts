@@ -47,14 +47,14 @@ test('every acknowledged record is handled, and commits never go back', async ()
     for (let n = 0; n < THREADS; n++) startThread(n);
     const plan = { brokers: BROKERS, partitions: PARTITIONS, losesAll: false, sessionMs, faultyMax: 1 };
     const nemesis = new Nemesis(cluster, plan, random);
-    const playing = nemesis.play(RUN_MS);
+    const injecting = nemesis.run(RUN_MS);
     for (const endsMs = performance.now() + RUN_MS; performance.now() < endsMs; ) {
       await sleep(500 + random(1_500));
       const n = random(THREADS);
       await terminate(threads[n]);
       startThread(n);
     }
-    await playing;
+    await injecting;
     assert.is(await nemesis.heal(), undefined);
     const { acknowledged, begun } = await client.stop();
     await Promise.all(threads.map(terminate));

@@ -1,4 +1,4 @@
-// Documentation names files and links to pages: files are moved and renamed, and nobody notices what that breaks.
+// Documentation names files and links to pages: files are moved and renamed, which breaks such references silently.
 import { posix } from 'node:path';
 
 /** Sources that the text names, by as much of their path as it gives. NN-name.ts stands for the files of a folder. */

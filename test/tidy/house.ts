@@ -17,7 +17,7 @@ const TOP_LEVEL = [
 /** Files of tools, which .gitignore lists too. */
 const NOT_OURS = /^(node_modules|dist|coverage|\.git)$|\.(tgz|log|cpuprofile)$/;
 
-const FILE_BYTES_MAX = 1_000_000;
+const MAX_FILE_BYTES = 1_000_000;
 
 export function topLevelNames(names: readonly string[]): string[] {
   return names
@@ -43,8 +43,8 @@ export function listFiles(root: string): string[] {
 export function largeFiles(root: string, paths: readonly string[]): string[] {
   return paths
     .map((path) => ({ path, size: statSync(join(root, path)).size }))
-    .filter(({ size }) => size > FILE_BYTES_MAX)
-    .map(({ path, size }) => `${path}: has ${size} bytes, more than ${FILE_BYTES_MAX}`);
+    .filter(({ size }) => size > MAX_FILE_BYTES)
+    .map(({ path, size }) => `${path}: has ${size} bytes, more than ${MAX_FILE_BYTES}`);
 }
 
 /** The brackets keep this file from containing the words itself. */

@@ -114,7 +114,7 @@ test('a file that is missing in dist/ is rebuilt', () => {
   assert.match(built('src/number.js'), 'number = 2');
 });
 
-test('a version of Node.js that the package does not support is refused, with those that it does', () => {
+test('a version of Node.js that the package does not support is rejected, with those that it does', () => {
   const args = ['--no-experimental-require-module', 'src/build/build.mjs'];
   const { status, stderr } = spawnSync(process.execPath, args, { cwd: root, encoding: 'utf8' });
   assert.is(status, 1);

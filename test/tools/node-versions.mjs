@@ -13,14 +13,14 @@ const environment = Object.fromEntries(Object.entries(process.env).filter(([name
 
 /** The directory of the binary, or undefined if it cannot be installed. */
 function install(major) {
-  const home = join(root, 'node_modules/.cache/node-versions', major);
-  const directory = join(home, 'node_modules/node/bin');
+  const installDir = join(root, 'node_modules/.cache/node-versions', major);
+  const directory = join(installDir, 'node_modules/node/bin');
   if (existsSync(join(directory, 'node'))) return directory;
-  mkdirSync(home, { recursive: true });
-  writeFileSync(join(home, 'package.json'), '{ "private": true }\n');
+  mkdirSync(installDir, { recursive: true });
+  writeFileSync(join(installDir, 'package.json'), '{ "private": true }\n');
   const args = ['install', '--no-audit', '--no-fund', '--no-save', `node@${major}`];
   const { status } = spawnSync('npm', args, {
-    cwd: home,
+    cwd: installDir,
     env: environment,
     stdio: ['ignore', 'ignore', 'inherit'],
   });

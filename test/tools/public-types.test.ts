@@ -72,18 +72,18 @@ test('what the types refer to is collected, and what one entry exports, the next
   assert.match(types.get('kit') ?? '', "import { Log } from './index.cjs';");
 });
 
-test('two declarations of one name are refused', async () => {
+test('two declarations of one name are rejected', async () => {
   const files = {
     'index.d.ts': "export { Log } from './log.ts';\nexport { size } from './size.ts';\n",
     'log.d.ts': 'type Size = 1;\nexport declare class Log {\n    size: Size;\n}\n',
     'size.d.ts': 'type Size = 2;\nexport declare const size: Size;\n',
     'kit.d.ts': KIT,
   };
-  const refusal = await collect(files).then(
+  const rejection = await collect(files).then(
     () => undefined,
     (error: Error) => error.message,
   );
-  assert.match(refusal ?? '', /Size.*log\.ts.*size\.ts/);
+  assert.match(rejection ?? '', /Size.*log\.ts.*size\.ts/);
 });
 
 test.run();

@@ -1,6 +1,6 @@
 /**
  * `npm test` runs the tests that most often find mistakes, in a few minutes. Long ones take fewer rounds there, or are left
- * out. `npm run test:all`, and a run of named files, plays them in full.
+ * out. `npm run test:all`, and a run of named files, runs them in full.
  */
 export const isQuick = process.env.TIDEMARK_TESTS === 'quick';
 

@@ -38,7 +38,7 @@ export type TestFileResult = {
 };
 
 /** Only so much output of a file is kept: its end says more. */
-const OUTPUT_LENGTH_MAX = 1 << 20;
+const MAX_OUTPUT_LENGTH = 1 << 20;
 
 /** How long a child process that left the process group may keep the pipes open. */
 const PIPE_GRACE_MS = 500;
@@ -91,7 +91,7 @@ export function runTestFile(file: TestFile, options: TestFileOptions): Promise<T
   const startedMs = Date.now();
   if (!existsSync(file.script)) {
     return Promise.resolve(
-      judge(file, { output: '', printed: '', timedOut: false, status: 'is not built' }, options, 0),
+      resultOf(file, { output: '', printed: '', timedOut: false, status: 'is not built' }, options, 0),
     );
   }
   return new Promise((resolve) => {
@@ -141,7 +141,7 @@ export function runTestFile(file: TestFile, options: TestFileOptions): Promise<T
     child.on('close', () => {
       clearTimeout(limit);
       running.delete(child);
-      resolve(judge(file, { output, printed, timedOut, status }, options, Date.now() - startedMs));
+      resolve(resultOf(file, { output, printed, timedOut, status }, options, Date.now() - startedMs));
     });
   });
 }
@@ -159,7 +159,7 @@ export function killGroup(child: ChildProcess): void {
 
 function appended(output: string, chunk: string): string {
   const all = output + chunk;
-  return all.length > 2 * OUTPUT_LENGTH_MAX ? all.slice(-OUTPUT_LENGTH_MAX) : all;
+  return all.length > 2 * MAX_OUTPUT_LENGTH ? all.slice(-MAX_OUTPUT_LENGTH) : all;
 }
 
 type Ending = {
@@ -172,7 +172,7 @@ type Ending = {
   readonly status: string;
 };
 
-function judge(
+function resultOf(
   file: TestFile,
   ending: Ending,
   { name }: TestFileOptions,

@@ -18,7 +18,7 @@ try {
   const numbers = cluster.queue('numbers');
   numbers.process(new URL('data:text/javascript,export default ({ value }) => 2 * value'));
   const double = await numbers.request(21, { timeoutMs: 30_000 });
-  if (double !== 42) throw new Error(`a thread answered ${double}`);
+  if (double !== 42) throw new Error(`a thread returned ${double}`);
   console.log('a thread processed a job');
 
   // An invalid control message makes the broker throw.

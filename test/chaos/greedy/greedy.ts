@@ -1,4 +1,4 @@
-// `npm run chaos -- --greedy`: clients that ask for as much as the protocol allows, and somebody who works beside them.
+// `npm run chaos -- --greedy`: clients that ask for as much as the protocol allows, and an ordinary client beside them.
 import { type ChildProcess, fork } from 'node:child_process';
 import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
@@ -12,25 +12,25 @@ import { apis } from '../../rpc/protocol/wire-fixtures.ts';
 import { sleep } from '../../threads/fixtures.ts';
 import { WireClient } from '../../threads/wire-client.ts';
 import { greedyRequest, type Known, SHAPES } from './requests.ts';
-import type { Look, Served } from './server-child.ts';
+import type { Served, ServerStatus } from './server-child.ts';
 import type { Sample } from './watcher.ts';
 
 const PARTITIONS = 12;
-const ANSWER_MAX_MS = 10_000;
+const RESPONSE_TIMEOUT_MS = 10_000;
 /** A request is shown if others have waited for so long. */
 const SHOWN_MS = 100;
 /** The watcher, the clients and the brokers share the processors, so a short stall says nothing. */
 const STALLED_MS = 2_000;
-const GROWTH_MAX_MIB = 1_024;
+const MAX_GROWTH_MIB = 1_024;
 const asked: readonly Api[] = [...apis, receiveJobs, settleJobs, listJobs];
 
-/** How long somebody else had to wait, and what the cluster looked like. */
+/** How long the ordinary client had to wait, and the state of the cluster. */
 interface Window {
   readonly waitsMs: readonly number[];
-  readonly look: Look;
+  readonly status: ServerStatus;
 }
 
-/** A cluster in a process of its own, and somebody who writes and reads there all the time. */
+/** A cluster in a process of its own, and an ordinary client that writes and reads there all the time. */
 class Scene {
   readonly addresses: string[];
   readonly known: Known;
@@ -71,16 +71,16 @@ class Scene {
     );
   }
 
-  /** What others have noticed since the last call. Throws if somebody lost a record, or got a wrong one. */
+  /** What the ordinary client has seen since the last call. Throws if it lost a record, or got a wrong one. */
   async window(): Promise<Window> {
-    this.#child.send('look');
-    const [look] = (await once(this.#child, 'message')) as [Look];
+    this.#child.send('status');
+    const [status] = (await once(this.#child, 'message')) as [ServerStatus];
     if (this.#failure !== undefined) throw this.#failure;
     const samples = this.#samples;
     this.#samples = samples.slice(-1);
     const silentMs = nowMs() - (samples.at(-1)?.endedAtMs ?? nowMs());
     return {
-      look,
+      status,
       waitsMs: [...samples.map(({ tookMs }) => tookMs), silentMs].sort((one, other) => one - other),
     };
   }
@@ -93,10 +93,10 @@ class Scene {
   }
 }
 
-/** Sends one request, and waits until it is answered or refused. */
+/** Sends one request, and waits for a response or a disconnect. */
 async function send(address: string, request: Buffer): Promise<void> {
   const client = await WireClient.connect(address);
-  const untilMs = nowMs() + ANSWER_MAX_MS;
+  const untilMs = nowMs() + RESPONSE_TIMEOUT_MS;
   client.socket.write(request);
   while (client.answered.length === 0 && nowMs() < untilMs && !client.socket.destroyed) await sleep(2);
   await client.close();
@@ -138,7 +138,7 @@ async function allAtOnce(
   below: Random,
   print: (line: string) => void,
 ): Promise<number> {
-  const before = (await scene.window()).look.rssBytes;
+  const before = (await scene.window()).status.rssBytes;
   const endMs = nowMs() + durationMs;
   let sent = 0;
   const work = async (): Promise<void> => {
@@ -150,10 +150,10 @@ async function allAtOnce(
     }
   };
   await Promise.all(Array.from({ length: clients }, work));
-  const { waitsMs, look } = await scene.window();
+  const { waitsMs, status } = await scene.window();
   const at = (part: number): number => Math.round(waitsMs[Math.floor((waitsMs.length - 1) * part)]);
-  const grownMib = Math.round((look.rssBytes - before) / 2 ** 20);
+  const grownMib = Math.round((status.rssBytes - before) / 2 ** 20);
   const result = { sent, calls: waitsMs.length, p50Ms: at(0.5), p99Ms: at(0.99), maxMs: at(1), grownMib };
-  print(JSON.stringify({ ...result, down: look.down }));
-  return look.down.length > 0 || result.maxMs > STALLED_MS || grownMib > GROWTH_MAX_MIB ? 1 : 0;
+  print(JSON.stringify({ ...result, down: status.down }));
+  return status.down.length > 0 || result.maxMs > STALLED_MS || grownMib > MAX_GROWTH_MIB ? 1 : 0;
 }

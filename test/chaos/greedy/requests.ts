@@ -32,12 +32,12 @@ export const SHAPES: readonly Shape[] = [
 ];
 
 const LONG = 30_000;
-const REQUEST_MAX_BYTES = 40 << 20;
+const MAX_REQUEST_BYTES = 40 << 20;
 
 export function greedyRequest(api: Api, shape: Shape, known: Known, below: Random): Buffer {
   const { fields } = api.request;
   const lists = listsIn(fields);
-  // One list is long, the others are short: the product of all would be refused at once.
+  // One list is long, the others are short: the product of all would be rejected at once.
   const long = lists[below(Math.max(1, lists.length))];
   const versions = versionsOf(api.request);
   const version = below(3) === 0 ? versions[below(versions.length)] : api.maxVersion;
@@ -69,7 +69,7 @@ export function greedyRequest(api: Api, shape: Shape, known: Known, below: Rando
         }),
       );
     const encoded = encodeRequest(api, version, structOf(fields) as never);
-    if (encoded.length < REQUEST_MAX_BYTES || count <= 1) return encoded;
+    if (encoded.length < MAX_REQUEST_BYTES || count <= 1) return encoded;
   }
 }
 

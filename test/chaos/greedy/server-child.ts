@@ -6,7 +6,7 @@ export interface Served {
   readonly addresses: readonly string[];
 }
 
-export interface Look {
+export interface ServerStatus {
   readonly rssBytes: number;
   /** Brokers that do not run, with their state. */
   readonly down: readonly string[];
@@ -41,6 +41,6 @@ process.on('message', () => {
     .status()
     .brokers.filter(({ state }) => state !== 'running')
     .map(({ id, state }) => `broker ${id} is ${state}`);
-  process.send?.({ rssBytes: process.memoryUsage().rss, down } satisfies Look);
+  process.send?.({ rssBytes: process.memoryUsage().rss, down } satisfies ServerStatus);
 });
 process.once('disconnect', () => process.exit());

@@ -1,4 +1,4 @@
-// Somebody who works with the cluster as always, in a thread of its own, and notes how long each call takes.
+// An ordinary client in a thread of its own, which records how long each call takes.
 import { parentPort, workerData } from 'node:worker_threads';
 import { nowMs, systemClock } from '../../../src/engine/platform/clock.ts';
 import { connect } from '../../../src/index.ts';

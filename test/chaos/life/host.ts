@@ -48,7 +48,7 @@ export interface Response {
   readonly error?: string;
 }
 
-async function answer({ id, name, args }: Request): Promise<void> {
+async function handle({ id, name, args }: Request): Promise<void> {
   let response: Response;
   try {
     const call = (name in calls ? calls[name as CallName] : ownerCalls[name as OwnerCallName]) as (
@@ -62,5 +62,5 @@ async function answer({ id, name, args }: Request): Promise<void> {
   if (name === 'close') process.disconnect();
 }
 
-process.on('message', answer);
+process.on('message', handle);
 process.send?.({ id: 0 });

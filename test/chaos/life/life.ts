@@ -1,7 +1,7 @@
-// The life of a cluster as its users make it: public calls in random order, with a model that knows what must hold.
+// The lifecycle of a cluster as its users drive it: public calls in random order, with a model that knows what must hold.
 //
-// A life is a list of steps. Each has a name and two numbers, from which it chooses its topic or broker among those that
-// there are. So every part of a list is a life too, and one that fails can be cut down to the steps that matter.
+// A run is a list of steps. Each has a name and two numbers, from which it chooses its topic or broker among those that
+// there are. So every part of a list is a run too, and one that fails can be shrunk to the steps that matter.
 import { type ChildProcess, fork } from 'node:child_process';
 import {
   closeSync,
@@ -24,7 +24,7 @@ import { type CallName, calls, describeError, type Place } from './calls.ts';
 import type { OwnerCallName, Request, Response } from './host.ts';
 
 const TOPICS = ['t0', 't1', 't2'];
-const BROKERS_MAX = 5;
+const MAX_BROKERS = 5;
 const HOUR_MS = 3_600_000;
 /** No call may take longer, whatever happened before it. */
 const CALL_LIMIT_MS = 15_000;
@@ -43,72 +43,72 @@ interface Topic {
   readonly isNarrower: boolean;
   /** Acknowledged values, with their places. */
   readonly places: Map<string, Place>;
-  /** Values of committed transactions, whose places nobody has told. */
+  /** Values of committed transactions, whose offsets are unknown. */
   readonly committed: Set<string>;
   readonly aborted: Set<string>;
   /** What the group has got. */
   readonly delivered: Set<string>;
 }
 
-type Act = (life: Life, a: number, b: number) => Promise<void>;
+type Act = (run: LifecycleRun, a: number, b: number) => Promise<void>;
 
 /** How often each step is drawn, and what it does. A step that cannot be taken now does nothing. */
 const STEPS: Readonly<Record<string, readonly [weight: number, act: Act]>> = {
-  create: [6, (life, a, b) => life.createTopic(TOPICS[a % TOPICS.length], 1 + (b % 4))],
-  delete: [3, (life, a) => life.withTopic(a, (name) => life.deleteTopic(name))],
+  create: [6, (run, a, b) => run.createTopic(TOPICS[a % TOPICS.length], 1 + (b % 4))],
+  delete: [3, (run, a) => run.withTopic(a, (name) => run.deleteTopic(name))],
   'make-again': [
     4,
-    (life, a, b) =>
-      life.withTopic(a, async (name) => {
-        await life.deleteTopic(name);
-        await life.createTopic(name, 1 + (b % 4));
+    (run, a, b) =>
+      run.withTopic(a, async (name) => {
+        await run.deleteTopic(name);
+        await run.createTopic(name, 1 + (b % 4));
       }),
   ],
   widen: [
     2,
-    (life, a) =>
-      life.withTopic(a, async (name, topic) => {
+    (run, a) =>
+      run.withTopic(a, async (name, topic) => {
         topic.partitions += 1;
-        await life.ask('createPartitions', name, topic.partitions);
+        await run.call('createPartitions', name, topic.partitions);
       }),
   ],
-  'small-segments': [1, (life, a) => life.withTopic(a, (name) => life.ask('setSegmentBytes', name, 16_384))],
-  send: [16, (life, a, b) => life.withTopic(a, (name, topic) => life.send(name, topic, 1 + (b % 200)))],
-  transact: [5, (life, _, b) => life.transact(b % 3 > 0)],
-  consume: [8, (life, a) => life.withTopic(a, (name, topic) => life.consume(name, topic))],
-  read: [4, (life, a) => life.withTopic(a, (name, topic) => life.compare(name, topic))],
-  work: [6, (life, a, b) => life.work(`q${a % 2}`, 1 + (b % 30))],
-  'stop-broker': [4, (life, a) => life.takeDown('stopBroker', a)],
-  'kill-broker': [6, (life, a) => life.takeDown('kill', a)],
-  'start-broker': [8, (life) => life.bringBack()],
+  'small-segments': [1, (run, a) => run.withTopic(a, (name) => run.call('setSegmentBytes', name, 16_384))],
+  send: [16, (run, a, b) => run.withTopic(a, (name, topic) => run.send(name, topic, 1 + (b % 200)))],
+  transact: [5, (run, _, b) => run.transact(b % 3 > 0)],
+  consume: [8, (run, a) => run.withTopic(a, (name, topic) => run.consume(name, topic))],
+  read: [4, (run, a) => run.withTopic(a, (name, topic) => run.compare(name, topic))],
+  work: [6, (run, a, b) => run.work(`q${a % 2}`, 1 + (b % 30))],
+  'stop-broker': [4, (run, a) => run.takeDown('stopBroker', a)],
+  'kill-broker': [6, (run, a) => run.takeDown('kill', a)],
+  'start-broker': [8, (run) => run.bringBack()],
   'replace-broker': [
     2,
-    async (life, a) => {
-      if (life.down !== undefined || life.brokers.length >= BROKERS_MAX) return;
-      const added = (await life.own('addBroker')) as number;
-      const [gone] = life.brokers.splice(a % life.brokers.length, 1, added);
-      await life.own('removeBroker', gone);
+    async (run, a) => {
+      if (run.down !== undefined || run.brokers.length >= MAX_BROKERS) return;
+      const added = (await run.own('addBroker')) as number;
+      const [gone] = run.brokers.splice(a % run.brokers.length, 1, added);
+      await run.own('removeBroker', gone);
       // The client hears of the new broker before all that it knows are gone.
-      await life.ask('listTopics');
-      await life.ask('listTopics');
+      await run.call('listTopics');
+      await run.call('listTopics');
     },
   ],
-  'full-disk': [2, (life, a) => life.fillDisk(a)],
-  'flip-bit': [2, (life, a, b) => life.withTopic(a, (name, topic) => life.flipBit(name, topic, b))],
-  trim: [2, (life, a, b) => life.withTopic(a, (name, topic) => life.trim(name, topic, b))],
-  'step-clock': [2, async (life, a) => life.stepClock(((a % 5) - 2) * HOUR_MS)],
-  'start-again': [2, (life) => life.startAgain('close')],
-  'kill-process': [3, (life) => life.startAgain('SIGKILL')],
+  'full-disk': [2, (run, a) => run.fillDisk(a)],
+  'flip-bit': [2, (run, a, b) => run.withTopic(a, (name, topic) => run.flipBit(name, topic, b))],
+  trim: [2, (run, a, b) => run.withTopic(a, (name, topic) => run.trim(name, topic, b))],
+  'step-clock': [2, async (run, a) => run.stepClock(((a % 5) - 2) * HOUR_MS)],
+  'start-again': [2, (run) => run.startAgain('close')],
+  'kill-process': [3, (run) => run.startAgain('SIGKILL')],
   // Something happens to the cluster while it is busy.
   'under-load': [
     8,
-    async (life, a, b) => {
+    async (run, a, b) => {
       await Promise.all([
-        STEPS[UNDER_LOAD[b % UNDER_LOAD.length]][1](life, a, b),
-        life.work(`q${a % 2}`, 50),
+        STEPS[UNDER_LOAD[b % UNDER_LOAD.length]][1](run, a, b),
+        run.work(`q${a % 2}`, 50),
         ...[0, 1].map((n) =>
-          life.withTopic(a + n, async (name, topic) => {
-            for (let round = 0; round < 20; round++) await life.send(name, topic, 20);
+          run.withTopic(a + n, async (name, topic) => {
+            for (let round = 0; round < 20; round++) await run.send(name, topic, 20);
           }),
         ),
       ]);
@@ -142,8 +142,8 @@ function flipBitAt(path: string, position: number): void {
 }
 
 /** A cluster in a process of its own, its users in this one, and what must hold. */
-export class Life {
-  readonly #directory = mkdtempSync(join(tmpdir(), 'tidemark-life-'));
+export class LifecycleRun {
+  readonly #directory = mkdtempSync(join(tmpdir(), 'tidemark-lifecycle-'));
   readonly #port: number;
   readonly #topics = new Map<string, Topic>();
   /** The most partitions that a topic of each name has had. */
@@ -167,20 +167,20 @@ export class Life {
   }
 
   /** Rejects with what should not have happened, while it is used or in the checks that follow. */
-  static async live(use: (life: Life) => Promise<void>): Promise<Life> {
-    const life = new Life(await freePorts());
+  static async execute(use: (run: LifecycleRun) => Promise<void>): Promise<LifecycleRun> {
+    const run = new LifecycleRun(await freePorts());
     try {
-      life.stepClock(0);
-      await life.#start();
-      await use(life);
-      await life.#settle();
-      return life;
+      run.stepClock(0);
+      await run.#start();
+      await use(run);
+      await run.#settle();
+      return run;
     } finally {
-      await life.#end();
+      await run.#end();
     }
   }
 
-  take({ name, a, b }: Step): Promise<void> {
+  apply({ name, a, b }: Step): Promise<void> {
     return STEPS[name][1](this, a, b);
   }
 
@@ -192,7 +192,7 @@ export class Life {
 
   async createTopic(name: string, partitions: number): Promise<void> {
     if (this.#topics.has(name)) return;
-    await this.ask('createTopic', name, partitions);
+    await this.call('createTopic', name, partitions);
     this.#topics.set(name, {
       partitions,
       isNarrower: partitions < (this.#widest.get(name) ?? 0),
@@ -205,15 +205,15 @@ export class Life {
 
   async deleteTopic(name: string): Promise<void> {
     this.#widest.set(name, Math.max(this.#widest.get(name) ?? 0, this.#topics.get(name)?.partitions ?? 0));
-    await this.ask('deleteTopic', name);
+    await this.call('deleteTopic', name);
     this.#topics.delete(name);
   }
 
   async send(name: string, topic: Topic, count: number): Promise<void> {
     const values = this.#newValues(count);
-    const sent = this.ask('send', name, values).catch((error) => {
+    const sent = this.call('send', name, values).catch((error) => {
       if (!topic.isNarrower || !String(error).includes('was deleted')) throw error;
-      return this.ask('send', name, values);
+      return this.call('send', name, values);
     });
     const places = (await sent) as Place[];
     for (const [n, value] of values.entries()) topic.places.set(value, places[n]);
@@ -222,7 +222,7 @@ export class Life {
   async transact(isCommitted: boolean): Promise<void> {
     if (this.#topics.size === 0) return;
     const [value] = this.#newValues(1);
-    await this.ask('transact', [...this.#topics.keys()], value, isCommitted);
+    await this.call('transact', [...this.#topics.keys()], value, isCommitted);
     for (const topic of this.#topics.values()) (isCommitted ? topic.committed : topic.aborted).add(value);
   }
 
@@ -231,7 +231,7 @@ export class Life {
     const wanted = [...topic.places.keys(), ...topic.committed].filter(
       (value) => !topic.delivered.has(value),
     );
-    const got = (await this.ask('consume', 'readers', name, wanted)) as string[];
+    const got = (await this.call('consume', 'readers', name, wanted)) as string[];
     for (const value of got) {
       if (!topic.places.has(value) && !topic.committed.has(value))
         throw new Error(`the group got ${value} from ${name}, which has no such record`);
@@ -244,7 +244,7 @@ export class Life {
 
   /** The logs must have each value once, at the place that its sender was told. */
   async compare(name: string, topic: Topic): Promise<Map<string, Place>> {
-    const logs = (await this.ask('read', name, topic.partitions)) as [number, string][][];
+    const logs = (await this.call('read', name, topic.partitions)) as [number, string][][];
     const found = new Map<string, Place>();
     for (const [partition, log] of logs.entries())
       for (const [offset, value] of log) {
@@ -259,7 +259,7 @@ export class Life {
         throw new Error(`${name} has ${value} at ${JSON.stringify(place)}, not at ${partition}, ${offset}`);
     }
     if (found.size !== topic.places.size + topic.committed.size)
-      throw new Error(`${name} has records that nobody has sent`);
+      throw new Error(`${name} has records that were never sent`);
     return found;
   }
 
@@ -270,7 +270,7 @@ export class Life {
     const offsets = [...found.values()].filter((place) => place.partition === partition);
     if (offsets.length === 0) return;
     const { offset: end } = offsets[b % offsets.length];
-    await this.ask('deleteRecords', name, partition, end);
+    await this.call('deleteRecords', name, partition, end);
     for (const [value, place] of found) {
       if (place.partition !== partition || place.offset >= end) continue;
       topic.places.delete(value);
@@ -279,7 +279,7 @@ export class Life {
     }
   }
 
-  /** Damages a record in the leader's log. Readers get it all the same, from another replica. */
+  /** Corrupts a record in the leader's log. Readers get it all the same, from another replica. */
   async flipBit(name: string, topic: Topic, b: number): Promise<void> {
     // Without other replicas in sync, the record would be lost.
     if (this.down !== undefined || topic.places.size === 0) return;
@@ -298,7 +298,7 @@ export class Life {
 
   async work(queue: string, count: number): Promise<void> {
     const values = this.#newValues(count);
-    const done = (await this.ask('work', queue, values, 300)) as string[];
+    const done = (await this.call('work', queue, values, 300)) as string[];
     const missing = values.filter((value) => !done.includes(value));
     if (missing.length > 0) throw new Error(`${missing.length} of ${count} jobs of ${queue} were not done`);
   }
@@ -316,7 +316,7 @@ export class Life {
     this.down = undefined;
   }
 
-  /** The broker goes offline with its first write, and returns once there is room. */
+  /** The broker goes offline with its first write, and returns once there is free space. */
   async fillDisk(a: number): Promise<void> {
     if (this.down !== undefined) return;
     const broker = this.brokers[a % this.brokers.length];
@@ -342,15 +342,15 @@ export class Life {
 
   /** Asks as the owner of the cluster. */
   own(name: OwnerCallName, ...args: unknown[]): Promise<unknown> {
-    return this.#within(name, this.#askHost(name, args));
+    return this.#within(name, this.#callHost(name, args));
   }
 
-  /** Asks as a user, in turns in the process of the cluster and over TCP. */
-  ask(name: CallName, ...args: unknown[]): Promise<unknown> {
+  /** Makes a call as a user, alternately in the process of the cluster and over TCP. */
+  call(name: CallName, ...args: unknown[]): Promise<unknown> {
     this.#isOverTcp = !this.#isOverTcp;
     const call = calls[name] as (...all: unknown[]) => Promise<unknown>;
     if (this.#isOverTcp) return this.#within(`${name} over TCP`, call(this.#client as Client, ...args));
-    return this.#within(name, this.#askHost(name, args));
+    return this.#within(name, this.#callHost(name, args));
   }
 
   get #clockFile(): string {
@@ -391,7 +391,7 @@ export class Life {
     this.#client ??= await connect({ brokers: [0, 1, 2].map((n) => `127.0.0.1:${this.#port + n}`) });
   }
 
-  #askHost(name: Request['name'], args: readonly unknown[]): Promise<unknown> {
+  #callHost(name: Request['name'], args: readonly unknown[]): Promise<unknown> {
     const host = this.#host as ChildProcess;
     const id = ++this.#requests;
     return new Promise((resolve, reject) => {

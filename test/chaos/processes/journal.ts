@@ -20,7 +20,7 @@ export type Entry =
   | Attempt
   | { readonly what: 'done'; readonly job: string }
   | ({ readonly what: 'stalled' } & Period)
-  | { readonly what: 'failed'; readonly sentence: string };
+  | { readonly what: 'failed'; readonly message: string };
 
 interface Attempt {
   readonly what: 'begun';
@@ -38,13 +38,13 @@ export interface Journal {
 
 export interface Anomaly {
   readonly kind: string;
-  readonly sentence: string;
+  readonly message: string;
 }
 
 /** `log` has the records of the topic, those of each partition in their order. */
 export function anomaliesOf(journals: readonly Journal[], log: readonly string[]): Anomaly[] {
   const found: Anomaly[] = [];
-  const report = (kind: string, sentence: string): void => void found.push({ kind, sentence });
+  const report = (kind: string, message: string): void => void found.push({ kind, message });
   const entries = journals.flatMap((journal) => journal.entries);
   const next = new Map<string, number>();
   for (const record of log) {
@@ -60,7 +60,7 @@ export function anomaliesOf(journals: readonly Journal[], log: readonly string[]
   for (const record of log) if (!read.has(record)) report('skipped', `The group has not read ${record}.`);
   const ids = new Map<string, string>();
   for (const entry of entries) {
-    if (entry.what === 'failed') report('failed', `A call has failed: ${entry.sentence}`);
+    if (entry.what === 'failed') report('failed', `A call has failed: ${entry.message}`);
     if (entry.what === 'stored' && !stored.has(entry.record))
       report('lost', `The record ${entry.record} is gone.`);
     if (entry.what === 'queued' && !done.has(entry.job))
@@ -94,8 +94,8 @@ function heldTwice(journals: readonly Journal[]): Anomaly[] {
           fromMs < later.atMs && toMs > Math.min(atMs, later.atMs) - QUEUE_OPTIONS.leaseMs,
       );
       if (later.attempt > attempt && (isDead || hasStalled)) continue;
-      const sentence = `${by.name} began attempt ${attempt} of ${job} at ${Math.round(atMs)}, and still had its lease when ${later.by.name} began attempt ${later.attempt} at ${Math.round(later.atMs)}.`;
-      found.push({ kind: 'held twice', sentence });
+      const message = `${by.name} began attempt ${attempt} of ${job} at ${Math.round(atMs)}, and still had its lease when ${later.by.name} began attempt ${later.attempt} at ${Math.round(later.atMs)}.`;
+      found.push({ kind: 'held twice', message });
     }
   }
   return found;

@@ -7,7 +7,7 @@ import { nowMs } from '../../../src/engine/platform/clock.ts';
 import { connect } from '../../../src/index.ts';
 import { type Entry, GROUP, QUEUE, QUEUE_OPTIONS, STALL_MS, TOPIC } from './journal.ts';
 
-const SEND_EVERY_MS = 20;
+const SEND_INTERVAL_MS = 20;
 /** Some jobs take so long that they see a host go. */
 const LONG_EVERY = 200;
 const LONG_MS = 2_500;
@@ -15,15 +15,15 @@ const LONG_MS = 2_500;
 const [dataDir, journal, name, brokers] = process.argv.slice(2);
 const file = openSync(journal, 'a');
 const note = (entry: Entry): void => void writeSync(file, `${JSON.stringify(entry)}\n`);
-const failed = (error: Error): void => note({ what: 'failed', sentence: error.message });
+const failed = (error: Error): void => note({ what: 'failed', message: error.message });
 let isOpen = true;
 const ended = new Promise((resolve) => process.once('SIGTERM', resolve).once('disconnect', resolve));
 process.send?.('listens');
 
-let lookedMs = nowMs();
+let checkedMs = nowMs();
 setInterval(() => {
-  if (nowMs() - lookedMs > STALL_MS) note({ what: 'stalled', fromMs: lookedMs, toMs: nowMs() });
-  lookedMs = nowMs();
+  if (nowMs() - checkedMs > STALL_MS) note({ what: 'stalled', fromMs: checkedMs, toMs: nowMs() });
+  checkedMs = nowMs();
 }, 50).unref();
 
 const host = { brokers: Number(brokers), config: { 'num.partitions': 3 } };
@@ -42,7 +42,7 @@ queue.process(
 const consumer = client.consumer({ group: GROUP, topics: TOPIC, sessionTimeoutMs: 6_000 });
 consumer.run(({ value }) => note({ what: 'read', record: String(value) })).catch(failed);
 
-// Does not wait for answers, so that several batches are in flight when a host goes.
+// Does not wait for responses, so that several batches are in flight when a host goes.
 async function sendOn(): Promise<void> {
   for (let n = 0; isOpen; n++) {
     const value = `${name}:${n}`;
@@ -51,7 +51,7 @@ async function sendOn(): Promise<void> {
       .send(TOPIC, { key: name, value })
       .then(() => note({ what: 'stored', record: value, sentMs, atMs: nowMs() }), failed);
     queue.send(value).then((id) => note({ what: 'queued', id, job: value }), failed);
-    await sleep(SEND_EVERY_MS);
+    await sleep(SEND_INTERVAL_MS);
   }
 }
 const sending = sendOn();

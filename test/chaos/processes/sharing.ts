@@ -26,13 +26,13 @@ import {
 } from './journal.ts';
 
 const PROCESSES = 8;
-const FAULT_EVERY_MS = 1_000;
+const FAULT_INTERVAL_MS = 1_000;
 /** Longer than a lease. */
-const PAUSE_MAX_MS = 5_000;
+const MAX_PAUSE_MS = 5_000;
 /** The next host may be paused too, several times in a row. */
-const WAIT_MAX_MS = 30_000;
+const MAX_WAIT_MS = 30_000;
 const END_LIMIT_MS = 60_000;
-const SHOWN_MAX = 20;
+const MAX_SHOWN = 20;
 
 class Member {
   readonly child: ChildProcess;
@@ -89,7 +89,7 @@ class Member {
     const entries: Entry[] = [...this.#pauses, ...lines.map((line) => JSON.parse(line))];
     const { exitCode } = this.child;
     if (exitCode !== (this.killedMs === undefined ? 0 : null))
-      entries.push({ what: 'failed', sentence: `${this.#name} has ended with ${exitCode}: ${this.#errors}` });
+      entries.push({ what: 'failed', message: `${this.#name} has ended with ${exitCode}: ${this.#errors}` });
     return { name: this.#name, entries, killedMs: this.killedMs };
   }
 
@@ -115,13 +115,13 @@ export async function shareDirectory(
   const hostDeaths: number[] = [];
   try {
     await until('all processes have started', () => running.every(({ hasSignals }) => hasSignals));
-    for (let second = 1; second * FAULT_EVERY_MS <= forMs; second++) {
-      await sleep(FAULT_EVERY_MS);
+    for (let second = 1; second * FAULT_INTERVAL_MS <= forMs; second++) {
+      await sleep(FAULT_INTERVAL_MS);
       const hostPid = existsSync(dataDir) ? readHolder(dataDir)?.pid : undefined;
       const host = running.findIndex(({ child }) => child.pid === hostPid);
       // The host is hit more often than the others.
       const place = random(4) === 0 && host !== -1 ? host : random(PROCESSES);
-      const pauseMs = random(2) === 0 ? 1 + random(PAUSE_MAX_MS) : 0;
+      const pauseMs = random(2) === 0 ? 1 + random(MAX_PAUSE_MS) : 0;
       const isKilled = pauseMs === 0 || running[place].resume !== undefined;
       faults.push({ [`${place === host ? 'hosts' : 'others'} ${isKilled ? 'killed' : 'paused'}`]: 1 });
       if (isKilled) {
@@ -134,23 +134,23 @@ export async function shareDirectory(
     }
     for (const member of running) member.resume?.();
     await until('all processes have started', () => running.every(({ hasSignals }) => hasSignals));
-    await sleep(FAULT_EVERY_MS);
+    await sleep(FAULT_INTERVAL_MS);
     for (const { child } of running) child.kill('SIGTERM');
     const hasEnded = ({ child }: Member): boolean => child.exitCode !== null || child.signalCode !== null;
     await until('all processes have closed', () => running.every(hasEnded), END_LIMIT_MS);
     await Promise.all(all.map(({ ended }) => ended));
 
-    const { log, rest, damage } = await finish(dataDir);
+    const { log, rest, corruption } = await finish(dataDir);
     const journals = [...all.map((member) => member.journal()), rest];
     const waits = waitsAfter(journals, hostDeaths).sort((one, other) => one - other);
-    const anomalies = [...damage, ...anomaliesOf(journals, log)];
-    if (waits.some((waitMs) => waitMs > WAIT_MAX_MS))
+    const anomalies = [...corruption, ...anomaliesOf(journals, log)];
+    if (waits.some((waitMs) => waitMs > MAX_WAIT_MS))
       anomalies.push({
         kind: 'stuck',
-        sentence: `After the death of a host, the others waited ${waits.at(-1)} ms.`,
+        message: `After the death of a host, the others waited ${waits.at(-1)} ms.`,
       });
-    for (const { kind, sentence } of anomalies.slice(0, SHOWN_MAX)) print(`${kind}: ${sentence}`);
-    for (const warning of all.flatMap(({ warnings }) => warnings).slice(0, SHOWN_MAX)) print(warning);
+    for (const { kind, message } of anomalies.slice(0, MAX_SHOWN)) print(`${kind}: ${message}`);
+    for (const warning of all.flatMap(({ warnings }) => warnings).slice(0, MAX_SHOWN)) print(warning);
     const counts = addUp(journals.flatMap(({ entries }) => entries.map(({ what }) => ({ [what]: 1 }))));
     const takeoverMs = { median: Math.round(waits[waits.length >> 1]), max: Math.round(waits.at(-1) ?? 0) };
     const found = addUp(anomalies.map(({ kind }) => ({ [kind]: 1 })));
@@ -164,9 +164,9 @@ export async function shareDirectory(
 }
 
 /** Does the jobs and reads the records that are left, and checks replicas and files. */
-async function finish(dataDir: string): Promise<{ log: string[]; rest: Journal; damage: Anomaly[] }> {
+async function finish(dataDir: string): Promise<{ log: string[]; rest: Journal; corruption: Anomaly[] }> {
   const entries: Entry[] = [];
-  const damage: Anomaly[] = [];
+  const corruption: Anomaly[] = [];
   const cluster = await Cluster.start({ dataDir });
   let log: string[] = [];
   try {
@@ -190,7 +190,7 @@ async function finish(dataDir: string): Promise<{ log: string[]; rest: Journal; 
     for (const { name, partitions } of cluster.status().topics) {
       const records = partitions.reduce((sum, { hwm }) => sum + hwm, 0);
       if (!(await replicasEqual(cluster, name, records)))
-        damage.push({ kind: 'replicas', sentence: `The replicas of '${name}' differ.` });
+        corruption.push({ kind: 'replicas', message: `The replicas of '${name}' differ.` });
       if (name !== TOPIC) continue;
       for (const { id } of partitions) log = log.concat((await valuesOf(cluster, id, TOPIC)) as string[]);
     }
@@ -198,6 +198,6 @@ async function finish(dataDir: string): Promise<{ log: string[]; rest: Journal; 
     await cluster.close();
   }
   const { exitCode, out, err } = await tidemark('log', 'verify', dataDir);
-  if (exitCode !== 0) damage.push({ kind: 'files', sentence: `${out}${err}` });
-  return { log, rest: { name: 'the last process', entries }, damage };
+  if (exitCode !== 0) corruption.push({ kind: 'files', message: `${out}${err}` });
+  return { log, rest: { name: 'the last process', entries }, corruption };
 }

@@ -42,7 +42,7 @@ export const producing: Checks = {
     for (const acks of [0, 1, 'all'] as const) {
       const producer = client.producer({ acks });
       const { offset } = await producer.send(name, { value: `${acks}` });
-      // Nobody answers with acks 0.
+      // There is no response with acks 0.
       await producer.close();
       assert.is(offset === -1, acks === 0);
       if (acks === 0) await client.read(name, { partition: 0, offset: 0, waitMs: 10_000 });
@@ -83,7 +83,7 @@ export const producing: Checks = {
     assert.equal(await values(topic), ['first']);
   },
 
-  async 'records that cannot be written are refused'({ client, topic }) {
+  async 'records that cannot be written are rejected'({ client, topic }) {
     const name = await topic(1, { 'max.message.bytes': 10_000 });
     const producer = client.producer();
     await assertRefused(producer.send(name, { value: 'x'.repeat(20_000) }), 'MESSAGE_TOO_LARGE');
@@ -101,7 +101,7 @@ export const producing: Checks = {
     const outcome = await outcomeOf(producer.send(topic, { value: 'v' }));
     if (!(outcome instanceof Error)) return 'means all of them';
     assert.is((outcome as TidemarkError).code, 'NOT_ENOUGH_REPLICAS');
-    return 'refuses records';
+    return 'rejects records';
   },
 
   async 'a read begins at an offset or a time, and waits for records'({ client, topic }) {

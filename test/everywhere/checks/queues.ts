@@ -96,7 +96,7 @@ export const queues: Checks = {
   async 'a worker keeps a job for as long as it takes'({ client, name }) {
     const queue = client.queue<string>(name(), { leaseMs: LEASE_MS });
     let begun = 0;
-    let refusal: TidemarkError | undefined;
+    let rejection: TidemarkError | undefined;
     const workers = [1, 2].map(() =>
       queue.process(async () => {
         begun++;
@@ -109,14 +109,14 @@ export const queues: Checks = {
         isDone = true;
       });
       worker.on('warning', (warning) => {
-        refusal = warning;
+        rejection = warning;
       });
     }
     await queue.send('long');
     const endMs = performance.now() + 10_000 + 3 * LEASE_MS;
-    while (!isDone && refusal === undefined && performance.now() < endMs) await sleep(20);
+    while (!isDone && rejection === undefined && performance.now() < endMs) await sleep(20);
     await queue.close();
-    assert.equal([isDone, begun, refusal], [true, 1, undefined]);
+    assert.equal([isDone, begun, rejection], [true, 1, undefined]);
   },
 
   async 'received jobs are acknowledged, tried again, rejected or extended'({ client, name }) {

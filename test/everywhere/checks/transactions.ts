@@ -44,7 +44,7 @@ export const transactions: Checks = {
     await assertCommitted({ values }, target, ['old', 'new']);
   },
 
-  async 'a transaction that takes too long is refused'({ client, topic }) {
+  async 'a transaction that takes too long is rejected'({ client, topic }) {
     const target = await topic();
     const producer = client.producer({ transactionTimeoutMs: 100_000_000 });
     const write = producer.transaction(async (tx) => void (await tx.send(target, { value: 'v' })));

@@ -52,16 +52,16 @@ class Java {
   static List<String> topics(String limitMs, List<String> settings) {
     var options = new HashMap<String, Object>(Map.of("default.api.timeout.ms", limitMs, "request.timeout.ms", limitMs));
     for (var each : settings) options.put(each.substring(0, each.indexOf('=')), each.substring(each.indexOf('=') + 1));
-    var answer = new ArrayList<String>();
+    var result = new ArrayList<String>();
     try (var admin = Admin.create(options)) {
-      answer.add("topics");
-      answer.addAll(admin.listTopics().names().get());
+      result.add("topics");
+      result.addAll(admin.listTopics().names().get());
     } catch (Exception error) {
       var reason = new StringBuilder();
       for (Throwable each = error; each != null; each = each.getCause()) reason.append(each.getMessage()).append(" ");
-      return List.of("refused", reason.toString().replaceAll("\\s+", " "));
+      return List.of("rejected", reason.toString().replaceAll("\\s+", " "));
     }
-    return answer;
+    return result;
   }
 
   static void write(String topic, String codec, String idempotent, List<String> values) throws Exception {

@@ -86,7 +86,7 @@ def topics(limit_ms, *settings):
         return ['topics', *client.list_topics(timeout=int(limit_ms) / 1000).topics]
     except Exception as error:
         client.poll(0)
-        return ['refused', ' '.join(str(errors[0] if errors else error).split())]
+        return ['rejected', ' '.join(str(errors[0] if errors else error).split())]
 
 for line in sys.stdin:
     call, *words = line.rstrip('\n').split('\t')

@@ -1,4 +1,4 @@
-/** Contents, vectors and damage for the tests of the codecs. */
+/** Contents, vectors and corrupt inputs for the tests of the codecs. */
 import { createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import * as assert from 'uvu/assert';

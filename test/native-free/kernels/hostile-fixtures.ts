@@ -4,13 +4,13 @@ import { Kernels, WORKSPACE_BYTES } from '../../../native-free/kernels/index.ts'
 const CANARY = 0xc5;
 const CANARY_BYTES = 64;
 const SOURCE = 65_536;
-const ROOM = 2 * 65_536;
+const DESTINATION_AREA = 2 * 65_536;
 
 /** A memory for a decompressor, with a source, a destination, and canaries around the destination. */
 export class Cage {
   readonly kernels: Kernels;
   readonly bytes: Uint8Array;
-  readonly destination = ROOM + CANARY_BYTES + 3;
+  readonly destination = DESTINATION_AREA + CANARY_BYTES + 3;
 
   constructor() {
     const memory = new WebAssembly.Memory({ initial: 4, maximum: 4, shared: true });

@@ -182,11 +182,11 @@ test('many threads can use one module over one memory, each with its own workspa
     const { parentPort, workerData } = require('node:worker_threads');
     import(workerData.url).then(({ Kernels }) => {
       const kernels = new Kernels(workerData.memory, workerData.workspace, workerData.module);
-      const answers = new Set();
-      for (let turn = 0; turn < 200; turn++) answers.add(kernels.crc32c(workerData.address, workerData.length));
-      parentPort.postMessage([...answers]);
+      const checksums = new Set();
+      for (let iteration = 0; iteration < 200; iteration++) checksums.add(kernels.crc32c(workerData.address, workerData.length));
+      parentPort.postMessage([...checksums]);
     });`;
-  const answersOf = (workspace: number): Promise<number[]> =>
+  const checksumsOf = (workspace: number): Promise<number[]> =>
     new Promise((resolve, reject) => {
       const workerData = {
         ...{ url: kernelsUrl.href, memory, module: compileKernels() },
@@ -196,9 +196,9 @@ test('many threads can use one module over one memory, each with its own workspa
       worker.once('message', resolve);
       worker.once('error', reject);
     });
-  const answers = await Promise.all([0, 1, 2].map((thread) => answersOf(thread * PAGE_BYTES)));
+  const checksums = await Promise.all([0, 1, 2].map((thread) => checksumsOf(thread * PAGE_BYTES)));
   const expected = [crc32cByTable(content)];
-  assert.equal(answers, [expected, expected, expected]);
+  assert.equal(checksums, [expected, expected, expected]);
 });
 
 test('a workspace outside the memory, or not aligned to a cache line, is rejected', () => {

@@ -140,7 +140,7 @@ test('a truncated block is rejected, or gives a prefix', () => {
   }
 });
 
-test('matches with short distances are right at every length, with and without room after them', () => {
+test('matches with short distances are right at every length, with and without spare capacity after them', () => {
   const cage = new Cage();
   const literals = contentOf('noise-40');
   for (let distance = 1; distance <= 40; distance++) {
@@ -182,24 +182,24 @@ test('matches can refer to the whole history, but not beyond', () => {
   assert.is(decompress(0, 10), KernelFault.corrupt);
 });
 
-test('20,000 damaged blocks decompress as in the naive decoder or are rejected', () => {
+test('20,000 corrupt blocks decompress as in the naive decoder or are rejected', () => {
   const cage = new Cage();
   const next = numbersFrom(2024);
   const samples = [patterns(), contentOf('lines-700'), contentOf('noise-300'), contentOf('zeros-500')];
   const blocks = samples.map(lz4CompressBlock);
   let decoded = 0;
-  for (let turn = 0; turn < 20_000; turn++) {
-    const sample = turn % samples.length;
+  for (let iteration = 0; iteration < 20_000; iteration++) {
+    const sample = iteration % samples.length;
     const block = corrupted(blocks[sample] as Uint8Array, next);
     const capacity = (samples[sample] as Uint8Array).length + ((next() >>> 8) % 50);
-    const history = turn % 3 === 0 ? 32 : 0;
+    const history = iteration % 3 === 0 ? 32 : 0;
     const source = cage.enclose(block, capacity);
     const behind = cage.bytes.slice(cage.destination - history, cage.destination);
     const length = cage.kernels.lz4DecompressBlock(source, block.length, cage.destination, capacity, history);
-    cage.assertUnharmed(capacity, `turn ${turn}`);
+    cage.assertUnharmed(capacity, `iteration ${iteration}`);
     const naive = naiveLz4(block, capacity, behind);
-    if (naive === undefined) assert.ok(length < 0, `turn ${turn} is to be refused`);
-    else assertSameBytes(cage.given(Math.max(0, length)), naive, `turn ${turn}`);
+    if (naive === undefined) assert.ok(length < 0, `iteration ${iteration} must be rejected`);
+    else assertSameBytes(cage.given(Math.max(0, length)), naive, `iteration ${iteration}`);
     if (length >= 0) decoded++;
   }
   assert.ok(decoded > 1000 && decoded < 19_000, `${decoded} decoded`);

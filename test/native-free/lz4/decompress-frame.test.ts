@@ -95,23 +95,23 @@ test('a truncated frame is rejected, unless it ends between two frames', () => {
 
 test('a header with an unknown version, reserved bits, a wrong checksum or a dictionary is rejected', () => {
   const end = [0, 0, 0, 0];
-  const refused = (frame: Uint8Array): void => {
+  const assertRejected = (frame: Uint8Array): void => {
     assert.is(
       rejectionOf(() => lz4DecompressFrame(frame, LIMIT_BYTES)),
       'CORRUPT',
     );
   };
   assert.is(lz4DecompressFrame(frameWith(0x60, 0x40, [], end), LIMIT_BYTES).length, 0);
-  refused(frameWith(0x20, 0x40, [], end));
-  refused(frameWith(0x62, 0x40, [], end));
-  refused(frameWith(0x60, 0xc0, [], end));
-  refused(frameWith(0x60, 0x41, [], end));
-  refused(frameWith(0x60, 0x30, [], end));
-  refused(frameWith(0x61, 0x40, [1, 2, 3, 4], end));
+  assertRejected(frameWith(0x20, 0x40, [], end));
+  assertRejected(frameWith(0x62, 0x40, [], end));
+  assertRejected(frameWith(0x60, 0xc0, [], end));
+  assertRejected(frameWith(0x60, 0x41, [], end));
+  assertRejected(frameWith(0x60, 0x30, [], end));
+  assertRejected(frameWith(0x61, 0x40, [1, 2, 3, 4], end));
   const wrongCheck = frameWith(0x60, 0x40, [], end);
   wrongCheck[6] = 0x83;
-  refused(wrongCheck);
-  refused(Uint8Array.from([0x05, 0x22, 0x4d, 0x18, 0, 0, 0, 0]));
+  assertRejected(wrongCheck);
+  assertRejected(Uint8Array.from([0x05, 0x22, 0x4d, 0x18, 0, 0, 0, 0]));
 });
 
 test('a wrong content size is rejected, and one above the limit before decoding', () => {
@@ -174,7 +174,7 @@ test('every flipped bit in a frame with checksums is detected', () => {
   assert.is(lz4DecompressFrame(frame, 40).length, 40);
 });
 
-test('20,000 damaged frames give bytes within the limit or an error with a known code', () => {
+test('20,000 corrupt frames give bytes within the limit or an error with a known code', () => {
   const next = numbersFrom(11);
   const samples = [
     lz4CompressFrame(lines(1390)),
@@ -186,8 +186,8 @@ test('20,000 damaged frames give bytes within the limit or an error with a known
     ]),
   ];
   const outcomes = new Map<string, number>();
-  for (let turn = 0; turn < 20_000; turn++) {
-    const input = corrupted(samples[turn % samples.length] as Uint8Array, next);
+  for (let iteration = 0; iteration < 20_000; iteration++) {
+    const input = corrupted(samples[iteration % samples.length] as Uint8Array, next);
     let outcome = 'given';
     try {
       assert.ok(lz4DecompressFrame(input, 1400).length <= 1400);

@@ -15,23 +15,23 @@ const sleeper = new Sleeper(int32, 32);
 let round = 1;
 const asked = (): boolean => Atomics.load(int32, 16) === round;
 
-function answer(): void {
+function respond(): void {
   Atomics.store(int32, 48, round);
   ringBell(int32, 0);
 }
 
-function blockAndAnswer(): void {
+function blockAndRespond(): void {
   for (; round <= rounds; round += 1) {
     sleeper.sleepSync(asked);
-    answer();
+    respond();
   }
 }
 
-async function sleepAndAnswer(): Promise<void> {
+async function sleepAndRespond(): Promise<void> {
   const keepAlive = setInterval(() => {}, 1000);
   for (; round <= rounds; round += 1) {
     await sleeper.sleep(asked);
-    answer();
+    respond();
   }
   clearInterval(keepAlive);
 }
@@ -47,10 +47,10 @@ function ringOften(): void {
 
 switch (mode) {
   case 'sync':
-    blockAndAnswer();
+    blockAndRespond();
     break;
   case 'async':
-    await sleepAndAnswer();
+    await sleepAndRespond();
     break;
   case 'ringer':
     ringOften();

@@ -60,7 +60,7 @@ test('a sleep goes on after a ring without work, and ends after one with work', 
       awake = true;
     });
   ringBell(int32, 0);
-  for (let turn = 0; turn < 20; turn += 1) await yieldToEventLoop();
+  for (let iteration = 0; iteration < 20; iteration += 1) await yieldToEventLoop();
   assert.is(awake, false);
   assert.is(int32[0], ASLEEP);
   work = true;
@@ -98,7 +98,7 @@ test('after a thread has ended its own sleep, others still wake the next ones', 
   const int32 = words();
   const sleeper = new Sleeper(int32, 0);
   const keepAlive = setInterval(() => {}, 1000);
-  for (let turn = 0; turn < 3; turn++) {
+  for (let iteration = 0; iteration < 3; iteration++) {
     const first = sleeper.sleep(never);
     sleeper.ring();
     sleeper.ring();
@@ -192,13 +192,13 @@ test('two threads wake each other 200,000 times, blocking, and no wake-up is los
   }).exited;
   const sleeper = new Sleeper(int32, 0);
   let round = 1;
-  const answered = (): boolean => Atomics.load(int32, 48) === round;
+  const hasResponded = (): boolean => Atomics.load(int32, 48) === round;
   for (; round <= SYNC_ROUNDS; round += 1) {
     Atomics.store(int32, 16, round);
     ringBell(int32, 32);
     const startedMs = performance.now();
-    assert.ok(sleeper.sleepSync(answered, 4 * LOST_MS));
-    // The first answer waits for the worker to start.
+    assert.ok(sleeper.sleepSync(hasResponded, 4 * LOST_MS));
+    // The first response waits for the worker to start.
     if (round > 1 && performance.now() - startedMs > LOST_MS) assert.unreachable(`lost in round ${round}`);
   }
   assert.is(await exited, 0);
@@ -223,11 +223,11 @@ test('two event loops wake each other many times, and no wake-up is lost', async
     }
     lastRound = round;
   }, LOST_MS);
-  const answered = (): boolean => Atomics.load(int32, 48) === round;
+  const hasResponded = (): boolean => Atomics.load(int32, 48) === round;
   for (; round <= ASYNC_ROUNDS; round += 1) {
     Atomics.store(int32, 16, round);
     ringBell(int32, 32);
-    await sleeper.sleep(answered);
+    await sleeper.sleep(hasResponded);
   }
   clearInterval(watch);
   assert.is(await exited, 0);

@@ -31,16 +31,16 @@ test('ten million messages of random lengths arrive complete and in order', asyn
   let sequence = 0;
   while (sequence < MESSAGES) {
     if (!sleeper.sleepSync(hasWork, 20_000)) assert.unreachable(`nothing more after ${sequence} messages`);
-    let turn = 0;
-    while (turn < 512 && reader.next()) {
-      const sound =
+    let batchSize = 0;
+    while (batchSize < 512 && reader.next()) {
+      const isValid =
         reader.kind === sequence &&
         reader.length === messageLength(random) &&
         isWhole(int32, reader.offset, reader.length, sequence);
-      if (!sound)
+      if (!isValid)
         assert.unreachable(`message ${sequence} arrived as ${reader.kind} of ${reader.length} bytes`);
       sequence += 1;
-      turn += 1;
+      batchSize += 1;
     }
     reader.release();
     ringBell(int32, WRITER_BELL);

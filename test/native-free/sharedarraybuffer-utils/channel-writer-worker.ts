@@ -18,8 +18,8 @@ const writer = new ChannelWriter(buffer, byteOffset, capacity);
 const sleeper = new Sleeper(int32, WRITER_BELL);
 const random = new Random(11);
 let length = 0;
-// With less room than this, the thread would be woken for a few messages at a time.
-const hasRoom = (): boolean => writer.freeBytes >= capacity / 2;
+// With less free space than this, the thread would be woken for a few messages at a time.
+const hasSpace = (): boolean => writer.freeBytes >= capacity / 2;
 
 function reserve(sequence: number): number {
   for (;;) {
@@ -27,7 +27,7 @@ function reserve(sequence: number): number {
     if (offset !== -1) return offset;
     writer.publish();
     ringBell(int32, READER_BELL);
-    sleeper.sleepSync(hasRoom);
+    sleeper.sleepSync(hasSpace);
   }
 }
 

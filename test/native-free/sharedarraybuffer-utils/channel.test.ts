@@ -94,7 +94,7 @@ test('a reservation that is not committed leaves no trace', () => {
   assert.is(reader.next(), false);
 });
 
-test('a full channel has no room until the reader has released frames', () => {
+test('a full channel has no capacity until the reader has released frames', () => {
   const { int32, writer, reader } = channel();
   let sent = 0;
   while (send(writer, int32, 56, sent)) sent += 1;
@@ -147,9 +147,9 @@ test('any mixture of sends, publishes, reads and releases keeps order and conten
       const choice = random.below(8);
       if (choice < 4) {
         const length = messageLength(random) % (writer.maxMessageBytes + 1);
-        const room = writer.hasCapacity(length);
-        assert.is(send(writer, int32, length, sent), room);
-        if (room) lengths[sent++] = length;
+        const fits = writer.hasCapacity(length);
+        assert.is(send(writer, int32, length, sent), fits);
+        if (fits) lengths[sent++] = length;
       } else if (choice === 4) {
         writer.publish();
         published = sent;

@@ -21,7 +21,7 @@ interface Orders {
 const { buffer, channelOffset, ringOffset, capacity, writerIndex, first } = workerData as Orders;
 const int32 = new Int32Array(buffer);
 const CALLED = 8;
-const ANSWERED = 9;
+const RESPONDED = 9;
 for (let called = 0; called !== writerIndex + 1; called = Atomics.load(int32, CALLED)) {
   Atomics.wait(int32, CALLED, called);
 }
@@ -31,7 +31,7 @@ const random = new Random(first + 1);
 let channelSequence = first;
 let ringSequence = first;
 
-Atomics.store(int32, ANSWERED, writerIndex + 1);
+Atomics.store(int32, RESPONDED, writerIndex + 1);
 for (;;) {
   storePosition(int32, 0, consistentPosition(random.next() & 0x1f_ffff));
   for (let count = random.below(20); count > 0; count -= 1) {

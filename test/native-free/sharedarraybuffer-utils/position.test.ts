@@ -82,7 +82,7 @@ test('a reader never sees a mixture of two positions while another thread writes
   let loads = 0;
   let changes = 0;
   let last = 0;
-  // On a busy machine the threads may take long turns instead of running at the same time.
+  // On a busy machine the threads may get long time slices instead of running at the same time.
   const startedMs = performance.now();
   const enough = (): boolean => performance.now() - startedMs > (changes < 100_000 ? 6000 : 1000);
   while (!enough()) {

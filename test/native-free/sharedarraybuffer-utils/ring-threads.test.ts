@@ -38,17 +38,17 @@ test('three million messages of random lengths arrive complete and in order', as
   let sequence = 0;
   while (sequence < MESSAGES) {
     if (!sleeper.sleepSync(hasWork, 20_000)) assert.unreachable(`nothing more after ${sequence} messages`);
-    let turn = 0;
-    while (turn < 512 && reader.next()) {
-      const sound =
+    let batchSize = 0;
+    while (batchSize < 512 && reader.next()) {
+      const isValid =
         reader.kind === sequence &&
         reader.length === messageLength(random) &&
         isWhole(int32, reader.offset, reader.length, sequence) &&
         reader.intact();
-      if (!sound)
+      if (!isValid)
         assert.unreachable(`message ${sequence} arrived as ${reader.kind} of ${reader.length} bytes`);
       sequence += 1;
-      turn += 1;
+      batchSize += 1;
     }
     if (reader.lapped) assert.unreachable(`lapped after ${sequence} messages by a writer that waits`);
     storePosition(int32, READER_POSITION, reader.position);
@@ -72,21 +72,21 @@ test('a reader that is too slow is lapped, recovers, and never accepts torn byte
   }).exited;
   const random = new Random(5);
   let accepted = 0;
-  let tornAndRefused = 0;
+  let tornAndRejected = 0;
   let laps = 0;
   let last = -1;
-  // On a busy machine the threads may take long turns instead of running at the same time.
+  // On a busy machine the threads may get long time slices instead of running at the same time.
   const startedMs = performance.now();
   const enough = (): boolean =>
-    performance.now() - startedMs > (accepted < 50_000 || tornAndRefused < 200 ? 10_000 : 1000);
+    performance.now() - startedMs > (accepted < 50_000 || tornAndRejected < 200 ? 10_000 : 1000);
   while (!enough()) {
-    for (let turn = 0; turn < 200 && reader.next(); turn += 1) {
+    for (let batchSize = 0; batchSize < 200 && reader.next(); batchSize += 1) {
       const { offset, length, kind } = reader;
       // Gives the writer time for another lap.
       for (let spin = random.below(300); spin > 0; spin -= 1) Atomics.load(int32, STOP);
       const whole = isWhole(int32, offset, length, kind);
       if (!reader.intact()) {
-        if (!whole) tornAndRefused += 1;
+        if (!whole) tornAndRejected += 1;
         break;
       }
       if (!whole || kind <= last) assert.unreachable(`accepted ${kind} after ${last}, whole: ${whole}`);
@@ -102,7 +102,7 @@ test('a reader that is too slow is lapped, recovers, and never accepts torn byte
   assert.is(await exited, 0);
   assert.ok(accepted > 1000, `accepted ${accepted}`);
   assert.ok(laps > 100, `lapped ${laps} times`);
-  assert.ok(tornAndRefused > 10, `met ${tornAndRefused} torn messages`);
+  assert.ok(tornAndRejected > 10, `met ${tornAndRejected} torn messages`);
 });
 
 test.after.each(endWorkers);

@@ -23,7 +23,7 @@ const SEQUENCES_PER_WRITER = 2 ** 22;
 
 /** Words: the position at 0, the writer that may start, the last writer that has started. */
 const CALLED = 8;
-const ANSWERED = 9;
+const RESPONDED = 9;
 
 /** A writer counts up by one. Its death may lose some messages before the next writer begins. */
 function follows(sequence: number, last: number): boolean {
@@ -61,7 +61,7 @@ class MessageReader {
 
   #drainChannel(): void {
     const channel = this.#channel;
-    for (let turn = 0; turn < 256 && channel.next(); turn += 1) {
+    for (let batchSize = 0; batchSize < 256 && channel.next(); batchSize += 1) {
       const { offset, length, kind } = channel;
       if (!isWhole(this.#int32, offset, length, kind)) assert.unreachable(`torn: ${kind} in the channel`);
       if (!follows(kind, this.#channelLast))
@@ -74,7 +74,7 @@ class MessageReader {
 
   #drainRing(): void {
     const ring = this.#ring;
-    for (let turn = 0; turn < 256 && ring.next(); turn += 1) {
+    for (let batchSize = 0; batchSize < 256 && ring.next(); batchSize += 1) {
       const { offset, length, kind } = ring;
       const whole = isWhole(this.#int32, offset, length, kind);
       if (!ring.intact()) break;
@@ -109,14 +109,14 @@ test('writers terminated at random moments leave complete messages, and successo
   const int32 = new Int32Array(buffer);
   const reader = new MessageReader(buffer);
   const random = new Random(42);
-  // The next writer loads its modules while the present one runs, and writes nothing before its turn.
+  // The next writer loads its modules while the present one runs, and writes nothing until that one has ended.
   let next = startWriter(buffer, 0);
   for (let writerIndex = 0; writerIndex < WRITERS; writerIndex += 1) {
     const { worker, exited } = next;
     Atomics.store(int32, CALLED, writerIndex + 1);
     Atomics.notify(int32, CALLED);
     if (writerIndex + 1 < WRITERS) next = startWriter(buffer, writerIndex + 1);
-    while (Atomics.load(int32, ANSWERED) !== writerIndex + 1) await pause(1);
+    while (Atomics.load(int32, RESPONDED) !== writerIndex + 1) await pause(1);
     const untilMs = performance.now() + (random.below(1000) / 1000) * WRITER_MS;
     while (performance.now() < untilMs) reader.read();
     let ended = false;

@@ -30,9 +30,9 @@ test('a naive decoder of the format reads compressed data', () => {
   const cage = new Cage();
   const next = numbersFrom(3);
   const contents = ['letter', 'noise-300', 'lines-5000', 'zeros-5000'].map(contentOf);
-  for (let turn = 0; turn < 300; turn++) {
+  for (let iteration = 0; iteration < 300; iteration++) {
     const period = 1 + ((next() >>> 8) % 3000);
-    const pattern = contentOf(turn % 2 === 0 ? 'noise-3000' : 'lines-3000');
+    const pattern = contentOf(iteration % 2 === 0 ? 'noise-3000' : 'lines-3000');
     const length = (next() >>> 8) % 6000;
     contents.push(Uint8Array.from({ length }, (_, at) => pattern[at % period] as number));
   }
@@ -68,9 +68,9 @@ test('the worst input needs no more space than snappyBoundBytes', () => {
   const bytes = new Uint8Array(memory.buffer);
   const kernels = new Kernels(memory, 0);
   const next = numbersFrom(5);
-  for (let turn = 0; turn < 200; turn++) {
+  for (let iteration = 0; iteration < 200; iteration++) {
     // Matches of four bytes between literals, which save nothing.
-    const content = new Uint8Array(2000).map(() => (next() >>> 24) % (turn + 2));
+    const content = new Uint8Array(2000).map(() => (next() >>> 24) % (iteration + 2));
     bytes.set(content, 65_536);
     const length = kernels.snappyCompress(65_536, content.length, 131_072);
     assert.ok(length <= snappyBoundBytes(content.length) - 8, `${length}`);

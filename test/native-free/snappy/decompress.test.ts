@@ -146,7 +146,7 @@ test('a body that gives more than its size is rejected, and nothing is written b
   }
 });
 
-test('copies with short distances are right at every length, with and without room after them', () => {
+test('copies with short distances are right at every length, with and without spare capacity after them', () => {
   const cage = new Cage();
   const literals = noise(40);
   for (let distance = 1; distance <= 40; distance++) {
@@ -185,7 +185,7 @@ test('a few bytes that claim a large size are rejected before memory is allocate
   );
 });
 
-test('20,000 damaged bodies decompress as in the naive decoder or are rejected', () => {
+test('20,000 corrupt bodies decompress as in the naive decoder or are rejected', () => {
   const cage = new Cage();
   const next = numbersFrom(77);
   const samples = [
@@ -196,22 +196,22 @@ test('20,000 damaged bodies decompress as in the naive decoder or are rejected',
   ];
   const bodies = samples.map((sample) => bodyOf(snappyCompress(sample)));
   let decoded = 0;
-  for (let turn = 0; turn < 20_000; turn++) {
-    const sample = turn % samples.length;
+  for (let iteration = 0; iteration < 20_000; iteration++) {
+    const sample = iteration % samples.length;
     const body = corrupted(bodies[sample] as Uint8Array, next);
     const { length: size } = samples[sample] as Uint8Array;
     const source = cage.enclose(body, size);
     const fault = cage.kernels.snappyDecompress(source, body.length, cage.destination, size);
-    cage.assertUnharmed(size, `turn ${turn}`);
+    cage.assertUnharmed(size, `iteration ${iteration}`);
     const naive = naiveSnappy(body, size);
-    assert.is(fault === 0, naive !== undefined, `turn ${turn}`);
-    if (naive !== undefined) assertSameBytes(cage.given(size), naive, `turn ${turn}`);
+    assert.is(fault === 0, naive !== undefined, `iteration ${iteration}`);
+    if (naive !== undefined) assertSameBytes(cage.given(size), naive, `iteration ${iteration}`);
     if (fault === 0) decoded++;
   }
   assert.ok(decoded > 500 && decoded < 19_500, `${decoded} decoded`);
 });
 
-test('20,000 damaged streams give bytes within the limit or an error with a known code', () => {
+test('20,000 corrupt streams give bytes within the limit or an error with a known code', () => {
   const next = numbersFrom(78);
   const samples = [
     snappyCompressXerial(lines(800)),
@@ -219,8 +219,8 @@ test('20,000 damaged streams give bytes within the limit or an error with a know
     snappyCompressXerial(noise(60)),
   ];
   const outcomes = new Map<string, number>();
-  for (let turn = 0; turn < 20_000; turn++) {
-    const input = corrupted(samples[turn % samples.length] as Uint8Array, next);
+  for (let iteration = 0; iteration < 20_000; iteration++) {
+    const input = corrupted(samples[iteration % samples.length] as Uint8Array, next);
     let outcome = 'given';
     try {
       assert.ok(snappyDecompress(input, 1000).length <= 1000);

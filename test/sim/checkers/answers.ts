@@ -5,7 +5,7 @@ import { type NodeView, nameOf, type Observer, type WorldView } from '../observe
 import type { Ledger } from './committed-once.ts';
 
 /**
- * Compares the answers to proposals with the committed entries, and their order with the order of the calls.
+ * Compares the responses to proposals with the committed entries, and their order with the order of the calls.
  */
 export class ProposalsOnce implements Observer {
   readonly invariant =
@@ -14,7 +14,7 @@ export class ProposalsOnce implements Observer {
   readonly #ledger: Ledger;
   /** Maps each call to the index of its entry. */
   readonly #places = new Map<number, number>();
-  readonly #refused = new Set<number>();
+  readonly #rejected = new Set<number>();
   /** Maps each call to the last acknowledged entry when the call began. */
   readonly #floors = new Map<number, number>();
   #floor = 0;
@@ -35,7 +35,7 @@ export class ProposalsOnce implements Observer {
     if (known !== undefined)
       this.#world.violate(this.invariant, `call ${id} has the entries ${known} and ${index}`);
     this.#places.set(id, index);
-    if (this.#refused.has(id))
+    if (this.#rejected.has(id))
       this.#world.violate(this.invariant, `call ${id} was rejected, but has entry ${index}`);
     if (index <= (this.#floors.get(id) ?? -1)) {
       this.#world.violate(
@@ -59,7 +59,7 @@ export class ProposalsOnce implements Observer {
 
   failed({ id, kind }: Call, isUnknown: boolean): void {
     if (kind !== 'propose' || isUnknown) return;
-    this.#refused.add(id);
+    this.#rejected.add(id);
     const index = this.#places.get(id);
     if (index !== undefined)
       this.#world.violate(this.invariant, `call ${id} has entry ${index}, but was rejected`);

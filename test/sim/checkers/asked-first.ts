@@ -2,10 +2,10 @@ import type { Message } from '../../../src/engine/core/raft/index.ts';
 import { type NodeView, nameOf, type Observer, type WorldView } from '../observer.ts';
 
 /**
- * Without pre-votes a voter that was cut off would raise the term, and depose a working leader when it
+ * Without pre-votes a voter that was isolated would raise the term, and depose a working leader when it
  * returns.
  */
-export class AskedFirst implements Observer {
+export class PreVoteFirst implements Observer {
   readonly invariant =
     'A voter becomes a candidate only after pre-votes of a majority, or at the request of the leader';
   readonly #world: WorldView;

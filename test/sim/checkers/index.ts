@@ -1,7 +1,7 @@
 // All checkers. Cheap checks run after every event, and the others at the end.
 import type { Observer, WorldView } from '../observer.ts';
 import { ProposalsOnce, ReadsSeeAll } from './answers.ts';
-import { AskedFirst } from './asked-first.ts';
+import { PreVoteFirst } from './asked-first.ts';
 import { CommittedAsMatched } from './committed-as-matched.ts';
 import { CommittedByMajority, CommittedInOwnTerm, OneChangeAtATime } from './committed-by-majority.ts';
 import { CommittedOnce } from './committed-once.ts';
@@ -28,7 +28,7 @@ export function allCheckers(world: WorldView): Observer[] {
     new PersistedFirst(world),
     new RisingTerms(world),
     new OneVote(world),
-    new AskedFirst(world),
+    new PreVoteFirst(world),
     new LogMatching(world),
     new OneLeader(world, (_node, voter) => completeness.elected(voter)),
     completeness,

@@ -102,8 +102,8 @@ export class Canon {
       found = `broker ${replica.brokerId} has at ${readBaseOffset(bytes, 0)} ${textOf(bytes)}, but ${textOf(expected.bytes)} is committed at ${expected.baseOffset}`;
     });
     // A log can begin within a batch. Its HWM is there at first, so that batch cannot be read yet.
-    const isCut = batches[at] !== undefined && batches[at].nextOffset > end;
-    if (found === undefined && reached < end && !isCut)
+    const endsWithinBatch = batches[at] !== undefined && batches[at].nextOffset > end;
+    if (found === undefined && reached < end && !endsWithinBatch)
       found = `broker ${replica.brokerId} has the range only up to ${reached}, not ${end}`;
     return found;
   }

@@ -5,8 +5,8 @@ import { NumberedRecords } from './sim-batches.ts';
 import { REQUEST_TIMEOUT_MS, type SimClient } from './sim-client.ts';
 import { RETRIED } from './sim-producer.ts';
 
-const IN_FLIGHT_MAX = 5;
-const WAITING_MAX = 10;
+const MAX_IN_FLIGHT = 5;
+const MAX_WAITING = 10;
 const RETRY_MS = [2, 60] as const;
 /** Errors of batches whose predecessor has failed. Both are sent again in order. */
 const PREDECESSOR_FAILED: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
@@ -24,11 +24,11 @@ interface Lane {
   readonly partition: number;
   readonly batches: Numbered[];
   sequence: number;
-  /** How many requests have no answer yet. */
-  unanswered: number;
+  /** How many requests have no response yet. */
+  pending: number;
   /** How many of `batches` were sent since the last failure. */
   sent: number;
-  /** After a failure nothing is sent until all requests have an answer. */
+  /** After a failure nothing is sent until all requests have a response. */
   isBroken: boolean;
 }
 
@@ -50,7 +50,7 @@ export class IdempotentProducer {
       partition,
       batches: [],
       sequence: 0,
-      unanswered: 0,
+      pending: 0,
       sent: 0,
       isBroken: false,
     }));
@@ -70,18 +70,18 @@ export class IdempotentProducer {
     this.#stop();
   }
 
-  get unanswered(): number {
+  get pending(): number {
     return this.#lanes.reduce((sum, { batches }) => sum + batches.length, 0);
   }
 
   /** Sends several batches at once, while another thread is within a call. */
   burst(): void {
-    for (let n = 0; n < IN_FLIGHT_MAX && !this.#isEnded; n++) this.#write();
+    for (let n = 0; n < MAX_IN_FLIGHT && !this.#isEnded; n++) this.#write();
   }
 
   #write(): void {
     const producer = this.#producer;
-    if (producer === undefined || this.unanswered >= WAITING_MAX) return;
+    if (producer === undefined || this.pending >= MAX_WAITING) return;
     const { partition, ids, values } = this.#records.next();
     const lane = this.#lanes[partition];
     const { producerId, producerEpoch } = producer;
@@ -97,18 +97,18 @@ export class IdempotentProducer {
   #send(): void {
     const infos = this.#client.partitions();
     for (const lane of this.#lanes) {
-      if (lane.isBroken && lane.unanswered > 0) continue;
+      if (lane.isBroken && lane.pending > 0) continue;
       if (lane.isBroken) lane.sent = 0;
       lane.isBroken = false;
       const info = infos[lane.partition];
       if (info === undefined || this.#client.link(info.leader) === undefined) continue;
-      while (!lane.isBroken && lane.unanswered < IN_FLIGHT_MAX && lane.sent < lane.batches.length) {
+      while (!lane.isBroken && lane.pending < MAX_IN_FLIGHT && lane.sent < lane.batches.length) {
         const batch = lane.batches[lane.sent];
         lane.sent += 1;
         this.#produce(lane, batch, info.id, info.epoch, info.leader);
       }
     }
-    if (this.unanswered > 0) this.#later();
+    if (this.pending > 0) this.#later();
   }
 
   #later(): void {
@@ -122,7 +122,7 @@ export class IdempotentProducer {
 
   #produce(lane: Lane, batch: Numbered, partitionId: number, epoch: number, leader: number): void {
     const { world } = this.#client;
-    lane.unanswered += 1;
+    lane.pending += 1;
     this.#client.link(leader)?.produce({
       partitionId,
       epoch,
@@ -131,10 +131,10 @@ export class IdempotentProducer {
       timeoutMs: REQUEST_TIMEOUT_MS,
       sent: () => undefined,
       settle: (baseOffset) => {
-        lane.unanswered -= 1;
+        lane.pending -= 1;
         world.scheduler.mix(baseOffset + 11);
         const at = lane.batches.indexOf(batch);
-        // This batch was sent twice, and has an answer already.
+        // This batch was sent twice, and has a response already.
         if (at === -1) return;
         lane.batches.splice(at, 1);
         lane.sent = Math.max(0, lane.sent - 1);
@@ -142,7 +142,7 @@ export class IdempotentProducer {
         for (const observer of world.observers) observer.acknowledged?.(told);
       },
       fail: (error) => {
-        lane.unanswered -= 1;
+        lane.pending -= 1;
         const isFirst = lane.batches[0] === batch && !lane.isBroken;
         lane.isBroken = true;
         this.#failed(batch, error, isFirst);

@@ -5,9 +5,9 @@ import type { World } from './world.ts';
 
 const RESTART_MS = [20, 1_500] as const;
 const RESTART_AT_LAST_MS = 10;
-const LOOK_MS = 100;
-const REPLICAS_LEAST = 2;
-const REPLICAS_MOST = 4;
+const POLL_INTERVAL_MS = 100;
+const MIN_REPLICAS = 2;
+const MAX_REPLICAS = 4;
 const MOVE_LIMIT_MS = 2_000;
 
 /** Injects faults that the durability must survive. */
@@ -40,7 +40,7 @@ export class Nemesis {
       stall: () => this.#world.threads.get(this.#anyBroker())?.strand.stall(this.#dice.between(5, 800)),
       stallOfMain: () => this.#world.main?.stall(this.#dice.between(50, 4_000)),
       processKill: () => this.#world.endProcess('kill'),
-      powerCut: () => this.#world.endProcess('power cut'),
+      powerLoss: () => this.#world.endProcess('power loss'),
       diskFault: () => this.#failDisk(this.#anyBroker()),
       slowDisk: () => this.#slowDisk(this.#anyBroker()),
       wipe: () => this.#wipe(this.#anyBroker()),
@@ -146,14 +146,14 @@ export class Nemesis {
     );
   }
 
-  /** Cuts one or two brokers off from the others and the coordinator. */
+  /** Isolates one or two brokers from the others and the coordinator. */
   #isolate(): void {
     const { coordinator, scheduler } = this.#world;
     if (coordinator === undefined) return;
     const ids = [...new Set([this.#anyBroker(), this.#dice.percent(70) ? 0 : this.#anyBroker()])].filter(
       (id) => id > 0,
     );
-    this.#note(`brokers ${ids.join(' ')} are cut off`);
+    this.#note(`brokers ${ids.join(' ')} are isolated`);
     coordinator.brokers.isolate(ids);
     scheduler.schedule(
       this.#dice.between(20, 5_000),
@@ -243,7 +243,7 @@ export class Nemesis {
 
   #randomReplicas(): number[] {
     const ids = [...this.#world.ids];
-    const count = REPLICAS_LEAST + this.#dice.below(Math.min(REPLICAS_MOST, ids.length) - REPLICAS_LEAST + 1);
+    const count = MIN_REPLICAS + this.#dice.below(Math.min(MAX_REPLICAS, ids.length) - MIN_REPLICAS + 1);
     return Array.from({ length: count }, () => ids.splice(this.#dice.below(ids.length), 1)[0]);
   }
 
@@ -262,7 +262,7 @@ export class Nemesis {
       );
     }
     scheduler.schedule(
-      LOOK_MS,
+      POLL_INTERVAL_MS,
       'fault',
       () => 'failed brokers are restarted',
       () => this.#restartFailed(),

@@ -31,9 +31,9 @@ export interface ReadRecord {
   readonly partition: number;
   readonly offset: number;
   readonly id: string;
-  /** The HWM of the answer. */
+  /** The HWM of the response. */
   readonly hwm: number;
-  readonly askedAtMs: number;
+  readonly requestedAtMs: number;
   /** The epoch of the leader that was asked, or ANY_EPOCH for any replica. */
   readonly epoch: number;
   readonly isolation: Isolation;

@@ -14,13 +14,13 @@ export interface Plan {
   readonly ringBytes: number;
   readonly channelBytes: number;
   readonly sessionMs: number;
-  /** The time between two passes of a busy thread. */
-  readonly passMs: Span;
-  /** The time from the bell to the first pass of a sleeping thread. */
+  /** The time between two loop iterations of a busy thread. */
+  readonly iterationMs: Span;
+  /** The time from the bell to the first iteration of a sleeping thread. */
   readonly wakeMs: Span;
   /** The delay of a message between two threads. */
   readonly portMs: Span;
-  /** The delay of a notice to a client. */
+  /** The delay of a notification to a client. */
   readonly newsMs: Span;
   readonly syncMs: Span;
   /** The percentage of disk calls during which other threads run. */
@@ -46,7 +46,7 @@ export interface Plan {
     readonly stall: number;
     readonly stallOfMain: number;
     readonly processKill: number;
-    readonly powerCut: number;
+    readonly powerLoss: number;
     readonly diskFault: number;
     readonly slowDisk: number;
     readonly wipe: number;
@@ -72,7 +72,7 @@ export function drawPlan(dice: Dice): Plan {
     ringBytes: dice.pick([4_096, 16_384, 65_536, 262_144]),
     channelBytes: dice.pick([16_384, 65_536]),
     sessionMs: dice.pick([1_000, 1_500, 3_000]),
-    passMs: dice.pick([
+    iterationMs: dice.pick([
       [0.005, 0.02],
       [0.02, 0.3],
       [0.02, 5],
@@ -115,7 +115,7 @@ export function drawPlan(dice: Dice): Plan {
       stall: maybe(50, 1_000),
       stallOfMain: maybe(30, 4_000),
       processKill: isKept ? maybe(30, 6_000) : Number.POSITIVE_INFINITY,
-      powerCut: durability === 'fsync' ? maybe(40, 6_000) : Number.POSITIVE_INFINITY,
+      powerLoss: durability === 'fsync' ? maybe(40, 6_000) : Number.POSITIVE_INFINITY,
       diskFault: isKept ? maybe(35, 4_000) : Number.POSITIVE_INFINITY,
       slowDisk: durability === 'fsync' ? maybe(30, 3_000) : Number.POSITIVE_INFINITY,
       wipe: isKept ? maybe(30, 5_000) : Number.POSITIVE_INFINITY,

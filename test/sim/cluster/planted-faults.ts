@@ -138,7 +138,7 @@ export const clusterFaults: readonly PlantedFault[] = [
     replace: 'if (false)',
   },
   {
-    name: 'a leader that hands over goes on taking records',
+    name: 'a leader that transfers leadership still accepts records',
     seed: 22,
     module: 'engine/broker/api/produce',
     find: 'if (replica?.successor !== undefined)',
@@ -201,7 +201,7 @@ export const clusterFaults: readonly PlantedFault[] = [
     replace: '',
   },
   {
-    name: 'a marker is answered before it is committed',
+    name: 'a marker is acknowledged before it is committed',
     seed: 1,
     module: 'engine/broker/callback-appends',
     find: "this.client, correlation, 'committed', timeoutMs",

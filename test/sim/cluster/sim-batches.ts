@@ -1,6 +1,6 @@
 import type { SimClient } from './sim-client.ts';
 
-const RECORDS_MAX = 3;
+const MAX_RECORDS = 3;
 /** More than the header of a batch and the overhead of its records. */
 const OVERHEAD_BYTES = 200;
 
@@ -27,7 +27,7 @@ export class NumberedRecords {
     const ids: string[] = [];
     const values: Buffer[] = [];
     let left = Math.min(plan.ringBytes / 4, plan.channelBytes / 4) - OVERHEAD_BYTES;
-    for (let n = 1 + dice.below(RECORDS_MAX); n > 0; n--) {
+    for (let n = 1 + dice.below(MAX_RECORDS); n > 0; n--) {
       const size = Math.min(dice.pick(plan.valueBytes), left - OVERHEAD_BYTES / 2);
       if (size < 10 && ids.length > 0) break;
       this.#records += 1;

@@ -29,7 +29,7 @@ export class SimClient {
   readonly dice: Dice;
   readonly #links = new Map<number, Linked>();
   readonly #news: Line;
-  /** Of which topics the client hears. */
+  /** The topics whose metadata the client receives. */
   readonly #follows: (topic: string) => boolean;
   readonly #topics = new Map<string, readonly PartitionInfo[]>();
   #coordinator: Coordinator | undefined;
@@ -58,7 +58,7 @@ export class SimClient {
       (error) => world.unhandled(error),
     );
     world.onUp((coordinator) => void this.#attach(coordinator));
-    world.onLook(() => this.#look());
+    world.onPoll(() => this.#poll());
     this.strand.clock.every(EXPIRY_MS, () => this.#expire());
   }
 
@@ -155,12 +155,12 @@ export class SimClient {
       this.#fail();
     }
     const late = (): TidemarkError =>
-      new TidemarkError('REQUEST_TIMED_OUT', 'The broker did not answer in time.');
+      new TidemarkError('REQUEST_TIMED_OUT', 'The broker did not respond in time.');
     for (const { link } of this.#links.values()) link.expire(this.world.nowMs, late);
   }
 
-  #look(): void {
-    this.strand.look();
+  #poll(): void {
+    this.strand.poll();
     if (this.#isWaiting || this.#arena === undefined || this.world.coordinator !== this.#coordinator) return;
     if (Atomics.load(this.#arena.int32, this.#bell / 4) === AWAKE)
       this.#schedulePump(this.dice.between(...this.world.plan.wakeMs));
@@ -169,7 +169,7 @@ export class SimClient {
   #schedulePump(delayMs: number): void {
     if (this.#isWaiting) return;
     this.#isWaiting = true;
-    this.strand.after(delayMs, 'client', 'reads answers', () => this.#pump());
+    this.strand.after(delayMs, 'client', 'reads responses', () => this.#pump());
   }
 
   #pump(): void {
@@ -180,12 +180,12 @@ export class SimClient {
     Atomics.store(coordinator.arena.int32, this.#bell / 4, ASLEEP);
     for (const { link } of this.#links.values())
       if (link.hasWork()) {
-        this.#schedulePump(this.dice.between(...this.world.plan.passMs));
+        this.#schedulePump(this.dice.between(...this.world.plan.iterationMs));
         return;
       }
   }
 }
 
-function lost(sentence: string): TidemarkError {
-  return new TidemarkError('BROKER_FAILED', sentence);
+function lost(message: string): TidemarkError {
+  return new TidemarkError('BROKER_FAILED', message);
 }

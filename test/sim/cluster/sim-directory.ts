@@ -6,7 +6,7 @@ import type { NewProducer, TopicInfo } from '../../../src/engine/shared/client-m
 import type { Line } from './sim-port.ts';
 import type { Strand } from './strand.ts';
 
-const ASK_AGAIN_MS = 50;
+const RETRY_MS = 50;
 
 /** The process of the main thread. Both are undefined before it has started. */
 interface Startable {
@@ -14,7 +14,7 @@ interface Startable {
   readonly main: Strand | undefined;
 }
 
-/** What a broker's thread knows of the cluster. The main thread's news and answers are late, and in order. */
+/** What a broker's thread knows of the cluster. The main thread's notifications and responses are late, and in order. */
 export class SimDirectory implements BrokerMetadataCache {
   readonly clusterId = 'c';
   readonly hasMoved = false;
@@ -47,7 +47,7 @@ export class SimDirectory implements BrokerMetadataCache {
       brokerStarted: () => undefined,
       clientDisconnected: () => undefined,
       topicsChanged: (changed, removed) =>
-        this.#answer('topics', () => {
+        this.#deliver('topics', () => {
           for (const topic of changed) this.topics.set(topic.name, topic);
           for (const name of removed) this.topics.delete(name);
         }),
@@ -63,7 +63,7 @@ export class SimDirectory implements BrokerMetadataCache {
       const { coordinator, main } = process;
       if (coordinator !== undefined && main !== undefined)
         return new SimDirectory(coordinator, main, strand, newLine);
-      await new Promise<void>((resolve) => strand.clock.schedule(ASK_AGAIN_MS, resolve));
+      await new Promise<void>((resolve) => strand.clock.schedule(RETRY_MS, resolve));
     }
   }
 
@@ -74,15 +74,15 @@ export class SimDirectory implements BrokerMetadataCache {
   async find(name: string, partition = 0): Promise<TopicInfo | undefined> {
     const known = this.topics.get(name);
     if (known?.partitions[partition] !== undefined) return known;
-    return this.#ask('topic', async () => this.#coordinator.topics.get(name));
+    return this.#request('topic', async () => this.#coordinator.topics.get(name));
   }
 
   findOrCreate(name: string): Promise<TopicInfo | undefined> {
-    return this.#ask('provide', () => this.#coordinator.provisioner.getOrCreate(name));
+    return this.#request('provide', () => this.#coordinator.provisioner.getOrCreate(name));
   }
 
   credentialOf(): Promise<never> {
-    throw new Error('nobody logs in to the simulated cluster');
+    throw new Error('no client logs in to the simulated cluster');
   }
 
   administer(): Promise<unknown> {
@@ -90,7 +90,7 @@ export class SimDirectory implements BrokerMetadataCache {
   }
 
   newProducer(): Promise<NewProducer> {
-    return this.#ask('producer-id', () => this.#coordinator.newProducerId());
+    return this.#request('producer-id', () => this.#coordinator.newProducerId());
   }
 
   advertise(): void {
@@ -101,20 +101,20 @@ export class SimDirectory implements BrokerMetadataCache {
     // The listener of a thread that has ended does nothing.
   }
 
-  #ask<T>(what: string, act: () => Promise<T>): Promise<T> {
+  #request<T>(what: string, act: () => Promise<T>): Promise<T> {
     return new Promise((resolve, reject) => {
       this.#toMain.send(what, () =>
         this.#main.run(() => {
           act().then(
-            (value) => this.#answer(what, () => resolve(value)),
-            (error: TidemarkError) => this.#answer(what, () => reject(error)),
+            (value) => this.#deliver(what, () => resolve(value)),
+            (error: TidemarkError) => this.#deliver(what, () => reject(error)),
           );
         }),
       );
     });
   }
 
-  #answer(what: string, take: () => void): void {
-    this.#fromMain.send(what, () => this.#strand.run(take));
+  #deliver(what: string, callback: () => void): void {
+    this.#fromMain.send(what, () => this.#strand.run(callback));
   }
 }

@@ -3,10 +3,10 @@ import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
 import { NumberedRecords } from './sim-batches.ts';
 import { REQUEST_TIMEOUT_MS, type SimClient } from './sim-client.ts';
 
-/** How many batches of a partition may wait for an answer. */
-const IN_FLIGHT_MAX = 5;
+/** How many batches of a partition may wait for a response. */
+const MAX_IN_FLIGHT = 5;
 /** With so many waiting batches no more are created. */
-const WAITING_MAX = 10;
+const MAX_WAITING = 10;
 const RETRY_MS = [2, 60] as const;
 
 /** The errors after which a producer tries again. */
@@ -53,18 +53,18 @@ export class SimProducer {
     this.#stop();
   }
 
-  get unanswered(): number {
+  get pending(): number {
     return this.#waiting.length + this.#underWay;
   }
 
   /** Sends several batches at once, while another thread is within a call. */
   burst(): void {
-    for (let n = 0; n < IN_FLIGHT_MAX && !this.#isEnded; n++) this.#write();
+    for (let n = 0; n < MAX_IN_FLIGHT && !this.#isEnded; n++) this.#write();
   }
 
   #write(): void {
     const { dice, world } = this.#client;
-    if (this.#waiting.length >= WAITING_MAX) return;
+    if (this.#waiting.length >= MAX_WAITING) return;
     const { partition, ids, values } = this.#records.next();
     const bytes = encodeBatch(values.map((value) => ({ value })));
     this.#waiting.push({ partition, ids, acks: dice.pick(world.plan.acks), bytes });
@@ -78,7 +78,7 @@ export class SimProducer {
       const info = infos[outgoing.partition];
       const link = info === undefined ? undefined : this.#client.link(info.leader);
       const inFlight = this.#inFlight.get(outgoing.partition) ?? 0;
-      if (info === undefined || link === undefined || inFlight >= IN_FLIGHT_MAX) this.#waiting.push(outgoing);
+      if (info === undefined || link === undefined || inFlight >= MAX_IN_FLIGHT) this.#waiting.push(outgoing);
       else this.#produce(outgoing, info.id, info.epoch, info.leader);
     }
     this.#later();

@@ -7,10 +7,10 @@ import { type IdentifiedRecord, idOf, recordsIn } from './canon.ts';
 import type { ReadRecord } from './observer.ts';
 import { REQUEST_TIMEOUT_MS, type SimClient } from './sim-client.ts';
 
-const READ_EVERY_MS = [1, 30] as const;
+const READ_INTERVAL_MS = [1, 30] as const;
 const WAITS_MS = [0, 0, 20] as const;
 
-type Asked = Pick<ReadRecord, 'partition' | 'askedAtMs' | 'epoch' | 'isolation'>;
+type ReadRequest = Pick<ReadRecord, 'partition' | 'requestedAtMs' | 'epoch' | 'isolation'>;
 
 /** Reads all partitions from their start, from leaders and from followers. */
 export class SimReader {
@@ -31,7 +31,7 @@ export class SimReader {
 
   #next(partition: number): void {
     const { strand, dice } = this.#client;
-    strand.clock.schedule(dice.between(...READ_EVERY_MS), () => this.#read(partition));
+    strand.clock.schedule(dice.between(...READ_INTERVAL_MS), () => this.#read(partition));
   }
 
   #read(partition: number): void {
@@ -44,7 +44,7 @@ export class SimReader {
       this.#next(partition);
       return;
     }
-    const askedAtMs = world.nowMs;
+    const requestedAtMs = world.nowMs;
     const request = {
       partitionId: info.id,
       offset: this.#offsets[partition],
@@ -57,30 +57,30 @@ export class SimReader {
     };
     link.fetch(
       request,
-      (answer) => {
+      (response) => {
         const { epoch, isolation } = request;
-        this.#take(info, answer, { partition: info.id, askedAtMs, epoch, isolation });
+        this.#handleResponse(info, response, { partition: info.id, requestedAtMs, epoch, isolation });
         this.#next(partition);
       },
       () => this.#next(partition),
     );
   }
 
-  #take(info: PartitionInfo, answer: FetchResponse, asked: Asked): void {
+  #handleResponse(info: PartitionInfo, response: FetchResponse, requested: ReadRequest): void {
     const { partition } = info;
-    const { error, hwm, logStart } = answer;
+    const { error, hwm, logStart } = response;
     const { world, name } = this.#client;
     if (error === 'OFFSET_OUT_OF_RANGE' && logStart > this.#offsets[partition]) {
       this.#offsets[partition] = logStart;
-      for (const observer of world.observers) observer.skipped?.(name, asked.partition, logStart);
+      for (const observer of world.observers) observer.skipped?.(name, requested.partition, logStart);
     }
     if (error !== 'NONE') return;
     const isRaw = this.#isolation === 'read_uncommitted';
-    const { records, next } = isRaw ? allOf(answer) : committedOf(info, this.#offsets[partition], answer);
+    const { records, next } = isRaw ? allOf(response) : committedOf(info, this.#offsets[partition], response);
     for (const record of records) {
-      // An answer begins with the whole batch that has the offset.
+      // A response begins with the whole batch that has the offset.
       if (record.offset < this.#offsets[partition]) continue;
-      const read = { reader: name, hwm, ...asked, ...record };
+      const read = { reader: name, hwm, ...requested, ...record };
       for (const observer of world.observers) observer.read?.(read);
     }
     this.#offsets[partition] = Math.max(this.#offsets[partition], next);
@@ -105,8 +105,8 @@ function allOf({ bytes, from, to }: FetchResponse): Taken {
 }
 
 /** What the product's readers get of committed transactions. */
-function committedOf(info: PartitionInfo, offset: number, answer: FetchResponse): Taken {
-  const result = decodeRecords(info, offset, answer);
+function committedOf(info: PartitionInfo, offset: number, response: FetchResponse): Taken {
+  const result = decodeRecords(info, offset, response);
   if (result === 'corrupt') return { records: [], next: offset };
   const records = result.records.map((record) => ({ offset: record.offset, id: idOf(record.value) }));
   return { records, next: result.nextOffset };

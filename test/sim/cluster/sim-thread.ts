@@ -44,7 +44,7 @@ export class SimThread extends EventEmitter implements BrokerThread {
   #heartbeat: Heartbeat | undefined;
   #control: BrokerControl | undefined;
   #int32: Int32Array | undefined;
-  /** waiting: the next pass is scheduled. */
+  /** waiting: the next iteration is scheduled. */
   #state: 'starting' | 'waiting' | 'asleep' | 'closing' | 'ended' = 'starting';
   #hasExited = false;
 
@@ -99,25 +99,25 @@ export class SimThread extends EventEmitter implements BrokerThread {
     this.die('it has failed');
   }
 
-  /** Schedules a pass if another thread has rung the bell. */
-  look(): void {
-    this.strand.look();
+  /** Schedules an iteration if another thread has rung the bell. */
+  poll(): void {
+    this.strand.poll();
     if (this.#state !== 'asleep' || this.#int32 === undefined) return;
     const isRung = Atomics.load(this.#int32, this.#own.bell / 4) === AWAKE;
-    if (isRung) this.#schedulePass(this.#world.dice.between(...this.#world.plan.wakeMs), false);
+    if (isRung) this.#scheduleIteration(this.#world.dice.between(...this.#world.plan.wakeMs), false);
   }
 
-  /** Does a pass while another thread is within a disk call. */
-  passMeanwhile(): void {
+  /** Runs an iteration while another thread is within a disk call. */
+  iterateMeanwhile(): void {
     if (this.#state !== 'waiting' || this.strand.isStill) return;
     this.strand.run(() => void this.broker?.runOnce());
   }
 
   #begin(): void {
-    const notify = (notice: BrokerNotification): void => {
+    const notify = (notification: BrokerNotification): void => {
       // A handler has failed. The broker would go on, but the fault must be found.
-      if (notice.type === 'warning') throw new Error(notice.message);
-      this.#post(notice, 'notice');
+      if (notification.type === 'warning') throw new Error(notification.message);
+      this.#post(notification, 'notification');
     };
     this.broker = new Broker(this.#data, this.#world.environmentOf(this), notify);
     this.#int32 = this.broker.arena.int32;
@@ -131,31 +131,31 @@ export class SimThread extends EventEmitter implements BrokerThread {
       heartbeat,
       background: undefined,
       reply: (reply: ControlReply) => this.#post(reply, 'reply'),
-      ring: () => this.#schedulePass(0.001, true),
+      ring: () => this.#scheduleIteration(0.001, true),
       onClosing: () => {
         this.#state = 'closing';
       },
       onClosed: () => this.die('it was closed'),
     });
     this.#toMain.send('online', () => this.#deliver('online', undefined));
-    this.#schedulePass(0, true);
+    this.#scheduleIteration(0, true);
   }
 
-  /** `isAsked`: do the pass even without work. */
-  #schedulePass(delayMs: number, isAsked: boolean): void {
+  /** `isForced`: run the iteration even without work. */
+  #scheduleIteration(delayMs: number, isForced: boolean): void {
     if (this.#state !== 'asleep' && this.#state !== 'starting') return;
     this.#state = 'waiting';
     if (this.#int32 !== undefined) Atomics.store(this.#int32, this.#own.bell / 4, AWAKE);
-    this.strand.after(delayMs, 'pass', isAsked ? 'asked' : 'rung', () => this.#pass(isAsked));
+    this.strand.after(delayMs, 'iteration', isForced ? 'forced' : 'rung', () => this.#iterate(isForced));
   }
 
-  #pass(isAsked: boolean): void {
+  #iterate(isForced: boolean): void {
     const { broker } = this;
     if (broker === undefined || this.#state !== 'waiting') return;
-    const worked = (isAsked || broker.hasWork()) && broker.runOnce();
+    const worked = (isForced || broker.hasWork()) && broker.runOnce();
     if (this.#state !== 'waiting' || this.strand.isDead) return;
     this.#state = 'asleep';
-    if (worked) this.#schedulePass(this.#world.dice.between(...this.#world.plan.passMs), true);
+    if (worked) this.#scheduleIteration(this.#world.dice.between(...this.#world.plan.iterationMs), true);
     else this.#sleep(broker);
   }
 
@@ -164,9 +164,9 @@ export class SimThread extends EventEmitter implements BrokerThread {
     Atomics.store(int32, this.#own.bell / 4, ASLEEP);
     if (broker.hasWork()) {
       Atomics.store(int32, this.#own.bell / 4, AWAKE);
-      this.#schedulePass(this.#world.dice.between(...this.#world.plan.passMs), true);
+      this.#scheduleIteration(this.#world.dice.between(...this.#world.plan.iterationMs), true);
     } else if (broker.isThrottled) {
-      this.strand.clock.schedule(MAX_THROTTLE_MS, () => this.#schedulePass(0, true));
+      this.strand.clock.schedule(MAX_THROTTLE_MS, () => this.#scheduleIteration(0, true));
     }
   }
 

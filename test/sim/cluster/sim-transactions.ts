@@ -12,7 +12,7 @@ import { REQUEST_TIMEOUT_MS, type SimClient } from './sim-client.ts';
 import { Line } from './sim-port.ts';
 import { RETRIED } from './sim-producer.ts';
 
-const BATCHES_MAX = 6;
+const MAX_BATCHES = 6;
 const COMMITTED_PERCENT = 60;
 /** Some transactions take long enough to outlast restarts and segments. */
 const LONG_PERCENT = 15;
@@ -28,7 +28,7 @@ interface WrittenBatch {
 }
 
 /**
- * Writes one transaction after the other, and plays their coordinator: it asks the leaders for markers until each partition
+ * Writes one transaction after the other, and acts as their coordinator: it asks the leaders for markers until each partition
  * has one.
  */
 export class TransactionalProducer {
@@ -65,7 +65,7 @@ export class TransactionalProducer {
     this.#isEnding = true;
   }
 
-  get unanswered(): number {
+  get pending(): number {
     return this.#state === 'within' ? 1 : 0;
   }
 
@@ -90,7 +90,7 @@ export class TransactionalProducer {
     const sequences = new Map<number, number>();
     this.#written.clear();
     let last: WrittenBatch | undefined;
-    for (let n = 1 + dice.below(BATCHES_MAX); n > 0; n--) {
+    for (let n = 1 + dice.below(MAX_BATCHES); n > 0; n--) {
       const batch = this.#records.next();
       const sequence = sequences.get(batch.partition) ?? 0;
       sequences.set(batch.partition, sequence + batch.ids.length);
@@ -111,7 +111,7 @@ export class TransactionalProducer {
       if (error === 'INVALID_PRODUCER_EPOCH') return;
       if (error === 'NONE') {
         this.#client.world.violate(
-          'A batch that comes after the end of its transaction is refused',
+          'A batch that comes after the end of its transaction is rejected',
           `${batch.ids.join(' ')} of partition ${batch.partition} was written again`,
         );
         return;
@@ -125,7 +125,7 @@ export class TransactionalProducer {
     const { world, name } = this.#client;
     let id = -1;
     for (;;) {
-      // Once the answer is here, this client may have lost the coordinator, and with it the partitions.
+      // Once the response is here, this client may have lost the coordinator, and with it the partitions.
       id = this.#client.partitions()[partition]?.id ?? id;
       const error = await this.#mark(partition, producerId, epoch + 1, isCommit);
       if (world.scheduler.isTraced && error !== 'NONE')
@@ -185,22 +185,22 @@ export class TransactionalProducer {
     const markers = [{ ...marker, coordinatorEpoch: 0, transactionVersion: 2 }];
     return new Promise((resolve) => {
       strand.clock.schedule(REQUEST_TIMEOUT_MS, () => resolve('REQUEST_TIMED_OUT'));
-      const answer = (response: unknown): void => {
-        const [result] = (response as Answer).markers;
+      const respond = (response: unknown): void => {
+        const [result] = (response as MarkersResponse).markers;
         const [{ errorCode: number }] = result.topics[0].partitions;
-        this.#fromLeaders.send('an answer', () => strand.run(() => resolve(errorCode(number))));
+        this.#fromLeaders.send('a response', () => strand.run(() => resolve(errorCode(number))));
       };
       const serve = (broker: Broker | undefined): void => {
         const context = { host: broker, nowMs: () => 0 } as unknown as RequestContext;
         if (broker !== undefined)
-          writeTxnMarkersHandler(() => undefined).handle(context, { markers }, answer);
+          writeTxnMarkersHandler(() => undefined).handle(context, { markers }, respond);
       };
       this.#toLeaders.send('a marker', () => thread.strand.run(() => serve(thread.broker)));
     });
   }
 }
 
-interface Answer {
+interface MarkersResponse {
   readonly markers: readonly {
     readonly topics: readonly { readonly partitions: readonly { readonly errorCode: number }[] }[];
   }[];

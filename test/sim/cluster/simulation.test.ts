@@ -4,7 +4,7 @@ import { createHash } from 'node:crypto';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { isQuick, oneIfQuick } from '../../tools/quick.ts';
-import { runSoundSeeds } from '../seeds.ts';
+import { assertSeedsPass } from '../seeds.ts';
 import { runCluster } from './simulation.ts';
 
 const SEEDS = isQuick ? 6 : 20;
@@ -31,7 +31,7 @@ test('different seeds give different runs', async () => {
 });
 
 test('no invariant is violated, and records are committed', async () => {
-  const { seeds, counts } = await runSoundSeeds('cluster', SEEDS, 8);
+  const { seeds, counts } = await assertSeedsPass('cluster', SEEDS, 8);
   assert.is(seeds, SEEDS);
   assert.ok(Number(counts.records) > SEEDS * 100, `${counts.records} records`);
 });

@@ -30,8 +30,8 @@ const RECOVERY_LIMIT_MS = 60_000;
 /** Readers may have a long log to read. */
 const READING_LIMIT_MS = 600_000;
 /** Ten times as many as a recovery takes. More events are an endless loop of requests. */
-const RECOVERY_EVENTS_MAX = 1_000_000;
-const LOOK_EVERY_MS = 50;
+const MAX_RECOVERY_EVENTS = 1_000_000;
+const POLL_INTERVAL_MS = 50;
 
 export interface ClusterResult {
   readonly seed: number;
@@ -113,28 +113,28 @@ export async function recover(
 ): Promise<void> {
   const { scheduler } = world;
   let limitMs = scheduler.nowMs + RECOVERY_LIMIT_MS;
-  const eventsMax = scheduler.events + RECOVERY_EVENTS_MAX;
-  const look = async (isThere: () => boolean, otherwise: () => string): Promise<void> => {
+  const eventsMax = scheduler.events + MAX_RECOVERY_EVENTS;
+  const waitUntil = async (isThere: () => boolean, otherwise: () => string): Promise<void> => {
     while (!scheduler.isStopped && !isThere()) {
       if (scheduler.nowMs >= limitMs || scheduler.events >= eventsMax) {
         const after = `after ${scheduler.events} events: ${otherwise()}`;
         world.violate('After the last fault the cluster recovers soon', after);
         return;
       }
-      await scheduler.run(scheduler.nowMs + LOOK_EVERY_MS);
+      await scheduler.run(scheduler.nowMs + POLL_INTERVAL_MS);
     }
   };
-  await look(
+  await waitUntil(
     () => isRecovered(world),
     () => describeWorld(world, world.coordinator),
   );
   for (const producer of producers) producer.end();
-  await look(
-    () => producers.every(({ unanswered }) => unanswered === 0),
+  await waitUntil(
+    () => producers.every(({ pending }) => pending === 0),
     () =>
-      `${producers.map(({ unanswered }) => unanswered).join(' ')} batches have no answer; ${describeWorld(world, world.coordinator)}`,
+      `${producers.map(({ pending }) => pending).join(' ')} batches have no response; ${describeWorld(world, world.coordinator)}`,
   );
-  await look(
+  await waitUntil(
     () => isRecovered(world) && isSettled(world),
     () => `the replicas differ; ${describeWorld(world, world.coordinator)}`,
   );
@@ -143,7 +143,7 @@ export async function recover(
       world.partitions().every(({ id, partition }) => offsets[partition] === world.canon.endOf(id)),
     );
   limitMs = scheduler.nowMs + READING_LIMIT_MS;
-  await look(
+  await waitUntil(
     // A request from the time of the faults may still end now, and remove a replica from an ISR for a moment.
     () => isRecovered(world) && isSettled(world) && haveRead(),
     () =>

@@ -16,19 +16,19 @@ import { type Device, StrandDisk } from './strand-disk.ts';
 
 const CLUSTER_ID = 'simulated';
 
-export type End = 'kill' | 'power cut';
+export type End = 'kill' | 'power loss';
 
 /** The threads that use the disks. */
 export interface StorageUsers {
   /** Whether a checker is reading. */
-  readonly isLooking: boolean;
+  readonly isInspecting: boolean;
   threadOf(strand: Strand): SimThread | undefined;
   /** Lets other threads run while this one is within a disk call. */
   runOthers(strand: Strand): void;
 }
 
 export class Storage implements Device {
-  /** Set by a power cut, until the cluster is up again. */
+  /** Set by a power loss, until the cluster is up again. */
   wasPowerLost = false;
   readonly #plan: Plan;
   readonly #dice: Dice;
@@ -62,8 +62,8 @@ export class Storage implements Device {
     return this.#initialVoters.map(({ id }) => id);
   }
 
-  get isLooking(): boolean {
-    return this.#users.isLooking;
+  get isInspecting(): boolean {
+    return this.#users.isInspecting;
   }
 
   diskOf(id: number, strand: Strand): Disk {
@@ -161,12 +161,12 @@ export class Storage implements Device {
     this.#disks.set(id, held(new FaultyDisk({ seed: this.#dice.below(1 << 30) })));
   }
 
-  /** Updates the disks after a kill or power cut of the whole process. */
+  /** Updates the disks after a kill or power loss of the whole process. */
   endProcess(end: End): void {
     this.#doomed.clear();
     for (const [id, disk] of this.#disks)
       this.#disks.set(id, held(end === 'kill' ? disk.kill() : disk.crash()));
-    this.wasPowerLost ||= end === 'power cut';
+    this.wasPowerLost ||= end === 'power loss';
   }
 }
 

@@ -6,7 +6,7 @@ export interface Device {
   /** Called before each disk call. Other threads may run, and the caller may die. */
   touch(strand: Strand): void;
   /** Whether a checker is reading, which has no side effects. */
-  readonly isLooking: boolean;
+  readonly isInspecting: boolean;
   /** Begins a sync, which ends after the time that the device takes. */
   sync(strand: Strand, disk: Disk, path: string, begin: () => Promise<void>): Promise<void>;
 }
@@ -69,7 +69,7 @@ export class StrandDisk implements Disk {
   }
 
   #do<T>(act: () => T): T {
-    if (this.#device.isLooking) return act();
+    if (this.#device.isInspecting) return act();
     if (this.#strand.isDead) throw new Killed();
     this.#device.touch(this.#strand);
     if (this.#strand.isDead) throw new Killed();

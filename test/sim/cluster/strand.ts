@@ -7,7 +7,7 @@ export class Killed extends Error {}
 
 /** Added to delays, because a rounded time must not be too early. */
 const ROUNDING_MS = 1e-6;
-const TURN_MS = 0.002;
+const YIELD_MS = 0.002;
 /** The wall-clock time at the start of a run. */
 const EPOCH_MS = 1_800_000_000_000;
 
@@ -45,7 +45,7 @@ export class Strand {
       durationMs + ROUNDING_MS,
       'fault',
       () => `${this.name} resumes`,
-      () => this.look(),
+      () => this.poll(),
     );
   }
 
@@ -75,7 +75,7 @@ export class Strand {
   }
 
   /** Runs the held actions one by one, once the thread is no longer blocked. */
-  look(): void {
+  poll(): void {
     if (this.#isDraining || this.#held.length === 0 || this.isStill || this.isDead) return;
     this.#isDraining = true;
     const describe = (): string => `${this.name} runs a held action`;
@@ -84,7 +84,7 @@ export class Strand {
       if (this.isStill || this.isDead) return;
       const action = this.#held.shift();
       if (action !== undefined) this.#perform(action);
-      this.look();
+      this.poll();
     });
   }
 
@@ -119,7 +119,7 @@ export class Strand {
       },
       yieldToEventLoop: () =>
         new Promise((resolve) => {
-          this.after(TURN_MS, 'timer', 'a turn', resolve);
+          this.after(YIELD_MS, 'timer', 'a yield', resolve);
         }),
     };
   }

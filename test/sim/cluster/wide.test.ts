@@ -1,5 +1,5 @@
 // time limit: 120 s
-// only in test:all: it plays a hundred followers
+// only in test:all: it simulates a hundred followers
 // One partition with ten followers. `npm run sim -- --wide` simulates a hundred.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';

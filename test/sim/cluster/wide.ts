@@ -13,9 +13,9 @@ import { World } from './world.ts';
 
 const SEED = 1;
 const NEVER = Number.POSITIVE_INFINITY;
-const LOOK_EVERY_MS = 10;
+const POLL_INTERVAL_MS = 10;
 const START_LIMIT_MS = 60_000;
-const SAMPLE_EVERY_MS = 5;
+const SAMPLE_INTERVAL_MS = 5;
 const DOWN_MS = 500;
 
 const rates: Plan['rates'] = {
@@ -28,7 +28,7 @@ const rates: Plan['rates'] = {
   stall: NEVER,
   stallOfMain: NEVER,
   processKill: NEVER,
-  powerCut: NEVER,
+  powerLoss: NEVER,
   diskFault: NEVER,
   slowDisk: NEVER,
   wipe: NEVER,
@@ -43,7 +43,7 @@ const plan: Omit<Plan, 'brokers' | 'replicas'> = {
   ringBytes: 262_144,
   channelBytes: 65_536,
   sessionMs: 3_000,
-  passMs: [0.005, 0.05],
+  iterationMs: [0.005, 0.05],
   wakeMs: [0.02, 0.5],
   portMs: [0.05, 0.5],
   newsMs: [0.05, 0.5],
@@ -74,7 +74,7 @@ export interface WideResult {
   readonly records: number;
   readonly events: number;
   readonly messages: number;
-  readonly passes: number;
+  readonly iterations: number;
   /** The lag of all followers in records, sampled before the leader dies. */
   readonly behindRecords: Spread;
   /** The time from the leader's append to a follower's log. */
@@ -97,7 +97,7 @@ export async function runWide(brokers: number, seconds: number): Promise<WideRes
   const world = new World({ ...plan, brokers, replicas: brokers }, dice, scheduler);
   process.on('unhandledRejection', world.unhandled);
   try {
-    const figures = await new Wide(world, dice).play(seconds);
+    const figures = await new Wide(world, dice).execute(seconds);
     const { violation } = world;
     const { nowMs: simulatedMs, events, counts } = scheduler;
     return {
@@ -109,7 +109,7 @@ export async function runWide(brokers: number, seconds: number): Promise<WideRes
       records: world.canon.endOf(0),
       events,
       messages: counts.message,
-      passes: counts.pass,
+      iterations: counts.iteration,
       ...figures,
     };
   } finally {
@@ -132,10 +132,10 @@ class Wide {
   constructor(world: World, dice: Dice) {
     this.#world = world;
     this.#dice = dice;
-    world.onLook(() => this.#sample());
+    world.onPoll(() => this.#sample());
   }
 
-  async play(seconds: number): Promise<Figures> {
+  async execute(seconds: number): Promise<Figures> {
     const world = this.#world;
     const { scheduler } = world;
     const clients = (kind: string, count: number): SimClient[] =>
@@ -182,7 +182,7 @@ class Wide {
           'A cluster without faults soon has all replicas in sync',
           `${this.#inSync} are in sync`,
         );
-      else await scheduler.run(scheduler.nowMs + LOOK_EVERY_MS);
+      else await scheduler.run(scheduler.nowMs + POLL_INTERVAL_MS);
     }
     return scheduler.nowMs - fromMs;
   }
@@ -192,7 +192,7 @@ class Wide {
     let end = NEVER;
     let firstMs = NEVER;
     const fromMs = scheduler.nowMs;
-    this.#world.onLook(() => {
+    this.#world.onPoll(() => {
       const isNext = this.#world.partitions()[0]?.leader !== leader;
       if (!isNext) end = canon.endOf(0);
       else if (firstMs === NEVER && canon.endOf(0) > end) firstMs = scheduler.nowMs;
@@ -210,7 +210,7 @@ class Wide {
   #sample(): void {
     const { nowMs, scheduler } = this.#world;
     if (nowMs < this.#nextSampleMs || scheduler.isStopped) return;
-    this.#nextSampleMs = nowMs + SAMPLE_EVERY_MS;
+    this.#nextSampleMs = nowMs + SAMPLE_INTERVAL_MS;
     const replicas = this.#world.brokers().flatMap(({ broker }) => broker.replicas[0] ?? []);
     const leo = replicas.find(({ isLeader }) => isLeader)?.log.leo ?? 0;
     for (const { isLeader, durableEnd } of replicas)

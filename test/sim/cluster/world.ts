@@ -32,7 +32,7 @@ export class World implements WorldView, StorageUsers {
   readonly scheduler: Scheduler;
   readonly canon = new Canon();
   violation: Violation | undefined;
-  isLooking = false;
+  isInspecting = false;
   readonly #dice: Dice;
   readonly #checkers: readonly Observer[];
   readonly storage: Storage;
@@ -59,8 +59,8 @@ export class World implements WorldView, StorageUsers {
     this.scheduler = scheduler;
     this.storage = new Storage(plan, this.#dice, scheduler, this);
     this.#checkers = allCheckers(this);
-    scheduler.between = () => this.#look();
-    scheduler.stuck = (sentence) => this.violate('No endless loop', sentence);
+    scheduler.between = () => this.#poll();
+    scheduler.stuck = (message) => this.violate('No endless loop', message);
   }
 
   get nowMs(): number {
@@ -103,7 +103,7 @@ export class World implements WorldView, StorageUsers {
     return this.#excused.has(`${broker} ${partition}`);
   }
 
-  /** The checkers, for clients to report their answers. */
+  /** The checkers, for clients to report their responses. */
   get observers(): readonly Observer[] {
     return this.#checkers;
   }
@@ -119,7 +119,7 @@ export class World implements WorldView, StorageUsers {
   }
 
   /** Calls `watch` between two events. */
-  onLook(watch: () => void): void {
+  onPoll(watch: () => void): void {
     this.#watchers.push(watch);
   }
 
@@ -261,8 +261,8 @@ export class World implements WorldView, StorageUsers {
   }
 
   #broken(who: string, error: unknown): void {
-    const sentence = error instanceof Error ? (error.stack ?? error.message) : String(error);
-    this.violate('The product has no uncaught errors and failed assertions', `${who}: ${sentence}`);
+    const message = error instanceof Error ? (error.stack ?? error.message) : String(error);
+    this.violate('The product has no uncaught errors and failed assertions', `${who}: ${message}`);
   }
 
   /** Reports an unhandled rejection in the product. */
@@ -276,7 +276,7 @@ export class World implements WorldView, StorageUsers {
     this.#depth += 1;
     for (const burst of this.#bursts) if (this.#dice.percent(30)) burst();
     for (const thread of this.threads.values())
-      if (thread.strand !== strand && this.#dice.percent(50)) thread.passMeanwhile();
+      if (thread.strand !== strand && this.#dice.percent(50)) thread.iterateMeanwhile();
     this.#depth -= 1;
   }
 
@@ -321,42 +321,42 @@ export class World implements WorldView, StorageUsers {
 
   /** Runs the expensive checks, when nothing happens any more. */
   checkEnd(): void {
-    this.#whileLooking(() => {
+    this.#whileInspecting(() => {
       for (const checker of this.#checkers) checker.ended?.();
     });
   }
 
-  #whileLooking(look: () => void): void {
-    this.isLooking = true;
+  #whileInspecting(inspect: () => void): void {
+    this.isInspecting = true;
     try {
-      look();
+      inspect();
     } catch (error) {
       this.violate('The logs of all replicas can be read', (error as Error).message);
     }
-    this.isLooking = false;
+    this.isInspecting = false;
   }
 
   // Between two events.
 
-  #look(): void {
-    this.#whileLooking(() => this.#lookAtAll());
+  #poll(): void {
+    this.#whileInspecting(() => this.#checkAll());
     for (const watch of this.#watchers) watch();
-    this.#process?.main.look();
+    this.#process?.main.poll();
     for (const thread of this.threads.values()) {
       // With durability memory its records are lost.
       if (thread.isDead && this.plan.durability === 'memory' && !this.#seenDead.has(thread))
         this.excuse(thread.id);
       if (thread.isDead) this.#seenDead.add(thread);
-      thread.look();
+      thread.poll();
     }
   }
 
-  #lookAtAll(): void {
+  #checkAll(): void {
     const views = [...this.#dirty].flatMap((thread) => this.#viewOf(thread) ?? []);
     this.#dirty.clear();
     for (const view of views) for (const checker of this.#checkers) checker.moved?.(view);
-    for (const view of views) this.#lookAt(view);
-    if (this.#isMainDirty) this.#lookAtMetadata();
+    for (const view of views) this.#checkBroker(view);
+    if (this.#isMainDirty) this.#checkMetadata();
   }
 
   #viewOf(thread: SimThread): BrokerView | undefined {
@@ -364,7 +364,7 @@ export class World implements WorldView, StorageUsers {
     return broker && { id, broker, incarnation: this.#incarnations.get(thread) as number };
   }
 
-  #lookAt(view: BrokerView): void {
+  #checkBroker(view: BrokerView): void {
     if (this.scheduler.isTraced) this.#trace(view);
     if (this.threads.get(view.id)?.broker === view.broker && this.threads.get(view.id)?.isDead === false)
       for (const checker of this.#checkers) checker.stepped?.(view);
@@ -384,7 +384,7 @@ export class World implements WorldView, StorageUsers {
     }
   }
 
-  #lookAtMetadata(): void {
+  #checkMetadata(): void {
     this.#isMainDirty = false;
     for (const partition of this.partitions()) {
       const before = this.#known.get(partition.id);

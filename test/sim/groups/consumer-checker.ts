@@ -49,12 +49,12 @@ export class ConsumerChecker {
   }
 
   /** Compares what members were told with what the coordinator knows. */
-  look({ offsets }: GroupShard, group: string): void {
+  check({ offsets }: GroupShard, group: string): void {
     for (const [partition, offset] of this.#committed) {
       const known = offsets.committed(group, 't', partition)?.offset ?? -1;
       if (known < offset)
         this.#violate(
-          'Committed offsets stay, and nobody commits for a partition that others have',
+          'Committed offsets stay, and no member commits for a partition that others have',
           `offset ${offset} of partition ${partition} was acknowledged, and is now ${known}`,
         );
     }

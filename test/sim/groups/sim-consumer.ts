@@ -5,21 +5,21 @@ import type { GroupError } from '../../../src/groups/core/membership.ts';
 import { ConsumerState } from '../../groups/core/consumer/consumer-client.ts';
 import { PLAYED_SESSION_MS } from '../../groups/core/simulated-log.ts';
 import type { Dice } from '../dice.ts';
-import { SLOW_MAX_MS } from '../lossy-link.ts';
+import { MAX_SLOW_DELAY_MS } from '../lossy-link.ts';
 import type { Scheduler } from '../scheduler.ts';
 import type { ConsumerChecker } from './consumer-checker.ts';
 
 export const CONSUMERS = 'consumers';
 const HEARTBEAT_MS = 500;
-const STALL_MAX_MS = 3 * PLAYED_SESSION_MS;
+const MAX_STALL_MS = 3 * PLAYED_SESSION_MS;
 const NOTHING: ReadonlySet<string> = new Set();
 /** Leaves the group; a static member keeps its partitions until it returns. */
 const LEAVES = { forever: -1, forNow: -2 };
 
-/** Asks whoever coordinates the groups now. Resolves to undefined if nobody does, or without an answer. */
+/** Sends a request to the current group coordinator. Resolves to undefined if there is none, or no response. */
 export type AskCoordinator = <T>(
   what: string,
-  request: (shard: GroupShard, nowMs: number, answer: (answer: T) => void) => void,
+  request: (shard: GroupShard, nowMs: number, respond: (response: T) => void) => void,
 ) => Promise<T | undefined>;
 
 export interface ConsumerWorld {
@@ -37,10 +37,10 @@ export class SimConsumer {
   readonly state: ConsumerState;
   readonly #world: ConsumerWorld;
   #isAlive = true;
-  /** When it has sent the last heartbeat that was answered. */
+  /** When it has sent the last heartbeat that got a response. */
   #heardMs = Number.NEGATIVE_INFINITY;
   /** Since then. The coordinator knows a member by its last two epochs. */
-  #unanswered = 0;
+  #missedHeartbeats = 0;
 
   constructor(world: ConsumerWorld, name: string, instanceId: string | null) {
     this.#world = world;
@@ -66,16 +66,17 @@ export class SimConsumer {
     const { state } = this;
     while (this.#isAlive) {
       const sentMs = scheduler.nowMs;
-      const answer = await this.#beat(state.request());
+      const response = await this.#beat(state.request());
       if (!this.#isAlive) return;
-      const isSure = sentMs + SLOW_MAX_MS < this.#heardMs + PLAYED_SESSION_MS && this.#unanswered < 2;
-      if (!state.take(answer)) {
-        if (isSure) checker.removed(state.id, (answer as HeartbeatResult).error);
+      const isSure =
+        sentMs + MAX_SLOW_DELAY_MS < this.#heardMs + PLAYED_SESSION_MS && this.#missedHeartbeats < 2;
+      if (!state.take(response)) {
+        if (isSure) checker.removed(state.id, (response as HeartbeatResult).error);
         this.#heardMs = Number.NEGATIVE_INFINITY;
-      } else if (answer?.error === 'NONE') {
+      } else if (response?.error === 'NONE') {
         this.#heardMs = sentMs;
-        this.#unanswered = 0;
-      } else this.#unanswered++;
+        this.#missedHeartbeats = 0;
+      } else this.#missedHeartbeats++;
       checker.holds(state.id, state.owned, this.#heardMs + PLAYED_SESSION_MS, scheduler.nowMs);
       await this.#work();
     }
@@ -84,8 +85,8 @@ export class SimConsumer {
   #beat(said: ReturnType<ConsumerState['request']>): Promise<HeartbeatResult | undefined> {
     const { ask, topics } = this.#world;
     const request = { ...said, mayDescribe: (topic: string) => topic === 't' };
-    return ask(`the heartbeat of ${this.state.id}`, (shard, nowMs, answer) =>
-      shard.consumerHeartbeat(CONSUMERS, request, topics(), nowMs, answer),
+    return ask(`the heartbeat of ${this.state.id}`, (shard, nowMs, respond) =>
+      shard.consumerHeartbeat(CONSUMERS, request, topics(), nowMs, respond),
     );
   }
 
@@ -94,14 +95,14 @@ export class SimConsumer {
     const { id: memberId, instanceId, epoch: generation, owned } = this.state;
     const offset = checker.nextOffset();
     const isStalled = !this.isReliable && dice.percent(2);
-    await this.#pause(dice.below(isStalled ? STALL_MAX_MS : HEARTBEAT_MS));
+    await this.#pause(dice.below(isStalled ? MAX_STALL_MS : HEARTBEAT_MS));
     if (!this.#isAlive || owned.size === 0) return;
     const partition = Number(dice.pick([...owned]).split(':')[1]);
     const value = { offset, leaderEpoch: 0, metadata: '', committedAtMs: 0 };
     const offsets = [{ topic: 't', partition, value }];
     const commit = { group: CONSUMERS, memberId, instanceId, generation, offsets };
-    const error = await ask<GroupError>(`a commit of ${memberId}`, (shard, nowMs, answer) =>
-      shard.commit(commit, nowMs, answer),
+    const error = await ask<GroupError>(`a commit of ${memberId}`, (shard, nowMs, respond) =>
+      shard.commit(commit, nowMs, respond),
     );
     if (error === 'NONE') checker.committed(partition, offset);
   }

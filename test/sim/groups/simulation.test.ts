@@ -3,7 +3,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { isQuick } from '../../tools/quick.ts';
-import { runSoundSeeds } from '../seeds.ts';
+import { assertSeedsPass } from '../seeds.ts';
 import { runGroups } from './simulation.ts';
 
 const SEEDS = isQuick ? 6 : 20;
@@ -15,7 +15,7 @@ test('a seed always gives the same run', async () => {
 });
 
 test('no partition has two members, whatever fails', async () => {
-  const { counts } = await runSoundSeeds('groups', SEEDS, 10);
+  const { counts } = await assertSeedsPass('groups', SEEDS, 10);
   assert.ok(counts.moves > SEEDS * 20, JSON.stringify(counts));
 });
 

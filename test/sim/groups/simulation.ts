@@ -4,7 +4,14 @@ import { topicsOf } from '../../groups/core/consumer/consumer-client.ts';
 import { SimulatedLog } from '../../groups/core/simulated-log.ts';
 import { Dice } from '../dice.ts';
 import { LossyLink } from '../lossy-link.ts';
-import { clockOf, playRun, type RunOptions, type RunResult, repeat, type Violate } from '../played-run.ts';
+import {
+  clockOf,
+  type RunOptions,
+  type RunResult,
+  repeat,
+  runComponent,
+  type Violate,
+} from '../played-run.ts';
 import type { Scheduler } from '../scheduler.ts';
 import { ConsumerChecker } from './consumer-checker.ts';
 import { type AskCoordinator, CONSUMERS, SimConsumer } from './sim-consumer.ts';
@@ -12,10 +19,10 @@ import { type AskCoordinator, CONSUMERS, SimConsumer } from './sim-consumer.ts';
 const FAULTY_PART = 0.75;
 /** Longer than any session. */
 const END_LIMIT_MS = 60_000;
-const LOOK_EVERY_MS = 500;
-const MEMBERS_MAX = 5;
-/** More than a slow answer of the coordinator takes. */
-const ANSWER_TIMEOUT_MS = 1_500;
+const POLL_INTERVAL_MS = 500;
+const MAX_MEMBERS = 5;
+/** More than a slow response from the coordinator takes. */
+const REQUEST_TIMEOUT_MS = 1_500;
 
 export interface GroupsResult extends RunResult {
   readonly seed: number;
@@ -24,9 +31,9 @@ export interface GroupsResult extends RunResult {
 
 export async function runGroups(seed: number, { seconds, trace }: RunOptions): Promise<GroupsResult> {
   let counts = { moves: 0 };
-  const result = await playRun(trace, async (scheduler, violate) => {
+  const result = await runComponent(trace, async (scheduler, violate) => {
     const run = new GroupsRun(new Dice(seed), scheduler, violate);
-    await run.play(seconds);
+    await run.execute(seconds);
     counts = { moves: run.consumerChecker.moves };
   });
   return { seed, ...result, counts };
@@ -54,15 +61,15 @@ class GroupsRun {
     this.#link = new LossyLink(scheduler, dice.fork());
   }
 
-  async play(seconds: number): Promise<void> {
+  async execute(seconds: number): Promise<void> {
     const scheduler = this.#scheduler;
     this.#repeat(500, 'a consumer changes', () => this.#changeConsumers());
     this.#repeat(2_000, 'another broker coordinates', () => this.#log.failOver());
     this.#repeat(5_000, 'the topic grows', () => {
       this.#topics = topicsOf({ t: (this.#topics.get('t')?.partitions.length ?? 0) + 1, tokens: 3 });
     });
-    clockOf(scheduler).every(LOOK_EVERY_MS, () => {
-      if (this.#log.shard !== undefined) this.consumerChecker.look(this.#log.shard, CONSUMERS);
+    clockOf(scheduler).every(POLL_INTERVAL_MS, () => {
+      if (this.#log.shard !== undefined) this.consumerChecker.check(this.#log.shard, CONSUMERS);
     });
     await scheduler.run(scheduler.nowMs + seconds * 1_000 * FAULTY_PART);
     scheduler.note('the faults end');
@@ -75,9 +82,9 @@ class GroupsRun {
   }
 
   readonly #ask: AskCoordinator = (what, request) =>
-    this.#link.ask(what, ANSWER_TIMEOUT_MS, (answer) => {
+    this.#link.request(what, REQUEST_TIMEOUT_MS, (respond) => {
       const { shard } = this.#log;
-      if (shard !== undefined) request(shard, this.#scheduler.nowMs, answer);
+      if (shard !== undefined) request(shard, this.#scheduler.nowMs, respond);
     });
 
   #repeat(everyMs: number, what: string, act: () => void): void {
@@ -99,7 +106,7 @@ class GroupsRun {
   #changeConsumers(): void {
     const dice = this.#dice;
     const member = dice.pick(this.#consumers);
-    if (member === undefined || (this.#consumers.length < MEMBERS_MAX && dice.percent(50))) {
+    if (member === undefined || (this.#consumers.length < MAX_MEMBERS && dice.percent(50))) {
       this.#addConsumer(dice.percent(30) ? `instance ${++this.#names}` : null);
       return;
     }
@@ -117,7 +124,7 @@ class GroupsRun {
       const left = this.#consumersLeft();
       if (left === undefined) return;
       if (scheduler.nowMs >= limitMs) this.#violate('After the last fault the group becomes stable', left);
-      else await scheduler.run(scheduler.nowMs + LOOK_EVERY_MS);
+      else await scheduler.run(scheduler.nowMs + POLL_INTERVAL_MS);
     }
   }
 

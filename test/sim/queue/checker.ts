@@ -1,11 +1,11 @@
-// What must hold for the jobs of a queue. The checker sees every answer of a leader as it leaves, so in the order in which
+// What must hold for the jobs of a queue. The checker sees every response from a leader as it leaves, so in the order in which
 // they were committed.
 import { JobOutcome, type receiveJobs, type settleJobs } from '../../../src/queue/protocol/queues.ts';
 import type { Message } from '../../../src/rpc/protocol/schema/types.ts';
 import { jobsIn } from '../../queue/broker/queue-fixtures.ts';
 
 type Sent<T extends typeof receiveJobs | typeof settleJobs> = Message<T['request']['fields']>;
-type Answered<T extends typeof receiveJobs | typeof settleJobs> = Message<T['response']['fields']>;
+type Received<T extends typeof receiveJobs | typeof settleJobs> = Message<T['response']['fields']>;
 
 /** Queues count in whole milliseconds. */
 const CLOCK_MS = 1;
@@ -32,7 +32,7 @@ interface KnownJob {
 export class QueueChecker {
   deliveries = 0;
   settled = 0;
-  refused = 0;
+  rejected = 0;
   failovers = 0;
   readonly #jobs = new Map<string, KnownJob>();
   /** The jobs by offset, as settlements name them. */
@@ -70,12 +70,12 @@ export class QueueChecker {
 
   received(
     sent: Sent<typeof receiveJobs>,
-    answer: Answered<typeof receiveJobs>,
-    askedMs: number,
+    response: Received<typeof receiveJobs>,
+    requestedMs: number,
     nowMs: number,
   ): void {
     const { worker, leaseMs } = sent;
-    for (const { partition, jobs, records } of answer.partitions) {
+    for (const { partition, jobs, records } of response.partitions) {
       for (const { value, id, offset, attempt } of jobsIn(partition, jobs, records)) {
         const known = this.#known(value);
         const what = `job ${known.value.trim()} at offset ${offset}, attempt ${attempt}, for ${worker}`;
@@ -98,7 +98,7 @@ export class QueueChecker {
           id,
           worker,
           attempt,
-          heldUntilMs: askedMs + leaseMs,
+          heldUntilMs: requestedMs + leaseMs,
           failovers: this.failovers,
         });
         this.#handedOut.set(offset, known);
@@ -107,7 +107,7 @@ export class QueueChecker {
   }
 
   /** A worker has asked for these outcomes. From now on it does not count on its lease. */
-  settling({ worker, partitions }: Sent<typeof settleJobs>, askedMs: number): void {
+  settling({ worker, partitions }: Sent<typeof settleJobs>, requestedMs: number): void {
     for (const { jobs } of partitions) {
       for (const { firstOffset, attempt, outcome, delayMs } of jobs) {
         const known = this.#handedOut.get(firstOffset);
@@ -116,21 +116,21 @@ export class QueueChecker {
         if (outcome === JobOutcome.RELEASE) known.isReleaseAsked = true;
         const isHolder = known.worker === worker && known.attempt === attempt;
         // An extension may end a lease sooner, too.
-        const untilMs = outcome === JobOutcome.EXTEND ? askedMs + delayMs : 0;
+        const untilMs = outcome === JobOutcome.EXTEND ? requestedMs + delayMs : 0;
         if (isHolder) known.heldUntilMs = Math.min(known.heldUntilMs, untilMs);
       }
     }
   }
 
-  settledAs(sent: Sent<typeof settleJobs>, answer: Answered<typeof settleJobs>, askedMs: number): void {
+  settledAs(sent: Sent<typeof settleJobs>, response: Received<typeof settleJobs>, requestedMs: number): void {
     const { worker } = sent;
     for (const [index, { jobs }] of sent.partitions.entries()) {
-      const { errorCode, jobErrorCodes } = answer.partitions[index];
+      const { errorCode, jobErrorCodes } = response.partitions[index];
       // They may be settled all the same.
       if (errorCode !== 0) continue;
       for (const [n, { firstOffset, attempt, outcome, delayMs }] of jobs.entries()) {
         if (jobErrorCodes[n] !== 0) {
-          this.refused++;
+          this.rejected++;
           continue;
         }
         this.settled++;
@@ -138,13 +138,13 @@ export class QueueChecker {
         const what = `outcome ${outcome} of ${known.value.trim()}, attempt ${attempt}, by ${worker}`;
         if (known.worker !== worker || known.attempt !== attempt)
           this.violate(
-            'A late settlement is refused',
+            'A late settlement is rejected',
             `${what}; ${known.worker} has attempt ${known.attempt}`,
           );
         if (known.isDone) this.violate('A job is settled once', what);
         if (outcome === JobOutcome.DONE) known.isDone = true;
         if (outcome === JobOutcome.RELEASE) known.attempt--;
-        known.heldUntilMs = outcome === JobOutcome.EXTEND ? askedMs + delayMs : 0;
+        known.heldUntilMs = outcome === JobOutcome.EXTEND ? requestedMs + delayMs : 0;
       }
     }
   }
@@ -159,7 +159,7 @@ export class QueueChecker {
 
   #known(value: string): KnownJob {
     const known = this.#jobs.get(value);
-    if (known === undefined) throw new Error(`nobody has sent the job ${value}`);
+    if (known === undefined) throw new Error(`the job ${value} was never sent`);
     return known;
   }
 }

@@ -14,7 +14,7 @@ import type { SimPartition } from './partition.ts';
 /** When a client gives up. */
 const TIMEOUT_MS = 5_000;
 
-/** Carries requests to the leader and answers back. The checker sees both. */
+/** Carries requests to the leader and responses back. The checker sees both. */
 export class SimNetwork {
   readonly link: LossyLink;
   readonly #scheduler: Scheduler;
@@ -34,20 +34,20 @@ export class SimNetwork {
   ) => {
     const bytes = api.encodeRequest(request, 0);
     const sent = withDefaults(api, request);
-    const askedMs = this.#scheduler.nowMs;
-    if (api.key === settleJobs.key) this.#checker.settling(sent as never, askedMs);
-    const response = await this.link.ask<Message<A>>(api.name, TIMEOUT_MS, (answer) => {
+    const requestedMs = this.#scheduler.nowMs;
+    if (api.key === settleJobs.key) this.#checker.settling(sent as never, requestedMs);
+    const response = await this.link.request<Message<A>>(api.name, TIMEOUT_MS, (respond) => {
       const { queues } = this.#partition;
       if (queues === undefined) return;
       serveWith(bytes, { queues }, (served) => {
-        const answered = api.decodeResponse(served, 0);
+        const decoded = api.decodeResponse(served, 0);
         if (api.key === receiveJobs.key)
-          this.#checker.received(sent as never, answered as never, askedMs, this.#scheduler.nowMs);
-        if (api.key === settleJobs.key) this.#checker.settledAs(sent as never, answered as never, askedMs);
-        answer(answered);
+          this.#checker.received(sent as never, decoded as never, requestedMs, this.#scheduler.nowMs);
+        if (api.key === settleJobs.key) this.#checker.settledAs(sent as never, decoded as never, requestedMs);
+        respond(decoded);
       });
     });
-    if (response === undefined) throw new Error('no answer');
+    if (response === undefined) throw new Error('no response');
     return response;
   };
 }

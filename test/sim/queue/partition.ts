@@ -1,4 +1,4 @@
-// A queue's partition, whose leader changes. Its brokers are played: one log, commits that take time, and failovers that
+// A queue's partition, whose leader changes. Its brokers are simulated: one log, commits that take time, and failovers that
 // lose a part of what was not committed. The queue's code is the product's.
 
 import type { BrokerHost } from '../../../src/engine/broker/broker-host.ts';
@@ -25,11 +25,11 @@ import { clockOf } from '../played-run.ts';
 import type { Scheduler } from '../scheduler.ts';
 
 const BROKERS = [1, 2, 3];
-const COMMIT_MAX_MS = 20;
-const SLOW_COMMIT_MAX_MS = 2_000;
-/** Of failovers soon after old jobs were copied, in percent. */
+const MAX_COMMIT_MS = 20;
+const MAX_SLOW_COMMIT_MS = 2_000;
+/** The chance of a failover soon after old jobs were copied, in percent. */
 const RISK = 20;
-const LOOK_EVERY_MS = 200;
+const POLL_INTERVAL_MS = 200;
 const YEAR_MS = 365 * 86_400_000;
 const CONFIG = {
   'cleanup.policy': 'queue',
@@ -49,7 +49,7 @@ class Leader {
   readonly queues: QueueCoordinator;
   pending: Pending[] = [];
   lastCommitMs = 0;
-  isPassDue = false;
+  isIterationDue = false;
 
   constructor(replica: Replica, log: SegmentLog, queues: (leader: Leader) => QueueCoordinator) {
     this.replica = replica;
@@ -88,7 +88,7 @@ export class SimPartition {
     this.#dice = dice;
     this.#failedOver = failedOver;
     this.#lead([], 0, 0);
-    this.#clock.every(LOOK_EVERY_MS, () => {
+    this.#clock.every(POLL_INTERVAL_MS, () => {
       this.#steadyClock.tick();
       if (this.#leader?.queues.tick() === true) this.#wake(this.#leader);
     });
@@ -204,7 +204,7 @@ export class SimPartition {
     log.flush();
     // A crash is most dangerous between the copies of old jobs, the batch that names them, and the end of the old ones.
     const isRisky = !this.areFaultsOver && isJobCopies(readAttributes(batch, 0)) && this.#dice.percent(RISK);
-    if (isRisky) this.#clock.schedule(this.#dice.below(SLOW_COMMIT_MAX_MS / 2), () => this.failOver());
+    if (isRisky) this.#clock.schedule(this.#dice.below(MAX_SLOW_COMMIT_MS / 2), () => this.failOver());
     this.#expectCommit(leader, done, isRisky);
   }
 
@@ -214,7 +214,7 @@ export class SimPartition {
     const end = replica.log.leo;
     leader.pending.push({ end, done });
     const isSlow = isRisky || (!this.areFaultsOver && this.#dice.percent(3));
-    const atMs = this.#scheduler.nowMs + this.#dice.below(isSlow ? SLOW_COMMIT_MAX_MS : COMMIT_MAX_MS);
+    const atMs = this.#scheduler.nowMs + this.#dice.below(isSlow ? MAX_SLOW_COMMIT_MS : MAX_COMMIT_MS);
     leader.lastCommitMs = Math.max(leader.lastCommitMs, atMs);
     this.#clock.schedule(leader.lastCommitMs - this.#scheduler.nowMs, () => {
       if (leader !== this.#leader || replica.hwm >= end) return;
@@ -226,14 +226,14 @@ export class SimPartition {
   }
 
   #wake(leader: Leader): void {
-    if (leader.isPassDue) return;
-    leader.isPassDue = true;
+    if (leader.isIterationDue) return;
+    leader.isIterationDue = true;
     this.#scheduler.schedule(
       0.1,
-      'pass',
+      'iteration',
       () => `broker ${leader.replica.brokerId}`,
       () => {
-        leader.isPassDue = false;
+        leader.isIterationDue = false;
         leader.queues.serve();
       },
     );

@@ -3,7 +3,7 @@ import type { Dice } from '../dice.ts';
 import type { Scheduler } from '../scheduler.ts';
 
 const RETRY_MS = 50;
-const REFUSED = 121;
+const INVALID_RECORD_STATE = 121;
 
 /** Receives jobs and settles them, mostly in time. It stalls now and then, and forgets some jobs. */
 export class SimWorker {
@@ -36,12 +36,12 @@ export class SimWorker {
         maxWaitMs: this.#dice.below(2_000),
         maxAttempts: 4,
       };
-      const askedMs = this.#scheduler.nowMs;
+      const requestedMs = this.#scheduler.nowMs;
       const jobs = await this.#worker.receive({ ...wishes, leaseMs }).catch(() => undefined);
       if (jobs === undefined) await this.#pause(RETRY_MS);
       else {
         // It may get a job again while it still works on it.
-        const works = Promise.all(jobs.map((job) => this.#work(job, askedMs + leaseMs)));
+        const works = Promise.all(jobs.map((job) => this.#work(job, requestedMs + leaseMs)));
         await Promise.race([works, this.#pause(leaseMs)]);
       }
     }
@@ -68,7 +68,8 @@ export class SimWorker {
   async #settle(job: ReceivedJob, outcome: Outcome, delayMs: number, untilMs: number): Promise<void> {
     while (this.#isAlive) {
       const errors = await this.#worker.settle([job], outcome, delayMs, 'r').catch(() => [-1]);
-      if (errors[0] === 0 || errors[0] === REFUSED || this.#scheduler.nowMs > untilMs + RETRY_MS) return;
+      if (errors[0] === 0 || errors[0] === INVALID_RECORD_STATE || this.#scheduler.nowMs > untilMs + RETRY_MS)
+        return;
       await this.#pause(RETRY_MS);
     }
   }

@@ -3,7 +3,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { isQuick } from '../../tools/quick.ts';
-import { runSoundSeeds } from '../seeds.ts';
+import { assertSeedsPass } from '../seeds.ts';
 import { runQueue } from './simulation.ts';
 
 const SEEDS = isQuick ? 5 : 20;
@@ -15,10 +15,10 @@ test('a seed always gives the same run', async () => {
 });
 
 test('no job is lost, held twice or settled late, whatever fails', async () => {
-  const { counts } = await runSoundSeeds('queue', SEEDS, 10);
-  const { deliveries, refused, dead, failovers } = counts;
+  const { counts } = await assertSeedsPass('queue', SEEDS, 10);
+  const { deliveries, rejected, dead, failovers } = counts;
   assert.ok(
-    deliveries > SEEDS * 200 && refused > SEEDS && dead > SEEDS && failovers > SEEDS,
+    deliveries > SEEDS * 200 && rejected > SEEDS && dead > SEEDS && failovers > SEEDS,
     JSON.stringify(counts),
   );
 });

@@ -8,7 +8,7 @@ import { BatchWriter } from '../../../src/engine/log/batch/record-batch-writer.t
 import { JobState } from '../../../src/queue/protocol/queues.ts';
 import { jobsIn, TestWorker } from '../../queue/broker/queue-fixtures.ts';
 import { Dice } from '../dice.ts';
-import { playRun, type RunOptions, type RunResult, repeat } from '../played-run.ts';
+import { type RunOptions, type RunResult, repeat, runComponent } from '../played-run.ts';
 import type { Scheduler } from '../scheduler.ts';
 import { QueueChecker } from './checker.ts';
 import { SimNetwork } from './network.ts';
@@ -17,37 +17,37 @@ import { SimWorker } from './sim-worker.ts';
 
 const FAULTY_PART = 0.75;
 /** Each seed has its own mean between these. With few jobs, workers are soon done with them, and old ones stand out. */
-const SEND_EVERY_MS = [40, 400] as const;
-const FAILOVER_EVERY_MS = [300, 3_000] as const;
-const DEATH_EVERY_MS = 1_000;
-const SET_EVERY_MS = 20_000;
+const SEND_INTERVAL_MS = [40, 400] as const;
+const FAILOVER_INTERVAL_MS = [300, 3_000] as const;
+const DEATH_INTERVAL_MS = 1_000;
+const SET_INTERVAL_MS = 20_000;
 const DEDUPE_IDS = 100;
-const DEDUPE_MAX_MS = 8_000;
+const MAX_DEDUPE_MS = 8_000;
 /** Longer than any lease and delay. */
 const END_LIMIT_MS = 120_000;
 /** A few segments, and dead letters. */
-const LEFT_BYTES_MAX = 10 * 16_384;
+const MAX_LEFT_BYTES = 10 * 16_384;
 
 export interface QueueResult extends RunResult {
   readonly seed: number;
   readonly workers: number;
-  readonly counts: Readonly<Record<'deliveries' | 'settled' | 'refused' | 'dead' | 'failovers', number>>;
+  readonly counts: Readonly<Record<'deliveries' | 'settled' | 'rejected' | 'dead' | 'failovers', number>>;
 }
 
 export async function runQueue(seed: number, { seconds, trace }: RunOptions): Promise<QueueResult> {
-  const outcome = { workers: 0, counts: { deliveries: 0, settled: 0, refused: 0, dead: 0, failovers: 0 } };
-  const result = await playRun(trace, async (scheduler, violate) => {
+  const outcome = { workers: 0, counts: { deliveries: 0, settled: 0, rejected: 0, dead: 0, failovers: 0 } };
+  const result = await runComponent(trace, async (scheduler, violate) => {
     const checker = new QueueChecker(violate);
     const run = new QueueRun(new Dice(seed), scheduler, checker);
-    await run.play(seconds);
-    const { deliveries, settled, refused, failovers } = checker;
+    await run.execute(seconds);
+    const { deliveries, settled, rejected, failovers } = checker;
     outcome.workers = run.workers.length;
-    outcome.counts = { deliveries, settled, refused, dead: run.dead.size, failovers };
+    outcome.counts = { deliveries, settled, rejected, dead: run.dead.size, failovers };
   });
   return { seed, ...result, ...outcome };
 }
 
-/** With which jobs are sent only once. One that is on its way is not used, nor one of which nobody knows what became. */
+/** A deduplication id. It is not reused while its job is in flight, or if the outcome is unknown. */
 interface DedupeId {
   readonly name: string;
   untilMs: number;
@@ -67,7 +67,7 @@ class QueueRun {
     untilMs: 0,
     isFree: true,
   }));
-  /** Of jobs with such an id, in percent. They keep the log longer, which hides other faults. */
+  /** The share of jobs with such an id, in percent. They keep the log longer, which hides other faults. */
   readonly #identified: number;
   #names = 0;
   #jobs = 0;
@@ -85,18 +85,18 @@ class QueueRun {
     this.workers = Array.from({ length: 1 + dice.below(6) }, () => this.#hire());
   }
 
-  async play(seconds: number): Promise<void> {
+  async execute(seconds: number): Promise<void> {
     const scheduler = this.#scheduler;
-    this.#repeat(this.#dice.between(...SEND_EVERY_MS), 'jobs are sent', () => this.#send());
-    this.#repeat(this.#dice.between(...FAILOVER_EVERY_MS), 'the leader ends', () =>
+    this.#repeat(this.#dice.between(...SEND_INTERVAL_MS), 'jobs are sent', () => this.#send());
+    this.#repeat(this.#dice.between(...FAILOVER_INTERVAL_MS), 'the leader ends', () =>
       this.partition.failOver(),
     );
-    this.#repeat(DEATH_EVERY_MS, 'a worker dies', () => {
+    this.#repeat(DEATH_INTERVAL_MS, 'a worker dies', () => {
       const index = this.#dice.below(this.workers.length);
       this.workers[index].die();
       this.workers[index] = this.#hire();
     });
-    this.#repeat(SET_EVERY_MS, 'the wall clock is set', () => {
+    this.#repeat(SET_INTERVAL_MS, 'the wall clock is set', () => {
       this.partition.wallClockAheadMs += this.#dice.pick([-1, 1]) * (10_000 + this.#dice.below(7_200_000));
     });
     await scheduler.run(seconds * 1_000 * FAULTY_PART);
@@ -111,7 +111,7 @@ class QueueRun {
   async #finish(limitMs: number): Promise<void> {
     const scheduler = this.#scheduler;
     const administrator = new TestWorker('', this.#network.ask);
-    let left = 'nobody answers';
+    let left = 'no response';
     while (!scheduler.isStopped && scheduler.nowMs < limitMs) {
       void administrator.list(JobState.DEAD, 10_000).then(
         ({ waiting, delayed, running, dead, partition, jobs, records }) => {
@@ -119,7 +119,7 @@ class QueueRun {
           this.dead = new Set(jobsIn(partition, jobs, records).map(({ value }) => value));
           // A copy that is not committed yet cannot be read.
           const isOver = waiting + delayed + running === 0 && this.dead.size === dead;
-          if (isOver && this.partition.logBytes < LEFT_BYTES_MAX) left = '';
+          if (isOver && this.partition.logBytes < MAX_LEFT_BYTES) left = '';
         },
         () => undefined,
       );
@@ -128,7 +128,8 @@ class QueueRun {
       this.checker.checkEnd(this.dead);
       return;
     }
-    if (!scheduler.isStopped) this.checker.violate('All jobs come to an end, and free their room', left);
+    if (!scheduler.isStopped)
+      this.checker.violate('All jobs come to an end, and free their disk space', left);
   }
 
   #repeat(everyMs: number, what: string, act: () => void): void {
@@ -158,7 +159,7 @@ class QueueRun {
       const id = dice.percent(this.#identified) ? dice.pick(this.#ids) : undefined;
       const isRepeated = id?.isFree === true && nowMs < id.untilMs;
       if (id?.isFree === true) {
-        const dedupeMs = dice.below(DEDUPE_MAX_MS);
+        const dedupeMs = dice.below(MAX_DEDUPE_MS);
         headers['tidemark-dedupe-id'] = id.name;
         headers['tidemark-dedupe-ms'] = String(dedupeMs);
         if (!isRepeated) id.untilMs = nowMs + dedupeMs;

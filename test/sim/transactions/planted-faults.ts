@@ -25,7 +25,7 @@ export const transactionFaults: readonly PlantedFault[] = [
     replace: 'return { next: { ...common, previousProducerId, producerEpoch, lastEpoch: last } };',
   },
   {
-    name: 'a partition that did not answer counts as one with the marker',
+    name: 'a partition that did not respond counts as one with the marker',
     seed: 13,
     module: 'transactions/broker/marker-writer',
     find: 'if (response === undefined)\n        return topics;',

@@ -3,7 +3,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { isQuick } from '../../tools/quick.ts';
-import { runSoundSeeds } from '../seeds.ts';
+import { assertSeedsPass } from '../seeds.ts';
 import { runTransactions } from './simulation.ts';
 
 const SEEDS = isQuick ? 3 : 20;
@@ -15,7 +15,7 @@ test('a seed always gives the same run', async () => {
 });
 
 test('no transaction is half committed, and none without its offsets, whatever fails', async () => {
-  const { counts } = await runSoundSeeds('transactions', SEEDS, 10);
+  const { counts } = await assertSeedsPass('transactions', SEEDS, 10);
   const { transactions, committed, fenced } = counts;
   assert.ok(transactions > SEEDS * 15 && committed > SEEDS * 8 && fenced > SEEDS, JSON.stringify(counts));
 });

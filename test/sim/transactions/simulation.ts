@@ -17,7 +17,7 @@ import { OUTPUT, OUTPUT_PARTITIONS, Transactor } from './transactor.ts';
 
 const FAULTY_PART = 0.75;
 const END_LIMIT_MS = 60_000;
-const LOOK_EVERY_MS = 100;
+const POLL_INTERVAL_MS = 100;
 const CREATE_AGAIN_MS = 300;
 const TOPICS = [OUTPUT, TRANSACTIONS_TOPIC, OFFSETS_TOPIC];
 
@@ -104,19 +104,21 @@ async function simulate(world: World, dice: Dice, ledger: Ledger, seconds: numbe
     },
   );
   await until(world, 'offsets are unstable', () => offsets !== undefined);
-  await until(world, 'transactions are open', () => looking(world, () => leadersOf(world).every(isSettled)));
+  await until(world, 'transactions are open', () =>
+    inspecting(world, () => leadersOf(world).every(isSettled)),
+  );
   const committed = offsets;
   if (!scheduler.isStopped && committed !== undefined)
-    looking(world, () => ledger.checkEnd(leadersOf(world), committed));
+    inspecting(world, () => ledger.checkEnd(leadersOf(world), committed));
 }
 
 /** Reads logs without any effect on the run. */
-function looking<T>(world: World, look: () => T): T {
-  world.isLooking = true;
+function inspecting<T>(world: World, inspect: () => T): T {
+  world.isInspecting = true;
   try {
-    return look();
+    return inspect();
   } finally {
-    world.isLooking = false;
+    world.isInspecting = false;
   }
 }
 
@@ -133,7 +135,7 @@ async function until(world: World, what: string, isThere: () => boolean): Promis
       world.violate('After the last fault all transactions end soon', what);
       return;
     }
-    await scheduler.run(scheduler.nowMs + LOOK_EVERY_MS);
+    await scheduler.run(scheduler.nowMs + POLL_INTERVAL_MS);
   }
 }
 

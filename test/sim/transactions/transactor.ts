@@ -74,7 +74,7 @@ export class Transactor {
   /** What the group of this transactional id has committed. */
   async committedOffset(): Promise<number> {
     const groups = [{ groupId: this.id, topics: [{ name: INPUT, partitionIndexes: [0] }] }];
-    const answer = await this.#ask(
+    const response = await this.#request(
       OFFSETS_TOPIC,
       offsetFetch,
       9,
@@ -84,7 +84,7 @@ export class Transactor {
         return group.errorCode || (group.topics[0]?.partitions[0]?.errorCode ?? 0);
       },
     );
-    return answer.groups[0].topics[0].partitions[0].committedOffset;
+    return response.groups[0].topics[0].partitions[0].committedOffset;
   }
 
   async #run(): Promise<void> {
@@ -106,7 +106,7 @@ export class Transactor {
   async #initialize(): Promise<ProducerIdentity> {
     this.#producer = `${this.#client.name}.${++this.#producers}`;
     const request = { transactionalId: this.id, transactionTimeoutMs: TRANSACTION_TIMEOUT_MS };
-    const { producerId, producerEpoch } = await this.#ask(TRANSACTIONS_TOPIC, initProducerId, 5, request);
+    const { producerId, producerEpoch } = await this.#request(TRANSACTIONS_TOPIC, initProducerId, 5, request);
     this.#ledger.initialized(this.id, this.#producer);
     return { producerId, producerEpoch };
   }
@@ -139,7 +139,7 @@ export class Transactor {
       v3AndBelowProducerEpoch: producerEpoch,
       v3AndBelowTopics: [{ name: OUTPUT, partitions: [partition] }],
     };
-    await this.#ask(
+    await this.#request(
       TRANSACTIONS_TOPIC,
       addPartitionsToTxn,
       3,
@@ -176,7 +176,7 @@ export class Transactor {
     const offset = Math.round(this.#client.world.nowMs * 1_000);
     const partitions = [{ partitionIndex: 0, committedOffset: offset }];
     const request = { transactionalId: this.id, groupId: this.id, ...this.#present };
-    await this.#ask(
+    await this.#request(
       OFFSETS_TOPIC,
       txnOffsetCommit,
       5,
@@ -190,7 +190,7 @@ export class Transactor {
     const isPresent = this.#ledger.isPresent(this.id, this.#producer);
     if (committed) transaction.outcome = 'maybe';
     const request = { transactionalId: this.id, ...this.#present, committed };
-    const { producerId, producerEpoch } = await this.#ask(TRANSACTIONS_TOPIC, endTxn, 5, request);
+    const { producerId, producerEpoch } = await this.#request(TRANSACTIONS_TOPIC, endTxn, 5, request);
     if (committed) transaction.outcome = 'committed';
     if (committed && !isPresent)
       this.#ledger.violate('A producer that was replaced commits nothing', transaction.name);
@@ -202,14 +202,14 @@ export class Transactor {
   }
 
   /** Asks the coordinator of this transactional id, or of the group with the same name, until it says yes. */
-  async #ask<Q extends Fields, A extends Fields>(
+  async #request<Q extends Fields, A extends Fields>(
     topic: string,
     api: Api<Q, A>,
     version: number,
     request: Partially<Message<Q>>,
     errorOf = (response: Message<A>): number => (response as { errorCode: number }).errorCode,
   ): Promise<Message<A>> {
-    let answer: Message<A> | undefined;
+    let response: Message<A> | undefined;
     await this.#retry(async () => {
       const partitions = this.#client.partitions(topic);
       const info = partitions[coordinatorPartition(this.id, partitions.length)];
@@ -217,13 +217,13 @@ export class Transactor {
       if (info === undefined || link === undefined) return 'COORDINATOR_NOT_AVAILABLE';
       try {
         const options = { timeoutMs: 2 * REQUEST_TIMEOUT_MS, version };
-        answer = await link.request(api, request, options, info.id);
+        response = await link.request(api, request, options, info.id);
       } catch (error) {
         return (error as TidemarkError).code;
       }
-      return responseError(errorOf(answer));
+      return responseError(errorOf(response));
     });
-    return answer as Message<A>;
+    return response as Message<A>;
   }
 
   async #retry(attempt: () => Promise<ErrorCode>): Promise<void> {

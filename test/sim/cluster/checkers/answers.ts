@@ -1,6 +1,6 @@
 import type { Acknowledged, Observer, WorldView } from '../observer.ts';
 
-export class Answers implements Observer {
+export class Acknowledgements implements Observer {
   readonly invariant =
     'A record acknowledged with acks=all stays committed at its offset, and was written in the requested epoch or before';
   readonly #world: WorldView;

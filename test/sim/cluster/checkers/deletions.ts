@@ -48,9 +48,10 @@ export class Deletions implements Observer {
     }
   }
 
-  read({ partition, offset, reader, askedAtMs, epoch }: ReadRecord): void {
+  read({ partition, offset, reader, requestedAtMs, epoch }: ReadRecord): void {
     const last = this.#last.get(partition);
-    if (last === undefined || offset >= last.offset || askedAtMs <= last.atMs || epoch < last.epoch) return;
+    if (last === undefined || offset >= last.offset || requestedAtMs <= last.atMs || epoch < last.epoch)
+      return;
     this.#fail(partition, `${reader} has read ${offset} from its leader`);
   }
 

@@ -2,10 +2,10 @@ import type { MetadataPartition } from '../../../../src/engine/core/metadata/ima
 import type { Replica } from '../../../../src/engine/core/replication/replica.ts';
 import { type Acknowledged, type BrokerView, type Observer, TOPIC, type WorldView } from '../observer.ts';
 
-/** Less than the coordinator waits for a hand-over, because its clock may drift. */
+/** Less than the coordinator waits for a leadership transfer, because its clock may drift. */
 const WAITED_AT_LEAST_MS = 300;
 
-interface HandOver {
+interface Transfer {
   readonly replica: Replica;
   readonly epoch: number;
   readonly to: number;
@@ -14,12 +14,13 @@ interface HandOver {
   isOver: boolean;
 }
 
-export class HandOvers implements Observer {
-  readonly invariant = 'A leader that hands over has acknowledged nothing that the next leader lacks';
+export class LeadershipTransfers implements Observer {
+  readonly invariant =
+    'A leader that transfers leadership has acknowledged nothing that the next leader lacks';
   readonly #world: WorldView;
-  /** Maps each partition to the last hand-over. */
-  readonly #begun = new Map<number, HandOver>();
-  /** Maps each partition and epoch of a leader that has handed over to where the next leader began. */
+  /** Maps each partition to the last leadership transfer. */
+  readonly #begun = new Map<number, Transfer>();
+  /** Maps each partition and epoch of a leader that has transferred leadership to where the next leader began. */
   readonly #ends = new Map<string, number>();
   /** Maps each partition and epoch to when it was decided that another broker leads from then on. */
   readonly #decidedMs = new Map<string, number>();
@@ -60,7 +61,7 @@ export class HandOvers implements Observer {
     this.#compare(key);
   }
 
-  #ended({ replica, epoch, end, begunMs }: HandOver, { id, info, leaderEpochStart }: Replica): void {
+  #ended({ replica, epoch, end, begunMs }: Transfer, { id, info, leaderEpochStart }: Replica): void {
     if (leaderEpochStart >= end) {
       const key = `${id} ${epoch}`;
       this.#ends.set(key, leaderEpochStart);

@@ -1,6 +1,6 @@
 import type { Observer, WorldView } from '../observer.ts';
 import { Admissions } from './admissions.ts';
-import { Answers } from './answers.ts';
+import { Acknowledgements } from './answers.ts';
 import { CommittedByAll } from './committed-by-all.ts';
 import { CommittedBytes } from './committed-bytes.ts';
 import { Deletions } from './deletions.ts';
@@ -8,7 +8,7 @@ import { Elections } from './elections.ts';
 import { EndState } from './end-state.ts';
 import { EpochEntries } from './epoch-entries.ts';
 import { ExactlyOnce } from './exactly-once.ts';
-import { HandOvers } from './hand-overs.ts';
+import { LeadershipTransfers } from './hand-overs.ts';
 import { InSyncHasAll } from './in-sync-has-all.ts';
 import { OneLeader } from './one-leader.ts';
 import { PartitionEpochs } from './partition-epochs.ts';
@@ -26,9 +26,9 @@ export function allCheckers(world: WorldView): Observer[] {
     new PartitionEpochs(world),
     new Elections(world),
     new Admissions(world),
-    new HandOvers(world),
+    new LeadershipTransfers(world),
     new InSyncHasAll(world),
-    new Answers(world),
+    new Acknowledgements(world),
     new Reads(world),
     new Deletions(world),
     new ExactlyOnce(world),

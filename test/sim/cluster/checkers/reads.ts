@@ -2,7 +2,7 @@ import type { Observer, ReadRecord, WorldView } from '../observer.ts';
 
 export class Reads implements Observer {
   readonly invariant =
-    'Readers get all committed records below the HWM of the answer, those of undecided and aborted transactions only if they want them';
+    'Readers get all committed records below the HWM of the response, those of undecided and aborted transactions only if they want them';
   readonly #world: WorldView;
   readonly #next = new Map<string, number>();
 
