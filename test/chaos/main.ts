@@ -1,7 +1,7 @@
 // `npm run chaos`: real threads under random faults, and a checker for what the clients saw.
 import { parseArgs } from 'node:util';
 import { beGreedy } from './greedy/greedy.ts';
-import { replaySteps, runLifecycles } from './life/lives.ts';
+import { replaySteps, runLifecycles } from './lifecycle/runner.ts';
 import { shareDirectory } from './processes/sharing.ts';
 import { addUp, type Progress, type Round, runRound } from './round.ts';
 import { runScenario, SCENARIOS } from './scenarios.ts';

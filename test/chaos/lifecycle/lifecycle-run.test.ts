@@ -2,7 +2,7 @@
 // only in test:all: it kills and restarts processes
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { LifecycleRun } from './life.ts';
+import { LifecycleRun } from './lifecycle-run.ts';
 
 test('a run goes on through deletions, crashes and clocks that step', async () => {
   const run = await LifecycleRun.execute(async (each) => {

@@ -1,6 +1,6 @@
 // `npm run chaos -- --life`: repeats lifecycle runs, and shrinks the first that fails to the steps that matter.
 import { seededRandom } from '../../engine/log/seeded-random.ts';
-import { drawStep, LifecycleRun, type Step } from './life.ts';
+import { drawStep, LifecycleRun, type Step } from './lifecycle-run.ts';
 
 /** Steps in a run: enough for each kind, and few enough to read. */
 const STEPS = 60;

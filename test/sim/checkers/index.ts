@@ -1,17 +1,17 @@
 // All checkers. Cheap checks run after every event, and the others at the end.
 import type { Observer, WorldView } from '../observer.ts';
-import { ProposalsOnce, ReadsSeeAll } from './answers.ts';
-import { PreVoteFirst } from './asked-first.ts';
 import { CommittedAsMatched } from './committed-as-matched.ts';
 import { CommittedByMajority, CommittedInOwnTerm, OneChangeAtATime } from './committed-by-majority.ts';
 import { CommittedOnce } from './committed-once.ts';
 import { KeptFiles } from './kept-files.ts';
 import { KnownVoters } from './known-voters.ts';
 import { LeaderCompleteness } from './leader-completeness.ts';
+import { ProposalsOnce, ReadsSeeAll } from './linearizability.ts';
 import { LogMatching } from './log-matching.ts';
 import { OneLeader } from './one-leader.ts';
 import { OneVote } from './one-vote.ts';
 import { PersistedFirst } from './persisted-first.ts';
+import { PreVoteFirst } from './pre-vote-first.ts';
 import { RisingTerms } from './rising-terms.ts';
 import { SameState } from './same-state.ts';
 

@@ -1,6 +1,6 @@
 import type { GroupShard } from '../../../src/groups/core/group-shard.ts';
 import { idOf } from '../../groups/core/consumer/consumer-client.ts';
-import type { Violate } from '../played-run.ts';
+import type { Violate } from '../component-run.ts';
 
 /** What must hold for the members of a group in the newer protocol, as they see it. */
 export class ConsumerChecker {

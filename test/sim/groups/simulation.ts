@@ -2,8 +2,6 @@
 // faults end, and the group has to become stable. The product's code runs over a simulated log.
 import { topicsOf } from '../../groups/core/consumer/consumer-client.ts';
 import { SimulatedLog } from '../../groups/core/simulated-log.ts';
-import { Dice } from '../dice.ts';
-import { LossyLink } from '../lossy-link.ts';
 import {
   clockOf,
   type RunOptions,
@@ -11,7 +9,9 @@ import {
   repeat,
   runComponent,
   type Violate,
-} from '../played-run.ts';
+} from '../component-run.ts';
+import { Dice } from '../dice.ts';
+import { LossyLink } from '../lossy-link.ts';
 import type { Scheduler } from '../scheduler.ts';
 import { ConsumerChecker } from './consumer-checker.ts';
 import { type AskCoordinator, CONSUMERS, SimConsumer } from './sim-consumer.ts';

@@ -20,8 +20,8 @@ import type { SegmentLog } from '../../../src/engine/log/segments/segment-log.ts
 import type { Clock } from '../../../src/engine/platform/ports.ts';
 import { QueueCoordinator } from '../../../src/queue/broker/queue-coordinator.ts';
 import { newTestLog } from '../../engine/log/log-fixtures.ts';
+import { clockOf } from '../component-run.ts';
 import type { Dice } from '../dice.ts';
-import { clockOf } from '../played-run.ts';
 import type { Scheduler } from '../scheduler.ts';
 
 const BROKERS = [1, 2, 3];

@@ -117,7 +117,10 @@ test('every API that is served asks for the rights that Kafka documents', () =>
     const textOf = (needs: readonly RequiredPermission[]): string =>
       [...new Set(needs.map(([operation, type]) => `${operation} ${type}`))].sort().join(', ');
     for (const { api } of await servedBy(cluster)) {
-      assert.ok(Object.hasOwn(requiredPermissions, api.name), `${api.name} has a row in required-permissions.ts`);
+      assert.ok(
+        Object.hasOwn(requiredPermissions, api.name),
+        `${api.name} has a row in required-permissions.ts`,
+      );
       const asked = textOf(requiredPermissions[api.name].flatMap(({ required: needs }) => needs));
       if (own.some(({ key }) => key === api.key)) assert.is.not(asked, '', api.name);
       else {

@@ -1,6 +1,6 @@
 import type { Observer, WorldView } from '../observer.ts';
+import { Acknowledgements } from './acknowledgements.ts';
 import { Admissions } from './admissions.ts';
-import { Acknowledgements } from './answers.ts';
 import { CommittedByAll } from './committed-by-all.ts';
 import { CommittedBytes } from './committed-bytes.ts';
 import { Deletions } from './deletions.ts';
@@ -8,8 +8,8 @@ import { Elections } from './elections.ts';
 import { EndState } from './end-state.ts';
 import { EpochEntries } from './epoch-entries.ts';
 import { ExactlyOnce } from './exactly-once.ts';
-import { LeadershipTransfers } from './hand-overs.ts';
 import { InSyncHasAll } from './in-sync-has-all.ts';
+import { LeadershipTransfers } from './leadership-transfers.ts';
 import { OneLeader } from './one-leader.ts';
 import { PartitionEpochs } from './partition-epochs.ts';
 import { Reads } from './reads.ts';
