@@ -3,12 +3,16 @@
 import type { RE2JS } from 're2js';
 import { packageModule } from '../../engine/common/package-files.ts';
 
-/** Bounds the time to compile a pattern. */
 const MAX_PATTERN_LENGTH = 1_000;
+/** Bounds the time to compile: RE2 copies the operand of `{n}` n times before the program's size is known. */
+const MAX_EXPANDED_LENGTH = 100_000;
 /** Bounds the time to match one name. A literal character takes one instruction. */
 const MAX_PROGRAM_SIZE = 2_000;
 /** Ordinary patterns match 10,000 names in about 20 ms, but a crafted one takes a millisecond per name. */
 const MATCH_TIMEOUT_MS = 500;
+
+/** A counted repetition, quoted text, an escape, a character class, or any other character. */
+const TOKENS = /\{(\d{1,4})(?:,(\d{0,4}))?\}|\\Q.*?(?:\\E|$)|\\.|\[\^?\]?(?:\[:\^?\w+:\]|\\.|[^\]\\])*\]|./gs;
 
 /** Returns the names that a pattern matches as a whole, or undefined if it is invalid or too expensive. */
 export function matchTopics(
@@ -28,7 +32,7 @@ export function matchTopics(
 }
 
 function compile(pattern: string): RE2JS | undefined {
-  if (pattern.length > MAX_PATTERN_LENGTH) return undefined;
+  if (pattern.length > MAX_PATTERN_LENGTH || expandedLength(pattern) > MAX_EXPANDED_LENGTH) return undefined;
   const { RE2JS } = packageModule('re2js') as typeof import('re2js');
   try {
     const expression = RE2JS.compile(pattern);
@@ -36,4 +40,21 @@ function compile(pattern: string): RE2JS | undefined {
   } catch {
     return undefined;
   }
+}
+
+/** Returns about how long the pattern would be with its counted repetitions written out. */
+function expandedLength(pattern: string): number {
+  const groupStarts: number[] = [];
+  let length = 0;
+  let operandStart = 0;
+  for (const [token, min, max] of pattern.matchAll(TOKENS)) {
+    if (min !== undefined) {
+      length += (length - operandStart) * Math.max(0, Number(max || min) - 1);
+      continue;
+    }
+    if (token === '(') groupStarts.push(length);
+    operandStart = token === ')' ? (groupStarts.pop() ?? 0) : length;
+    length += token.length;
+  }
+  return length;
 }

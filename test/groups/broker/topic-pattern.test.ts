@@ -67,6 +67,7 @@ test('no expression keeps a broker busy', () => {
   assert.is(matchTopics('((a{0,99}){0,99}){0,99}', names), undefined);
   assert.is(matchTopics(`(?:${'|'.repeat(50_000)}){99999}`, names), undefined);
   assert.is(matchTopics(`(?:${'(?:)'.repeat(20_000)}){99999}`, names), undefined);
+  for (let n = 0; n < 10; n++) assert.is(matchTopics(`(?:${'.'.repeat(980)}){1000}`, names), undefined);
   // Each of them took seconds, or for ever. Together they take some hundredths of a second.
   assert.ok(performance.now() - beganMs < 2_000);
 });
