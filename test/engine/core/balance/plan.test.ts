@@ -61,7 +61,7 @@ const anyCluster = fc.integer({ min: 1, max: 7 }).chain((count) => {
   const ids = Array.from({ length: count }, (_, n) => n + 1);
   const anyBroker = fc.record({
     rack: fc.constantFrom(null, 'a', 'b', 'c'),
-    part: fc.constantFrom('active', 'active', 'active', 'draining', 'down'),
+    role: fc.constantFrom('active', 'active', 'active', 'draining', 'down'),
   });
   const anyPartition = fc.record({
     replicas: fc.shuffledSubarray(ids, { minLength: 1 }),
