@@ -1,6 +1,6 @@
 // The metadata tasks of the footprint benchmark, each in a process of its own: node footprint-metadata.js TASK
 // DIRECTORY
-import { setImmediate as turn } from 'node:timers/promises';
+import { setImmediate } from 'node:timers/promises';
 import { topicDefaults } from '../src/engine/common/config.ts';
 import { Metadata } from '../src/engine/coordinator/metadata/metadata.ts';
 import { openDataDirectory } from '../src/engine/data-directory/data-directory.ts';
@@ -43,7 +43,7 @@ async function elect(): Promise<string> {
     if (leaderId === undefined) throw new Error('no voter leads');
     const startedMs = performance.now();
     const killed = cluster.faults.kill(leaderId);
-    for (let now: number | undefined = leaderId; now === undefined || now === leaderId; await turn())
+    for (let now: number | undefined = leaderId; now === undefined || now === leaderId; await setImmediate())
       now = cluster.status().quorum.leaderId;
     samples.push(performance.now() - startedMs);
     await killed;

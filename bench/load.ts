@@ -1,4 +1,4 @@
-import { setImmediate as turn } from 'node:timers/promises';
+import { setImmediate } from 'node:timers/promises';
 import { Sleeper } from '../native-free/sharedarraybuffer-utils/index.ts';
 import { DEFAULT_BATCH_BYTES } from '../src/engine/common/limits.ts';
 import { BatchWriter } from '../src/engine/log/batch/record-batch-writer.ts';
@@ -70,7 +70,7 @@ export async function callInLoops(
       } catch {
         failed += callRecords;
         // A closed client rejects at once, so the loop must yield or it starves the event loop.
-        await turn();
+        await setImmediate();
       }
       if (!isSampled) continue;
       const respondedMs = performance.now();

@@ -1,6 +1,6 @@
 // One scenario in a process of its own, driven by its parent: node scenario-child.js NAME
 import { PerformanceObserver } from 'node:perf_hooks';
-import { setImmediate as turn } from 'node:timers/promises';
+import { setImmediate } from 'node:timers/promises';
 import { Missing } from './scenario.ts';
 import type { Reply, Task } from './scenario-process.ts';
 import { scenarioNamed } from './scenarios.ts';
@@ -33,7 +33,7 @@ async function perform(task: Task): Promise<Partial<Reply>> {
       const round = await scenario.round(task.durationMs, task.recordsPerSecond);
       const { user, system } = process.cpuUsage(before);
       // The observer is called in a later event loop iteration.
-      await turn();
+      await setImmediate();
       const cpuMs = round.serverCpuMs ?? (user + system) / 1000;
       return { round: { ...round, cpuMs, gcMs: collectionsMs - collectedMs } };
     }

@@ -18,7 +18,7 @@ export class CallbackAppends implements AppendClient, Pick<HandlerHost, 'appendO
   readonly client = CONNECTION_NUMBERS.ownAppends;
   readonly #broker: BrokerHost;
   readonly #wake: () => void;
-  /** By correlation id. */
+  /** Keyed by correlation id. */
   readonly #callbacks = new Map<number, Done>();
   #correlation = 0;
 

@@ -82,7 +82,7 @@ export class FetchServer {
   readonly #host: FetchServerHost;
   /** Maps a follower to its port. The caller replaces the port of a follower that restarts. */
   readonly #ports: ReadonlyMap<number, Port>;
-  /** By follower. */
+  /** Keyed by follower id. */
   readonly #lastResponses = new Map<number, LastResponse>();
   /** A buffer for followers that sent none back. */
   #spare: ArrayBuffer | undefined;

@@ -43,7 +43,7 @@ export class ReplicaRoles {
   readonly #peers: Peers;
   readonly #commits: Commits;
   readonly #catchUp: CatchUp;
-  /** By directory name. */
+  /** Keyed by directory name. */
   readonly #byDirectory = new Map<string, Replica>();
   /** The latest announced state of each partition whose log is being opened or repaired. */
   readonly #pending = new Map<number, PartitionInfo>();

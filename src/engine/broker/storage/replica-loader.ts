@@ -56,7 +56,7 @@ export class ReplicaLoader {
   readonly #logDir: BrokerLogDir | undefined;
   readonly #notify: (notification: BrokerNotification) => void;
   readonly #background: BackgroundClient | undefined;
-  /** By partition id. */
+  /** Keyed by partition id. */
   readonly #faults = new Map<number, Fault>();
   #openCount = 0;
   /**
