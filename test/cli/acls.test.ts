@@ -37,7 +37,7 @@ test('who locks himself out, or names an unknown user, is told so', async () => 
   await withServer(start, async (server) => {
     const run = (...args: string[]) => launch(['acls', ...args, '--bootstrap', server.bootstrap]).ended;
     const set = await launch(['users', 'set', 'alice', '--bootstrap', server.bootstrap], 'secret').ended;
-    // Nobody has to log in here.
+    // No login is required here.
     assert.equal([set.exitCode, set.err.includes('--users')], [0, true]);
     const unknown = await run('add', 'alcie', 'read', '--topic', 'orders');
     assert.equal([unknown.exitCode, unknown.err.includes("'alice'")], [0, true]);

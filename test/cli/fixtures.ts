@@ -82,8 +82,8 @@ export async function withDataDirectory(
 }
 
 /** Entries 1 to 3: the beginning of a term, the cluster, the topic. */
-async function writeMetadata(home: string, config: Record<string, string>): Promise<void> {
-  const disk = new FileDisk(home);
+async function writeMetadata(logDir: string, config: Record<string, string>): Promise<void> {
+  const disk = new FileDisk(logDir);
   await createVoterFiles(disk, VOTER_ID, false);
   const settings = { clusterId: CLUSTER_ID, broker: 1, isDurable: false, wasPowerLost: false };
   const { store } = await openVoterFiles(disk, settings);

@@ -1,5 +1,5 @@
 // time limit: 120 s
-// The command that looks after groups, and what is shown to those who lack some rights.
+// The command that manages groups, and what is shown to those who lack some permissions.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster } from '../../src/index.ts';
@@ -125,7 +125,7 @@ test('what a user may see is shown, and the rest is named with the missing right
   };
   await cluster.producer().send('t', { value: 'v' });
   for (const group of ['seen', 'hidden']) await cluster.admin.resetOffsets(group, { topics: 't', to: 0 });
-  // Whoever may describe the cluster learns the names of all groups.
+  // A user who may describe the cluster learns the names of all groups.
   await allow('describe', 'cluster', 'kafka-cluster');
   await allow('describe', 'group', 'seen');
   await allow('describe', 'topic', 't');

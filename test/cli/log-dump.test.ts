@@ -130,7 +130,7 @@ test("other implementations' batches are printed", async () => {
   });
 });
 
-test('dump shows damage in its place and goes on behind it, and the exit code is 1', async () => {
+test('dump shows corruption in its place and goes on behind it, and the exit code is 1', async () => {
   await withDataDirectory({ segments: 1 }, async ({ at, disk, segments }) => {
     const [{ path, positions }] = segments;
     flip(disk, path, positions[2] + 100);
@@ -144,7 +144,7 @@ test('dump shows damage in its place and goes on behind it, and the exit code is
       `position ${positions[2]}  CORRUPT: ${bytes} bytes, offsets 6 to 8 are missing. The batch of offsets 6 to 8 does not match its CRC.`,
     );
     assert.match(lines[3], new RegExp(`^position ${positions[3]}  offsets 9 to 11 `));
-    // The damage lies behind the limit.
+    // The corruption lies behind the limit.
     assert.is((await tidemark('log', 'dump', at(path), '--limit', '1')).exitCode, 0);
   });
 });
@@ -158,7 +158,7 @@ function producersAt(offset: number): Buffer {
   return encodeProducers(states, { offset, leaderEpoch: 2 });
 }
 
-test('snapshots of producers are printed, and damaged ones are reported and removed by a repair', async () => {
+test('snapshots of producers are printed, and corrupt ones are reported and removed by a repair', async () => {
   await withDataDirectory({}, async ({ at, path, disk }) => {
     const file = 'broker-1/t-0/00000000000000000054.snapshot';
     put(disk, file, producersAt(54));
@@ -181,9 +181,9 @@ test('snapshots of producers are printed, and damaged ones are reported and remo
       assert.is(verified.exitCode, 1);
       assert.match(verified.out, /00054\.snapshot: The snapshot of idempotent producers is corrupt/);
     }
-    const damaged = await tidemark('log', 'dump', at(file));
-    assert.is(damaged.exitCode, 1);
-    assert.match(damaged.out, /00054\.snapshot is corrupt/);
+    const corrupted = await tidemark('log', 'dump', at(file));
+    assert.is(corrupted.exitCode, 1);
+    assert.match(corrupted.out, /00054\.snapshot is corrupt/);
     await tidemark('log', 'repair', path, '--yes');
     assert.is((await tidemark('log', 'verify', path)).exitCode, 0);
   });
@@ -209,9 +209,9 @@ test('indexes and checkpoints are printed entry by entry', async () => {
     const offsets = await tidemark('log', 'dump', at('broker-1/replication-offset-checkpoint'), '--json');
     assert.equal(linesOf(offsets.out), [{ topic: 't', partition: 0, offset: 54 }]);
     put(disk, 'broker-1/replication-offset-checkpoint', Buffer.from('0\n2\nt 0 54\n'));
-    const damaged = await tidemark('log', 'dump', at('broker-1/replication-offset-checkpoint'));
-    assert.is(damaged.exitCode, 1);
-    assert.match(damaged.out, /line 4 should be/);
+    const corrupted = await tidemark('log', 'dump', at('broker-1/replication-offset-checkpoint'));
+    assert.is(corrupted.exitCode, 1);
+    assert.match(corrupted.out, /line 4 should be/);
     flip(disk, path.replace('.log', '.index'), 0);
     put(disk, path.replace('.log', '.index'), Buffer.alloc(11, 1));
     const torn = await tidemark('log', 'dump', at(path.replace('.log', '.index')));
@@ -242,7 +242,7 @@ test('entries of the metadata log are printed with their kind and records', asyn
   });
 });
 
-test('the other files of a voter are printed too, and damage in them is reported', async () => {
+test('the other files of a voter are printed too, and corruption in them is reported', async () => {
   await withDataDirectory({}, async ({ at, disk, path }) => {
     const settings = { clusterId: CLUSTER_ID, broker: 1, isDurable: false, wasPowerLost: false };
     const { store, member } = await openVoterFiles(new FileDisk(join(path, 'broker-1')), settings);
@@ -370,7 +370,7 @@ test('a partition without a segment is reported as empty', async () => {
   });
 });
 
-test('dump refuses a directory with several logs, and suggests one of them', async () => {
+test('dump rejects a directory with several logs, and suggests one of them', async () => {
   await withDataDirectory({}, async ({ at, path }) => {
     const { exitCode, err } = await tidemark('log', 'dump', path);
     assert.is(exitCode, 2);

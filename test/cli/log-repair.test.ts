@@ -10,7 +10,7 @@ test('repairs are shown, and made with --yes only', async () => {
     const [first, , last] = segments;
     flip(disk, first.path, first.positions[1] + 90);
     put(disk, last.path, last.bytes.subarray(0, -7));
-    const damaged = get(disk, first.path);
+    const corrupted = get(disk, first.path);
     const shown = await tidemark('log', 'repair', path);
     assert.is(shown.exitCode, 1);
     const lines = shown.out.trimEnd().split('\n');
@@ -20,7 +20,7 @@ test('repairs are shown, and made with --yes only', async () => {
       `${at(last.path)}, byte ${last.positions[5]}: The file ends within the batch that should begin at offset 51. Repair: truncate ${last.bytes.length - 7 - last.positions[5]} bytes; lost: offsets 51 to 53.`,
       '2 repairs to make. Nothing was changed. Add --yes to make them.',
     ]);
-    assert.equal(get(disk, first.path), damaged);
+    assert.equal(get(disk, first.path), corrupted);
     assert.not(disk.list('broker-1/t-0').some((name) => name.includes('dropped')));
 
     const made = await tidemark('log', 'repair', path, '--yes');
@@ -60,7 +60,7 @@ test('the dropped bytes can be dumped', async () => {
 test('a directory in use is not repaired, and the message names the process', async () => {
   await withDataDirectory({}, async ({ at, path, disk, segments }) => {
     flip(disk, segments[0].path, 90);
-    const damaged = get(disk, segments[0].path);
+    const corrupted = get(disk, segments[0].path);
     const lock = await DirectoryLock.acquire(path);
     try {
       for (const level of ['', 'broker-1', 'broker-1/t-0']) {
@@ -71,7 +71,7 @@ test('a directory in use is not repaired, and the message names the process', as
     } finally {
       await lock.release();
     }
-    assert.equal(get(disk, segments[0].path), damaged);
+    assert.equal(get(disk, segments[0].path), corrupted);
     assert.is((await tidemark('log', 'repair', path)).exitCode, 1);
     // The repair has released its own lock.
     assert.not(disk.list('').some((name) => name.startsWith('.lock')));
@@ -100,12 +100,12 @@ test("the log of the cluster's metadata is not repaired", async () => {
   await withDataDirectory({}, async ({ at, path, disk }) => {
     const index = `${METADATA_LOG}/00000000000000000001.index`;
     put(disk, index, Buffer.alloc(11, 1));
-    const damaged = get(disk, index);
+    const corrupted = get(disk, index);
     for (const level of ['', METADATA_LOG]) {
       const { exitCode, out } = await tidemark('log', 'repair', at(level), '--yes');
       assert.is(exitCode, 1);
       assert.ok(out.includes(`${at(METADATA_LOG)}: This copy of the metadata log is corrupt.`), out);
-      assert.equal(get(disk, index), damaged);
+      assert.equal(get(disk, index), corrupted);
     }
     flip(disk, `${METADATA_LOG}/quorum-state`, 20);
     const unknown = await tidemark('log', 'repair', path, '--yes');
@@ -124,13 +124,13 @@ test('gaps in a compacted topic are not repaired', async () => {
 test('a directory that cannot be locked is not repaired', async () => {
   await withDataDirectory({}, async ({ at, path, disk, segments }) => {
     flip(disk, segments[0].path, 90);
-    const damaged = get(disk, segments[0].path);
+    const corrupted = get(disk, segments[0].path);
     // A link to itself cannot be opened, even by root.
     symlinkSync('.lock', at('.lock'));
     const { exitCode, err } = await tidemark('log', 'repair', path, '--yes');
     assert.is(exitCode, 2);
     assert.match(err, /^tidemark: Nothing was repaired, .*ELOOP.*\.\n$/);
-    assert.equal(get(disk, segments[0].path), damaged);
+    assert.equal(get(disk, segments[0].path), corrupted);
     const verified = await tidemark('log', 'verify', path);
     assert.is(verified.exitCode, 2);
     assert.match(verified.err, /^tidemark: ELOOP.*\.\n$/);

@@ -9,7 +9,7 @@ import { FileDisk } from '../../src/engine/platform/file-disk.ts';
 import { flip, get, put } from '../engine/log/partition-fixtures.ts';
 import { CLUSTER_ID, linesOf, METADATA_LOG, tidemark, withDataDirectory } from './fixtures.ts';
 
-test('a sound data directory, broker and partition have no problems', async () => {
+test('an intact data directory, broker and partition have no problems', async () => {
   await withDataDirectory({}, async ({ at, segments }) => {
     for (const path of ['', 'broker-1', 'broker-1/t-0']) {
       const { exitCode, out } = await tidemark('log', 'verify', at(path));
@@ -106,7 +106,7 @@ test('gaps are no problem in a topic that the metadata or --compacted declare as
   });
 });
 
-test('a damaged cluster.json is a problem, and the logs are still checked', async () => {
+test('a corrupt cluster.json is a problem, and the logs are still checked', async () => {
   await withDataDirectory({}, async ({ path, disk }) => {
     put(disk, 'cluster.json', Buffer.from('{ "version": 2'));
     const { exitCode, out } = await tidemark('log', 'verify', path);
@@ -116,7 +116,7 @@ test('a damaged cluster.json is a problem, and the logs are still checked', asyn
   });
 });
 
-test("a voter's damaged files are reported once, and the logs are still checked", async () => {
+test("a voter's corrupt files are reported once, and the logs are still checked", async () => {
   await withDataDirectory({}, async ({ path, at, disk }) => {
     const log = get(disk, `${METADATA_LOG}/00000000000000000001.log`);
     flip(disk, `${METADATA_LOG}/quorum-state`, 20);

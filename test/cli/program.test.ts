@@ -54,15 +54,15 @@ test('a wrong command line exits with 2, and similar names are suggested', async
     [['log', 'verify', '/no/such/file'], / \/no\/such\/file does not exist\./],
     [['log', 'verify', 'nope'], new RegExp(` ${join(process.cwd(), 'nope')} does not exist\\.`)],
   ];
-  for (const [args, sentence] of mistakes) {
+  for (const [args, message] of mistakes) {
     const { exitCode, out, err } = await tidemark(...args);
     assert.is(exitCode, 2, args.join(' '));
-    assert.match(err, sentence);
+    assert.match(err, message);
     assert.is(out, '');
   }
 });
 
-test('a path without a log is refused, and the message names what was expected', async () => {
+test('a path without a log is rejected, and the message names what was expected', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'tidemark-cli-'));
   try {
     writeFileSync(join(directory, 'notes.txt'), 'hello');

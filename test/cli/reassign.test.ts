@@ -26,7 +26,7 @@ test('partitions that move altogether get different leaders', () => {
   assert.equal(moves.map(({ after }) => after[0]).sort(), [4, 5, 6]);
 });
 
-test('brokers that are missing, and too many replicas, are refused', () => {
+test('brokers that are missing, and too many replicas, are rejected', () => {
   for (const options of [{ brokers: [1, 9] }, { replicas: 0 }, { replicas: 4 }])
     assert.throws(() => plan(cluster(3, [1, 2]), ['t'], options));
 });

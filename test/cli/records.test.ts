@@ -14,7 +14,7 @@ test('what consume prints can be produced again', () => {
   });
 });
 
-test('an object that is no record is refused, instead of an empty record being written', () => {
+test('an object that is no record is rejected, instead of an empty record being written', () => {
   assert.throws(() => decodeRecord('{"to":"ada"}'), /no field 'to'/);
   assert.throws(() => decodeRecord('{"valeu":"ada"}'), /Did you mean 'value'/);
   assert.throws(() => decodeRecord('{"topic":"t"}'), /neither/);

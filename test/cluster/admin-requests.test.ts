@@ -1,9 +1,9 @@
 import { test } from 'uvu';
 import { AdminRequests } from '../../src/cluster/admin-requests.ts';
 import type { Coordinator } from '../../src/engine/coordinator/coordinator.ts';
-import { assertRefused } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/refusals.ts';
 
-test('what would make transactions under way unknown to their coordinators is refused', async () => {
+test('what would make transactions under way unknown to their coordinators is rejected', async () => {
   const done = () => Promise.resolve();
   const topicChanges = { delete: done, createPartitions: done };
   const topics = new Map([['__transaction_state', { partitions: [] }]]);
@@ -15,7 +15,7 @@ test('what would make transactions under way unknown to their coordinators is re
     { type: 'create-partitions', name, total: 100, timeoutMs },
     { type: 'delete-records', topic: name, offsets: [], timeoutMs },
   ] as const)
-    await assertRefused(requests.handle(request), 'INVALID_TOPIC_EXCEPTION');
+    await assertRejected(requests.handle(request), 'INVALID_TOPIC_EXCEPTION');
 });
 
 test.run();

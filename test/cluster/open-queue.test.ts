@@ -6,7 +6,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { PageState } from '../../src/console/page-data.ts';
 import { Cluster, connect, openQueue } from '../../src/index.ts';
-import { assertRefused } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/refusals.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { freePorts } from '../threads/fixtures.ts';
 
@@ -39,15 +39,15 @@ test('queues of one directory share a cluster, which closes with the last of the
     const [job] = await same.receive({ waitMs: 5_000 });
     assert.is(job.value, 'from one');
     await job.ack();
-    await assertRefused(one.send('late'), 'CLOSED', /^The queue 'one'/);
+    await assertRejected(one.send('late'), 'CLOSED', /^The queue 'one'/);
     await same.close();
-    await assertRefused(Cluster.start({ dataDir }), 'DATA_DIRECTORY_LOCKED', /connect\(\{ dataDir/);
+    await assertRejected(Cluster.start({ dataDir }), 'DATA_DIRECTORY_LOCKED', /connect\(\{ dataDir/);
     const closing = other.close();
     // It waits for the end of the former cluster.
     const again = await openQueue('one', { dataDir });
     await closing;
-    // Whoever has opened only a queue knows of no cluster.
-    await assertRefused(other.stats(), 'CLOSED', /^The queue 'other'/);
+    // A caller that has opened only a queue knows of no cluster.
+    await assertRejected(other.stats(), 'CLOSED', /^The queue 'other'/);
     await again.close();
     await (await Cluster.start({ dataDir })).close();
   }));
@@ -70,8 +70,8 @@ test('clients over TCP can use a queue that listens', () =>
     const port = await freePorts();
     const queue = await openQueue('q', { dataDir, listen: { port } });
     const same = await openQueue('q', { dataDir: directory });
-    const refused = openQueue('q', { dataDir, listen: true });
-    await assertRefused(refused, 'INVALID_ARGUMENT', /listen/);
+    const rejected = openQueue('q', { dataDir, listen: true });
+    await assertRejected(rejected, 'INVALID_ARGUMENT', /listen/);
     await queue.send('a');
     const client = await connect({ brokers: [`127.0.0.1:${port}`] });
     assert.is((await client.queue('q').stats()).waiting, 1);
@@ -86,22 +86,22 @@ test('a queue can be looked at in the browser', () =>
     await queue.send('a');
     const state = await fetch(`http://127.0.0.1:${port}/api/state`);
     assert.is(((await state.json()) as PageState).queues[0].waiting, 1);
-    await assertRefused(openQueue('q', { dataDir, http: true }), 'INVALID_ARGUMENT', /http/);
+    await assertRejected(openQueue('q', { dataDir, http: true }), 'INVALID_ARGUMENT', /http/);
     await queue.close();
   }));
 
-test('bad options are refused, and nothing stays open', () =>
+test('bad options are rejected, and nothing stays open', () =>
   withDirectory(async (dataDir) => {
-    await assertRefused(openQueue('q'), 'INVALID_ARGUMENT', /dataDir: '.\/data'/);
-    await assertRefused(openQueue('q', { dataDirr: dataDir } as never), 'INVALID_ARGUMENT', /'dataDir'/);
-    await assertRefused(openQueue('q', { dataDir, concurrency: 2 } as never), 'INVALID_ARGUMENT', /process/);
-    await assertRefused(openQueue('a b', { dataDir }), 'INVALID_TOPIC_EXCEPTION', /queue/);
-    await assertRefused(openQueue(undefined as never), 'INVALID_ARGUMENT', /name of a queue/);
+    await assertRejected(openQueue('q'), 'INVALID_ARGUMENT', /dataDir: '.\/data'/);
+    await assertRejected(openQueue('q', { dataDirr: dataDir } as never), 'INVALID_ARGUMENT', /'dataDir'/);
+    await assertRejected(openQueue('q', { dataDir, concurrency: 2 } as never), 'INVALID_ARGUMENT', /process/);
+    await assertRejected(openQueue('a b', { dataDir }), 'INVALID_TOPIC_EXCEPTION', /queue/);
+    await assertRejected(openQueue(undefined as never), 'INVALID_ARGUMENT', /name of a queue/);
     for (const wrong of [5, '', new URL('http://localhost/')])
-      await assertRefused(openQueue('q', { dataDir: wrong as never }), 'INVALID_ARGUMENT', /dataDir/);
-    await assertRefused(openQueue('q', { dataDir, attempts: 0 }), 'INVALID_ARGUMENT', /attempts/);
+      await assertRejected(openQueue('q', { dataDir: wrong as never }), 'INVALID_ARGUMENT', /dataDir/);
+    await assertRejected(openQueue('q', { dataDir, attempts: 0 }), 'INVALID_ARGUMENT', /attempts/);
     const queue = await openQueue('q', { dataDir });
-    await assertRefused(openQueue('q', { dataDir, durability: 'fsync' }), 'INVALID_ARGUMENT', /durability/);
+    await assertRejected(openQueue('q', { dataDir, durability: 'fsync' }), 'INVALID_ARGUMENT', /durability/);
     await queue.close();
     await (await Cluster.start({ dataDir })).close();
   }));
@@ -110,7 +110,7 @@ test('a topic with records for others is no queue, unless it is made one', () =>
   withDirectory(async (dataDir) => {
     const cluster = await Cluster.start({ dataDir });
     await cluster.producer().send('orders', { value: 'an event' });
-    await assertRefused(cluster.queue('orders').ready(), 'INVALID_ARGUMENT', /cleanup.policy/);
+    await assertRejected(cluster.queue('orders').ready(), 'INVALID_ARGUMENT', /cleanup.policy/);
     await cluster.admin.alterTopicConfig('orders', { set: { 'cleanup.policy': 'queue' } });
     await cluster.queue('orders').ready();
     await cluster.close();
@@ -134,11 +134,11 @@ test('a program that only sends ends by itself, and its jobs are stored', () =>
     await queue.close();
   }));
 
-test('a schedule that was refused, or has had its last time, does not keep a program alive', () =>
+test('a schedule that was rejected, or has had its last time, does not keep a program alive', () =>
   withDirectory(async (dataDir) => {
     await runProgram(
       dataDir,
-      `await queue.schedule('refused', { everyMs: 1_000 }, undefined).catch(() => {});`,
+      `await queue.schedule('rejected', { everyMs: 1_000 }, undefined).catch(() => {});`,
     );
     const cron = `new Date(Date.now() + 2_000).toISOString().slice(0, 19)`;
     await runProgram(dataDir, `await queue.schedule('once', { cron: ${cron}, timeZone: 'UTC' }, 'a');`);

@@ -15,18 +15,18 @@ import { Cluster, type ClusterOptions } from '../../src/index.ts';
 import { type KeyPair, selfSigned } from '../../src/kafka/security/self-signed.ts';
 import { sleep, until } from '../threads/fixtures.ts';
 
-interface Answer {
+interface HttpResponse {
   readonly status: number | undefined;
   readonly headers: Readonly<Record<string, unknown>>;
   readonly body: string;
 }
 
-/** With any headers: fetch() would refuse some of them. */
+/** With any headers: fetch() would reject some of them. */
 async function ask(
   { httpAddress = '' }: Pick<Cluster, 'httpAddress'>,
   path: string,
   { method = 'GET', headers = {} }: { method?: string; headers?: Record<string, string> } = {},
-): Promise<Answer> {
+): Promise<HttpResponse> {
   const sent = request(`${httpAddress}${path}`, { method, headers, agent: false }).end();
   const [response] = await once(sent, 'response');
   return { status: response.statusCode, headers: response.headers, body: await text(response) };
@@ -38,7 +38,7 @@ async function get<T>(cluster: Cluster, path: string): Promise<T> {
   return JSON.parse(body);
 }
 
-function post(cluster: Cluster, path: string): Promise<Answer> {
+function post(cluster: Cluster, path: string): Promise<HttpResponse> {
   return ask(cluster, path, { method: 'POST', headers: { 'x-tidemark': 'test' } });
 }
 
@@ -51,7 +51,7 @@ async function withHttp(options: ClusterOptions, run: (cluster: Cluster) => Prom
   }
 }
 
-test('the server answers with the page, metrics and health, and only there', () =>
+test('the server responds with the page, metrics and health, and only there', () =>
   withHttp({}, async (cluster) => {
     const page = await ask(cluster, '/');
     assert.is(page.status, 200);
@@ -208,16 +208,16 @@ test('a broker is paused and cut off, and the state says so', () =>
     }
   }));
 
-test('a wrong request is answered with a code and a sentence', () =>
+test('an invalid request gets a response with a code and a message', () =>
   withHttp({}, async (cluster) => {
     for (const [path, status, code] of [
       ['/api/broker?id=9&action=kill', 400, 'INVALID_ARGUMENT'],
       ['/api/broker?id=1&action=explode', 400, 'INVALID_ARGUMENT'],
       ['/api/jobs?queue=none&action=retry', 404, 'UNKNOWN_TOPIC_OR_PARTITION'],
     ] as const) {
-      const answer = await post(cluster, path);
-      assert.is(answer.status, status, path);
-      assert.is(JSON.parse(answer.body).code, code);
+      const response = await post(cluster, path);
+      assert.is(response.status, status, path);
+      assert.is(JSON.parse(response.body).code, code);
     }
     assert.equal(await cluster.admin.listTopics(), []);
   }));
@@ -271,7 +271,7 @@ test('failed jobs are shown with their errors, and retried', () =>
     assert.is((await queue.stats()).waiting, 1);
   }));
 
-test('a port in use is refused before any broker starts', () =>
+test('a port in use is rejected before any broker starts', () =>
   withHttp({}, async ({ httpAddress = '' }) => {
     const port = Number(new URL(httpAddress).port);
     const error = await Cluster.start({ durability: 'memory', http: { port } }).then(

@@ -4,7 +4,7 @@ import { pageRecords } from '../../src/console/page-records.ts';
 import type { ServedCluster } from '../../src/console/served-cluster.ts';
 import type { ReadOptions } from '../../src/engine/client/read.ts';
 
-/** What one look at a topic with so many partitions asks for at once. */
+/** What one poll of a topic with so many partitions asks for at once. */
 async function askedBytes(count: number): Promise<number> {
   let bytes = 0;
   const partitions = Array.from({ length: count }, (_, id) => ({ id, logStart: 0, hwm: 9 }));
@@ -20,7 +20,7 @@ async function askedBytes(count: number): Promise<number> {
   return bytes;
 }
 
-test('the memory for a look at all partitions does not grow with their number', async () => {
+test('the memory for a poll of all partitions does not grow with their number', async () => {
   const one = await askedBytes(1);
   assert.ok(one > 0);
   assert.ok((await askedBytes(1_000)) <= one + 1_000);

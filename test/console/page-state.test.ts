@@ -45,7 +45,7 @@ test('a partition that moves is not in trouble while its new replica copies the 
   assert.equal(replicas[2], { broker: 3, isInSync: false, isJoining: true, lag: 6 });
 });
 
-test('a leader that has ended does not count, even if nobody can replace it', () => {
+test('a leader that has ended does not count, even if no replica can replace it', () => {
   const { leader, error } = stateWith({}, 'closed');
   assert.is(leader, 0);
   assert.match(error, /Broker 1/);

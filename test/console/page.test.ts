@@ -141,7 +141,7 @@ inBrowser('an address that names no topic shows the page all the same', () =>
   }),
 );
 
-inBrowser('a topic that is opened while the page waits for an answer offers its own partitions only', () =>
+inBrowser('a topic that is opened while the page waits for a response offers its own partitions only', () =>
   withPage(async (page, cluster) => {
     await cluster.admin.createTopic('wide', { partitions: 5 });
     await cluster.admin.createTopic('narrow', { partitions: 2 });

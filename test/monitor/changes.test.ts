@@ -4,7 +4,7 @@ import * as assert from 'uvu/assert';
 import type { BrokerChange, Cluster, IsrChange, LeaderChange } from '../../src/index.ts';
 import { allInSync, stateOf, until, withCluster } from '../threads/fixtures.ts';
 
-/** Leaders, in-sync replicas and brokers, as somebody knows them who was told of each change. */
+/** Leaders, in-sync replicas and brokers, as known to a listener that was notified of each change. */
 class Listener {
   readonly leaders = new Map<string, number>();
   readonly isrs = new Map<string, readonly number[]>();
@@ -38,7 +38,7 @@ class Listener {
   }
 }
 
-test('whoever listens knows what the status says, after each failure', () =>
+test('a listener knows what the status says, after each failure', () =>
   withCluster({ partitions: 5 }, async (cluster) => {
     await cluster.admin.createTopic('single', { partitions: 3, replicationFactor: 1 });
     const told = new Listener(cluster);

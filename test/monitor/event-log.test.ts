@@ -1,10 +1,10 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster, type Logger } from '../../src/index.ts';
-import { refusal } from '../engine/client/refusals.ts';
+import { rejection } from '../engine/client/refusals.ts';
 import { allInSync, numbered, partitionOf, until, withCluster } from '../threads/fixtures.ts';
 
-const isRefused = refusal('INVALID_ARGUMENT');
+const isRejected = rejection('INVALID_ARGUMENT');
 
 type Line = Record<string, unknown> & { readonly level: string };
 
@@ -59,9 +59,9 @@ test('a partition that moves lacks no replica', async () => {
   });
 });
 
-test('a logger without the methods of pino is refused', async () => {
+test('a logger without the methods of pino is rejected', async () => {
   for (const logger of [null, 'pino', {}, { info: () => undefined, warn: () => undefined }])
-    assert.ok(isRefused(await Cluster.start({ logger: logger as never }).catch((error) => error)));
+    assert.ok(isRejected(await Cluster.start({ logger: logger as never }).catch((error) => error)));
 });
 
 test.run();

@@ -2,11 +2,11 @@ import { Registry } from 'prom-client';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster, METRICS_CONTENT_TYPE } from '../../src/index.ts';
-import { refusal } from '../engine/client/refusals.ts';
+import { rejection } from '../engine/client/refusals.ts';
 import { numbered, withCluster } from '../threads/fixtures.ts';
 import { Scrape } from './samples.ts';
 
-const isRefused = refusal('INVALID_ARGUMENT');
+const isRejected = rejection('INVALID_ARGUMENT');
 
 /** Those that do not change between two scrapes of an idle cluster. */
 const STILL = /^kafka_(topic|server|consumergroup|brokers|log|controller)/;
@@ -39,15 +39,15 @@ test('a registry for OpenMetrics gets the names that it wants', async () => {
   });
 });
 
-test('what is no registry is refused before any broker starts, and so is the registry of another cluster', async () => {
+test('what is no registry is rejected before any broker starts, and so is the registry of another cluster', async () => {
   for (const registry of [null, {}, 'register', { registerMetric: () => undefined }])
-    assert.ok(isRefused(await Cluster.start({ registry: registry as never }).catch((error) => error)));
+    assert.ok(isRejected(await Cluster.start({ registry: registry as never }).catch((error) => error)));
   const registry = new Registry();
   await withCluster({ registry }, async () => {
     let threads = 0;
     const count = (): unknown => threads++;
     process.on('worker', count);
-    assert.ok(isRefused(await Cluster.start({ registry, durability: 'memory' }).catch((error) => error)));
+    assert.ok(isRejected(await Cluster.start({ registry, durability: 'memory' }).catch((error) => error)));
     process.off('worker', count);
     assert.is(threads, 0);
   });

@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster } from '../../src/index.ts';
-import { refusal } from '../engine/client/refusals.ts';
+import { rejection } from '../engine/client/refusals.ts';
 import { allInSync, partitionOf, until, withCluster } from '../threads/fixtures.ts';
 
 const WELL = { ok: true, problems: [] };
@@ -51,7 +51,7 @@ test('problems name a broker that is away, what lacks replicas, a full disk, and
     await running;
   }));
 
-test('it is not ready while a partition has no leader, or refuses writes with acks all', () =>
+test('it is not ready while a partition has no leader, or rejects writes with acks all', () =>
   withCluster({ replicationFactor: 1, durability: 'os' }, async (cluster) => {
     const { leader } = partitionOf(cluster);
     const isReady = (): boolean => cluster.health().ready.ok;
@@ -94,11 +94,14 @@ test('a closed cluster is neither', async () => {
   assert.equal([live.ok, ready.ok], [false, false]);
 });
 
-test('thresholds out of range are refused', () =>
+test('thresholds out of range are rejected', () =>
   withCluster({ brokers: 1 }, async (cluster) => {
     for (const brokersMin of [0, 101, 1.5, '2', Number.NaN])
-      assert.throws(() => cluster.health({ brokersMin: brokersMin as number }), refusal('INVALID_ARGUMENT'));
-    assert.throws(() => cluster.health({ brokers: 3 } as never), refusal('INVALID_ARGUMENT'));
+      assert.throws(
+        () => cluster.health({ brokersMin: brokersMin as number }),
+        rejection('INVALID_ARGUMENT'),
+      );
+    assert.throws(() => cluster.health({ brokers: 3 } as never), rejection('INVALID_ARGUMENT'));
   }));
 
 test.run();

@@ -185,7 +185,7 @@ test('a client of another process sends what follows a reset() to the new topic'
     const producer = client.producer();
     for (const value of ['first', 'second', 'third']) {
       await producer.send('orders', { value });
-      // The consumer notices the new topics too, while the next record is on its way.
+      // The consumer detects the new topics too, while the next record is on its way.
       await until('it has come', () => values.at(-1) === value);
       await kafka.reset();
     }
@@ -211,7 +211,7 @@ test('a consumer disconnects at once, however long it wants to wait for records'
     await ending;
   }));
 
-test('the leader of a partition can be asked for, and unknown ones are refused', () =>
+test('the leader of a partition can be asked for, and unknown ones are rejected', () =>
   withKafka({ topics: { orders: 2 }, brokers: 1 }, async (kafka) => {
     assert.is(kafka.leaderOf('orders'), 1);
     assert.is(kafka.leaderOf('orders', 1), 1);
@@ -227,7 +227,7 @@ test('the leader of a partition can be asked for, and unknown ones are refused',
     }
   }));
 
-test('wrong options are refused, and no broker stays', async () => {
+test('wrong options are rejected, and no broker stays', async () => {
   for (const [options, code] of [
     [{ topic: {} }, 'INVALID_ARGUMENT'],
     [{ topics: ['orders'] }, 'INVALID_ARGUMENT'],

@@ -14,7 +14,7 @@ import { createAcls } from '../../src/kafka/protocol/access.ts';
 import { apiVersions } from '../../src/kafka/protocol/cluster.ts';
 import { fetch } from '../../src/kafka/protocol/records.ts';
 import { metadata } from '../../src/kafka/protocol/topics.ts';
-import { assertRefused } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/refusals.ts';
 import { sleep, until, valuesOf, withCluster } from './fixtures.ts';
 import { ask, WireClient } from './wire-client.ts';
 
@@ -143,7 +143,7 @@ test('to read a topic is enough to work on a queue, and to learn that another on
     const [job] = await client.queue<string>('jobs').receive({ waitMs: 10_000 });
     assert.is(job.value, 'a job');
     await job.ack();
-    await assertRefused(client.queue('t').stats(), 'INVALID_ARGUMENT');
+    await assertRejected(client.queue('t').stats(), 'INVALID_ARGUMENT');
     await client.close();
   }));
 
@@ -155,7 +155,7 @@ test('without rules everything is allowed, and a rule closes only what it is abo
     await client.admin.createAcls([rule({ principal: 'User:alice' })]);
     assert.equal(await client.admin.listAcls(), [rule({ principal: 'User:alice' })]);
     await client.producer().send('other', { value: 'a' });
-    await assertRefused(
+    await assertRejected(
       client.producer().send('t', { value: 'b' }),
       'TOPIC_AUTHORIZATION_FAILED',
       /'write' on the topic 't'.*Nothing was written/,
@@ -208,7 +208,7 @@ test('a subscription by pattern shows a member only topics that it may see', () 
     assert.equal(assigned, [topics[0].topicId]);
   }));
 
-test('users who have logged in have rights of their own', () =>
+test('users who have logged in have permissions of their own', () =>
   withCluster(
     {
       listen: { port: 0, users: { alice: 'a', bob: 'b' } },
@@ -218,8 +218,8 @@ test('users who have logged in have rights of their own', () =>
       const login = (username: string, password: string) =>
         connect({ brokers: cluster.addresses, sasl: { mechanism: 'SCRAM-SHA-256', username, password } });
       const alice = await login('alice', 'a');
-      await assertRefused(alice.producer().send('t', { value: 'a' }), 'TOPIC_AUTHORIZATION_FAILED');
-      await assertRefused(alice.admin.createAcls([rule({})]), 'CLUSTER_AUTHORIZATION_FAILED');
+      await assertRejected(alice.producer().send('t', { value: 'a' }), 'TOPIC_AUTHORIZATION_FAILED');
+      await assertRejected(alice.admin.createAcls([rule({})]), 'CLUSTER_AUTHORIZATION_FAILED');
       const bob = await login('bob', 'b');
       await bob.admin.createAcls([rule({ principal: 'User:alice', operation: 'write' })]);
       await alice.producer().send('t', { value: 'a' });
@@ -261,8 +261,8 @@ test('a fetch session ends with the right to read', () =>
       sessionEpoch: 0,
       topics: [{ topicId, partitions }],
     });
-    const [{ errorCode: refusal, records }] = again.responses[0].partitions;
-    assert.equal([errorCode(refusal), records?.length], ['TOPIC_AUTHORIZATION_FAILED', 0]);
+    const [{ errorCode: rejection, records }] = again.responses[0].partitions;
+    assert.equal([errorCode(rejection), records?.length], ['TOPIC_AUTHORIZATION_FAILED', 0]);
     await client.close();
   }));
 
@@ -278,15 +278,15 @@ test('a request that waits for records gets none once its right is gone', () =>
     });
     await sleep(100);
     await cluster.admin.createAcls([rule({ principal: 'User:somebody' })]);
-    const isRefused = async (): Promise<boolean> => {
+    const isRejected = async (): Promise<boolean> => {
       const { topics } = await ask(cluster, metadata, { topics: [{ name: 't' }] }, 9);
       return errorCode(topics[0].errorCode) === 'TOPIC_AUTHORIZATION_FAILED';
     };
-    await until('the broker has heard of the rule', isRefused);
+    await until('the broker has heard of the rule', isRejected);
     await producer.send('t', { value: 'secret' });
-    const [{ topic, partitions: answered }] = (await waiting).responses;
+    const [{ topic, partitions: responded }] = (await waiting).responses;
     assert.equal(
-      [topic, answered.map((each) => [errorCode(each.errorCode), each.records?.length ?? 0])],
+      [topic, responded.map((each) => [errorCode(each.errorCode), each.records?.length ?? 0])],
       ['t', [['TOPIC_AUTHORIZATION_FAILED', 0]]],
     );
     await client.close();
@@ -303,7 +303,7 @@ test('a broker takes no more connections from an address than it may', () =>
       const three = await connectOne();
       await three.ended;
       await one.close();
-      await until('there is room for another one', async () => {
+      await until('there is capacity for another one', async () => {
         const four = await connectOne();
         const isTaken = await four.ask(metadata, 9, { topics: [] }).then(
           () => true,
@@ -333,7 +333,7 @@ test('rules are there after a restart', async () => {
   }
 });
 
-test('bad rules are refused with a sentence, and the others are taken', () =>
+test('bad rules are rejected with a message, and the others are taken', () =>
   withCluster({ listen: { port: 0 }, brokers: 1 }, async (cluster) => {
     const creation = {
       resourceName: 'x',
@@ -392,7 +392,7 @@ test('DescribeClientQuotas and AlterClientQuotas are not offered, and a request 
       const client = await WireClient.connect(cluster.addresses[0]);
       // The body does not matter, because the broker reads no further than the API key.
       await client.ask({ ...apiVersions, key }, 0, {}).catch(() => undefined);
-      assert.equal(client.answered, []);
+      assert.equal(client.responded, []);
       await client.ended;
     }
   }));

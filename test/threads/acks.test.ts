@@ -1,7 +1,7 @@
 // also in npm test: it covers replication
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { assertRefused } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/refusals.ts';
 import { assertReplicated, numbered, partitionOf, until, valuesOf, withCluster } from './fixtures.ts';
 
 test('with acks=0 the records arrive, and their offsets are reported as -1', () =>
@@ -75,14 +75,14 @@ test('under load the HWM never goes back, and is never above any LEO', () =>
     await assertReplicated(cluster, 20_000);
   }));
 
-test('with too few replicas acks=all is refused before the append', () =>
+test('with too few replicas acks=all is rejected before the append', () =>
   withCluster({ brokers: 2, topicConfig: { 'min.insync.replicas': 3 } }, async (cluster) => {
-    const refused = cluster.producer({ acks: 'all' });
+    const rejected = cluster.producer({ acks: 'all' });
     for (let n = 0; n < 3; n++) {
-      const error = await assertRefused(refused.send('t', { value: 'v' }), 'NOT_ENOUGH_REPLICAS');
+      const error = await assertRejected(rejected.send('t', { value: 'v' }), 'NOT_ENOUGH_REPLICAS');
       assert.is(error.retriable, true);
     }
-    await assertRefused(refused.sendBatch('t', numbered(10)), 'NOT_ENOUGH_REPLICAS');
+    await assertRejected(rejected.sendBatch('t', numbered(10)), 'NOT_ENOUGH_REPLICAS');
     assert.equal(partitionOf(cluster).leo, { 1: 0, 2: 0 });
 
     const leaderOnly = cluster.producer({ acks: 1 });

@@ -6,7 +6,7 @@ import * as assert from 'uvu/assert';
 import { Client } from '../../src/cluster/client/client.ts';
 import { terminateSafely } from '../../src/engine/platform/thread-end.ts';
 import { type Cluster, connect } from '../../src/index.ts';
-import { assertRefused, outcomeOf, refusal } from '../engine/client/refusals.ts';
+import { assertRejected, outcomeOf, rejection } from '../engine/client/refusals.ts';
 import type { AttachedTask } from './attached-worker.ts';
 import { assertReplicated, numbered, partitionOf, recordsOf, text, until, withCluster } from './fixtures.ts';
 
@@ -129,22 +129,22 @@ test('the thread that started the cluster can connect too, again and again', () 
       assert.is(text(records[0].value), `${n}`);
       await client.close();
       await client.close();
-      await assertRefused(producer.send('t', { value: 'late' }), 'CLOSED');
-      await assertRefused(client.read('t', { partition: 0, offset: 0 }), 'CLOSED');
+      await assertRejected(producer.send('t', { value: 'late' }), 'CLOSED');
+      await assertRejected(client.read('t', { partition: 0, offset: 0 }), 'CLOSED');
     }
   }));
 
 test("a client gets the same errors as the cluster's own thread", () =>
   withCluster({ brokers: 2, config: { 'auto.create.topics.enable': false } }, async (cluster) => {
     const client = await connect(cluster.handle);
-    await assertRefused(client.admin.createTopic('t'), 'TOPIC_ALREADY_EXISTS');
-    await assertRefused(client.admin.createTopic('a b'), 'INVALID_TOPIC_EXCEPTION');
-    await assertRefused(
+    await assertRejected(client.admin.createTopic('t'), 'TOPIC_ALREADY_EXISTS');
+    await assertRejected(client.admin.createTopic('a b'), 'INVALID_TOPIC_EXCEPTION');
+    await assertRejected(
       client.admin.createTopic('u', { replicationFactor: 3 }),
       'INVALID_REPLICATION_FACTOR',
     );
-    await assertRefused(client.producer().send('nope', { value: 'v' }), 'UNKNOWN_TOPIC_OR_PARTITION');
-    await assertRefused(client.read('nope', { partition: 0, offset: 0 }), 'UNKNOWN_TOPIC_OR_PARTITION');
+    await assertRejected(client.producer().send('nope', { value: 'v' }), 'UNKNOWN_TOPIC_OR_PARTITION');
+    await assertRejected(client.read('nope', { partition: 0, offset: 0 }), 'UNKNOWN_TOPIC_OR_PARTITION');
     assert.equal(await client.status(), cluster.status());
     await client.close();
   }));
@@ -156,9 +156,9 @@ test('when the cluster closes, the pending requests of a client fail with CLOSED
     await producer.send('t', { value: 'v' });
     const poll = outcomeOf(client.read('t', { partition: 0, offset: 1, waitMs: 60_000 }));
     await cluster.close();
-    await assertRefused(Promise.reject(await poll), 'CLOSED');
-    await assertRefused(producer.send('t', { value: 'v' }), 'CLOSED');
-    await assertRefused(client.read('t', { partition: 0, offset: 0 }), 'CLOSED');
+    await assertRejected(Promise.reject(await poll), 'CLOSED');
+    await assertRejected(producer.send('t', { value: 'v' }), 'CLOSED');
+    await assertRejected(client.read('t', { partition: 0, offset: 0 }), 'CLOSED');
     await producer.close();
     await client.close();
   }));
@@ -173,9 +173,9 @@ test('requests that need a hanging broker wait only until its session ends', () 
     const client = (await outcomeOf(connect(cluster.handle))) as Client;
     assert.ok(client instanceof Client, `${client}`);
     // The topic may be created on the two other brokers, if the session ends first.
-    const refused = await created;
-    const isRefused = refusal('BROKER_FAILED')(refused);
-    assert.ok(isRefused || refused === undefined, `${refused}`);
+    const rejected = await created;
+    const isRejected = rejection('BROKER_FAILED')(rejected);
+    assert.ok(isRejected || rejected === undefined, `${rejected}`);
     assert.is(await changed, undefined);
     // Some records for each partition. The hanging broker has one of the partitions.
     const sent = client.producer().sendBatch(

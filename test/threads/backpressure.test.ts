@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { RecordPlace } from '../../src/index.ts';
-import { outcomeOf, refusal } from '../engine/client/refusals.ts';
+import { outcomeOf, rejection } from '../engine/client/refusals.ts';
 import { assertReplicated, numbered, partitionOf, until, withCluster } from './fixtures.ts';
 
 test('sends beyond a small buffer wait, and all records arrive in order', () =>
@@ -41,7 +41,7 @@ test('more records than the channels hold can be in flight, and all arrive', () 
     await assertReplicated(cluster, 3_000);
   }));
 
-test('answers that together exceed a channel arrive one by one', () =>
+test('responses that together exceed a channel arrive one by one', () =>
   withCluster({}, async (cluster) => {
     const producer = cluster.producer();
     const value = new Uint8Array(900_000);
@@ -55,7 +55,7 @@ test('answers that together exceed a channel arrive one by one', () =>
     assert.equal(await producer.send('t', { value: 'after' }), { partition: 0, offset: 4 });
   }));
 
-test('a send fails when the buffer is full for maxBlockMs, or when no answer comes in time', () =>
+test('a send fails when the buffer is full for maxBlockMs, or when no response comes in time', () =>
   withCluster({ brokers: 1, deliveryTimeoutMs: 2_000, sessionMs: 60_000 }, async (cluster) => {
     const producer = cluster.producer({ bufferBytes: 1_000, batchBytes: 500, maxBlockMs: 200 });
     await producer.send('t', { value: 'v' });
@@ -63,15 +63,12 @@ test('a send fails when the buffer is full for maxBlockMs, or when no answer com
     const sends = numbered(20, 200).map((record) => outcomeOf(producer.send('t', record)));
     const outcomes = await Promise.all(sends);
     await cluster.faults.resume(1);
-    const late = outcomes.filter(refusal('BUFFER_EXHAUSTED'));
-    const unanswered = outcomes.filter(refusal('REQUEST_TIMED_OUT'));
-    assert.equal(
-      [late.length > 10, unanswered.length > 0, late.length + unanswered.length],
-      [true, true, 20],
-    );
-    const written = 1 + unanswered.length;
+    const late = outcomes.filter(rejection('BUFFER_EXHAUSTED'));
+    const pending = outcomes.filter(rejection('REQUEST_TIMED_OUT'));
+    assert.equal([late.length > 10, pending.length > 0, late.length + pending.length], [true, true, 20]);
+    const written = 1 + pending.length;
     assert.is(producer.bufferedBytes, 0);
-    // Unanswered records were written all the same. Those that did not fit into the buffer were not.
+    // Unacknowledged records were written all the same. Those that did not fit into the buffer were not.
     await until('the broker has caught up', () => partitionOf(cluster).hwm === written);
     assert.equal(await producer.send('t', { value: 'w' }), { partition: 0, offset: written });
   }));

@@ -13,7 +13,7 @@ import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster } from '../../src/index.ts';
-import { assertRefused } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/refusals.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { assertReplicated, numbered, partitionOf, until, withCluster } from './fixtures.ts';
 
@@ -89,7 +89,7 @@ test('a start fails with the path of a file or directory that cannot be opened',
       renameSync(path, `${dataDir}-aside`);
       // A link to itself cannot be opened, not even by root.
       symlinkSync(path, path);
-      await assertRefused(start(dataDir), 'DATA_DIRECTORY_INVALID', /ELOOP/);
+      await assertRejected(start(dataDir), 'DATA_DIRECTORY_INVALID', /ELOOP/);
       rmSync(path);
       renameSync(`${dataDir}-aside`, path);
     }

@@ -6,7 +6,7 @@ import * as assert from 'uvu/assert';
 import { TopicRegistry } from '../../src/engine/coordinator/topic-registry.ts';
 import type { Cluster, RecordPlace } from '../../src/index.ts';
 import { connect } from '../../src/index.ts';
-import { assertRefused, outcomeOf } from '../engine/client/refusals.ts';
+import { assertRejected, outcomeOf } from '../engine/client/refusals.ts';
 import { allInSync, partitionOf, sleep, stateOf, text, until, withCluster } from './fixtures.ts';
 
 /** The partition of the topic that a broker leads. */
@@ -14,7 +14,7 @@ function ledBy(cluster: Cluster, broker: number): number {
   return [0, 1, 2].find((partition) => partitionOf(cluster, partition).leader === broker) as number;
 }
 
-test('sends and reads that wait for a dying leader are answered by the next one', () =>
+test('sends and reads that wait for a dying leader are served by the next one', () =>
   withCluster({ brokers: 2 }, async (cluster, { threads }) => {
     const producer = cluster.producer();
     await producer.send('t', { value: 'v' });
@@ -38,8 +38,8 @@ test('sends and reads that wait for a dying leader are answered by the next one'
       ['v', 'z'],
     );
     assert.equal(partitionOf(cluster).isr, [3 - leader]);
-    await assertRefused(cluster.inspect('t', { broker: leader, partition: 0 }), 'BROKER_FAILED');
-    await assertRefused(cluster.read('t', { partition: 0, offset: 0, broker: leader }), 'BROKER_FAILED');
+    await assertRejected(cluster.inspect('t', { broker: leader, partition: 0 }), 'BROKER_FAILED');
+    await assertRejected(cluster.read('t', { partition: 0, offset: 0, broker: leader }), 'BROKER_FAILED');
     assert.is(stateOf(cluster, leader), 'failed');
     await producer.close();
   }));
@@ -120,7 +120,7 @@ test('with too few replicas left acks=all fails, also for records that were alre
     codes.delete('NOT_ENOUGH_REPLICAS_AFTER_APPEND');
     assert.is(codes.size, 0);
     const { leo } = partitionOf(cluster);
-    await assertRefused(producer.send('t', { value: 'y' }), 'NOT_ENOUGH_REPLICAS');
+    await assertRejected(producer.send('t', { value: 'y' }), 'NOT_ENOUGH_REPLICAS');
     assert.is(partitionOf(cluster).leo[leader], leo[leader]);
     await cluster.producer({ acks: 1 }).send('t', { value: 'z' });
   }));
@@ -136,7 +136,7 @@ test('partitions of the other brokers are not affected by a dead one', () =>
     let served = 0;
     const check = async ({ partition }: RecordPlace, n: number): Promise<void> => {
       const sent = producer.send('t', records[n]);
-      if (partition === dead) await assertRefused(sent, 'LEADER_NOT_AVAILABLE', /broker 2/);
+      if (partition === dead) await assertRejected(sent, 'LEADER_NOT_AVAILABLE', /broker 2/);
       else if ((await sent).offset > 0) served++;
     };
     await Promise.all(places.map(check));
@@ -161,10 +161,10 @@ test('attached clients learn that a broker has died', () =>
     const poll = outcomeOf(client.read('t', { partition: 0, offset: 1, waitMs: 100 }));
     const patient = outcomeOf(client.read('t', { partition: 0, offset: 1, waitMs: 60_000 }));
     await threads[0].terminate();
-    await assertRefused(Promise.reject(await poll), 'LEADER_NOT_AVAILABLE', /broker 1/);
-    await assertRefused(producer.send('t', { value: 'v' }), 'LEADER_NOT_AVAILABLE');
+    await assertRejected(Promise.reject(await poll), 'LEADER_NOT_AVAILABLE', /broker 1/);
+    await assertRejected(producer.send('t', { value: 'v' }), 'LEADER_NOT_AVAILABLE');
     const closed = client.close();
-    await assertRefused(Promise.reject(await patient), 'CLOSED');
+    await assertRejected(Promise.reject(await patient), 'CLOSED');
     await closed;
   }));
 

@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { connect } from '../../src/index.ts';
-import { assertRefused, outcomeOf } from '../engine/client/refusals.ts';
+import { assertRejected, outcomeOf } from '../engine/client/refusals.ts';
 import { numbered, partitionOf, sleep, withCluster } from './fixtures.ts';
 
 /** Rejections that would end a user's process. */
@@ -29,19 +29,19 @@ test('a closed client rejects every call with CLOSED', () =>
   withCluster({ brokers: 1 }, async (cluster) => {
     const client = await connect(cluster.handle);
     await client.close();
-    await assertRefused(client.status(), 'CLOSED');
-    await assertRefused(client.admin.createTopic('u'), 'CLOSED');
-    await assertRefused(client.read('unknown', { partition: 0, offset: 0 }), 'CLOSED');
-    await assertRefused((async () => client.producer())(), 'CLOSED');
-    await assertRefused(connect(client as never), 'INVALID_ARGUMENT');
+    await assertRejected(client.status(), 'CLOSED');
+    await assertRejected(client.admin.createTopic('u'), 'CLOSED');
+    await assertRejected(client.read('unknown', { partition: 0, offset: 0 }), 'CLOSED');
+    await assertRejected((async () => client.producer())(), 'CLOSED');
+    await assertRejected(connect(client as never), 'INVALID_ARGUMENT');
   }));
 
 test('a closed cluster rejects sends to unknown topics with CLOSED too', () =>
   withCluster({ brokers: 1 }, async (cluster) => {
     const producer = cluster.producer();
     await cluster.close();
-    await assertRefused(producer.send('unknown', { value: 'v' }), 'CLOSED');
-    await assertRefused(producer.sendBatch('unknown', numbered(2)), 'CLOSED');
+    await assertRejected(producer.send('unknown', { value: 'v' }), 'CLOSED');
+    await assertRejected(producer.sendBatch('unknown', numbered(2)), 'CLOSED');
   }));
 
 test('closing the cluster waits for a producer that is being closed', () =>
@@ -83,8 +83,8 @@ test('connecting to a closed cluster fails at once', () =>
     const { handle } = cluster;
     await cluster.close();
     const startedMs = performance.now();
-    await assertRefused(connect(handle), 'CLOSED');
-    await assertRefused(connect({ kind: 'tidemark-cluster' } as never), 'INVALID_ARGUMENT');
+    await assertRejected(connect(handle), 'CLOSED');
+    await assertRejected(connect({ kind: 'tidemark-cluster' } as never), 'INVALID_ARGUMENT');
     assert.ok(performance.now() - startedMs < 1_000);
   }));
 

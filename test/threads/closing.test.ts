@@ -14,7 +14,7 @@ import {
   type QueueWorker,
   type TidemarkError,
 } from '../../src/index.ts';
-import { assertRefused, outcomeOf, refusal } from '../engine/client/refusals.ts';
+import { assertRejected, outcomeOf, rejection } from '../engine/client/refusals.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { runExample } from '../tools/examples.ts';
 import { numbered, partitionOf, until, withCluster } from './fixtures.ts';
@@ -80,12 +80,12 @@ test('a closed cluster rejects every call with CLOSED at once', () =>
     await producer.send('t', { value: 'v' });
     await cluster.close();
     const startedMs = performance.now();
-    await assertRefused(producer.send('t', { value: 'v' }), 'CLOSED');
-    await assertRefused(producer.sendBatch('t', numbered(3)), 'CLOSED');
-    await assertRefused(cluster.read('t', { partition: 0, offset: 0, waitMs: 60_000 }), 'CLOSED');
-    await assertRefused(cluster.inspect('t', { broker: 1, partition: 0 }), 'CLOSED');
-    await assertRefused(cluster.admin.createTopic('u'), 'CLOSED');
-    assert.throws(() => cluster.producer(), refusal('CLOSED'));
+    await assertRejected(producer.send('t', { value: 'v' }), 'CLOSED');
+    await assertRejected(producer.sendBatch('t', numbered(3)), 'CLOSED');
+    await assertRejected(cluster.read('t', { partition: 0, offset: 0, waitMs: 60_000 }), 'CLOSED');
+    await assertRejected(cluster.inspect('t', { broker: 1, partition: 0 }), 'CLOSED');
+    await assertRejected(cluster.admin.createTopic('u'), 'CLOSED');
+    assert.throws(() => cluster.producer(), rejection('CLOSED'));
     await producer.flush();
     await producer.close();
     await cluster.close();
@@ -111,7 +111,7 @@ test('closing sends the buffered records, and fails waiting reads', () =>
     for (const places of await Promise.all(sends)) assert.is(places.length, 2_000);
     await closing;
     assert.is.not(await poll, 'still pending');
-    assert.is(refusal('CLOSED')(await idle), true);
+    assert.is(rejection('CLOSED')(await idle), true);
     assert.is(cluster.status().topics[0].partitions[0].hwm, 4_000);
   }));
 
@@ -123,30 +123,30 @@ test('the error CLOSED names what was closed: the client or the cluster', () =>
     const waiting = outcomeOf(one.read('t', { partition: 0, offset: 1, waitMs: 60_000 }));
     await one.close();
     const client = /client (is|was) closed/;
-    assert.ok(refusal('CLOSED', client)(await waiting));
-    await assertRefused(one.read('t', { partition: 0, offset: 0 }), 'CLOSED', client);
-    await assertRefused(sender.send('t', { value: 'v' }), 'CLOSED', client);
-    await assertRefused(one.admin.listTopics(), 'CLOSED', client);
-    await assertRefused(one.status(), 'CLOSED', client);
-    assert.throws(() => one.producer(), refusal('CLOSED', client));
+    assert.ok(rejection('CLOSED', client)(await waiting));
+    await assertRejected(one.read('t', { partition: 0, offset: 0 }), 'CLOSED', client);
+    await assertRejected(sender.send('t', { value: 'v' }), 'CLOSED', client);
+    await assertRejected(one.admin.listTopics(), 'CLOSED', client);
+    await assertRejected(one.status(), 'CLOSED', client);
+    assert.throws(() => one.producer(), rejection('CLOSED', client));
     const orphan = other.producer();
     await orphan.send('t', { value: 'v' });
     await cluster.close();
     const ended = /cluster is closed/;
-    await assertRefused(cluster.read('t', { partition: 0, offset: 0 }), 'CLOSED', ended);
+    await assertRejected(cluster.read('t', { partition: 0, offset: 0 }), 'CLOSED', ended);
     await until('the other client knows of the end', async () =>
-      refusal('CLOSED')(await outcomeOf(other.status())),
+      rejection('CLOSED')(await outcomeOf(other.status())),
     );
-    await assertRefused(other.read('t', { partition: 0, offset: 0 }), 'CLOSED', ended);
-    await assertRefused(orphan.send('t', { value: 'v' }), 'CLOSED', ended);
-    await assertRefused(other.admin.listTopics(), 'CLOSED', ended);
-    assert.throws(() => other.producer(), refusal('CLOSED', ended));
-    await assertRefused(connect(cluster.handle), 'CLOSED', ended);
+    await assertRejected(other.read('t', { partition: 0, offset: 0 }), 'CLOSED', ended);
+    await assertRejected(orphan.send('t', { value: 'v' }), 'CLOSED', ended);
+    await assertRejected(other.admin.listTopics(), 'CLOSED', ended);
+    assert.throws(() => other.producer(), rejection('CLOSED', ended));
+    await assertRejected(connect(cluster.handle), 'CLOSED', ended);
   }));
 
 test('changes that are under way when the cluster closes fail with CLOSED', () =>
   withCluster({ sessionMs: 60_000 }, async (cluster) => {
-    // A broker that does not answer keeps the changes from ending before the close.
+    // A broker that does not respond keeps the changes from ending before the close.
     await cluster.faults.pause(2);
     const changes = [
       cluster.admin.createTopic('u', { replicationFactor: 2 }),
@@ -175,7 +175,7 @@ test('a closed producer rejects sends, and others go on', () =>
     const buffered = producer.send('t', { value: 'buffered' });
     await producer.close();
     assert.equal(await buffered, { partition: 0, offset: 0 });
-    await assertRefused(producer.send('t', { value: 'v' }), 'CLOSED', /producer/);
+    await assertRejected(producer.send('t', { value: 'v' }), 'CLOSED', /producer/);
     assert.equal(await cluster.producer().send('t', { value: 'v' }), { partition: 0, offset: 1 });
   }));
 
@@ -205,7 +205,7 @@ test('close() with a limit does not wait for stuck handlers, neither of queues n
     for (const each of [queue, client, cluster]) {
       assert.throws(
         () => each.close({ timeoutMS: 100 } as never),
-        refusal('INVALID_ARGUMENT', /'timeoutMs'/),
+        rejection('INVALID_ARGUMENT', /'timeoutMs'/),
       );
       const startedMs = performance.now();
       await each.close({ timeoutMs: 100 });
@@ -235,7 +235,7 @@ test('without a quorum, close() fails what cannot be stored any more', () =>
     await cluster.close();
     const tookMs = performance.now() - startedMs;
     assert.ok(tookMs < 8_000, `it took ${tookMs} ms`);
-    assert.ok(refusal('CLOSED')(await sent));
+    assert.ok(rejection('CLOSED')(await sent));
   }));
 
 test('close() waits for handlers although a topic has lost its only replica', () =>
@@ -258,10 +258,10 @@ test('close() waits for handlers although a topic has lost its only replica', ()
     const tookMs = performance.now() - startedMs;
     assert.ok(tookMs < 12_000, `it took ${tookMs} ms`);
     assert.equal(handled, { partition: 0, offset: 0 });
-    assert.ok(refusal('CLOSED')(await lost));
+    assert.ok(rejection('CLOSED')(await lost));
   }));
 
-test('close() with a limit ends although a disk does not answer', async () => {
+test('close() with a limit ends although a disk does not respond', async () => {
   const threads: Worker[] = [];
   const collect = (thread: Worker): unknown => threads.push(thread);
   process.on('worker', collect);
@@ -273,7 +273,7 @@ test('close() with a limit ends although a disk does not answer', async () => {
   Object.assign(thread, { postMessage: () => undefined, terminate: () => once(thread, 'exit') });
   try {
     const startedMs = performance.now();
-    await assertRefused(cluster.close({ timeoutMs: 0 }), 'KAFKA_STORAGE_ERROR');
+    await assertRejected(cluster.close({ timeoutMs: 0 }), 'KAFKA_STORAGE_ERROR');
     const tookMs = performance.now() - startedMs;
     assert.ok(tookMs < 10_000, `it took ${tookMs} ms`);
   } finally {
@@ -320,10 +320,10 @@ for (const brokers of [1, 3]) {
       await cluster.producer().send('t', { value: 'v' });
       rmSync(dataDir, { recursive: true });
       for (let round = 1; round <= 2; round++)
-        await assertRefused(cluster.close(), 'KAFKA_STORAGE_ERROR', new RegExp(dataDir));
+        await assertRejected(cluster.close(), 'KAFKA_STORAGE_ERROR', new RegExp(dataDir));
       assert.ok(cluster.status().brokers.every(({ state }) => state === 'closed' || state === 'failed'));
       assert.is(process.listenerCount('exit'), listeners, 'a listener for the exit of the process is left');
-      await assertRefused(connect(cluster.handle), 'CLOSED');
+      await assertRejected(connect(cluster.handle), 'CLOSED');
       await using next = await Cluster.start({ brokers, dataDir });
       assert.equal(next.status().topics, []);
     }));

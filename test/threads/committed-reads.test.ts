@@ -24,7 +24,7 @@ async function valuesOf(from: Cluster | Client, isolation?: Isolation): Promise<
   }
 }
 
-test('readers get committed transactions, and nothing behind an open one, whoever leads', () =>
+test('readers get committed transactions, and nothing behind an open one, whichever broker leads', () =>
   withCluster(options, async (cluster) => {
     const client = await connect({ brokers: [...cluster.addresses] });
     const kafka = new Kafka({ brokers: [...cluster.addresses], logLevel: logLevel.NOTHING });
@@ -40,9 +40,9 @@ test('readers get committed transactions, and nothing behind an open one, whoeve
     const open = await begin('c');
     await cluster.producer().send('t', { value: 'd' });
     const check = async (committed: string[]): Promise<void> => {
-      for (const door of [cluster, client]) {
-        assert.equal(await valuesOf(door), committed);
-        assert.equal(await valuesOf(door, 'read_uncommitted'), ['a', 'b', 'c', 'd']);
+      for (const entryPoint of [cluster, client]) {
+        assert.equal(await valuesOf(entryPoint), committed);
+        assert.equal(await valuesOf(entryPoint, 'read_uncommitted'), ['a', 'b', 'c', 'd']);
       }
     };
     await check(['a']);

@@ -12,8 +12,8 @@ import { partitionOf, sleep, text, until, withCluster } from './fixtures.ts';
 const KEYS = 200;
 const WRITE_MS = 1_000;
 /** At least so much is written and read, however long a busy machine needs. */
-const RECORDS_MIN = 3_000;
-const ROUNDS_MIN = 3;
+const MIN_RECORDS = 3_000;
+const MIN_ROUNDS = 3;
 /** Starts soon, without a limit on its speed. */
 const maintenance = { intervalMs: 50, compactionBytesPerSecond: 1 << 30 };
 const config: TopicConfigInput = {
@@ -145,7 +145,7 @@ async function compactUnderLoad(cluster: Cluster, model: Model): Promise<void> {
   const readers = [undefined, undefined, 2].map((broker) => ({ broker, rounds: 0 }));
   const reading = readers.map((reader) => readUntil(cluster, model, ended, reader));
   const isEnough = (): boolean =>
-    partitionOf(cluster).hwm > RECORDS_MIN && readers.every(({ rounds }) => rounds > ROUNDS_MIN);
+    partitionOf(cluster).hwm > MIN_RECORDS && readers.every(({ rounds }) => rounds > MIN_ROUNDS);
   const enough = sleep(WRITE_MS).then(() => until('enough was written and read', isEnough));
   await Promise.race([enough, ...writers, ...reading]);
   isOver = true;

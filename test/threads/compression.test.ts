@@ -3,7 +3,7 @@ import * as assert from 'uvu/assert';
 import { isCodecAvailable } from '../../src/engine/log/batch/codecs.ts';
 import { CODECS } from '../../src/engine/log/batch/record-batch.ts';
 import { type Compression, json } from '../../src/index.ts';
-import { assertRefused } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/refusals.ts';
 import { assertReplicated, partitionOf, withCluster } from './fixtures.ts';
 
 const compressions = (Object.keys(CODECS) as Compression[]).filter((name) => isCodecAvailable(CODECS[name]));
@@ -81,7 +81,7 @@ test('a compacted topic takes compressed batches, except for zstd', () =>
   withCluster({ topicConfig: { 'cleanup.policy': 'compact' } }, async (cluster) => {
     for (const compression of compressions) {
       const sent = cluster.producer({ compression }).send('t', { key: 'k', value: 'v'.repeat(500) });
-      if (compression === 'zstd') await assertRefused(sent, 'UNSUPPORTED_COMPRESSION_TYPE');
+      if (compression === 'zstd') await assertRejected(sent, 'UNSUPPORTED_COMPRESSION_TYPE');
       else assert.is((await sent).partition, 0);
     }
   }));

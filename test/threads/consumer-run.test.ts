@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { ConsumedRecord } from '../../src/index.ts';
-import { assertRefused, outcomeOf } from '../engine/client/refusals.ts';
+import { assertRejected, outcomeOf } from '../engine/client/refusals.ts';
 import { GROUP, nextOfGroup } from './consumer-fixtures.ts';
 import { numbered, sleep, text, until, withCluster } from './fixtures.ts';
 
@@ -202,11 +202,11 @@ test('dead letters cannot go to a topic that the consumer reads', () =>
   withCluster({}, async (cluster) => {
     const consumer = cluster.consumer({ topics: ['t', /^dead/] });
     for (const deadLetterTopic of ['t', 'dead'])
-      await assertRefused(
+      await assertRejected(
         consumer.run(() => {}, { onFailure: { deadLetterTopic } }),
         'INVALID_ARGUMENT',
       );
-    await assertRefused(
+    await assertRejected(
       consumer.run(() => {}, { onFailure: { deadLetterTopic: 'a b' } }),
       'INVALID_TOPIC_EXCEPTION',
     );

@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type Cluster, type Consumer, type ConsumerOptions, connect } from '../../src/index.ts';
-import { assertRefused, refusal } from '../engine/client/refusals.ts';
+import { assertRejected, rejection } from '../engine/client/refusals.ts';
 import { numbered, sleep, text, until, withCluster } from './fixtures.ts';
 
 /** Everything that the consumer gets, as it comes. It goes on until the consumer closes. */
@@ -43,7 +43,7 @@ test('without a group everything is read, from where the option from says', () =
     });
     await withConsumer(cluster, { topics: ['t'] }, async (all, consumer) => {
       await until('all are read', () => all.length === 15);
-      await assertRefused(consumer.commit(), 'INVALID_ARGUMENT');
+      await assertRejected(consumer.commit(), 'INVALID_ARGUMENT');
     });
   }));
 
@@ -78,7 +78,7 @@ test('seek, pause and resume say what comes next; lag says how much is left', ()
       if (values.length === 9) break;
     }
     assert.equal(values, ['0', '1', '2', '10', '11', '12', 'resumed', '13', '0']);
-    assert.throws(() => consumer.seek('t', 1, 0), refusal('INVALID_ARGUMENT'));
+    assert.throws(() => consumer.seek('t', 1, 0), rejection('INVALID_ARGUMENT'));
     await consumer.close();
   }));
 
@@ -183,33 +183,33 @@ test('of two members with one instanceId the newer one stays', () =>
     const run = older.run(() => undefined);
     await until('it is a member', () => older.assignment.length === 1);
     const newer = cluster.consumer(options);
-    await assertRefused(run, 'FENCED_INSTANCE_ID');
+    await assertRejected(run, 'FENCED_INSTANCE_ID');
     await until('the newer one has its partition', () => newer.assignment.length === 1);
     assert.equal(older.assignment, []);
     await Promise.all([older.close(), newer.close()]);
   }));
 
-test('misspelt options are refused at once, with the right name', () =>
+test('misspelt options are rejected at once, with the right name', () =>
   withCluster({ brokers: 1 }, async (cluster) => {
-    const refuse = (options: unknown, sentence: RegExp): void => {
+    const reject = (options: unknown, message: RegExp): void => {
       const create = (): unknown => cluster.consumer(options as ConsumerOptions);
-      assert.throws(create, refusal('INVALID_ARGUMENT', sentence));
+      assert.throws(create, rejection('INVALID_ARGUMENT', message));
     };
-    refuse({ topic: 't' }, /topics/);
-    refuse({ topics: 't', groupId: 'g' }, /group/);
-    refuse({ topics: [] }, /topics/);
-    refuse({ topics: 't', from: 'beginning' }, /earliest/);
-    refuse({ topics: 't', instanceId: 'one' }, /group/);
-    refuse({ topics: 't', group: 'g', assignors: ['rang'] }, /range/);
-    refuse({ topics: 't', group: 'g', assignors: [] }, /assignors/);
-    refuse({ topics: 't', group: 'g', commitEveryMs: 2 ** 31 }, /commitEveryMs/);
-    refuse({ topics: 't', group: 'g', rebalanceTimeoutMs: 2 ** 31 }, /rebalanceTimeoutMs/);
-    refuse({ topics: 't', from: 5 }, /earliest/);
-    refuse({ topics: 't', value: 'json' }, /value/);
-    refuse({ topics: 't', signal: new AbortController() }, /signal/);
+    reject({ topic: 't' }, /topics/);
+    reject({ topics: 't', groupId: 'g' }, /group/);
+    reject({ topics: [] }, /topics/);
+    reject({ topics: 't', from: 'beginning' }, /earliest/);
+    reject({ topics: 't', instanceId: 'one' }, /group/);
+    reject({ topics: 't', group: 'g', assignors: ['rang'] }, /range/);
+    reject({ topics: 't', group: 'g', assignors: [] }, /assignors/);
+    reject({ topics: 't', group: 'g', commitEveryMs: 2 ** 31 }, /commitEveryMs/);
+    reject({ topics: 't', group: 'g', rebalanceTimeoutMs: 2 ** 31 }, /rebalanceTimeoutMs/);
+    reject({ topics: 't', from: 5 }, /earliest/);
+    reject({ topics: 't', value: 'json' }, /value/);
+    reject({ topics: 't', signal: new AbortController() }, /signal/);
     const consumer = cluster.consumer({ topics: 't' });
     const misspelt = { retry: 3 } as object;
-    await assertRefused(
+    await assertRejected(
       consumer.run(() => undefined, misspelt),
       'INVALID_ARGUMENT',
       /retries/,
@@ -277,16 +277,16 @@ test('a paused consumer also holds back the partitions that it gets meanwhile', 
     });
   }));
 
-test('arguments that cannot work are refused', () =>
+test('arguments that cannot work are rejected', () =>
   withCluster({}, async (cluster) => {
-    assert.throws(() => cluster.consumer({ topics: 'a b/c' }), refusal('INVALID_TOPIC_EXCEPTION'));
+    assert.throws(() => cluster.consumer({ topics: 'a b/c' }), rejection('INVALID_TOPIC_EXCEPTION'));
     const group = 'g'.repeat(1_001);
-    assert.throws(() => cluster.consumer({ topics: 't', group }), refusal('INVALID_ARGUMENT'));
+    assert.throws(() => cluster.consumer({ topics: 't', group }), rejection('INVALID_ARGUMENT'));
     await cluster.producer().sendBatch('t', numbered(1));
     await withConsumer(cluster, { topics: 't' }, async (_, consumer) => {
       await until('it reads the topic', () => consumer.assignment.length === 1);
-      assert.throws(() => consumer.pause('t' as never), refusal('INVALID_ARGUMENT'));
-      assert.throws(() => consumer.seek('t', 0, -1), refusal('INVALID_ARGUMENT'));
+      assert.throws(() => consumer.pause('t' as never), rejection('INVALID_ARGUMENT'));
+      assert.throws(() => consumer.seek('t', 0, -1), rejection('INVALID_ARGUMENT'));
     });
   }));
 

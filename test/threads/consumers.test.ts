@@ -8,7 +8,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { terminateSafely } from '../../src/engine/platform/thread-end.ts';
 import { json } from '../../src/index.ts';
-import { assertRefused, outcomeOf } from '../engine/client/refusals.ts';
+import { assertRejected, outcomeOf } from '../engine/client/refusals.ts';
 import { GROUP, nextOfGroup, take, texts } from './consumer-fixtures.ts';
 import { numbered, sleep, text, until, withCluster } from './fixtures.ts';
 
@@ -65,8 +65,8 @@ test('close() within a loop does not wait for that loop for long', () =>
     const warned = once(consumer, 'warning');
     for await (const _ of consumer) await consumer.close();
     await warned;
-    await assertRefused(take(consumer, 1), 'CLOSED');
-    await assertRefused(
+    await assertRejected(take(consumer, 1), 'CLOSED');
+    await assertRejected(
       consumer.run(() => {}),
       'CLOSED',
     );
@@ -80,7 +80,7 @@ test('a consumer that closes before it has joined does not hold up the others', 
     for (let n = 0; n < 10; n++) {
       const consumer = cluster.consumer({ ...GROUP, sessionTimeoutMs: 60_000 });
       // At another point of its joining each time.
-      for (let turn = 0; turn < n; turn++) await setImmediate();
+      for (let iteration = 0; iteration < n; iteration++) await setImmediate();
       await consumer.close();
     }
     const consumer = cluster.consumer(GROUP);
@@ -142,7 +142,7 @@ test('a value that cannot be decoded is named, and can be passed', () =>
         break;
       }
     };
-    await assertRefused(read(), 'INVALID_RECORD');
+    await assertRejected(read(), 'INVALID_RECORD');
     consumer.seek('t', 0, 1);
     await read();
     assert.equal(values, [1]);

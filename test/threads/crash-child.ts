@@ -9,8 +9,8 @@ import type * as Tidemark from '../../src/index.ts';
 import { hashOf, PARTITIONS, TOPIC } from './crash-records.ts';
 
 const SENDERS = 4;
-const BATCH_MAX = 40;
-const VALUE_MAX = 2_000;
+const MAX_BATCH_RECORDS = 40;
+const MAX_VALUE_BYTES = 2_000;
 
 // This process starts many times, and the bundle loads in a third of the time that its modules take.
 const { Cluster } = packageModule('./index.js') as typeof Tidemark;
@@ -28,12 +28,12 @@ let sent = 0;
 /** Unique values. Their sizes vary, and are the same in every run. */
 function nextValue(): string {
   const n = sent++;
-  return `${run}:${n}:`.padEnd(1 + ((n * 7_919) % VALUE_MAX), 'x');
+  return `${run}:${n}:`.padEnd(1 + ((n * 7_919) % MAX_VALUE_BYTES), 'x');
 }
 
 async function send(): Promise<never> {
   for (;;) {
-    const values = Array.from({ length: 1 + (sent % BATCH_MAX) }, nextValue);
+    const values = Array.from({ length: 1 + (sent % MAX_BATCH_RECORDS) }, nextValue);
     const places = await producer.sendBatch(
       TOPIC,
       values.map((value) => ({ value })),

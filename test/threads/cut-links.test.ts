@@ -1,4 +1,4 @@
-// A client that sends garbage loses its link to the broker, and nothing else.
+// A client that sends garbage is disconnected from the broker, and nothing else.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { ChannelWriter, ringBell } from '../../native-free/sharedarraybuffer-utils/index.ts';
@@ -7,7 +7,7 @@ import { ArenaView } from '../../src/engine/shared/arena.ts';
 import { AttachClient } from '../../src/engine/shared/attach-channel.ts';
 import { channelsOf } from '../../src/engine/shared/client-frames.ts';
 import { connect } from '../../src/index.ts';
-import { assertRefused } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/refusals.ts';
 import { partitionOf, until, withCluster } from './fixtures.ts';
 
 /** Connects a client, and returns the addresses of its links too. */
@@ -15,9 +15,9 @@ async function attached<T>(attach: () => Promise<T>): Promise<[T, ThreadAttachme
   const { request } = AttachClient.prototype;
   let seen: ThreadAttachment | undefined;
   AttachClient.prototype.request = async function (name, argument) {
-    const answer = await request.call(this, name, argument);
-    if (name === 'attach') seen = answer as ThreadAttachment;
-    return answer;
+    const response = await request.call(this, name, argument);
+    if (name === 'attach') seen = response as ThreadAttachment;
+    return response;
   };
   try {
     return [await attach(), seen as unknown as ThreadAttachment];
@@ -43,7 +43,7 @@ test('a broker survives garbage from a client, which can still use the other bro
     const counted = (): number =>
       cluster.metrics().find(({ broker }) => broker === leader)?.counters.corruptRequests ?? 0;
     await until('the garbage is counted', () => counted() === 1);
-    await assertRefused(pending.send('t', { value: 'v' }), 'BROKER_FAILED', /partition 0 of 't'/);
+    await assertRejected(pending.send('t', { value: 'v' }), 'BROKER_FAILED', /partition 0 of 't'/);
     await cluster.producer().send('t', { value: 'v' });
     const other = cluster.status().brokers.find(({ id }) => id !== leader)?.id as number;
     await cluster.admin.createTopic('u', { partitions: 3, replicationFactor: 3 });

@@ -1,12 +1,12 @@
 // time limit: 120 s
-// Files that somebody deletes while the cluster runs. Open files take records all the same, so it has to look.
+// Files that are deleted while the cluster runs. Open files take records all the same, so it has to check.
 
 import { cpSync, existsSync, readdirSync, renameSync, rmSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster, type ClusterOptions } from '../../src/index.ts';
-import { assertRefused } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/refusals.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { allInSync, assertReplicated, numbered, partitionOf, stateOf, until } from './fixtures.ts';
 
@@ -50,18 +50,18 @@ for (const [brokers, what] of [
   [3, 'the data directory'],
   [1, 'all that is in the data directory'],
 ] as const)
-  test(`with ${brokers} brokers: the loss of ${what} is noticed without any load, and told once`, () =>
+  test(`with ${brokers} brokers: the loss of ${what} is detected without any load, and told once`, () =>
     withDirectory(async (dataDir) => {
       const { cluster, warnings } = await startFilled(dataDir, { brokers, restartBrokers: true });
       if (brokers === 3) rmSync(dataDir, { recursive: true });
       else for (const name of namesIn(dataDir)) rmSync(join(dataDir, name), { recursive: true });
       await until('no broker runs', () => !cluster.health().live.ok);
       assert.not(cluster.health().ready.ok);
-      await assertRefused(cluster.producer().send('t', { value: 'v' }), 'KAFKA_STORAGE_ERROR');
-      await assertRefused(cluster.startBroker(1), 'KAFKA_STORAGE_ERROR');
+      await assertRejected(cluster.producer().send('t', { value: 'v' }), 'KAFKA_STORAGE_ERROR');
+      await assertRejected(cluster.startBroker(1), 'KAFKA_STORAGE_ERROR');
       assert.is(warnings.length, 1);
       assert.ok(warnings[0].includes(`${dataDir} `));
-      await assertRefused(cluster.close(), 'KAFKA_STORAGE_ERROR');
+      await assertRejected(cluster.close(), 'KAFKA_STORAGE_ERROR');
       assert.equal(namesIn(dataDir), []);
       await assertUsable(dataDir, brokers);
     }));
@@ -75,7 +75,7 @@ test('a topic that is created in a deleted data directory leaves nothing there',
       () => false,
     );
     assert.not(created);
-    await assertRefused(cluster.close(), 'KAFKA_STORAGE_ERROR');
+    await assertRejected(cluster.close(), 'KAFKA_STORAGE_ERROR');
     assert.equal(namesIn(dataDir), []);
   }));
 
@@ -85,7 +85,7 @@ test('a cluster whose data directory was deleted leaves the next one there alone
     rmSync(dataDir, { recursive: true });
     const { cluster: next } = await startFilled(dataDir, { brokers: 3 });
     await until('the old brokers have stopped', () => !old.health().live.ok);
-    await assertRefused(old.close(), 'KAFKA_STORAGE_ERROR');
+    await assertRejected(old.close(), 'KAFKA_STORAGE_ERROR');
     await next.close();
     const again = await Cluster.start({ dataDir });
     assert.equal(again.recovery, []);
@@ -115,19 +115,19 @@ test('a cluster writes nothing into a directory that takes the place of its own,
     const sendOn = async (): Promise<void> => {
       for (; ; sent += 10) await producer.sendBatch('t', numbered(10, 1000));
     };
-    await assertRefused(sendOn(), 'KAFKA_STORAGE_ERROR');
-    await assertRefused(cluster.close(), 'KAFKA_STORAGE_ERROR');
+    await assertRejected(sendOn(), 'KAFKA_STORAGE_ERROR');
+    await assertRejected(cluster.close(), 'KAFKA_STORAGE_ERROR');
     assert.equal(changesIn(dataDir), before);
     const again = await Cluster.start({ dataDir: aside });
     assert.ok(partitionOf(again).hwm >= sent);
     await again.close();
   }));
 
-const losses: Record<string, (home: string) => void> = {
-  'its directory': (home) => rmSync(home, { recursive: true }),
-  'the segments of a partition': (home) => {
-    for (const name of readdirSync(join(home, 't-0')))
-      if (name.endsWith('.log')) rmSync(join(home, 't-0', name));
+const losses: Record<string, (logDir: string) => void> = {
+  'its directory': (logDir) => rmSync(logDir, { recursive: true }),
+  'the segments of a partition': (logDir) => {
+    for (const name of readdirSync(join(logDir, 't-0')))
+      if (name.endsWith('.log')) rmSync(join(logDir, 't-0', name));
   },
 };
 
@@ -141,7 +141,7 @@ for (const [what, lose] of Object.entries(losses))
         if (state === 'offline') offline.push(broker);
       });
       lose(join(dataDir, `broker-${leader}`));
-      await until('the broker has noticed it', () => offline.length > 0);
+      await until('the broker has detected it', () => offline.length > 0);
       await until('the broker runs again', () => stateOf(cluster, leader) === 'running');
       await allInSync(cluster);
       await cluster.producer().sendBatch('t', numbered(RECORDS));

@@ -3,11 +3,11 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type Cluster, connect } from '../../src/index.ts';
-import { assertRefused } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/refusals.ts';
 import { numbered, partitionOf, text, until, withCluster } from './fixtures.ts';
 
 async function assertBeginsAt(cluster: Cluster, offset: number): Promise<void> {
-  await assertRefused(cluster.read('t', { partition: 0, offset: offset - 1 }), 'OFFSET_OUT_OF_RANGE');
+  await assertRejected(cluster.read('t', { partition: 0, offset: offset - 1 }), 'OFFSET_OUT_OF_RANGE');
   const { records } = await cluster.read('t', { partition: 0, offset });
   assert.is(text(records[0].value), `${offset}`);
 }
@@ -59,7 +59,7 @@ test('a deletion of records whose topic is deleted says that', () =>
     await cluster.producer().sendBatch('t', numbered(100));
     const { leader, replicas } = partitionOf(cluster);
     await cluster.faults.pause(replicas.find((id) => id !== leader) as number);
-    const deletion = assertRefused(
+    const deletion = assertRejected(
       cluster.admin.deleteRecords('t', { 0: 50 }),
       'UNKNOWN_TOPIC_OR_PARTITION',
       /was deleted/,
@@ -75,7 +75,7 @@ test('a deletion times out while a follower hangs, and succeeds later', () =>
     const [hanging] = replicas.filter((id) => id !== leader);
     await cluster.faults.pause(hanging);
     const impatient = cluster.admin.deleteRecords('t', { 0: 50 }, { timeoutMs: 50 });
-    await assertRefused(impatient, 'REQUEST_TIMED_OUT');
+    await assertRejected(impatient, 'REQUEST_TIMED_OUT');
     await cluster.faults.resume(hanging);
     assert.equal(await cluster.admin.deleteRecords('t', { 0: 50 }), { 0: 50 });
     await letLead(cluster, hanging);
@@ -87,7 +87,7 @@ test('nothing is deleted while a replica outside the ISR could still lead', () =
     await cluster.producer().sendBatch('t', numbered(100));
     const { leader, replicas } = partitionOf(cluster);
     await cluster.faults.kill(replicas.find((id) => id !== leader) as number);
-    await assertRefused(cluster.admin.deleteRecords('t', { 0: 50 }), 'NOT_ENOUGH_REPLICAS');
+    await assertRejected(cluster.admin.deleteRecords('t', { 0: 50 }), 'NOT_ENOUGH_REPLICAS');
     assert.is(partitionOf(cluster).logStart, 0);
   }));
 

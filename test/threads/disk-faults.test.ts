@@ -3,7 +3,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Cluster } from '../../src/index.ts';
-import { assertRefused } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/refusals.ts';
 import { oneIfQuick } from '../tools/quick.ts';
 import { allInSync, assertReplicated, numbered, partitionOf, text, until, withCluster } from './fixtures.ts';
 
@@ -63,14 +63,14 @@ for (const durability of oneIfQuick(['os', 'fsync', 'memory'] as const)) {
 }
 
 for (const brokers of [1, 3]) {
-  test(`with ${brokers} brokers: once no disk has room, sends fail at once and say so, until a broker starts again`, () =>
+  test(`with ${brokers} brokers: once no disk has free space, sends fail at once and say so, until a broker starts again`, () =>
     withCluster({ brokers, durability: 'os' }, async (cluster) => {
       const ids = cluster.status().brokers.map(({ id }) => id);
       const producer = cluster.producer();
       await producer.send('t', { value: 'before' });
       for (const id of ids) await cluster.faults.disk(id, 'full');
       for (let n = 0; n < 3; n++)
-        await assertRefused(
+        await assertRejected(
           producer.send('t', { value: 'lost' }),
           'KAFKA_STORAGE_ERROR',
           /broker-\d.t-0.\d+\.log: ENOSPC.*startBroker/,
@@ -98,14 +98,14 @@ test('a slow disk delays the acknowledgements of its leader', () =>
     await assertReplicated(cluster, 5);
   }));
 
-test('unknown brokers, unknown faults, and wiping the only voter are refused', async () => {
+test('unknown brokers, unknown faults, and wiping the only voter are rejected', async () => {
   await withCluster({}, async (cluster) => {
-    await assertRefused(cluster.faults.disk(9, 'full'), 'INVALID_ARGUMENT', /9/);
-    await assertRefused(cluster.faults.disk(9, 'wiped'), 'INVALID_ARGUMENT', /9/);
-    await assertRefused(cluster.faults.disk(1, 'broken' as never), 'INVALID_ARGUMENT', /broken/);
+    await assertRejected(cluster.faults.disk(9, 'full'), 'INVALID_ARGUMENT', /9/);
+    await assertRejected(cluster.faults.disk(9, 'wiped'), 'INVALID_ARGUMENT', /9/);
+    await assertRejected(cluster.faults.disk(1, 'broken' as never), 'INVALID_ARGUMENT', /broken/);
   });
   await withCluster({ brokers: 1 }, async (cluster) => {
-    await assertRefused(cluster.faults.disk(1, 'wiped'), 'INVALID_ARGUMENT');
+    await assertRejected(cluster.faults.disk(1, 'wiped'), 'INVALID_ARGUMENT');
     await cluster.producer().sendBatch('t', numbered(10));
   });
 });

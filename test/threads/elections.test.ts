@@ -3,7 +3,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type Cluster, connect } from '../../src/index.ts';
-import { assertRefused } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/refusals.ts';
 import { assertReplicated, numbered, partitionOf, sleep, until, valuesOf, withCluster } from './fixtures.ts';
 
 async function inSync(cluster: Cluster, count: number, partition = 0): Promise<void> {
@@ -15,9 +15,9 @@ test('electLeaders() lets the preferred leader lead again, if it is in sync', ()
     const preferred = [0, 1, 2].map((partition) => partitionOf(cluster, partition).replicas[0]);
     const victim = preferred[0];
     await cluster.faults.kill(victim);
-    const [refused] = await cluster.admin.electLeaders();
-    assert.equal([refused.partition, refused.code], [0, 'PREFERRED_LEADER_NOT_AVAILABLE']);
-    assert.is(refused.leader, partitionOf(cluster).leader);
+    const [rejected] = await cluster.admin.electLeaders();
+    assert.equal([rejected.partition, rejected.code], [0, 'PREFERRED_LEADER_NOT_AVAILABLE']);
+    assert.is(rejected.leader, partitionOf(cluster).leader);
     await cluster.faults.restart(victim);
     for (const partition of [0, 1, 2]) await inSync(cluster, 3, partition);
     const client = await connect(cluster.handle);
@@ -185,9 +185,9 @@ for (const enable of [true, 'false'] as const) {
     ));
 }
 
-test('an election for an unknown topic is refused', () =>
+test('an election for an unknown topic is rejected', () =>
   withCluster({ brokers: 2 }, async (cluster) => {
-    await assertRefused(
+    await assertRejected(
       cluster.admin.electLeaders({ topics: ['t', 'u'] }),
       'UNKNOWN_TOPIC_OR_PARTITION',
       /'u'/,

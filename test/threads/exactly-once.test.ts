@@ -43,11 +43,11 @@ async function sendInput(cluster: Cluster, count: number, from = 0): Promise<voi
   await cluster.producer().sendBatch('t', records);
 }
 
-for (const door of ['embedded', 'over TCP']) {
-  test(`each input has its output once, and the group continues behind it, ${door}`, () =>
+for (const entryPoint of ['embedded', 'over TCP']) {
+  test(`each input has its output once, and the group continues behind it, ${entryPoint}`, () =>
     withCluster(options, async (cluster) => {
       const client: Cluster | Client =
-        door === 'embedded' ? cluster : await connect({ brokers: cluster.addresses });
+        entryPoint === 'embedded' ? cluster : await connect({ brokers: cluster.addresses });
       await sendInput(cluster, 1_000);
       const first = client.consumer({ group: 'g', topics: 't' });
       const running = first.run(copy, { exactlyOnce, concurrency: 8 });
@@ -117,7 +117,7 @@ test('a consumer goes on behind what a transaction has committed, also in its ne
     assert.is((await cluster.admin.describeGroup('g')).partitions[0].offset, 10);
   }));
 
-test('a transaction refuses offsets that the consumer cannot commit', () =>
+test('a transaction rejects offsets that the consumer cannot commit', () =>
   withCluster({ ...options, partitions: 1 }, async (cluster) => {
     await sendInput(cluster, 2);
     const producer = cluster.producer();

@@ -4,7 +4,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { connect } from '../../src/index.ts';
-import { assertRefused } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/refusals.ts';
 import { oneIfQuick } from '../tools/quick.ts';
 import {
   allInSync,
@@ -75,7 +75,7 @@ test('the only broker with all records leads again when it returns, with a new e
     await cluster.faults.kill(leader);
     assert.is(partitionOf(cluster).leader, -1);
     const impatient = cluster.producer({ deliveryTimeoutMs: 100 });
-    await assertRefused(impatient.send('t', { value: 'v' }), 'LEADER_NOT_AVAILABLE');
+    await assertRejected(impatient.send('t', { value: 'v' }), 'LEADER_NOT_AVAILABLE');
     // The other broker lacks ten records.
     await cluster.faults.restart(3 - leader);
     assert.is(partitionOf(cluster).leader, -1);
@@ -105,7 +105,7 @@ test('durability memory: a broker that restarts does not lead a partition that i
     await cluster.producer().sendBatch('t', numbered(10));
     await cluster.faults.restart(1);
     assert.is(partitionOf(cluster).leader, -1);
-    await assertRefused(
+    await assertRejected(
       cluster.producer({ deliveryTimeoutMs: 100 }).send('t', { value: 'v' }),
       'LEADER_NOT_AVAILABLE',
     );
@@ -113,7 +113,7 @@ test('durability memory: a broker that restarts does not lead a partition that i
     await cluster.producer().send('u', { value: 'v' });
   }));
 
-test('a broker that is stopped hands over its partitions first', () =>
+test('a broker that is stopped transfers leadership of its partitions first', () =>
   withCluster({ durability: 'os', partitions: 3 }, async (cluster) => {
     const producer = cluster.producer();
     await producer.sendBatch('t', numbered(300));
@@ -125,8 +125,8 @@ test('a broker that is stopped hands over its partitions first', () =>
     await allInSync(cluster);
     await producer.sendBatch('t', numbered(300));
     await assertReplicated(cluster, 900);
-    await assertRefused(cluster.startBroker(1), 'INVALID_ARGUMENT');
-    await assertRefused(cluster.stopBroker(9), 'INVALID_ARGUMENT', /no broker 9/);
+    await assertRejected(cluster.startBroker(1), 'INVALID_ARGUMENT');
+    await assertRejected(cluster.stopBroker(9), 'INVALID_ARGUMENT', /no broker 9/);
   }));
 
 test('a leader that hangs is fenced, and cannot commit records when it wakes', () =>

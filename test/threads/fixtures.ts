@@ -13,7 +13,7 @@ import type {
 import { Cluster } from '../../src/index.ts';
 
 /** Why `until` gives up: longer than anything takes on a busy machine. */
-const PATIENCE_MS = 20_000;
+const TIMEOUT_MS = 20_000;
 
 export interface FixtureOptions extends ClusterOptions {
   /** Of the topic 't', which exists when the test begins. */
@@ -64,14 +64,14 @@ export function stateOf(cluster: Cluster, broker: number): string | undefined {
 export async function until(
   what: string,
   holds: () => boolean | Promise<boolean>,
-  patienceMs = PATIENCE_MS,
+  timeoutMs = TIMEOUT_MS,
 ): Promise<void> {
-  const endMs = performance.now() + patienceMs;
+  const endMs = performance.now() + timeoutMs;
   while (performance.now() < endMs) {
     if (await holds()) return;
     await sleep(5);
   }
-  throw new Error(`timed out after ${patienceMs} ms waiting until ${what}`);
+  throw new Error(`timed out after ${timeoutMs} ms waiting until ${what}`);
 }
 
 /** Waits until every replica of a topic is in the ISR of its partition. */

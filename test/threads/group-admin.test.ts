@@ -3,7 +3,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type Cluster, connect } from '../../src/index.ts';
-import { assertRefused } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/refusals.ts';
 import { numbered, until, withCluster } from './fixtures.ts';
 
 const OFFSETS_TOPIC = '__consumer_offsets';
@@ -20,9 +20,9 @@ async function consume(cluster: Cluster, group: string, records: number): Promis
 test('a cluster without groups lists none, and looking for them creates no topic', () =>
   withCluster({ brokers: 1 }, async (cluster) => {
     assert.equal(await cluster.admin.listGroups(), []);
-    await assertRefused(cluster.admin.describeGroup('billing'), 'GROUP_ID_NOT_FOUND');
-    await assertRefused(cluster.admin.deleteGroup('billing'), 'GROUP_ID_NOT_FOUND');
-    await assertRefused(cluster.admin.resetOffsets('billing', { to: 'latest' }), 'GROUP_ID_NOT_FOUND');
+    await assertRejected(cluster.admin.describeGroup('billing'), 'GROUP_ID_NOT_FOUND');
+    await assertRejected(cluster.admin.deleteGroup('billing'), 'GROUP_ID_NOT_FOUND');
+    await assertRejected(cluster.admin.resetOffsets('billing', { to: 'latest' }), 'GROUP_ID_NOT_FOUND');
     assert.equal(
       cluster.status().topics.map(({ name }) => name),
       ['t'],
@@ -39,7 +39,7 @@ test('groups on all brokers are listed, and one of them is deleted with its offs
     assert.equal(await cluster.admin.listGroups(), [first, ...rest]);
     await cluster.admin.deleteGroup('a');
     assert.equal(await cluster.admin.listGroups(), rest);
-    await assertRefused(cluster.admin.describeGroup('a'), 'GROUP_ID_NOT_FOUND');
+    await assertRejected(cluster.admin.describeGroup('a'), 'GROUP_ID_NOT_FOUND');
     const internal = cluster.status().topics.find(({ isInternal }) => isInternal);
     assert.is(internal?.name, OFFSETS_TOPIC);
     assert.ok(new Set(internal?.partitions.map(({ leader }) => leader)).size > 1);
@@ -107,8 +107,8 @@ test('offsets are not reset while the group has members, who would overwrite the
     const reset = { topics: 't', to: 'latest' } as const;
     const [change] = await cluster.admin.resetOffsets('billing', { ...reset, dryRun: true });
     assert.is(change.offset, 10);
-    await assertRefused(cluster.admin.resetOffsets('billing', reset), 'NON_EMPTY_GROUP', /has members/);
-    await assertRefused(cluster.admin.deleteGroup('billing'), 'NON_EMPTY_GROUP', /has members/);
+    await assertRejected(cluster.admin.resetOffsets('billing', reset), 'NON_EMPTY_GROUP', /has members/);
+    await assertRejected(cluster.admin.deleteGroup('billing'), 'NON_EMPTY_GROUP', /has members/);
     await consumer.close();
     await cluster.admin.resetOffsets('billing', reset);
     assert.equal((await cluster.admin.describeGroup('billing')).partitions, [
@@ -153,7 +153,7 @@ test('a group can be given its first offsets before it has members', () =>
     assert.equal(changes[1 - partition].offset, 0);
     assert.equal(await admin.listGroups(), [{ group: 'new', state: 'empty' }]);
     const missing = admin.resetOffsets('new', { topics: 'nope', to: 'latest' });
-    await assertRefused(missing, 'UNKNOWN_TOPIC_OR_PARTITION');
+    await assertRejected(missing, 'UNKNOWN_TOPIC_OR_PARTITION');
   }));
 
 test('offsets of a deleted topic do not hinder the description of a group', () =>
@@ -178,15 +178,15 @@ test('a killed coordinator delays requests for its groups, and loses none of the
     }
   }));
 
-test('wrong arguments are refused', () =>
+test('wrong arguments are rejected', () =>
   withCluster({ brokers: 1 }, async ({ admin }) => {
     const wrong: unknown[] = [undefined, -5, 'now', new Date(Number.NaN), { shiftBy: 1.5 }, { shift: 1 }];
     for (const to of wrong)
-      await assertRefused(admin.resetOffsets('g', { to: to as 'latest' }), 'INVALID_ARGUMENT');
+      await assertRejected(admin.resetOffsets('g', { to: to as 'latest' }), 'INVALID_ARGUMENT');
     const misspelt = { to: 'latest', dryrun: true } as { to: 'latest' };
-    await assertRefused(admin.resetOffsets('g', misspelt), 'INVALID_ARGUMENT');
+    await assertRejected(admin.resetOffsets('g', misspelt), 'INVALID_ARGUMENT');
     for (const group of ['', undefined, 5])
-      await assertRefused(admin.describeGroup(group as string), 'INVALID_ARGUMENT');
+      await assertRejected(admin.describeGroup(group as string), 'INVALID_ARGUMENT');
   }));
 
 test.run();

@@ -19,7 +19,7 @@ function silentSocket({ addresses }: Cluster): Socket {
   return connectSocket({ host, port: Number(port) }).on('error', () => undefined);
 }
 
-test('connections that are silent, or stop in the middle of a TLS handshake, keep nobody out', () =>
+test('connections that are silent, or stop in the middle of a TLS handshake, keep no client out', () =>
   withCluster({ brokers: 1, listen: { port: 0, tls: true, users: { alice: 'secret' } } }, async (cluster) => {
     const security = { tls: { ca: cluster.certificate as string }, sasl };
     const earlier = await connect({ brokers: cluster.addresses, ...security });
@@ -49,11 +49,11 @@ test('a user who has been let in gets in again, however many wrong passwords com
     };
     assert.is(await login('secret'), 'welcome');
     const wrong = await Promise.all(Array.from({ length: 30 }, (_, n) => login(`guess ${n}`)));
-    assert.ok(wrong.every((answer) => answer !== 'welcome'));
+    assert.ok(wrong.every((response) => response !== 'welcome'));
     assert.is(await login('secret'), 'welcome');
   }));
 
-test('members that bring too much are refused, and others still join their groups', () =>
+test('members that bring too much are rejected, and others still join their groups', () =>
   withCluster({ brokers: 1, listen: { port: 0 } }, async (cluster) => {
     const metadata = Buffer.alloc(1_500_000);
     const client = await WireClient.connect(cluster.addresses[0]);
@@ -85,18 +85,18 @@ test('a client that commits offsets of ever new groups has to pause, and others 
     const client = await WireClient.connect(cluster.addresses[0]);
     const commit = (from: WireClient, groupId: string, count: number) =>
       from.ask(offsetCommit, 8, { groupId, topics: [{ name: 't', partitions: partitions.slice(0, count) }] });
-    let answered = 0;
+    let responded = 0;
     const flood = (async () => {
-      for (; answered < 200; answered++) await commit(client, `flood-${answered}`, 400);
+      for (; responded < 200; responded++) await commit(client, `flood-${responded}`, 400);
     })().catch(() => undefined);
     await until(
       'the client has used up its limit',
-      () => answered * 1_600_000 > MAX_GROUP_BYTES_PER_HOST * 0.9,
+      () => responded * 1_600_000 > MAX_GROUP_BYTES_PER_HOST * 0.9,
     );
     await sleep(1_000);
-    const after = answered;
+    const after = responded;
     await sleep(1_000);
-    assert.ok(answered - after <= 1 && answered < 60, `${answered} groups`);
+    assert.ok(responded - after <= 1 && responded < 60, `${responded} groups`);
     const other = await WireClient.connect(cluster.addresses[0]);
     const { topics } = await commit(other, 'modest', 1);
     assert.is(topics[0].partitions[0].errorCode, 0);

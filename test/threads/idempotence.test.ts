@@ -1,4 +1,4 @@
-// Idempotent producers while leaders die and answers are lost: each batch is in the log once.
+// Idempotent producers while leaders die and responses are lost: each batch is in the log once.
 // time limit: 120 s
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -23,7 +23,7 @@ async function assertOnceEach(cluster: Cluster, client: IdempotentClient): Promi
 }
 
 for (const durability of oneIfQuick(['os', 'memory'] as const)) {
-  test(`${durability}: leaders die under load and answers are lost, but no batch is lost or duplicated`, () =>
+  test(`${durability}: leaders die under load and responses are lost, but no batch is lost or duplicated`, () =>
     withCluster({ durability, topicConfig: CONFIG }, async (cluster) => {
       const client = await IdempotentClient.open(cluster);
       let isOver = false;

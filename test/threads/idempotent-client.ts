@@ -15,7 +15,7 @@ import type { Cluster } from '../../src/index.ts';
 import { encodeBatch } from '../engine/log/batch/record-batch-fixtures.ts';
 import { sleep } from './fixtures.ts';
 
-const IN_FLIGHT_MAX = 5;
+const MAX_IN_FLIGHT = 5;
 
 interface Batch {
   readonly number: number;
@@ -30,12 +30,12 @@ export class IdempotentClient {
   readonly #session: LocalSession;
   readonly #client: number;
   readonly producer: NewProducer;
-  readonly #unanswered: Batch[] = [];
+  readonly #inFlight: Batch[] = [];
   /** The offset of each batch, by its first sequence number. */
   readonly places = new Map<number, number>();
   /** The number of failures with each code. */
   readonly errors = new Map<ErrorCode, number>();
-  /** Answers that this client ignored, as if they had been lost. */
+  /** Responses that this client ignored, as if they had been lost. */
   lost = 0;
   #next = 0;
   #batches = 0;
@@ -83,17 +83,16 @@ export class IdempotentClient {
 
   /** Keeps five batches in flight until the end, and then waits until all are acknowledged. */
   async run(isOver: () => boolean): Promise<void> {
-    while (!isOver() || this.#unanswered.length > 0) {
-      while (!isOver() && this.#hasRoom) this.#add();
+    while (!isOver() || this.#inFlight.length > 0) {
+      while (!isOver() && this.#hasCapacity) this.#add();
       const topic = await this.#session.topic('t');
       const { id, leader, epoch } = topic.partitions[0];
-      for (const batch of this.#unanswered)
-        if (batch.state === 'waiting') this.#send(batch, id, leader, epoch);
+      for (const batch of this.#inFlight) if (batch.state === 'waiting') this.#send(batch, id, leader, epoch);
       this.#session.ref();
       await sleep(1);
-      // Failed batches are repeated in order, once every batch in flight has its answer.
-      if (this.#unanswered.some(({ state }) => state === 'sent')) continue;
-      if (this.#unanswered.length > 0) await this.#relink(leader);
+      // Failed batches are repeated in order, once every batch in flight has its response.
+      if (this.#inFlight.some(({ state }) => state === 'sent')) continue;
+      if (this.#inFlight.length > 0) await this.#relink(leader);
     }
   }
 
@@ -108,18 +107,18 @@ export class IdempotentClient {
     for (const [sequence, offset] of before.places) this.places.set(sequence, offset);
     const sequence = Math.max(...this.places.keys());
     const number = this.#batches++;
-    this.#unanswered.push({ number, sequence, records: this.#next - sequence, state: 'waiting' });
+    this.#inFlight.push({ number, sequence, records: this.#next - sequence, state: 'waiting' });
   }
 
   /** A leader remembers the last five batches, so no older batch may need a repetition. */
-  get #hasRoom(): boolean {
-    const [first] = this.#unanswered;
-    return first === undefined || this.#batches - first.number < IN_FLIGHT_MAX;
+  get #hasCapacity(): boolean {
+    const [first] = this.#inFlight;
+    return first === undefined || this.#batches - first.number < MAX_IN_FLIGHT;
   }
 
   #add(): void {
     const records = 1 + (this.#next % 3);
-    this.#unanswered.push({ number: this.#batches++, sequence: this.#next, records, state: 'waiting' });
+    this.#inFlight.push({ number: this.#batches++, sequence: this.#next, records, state: 'waiting' });
     this.#next += records;
   }
 
@@ -153,14 +152,14 @@ export class IdempotentClient {
       `sequence ${sequence} is at ${baseOffset}, but was at ${known}`,
     );
     this.places.set(sequence, baseOffset);
-    // Every seventh answer is lost.
+    // Every seventh response is lost.
     if (known === undefined && sequence % 7 === 0) {
       this.lost += 1;
       batch.state = 'waiting';
       return;
     }
     batch.state = 'done';
-    this.#unanswered.splice(this.#unanswered.indexOf(batch), 1);
+    this.#inFlight.splice(this.#inFlight.indexOf(batch), 1);
   }
 
   /** The leader may have restarted. */

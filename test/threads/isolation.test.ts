@@ -2,7 +2,7 @@
 // time limit: 120 s
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { assertRefused, outcomeOf } from '../engine/client/refusals.ts';
+import { assertRejected, outcomeOf } from '../engine/client/refusals.ts';
 import { oneIfQuick } from '../tools/quick.ts';
 import {
   allInSync,
@@ -101,10 +101,10 @@ test('brokers that are cut off together go on committing without the coordinator
     await assertReplicated(cluster, 200);
   }));
 
-test('a refused restart leaves the broker running', () =>
+test('a rejected restart leaves the broker running', () =>
   withCluster({}, async (cluster) => {
     await cluster.faults.isolate([2]);
-    await assertRefused(cluster.faults.restart(2), 'INVALID_ARGUMENT');
+    await assertRejected(cluster.faults.restart(2), 'INVALID_ARGUMENT');
     assert.is.not(stateOf(cluster, 2), 'failed');
     await cluster.faults.heal();
     await until('it runs again', () => stateOf(cluster, 2) === 'running');
@@ -119,7 +119,7 @@ test('without a majority of voters the ISR stays and nothing is committed, until
     await cluster.faults.isolate(others);
     const sent = outcomeOf(producer.send('t', { value: '10' }));
     await until('they are fenced', () => others.every((id) => stateOf(cluster, id) === 'fenced'));
-    await assertRefused(cluster.admin.createTopic('u', { timeoutMs: 500 }), 'NOT_CONTROLLER');
+    await assertRejected(cluster.admin.createTopic('u', { timeoutMs: 500 }), 'NOT_CONTROLLER');
     assert.is(partitionOf(cluster).isr.length, 3);
     assert.is(partitionOf(cluster).hwm, 10);
     assert.equal(await valuesOf(cluster), valuesTo(10));
@@ -171,7 +171,7 @@ test('a broker that is cut off can be killed, and restarted after heal()', () =>
     await cluster.producer().sendBatch('t', numbered(10));
     await cluster.faults.isolate([leader]);
     await cluster.faults.kill(leader);
-    await assertRefused(cluster.faults.restart(leader), 'INVALID_ARGUMENT');
+    await assertRejected(cluster.faults.restart(leader), 'INVALID_ARGUMENT');
     await cluster.producer().sendBatch('t', numbered(10, 0, 10));
     await cluster.faults.heal();
     await cluster.faults.restart(leader);
@@ -200,12 +200,12 @@ test('a broker that was cut off learns of all changes, also of restarts of anoth
     await assertReplicated(cluster, 30);
   }));
 
-test('isolate() refuses unknown brokers and an empty list', () =>
+test('isolate() rejects unknown brokers and an empty list', () =>
   withCluster({}, async (cluster) => {
-    await assertRefused(cluster.faults.isolate([9]), 'INVALID_ARGUMENT', /9/);
-    await assertRefused(cluster.faults.isolate([]), 'INVALID_ARGUMENT');
-    await assertRefused(cluster.faults.isolate(2 as never), 'INVALID_ARGUMENT');
-    await assertRefused(cluster.faults.isolate(['2'] as never), 'INVALID_ARGUMENT');
+    await assertRejected(cluster.faults.isolate([9]), 'INVALID_ARGUMENT', /9/);
+    await assertRejected(cluster.faults.isolate([]), 'INVALID_ARGUMENT');
+    await assertRejected(cluster.faults.isolate(2 as never), 'INVALID_ARGUMENT');
+    await assertRejected(cluster.faults.isolate(['2'] as never), 'INVALID_ARGUMENT');
     await cluster.producer().sendBatch('t', numbered(10));
     await cluster.faults.heal();
     await assertReplicated(cluster, 10);

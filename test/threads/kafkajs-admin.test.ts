@@ -7,7 +7,7 @@ import { numbered, withCluster } from './fixtures.ts';
 /** The type of a resource, whose name kafkajs exports in a way that modules cannot import. */
 const TOPIC = 2;
 
-test('kafkajs creates, describes, changes and deletes topics, and looks after offsets', () =>
+test('kafkajs creates, describes, changes and deletes topics, and manages offsets', () =>
   withCluster({ listen: { port: 0 } }, async (cluster) => {
     const admin = new Kafka({ brokers: [...cluster.addresses], logLevel: logLevel.NOTHING }).admin();
     await admin.connect();

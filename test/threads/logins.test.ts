@@ -66,23 +66,23 @@ test('kafkajs and @platformatic/kafka log in with each mechanism', () =>
     }
   }));
 
-test('a wrong password and an unknown user get the same answer, after the same time', () =>
+test('a wrong password and an unknown user get the same response, after the same time', () =>
   withCluster(options, async (cluster) => {
-    const answers: { errorCode: number; errorMessage: string | null; tookMs: number }[] = [];
+    const responses: { errorCode: number; errorMessage: string | null; tookMs: number }[] = [];
     for (const user of ['alice', 'nobody']) {
       const client = await WireClient.connect(cluster.addresses[0]);
       await client.ask(saslHandshake, 1, { mechanism: 'PLAIN' });
       const beganAtMs = performance.now();
       const authBytes = Buffer.from(`\0${user}\0wrong`);
       const { errorCode, errorMessage } = await client.ask(saslAuthenticate, 2, { authBytes });
-      answers.push({ errorCode, errorMessage, tookMs: performance.now() - beganAtMs });
+      responses.push({ errorCode, errorMessage, tookMs: performance.now() - beganAtMs });
       await client.ended;
     }
-    const [known, unknown] = answers;
+    const [known, unknown] = responses;
     assert.is(known.errorCode, errorNumber('SASL_AUTHENTICATION_FAILED'));
     assert.is(unknown.errorCode, known.errorCode);
     assert.is(unknown.errorMessage, known.errorMessage);
-    for (const { tookMs } of answers) assert.ok(tookMs >= 195, `${tookMs} ms`);
+    for (const { tookMs } of responses) assert.ok(tookMs >= 195, `${tookMs} ms`);
   }));
 
 test('before the login a broker says what it serves, and nothing else', () =>
@@ -90,7 +90,7 @@ test('before the login a broker says what it serves, and nothing else', () =>
     const client = await WireClient.connect(cluster.addresses[0]);
     assert.ok((await client.ask(apiVersions, 0, {})).apiKeys.length > 0);
     const outcome = await client.ask(metadata, 9, { topics: null }).then(
-      () => 'answered',
+      () => 'responded',
       () => 'ended',
     );
     assert.is(outcome, 'ended');
@@ -120,7 +120,7 @@ test('clients that stay log in again before their session is over, and others ar
       await sleep(200);
     }
     const late = await idle.ask(metadata, 9, { topics: null }).then(
-      () => 'answered',
+      () => 'responded',
       () => 'ended',
     );
     assert.is(late, 'ended');
@@ -156,8 +156,8 @@ test('users that are added at runtime can log in until they are deleted, also af
     assert.is(await topicsOf(second, 'one'), 'out');
     await second.admin.deleteUser('bob');
     assert.is(await topicsOf(second, 'two'), 'out');
-    const refused = await second.admin.setUser('alice', 'x').catch((error) => error);
-    assert.is(refused.code, 'UNACCEPTABLE_CREDENTIAL');
+    const rejected = await second.admin.setUser('alice', 'x').catch((error) => error);
+    assert.is(rejected.code, 'UNACCEPTABLE_CREDENTIAL');
     await second.close();
   }));
 

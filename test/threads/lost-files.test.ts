@@ -1,5 +1,5 @@
 // time limit: 300 s
-// Files that disappear between a clean shutdown and the next start. The next start must notice.
+// Files that disappear between a clean shutdown and the next start. The next start must detect it.
 
 import { mkdirSync, readdirSync, rmSync, truncateSync } from 'node:fs';
 import { join } from 'node:path';
@@ -7,7 +7,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster } from '../../src/index.ts';
 import { tidemark } from '../cli/fixtures.ts';
-import { assertRefused } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/refusals.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { allInSync, assertReplicated, numbered, partitionOf, until } from './fixtures.ts';
 
@@ -28,26 +28,26 @@ async function withKept(
   }
 }
 
-/** Ways to lose partition t-0 from the home of a broker. */
-const losses: Record<string, (home: string) => void> = {
-  "all of a partition's segments": (home) => {
-    const directory = join(home, 't-0');
+/** Ways to lose partition t-0 from the log directory of a broker. */
+const losses: Record<string, (logDir: string) => void> = {
+  "all of a partition's segments": (logDir) => {
+    const directory = join(logDir, 't-0');
     for (const name of readdirSync(directory)) if (name.startsWith('0000')) rmSync(join(directory, name));
   },
-  'the content of a segment': (home) => truncateSync(join(home, 't-0', `${'0'.repeat(20)}.log`), 0),
-  'the directory of a partition': (home) => rmSync(join(home, 't-0'), { recursive: true }),
-  'everything but the metadata': (home) => {
-    for (const name of readdirSync(home))
-      if (name !== METADATA) rmSync(join(home, name), { recursive: true });
+  'the content of a segment': (logDir) => truncateSync(join(logDir, 't-0', `${'0'.repeat(20)}.log`), 0),
+  'the directory of a partition': (logDir) => rmSync(join(logDir, 't-0'), { recursive: true }),
+  'everything but the metadata': (logDir) => {
+    for (const name of readdirSync(logDir))
+      if (name !== METADATA) rmSync(join(logDir, name), { recursive: true });
   },
 };
 
 /** Ways to lose the metadata too, and with it the broker's vote. */
-const metadataLosses: Record<string, (home: string) => void> = {
-  'the directory of a broker': (home) => rmSync(home, { recursive: true }),
-  'all files of a broker': (home) => {
-    rmSync(home, { recursive: true });
-    mkdirSync(home);
+const metadataLosses: Record<string, (logDir: string) => void> = {
+  'the directory of a broker': (logDir) => rmSync(logDir, { recursive: true }),
+  'all files of a broker': (logDir) => {
+    rmSync(logDir, { recursive: true });
+    mkdirSync(logDir);
   },
 };
 
@@ -76,10 +76,10 @@ async function filledSegments(dataDir: string, brokers = 3): Promise<number> {
 }
 
 /** Deletes the first segment, with or without its indexes. */
-function loseFirstSegment(home: string, withIndexes = true): void {
+function loseFirstSegment(logDir: string, withIndexes = true): void {
   const first = '0'.repeat(20);
-  for (const name of readdirSync(join(home, 't-0')))
-    if (name === `${first}.log` || (withIndexes && name.startsWith(first))) rmSync(join(home, 't-0', name));
+  for (const name of readdirSync(join(logDir, 't-0')))
+    if (name === `${first}.log` || (withIndexes && name.startsWith(first))) rmSync(join(logDir, 't-0', name));
 }
 
 for (const withIndexes of [true, false])
@@ -109,11 +109,11 @@ for (const brokers of [1, 3])
       const verified = await tidemark('log', 'verify', dataDir);
       assert.is(verified.exitCode, 1);
       assert.match(verified.out, /t-0: .*offset 10/);
-      const refuse = async (cluster: Cluster): Promise<void> => {
+      const reject = async (cluster: Cluster): Promise<void> => {
         assert.is(partitionOf(cluster).leader, -1);
         assert.match(partitionOf(cluster).error ?? '', /begins at 10.* log repair /);
       };
-      for (let start = 0; start < 2; start++) await withKept(dataDir, refuse, brokers);
+      for (let start = 0; start < 2; start++) await withKept(dataDir, reject, brokers);
       const shown = await tidemark('log', 'repair', dataDir);
       assert.match(shown.out, /lost: offsets 0 to 9\./);
       assert.is((await tidemark('log', 'repair', dataDir, '--yes')).exitCode, 0);
@@ -122,7 +122,7 @@ for (const brokers of [1, 3])
         assert.is.not(partitionOf(cluster).leader, -1);
         for (const offset of [10, RECORDS - 1])
           assert.is((await cluster.read('t', { partition: 0, offset })).records[0].offset, offset);
-        await assertRefused(cluster.read('t', { partition: 0, offset: 9 }), 'OFFSET_OUT_OF_RANGE');
+        await assertRejected(cluster.read('t', { partition: 0, offset: 9 }), 'OFFSET_OUT_OF_RANGE');
       };
       for (let start = 0; start < 2; start++) await withKept(dataDir, goOn, brokers);
     }));
@@ -190,14 +190,14 @@ for (const [what, lose] of Object.entries(metadataLosses)) {
       await filled(dataDir);
       for (const id of BROKERS) lose(join(dataDir, `broker-${id}`));
       for (let start = 0; start < 2; start++) {
-        const refusal = Cluster.start({ brokers: 3, dataDir });
-        await assertRefused(refusal, 'DATA_DIRECTORY_INVALID', /brokers 1, 2, 3/);
+        const rejection = Cluster.start({ brokers: 3, dataDir });
+        await assertRejected(rejection, 'DATA_DIRECTORY_INVALID', /brokers 1, 2, 3/);
       }
     }));
 }
 
 for (const brokers of [1, 3])
-  test(`with ${brokers} brokers: a directory that is deleted under a running cluster is noticed soon`, () =>
+  test(`with ${brokers} brokers: a directory that is deleted under a running cluster is detected soon`, () =>
     withDirectory(async (dataDir) => {
       const cluster = await Cluster.start({ brokers, dataDir });
       await cluster.admin.createTopic('t');
@@ -207,9 +207,9 @@ for (const brokers of [1, 3])
       const sendOn = async (): Promise<void> => {
         for (;;) await producer.send('t', { value: 'v' });
       };
-      await assertRefused(sendOn(), 'KAFKA_STORAGE_ERROR', /was deleted or replaced/);
+      await assertRejected(sendOn(), 'KAFKA_STORAGE_ERROR', /was deleted or replaced/);
       // The metadata cannot be written either.
-      await assertRefused(cluster.close(), 'KAFKA_STORAGE_ERROR');
+      await assertRejected(cluster.close(), 'KAFKA_STORAGE_ERROR');
     }));
 
 test('a partition without records is not taken for a loss', () =>
@@ -230,26 +230,26 @@ for (const brokers of [1, 3])
     test(`after the loss of ${what} of a partition on ${brokers === 1 ? 'the only broker' : 'all brokers'}, a repair makes it empty`, () =>
       withDirectory(async (dataDir) => {
         await filledSegments(dataDir, brokers);
-        const homes = BROKERS.slice(0, brokers).map((id) => join(dataDir, `broker-${id}`));
-        for (const home of homes) {
-          losses['the directory of a partition'](home);
-          if (what === 'all files') mkdirSync(join(home, 't-0'));
+        const logDirs = BROKERS.slice(0, brokers).map((id) => join(dataDir, `broker-${id}`));
+        for (const logDir of logDirs) {
+          losses['the directory of a partition'](logDir);
+          if (what === 'all files') mkdirSync(join(logDir, 't-0'));
         }
-        const refuse = async (cluster: Cluster): Promise<void> => {
+        const reject = async (cluster: Cluster): Promise<void> => {
           assert.is(partitionOf(cluster).leader, -1);
-          assert.match(partitionOf(cluster).error ?? '', ` log repair ${join(homes[0], 't-0')}\``);
+          assert.match(partitionOf(cluster).error ?? '', ` log repair ${join(logDirs[0], 't-0')}\``);
         };
-        await withKept(dataDir, refuse, brokers);
-        for (const path of [dataDir, homes[0], join(homes[0], 't-0')]) {
+        await withKept(dataDir, reject, brokers);
+        for (const path of [dataDir, logDirs[0], join(logDirs[0], 't-0')]) {
           const { out, exitCode } = await tidemark('log', 'verify', path);
           assert.is(exitCode, 1);
           assert.match(out, /t-0: .*had reached offset 50/);
           const shown = await tidemark('log', 'repair', path);
           assert.match(shown.out, /; lost: offsets 0 to 49\./);
         }
-        await withKept(dataDir, refuse, brokers);
-        for (const home of homes)
-          assert.is((await tidemark('log', 'repair', join(home, 't-0'), '--yes')).exitCode, 0);
+        await withKept(dataDir, reject, brokers);
+        for (const logDir of logDirs)
+          assert.is((await tidemark('log', 'repair', join(logDir, 't-0'), '--yes')).exitCode, 0);
         assert.is((await tidemark('log', 'verify', dataDir)).exitCode, 0);
         const goOn = async (cluster: Cluster): Promise<void> => {
           await cluster.producer().sendBatch('t', numbered(RECORDS));

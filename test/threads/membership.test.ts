@@ -7,7 +7,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { readMetadata } from '../../src/engine/data-directory/metadata-reader.ts';
 import { Cluster, connect } from '../../src/index.ts';
-import { assertRefused } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/refusals.ts';
 import { assertReplicated, numbered, partitionOf, until, withCluster } from './fixtures.ts';
 
 test('a standalone broker grows to three, and new topics use all of them', () =>
@@ -48,13 +48,13 @@ test('a broker can be removed when it holds no replica, and its directory stays'
   let cluster = await Cluster.start({ brokers: 3, dataDir });
   try {
     await cluster.admin.createTopic('t', { replicationFactor: 3 });
-    await assertRefused(cluster.removeBroker(2), 'INVALID_ARGUMENT');
+    await assertRejected(cluster.removeBroker(2), 'INVALID_ARGUMENT');
     await cluster.producer().send('t', { value: 'v' });
     await cluster.admin.deleteTopic('t');
     const path = await cluster.removeBroker(2);
     assert.is(path, join(dataDir, 'broker-2'));
     assert.ok(existsSync(path as string));
-    await assertRefused(cluster.removeBroker(2), 'INVALID_ARGUMENT', /2/);
+    await assertRejected(cluster.removeBroker(2), 'INVALID_ARGUMENT', /2/);
     assert.equal(
       cluster.status().brokers.map(({ id }) => id),
       [1, 3],
@@ -72,12 +72,12 @@ test('a broker can be removed when it holds no replica, and its directory stays'
     await assertReplicated(cluster, 10, 'u');
     assert.is(await cluster.addBroker(), 4);
     await cluster.close();
-    await assertRefused(Cluster.start({ brokers: 2, dataDir }), 'DATA_DIRECTORY_INVALID', /brokers: 3/);
+    await assertRejected(Cluster.start({ brokers: 2, dataDir }), 'DATA_DIRECTORY_INVALID', /brokers: 3/);
     cluster = await Cluster.start({ brokers: 3, dataDir });
     await cluster.removeBroker(4);
     await cluster.admin.deleteTopic('u');
     await cluster.removeBroker(1);
-    await assertRefused(cluster.removeBroker(3), 'INVALID_ARGUMENT');
+    await assertRejected(cluster.removeBroker(3), 'INVALID_ARGUMENT');
   } finally {
     await cluster.close();
     rmSync(dataDir, { recursive: true, force: true });

@@ -4,7 +4,7 @@ import { createHash } from 'node:crypto';
 import { fileURLToPath } from 'node:url';
 import type { Cluster } from '../../src/index.ts';
 
-const PARTITIONS_MAX = 6;
+const MAX_PARTITIONS = 6;
 
 /** The properties that the children change. */
 export interface Topic {
@@ -34,7 +34,7 @@ export function changeAfter(topic: State, seed: string): Change {
   const retentionMs = 1_000_000 + drawnFrom(`${seed} retention`, 1_000_000);
   if (topic === undefined) return { what: 'create', partitions: 1 + drawnFrom(seed, 3), retentionMs };
   const what = drawnFrom(seed, 3);
-  if (what === 0 || topic.partitions >= PARTITIONS_MAX) return { what: 'delete' };
+  if (what === 0 || topic.partitions >= MAX_PARTITIONS) return { what: 'delete' };
   if (what === 1) return { what: 'grow', partitions: topic.partitions + 1 };
   return { what: 'alter', retentionMs };
 }

@@ -7,8 +7,8 @@ import { partitionOf, sleep, valuesOf, withCluster } from './fixtures.ts';
 
 const options = { listen: { port: 0 }, partitions: 2 };
 
-/** The same test through both doors: in the cluster's process, and as a client in another one. */
-function throughBothDoors(
+/** The same test run twice: in the cluster's process, and as a client in another one. */
+function embeddedAndRemote(
   name: string,
   run: (client: Cluster | Client, cluster: Cluster) => Promise<void>,
 ): void {
@@ -31,7 +31,7 @@ async function codeOf(call: Promise<unknown>): Promise<ErrorCode | 'resolved'> {
   );
 }
 
-throughBothDoors(
+embeddedAndRemote(
   'a transaction that resolves is committed, and one that throws is not',
   async (client, cluster) => {
     const producer = client.producer();
@@ -54,7 +54,7 @@ throughBothDoors(
   },
 );
 
-throughBothDoors('transactions run side by side, unless they share an id', async (client, cluster) => {
+embeddedAndRemote('transactions run side by side, unless they share an id', async (client, cluster) => {
   const producer = client.producer();
   await producer.transaction(async (outer) => {
     await producer.transaction((inner) => void inner.send('t', { value: 'inner', partition: 0 }));
@@ -70,7 +70,7 @@ throughBothDoors('transactions run side by side, unless they share an id', async
   assert.is((await valuesOf(cluster)).length, 2);
 });
 
-throughBothDoors('a transaction with a record that is refused is aborted', async (client, cluster) => {
+embeddedAndRemote('a transaction with a record that is rejected is aborted', async (client, cluster) => {
   const producer = client.producer();
   const call = producer.transaction(async (tx) => {
     await tx.send('t', { value: 'lost', partition: 0 });
@@ -80,7 +80,7 @@ throughBothDoors('a transaction with a record that is refused is aborted', async
   assert.equal(await valuesOf(cluster), []);
 });
 
-throughBothDoors('nothing can be written after the end of a transaction', async (client) => {
+embeddedAndRemote('nothing can be written after the end of a transaction', async (client) => {
   const producer = client.producer();
   let late = (): Promise<unknown> => Promise.resolve();
   await producer.transaction(async (tx) => {
@@ -89,7 +89,7 @@ throughBothDoors('nothing can be written after the end of a transaction', async 
   assert.is(await codeOf(late()), 'INVALID_TXN_STATE');
 });
 
-throughBothDoors('a producer is fenced by the next one with its id', async (client, cluster) => {
+embeddedAndRemote('a producer is fenced by the next one with its id', async (client, cluster) => {
   const first = client.producer({ transactionalId: 'same' });
   await first.transaction((tx) => void tx.send('t', { value: 'a', partition: 0 }));
   let second = first;
@@ -104,7 +104,7 @@ throughBothDoors('a producer is fenced by the next one with its id', async (clie
   assert.equal(await valuesOf(cluster), ['a', 'b', 'c']);
 });
 
-throughBothDoors(
+embeddedAndRemote(
   'a transaction that takes too long is aborted, and its producer goes on',
   async (client, cluster) => {
     for (const transactionalId of [undefined, 'slow']) {
@@ -120,7 +120,7 @@ throughBothDoors(
   },
 );
 
-throughBothDoors(
+embeddedAndRemote(
   'a producer that closes waits for its transactions, but not for ever',
   async (client, cluster) => {
     const producer = client.producer({ transactionTimeoutMs: 500 });
@@ -137,7 +137,7 @@ throughBothDoors(
   },
 );
 
-throughBothDoors('a transaction outlives the leader of its partition', async (client, cluster) => {
+embeddedAndRemote('a transaction outlives the leader of its partition', async (client, cluster) => {
   const producer = client.producer();
   await producer.transaction(async (tx) => {
     await tx.send('t', { value: 'a', partition: 0 });

@@ -34,7 +34,7 @@ test('the jobs of a process that was killed go to others long before their lease
   await cluster.close();
 });
 
-test('a new queue is created although the broker that was asked ends without an answer', async () => {
+test('a new queue is created although the broker that was asked ends without a response', async () => {
   const cluster = await Cluster.start({ brokers: 3, durability: 'memory', listen: { port: 0 } });
   const client = await connect({ brokers: cluster.addresses });
   const controller = cluster.status().quorum.leaderId as number;

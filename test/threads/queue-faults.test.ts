@@ -3,7 +3,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Job } from '../../src/index.ts';
-import { assertRefused } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/refusals.ts';
 import { partitionOf, sleep, until, withCluster } from './fixtures.ts';
 
 const JOBS = 3_000;
@@ -79,14 +79,14 @@ for (const orderBy of ['none', 'key'] as const)
         assert.ok(planned.includes(String(counted)), `job ${id}: ${counted}`);
     }));
 
-test('jobs survive a full disk: sends and outcomes fail or wait until there is room', () =>
+test('jobs survive a full disk: sends and outcomes fail or wait until there is free space', () =>
   withCluster({ brokers: 1, durability: 'os' }, async (cluster) => {
     const queue = cluster.queue<number>('q');
     for (let n = 0; n < 20; n++) await queue.send(n);
     await cluster.faults.disk(1, 'full');
-    await assertRefused(queue.send(20), 'KAFKA_STORAGE_ERROR');
+    await assertRejected(queue.send(20), 'KAFKA_STORAGE_ERROR');
     const askedAtMs = performance.now();
-    await assertRefused(queue.stats(), 'KAFKA_STORAGE_ERROR');
+    await assertRejected(queue.stats(), 'KAFKA_STORAGE_ERROR');
     assert.ok(performance.now() - askedAtMs < 10_000, 'at once');
     const done: number[] = [];
     const worker = queue.process(({ value }) => void done.push(value));

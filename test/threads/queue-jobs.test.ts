@@ -3,7 +3,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { connect, json } from '../../src/index.ts';
-import { assertRefused } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/refusals.ts';
 import { partitionOf, until, valuesOf, withCluster } from './fixtures.ts';
 
 test('a job is found by its id in each state, also after a failover', () =>
@@ -35,7 +35,7 @@ test('a job is found by its id in each state, also after a failover', () =>
     assert.ok(Math.abs(dueMs - Date.now() - 100_000) < 60_000, `it is due at ${dueMs}`);
     for (const unknown of ['0-99999', '7-0', 'a', '', '0-', `0-${'9'.repeat(30)}`])
       assert.equal(await queue.find(unknown), { id: unknown, state: 'unknown' });
-    await assertRefused(queue.find(1 as never), 'INVALID_ARGUMENT');
+    await assertRejected(queue.find(1 as never), 'INVALID_ARGUMENT');
   }));
 
 test('delayed jobs begin at once when they are promoted, with the attempts and errors that they had', () =>
@@ -97,7 +97,7 @@ test('a job that no worker has got is rescheduled: its delay, its priority or bo
     for (const id of [dead, running, '0-99', 'x'])
       assert.is(await queue.reschedule(id, { delayMs: 5 }), false);
     for (const wrong of [{}, { delay: 5 }, { delayMs: -1 }, { priority: 10 }, undefined])
-      await assertRefused(queue.reschedule(later, wrong as never), 'INVALID_ARGUMENT');
+      await assertRejected(queue.reschedule(later, wrong as never), 'INVALID_ARGUMENT');
     await cluster.faults.kill(partitionOf(cluster, 0, 'q').leader);
     const stillKept = await queue.find(kept);
     assert.equal([stillKept.state, stillKept.dueMs, stillKept.priority], ['delayed', dueMs, 3]);
@@ -129,13 +129,13 @@ test('the last error of a job is known while it is tried again, also after a fai
     const id = await queue.send('a');
     await until('it is tried again', () => worker.running === 1);
     const running = { state: 'running', attempts: 2, reason: 'Error: not yet' };
-    const look = async (): Promise<object> => {
+    const poll = async (): Promise<object> => {
       const { state, attempts, reason } = await queue.find(id);
       return { state, attempts, reason };
     };
-    assert.equal(await look(), running);
+    assert.equal(await poll(), running);
     await cluster.faults.kill(partitionOf(cluster, 0, 'q').leader);
-    assert.equal(await look(), running);
+    assert.equal(await poll(), running);
     finish();
     await until('it is done', async () => (await queue.find(id)).state === 'done');
   }));
@@ -166,15 +166,15 @@ test('the attempts, backoff and timeoutMs of a job count instead of those of its
       ['twice', 1, false, false],
       ['twice', 2, true, false],
     ]);
-    const answer = sender.request('asked', { attempts: 1, timeoutMs: 60_000 });
-    await assertRefused(answer, 'HANDLER_FAILED');
+    const response = sender.request('asked', { attempts: 1, timeoutMs: 60_000 });
+    await assertRejected(response, 'HANDLER_FAILED');
     for (const wrong of [
       { attempts: 0 },
       { backoff: 5 },
       { backoff: { baseMs: 5, maxMs: 1 } },
       { timeoutMs: 0.5 },
     ])
-      await assertRefused(sender.send('a', wrong as never), 'INVALID_ARGUMENT');
+      await assertRejected(sender.send('a', wrong as never), 'INVALID_ARGUMENT');
     await client.close();
   }));
 
@@ -234,7 +234,7 @@ test('a job that cannot be sent aborts its transaction', () =>
         tx.sendJob(queue, 'good');
         tx.sendJob(...(call as [typeof queue, unknown])).catch(() => undefined);
       });
-      await assertRefused(sent, call[1] === undefined ? 'INVALID_RECORD' : 'INVALID_ARGUMENT');
+      await assertRejected(sent, call[1] === undefined ? 'INVALID_RECORD' : 'INVALID_ARGUMENT');
     }
     assert.is((await queue.stats()).waiting, 0);
     await client.close();

@@ -2,12 +2,12 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Job } from '../../src/index.ts';
-import { assertRefused } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/refusals.ts';
 import { sleep, until, withCluster } from './fixtures.ts';
 
 const QUICK = { backoff: { baseMs: 1, maxMs: 5 } };
 
-test('a lease ends: another worker gets the job, and the late acknowledgement is refused', () =>
+test('a lease ends: another worker gets the job, and the late acknowledgement is rejected', () =>
   withCluster({}, async (cluster) => {
     const queue = cluster.queue<string>('q', { leaseMs: 1_000 });
     const other = cluster.queue<string>('q');
@@ -15,7 +15,7 @@ test('a lease ends: another worker gets the job, and the late acknowledgement is
     const [first] = await queue.receive({ waitMs: 5_000 });
     const [second] = await other.receive({ waitMs: 5_000 });
     assert.equal([second.value, second.attempt], ['a', 2]);
-    await assertRefused(first.ack(), 'INVALID_RECORD_STATE');
+    await assertRejected(first.ack(), 'INVALID_RECORD_STATE');
     await second.ack();
   }));
 

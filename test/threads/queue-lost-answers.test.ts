@@ -8,10 +8,10 @@ import { TidemarkError } from '../../src/engine/common/errors.ts';
 import { JobHolder } from '../../src/queue/client/holder.ts';
 import { settingsOf } from '../../src/queue/client/queue-options.ts';
 import { JobOutcome, receiveJobs } from '../../src/queue/protocol/queues.ts';
-import { assertRefused } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/refusals.ts';
 import { withCluster } from './fixtures.ts';
 
-/** Loses the answers to requests for jobs while `isLossy` says so. */
+/** Loses the responses to requests for jobs while `isLossy` says so. */
 function lossy(session: Session, isLossy: () => boolean): Session {
   const linkTo = session.link.bind(session);
   session.link = (broker) => {
@@ -27,7 +27,7 @@ function lossy(session: Session, isLossy: () => boolean): Session {
   return session;
 }
 
-test('jobs whose answer was lost come again at once; those that are held stay so', () =>
+test('jobs whose response was lost come again at once; those that are held stay so', () =>
   withCluster({ listen: { port: 0 } }, async (cluster) => {
     const queue = cluster.queue<number>('q');
     await queue.sendBatch(Array.from({ length: 10 }, (_, value) => ({ value })));
@@ -44,7 +44,7 @@ test('jobs whose answer was lost come again at once; those that are held stay so
     const receive = async (max: number) => holder.receive(partitions[0].leader, partitions, max, 0);
     const held = await receive(3);
     isLossy = true;
-    await assertRefused(receive(5), 'BROKER_FAILED');
+    await assertRejected(receive(5), 'BROKER_FAILED');
     assert.is((await queue.stats()).running, 8);
     isLossy = false;
     const rest = await receive(10);

@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { connect, type Queue } from '../../src/index.ts';
-import { assertRefused } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/refusals.ts';
 import { sleep, until, withCluster } from './fixtures.ts';
 
 const HOURLY = { everyMs: 3_600_000 };
@@ -62,7 +62,7 @@ test('the jobs of a schedule have its options, and a call with others replaces t
     }
     assert.is(ids[0], ids[1]);
     assert.is.not(ids[1], ids[2]);
-    await assertRefused(queue.schedule('s', RARE, 'a', { delayMs: 5 } as never), 'INVALID_ARGUMENT');
+    await assertRejected(queue.schedule('s', RARE, 'a', { delayMs: 5 } as never), 'INVALID_ARGUMENT');
   }));
 
 test('a job of a schedule that was promoted does not come again after a restart, and a deleted one does', () =>
@@ -84,7 +84,7 @@ test('a job of a schedule that was promoted does not come again after a restart,
     assert.equal([waiting, delayed], [0, 0]);
   }));
 
-test('schedules that make no sense are refused', () =>
+test('schedules that make no sense are rejected', () =>
   withCluster({}, async (cluster) => {
     const queue = cluster.queue<string>('q');
     for (const [rule, hint] of [
@@ -95,7 +95,7 @@ test('schedules that make no sense are refused', () =>
       [{ cron: '0 3 * * *', timeZone: 'Middle/Earth' }, /Middle/],
       [{ every: 1_000 }, /everyMs/],
     ] as const)
-      await assertRefused(queue.schedule('s', rule as never, 'a'), 'INVALID_ARGUMENT', hint);
+      await assertRejected(queue.schedule('s', rule as never, 'a'), 'INVALID_ARGUMENT', hint);
     assert.is(await delayed(queue), 0);
   }));
 

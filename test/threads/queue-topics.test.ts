@@ -2,7 +2,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type Cluster, connect, json } from '../../src/index.ts';
-import { assertRefused } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/refusals.ts';
 import { sleep, until, withCluster } from './fixtures.ts';
 
 type Send = (cluster: Cluster) => Promise<unknown>;
@@ -33,11 +33,11 @@ test('the records of an ordinary topic are no jobs, until it becomes that of a q
       const queue = each.queue('mails');
       const worker = queue.process(({ value }) => void done.push(value));
       worker.on('warning', ({ code }) => codes.push(code));
-      await until('the worker is refused', () => codes.length > 0);
+      await until('the worker is rejected', () => codes.length > 0);
       await each.queue(`later.${each === client}`).ready();
       await sleep(500);
       assert.equal([done, codes], [[], ['INVALID_ARGUMENT']]);
-      await assertRefused(queue.send('b'), 'INVALID_ARGUMENT', /alterTopicConfig/);
+      await assertRejected(queue.send('b'), 'INVALID_ARGUMENT', /alterTopicConfig/);
       await cluster.admin.alterTopicConfig('mails', { set: { 'cleanup.policy': 'queue' } });
       await queue.send('b');
       await until('its jobs are done', () => done.length === 2);

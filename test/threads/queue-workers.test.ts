@@ -3,7 +3,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { connect, type FailedJob, type Job } from '../../src/index.ts';
-import { assertRefused, refusal } from '../engine/client/refusals.ts';
+import { assertRejected, rejection } from '../engine/client/refusals.ts';
 import { partitionOf, sleep, until, withCluster } from './fixtures.ts';
 
 const QUICK = { backoff: { baseMs: 1, maxMs: 5 } };
@@ -124,7 +124,7 @@ test('waiting and delayed jobs are removed by their ids, and those that run are 
     assert.equal([waiting, kept, held], [0, 1, 1]);
     await job.ack();
     for (const wrong of [undefined, ids[2]])
-      await assertRefused(queue.remove(wrong as never), 'INVALID_ARGUMENT');
+      await assertRejected(queue.remove(wrong as never), 'INVALID_ARGUMENT');
   }));
 
 test('a delayed job comes when it is due, an urgent one first', () =>
@@ -180,7 +180,7 @@ test('received jobs are acknowledged, retried, rejected or extended, once', () =
     await queue.sendBatch(['a', 'b', 'c'].map((value) => ({ value })));
     const [a, b, c] = await queue.receive({ max: 3, waitMs: 5_000 });
     await a.ack();
-    await assertRefused(a.ack(), 'INVALID_RECORD_STATE');
+    await assertRejected(a.ack(), 'INVALID_RECORD_STATE');
     await b.extend(60_000);
     await b.retry({ delayMs: 10 });
     await c.reject('no good');
@@ -228,10 +228,10 @@ test('a request resolves to the result of its handler, or rejects with its last 
       results.map(({ twice }) => twice),
       [2, 4],
     );
-    await assertRefused(queue.request(3), 'HANDLER_FAILED', /three is too much/);
+    await assertRejected(queue.request(3), 'HANDLER_FAILED', /three is too much/);
     await client.close();
-    await assertRefused(queue.request(1, { timeoutMs: 50 }), 'REQUEST_TIMED_OUT');
-    const pending = assertRefused(queue.request(1), 'CLOSED');
+    await assertRejected(queue.request(1, { timeoutMs: 50 }), 'REQUEST_TIMED_OUT');
+    const pending = assertRejected(queue.request(1), 'CLOSED');
     await until('it is sent', async () => (await queue.stats()).waiting === 2);
     await queue.close();
     await pending;
@@ -315,43 +315,43 @@ test('a queue that was deleted is created again as a queue', () =>
     assert.equal(config['cleanup.policy'], { value: 'queue', source: 'topic' });
   }));
 
-test('a dedupeId that leaders would not remember is refused', () =>
+test('a dedupeId that leaders would not remember is rejected', () =>
   withCluster({}, async (cluster) => {
     const queue = cluster.queue<number>('q');
-    await assertRefused(queue.send(1, { dedupeId: 'ä'.repeat(501) }), 'INVALID_ARGUMENT');
+    await assertRejected(queue.send(1, { dedupeId: 'ä'.repeat(501) }), 'INVALID_ARGUMENT');
     await queue.send(1, { dedupeId: 'ä'.repeat(500) });
     await queue.send(2, { dedupeId: 'ä'.repeat(500) });
     assert.is((await queue.stats()).waiting, 1);
   }));
 
-test('what cannot be stored as a job is refused', () =>
+test('what cannot be stored as a job is rejected', () =>
   withCluster({}, async (cluster) => {
     const queue = cluster.queue<unknown>('q');
     for (const value of [undefined, new Map([['a', 1]]), new Set([1]), () => 1]) {
-      await assertRefused(queue.send(value), 'INVALID_RECORD');
-      await assertRefused(queue.sendBatch([{ value: 1 }, { value }]), 'INVALID_RECORD');
+      await assertRejected(queue.send(value), 'INVALID_RECORD');
+      await assertRejected(queue.sendBatch([{ value: 1 }, { value }]), 'INVALID_RECORD');
     }
     const large = 'x'.repeat(2_000_000);
-    await assertRefused(queue.send(large), 'MESSAGE_TOO_LARGE', /path/);
-    await assertRefused(queue.sendBatch([{ value: large }]), 'MESSAGE_TOO_LARGE', /path/);
+    await assertRejected(queue.send(large), 'MESSAGE_TOO_LARGE', /path/);
+    await assertRejected(queue.sendBatch([{ value: large }]), 'MESSAGE_TOO_LARGE', /path/);
     await queue.send(null);
     assert.is((await queue.stats()).waiting, 1);
   }));
 
-test('options of BullMQ are refused with what to use instead', () =>
+test('options of BullMQ are rejected with what to use instead', () =>
   withCluster({ brokers: 1 }, async (cluster) => {
     const open = (options: object) => () => cluster.queue('q', options);
-    assert.throws(open({ defaultJobOptions: {} }), refusal('INVALID_ARGUMENT', /attempts/));
-    assert.throws(open({ lockDuration: 1 }), refusal('INVALID_ARGUMENT', /leaseMs/));
-    assert.throws(open({ prefix: 'a' }), refusal('INVALID_ARGUMENT', /name/));
-    assert.throws(open({ backoff: { type: 'fixed' } }), refusal('INVALID_ARGUMENT', /baseMs/));
+    assert.throws(open({ defaultJobOptions: {} }), rejection('INVALID_ARGUMENT', /attempts/));
+    assert.throws(open({ lockDuration: 1 }), rejection('INVALID_ARGUMENT', /leaseMs/));
+    assert.throws(open({ prefix: 'a' }), rejection('INVALID_ARGUMENT', /name/));
+    assert.throws(open({ backoff: { type: 'fixed' } }), rejection('INVALID_ARGUMENT', /baseMs/));
   }));
 
 test('no queue can have a name that no topic can have', () =>
   withCluster({}, async (cluster) => {
     for (const name of ['a b', '', '__cluster_metadata'])
-      assert.throws(() => cluster.queue(name), refusal('INVALID_TOPIC_EXCEPTION'));
-    assert.throws(() => cluster.queue(undefined as never), refusal('INVALID_ARGUMENT'));
+      assert.throws(() => cluster.queue(name), rejection('INVALID_TOPIC_EXCEPTION'));
+    assert.throws(() => cluster.queue(undefined as never), rejection('INVALID_ARGUMENT'));
   }));
 
 test('a paused worker begins nothing until it is resumed', () =>

@@ -9,7 +9,7 @@ import * as assert from 'uvu/assert';
 import { defaultRaftOptions } from '../../src/engine/core/raft/index.ts';
 import { terminateSafely } from '../../src/engine/platform/thread-end.ts';
 import { Cluster, TidemarkError } from '../../src/index.ts';
-import { assertRefused, outcomeOf } from '../engine/client/refusals.ts';
+import { assertRejected, outcomeOf } from '../engine/client/refusals.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { oneIfQuick } from '../tools/quick.ts';
 import {
@@ -114,7 +114,7 @@ test('with two of three voters dead changes time out but records flow, until one
       assert.ok(outcome instanceof TidemarkError && outcome.retriable, `${outcome}`);
       assert.ok(['NOT_CONTROLLER', 'REQUEST_TIMED_OUT'].includes((outcome as TidemarkError).code));
     }
-    assert.ok(elapsedMs < 10 * timeoutMs, `the answers took ${elapsedMs} ms`);
+    assert.ok(elapsedMs < 10 * timeoutMs, `the responses took ${elapsedMs} ms`);
     assert.equal(topicNames(cluster), ['t']);
     assert.is(cluster.status().topics[0].partitions.length, 3);
     // The other partitions have no leader, and none can be elected.
@@ -183,7 +183,7 @@ test('a broker that waits for a quorum can be killed, stopped and restarted', ()
     await cluster.startBroker(1);
     await cluster.stopBroker(1);
     assert.is(stateOf(cluster, 1), 'closed');
-    await assertRefused(cluster.addBroker(), 'NOT_CONTROLLER');
+    await assertRejected(cluster.addBroker(), 'NOT_CONTROLLER');
     for (const id of [1, 2, 3]) await cluster.startBroker(id);
     await allInSync(cluster);
     await cluster.producer().send('t', { value: 'v' });
@@ -313,11 +313,11 @@ test('a cluster that has lost two of three broker directories does not start, an
     }
     lose(dataDir, 1, 3);
     const before = readdirSync(dataDir, { recursive: true }).sort();
-    const refused = Cluster.start({ brokers: 3, dataDir });
-    await assertRefused(refused, 'DATA_DIRECTORY_INVALID', /brokers 1, 3/);
+    const rejected = Cluster.start({ brokers: 3, dataDir });
+    await assertRejected(rejected, 'DATA_DIRECTORY_INVALID', /brokers 1, 3/);
     assert.equal(readdirSync(dataDir, { recursive: true }).sort(), before);
     // The second start must not create a new cluster either.
-    await assertRefused(Cluster.start({ brokers: 3, dataDir }), 'DATA_DIRECTORY_INVALID');
+    await assertRejected(Cluster.start({ brokers: 3, dataDir }), 'DATA_DIRECTORY_INVALID');
   }));
 
 test('with one controller the other brokers have no vote, and the metadata can change without them', () =>

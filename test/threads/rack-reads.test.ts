@@ -1,12 +1,12 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type Client, type Cluster, connect } from '../../src/index.ts';
-import { assertRefused } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/refusals.ts';
 import { partitionOf, sleep, text, until, withCluster } from './fixtures.ts';
 
 const RACKS = ['a', 'b', 'c'];
 
-/** Reads while all brokers on other racks are paused, and so cannot have answered. */
+/** Reads while all brokers on other racks are paused, and so cannot have responded. */
 async function readFromRackAlone(
   cluster: Cluster,
   client: Cluster | Client,
@@ -19,7 +19,7 @@ async function readFromRackAlone(
   return records.map(({ value }) => text(value) as string);
 }
 
-test('a read with a rack is answered by the replica on that rack alone', () =>
+test('a read with a rack is served by the replica on that rack alone', () =>
   withCluster({ racks: RACKS, sessionMs: 60_000 }, async (cluster) => {
     await cluster.producer().send('t', { value: 'v' });
     const client = await connect(cluster.handle);
@@ -30,7 +30,7 @@ test('a read with a rack is answered by the replica on that rack alone', () =>
     await client.close();
   }));
 
-test('a waiting read at a replica on the rack is answered once the record is committed', () =>
+test('a waiting read at a replica on the rack completes once the record is committed', () =>
   withCluster({ racks: RACKS }, async (cluster) => {
     const { leader } = partitionOf(cluster);
     const rack = RACKS[leader % 3];
@@ -47,7 +47,7 @@ test('a waiting read at a replica on the rack is answered once the record is com
     assert.ok(performance.now() - startedMs < 15_000);
   }));
 
-test('if the rack has no in-sync replica the leader answers, also reads that already wait', () =>
+test('if the rack has no in-sync replica the leader serves reads, also those that already wait', () =>
   withCluster({ racks: RACKS, brokers: 3 }, async (cluster) => {
     const producer = cluster.producer();
     await producer.send('t', { value: '0' });
@@ -72,7 +72,7 @@ test('offsets that the replica on the rack does not have are read from the leade
     const rack = RACKS[leader % 3];
     await cluster.producer().send('t', { value: 'v' });
     assert.equal((await cluster.read('t', { partition: 0, offset: 1, rack })).nextOffset, 1);
-    await assertRefused(cluster.read('t', { partition: 0, offset: 5, rack }), 'OFFSET_OUT_OF_RANGE');
+    await assertRejected(cluster.read('t', { partition: 0, offset: 5, rack }), 'OFFSET_OUT_OF_RANGE');
     const { records } = await cluster.read('t', { partition: 0, timestamp: 0, rack });
     assert.is(records.length, 1);
   }));
@@ -103,15 +103,15 @@ test('a client with a rack reads there by default', () =>
       await cluster.faults.resume(near);
     }
     for (const rack of ['', 1] as unknown as string[])
-      await assertRefused(connect(cluster.handle, { rack }), 'INVALID_ARGUMENT', /rack/);
-    await assertRefused(connect(cluster.handle, { racks: 'a' } as never), 'INVALID_ARGUMENT', /racks/);
+      await assertRejected(connect(cluster.handle, { rack }), 'INVALID_ARGUMENT', /rack/);
+    await assertRejected(connect(cluster.handle, { racks: 'a' } as never), 'INVALID_ARGUMENT', /racks/);
   }));
 
-test('an invalid rack is refused', () =>
+test('an invalid rack is rejected', () =>
   withCluster({ brokers: 1 }, async (cluster) => {
     for (const rack of ['', 1, null] as unknown as string[])
-      await assertRefused(cluster.read('t', { partition: 0, offset: 0, rack }), 'INVALID_ARGUMENT', /rack/);
-    await assertRefused(
+      await assertRejected(cluster.read('t', { partition: 0, offset: 0, rack }), 'INVALID_ARGUMENT', /rack/);
+    await assertRejected(
       cluster.read('t', { partition: 0, offset: 0, rack: 'a', broker: 1 }),
       'INVALID_ARGUMENT',
     );

@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster } from '../../src/index.ts';
-import { assertRefused } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/refusals.ts';
 
 function racksOf(cluster: Cluster): (string | null)[] {
   return cluster.status().brokers.map(({ rack }) => rack);
@@ -47,18 +47,18 @@ test('replicas are spread over racks, which survive restarts and can be given to
   }
 });
 
-test('invalid racks are refused', async () => {
+test('invalid racks are rejected', async () => {
   const start = (racks: unknown) =>
     Cluster.start({ brokers: 2, durability: 'memory', racks: racks as string[] });
-  await assertRefused(start('a'), 'INVALID_ARGUMENT', /racks/);
-  await assertRefused(start(['a', '']), 'INVALID_ARGUMENT', /broker 2/);
+  await assertRejected(start('a'), 'INVALID_ARGUMENT', /racks/);
+  await assertRejected(start(['a', '']), 'INVALID_ARGUMENT', /broker 2/);
   const sparse: string[] = [];
   sparse[1] = 'b';
-  await assertRefused(start(sparse), 'INVALID_ARGUMENT', /broker 1/);
-  await assertRefused(start({ a: 'a' }), 'INVALID_ARGUMENT', /racks/);
-  await assertRefused(start(['a', 'b', 'c']), 'INVALID_ARGUMENT', /broker 3/);
+  await assertRejected(start(sparse), 'INVALID_ARGUMENT', /broker 1/);
+  await assertRejected(start({ a: 'a' }), 'INVALID_ARGUMENT', /racks/);
+  await assertRejected(start(['a', 'b', 'c']), 'INVALID_ARGUMENT', /broker 3/);
   await using cluster = await Cluster.start({ durability: 'memory' });
-  await assertRefused(cluster.addBroker({ rack: 7 as never }), 'INVALID_ARGUMENT', /rack/);
+  await assertRejected(cluster.addBroker({ rack: 7 as never }), 'INVALID_ARGUMENT', /rack/);
   assert.equal(racksOf(cluster), [null]);
 });
 

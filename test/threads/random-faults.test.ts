@@ -54,7 +54,7 @@ function startLoad(client: Cluster | Client, name: string, acknowledged: Acknowl
 }
 
 /** Injects a fault, or repairs an earlier one, until the time is up. At most two brokers are down at once. */
-async function play(cluster: Cluster, random: () => number): Promise<string[]> {
+async function simulate(cluster: Cluster, random: () => number): Promise<string[]> {
   const story: string[] = [];
   const untilMs = performance.now() + RUN_MS;
   const undo = new Map<number, () => Promise<void>>();
@@ -116,7 +116,8 @@ for (const durability of ['os', 'memory'] as const) {
       const numbers = seededRandom(SEED);
       const random = (): number => numbers(1_000) / 1_000;
       // With durability memory a broker that ends loses its records, so only one may be down at a time.
-      const story = durability === 'os' ? await play(cluster, random) : await playOneByOne(cluster, random);
+      const story =
+        durability === 'os' ? await simulate(cluster, random) : await injectOneByOne(cluster, random);
       for (const load of loads) await load.stop();
       try {
         await allInSync(cluster);
@@ -133,7 +134,7 @@ for (const durability of ['os', 'memory'] as const) {
     }));
 }
 
-async function playOneByOne(cluster: Cluster, random: () => number): Promise<string[]> {
+async function injectOneByOne(cluster: Cluster, random: () => number): Promise<string[]> {
   const story: string[] = [];
   const untilMs = performance.now() + RUN_MS;
   while (performance.now() < untilMs) {

@@ -14,9 +14,9 @@ const PARTITIONS = 3;
 const RUN_MS = 4_000;
 const SESSION_MS = 1_500;
 /** More would leave too few voters. */
-const DOWN_MAX = 2;
+const MAX_DOWN = 2;
 
-const REFUSALS = ['INVALID_REPLICA_ASSIGNMENT', 'INVALID_REPLICATION_FACTOR', 'REASSIGNMENT_IN_PROGRESS'];
+const REJECTIONS = ['INVALID_REPLICA_ASSIGNMENT', 'INVALID_REPLICATION_FACTOR', 'REASSIGNMENT_IN_PROGRESS'];
 
 class Mover {
   readonly #cluster: Cluster;
@@ -57,7 +57,7 @@ class Mover {
     } catch (error) {
       // A broker of the new assignment is not running, or partitions move already.
       const { code = '' } = error as { code?: string };
-      if (!REFUSALS.includes(code)) throw error;
+      if (!REJECTIONS.includes(code)) throw error;
     }
     await sleep(this.#random(120));
   }
@@ -110,7 +110,7 @@ class Mover {
 
   async #end(act: (broker: number) => Promise<void>): Promise<void> {
     const id = 1 + this.#random(BROKERS);
-    if (this.#down.size === DOWN_MAX || this.#down.has(id)) return;
+    if (this.#down.size === MAX_DOWN || this.#down.has(id)) return;
     this.#down.add(id);
     await act(id);
   }

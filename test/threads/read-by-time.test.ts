@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { ReadOptions } from '../../src/index.ts';
-import { assertRefused } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/refusals.ts';
 import { text, until, withCluster } from './fixtures.ts';
 
 const TIMES = [100, 300, 200, 400, 2 ** 33, 2 ** 33];
@@ -62,10 +62,10 @@ test('LogAppendTime: records have the time at which the leader appended them', (
 test('a read takes either an offset or a timestamp', () =>
   withCluster({ brokers: 1 }, async (cluster) => {
     const read = (options: Partial<ReadOptions>) => cluster.read('t', { partition: 0, ...options });
-    await assertRefused(read({ offset: 0, timestamp: 0 }), 'INVALID_ARGUMENT', /offset.*timestamp/);
-    await assertRefused(read({}), 'INVALID_ARGUMENT', /offset/);
+    await assertRejected(read({ offset: 0, timestamp: 0 }), 'INVALID_ARGUMENT', /offset.*timestamp/);
+    await assertRejected(read({}), 'INVALID_ARGUMENT', /offset/);
     for (const timestamp of [-1, 1.5, Number.NaN])
-      await assertRefused(read({ timestamp }), 'INVALID_ARGUMENT', /timestamp/);
+      await assertRejected(read({ timestamp }), 'INVALID_ARGUMENT', /timestamp/);
   }));
 
 test.run();

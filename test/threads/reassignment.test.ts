@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster, connect } from '../../src/index.ts';
-import { assertRefused, outcomeOf, refusal } from '../engine/client/refusals.ts';
+import { assertRejected, outcomeOf, rejection } from '../engine/client/refusals.ts';
 import { oneIfQuick } from '../tools/quick.ts';
 import { assertReplicated, numbered, partitionOf, sleep, until, withCluster } from './fixtures.ts';
 import { Load } from './load.ts';
@@ -57,12 +57,12 @@ test('a removed replica deletes its files, and starts empty when it returns', as
     const first = partitionOf(cluster).leader;
     const [next] = [1, 2, 3].filter((id) => id !== first);
     const producer = cluster.producer();
-    for (const [turn, to] of [next, first, next].entries()) {
+    for (const [round, to] of [next, first, next].entries()) {
       await producer.sendBatch('t', numbered(100));
       await cluster.admin.reassign([{ topic: 't', partition: 0, replicas: [to] }]);
       await settled(cluster);
       await until('only the replica has files', () => [1, 2, 3].every((id) => there(id) === (id === to)));
-      assert.is(partitionOf(cluster).hwm, 100 * (turn + 1));
+      assert.is(partitionOf(cluster).hwm, 100 * (round + 1));
     }
     const { records } = await cluster.read('t', { partition: 0, offset: 200 });
     assert.is(records.length, 100);
@@ -81,7 +81,7 @@ test('the replication factor of a topic can be raised and lowered under load', (
     }
     await load.end();
     await assertReplicated(cluster, await load.assertKept());
-    await assertRefused(cluster.admin.reassign('t', { replicationFactor: 5 }), 'INVALID_REPLICATION_FACTOR');
+    await assertRejected(cluster.admin.reassign('t', { replicationFactor: 5 }), 'INVALID_REPLICATION_FACTOR');
   }));
 
 for (const [name, victim] of [
@@ -205,7 +205,7 @@ test('a cancelled reassignment restores the replicas', () =>
     assert.equal([...replicasOf(cluster)[0]].sort(), [...before].sort());
     await assertReplicated(cluster, 1_000);
     await cluster.admin.cancelReassignments();
-    await assertRefused(
+    await assertRejected(
       cluster.admin.cancelReassignments([{ topic: 't', partition: 0 }]),
       'NO_REASSIGNMENT_IN_PROGRESS',
     );
@@ -214,7 +214,7 @@ test('a cancelled reassignment restores the replicas', () =>
 test('removeBroker() with reassign: true moves the replicas of the broker first', () =>
   withCluster({ durability: 'os', brokers: 4, partitions: 4, replicationFactor: 3 }, async (cluster) => {
     const load = new Load(cluster);
-    await assertRefused(cluster.removeBroker(2), 'INVALID_ARGUMENT', /reassign: true/);
+    await assertRejected(cluster.removeBroker(2), 'INVALID_ARGUMENT', /reassign: true/);
     await cluster.removeBroker(2, { reassign: true });
     assert.equal(
       cluster.status().brokers.map(({ id }) => id),
@@ -224,7 +224,7 @@ test('removeBroker() with reassign: true moves the replicas of the broker first'
     await settled(cluster);
     await load.end();
     await assertReplicated(cluster, await load.assertKept());
-    await assertRefused(
+    await assertRejected(
       cluster.removeBroker(1, { reassign: true }),
       'INVALID_REPLICATION_FACTOR',
       /broker 1/,
@@ -250,7 +250,7 @@ test('a pending removeBroker() fails with CLOSED before the cluster has closed',
       outcome = value;
     });
     await cluster.close();
-    assert.ok(refusal('CLOSED')(outcome), `${outcome}`);
+    assert.ok(rejection('CLOSED')(outcome), `${outcome}`);
     await settled;
   }));
 
@@ -266,7 +266,7 @@ test('a broker that is being removed gets no new replicas', () =>
     }
     await admin.createTopic('w', { partitions: 4 });
     for (const replicas of replicasOf(cluster, 'w')) assert.not.ok(replicas.includes(broker));
-    await assertRefused(
+    await assertRejected(
       admin.createTopic('v', { replicationFactor: 4 }),
       'INVALID_REPLICATION_FACTOR',
       /has 3, and 1 that is being drained/,
@@ -289,23 +289,23 @@ test('invalid reassignments and elections are rejected, and move nothing', () =>
   withCluster({ brokers: 3, replicationFactor: 2 }, async (cluster) => {
     const { admin } = cluster;
     const of = (part: object) => [{ topic: 't', partition: 0, replicas: [1], ...part }];
-    const refused = async (call: Promise<unknown>, code: string, name?: RegExp): Promise<void> => {
-      await assertRefused(call, code as 'INVALID_ARGUMENT', name);
+    const rejected = async (call: Promise<unknown>, code: string, name?: RegExp): Promise<void> => {
+      await assertRejected(call, code as 'INVALID_ARGUMENT', name);
     };
-    await refused(admin.reassign([]), 'INVALID_ARGUMENT');
-    await refused(admin.reassign({} as never), 'INVALID_ARGUMENT');
-    await refused(admin.reassign(of({ replicas: 1 })), 'INVALID_ARGUMENT');
-    await refused(admin.reassign(of({ partition: -1 })), 'INVALID_ARGUMENT', /partition/);
-    await refused(admin.reassign(of({ topic: 7 })), 'INVALID_ARGUMENT', /topic/);
-    await refused(admin.reassign(of({ replica: 7 })), 'INVALID_ARGUMENT', /'replicas'/);
-    await refused(admin.reassign(of({ topic: 'u' })), 'UNKNOWN_TOPIC_OR_PARTITION', /'u'/);
-    await refused(admin.reassign(of({ partition: 1 })), 'UNKNOWN_TOPIC_OR_PARTITION', /'t'/);
-    await refused(admin.reassign(of({ replicas: [9] })), 'INVALID_REPLICA_ASSIGNMENT', /9/);
-    await refused(admin.reassign(of({}), { throttleBytesPerSecond: 0 }), 'INVALID_ARGUMENT', /throttle/);
-    await refused(admin.reassign('u', { replicationFactor: 1 }), 'UNKNOWN_TOPIC_OR_PARTITION', /'u'/);
-    await refused(admin.reassign('t', {} as never), 'INVALID_ARGUMENT', /replicationFactor/);
-    await refused(admin.electLeaders({ topics: ['u'] }), 'UNKNOWN_TOPIC_OR_PARTITION', /'u'/);
-    await refused(admin.electLeaders({ type: 'best' as 'unclean' }), 'INVALID_ARGUMENT', /type/);
+    await rejected(admin.reassign([]), 'INVALID_ARGUMENT');
+    await rejected(admin.reassign({} as never), 'INVALID_ARGUMENT');
+    await rejected(admin.reassign(of({ replicas: 1 })), 'INVALID_ARGUMENT');
+    await rejected(admin.reassign(of({ partition: -1 })), 'INVALID_ARGUMENT', /partition/);
+    await rejected(admin.reassign(of({ topic: 7 })), 'INVALID_ARGUMENT', /topic/);
+    await rejected(admin.reassign(of({ replica: 7 })), 'INVALID_ARGUMENT', /'replicas'/);
+    await rejected(admin.reassign(of({ topic: 'u' })), 'UNKNOWN_TOPIC_OR_PARTITION', /'u'/);
+    await rejected(admin.reassign(of({ partition: 1 })), 'UNKNOWN_TOPIC_OR_PARTITION', /'t'/);
+    await rejected(admin.reassign(of({ replicas: [9] })), 'INVALID_REPLICA_ASSIGNMENT', /9/);
+    await rejected(admin.reassign(of({}), { throttleBytesPerSecond: 0 }), 'INVALID_ARGUMENT', /throttle/);
+    await rejected(admin.reassign('u', { replicationFactor: 1 }), 'UNKNOWN_TOPIC_OR_PARTITION', /'u'/);
+    await rejected(admin.reassign('t', {} as never), 'INVALID_ARGUMENT', /replicationFactor/);
+    await rejected(admin.electLeaders({ topics: ['u'] }), 'UNKNOWN_TOPIC_OR_PARTITION', /'u'/);
+    await rejected(admin.electLeaders({ type: 'best' as 'unclean' }), 'INVALID_ARGUMENT', /type/);
     assert.equal(await admin.listReassignments(), []);
   }));
 

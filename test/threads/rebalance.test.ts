@@ -4,7 +4,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { isBalanced, MAX_IMBALANCE } from '../../src/engine/core/balance/broker-loads.ts';
 import { type Cluster, connect } from '../../src/index.ts';
-import { assertRefused } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/refusals.ts';
 import { oneIfQuick } from '../tools/quick.ts';
 import { assertReplicated, numbered, stateOf, until, withCluster } from './fixtures.ts';
 import { Load } from './load.ts';
@@ -104,7 +104,7 @@ test('a rebalance can be tried, cancelled, and limited to some brokers', () =>
     const moving = await admin.listReassignments();
     assert.is(moving.length, plan.moves.length);
     assert.is(moving[0].throttleBytesPerSecond, 10_000);
-    await assertRefused(admin.rebalance(), 'REASSIGNMENT_IN_PROGRESS');
+    await assertRejected(admin.rebalance(), 'REASSIGNMENT_IN_PROGRESS');
     await admin.cancelReassignments();
     assert.equal(replicasOf(cluster), before);
 
@@ -126,7 +126,7 @@ test('other threads and other processes get the same plan', () =>
       await connect(cluster.handle),
     ]) {
       assert.equal(await client.admin.rebalance({ dryRun: true }), expected);
-      await assertRefused(client.admin.rebalance({ brokers: [9] }), 'INVALID_ARGUMENT');
+      await assertRejected(client.admin.rebalance({ brokers: [9] }), 'INVALID_ARGUMENT');
       await client.close();
     }
     const client = await connect({ brokers: [...cluster.addresses] });
@@ -136,13 +136,13 @@ test('other threads and other processes get the same plan', () =>
     await client.close();
   }));
 
-test('a rebalance that cannot work is refused', () =>
+test('a rebalance that cannot work is rejected', () =>
   withCluster({ durability: 'os', brokers: 2, partitions: 8, replicationFactor: 1 }, async (cluster) => {
     const { admin } = cluster;
     await fill(cluster, 8, 8_000);
     const third = await cluster.addBroker();
     await cluster.faults.disk(third, 'full');
-    await assertRefused(admin.rebalance(), 'KAFKA_STORAGE_ERROR');
+    await assertRejected(admin.rebalance(), 'KAFKA_STORAGE_ERROR');
     await cluster.faults.disk(third, 'sound');
     const both = await Promise.allSettled([admin.rebalance(), admin.rebalance()]);
     assert.equal(
@@ -151,23 +151,23 @@ test('a rebalance that cannot work is refused', () =>
     );
     await settled(cluster);
     await cluster.stopBroker(third);
-    await assertRefused(admin.rebalance({ brokers: [1, third] }), 'INVALID_REPLICA_ASSIGNMENT');
-    await assertRefused(admin.rebalance({ brokers: [9] }), 'INVALID_ARGUMENT');
-    await assertRefused(admin.rebalance({ brokers: [] }), 'INVALID_ARGUMENT');
-    await assertRefused(admin.rebalance({ throttleBytesPerSecond: 0 }), 'INVALID_ARGUMENT');
-    await assertRefused(admin.rebalance({ dryRun: 'yes' as never }), 'INVALID_ARGUMENT');
+    await assertRejected(admin.rebalance({ brokers: [1, third] }), 'INVALID_REPLICA_ASSIGNMENT');
+    await assertRejected(admin.rebalance({ brokers: [9] }), 'INVALID_ARGUMENT');
+    await assertRejected(admin.rebalance({ brokers: [] }), 'INVALID_ARGUMENT');
+    await assertRejected(admin.rebalance({ throttleBytesPerSecond: 0 }), 'INVALID_ARGUMENT');
+    await assertRejected(admin.rebalance({ dryRun: 'yes' as never }), 'INVALID_ARGUMENT');
     // A broker that is down keeps what it has.
     assert.equal((await admin.rebalance({ dryRun: true })).moves, []);
   }));
 
-test('without a quorum a rebalance is refused in time, and the next one is possible', () =>
+test('without a quorum a rebalance is rejected in time, and the next one is possible', () =>
   withCluster({}, async (cluster) => {
     for (const broker of [2, 3]) await cluster.faults.kill(broker);
     for (let attempt = 0; attempt < 2; attempt++)
-      await assertRefused(cluster.admin.rebalance({ timeoutMs: 300 }), 'NOT_CONTROLLER');
+      await assertRejected(cluster.admin.rebalance({ timeoutMs: 300 }), 'NOT_CONTROLLER');
   }));
 
-test('new topics avoid a disk with little room', () =>
+test('new topics avoid a disk with little free space', () =>
   withCluster({ durability: 'os', brokers: 3 }, async (cluster) => {
     await cluster.faults.disk(2, 'full');
     await cluster.admin.createTopic('u', { partitions: 6, replicationFactor: 2 });

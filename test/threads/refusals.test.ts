@@ -2,7 +2,7 @@ import { deserialize, serialize } from 'node:v8';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster, type ClusterOptions, connect } from '../../src/index.ts';
-import { assertRefused, refusal } from '../engine/client/refusals.ts';
+import { assertRejected, rejection } from '../engine/client/refusals.ts';
 import { assertReplicated, numbered, partitionOf, withCluster } from './fixtures.ts';
 
 /** Lets a test pass what a caller without types might pass. */
@@ -12,32 +12,32 @@ const anything = (value: unknown): any => value;
 test('Cluster.start() rejects invalid options', async () => {
   const start = (options: unknown) => Cluster.start(anything(options));
   for (const options of [null, 3, 'memory']) {
-    await assertRefused(start(options), 'INVALID_ARGUMENT', /options/);
+    await assertRejected(start(options), 'INVALID_ARGUMENT', /options/);
   }
-  await assertRefused(start({ broker: 3 }), 'INVALID_ARGUMENT', /'broker'.*'brokers'/);
-  await assertRefused(start({ durability: 'memory', toString: 1 }), 'INVALID_ARGUMENT', /'toString'/);
-  await assertRefused(start({ durability: 'memory', dataDir: './data' }), 'INVALID_ARGUMENT', /dataDir/);
+  await assertRejected(start({ broker: 3 }), 'INVALID_ARGUMENT', /'broker'.*'brokers'/);
+  await assertRejected(start({ durability: 'memory', toString: 1 }), 'INVALID_ARGUMENT', /'toString'/);
+  await assertRejected(start({ durability: 'memory', dataDir: './data' }), 'INVALID_ARGUMENT', /dataDir/);
   for (const dataDir of ['', 5, null]) {
-    await assertRefused(start({ dataDir }), 'INVALID_ARGUMENT', /dataDir/);
+    await assertRejected(start({ dataDir }), 'INVALID_ARGUMENT', /dataDir/);
   }
-  await assertRefused(start({ dataDir: 'a\0b' }), 'INVALID_ARGUMENT', /dataDir/);
-  await assertRefused(start({ onRecovery: 'yes' }), 'INVALID_ARGUMENT', /onRecovery/);
+  await assertRejected(start({ dataDir: 'a\0b' }), 'INVALID_ARGUMENT', /dataDir/);
+  await assertRejected(start({ onRecovery: 'yes' }), 'INVALID_ARGUMENT', /onRecovery/);
   await (await start({ durability: 'memory', listen: false })).close();
-  await assertRefused(start({ durability: 'disk' }), 'INVALID_ARGUMENT', /'memory', 'os', 'fsync'/);
+  await assertRejected(start({ durability: 'disk' }), 'INVALID_ARGUMENT', /'memory', 'os', 'fsync'/);
   for (const brokers of [0, -1, 1.5, 101, '3', NaN, {}]) {
-    await assertRefused(start({ durability: 'memory', brokers }), 'INVALID_ARGUMENT', /^brokers/);
+    await assertRejected(start({ durability: 'memory', brokers }), 'INVALID_ARGUMENT', /^brokers/);
   }
   for (const deliveryTimeoutMs of [0, -1, 0.5, '9']) {
     const options = { durability: 'memory', deliveryTimeoutMs };
-    await assertRefused(start(options), 'INVALID_ARGUMENT', /^deliveryTimeoutMs/);
+    await assertRejected(start(options), 'INVALID_ARGUMENT', /^deliveryTimeoutMs/);
   }
-  await assertRefused(start({ durability: 'memory', config: [] }), 'INVALID_CONFIG');
+  await assertRejected(start({ durability: 'memory', config: [] }), 'INVALID_CONFIG');
   const config = { 'min.insync.replica': 1 };
-  await assertRefused(start({ durability: 'memory', config }), 'INVALID_CONFIG', /'min\.insync\.replicas'/);
+  await assertRejected(start({ durability: 'memory', config }), 'INVALID_CONFIG', /'min\.insync\.replicas'/);
 });
 
-test('new Cluster() is refused, and names Cluster.start()', () => {
-  assert.throws(() => new (anything(Cluster))(), refusal('INVALID_ARGUMENT', /Cluster\.start/));
+test('new Cluster() is rejected, and names Cluster.start()', () => {
+  assert.throws(() => new (anything(Cluster))(), rejection('INVALID_ARGUMENT', /Cluster\.start/));
 });
 
 test("the cluster's configuration is the default of its topics", async () => {
@@ -46,7 +46,7 @@ test("the cluster's configuration is the default of its topics", async () => {
   await cluster.admin.createTopic('small');
   await cluster.admin.createTopic('large', { config: { 'max.message.bytes': 2_000 } });
   const producer = cluster.producer();
-  await assertRefused(producer.send('small', { value: 'x'.repeat(300) }), 'MESSAGE_TOO_LARGE', /\b200\b/);
+  await assertRejected(producer.send('small', { value: 'x'.repeat(300) }), 'MESSAGE_TOO_LARGE', /\b200\b/);
   assert.equal(await producer.send('large', { value: 'x'.repeat(300) }), { partition: 0, offset: 0 });
 });
 
@@ -54,26 +54,26 @@ test('createTopic() rejects invalid arguments, and leaves no topic behind', () =
   withCluster({ brokers: 2 }, async (cluster) => {
     const { admin } = cluster;
     for (const name of ['', '.', '..', 'a/b', 'a b', 'ä', 'x'.repeat(250), 5, null, undefined, {}]) {
-      await assertRefused(admin.createTopic(anything(name)), 'INVALID_TOPIC_EXCEPTION');
+      await assertRejected(admin.createTopic(anything(name)), 'INVALID_TOPIC_EXCEPTION');
     }
     for (const partitions of [0, -1, 1.5, 10_001, '3', NaN]) {
       const created = admin.createTopic('u', { partitions: anything(partitions) });
-      await assertRefused(created, 'INVALID_ARGUMENT', /^partitions/);
+      await assertRejected(created, 'INVALID_ARGUMENT', /^partitions/);
     }
     for (const replicationFactor of [0, -1, 1.5, '3']) {
       const created = admin.createTopic('u', { replicationFactor: anything(replicationFactor) });
-      await assertRefused(created, 'INVALID_ARGUMENT', /^replicationFactor/);
+      await assertRejected(created, 'INVALID_ARGUMENT', /^replicationFactor/);
     }
-    await assertRefused(admin.createTopic('u', { replicationFactor: 3 }), 'INVALID_REPLICATION_FACTOR');
-    await assertRefused(
+    await assertRejected(admin.createTopic('u', { replicationFactor: 3 }), 'INVALID_REPLICATION_FACTOR');
+    await assertRejected(
       admin.createTopic('u', { config: anything({ 'segment.bytes': 1 }) }),
       'INVALID_CONFIG',
     );
     for (const wrong of [[], new Map(), new Date()]) {
       const created = admin.createTopic('u', { config: anything(wrong) });
-      await assertRefused(created, 'INVALID_CONFIG', /(an empty array|Map|Date)/);
+      await assertRejected(created, 'INVALID_CONFIG', /(an empty array|Map|Date)/);
     }
-    await assertRefused(admin.createTopic('t'), 'TOPIC_ALREADY_EXISTS');
+    await assertRejected(admin.createTopic('t'), 'TOPIC_ALREADY_EXISTS');
     const both = await Promise.allSettled([admin.createTopic('twice'), admin.createTopic('twice')]);
     assert.equal(
       both.map(({ status }) => status),
@@ -93,7 +93,7 @@ for (const durability of ['memory', 'os'] as const) {
       const client = await connect(cluster.handle);
       for (const { admin } of [cluster, client]) {
         const created = admin.createTopic('__cluster_metadata');
-        await assertRefused(created, 'INVALID_TOPIC_EXCEPTION');
+        await assertRejected(created, 'INVALID_TOPIC_EXCEPTION');
       }
       await client.close();
       await cluster.admin.createTopic('u');
@@ -124,20 +124,20 @@ test('an invalid record is rejected, and the producer goes on', () =>
   withCluster({ config: { 'auto.create.topics.enable': false } }, async (cluster) => {
     const producer = cluster.producer();
     const good = producer.send('t', { value: 'good' });
-    await assertRefused(producer.send('t', anything({ key: 5, value: 'v' })), 'INVALID_RECORD', /key/);
-    await assertRefused(producer.send('t', anything({ value: {} })), 'INVALID_RECORD', /value/);
-    await assertRefused(producer.send('t', anything(undefined)), 'INVALID_RECORD');
-    await assertRefused(producer.sendBatch('t', [{ value: 'v' }, anything('v')]), 'INVALID_RECORD');
+    await assertRejected(producer.send('t', anything({ key: 5, value: 'v' })), 'INVALID_RECORD', /key/);
+    await assertRejected(producer.send('t', anything({ value: {} })), 'INVALID_RECORD', /value/);
+    await assertRejected(producer.send('t', anything(undefined)), 'INVALID_RECORD');
+    await assertRejected(producer.sendBatch('t', [{ value: 'v' }, anything('v')]), 'INVALID_RECORD');
     const misspelt = anything({ value: 'v', kee: 'k' });
-    await assertRefused(producer.send('t', misspelt), 'INVALID_RECORD', /'kee'.*'key'/);
-    await assertRefused(producer.sendBatch('t', [misspelt]), 'INVALID_RECORD', /'kee'/);
-    await assertRefused(
+    await assertRejected(producer.send('t', misspelt), 'INVALID_RECORD', /'kee'.*'key'/);
+    await assertRejected(producer.sendBatch('t', [misspelt]), 'INVALID_RECORD', /'kee'/);
+    await assertRejected(
       producer.send('t', { value: new Uint8Array(2_000_000) }),
       'MESSAGE_TOO_LARGE',
       /1048588/,
     );
-    await assertRefused(producer.send('nope', { value: 'v' }), 'UNKNOWN_TOPIC_OR_PARTITION', /'nope'/);
-    await assertRefused(producer.send(anything(undefined), { value: 'v' }), 'INVALID_ARGUMENT');
+    await assertRejected(producer.send('nope', { value: 'v' }), 'UNKNOWN_TOPIC_OR_PARTITION', /'nope'/);
+    await assertRejected(producer.send(anything(undefined), { value: 'v' }), 'INVALID_ARGUMENT');
     assert.equal(await good, { partition: 0, offset: 0 });
     assert.equal(await producer.send('t', { value: 'good too' }), { partition: 0, offset: 1 });
     assert.is(partitionOf(cluster).hwm, 2);
@@ -157,12 +157,12 @@ test('an invalid topic name is reported as such, and not as an unknown topic', (
       (name) => admin.deleteRecords(name, { 0: 0 }),
     ];
     for (const call of calls)
-      for (const name of ['', '../x', 'a/b']) await assertRefused(call(name), 'INVALID_TOPIC_EXCEPTION');
+      for (const name of ['', '../x', 'a/b']) await assertRejected(call(name), 'INVALID_TOPIC_EXCEPTION');
     for (const none of [null, 5]) {
       const got = new RegExp(`; got ${none}\\.$`);
-      await assertRefused(admin.deleteRecords(anything(none), { 0: 0 }), 'INVALID_ARGUMENT', got);
+      await assertRejected(admin.deleteRecords(anything(none), { 0: 0 }), 'INVALID_ARGUMENT', got);
       const reassigned = admin.reassign(anything(none), { replicationFactor: 2 });
-      await assertRefused(reassigned, 'INVALID_ARGUMENT', /^reassign/);
+      await assertRejected(reassigned, 'INVALID_ARGUMENT', /^reassign/);
     }
     await client.close();
   }));
@@ -170,9 +170,13 @@ test('an invalid topic name is reported as such, and not as an unknown topic', (
 test('a batch of exactly max.message.bytes is accepted, and one more byte is too many', () =>
   withCluster({ topicConfig: { 'max.message.bytes': 1_000 } }, async (cluster) => {
     const producer = cluster.producer();
-    const room = 1_000 - 61 - 2 - 3 - 1 - 2 - 1;
-    assert.equal(await producer.send('t', { value: new Uint8Array(room) }), { partition: 0, offset: 0 });
-    await assertRefused(producer.send('t', { value: new Uint8Array(room + 1) }), 'MESSAGE_TOO_LARGE', /1001/);
+    const capacity = 1_000 - 61 - 2 - 3 - 1 - 2 - 1;
+    assert.equal(await producer.send('t', { value: new Uint8Array(capacity) }), { partition: 0, offset: 0 });
+    await assertRejected(
+      producer.send('t', { value: new Uint8Array(capacity + 1) }),
+      'MESSAGE_TOO_LARGE',
+      /1001/,
+    );
     await producer.sendBatch('t', numbered(100, 300));
     await assertReplicated(cluster, 101);
   }));
@@ -191,16 +195,16 @@ test('read() rejects invalid arguments', () =>
     for (const [name, values] of Object.entries(wrong)) {
       for (const value of values) {
         const options = { partition: 0, offset: 0, [name]: value };
-        await assertRefused(read(options), 'INVALID_ARGUMENT', new RegExp(`^${name}`));
+        await assertRejected(read(options), 'INVALID_ARGUMENT', new RegExp(`^${name}`));
       }
     }
-    await assertRefused(read(undefined), 'INVALID_ARGUMENT', /partition: 0/);
-    await assertRefused(read({ partition: 0 }), 'INVALID_ARGUMENT', /timestamp/);
-    await assertRefused(read({ partition: 1, offset: 0 }), 'UNKNOWN_TOPIC_OR_PARTITION', /partition 1/);
-    await assertRefused(read({ partition: 0, offset: 0 }, 'nope'), 'UNKNOWN_TOPIC_OR_PARTITION');
+    await assertRejected(read(undefined), 'INVALID_ARGUMENT', /partition: 0/);
+    await assertRejected(read({ partition: 0 }), 'INVALID_ARGUMENT', /timestamp/);
+    await assertRejected(read({ partition: 1, offset: 0 }), 'UNKNOWN_TOPIC_OR_PARTITION', /partition 1/);
+    await assertRejected(read({ partition: 0, offset: 0 }, 'nope'), 'UNKNOWN_TOPIC_OR_PARTITION');
     const { replicas } = partitionOf(cluster);
     for (const broker of [1, 2, 3, 4].filter((id) => !replicas.includes(id))) {
-      await assertRefused(
+      await assertRejected(
         read({ partition: 0, offset: 0, broker }),
         'INVALID_ARGUMENT',
         new RegExp(`broker ${broker}`, 'i'),
@@ -215,9 +219,9 @@ test('inspect() rejects brokers without a replica', () =>
       { broker: 9, partition: 0 },
       { broker: 1, partition: 1 },
     ]) {
-      await assertRefused(cluster.inspect('t', options), 'UNKNOWN_TOPIC_OR_PARTITION');
+      await assertRejected(cluster.inspect('t', options), 'UNKNOWN_TOPIC_OR_PARTITION');
     }
-    await assertRefused(cluster.inspect('nope', { broker: 1, partition: 0 }), 'UNKNOWN_TOPIC_OR_PARTITION');
+    await assertRejected(cluster.inspect('nope', { broker: 1, partition: 0 }), 'UNKNOWN_TOPIC_OR_PARTITION');
     const empty = await cluster.inspect('t', { broker: 1, partition: 0 });
     assert.equal(
       [empty.logStart, empty.leo, empty.hwm, empty.bytes.length, empty.nextOffset],
@@ -240,7 +244,7 @@ test('producer() rejects invalid options at once', () =>
       { batchBytes: null },
     ]) {
       const [name] = Object.keys(options);
-      const rejected = refusal('INVALID_ARGUMENT', new RegExp(`^${name}`));
+      const rejected = rejection('INVALID_ARGUMENT', new RegExp(`^${name}`));
       assert.throws(() => cluster.producer(anything(options)), rejected);
     }
   }));
@@ -269,12 +273,12 @@ test('an invalid broker id is rejected with its value, and changes nothing', () 
         [undefined, 'undefined'],
         [[1], 'an array of 1'],
       ] as const) {
-        const { message } = await assertRefused(call(anything(id)), 'INVALID_ARGUMENT');
+        const { message } = await assertRejected(call(anything(id)), 'INVALID_ARGUMENT');
         assert.ok(message.endsWith(`got ${got}.`), message);
       }
     }
     for (const ids of [[], 2, '2', null])
-      await assertRefused(
+      await assertRejected(
         cluster.faults.isolate(anything(ids)),
         'INVALID_ARGUMENT',
         /got (an empty array|2|'2'|null)\./,
@@ -302,45 +306,45 @@ test('null does not stand for a default', () =>
       ref: () => Cluster.start({ ref: none }),
       deliveryTimeoutMs: () => Cluster.start({ deliveryTimeoutMs: none }),
     }))
-      await assertRefused(call(), 'INVALID_ARGUMENT', new RegExp(`^${name} .*got null`));
+      await assertRejected(call(), 'INVALID_ARGUMENT', new RegExp(`^${name} .*got null`));
     assert.equal(await admin.listTopics(), ['t']);
   }));
 
 test('an error names the invalid element of a list, or the invalid key of an object', () =>
   withCluster({}, async ({ admin }) => {
     const wrong = anything(['t', 5]);
-    await assertRefused(admin.electLeaders({ topics: wrong }), 'INVALID_ARGUMENT', /got 5/);
-    await assertRefused(admin.alterTopicConfig('t', { remove: wrong }), 'INVALID_ARGUMENT', /got 5/);
-    await assertRefused(admin.reassign([]), 'INVALID_ARGUMENT', /got an empty array/);
+    await assertRejected(admin.electLeaders({ topics: wrong }), 'INVALID_ARGUMENT', /got 5/);
+    await assertRejected(admin.alterTopicConfig('t', { remove: wrong }), 'INVALID_ARGUMENT', /got 5/);
+    await assertRejected(admin.reassign([]), 'INVALID_ARGUMENT', /got an empty array/);
     for (const racks of [{ one: 'a' }, { '': 'a' }, { '1.0': 'a' }, { 0: 'a' }, { ' 1': 'a' }])
-      await assertRefused(
+      await assertRejected(
         Cluster.start({ racks: anything(racks) }),
         'INVALID_ARGUMENT',
         new RegExp(`got the key '${Object.keys(racks)[0]}'`),
       );
   }));
 
-test('calls as in kafkajs are refused with what to use instead', () =>
+test('calls as in kafkajs are rejected with what to use instead', () =>
   withCluster({ brokers: 1 }, async (cluster) => {
     const address = { brokers: ['127.0.0.1:1'] };
-    await assertRefused(connect({ ...address, ssl: true } as never), 'INVALID_ARGUMENT', /Use tls/);
+    await assertRejected(connect({ ...address, ssl: true } as never), 'INVALID_ARGUMENT', /Use tls/);
     const { admin } = cluster;
     const create = (...given: unknown[]): Promise<void> => admin.createTopic(...(given as [string]));
-    await assertRefused(create({ topic: 'a', numPartitions: 3 }), 'INVALID_ARGUMENT', /createTopic\('/);
-    await assertRefused(create('a', { numPartitions: 3 }), 'INVALID_ARGUMENT', /Use partitions/);
+    await assertRejected(create({ topic: 'a', numPartitions: 3 }), 'INVALID_ARGUMENT', /createTopic\('/);
+    await assertRejected(create('a', { numPartitions: 3 }), 'INVALID_ARGUMENT', /Use partitions/);
   }));
 
 test('connect() rejects anything but a handle', async () => {
   for (const handle of [null, undefined, 5, {}, { clusterId: 'x' }]) {
-    await assertRefused(connect(anything(handle)), 'INVALID_ARGUMENT');
+    await assertRejected(connect(anything(handle)), 'INVALID_ARGUMENT');
   }
 });
 
-test('a handle that reached another process is refused at once', () =>
+test('a handle that reached another process is rejected at once', () =>
   withCluster({ brokers: 1 }, async ({ handle }) => {
     // Messages between processes are copied in one of these two ways.
     const copies = [JSON.parse(JSON.stringify(handle)), deserialize(serialize(handle))];
-    for (const copy of copies) await assertRefused(connect(copy), 'INVALID_ARGUMENT', /process/);
+    for (const copy of copies) await assertRejected(connect(copy), 'INVALID_ARGUMENT', /process/);
   }));
 
 test('every method rejects misspelt and invalid options', () =>
@@ -359,8 +363,8 @@ test('every method rejects misspelt and invalid options', () =>
       [() => cluster.inspect('t', anything({ broker: '1', partition: 0 })), /^broker/],
       [() => cluster.inspect('t', anything({})), /^broker/],
     ];
-    for (const [call, sentence] of calls) {
-      await assertRefused((call as () => Promise<unknown>)(), 'INVALID_ARGUMENT', sentence);
+    for (const [call, message] of calls) {
+      await assertRejected((call as () => Promise<unknown>)(), 'INVALID_ARGUMENT', message);
     }
     assert.is(cluster.status().topics.length, 1);
   }));
@@ -369,7 +373,7 @@ test("a cluster's delivery timeout may exceed the limit of idempotent producers"
   withCluster({ deliveryTimeoutMs: 7_200_000 }, async (cluster) => {
     await cluster.producer().send('t', { value: 'v' });
     const options = { deliveryTimeoutMs: 7_200_000 };
-    await assertRefused((async () => cluster.producer(options))(), 'INVALID_ARGUMENT', /3600000/);
+    await assertRejected((async () => cluster.producer(options))(), 'INVALID_ARGUMENT', /3600000/);
     await cluster.producer({ ...options, idempotent: false }).send('t', { value: 'v' });
   }));
 
@@ -378,10 +382,10 @@ test('headers must be a plain object, and so must records', () =>
     const producer = cluster.producer();
     for (const headers of [new Map([['a', 'b']]), new Set(), 'a', 5]) {
       const record = { value: 'v', headers: anything(headers) };
-      await assertRefused(producer.send('t', record), 'INVALID_RECORD', /headers/);
+      await assertRejected(producer.send('t', record), 'INVALID_RECORD', /headers/);
     }
     for (const record of [new Uint8Array(3), ['v'], 'v', null]) {
-      await assertRefused(producer.send('t', anything(record)), 'INVALID_RECORD');
+      await assertRejected(producer.send('t', anything(record)), 'INVALID_RECORD');
     }
     assert.is(partitionOf(cluster).hwm, 0);
   }));

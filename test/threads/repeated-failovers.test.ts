@@ -3,7 +3,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Cluster } from '../../src/index.ts';
-import { assertRefused } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/refusals.ts';
 import {
   allInSync,
   assertReplicated,
@@ -155,7 +155,7 @@ test('the last in-sync replica is lost with its disk: an eligible one leads, wit
       assert.equal(partitionOf(cluster).isr, [leader]);
       // Alone it accepts records with acks=1, but does not commit them.
       const { hwm } = partitionOf(cluster);
-      await assertRefused(cluster.producer().send('t', { value: 'v' }), 'NOT_ENOUGH_REPLICAS');
+      await assertRejected(cluster.producer().send('t', { value: 'v' }), 'NOT_ENOUGH_REPLICAS');
       await cluster.producer({ acks: 1 }).send('t', { value: 'lost' });
       assert.is(partitionOf(cluster).hwm, hwm);
       await cluster.faults.disk(leader, 'wiped');

@@ -6,7 +6,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { readMetadata } from '../../src/engine/data-directory/metadata-reader.ts';
 import { Cluster, type ClusterOptions, connect } from '../../src/index.ts';
-import { assertRefused } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/refusals.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { allInSync, assertReplicated, numbered, partitionOf, until, valuesOf } from './fixtures.ts';
 
@@ -100,7 +100,7 @@ test('a topic keeps its own configuration, and takes the rest from the cluster',
       async (cluster) => {
         const producer = cluster.producer();
         const large = producer.send('t', { value: 'x'.repeat(400) });
-        await assertRefused(large, 'MESSAGE_TOO_LARGE', /300/);
+        await assertRejected(large, 'MESSAGE_TOO_LARGE', /300/);
         await producer.send('t', { value: 'x' });
       },
       { config },
@@ -132,7 +132,7 @@ test('a directory in use cannot be opened again, and its cluster goes on', () =>
   withDirectory(async (dataDir) => {
     await withKept(dataDir, async (cluster) => {
       await cluster.admin.createTopic('t');
-      await assertRefused(Cluster.start({ brokers: 3, dataDir }), 'DATA_DIRECTORY_LOCKED');
+      await assertRejected(Cluster.start({ brokers: 3, dataDir }), 'DATA_DIRECTORY_LOCKED');
       await cluster.producer().send('t', { value: 'v' });
     });
   }));
@@ -145,13 +145,13 @@ test('deleted records stay deleted after a restart', () =>
       for (let n = 0; n < 50; n++) await producer.send('t', { key: 'k', value: `${n}` });
       const [partition] = [0, 1].filter((id) => partitionOf(cluster, id).hwm > 0);
       const { admin } = cluster;
-      await assertRefused(admin.deleteRecords('t', { [partition]: 51 }), 'OFFSET_OUT_OF_RANGE', /50/);
+      await assertRejected(admin.deleteRecords('t', { [partition]: 51 }), 'OFFSET_OUT_OF_RANGE', /50/);
       const wrong = { x: 1 } as unknown as Record<number, number>;
-      await assertRefused(admin.deleteRecords('t', wrong), 'INVALID_ARGUMENT', /'x'/);
-      await assertRefused(admin.deleteRecords('t', { 7: 1 }), 'UNKNOWN_TOPIC_OR_PARTITION', /partition 7/);
+      await assertRejected(admin.deleteRecords('t', wrong), 'INVALID_ARGUMENT', /'x'/);
+      await assertRejected(admin.deleteRecords('t', { 7: 1 }), 'UNKNOWN_TOPIC_OR_PARTITION', /partition 7/);
       assert.equal(await admin.deleteRecords('t', { [partition]: 20 }), { [partition]: 20 });
       assert.equal(await admin.deleteRecords('t', { [partition]: 10 }), { [partition]: 20 });
-      await assertRefused(
+      await assertRejected(
         cluster.read('t', { partition, offset: 19 }),
         'OFFSET_OUT_OF_RANGE',
         /from 20 up to 50/,
@@ -229,7 +229,7 @@ test('a broker whose disk fails goes offline with an error, and the others go on
       await producer.sendBatch('t', numbered(100));
       await cluster.admin.createTopic('u');
       assert.is(partitionOf(cluster, 0, 'u').replicas.length, 2);
-      await assertRefused(
+      await assertRejected(
         cluster.read('t', { partition: 0, offset: 0, broker: failing }),
         'KAFKA_STORAGE_ERROR',
         new RegExp(`startBroker\\(${failing}\\)`),
@@ -276,14 +276,14 @@ test('when the disk of the only replica fails, sends name the broker to restart,
         each.producer({ deliveryTimeoutMs: 300 }).sendBatch('t', records),
       );
       const alone = new RegExp(`startBroker\\(${leader}\\)`);
-      await Promise.all(sent.map((places) => assertRefused(places, 'KAFKA_STORAGE_ERROR', alone)));
+      await Promise.all(sent.map((places) => assertRejected(places, 'KAFKA_STORAGE_ERROR', alone)));
       const read = client.read('t', { partition: 0, offset: 0, broker: leader });
-      await assertRefused(read, 'KAFKA_STORAGE_ERROR');
+      await assertRejected(read, 'KAFKA_STORAGE_ERROR');
       await client.close();
     });
   }));
 
-test('a partition whose only replica is damaged has no leader, and its error names the repair', () =>
+test('a partition whose only replica is corrupt has no leader, and its error names the repair', () =>
   withDirectory(async (dataDir) => {
     await withKept(dataDir, async (cluster) => {
       await cluster.admin.createTopic('t', { replicationFactor: 1 });
@@ -301,16 +301,16 @@ test('a partition whose only replica is damaged has no leader, and its error nam
       const status = partitionOf(cluster);
       assert.equal([status.leader, status.hwm], [-1, -1]);
       assert.match(status.error ?? '', /tidemark log repair .*t-0/);
-      await assertRefused(
+      await assertRejected(
         cluster.producer({ deliveryTimeoutMs: 100 }).send('t', { value: 'v' }),
         'DATA_DIRECTORY_INVALID',
         /tidemark log repair/,
       );
-      await assertRefused(
+      await assertRejected(
         cluster.read('t', { partition: 0, offset: 0, timeoutMs: 100 }),
         'DATA_DIRECTORY_INVALID',
       );
-      await assertRefused(cluster.admin.deleteRecords('t', { 0: 1 }), 'DATA_DIRECTORY_INVALID');
+      await assertRejected(cluster.admin.deleteRecords('t', { 0: 1 }), 'DATA_DIRECTORY_INVALID');
       await cluster.producer().send('sound', { value: 'w' });
     });
     assert.equal(readFileSync(file), bytes);
@@ -325,19 +325,19 @@ test('a partition whose only replica is damaged has no leader, and its error nam
     });
   }));
 
-test('a damaged replica sets the segment aside, and copies it from the leader', () =>
+test('a corrupt replica sets the segment aside, and copies it from the leader', () =>
   withDirectory(async (dataDir) => {
     await withKept(dataDir, async (cluster) => {
       await cluster.admin.createTopic('t');
       for (let n = 0; n < 20; n++) await cluster.producer().send('t', { value: 'x'.repeat(1_000) });
     });
-    const home = join(dataDir, 'broker-1');
-    const file = join(home, 't-0', '00000000000000000000.log');
+    const logDir = join(dataDir, 'broker-1');
+    const file = join(logDir, 't-0', '00000000000000000000.log');
     const bytes = readFileSync(file);
     bytes[5_000] ^= 1;
     writeFileSync(file, bytes);
-    rmSync(join(home, '.kafka_cleanshutdown'));
-    rmSync(join(home, 'recovery-point-offset-checkpoint'));
+    rmSync(join(logDir, '.kafka_cleanshutdown'));
+    rmSync(join(logDir, 'recovery-point-offset-checkpoint'));
     await withKept(dataDir, async (cluster) => {
       assert.is.not(partitionOf(cluster).leader, 1);
       const [report] = cluster.recovery;

@@ -14,7 +14,7 @@ import {
   type RecordPlace,
   type TidemarkError,
 } from '../../src/index.ts';
-import { assertRefused, outcomeOf } from '../engine/client/refusals.ts';
+import { assertRejected, outcomeOf } from '../engine/client/refusals.ts';
 import { oneIfQuick } from '../tools/quick.ts';
 import {
   allInSync,
@@ -232,7 +232,7 @@ test('a batch that is not committed in time is sent again, until the delivery ti
     const producer = cluster.producer({ requestTimeoutMs: 50, deliveryTimeoutMs: 1_500 });
     await producer.send('t', { value: '0' });
     await cluster.faults.pause(3 - leader);
-    const late = await assertRefused(producer.send('t', { value: '1' }), 'REQUEST_TIMED_OUT');
+    const late = await assertRejected(producer.send('t', { value: '1' }), 'REQUEST_TIMED_OUT');
     assert.is(late.retriable, true);
     const patient = cluster.producer({ requestTimeoutMs: 50 }).send('t', { value: '2' });
     await sleep(300);

@@ -13,16 +13,16 @@ test('a broker that crashes, or loses its directory, comes back by itself, and n
       const load = new Load(cluster);
       await load.more();
       await threads[0].terminate();
-      await until('the crash is noticed', () => stateOf(cluster, 1) !== 'running');
+      await until('the crash is detected', () => stateOf(cluster, 1) !== 'running');
       await until('the broker runs again', () => stateOf(cluster, 1) === 'running');
       await allInSync(cluster);
 
-      const home = join(dataDir, 'broker-2');
-      rmSync(home, { recursive: true });
-      await until('the loss is noticed', () => stateOf(cluster, 2) !== 'running');
+      const logDir = join(dataDir, 'broker-2');
+      rmSync(logDir, { recursive: true });
+      await until('the loss is detected', () => stateOf(cluster, 2) !== 'running');
       await until('the broker runs again', () => stateOf(cluster, 2) === 'running');
       await allInSync(cluster);
-      assert.ok(existsSync(join(home, 't-0')));
+      assert.ok(existsSync(join(logDir, 't-0')));
 
       await load.more();
       await load.end();
@@ -42,7 +42,7 @@ test('a broker that was killed on purpose stays down', () =>
 test('a broker that is stopped after it has crashed stays down', () =>
   withCluster({ restartBrokers: true }, async (cluster, { threads }) => {
     await threads[1].terminate();
-    await until('the crash is noticed', () => stateOf(cluster, 2) === 'failed');
+    await until('the crash is detected', () => stateOf(cluster, 2) === 'failed');
     await cluster.stopBroker(2);
     await sleep(2_500);
     assert.is(stateOf(cluster, 2), 'closed');

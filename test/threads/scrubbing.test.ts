@@ -1,12 +1,12 @@
 // time limit: 120 s
-// Bits flip in the files of a running cluster. The damage is found and reported, and healed from another
+// Bits flip in the files of a running cluster. The corruption is found and reported, and re-replicated from another
 // replica.
 import { closeSync, openSync, readdirSync, readFileSync, readSync, rmSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster, type ClusterOptions, connect } from '../../src/index.ts';
-import { assertRefused } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/refusals.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { allInSync, assertReplicated, numbered, partitionOf, text, until } from './fixtures.ts';
 
@@ -67,7 +67,7 @@ function counted(cluster: Cluster, broker: number): number {
   return cluster.metrics()[broker - 1].counters.damagedSegments;
 }
 
-for (const [what, damage] of [
+for (const [what, corrupt] of [
   ['value', flipValue],
   ['header', flipHeader],
 ] as const) {
@@ -78,8 +78,8 @@ for (const [what, damage] of [
         const { leader } = partitionOf(cluster);
         const [follower] = [1, 2, 3].filter((id) => id !== leader);
         const path = segmentsOf(dataDir, follower)[2];
-        damage(path);
-        await until('the segment is healed', () => cluster.recovery.length > 0);
+        corrupt(path);
+        await until('the segment is re-replicated', () => cluster.recovery.length > 0);
         const [{ action, broker, topic, partition, file, fromOffset, reason }] = cluster.recovery;
         assert.equal([action, broker, topic, partition], ['set aside', follower, 't', 0]);
         assert.is(file, `${path}.damaged`);
@@ -101,18 +101,18 @@ for (const [what, damage] of [
     ));
 }
 
-test('a single broker reports damage once, and other offsets can still be read', () =>
+test('a single broker reports corruption once, and other offsets can still be read', () =>
   withDirectory((dataDir) =>
     withKept({ dataDir, maintenance, brokers: 1 }, async (cluster) => {
       await createTopic(cluster);
       const paths = segmentsOf(dataDir, 1);
       flipValue(paths[2]);
-      await until('the damage is reported', () => cluster.recovery.length > 0);
+      await until('the corruption is reported', () => cluster.recovery.length > 0);
       const [{ action, file, fromOffset, reason }] = cluster.recovery;
       assert.equal([action, file], ['reported', paths[2]]);
       assert.ok(reason.includes(`tidemark log repair ${join(dataDir, 'broker-1', 't-0')}`), reason);
-      const damaged = cluster.read('t', { partition: 0, offset: fromOffset });
-      await assertRefused(damaged, 'CORRUPT_MESSAGE', new RegExp(`offset ${fromOffset}`));
+      const corrupted = cluster.read('t', { partition: 0, offset: fromOffset });
+      await assertRejected(corrupted, 'CORRUPT_MESSAGE', new RegExp(`offset ${fromOffset}`));
       const { records } = await cluster.read('t', { partition: 0, offset: 0 });
       assert.is(text(records[0].value)?.replaceAll('.', ''), '0');
       await fill(cluster, RECORDS);
@@ -130,14 +130,14 @@ test('readers get all records although bits have flipped in the newest segment o
     withKept({ dataDir, listen: { port: 0 } }, async (cluster) => {
       await createTopic(cluster);
       const client = await connect({ brokers: cluster.addresses });
-      for (const [damage, reader] of [
+      for (const [corrupt, reader] of [
         [flipValue, cluster],
         [flipValue, client],
         [flipHeader, client],
       ] as const) {
         const { leader } = partitionOf(cluster);
-        const healed = cluster.recovery.length;
-        damage(segmentsOf(dataDir, leader).at(-1) as string);
+        const repaired = cluster.recovery.length;
+        corrupt(segmentsOf(dataDir, leader).at(-1) as string);
         const consumer = reader.consumer({ topics: 't', from: 'earliest' });
         let next = 0;
         for await (const { offset } of consumer) {
@@ -145,10 +145,10 @@ test('readers get all records although bits have flipped in the newest segment o
           if (++next === RECORDS) break;
         }
         await consumer.close();
-        await until('the damage is healed', () => cluster.recovery.length > healed);
+        await until('the corruption is re-replicated', () => cluster.recovery.length > repaired);
         await until('the broker is in sync again', () => partitionOf(cluster).isr.length === 3);
         assert.equal(
-          [cluster.recovery[healed].action, cluster.recovery[healed].broker],
+          [cluster.recovery[repaired].action, cluster.recovery[repaired].broker],
           ['set aside', leader],
         );
         assert.ok(counted(cluster, leader) > 0);
@@ -159,7 +159,7 @@ test('readers get all records although bits have flipped in the newest segment o
     }),
   ));
 
-test('damage in a log that begins in the middle of a batch is healed', () =>
+test('corruption in a log that begins in the middle of a batch is re-replicated', () =>
   withDirectory((dataDir) =>
     withKept({ dataDir }, async (cluster) => {
       await cluster.producer().sendBatch('t', numbered(50, 150));
@@ -167,13 +167,13 @@ test('damage in a log that begins in the middle of a batch is healed', () =>
       const { leader } = partitionOf(cluster);
       flipValue(segmentsOf(dataDir, leader)[0]);
       assert.is((await cluster.read('t', { partition: 0, offset: 27 })).records.length, 23);
-      await until('the damage is healed', () => cluster.recovery.length > 0);
+      await until('the corruption is re-replicated', () => cluster.recovery.length > 0);
       await until('the broker is in sync again', () => partitionOf(cluster).isr.length === 3);
       assert.is.not(partitionOf(cluster).leader, leader);
     }),
   ));
 
-test('a job in a damaged segment is processed, and is no dead letter', () =>
+test('a job in a corrupt segment is processed, and is no dead letter', () =>
   withDirectory((dataDir) =>
     withKept({ dataDir }, async (cluster) => {
       const queue = cluster.queue<string>('t', { attempts: 1 });
@@ -189,7 +189,7 @@ test('a job in a damaged segment is processed, and is no dead letter', () =>
     }),
   ));
 
-test('reading a damaged segment fails, and the broker goes on', () =>
+test('reading a corrupt segment fails, and the broker goes on', () =>
   withDirectory((dataDir) =>
     withKept({ dataDir, brokers: 1 }, async (cluster) => {
       await createTopic(cluster);
@@ -200,8 +200,8 @@ test('reading a damaged segment fails, and the broker goes on', () =>
         () => cluster.read('t', { partition: 0, offset }),
         () => cluster.inspect('t', { broker: 1, partition: 0, offset }),
       ])
-        await assertRefused(read(), 'CORRUPT_MESSAGE');
-      await until('the damage is reported', () => cluster.recovery.length > 0);
+        await assertRejected(read(), 'CORRUPT_MESSAGE');
+      await until('the corruption is reported', () => cluster.recovery.length > 0);
       assert.is(cluster.recovery.length, 1);
       assert.is(cluster.recovery[0].action, 'reported');
       assert.is(counted(cluster, 1), 1);
@@ -211,13 +211,13 @@ test('reading a damaged segment fails, and the broker goes on', () =>
     }),
   ));
 
-test('damage that is found at a leader lets another replica lead, which heals it', () =>
+test('corruption that is found at a leader lets another replica lead, which re-replicates it', () =>
   withDirectory((dataDir) =>
     withKept({ dataDir, maintenance }, async (cluster) => {
       await createTopic(cluster);
       const { leader } = partitionOf(cluster);
       flipValue(segmentsOf(dataDir, leader)[2]);
-      await until('the segment is healed', () => cluster.recovery.length > 0);
+      await until('the segment is re-replicated', () => cluster.recovery.length > 0);
       assert.equal([cluster.recovery[0].action, cluster.recovery[0].broker], ['set aside', leader]);
       assert.is.not(partitionOf(cluster).leader, leader);
       await cluster.producer().send('t', { value: 'v' });
@@ -226,7 +226,7 @@ test('damage that is found at a leader lets another replica lead, which heals it
     }),
   ));
 
-test('followers copy damaged segments from the leader while records are written, and lose none', () =>
+test('followers copy corrupt segments from the leader while records are written, and lose none', () =>
   withDirectory((dataDir) =>
     withKept({ dataDir, maintenance, durability: 'fsync' }, async (cluster) => {
       await createTopic(cluster);
@@ -245,7 +245,7 @@ test('followers copy damaged segments from the leader while records are written,
       const followers = [1, 2, 3].filter((id) => id !== leader);
       for (const [index, follower] of followers.entries())
         flipValue(segmentsOf(dataDir, follower)[1 + index]);
-      await until('both segments are healed', () => cluster.recovery.length === 2);
+      await until('both segments are re-replicated', () => cluster.recovery.length === 2);
       await allInSync(cluster);
       isOver = true;
       await writing;
@@ -257,12 +257,12 @@ test('followers copy damaged segments from the leader while records are written,
     }),
   ));
 
-test('a missing file counts as damage', () =>
+test('a missing file counts as corruption', () =>
   withDirectory((dataDir) =>
     withKept({ dataDir, brokers: 1, maintenance }, async (cluster) => {
       await createTopic(cluster);
       rmSync(segmentsOf(dataDir, 1)[1]);
-      await until('the damage is reported', () => cluster.recovery.length > 0);
+      await until('the corruption is reported', () => cluster.recovery.length > 0);
       assert.is(cluster.recovery[0].action, 'reported');
     }),
   ));

@@ -3,7 +3,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { partitionOfKey } from '../../src/engine/client/topic-sender.ts';
 import type { Cluster, ReadRecord, RecordInput } from '../../src/index.ts';
-import { assertRefused } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/refusals.ts';
 import { assertReplicated, numbered, partitionOf, sleep, text, until, withCluster } from './fixtures.ts';
 
 /** All committed records of a partition. `maxBytes` makes the reads small. */
@@ -186,18 +186,18 @@ test('a read at the end returns nothing at once, and a read beyond it fails', ()
       hwm: 1,
     });
     assert.ok(performance.now() - startedMs < 1_000);
-    await assertRefused(
+    await assertRejected(
       cluster.read('t', { partition: 0, offset: 2 }),
       'OFFSET_OUT_OF_RANGE',
       /from 0 up to 1/,
     );
-    await assertRefused(
+    await assertRejected(
       cluster.read('t', { partition: 0, offset: 2 ** 53 - 1, waitMs: 5_000 }),
       'OFFSET_OUT_OF_RANGE',
     );
   }));
 
-test('a long poll is answered as soon as a new record is committed', () =>
+test('a long poll completes as soon as a new record is committed', () =>
   withCluster({}, async (cluster) => {
     const producer = cluster.producer();
     await producer.send('t', { value: 'before' });
@@ -215,9 +215,9 @@ test('a long poll is answered as soon as a new record is committed', () =>
 test('a long poll without a record ends after waitMs', () =>
   withCluster({}, async (cluster) => {
     const startedMs = performance.now();
-    const answer = await cluster.read('t', { partition: 0, offset: 0, waitMs: 150 });
+    const response = await cluster.read('t', { partition: 0, offset: 0, waitMs: 150 });
     const tookMs = performance.now() - startedMs;
-    assert.equal(answer, { records: [], nextOffset: 0, hwm: 0 });
+    assert.equal(response, { records: [], nextOffset: 0, hwm: 0 });
     assert.ok(tookMs >= 145 && tookMs < 2_000, `${tookMs} ms`);
   }));
 
@@ -234,7 +234,7 @@ test('a follower returns every acknowledged record', () =>
     }
   }));
 
-test('a long poll at a follower is answered as soon as a new record is committed', () =>
+test('a long poll at a follower completes as soon as a new record is committed', () =>
   withCluster({ partitions: 2 }, async (cluster) => {
     const producer = cluster.producer();
     const startedMs = performance.now();
@@ -256,12 +256,12 @@ test('retention drops the oldest records at all replicas, and the error names th
   withCluster({ topicConfig: { 'retention.bytes': 100_000, 'segment.bytes': 32_768 } }, async (cluster) => {
     const producer = cluster.producer({ batchBytes: 4_000 });
     for (let n = 0; n < 40; n++) await producer.sendBatch('t', numbered(100, 100, n * 100));
-    const refusal = await assertRefused(
+    const rejection = await assertRejected(
       cluster.read('t', { partition: 0, offset: 0 }),
       'OFFSET_OUT_OF_RANGE',
     );
-    const first = Number(/from (\d+) up to 4000/.exec(refusal.message)?.[1]);
-    assert.ok(first > 0 && first < 4_000, refusal.message);
+    const first = Number(/from (\d+) up to 4000/.exec(rejection.message)?.[1]);
+    assert.ok(first > 0 && first < 4_000, rejection.message);
     const { records } = await cluster.read('t', { partition: 0, offset: first });
     assert.equal([records[0].offset, Number.parseInt(text(records[0].value) ?? '', 10)], [first, first]);
     await until('all replicas have all records', () =>

@@ -1,4 +1,4 @@
-// Encrypted connections, from the certificate to the sentence that says what is wrong with it.
+// Encrypted connections, from the certificate to the message that says what is wrong with it.
 // time limit: 120 s
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -71,7 +71,7 @@ test('a client that trusts the certificates of two clusters can use both', async
   }
 });
 
-test('each mistake has its own sentence', async () => {
+test('each mistake has its own message', async () => {
   await withCluster(options, async (cluster) => {
     const tls = { ca: cluster.certificate as string };
     assert.match(await failureOf(cluster, { sasl }), /may speak TLS/);

@@ -14,7 +14,7 @@ import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster, connect } from '../../src/index.ts';
-import { assertRefused } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/refusals.ts';
 import { assertReplicated, numbered, partitionOf, sleep, text, until, withCluster } from './fixtures.ts';
 
 async function withDirectory(run: (path: string) => Promise<void>): Promise<void> {
@@ -47,9 +47,9 @@ test('a deleted topic is gone for all clients, with its files, and its name can 
       assert.equal(await client.admin.listTopics(), []);
       assert.is(await polled, 'UNKNOWN_TOPIC_OR_PARTITION');
       for (const producer of producers)
-        await assertRefused(producer.send('t', { value: 'v' }), 'UNKNOWN_TOPIC_OR_PARTITION');
-      await assertRefused(cluster.admin.deleteTopic('t'), 'UNKNOWN_TOPIC_OR_PARTITION');
-      await assertRefused(client.read('t', { partition: 0, offset: 0 }), 'UNKNOWN_TOPIC_OR_PARTITION');
+        await assertRejected(producer.send('t', { value: 'v' }), 'UNKNOWN_TOPIC_OR_PARTITION');
+      await assertRejected(cluster.admin.deleteTopic('t'), 'UNKNOWN_TOPIC_OR_PARTITION');
+      await assertRejected(client.read('t', { partition: 0, offset: 0 }), 'UNKNOWN_TOPIC_OR_PARTITION');
       await until('the files are gone', () => directoriesOf(dataDir, 1).length === 0);
       await cluster.admin.createTopic('t', { partitions: 1, replicationFactor: 3 });
       for (const [n, producer] of producers.entries())
@@ -135,17 +135,18 @@ test('a broker that was offline when a topic was deleted deletes its files when 
     }),
   ));
 
-test('a topic whose only replica is damaged can be deleted and created again', () =>
+test('a topic whose only replica is corrupt can be deleted and created again', () =>
   withDirectory(async (dataDir) => {
     await withCluster({ brokers: 1, durability: 'os', dataDir }, async (cluster) => {
       for (let n = 0; n < 20; n++) await cluster.producer().send('t', { value: 'x'.repeat(1_000) });
     });
-    const home = join(dataDir, 'broker-1');
-    const file = join(home, 't-0', '00000000000000000000.log');
+    const logDir = join(dataDir, 'broker-1');
+    const file = join(logDir, 't-0', '00000000000000000000.log');
     const bytes = readFileSync(file);
     bytes[5_000] ^= 1;
     writeFileSync(file, bytes);
-    for (const name of ['.kafka_cleanshutdown', 'recovery-point-offset-checkpoint']) rmSync(join(home, name));
+    for (const name of ['.kafka_cleanshutdown', 'recovery-point-offset-checkpoint'])
+      rmSync(join(logDir, name));
     const cluster = await Cluster.start({ dataDir });
     try {
       assert.is(partitionOf(cluster).leader, -1);
@@ -157,7 +158,7 @@ test('a topic whose only replica is damaged can be deleted and created again', (
       await cluster.close();
     }
     assert.equal(directoriesOf(dataDir, 1), ['t-0']);
-    assert.ok(existsSync(join(home, '.kafka_cleanshutdown')));
+    assert.ok(existsSync(join(logDir, '.kafka_cleanshutdown')));
   }));
 
 test('all clients use the new partitions of a topic', () =>
@@ -166,8 +167,8 @@ test('all clients use the new partitions of a topic', () =>
     const producers = [cluster.producer(), client.producer()];
     for (const producer of producers) await producer.sendBatch('t', numbered(10));
     await cluster.admin.createPartitions('t', 3);
-    await assertRefused(cluster.admin.createPartitions('t', 3), 'INVALID_PARTITIONS');
-    await assertRefused(cluster.admin.createPartitions('u', 3), 'UNKNOWN_TOPIC_OR_PARTITION');
+    await assertRejected(cluster.admin.createPartitions('t', 3), 'INVALID_PARTITIONS');
+    await assertRejected(cluster.admin.createPartitions('u', 3), 'UNKNOWN_TOPIC_OR_PARTITION');
     assert.equal(
       [0, 1, 2].map((partition) => partitionOf(cluster, partition).replicas.length),
       [3, 3, 3],
@@ -199,26 +200,26 @@ test("a topic's configuration can be changed and reset while clients use the top
       const config = await admin.describeTopicConfig('t');
       assert.equal(config['max.message.bytes'], { value: 1_000, source: 'topic' });
       assert.is(config['retention.ms'].source, 'default');
-      await assertRefused(producer.send('t', big), 'MESSAGE_TOO_LARGE');
+      await assertRejected(producer.send('t', big), 'MESSAGE_TOO_LARGE');
       await cluster.faults.kill(
         partitionOf(cluster).isr.find((id) => id !== partitionOf(cluster).leader) as number,
       );
       // A short timeout: by default a producer retries for longer.
       const hasty = cluster.producer({ deliveryTimeoutMs: 1_000 });
-      await assertRefused(hasty.send('t', { value: 'v' }), 'NOT_ENOUGH_REPLICAS');
+      await assertRejected(hasty.send('t', { value: 'v' }), 'NOT_ENOUGH_REPLICAS');
       await admin.alterTopicConfig('t', { remove: ['min.insync.replicas', 'max.message.bytes'] });
       await producer.send('t', big);
-      await assertRefused(
+      await assertRejected(
         admin.alterTopicConfig('t', { set: { 'cleanup.policy': 'compact' } }),
         'INVALID_CONFIG',
       );
-      await assertRefused(
+      await assertRejected(
         admin.alterTopicConfig('t', { remove: ['nope'] as never }),
         'INVALID_CONFIG',
         /'nope'/,
       );
-      await assertRefused(admin.alterTopicConfig('u', {}), 'UNKNOWN_TOPIC_OR_PARTITION');
-      await assertRefused(admin.describeTopicConfig('u'), 'UNKNOWN_TOPIC_OR_PARTITION');
+      await assertRejected(admin.alterTopicConfig('u', {}), 'UNKNOWN_TOPIC_OR_PARTITION');
+      await assertRejected(admin.describeTopicConfig('u'), 'UNKNOWN_TOPIC_OR_PARTITION');
     }),
   ));
 

@@ -16,7 +16,7 @@ async function createdMeanwhile(
   end: () => Promise<void>,
 ): Promise<void> {
   await cluster.faults.pause(broker);
-  // The broker stops at its next pass.
+  // The broker stops at its next iteration.
   await sleep(100);
   const created = create();
   const { offset } = cluster.status().quorum;

@@ -66,8 +66,8 @@ class WireProducer {
     const topicData = [{ name: 't', partitionData: [{ index: partition, records }] }];
     const request = { transactionalId: this.id, acks: -1, timeoutMs: 5_000, topicData };
     const { leader } = partitionOf(this.#cluster, partition);
-    const answer = await (await this.#at(leader)).ask(produce, version, request);
-    return responseError(answer.responses[0].partitionResponses[0].errorCode);
+    const response = await (await this.#at(leader)).ask(produce, version, request);
+    return responseError(response.responses[0].partitionResponses[0].errorCode);
   }
 
   async add(partitions: number[]): Promise<ErrorCode[]> {
@@ -177,7 +177,7 @@ test('a new producer writes and commits without naming its partitions', () =>
     assert.equal(await committed(cluster, 4), ['a', 'a2', 'c', 'c2']);
   }));
 
-test('nobody adds to the transaction of another producer, whose id is no secret', () =>
+test('no producer adds to the transaction of another producer, whose id is no secret', () =>
   withProducer(async (producer, cluster) => {
     await producer.begin();
     assert.is(await producer.send('a', 0), 'NONE');
@@ -208,7 +208,7 @@ test('an old producer has to name its partitions first, and keeps its epoch', ()
     assert.equal(await producer.add([0, 7]), ['OPERATION_NOT_ATTEMPTED', 'UNKNOWN_TOPIC_OR_PARTITION']);
     assert.is(await producer.send('a', 0, 9), 'NONE');
     assert.is(await producer.finish(true, 3), 'NONE');
-    assert.is(await producer.finish(true, 3), 'NONE', 'it has missed the answer');
+    assert.is(await producer.finish(true, 3), 'NONE', 'it has missed the response');
     assert.is(await producer.finish(false, 3), 'INVALID_TXN_STATE');
     assert.is(await producer.send('late', 1, 9), 'INVALID_TXN_STATE');
     assert.equal(await committed(cluster, 1), ['a']);
@@ -252,8 +252,8 @@ test('offsets become valid with the transaction that commits them', () =>
     const commit = async (offset: number): Promise<ErrorCode> => {
       const topics = [{ name: 't', partitions: [{ partitionIndex: 0, committedOffset: offset }] }];
       const request = { transactionalId: producer.id, groupId: producer.id, ...producer.identity, topics };
-      const answer = await producer.coordinate(txnOffsetCommit, 5, request, 0);
-      return responseError(answer.topics[0].partitions[0].errorCode);
+      const response = await producer.coordinate(txnOffsetCommit, 5, request, 0);
+      return responseError(response.topics[0].partitions[0].errorCode);
     };
     const fetch = async (requireStable: boolean): Promise<[ErrorCode, number]> => {
       const topics = [{ name: 't', partitionIndexes: [0] }];

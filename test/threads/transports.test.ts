@@ -5,7 +5,7 @@ import * as assert from 'uvu/assert';
 import { OFFSETS_TOPIC } from '../../src/engine/core/coordinator-partition.ts';
 import type { Client, Cluster } from '../../src/index.ts';
 import { connect, json } from '../../src/index.ts';
-import { assertRefused, outcomeOf, refusal } from '../engine/client/refusals.ts';
+import { assertRejected, outcomeOf, rejection } from '../engine/client/refusals.ts';
 import { runExample } from '../tools/examples.ts';
 import { GROUP, take, texts } from './consumer-fixtures.ts';
 import {
@@ -90,9 +90,13 @@ testBoth('a partition that another client has just added can be read', {}, async
 
 testBoth('a read outside of the log names the range', {}, async (client) => {
   await client.producer().sendBatch('t', numbered(5));
-  await assertRefused(client.read('t', { partition: 0, offset: 9 }), 'OFFSET_OUT_OF_RANGE', /from 0 up to 5/);
-  await assertRefused(client.read('t', { partition: 1, offset: 0 }), 'UNKNOWN_TOPIC_OR_PARTITION');
-  await assertRefused(client.read('u', { partition: 0, offset: 0 }), 'UNKNOWN_TOPIC_OR_PARTITION');
+  await assertRejected(
+    client.read('t', { partition: 0, offset: 9 }),
+    'OFFSET_OUT_OF_RANGE',
+    /from 0 up to 5/,
+  );
+  await assertRejected(client.read('t', { partition: 1, offset: 0 }), 'UNKNOWN_TOPIC_OR_PARTITION');
+  await assertRejected(client.read('u', { partition: 0, offset: 0 }), 'UNKNOWN_TOPIC_OR_PARTITION');
 });
 
 testBoth('the first record creates its topic, and a consumer waits for it', {}, async (client) => {
@@ -201,13 +205,13 @@ testBoth('a closed client rejects every call, and what was under way', {}, async
   await producer.send('t', { value: 'v' });
   const waiting = outcomeOf(client.read('t', { partition: 0, offset: 1, waitMs: 60_000 }));
   await client.close();
-  const sentence = /client (is|was) closed/;
-  assert.ok(refusal('CLOSED', sentence)(await waiting), `${await waiting}`);
-  await assertRefused(client.read('t', { partition: 0, offset: 0 }), 'CLOSED', sentence);
-  await assertRefused(producer.send('t', { value: 'v' }), 'CLOSED', sentence);
-  await assertRefused(client.admin.listTopics(), 'CLOSED', sentence);
-  await assertRefused(client.admin.listGroups(), 'CLOSED', sentence);
-  assert.throws(() => client.producer(), refusal('CLOSED', sentence));
+  const message = /client (is|was) closed/;
+  assert.ok(rejection('CLOSED', message)(await waiting), `${await waiting}`);
+  await assertRejected(client.read('t', { partition: 0, offset: 0 }), 'CLOSED', message);
+  await assertRejected(producer.send('t', { value: 'v' }), 'CLOSED', message);
+  await assertRejected(client.admin.listTopics(), 'CLOSED', message);
+  await assertRejected(client.admin.listGroups(), 'CLOSED', message);
+  assert.throws(() => client.producer(), rejection('CLOSED', message));
 });
 
 for (const [when, end] of [
@@ -229,8 +233,8 @@ for (const [when, end] of [
 
 testBoth('an administrator creates, changes and deletes topics', {}, async ({ admin }, cluster) => {
   await admin.createTopic('u', { partitions: 2, config: { 'retention.ms': 60_000 } });
-  await assertRefused(admin.createTopic('u'), 'TOPIC_ALREADY_EXISTS');
-  await assertRefused(admin.createTopic('v', { replicationFactor: 9 }), 'INVALID_REPLICATION_FACTOR');
+  await assertRejected(admin.createTopic('u'), 'TOPIC_ALREADY_EXISTS');
+  await assertRejected(admin.createTopic('v', { replicationFactor: 9 }), 'INVALID_REPLICATION_FACTOR');
   assert.equal(await admin.listTopics(), ['t', 'u']);
   assert.equal((await admin.describeTopicConfig('u'))['retention.ms'], { value: 60_000, source: 'topic' });
   await admin.createPartitions('u', 5);
@@ -239,7 +243,7 @@ testBoth('an administrator creates, changes and deletes topics', {}, async ({ ad
     numbered(10).map((record) => ({ ...record, partition: 4 })),
   );
   assert.equal(await admin.deleteRecords('u', { 4: 7 }), { 4: 7 });
-  await assertRefused(admin.deleteRecords('u', { 4: 11 }), 'OFFSET_OUT_OF_RANGE');
+  await assertRejected(admin.deleteRecords('u', { 4: 11 }), 'OFFSET_OUT_OF_RANGE');
   await admin.deleteTopic('u');
   assert.equal(await admin.listTopics(), ['t']);
 });
@@ -250,7 +254,7 @@ testBoth(
   async ({ admin }, cluster) => {
     await admin.alterTopicConfig('t', { set: { 'retention.ms': 5 }, remove: ['segment.bytes'] });
     assert.equal((await admin.describeTopicConfig('t'))['retention.ms'], { value: 5, source: 'topic' });
-    await assertRefused(
+    await assertRejected(
       admin.alterTopicConfig('u', { set: { 'retention.ms': 5 } }),
       'UNKNOWN_TOPIC_OR_PARTITION',
     );

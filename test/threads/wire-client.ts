@@ -32,7 +32,7 @@ export function encodeRequest<Q extends Fields, A extends Fields>(
 export class WireClient {
   readonly socket: Socket;
   /** The correlation ids of all responses, as they have arrived. */
-  readonly answered: number[] = [];
+  readonly responded: number[] = [];
   /** Everything that has arrived, while `isRaw`. */
   text = '';
   readonly ended: Promise<unknown>;
@@ -68,12 +68,12 @@ export class WireClient {
     request: Partially<Message<Q>>,
   ): Promise<Message<A>> {
     const correlationId = ++this.#correlation;
-    const answered = new Promise<Buffer>((resolve, reject) => {
+    const responded = new Promise<Buffer>((resolve, reject) => {
       this.#waiting.set(correlationId, resolve);
-      void this.ended.then(() => reject(new Error(`the connection has ended without an answer`)));
+      void this.ended.then(() => reject(new Error(`the connection has ended without a response`)));
     });
     this.socket.write(encodeRequest(api, version, request, correlationId));
-    const reader = new Reader(await answered);
+    const reader = new Reader(await responded);
     responseHeader.read(reader, responseHeaderVersion(api, version));
     return api.response.read(reader, version);
   }
@@ -90,7 +90,7 @@ export class WireClient {
       const frame = bytes.subarray(at + 4, at + 4 + bytes.readInt32BE(at));
       at += 4 + frame.length;
       const correlationId = frame.readInt32BE(0);
-      this.answered.push(correlationId);
+      this.responded.push(correlationId);
       this.#waiting.get(correlationId)?.(frame);
       this.#waiting.delete(correlationId);
     }

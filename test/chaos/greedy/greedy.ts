@@ -98,7 +98,7 @@ async function send(address: string, request: Buffer): Promise<void> {
   const client = await WireClient.connect(address);
   const untilMs = nowMs() + RESPONSE_TIMEOUT_MS;
   client.socket.write(request);
-  while (client.answered.length === 0 && nowMs() < untilMs && !client.socket.destroyed) await sleep(2);
+  while (client.responded.length === 0 && nowMs() < untilMs && !client.socket.destroyed) await sleep(2);
   await client.close();
 }
 

@@ -31,8 +31,8 @@ async function ask<Q extends Fields, A extends Fields>(
 ): Promise<Message<A>> {
   const options = { clientId: 'c', timeoutMs: 10_000, version: Math.min(api.maxVersion, 9) };
   let response: Message<A> | undefined;
-  void link.request(api, request, options, coordinatorPartition).then((answer) => {
-    response = answer;
+  void link.request(api, request, options, coordinatorPartition).then((reply) => {
+    response = reply;
   });
   // The first message makes the broker load the code that serves it.
   for (let rounds = 0; rounds < 1_000 && response === undefined; rounds++) {
@@ -89,7 +89,7 @@ test('a request for a group that no partition is named for finds no coordinator'
     assert.is(errorCode(error), 'NOT_COORDINATOR');
   }));
 
-test('an answer that is too long for its channel ends the connection, and not the broker', () =>
+test('a response that is too long for its channel ends the connection, and not the broker', () =>
   withBrokers({}, async (brokers) => {
     const topic = OFFSETS_TOPIC;
     const partition = brokers.addPartition({}, { 1: { topic, leader: 1 }, 2: { topic, leader: 1 } });
@@ -133,7 +133,8 @@ test('a handler that throws loses its client, and the broker goes on', () =>
       .connect(1, CLIENT + 1)
       .request(offsetCommit, { groupId: 'g' }, options, 0)
       .catch(() => undefined);
-    const seen = (kind: string): BrokerNotification[] => brokers.notices.filter(({ type }) => type === kind);
+    const seen = (kind: string): BrokerNotification[] =>
+      brokers.notifications.filter(({ type }) => type === kind);
     while (seen('client-disconnected').length === 0) await brokers.settle();
     const [warning] = seen('warning') as { message: string }[];
     assert.match(warning.message, /OffsetCommit.*a fault of the group/s);
@@ -141,7 +142,7 @@ test('a handler that throws loses its client, and the broker goes on', () =>
     assert.is.not(await commit(brokers, brokers.connect(1, CLIENT + 2)), undefined);
   }));
 
-test('a log that finds itself damaged ends the broker, although a handler has called it', () =>
+test('a log that finds itself corrupt ends the broker, although a handler has called it', () =>
   withBrokers({}, async (brokers) => {
     addOffsets(brokers);
     const link = brokers.connect(1, CLIENT);

@@ -8,7 +8,7 @@ import * as assert from 'uvu/assert';
 import type { PageState } from '../../../src/console/page-data.ts';
 import { Cluster, openQueue } from '../../../src/index.ts';
 import { linesOf, tidemark } from '../../cli/fixtures.ts';
-import { assertRefused } from '../../engine/client/refusals.ts';
+import { assertRejected } from '../../engine/client/refusals.ts';
 import { assertReplicated, numbered, sleep, until } from '../../threads/fixtures.ts';
 import { valuesIn, withSharing } from './process-fixtures.ts';
 
@@ -18,7 +18,7 @@ test('a connected process has producers, consumers, transactions and admin', () 
     const client = await open();
     assert.not(client.isHost);
     await client.admin.createTopic('t', { config: { 'retention.ms': -1 } });
-    await assertRefused(client.admin.createTopic('t'), 'TOPIC_ALREADY_EXISTS');
+    await assertRejected(client.admin.createTopic('t'), 'TOPIC_ALREADY_EXISTS');
     const producer = client.producer();
     await producer.send('t', { value: 'a' });
     await producer.transaction(async (tx) => void tx.send('t', { value: 'b' }));
@@ -26,7 +26,7 @@ test('a connected process has producers, consumers, transactions and admin', () 
     for await (const { value } of client.consumer({ group: 'g', topics: 't' }))
       if (values.push(String(value)) === 2) break;
     assert.equal(values, ['a', 'b']);
-    // These answers and questions have maps and bytes.
+    // These responses and requests have maps and bytes.
     assert.equal(await client.admin.deleteRecords('t', { 0: 1 }), { 0: 1 });
     await client.admin.setUser('ada', 'a long password');
     assert.is((await client.admin.listUsers()).length, 1);
@@ -237,7 +237,7 @@ test('a host goes on serving after a deploy has removed its files, and its error
       cluster.status = gone;`);
     const client = await open();
     assert.ok((await client.health()).ready.ok);
-    await assertRefused(client.status(), 'UNKNOWN_SERVER_ERROR');
+    await assertRejected(client.status(), 'UNKNOWN_SERVER_ERROR');
   }));
 
 test.run();

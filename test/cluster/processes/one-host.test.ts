@@ -27,7 +27,7 @@ import { connectTo } from '../../../src/engine/platform/local-socket.ts';
 import { SocketPipe } from '../../../src/engine/shared/socket-pipe.ts';
 import { connect, openQueue } from '../../../src/index.ts';
 import { tidemark } from '../../cli/fixtures.ts';
-import { assertRefused } from '../../engine/client/refusals.ts';
+import { assertRejected } from '../../engine/client/refusals.ts';
 import { sleep, until } from '../../threads/fixtures.ts';
 import {
   CONTAINER,
@@ -97,7 +97,7 @@ test('a paused host whose lock was deleted is not replaced, and acknowledges not
     await sleep(100);
     await old.pause();
     rmSync(join(dataDir, '.lock'));
-    await assertRefused(open(), 'DATA_DIRECTORY_LOCKED', /was deleted/);
+    await assertRejected(open(), 'DATA_DIRECTORY_LOCKED', /was deleted/);
     old.resume();
     assert.is(await old.run('return failure'), 'KAFKA_STORAGE_ERROR');
     const acknowledged = await old.run<number>('return acknowledged');
@@ -136,7 +136,7 @@ test('without sockets in the directory, processes meet in the temporary director
     await client.producer().send('t', { value: 'v' });
     const copied = join(root, 'copy');
     spawnSync('cp', ['-a', dataDir, copied]);
-    await assertRefused(open({ dataDir: copied, host: false, hostTimeoutMs: 20 }), 'HOST_UNAVAILABLE');
+    await assertRejected(open({ dataDir: copied, host: false, hostTimeoutMs: 20 }), 'HOST_UNAVAILABLE');
     const { socket } = JSON.parse(readFileSync(join(dataDir, '.lock'), 'utf8'));
     await host.kill();
     await until('it has taken over', () => client.isHost);
@@ -147,12 +147,12 @@ test('a host whose socket is out of reach is not replaced, even while it is paus
   withSharing(async ({ dataDir, start, open }) => {
     const host = await start();
     for (const name of readdirSync(dataDir)) if (name.endsWith('.socket')) rmSync(join(dataDir, name));
-    await assertRefused(open(), 'DATA_DIRECTORY_LOCKED', /cannot be reached/);
+    await assertRejected(open(), 'DATA_DIRECTORY_LOCKED', /cannot be reached/);
     await host.pause();
-    await assertRefused(DirectoryLock.acquire(dataDir, 0), 'DATA_DIRECTORY_LOCKED', /cannot be reached/);
+    await assertRejected(DirectoryLock.acquire(dataDir, 0), 'DATA_DIRECTORY_LOCKED', /cannot be reached/);
     // In another container, not even its pid tells whether it has ended.
     changeLock(dataDir, { namespace: 'of another container' });
-    await assertRefused(DirectoryLock.acquire(dataDir, 0), 'DATA_DIRECTORY_LOCKED', /container.*delete/);
+    await assertRejected(DirectoryLock.acquire(dataDir, 0), 'DATA_DIRECTORY_LOCKED', /container.*delete/);
     host.resume();
     await host.run(`await client.producer().send('t', { value: 'v' })`);
   }));
@@ -162,44 +162,48 @@ test('on a network file system the lock of another machine is never taken, howev
     await (await start()).kill();
     changeLock(dataDir, { boot: 'of another machine', host: 'elsewhere' });
     const lock = readFileSync(join(dataDir, '.lock'), 'utf8');
-    await assertRefused(open({ host: false, hostTimeoutMs: 20 }), 'HOST_UNAVAILABLE', /another machine/);
+    await assertRejected(open({ host: false, hostTimeoutMs: 20 }), 'HOST_UNAVAILABLE', /another machine/);
     const touches = setInterval(() => utimesSync(join(dataDir, '.lock'), 1, 1), 100);
-    await assertRefused(open(), 'DATA_DIRECTORY_LOCKED', /another machine/).finally(() =>
+    await assertRejected(open(), 'DATA_DIRECTORY_LOCKED', /another machine/).finally(() =>
       clearInterval(touches),
     );
     const module = new URL('../../../src/engine/data-directory/directory-lock.js', import.meta.url).href;
     const silent = spawn().run(
       `${ON_NFS} await (await import('${module}')).DirectoryLock.acquire('${dataDir}', 0)`,
     );
-    await assertRefused(silent, 'DATA_DIRECTORY_LOCKED', /network file system.*delete/);
+    await assertRejected(silent, 'DATA_DIRECTORY_LOCKED', /network file system.*delete/);
     assert.is(readFileSync(join(dataDir, '.lock'), 'utf8'), lock);
   }));
 
-test('a directory of a newer version, or one that is missing, is refused, and nothing is written', () =>
+test('a directory of a newer version, or one that is missing, is rejected, and nothing is written', () =>
   withSharing(async ({ dataDir, open }) => {
-    await assertRefused(open({ host: false }), 'DATA_DIRECTORY_INVALID', /does not exist/);
+    await assertRejected(open({ host: false }), 'DATA_DIRECTORY_INVALID', /does not exist/);
     assert.not(existsSync(dataDir));
     mkdirSync(dataDir);
     writeFileSync(join(dataDir, 'cluster.json'), '{ "version": 99 }');
     const before = writesIn(dataDir);
     for (const host of [true, false])
-      await assertRefused(open({ host }), 'DATA_DIRECTORY_INVALID', /newer Tidemark/);
+      await assertRejected(open({ host }), 'DATA_DIRECTORY_INVALID', /newer Tidemark/);
     assert.equal(writesIn(dataDir), before);
   }));
 
 asRoot('a user who may not write to the directory can neither host nor connect', () =>
   withSharing(async ({ root, dataDir, spawn, open }) => {
     await open();
-    const stranger = spawn();
+    const unauthenticated = spawn();
     // Everything is loaded before, because this user may not read the package.
-    await stranger.run(`process.setuid(${NOBODY})`);
+    await unauthenticated.run(`process.setuid(${NOBODY})`);
     chmodSync(root, 0o755);
     const names = readdirSync(dataDir);
     // With the second mode the directory lets the user in, but its files do not.
     for (const mode of [0o755, 0o777])
       for (const host of [true, false]) {
         chmodSync(dataDir, mode);
-        await assertRefused(stranger.connect({ dataDir, host }), 'DATA_DIRECTORY_INVALID', /no permission/);
+        await assertRejected(
+          unauthenticated.connect({ dataDir, host }),
+          'DATA_DIRECTORY_INVALID',
+          /no permission/,
+        );
       }
     assert.equal(readdirSync(dataDir), names);
   }),
@@ -219,18 +223,18 @@ test('a holder that serves no other process is named: an older version, or a rep
   withSharing(async ({ dataDir, open }) => {
     mkdirSync(dataDir);
     const lock = await DirectoryLock.acquire(dataDir);
-    await assertRefused(open({ hostTimeoutMs: 20 }), 'DATA_DIRECTORY_LOCKED', /repairing/);
+    await assertRejected(open({ hostTimeoutMs: 20 }), 'DATA_DIRECTORY_LOCKED', /repairing/);
     changeLock(dataDir, { secret: undefined });
-    await assertRefused(open(), 'DATA_DIRECTORY_LOCKED', /older Tidemark/);
+    await assertRejected(open(), 'DATA_DIRECTORY_LOCKED', /older Tidemark/);
     await lock.release();
   }));
 
-test('a host refuses another protocol with a sentence, and disconnects callers without the secret', () =>
+test('a host rejects another protocol with a message, and disconnects callers without the secret', () =>
   withSharing(async ({ dataDir, open }) => {
     const host = await open();
     await open();
-    /** Resolves to the answer, or to undefined if the host disconnects. */
-    const answerTo = async (line: (secret: string) => string): Promise<string | undefined> => {
+    /** Resolves to the response, or to undefined if the host disconnects. */
+    const responseTo = async (line: (secret: string) => string): Promise<string | undefined> => {
       const { socket, holder } = (await connectToHolder(dataDir)) as HolderConnection;
       socket.ref().write(line(holder.secret));
       return new Promise<string | undefined>((resolve) => {
@@ -244,7 +248,7 @@ test('a host refuses another protocol with a sentence, and disconnects callers w
         argument: { secret, protocol, process: describeThisProcess() },
       });
     assert.is(
-      JSON.parse((await answerTo((secret) => hello(secret, PROTOCOL + 1))) ?? '').error.code,
+      JSON.parse((await responseTo((secret) => hello(secret, PROTOCOL + 1))) ?? '').error.code,
       'UNSUPPORTED',
     );
     const status = encodeLine({ sequence: 1, name: 'status' });
@@ -255,7 +259,7 @@ test('a host refuses another protocol with a sentence, and disconnects callers w
       'GET / HTTP/1.1\r\n',
       'x'.repeat(20_000),
     ])
-      assert.is(await answerTo(() => line), undefined);
+      assert.is(await responseTo(() => line), undefined);
     const [name] = readdirSync(dataDir).filter(
       (each) => /\.\d+\.socket$/.test(each) && each.split('.').length === 5,
     );
@@ -270,7 +274,7 @@ test('a host refuses another protocol with a sentence, and disconnects callers w
   }));
 
 test('the number of the protocol belongs to these versions of requests', () => {
-  // Clients send the newest versions. If one changes here, an older host would refuse it: raise PROTOCOL.
+  // Clients send the newest versions. If one changes here, an older host would reject it: raise PROTOCOL.
   const versions = [...commonHandlers({} as never).values()]
     .map(({ api }) => `${api.key}:${api.maxVersion}`)
     .sort()
@@ -284,7 +288,7 @@ test('the number of the protocol belongs to these versions of requests', () => {
   );
 });
 
-test('bad options are refused before the directory is created', () =>
+test('bad options are rejected before the directory is created', () =>
   withSharing(async ({ dataDir }) => {
     for (const wrong of [
       { host: 'yes' },
@@ -294,9 +298,9 @@ test('bad options are refused before the directory is created', () =>
       { durability: 'memory' },
       { hostTimeoutMs: 0 },
     ])
-      await assertRefused(connect({ dataDir, host: true, ...wrong } as never), 'INVALID_ARGUMENT');
+      await assertRejected(connect({ dataDir, host: true, ...wrong } as never), 'INVALID_ARGUMENT');
     for (const wrong of [{ host: {} }, { host: false, http: true }])
-      await assertRefused(openQueue('q', { dataDir, ...wrong } as never), 'INVALID_ARGUMENT');
+      await assertRejected(openQueue('q', { dataDir, ...wrong } as never), 'INVALID_ARGUMENT');
     assert.not(existsSync(dataDir));
   }));
 

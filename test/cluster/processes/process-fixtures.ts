@@ -43,15 +43,15 @@ const PROGRAM = `
 class Peer {
   readonly #child: ChildProcess;
   readonly #ended: Promise<unknown>;
-  readonly #answers = new Map<number, (answer: { value?: unknown; error?: TidemarkError }) => void>();
+  readonly #responses = new Map<number, (response: { value?: unknown; error?: TidemarkError }) => void>();
 
   constructor(within: readonly string[] = []) {
     const [program, ...args] = [...within, process.execPath, '--input-type=module', '-e', PROGRAM];
     const child = spawn(program, args, { stdio: ['pipe', 'pipe', 'inherit'] });
     child.stdin.on('error', () => undefined);
     createInterface({ input: child.stdout }).on('line', (line) => {
-      const answer = JSON.parse(line);
-      this.#answers.get(answer.sequence)?.(answer);
+      const response = JSON.parse(line);
+      this.#responses.get(response.sequence)?.(response);
     });
     this.#child = child;
     this.#ended = once(child, 'close');
@@ -63,10 +63,10 @@ class Peer {
 
   /** Resolves to what the code returns. Stays pending if the process is killed first. */
   run<T = unknown>(code: string): Promise<T> {
-    const sequence = this.#answers.size;
+    const sequence = this.#responses.size;
     this.#child.stdin?.write(`${JSON.stringify({ sequence, code })}\n`);
     return new Promise((resolve, reject) => {
-      this.#answers.set(sequence, ({ value, error }) =>
+      this.#responses.set(sequence, ({ value, error }) =>
         error === undefined ? resolve(value as T) : reject(new TidemarkError(error.code, error.message)),
       );
     });
@@ -98,7 +98,7 @@ class Peer {
 type Options = Partial<ConnectToDirectoryOptions>;
 
 export interface Sharing {
-  /** The directory that holds `dataDir`, with room for others. */
+  /** The directory that holds `dataDir`, with space for others. */
   readonly root: string;
   readonly dataDir: string;
   /** Connects this process, which may host by default. Each client counts as a process of its own. */

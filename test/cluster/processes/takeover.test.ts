@@ -9,7 +9,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster, openQueue, type TidemarkError } from '../../../src/index.ts';
 import { tidemark } from '../../cli/fixtures.ts';
-import { assertRefused } from '../../engine/client/refusals.ts';
+import { assertRejected } from '../../engine/client/refusals.ts';
 import { freePorts, sleep, until } from '../../threads/fixtures.ts';
 import { valuesIn, withSharing } from './process-fixtures.ts';
 
@@ -17,7 +17,7 @@ const LONG_LEASE = { leaseMs: 600_000 };
 
 function collecting(warnings: string[]) {
   const ignore = (): void => undefined;
-  return { info: ignore, error: ignore, warn: (_: object, sentence: string) => void warnings.push(sentence) };
+  return { info: ignore, error: ignore, warn: (_: object, message: string) => void warnings.push(message) };
 }
 
 for (const how of ['is killed', 'closes'] as const)
@@ -58,12 +58,12 @@ test('the jobs of a host that is killed come back at once', () =>
     assert.is((await queue.receive({ waitMs: 10_000 }))[0].attempt, 2);
   }));
 
-test('changes of topics have their usual outcome although the host dies before it answers', () =>
+test('changes of topics have their usual outcome although the host dies before it responds', () =>
   withSharing(async ({ start, open }) => {
     const host = await start();
     const { admin } = await open();
     await Promise.all([admin.createTopic('deleted'), admin.createTopic('grown')]);
-    // The host makes the changes, and its answers are lost.
+    // The host makes the changes, and its responses are lost.
     await host.run(`
       const { Socket } = await import('node:net');
       const { write } = Socket.prototype;
@@ -77,16 +77,16 @@ test('changes of topics have their usual outcome although the host dies before i
       admin.deleteTopic('deleted'),
       admin.createPartitions('grown', 2),
     ];
-    const refused = [
-      assertRefused(admin.createTopic('grown'), 'TOPIC_ALREADY_EXISTS'),
-      assertRefused(admin.deleteTopic('typo'), 'UNKNOWN_TOPIC_OR_PARTITION'),
+    const rejected = [
+      assertRejected(admin.createTopic('grown'), 'TOPIC_ALREADY_EXISTS'),
+      assertRejected(admin.deleteTopic('typo'), 'UNKNOWN_TOPIC_OR_PARTITION'),
     ];
     await until(
-      'all are answered',
-      async () => (await host.run('return lost')) === changes.length + refused.length,
+      'all get responses',
+      async () => (await host.run('return lost')) === changes.length + rejected.length,
     );
     await host.kill();
-    await Promise.all([...changes, ...refused]);
+    await Promise.all([...changes, ...rejected]);
     assert.equal(await admin.listTopics(), ['created', 'grown']);
   }));
 
@@ -123,9 +123,9 @@ test('a process that must not host waits for the next host, and says why it wait
     const listed = client.admin.listTopics();
     const [{ live, ready }] = await Promise.all([
       client.health(),
-      assertRefused(hurried.send('u', { value: 'b' }), 'LEADER_NOT_AVAILABLE', /No process hosts/),
-      assertRefused(impatient.admin.listTopics(), 'HOST_UNAVAILABLE', /No process hosts/),
-      assertRefused(open({ host: false, hostTimeoutMs: 50 }), 'HOST_UNAVAILABLE', /host: true/),
+      assertRejected(hurried.send('u', { value: 'b' }), 'LEADER_NOT_AVAILABLE', /No process hosts/),
+      assertRejected(impatient.admin.listTopics(), 'HOST_UNAVAILABLE', /No process hosts/),
+      assertRejected(open({ host: false, hostTimeoutMs: 50 }), 'HOST_UNAVAILABLE', /host: true/),
     ]);
     assert.equal([live.ok, ready.ok, client.isHost], [true, false, false]);
     await open();
@@ -140,12 +140,12 @@ test('a close does not wait long for a host that is missing, nor beyond its limi
     const first = await openQueue('q', { dataDir, host: false });
     await first.send('a');
     await host.pause();
-    await Promise.all([assertRefused(first.send('b'), 'CLOSED'), first.close({ timeoutMs: 0 })]);
+    await Promise.all([assertRejected(first.send('b'), 'CLOSED'), first.close({ timeoutMs: 0 })]);
     host.resume();
     const second = await openQueue('q', { dataDir, host: false, hostTimeoutMs: 1_000 });
     await second.send('c');
     await host.kill();
-    await Promise.all([assertRefused(second.send('d'), 'HOST_UNAVAILABLE'), second.close()]);
+    await Promise.all([assertRejected(second.send('d'), 'HOST_UNAVAILABLE'), second.close()]);
   }));
 
 test('an idle worker warns of nothing while one host follows the other', () =>
@@ -184,7 +184,7 @@ test('a paused host keeps the directory, and its workers keep their jobs althoug
     await sleep(100);
     await host.pause();
     const pid = new RegExp(`pid ${host.pid}\\b`);
-    await assertRefused(open({ hostTimeoutMs: 200 }), 'HOST_UNAVAILABLE', pid);
+    await assertRejected(open({ hostTimeoutMs: 200 }), 'HOST_UNAVAILABLE', pid);
     assert.match((await one.health()).ready.problems[0], pid);
     assert.not(one.isHost || other.isHost);
     host.resume();
@@ -223,7 +223,7 @@ test('the next host and a command keep the configuration and durability of the l
     assert.is((await last.admin.describeTopicConfig('t'))['retention.ms'].value, -1);
     await last.close();
     await open({ durability: 'os' });
-    await assertRefused(open({ durability: 'fsync' }), 'INVALID_ARGUMENT', /durability 'os'/);
+    await assertRejected(open({ durability: 'fsync' }), 'INVALID_ARGUMENT', /durability 'os'/);
   }));
 
 test('the ports move to the next host, which goes on without them if they are taken', () =>
@@ -257,7 +257,7 @@ test('a process does not take over after another version was installed over its 
         String(path).endsWith('package.json') ? '{ "version": "99.0.0" }' : readFileSync(path, ...rest);
       (await import('node:module')).syncBuiltinESMExports();`);
     await host.close();
-    await assertRefused(
+    await assertRejected(
       old.run('await client.producer().send("t", { value: "v" })'),
       'HOST_UNAVAILABLE',
       /replaced/,

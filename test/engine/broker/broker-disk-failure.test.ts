@@ -1,4 +1,4 @@
-// A broker whose disk fails answers every waiting request once, and goes on running without its partitions.
+// A broker whose disk fails responds to every waiting request once, and goes on running without its partitions.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { fetch } from '../../../src/engine/broker/api/fetch.ts';
@@ -16,25 +16,25 @@ function produce(brokers: Brokers, partition: number, correlation: number, waits
 }
 
 /** What a client gets that produces to a partition and reads from it. */
-function refusalsOf(brokers: Brokers, brokerId: number, partitionId: number): string[] {
+function rejectionsOf(brokers: Brokers, brokerId: number, partitionId: number): string[] {
   const broker = brokers.get(brokerId);
   const connection = new TestConnection();
   const bytes = encodeBatch([{ value: null }]);
   const batch = { partitionId, epoch: ANY_EPOCH, acks: -1, timeoutMs: 0, bytes, at: 0, length: bytes.length };
   handleProduce(broker, connection, 1, batch);
-  const errors: string[] = connection.answers.map(({ error }) => error);
+  const errors: string[] = connection.responses.map(({ error }) => error);
   const isolation = 'read_committed' as const;
   const read = { partitionId, offset: 0, maxBytes: 1, fromAnyReplica: true, epoch: ANY_EPOCH, isolation };
   fetch(broker, connection, [read], 0, ([{ error }]) => errors.push(error));
   return errors;
 }
 
-test('a failed write answers every waiting request once, and is reported to the main thread once', () =>
+test('a failed write responds to every waiting request once, and is reported to the main thread once', () =>
   withBrokers({ durability: 'os' }, async (brokers) => {
     const partition = brokers.addPartition();
     const other = brokers.addPartition();
     const log = brokers.stageLog(1, partition);
-    const answers = brokers.attach(1, CLIENT);
+    const responses = brokers.attach(1, CLIENT);
     produce(brokers, other, 1);
     brokers.get(1).runOnce();
     produce(brokers, partition, 2);
@@ -50,38 +50,41 @@ test('a failed write answers every waiting request once, and is reported to the 
     log.failure = diskFull();
     brokers.get(1).runOnce();
     assert.equal(
-      answers.map(({ correlation, error }) => [correlation, error]).sort(),
+      responses.map(({ correlation, error }) => [correlation, error]).sort(),
       [1, 2, 3].map((correlation) => [correlation, 'KAFKA_STORAGE_ERROR']),
     );
     assert.is(reads, 1);
-    assert.is(brokers.notices.length, 1);
-    const [notice] = brokers.notices;
-    assert.is(notice.type, 'disk-failed');
-    assert.match((notice as { message: string }).message, /Broker 1 .*00000000000000000000\.log: ENOSPC/);
+    assert.is(brokers.notifications.length, 1);
+    const [notification] = brokers.notifications;
+    assert.is(notification.type, 'disk-failed');
+    assert.match(
+      (notification as { message: string }).message,
+      /Broker 1 .*00000000000000000000\.log: ENOSPC/,
+    );
     await brokers.settle();
     brokers.get(1).logs.handleError(diskFull());
-    assert.is(answers.length, 3);
-    assert.is(brokers.notices.length, 1);
+    assert.is(responses.length, 3);
+    assert.is(brokers.notifications.length, 1);
     assert.is(brokers.get(1).table.loadHwm(partition), 0, 'nothing is committed without the leader');
     assert.is(brokers.get(1).table.loadHwm(other), 0);
     for (const each of [partition, other])
-      assert.equal(refusalsOf(brokers, 1, each), ['KAFKA_STORAGE_ERROR', 'KAFKA_STORAGE_ERROR']);
+      assert.equal(rejectionsOf(brokers, 1, each), ['KAFKA_STORAGE_ERROR', 'KAFKA_STORAGE_ERROR']);
   }));
 
-test('a failed append answers its own producer too', () =>
+test('a failed append responds to its own producer too', () =>
   withBrokers({ durability: 'os' }, (brokers) => {
     const partition = brokers.addPartition();
     const log = brokers.stageLog(1, partition);
-    const answers = brokers.attach(1, CLIENT);
+    const responses = brokers.attach(1, CLIENT);
     log.append = () => {
       throw diskFull();
     };
     produce(brokers, partition, 5);
     brokers.get(1).runOnce();
-    assert.equal(answers, [{ correlation: 5, error: 'KAFKA_STORAGE_ERROR', baseOffset: 0 }]);
+    assert.equal(responses, [{ correlation: 5, error: 'KAFKA_STORAGE_ERROR', baseOffset: 0 }]);
   }));
 
-test('a disk that fails while a batch is staged leaves no request without an answer', () =>
+test('a disk that fails while a batch is staged leaves no request without a response', () =>
   withBrokers({ durability: 'os', ringCapacity: 1 << 16 }, (brokers) => {
     const partitionId = brokers.addPartition();
     const log = brokers.stageLog(1, partitionId);
@@ -101,19 +104,19 @@ test('a disk that fails while a batch is staged leaves no request without an ans
     };
     const correlations = [1, 2, 3, 4, 5, 6];
     for (const correlation of correlations) handleProduce(brokers.get(1), connection, correlation, batch);
-    assert.is(brokers.notices.length, 1);
+    assert.is(brokers.notifications.length, 1);
     assert.equal(
-      connection.answers.map(({ correlation }) => correlation),
+      connection.responses.map(({ correlation }) => correlation),
       correlations,
     );
-    assert.ok(connection.answers.every(({ error }) => error === 'KAFKA_STORAGE_ERROR'));
+    assert.ok(connection.responses.every(({ error }) => error === 'KAFKA_STORAGE_ERROR'));
   }));
 
 test('a failed fsync is not repeated, and the batches that it was to cover are never acknowledged', () =>
   withBrokers({ durability: 'fsync', count: 1 }, async (brokers) => {
     const partition = brokers.addPartition();
     const log = brokers.stageLog(1, partition);
-    const answers = brokers.attach(1, CLIENT);
+    const responses = brokers.attach(1, CLIENT);
     produce(brokers, partition, 1);
     brokers.get(1).runOnce();
     produce(brokers, partition, 2, 'durable');
@@ -121,7 +124,7 @@ test('a failed fsync is not repeated, and the batches that it was to cover are n
     log.syncs.shift()?.fail();
     await brokers.settle();
     assert.equal(
-      answers.map(({ correlation, error }) => [correlation, error]),
+      responses.map(({ correlation, error }) => [correlation, error]),
       [
         [1, 'KAFKA_STORAGE_ERROR'],
         [2, 'KAFKA_STORAGE_ERROR'],
@@ -130,7 +133,7 @@ test('a failed fsync is not repeated, and the batches that it was to cover are n
     assert.is(brokers.get(1).table.loadLeo(partition), 0);
     assert.is(log.syncs.length, 0);
     assert.is(brokers.get(1).isSyncing, false);
-    assert.is(brokers.notices.length, 1);
+    assert.is(brokers.notifications.length, 1);
   }));
 
 test('a follower whose disk fails appends nothing more, and the others go on once it is out of the ISR', () =>
@@ -143,7 +146,7 @@ test('a follower whose disk fails appends nothing more, and the others go on onc
     brokers.appendStaged(partition);
     brokers.get(2).runOnce();
     assert.is(brokers.get(2).table.loadLeo(partition), 1);
-    assert.is(brokers.notices.length, 1);
+    assert.is(brokers.notifications.length, 1);
     brokers.appendStaged(partition);
     await brokers.settle();
     assert.equal([log.written, log.leo], [1, 2]);
@@ -175,11 +178,11 @@ test('a failure during a commit ends it: no other HWM rises', () =>
     const partitions = [brokers.addPartition(), brokers.addPartition()];
     for (const partition of partitions) brokers.appendStaged(partition);
     brokers.get(2).runOnce();
-    let answered = 0;
+    let responded = 0;
     brokers.replica(1, partitions[0]).reads.add({
       offset: 0,
       respond: () => {
-        if (answered++ === 0) brokers.get(1).logs.handleError(diskFull());
+        if (responded++ === 0) brokers.get(1).logs.handleError(diskFull());
       },
     });
     brokers.get(1).runOnce();
@@ -196,7 +199,7 @@ test('an error that is no disk error is thrown', () =>
     brokers.appendStaged(partition);
     log.failure = new Error('a mistake');
     assert.throws(() => brokers.get(1).runOnce(), /a mistake/);
-    assert.equal(brokers.notices, []);
+    assert.equal(brokers.notifications, []);
   }));
 
 test('partitions that are added after the failure are offline from the start', () =>

@@ -1,4 +1,4 @@
-// Real brokers in the test's own thread: they do nothing until the test calls pass().
+// Real brokers in the test's own thread: they do nothing until the test calls runOnce().
 
 import { MessageChannel, type MessagePort } from 'node:worker_threads';
 import * as assert from 'uvu/assert';
@@ -29,17 +29,17 @@ import { NETWORK_PARTITIONS_BYTES, NetworkPartitions } from '../../../src/engine
 import { METRICS_BYTES } from '../../../src/engine/shared/metrics.ts';
 import { PARTITION_CHUNK_BYTES } from '../../../src/engine/shared/partition-table.ts';
 import { PROGRESS_BYTES } from '../../../src/engine/shared/progress.ts';
-import type { PlayedClock } from '../coordinator/environment-fixtures.ts';
+import type { FakeClock } from '../coordinator/environment-fixtures.ts';
 import { threadEnvironment } from '../coordinator/environment-fixtures.ts';
 import { encodeBatch } from '../log/batch/record-batch-fixtures.ts';
 import { StagedLog } from '../log/segments/staged-log.ts';
-import { type ProducedAnswer, TestConnection } from './api/fixtures.ts';
+import { type ProduceOutcome, TestConnection } from './api/fixtures.ts';
 
 const BELL_BYTES = 128;
 const SCRATCH_BYTES = 1 << 16;
 const CHANNEL_BYTES = 1 << 16;
 /** Recovering from a lap takes some tens of rounds. */
-const ROUNDS_MAX = 1_000;
+const MAX_ROUNDS = 1_000;
 const module = compileKernels();
 
 export interface BrokersOptions {
@@ -66,8 +66,8 @@ export interface Waiter {
 /** Brokers as a coordinator sets them up. The test can reach every replica. */
 export class Brokers {
   readonly arena = new Arena();
-  /** The notices to the main thread. */
-  readonly notices: BrokerNotification[] = [];
+  /** The notifications to the main thread. */
+  readonly notifications: BrokerNotification[] = [];
   readonly #brokers = new Map<number, Broker>();
   readonly #ports: MessagePort[] = [];
   readonly #chunks = new Map<number, number>();
@@ -123,7 +123,10 @@ export class Brokers {
         cluster: options.cluster ?? newClusterHandle('none'),
         startId: 'start',
       };
-      this.#brokers.set(id, new Broker(data, environment, (notice) => this.notices.push(notice)));
+      this.#brokers.set(
+        id,
+        new Broker(data, environment, (notification) => this.notifications.push(notification)),
+      );
     }
   }
 
@@ -165,14 +168,14 @@ export class Brokers {
     return log;
   }
 
-  /** Attaches a client, and returns the answers to its produce requests. */
-  attach(brokerId: number, client: number): ProducedAnswer[] {
+  /** Attaches a client, and returns the responses to its produce requests. */
+  attach(brokerId: number, client: number): ProduceOutcome[] {
     const connection = new TestConnection(client);
     this.get(brokerId).attach(connection);
-    return connection.answers;
+    return connection.responses;
   }
 
-  /** Connects a client through shared memory. Call the broker's pass(), then pump() to get the answers. */
+  /** Connects a client through shared memory. Call the broker's runOnce(), then pump() to get the responses. */
   connect(brokerId: number, client: number): BrokerLink {
     const { arena } = this;
     const shape = { link: 0, requestCapacity: CHANNEL_BYTES, responseCapacity: CHANNEL_BYTES };
@@ -192,9 +195,9 @@ export class Brokers {
     partition: number,
     records?: number,
     valueBytes?: number,
-    damage?: (batch: Uint8Array) => void,
+    corrupt?: (batch: Uint8Array) => void,
   ): void {
-    this.appendStaged(partition, records, valueBytes, damage);
+    this.appendStaged(partition, records, valueBytes, corrupt);
     this.get(1).flush();
   }
 
@@ -203,22 +206,22 @@ export class Brokers {
     partition: number,
     records = 1,
     valueBytes = 100,
-    damage: (batch: Uint8Array) => void = () => {},
+    corrupt: (batch: Uint8Array) => void = () => {},
     { client = NO_CLIENT, correlation = 0, waitsFor = 'committed', timeoutMs = 60_000 }: Waiter = {},
   ): void {
     const leader = this.get(1);
     const value = new Uint8Array(valueBytes).fill(1 + (this.replica(1, partition).log.leo % 255));
     const batch = encodeBatch(Array.from({ length: records }, () => ({ value })));
-    damage(batch);
+    corrupt(batch);
     this.arena.bytes.set(batch, this.#scratch);
     leader.stage(this.arena.bytes, this.#scratch, batch.length);
     leader.append(this.replica(1, partition), batch.length, client, correlation, waitsFor, timeoutMs);
   }
 
-  /** Lets all brokers do passes until none has anything left to do. */
+  /** Lets all brokers run iterations until none has anything left to do. */
   async settle(): Promise<void> {
     for (let rounds = 0, quiet = 0; quiet < 3; rounds++) {
-      if (rounds > ROUNDS_MAX) throw new Error('the brokers still have work after many rounds');
+      if (rounds > MAX_ROUNDS) throw new Error('the brokers still have work after many rounds');
       let worked = false;
       for (const broker of this.#brokers.values()) if (broker.runOnce()) worked = true;
       quiet = worked ? 0 : quiet + 1;
@@ -266,7 +269,7 @@ export async function withBrokers(
 }
 
 /** Moves the clock to the next round of housekeeping, and waits until that round has ended. */
-export async function keepHouse(clock: PlayedClock): Promise<void> {
+export async function keepHouse(clock: FakeClock): Promise<void> {
   const { maintain: tend } = LogManager.prototype;
   const rounds: Promise<void>[] = [];
   LogManager.prototype.maintain = function () {
@@ -275,7 +278,7 @@ export async function keepHouse(clock: PlayedClock): Promise<void> {
     return round;
   };
   try {
-    clock.pass(CHECKPOINT_INTERVAL_MS);
+    clock.advance(CHECKPOINT_INTERVAL_MS);
   } finally {
     LogManager.prototype.maintain = tend;
   }

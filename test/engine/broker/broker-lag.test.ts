@@ -3,7 +3,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { TICK_INTERVAL_MS } from '../../../src/engine/common/limits.ts';
 import type { PartitionInfo } from '../../../src/engine/common/types.ts';
-import { PlayedClock } from '../coordinator/environment-fixtures.ts';
+import { FakeClock } from '../coordinator/environment-fixtures.ts';
 import { type Brokers, type BrokersOptions, withBrokers } from './broker-fixtures.ts';
 
 const LIMIT_MS = 2_000;
@@ -11,9 +11,9 @@ const config = { 'replica.lag.time.max.ms': LIMIT_MS };
 
 function withTime(
   options: BrokersOptions,
-  run: (brokers: Brokers, clock: PlayedClock) => Promise<void> | void,
+  run: (brokers: Brokers, clock: FakeClock) => Promise<void> | void,
 ): Promise<void> {
-  const clock = new PlayedClock();
+  const clock = new FakeClock();
   return withBrokers({ count: 3, ...options, clock }, (brokers) => run(brokers, clock));
 }
 
@@ -37,10 +37,10 @@ test('a follower that lags is reported, and the HWM waits for it until the small
     const partition = brokers.addPartition(config);
     brokers.append(partition, 3);
     brokers.get(2).runOnce();
-    clock.pass(LIMIT_MS + TICK_INTERVAL_MS);
-    assert.equal(brokers.notices, []);
-    clock.pass(TICK_INTERVAL_MS);
-    assert.equal(brokers.notices, [{ type: 'lagging', partition, epoch: 3, followers: [3] }]);
+    clock.advance(LIMIT_MS + TICK_INTERVAL_MS);
+    assert.equal(brokers.notifications, []);
+    clock.advance(TICK_INTERVAL_MS);
+    assert.equal(brokers.notifications, [{ type: 'lagging', partition, epoch: 3, followers: [3] }]);
     // The report alone changes nothing: the controller decides on the ISR.
     brokers.get(1).runOnce();
     assert.is(hwmOf(brokers, partition), 0);
@@ -56,8 +56,8 @@ test('no follower is reported while all records are committed, however long that
     brokers.append(partition);
     await brokers.settle();
     assert.is(hwmOf(brokers, partition), 1);
-    clock.pass(100 * LIMIT_MS);
-    assert.equal(brokers.notices, []);
+    clock.advance(100 * LIMIT_MS);
+    assert.equal(brokers.notifications, []);
   }));
 
 test('a follower that keeps up is not reported, even if it never has the newest record', () =>
@@ -69,9 +69,9 @@ test('a follower that keeps up is not reported, even if it never has the newest 
       brokers.get(3).runOnce();
       brokers.append(partition);
       brokers.get(1).runOnce();
-      clock.pass(TICK_INTERVAL_MS);
+      clock.advance(TICK_INTERVAL_MS);
     }
-    assert.equal(brokers.notices, []);
+    assert.equal(brokers.notifications, []);
     assert.is(hwmOf(brokers, partition), 99);
   }));
 
@@ -80,7 +80,7 @@ test('metrics show how far each follower is behind, in time and in records', () 
     const partition = brokers.addPartition(config);
     brokers.append(partition, 7);
     brokers.get(2).runOnce();
-    clock.pass(6 * TICK_INTERVAL_MS);
+    clock.advance(6 * TICK_INTERVAL_MS);
     const lags = () => brokers.get(1).metrics.read(1).followers;
     assert.equal(lags(), [
       { follower: 2, behindMs: 0, records: 0 },
@@ -88,28 +88,28 @@ test('metrics show how far each follower is behind, in time and in records', () 
     ]);
     assert.equal(brokers.get(2).metrics.read(2).followers, []);
     await brokers.settle();
-    clock.pass(TICK_INTERVAL_MS);
+    clock.advance(TICK_INTERVAL_MS);
     assert.equal(lags().at(-1), { follower: 3, behindMs: 0, records: 0 });
   }));
 
 test('a batch that is not committed in time gets one REQUEST_TIMED_OUT, and is committed later', () =>
   withTime({}, async (brokers, clock) => {
     const partition = brokers.addPartition(config);
-    const answers = brokers.attach(1, 7);
+    const responses = brokers.attach(1, 7);
     brokers.appendStaged(partition, 2, 100, undefined, { client: 7, correlation: 1, timeoutMs: 500 });
     brokers.appendStaged(partition, 1, 100, undefined, { client: 7, correlation: 2, timeoutMs: 5_000 });
     brokers.get(1).runOnce();
-    clock.pass(400);
-    assert.equal(answers, []);
-    clock.pass(TICK_INTERVAL_MS);
-    assert.equal(answers, [{ correlation: 1, error: 'REQUEST_TIMED_OUT', baseOffset: 0 }]);
+    clock.advance(400);
+    assert.equal(responses, []);
+    clock.advance(TICK_INTERVAL_MS);
+    assert.equal(responses, [{ correlation: 1, error: 'REQUEST_TIMED_OUT', baseOffset: 0 }]);
     assert.is(brokers.counters(1).requestsTimedOut, 1);
     assert.is(brokers.replica(1, partition).log.leo, 3);
     await brokers.settle();
     assert.is(hwmOf(brokers, partition), 3);
-    assert.equal(answers.slice(1), [{ correlation: 2, error: 'NONE', baseOffset: 2 }]);
-    clock.pass(10_000);
-    assert.is(answers.length, 2);
+    assert.equal(responses.slice(1), [{ correlation: 2, error: 'NONE', baseOffset: 2 }]);
+    clock.advance(10_000);
+    assert.is(responses.length, 2);
     assert.ok(brokers.isEqual(partition, 1, 2) && brokers.isEqual(partition, 1, 3));
   }));
 
@@ -123,9 +123,9 @@ test('an admitted follower that lags is reported, and the HWM waits until the IS
     brokers.get(2).runOnce();
     brokers.get(1).runOnce();
     assert.is(hwmOf(brokers, partition), 0);
-    brokers.notices.length = 0;
-    clock.pass(LIMIT_MS + 2 * TICK_INTERVAL_MS);
-    assert.equal(brokers.notices, [{ type: 'lagging', partition, epoch: 3, followers: [3] }]);
+    brokers.notifications.length = 0;
+    clock.advance(LIMIT_MS + 2 * TICK_INTERVAL_MS);
+    assert.equal(brokers.notifications, [{ type: 'lagging', partition, epoch: 3, followers: [3] }]);
     announce(brokers, partition, {}, 1);
     brokers.get(1).runOnce();
     assert.is(hwmOf(brokers, partition), 1);

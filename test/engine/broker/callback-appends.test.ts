@@ -10,7 +10,7 @@ test('a broker that sleeps wakes up for what it appends on its event loop', () =
   withBrokers({}, async (brokers) => {
     const partition = brokers.addPartition();
     await brokers.settle();
-    const answers: ErrorCode[] = [];
+    const responses: ErrorCode[] = [];
     const asleep = brokers.sleep(1);
     const sleeping = Symbol('sleeping');
     assert.is(
@@ -18,21 +18,21 @@ test('a broker that sleeps wakes up for what it appends on its event loop', () =
       sleeping,
     );
     const broker = brokers.get(1);
-    broker.appendOwn(brokers.replica(1, partition), batch, (error) => answers.push(error));
-    // Otherwise it would sleep until its next look at requests whose time is up.
+    broker.appendOwn(brokers.replica(1, partition), batch, (error) => responses.push(error));
+    // Otherwise it would sleep until its next check for requests whose time is up.
     await asleep;
-    assert.equal(answers, []);
+    assert.equal(responses, []);
     await brokers.settle();
-    assert.equal(answers, ['NONE']);
+    assert.equal(responses, ['NONE']);
     assert.ok(brokers.isEqual(partition));
   }));
 
 test('a broker appends nothing of its own to a log that another one leads', () =>
   withBrokers({}, async (brokers) => {
     const partition = brokers.addPartition();
-    const answers: ErrorCode[] = [];
-    brokers.get(2).appendOwn(brokers.replica(2, partition), batch, (error) => answers.push(error));
-    assert.equal(answers, ['NOT_LEADER_OR_FOLLOWER']);
+    const responses: ErrorCode[] = [];
+    brokers.get(2).appendOwn(brokers.replica(2, partition), batch, (error) => responses.push(error));
+    assert.equal(responses, ['NOT_LEADER_OR_FOLLOWER']);
     assert.is(brokers.replica(2, partition).log.leo, 0);
   }));
 

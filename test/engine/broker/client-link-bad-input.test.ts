@@ -78,7 +78,7 @@ class RawClient {
     this.#requests.publish();
   }
 
-  get hasAnswer(): boolean {
+  get hasResponse(): boolean {
     return this.#responses.hasWork();
   }
 
@@ -86,19 +86,19 @@ class RawClient {
     this.#requests.commit();
     this.#requests.publish();
     for (const id of [1, 2]) this.#brokers.get(id).runOnce();
-    if (!this.#responses.next()) throw new Error('the broker has not answered');
-    // All answers have their error in the same place.
-    const answer = { error: 'NONE' as ErrorCode, baseOffset: 0 };
-    decodeProduceResponse(this.#brokers.arena, this.#responses.offset, answer);
+    if (!this.#responses.next()) throw new Error('the broker has not responded');
+    // All responses have their error in the same place.
+    const response = { error: 'NONE' as ErrorCode, baseOffset: 0 };
+    decodeProduceResponse(this.#brokers.arena, this.#responses.offset, response);
     this.#responses.release();
-    return answer.error;
+    return response.error;
   }
 }
 
-const sound = encodeBatch([{ value: Buffer.from('one') }, { value: Buffer.from('two') }]);
+const valid = encodeBatch([{ value: Buffer.from('one') }, { value: Buffer.from('two') }]);
 
 function changed(change: (batch: Uint8Array) => void, isSealed = true): Uint8Array {
-  const batch = sound.slice();
+  const batch = valid.slice();
   change(batch);
   if (isSealed) writeCrc(batch, 0, crc32cByTable(batch.subarray(CRC_FROM)));
   return batch;
@@ -107,8 +107,8 @@ function changed(change: (batch: Uint8Array) => void, isSealed = true): Uint8Arr
 const badBatches: Record<string, readonly [Uint8Array, ErrorCode]> = {
   'a wrong checksum': [changed((batch) => batch.fill(0xff, batch.length - 4), false), 'CORRUPT_MESSAGE'],
   'a length that is not its own': [changed((batch) => batch.fill(0x7f, 10, 12)), 'CORRUPT_MESSAGE'],
-  'a header alone': [sound.slice(0, 40), 'CORRUPT_MESSAGE'],
-  'nothing at all': [sound.slice(0, 0), 'CORRUPT_MESSAGE'],
+  'a header alone': [valid.slice(0, 40), 'CORRUPT_MESSAGE'],
+  'nothing at all': [valid.slice(0, 0), 'CORRUPT_MESSAGE'],
   'one record too many': [changed((batch) => batch.fill(3, 60, 61)), 'INVALID_RECORD'],
   'records without end': [changed((batch) => batch.fill(0x7f, 57, 61)), 'INVALID_RECORD'],
   'more offsets than records': [changed((batch) => batch.fill(9, 26, 27)), 'INVALID_RECORD'],
@@ -116,37 +116,37 @@ const badBatches: Record<string, readonly [Uint8Array, ErrorCode]> = {
   'too many bytes': [encodeBatch([{ value: new Uint8Array(3_000) }]), 'MESSAGE_TOO_LARGE'],
 };
 
-test('an invalid batch is refused and counted, and neither appended nor published', () =>
+test('an invalid batch is rejected and counted, and neither appended nor published', () =>
   withBrokers({}, (brokers) => {
     const partition = brokers.addPartition({ 'max.message.bytes': 2_000 });
     const client = new RawClient(brokers);
-    assert.is(client.produce(sound), 'NONE');
+    assert.is(client.produce(valid), 'NONE');
     const { position } = brokers.get(1).ring;
     for (const [name, [batch, code]] of Object.entries(badBatches))
       assert.is(client.produce(batch), code, name);
-    assert.is(client.produce(sound, { epoch: EPOCH - 1 }), 'FENCED_LEADER_EPOCH');
-    assert.is(client.produce(sound, { epoch: EPOCH + 1 }), 'UNKNOWN_LEADER_EPOCH');
-    assert.is(client.produce(sound, { acks: 2 }), 'INVALID_REQUIRED_ACKS');
-    assert.is(client.produce(sound, { partition: -1 }), 'UNKNOWN_TOPIC_OR_PARTITION');
+    assert.is(client.produce(valid, { epoch: EPOCH - 1 }), 'FENCED_LEADER_EPOCH');
+    assert.is(client.produce(valid, { epoch: EPOCH + 1 }), 'UNKNOWN_LEADER_EPOCH');
+    assert.is(client.produce(valid, { acks: 2 }), 'INVALID_REQUIRED_ACKS');
+    assert.is(client.produce(valid, { partition: -1 }), 'UNKNOWN_TOPIC_OR_PARTITION');
     for (const elsewhere of [1, 2 ** 30])
-      assert.is(client.produce(sound, { partition: elsewhere }), 'NOT_LEADER_OR_FOLLOWER');
+      assert.is(client.produce(valid, { partition: elsewhere }), 'NOT_LEADER_OR_FOLLOWER');
     assert.is(brokers.counters(1).batchesRefused, Object.keys(badBatches).length + 6);
     assert.is(brokers.counters(1).requestsFenced, 4);
     assert.is(brokers.counters(1).batchesAppended, 1);
     assert.is(brokers.get(1).ring.position, position);
     for (const id of [1, 2]) assert.is(brokers.replica(id, partition).log.leo, 2);
-    // A sound batch is still accepted.
-    assert.is(client.produce(sound), 'NONE');
+    // A valid batch is still accepted.
+    assert.is(client.produce(valid), 'NONE');
     brokers.get(2).runOnce();
     assert.ok(brokers.isEqual(partition));
     assert.is(brokers.replica(2, partition).log.leo, 4);
   }));
 
-test('a follower refuses batches, and reads that want the leader', () =>
+test('a follower rejects batches, and reads that want the leader', () =>
   withBrokers({}, (brokers) => {
     brokers.addPartition();
     const client = new RawClient(brokers, 2);
-    assert.is(client.produce(sound), 'NOT_LEADER_OR_FOLLOWER');
+    assert.is(client.produce(valid), 'NOT_LEADER_OR_FOLLOWER');
     assert.is(client.fetch(0), 'NOT_LEADER_OR_FOLLOWER');
     assert.is(client.fetch(0, { fromAnyReplica: true }), 'NONE');
     assert.is(client.fetch(0, { fromAnyReplica: true, epoch: EPOCH + 1 }), 'UNKNOWN_LEADER_EPOCH');
@@ -156,7 +156,7 @@ test('a follower refuses batches, and reads that want the leader', () =>
     assert.is(brokers.replica(2, 0).log.leo, 0);
   }));
 
-test('batches that break the sequence of their producer are refused, and have a counter of their own', () =>
+test('batches that break the sequence of their producer are rejected, and have a counter of their own', () =>
   withBrokers({}, (brokers) => {
     const partition = brokers.addPartition();
     const client = new RawClient(brokers);
@@ -174,7 +174,7 @@ test('batches that break the sequence of their producer are refused, and have a 
     assert.is(brokers.replica(1, partition).log.leo, 1);
   }));
 
-test('reads outside of the log, or in another leader epoch, are refused and counted', () =>
+test('reads outside of the log, or in another leader epoch, are rejected and counted', () =>
   withBrokers({}, async (brokers) => {
     const partition = brokers.addPartition();
     brokers.append(partition, 5);
@@ -193,7 +193,7 @@ test('reads outside of the log, or in another leader epoch, are refused and coun
 /** The kind of a frame, its length, and the length that it claims. */
 const garbage: Record<string, readonly [number, number, number?]> = {
   'an unknown kind': [99, 32],
-  'the kind of an answer': [RESPONSE_FETCH, FETCH_BYTES],
+  'the kind of a response': [RESPONSE_FETCH, FETCH_BYTES],
   'a batch without a whole header': [REQUEST_PRODUCE, PRODUCE_HEADER_BYTES - 1],
   'a fetch that is too short': [REQUEST_FETCH, FETCH_BYTES - 4],
   'a fetch of no bytes': [REQUEST_FETCH, 0],
@@ -207,21 +207,21 @@ for (const [name, request] of Object.entries(garbage)) {
     withBrokers({}, (brokers) => {
       const partition = brokers.addPartition();
       const [bad, good] = [new RawClient(brokers), new RawClient(brokers, 1, 8)];
-      assert.is(bad.produce(sound), 'NONE');
+      assert.is(bad.produce(valid), 'NONE');
       bad.sendRaw(...request);
       const broker = brokers.get(1);
       broker.runOnce();
       assert.is(brokers.counters(1).corruptRequests, 1);
-      const cuts = brokers.notices.filter(({ type }) => type === 'client-disconnected');
+      const cuts = brokers.notifications.filter(({ type }) => type === 'client-disconnected');
       assert.equal(
-        cuts.map((notice) => (notice as { readonly client: number }).client),
+        cuts.map((notification) => (notification as { readonly client: number }).client),
         [7],
       );
       assert.is(broker.hasWork(), false);
       bad.sendRaw(REQUEST_FETCH, FETCH_BYTES);
       broker.runOnce();
-      assert.is(bad.hasAnswer, false);
-      assert.is(good.produce(sound), 'NONE');
+      assert.is(bad.hasResponse, false);
+      assert.is(good.produce(valid), 'NONE');
       assert.is(brokers.replica(1, partition).log.leo, 4);
     }));
 }

@@ -1,4 +1,4 @@
-// Idempotent producers at a broker, pass by pass: repeated batches, gaps, and changes of the leader.
+// Idempotent producers at a broker, one iteration at a time: repeated batches, gaps, and changes of the leader.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { BrokerLink } from '../../../src/engine/client/local/broker-link.ts';
@@ -30,7 +30,7 @@ class Client {
     this.link = brokers.connect(broker, CLIENT + broker);
   }
 
-  /** The broker takes all of them in one pass. */
+  /** The broker takes all of them in one iteration. */
   send(...all: readonly Sent[]): (number | string | undefined)[] {
     const outcomes: (number | string | undefined)[] = all.map(() => undefined);
     for (const [n, { producer, records = 1, acks = -1, epoch = EPOCH }] of all.entries()) {
@@ -58,7 +58,7 @@ class Client {
     return outcomes;
   }
 
-  /** Lets the broker do a pass, and takes the answers. */
+  /** Lets the broker run an iteration, and takes the responses. */
   take(): void {
     this.#brokers.get(this.#broker).runOnce();
     this.link.pump();
@@ -80,7 +80,7 @@ async function lead(brokers: Brokers, leader: number, epoch: number, isr: readon
   for (const id of [1, 2, 3]) if (id !== leader) await brokers.get(id).applyLeaderAndIsr([next]);
 }
 
-test('batches of one pass are judged in their order, and repeated ones are not appended again', () =>
+test('batches of one iteration are checked in their order, and repeated ones are not appended again', () =>
   withBrokers({ count: 1 }, (brokers) => {
     const client = new Client(brokers, brokers.addPartition());
     const all = batchesOf(5);
@@ -92,7 +92,7 @@ test('batches of one pass are judged in their order, and repeated ones are not a
     assert.is(brokers.counters(1).batchesAppended, 5);
   }));
 
-test('a gap, an older producer epoch and an unknown producer are each refused with their own code', () =>
+test('a gap, an older producer epoch and an unknown producer are each rejected with their own code', () =>
   withBrokers({ count: 1 }, (brokers) => {
     const client = new Client(brokers, brokers.addPartition());
     assert.equal(client.send({ producer: [5, 1, 0] }), [0]);
@@ -117,14 +117,14 @@ test('a gap, an older producer epoch and an unknown producer are each refused wi
     assert.equal(client.send({ producer: [5, 1, 1] }, { producer: [5, 2, 0] }, {}), [1, 2, 3]);
   }));
 
-test('with acks 0 a repeated batch is dropped without an answer', () =>
+test('with acks 0 a repeated batch is dropped without a response', () =>
   withBrokers({ count: 1 }, (brokers) => {
     const client = new Client(brokers, brokers.addPartition());
     client.send({ producer: [5, 0, 0], acks: 0 }, { producer: [5, 0, 0], acks: 0 });
     assert.is(leo(brokers), 1);
   }));
 
-test('a repeated batch with acks all is answered once its original is committed', () =>
+test('a repeated batch with acks all gets a response once its original is committed', () =>
   withBrokers({ count: 2 }, async (brokers) => {
     const client = new Client(brokers, brokers.addPartition());
     const first = client.send({ producer: [5, 0, 0] }, { producer: [5, 0, 1] });
@@ -144,7 +144,7 @@ test('a new leader recognises batches that it got as a follower, and continues t
     const old = new Client(brokers, partition);
     old.send(...batchesOf(3));
     await brokers.settle();
-    // The last batch has reached only one follower, and was not answered.
+    // The last batch has reached only one follower, and got no response.
     old.send({ producer: [5, 0, 6], records: 2 });
     brokers.get(2).runOnce();
     await lead(brokers, 2, EPOCH + 1, [2, 3]);

@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { ProducerBench, turn } from './producer-fixtures.ts';
+import { nextIteration, ProducerBench } from './producer-fixtures.ts';
 import { outcomeOf } from './refusals.ts';
 
 test('a second close waits for buffered records too', async () => {
@@ -11,7 +11,7 @@ test('a second close waits for buffered records too', async () => {
   const second = bench.producer.close().then(() => {
     closed = true;
   });
-  await turn();
+  await nextIteration();
   assert.is(closed, false);
   await bench.reconcileAll();
   await Promise.all([second, last]);

@@ -1,4 +1,4 @@
-// A producer without threads: the test plays the brokers, and decides when and how they answer.
+// A producer without threads: the test simulates the brokers, and decides when and how they respond.
 
 import type { BatchLink, OutboundBatch } from '../../../src/engine/client/link.ts';
 import type { ProducerOptions } from '../../../src/engine/client/producer-options.ts';
@@ -25,7 +25,7 @@ export interface BenchOptions extends ProducerOptions {
   readonly maxInitialBatchesInFlight?: number;
   /** Whether there is a link to any broker. */
   readonly isRunning?: boolean;
-  /** Answers requests for a producer id. */
+  /** Responds to requests for a producer id. */
   readonly newProducerId?: () => Promise<NewProducer>;
 }
 
@@ -44,10 +44,10 @@ export interface SentBatch {
 
 export class ProducerBench {
   readonly producer: Producer;
-  /** What was sent and is not answered, the oldest first. */
+  /** What was sent and has no response, the oldest first. */
   readonly sent: SentBatch[] = [];
-  /** How a broker answers a batch. Without an entry here it waits until the test answers. */
-  readonly answers = new Map<number, (batch: OutboundBatch) => void>();
+  /** How a broker responds to a batch. Without an entry here it waits until the test responds. */
+  readonly responses = new Map<number, (batch: OutboundBatch) => void>();
   /** False: the session has to look the topic up first, as in an attached thread. */
   isKnown = true;
   isOpen = true;
@@ -144,7 +144,7 @@ export class ProducerBench {
     return this.#listeners.size;
   }
 
-  /** The oldest unanswered batch is appended at this offset. */
+  /** The oldest unacknowledged batch is appended at this offset. */
   settle(baseOffset: number): void {
     this.sent.shift()?.settle(baseOffset);
   }
@@ -154,7 +154,7 @@ export class ProducerBench {
     const ends = new Map<number, number>();
     const settled: SentBatch[] = [];
     for (;;) {
-      await turn();
+      await nextIteration();
       const batch = this.sent.shift();
       if (batch === undefined) return settled;
       const base = ends.get(batch.partition) ?? 0;
@@ -167,8 +167,8 @@ export class ProducerBench {
   #link(broker: number): BatchLink {
     return {
       produce: (batch) => {
-        const answer = this.answers.get(broker);
-        if (answer !== undefined) return answer(batch);
+        const respond = this.responses.get(broker);
+        if (respond !== undefined) return respond(batch);
         this.sent.push(sentBatch(broker, batch));
         batch.sent();
       },
@@ -205,7 +205,7 @@ export function valuesOf(batch: OutboundBatch): string[] {
 }
 
 /** Lets the continuations of promises and microtasks run. */
-export function turn(): Promise<void> {
+export function nextIteration(): Promise<void> {
   return new Promise((resolve) => {
     setImmediate(resolve);
   });

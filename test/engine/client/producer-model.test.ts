@@ -1,4 +1,4 @@
-// A producer against simulated brokers: answers get lost, leaders change and lose uncommitted records,
+// A producer against simulated brokers: responses get lost, leaders change and lose uncommitted records,
 // replicas are missing. Each acknowledged record must be in the log once, at its acknowledged offset, and in
 // order. A failure prints its seed; run the test with SEED set to replay it.
 import { test } from 'uvu';
@@ -25,7 +25,7 @@ interface Written {
 type Random = (below: number) => number;
 
 /** A simulated partition. Every replica has the committed records; the leader may have more. */
-class PlayedPartition {
+class FakePartition {
   readonly log: Written[] = [];
   #committed = 0;
   /** The partition has forgotten the producers of all records before this offset. */
@@ -77,27 +77,27 @@ class PlayedPartition {
   }
 }
 
-interface Play {
+interface Simulation {
   /** Batches are given up after a short time. */
   readonly isHasty: boolean;
   /** The partition forgets the producer after acknowledging one of its batches. */
   readonly isForgetful: boolean;
 }
 
-async function play(seed: number, story: string[], { isHasty, isForgetful }: Play): Promise<void> {
+async function simulate(seed: number, story: string[], { isHasty, isForgetful }: Simulation): Promise<void> {
   const random = seededRandom(seed);
   const deliveryTimeoutMs = isHasty ? 15 : 60_000;
   const bench = new ProducerBench({ brokers: 2, batchBytes: 200, deliveryTimeoutMs });
-  const partition = new PlayedPartition(random);
+  const partition = new FakePartition(random);
   let leader = 1;
   let epoch = 0;
   /** The last epoch whose first batch was acknowledged. Forgotten before that, a batch is written twice. */
   let begun = -1;
-  const refuse = (batch: OutboundBatch, code: ErrorCode): void =>
+  const reject = (batch: OutboundBatch, code: ErrorCode): void =>
     batch.fail(new TidemarkError(code, `It was ${code}.`));
 
-  /** The broker's answer: an offset or an error. The answer to a written batch may be lost or late. */
-  const answerTo = ({ broker, epoch: sentIn, original }: SentBatch): number | ErrorCode => {
+  /** The broker's response: an offset or an error. The response to a written batch may be lost or late. */
+  const responseTo = ({ broker, epoch: sentIn, original }: SentBatch): number | ErrorCode => {
     const chance = random(100);
     if (broker !== leader || sentIn !== epoch) return 'NOT_LEADER_OR_FOLLOWER';
     if (chance < 6) return 'NOT_ENOUGH_REPLICAS';
@@ -108,15 +108,15 @@ async function play(seed: number, story: string[], { isHasty, isForgetful }: Pla
   const serve = (): void => {
     const sent = bench.sent.shift();
     if (sent === undefined) return;
-    const answer = answerTo(sent);
+    const response = responseTo(sent);
     story.push(
-      `${sent.values.map((v) => Number.parseInt(v, 10))} #${JSON.stringify(sent.producer)} to ${sent.broker}/${sent.epoch}: ${answer}`,
+      `${sent.values.map((v) => Number.parseInt(v, 10))} #${JSON.stringify(sent.producer)} to ${sent.broker}/${sent.epoch}: ${response}`,
     );
-    if (typeof answer === 'string') {
-      refuse(sent.original, answer);
+    if (typeof response === 'string') {
+      reject(sent.original, response);
     } else {
       partition.commit();
-      sent.original.settle(answer);
+      sent.original.settle(response);
       if (sent.producer.sequence === 0) begun = sent.producer.epoch;
     }
   };
@@ -124,8 +124,8 @@ async function play(seed: number, story: string[], { isHasty, isForgetful }: Pla
     partition.failOver();
     leader = 3 - leader;
     epoch += 1;
-    // A broker that has died or hangs does not answer.
-    if (random(2) === 0) for (const { original } of bench.sent.splice(0)) refuse(original, 'BROKER_FAILED');
+    // A broker that has died or hangs does not respond.
+    if (random(2) === 0) for (const { original } of bench.sent.splice(0)) reject(original, 'BROKER_FAILED');
     story.push(`failover to ${leader}/${epoch}, ${partition.log.length} batches`);
     bench.announce(0, { leader, epoch });
   };
@@ -154,7 +154,7 @@ async function play(seed: number, story: string[], { isHasty, isForgetful }: Pla
 }
 
 function check(
-  partition: PlayedPartition,
+  partition: FakePartition,
   outcomes: readonly ({ offset: number } | TidemarkError)[],
   mayGiveUp: boolean,
 ): void {
@@ -184,7 +184,7 @@ function check(
 const SEED = Number(process.env.SEED ?? 1 + Math.floor(Math.random() * 1e9));
 const ROUNDS = process.env.SEED === undefined ? 30 : 1;
 
-const plays: Readonly<Record<string, Play>> = {
+const simulations: Readonly<Record<string, Simulation>> = {
   'each record is written once and in order': { isHasty: false, isForgetful: false },
   'each record is written once and in order, or given up after its time': {
     isHasty: true,
@@ -196,12 +196,12 @@ const plays: Readonly<Record<string, Play>> = {
   },
 };
 
-for (const [promise, options] of Object.entries(plays)) {
+for (const [promise, options] of Object.entries(simulations)) {
   test(promise, async () => {
     for (let round = 0; round < ROUNDS; round++) {
       const story: string[] = [];
       try {
-        await play(SEED + round, story, options);
+        await simulate(SEED + round, story, options);
       } catch (error) {
         throw new Error(`SEED=${SEED + round}: ${(error as Error).message}\n${story.join('\n')}`);
       }

@@ -17,24 +17,24 @@ import {
 import type { Producer } from '../../../src/transactions/client/producer.ts';
 import { readBatch } from '../log/batch/record-batch-fixtures.ts';
 import { seededRandom } from '../log/seeded-random.ts';
-import { ProducerBench, sleep, turn } from './producer-fixtures.ts';
-import { assertRefused, outcomeOf, refusal } from './refusals.ts';
+import { nextIteration, ProducerBench, sleep } from './producer-fixtures.ts';
+import { assertRejected, outcomeOf, rejection } from './refusals.ts';
 
 const MAX_BYTES = 2_000;
 const codecs = Object.entries(CODECS).filter(([, codec]) => isCodecAvailable(codec));
-const refused = () => new TidemarkError('NOT_LEADER_OR_FOLLOWER', 'Another broker leads the partition.');
+const rejected = () => new TidemarkError('NOT_LEADER_OR_FOLLOWER', 'Another broker leads the partition.');
 
 /** A producer whose batches go to a list. The first attempt at each of them fails. */
 function startBench(options: ProducerOptions) {
   const bench = new ProducerBench({ ...options, config: { 'max.message.bytes': MAX_BYTES } });
   const attempts: Buffer[] = [];
   let offset = 0;
-  bench.answers.set(1, (batch) => {
+  bench.responses.set(1, (batch) => {
     attempts.push(Buffer.from(batch.bytes));
     batch.sent();
     const isFirst = attempts.length % 2 === 1;
     queueMicrotask(() => {
-      if (isFirst) return batch.fail(refused());
+      if (isFirst) return batch.fail(rejected());
       const base = offset;
       offset += readRecordCount(batch.bytes, 0);
       batch.settle(base);
@@ -43,7 +43,7 @@ function startBench(options: ProducerOptions) {
   return { bench, attempts };
 }
 
-test('batches of every codec are sound and carry their codec, also when they are sent again', async () => {
+test('batches of every codec are valid and carry their codec, also when they are sent again', async () => {
   for (const [compression, codec] of codecs) {
     const { bench, attempts } = startBench({ compression: compression as Compression });
     const records = Array.from({ length: 15 }, (_, n) => ({ value: `record ${n} `.repeat(10) }));
@@ -81,11 +81,11 @@ test('records that compression would make larger are sent as they are', async ()
   }
 });
 
-test('zstd is refused at once where Node has none', () => {
+test('zstd is rejected at once where Node has none', () => {
   if (isCodecAvailable(CODECS.zstd)) return;
   assert.throws(
     () => new ProducerBench({ compression: 'zstd' }),
-    refusal('UNSUPPORTED_COMPRESSION_TYPE', /22\.15/),
+    rejection('UNSUPPORTED_COMPRESSION_TYPE', /22\.15/),
   );
 });
 
@@ -95,7 +95,7 @@ test('a batch lingers for more records, unless it is full or flushed', async () 
   void bench.producer.send('t', { value: 'a' });
   await sleep(20);
   void bench.producer.send('t', { value: 'b' });
-  await turn();
+  await nextIteration();
   assert.is(bench.sent.length, 0);
   while (bench.sent.length === 0) await sleep(1);
   assert.ok(performance.now() - startedMs >= 60);
@@ -113,7 +113,7 @@ test('a batch lingers for more records, unless it is full or flushed', async () 
   await bench.producer.close();
 });
 
-test('a batch that has lingered leaves as soon as the one before it is answered', async () => {
+test('a batch that has lingered leaves as soon as the one before it gets a response', async () => {
   const bench = new ProducerBench({ lingerMs: 20 });
   void bench.producer.send('t', { value: 'a' });
   while (bench.sent.length === 0) await sleep(1);
@@ -121,7 +121,7 @@ test('a batch that has lingered leaves as soon as the one before it is answered'
   await sleep(40);
   assert.is(bench.sent.length, 1);
   bench.settle(0);
-  await turn();
+  await nextIteration();
   assert.equal(bench.sent[0]?.values, ['b']);
   bench.settle(1);
   await bench.producer.close();
@@ -146,7 +146,7 @@ test('records go to the partition that they name', async () => {
     [2, 0, 2, 1],
   );
   assert.is((await single).partition, 1);
-  await assertRefused(bench.producer.send('t', { partition: 3 }), 'UNKNOWN_TOPIC_OR_PARTITION');
+  await assertRejected(bench.producer.send('t', { partition: 3 }), 'UNKNOWN_TOPIC_OR_PARTITION');
 });
 
 test('a topic that has to be looked up first gets the records in their partitions too', async () => {
@@ -154,10 +154,10 @@ test('a topic that has to be looked up first gets the records in their partition
   bench.isKnown = false;
   const sent = bench.producer.send('t', { value: 'v', partition: 2 });
   const missing = bench.producer.send('t', { value: 'v', partition: 3 });
-  const refusal = assertRefused(missing, 'UNKNOWN_TOPIC_OR_PARTITION');
+  const rejection = assertRejected(missing, 'UNKNOWN_TOPIC_OR_PARTITION');
   await bench.reconcileAll();
   assert.is((await sent).partition, 2);
-  await refusal;
+  await rejection;
 });
 
 test('values are encoded by the serializer of the producer', async () => {
@@ -165,39 +165,39 @@ test('values are encoded by the serializer of the producer', async () => {
   const producer = bench.producer as unknown as Producer<unknown>;
   void producer.send('t', { value: { n: 1 } });
   void producer.sendBatch('t', [{ value: [2] }, { value: null }]);
-  await assertRefused(producer.send('t', { value: 5n }), 'INVALID_RECORD');
+  await assertRejected(producer.send('t', { value: 5n }), 'INVALID_RECORD');
   const [batch] = await bench.reconcileAll();
   assert.equal(batch.values, ['{"n":1}', '[2]', '']);
   for (const value of ['json', null, {}, JSON])
-    assert.throws(() => requireSerializer(value, 'encode'), refusal('INVALID_ARGUMENT', /serializer/));
+    assert.throws(() => requireSerializer(value, 'encode'), rejection('INVALID_ARGUMENT', /serializer/));
 });
 
-test('calls in the shape of other clients are refused, with the right one', async () => {
+test('calls in the shape of other clients are rejected, with the right one', async () => {
   const { producer } = new ProducerBench();
   const send = producer.send.bind(producer) as (...args: unknown[]) => Promise<unknown>;
   const sendBatch = producer.sendBatch.bind(producer) as (...args: unknown[]) => Promise<unknown>;
   const message = { value: 'v' };
   const kafkajs = { topic: 't', messages: [message] };
-  await assertRefused(send(kafkajs), 'INVALID_ARGUMENT', /topic first.*sendBatch\(topic, messages\)/);
-  await assertRefused(sendBatch(kafkajs), 'INVALID_ARGUMENT', /topic first/);
-  await assertRefused(send('t', 'key', 'value'), 'INVALID_ARGUMENT', /third was 'value'/);
-  await assertRefused(sendBatch('t', [message], { acks: 1 }), 'INVALID_ARGUMENT', /third/);
-  await assertRefused(send(['t'], message), 'INVALID_ARGUMENT', /name of a topic/);
-  await assertRefused(send('t', [message]), 'INVALID_RECORD', /sendBatch/);
+  await assertRejected(send(kafkajs), 'INVALID_ARGUMENT', /topic first.*sendBatch\(topic, messages\)/);
+  await assertRejected(sendBatch(kafkajs), 'INVALID_ARGUMENT', /topic first/);
+  await assertRejected(send('t', 'key', 'value'), 'INVALID_ARGUMENT', /third was 'value'/);
+  await assertRejected(sendBatch('t', [message], { acks: 1 }), 'INVALID_ARGUMENT', /third/);
+  await assertRejected(send(['t'], message), 'INVALID_ARGUMENT', /name of a topic/);
+  await assertRejected(send('t', [message]), 'INVALID_RECORD', /sendBatch/);
 });
 
-test('a wrong name or time-out for transactions is refused', () => {
+test('a wrong name or time-out for transactions is rejected', () => {
   for (const options of [
     { transactionalId: '' },
     { transactionalId: 7 as never },
     { transactionTimeoutMs: 0 },
   ])
-    assert.throws(() => new ProducerBench(options), refusal('INVALID_ARGUMENT'));
+    assert.throws(() => new ProducerBench(options), rejection('INVALID_ARGUMENT'));
 });
 
 test('a transaction needs a function', async () => {
   const { producer } = new ProducerBench();
-  await assertRefused(producer.transaction(undefined as never), 'INVALID_ARGUMENT');
+  await assertRejected(producer.transaction(undefined as never), 'INVALID_ARGUMENT');
 });
 
 test.run();

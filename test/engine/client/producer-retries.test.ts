@@ -1,10 +1,16 @@
-// How a producer deals with batches that are refused or whose fate is unknown. The test plays the brokers.
+// How a producer deals with batches that are rejected or whose fate is unknown. The test simulates the brokers.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type ErrorCode, TidemarkError } from '../../../src/engine/common/errors.ts';
 import type { RecordInput } from '../../../src/engine/common/types.ts';
-import { type BenchOptions, ProducerBench, type SentBatch, sleep, turn } from './producer-fixtures.ts';
-import { assertRefused, outcomeOf, refusal } from './refusals.ts';
+import {
+  type BenchOptions,
+  nextIteration,
+  ProducerBench,
+  type SentBatch,
+  sleep,
+} from './producer-fixtures.ts';
+import { assertRejected, outcomeOf, rejection } from './refusals.ts';
 
 const failure = (code: ErrorCode): TidemarkError => new TidemarkError(code, `It was ${code}.`);
 
@@ -18,7 +24,7 @@ const namesOf = (batches: readonly SentBatch[]): number[] =>
 async function benchWith(records: number, options: BenchOptions = {}) {
   const bench = new ProducerBench({ batchBytes: 150, brokers: 1, ...options });
   const sends = numbered(records).map((record) => outcomeOf(bench.producer.send('t', record)));
-  await turn();
+  await nextIteration();
   return { bench, sends };
 }
 
@@ -64,8 +70,8 @@ for (const code of ['CORRUPT_MESSAGE', 'MESSAGE_TOO_LARGE', 'INVALID_RECORD'] as
     assert.equal(namesOf(bench.sent), [0, 1, 2]);
     take(bench).fail(failure(code));
     for (const batch of bench.sent.splice(0)) batch.fail(failure('OUT_OF_ORDER_SEQUENCE_NUMBER'));
-    assert.ok(refusal(code)(await sends[0]));
-    await turn();
+    assert.ok(rejection(code)(await sends[0]));
+    await nextIteration();
     assert.equal(namesOf(bench.sent), [1, 2]);
     assert.equal(
       bench.sent.map(({ producer }) => [producer.epoch, producer.sequence]),
@@ -103,7 +109,7 @@ test('no batch overtakes the first one where a new producer may begin with any n
   bench.announce(0, { epoch: 1 });
   assert.equal(namesOf(bench.sent), [0]);
   take(bench).settle(0);
-  await turn();
+  await nextIteration();
   assert.equal(namesOf(bench.sent), [1, 2, 3, 4, 5, 6, 7, 8, 9]);
 });
 
@@ -113,7 +119,7 @@ test('after a change of leader, batches in flight go to the new one at once, in 
   const before = bench.sent.splice(0, 2);
   before[1].fail(failure('NOT_LEADER_OR_FOLLOWER'));
   before[0].fail(failure('NOT_LEADER_OR_FOLLOWER'));
-  // The rest hangs in the channel of the old leader, which never answers.
+  // The rest hangs in the channel of the old leader, which never responds.
   bench.announce(0, { leader: 2, epoch: 1 });
   const again = Array.from({ length: 20 }, (_, n) => 1 + n);
   assert.equal(namesOf(bench.sent), again);
@@ -129,7 +135,7 @@ test('after a change of leader, batches in flight go to the new one at once, in 
   );
 });
 
-test('without sequence numbers, the old leader must answer before anything is sent to the new one', async () => {
+test('without sequence numbers, the old leader must respond before anything is sent to the new one', async () => {
   const { bench, sends } = await benchWith(3, { idempotent: false });
   const [first, second, third] = bench.sent.splice(0);
   bench.announce(0, { leader: 2, epoch: 1 });
@@ -152,7 +158,7 @@ test('a send that waits for a leader goes on as soon as there is one', async () 
   await sleep(30);
   assert.is(bench.sent.length, 0);
   bench.start(1);
-  await turn();
+  await nextIteration();
   take(bench).fail(failure('NOT_LEADER_OR_FOLLOWER'));
   bench.announce(0, { leader: -1, epoch: 1, unavailable: 'Nobody leads it.' });
   assert.is(bench.sent.length, 0);
@@ -162,7 +168,7 @@ test('a send that waits for a leader goes on as soon as there is one', async () 
   assert.equal(await sends[0], { partition: 0, offset: 0 });
 });
 
-test('records that were refused for too few replicas are sent again when one returns to the ISR', async () => {
+test('records that were rejected for too few replicas are sent again when one returns to the ISR', async () => {
   const { bench } = await benchWith(1, { config: { 'min.insync.replicas': 1 } });
   // After this many failures the next attempt would be about a second away.
   for (let tries = 0; tries < 6; tries++) {
@@ -176,7 +182,7 @@ test('records that were refused for too few replicas are sent again when one ret
 test('a topic with fewer replicas than min.insync.replicas fails sends with acks all at once', async () => {
   const { bench, sends } = await benchWith(1, { config: { 'min.insync.replicas': 3 } });
   take(bench).fail(failure('NOT_ENOUGH_REPLICAS'));
-  assert.ok(refusal('NOT_ENOUGH_REPLICAS', /can never succeed/)(await sends[0]));
+  assert.ok(rejection('NOT_ENOUGH_REPLICAS', /can never succeed/)(await sends[0]));
 });
 
 test('the pauses between attempts grow', async () => {
@@ -196,7 +202,7 @@ test('the pauses between attempts grow', async () => {
 test('after deliveryTimeoutMs a record fails with the last error, which says whether it may be written', async () => {
   const { bench, sends } = await benchWith(2, { deliveryTimeoutMs: 60 });
   const batches = bench.sent.splice(0);
-  bench.answers.set(1, (batch) => {
+  bench.responses.set(1, (batch) => {
     batch.sent();
     queueMicrotask(() => batch.fail(failure('NOT_ENOUGH_REPLICAS')));
   });
@@ -204,11 +210,11 @@ test('after deliveryTimeoutMs a record fails with the last error, which says whe
   batches[1].fail(failure('NOT_ENOUGH_REPLICAS'));
   await sleep(80);
   bench.tick();
-  assert.ok(refusal('NOT_ENOUGH_REPLICAS', /60 ms.*may have been written/s)(await sends[0]));
-  assert.ok(refusal('NOT_ENOUGH_REPLICAS', /60 ms.*Nothing was written/s)(await sends[1]));
+  assert.ok(rejection('NOT_ENOUGH_REPLICAS', /60 ms.*may have been written/s)(await sends[0]));
+  assert.ok(rejection('NOT_ENOUGH_REPLICAS', /60 ms.*Nothing was written/s)(await sends[1]));
   assert.is(bench.producer.bufferedBytes, 0);
   // Late copies of them may still arrive: the new epoch keeps later batches apart from those.
-  bench.answers.clear();
+  bench.responses.clear();
   const next = outcomeOf(bench.producer.send('t', { value: 'next' }));
   while (bench.sent.length === 0) await sleep(5);
   const { producer } = bench.sent[0];
@@ -217,13 +223,13 @@ test('after deliveryTimeoutMs a record fails with the last error, which says whe
   assert.equal(await next, { partition: 0, offset: 9 });
 });
 
-test('a batch without an answer fails after deliveryTimeoutMs, and a later answer is ignored', async () => {
+test('a batch without a response fails after deliveryTimeoutMs, and a later response is ignored', async () => {
   const { bench, sends } = await benchWith(2, { deliveryTimeoutMs: 30 });
   const [first, second] = [...bench.sent];
   await sleep(50);
   bench.tick();
-  assert.ok(refusal('REQUEST_TIMED_OUT', /may have been written/)(await sends[0]));
-  assert.ok(refusal('REQUEST_TIMED_OUT')(await sends[1]));
+  assert.ok(rejection('REQUEST_TIMED_OUT', /may have been written/)(await sends[0]));
+  assert.ok(rejection('REQUEST_TIMED_OUT')(await sends[1]));
   assert.is(bench.sent.length, 0, 'both are abandoned');
   assert.not(first === second);
 });
@@ -234,7 +240,7 @@ test('after a batch was given up, later ones that may be written are sent with t
   first.fail(failure('MESSAGE_TOO_LARGE'));
   second.fail(failure('BROKER_FAILED'));
   third.fail(failure('BROKER_FAILED'));
-  assert.ok(refusal('MESSAGE_TOO_LARGE')(await sends[0]));
+  assert.ok(rejection('MESSAGE_TOO_LARGE')(await sends[0]));
   await sleep(40);
   assert.equal(
     bench.sent.map(({ producer }) => [producer.epoch, producer.sequence]),
@@ -258,7 +264,7 @@ test('a partition that has forgotten the producer gets its records in a new sequ
     const { bench, sends } = await benchWith(2);
     bench.settle(0);
     take(bench).fail(failure(code));
-    await turn();
+    await nextIteration();
     const again = take(bench);
     assert.equal(again.producer, { id: 1, epoch: 1, sequence: 0 });
     again.settle(1);
@@ -269,7 +275,7 @@ test('a partition that has forgotten the producer gets its records in a new sequ
 test('a batch that may be written is given up if the partition has forgotten the producer since, so none is written twice', async () => {
   const { bench, sends } = await benchWith(3);
   bench.settle(0);
-  // The answers to the second and third batch are lost.
+  // The responses to the second and third batch are lost.
   for (let lost = 0; lost < 2; lost++) take(bench).fail(failure('BROKER_FAILED'));
   await sleep(40);
   assert.is(bench.sent.length, 2);
@@ -278,11 +284,11 @@ test('a batch that may be written is given up if the partition has forgotten the
     again.fail(failure('UNKNOWN_PRODUCER_ID'));
   }
   for (const send of sends.slice(1))
-    assert.ok(refusal('UNKNOWN_PRODUCER_ID', /may have been written/)(await send));
-  await turn();
+    assert.ok(rejection('UNKNOWN_PRODUCER_ID', /may have been written/)(await send));
+  await nextIteration();
   assert.equal(bench.sent, []);
   const next = outcomeOf(bench.producer.send('t', { value: 'v' }));
-  await turn();
+  await nextIteration();
   const sent = take(bench);
   assert.equal(sent.producer, { id: 1, epoch: 1, sequence: 0 });
   sent.settle(3);
@@ -302,11 +308,11 @@ test('a producer whose first batch never arrived goes on with the next ones', as
   assert.equal(await sends[1], { partition: 0, offset: 0 });
 });
 
-test('a producer whose epoch is refused gets another identity', async () => {
+test('a producer whose epoch is rejected gets another identity', async () => {
   const { bench, sends } = await benchWith(1);
   take(bench).fail(failure('INVALID_PRODUCER_EPOCH'));
-  await turn();
-  await turn();
+  await nextIteration();
+  await nextIteration();
   const again = take(bench);
   assert.is(again.producer.id, 2);
   again.settle(0);
@@ -333,7 +339,7 @@ test('without a producer id, records fail after deliveryTimeoutMs', async () => 
   const send = outcomeOf(bench.producer.send('t', { value: 'v' }));
   await sleep(50);
   bench.tick();
-  assert.ok(refusal('NOT_CONTROLLER', /30 ms.*Nothing was written/)(await send));
+  assert.ok(rejection('NOT_CONTROLLER', /30 ms.*Nothing was written/)(await send));
 });
 
 test('batches of a producer that is not idempotent have no sequence numbers', async () => {
@@ -342,25 +348,25 @@ test('batches of a producer that is not idempotent have no sequence numbers', as
     assert.equal(bench.sent[0].producer, { id: -1, epoch: -1, sequence: -1 });
     await bench.reconcileAll();
   }
-  await assertRefusedOption({ acks: 1, idempotent: true });
-  await assertRefusedOption({ acks: 0, idempotent: true });
+  await assertRejectedOption({ acks: 1, idempotent: true });
+  await assertRejectedOption({ acks: 0, idempotent: true });
 });
 
-async function assertRefusedOption(options: BenchOptions): Promise<void> {
+async function assertRejectedOption(options: BenchOptions): Promise<void> {
   const made = (async () => new ProducerBench(options).producer)();
-  await assertRefused(made, 'INVALID_ARGUMENT', /needs acks 'all'/);
+  await assertRejected(made, 'INVALID_ARGUMENT', /needs acks 'all'/);
 }
 
 test('with acks 0 records wait for a leader, and are not sent twice', async () => {
   const bench = new ProducerBench({ acks: 0, isRunning: false });
   const got: number[] = [];
   const send = outcomeOf(bench.producer.send('t', { value: 'v' }));
-  bench.answers.set(1, (batch) => {
+  bench.responses.set(1, (batch) => {
     got.push(batch.partitionId);
     batch.sent();
     batch.settle(-1);
   });
-  await turn();
+  await nextIteration();
   bench.start(1);
   assert.equal(await send, { partition: 0, offset: -1 });
   assert.equal(got, [0]);
@@ -371,11 +377,11 @@ test('records of a deleted topic fail, those in flight and those that wait for a
   const inFlight = bench.sent.splice(0);
   bench.deleteTopic();
   for (const outcome of await Promise.all(sends.slice(20)))
-    assert.ok(refusal('UNKNOWN_TOPIC_OR_PARTITION', /was deleted/)(outcome));
+    assert.ok(rejection('UNKNOWN_TOPIC_OR_PARTITION', /was deleted/)(outcome));
   for (const batch of inFlight) batch.fail(failure('NOT_LEADER_OR_FOLLOWER'));
   // Nothing can be written twice: what the topic had of them is gone.
   for (const outcome of await Promise.all(sends.slice(0, 20)))
-    assert.ok(refusal('UNKNOWN_TOPIC_OR_PARTITION', /was deleted\.$/)(outcome));
+    assert.ok(rejection('UNKNOWN_TOPIC_OR_PARTITION', /was deleted\.$/)(outcome));
   assert.is(bench.producer.bufferedBytes, 0);
 });
 
@@ -383,7 +389,7 @@ test('when the cluster closes, all sends fail at once, also those that wait for 
   for (const options of [{}, { isRunning: false }]) {
     const { bench, sends } = await benchWith(23, options);
     bench.end();
-    for (const outcome of await Promise.all(sends)) assert.ok(refusal('CLOSED')(outcome), String(outcome));
+    for (const outcome of await Promise.all(sends)) assert.ok(rejection('CLOSED')(outcome), String(outcome));
     assert.is(bench.producer.bufferedBytes, 0);
     await bench.producer.close();
   }
@@ -396,7 +402,7 @@ test('flush and close wait for batches that are sent again', async () => {
   const closed = bench.producer.close().then(() => {
     isClosed = true;
   });
-  await turn();
+  await nextIteration();
   assert.is(isClosed, false);
   bench.announce(0, { leader: 2, epoch: 1 });
   take(bench).settle(3);
@@ -409,17 +415,17 @@ test('a send that fails because of a disk names the broker to restart', async ()
   take(bench).fail(failure('KAFKA_STORAGE_ERROR'));
   await sleep(30);
   bench.tick();
-  assert.ok(refusal('KAFKA_STORAGE_ERROR', /20 ms.*startBroker\(1\)/)(await sends[0]));
+  assert.ok(rejection('KAFKA_STORAGE_ERROR', /20 ms.*startBroker\(1\)/)(await sends[0]));
 });
 
-test('batches that are given up make room in the buffer', async () => {
+test('batches that are given up free capacity in the buffer', async () => {
   const { bench, sends } = await benchWith(6, { bufferBytes: 300, deliveryTimeoutMs: 40, isRunning: false });
   assert.ok(bench.producer.bufferedBytes < 500);
   await sleep(60);
   bench.tick();
   bench.start(1);
   const late = sends.slice(0, 3);
-  for (const outcome of await Promise.all(late)) assert.ok(refusal('BROKER_FAILED')(outcome));
+  for (const outcome of await Promise.all(late)) assert.ok(rejection('BROKER_FAILED')(outcome));
   const settled = await bench.reconcileAll();
   assert.equal(namesOf(settled), [3, 4, 5]);
 });

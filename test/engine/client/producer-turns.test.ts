@@ -6,22 +6,22 @@ import type { RecordInput, RecordPlace } from '../../../src/engine/common/types.
 import { ProducerBench, valuesOf } from './producer-fixtures.ts';
 import { outcomeOf } from './refusals.ts';
 
-const refused = () => new TidemarkError('CORRUPT_MESSAGE', 'The broker refused the batch.');
+const rejected = () => new TidemarkError('CORRUPT_MESSAGE', 'The broker rejected the batch.');
 const numbered = (count: number, size = 0): RecordInput[] =>
   Array.from({ length: count }, (_, n) => ({ value: `${n}`.padEnd(size, '.') }));
 
-/** Sends to two brokers: the first answers late, the second at once. */
-async function mixedAnswers(
+/** Sends to two brokers: the first responds late, the second at once. */
+async function mixedResponses(
   options: ProducerOptions,
-  answer: (value: string[]) => RecordPlace | TidemarkError,
+  respond: (value: string[]) => RecordPlace | TidemarkError,
 ) {
   const bench = new ProducerBench({ ...options, partitions: 2, brokers: 2 });
   const got: string[] = [];
-  bench.answers.set(2, (batch) => {
+  bench.responses.set(2, (batch) => {
     got.push(...valuesOf(batch));
-    const answered = answer(valuesOf(batch));
-    if (answered instanceof TidemarkError) batch.fail(answered);
-    else batch.settle(answered.offset);
+    const responded = respond(valuesOf(batch));
+    if (responded instanceof TidemarkError) batch.fail(responded);
+    else batch.settle(responded.offset);
   });
   const calls = numbered(12, 100).map((record) => bench.producer.sendBatch('t', [record, record, record]));
   const outcomes = Promise.all(calls.map(outcomeOf));
@@ -30,7 +30,7 @@ async function mixedAnswers(
 }
 
 test('no waiting record is written twice if a batch is settled while it is sent', async () => {
-  const { got } = await mixedAnswers({ acks: 0, bufferBytes: 250, batchBytes: 120 }, () => ({
+  const { got } = await mixedResponses({ acks: 0, bufferBytes: 250, batchBytes: 120 }, () => ({
     partition: 1,
     offset: -1,
   }));
@@ -43,7 +43,7 @@ test('no waiting record is written twice if a batch is settled while it is sent'
 });
 
 test('no call hangs if a batch fails while it is sent', async () => {
-  const { bench, outcomes } = await mixedAnswers({ bufferBytes: 250, batchBytes: 120 }, refused);
+  const { bench, outcomes } = await mixedResponses({ bufferBytes: 250, batchBytes: 120 }, rejected);
   assert.not(outcomes.includes('still pending'));
   await bench.producer.close();
 });

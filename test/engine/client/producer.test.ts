@@ -4,20 +4,20 @@ import type { ProducerOptions } from '../../../src/engine/client/producer-option
 import { partitionOfKey } from '../../../src/engine/client/topic-sender.ts';
 import { TidemarkError } from '../../../src/engine/common/errors.ts';
 import type { RecordInput } from '../../../src/engine/common/types.ts';
-import { ProducerBench, sleep, turn, valuesOf } from './producer-fixtures.ts';
-import { assertRefused, outcomeOf, refusal } from './refusals.ts';
+import { nextIteration, ProducerBench, sleep, valuesOf } from './producer-fixtures.ts';
+import { assertRejected, outcomeOf, rejection } from './refusals.ts';
 
-const refused = () => new TidemarkError('CORRUPT_MESSAGE', 'The broker refused the batch.');
+const rejected = () => new TidemarkError('CORRUPT_MESSAGE', 'The broker rejected the batch.');
 const numbered = (count: number, size = 0): RecordInput[] =>
   Array.from({ length: count }, (_, n) => ({ value: `${n}`.padEnd(size, '.') }));
 
-test('records of one turn share a batch, and more wait until it is answered', async () => {
+test('records of one event loop iteration share a batch, and more wait until it gets a response', async () => {
   const bench = new ProducerBench();
   const first = ['a', 'b', 'c'].map((value) => bench.producer.send('t', { value }));
   assert.is(bench.sent.length, 0);
-  await turn();
+  await nextIteration();
   const later = ['d', 'e'].map((value) => bench.producer.send('t', { value }));
-  await turn();
+  await nextIteration();
   assert.equal(
     bench.sent.map(({ values }) => values),
     [['a', 'b', 'c']],
@@ -27,7 +27,7 @@ test('records of one turn share a batch, and more wait until it is answered', as
     await Promise.all(first),
     [7, 8, 9].map((offset) => ({ partition: 0, offset })),
   );
-  await turn();
+  await nextIteration();
   assert.equal(
     bench.sent.map(({ values }) => values),
     [['d', 'e']],
@@ -39,10 +39,10 @@ test('records of one turn share a batch, and more wait until it is answered', as
   );
 });
 
-test('a batch with no room for another record within batchBytes is sent at once, also behind others', async () => {
+test('a batch with no capacity for another record within batchBytes is sent at once, also behind others', async () => {
   const bench = new ProducerBench({ batchBytes: 400 });
   for (const record of numbered(10, 100)) void bench.producer.send('t', record);
-  await turn();
+  await nextIteration();
   assert.is(bench.sent.length, 3);
   const settled = await bench.reconcileAll();
   assert.equal(
@@ -62,7 +62,7 @@ test('no batch is larger than max.message.bytes', async () => {
 
 test('with acks 0 the offset is unknown and reported as -1', async () => {
   const bench = new ProducerBench({ acks: 0, partitions: 2 });
-  bench.answers.set(1, (batch) => {
+  bench.responses.set(1, (batch) => {
     assert.is(batch.acks, 0);
     batch.settle(-1);
   });
@@ -80,7 +80,7 @@ test("requests carry acks as Kafka's protocol does", async () => {
   ] as const) {
     const bench = new ProducerBench({ acks });
     let seen: number | undefined;
-    bench.answers.set(1, (batch) => {
+    bench.responses.set(1, (batch) => {
       seen = batch.acks;
       batch.settle(0);
     });
@@ -132,35 +132,35 @@ test('a call resolves to the place of each record, also over several batches and
 test('an invalid record fails the whole call, and nothing of it is sent', async () => {
   const bench = new ProducerBench();
   const records = [{ value: 'good' }, { value: 5 as unknown as string }, { value: 'good' }];
-  await assertRefused(bench.producer.sendBatch('t', records), 'INVALID_RECORD');
-  await assertRefused(bench.producer.send('t', { value: 'x'.repeat(3_000_000) }), 'MESSAGE_TOO_LARGE');
+  await assertRejected(bench.producer.sendBatch('t', records), 'INVALID_RECORD');
+  await assertRejected(bench.producer.send('t', { value: 'x'.repeat(3_000_000) }), 'MESSAGE_TOO_LARGE');
   for (const wrong of [undefined, null, 'records', { length: 1 }]) {
-    await assertRefused(
+    await assertRejected(
       bench.producer.sendBatch('t', wrong as never),
       'INVALID_ARGUMENT',
       /an array of records/,
     );
   }
-  await turn();
+  await nextIteration();
   assert.is(bench.sent.length, 0);
   assert.is(bench.producer.bufferedBytes, 0);
   assert.equal(await bench.producer.sendBatch('t', []), []);
 });
 
-test('a topic that does not exist is refused', async () => {
+test('a topic that does not exist is rejected', async () => {
   const { producer } = new ProducerBench();
-  await assertRefused(producer.send('nope', { value: 'v' }), 'UNKNOWN_TOPIC_OR_PARTITION');
-  await assertRefused(producer.sendBatch('nope', [{ value: 'v' }]), 'UNKNOWN_TOPIC_OR_PARTITION');
+  await assertRejected(producer.send('nope', { value: 'v' }), 'UNKNOWN_TOPIC_OR_PARTITION');
+  await assertRejected(producer.sendBatch('nope', [{ value: 'v' }]), 'UNKNOWN_TOPIC_OR_PARTITION');
 });
 
-test('a refused batch fails its own records and no others', async () => {
+test('a rejected batch fails its own records and no others', async () => {
   const bench = new ProducerBench({ batchBytes: 300 });
   const sends = numbered(4, 100).map((record) => bench.producer.send('t', record));
-  await turn();
+  await nextIteration();
   assert.is(bench.sent.length, 2);
-  bench.sent.shift()?.fail(refused());
+  bench.sent.shift()?.fail(rejected());
   bench.settle(0);
-  for (const send of sends.slice(0, 2)) await assertRefused(send, 'CORRUPT_MESSAGE');
+  for (const send of sends.slice(0, 2)) await assertRejected(send, 'CORRUPT_MESSAGE');
   assert.equal(
     await Promise.all(sends.slice(2)),
     [0, 1].map((offset) => ({ partition: 0, offset })),
@@ -168,14 +168,14 @@ test('a refused batch fails its own records and no others', async () => {
   assert.is(bench.producer.bufferedBytes, 0);
 });
 
-test('a call rejects if one of its batches is refused', async () => {
+test('a call rejects if one of its batches is rejected', async () => {
   const bench = new ProducerBench({ batchBytes: 300 });
   const call = bench.producer.sendBatch('t', numbered(6, 100));
-  await turn();
+  await nextIteration();
   assert.is(bench.sent.length, 3);
   bench.settle(0);
-  bench.sent.shift()?.fail(refused());
-  await assertRefused(call, 'CORRUPT_MESSAGE');
+  bench.sent.shift()?.fail(rejected());
+  await assertRejected(call, 'CORRUPT_MESSAGE');
   bench.settle(2);
   assert.is(bench.producer.bufferedBytes, 0);
 });
@@ -186,17 +186,17 @@ test('a send to a leader that is not running fails after deliveryTimeoutMs', asy
   const call = outcomeOf(bench.producer.sendBatch('t', [{ value: 'v' }]));
   await sleep(40);
   bench.tick();
-  assert.ok(refusal('BROKER_FAILED', /20 ms.*Broker 1.* is not running.*Nothing was written/)(await one));
-  assert.ok(refusal('BROKER_FAILED')(await call));
+  assert.ok(rejection('BROKER_FAILED', /20 ms.*Broker 1.* is not running.*Nothing was written/)(await one));
+  assert.ok(rejection('BROKER_FAILED')(await call));
   assert.is(bench.producer.bufferedBytes, 0);
 });
 
-test('sends beyond the buffer wait for room, in order, and the bound holds', async () => {
+test('sends beyond the buffer wait for capacity, in order, and the bound holds', async () => {
   const bench = new ProducerBench({ bufferBytes: 1_000, batchBytes: 250 });
   const sends = numbered(60, 100).map((record) => bench.producer.send('t', record));
   const seen: string[] = [];
   for (let base = 0; seen.length < 60; ) {
-    await turn();
+    await nextIteration();
     assert.ok(bench.producer.bufferedBytes < 1_000 + 150, `${bench.producer.bufferedBytes} bytes`);
     const { values } = bench.sent[0];
     seen.push(...values);
@@ -218,7 +218,7 @@ test('a call larger than the whole buffer is sent in parts', async () => {
   const bench = new ProducerBench({ bufferBytes: 500, batchBytes: 200 });
   const call = bench.producer.sendBatch('t', numbered(50, 100));
   const after = bench.producer.send('t', { value: 'after' });
-  await turn();
+  await nextIteration();
   assert.ok(bench.producer.bufferedBytes < 700);
   const settled = await bench.reconcileAll();
   assert.equal(
@@ -232,7 +232,7 @@ test('a call larger than the whole buffer is sent in parts', async () => {
   assert.equal(await after, { partition: 0, offset: 50 });
 });
 
-test('a send that waits longer than maxBlockMs for room fails, and later ones go on', async () => {
+test('a send that waits longer than maxBlockMs for capacity fails, and later ones go on', async () => {
   const bench = new ProducerBench({ bufferBytes: 1, maxBlockMs: 20 });
   const first = bench.producer.send('t', { value: 'first' });
   const late = bench.producer.send('t', { value: 'late' });
@@ -240,8 +240,8 @@ test('a send that waits longer than maxBlockMs for room fails, and later ones go
   bench.tick();
   await sleep(40);
   bench.tick();
-  await assertRefused(late, 'BUFFER_EXHAUSTED', /1 bytes was full for 20 ms/);
-  await assertRefused(lateCall, 'BUFFER_EXHAUSTED');
+  await assertRejected(late, 'BUFFER_EXHAUSTED', /1 bytes was full for 20 ms/);
+  await assertRejected(lateCall, 'BUFFER_EXHAUSTED');
   const next = bench.producer.send('t', { value: 'next' });
   assert.equal(
     (await bench.reconcileAll()).flatMap(({ values }) => values),
@@ -253,20 +253,20 @@ test('a send that waits longer than maxBlockMs for room fails, and later ones go
   );
 });
 
-test('the number of records that wait for room is bounded', async () => {
+test('the number of records that wait for capacity is bounded', async () => {
   const bench = new ProducerBench({ bufferBytes: 1 });
   const first = bench.producer.send('t', { value: 'first' });
   const line: Promise<unknown>[] = [];
   for (let n = 0; n < 100_000; n++) line.push(bench.producer.send('t', { value: 'x' }));
-  await assertRefused(bench.producer.send('t', { value: 'x' }), 'BUFFER_EXHAUSTED');
-  await assertRefused(bench.producer.sendBatch('t', [{ value: 'x' }]), 'BUFFER_EXHAUSTED');
+  await assertRejected(bench.producer.send('t', { value: 'x' }), 'BUFFER_EXHAUSTED');
+  await assertRejected(bench.producer.sendBatch('t', [{ value: 'x' }]), 'BUFFER_EXHAUSTED');
   bench.settle(0);
-  await turn();
+  await nextIteration();
   bench.settle(0);
   await first;
 });
 
-test('flush waits for all earlier sends, also those that wait for room and those that fail', async () => {
+test('flush waits for all earlier sends, also those that wait for capacity and those that fail', async () => {
   const bench = new ProducerBench({ bufferBytes: 200, batchBytes: 100 });
   await bench.producer.flush();
   const sends = numbered(8, 90).map((record) => bench.producer.send('t', record));
@@ -276,21 +276,21 @@ test('flush waits for all earlier sends, also those that wait for room and those
     flushed = true;
   });
   for (let base = 0; base < 8; base++) {
-    await turn();
+    await nextIteration();
     assert.is(flushed, false, `after ${base}`);
-    if (base === 3) bench.sent.shift()?.fail(refused());
+    if (base === 3) bench.sent.shift()?.fail(rejected());
     else bench.settle(base);
   }
   await flush;
-  assert.is((await Promise.all(outcomes)).filter((each) => refusal('CORRUPT_MESSAGE')(each)).length, 1);
+  assert.is((await Promise.all(outcomes)).filter((each) => rejection('CORRUPT_MESSAGE')(each)).length, 1);
 });
 
 test('flush also sends records that gather while a batch is in flight', async () => {
   const bench = new ProducerBench();
   const first = bench.producer.send('t', { value: 'first' });
-  await turn();
+  await nextIteration();
   const second = bench.producer.send('t', { value: 'second' });
-  await turn();
+  await nextIteration();
   assert.is(bench.sent.length, 1);
   const flush = bench.producer.flush();
   assert.is(bench.sent.length, 2);
@@ -303,28 +303,28 @@ test('flush also sends records that gather while a batch is in flight', async ()
   );
 });
 
-test('close sends what is buffered, refuses further sends, and leaves the session', async () => {
+test('close sends what is buffered, rejects further sends, and leaves the session', async () => {
   const bench = new ProducerBench();
   const last = bench.producer.send('t', { value: 'last' });
   const closed = bench.producer.close();
-  await assertRefused(bench.producer.send('t', { value: 'late' }), 'CLOSED', /producer is closed/);
-  await assertRefused(bench.producer.sendBatch('t', [{ value: 'late' }]), 'CLOSED');
+  await assertRejected(bench.producer.send('t', { value: 'late' }), 'CLOSED', /producer is closed/);
+  await assertRejected(bench.producer.sendBatch('t', [{ value: 'late' }]), 'CLOSED');
   await bench.reconcileAll();
   await closed;
   assert.equal(await last, { partition: 0, offset: 0 });
   assert.is(bench.listeners, 0);
-  await assertRefused(bench.producer.send('t', { value: 'later' }), 'CLOSED');
+  await assertRejected(bench.producer.send('t', { value: 'later' }), 'CLOSED');
   await bench.producer.close();
   await bench.producer.flush();
 });
 
-test('a producer of a closed cluster refuses sends', async () => {
+test('a producer of a closed cluster rejects sends', async () => {
   const bench = new ProducerBench();
   bench.isOpen = false;
-  await assertRefused(bench.producer.send('t', { value: 'v' }), 'CLOSED', /cluster is closed/);
+  await assertRejected(bench.producer.send('t', { value: 'v' }), 'CLOSED', /cluster is closed/);
 });
 
-test('bad options are refused', () => {
+test('bad options are rejected', () => {
   const wrong: Record<string, unknown[]> = {
     acks: [2, -1, '1', 'ALL', true],
     batchBytes: [0, -1, 1.5, '1', 1 << 30, NaN],
@@ -340,7 +340,7 @@ test('bad options are refused', () => {
     for (const value of values) {
       assert.throws(
         () => new ProducerBench({ [name]: value } as ProducerOptions),
-        refusal('INVALID_ARGUMENT', new RegExp(`^${name} must be`)),
+        rejection('INVALID_ARGUMENT', new RegExp(`^${name} must be`)),
         `${name} ${String(value)}`,
       );
     }
@@ -350,7 +350,7 @@ test('bad options are refused', () => {
 test('acknowledged records leave nothing in memory', async () => {
   const bench = new ProducerBench({ batchBytes: 1_000 });
   let base = 0;
-  bench.answers.set(1, (batch) => {
+  bench.responses.set(1, (batch) => {
     const { length } = valuesOf(batch);
     queueMicrotask(() => {
       batch.settle(base);
@@ -364,7 +364,7 @@ test('acknowledged records leave nothing in memory', async () => {
   assert.ok(process.memoryUsage().heapUsed - before < 64 << 20);
 });
 
-test('a call without records resolves at once, also while others wait for room', async () => {
+test('a call without records resolves at once, also while others wait for capacity', async () => {
   const bench = new ProducerBench({ bufferBytes: 200, batchBytes: 100 });
   const waiting = Array.from({ length: 5 }, () => bench.producer.send('t', { value: 'v'.repeat(100) }));
   assert.equal(await bench.producer.sendBatch('t', []), []);

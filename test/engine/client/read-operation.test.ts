@@ -5,10 +5,10 @@ import { ReadOperation } from '../../../src/engine/client/read-operation.ts';
 import { Retries, type Session, type SessionListener } from '../../../src/engine/client/session.ts';
 import { TidemarkError } from '../../../src/engine/common/errors.ts';
 import type { FetchResponse } from '../../../src/engine/shared/client-requests.ts';
-import { assertRefused, outcomeOf } from './refusals.ts';
+import { assertRejected, outcomeOf } from './refusals.ts';
 
-/** A session whose brokers answer every fetch with the same error. */
-class RefusingSession {
+/** A session whose brokers respond to every fetch with the same error. */
+class RejectingSession {
   readonly listeners = new Set<SessionListener>();
   readonly retries = new Retries();
   readonly isOpen = true;
@@ -53,18 +53,18 @@ class RefusingSession {
 
   link(): Pick<Link, 'fetch'> {
     const bounds = { hwm: 0, logStart: 0, from: 0, to: 0 };
-    const answer = { error: this.#error, ...bounds, aborted: [], bytes: new Uint8Array(0) };
+    const response = { error: this.#error, ...bounds, aborted: [], bytes: new Uint8Array(0) };
     return {
       fetch: (_request, take) => {
         this.fetches++;
-        queueMicrotask(() => take(answer));
+        queueMicrotask(() => take(response));
         return () => undefined;
       },
     };
   }
 }
 
-function readFrom(session: RefusingSession, broker: number | undefined, timeoutMs: number): ReadOperation {
+function readFrom(session: RejectingSession, broker: number | undefined, timeoutMs: number): ReadOperation {
   const request = { topic: 't', partition: 0, offset: 0, maxBytes: 1, waitMs: 0, timeoutMs, broker };
   const options = { rack: undefined, isolation: 'read_committed' } as const;
   return new ReadOperation(session as unknown as Session, { ...request, ...options });
@@ -72,19 +72,19 @@ function readFrom(session: RefusingSession, broker: number | undefined, timeoutM
 
 for (const error of ['CORRUPT_MESSAGE', 'KAFKA_STORAGE_ERROR'] as const) {
   test(`a read from a named broker fails at once with ${error}, and names another replica`, async () => {
-    const session = new RefusingSession(error, [1, 2]);
-    await assertRefused(readFrom(session, 1, 60_000).result, error, /broker: 2/);
+    const session = new RejectingSession(error, [1, 2]);
+    await assertRejected(readFrom(session, 1, 60_000).result, error, /broker: 2/);
     assert.equal([session.fetches, session.holders, session.listeners.size], [1, 0, 0]);
   });
 }
 
-test('a read of a damaged log without another replica names the commands that help', async () => {
-  const session = new RefusingSession('CORRUPT_MESSAGE', [1]);
-  await assertRefused(readFrom(session, undefined, 60_000).result, 'CORRUPT_MESSAGE', /tidemark log verify/);
+test('a read of a corrupt log without another replica names the commands that help', async () => {
+  const session = new RejectingSession('CORRUPT_MESSAGE', [1]);
+  await assertRejected(readFrom(session, undefined, 60_000).result, 'CORRUPT_MESSAGE', /tidemark log verify/);
 });
 
 test('a read tries its leader again until the session ends, and has no other end than that', async () => {
-  const session = new RefusingSession('NOT_LEADER_OR_FOLLOWER', [1, 2]);
+  const session = new RejectingSession('NOT_LEADER_OR_FOLLOWER', [1, 2]);
   const { result } = readFrom(session, undefined, 60_000);
   const outcome = outcomeOf(result);
   while (session.fetches < 3) await new Promise((resolve) => setTimeout(resolve, 5));

@@ -4,7 +4,7 @@ import * as assert from 'uvu/assert';
 import { checkFields, checkRecord } from '../../../src/engine/client/record-check.ts';
 import type { RecordInput } from '../../../src/engine/common/types.ts';
 import { BatchWriter } from '../../../src/engine/log/batch/record-batch-writer.ts';
-import { refusal } from './refusals.ts';
+import { rejection } from './refusals.ts';
 
 const MAX_BYTES = 1_000;
 const RULES = { maxBytes: MAX_BYTES, needsKey: false, partitions: { length: 3 } };
@@ -26,7 +26,7 @@ test('strings, bytes, null and nothing are good keys, values and header values',
   checkRecord({ value: 'v', timestamp: -1 }, RULES);
 });
 
-test('keys and values of other kinds are refused, with advice', () => {
+test('keys and values of other kinds are rejected, with a hint', () => {
   const wrong = [
     1,
     true,
@@ -44,28 +44,28 @@ test('keys and values of other kinds are refused, with advice', () => {
     for (const data of wrong) {
       assert.throws(
         () => checkRecord(anything({ [what]: data }), RULES),
-        refusal('INVALID_RECORD', new RegExp(`^A record's ${what} must be a Uint8Array.*JSON\\.stringify`)),
+        rejection('INVALID_RECORD', new RegExp(`^A record's ${what} must be a Uint8Array.*JSON\\.stringify`)),
         `${what} ${String(data)}`,
       );
     }
   }
   assert.throws(
     () => checkRecord(anything({ value: 'v', headers: { name: 5 } }), RULES),
-    refusal('INVALID_RECORD', /header value/),
+    rejection('INVALID_RECORD', /header value/),
   );
 });
 
-test('values that are not records are refused', () => {
+test('values that are not records are rejected', () => {
   for (const record of [null, undefined, 'value', 5, true, () => 1]) {
     assert.throws(
       () => checkRecord(anything(record), RULES),
-      refusal('INVALID_RECORD', /must be an object/),
+      rejection('INVALID_RECORD', /must be an object/),
       String(record),
     );
   }
 });
 
-test('an unknown field is refused, with a suggestion', () => {
+test('an unknown field is rejected, with a suggestion', () => {
   const wrong: [unknown, RegExp][] = [
     [{ val: 'x' }, /no field 'val'\. Did you mean 'value'\?/],
     [{ ky: 'k', value: 'x' }, /no field 'ky'\. Did you mean 'key'\?/],
@@ -77,12 +77,12 @@ test('an unknown field is refused, with a suggestion', () => {
     [[{ value: 'x' }], /must be an object.* sendBatch/],
     [new Date(), /must be an object.*; got Date/],
   ];
-  for (const [record, sentence] of wrong) {
+  for (const [record, message] of wrong) {
     const check = (): void => {
       checkRecord(anything(record), RULES);
       checkFields(anything(record));
     };
-    assert.throws(check, refusal('INVALID_RECORD', sentence), JSON.stringify(record));
+    assert.throws(check, rejection('INVALID_RECORD', message), JSON.stringify(record));
   }
 });
 
@@ -90,7 +90,7 @@ test('unknown fields are found in every record that lacks a value', () => {
   for (const record of [{ val: 'x' }, { Value: 'x', key: 'k' }]) {
     assert.throws(
       () => checkRecord(anything(record), RULES),
-      refusal('INVALID_RECORD', /A record has no field/),
+      rejection('INVALID_RECORD', /A record has no field/),
     );
   }
 });
@@ -115,21 +115,21 @@ test('the partition of a record must exist, unless the record was read from anot
   for (const partition of [-1, 1.5, '1', null, Number.NaN]) {
     assert.throws(
       () => checkRecord(anything({ value: 'v', partition }), RULES),
-      refusal('INVALID_RECORD', /partition must be a whole number/),
+      rejection('INVALID_RECORD', /partition must be a whole number/),
       String(partition),
     );
   }
   assert.throws(
     () => checkRecord({ value: 'v', partition: 3 }, RULES),
-    refusal('UNKNOWN_TOPIC_OR_PARTITION'),
+    rejection('UNKNOWN_TOPIC_OR_PARTITION'),
   );
 });
 
-test('headers of a wrong shape are refused', () => {
+test('headers of a wrong shape are rejected', () => {
   for (const headers of [null, 'name', 5, true, new Uint8Array(4)]) {
     assert.throws(
       () => checkRecord(anything({ value: 'v', headers }), RULES),
-      refusal('INVALID_RECORD', /headers must be an object or an array/),
+      rejection('INVALID_RECORD', /headers must be an object or an array/),
       String(headers),
     );
   }
@@ -144,7 +144,7 @@ test('headers of a wrong shape are refused', () => {
   ]) {
     assert.throws(
       () => checkRecord(anything({ value: 'v', headers: [pair] }), RULES),
-      refusal('INVALID_RECORD', /header must be a pair/),
+      rejection('INVALID_RECORD', /header must be a pair/),
       String(pair),
     );
   }
@@ -154,7 +154,7 @@ test('timestamps are whole milliseconds', () => {
   for (const timestamp of [1.5, NaN, Infinity, '5', null, new Date(), 5n, 2 ** 53]) {
     assert.throws(
       () => checkRecord(anything({ value: 'v', timestamp }), RULES),
-      refusal('INVALID_RECORD', /timestamp must be a whole number of milliseconds/),
+      rejection('INVALID_RECORD', /timestamp must be a whole number of milliseconds/),
       String(timestamp),
     );
   }
@@ -162,14 +162,18 @@ test('timestamps are whole milliseconds', () => {
 
 test('a record alone in its batch may take exactly max.message.bytes', () => {
   // 61 bytes of batch header; body length 2, attributes and deltas 3, key -1, value length 2, headers 1.
-  const room = MAX_BYTES - 61 - 2 - 3 - 1 - 2 - 1;
-  checkRecord({ value: new Uint8Array(room) }, RULES);
-  checkRecord({ value: 'x'.repeat(room) }, RULES);
-  checkRecord({ value: 'ß'.repeat(room / 2) }, RULES);
-  for (const value of [new Uint8Array(room + 1), 'x'.repeat(room + 1), `x${'ß'.repeat(room / 2)}`]) {
-    assert.throws(() => checkRecord({ value }, RULES), refusal('MESSAGE_TOO_LARGE', /1001 bytes.*1000/));
+  const capacity = MAX_BYTES - 61 - 2 - 3 - 1 - 2 - 1;
+  checkRecord({ value: new Uint8Array(capacity) }, RULES);
+  checkRecord({ value: 'x'.repeat(capacity) }, RULES);
+  checkRecord({ value: 'ß'.repeat(capacity / 2) }, RULES);
+  for (const value of [
+    new Uint8Array(capacity + 1),
+    'x'.repeat(capacity + 1),
+    `x${'ß'.repeat(capacity / 2)}`,
+  ]) {
+    assert.throws(() => checkRecord({ value }, RULES), rejection('MESSAGE_TOO_LARGE', /1001 bytes.*1000/));
   }
-  checkRecord({ key: new Uint8Array(room - 10), value: new Uint8Array(9) }, RULES);
+  checkRecord({ key: new Uint8Array(capacity - 10), value: new Uint8Array(9) }, RULES);
 });
 
 test('the check agrees with the writer on what fits an empty batch', () => {
@@ -187,7 +191,7 @@ test('the check agrees with the writer on what fits an empty batch', () => {
       const fits = new BatchWriter(maxBytes).tryAppend(1_700_000_000_000, key, value, headers);
       const rules = { ...RULES, maxBytes };
       if (fits) checkRecord({ key, value, headers }, rules);
-      else assert.throws(() => checkRecord({ key, value, headers }, rules), refusal('MESSAGE_TOO_LARGE'));
+      else assert.throws(() => checkRecord({ key, value, headers }, rules), rejection('MESSAGE_TOO_LARGE'));
     }),
     { numRuns: 1_000 },
   );
@@ -196,7 +200,7 @@ test('the check agrees with the writer on what fits an empty batch', () => {
 test('a compacted topic takes only records with a key, which may be empty', () => {
   const rules = { ...RULES, needsKey: true };
   for (const key of [undefined, null]) {
-    assert.throws(() => checkRecord({ key, value: 'v' }, rules), refusal('INVALID_RECORD', /needs a key/));
+    assert.throws(() => checkRecord({ key, value: 'v' }, rules), rejection('INVALID_RECORD', /needs a key/));
   }
   checkRecord({ key: '', value: 'v' }, rules);
   checkRecord({ key: new Uint8Array(), value: null }, rules);

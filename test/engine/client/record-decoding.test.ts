@@ -16,12 +16,12 @@ import {
 import { encodeMarker } from '../../../src/engine/log/batch/transaction-marker.ts';
 import type { FetchResponse } from '../../../src/engine/shared/client-requests.ts';
 import { encodeBatch } from '../log/batch/record-batch-fixtures.ts';
-import { refusal } from './refusals.ts';
+import { rejection } from './refusals.ts';
 
 const INFO = { id: 0, topic: 't', partition: 3, replicas: [1], isr: [1], leader: 1, epoch: 0 };
 const MIB = 1 << 20;
 
-/** A batch of one record whose section is replaced, with the codec in its attributes and a sound checksum. */
+/** A batch of one record whose section is replaced, with the codec in its attributes and a valid checksum. */
 function batchWith(
   baseOffset: number,
   codec: number,
@@ -42,13 +42,13 @@ function batchWith(
 const plainBatch = (baseOffset: number, value: string) =>
   batchWith(baseOffset, 0, (section) => section, value);
 
-function answerOf(batches: readonly Uint8Array[], aborted: FetchResponse['aborted'] = []): FetchResponse {
+function responseOf(batches: readonly Uint8Array[], aborted: FetchResponse['aborted'] = []): FetchResponse {
   const bytes = Buffer.concat(batches);
   return { error: 'NONE', logStart: 0, hwm: 100, aborted, bytes, from: 0, to: bytes.length };
 }
 
 function decode(batches: readonly Uint8Array[], offset = 0): ReadResult | 'corrupt' {
-  return decodeRecords(INFO, offset, answerOf(batches));
+  return decodeRecords(INFO, offset, responseOf(batches));
 }
 
 function valuesOf(result: ReadResult | 'corrupt'): string[] {
@@ -68,14 +68,14 @@ test('batches of all codecs are decoded', () => {
 });
 
 test('a batch that cannot be decoded ends a read before it, and fails one that begins with it', () => {
-  const unsound = batchWith(1, CODECS.gzip, () => Buffer.from('no gzip'), 'lost');
-  const batches = [plainBatch(0, 'first'), unsound, plainBatch(2, 'last')];
+  const invalid = batchWith(1, CODECS.gzip, () => Buffer.from('no gzip'), 'lost');
+  const batches = [plainBatch(0, 'first'), invalid, plainBatch(2, 'last')];
   const result = decode(batches);
   assert.equal(valuesOf(result), ['0 first']);
   assert.is((result as ReadResult).nextOffset, 1);
   assert.throws(
     () => decode(batches.slice(1), 1),
-    refusal('CORRUPT_MESSAGE', /offset 1 of partition 3 of 't'.*from offset 2/),
+    rejection('CORRUPT_MESSAGE', /offset 1 of partition 3 of 't'.*from offset 2/),
   );
   assert.equal(valuesOf(decode(batches.slice(2), 2)), ['2 last']);
 });
@@ -84,17 +84,20 @@ test('without zstd in Node, the error of a read says which version has it', () =
   if (isCodecAvailable(CODECS.zstd)) return;
   const frame = Uint8Array.of(0x28, 0xb5, 0x2f, 0xfd, 0);
   const batch = batchWith(0, CODECS.zstd, () => frame, 'packed');
-  assert.throws(() => decode([batch]), refusal('UNSUPPORTED_COMPRESSION_TYPE', /zstd needs Node\.js 22\.15/));
+  assert.throws(
+    () => decode([batch]),
+    rejection('UNSUPPORTED_COMPRESSION_TYPE', /zstd needs Node\.js 22\.15/),
+  );
 });
 
-test('a damaged batch ends a read before it, and is reported if it is the first', () => {
-  const damaged = plainBatch(1, 'damaged');
-  damaged[damaged.length - 1] ^= 1;
-  assert.equal(valuesOf(decode([plainBatch(0, 'sound'), damaged])), ['0 sound']);
-  assert.is(decode([damaged], 1), 'corrupt');
+test('a corrupt batch ends a read before it, and is reported if it is the first', () => {
+  const corrupted = plainBatch(1, 'damaged');
+  corrupted[corrupted.length - 1] ^= 1;
+  assert.equal(valuesOf(decode([plainBatch(0, 'sound'), corrupted])), ['0 sound']);
+  assert.is(decode([corrupted], 1), 'corrupt');
 });
 
-test('pieces of an answer have the same records as the whole, and remember which transactions are aborted', () => {
+test('pieces of a response have the same records as the whole, and remember which transactions are aborted', () => {
   const written = (baseOffset: number, value: string): Uint8Array =>
     encodeBatch([{ value: Buffer.from(value) }], {
       baseOffset,
@@ -115,13 +118,13 @@ test('pieces of an answer have the same records as the whole, and remember which
     written(5, 'three'),
     marker(6, true),
   ];
-  const answer = answerOf(batches, [{ producerId: 7, firstOffset: 1 }]);
-  assert.equal(valuesOf(decodeRecords(INFO, 0, answer)), ['0 one', '2 two', '5 three']);
-  const decoder = new RecordDecoder(INFO, 0, answer);
+  const response = responseOf(batches, [{ producerId: 7, firstOffset: 1 }]);
+  assert.equal(valuesOf(decodeRecords(INFO, 0, response)), ['0 one', '2 two', '5 three']);
+  const decoder = new RecordDecoder(INFO, 0, response);
   assert.is(decoder.endOffset, 7);
   const pieces = [valuesOf(decoder.next(1))];
   decoder.retain();
-  answer.bytes.fill(0);
+  response.bytes.fill(0);
   while (!decoder.isAtEnd) pieces.push(valuesOf(decoder.next(1)));
   assert.equal(pieces, [['0 one'], ['2 two'], ['5 three'], []]);
 });
@@ -134,7 +137,7 @@ test('a few kilobytes cannot fill the memory: a read ends once much was decompre
   const result = decode(batches) as ReadResult;
   assert.equal([result.records.length, result.nextOffset], [3, 3]);
   const bomb = batchWith(0, CODECS.gzip, () => gzipSync(Buffer.alloc(65 * MIB)), 'bomb');
-  assert.throws(() => decode([bomb]), refusal('CORRUPT_MESSAGE', /gzip/));
+  assert.throws(() => decode([bomb]), rejection('CORRUPT_MESSAGE', /gzip/));
 });
 
 test.run();

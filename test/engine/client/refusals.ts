@@ -3,15 +3,15 @@ import * as assert from 'uvu/assert';
 import { type ErrorCode, TidemarkError } from '../../../src/engine/common/errors.ts';
 
 /** After this time a call counts as hanging. */
-const PATIENCE_MS = 10_000;
+const TIMEOUT_MS = 10_000;
 
 /** For assert.throws: expects a TidemarkError with this code, and a message that matches. */
-export function refusal(code: ErrorCode, sentence?: RegExp): (error: unknown) => boolean {
+export function rejection(code: ErrorCode, message?: RegExp): (error: unknown) => boolean {
   return (error) => {
     if (!(error instanceof TidemarkError)) return false;
     // Every message is a whole sentence.
     if (!/^[A-Za-z'].*[.?]$/s.test(error.message)) return false;
-    return error.name === 'TidemarkError' && error.code === code && (sentence?.test(error.message) ?? true);
+    return error.name === 'TidemarkError' && error.code === code && (message?.test(error.message) ?? true);
   };
 }
 
@@ -19,7 +19,7 @@ export function refusal(code: ErrorCode, sentence?: RegExp): (error: unknown) =>
 export async function outcomeOf(promise: Promise<unknown>): Promise<unknown> {
   let timer: NodeJS.Timeout | undefined;
   const late = new Promise((resolve) => {
-    timer = setTimeout(() => resolve('still pending'), PATIENCE_MS);
+    timer = setTimeout(() => resolve('still pending'), TIMEOUT_MS);
   });
   try {
     return await Promise.race([promise, late]);
@@ -31,15 +31,15 @@ export async function outcomeOf(promise: Promise<unknown>): Promise<unknown> {
 }
 
 /** Expects the promise to reject with this code. */
-export async function assertRefused(
+export async function assertRejected(
   promise: Promise<unknown>,
   code: ErrorCode,
-  sentence?: RegExp,
+  message?: RegExp,
 ): Promise<TidemarkError> {
   const outcome = await outcomeOf(promise);
   assert.ok(
-    refusal(code, sentence)(outcome),
-    `expected ${code} ${sentence ?? ''}, got ${(outcome as TidemarkError)?.code ?? ''} ${outcome}`,
+    rejection(code, message)(outcome),
+    `expected ${code} ${message ?? ''}, got ${(outcome as TidemarkError)?.code ?? ''} ${outcome}`,
   );
   return outcome as TidemarkError;
 }

@@ -42,7 +42,7 @@ test('a writer that a large record has made grow is not kept', () => {
   assert.is.not(pool.acquire(CAPACITY), large);
 });
 
-test('writers of different sizes are kept apart, and old sizes make room for new ones', () => {
+test('writers of different sizes are kept apart, and old sizes are evicted for new ones', () => {
   const pool = new WriterPool(16 * KIB, CAPACITY);
   const small = filled(pool.acquire(CAPACITY / 2), 15 * KIB);
   pool.release(small);

@@ -2,7 +2,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { encodeValue, json, type Serializer, text } from '../../../src/engine/client/serializers.ts';
 import type { RecordInput } from '../../../src/engine/common/types.ts';
-import { refusal } from './refusals.ts';
+import { rejection } from './refusals.ts';
 
 test('json and text give back what they have encoded, and null for a tombstone', () => {
   for (const value of [{ item: 'teapöt', count: 2 }, [1, 'two', null], 'text', 0, false])
@@ -38,21 +38,21 @@ test('an error names the record whose value could not be encoded', () => {
   for (const value of [circular, 5n, () => 1, Buffer.from('bytes')]) {
     assert.throws(
       () => encodeValue(json, 'orders', { key: 'k7', value }, 3),
-      refusal('INVALID_RECORD', /record 3 of the call with key 'k7' for topic 'orders'/s),
+      rejection('INVALID_RECORD', /record 3 of the call with key 'k7' for topic 'orders'/s),
       String(value),
     );
   }
   const broken = { encode: () => 5 } as unknown as Serializer<string>;
-  assert.throws(() => encodeValue(broken, 't', { value: 'v' }), refusal('INVALID_RECORD', /returned 5/));
+  assert.throws(() => encodeValue(broken, 't', { value: 'v' }), rejection('INVALID_RECORD', /returned 5/));
   assert.throws(
     () => encodeValue(text, 't', { value: 5 } as unknown as RecordInput<string>),
-    refusal('INVALID_RECORD'),
+    rejection('INVALID_RECORD'),
   );
 });
 
-test('a misspelt field is refused, with a serializer too', () => {
+test('a misspelt field is rejected, with a serializer too', () => {
   const record = { value: 'v', heders: {} };
-  assert.throws(() => encodeValue(text, 't', record), refusal('INVALID_RECORD', /headers/));
+  assert.throws(() => encodeValue(text, 't', record), rejection('INVALID_RECORD', /headers/));
 });
 
 test.run();

@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { clusterConfig } from '../../../src/engine/common/cluster-config.ts';
-import { refusal } from '../client/refusals.ts';
+import { rejection } from '../client/refusals.ts';
 
 const ENABLE = 'auto.leader.rebalance.enable';
 const SESSION = 'broker.session.timeout.ms';
@@ -29,7 +29,7 @@ test('values may be strings, and other properties are left to topics', () => {
   assert.is(clusterConfig({ [ENABLE]: 'true', [INTERVAL]: 1 }).rebalanceIntervalMs, 1_000);
 });
 
-test('values out of range are refused', () => {
+test('values out of range are rejected', () => {
   for (const [name, wrong] of [
     [ENABLE, 'yes'],
     [ENABLE, 1],
@@ -38,7 +38,7 @@ test('values out of range are refused', () => {
     [SESSION, 1e9],
     [INTERVAL, 1.5],
   ] as const)
-    assert.throws(() => clusterConfig({ [name]: wrong }), refusal('INVALID_CONFIG', /must be/));
+    assert.throws(() => clusterConfig({ [name]: wrong }), rejection('INVALID_CONFIG', /must be/));
 });
 
 test('a configuration that is no object is left to the check of topic properties', () => {

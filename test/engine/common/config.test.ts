@@ -13,7 +13,7 @@ import {
   MAX_LARGE_MESSAGE_BYTES,
   MIN_SEGMENT_BYTES,
 } from '../../../src/engine/common/limits.ts';
-import { refusal } from '../client/refusals.ts';
+import { rejection } from '../client/refusals.ts';
 
 /** For arguments that the types forbid. */
 const anything = (input: unknown): TopicConfigInput => input as TopicConfigInput;
@@ -75,10 +75,10 @@ test('every number has bounds, which the error names', () => {
       `${min - 1}`,
     ];
     for (const value of [...wrong, null, true, 1n, {}, [128]]) {
-      const sentence = new RegExp(`^'${name}' must be a whole number from ${min} to ${max}; got `);
+      const message = new RegExp(`^'${name}' must be a whole number from ${min} to ${max}; got `);
       assert.throws(
         () => topicConfig(anything({ [name]: value })),
-        refusal('INVALID_CONFIG', sentence),
+        rejection('INVALID_CONFIG', message),
         `${name} ${String(value)}`,
       );
     }
@@ -92,7 +92,7 @@ test("Kafka's largest number means no bound, for properties that can do without"
   assert.is(config['retention.ms'], Number.MAX_SAFE_INTEGER);
   assert.throws(
     () => topicConfig({ 'segment.bytes': largest }),
-    refusal('INVALID_CONFIG', /'segment.bytes' must be a whole number from/),
+    rejection('INVALID_CONFIG', /'segment.bytes' must be a whole number from/),
   );
 });
 
@@ -111,14 +111,14 @@ test('a fraction is a number or string from 0 to 1', () => {
   for (const value of [-0.1, 1.1, NaN, '', '-0.1', '1.5', 'half', null, true, []]) {
     assert.throws(
       () => topicConfig(anything({ 'min.cleanable.dirty.ratio': value })),
-      refusal('INVALID_CONFIG', /^'min.cleanable.dirty.ratio' must be a number from 0 to 1; got /),
+      rejection('INVALID_CONFIG', /^'min.cleanable.dirty.ratio' must be a number from 0 to 1; got /),
       String(value),
     );
   }
 });
 
 test('a choice accepts its listed values only', () => {
-  const refused: [string, unknown, RegExp][] = [
+  const rejected: [string, unknown, RegExp][] = [
     [
       'message.timestamp.type',
       'createtime',
@@ -134,8 +134,8 @@ test('a choice accepts its listed values only', () => {
     ['cleanup.policy', 'delete,delete', /must be one of 'delete'.*; got 'delete,delete'/],
     ['cleanup.policy', ['compact', 'compact'], /must be one of 'delete'/],
   ];
-  for (const [name, value, sentence] of refused) {
-    assert.throws(() => topicConfig(anything({ [name]: value })), refusal('INVALID_CONFIG', sentence));
+  for (const [name, value, message] of rejected) {
+    assert.throws(() => topicConfig(anything({ [name]: value })), rejection('INVALID_CONFIG', message));
   }
   assert.is(
     topicConfig({ 'message.timestamp.type': 'LogAppendTime' })['message.timestamp.type'],
@@ -152,11 +152,11 @@ test('cleanup.policy accepts both policies in any order, as a string or an array
   assert.is(topicConfig({ 'cleanup.policy': 'delete' })['cleanup.policy'], 'delete');
 });
 
-test('two properties that contradict each other are refused', () => {
+test('two properties that contradict each other are rejected', () => {
   const base = topicConfig({ 'max.compaction.lag.ms': 1_000 });
   assert.throws(
     () => topicConfig({ 'min.compaction.lag.ms': 1_001 }, base),
-    refusal(
+    rejection(
       'INVALID_CONFIG',
       /'min.compaction.lag.ms' must not be above 'max.compaction.lag.ms'; .* 1001 and 1000/,
     ),
@@ -185,7 +185,7 @@ test('every default is a valid value', () => {
   }
 });
 
-test('a misspelt property is refused with a suggestion', () => {
+test('a misspelt property is rejected with a suggestion', () => {
   const meant: Record<string, string> = {
     'min.insync.replica': 'min.insync.replicas',
     'min.in.sync.replicas': 'min.insync.replicas',
@@ -196,17 +196,17 @@ test('a misspelt property is refused with a suggestion', () => {
   for (const [name, right] of Object.entries(meant)) {
     assert.throws(
       () => topicConfig(anything({ [name]: 1 })),
-      refusal('INVALID_CONFIG', new RegExp(`Unknown property '${name}'. Did you mean '${right}'`)),
+      rejection('INVALID_CONFIG', new RegExp(`Unknown property '${name}'. Did you mean '${right}'`)),
       name,
     );
   }
 });
 
-test('an unknown property is refused with the command that lists all', () => {
+test('an unknown property is rejected with the command that lists all', () => {
   for (const name of ['compression.codec', 'x', 'toString', '__proto__x', 'constructor', 'hasOwnProperty']) {
     assert.throws(
       () => topicConfig(anything({ [name]: 1 })),
-      refusal(
+      rejection(
         'INVALID_CONFIG',
         /^Unknown property '[^']+'\.( Did you mean '.+'\?| `npx tidemark topic-properties` lists .*\.)$/,
       ),
@@ -215,7 +215,7 @@ test('an unknown property is refused with the command that lists all', () => {
   }
   assert.throws(
     () => topicConfig(anything({ zookeeper: 1 })),
-    refusal('INVALID_CONFIG', /'zookeeper'\. `npx tidemark topic-properties` lists all/),
+    rejection('INVALID_CONFIG', /'zookeeper'\. `npx tidemark topic-properties` lists all/),
   );
 });
 
@@ -230,7 +230,7 @@ test('only a plain object is a configuration', () => {
     new (class {})(),
   ];
   for (const input of [null, 1, 'min.insync.replicas=2', true, () => 1, ...lists, ...entries]) {
-    assert.throws(() => topicConfig(anything(input)), refusal('INVALID_CONFIG', /must be a plain object/));
+    assert.throws(() => topicConfig(anything(input)), rejection('INVALID_CONFIG', /must be a plain object/));
   }
   topicConfig(Object.assign(Object.create(null), { 'retention.ms': 1 }));
   topicConfig(runInNewContext("({ 'retention.ms': 1 })"));

@@ -14,7 +14,7 @@ import {
   textOfThrown,
   UnrecoverableError,
 } from '../../../src/engine/common/errors.ts';
-import { refusal } from '../client/refusals.ts';
+import { rejection } from '../client/refusals.ts';
 
 test('an error has its code, message and cause, and says whether a retry can help', () => {
   const cause = new Error('deeper');
@@ -41,12 +41,12 @@ test('whatever user code throws has a text, also an error that throws when it is
     assert.type(messageOfThrown(thing), 'string');
     assert.is(isUnrecoverable(thing), false);
   }
-  const sound = new UnrecoverableError('no such user');
+  const valid = new UnrecoverableError('no such user');
   assert.equal(
-    [textOfThrown(sound), messageOfThrown(sound)],
+    [textOfThrown(valid), messageOfThrown(valid)],
     ['UnrecoverableError: no such user', 'no such user'],
   );
-  assert.ok(isUnrecoverable(sound));
+  assert.ok(isUnrecoverable(valid));
 });
 
 test("codes that Kafka has use Kafka's numbers", () => {
@@ -138,14 +138,14 @@ test('every value has a short description', () => {
   assert.is(show(Symbol('s')), 'Symbol(s)');
 });
 
-test('refusal() checks both the code and the message', () => {
+test('rejection() checks both the code and the message', () => {
   const error = new TidemarkError('CLOSED', 'The door is closed.');
-  assert.is(refusal('CLOSED')(error), true);
-  assert.is(refusal('CLOSED', /door/)(error), true);
-  assert.is(refusal('CLOSED', /window/)(error), false);
-  assert.is(refusal('UNSUPPORTED')(error), false);
-  assert.is(refusal('CLOSED')(new Error('The door is closed.')), false);
-  assert.is(refusal('CLOSED')(new TidemarkError('CLOSED', 'no sentence')), false);
+  assert.is(rejection('CLOSED')(error), true);
+  assert.is(rejection('CLOSED', /door/)(error), true);
+  assert.is(rejection('CLOSED', /window/)(error), false);
+  assert.is(rejection('UNSUPPORTED')(error), false);
+  assert.is(rejection('CLOSED')(new Error('The door is closed.')), false);
+  assert.is(rejection('CLOSED')(new TidemarkError('CLOSED', 'no sentence')), false);
 });
 
 test.run();

@@ -33,7 +33,7 @@ test('the largest batch fits a frame of every channel and ring on its way, heade
   assert.ok(RING_HEADER_BYTES + MAX_MESSAGE_BYTES <= ring.maxMessageBytes);
 });
 
-test('an answer to a read can hold the largest batch', () => {
+test('a response to a read can hold the largest batch', () => {
   assert.ok(MAX_READ_BYTES >= MAX_MESSAGE_BYTES);
 });
 

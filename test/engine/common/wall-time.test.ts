@@ -1,12 +1,12 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { later, SteadyClock, wallTime } from '../../../src/engine/common/wall-time.ts';
-import { PlayedClock } from '../coordinator/environment-fixtures.ts';
+import { FakeClock } from '../coordinator/environment-fixtures.ts';
 
 const HOUR_MS = 3_600_000;
 
 test('a time that was written down cannot be compared with one to wait for, and adding a duration works', () => {
-  const clock = new PlayedClock();
+  const clock = new FakeClock();
   const written = clock.wallClock();
   const now = clock.nowMs();
   // @ts-expect-error
@@ -19,7 +19,7 @@ test('a time that was written down cannot be compared with one to wait for, and 
 });
 
 test('times mean what they did when they were written, however often the wall clock is set', () => {
-  const clock = new PlayedClock();
+  const clock = new FakeClock();
   clock.step(24 * HOUR_MS);
   const steady = new SteadyClock(clock);
   const written: (readonly [time: ReturnType<typeof clock.wallClock>, ms: number])[] = [];
@@ -42,7 +42,7 @@ test('times mean what they did when they were written, however often the wall cl
 });
 
 test('what was written before the start counts by the wall clock, and nothing was written in the future', () => {
-  const clock = new PlayedClock();
+  const clock = new FakeClock();
   clock.step(24 * HOUR_MS);
   const steady = new SteadyClock(clock);
   assert.is(steady.fromWall(later(clock.wallClock(), -HOUR_MS)), steady.nowMs() - HOUR_MS);
@@ -53,7 +53,7 @@ test('what was written before the start counts by the wall clock, and nothing wa
 });
 
 test('a thread that is interrupted between reading two clocks does not take that for a step', () => {
-  const clock = new PlayedClock();
+  const clock = new FakeClock();
   const steady = new SteadyClock(clock);
   const { wallClock } = clock;
   clock.wallClock = () => {

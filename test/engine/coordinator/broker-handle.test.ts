@@ -7,7 +7,7 @@ import type { BrokerThread } from '../../../src/engine/coordinator/environment.t
 import { systemClock } from '../../../src/engine/platform/clock.ts';
 import { Background } from '../../../src/engine/pool/background.ts';
 import type { BrokerAddresses, BrokerThreadData } from '../../../src/engine/shared/control-messages.ts';
-import { outcomeOf, refusal } from '../client/refusals.ts';
+import { outcomeOf, rejection } from '../client/refusals.ts';
 
 /** A thread that does nothing, and emits what the test says. */
 class SilentThread extends EventEmitter implements BrokerThread {
@@ -64,14 +64,14 @@ test('fencing a broker rejects its open requests, except those without a time li
   const limited = outcomeOf(handle.request({ type: 'metadata', offset: 1 }));
   const unlimited = handle.request({ type: 're-replicate', partition: 0 }, Number.POSITIVE_INFINITY);
   handle.fence('Broker 3 has sent no heartbeat.');
-  assert.ok(refusal('BROKER_FAILED')(await limited));
-  // The answer to the first request arrives late, and is ignored.
+  assert.ok(rejection('BROKER_FAILED')(await limited));
+  // The response to the first request arrives late, and is ignored.
   thread.emit('message', { sequence: 1, value: 'late' });
   thread.emit('message', { sequence: 2, value: 'healed' });
   assert.is(await unlimited, 'healed');
 });
 
-test('a broker that is fenced because it is cut off still answers clients and administrators', async () => {
+test('a broker that is fenced because it is cut off still responds to clients and administrators', async () => {
   const thread = new SilentThread();
   const handle = handleOf(thread);
   handle.markReady();
@@ -79,7 +79,7 @@ test('a broker that is fenced because it is cut off still answers clients and ad
   const held = outcomeOf(handle.request({ type: 'admit', partition: 0, epoch: 0, follower: 2 }));
   const inspected = handle.request({ type: 'inspect', partition: 0, offset: 0, maxBytes: 1 });
   handle.fence('Broker 3 is cut off.');
-  assert.ok(refusal('BROKER_FAILED', /cut off/)(await held));
+  assert.ok(rejection('BROKER_FAILED', /cut off/)(await held));
   thread.emit('message', { sequence: 2, value: 'bytes' });
   assert.is(await inspected, 'bytes');
 });
@@ -98,7 +98,7 @@ test('a broker that is closing gets no more requests, and they fail when its thr
   assert.is(hasFailed, false);
   thread.emit('exit', 0);
   await closed;
-  assert.ok(refusal('BROKER_FAILED')(await late));
+  assert.ok(rejection('BROKER_FAILED')(await late));
   assert.equal(thread.heard, [{ sequence: 1, request: { type: 'close' } }]);
   thread.close();
 });

@@ -4,21 +4,21 @@ import { BrokerAvailability } from '../../../src/engine/coordinator/broker-avail
 import { BrokerLifecycle } from '../../../src/engine/coordinator/broker-lifecycle.ts';
 import type { BrokerRegistry } from '../../../src/engine/coordinator/broker-registry.ts';
 import type { Command } from '../../../src/engine/core/metadata/commands.ts';
-import { assertRefused, outcomeOf } from '../client/refusals.ts';
-import { settled, withPlayedBrokers } from './played-brokers.ts';
+import { assertRejected, outcomeOf } from '../client/refusals.ts';
+import { settled, withFakeBrokers } from './played-brokers.ts';
 
 /**
- * One broker, registered with epoch 7. `turns` are the decisions about it, which the test makes when it
+ * One broker, registered with epoch 7. `decisions` are the decisions about it, which the test makes when it
  * wants.
  */
 function registeredBroker(): {
   lifecycle: BrokerLifecycle;
   availability: BrokerAvailability;
-  turns: (() => Command | undefined)[];
+  decisions: (() => Command | undefined)[];
   setRunning: (runs: boolean) => void;
 } {
   let isRunning = false;
-  const turns: (() => Command | undefined)[] = [];
+  const decisions: (() => Command | undefined)[] = [];
   const find = () => ({ handle: { state: isRunning ? 'running' : 'failed' } });
   const brokers = { ids: [1], find } as unknown as BrokerRegistry;
   const availability = new BrokerAvailability(brokers);
@@ -27,7 +27,7 @@ function registeredBroker(): {
     availability,
     changes: {
       change: (commandOf: () => Command | undefined) => {
-        turns.push(commandOf);
+        decisions.push(commandOf);
         return Promise.resolve();
       },
     },
@@ -38,7 +38,7 @@ function registeredBroker(): {
   return {
     lifecycle,
     availability,
-    turns,
+    decisions,
     setRunning: (runs) => {
       isRunning = runs;
     },
@@ -46,24 +46,24 @@ function registeredBroker(): {
 }
 
 test('a broker that does not run is fenced, with the epoch of its registration', () => {
-  const { lifecycle, turns } = registeredBroker();
+  const { lifecycle, decisions } = registeredBroker();
   void lifecycle.fence(1);
-  assert.equal(turns[0]?.(), { type: 'fence-broker', broker: 1, epoch: 7 });
+  assert.equal(decisions[0]?.(), { type: 'fence-broker', broker: 1, epoch: 7 });
 });
 
 test('a broker that is back when the decision comes is not fenced', () => {
-  const { lifecycle, turns, setRunning } = registeredBroker();
+  const { lifecycle, decisions, setRunning } = registeredBroker();
   void lifecycle.fence(1);
   setRunning(true);
-  assert.is(turns[0]?.(), undefined);
+  assert.is(decisions[0]?.(), undefined);
 });
 
 test('a decision to fence a broker names the incarnation that was lost, not a later one', () => {
-  const { lifecycle, availability, turns, setRunning } = registeredBroker();
+  const { lifecycle, availability, decisions, setRunning } = registeredBroker();
   void lifecycle.fence(1);
   availability.registered(1, 8);
   setRunning(true);
-  assert.equal(turns[0]?.(), { type: 'fence-broker', broker: 1, epoch: 7 });
+  assert.equal(decisions[0]?.(), { type: 'fence-broker', broker: 1, epoch: 7 });
 });
 
 /** Much longer than anything takes here, and shorter than any time limit of a call. */
@@ -80,7 +80,7 @@ async function soon(...calls: readonly Promise<unknown>[]): Promise<void> {
 }
 
 test('a broker can be stopped, killed, restarted or removed at every moment of its start', () =>
-  withPlayedBrokers(4, async ({ coordinator, hold, stateOf }) => {
+  withFakeBrokers(4, async ({ coordinator, hold, stateOf }) => {
     const { lifecycle } = coordinator;
     for (const moment of ['online', 'partitions'] as const) {
       for (const call of ['stop', 'kill', 'restart'] as const) {
@@ -101,7 +101,7 @@ test('a broker can be stopped, killed, restarted or removed at every moment of i
   }));
 
 test('a broker that is slow to stop holds up neither topics nor other brokers', () =>
-  withPlayedBrokers(3, async ({ coordinator, threads, hold, stateOf }) => {
+  withFakeBrokers(3, async ({ coordinator, threads, hold, stateOf }) => {
     const { lifecycle, topicChanges } = coordinator;
     await lifecycle.stop(2);
     hold('close');
@@ -119,7 +119,7 @@ test('a broker that is slow to stop holds up neither topics nor other brokers', 
   }));
 
 test('a thread that has closed its files and does not end is ended', () =>
-  withPlayedBrokers(3, async ({ coordinator, hold, stateOf }) => {
+  withFakeBrokers(3, async ({ coordinator, hold, stateOf }) => {
     hold('exit');
     const id = await coordinator.lifecycle.add();
     await soon(coordinator.lifecycle.stop(id));
@@ -127,18 +127,18 @@ test('a thread that has closed its files and does not end is ended', () =>
   }));
 
 test('a broker whose thread dies before it runs fails to start at once', () =>
-  withPlayedBrokers(3, async ({ coordinator, threads, hold }) => {
+  withFakeBrokers(3, async ({ coordinator, threads, hold }) => {
     await coordinator.lifecycle.stop(2);
     hold('online');
     const started = outcomeOf(coordinator.lifecycle.start(2));
     while (threads.length < 4) await settled();
     threads[3].end();
-    await soon(assertRefused(started as Promise<never>, 'BROKER_FAILED').catch(() => undefined));
+    await soon(assertRejected(started as Promise<never>, 'BROKER_FAILED').catch(() => undefined));
     assert.is(((await started) as { code?: string }).code, 'BROKER_FAILED');
   }));
 
 test('whatever several callers ask for at once, each call ends, and the last one counts', () =>
-  withPlayedBrokers(3, async ({ coordinator, stateOf }) => {
+  withFakeBrokers(3, async ({ coordinator, stateOf }) => {
     const { lifecycle } = coordinator;
     const calls = ['start', 'stop', 'kill', 'restart', 'wipe'] as const;
     let seed = 7;
@@ -153,7 +153,8 @@ test('whatever several callers ask for at once, each call ends, and the last one
         const call = calls[next(calls.length)];
         made.push(call);
         ended.push(outcomeOf(lifecycle[call](2)));
-        for (let turns = next(4); turns > 0; turns--) await new Promise((resolve) => setImmediate(resolve));
+        for (let decisions = next(4); decisions > 0; decisions--)
+          await new Promise((resolve) => setImmediate(resolve));
       }
       await soon(...ended).catch((error) => assert.unreachable(`${made}: ${error.message}`));
       assert.is(stateOf(2) === 'running', !['stop', 'kill'].includes(made[4]), `${made}`);
@@ -161,7 +162,7 @@ test('whatever several callers ask for at once, each call ends, and the last one
   }));
 
 test('brokers that have lost the quorum start one after the other, even if one dies on the way', () =>
-  withPlayedBrokers(3, async ({ coordinator, threads, stateOf }) => {
+  withFakeBrokers(3, async ({ coordinator, threads, stateOf }) => {
     const { lifecycle } = coordinator;
     await soon(lifecycle.kill(2), lifecycle.kill(3));
     await soon(lifecycle.start(2));
@@ -173,11 +174,11 @@ test('brokers that have lost the quorum start one after the other, even if one d
   }));
 
 test('a broker that has crashed starts again, with longer and longer pauses', () =>
-  withPlayedBrokers(3, async ({ threads, hold, stateOf, pass }) => {
-    await pass(5);
+  withFakeBrokers(3, async ({ threads, hold, stateOf, advance }) => {
+    await advance(5);
     assert.is(threads.length, 3);
     threads[1].end();
-    await pass(1);
+    await advance(1);
     assert.is(threads.length, 4);
     while (stateOf(2) !== 'running') await settled();
     const starts: number[] = [];
@@ -185,7 +186,7 @@ test('a broker that has crashed starts again, with longer and longer pauses', ()
     threads[3].end();
     for (let second = 1; second <= 200; second++) {
       const { length } = threads;
-      await pass(1);
+      await advance(1);
       if (threads.length > length) starts.push(second);
       threads.at(-1)?.end();
       await settled();
@@ -195,18 +196,18 @@ test('a broker that has crashed starts again, with longer and longer pauses', ()
   }));
 
 test('a broker that was stopped or killed on purpose stays down, and so does one without a working disk', () =>
-  withPlayedBrokers(5, async ({ coordinator, threads, stateOf, pass }) => {
+  withFakeBrokers(5, async ({ coordinator, threads, stateOf, advance }) => {
     const { lifecycle, brokers } = coordinator;
     await lifecycle.stop(1);
     await lifecycle.kill(2);
     threads[2].emit('message', { type: 'disk-failed', code: 'EIO', message: 'The disk has failed.' });
     await brokers.injectDiskFault(4, 'full');
     threads[3].end();
-    await pass(20);
+    await advance(20);
     assert.equal([1, 2, 3, 4].map(stateOf), ['closed', 'failed', 'offline', 'failed']);
     await brokers.injectDiskFault(4, 'sound');
     threads[2].emit('message', { type: 'disk-failed', code: 'ENOSPC', message: 'The disk is full.' });
-    await pass(1);
+    await advance(1);
     while (stateOf(3) !== 'running' || stateOf(4) !== 'running') await settled();
   }));
 
@@ -241,14 +242,14 @@ class WatchedHandle {
  */
 function watchedBroker(): {
   /** Lets time pass up to the next check, which finds this incarnation and its last heartbeat. */
-  look: (incarnation: number, beatMs: number | undefined) => void;
+  check: (incarnation: number, beatMs: number | undefined) => void;
   nowMs: () => number;
   setReachable: (reachable: boolean) => void;
   /** Incarnations that were fenced, and when. */
   fenced: [incarnation: number, atMs: number][];
   state: () => string;
   /** What happens once there is a quorum. */
-  turns: (() => void)[];
+  decisions: (() => void)[];
 } {
   let nowMs = 0;
   let due: { readonly atMs: number; readonly wake: () => void } | undefined;
@@ -256,7 +257,7 @@ function watchedBroker(): {
   let isReachable = true;
   const fenced: [number, number][] = [];
   const handle = new WatchedHandle((incarnation) => fenced.push([incarnation, nowMs]));
-  const turns: (() => void)[] = [];
+  const decisions: (() => void)[] = [];
   const cluster = {
     clock: {
       nowMs: () => nowMs,
@@ -272,7 +273,7 @@ function watchedBroker(): {
     changes: {
       announceAllTo: () => undefined,
       change: (_: unknown, begin: () => void) => {
-        turns.push(begin);
+        decisions.push(begin);
         return new Promise<void>(() => undefined);
       },
     },
@@ -283,7 +284,7 @@ function watchedBroker(): {
   const lifecycle = new BrokerLifecycle(cluster as never);
   lifecycle.watch();
   return {
-    look: (incarnation, beatMs) => {
+    check: (incarnation, beatMs) => {
       handle.incarnation = incarnation;
       lastBeatMs = beatMs;
       nowMs = due?.atMs ?? nowMs;
@@ -295,7 +296,7 @@ function watchedBroker(): {
     },
     fenced,
     state: () => handle.state,
-    turns,
+    decisions,
   };
 }
 
@@ -312,53 +313,53 @@ function assertFencedOnce(
 }
 
 test('a broker that is restarted again and again before its first heartbeat is not fenced', () => {
-  const { look, nowMs, fenced } = watchedBroker();
-  for (let incarnation = 2; nowMs() < 5_000; incarnation++) look(incarnation, undefined);
+  const { check, nowMs, fenced } = watchedBroker();
+  for (let incarnation = 2; nowMs() < 5_000; incarnation++) check(incarnation, undefined);
   assert.equal(fenced, []);
 });
 
 test('a broker that never sends a heartbeat is fenced after a session, in every incarnation', () => {
   const broker = watchedBroker();
-  while (broker.nowMs() < 1_500) broker.look(1, undefined);
+  while (broker.nowMs() < 1_500) broker.check(1, undefined);
   assertFencedOnce(broker, 1, 0);
   broker.fenced.length = 0;
-  broker.look(2, undefined);
+  broker.check(2, undefined);
   const sinceMs = broker.nowMs();
-  while (broker.nowMs() < sinceMs + 2_000) broker.look(2, undefined);
+  while (broker.nowMs() < sinceMs + 2_000) broker.check(2, undefined);
   assertFencedOnce(broker, 2, sinceMs);
 });
 
 test('a broker that stops sending heartbeats is fenced one session after the last', () => {
   const broker = watchedBroker();
-  while (broker.nowMs() < 4_000) broker.look(1, broker.nowMs());
+  while (broker.nowMs() < 4_000) broker.check(1, broker.nowMs());
   assert.equal(broker.fenced, []);
   const lastMs = broker.nowMs() - 100;
-  while (broker.nowMs() < 6_000) broker.look(1, lastMs);
+  while (broker.nowMs() < 6_000) broker.check(1, lastMs);
   assertFencedOnce(broker, 1, lastMs);
 });
 
 test('a broker that hangs again before it has rejoined stays fenced until it wakes again', () => {
-  const { look, nowMs, turns, state } = watchedBroker();
-  while (nowMs() < 1_500) look(1, undefined);
+  const { check, nowMs, decisions, state } = watchedBroker();
+  while (nowMs() < 1_500) check(1, undefined);
   assert.is(state(), 'fenced');
-  look(1, nowMs());
-  assert.is(turns.length, 1);
+  check(1, nowMs());
+  assert.is(decisions.length, 1);
   const wokenMs = nowMs();
-  while (nowMs() < wokenMs + 2_000) look(1, wokenMs);
-  turns.shift()?.();
+  while (nowMs() < wokenMs + 2_000) check(1, wokenMs);
+  decisions.shift()?.();
   assert.is(state(), 'fenced');
-  look(1, nowMs());
-  turns.shift()?.();
+  check(1, nowMs());
+  decisions.shift()?.();
   assert.is(state(), 'running');
 });
 
 test('a broker that is cut off is fenced one session after the last heartbeat that arrived', () => {
   const broker = watchedBroker();
-  while (broker.nowMs() < 4_000) broker.look(1, broker.nowMs());
+  while (broker.nowMs() < 4_000) broker.check(1, broker.nowMs());
   const heardMs = broker.nowMs();
-  broker.look(1, heardMs);
+  broker.check(1, heardMs);
   broker.setReachable(false);
-  while (broker.nowMs() < 6_000) broker.look(1, broker.nowMs());
+  while (broker.nowMs() < 6_000) broker.check(1, broker.nowMs());
   assertFencedOnce(broker, 1, heardMs);
 });
 

@@ -1,4 +1,4 @@
-// Notices about changed topics, and how attached threads apply them.
+// Notifications about changed topics, and how attached threads apply them.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { KnownTopics } from '../../../src/cluster/client/thread-client.ts';
@@ -21,17 +21,18 @@ function partition(index: number, leader = 1): PartitionInfo {
   } as PartitionInfo;
 }
 
-test('a notice carries only the partitions that have changed, and attached threads keep the others', async () => {
-  const notices: TopicNotification[] = [];
+test('a notification carries only the partitions that have changed, and attached threads keep the others', async () => {
+  const notifications: TopicNotification[] = [];
   const cluster = { topicsVersion: 1, quorum: { offset: 5 } };
-  const events = clusterNotifications(cluster as Parameters<typeof clusterNotifications>[0], (_, notice) =>
-    notices.push(structuredClone(notice as TopicNotification)),
+  const events = clusterNotifications(
+    cluster as Parameters<typeof clusterNotifications>[0],
+    (_, notification) => notifications.push(structuredClone(notification as TopicNotification)),
   );
   const known = new KnownTopics();
   const heard = (): TopicNotification => {
-    const notice = notices.shift() as TopicNotification;
-    known.applyUpdate(notice);
-    return notice;
+    const notification = notifications.shift() as TopicNotification;
+    known.applyUpdate(notification);
+    return notification;
   };
   let topic: TopicInfo = {
     name: 't',
@@ -51,7 +52,7 @@ test('a notice carries only the partitions that have changed, and attached threa
     assert.equal(known.get('t'), topic);
     return told;
   };
-  // This is the first notice.
+  // This is the first notification.
   assert.equal(change(partition(1, 2)), [0, 1, 2]);
   assert.equal(change(partition(2, 2)), [2]);
   assert.equal(change(), []);

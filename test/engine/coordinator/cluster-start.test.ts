@@ -11,7 +11,7 @@ function reasonOf(found: Partial<OpenedReplica> | undefined): string {
   const metadata = new TestCluster(2);
   metadata.run({ type: 'create-topic', name: 't', replicationFactor: 2 });
   const info = metadata.partition();
-  const sound = {
+  const valid = {
     id: info.id,
     state: 'online',
     leo: 0,
@@ -21,7 +21,7 @@ function reasonOf(found: Partial<OpenedReplica> | undefined): string {
     cuts: [],
   } as const;
   const findings = new Map(
-    found === undefined ? [] : [[2, new Map([[info.id, { ...sound, ...found }]])] as const],
+    found === undefined ? [] : [[2, new Map([[info.id, { ...valid, ...found }]])] as const],
   );
   return leaderlessReason(info, findings, (broker) => `/data/broker-${broker}`);
 }
@@ -29,13 +29,13 @@ function reasonOf(found: Partial<OpenedReplica> | undefined): string {
 test('the reason names each broker of the ISR, with its error or that it is not running', () => {
   for (const error of [`open ${PATH}: EACCES, permission is missing`, `${PATH} is missing.`]) {
     const reason = reasonOf({ state: 'offline', error });
-    const sentence = error.replace(/\.$/, '');
+    const message = error.replace(/\.$/, '');
     assert.match(reason, / broker 1: it is not running\. broker 2: /);
-    assert.ok(reason.endsWith(` broker 2: ${sentence}. Fix this, and start again.`), reason);
+    assert.ok(reason.endsWith(` broker 2: ${message}. Fix this, and start again.`), reason);
   }
 });
 
-test('the reason for a damaged log names the command that shows what a repair would drop', () => {
+test('the reason for a corrupt log names the command that shows what a repair would drop', () => {
   const reason = reasonOf({ state: 'damaged', error: 'It is damaged.' });
   assert.match(reason, /It is damaged\. .*`npx tidemark log repair \/data\/broker-2\/t-0`/);
 });

@@ -82,8 +82,8 @@ test('a failed allocation rejects all waiting callers, and the next caller tries
     if (!hasQuorum) throw new TidemarkError('NOT_CONTROLLER', 'There is no quorum.');
     return { first: 1, count: 1 };
   });
-  const refused = await Promise.allSettled([ids.next(), ids.next()]);
-  for (const each of refused) assert.is(each.status === 'rejected' && each.reason.code, 'NOT_CONTROLLER');
+  const rejected = await Promise.allSettled([ids.next(), ids.next()]);
+  for (const each of rejected) assert.is(each.status === 'rejected' && each.reason.code, 'NOT_CONTROLLER');
   hasQuorum = true;
   assert.is((await ids.next()).producerId, 1);
 });

@@ -12,8 +12,10 @@ import type { Clock } from '../../../src/engine/platform/ports.ts';
 export const threadEnvironment: BrokerEnvironment = {
   clock: systemClock,
   newUuid: randomUUID,
-  openDisk: (home) =>
-    home === undefined ? new MemoryDisk() : new FileDisk(home.path, { isPersistent: !home.isTemporary }),
+  openDisk: (logDir) =>
+    logDir === undefined
+      ? new MemoryDisk()
+      : new FileDisk(logDir.path, { isPersistent: !logDir.isTemporary }),
   openMetadata: (cluster) => ThreadMetadataCache.open(cluster),
   loadExtension: async (...args) => {
     const { MessageServer } = await import('../../../src/cluster/broker/message-server.ts');
@@ -36,7 +38,7 @@ interface Due {
 }
 
 /** A clock that moves only when the test says so. */
-export class PlayedClock implements Clock {
+export class FakeClock implements Clock {
   #nowMs = 1_000_000;
   #aheadMs = 0;
   readonly #due = new Set<Due>();
@@ -49,7 +51,7 @@ export class PlayedClock implements Clock {
     return wallTime(this.#nowMs + this.#aheadMs);
   }
 
-  /** Sets the wall clock forwards, or back. What waits does not notice. */
+  /** Sets the wall clock forwards, or back. Timers are not affected. */
   step(milliseconds: number): void {
     this.#aheadMs += milliseconds;
   }
@@ -76,7 +78,7 @@ export class PlayedClock implements Clock {
   }
 
   /** Moves the clock on, and runs all timers that are due, each at its time. */
-  pass(milliseconds: number): void {
+  advance(milliseconds: number): void {
     const endMs = this.#nowMs + milliseconds;
     for (let next = this.#next(endMs); next !== undefined; next = this.#next(endMs)) {
       this.#nowMs = Math.max(this.#nowMs, next.atMs);

@@ -24,8 +24,8 @@ class FakeBroker {
   readonly incarnation: number;
   /** The ISRs that were announced to it. */
   readonly heard: number[][] = [];
-  /** Its next answers to the question whether a follower may join. After those it always agrees. */
-  readonly answers: (() => Promise<boolean>)[] = [];
+  /** Its next decisions on whether a follower may join. After those it always agrees. */
+  readonly results: (() => Promise<boolean>)[] = [];
   asked = 0;
 
   constructor(id: number, incarnation: number) {
@@ -37,7 +37,7 @@ class FakeBroker {
     if (request.type === 'leader-and-isr') this.heard.push(...request.partitions.map(({ isr }) => [...isr]));
     if (request.type !== 'admit') return Promise.resolve([]);
     this.asked += 1;
-    return this.answers.shift()?.() ?? Promise.resolve(true);
+    return this.results.shift()?.() ?? Promise.resolve(true);
   }
 
   get handle(): BrokerHandle {
@@ -124,9 +124,9 @@ class Scene {
       await Promise.resolve();
       const before = metadata.entries.length;
       const { image } = metadata;
-      const answer = metadata.run(command);
+      const result = metadata.run(command);
       for (const records of metadata.entries.slice(before)) this.#committed(records, image);
-      return answer;
+      return result;
     };
     return {
       get image() {
@@ -162,13 +162,13 @@ test('a report of a stale leader about its followers is ignored', async () => {
   scene.metadata.fence(1);
   scene.metadata.unfence(1);
   await scene.shrink([3]);
-  assert.equal(scene.metadata.standing(), [2, [2, 3]]);
+  assert.equal(scene.metadata.partitionState(), [2, [2, 3]]);
 });
 
 test('a follower that has caught up joins the ISR after its leader has agreed', async () => {
   const scene = new Scene();
   await scene.shrink([FOLLOWER]);
-  scene.leader.answers.push(() => Promise.resolve(false));
+  scene.leader.results.push(() => Promise.resolve(false));
   await scene.expand();
   assert.is(scene.leader.asked, 2);
   assert.equal(scene.members, [1, 2, 3]);
@@ -179,7 +179,7 @@ test('a replica that has restarted meanwhile does not join, though its leader ha
   const scene = new Scene();
   await scene.shrink([FOLLOWER]);
   const before = scene.get(FOLLOWER);
-  scene.leader.answers.push(async () => {
+  scene.leader.results.push(async () => {
     // Its thread has died, and the next one may lack records of the first.
     scene.metadata.register(FOLLOWER);
     scene.metadata.unfence(FOLLOWER);
@@ -198,7 +198,7 @@ test('a leader stops waiting for a follower that has died before it could join',
   const scene = new Scene();
   await scene.shrink([FOLLOWER]);
   const heard = scene.leader.heard.length;
-  scene.leader.answers.push(async () => {
+  scene.leader.results.push(async () => {
     scene.brokers.delete(FOLLOWER);
     return true;
   });
@@ -210,7 +210,7 @@ test('a leader stops waiting for a follower that has died before it could join',
 test('a leader stops waiting for a follower that has lost its replica before it could join', async () => {
   const scene = new Scene();
   await scene.shrink([FOLLOWER]);
-  scene.leader.answers.push(async () => {
+  scene.leader.results.push(async () => {
     await scene.reassign([1, 3]);
     return true;
   });
@@ -227,7 +227,7 @@ test('a leader stops waiting for a follower that has lost its replica before it 
 test('a leader that has reported the follower as lagging after it agreed is asked again', async () => {
   const scene = new Scene();
   await scene.shrink([FOLLOWER]);
-  scene.leader.answers.push(async () => {
+  scene.leader.results.push(async () => {
     // This does not change the partition, but the leader forgets what it has agreed to.
     await scene.shrink([FOLLOWER]);
     return true;
@@ -240,7 +240,7 @@ test('a leader that has reported the follower as lagging after it agreed is aske
 test('a leader that got all its partitions announced after it agreed is asked again', async () => {
   const scene = new Scene();
   await scene.shrink([FOLLOWER]);
-  scene.leader.answers.push(async () => {
+  scene.leader.results.push(async () => {
     // Nothing has changed, but with the announcement the leader forgets what it has agreed to.
     await scene.announceAllTo(scene.leader.handle);
     return true;
@@ -253,7 +253,7 @@ test('a leader that got all its partitions announced after it agreed is asked ag
 test('a leader is asked again if its partition has changed after it agreed', async () => {
   const scene = new Scene();
   await scene.shrink([FOLLOWER, 3]);
-  scene.leader.answers.push(async () => {
+  scene.leader.results.push(async () => {
     await scene.expand(scene.get(3));
     return true;
   });
@@ -262,7 +262,7 @@ test('a leader is asked again if its partition has changed after it agreed', asy
   assert.equal(scene.members, [1, 2, 3]);
 });
 
-test('a replica does not join while its damaged records are being removed', async () => {
+test('a replica does not join while its corrupt records are being removed', async () => {
   const scene = new Scene();
   await scene.isr.whileOutOfIsr(FOLLOWER, PARTITION, async () => {
     assert.equal(scene.members, [1, 3]);

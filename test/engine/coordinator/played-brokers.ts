@@ -1,4 +1,4 @@
-// A coordinator whose brokers are played: their threads answer at once, except for what a test holds back.
+// A coordinator whose brokers are simulated: their threads respond at once, except for what a test holds back.
 
 import { EventEmitter } from 'node:events';
 import { topicDefaults } from '../../../src/engine/common/config.ts';
@@ -17,7 +17,7 @@ import { clusterEnvironment } from './environment-fixtures.ts';
 /** A request that a test can hold back, or the beginning or the end of the thread. */
 type Moment = ControlRequest['type'] | 'online' | 'exit';
 
-class PlayedThread extends EventEmitter implements BrokerThread {
+class FakeThread extends EventEmitter implements BrokerThread {
   readonly id: number;
   readonly #held: ReadonlySet<Moment>;
   readonly #waiting: (() => void)[] = [];
@@ -34,7 +34,7 @@ class PlayedThread extends EventEmitter implements BrokerThread {
     const { sequence, request } = message;
     if (request === undefined) return;
     this.#at(request.type, () => {
-      this.emit('message', { sequence, value: this.#answerTo(request) });
+      this.emit('message', { sequence, value: this.#responseTo(request) });
       if (request.type === 'close') this.#at('exit', () => this.end());
     });
   }
@@ -64,7 +64,7 @@ class PlayedThread extends EventEmitter implements BrokerThread {
     else setImmediate(happen);
   }
 
-  #answerTo(request: ControlRequest): unknown {
+  #responseTo(request: ControlRequest): unknown {
     if (request.type !== 'partitions' && request.type !== 'add')
       return request.type === 'leader-and-isr' ? [] : undefined;
     return request.partitions
@@ -83,15 +83,15 @@ class PlayedThread extends EventEmitter implements BrokerThread {
   }
 }
 
-export interface PlayedCluster {
+export interface FakeCluster {
   readonly coordinator: Coordinator;
   /** All threads so far. */
-  readonly threads: readonly PlayedThread[];
+  readonly threads: readonly FakeThread[];
   /** What the threads that start from now on hold back. */
   hold(...moments: readonly Moment[]): void;
   stateOf(broker: number): string | undefined;
   /** Lets time pass for the checks that come every second. */
-  pass(seconds: number): Promise<void>;
+  advance(seconds: number): Promise<void>;
 }
 
 /** Lets everything happen that is due. */
@@ -99,14 +99,14 @@ export async function settled(): Promise<void> {
   for (let n = 0; n < 50; n++) await new Promise((resolve) => setImmediate(resolve));
 }
 
-export async function withPlayedBrokers(
+export async function withFakeBrokers(
   brokers: number,
-  run: (cluster: PlayedCluster) => Promise<void>,
+  run: (cluster: FakeCluster) => Promise<void>,
 ): Promise<void> {
-  const threads: PlayedThread[] = [];
+  const threads: FakeThread[] = [];
   let held: readonly Moment[] = [];
-  const startThread = (data: BrokerThreadData): PlayedThread => {
-    const thread = new PlayedThread(data, held);
+  const startThread = (data: BrokerThreadData): FakeThread => {
+    const thread = new FakeThread(data, held);
     threads.push(thread);
     return thread;
   };
@@ -127,7 +127,7 @@ export async function withPlayedBrokers(
     brokers,
     controllers: undefined,
     config: topicDefaults('memory'),
-    // Played threads send no heartbeats.
+    // Fake threads send no heartbeats.
     sessionMs: 3_600_000,
     restartsBrokers: true,
     environment: { ...clusterEnvironment, clock, startThread },
@@ -140,7 +140,7 @@ export async function withPlayedBrokers(
         held = moments;
       },
       stateOf: (broker) => coordinator.brokers.find(broker)?.handle.state,
-      pass: async (seconds) => {
+      advance: async (seconds) => {
         for (let n = 0; n < seconds; n++) {
           passedMs += 1_000;
           for (const check of checks) check();

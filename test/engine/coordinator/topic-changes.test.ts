@@ -6,10 +6,10 @@ import type { BrokerState } from '../../../src/engine/common/status-types.ts';
 import { TopicChanges } from '../../../src/engine/coordinator/topic-changes.ts';
 import type { Command } from '../../../src/engine/core/metadata/commands.ts';
 import { systemClock } from '../../../src/engine/platform/clock.ts';
-import { assertRefused } from '../client/refusals.ts';
+import { assertRejected } from '../client/refusals.ts';
 
 /**
- * One topic and no broker. The quorum does not answer in time; `settled` decides whether the topic was
+ * One topic and no broker. The quorum does not respond in time; `settled` decides whether the topic was
  * deleted.
  */
 function undecidedChanges(settled: (committed: Set<string>) => Promise<void>): {
@@ -37,33 +37,33 @@ function undecidedChanges(settled: (committed: Set<string>) => Promise<void>): {
 }
 
 test('a change that turns out to be committed is completed, however long its outcome was unknown', async () => {
-  let looks = 0;
+  let checks = 0;
   const { changes, removed } = undecidedChanges(async (written) => {
-    if (++looks < 3) throw new TidemarkError('NOT_CONTROLLER', 'No leader.');
+    if (++checks < 3) throw new TidemarkError('NOT_CONTROLLER', 'No leader.');
     written.delete('t');
   });
   await changes.delete('t', 5_000);
-  assert.is(looks, 3);
+  assert.is(checks, 3);
   assert.equal(removed, ['t']);
 });
 
 test('a change that turns out not to be committed fails with its first error', async () => {
   const { changes, removed } = undecidedChanges(() => Promise.resolve());
-  await assertRefused(changes.delete('t', 5_000), 'REQUEST_TIMED_OUT');
+  await assertRejected(changes.delete('t', 5_000), 'REQUEST_TIMED_OUT');
   assert.equal(removed, []);
 });
 
-test('a caller gets its answer in time, and a change behind an unfinished one does not begin', async () => {
+test('a caller gets its response in time, and a change behind an unfinished one does not begin', async () => {
   const { changes, removed } = undecidedChanges(() => new Promise(() => undefined));
-  const first = assertRefused(changes.delete('t', 50), 'REQUEST_TIMED_OUT');
-  const second = assertRefused(changes.delete('t', 60), 'NOT_CONTROLLER');
+  const first = assertRejected(changes.delete('t', 50), 'REQUEST_TIMED_OUT');
+  const second = assertRejected(changes.delete('t', 60), 'NOT_CONTROLLER');
   await Promise.all([first, second]);
   assert.equal(removed, []);
 });
 
 test('a topic that was created again is not deleted by the id of the old one', async () => {
   const { changes, removed } = undecidedChanges((written) => Promise.resolve(void written.delete('t')));
-  await assertRefused(changes.delete('t', 5_000, 'old'), 'UNKNOWN_TOPIC_ID');
+  await assertRejected(changes.delete('t', 5_000, 'old'), 'UNKNOWN_TOPIC_ID');
   assert.equal(removed, []);
   assert.is(await changes.delete('t', 5_000, 'id'), 'id');
 });
@@ -76,10 +76,10 @@ interface Creation {
 }
 
 /**
- * One broker that creates logs as `assign` says. With a `refusal`, nothing that was created can be deleted
+ * One broker that creates logs as `assign` says. With a `rejection`, nothing that was created can be deleted
  * again.
  */
-function creationOn(assign: () => Promise<unknown>, refusal?: ErrorCode): Creation {
+function creationOn(assign: () => Promise<unknown>, rejection?: ErrorCode): Creation {
   /** Maps each topic to the number of partitions. */
   const committed = new Map<string, number>();
   const requests: string[] = [];
@@ -104,13 +104,13 @@ function creationOn(assign: () => Promise<unknown>, refusal?: ErrorCode): Creati
       assign,
     },
     availability: { isLive: () => true, isDraining: () => false },
-    changes: { isClosing: refusal === 'CLOSED' },
+    changes: { isClosing: rejection === 'CLOSED' },
     lifecycle: { fenceAllLost: () => Promise.resolve() },
     metadata: {
       submit: (command: Command) => {
         if (command.type === 'create-topic') committed.set(command.name, 1);
         else if (command.type === 'create-partitions') committed.set(command.topic, command.count);
-        else if (refusal !== undefined) return Promise.reject(new TidemarkError(refusal, 'No leader.'));
+        else if (rejection !== undefined) return Promise.reject(new TidemarkError(rejection, 'No leader.'));
         else if (command.type === 'remove-partitions') committed.set(command.topic, command.count);
         else if (command.type === 'delete-topic') committed.delete(command.name);
         return Promise.resolve();
@@ -125,19 +125,19 @@ const died = () => Promise.reject(new TidemarkError('BROKER_FAILED', 'A broker h
 
 test('a topic that could not be created is deleted again, from its brokers too', async () => {
   const { changes, requests } = creationOn(died);
-  await assertRefused(changes.create('t', topic, 5_000), 'BROKER_FAILED');
+  await assertRejected(changes.create('t', topic, 5_000), 'BROKER_FAILED');
   assert.equal(requests, ['remove']);
 });
 
 test('a topic that could be neither created nor deleted keeps its logs, and the caller gets a timeout', async () => {
   const { changes, requests } = creationOn(died, 'NOT_CONTROLLER');
-  await assertRefused(changes.create('t', topic, 60), 'REQUEST_TIMED_OUT');
+  await assertRejected(changes.create('t', topic, 60), 'REQUEST_TIMED_OUT');
   assert.equal(requests, []);
 });
 
 test('a creation that is interrupted by close() stays committed, for the next start to complete', async () => {
   const { changes, requests } = creationOn(died, 'CLOSED');
-  await assertRefused(changes.create('t', topic, 5_000), 'CLOSED');
+  await assertRejected(changes.create('t', topic, 5_000), 'CLOSED');
   assert.equal(requests, []);
 });
 
@@ -158,17 +158,17 @@ test('new partitions whose brokers have all died are created again on others, or
   await changes.create('t', topic, 5_000);
   await changes.createPartitions('t', 3);
   assert.equal([findings, requests], [[], ['remove']]);
-  await assertRefused(changes.createPartitions('t', 4, { timeoutMs: 50 }), 'BROKER_FAILED');
-  await assertRefused(changes.createPartitions('t', 3), 'INVALID_PARTITIONS');
+  await assertRejected(changes.createPartitions('t', 4, { timeoutMs: 50 }), 'BROKER_FAILED');
+  await assertRejected(changes.createPartitions('t', 3), 'INVALID_PARTITIONS');
 });
 
 test('a topic waits for the return of a broker if all are fenced, but not if all have ended', async () => {
   const created = new Map([[1, new Map([[0, { id: 0, state: 'online' }]])]]);
   const { changes, broker } = creationOn(() => Promise.resolve(created));
   broker.state = 'closed';
-  await assertRefused(changes.create('t', topic, 5_000), 'INVALID_REPLICATION_FACTOR');
+  await assertRejected(changes.create('t', topic, 5_000), 'INVALID_REPLICATION_FACTOR');
   broker.state = 'fenced';
-  await assertRefused(changes.create('t', topic, 300), 'INVALID_REPLICATION_FACTOR');
+  await assertRejected(changes.create('t', topic, 300), 'INVALID_REPLICATION_FACTOR');
   const creation = changes.create('t', topic, 5_000);
   broker.state = 'running';
   assert.is((await creation).name, 't');

@@ -48,8 +48,8 @@ test('the reason for a missing leader becomes visible with the next change, and 
   assert.is(shown.partitions[0].unavailable, 'Its log is damaged.');
   assert.equal(topics.publishChanged([]), []);
   metadata.unfence(leader);
-  const [mended] = topics.publishChanged([idOf(metadata, 0)]);
-  assert.is(mended.partitions[0].unavailable, undefined);
+  const [repaired] = topics.publishChanged([idOf(metadata, 0)]);
+  assert.is(repaired.partitions[0].unavailable, undefined);
   metadata.fence(leader);
   const [lost] = topics.publishChanged([idOf(metadata, 0)]);
   assert.match(lost.partitions[0].unavailable ?? '', /is not running/);
@@ -59,8 +59,8 @@ test('calls fail at once if no replica that was in sync can open its log', () =>
   const { metadata } = visibleTopic();
   const { id, leader } = metadata.partition('t', 0);
   metadata.fence(leader);
-  const failureWith = (damaged: readonly number[]): string | undefined => {
-    const hasLog = (broker: number): boolean => !damaged.includes(broker);
+  const failureWith = (corrupted: readonly number[]): string | undefined => {
+    const hasLog = (broker: number): boolean => !corrupted.includes(broker);
     const topics = new TopicRegistry(metadata, topicConfig({}), false, () => undefined, hasLog);
     topics.publish('t');
     return topics.infosOf([id])[0].failure;

@@ -11,7 +11,7 @@ import {
   writeClusterFile,
 } from '../../../src/engine/data-directory/cluster-file.ts';
 import { newUuid } from '../../../src/engine/platform/random.ts';
-import { assertRefused } from '../client/refusals.ts';
+import { assertRejected } from '../client/refusals.ts';
 import { withDirectory } from './directory-fixtures.ts';
 
 const PATH = '/data/cluster.json';
@@ -21,7 +21,7 @@ function originOf(initialVoters: number, isBootstrapping = false): ClusterFile {
   return { clusterId: newUuid(), initialVoters: members, isBootstrapping };
 }
 
-function refusalOf(text: string): TidemarkError {
+function rejectionOf(text: string): TidemarkError {
   try {
     decodeClusterFile(text, PATH);
   } catch (error) {
@@ -66,32 +66,32 @@ test('an invalid value is named by its place', () => {
     ['"founding": 1', /"founding": true/, /founding must be true, or left out/],
   ];
   const text = encodeClusterFile(originOf(3, true));
-  for (const [replacement, pattern, sentence] of wrong) {
+  for (const [replacement, pattern, expectedMessage] of wrong) {
     assert.match(text, pattern);
-    const { message } = refusalOf(text.replace(pattern, replacement));
-    assert.match(message, sentence);
+    const { message } = rejectionOf(text.replace(pattern, replacement));
+    assert.match(message, expectedMessage);
     assert.ok(message.startsWith(`The file ${PATH} is corrupt: `), message);
   }
-  assert.match(refusalOf('null').message, /the file must be an object/);
+  assert.match(rejectionOf('null').message, /the file must be an object/);
 });
 
-test('another version is refused', () => {
+test('another version is rejected', () => {
   const text = encodeClusterFile(originOf(1));
   const of = (version: number): string =>
-    refusalOf(text.replace('"version": 2', `"version": ${version}`)).message;
+    rejectionOf(text.replace('"version": 2', `"version": ${version}`)).message;
   assert.match(of(3), /has version 3/);
   assert.match(of(1), /has version 1/);
 });
 
-test('a damaged file gives an error or another valid state, never a crash', () => {
+test('a corrupt file gives an error or another valid state, never a crash', () => {
   const bytes = Buffer.from(encodeClusterFile(originOf(3, true)));
   fc.assert(
     fc.property(fc.integer({ min: 0, max: bytes.length * 8 - 1 }), fc.boolean(), (bit, cut) => {
-      const damaged = Buffer.from(cut ? bytes.subarray(0, bit >> 3) : bytes);
-      if (!cut) damaged[bit >> 3] ^= 1 << (bit & 7);
+      const corrupted = Buffer.from(cut ? bytes.subarray(0, bit >> 3) : bytes);
+      if (!cut) corrupted[bit >> 3] ^= 1 << (bit & 7);
       try {
         // If it gives another state, that can be written and read.
-        const origin = decodeClusterFile(damaged.toString(), PATH);
+        const origin = decodeClusterFile(corrupted.toString(), PATH);
         assert.equal(decodeClusterFile(encodeClusterFile(origin), PATH), origin);
       } catch (error) {
         assert.ok(error instanceof TidemarkError, String(error));
@@ -117,7 +117,7 @@ test('a failed write is reported, and can be repeated', () =>
   withDirectory(async (root) => {
     const directory = join(root, 'd');
     const path = join(directory, 'cluster.json');
-    await assertRefused(
+    await assertRejected(
       writeClusterFile(path, originOf(1), true),
       'KAFKA_STORAGE_ERROR',
       /cluster\.json could not be written/,

@@ -21,7 +21,7 @@ import {
 } from '../../../src/engine/data-directory/data-directory.ts';
 import { QUORUM_DIRECTORY, QuorumStoreError } from '../../../src/engine/log/quorum-store.ts';
 import { until } from '../../threads/fixtures.ts';
-import { assertRefused } from '../client/refusals.ts';
+import { assertRejected } from '../client/refusals.ts';
 import { withDirectory } from './directory-fixtures.ts';
 import { clusterRecords, writeEntries } from './voter-fixtures.ts';
 
@@ -59,9 +59,9 @@ test('a missing directory is created, and reopened later', () =>
     assert.is(second.clusterId, first.clusterId);
     assert.equal(second.initialVoters, first.initialVoters);
     assert.is(second.isNew, false);
-    const { lock, root: _, ...home } = second.logDir(2) ?? {};
+    const { lock, root: _, ...logDir } = second.logDir(2) ?? {};
     assert.is(lock?.path, join(path, '.lock'));
-    assert.equal(home, {
+    assert.equal(logDir, {
       path: join(path, 'broker-2'),
       isTemporary: false,
       wasPowerLost: false,
@@ -70,19 +70,19 @@ test('a missing directory is created, and reopened later', () =>
     await second.close();
   }));
 
-test('a directory with other content is refused and not changed', () =>
+test('a directory with other content is rejected and not changed', () =>
   withDirectory(async (root) => {
     for (const name of ['a', 'b', 'c', 'd']) writeFileSync(join(root, name), 'x');
-    await assertRefused(open(root), 'DATA_DIRECTORY_INVALID', /'a', 'b', 'c' and 1 more/);
+    await assertRejected(open(root), 'DATA_DIRECTORY_INVALID', /'a', 'b', 'c' and 1 more/);
     assert.equal(readdirSync(root), ['a', 'b', 'c', 'd']);
-    await assertRefused(open(join(root, 'a')), 'DATA_DIRECTORY_INVALID', /must be a directory/);
-    await assertRefused(open(join(root, 'a', 'x')), 'DATA_DIRECTORY_INVALID', /must be a directory/);
+    await assertRejected(open(join(root, 'a')), 'DATA_DIRECTORY_INVALID', /must be a directory/);
+    await assertRejected(open(join(root, 'a', 'x')), 'DATA_DIRECTORY_INVALID', /must be a directory/);
   }));
 
 test('broker directories without cluster.json are not taken for a new cluster', () =>
   withDirectory(async (root) => {
     mkdirSync(join(root, 'broker-1'));
-    await assertRefused(open(root), 'DATA_DIRECTORY_INVALID', /cluster\.json is missing/);
+    await assertRejected(open(root), 'DATA_DIRECTORY_INVALID', /cluster\.json is missing/);
   }));
 
 test('a directory that holds only files of the file system counts as empty', () =>
@@ -92,8 +92,8 @@ test('a directory that holds only files of the file system counts as empty', () 
     assert.ok(existsSync(join(root, 'cluster.json')));
   }));
 
-test('a start with another number of brokers is refused', () => {
-  const refusalOf = (wanted: number): string => {
+test('a start with another number of brokers is rejected', () => {
+  const rejectionOf = (wanted: number): string => {
     try {
       requireBrokerCount('/data', [1, 2, 5], wanted);
       return '';
@@ -102,12 +102,12 @@ test('a start with another number of brokers is refused', () => {
       return (error as TidemarkError).message;
     }
   };
-  assert.is(refusalOf(3), '');
-  assert.match(refusalOf(1), /leave out broker-2, broker-5/);
-  assert.match(refusalOf(4), /addBroker\(\)/);
+  assert.is(rejectionOf(3), '');
+  assert.match(rejectionOf(1), /leave out broker-2, broker-5/);
+  assert.match(rejectionOf(4), /addBroker\(\)/);
 });
 
-test('a refused start does not forget that power was lost', () =>
+test('a rejected start does not forget that power was lost', () =>
   withDirectory(async (root) => {
     if (process.platform !== 'linux') return;
     await (await open(root)).close();
@@ -118,9 +118,9 @@ test('a refused start does not forget that power was lost', () =>
       join(root, '.lock'),
       `{"pid":${2 ** 31 - 1},"startTime":"1","boot":"before","powerLost":false,"token":"dead"}\n`,
     );
-    const refused = await open(root);
-    assert.is(refused.logDir(1)?.wasPowerLost, true);
-    await refused.close();
+    const rejected = await open(root);
+    assert.is(rejected.logDir(1)?.wasPowerLost, true);
+    await rejected.close();
     const found = await open(root);
     assert.is(found.logDir(1)?.wasPowerLost, true);
     await found.markRecovered();
@@ -144,17 +144,17 @@ test('the lock stays, without an owner, until all brokers with partitions have e
     assert.not.ok(existsSync(join(root, '.lock')));
   }));
 
-test('a newer or damaged cluster.json is refused, and the lock is released', () =>
+test('a newer or corrupt cluster.json is rejected, and the lock is released', () =>
   withDirectory(async (root) => {
     await (await open(root)).close();
     const file = join(root, 'cluster.json');
     const text = readFileSync(file, 'utf8');
     writeFileSync(file, text.replace('"version": 2', '"version": 3'));
-    await assertRefused(open(root), 'DATA_DIRECTORY_INVALID', /has version 3/);
+    await assertRejected(open(root), 'DATA_DIRECTORY_INVALID', /has version 3/);
     writeFileSync(file, text.replace('"version": 2', '"version": 1'));
-    await assertRefused(open(root), 'DATA_DIRECTORY_INVALID', /cluster\.json has version 1/);
+    await assertRejected(open(root), 'DATA_DIRECTORY_INVALID', /cluster\.json has version 1/);
     writeFileSync(file, text.slice(0, 40));
-    await assertRefused(open(root), 'DATA_DIRECTORY_INVALID', /cluster\.json is corrupt: it is not JSON/);
+    await assertRejected(open(root), 'DATA_DIRECTORY_INVALID', /cluster\.json is corrupt: it is not JSON/);
     assert.equal(readFileSync(file, 'utf8'), text.slice(0, 40));
     writeFileSync(file, text);
     await (await open(root)).close();
@@ -181,15 +181,15 @@ test('a large temporary directory is removed while the event loop goes on', asyn
   const directory = await openDataDirectory(undefined, 'os', 1);
   const path = directory.path as string;
   for (let n = 0; n < 2_000; n++) writeFileSync(join(path, 'broker-1', `${n}`), '');
-  let turns = 0;
-  const turn = (): void => {
-    turns += 1;
-    if (existsSync(path)) setImmediate(turn);
+  let iterations = 0;
+  const nextIteration = (): void => {
+    iterations += 1;
+    if (existsSync(path)) setImmediate(nextIteration);
   };
-  setImmediate(turn);
+  setImmediate(nextIteration);
   await directory.close();
   assert.not.ok(existsSync(path));
-  assert.ok(turns > 3, `${turns} turns`);
+  assert.ok(iterations > 3, `${iterations} iterations`);
 });
 
 test('a temporary directory is removed with its process, and a remaining lock is known to be dead', () =>
@@ -211,7 +211,7 @@ test('a temporary directory is removed with its process, and a remaining lock is
     assert.not.ok(existsSync(join(root, '.lock')));
   }));
 
-test('the directory of another cluster or another broker is refused', () =>
+test('the directory of another cluster or another broker is rejected', () =>
   withDirectory(async (root) => {
     const [one, other] = [join(root, 'one'), join(root, 'other')];
     for (const path of [one, other]) await (await openAll(path)).close();
@@ -219,11 +219,11 @@ test('the directory of another cluster or another broker is refused', () =>
     const text = readFileSync(meta(one, 2), 'utf8');
     assert.match(text, /^version=1\ncluster\.id=[\w-]{22}\nnode\.id=2\ndirectory\.id=[\w-]{22}\n$/);
     writeFileSync(meta(one, 2), readFileSync(meta(other, 2)));
-    await assertRefused(openAll(one), 'DATA_DIRECTORY_INVALID', /broker-2 belongs to cluster/);
+    await assertRejected(openAll(one), 'DATA_DIRECTORY_INVALID', /broker-2 belongs to cluster/);
     writeFileSync(meta(one, 2), readFileSync(meta(one, 3)));
-    await assertRefused(openAll(one), 'DATA_DIRECTORY_INVALID', /broker-2 belongs to broker 3/);
+    await assertRejected(openAll(one), 'DATA_DIRECTORY_INVALID', /broker-2 belongs to broker 3/);
     writeFileSync(meta(one, 2), text.slice(0, 30));
-    await assertRefused(openAll(one), 'DATA_DIRECTORY_INVALID', /meta\.properties is corrupt/);
+    await assertRejected(openAll(one), 'DATA_DIRECTORY_INVALID', /meta\.properties is corrupt/);
     writeFileSync(meta(one, 2), text);
     await (await openAll(one)).close();
   }));
@@ -235,24 +235,24 @@ test('an error while the lock is released is reported', () =>
     rmSync(lock);
     // A link to itself cannot be read, even by root.
     symlinkSync('.lock', lock);
-    await assertRefused(directory.close(), 'DATA_DIRECTORY_INVALID', /could not be released \(ELOOP\)/);
+    await assertRejected(directory.close(), 'DATA_DIRECTORY_INVALID', /could not be released \(ELOOP\)/);
   }));
 
-test('a path that cannot be a data directory is refused with the reason', () =>
+test('a path that cannot be a data directory is rejected with the reason', () =>
   withDirectory(async (root) => {
     symlinkSync(join(root, 'nothing'), join(root, 'link'));
     writeFileSync(join(root, 'file'), '');
     mkdirSync(join(root, 'made', 'cluster.json'), { recursive: true });
-    const refused: [string, RegExp][] = [
+    const rejected: [string, RegExp][] = [
       [join(root, 'link'), /link is a symbolic link/],
       [join(root, 'link', 'below'), /link is a symbolic link/],
       [join(root, 'file', 'a', 'b'), /a part of the path is a file/],
       [join(root, 'x'.repeat(300)), /ENAMETOOLONG\): the path is too long/],
       [join(root, 'made'), /cluster\.json could not be read \(EISDIR\)/],
     ];
-    if (process.platform === 'linux') refused.push(['/proc/tidemark/data', /\(ENOENT\)/]);
-    for (const [path, sentence] of refused)
-      await assertRefused(open(path), 'DATA_DIRECTORY_INVALID', sentence);
+    if (process.platform === 'linux') rejected.push(['/proc/tidemark/data', /\(ENOENT\)/]);
+    for (const [path, message] of rejected)
+      await assertRejected(open(path), 'DATA_DIRECTORY_INVALID', message);
     symlinkSync(join(root, 'made'), join(root, 'good'));
     rmSync(join(root, 'made', 'cluster.json'), { recursive: true });
     await (await open(join(root, 'good'))).close();
@@ -279,7 +279,7 @@ test('a broker with a new directory in an existing cluster has lost its data', (
 
 test('the first brokers found the quorum, an odd number of them, each with its own identity', async () => {
   const run = async (open: (brokers: number, voters?: number) => Promise<DataDirectory>): Promise<void> => {
-    for (const [brokers, voters, founders] of [
+    for (const [brokers, voters, initialVoters] of [
       [1, undefined, 1],
       [2, undefined, 1],
       [4, undefined, 3],
@@ -287,15 +287,15 @@ test('the first brokers found the quorum, an odd number of them, each with its o
       [7, undefined, 5],
     ] as const) {
       const directory = await open(brokers, voters);
-      const ids = Array.from({ length: founders }, (_, n) => n + 1);
+      const ids = Array.from({ length: initialVoters }, (_, n) => n + 1);
       assert.equal(
         directory.initialVoters.map(({ id }) => id),
         ids,
       );
       assert.equal(directory.voters, ids);
-      for (const founder of directory.initialVoters) {
-        const { member, store } = await directory.openVoterFiles(founder.id);
-        assert.equal(member, founder);
+      for (const voter of directory.initialVoters) {
+        const { member, store } = await directory.openVoterFiles(voter.id);
+        assert.equal(member, voter);
         await store.close();
       }
       await directory.close();
@@ -335,7 +335,7 @@ test('a voter keeps its files until they are set aside, and more brokers can get
   });
 });
 
-test('a founder without its directory gets a new identity', () =>
+test('an initial voter without its directory gets a new identity', () =>
   withDirectory(async (root) => {
     await (await open(root)).close();
     rmSync(join(root, 'broker-2'), { recursive: true });
@@ -347,7 +347,7 @@ test('a founder without its directory gets a new identity', () =>
     await directory.close();
   }));
 
-test('voter files of another cluster are refused', () =>
+test('voter files of another cluster are rejected', () =>
   withDirectory(async (root) => {
     const [one, other] = [join(root, 'one'), join(root, 'other')];
     const [here, there] = [await open(one, 1), await open(other, 1)];
@@ -392,9 +392,9 @@ test('the next start completes a creation that was interrupted by a crash at any
         [true, whole.clusterId, whole.initialVoters],
       );
       assert.equal(originIn(path), whole);
-      for (const founder of whole.initialVoters) {
-        const { member, store } = await directory.openVoterFiles(founder.id);
-        assert.equal(member, founder);
+      for (const voter of whole.initialVoters) {
+        const { member, store } = await directory.openVoterFiles(voter.id);
+        assert.equal(member, voter);
         store.release();
       }
       await directory.close();
@@ -476,13 +476,13 @@ test('temporary directories of killed processes are removed by the next start, a
     }
   }));
 
-test('a directory without permission is refused', () =>
+test('a directory without permission is rejected', () =>
   withDirectory(async (root) => {
     // Root may do everything, so this test cannot run as root.
     if (process.getuid?.() === 0) return;
     const path = join(root, 'closed');
     mkdirSync(path, { mode: 0o500 });
-    await assertRefused(open(path), 'DATA_DIRECTORY_INVALID', /no permission/);
+    await assertRejected(open(path), 'DATA_DIRECTORY_INVALID', /no permission/);
     rmSync(path, { recursive: true });
   }));
 

@@ -20,14 +20,14 @@ import type { TidemarkError } from '../../../src/engine/common/errors.ts';
 import { DirectoryLock, lockHolder } from '../../../src/engine/data-directory/directory-lock.ts';
 import { CONTAINER, containerObstacle, testUnless } from '../../cluster/processes/process-fixtures.ts';
 import { until } from '../../threads/fixtures.ts';
-import { assertRefused, refusal } from '../client/refusals.ts';
+import { assertRejected, rejection } from '../client/refusals.ts';
 import { withDirectory } from './directory-fixtures.ts';
 
 const TAKERS = 5;
 const ROUNDS = 2;
 
-const assertLocked = (directory: string, sentence?: RegExp): Promise<unknown> =>
-  assertRefused(DirectoryLock.acquire(directory), 'DATA_DIRECTORY_LOCKED', sentence);
+const assertLocked = (directory: string, message?: RegExp): Promise<unknown> =>
+  assertRejected(DirectoryLock.acquire(directory), 'DATA_DIRECTORY_LOCKED', message);
 
 interface Taker {
   readonly child: ChildProcess;
@@ -60,9 +60,9 @@ async function taker(directory: string, within: readonly string[] = []): Promise
     });
   await line();
   const take = (): Promise<string> => {
-    const answer = line();
+    const response = line();
     child.stdin.write('now\n');
-    return answer;
+    return response;
   };
   return { child, line, take };
 }
@@ -87,7 +87,7 @@ async function leaveDead(root: string, token: string, changes: object = {}): Pro
   writeFileSync(join(root, '.lock'), JSON.stringify({ ...JSON.parse(text), socket, token, ...changes }));
 }
 
-test('a second cluster of the same process is refused', () =>
+test('a second cluster of the same process is rejected', () =>
   withDirectory(async (root) => {
     const lock = await DirectoryLock.acquire(root);
     assert.is((await lockHolder(root))?.pid, process.pid);
@@ -171,10 +171,10 @@ test('of many processes that take over a dead lock at once, exactly one gets it'
     for (let round = 0; round < ROUNDS; round++) {
       const takers = await Promise.all(Array.from({ length: TAKERS }, () => taker(root)));
       try {
-        const answers = await Promise.all(takers.map(({ take }) => take()));
-        assert.is(answers.filter((answer) => answer === 'taken').length, 1, answers.join('\n'));
-        const refused = answers.filter((answer) => answer !== 'taken');
-        for (const answer of refused) assert.match(answer, /^DATA_DIRECTORY_LOCKED .* pid \d+\./);
+        const responses = await Promise.all(takers.map(({ take }) => take()));
+        assert.is(responses.filter((response) => response === 'taken').length, 1, responses.join('\n'));
+        const rejected = responses.filter((response) => response !== 'taken');
+        for (const response of rejected) assert.match(response, /^DATA_DIRECTORY_LOCKED .* pid \d+\./);
       } finally {
         // The lock of this round is the dead lock of the next one.
         await Promise.all(takers.map(({ child }) => killed(child)));
@@ -288,14 +288,14 @@ test('a lock can be left behind even if no new file can be created', () =>
     await (await DirectoryLock.acquire(root)).release();
   }));
 
-test('an unreadable lock is refused, again and again', () =>
+test('an unreadable lock is rejected, again and again', () =>
   withDirectory(async (root) => {
     const path = join(root, '.lock');
-    const assertUnreadable = (sentence: RegExp): Promise<void> =>
+    const assertUnreadable = (message: RegExp): Promise<void> =>
       DirectoryLock.acquire(root).then(
         () => assert.unreachable(),
         (error: TidemarkError) => {
-          assert.ok(refusal('DATA_DIRECTORY_INVALID', sentence)(error) && !error.retriable, String(error));
+          assert.ok(rejection('DATA_DIRECTORY_INVALID', message)(error) && !error.retriable, String(error));
         },
       );
     for (const text of ['', '{}', 'pid 5', '{"pid":-1,"startTime":"","token":""}']) {

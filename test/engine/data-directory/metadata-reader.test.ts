@@ -6,7 +6,7 @@ import type { MetadataImage } from '../../../src/engine/core/metadata/image.ts';
 import { type DataDirectory, openDataDirectory } from '../../../src/engine/data-directory/data-directory.ts';
 import { readMetadata } from '../../../src/engine/data-directory/metadata-reader.ts';
 import { QUORUM_DIRECTORY } from '../../../src/engine/log/quorum-store.ts';
-import { assertRefused } from '../client/refusals.ts';
+import { assertRejected } from '../client/refusals.ts';
 import { withDirectory } from './directory-fixtures.ts';
 import { clusterRecords, dataEntry, persistOf, topicRecords, writeEntries } from './voter-fixtures.ts';
 
@@ -44,19 +44,19 @@ const fileOf = (root: string, broker: number, name: string): string =>
 
 interface Read {
   readonly image: MetadataImage | undefined;
-  readonly sentences: readonly string[];
+  readonly messages: readonly string[];
 }
 
 /** Reads the metadata, and checks that no file has changed. */
 async function readOf(root: string): Promise<Read> {
   const before = stateOf(root);
-  const sentences: string[] = [];
-  const image = await readMetadata(root, (directory, sentence) => {
-    assert.ok(sentence.includes(directory), sentence);
-    sentences.push(sentence);
+  const messages: string[] = [];
+  const image = await readMetadata(root, (directory, message) => {
+    assert.ok(message.includes(directory), message);
+    messages.push(message);
   });
   assert.equal(stateOf(root), before);
-  return { image, sentences };
+  return { image, messages };
 }
 
 function stateOf(root: string): string[] {
@@ -75,7 +75,7 @@ const topicsOf = (image: MetadataImage | undefined): string[] | undefined =>
 test('a cluster that has only been founded has no metadata', () =>
   withCluster(
     async () => undefined,
-    async (root) => assert.equal(await readOf(root), { image: undefined, sentences: [] }),
+    async (root) => assert.equal(await readOf(root), { image: undefined, messages: [] }),
   ));
 
 test('the voter with the longest log is read: by its last term, and then by its length', () =>
@@ -86,9 +86,9 @@ test('the voter with the longest log is read: by its last term, and then by its 
       await writeVoterFiles(directory, 3, 2, 2);
     },
     async (root) => {
-      const { image, sentences } = await readOf(root);
+      const { image, messages } = await readOf(root);
       assert.equal(topicsOf(image), ['t0', 't1']);
-      assert.equal([image?.offset, image?.term, sentences], [4, 2, []]);
+      assert.equal([image?.offset, image?.term, messages], [4, 2, []]);
     },
   ));
 
@@ -138,11 +138,11 @@ test('the files of a running voter can be read', () =>
     try {
       await writeEntries(store, 1, 1, clusterRecords(directory.clusterId));
       for (let n = 0; n < 20; n++) {
-        const read = readMetadata(root, (_, sentence) => assert.unreachable(sentence));
+        const read = readMetadata(root, (_, message) => assert.unreachable(message));
         await store.persist(persistOf({ entries: [dataEntry(3 + n, 1, topicRecords(n))] }));
         const topics = (await read)?.fields.topics.size ?? -1;
         assert.ok(topics === n || topics === n + 1, `${topics} topics after ${n}`);
-        const image = await readMetadata(root, (_, sentence) => assert.unreachable(sentence));
+        const image = await readMetadata(root, (_, message) => assert.unreachable(message));
         assert.is(image?.fields.topics.size, n + 1);
       }
     } finally {
@@ -151,22 +151,22 @@ test('the files of a running voter can be read', () =>
     }
   }));
 
-test('damaged voter files are reported, and the others are read', () =>
+test('corrupt voter files are reported, and the others are read', () =>
   withCluster(
     async (directory) => {
       for (const broker of [1, 2]) await writeVoterFiles(directory, broker, 1, 4 - broker);
     },
     async (root) => {
       truncateSync(fileOf(root, 1, LOG), 100);
-      const { image, sentences } = await readOf(root);
+      const { image, messages } = await readOf(root);
       assert.equal(topicsOf(image), ['t0', 't1']);
-      assert.is(sentences.length, 1);
+      assert.is(messages.length, 1);
       rmSync(fileOf(root, 2, 'voter-id'));
       rmSync(join(root, 'broker-3'), { recursive: true });
       const none = await readOf(root);
       assert.is(none.image, undefined);
-      assert.equal(none.sentences.length, 2);
-      assert.match(none.sentences[1], /broker-2.*voter-id is missing/);
+      assert.equal(none.messages.length, 2);
+      assert.match(none.messages[1], /broker-2.*voter-id is missing/);
     },
   ));
 
@@ -180,14 +180,14 @@ test('voter files of another cluster are reported and not read', () =>
           const files = fileOf(root, 2, '');
           rmSync(files, { recursive: true });
           cpSync(fileOf(other, 1, ''), files, { recursive: true });
-          const { image, sentences } = await readOf(root);
+          const { image, messages } = await readOf(root);
           assert.equal(topicsOf(image), ['t0']);
-          assert.match(sentences[0], /belongs to voter 1 .*, not to voter 2/);
+          assert.match(messages[0], /belongs to voter 1 .*, not to voter 2/);
         },
       ),
   ));
 
-test('records that do not fit are refused with the name of their file', () =>
+test('records that do not fit are rejected with the name of their file', () =>
   withCluster(
     async (directory) => {
       const { store } = await directory.openVoterFiles(1);
@@ -195,7 +195,7 @@ test('records that do not fit are refused with the name of their file', () =>
       await store.close();
     },
     async (root) => {
-      await assertRefused(
+      await assertRejected(
         readMetadata(root, () => undefined),
         'DATA_DIRECTORY_INVALID',
         /broker-1.__cluster_metadata-0 cannot be read: .*does not fit/,

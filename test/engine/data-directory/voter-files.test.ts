@@ -61,7 +61,7 @@ function corrupt(disk: Disk, name: string, position: number): void {
   file.close();
 }
 
-async function refusalOf(opened: Promise<unknown>): Promise<string> {
+async function rejectionOf(opened: Promise<unknown>): Promise<string> {
   try {
     await opened;
   } catch (error) {
@@ -177,7 +177,7 @@ test('voter files are in order if the voter never said anything, or has ended cl
   assert.not(areVoterFilesClean(disk));
 });
 
-test('damaged files are set aside together with their identity', async () => {
+test('corrupt files are set aside together with their identity', async () => {
   for (const [name, position] of [
     ['00000000000000000001.log', 90],
     ['quorum-state', 20],
@@ -189,7 +189,7 @@ test('damaged files are set aside together with their identity', async () => {
     await persist(before, 3);
     await before.store.close();
     corrupt(disk, name, position);
-    assert.is(await refusalOf(openVoterFiles(disk, settings)), 'corrupt', name);
+    assert.is(await rejectionOf(openVoterFiles(disk, settings)), 'corrupt', name);
     assert.match(setVoterFilesAside(disk), /^memory:__cluster_metadata-0\.damaged-/);
     const after = await openVoterFiles(disk, settings);
     assert.is.not(after.member.directoryId, before.member.directoryId, name);
@@ -208,7 +208,7 @@ test('a partition of a topic is never taken for voter files, whatever the topic 
     assert.not(isVoterDirectory(partitionDirectory(topic, 9_999)), topic);
 });
 
-test('files of another cluster or another broker are refused', async () => {
+test('files of another cluster or another broker are rejected', async () => {
   for (const other of [
     { ...settings, clusterId: 'another' },
     { ...settings, broker: 3 },
@@ -217,7 +217,7 @@ test('files of another cluster or another broker are refused', async () => {
     const before = await openVoterFiles(disk, settings);
     await persist(before, 1);
     await before.store.close();
-    assert.is(await refusalOf(openVoterFiles(disk, other)), 'foreign');
+    assert.is(await rejectionOf(openVoterFiles(disk, other)), 'foreign');
   }
 });
 

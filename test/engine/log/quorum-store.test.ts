@@ -62,7 +62,7 @@ async function found(disk: FaultyDisk, settings?: Partial<QuorumStoreSettings>):
   }
 }
 
-/** The outcome of each flipped bit of a file, without those that are reported as damage. */
+/** The outcome of each flipped bit of a file, without those that are reported as corruption. */
 async function acceptedFlips(disk: FaultyDisk, file: string, step = 1): Promise<string[]> {
   const accepted: string[] = [];
   const bits = 8 * (disk.snapshot().get(file)?.length ?? 0);
@@ -99,7 +99,7 @@ test('persisted entries are read again, with their term, kind and data', async (
   assert.equal(state.hardState, { term: 3, vote: self });
 });
 
-test('after a clean end every flipped bit of the log and of quorum-state is noticed', async () => {
+test('after a clean end every flipped bit of the log and of quorum-state is detected', async () => {
   const disk = new FaultyDisk();
   const store = await threeTerms(disk);
   await store.close();
@@ -116,17 +116,17 @@ test('after a crash a flipped bit costs at most the last batch, and never change
     assert.match(outcome, /: 1\/1 2\/1 3\/2 4\/2 5\/3$/);
 });
 
-test('every flipped bit of a snapshot is noticed, also in its index and term', async () => {
+test('every flipped bit of a snapshot is detected, also in its index and term', async () => {
   const disk = new FaultyDisk();
   const store = await open(disk);
-  // A log with a single term, in which a wrong index could go unnoticed.
+  // A log with a single term, in which a wrong index could go undetected.
   await persist(store, { hardState: { term: 30, vote: undefined }, entries: entries(1, 20, 3) });
   await persist(store, { snapshot: snapshot(10, 3), firstIndex: 2 });
   const file = disk.files().find((name) => name.endsWith('.checkpoint')) as string;
   assert.equal(await acceptedFlips(disk, file), []);
 });
 
-test('a log that lost its end after a clean end is damaged, but not one that was truncated', async () => {
+test('a log that lost its end after a clean end is corrupt, but not one that was truncated', async () => {
   const disk = new FaultyDisk();
   await (await threeTerms(disk)).close();
   const lost = disk.kill();
@@ -185,7 +185,7 @@ test('a crash at any point of taking over a leader’s snapshot leaves the old l
   }
 });
 
-test("a log without the last entry of the voter's own snapshot is damaged", async () => {
+test("a log without the last entry of the voter's own snapshot is corrupt", async () => {
   const disk = new FaultyDisk();
   const store = await threeTerms(disk);
   await persist(store, { snapshot: snapshot(4, 2), firstIndex: 2 });
@@ -197,7 +197,7 @@ test("a log without the last entry of the voter's own snapshot is damaged", asyn
   assert.is(await found(gone), 'corrupt');
 });
 
-test('damage is noticed in segments that are not scanned', async () => {
+test('corruption is detected in segments that are not scanned', async () => {
   const disk = new FaultyDisk();
   const store = await open(disk);
   await persist(store, { hardState: { term: 3, vote: undefined }, entries: entries(1, 20, 3, 3_000) });
@@ -208,8 +208,8 @@ test('damage is noticed in segments that are not scanned', async () => {
   assert.is(await found(disk), 'corrupt');
 });
 
-test('files with a term that quorum-state does not know are damaged', async () => {
-  let damages = 0;
+test('files with a term that quorum-state does not know are corrupt', async () => {
+  let corruptions = 0;
   for (let seed = 1; seed <= 60; seed++) {
     const disk = new FaultyDisk({ seed });
     const store = await open(disk, { isDurable: false });
@@ -218,9 +218,9 @@ test('files with a term that quorum-state does not know are damaged', async () =
     await persist(store, { hardState: { term: 2, vote: self }, entries: entries(3, 3, 2) });
     const outcome = await found(disk.crash(), { isDurable: false, wasPowerLost: true });
     assert.ok(['corrupt', '', '1/1', '1/1 2/1', '1/1 2/1 3/2'].includes(outcome), outcome);
-    if (outcome === 'corrupt') damages += 1;
+    if (outcome === 'corrupt') corruptions += 1;
   }
-  assert.ok(damages > 0);
+  assert.ok(corruptions > 0);
 });
 
 test('a new directory survives a power cut', async () => {

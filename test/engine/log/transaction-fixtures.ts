@@ -1,4 +1,4 @@
-// A log with transactions, and what a simple look at all of its batches says about them.
+// A log with transactions, and what a simple scan of all of its batches says about them.
 
 import { wallTime } from '../../../src/engine/common/wall-time.ts';
 import {

@@ -49,10 +49,10 @@ test('nothing is changed after a change that has failed', () =>
     mkdirSync(join(root, 'made'));
     disk.open('made', 'create').close();
     disk.open('later', 'create').close();
-    const isRefused = (error: unknown): void =>
+    const isRejected = (error: unknown): void =>
       assert.ok(error instanceof DiskError && error.code === 'EISDIR');
-    await disk.written().then(() => assert.unreachable(), isRefused);
-    await kept.sync().then(() => assert.unreachable(), isRefused);
+    await disk.written().then(() => assert.unreachable(), isRejected);
+    await kept.sync().then(() => assert.unreachable(), isRejected);
     kept.close();
     assert.equal(readdirSync(root), ['made']);
   }));

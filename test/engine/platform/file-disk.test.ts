@@ -147,7 +147,7 @@ test('a large read grows the shared scratch buffer, which later reads reuse', ()
     file.close();
   }));
 
-test('a relative path is refused', () => {
+test('a relative path is rejected', () => {
   assert.throws(() => new FileDisk('data'), /must be an absolute path, not 'data'/);
 });
 
@@ -164,11 +164,11 @@ test('directories that settle at the same time are synced together, each once', 
     await Promise.all(all);
     assert.equal([...settled].sort(), ['a', 'a', 'b']);
     disk.remove('b');
-    const refused = await disk.syncDirectoryLater('b').then(
+    const rejected = await disk.syncDirectoryLater('b').then(
       () => 'settled',
       (error: DiskError) => error.code,
     );
-    assert.is(refused, 'ENOENT');
+    assert.is(rejected, 'ENOENT');
     await disk.syncDirectoryLater('a');
     clearInterval(alive);
   }));

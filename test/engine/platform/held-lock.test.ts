@@ -11,7 +11,7 @@ import { DiskError } from '../../../src/engine/log/files/disk.ts';
 import { FileDisk } from '../../../src/engine/platform/file-disk.ts';
 import { HeldLock } from '../../../src/engine/platform/held-lock.ts';
 import { until } from '../../threads/fixtures.ts';
-import { PlayedClock } from '../coordinator/environment-fixtures.ts';
+import { FakeClock } from '../coordinator/environment-fixtures.ts';
 import { withDirectory } from '../data-directory/directory-fixtures.ts';
 
 const isGone = (error: unknown): boolean => error instanceof DiskError && error.code === 'ENOENT';
@@ -20,7 +20,7 @@ test('a holder that stood still writes nothing once another process has taken it
   withDirectory(async (root) => {
     const path = join(root, '.lock');
     writeFileSync(path, 'mine');
-    const clock = new PlayedClock();
+    const clock = new FakeClock();
     const lock = new HeldLock({ path, mark: 'mine' }, clock);
     const disk = new FileDisk(root, { requireLock: lock.require });
     const file = disk.open('file', 'create');
@@ -48,7 +48,7 @@ test('a write does not count if the lock was taken while the holder stood still 
   withDirectory(async (root) => {
     const path = join(root, '.lock');
     writeFileSync(path, 'mine');
-    const clock = new PlayedClock();
+    const clock = new FakeClock();
     const lock = new HeldLock({ path, mark: 'mine' }, clock);
     let afterCheck = (): void => undefined;
     const requireLock = (): void => {
@@ -65,14 +65,14 @@ test('a write does not count if the lock was taken while the holder stood still 
     lock.stop();
   }));
 
-test('a holder that runs touches its lock, and notices when it was taken or deleted', () =>
+test('a holder that runs touches its lock, and detects when it was taken or deleted', () =>
   withDirectory(async (root) => {
     const path = join(root, '.lock');
     writeFileSync(path, 'mine');
-    const clock = new PlayedClock();
+    const clock = new FakeClock();
     const lock = new HeldLock({ path, mark: 'mine' }, clock);
     utimesSync(path, 1, 1);
-    clock.pass(LOCK_TOUCH_INTERVAL_MS);
+    clock.advance(LOCK_TOUCH_INTERVAL_MS);
     await until('the lock is touched', () => statSync(path).mtimeMs > 1_000);
     assert.ok(lock.isOurs);
     writeFileSync(path, 'of another process');

@@ -44,8 +44,8 @@ test('bytes arrive in order at each of several connections, also after a pause',
       const bytes = Buffer.alloc(2_000_000, fill);
       bytes.writeInt32BE(fill, bytes.length - 4);
       client.end(bytes);
-      const [answer] = await once(client, 'data');
-      assert.is(`${answer}`, 'thanks');
+      const [response] = await once(client, 'data');
+      assert.is(`${response}`, 'thanks');
       return { from: client.localPort as number, bytes };
     }),
   );

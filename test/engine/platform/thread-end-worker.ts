@@ -19,7 +19,7 @@ function work(n: number): void {
   const f = newFunction(n);
   for (let call = 0; call < CALLS; call++) f(outside.length);
   Atomics.store(begun, 0, 1);
-  // The tasks that V8 has scheduled run before the next turn, so that it schedules new ones.
+  // The tasks that V8 has scheduled run before the next event loop iteration, so that it schedules new ones.
   setImmediate(work, n + 1);
 }
 

@@ -52,16 +52,16 @@ test('V8 schedules no marking tasks while threads end, and does again after the 
   const first = terminateSafely(() => new Promise<string>((resolve) => (end = resolve)));
   const unasked = flags();
   assert.is(unasked !== asked, isV8Of20);
-  let refuse = (_: Error): void => {};
-  const second = terminateSafely(() => new Promise<never>((_, reject) => (refuse = reject)));
+  let rejectWith = (_: Error): void => {};
+  const second = terminateSafely(() => new Promise<never>((_, reject) => (rejectWith = reject)));
   end('ended');
   assert.is(await first, 'ended');
   assert.is(flags(), unasked);
   // A thread may have ended by itself meanwhile.
   afterThreadExit();
   assert.is(flags(), unasked);
-  refuse(new Error('refused'));
-  assert.is(await second.catch(({ message }: Error) => message), 'refused');
+  rejectWith(new Error('rejected'));
+  assert.is(await second.catch(({ message }: Error) => message), 'rejected');
   assert.is(flags(), asked);
 });
 

@@ -23,7 +23,7 @@ test('a region is filled with zeros when it is used again', () => {
   assert.ok(arena.bytes.subarray(address, address + 256).every((byte) => byte === 0));
 });
 
-test('memory that is full is refused', () => {
+test('memory that is full is rejected', () => {
   const arena = new Arena();
   assert.throws(
     () => {

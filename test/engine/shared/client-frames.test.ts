@@ -64,7 +64,7 @@ const isolation = fc.constantFrom<Isolation>('read_committed', 'read_uncommitted
 const aborted = fc.array(fc.record({ producerId: wide, firstOffset: wide }, PLAIN), { maxLength: 5 });
 const error = fc.constantFrom<ErrorCode>('NONE', 'OFFSET_OUT_OF_RANGE', 'KAFKA_STORAGE_ERROR');
 
-test('a produce request and its answer arrive as they were sent', () => {
+test('a produce request and its response arrive as they were sent', () => {
   const sent = fc.record(
     { partitionId: id, epoch: id, acks: fc.integer({ min: -1, max: 1 }), timeoutMs: id },
     PLAIN,
@@ -85,19 +85,19 @@ test('a produce request and its answer arrive as they were sent', () => {
     }),
   );
   fc.assert(
-    fc.property(fc.record({ error, baseOffset: wide }, PLAIN), (answer) => {
+    fc.property(fc.record({ error, baseOffset: wide }, PLAIN), (response) => {
       const into = { error: 'NONE' as ErrorCode, baseOffset: 0 };
       travel(
         PRODUCE_RESPONSE_BYTES,
-        () => encodeProduceResponse(arena, frame, CORRELATION, answer.error, answer.baseOffset),
+        () => encodeProduceResponse(arena, frame, CORRELATION, response.error, response.baseOffset),
         () => decodeProduceResponse(arena, frame, into),
       );
-      assert.equal(into, answer);
+      assert.equal(into, response);
     }),
   );
 });
 
-test('a fetch and its answer arrive as they were sent', () => {
+test('a fetch and its response arrive as they were sent', () => {
   const sent = fc.record(
     {
       partitionId: id,
@@ -120,9 +120,9 @@ test('a fetch and its answer arrive as they were sent', () => {
     }),
   );
   fc.assert(
-    fc.property(fc.record({ error, hwm: wide, logStart: wide, aborted }, PLAIN), batch, (answer, bytes) => {
+    fc.property(fc.record({ error, hwm: wide, logStart: wide, aborted }, PLAIN), batch, (response, bytes) => {
       const from = Math.min(3, bytes.length);
-      const length = fetchHeaderBytes(answer) + bytes.length - from;
+      const length = fetchHeaderBytes(response) + bytes.length - from;
       const {
         bytes: memory,
         from: begin,
@@ -130,16 +130,16 @@ test('a fetch and its answer arrive as they were sent', () => {
         ...header
       } = travel(
         length,
-        () => encodeFetchResponse(arena, frame, CORRELATION, { ...answer, bytes, from, to: bytes.length }),
+        () => encodeFetchResponse(arena, frame, CORRELATION, { ...response, bytes, from, to: bytes.length }),
         () => decodeFetchResponse(arena, frame, length),
       );
-      assert.equal(header, answer);
+      assert.equal(header, response);
       assert.equal(Uint8Array.from(memory.subarray(begin, to)), bytes.slice(from));
     }),
   );
 });
 
-test('a look-up of offsets and its answer arrive as they were sent', () => {
+test('a lookup of offsets and its response arrive as they were sent', () => {
   const sent = fc.record(
     { partitionId: id, timestamp: wide, fromAnyReplica: fc.boolean(), epoch: id, isolation },
     PLAIN,
@@ -154,12 +154,12 @@ test('a look-up of offsets and its answer arrive as they were sent', () => {
     }),
   );
   fc.assert(
-    fc.property(fc.record({ error, offset: wide, timestamp: wide, hwm: wide }, PLAIN), (answer) => {
-      const encode = (): void => encodeListOffsetsResponse(arena, frame, CORRELATION, answer);
+    fc.property(fc.record({ error, offset: wide, timestamp: wide, hwm: wide }, PLAIN), (response) => {
+      const encode = (): void => encodeListOffsetsResponse(arena, frame, CORRELATION, response);
       const decoded = travel(LIST_OFFSETS_RESPONSE_BYTES, encode, () =>
         decodeListOffsetsResponse(arena, frame),
       );
-      assert.equal(decoded, answer);
+      assert.equal(decoded, response);
     }),
   );
 });

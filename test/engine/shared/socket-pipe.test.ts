@@ -33,7 +33,7 @@ test('frames of any length arrive whole and in order, and a reader that waits ho
     const random = seededRandom(1);
     const lengths = Array.from({ length: 400 }, (_, n) => random(n % 20 === 0 ? 2 << 20 : 5_000));
     let written = 0;
-    // The writer goes on only when the pipe says that there is room.
+    // The writer goes on only when the pipe says that there is capacity.
     const write = (): void => {
       for (; written < lengths.length; written++) {
         const at = writer.reserve(lengths[written], written);

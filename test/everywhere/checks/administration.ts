@@ -1,6 +1,6 @@
 import * as assert from 'uvu/assert';
 import type { Acl } from '../../../src/index.ts';
-import { assertRefused } from '../../engine/client/refusals.ts';
+import { assertRejected } from '../../engine/client/refusals.ts';
 import { numbered, until } from '../../threads/fixtures.ts';
 import { attempt, type Checks } from '../trial.ts';
 
@@ -10,9 +10,9 @@ export const administration: Checks = {
     const topic = name();
     await admin.createTopic(topic, { partitions: 2 });
     assert.ok((await admin.listTopics()).includes(topic));
-    await assertRefused(admin.createTopic(topic), 'TOPIC_ALREADY_EXISTS');
-    await assertRefused(admin.createTopic(name(), { replicationFactor: 9 }), 'INVALID_REPLICATION_FACTOR');
-    await assertRefused(admin.createPartitions(topic, 2), 'INVALID_PARTITIONS');
+    await assertRejected(admin.createTopic(topic), 'TOPIC_ALREADY_EXISTS');
+    await assertRejected(admin.createTopic(name(), { replicationFactor: 9 }), 'INVALID_REPLICATION_FACTOR');
+    await assertRejected(admin.createPartitions(topic, 2), 'INVALID_PARTITIONS');
     await admin.createPartitions(topic, 9, { validateOnly: true });
     await admin.createPartitions(topic, 5);
     assert.equal(await client.producer().send(topic, { value: 'v', partition: 4 }), {
@@ -21,7 +21,7 @@ export const administration: Checks = {
     });
     await admin.deleteTopic(topic);
     assert.not((await admin.listTopics()).includes(topic));
-    await assertRefused(admin.deleteTopic(topic), 'UNKNOWN_TOPIC_OR_PARTITION');
+    await assertRejected(admin.deleteTopic(topic), 'UNKNOWN_TOPIC_OR_PARTITION');
   },
 
   async 'properties of topics are changed'({ client, name, topic }) {
@@ -36,11 +36,11 @@ export const administration: Checks = {
       remove: ['delete.retention.ms'],
     });
     assert.equal(await deletion(), { value: 86_400_000, source: 'default' });
-    await assertRefused(
+    await assertRejected(
       admin.alterTopicConfig(name(), { set: { 'delete.retention.ms': 5 } }),
       'UNKNOWN_TOPIC_OR_PARTITION',
     );
-    await assertRefused(admin.describeTopicConfig(name()), 'UNKNOWN_TOPIC_OR_PARTITION');
+    await assertRejected(admin.describeTopicConfig(name()), 'UNKNOWN_TOPIC_OR_PARTITION');
   },
 
   async 'records are deleted from the beginning'({ client, topic, values }) {
@@ -48,9 +48,9 @@ export const administration: Checks = {
     const { admin } = client;
     await client.producer().sendBatch(known, numbered(10));
     assert.equal(await admin.deleteRecords(known, { 0: 7 }), { 0: 7 });
-    await assertRefused(admin.deleteRecords(known, { 0: 11 }), 'OFFSET_OUT_OF_RANGE');
-    await assertRefused(admin.deleteRecords(known, { 3: 1 }), 'UNKNOWN_TOPIC_OR_PARTITION');
-    await assertRefused(values(known), 'OFFSET_OUT_OF_RANGE');
+    await assertRejected(admin.deleteRecords(known, { 0: 11 }), 'OFFSET_OUT_OF_RANGE');
+    await assertRejected(admin.deleteRecords(known, { 3: 1 }), 'UNKNOWN_TOPIC_OR_PARTITION');
+    await assertRejected(values(known), 'OFFSET_OUT_OF_RANGE');
     const { records } = await client.read(known, { partition: 0, timestamp: 0 });
     assert.equal(
       records.map(({ offset }) => offset),
@@ -79,7 +79,7 @@ export const administration: Checks = {
     }
     await admin.electLeaders({ topics: [topic] });
     assert.equal(await admin.electLeaders({ topics: [topic] }), []);
-    await assertRefused(
+    await assertRejected(
       admin.reassign([{ topic, partition: 0, replicas: [77] }]),
       'INVALID_REPLICA_ASSIGNMENT',
     );
@@ -114,7 +114,7 @@ export const administration: Checks = {
     assert.ok((await admin.listUsers()).includes(user));
     await admin.deleteUser(user);
     assert.ok(!(await admin.listUsers()).includes(user));
-    await assertRefused(admin.deleteUser(user), 'RESOURCE_NOT_FOUND');
+    await assertRejected(admin.deleteUser(user), 'RESOURCE_NOT_FOUND');
   },
 
   async 'access rules are created, listed and deleted'({ client, name }) {

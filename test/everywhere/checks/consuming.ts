@@ -1,5 +1,5 @@
 import * as assert from 'uvu/assert';
-import { assertRefused } from '../../engine/client/refusals.ts';
+import { assertRejected } from '../../engine/client/refusals.ts';
 import { take, texts } from '../../threads/consumer-fixtures.ts';
 import { numbered, until } from '../../threads/fixtures.ts';
 import type { Checks } from '../trial.ts';
@@ -82,7 +82,7 @@ export const consuming: Checks = {
     await until('it has the partition', () => first.assignment.length === 1);
     const second = client.consumer(options);
     const running = second.run(() => undefined);
-    await assertRefused(ended, 'FENCED_INSTANCE_ID');
+    await assertRejected(ended, 'FENCED_INSTANCE_ID');
     await until('the other one has it', () => second.assignment.length === 1);
     await Promise.all([first.close(), second.close()]);
     await running;
@@ -94,21 +94,21 @@ export const consuming: Checks = {
     await client.producer().sendBatch(source, numbered(5));
     const consumer = client.consumer({ group, topics: source });
     await take(consumer, 4);
-    await assertRefused(admin.resetOffsets(group, { to: 'earliest' }), 'NON_EMPTY_GROUP');
-    await assertRefused(admin.deleteGroup(group), 'NON_EMPTY_GROUP');
+    await assertRejected(admin.resetOffsets(group, { to: 'earliest' }), 'NON_EMPTY_GROUP');
+    await assertRejected(admin.deleteGroup(group), 'NON_EMPTY_GROUP');
     await consumer.close();
     const change = { topic: source, partition: 0, previous: 3, offset: 1 };
     assert.equal(await admin.resetOffsets(group, { to: { shiftBy: -2 } }), [change]);
     const second = await topic();
     await admin.resetOffsets(group, { topics: second, to: 'latest' });
     await admin.deleteOffsets(group, source);
-    await assertRefused(admin.deleteOffsets(group, source), 'UNKNOWN_TOPIC_OR_PARTITION');
+    await assertRejected(admin.deleteOffsets(group, source), 'UNKNOWN_TOPIC_OR_PARTITION');
     assert.equal(
       (await admin.describeGroup(group)).partitions.map((each) => each.topic),
       [second],
     );
     await admin.deleteGroup(group);
-    await assertRefused(admin.describeGroup(group), 'GROUP_ID_NOT_FOUND');
-    await assertRefused(admin.deleteGroup(group), 'GROUP_ID_NOT_FOUND');
+    await assertRejected(admin.describeGroup(group), 'GROUP_ID_NOT_FOUND');
+    await assertRejected(admin.deleteGroup(group), 'GROUP_ID_NOT_FOUND');
   },
 };

@@ -2,7 +2,7 @@ import * as zlib from 'node:zlib';
 import * as assert from 'uvu/assert';
 import { partitionOfKey } from '../../../src/engine/client/topic-sender.ts';
 import { json, type TidemarkError } from '../../../src/index.ts';
-import { assertRefused, outcomeOf } from '../../engine/client/refusals.ts';
+import { assertRejected, outcomeOf } from '../../engine/client/refusals.ts';
 import { numbered } from '../../threads/fixtures.ts';
 import type { Checks } from '../trial.ts';
 
@@ -86,11 +86,11 @@ export const producing: Checks = {
   async 'records that cannot be written are rejected'({ client, topic }) {
     const name = await topic(1, { 'max.message.bytes': 10_000 });
     const producer = client.producer();
-    await assertRefused(producer.send(name, { value: 'x'.repeat(20_000) }), 'MESSAGE_TOO_LARGE');
-    await assertRefused(producer.send(name, { value: 'v', partition: 7 }), 'UNKNOWN_TOPIC_OR_PARTITION');
-    await assertRefused(producer.send('no topic?', { value: 'v' }), 'INVALID_TOPIC_EXCEPTION');
+    await assertRejected(producer.send(name, { value: 'x'.repeat(20_000) }), 'MESSAGE_TOO_LARGE');
+    await assertRejected(producer.send(name, { value: 'v', partition: 7 }), 'UNKNOWN_TOPIC_OR_PARTITION');
+    await assertRejected(producer.send('no topic?', { value: 'v' }), 'INVALID_TOPIC_EXCEPTION');
     const compacted = await topic(1, { 'cleanup.policy': 'compact' });
-    await assertRefused(producer.send(compacted, { value: 'v' }), 'INVALID_RECORD');
+    await assertRejected(producer.send(compacted, { value: 'v' }), 'INVALID_RECORD');
   },
 
   async 'more min.insync.replicas than replicas'({ client, name }) {
@@ -129,8 +129,8 @@ export const producing: Checks = {
     await client.producer().sendBatch(known, numbered(5));
     const read = (topicName: string, partition: number, offset: number): Promise<unknown> =>
       client.read(topicName, { partition, offset });
-    await assertRefused(read(known, 0, 9), 'OFFSET_OUT_OF_RANGE', /from 0 up to 5/);
-    await assertRefused(read(known, 1, 0), 'UNKNOWN_TOPIC_OR_PARTITION');
-    await assertRefused(read(name(), 0, 0), 'UNKNOWN_TOPIC_OR_PARTITION');
+    await assertRejected(read(known, 0, 9), 'OFFSET_OUT_OF_RANGE', /from 0 up to 5/);
+    await assertRejected(read(known, 1, 0), 'UNKNOWN_TOPIC_OR_PARTITION');
+    await assertRejected(read(name(), 0, 0), 'UNKNOWN_TOPIC_OR_PARTITION');
   },
 };

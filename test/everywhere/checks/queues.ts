@@ -1,6 +1,6 @@
 import * as assert from 'uvu/assert';
 import { json, type TidemarkError, UnrecoverableError } from '../../../src/index.ts';
-import { assertRefused } from '../../engine/client/refusals.ts';
+import { assertRejected } from '../../engine/client/refusals.ts';
 import { sleep, until } from '../../threads/fixtures.ts';
 import { attempt, type Checks } from '../trial.ts';
 
@@ -126,7 +126,7 @@ export const queues: Checks = {
     while (jobs.length < 3) jobs.push(...(await queue.receive({ max: 3 - jobs.length, waitMs: 10_000 })));
     const [a, b, c] = jobs;
     await a.ack();
-    await assertRefused(a.ack(), 'INVALID_RECORD_STATE');
+    await assertRejected(a.ack(), 'INVALID_RECORD_STATE');
     await b.extend(60_000);
     await b.retry({ delayMs: 10 });
     await c.reject('no good');
@@ -148,7 +148,7 @@ export const queues: Checks = {
       })
       .on('failed', () => undefined);
     assert.equal(await Promise.all([1, 2].map((value) => queue.request(value))), [2, 4]);
-    await assertRefused(queue.request(3), 'HANDLER_FAILED', /three is too much/);
+    await assertRejected(queue.request(3), 'HANDLER_FAILED', /three is too much/);
     await queue.close();
   },
 
@@ -213,7 +213,7 @@ export const queues: Checks = {
 
   async 'a topic that others need is no queue'({ client, topic }) {
     const queue = client.queue(await topic());
-    await assertRefused(queue.send(1), 'INVALID_ARGUMENT');
+    await assertRejected(queue.send(1), 'INVALID_ARGUMENT');
     await queue.close();
   },
 

@@ -1,5 +1,5 @@
 import * as assert from 'uvu/assert';
-import { assertRefused } from '../../engine/client/refusals.ts';
+import { assertRejected } from '../../engine/client/refusals.ts';
 import { numbered, until } from '../../threads/fixtures.ts';
 import type { Checks, Trial } from '../trial.ts';
 
@@ -40,7 +40,7 @@ export const transactions: Checks = {
       producer.transaction(async (tx) => void (await tx.send(target, { value })));
     await write(old, 'old');
     await write(client.producer({ transactionalId }), 'new');
-    await assertRefused(write(old, 'older'), 'PRODUCER_FENCED');
+    await assertRejected(write(old, 'older'), 'PRODUCER_FENCED');
     await assertCommitted({ values }, target, ['old', 'new']);
   },
 
@@ -48,7 +48,7 @@ export const transactions: Checks = {
     const target = await topic();
     const producer = client.producer({ transactionTimeoutMs: 100_000_000 });
     const write = producer.transaction(async (tx) => void (await tx.send(target, { value: 'v' })));
-    await assertRefused(write, 'INVALID_TRANSACTION_TIMEOUT');
+    await assertRejected(write, 'INVALID_TRANSACTION_TIMEOUT');
   },
 
   async 'a handler writes its output exactly once'({ client, name, topic, values }) {

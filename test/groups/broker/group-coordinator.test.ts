@@ -82,27 +82,27 @@ const offsetOf = (offset: number, metadata = ''): CommittedOffset => ({
   committedAtMs: 1_700_000_000_000,
 });
 
-/** Commits an offset as a client that is no member. Returns the answers. */
+/** Commits an offset as a client that is no member. Returns the responses. */
 function commit(shard: GroupShard, offset: number, partitions = 1, metadata = ''): GroupError[] {
-  const answers: GroupError[] = [];
+  const responses: GroupError[] = [];
   const offsets = Array.from({ length: partitions }, (_, partition) => ({
     topic: 'orders',
     partition,
     value: offsetOf(offset, metadata),
   }));
   const request = { group: 'g', memberId: '', instanceId: null, generation: -1, offsets };
-  shard.commit(request, 0, (error) => answers.push(error));
-  return answers;
+  shard.commit(request, 0, (error) => responses.push(error));
+  return responses;
 }
 
 test('an offset is acknowledged once the followers have its record, which has the format of Kafka', () =>
   withCoordinators(async (coordinators) => {
     const { brokers, partition } = coordinators;
-    const answers = commit(await coordinators.settled(1), 7);
+    const responses = commit(await coordinators.settled(1), 7);
     brokers.get(1).runOnce();
-    assert.equal(answers, []);
+    assert.equal(responses, []);
     await brokers.settle();
-    assert.equal(answers, ['NONE']);
+    assert.equal(responses, ['NONE']);
     const [{ key, value }] = readBatch(brokers.bytes(2, partition));
     assert.equal(decodeGroupRecordKey(key as Uint8Array), {
       kind: 'offset',
@@ -143,7 +143,7 @@ test('the next leader of a partition loads its groups, and the last one refers c
     assert.equal(second.offsets.committed('g', 'orders', 0), offsetOf(7));
   }));
 
-test('a broker that has not heard of its replacement yet does not answer with outdated offsets', () =>
+test('a broker that has not heard of its replacement yet does not respond with outdated offsets', () =>
   withCoordinators(async (coordinators) => {
     const { brokers, partition } = coordinators;
     commit(await coordinators.settled(1), 7);
@@ -153,9 +153,9 @@ test('a broker that has not heard of its replacement yet does not answer with ou
     const follow = coordinators.lead(2);
     assert.is(toRead(), 'NOT_COORDINATOR');
     await follow();
-    const answers = commit(await coordinators.settled(2), 8);
+    const responses = commit(await coordinators.settled(2), 8);
     await brokers.settle();
-    assert.equal(answers, ['NONE']);
+    assert.equal(responses, ['NONE']);
     const next = coordinators.of(2).shardToRead({ partitionFor: () => partition }, '') as GroupShard;
     assert.is(next.offsets.committed('g', 'orders', 0)?.offset, 8);
   }));
@@ -163,7 +163,7 @@ test('a broker that has not heard of its replacement yet does not answer with ou
 test('groups are served only once everything that the new leader has read is committed', () =>
   withCoordinators(async (coordinators) => {
     const { brokers, partition } = coordinators;
-    const answers = commit(await coordinators.settled(1), 7);
+    const responses = commit(await coordinators.settled(1), 7);
     brokers.get(1).runOnce();
     const follow = coordinators.lead(1);
     for (let n = 0; n < 20; n++) {
@@ -172,7 +172,7 @@ test('groups are served only once everything that the new leader has read is com
       await new Promise((resolve) => setImmediate(resolve));
     }
     assert.is(brokers.replica(1, partition).hwm, 0);
-    assert.equal(answers, []);
+    assert.equal(responses, []);
     await follow();
     const shard = await coordinators.settled(1);
     assert.is(shard.offsets.committed('g', 'orders', 0)?.offset, 7);
@@ -214,9 +214,9 @@ test('offsets that do not fit into one batch are committed together all the same
   withCoordinators(
     async (coordinators) => {
       const { brokers, partition } = coordinators;
-      const answers = commit(await coordinators.settled(1), 7, 1_500, 'm'.repeat(1_000));
+      const responses = commit(await coordinators.settled(1), 7, 1_500, 'm'.repeat(1_000));
       await brokers.settle();
-      assert.equal(answers, ['NONE']);
+      assert.equal(responses, ['NONE']);
       assert.is(brokers.replica(2, partition).log.leo, 1_500);
       await coordinators.lead(2)();
       assert.is((await coordinators.settled(2)).offsets.committed('g', 'orders', 1_499)?.offset, 7);

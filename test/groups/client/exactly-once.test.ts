@@ -21,7 +21,7 @@ function batchOf(partition: number): FetchedBatch {
   return { fetcher: fetcher as unknown as PartitionFetcher, records: [record], nextOffset: 1 };
 }
 
-test('output whose commit was not answered is not written again after another member took one of its partitions', async () => {
+test('output whose commit got no response is not written again after another member took one of its partitions', async () => {
   const batches = [batchOf(0), batchOf(1)];
   const [first, lost] = batches;
   const written: (readonly RecordInput[])[] = [];
@@ -33,7 +33,7 @@ test('output whose commit was not answered is not written again after another me
     if (written.length > 1) return;
     // It is committed, and the other member goes on from there.
     (lost.fetcher as { progress: PartitionProgress | undefined }).progress = undefined;
-    throw new TidemarkError('REQUEST_TIMED_OUT', 'The coordinator does not answer.');
+    throw new TidemarkError('REQUEST_TIMED_OUT', 'The coordinator does not respond.');
   };
   const committed = new Map([
     [0, 1],

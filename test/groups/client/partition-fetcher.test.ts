@@ -23,10 +23,10 @@ function logOf(batches: number): Buffer[] {
   });
 }
 
-/** A broker that answers with all batches from an offset on. `damage` may change a copy of them. */
+/** A broker that responds with all batches from an offset on. `corrupt` may change a copy of them. */
 function sessionWith(
   log: readonly Buffer[],
-  damage: (bytes: Buffer, fetch: number) => void = () => undefined,
+  corrupt: (bytes: Buffer, fetch: number) => void = () => undefined,
 ): { session: Session; fetched: number[] } {
   const fetched: number[] = [];
   const hwm = log.length * BATCH_RECORDS;
@@ -36,8 +36,8 @@ function sessionWith(
       if (offset === hwm) return () => undefined;
       fetched.push(offset);
       const bytes = Buffer.concat(log.slice(Math.floor(offset / BATCH_RECORDS)));
-      damage(bytes, fetched.length);
-      const answer: FetchResponse = {
+      corrupt(bytes, fetched.length);
+      const response: FetchResponse = {
         error: 'NONE',
         hwm,
         logStart: 0,
@@ -47,7 +47,7 @@ function sessionWith(
         to: bytes.length,
       };
       queueMicrotask(() => {
-        take(answer);
+        take(response);
         // The link uses this memory again.
         bytes.fill(0);
       });
@@ -109,7 +109,7 @@ async function takeAll(
 const offsetsIn = (batches: readonly FetchedBatch[]): number[] =>
   batches.flatMap(({ records }) => records.map(({ offset }) => offset));
 
-test('a large answer is handed out in pieces, so that the event loop gets its turn', async () => {
+test('a large response is handed out in pieces, so that the event loop is not blocked', async () => {
   const log = logOf(10);
   const { session, fetched } = sessionWith(log);
   const taken = await takeAll(session, 10 * BATCH_RECORDS);
@@ -122,7 +122,7 @@ test('a large answer is handed out in pieces, so that the event loop gets its tu
   assert.equal(fetched, [0]);
 });
 
-test('a damaged batch in a later piece is fetched again, and no record is lost or repeated', async () => {
+test('a corrupt batch in a later piece is fetched again, and no record is lost or repeated', async () => {
   const { session, fetched } = sessionWith(logOf(10), (bytes, fetch) => {
     if (fetch === 1) bytes[Math.floor(bytes.length * 0.55)] ^= 1;
   });

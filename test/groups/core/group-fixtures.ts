@@ -18,9 +18,9 @@ export const GROUP = 'g';
 export const SESSION_MS = 10_000;
 export const REBALANCE_MS = 60_000;
 
-/** The answer to a request, once there is one. */
+/** The response to a request, once there is one. */
 export interface Outcome<T> {
-  answer?: T;
+  result?: T;
 }
 
 interface StoredRecord {
@@ -58,7 +58,7 @@ export class TestCoordinator {
   }
 
   /** Moves the time on in small steps, as a broker looks at its groups. */
-  pass(milliseconds: number): void {
+  advance(milliseconds: number): void {
     const endMs = this.nowMs + milliseconds;
     while (this.nowMs < endMs) {
       this.nowMs = Math.min(endMs, this.nowMs + 100);
@@ -102,8 +102,8 @@ export class TestCoordinator {
       protocols: protocolsOf('range'),
       needsKnownId: false,
     };
-    this.shard.join(GROUP, { ...defaults, ...request }, this.nowMs, (answer) => {
-      outcome.answer = answer;
+    this.shard.join(GROUP, { ...defaults, ...request }, this.nowMs, (result) => {
+      outcome.result = result;
     });
     return outcome;
   }
@@ -127,8 +127,8 @@ export class TestCoordinator {
       protocol: null,
       assignments: given,
     };
-    this.shard.sync(GROUP, request, this.nowMs, (answer) => {
-      outcome.answer = answer;
+    this.shard.sync(GROUP, request, this.nowMs, (result) => {
+      outcome.result = result;
     });
     return outcome;
   }
@@ -146,9 +146,9 @@ export class TestCoordinator {
     const leaving = members.map((each) =>
       typeof each === 'string' ? { memberId: each, instanceId: null } : each,
     );
-    const answers: GroupError[] = [];
-    this.shard.leave(GROUP, leaving, this.nowMs, (errors) => answers.push(...errors));
-    return answers;
+    const results: GroupError[] = [];
+    this.shard.leave(GROUP, leaving, this.nowMs, (errors) => results.push(...errors));
+    return results;
   }
 
   /** Commits an offset of partition 0 of topic t, by default as a client that is no member. */
@@ -158,7 +158,7 @@ export class TestCoordinator {
     const offsets = [{ topic: 't', partition, value }];
     const commit = { group: GROUP, memberId, instanceId: null, generation, offsets };
     this.shard.commit(commit, this.nowMs, (error) => {
-      outcome.answer = error;
+      outcome.result = error;
     });
     return outcome;
   }
@@ -170,7 +170,7 @@ export class TestCoordinator {
   delete(): Outcome<GroupError> {
     const outcome: Outcome<GroupError> = {};
     this.shard.delete(GROUP, (error) => {
-      outcome.answer = error;
+      outcome.result = error;
     });
     return outcome;
   }
@@ -181,7 +181,7 @@ export class TestCoordinator {
     for (let n = 0; n < count; n++) {
       const joined = this.join(request);
       for (const memberId of ids) this.join({ ...request, memberId });
-      ids.push(joined.answer?.memberId as string);
+      ids.push(joined.result?.memberId as string);
     }
     this.share(ids);
     return ids;

@@ -7,11 +7,11 @@ const RETENTION_MS = 1_000_000;
 
 test('a client that is no member commits offsets as long as the group has no members', () => {
   const coordinator = new TestCoordinator();
-  assert.is(coordinator.commit(1).answer, 'NONE');
+  assert.is(coordinator.commit(1).result, 'NONE');
   const [only] = coordinator.form(1);
-  assert.is(coordinator.commit(2).answer, 'UNKNOWN_MEMBER_ID');
+  assert.is(coordinator.commit(2).result, 'UNKNOWN_MEMBER_ID');
   coordinator.leave(only);
-  assert.is(coordinator.commit(3).answer, 'NONE');
+  assert.is(coordinator.commit(3).result, 'NONE');
   assert.is(coordinator.committed(), 3);
 });
 
@@ -19,10 +19,10 @@ test('a member commits in its own generation only', () => {
   const coordinator = new TestCoordinator();
   const [only] = coordinator.form(1);
   const { generation } = coordinator.group;
-  assert.is(coordinator.commit(1, only, generation).answer, 'NONE');
-  assert.is(coordinator.commit(2, only, generation - 1).answer, 'ILLEGAL_GENERATION');
-  assert.is(coordinator.commit(2, only, -1).answer, 'ILLEGAL_GENERATION');
-  assert.is(coordinator.commit(2, 'x', generation).answer, 'UNKNOWN_MEMBER_ID');
+  assert.is(coordinator.commit(1, only, generation).result, 'NONE');
+  assert.is(coordinator.commit(2, only, generation - 1).result, 'ILLEGAL_GENERATION');
+  assert.is(coordinator.commit(2, only, -1).result, 'ILLEGAL_GENERATION');
+  assert.is(coordinator.commit(2, 'x', generation).result, 'UNKNOWN_MEMBER_ID');
   assert.is(coordinator.committed(), 1);
 });
 
@@ -31,25 +31,25 @@ test('a member commits what it has read while a rebalance waits for it, and not 
   const [first] = coordinator.form(1);
   coordinator.join();
   assert.is(coordinator.group.state, 'joining');
-  assert.is(coordinator.commit(1, first, 1).answer, 'NONE');
+  assert.is(coordinator.commit(1, first, 1).result, 'NONE');
   coordinator.join({ memberId: first });
   assert.is(coordinator.group.state, 'syncing');
-  assert.is(coordinator.commit(2, first, 2).answer, 'REBALANCE_IN_PROGRESS');
-  assert.is(coordinator.commit(2, first, 1).answer, 'ILLEGAL_GENERATION');
+  assert.is(coordinator.commit(2, first, 2).result, 'REBALANCE_IN_PROGRESS');
+  assert.is(coordinator.commit(2, first, 1).result, 'ILLEGAL_GENERATION');
   assert.is(coordinator.committed(), 1);
 });
 
 test('a member of a group that is gone cannot commit', () => {
   const coordinator = new TestCoordinator();
-  assert.is(coordinator.commit(1, 'x', 3).answer, 'GROUP_ID_NOT_FOUND');
+  assert.is(coordinator.commit(1, 'x', 3).result, 'GROUP_ID_NOT_FOUND');
 });
 
 test('a commit keeps the session of its member alive', () => {
   const coordinator = new TestCoordinator();
   const [only] = coordinator.form(1);
-  coordinator.pass(SESSION_MS - 100);
+  coordinator.advance(SESSION_MS - 100);
   coordinator.commit(1, only, 1);
-  coordinator.pass(SESSION_MS - 100);
+  coordinator.advance(SESSION_MS - 100);
   assert.is(coordinator.heartbeat(only), 'NONE');
 });
 
@@ -57,10 +57,10 @@ test('an offset is acknowledged and visible once it is committed', () => {
   const coordinator = new TestCoordinator();
   coordinator.commitsAtOnce = false;
   const commit = coordinator.commit(1);
-  assert.is(commit.answer, undefined);
+  assert.is(commit.result, undefined);
   assert.is(coordinator.committed(), undefined);
   coordinator.settle();
-  assert.is(commit.answer, 'NONE');
+  assert.is(commit.result, 'NONE');
   assert.equal(coordinator.shard.offsets.committed(GROUP, 't', 0), {
     offset: 1,
     leaderEpoch: 3,
@@ -75,7 +75,7 @@ test('an offset that cannot be written leaves the last one in place', () => {
   coordinator.commitsAtOnce = false;
   const commit = coordinator.commit(2);
   coordinator.settle('COORDINATOR_NOT_AVAILABLE');
-  assert.is(commit.answer, 'COORDINATOR_NOT_AVAILABLE');
+  assert.is(commit.result, 'COORDINATOR_NOT_AVAILABLE');
   assert.is(coordinator.committed(), 1);
 });
 
@@ -88,12 +88,12 @@ test('requests for a group that does not exist say so', () => {
 
 test('only a group without members can be deleted, and its offsets go with it', () => {
   const coordinator = new TestCoordinator();
-  assert.is(coordinator.delete().answer, 'GROUP_ID_NOT_FOUND');
+  assert.is(coordinator.delete().result, 'GROUP_ID_NOT_FOUND');
   const [only] = coordinator.form(1);
   coordinator.commit(1, only, 1);
-  assert.is(coordinator.delete().answer, 'NON_EMPTY_GROUP');
+  assert.is(coordinator.delete().result, 'NON_EMPTY_GROUP');
   coordinator.leave(only);
-  assert.is(coordinator.delete().answer, 'NONE');
+  assert.is(coordinator.delete().result, 'NONE');
   for (let n = 0; n < 2; n++) {
     assert.not(coordinator.shard.has(GROUP));
     assert.is(coordinator.committed(), undefined);
@@ -109,7 +109,7 @@ test('a deletion includes the offsets that were being written before it', () => 
   const deleted = coordinator.delete();
   coordinator.commit(3);
   while (coordinator.uncommitted > 0) coordinator.settle();
-  assert.is(deleted.answer, 'NONE');
+  assert.is(deleted.result, 'NONE');
   for (let n = 0; n < 2; n++) {
     assert.is(coordinator.committed(0), 3);
     assert.is(coordinator.committed(1), undefined);
@@ -123,16 +123,16 @@ test('a member that joins while its group is being deleted keeps the group', () 
   coordinator.leave(old);
   coordinator.commitsAtOnce = false;
   coordinator.delete();
-  const { answer } = coordinator.join();
+  const { result } = coordinator.join();
   coordinator.settle();
-  assert.is(coordinator.heartbeat(answer?.memberId as string), 'NONE');
+  assert.is(coordinator.heartbeat(result?.memberId as string), 'NONE');
 });
 
 test('a client that is about to join a deleted group has to begin anew', () => {
   const coordinator = new TestCoordinator();
-  const { answer } = coordinator.join({ needsKnownId: true });
-  assert.is(coordinator.delete().answer, 'NONE');
-  assert.is(coordinator.join({ memberId: answer?.memberId }).answer?.error, 'UNKNOWN_MEMBER_ID');
+  const { result } = coordinator.join({ needsKnownId: true });
+  assert.is(coordinator.delete().result, 'NONE');
+  assert.is(coordinator.join({ memberId: result?.memberId }).result?.error, 'UNKNOWN_MEMBER_ID');
 });
 
 test('offsets expire once their group has been empty for the retention time', () => {
@@ -176,7 +176,7 @@ test('an offset that is being written while the last one expires is kept', () =>
   const commit = coordinator.commit(2);
   coordinator.shard.expire(coordinator.nowMs);
   while (coordinator.uncommitted > 0) coordinator.settle();
-  assert.is(commit.answer, 'NONE');
+  assert.is(commit.result, 'NONE');
   assert.is(coordinator.committed(), 2);
 });
 
@@ -185,7 +185,7 @@ test('a group without members and offsets is forgotten, unless a client is about
   coordinator.join({ needsKnownId: true });
   coordinator.shard.expire(coordinator.nowMs);
   assert.ok(coordinator.shard.has(GROUP));
-  coordinator.pass(SESSION_MS);
+  coordinator.advance(SESSION_MS);
   coordinator.shard.expire(coordinator.nowMs);
   assert.not(coordinator.shard.has(GROUP));
 });
@@ -195,18 +195,18 @@ test('after a failover a stable group goes on with its members, assignments and 
   const [leader, follower] = coordinator.form(2);
   const { generation, protocol, protocolType } = coordinator.group;
   coordinator.commit(7, follower, generation);
-  coordinator.pass(SESSION_MS - 100);
+  coordinator.advance(SESSION_MS - 100);
   coordinator.failOver();
   assert.is(coordinator.group.state, 'stable');
   assert.is(coordinator.group.leader, leader);
   assert.equal([coordinator.group.protocolType, coordinator.group.protocol], [protocolType, protocol]);
   assert.is(coordinator.committed(), 7);
   // Members have a whole session to find the new coordinator.
-  coordinator.pass(SESSION_MS - 100);
+  coordinator.advance(SESSION_MS - 100);
   assert.is(coordinator.heartbeat(follower, generation), 'NONE');
-  const { answer } = coordinator.sync({ memberId: follower, generation });
-  assert.is(Buffer.from(answer?.assignment ?? []).toString(), follower);
-  coordinator.pass(100);
+  const { result } = coordinator.sync({ memberId: follower, generation });
+  assert.is(Buffer.from(result?.assignment ?? []).toString(), follower);
+  coordinator.advance(100);
   assert.is(coordinator.heartbeat(follower, generation), 'REBALANCE_IN_PROGRESS');
 });
 
@@ -220,20 +220,20 @@ test('a failover sends the members that wait to the new coordinator', () => {
   joined.form(1);
   const waiting = joined.join();
   for (const each of [coordinator, joined]) each.failOver();
-  assert.is(synced.answer?.error, 'NOT_COORDINATOR');
-  assert.is(waiting.answer?.error, 'NOT_COORDINATOR');
+  assert.is(synced.result?.error, 'NOT_COORDINATOR');
+  assert.is(waiting.result?.error, 'NOT_COORDINATOR');
 });
 
 test('a failover during a rebalance falls back to the last generation that was written', () => {
   const coordinator = new TestCoordinator();
   const [only] = coordinator.form(1);
   coordinator.join();
-  const { answer } = coordinator.join({ memberId: only });
-  assert.is(answer?.generation, 2);
+  const { result } = coordinator.join({ memberId: only });
+  assert.is(result?.generation, 2);
   coordinator.failOver();
   assert.is(coordinator.heartbeat(only, 2), 'ILLEGAL_GENERATION');
   assert.equal([...coordinator.group.members.keys()], [only]);
-  assert.is(coordinator.join({ memberId: only }).answer?.generation, 2);
+  assert.is(coordinator.join({ memberId: only }).result?.generation, 2);
 });
 
 test('an empty group keeps its generation through a failover', () => {
@@ -242,15 +242,15 @@ test('an empty group keeps its generation through a failover', () => {
   coordinator.leave(only);
   coordinator.failOver();
   assert.is(coordinator.group.state, 'empty');
-  assert.is(coordinator.join().answer?.generation, 3);
+  assert.is(coordinator.join().result?.generation, 3);
 });
 
 test('a static member is known by its instance id after a failover', () => {
   const coordinator = new TestCoordinator();
   coordinator.form(1, { instanceId: 'i' });
   coordinator.failOver();
-  const { answer } = coordinator.join({ instanceId: 'i' });
-  assert.is(answer?.skipAssignment, true);
+  const { result } = coordinator.join({ instanceId: 'i' });
+  assert.is(result?.skipAssignment, true);
   assert.is(coordinator.group.members.size, 1);
 });
 
@@ -263,7 +263,7 @@ test('a group that is larger than a lowered limit shrinks after the restart', ()
   assert.is(coordinator.heartbeat(ids[0]), 'REBALANCE_IN_PROGRESS');
   const joined = ids.map((memberId) => coordinator.join({ memberId }));
   assert.equal(
-    joined.map(({ answer }) => answer?.error),
+    joined.map(({ result }) => result?.error),
     ['NONE', 'NONE', 'GROUP_MAX_SIZE_REACHED'],
   );
   assert.is(coordinator.group.members.size, 2);

@@ -19,7 +19,7 @@ const planted: readonly PlantedFault[] = [
   'forgets sessions in a failover',
 ];
 for (const fault of planted)
-  test(`the simulation notices a coordinator that ${fault}`, () => {
+  test(`the simulation detects a coordinator that ${fault}`, () => {
     let seed = 1;
     while (seed <= SEEDS && new GroupSimulation(seed, fault).run().length === 0) seed++;
     assert.ok(seed <= SEEDS);

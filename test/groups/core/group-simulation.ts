@@ -1,4 +1,4 @@
-import { PlayedClock } from '../../engine/coordinator/environment-fixtures.ts';
+import { FakeClock } from '../../engine/coordinator/environment-fixtures.ts';
 import { Dice } from '../../sim/dice.ts';
 import { GroupChecker } from './group-checker.ts';
 import { GROUP } from './group-fixtures.ts';
@@ -18,12 +18,12 @@ const SLACK_MS = 2_000;
 /** As long as only static members are missing, a rebalance waits until their sessions end. */
 const JOINING_MAX_MS = STATIC_SESSION_MS + REBALANCE_MS + SLACK_MS;
 const SYNCING_MAX_MS = REBALANCE_MS + SLACK_MS;
-const MEMBERS_MAX = 6;
+const MAX_MEMBERS = 6;
 
 /** A group whose members and coordinators fail for two minutes and then recover. Returns what went wrong. */
 export class GroupSimulation {
   readonly checker = new GroupChecker();
-  readonly #clock = new PlayedClock();
+  readonly #clock = new FakeClock();
   readonly #dice: Dice;
   readonly #log: SimulatedLog;
   #members: SimulatedMember[] = [];
@@ -47,7 +47,7 @@ export class GroupSimulation {
   }
 
   #step(): void {
-    this.#clock.pass(STEP_MS);
+    this.#clock.advance(STEP_MS);
     const { shard } = this.#log;
     if (shard === undefined) return;
     for (const [partition, offset] of this.checker.acknowledgedOffsets) {
@@ -72,7 +72,7 @@ export class GroupSimulation {
   #disturb(): void {
     const member = this.#dice.pick(this.#members);
     const kind = this.#dice.below(7);
-    if (member === undefined || (kind < 2 && this.#members.length < MEMBERS_MAX)) this.#add();
+    if (member === undefined || (kind < 2 && this.#members.length < MAX_MEMBERS)) this.#add();
     else if (kind === 2) this.#log.failOver();
     else if (kind === 3) member.stall(this.#dice.below(3 * SESSION_MS));
     else this.#end(member, kind);

@@ -6,38 +6,38 @@ import { GROUP, protocolsOf, REBALANCE_MS, SESSION_MS, TestCoordinator } from '.
 const text = (bytes: Uint8Array | undefined): string => Buffer.from(bytes ?? []).toString();
 
 test('the first member of a group leads its first generation and gets to know all members', () => {
-  const { answer } = new TestCoordinator().join({ instanceId: 'i' });
-  assert.is(answer?.error, 'NONE');
-  assert.is(answer?.generation, 1);
-  assert.is(answer?.protocol, 'range');
-  assert.is(answer?.leader, answer?.memberId);
+  const { result } = new TestCoordinator().join({ instanceId: 'i' });
+  assert.is(result?.error, 'NONE');
+  assert.is(result?.generation, 1);
+  assert.is(result?.protocol, 'range');
+  assert.is(result?.leader, result?.memberId);
   assert.equal(
-    answer?.members.map(({ id, instanceId, metadata }) => [id, instanceId, text(metadata)]),
-    [[answer?.memberId, 'i', 'by range']],
+    result?.members.map(({ id, instanceId, metadata }) => [id, instanceId, text(metadata)]),
+    [[result?.memberId, 'i', 'by range']],
   );
 });
 
 test('a new member gets an id first, and joins with it', () => {
   const coordinator = new TestCoordinator();
-  const { answer: refused } = coordinator.join({ needsKnownId: true });
-  assert.is(refused?.error, 'MEMBER_ID_REQUIRED');
+  const { result: rejected } = coordinator.join({ needsKnownId: true });
+  assert.is(rejected?.error, 'MEMBER_ID_REQUIRED');
   assert.is(coordinator.group.members.size, 0);
-  const { answer } = coordinator.join({ needsKnownId: true, memberId: refused?.memberId });
-  assert.is(answer?.error, 'NONE');
-  assert.is(answer?.memberId, refused?.memberId);
+  const { result } = coordinator.join({ needsKnownId: true, memberId: rejected?.memberId });
+  assert.is(result?.error, 'NONE');
+  assert.is(result?.memberId, rejected?.memberId);
 });
 
 test('a static member joins without an id', () => {
-  const { answer } = new TestCoordinator().join({ needsKnownId: true, instanceId: 'i' });
-  assert.is(answer?.error, 'NONE');
-  assert.match(answer?.memberId ?? '', /^i-/);
+  const { result } = new TestCoordinator().join({ needsKnownId: true, instanceId: 'i' });
+  assert.is(result?.error, 'NONE');
+  assert.match(result?.memberId ?? '', /^i-/);
 });
 
-test('a member id that the group did not give out is refused', () => {
+test('a member id that the group did not give out is rejected', () => {
   const coordinator = new TestCoordinator();
-  assert.is(coordinator.join({ memberId: 'x' }).answer?.error, 'UNKNOWN_MEMBER_ID');
+  assert.is(coordinator.join({ memberId: 'x' }).result?.error, 'UNKNOWN_MEMBER_ID');
   coordinator.form(1);
-  assert.is(coordinator.join({ memberId: 'x' }).answer?.error, 'UNKNOWN_MEMBER_ID');
+  assert.is(coordinator.join({ memberId: 'x' }).result?.error, 'UNKNOWN_MEMBER_ID');
 });
 
 test('a rebalance waits for a client that has got an id, until its session would end', () => {
@@ -46,9 +46,9 @@ test('a rebalance waits for a client that has got an id, until its session would
   coordinator.join({ needsKnownId: true });
   const [leader] = coordinator.group.members.keys();
   const rejoined = coordinator.join({ memberId: leader });
-  assert.is(rejoined.answer, undefined);
-  coordinator.pass(SESSION_MS);
-  assert.is(rejoined.answer?.generation, 2);
+  assert.is(rejoined.result, undefined);
+  coordinator.advance(SESSION_MS);
+  assert.is(rejoined.result?.generation, 2);
 });
 
 test('a new member makes the others join again, and learns its generation when they have', () => {
@@ -56,12 +56,12 @@ test('a new member makes the others join again, and learns its generation when t
   const [first] = coordinator.form(1);
   const joined = coordinator.join();
   assert.is(coordinator.heartbeat(first), 'REBALANCE_IN_PROGRESS');
-  assert.is(joined.answer, undefined);
+  assert.is(joined.result, undefined);
   const rejoined = coordinator.join({ memberId: first });
-  assert.is(joined.answer?.generation, 2);
-  assert.is(joined.answer?.leader, first);
-  assert.equal(joined.answer?.members, []);
-  assert.is(rejoined.answer?.members.length, 2);
+  assert.is(joined.result?.generation, 2);
+  assert.is(joined.result?.leader, first);
+  assert.equal(joined.result?.members, []);
+  assert.is(rejoined.result?.members.length, 2);
 });
 
 test('a rebalance goes on without the members that miss its timeout, even if they send heartbeats', () => {
@@ -69,47 +69,47 @@ test('a rebalance goes on without the members that miss its timeout, even if the
   const [slow] = coordinator.form(1);
   const joined = coordinator.join();
   for (let ms = 0; ms < REBALANCE_MS; ms += SESSION_MS / 2) {
-    assert.is(joined.answer, undefined);
+    assert.is(joined.result, undefined);
     assert.is(coordinator.heartbeat(slow), 'REBALANCE_IN_PROGRESS');
-    coordinator.pass(SESSION_MS / 2);
+    coordinator.advance(SESSION_MS / 2);
   }
-  assert.is(joined.answer?.leader, joined.answer?.memberId);
-  assert.equal([...coordinator.group.members.keys()], [joined.answer?.memberId]);
+  assert.is(joined.result?.leader, joined.result?.memberId);
+  assert.equal([...coordinator.group.members.keys()], [joined.result?.memberId]);
   assert.is(coordinator.heartbeat(slow), 'UNKNOWN_MEMBER_ID');
 });
 
 test('the first rebalance is delayed for as long as new members keep joining', () => {
   const coordinator = new TestCoordinator({ initialRebalanceDelayMs: 3_000 });
   const first = coordinator.join();
-  coordinator.pass(2_900);
+  coordinator.advance(2_900);
   const second = coordinator.join();
-  coordinator.pass(2_900);
-  assert.is(first.answer, undefined);
-  coordinator.pass(200);
-  assert.is(first.answer?.members.length, 2);
-  assert.is(second.answer?.generation, 1);
+  coordinator.advance(2_900);
+  assert.is(first.result, undefined);
+  coordinator.advance(200);
+  assert.is(first.result?.members.length, 2);
+  assert.is(second.result?.generation, 1);
 });
 
 test('the delay of the first rebalance ends with the rebalance timeout', () => {
   const coordinator = new TestCoordinator({ initialRebalanceDelayMs: 3_000 });
   const first = coordinator.join({ rebalanceTimeoutMs: 5_000 });
   for (let n = 0; n < 10; n++) {
-    coordinator.pass(500);
-    if (first.answer === undefined) coordinator.join();
+    coordinator.advance(500);
+    if (first.result === undefined) coordinator.join();
   }
-  assert.is(first.answer?.members.length, 10);
+  assert.is(first.result?.members.length, 10);
 });
 
-test('a joining member that repeats its request is answered once, with the last request', () => {
+test('a joining member that repeats its request gets a response once, with the last request', () => {
   const coordinator = new TestCoordinator();
   const [first] = coordinator.form(1);
-  const { answer } = coordinator.join({ needsKnownId: true });
-  const memberId = answer?.memberId;
+  const { result } = coordinator.join({ needsKnownId: true });
+  const memberId = result?.memberId;
   const one = coordinator.join({ memberId });
   const other = coordinator.join({ memberId });
-  assert.is(one.answer?.error, 'REBALANCE_IN_PROGRESS');
+  assert.is(one.result?.error, 'REBALANCE_IN_PROGRESS');
   coordinator.join({ memberId: first });
-  assert.is(other.answer?.error, 'NONE');
+  assert.is(other.result?.error, 'NONE');
   assert.is(coordinator.group.members.size, 2);
 });
 
@@ -117,9 +117,9 @@ test('the leader of a stable group begins a rebalance by joining again, another 
   const coordinator = new TestCoordinator();
   const [leader, follower] = coordinator.form(2);
   const { generation } = coordinator.group;
-  assert.is(coordinator.join({ memberId: follower }).answer?.generation, generation);
+  assert.is(coordinator.join({ memberId: follower }).result?.generation, generation);
   assert.is(coordinator.group.state, 'stable');
-  assert.is(coordinator.join({ memberId: leader }).answer, undefined);
+  assert.is(coordinator.join({ memberId: leader }).result, undefined);
   assert.is(coordinator.group.state, 'joining');
 });
 
@@ -127,15 +127,15 @@ test('a member whose metadata has changed begins a rebalance', () => {
   const coordinator = new TestCoordinator();
   const [, follower] = coordinator.form(2);
   const protocols = [{ name: 'range', metadata: Buffer.from('other topics') }];
-  assert.is(coordinator.join({ memberId: follower, protocols }).answer, undefined);
+  assert.is(coordinator.join({ memberId: follower, protocols }).result, undefined);
   assert.is(coordinator.group.state, 'joining');
 });
 
 test('a member that joins again before the assignments are made gets the same generation', () => {
   const coordinator = new TestCoordinator();
-  const { answer } = coordinator.join();
-  const again = coordinator.join({ memberId: answer?.memberId });
-  assert.equal(again.answer, answer);
+  const { result } = coordinator.join();
+  const again = coordinator.join({ memberId: result?.memberId });
+  assert.equal(again.result, result);
 });
 
 test('the group elects the protocol that most members prefer among those that all support', () => {
@@ -156,7 +156,7 @@ test('the group elects the protocol that most members prefer among those that al
   assert.is(coordinator.group.protocol, 'sticky');
 });
 
-test('a member without a protocol in common with all others is refused', () => {
+test('a member without a protocol in common with all others is rejected', () => {
   const coordinator = new TestCoordinator();
   coordinator.form(1);
   const { generation } = coordinator.group;
@@ -166,7 +166,7 @@ test('a member without a protocol in common with all others is refused', () => {
     { protocolType: 'connect' },
     { protocolType: '' },
   ])
-    assert.is(coordinator.join(request).answer?.error, 'INCONSISTENT_GROUP_PROTOCOL');
+    assert.is(coordinator.join(request).result?.error, 'INCONSISTENT_GROUP_PROTOCOL');
   assert.is(coordinator.group.generation, generation);
   assert.is(coordinator.group.state, 'stable');
 });
@@ -175,32 +175,32 @@ test('an empty group accepts another type of protocol', () => {
   const coordinator = new TestCoordinator();
   const [only] = coordinator.form(1);
   coordinator.leave(only);
-  const { answer } = coordinator.join({ protocolType: 'connect' });
-  assert.is(answer?.protocolType, 'connect');
+  const { result } = coordinator.join({ protocolType: 'connect' });
+  assert.is(result?.protocolType, 'connect');
 });
 
-test('a full group refuses new members and keeps its own', () => {
+test('a full group rejects new members and keeps its own', () => {
   const coordinator = new TestCoordinator({ groupMaxSize: 2 });
   const [leader, follower] = coordinator.form(2);
-  assert.is(coordinator.join().answer?.error, 'GROUP_MAX_SIZE_REACHED');
+  assert.is(coordinator.join().result?.error, 'GROUP_MAX_SIZE_REACHED');
   assert.is(coordinator.group.state, 'stable');
   coordinator.join({ memberId: leader });
-  assert.is(coordinator.join({ memberId: follower }).answer?.error, 'NONE');
+  assert.is(coordinator.join({ memberId: follower }).result?.error, 'NONE');
 });
 
 test('a static member can restart in a full group', () => {
   const coordinator = new TestCoordinator({ groupMaxSize: 1 });
-  const { answer } = coordinator.join({ instanceId: 'i' });
-  coordinator.sync(answer as { memberId: string; generation: number });
-  assert.is(coordinator.join({ instanceId: 'i' }).answer?.error, 'NONE');
+  const { result } = coordinator.join({ instanceId: 'i' });
+  coordinator.sync(result as { memberId: string; generation: number });
+  assert.is(coordinator.join({ instanceId: 'i' }).result?.error, 'NONE');
 });
 
 test('ids that are given out do not count as members of a full group', () => {
   const coordinator = new TestCoordinator({ groupMaxSize: 1 });
-  const ids = [1, 2].map(() => coordinator.join({ needsKnownId: true }).answer?.memberId);
+  const ids = [1, 2].map(() => coordinator.join({ needsKnownId: true }).result?.memberId);
   const first = coordinator.join({ memberId: ids[0] });
-  assert.is(coordinator.join({ memberId: ids[1] }).answer?.error, 'GROUP_MAX_SIZE_REACHED');
-  assert.is(first.answer?.error, 'NONE');
+  assert.is(coordinator.join({ memberId: ids[1] }).result?.error, 'GROUP_MAX_SIZE_REACHED');
+  assert.is(first.result?.error, 'NONE');
 });
 
 test('the members get the assignments of their leader', () => {
@@ -210,48 +210,48 @@ test('the members get the assignments of their leader', () => {
   coordinator.join({ memberId: follower });
   const { generation } = coordinator.group;
   const waiting = coordinator.sync({ memberId: follower, generation });
-  assert.is(waiting.answer, undefined);
+  assert.is(waiting.result, undefined);
   coordinator.sync({ memberId: leader, generation }, { [follower]: 'p1' });
-  assert.is(text(waiting.answer?.assignment), 'p1');
-  assert.is(text(coordinator.sync({ memberId: leader, generation }).answer?.assignment), '');
-  assert.is(text(coordinator.sync({ memberId: follower, generation }).answer?.assignment), 'p1');
+  assert.is(text(waiting.result?.assignment), 'p1');
+  assert.is(text(coordinator.sync({ memberId: leader, generation }).result?.assignment), '');
+  assert.is(text(coordinator.sync({ memberId: follower, generation }).result?.assignment), 'p1');
 });
 
 test('assignments are told only once they are committed', () => {
   const coordinator = new TestCoordinator();
-  const { answer } = coordinator.join();
-  const joined = answer as { memberId: string; generation: number };
+  const { result } = coordinator.join();
+  const joined = result as { memberId: string; generation: number };
   coordinator.commitsAtOnce = false;
   const synced = coordinator.sync(joined, { [joined.memberId]: 'p0' });
-  assert.is(synced.answer, undefined);
+  assert.is(synced.result, undefined);
   assert.is(coordinator.group.state, 'syncing');
   coordinator.settle();
-  assert.is(text(synced.answer?.assignment), 'p0');
+  assert.is(text(synced.result?.assignment), 'p0');
   assert.is(coordinator.group.state, 'stable');
 });
 
 test('a leader that repeats its request cannot change assignments that are being written', () => {
   const coordinator = new TestCoordinator();
-  const { answer } = coordinator.join();
-  const joined = answer as { memberId: string; generation: number };
+  const { result } = coordinator.join();
+  const joined = result as { memberId: string; generation: number };
   coordinator.commitsAtOnce = false;
   coordinator.sync(joined, { [joined.memberId]: 'p0' });
   const repeated = coordinator.sync(joined, { [joined.memberId]: 'p1' });
   assert.is(coordinator.uncommitted, 1);
   coordinator.settle();
-  assert.is(text(repeated.answer?.assignment), 'p0');
+  assert.is(text(repeated.result?.assignment), 'p0');
 });
 
 test('if the assignments cannot be written, the members learn why and join again', () => {
   const coordinator = new TestCoordinator();
-  const { answer } = coordinator.join();
-  const joined = answer as { memberId: string; generation: number };
+  const { result } = coordinator.join();
+  const joined = result as { memberId: string; generation: number };
   coordinator.commitsAtOnce = false;
   const synced = coordinator.sync(joined, { [joined.memberId]: 'p0' });
   coordinator.settle('COORDINATOR_NOT_AVAILABLE');
-  assert.is(synced.answer?.error, 'COORDINATOR_NOT_AVAILABLE');
+  assert.is(synced.result?.error, 'COORDINATOR_NOT_AVAILABLE');
   assert.is(coordinator.heartbeat(joined.memberId), 'REBALANCE_IN_PROGRESS');
-  assert.is(coordinator.join({ memberId: joined.memberId }).answer?.generation, 2);
+  assert.is(coordinator.join({ memberId: joined.memberId }).result?.generation, 2);
 });
 
 test('a member that has waited longer than its session for an assignment keeps its place', () => {
@@ -262,23 +262,23 @@ test('a member that has waited longer than its session for an assignment keeps i
   const { generation } = coordinator.group;
   coordinator.sync({ memberId: follower, generation });
   for (let n = 0; n < 4; n++) {
-    coordinator.pass(SESSION_MS / 2);
+    coordinator.advance(SESSION_MS / 2);
     coordinator.heartbeat(leader);
   }
   coordinator.sync({ memberId: leader, generation }, {});
-  coordinator.pass(SESSION_MS / 2);
+  coordinator.advance(SESSION_MS / 2);
   assert.is(coordinator.heartbeat(follower), 'NONE');
 });
 
-test('a sync with a stale generation, another protocol, or during a rebalance is refused', () => {
+test('a sync with a stale generation, another protocol, or during a rebalance is rejected', () => {
   const coordinator = new TestCoordinator();
   const [leader] = coordinator.form(1);
   const errorOf = (generation: number): string | undefined =>
-    coordinator.sync({ memberId: leader, generation }).answer?.error;
+    coordinator.sync({ memberId: leader, generation }).result?.error;
   assert.is(errorOf(0), 'ILLEGAL_GENERATION');
   coordinator.join();
   assert.is(errorOf(1), 'REBALANCE_IN_PROGRESS');
-  assert.is(coordinator.sync({ memberId: 'x', generation: 1 }).answer?.error, 'UNKNOWN_MEMBER_ID');
+  assert.is(coordinator.sync({ memberId: 'x', generation: 1 }).result?.error, 'UNKNOWN_MEMBER_ID');
   const other = {
     memberId: leader,
     instanceId: null,
@@ -287,8 +287,8 @@ test('a sync with a stale generation, another protocol, or during a rebalance is
     protocol: 'x',
   };
   let error = '';
-  coordinator.shard.sync(GROUP, { ...other, assignments: [] }, coordinator.nowMs, (answer) => {
-    error = answer.error;
+  coordinator.shard.sync(GROUP, { ...other, assignments: [] }, coordinator.nowMs, (result) => {
+    error = result.error;
   });
   assert.is(error, 'INCONSISTENT_GROUP_PROTOCOL');
 });
@@ -305,9 +305,9 @@ test('members that never ask for their assignment are removed, the leader too', 
     for (let ms = 0; ms < REBALANCE_MS; ms += SESSION_MS / 2) {
       coordinator.heartbeat(stalled);
       if (!isLeader) coordinator.heartbeat(active);
-      coordinator.pass(SESSION_MS / 2);
+      coordinator.advance(SESSION_MS / 2);
     }
-    assert.is(synced.answer?.error, isLeader ? 'REBALANCE_IN_PROGRESS' : 'NONE');
+    assert.is(synced.result?.error, isLeader ? 'REBALANCE_IN_PROGRESS' : 'NONE');
     assert.equal([...coordinator.group.members.keys()], [active]);
     assert.is(coordinator.group.state, 'joining');
   }
@@ -316,19 +316,19 @@ test('members that never ask for their assignment are removed, the leader too', 
 test('a silent member is removed when its session ends, and the others share its partitions', () => {
   const coordinator = new TestCoordinator();
   const [leader, follower] = coordinator.form(2);
-  coordinator.pass(SESSION_MS - 100);
+  coordinator.advance(SESSION_MS - 100);
   assert.is(coordinator.heartbeat(leader), 'NONE');
-  coordinator.pass(100);
+  coordinator.advance(100);
   assert.is(coordinator.heartbeat(leader), 'REBALANCE_IN_PROGRESS');
   assert.is(coordinator.heartbeat(follower), 'UNKNOWN_MEMBER_ID');
-  assert.is(coordinator.join({ memberId: leader }).answer?.members.length, 1);
+  assert.is(coordinator.join({ memberId: leader }).result?.members.length, 1);
 });
 
 test('a group whose members are all silent becomes empty', () => {
   const coordinator = new TestCoordinator();
   coordinator.form(3);
   const { generation } = coordinator.group;
-  coordinator.pass(SESSION_MS);
+  coordinator.advance(SESSION_MS);
   assert.is(coordinator.group.state, 'empty');
   assert.is(coordinator.group.generation, generation + 1);
   assert.is(coordinator.group.leader, null);
@@ -339,8 +339,8 @@ test('a member that leaves starts a rebalance at once', () => {
   const [leader, follower] = coordinator.form(2);
   assert.equal(coordinator.leave(leader), ['NONE']);
   assert.equal(coordinator.leave(leader), ['UNKNOWN_MEMBER_ID']);
-  const { answer } = coordinator.join({ memberId: follower });
-  assert.is(answer?.leader, follower);
+  const { result } = coordinator.join({ memberId: follower });
+  assert.is(result?.leader, follower);
 });
 
 test('several members can leave at once, each with its own error and a single rebalance', () => {
@@ -349,8 +349,8 @@ test('several members can leave at once, each with its own error and a single re
   const { generation } = coordinator.group;
   const rejoined = coordinator.join({ memberId: ids[0] });
   assert.equal(coordinator.leave(ids[1], 'x', ids[2]), ['NONE', 'UNKNOWN_MEMBER_ID', 'NONE']);
-  assert.is(rejoined.answer?.generation, generation + 1);
-  assert.is(rejoined.answer?.members.length, 1);
+  assert.is(rejoined.result?.generation, generation + 1);
+  assert.is(rejoined.result?.members.length, 1);
 });
 
 test('the next coordinator shares out the partitions of a member that has left just before', () => {
@@ -362,27 +362,27 @@ test('the next coordinator shares out the partitions of a member that has left j
   assert.is(coordinator.heartbeat(others[0]), 'REBALANCE_IN_PROGRESS');
   const joined = others.map((memberId) => coordinator.join({ memberId }));
   assert.equal(
-    joined.map(({ answer }) => answer?.error),
+    joined.map(({ result }) => result?.error),
     ['NONE', 'NONE'],
   );
 });
 
-test('members that leave at once are answered when that is committed, and share its records', () => {
+test('members that leave at once get a response when that is committed, and share its records', () => {
   const coordinator = new TestCoordinator();
   const ids = coordinator.form(6);
   coordinator.commitsAtOnce = false;
-  const answers: GroupError[] = [];
+  const results: GroupError[] = [];
   const leave = (id: string): void => {
     const leaving = [{ memberId: id, instanceId: null }];
-    coordinator.shard.leave(GROUP, leaving, coordinator.nowMs, (errors) => answers.push(...errors));
+    coordinator.shard.leave(GROUP, leaving, coordinator.nowMs, (errors) => results.push(...errors));
   };
   for (const id of ids.slice(0, 4)) leave(id);
   assert.is(coordinator.uncommitted, 1);
   coordinator.settle();
-  assert.equal(answers, ['NONE']);
+  assert.equal(results, ['NONE']);
   assert.is(coordinator.uncommitted, 1);
   coordinator.settle('NOT_COORDINATOR');
-  assert.equal(answers, ['NONE', 'NOT_COORDINATOR', 'NOT_COORDINATOR', 'NOT_COORDINATOR']);
+  assert.equal(results, ['NONE', 'NOT_COORDINATOR', 'NOT_COORDINATOR', 'NOT_COORDINATOR']);
   // The group may be deleted once it is empty: nothing of it is written later.
   for (const id of ids.slice(4)) leave(id);
   assert.is(coordinator.uncommitted, 2);
@@ -395,21 +395,21 @@ test('members that leave at once are answered when that is committed, and share 
 test('a client that gives up before it has joined disturbs no other member', () => {
   const coordinator = new TestCoordinator();
   coordinator.form(1);
-  const { answer } = coordinator.join({ needsKnownId: true });
-  assert.equal(coordinator.leave(answer?.memberId as string), ['NONE']);
+  const { result } = coordinator.join({ needsKnownId: true });
+  assert.equal(coordinator.leave(result?.memberId as string), ['NONE']);
   assert.is(coordinator.group.state, 'stable');
-  assert.is(coordinator.join({ memberId: answer?.memberId }).answer?.error, 'UNKNOWN_MEMBER_ID');
+  assert.is(coordinator.join({ memberId: result?.memberId }).result?.error, 'UNKNOWN_MEMBER_ID');
 });
 
 test('a static member that restarts keeps its assignment without a rebalance', () => {
   const coordinator = new TestCoordinator();
   const [old] = coordinator.form(1, { instanceId: 'i' });
-  const { answer } = coordinator.join({ instanceId: 'i' });
-  assert.is(answer?.generation, 1);
-  assert.is(answer?.leader, answer?.memberId);
-  assert.is(answer?.skipAssignment, true);
-  const synced = coordinator.sync(answer as { memberId: string; generation: number }, {}, 'i');
-  assert.is(text(synced.answer?.assignment), old);
+  const { result } = coordinator.join({ instanceId: 'i' });
+  assert.is(result?.generation, 1);
+  assert.is(result?.leader, result?.memberId);
+  assert.is(result?.skipAssignment, true);
+  const synced = coordinator.sync(result as { memberId: string; generation: number }, {}, 'i');
+  assert.is(text(synced.result?.assignment), old);
 });
 
 test('the process before a static member is fenced', () => {
@@ -417,7 +417,7 @@ test('the process before a static member is fenced', () => {
   const [old] = coordinator.form(1, { instanceId: 'i' });
   coordinator.join({ instanceId: 'i' });
   assert.is(coordinator.heartbeat(old, 1, 'i'), 'FENCED_INSTANCE_ID');
-  assert.is(coordinator.join({ instanceId: 'i', memberId: old }).answer?.error, 'FENCED_INSTANCE_ID');
+  assert.is(coordinator.join({ instanceId: 'i', memberId: old }).result?.error, 'FENCED_INSTANCE_ID');
   assert.equal(coordinator.leave({ memberId: old, instanceId: 'i' }), ['FENCED_INSTANCE_ID']);
   assert.is(coordinator.group.members.size, 1);
 });
@@ -427,40 +427,40 @@ test('a static member that restarts while it waits fences its earlier request', 
   coordinator.form(1);
   const before = coordinator.join({ instanceId: 'i' });
   const after = coordinator.join({ instanceId: 'i' });
-  assert.is(before.answer?.error, 'FENCED_INSTANCE_ID');
-  assert.is(after.answer, undefined);
+  assert.is(before.result?.error, 'FENCED_INSTANCE_ID');
+  assert.is(after.result, undefined);
   assert.is(coordinator.group.members.size, 2);
 });
 
 test('a static member that restarts before the assignments are made begins a rebalance', () => {
   const coordinator = new TestCoordinator();
   coordinator.join({ instanceId: 'i' });
-  assert.is(coordinator.join({ instanceId: 'i' }).answer?.generation, 2);
+  assert.is(coordinator.join({ instanceId: 'i' }).result?.generation, 2);
 });
 
-test('a static member that restarts is answered once its new id is committed', () => {
+test('a static member that restarts gets a response once its new id is committed', () => {
   const coordinator = new TestCoordinator();
   coordinator.form(1, { instanceId: 'i' });
   coordinator.commitsAtOnce = false;
   const first = coordinator.join({ instanceId: 'i' });
   const second = coordinator.join({ instanceId: 'i' });
-  assert.is(first.answer?.error, 'FENCED_INSTANCE_ID');
+  assert.is(first.result?.error, 'FENCED_INSTANCE_ID');
   coordinator.settle();
-  assert.is(second.answer, undefined);
+  assert.is(second.result, undefined);
   coordinator.settle();
-  assert.is(second.answer?.error, 'NONE');
+  assert.is(second.result?.error, 'NONE');
 });
 
-test('a rebalance that begins while a static member restarts answers it', () => {
+test('a rebalance that begins while a static member restarts responds to it', () => {
   const coordinator = new TestCoordinator();
   coordinator.form(1, { instanceId: 'i' });
   coordinator.commitsAtOnce = false;
   const restarted = coordinator.join({ instanceId: 'i' });
   const joined = coordinator.join();
-  assert.is(restarted.answer?.generation, 2);
-  assert.is(joined.answer?.generation, 2);
+  assert.is(restarted.result?.generation, 2);
+  assert.is(joined.result?.generation, 2);
   coordinator.settle();
-  assert.is(restarted.answer?.skipAssignment, false);
+  assert.is(restarted.result?.skipAssignment, false);
 });
 
 test('a static member that is away keeps its place in a rebalance until its session ends', () => {
@@ -468,9 +468,9 @@ test('a static member that is away keeps its place in a rebalance until its sess
   const sessionTimeoutMs = 10 * REBALANCE_MS;
   coordinator.form(1, { instanceId: 'i', sessionTimeoutMs });
   const joined = coordinator.join({ sessionTimeoutMs });
-  coordinator.pass(REBALANCE_MS);
-  assert.is(joined.answer?.members.length, 2);
-  assert.is(joined.answer?.leader, joined.answer?.memberId);
+  coordinator.advance(REBALANCE_MS);
+  assert.is(joined.result?.members.length, 2);
+  assert.is(joined.result?.leader, joined.result?.memberId);
 });
 
 test('a rebalance in which only static members are missing ends when their sessions do', () => {
@@ -479,9 +479,9 @@ test('a rebalance in which only static members are missing ends when their sessi
   coordinator.join();
   const [, newcomer] = coordinator.group.members.keys();
   coordinator.leave(newcomer);
-  coordinator.pass(2 * REBALANCE_MS);
+  coordinator.advance(2 * REBALANCE_MS);
   assert.is(coordinator.group.state, 'joining');
-  coordinator.pass(REBALANCE_MS);
+  coordinator.advance(REBALANCE_MS);
   assert.is(coordinator.group.state, 'empty');
 });
 

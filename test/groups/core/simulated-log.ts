@@ -9,22 +9,22 @@ import type { Dice } from '../../sim/dice.ts';
 const TICK_MS = 100;
 const APPEND_TIMEOUT_MS = 1_000;
 /** Of members in the newer protocol. */
-export const PLAYED_SESSION_MS = 5_000;
+export const SIMULATED_SESSION_MS = 5_000;
 
 interface Batch {
   readonly records: readonly ReturnType<typeof encodeShardRecord>[];
   readonly done: (error: GroupError, nowMs: number) => void;
-  isAnswered: boolean;
+  hasResponse: boolean;
 }
 
-/** A planted fault: the invariants have to notice it. */
+/** A planted fault: the invariants have to detect it. */
 export type PlantedFault =
   | 'acknowledges before the commit'
   | 'never ticks'
   | 'forgets sessions in a failover';
 
 /**
- * The partition that stores the group, and the shard of its leader. Appends are refused, slow or fail,
+ * The partition that stores the group, and the shard of its leader. Appends are rejected, slow or fail,
  * although the record is committed later. After a failover a part of what was not committed is gone.
  */
 export class SimulatedLog {
@@ -52,12 +52,12 @@ export class SimulatedLog {
     const lost = this.#batches.splice(
       this.#committed + this.#dice.below(this.#batches.length - this.#committed + 1),
     );
-    const unanswered = [...this.#batches, ...lost].filter(({ isAnswered }) => !isAnswered);
+    const pending = [...this.#batches, ...lost].filter(({ hasResponse }) => !hasResponse);
     this.#committed = this.#batches.length;
     this.failovers++;
     this.shard?.end(this.#clock.nowMs());
     this.shard = undefined;
-    for (const batch of unanswered) this.#answer(batch, 'NOT_COORDINATOR');
+    for (const batch of pending) this.#respond(batch, 'NOT_COORDINATOR');
     const { failovers } = this;
     this.#clock.schedule(this.#dice.below(1_000), () => {
       if (failovers === this.failovers) this.#load();
@@ -71,7 +71,7 @@ export class SimulatedLog {
       offsetsRetentionMs: Number.POSITIVE_INFINITY,
       consumerHeartbeatMs: 500,
       consumerAssignmentMs: 20,
-      consumerSessionMs: PLAYED_SESSION_MS,
+      consumerSessionMs: SIMULATED_SESSION_MS,
       matchTopics: (pattern, names) => matchTopics(pattern, names, () => 0),
       newMemberName: () => String(++this.#names),
       append: (records, done) => this.#append(records, done),
@@ -92,24 +92,24 @@ export class SimulatedLog {
     const batch = {
       records: records.map((record) => encodeShardRecord(record, steadyClock)),
       done,
-      isAnswered: false,
+      hasResponse: false,
     };
     this.#batches.push(batch);
     const isSlow = !this.areFaultsOver && this.#dice.percent(3);
     const delayMs = this.#dice.below(isSlow ? 3 * APPEND_TIMEOUT_MS : 30);
     this.#lastCommitMs = Math.max(this.#lastCommitMs, nowMs + delayMs);
-    if (this.#fault === 'acknowledges before the commit') this.#answer(batch, 'NONE');
+    if (this.#fault === 'acknowledges before the commit') this.#respond(batch, 'NONE');
     this.#clock.schedule(this.#lastCommitMs - nowMs, () => {
       const index = this.#batches.indexOf(batch);
       this.#committed = Math.max(this.#committed, index + 1);
-      if (index >= 0) this.#answer(batch, 'NONE');
+      if (index >= 0) this.#respond(batch, 'NONE');
     });
-    this.#clock.schedule(APPEND_TIMEOUT_MS, () => this.#answer(batch, 'COORDINATOR_NOT_AVAILABLE'));
+    this.#clock.schedule(APPEND_TIMEOUT_MS, () => this.#respond(batch, 'COORDINATOR_NOT_AVAILABLE'));
   }
 
-  #answer(batch: Batch, error: GroupError): void {
-    if (batch.isAnswered) return;
-    batch.isAnswered = true;
+  #respond(batch: Batch, error: GroupError): void {
+    if (batch.hasResponse) return;
+    batch.hasResponse = true;
     batch.done(error, this.#clock.nowMs());
   }
 }

@@ -1,6 +1,6 @@
 import type { GroupShard } from '../../../src/groups/core/group-shard.ts';
 import type { GroupError, JoinResult, MemberIdentity } from '../../../src/groups/core/membership.ts';
-import type { PlayedClock } from '../../engine/coordinator/environment-fixtures.ts';
+import type { FakeClock } from '../../engine/coordinator/environment-fixtures.ts';
 import type { Dice } from '../../sim/dice.ts';
 import type { GroupChecker } from './group-checker.ts';
 import { GROUP, protocolsOf } from './group-fixtures.ts';
@@ -16,7 +16,7 @@ const COMMIT_MS = 300;
 const RETRY_MS = 50;
 
 export interface MemberWorld {
-  readonly clock: PlayedClock;
+  readonly clock: FakeClock;
   readonly dice: Dice;
   readonly log: SimulatedLog;
   readonly checker: GroupChecker;
@@ -78,7 +78,7 @@ export class SimulatedMember {
   leave(): void {
     const identity = this.#identity;
     this.#send<readonly GroupError[]>(
-      (shard, nowMs, answer) => shard.leave(GROUP, [identity], nowMs, answer),
+      (shard, nowMs, result) => shard.leave(GROUP, [identity], nowMs, result),
       ['NONE'],
       () => undefined,
     );
@@ -98,12 +98,12 @@ export class SimulatedMember {
       needsKnownId: true,
     };
     this.#send<Pick<JoinResult, 'error'> & Partial<JoinResult>>(
-      (shard, nowMs, answer) => shard.join(GROUP, request, nowMs, answer),
+      (shard, nowMs, result) => shard.join(GROUP, request, nowMs, result),
       { error: 'COORDINATOR_LOAD_IN_PROGRESS' },
-      (answer) => {
-        if (answer.error === 'MEMBER_ID_REQUIRED') this.#memberId = answer.memberId as string;
-        if (answer.error === 'NONE') this.#sync(answer as JoinResult);
-        else this.#joinAfter(answer.error);
+      (result) => {
+        if (result.error === 'MEMBER_ID_REQUIRED') this.#memberId = result.memberId as string;
+        if (result.error === 'NONE') this.#sync(result as JoinResult);
+        else this.#joinAfter(result.error);
       },
     );
   }
@@ -121,7 +121,7 @@ export class SimulatedMember {
     }));
     const request = { ...this.#identity, generation, protocolType: null, protocol: null, assignments };
     this.#send<{ readonly error: GroupError; readonly assignment?: Uint8Array }>(
-      (shard, nowMs, answer) => shard.sync(GROUP, request, nowMs, answer),
+      (shard, nowMs, result) => shard.sync(GROUP, request, nowMs, result),
       { error: 'COORDINATOR_LOAD_IN_PROGRESS' },
       ({ error, assignment = [] }) => {
         if (error !== 'NONE') {
@@ -140,7 +140,7 @@ export class SimulatedMember {
     if (this.#state !== 'stable') return;
     const [identity, generation] = [this.#identity, this.#generation];
     this.#send<GroupError>(
-      (shard, nowMs, answer) => answer(shard.heartbeat(GROUP, identity, generation, nowMs)),
+      (shard, nowMs, respond) => respond(shard.heartbeat(GROUP, identity, generation, nowMs)),
       'NONE',
       (error) => {
         if (error !== 'NONE' && this.#state === 'stable' && generation === this.#generation)
@@ -158,7 +158,7 @@ export class SimulatedMember {
     const offsets = [{ topic: 't', partition, value }];
     const commit = { group: GROUP, ...this.#identity, generation: this.#generation, offsets };
     this.#send<GroupError>(
-      (shard, nowMs, answer) => shard.commit(commit, nowMs, answer),
+      (shard, nowMs, result) => shard.commit(commit, nowMs, result),
       'COORDINATOR_LOAD_IN_PROGRESS',
       (error) => {
         if (error === 'NONE') checker.acknowledged(partition, offset);
@@ -177,21 +177,21 @@ export class SimulatedMember {
     this.#world.clock.schedule(RETRY_MS, () => this.#awake(() => this.#join()));
   }
 
-  /** Gives the request to the coordinator of the moment it arrives, and `take` the answer. */
+  /** Gives the request to the coordinator of the moment it arrives, and `take` the response. */
   #send<T>(
-    request: (shard: GroupShard, nowMs: number, answer: (answer: T) => void) => void,
+    request: (shard: GroupShard, nowMs: number, respond: (result: T) => void) => void,
     whileLoading: T,
-    take: (answer: T) => void,
+    take: (result: T) => void,
   ): void {
     const { clock, dice, log } = this.#world;
     const nowMs = clock.nowMs();
     this.#lastArrivalMs = Math.max(this.#lastArrivalMs, nowMs + dice.below(20), this.#stalledUntilMs);
     clock.schedule(this.#lastArrivalMs - nowMs, () => {
-      const answer = (given: T): void => {
+      const respond = (given: T): void => {
         clock.schedule(dice.below(20), () => this.#awake(() => take(given)));
       };
-      if (log.shard === undefined) answer(whileLoading);
-      else request(log.shard, clock.nowMs(), answer);
+      if (log.shard === undefined) respond(whileLoading);
+      else request(log.shard, clock.nowMs(), respond);
     });
   }
 

@@ -1,4 +1,4 @@
-// One connection whose requests the test takes and answers, over a real socket.
+// One connection whose requests the test receives and responds to, over a real socket.
 import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
 import { test } from 'uvu';
@@ -94,47 +94,47 @@ async function take({ connection }: Served): Promise<Buffer> {
 }
 
 /** A response with nothing but the correlation id, and zeros. */
-function answerTo(request: Buffer, bytes = 8): Buffer[] {
+function responseTo(request: Buffer, bytes = 8): Buffer[] {
   const response = Buffer.alloc(bytes);
   response.writeInt32BE(bytes - 4);
   request.copy(response, 4, 4, 8);
   return [response];
 }
 
-test('a request waits for the answer to the one before', () =>
+test('a request waits for the response to the one before', () =>
   withConnection(async (served) => {
     const { client, connection } = served;
     client.socket.write(Buffer.concat([request(heartbeat, 1), request(produce, 2), request(heartbeat, 3)]));
     for (const correlationId of [1, 2, 3]) {
       const taken = await take(served);
       assert.is(taken.readInt32BE(4), correlationId);
-      const answer = connection.reserveResponse();
+      const respond = connection.reserveResponse();
       assert.is(connection.nextRequest(), undefined);
-      answer(answerTo(taken));
+      respond(responseTo(taken));
       connection.flush();
     }
-    await until('all are answered', () => client.answered.length === 3);
+    await until('all get responses', () => client.responded.length === 3);
   }));
 
-test('produce requests are served side by side, and answered in their order', () =>
+test('produce requests are served side by side, and get their responses in order', () =>
   withConnection(async (served) => {
     const { client, connection } = served;
     client.socket.write(Buffer.concat([request(produce, 1), request(produce, 2), request(produce, 3)]));
-    const answers: (() => void)[] = [];
+    const responses: (() => void)[] = [];
     for (const _ of [1, 2, 3]) {
       const taken = await take(served);
-      const answer = connection.reserveResponse();
-      answers.push(() => answer(answerTo(taken)));
+      const respond = connection.reserveResponse();
+      responses.push(() => respond(responseTo(taken)));
     }
-    answers[2]();
-    answers[1]();
+    responses[2]();
+    responses[1]();
     connection.flush();
     await sleep(20);
-    assert.equal(client.answered, []);
-    answers[0]();
+    assert.equal(client.responded, []);
+    responses[0]();
     connection.flush();
-    await until('all are answered', () => client.answered.length === 3);
-    assert.equal(client.answered, [1, 2, 3]);
+    await until('all get responses', () => client.responded.length === 3);
+    assert.equal(client.responded, [1, 2, 3]);
   }));
 
 test('nothing more is read while too many requests wait, and none is lost', () =>
@@ -180,13 +180,13 @@ test('less waits for a client that has not logged in, and nothing once it has le
     assert.is(served.timers, 0);
   }));
 
-test('a client that does not read its answers gets no more requests served', () =>
+test('a client that does not read its responses gets no more requests served', () =>
   withConnection(async (served) => {
     const { client, connection } = served;
     client.socket.pause();
     const count = 100;
     for (let n = 1; n <= count; n++) client.socket.write(request(heartbeat, n));
-    let answered = 0;
+    let responded = 0;
     for (let idle = 0; idle < 50; idle++) {
       const taken = connection.nextRequest();
       if (taken === undefined) {
@@ -194,15 +194,15 @@ test('a client that does not read its answers gets no more requests served', () 
         continue;
       }
       idle = 0;
-      answered++;
-      connection.reserveResponse()(answerTo(taken, LARGE_BYTES));
+      responded++;
+      connection.reserveResponse()(responseTo(taken, LARGE_BYTES));
       connection.flush();
     }
-    assert.ok(answered < count / 2, `${answered} requests were served`);
+    assert.ok(responded < count / 2, `${responded} requests were served`);
     assert.ok(served.bufferedBytes < CONNECTION_BUFFER_BYTES + LARGE_BYTES + SLACK_BYTES);
     client.socket.resume();
-    await until('the answers have arrived', () => client.answered.length === answered);
-    assert.is((await take(served)).readInt32BE(4), answered + 1);
+    await until('the responses have arrived', () => client.responded.length === responded);
+    assert.is((await take(served)).readInt32BE(4), responded + 1);
   }));
 
 test('a client has a limited number of requests in flight', () =>
@@ -210,43 +210,43 @@ test('a client has a limited number of requests in flight', () =>
     const { client, connection } = served;
     const all = Array.from({ length: MAX_IN_FLIGHT_REQUESTS + 1 }, (_, n) => request(produce, n));
     client.socket.write(Buffer.concat(all));
-    const answers: ((pieces: readonly Buffer[]) => void)[] = [];
+    const responses: ((pieces: readonly Buffer[]) => void)[] = [];
     for (let n = 0; n < MAX_IN_FLIGHT_REQUESTS; n++) {
       await take(served);
-      answers.push(connection.reserveResponse());
+      responses.push(connection.reserveResponse());
     }
     assert.is(connection.nextRequest(), undefined);
-    answers[0]([]);
+    responses[0]([]);
     connection.flush();
     assert.is((await take(served)).readInt32BE(4), MAX_IN_FLIGHT_REQUESTS);
   }));
 
-test('the memory of an answer is used again only after it is sent', () =>
+test('the memory of a response is used again only after it is sent', () =>
   withConnection(async (served) => {
     const { client, connection } = served;
     const parts: Buffer[] = [];
     client.socket.removeAllListeners('data').pause();
     client.socket.write(Buffer.concat([1, 2, 3, 4].map((n) => request(produce, n))));
-    const answers: ReturnType<Connection['reserveResponse']>[] = [];
+    const responses: ReturnType<Connection['reserveResponse']>[] = [];
     for (let n = 1; n <= 4; n++) {
       await take(served);
-      answers.push(connection.reserveResponse());
+      responses.push(connection.reserveResponse());
     }
     const used = new Set<ArrayBufferLike>();
-    for (const [n, answer] of answers.entries()) {
+    for (const [n, respond] of responses.entries()) {
       const records = connection.bufferFor(MAX_POOLED_BUFFER_BYTES).fill(n);
       assert.not(used.has(records.buffer));
       used.add(records.buffer);
-      answer([Buffer.alloc(4), records]);
+      respond([Buffer.alloc(4), records]);
       connection.flush();
     }
     client.socket.on('data', (bytes) => parts.push(bytes)).resume();
     await until('all has arrived', () => client.socket.bytesRead === 4 * (MAX_POOLED_BUFFER_BYTES + 4));
     const all = Buffer.concat(parts);
-    for (const n of answers.keys()) {
+    for (const n of responses.keys()) {
       const end = (n + 1) * (MAX_POOLED_BUFFER_BYTES + 4);
       const expected = Buffer.alloc(MAX_POOLED_BUFFER_BYTES, n);
-      assert.ok(all.subarray(end - MAX_POOLED_BUFFER_BYTES, end).equals(expected), `answer ${n}`);
+      assert.ok(all.subarray(end - MAX_POOLED_BUFFER_BYTES, end).equals(expected), `response ${n}`);
     }
     assert.ok(used.has(connection.bufferFor(MAX_POOLED_BUFFER_BYTES).buffer));
   }));
@@ -276,40 +276,40 @@ test('records that arrived before the client closed are still taken, even behind
     assert.is(served.bufferedBytes, 0);
   }));
 
-test('what was answered is sent before the connection ends', () =>
+test('completed responses are sent before the connection ends', () =>
   withConnection(async (served) => {
     const { client, connection } = served;
     client.socket.write(request(heartbeat, 1));
     const taken = await take(served);
-    connection.reserveResponse()(answerTo(taken));
+    connection.reserveResponse()(responseTo(taken));
     connection.end();
     await client.ended;
-    assert.equal(client.answered, [1]);
+    assert.equal(client.responded, [1]);
   }));
 
-test('an answer that comes too late for its connection does not cut off those before it', () =>
+test('a response that comes too late for its connection does not cut off those before it', () =>
   withConnection(async (served) => {
     const { client, connection } = served;
     client.socket.pause();
     client.socket.write(Buffer.concat([request(produce, 1), request(produce, 2)]));
     const [first, second] = [await take(served), await take(served)];
-    const [answerFirst, answerSecond] = [connection.reserveResponse(), connection.reserveResponse()];
-    answerFirst(answerTo(first, HUGE_BYTES));
+    const [respondFirst, respondSecond] = [connection.reserveResponse(), connection.reserveResponse()];
+    respondFirst(responseTo(first, HUGE_BYTES));
     connection.end();
-    answerSecond(answerTo(second));
+    respondSecond(responseTo(second));
     connection.flush();
     client.socket.removeAllListeners('data').resume();
     await client.ended;
     assert.is(client.socket.bytesRead, HUGE_BYTES);
   }));
 
-test('records count even if their client never took the answers before them', () =>
+test('records count even if their client never took the responses before them', () =>
   withConnection(async (served) => {
     const { client, connection } = served;
     client.socket.pause();
     client.socket.write(request(heartbeat, 1));
     const first = await take(served);
-    connection.reserveResponse()(answerTo(first, HUGE_BYTES));
+    connection.reserveResponse()(responseTo(first, HUGE_BYTES));
     connection.flush();
     const { bufferedBytes } = served;
     client.socket.write(request(produce, 2));

@@ -31,7 +31,7 @@ test.after(async () => {
 });
 
 /** Sends bytes, waits for the end of the connection, and returns what arrived before it. */
-async function refused(bytes: Uint8Array): Promise<string> {
+async function rejected(bytes: Uint8Array): Promise<string> {
   warnings.length = 0;
   const client = await WireClient.connect(address, true);
   client.socket.write(bytes);
@@ -55,45 +55,45 @@ function int32(value: number): Buffer {
 }
 
 test('a frame that is too short or too long ends the connection', async () => {
-  await refused(Buffer.concat([int32(4), Buffer.alloc(4)]));
+  await rejected(Buffer.concat([int32(4), Buffer.alloc(4)]));
   await assertOneWarning(/ 4 bytes/);
 });
 
-test('the same complaint is made only once a minute', async () => {
-  await refused(int32(MAX_REQUEST_BYTES + 1));
-  await refused(int32(-1));
+test('the same warning is logged only once a minute', async () => {
+  await rejected(int32(MAX_REQUEST_BYTES + 1));
+  await rejected(int32(-1));
   assert.equal(warnings, []);
 });
 
-test('HTTP gets an answer that a browser shows', async () => {
-  const answer = await refused(Buffer.from('GET / HTTP/1.1\r\nHost: localhost\r\n\r\n'));
-  assert.match(answer, /^HTTP\/1.1 400 /);
-  assert.match(answer, /Kafka/);
+test('HTTP gets a response that a browser shows', async () => {
+  const response = await rejected(Buffer.from('GET / HTTP/1.1\r\nHost: localhost\r\n\r\n'));
+  assert.match(response, /^HTTP\/1.1 400 /);
+  assert.match(response, /Kafka/);
   await assertOneWarning(/HTTP/);
 });
 
-test('TLS is refused', async () => {
-  await refused(Buffer.from('16030100c8010000c40303', 'hex'));
+test('TLS is rejected', async () => {
+  await rejected(Buffer.from('16030100c8010000c40303', 'hex'));
   await assertOneWarning(/security.protocol=PLAINTEXT/);
 });
 
 test('an unknown API key ends the connection', async () => {
   const request = encodeRequest(apiVersions, 0, {});
   request.writeInt16BE(999, 4);
-  await refused(request);
+  await rejected(request);
   await assertOneWarning(/API key 999/);
 });
 
 test('an unknown version ends the connection, except that of ApiVersions', async () => {
   const request = encodeRequest(metadata, 12, { topics: [] });
   request.writeInt16BE(99, 6);
-  await refused(request);
+  await rejected(request);
   await assertOneWarning(/Metadata in version 99/);
 });
 
 test('a request that names too many things ends the connection, before it keeps the broker busy', async () => {
   const topics = Array.from({ length: 2 * MAX_REQUEST_ELEMENTS }, (_, n) => ({ name: `${n}` }));
-  await refused(encodeRequest(metadata, 9, { topics }));
+  await rejected(encodeRequest(metadata, 9, { topics }));
   await assertOneWarning(/1\d{4} are allowed/);
 });
 
@@ -102,38 +102,38 @@ test('a client that asks for ApiVersions in a newer version learns which ones th
   request.writeInt16BE(99, 6);
   const client = await WireClient.connect(address, true);
   client.socket.write(request);
-  await until('the answer is there', () => client.text.length > 10);
+  await until('the response is there', () => client.text.length > 10);
   await client.close();
-  const answer = Buffer.from(client.text, 'latin1');
-  assert.is(answer.readInt32BE(0), answer.length - 4);
-  assert.is(answer.readInt32BE(4), 7);
-  // The answer has version 0: the error, and then the keys, each with its lowest and highest version.
-  assert.is(answer.readInt16BE(8), errorNumber('UNSUPPORTED'));
-  assert.is(answer.length, 14 + 6 * answer.readInt32BE(10));
+  const response = Buffer.from(client.text, 'latin1');
+  assert.is(response.readInt32BE(0), response.length - 4);
+  assert.is(response.readInt32BE(4), 7);
+  // The response has version 0: the error, and then the keys, each with its lowest and highest version.
+  assert.is(response.readInt16BE(8), errorNumber('UNSUPPORTED'));
+  assert.is(response.length, 14 + 6 * response.readInt32BE(10));
 });
 
-test('a malformed request is answered with an error where its response has one', async () => {
+test('a malformed request gets an error where its response has one', async () => {
   const client = await WireClient.connect(address);
   const request = encodeRequest(fetch, 11, { topics: [{ topic: 't', partitions: [{}] }] }, 3);
   // The topics claim to be very many.
   request.writeInt32BE(0x7fffffff, request.indexOf('t\0\0\0\x01', 20) - 6);
   client.socket.write(request);
-  await until('it is answered', () => client.answered.includes(3));
+  await until('it gets a response', () => client.responded.includes(3));
   assert.is((await client.ask(apiVersions, 0, {})).errorCode, 0);
   await client.close();
 });
 
-interface Refusal {
+interface Rejection {
   readonly name: string;
   readonly error: ErrorCode;
-  damage(batch: Buffer): Uint8Array;
+  corrupt(batch: Buffer): Uint8Array;
 }
 
-const refusals: readonly Refusal[] = [
+const rejections: readonly Rejection[] = [
   {
     name: 'a wrong checksum',
     error: 'CORRUPT_MESSAGE',
-    damage: (batch) => {
+    corrupt: (batch) => {
       batch[batch.length - 1] ^= 1;
       return batch;
     },
@@ -141,7 +141,7 @@ const refusals: readonly Refusal[] = [
   ...[0, 1].map((format) => ({
     name: `message format ${format}`,
     error: 'UNSUPPORTED_FOR_MESSAGE_FORMAT' as const,
-    damage: (batch: Buffer) => {
+    corrupt: (batch: Buffer) => {
       batch[16] = format;
       return batch;
     },
@@ -149,33 +149,33 @@ const refusals: readonly Refusal[] = [
   {
     name: 'an unknown codec',
     error: 'UNSUPPORTED_COMPRESSION_TYPE',
-    damage: () => encodeBatch([{ value: Buffer.from('v') }], { attributes: 7 }),
+    corrupt: () => encodeBatch([{ value: Buffer.from('v') }], { attributes: 7 }),
   },
-  { name: 'half a batch', error: 'CORRUPT_MESSAGE', damage: (batch) => batch.subarray(0, batch.length / 2) },
+  { name: 'half a batch', error: 'CORRUPT_MESSAGE', corrupt: (batch) => batch.subarray(0, batch.length / 2) },
   {
-    name: 'garbage under a sound checksum',
+    name: 'garbage under a valid checksum',
     error: 'INVALID_RECORD',
-    damage: (batch) => {
+    corrupt: (batch) => {
       batch.fill(0xab, BATCH_HEADER_BYTES);
       writeCrc(batch, 0, crc32cByTable(batch.subarray(CRC_FROM)));
       return batch;
     },
   },
-  { name: 'two batches', error: 'INVALID_RECORD', damage: (batch) => Buffer.concat([batch, batch]) },
-  { name: 'no records', error: 'INVALID_RECORD', damage: () => Buffer.alloc(0) },
+  { name: 'two batches', error: 'INVALID_RECORD', corrupt: (batch) => Buffer.concat([batch, batch]) },
+  { name: 'no records', error: 'INVALID_RECORD', corrupt: () => Buffer.alloc(0) },
 ];
 
-for (const { name, error, damage } of refusals) {
-  test(`${name} is refused, and the next batch is taken`, async () => {
+for (const { name, error, corrupt } of rejections) {
+  test(`${name} is rejected, and the next batch is taken`, async () => {
     const client = await WireClient.connect(address);
     const send = async (records: Uint8Array): Promise<number> => {
       const topicData = [{ name: 't', partitionData: [{ index: 0, records: Buffer.from(records) }] }];
       const { responses } = await client.ask(produce, 9, { acks: -1, timeoutMs: 5_000, topicData });
       return responses[0].partitionResponses[0].errorCode;
     };
-    const sound = encodeBatch([{ value: Buffer.from('v') }]);
-    assert.is(await send(damage(Buffer.from(sound))), errorNumber(error));
-    assert.is(await send(sound), 0);
+    const valid = encodeBatch([{ value: Buffer.from('v') }]);
+    assert.is(await send(corrupt(Buffer.from(valid))), errorNumber(error));
+    assert.is(await send(valid), 0);
     await client.close();
   });
 }

@@ -1,4 +1,4 @@
-// Thousands of damaged requests against live brokers: they go on serving, and keep neither memory nor handles.
+// Thousands of corrupt requests against live brokers: they go on serving, and keep neither memory nor handles.
 // FRAMES=100000 sends more of them, SEED=... the same again.
 // time limit: 600 s
 // only in test:all: it sends thousands of requests
@@ -20,8 +20,8 @@ const FRAMES_A_CONNECTION = 5;
 /** The length, API key, version, correlation id, and client id. */
 const HEADER_BYTES = 18;
 const CONNECTIONS = 8;
-/** A damaged length makes the broker wait for bytes that never come, and some requests wait for others. */
-const PATIENCE_MS = 50;
+/** A corrupt length makes the broker wait for bytes that never come, and some requests wait for others. */
+const TIMEOUT_MS = 50;
 /** Where Linux lists what this process has open. */
 const DESCRIPTORS = '/proc/self/fd';
 const GROWTH_MAX_BYTES = 200 << 20;
@@ -51,17 +51,17 @@ function plausibleValue(name: string, type: string, initial: unknown, topic: str
 }
 
 /** Every version of every API, with its length. The topic 't' is to stay for the others. */
-const sound = apis.flatMap((api) => {
+const valid = apis.flatMap((api) => {
   const request = plausible(api.request.fields, api.key === deleteTopics.key ? 'u' : 't');
   return versionsOf(api.request).map((version) => encodeRequest(api, version, request));
 });
 
 /**
- * Damages a copy in a few places at most. Mostly it spares the header, and makes the length right again, so that the
- * rest is read. Damaged numbers get furthest: a request of a wrong length ends its connection.
+ * Corrupts a copy in a few places at most. Mostly it spares the header, and makes the length right again, so that the
+ * rest is read. Corrupt numbers get furthest: a request of a wrong length ends its connection.
  */
-function damaged(sound: Buffer, below: Random): Buffer {
-  let frame = below(50) === 0 ? noise(sound, below) : Buffer.from(sound);
+function corrupted(valid: Buffer, below: Random): Buffer {
+  let frame = below(50) === 0 ? noise(valid, below) : Buffer.from(valid);
   for (let left = below(3); left > 0; left--) {
     const first = below(20) === 0 ? 0 : HEADER_BYTES;
     const at = first + below(Math.max(1, frame.length - first));
@@ -77,26 +77,26 @@ function damaged(sound: Buffer, below: Random): Buffer {
   return frame;
 }
 
-/** Random bytes behind a sound header. Half of them are small numbers, which get further as lengths. */
-function noise(sound: Buffer, below: Random): Buffer {
+/** Random bytes behind a valid header. Half of them are small numbers, which get further as lengths. */
+function noise(valid: Buffer, below: Random): Buffer {
   const highest = below(2) === 0 ? 4 : 256;
   const bytes = Buffer.from(Array.from({ length: below(2_000) }, () => below(highest)));
-  return Buffer.concat([sound.subarray(0, HEADER_BYTES), bytes]);
+  return Buffer.concat([valid.subarray(0, HEADER_BYTES), bytes]);
 }
 
-/** Returns how many of them were answered. The others ended the connection, or were sent after that. */
+/** Returns how many of them got responses. The others ended the connection, or were sent after that. */
 async function sendSome(address: string, below: Random): Promise<number> {
   const client = await WireClient.connect(address);
   const frames = Array.from({ length: FRAMES_A_CONNECTION }, () =>
-    damaged(sound[below(sound.length)], below),
+    corrupted(valid[below(valid.length)], below),
   );
   client.socket.write(Buffer.concat(frames));
-  await Promise.race([client.ended, sleep(PATIENCE_MS)]);
+  await Promise.race([client.ended, sleep(TIMEOUT_MS)]);
   await client.close();
-  return client.answered.length;
+  return client.responded.length;
 }
 
-/** Some of the requests are sound enough to create or delete topics. */
+/** Some of the requests are valid enough to create or delete topics. */
 async function tidyUp(admin: Admin): Promise<void> {
   const topics = await admin.listTopics();
   for (const name of topics) if (name !== 't') await admin.deleteTopic(name).catch(() => undefined);
@@ -117,7 +117,7 @@ function openSockets(): number {
   return readdirSync(DESCRIPTORS).filter(isSocket).length;
 }
 
-test(`${FRAMES} damaged requests end no broker, and take no memory (SEED=${SEED})`, async () => {
+test(`${FRAMES} corrupt requests end no broker, and take no memory (SEED=${SEED})`, async () => {
   const below = seededRandom(SEED);
   const ignore = (): void => undefined;
   process.on('warning', ignore);
@@ -126,27 +126,27 @@ test(`${FRAMES} damaged requests end no broker, and take no memory (SEED=${SEED}
     const { addresses } = cluster;
     const sockets = openSockets();
     let sent = 0;
-    let answered = 0;
+    let responded = 0;
     let early = 0;
     const work = async (): Promise<void> => {
       while (sent < FRAMES) {
         sent += FRAMES_A_CONNECTION;
         if (early === 0 && sent > FRAMES / 4) early = process.memoryUsage().rss;
-        const answers = await sendSome(addresses[below(addresses.length)], below);
-        answered += answers;
+        const responses = await sendSome(addresses[below(addresses.length)], below);
+        responded += responses;
         if (sent % 500 === 0) await tidyUp(cluster.admin);
       }
     };
     await Promise.all(Array.from({ length: CONNECTIONS }, work));
     const grown = process.memoryUsage().rss - early;
     console.log(
-      `${sent} requests, ${answered} answered; memory ${early >> 20} MiB early on, and ${grown >> 20} MiB more at the end`,
+      `${sent} requests, ${responded} responses; memory ${early >> 20} MiB early on, and ${grown >> 20} MiB more at the end`,
     );
     assert.equal(
       cluster.status().brokers.map(({ state, error }) => [state, error]),
       addresses.map(() => ['running', undefined]),
     );
-    assert.ok(answered > sent / 20, `only ${answered} of ${sent} requests were answered`);
+    assert.ok(responded > sent / 20, `only ${responded} of ${sent} requests got responses`);
     assert.ok(grown < GROWTH_MAX_BYTES, `the process has grown by ${grown} bytes`);
     await until('all connections are gone', () => openSockets() <= sockets);
     await assertServes(cluster);

@@ -37,7 +37,7 @@ import { encodeRequest, WireClient } from '../../threads/wire-client.ts';
 
 const NAMES = 3_000;
 /** Topics that a request for metadata may create. */
-const CREATED_MAX = 100;
+const MAX_CREATED = 100;
 
 const names = Array.from({ length: NAMES }, (_, n) => `missing-${n}`);
 const each = <T>(make: (name: string) => T): T[] => names.map(make);
@@ -72,7 +72,7 @@ const requests: readonly (readonly [Api, number, object])[] = [
   [describeTopicPartitions, 0, { topics: each((name) => ({ name })), responsePartitionLimit: 2000 }],
 ];
 
-/** The main thread takes changes one after the other, so its answers come singly. */
+/** The main thread takes changes one after the other, so its responses come singly. */
 const changes = new Set<Api>([
   createTopics,
   deleteTopics,
@@ -97,16 +97,16 @@ test('no thread gets a message for each name, and no broker is fenced', () =>
     for (const [n, [api, version, request]] of requests.entries()) {
       messages = 0;
       client.socket.write(encodeRequest(api, version, request, n));
-      await until(`${api.name} is answered`, () => {
+      await until(`${api.name} gets a response`, () => {
         const { brokers, topics } = cluster.status();
         created = Math.max(created, topics.filter(({ name }) => names.includes(name)).length);
         assert.equal(new Set(brokers.map(({ state }) => state)), new Set(['running']));
-        return client.answered.includes(n);
+        return client.responded.includes(n);
       });
       const allowed = changes.has(api) ? NAMES * 1.2 : NAMES / 5;
       assert.ok(messages < allowed, `${messages} messages for ${api.name}`);
     }
-    assert.is(created, CREATED_MAX);
+    assert.is(created, MAX_CREATED);
     channel.close();
     await client.close();
   }));

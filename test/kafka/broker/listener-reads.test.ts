@@ -35,7 +35,7 @@ class Reader {
     return new Reader(await WireClient.connect(addresses[broker - 1]));
   }
 
-  /** One answer for each of `offsets`, which belong to the first partitions of the topic. */
+  /** One response for each of `offsets`, which belong to the first partitions of the topic. */
   async fetch({ offset = 0, offsets = [offset], lastFetchedEpoch, ...asked }: Asked = {}) {
     const { partitionMaxBytes = 1 << 20, ...rest } = asked;
     const partitions = offsets.map((fetchOffset, partition) => ({
@@ -49,7 +49,7 @@ class Reader {
     return { ...response, partitions: response.responses.flatMap((each) => each.partitions) };
   }
 
-  /** How many batches each partition has in the answer. */
+  /** How many batches each partition has in the response. */
   async count(asked: Asked): Promise<number[]> {
     const { partitions } = await this.fetch(asked);
     return partitions.map(({ records }) => (records?.length ?? 0) / BATCH_BYTES);
@@ -92,7 +92,7 @@ function withReader(
   });
 }
 
-test('an answer keeps to the limits, except for its first batch', () =>
+test('a response keeps to the limits, except for its first batch', () =>
   withReader({ partitions: 3 }, async (cluster, reader) => {
     for (const partition of [0, 1, 2]) await send(cluster, 4, partition);
     const offsets = [0, 0, 0];
@@ -105,7 +105,7 @@ test('an answer keeps to the limits, except for its first batch', () =>
     assert.equal(await reader.count({ offsets: [4, 0, 0], maxBytes: 1 }), [0, 1, 0]);
   }));
 
-test('an answer waits until there is as much as the client asks for, or its time is up', () =>
+test('a response waits until there is as much as the client asks for, or its time is up', () =>
   withReader({}, async (cluster, reader) => {
     await send(cluster, 1);
     const begunMs = performance.now();
@@ -114,7 +114,7 @@ test('an answer waits until there is as much as the client asks for, or its time
     const counted = reader.count({ minBytes: 3 * BATCH_BYTES, maxWaitMs: 20_000 });
     await send(cluster, 1);
     await sleep(20);
-    assert.is(reader.client.answered.length, 1);
+    assert.is(reader.client.responded.length, 1);
     await send(cluster, 1);
     assert.equal(await counted, [3]);
   }));
@@ -207,9 +207,9 @@ test('a client learns where each leader epoch ended, and that it has read what w
     assert.equal(await reader.endOf(99), [-1, -1]);
     const [diverged] = (await reader.fetch({ offset: 4, lastFetchedEpoch: first })).partitions;
     assert.equal([diverged.errorCode, diverged.divergingEpoch], [0, { epoch: first, endOffset: 2 }]);
-    const [sound] = (await reader.fetch({ offset: 4, lastFetchedEpoch: second })).partitions;
-    assert.is(sound.divergingEpoch.epoch, -1);
-    assert.ok(sound.records?.length);
+    const [valid] = (await reader.fetch({ offset: 4, lastFetchedEpoch: second })).partitions;
+    assert.is(valid.divergingEpoch.epoch, -1);
+    assert.ok(valid.records?.length);
     // The records of the first epochs are gone. Who has read them goes on where the log begins.
     await cluster.admin.deleteRecords('t', { 0: 5 });
     assert.equal(await reader.endOf(first), [first, 5]);
@@ -245,9 +245,9 @@ test('a client that asks the wrong broker learns who leads', () =>
     const records = Buffer.from(encodeBatch([{ value: Buffer.from('v') }]));
     const topicData = [{ name: 't', partitionData: [{ index: 0, records }] }];
     const sent = await other.client.ask(produce, 10, { acks: -1, timeoutMs: 1_000, topicData });
-    const [answer] = sent.responses[0].partitionResponses;
-    assert.is(errorCode(answer.errorCode), 'NOT_LEADER_OR_FOLLOWER');
-    assert.equal(answer.currentLeader, { leaderId: leader, leaderEpoch: epoch });
+    const [response] = sent.responses[0].partitionResponses;
+    assert.is(errorCode(response.errorCode), 'NOT_LEADER_OR_FOLLOWER');
+    assert.equal(response.currentLeader, { leaderId: leader, leaderEpoch: epoch });
     const [{ nodeId, host, port }] = sent.nodeEndpoints;
     assert.equal([nodeId, `${host}:${port}`], [leader, cluster.addresses[leader - 1]]);
     await other.client.close();

@@ -64,23 +64,23 @@ test('others write and read meanwhile', () =>
       }
       for (const socket of slow) socket.end();
     })();
-    // These have sent a whole request before that, and get their answer.
+    // These have sent a whole request before that, and get their response.
     const half = Array.from({ length: 20 }, () => socketTo(cluster, true));
-    const answered = half.map(async (socket) => {
+    const responded = half.map(async (socket) => {
       let bytes = 0;
       socket.on('data', ({ length }) => {
         bytes += length;
       });
       socket.end(EVERYTHING);
-      await until('the answer is there', () => socket.readableEnded);
+      await until('the response is there', () => socket.readableEnded);
       return bytes;
     });
     const many = await Promise.all(
       Array.from({ length: CONNECTIONS }, () => WireClient.connect(cluster.addresses[0])),
     );
     for (const each of many) each.socket.write(EVERYTHING);
-    await until('all have their answers', () => many.every((each) => each.answered.length === 1));
-    for (const bytes of await Promise.all(answered)) assert.ok(bytes > PARTITIONS * 20);
+    await until('all have their responses', () => many.every((each) => each.responded.length === 1));
+    for (const bytes of await Promise.all(responded)) assert.ok(bytes > PARTITIONS * 20);
     await dripping;
     isOver = true;
     await working;
@@ -130,7 +130,7 @@ test('a thousand clients that read slowly take no more memory than is allowed', 
       await sleep(20);
     }
     for (const socket of slow) socket.destroy();
-    assert.ok(most > LISTENER_BUFFER_BYTES / 2, 'there were answers');
+    assert.ok(most > LISTENER_BUFFER_BYTES / 2, 'there were responses');
     assert.ok(most < 3 * LISTENER_BUFFER_BYTES, `${most >> 20} MiB`);
   }));
 

@@ -1,4 +1,4 @@
-// Fetch sessions (KIP-227): requests and answers that name only what has changed.
+// Fetch sessions (KIP-227): requests and responses that name only what has changed.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { errorCode } from '../../../src/engine/common/errors.ts';
@@ -41,7 +41,7 @@ class SessionReader {
     return new SessionReader(client, usesTopicIds ? topics[0].topicId : undefined);
   }
 
-  /** Resolves to the partitions in the answer that have no error, and whether they have records; or to the error. */
+  /** Resolves to the partitions in the response that have no error, and whether they have records; or to the error. */
   async fetch({ offsets = {}, forgotten = [], id = this.id, epoch = this.epoch, ...rest }: Asked = {}) {
     const partitions = Object.entries(offsets).map(([partition, fetchOffset]) => ({
       partition: Number(partition),
@@ -69,7 +69,7 @@ class SessionReader {
 const everything = { 0: 0, 1: 0, 2: 0, 3: 0 };
 
 for (const usesTopicIds of [false, true]) {
-  test(`answers name what has changed, topics with ${usesTopicIds ? 'ids' : 'names'}`, () =>
+  test(`responses name what has changed, topics with ${usesTopicIds ? 'ids' : 'names'}`, () =>
     withCluster(options, async (cluster) => {
       const reader = await SessionReader.of(cluster, usesTopicIds);
       const producer = cluster.producer();
@@ -93,17 +93,17 @@ for (const usesTopicIds of [false, true]) {
     }));
 }
 
-test('every partition has its turn, however little fits an answer', () =>
+test('every partition has its turn, however little fits a response', () =>
   withCluster(options, async (cluster) => {
     const reader = await SessionReader.of(cluster);
     for (const partition of [0, 1, 2, 3]) await cluster.producer().send('t', { value: 'v', partition });
-    const turns: unknown[] = [];
+    const order: unknown[] = [];
     for (let round = 0; round < 8; round++) {
       const found = await reader.fetch({ maxBytes: 1, ...(round === 0 && { offsets: everything }) });
       assert.ok(Array.isArray(found));
-      turns.push(...found.filter(([, hasRecords]) => hasRecords).map(([partition]) => partition));
+      order.push(...found.filter(([, hasRecords]) => hasRecords).map(([partition]) => partition));
     }
-    assert.equal(turns, [0, 1, 2, 3, 0, 1, 2, 3]);
+    assert.equal(order, [0, 1, 2, 3, 0, 1, 2, 3]);
     await reader.client.close();
   }));
 
@@ -115,7 +115,7 @@ test('a session belongs to its connection, and counts its requests', () =>
     assert.is(await other.fetch({ id, epoch: 1 }), 'FETCH_SESSION_ID_NOT_FOUND');
     assert.is(await reader.fetch({ epoch: 2 }), 'INVALID_FETCH_SESSION_EPOCH');
     assert.equal(await reader.fetch(), []);
-    // Without a session, the answer names all that the request names.
+    // Without a session, the response names all that the request names.
     assert.equal(await reader.fetch({ offsets: { 1: 0 }, epoch: -1 }), [[1, false]]);
     assert.is(reader.id, 0);
     assert.is(await reader.fetch({ id, epoch: 2 }), 'FETCH_SESSION_ID_NOT_FOUND');
@@ -143,7 +143,7 @@ test('all sessions together have a limited number of partitions', () => {
   assert.is(usage.partitions, 0);
 });
 
-test('requests for very many partitions wait only while there is room, and those for a few always', () => {
+test('requests for very many partitions wait only while there is capacity, and those for a few always', () => {
   const usage = { created: 0, partitions: 0, positions: 0, waiting: 0 };
   const [first, second] = [new FetchSession(usage), new FetchSession(usage)];
   assert.ok(first.startWait(MAX_WAITING_PARTITIONS));

@@ -66,7 +66,7 @@ test('a producer learns the time of its records where the broker sets it', () =>
     await client.close();
   }));
 
-test('an error that no answer can tell ends the connection', () =>
+test('an error that no response can carry ends the connection', () =>
   withCluster(options, async (cluster) => {
     const client = await connect(cluster);
     const topicData = [{ name: 'missing', partitionData: [{ index: 0, records: records() }] }];
@@ -81,8 +81,8 @@ test('a batch that is too large for shared memory is replicated, and every clien
     const client = await WireClient.connect(cluster.addresses[leader - 1]);
     const large = Buffer.from(encodeBatch([{ value }], { capacityBytes: 6 << 20 }));
     const batches = [records('before'), large, records('after'), large, large, records('end')];
-    const answers = batches.map((batch) => client.ask(produce, 9, produceRequest(-1, batch)));
-    for (const { responses } of await Promise.all(answers))
+    const replies = batches.map((batch) => client.ask(produce, 9, produceRequest(-1, batch)));
+    for (const { responses } of await Promise.all(replies))
       assert.is(responses[0].partitionResponses[0].errorCode, 0);
     await assertReplicated(cluster, batches.length);
     const elsewhere = await connectTo({ brokers: cluster.addresses });
@@ -94,13 +94,13 @@ test('a batch that is too large for shared memory is replicated, and every clien
     await client.close();
   }));
 
-test('a long poll is answered as soon as there are records', () =>
+test('a long poll completes as soon as there are records', () =>
   withCluster(options, async (cluster) => {
     const [reader, writer] = [await connect(cluster), await connect(cluster)];
     const begunMs = performance.now();
     const fetched = reader.ask(fetch, 11, fetchRequest(20_000));
     await sleep(50);
-    assert.equal(reader.answered, []);
+    assert.equal(reader.responded, []);
     await writer.ask(produce, 9, produceRequest(-1));
     const { responses } = await fetched;
     assert.ok(responses[0].partitions[0].records?.length);
@@ -129,11 +129,11 @@ test('a cluster that closes ends its connections, also those with a long poll', 
     await cluster.close();
     await Promise.all([idle.ended, polling.ended]);
     assert.ok(performance.now() - begunMs < 3_000);
-    let refusal: unknown;
+    let rejection: unknown;
     await WireClient.connect(`127.0.0.1:${idle.socket.remotePort ?? cluster.addresses[0]}`).catch((error) => {
-      refusal = error;
+      rejection = error;
     });
-    assert.instance(refusal, Error);
+    assert.instance(rejection, Error);
   }));
 
 test('a broker keeps its port when it starts again, and clients hear of brokers that are down', () =>
@@ -174,7 +174,7 @@ test('clients that hold too much memory altogether lose the largest connections'
     process.off('warning', ignore);
   }));
 
-/** A broker that does its passes when the test says so. */
+/** A broker that runs its iterations when the test says so. */
 function withBroker(
   run: (broker: Broker, listen: (port: number) => Promise<ListenResult>) => Promise<void>,
 ): Promise<void> {
@@ -201,15 +201,15 @@ test('a client with very many requests does not keep the others waiting', () =>
     const address = `127.0.0.1:${portOf(await listen(0))}`;
     const [busy, other] = [await WireClient.connect(address), await WireClient.connect(address)];
     const request = encodeRequest(apiVersions, 0, {});
-    const inPass = ITERATION_BYTES / MIN_BATCH_COST_BYTES;
-    busy.socket.write(Buffer.concat(Array.from({ length: 3 * inPass }, () => request)));
+    const perIteration = ITERATION_BYTES / MIN_BATCH_COST_BYTES;
+    busy.socket.write(Buffer.concat(Array.from({ length: 3 * perIteration }, () => request)));
     await until('the busy client is heard', () => broker.hasWork());
     other.socket.write(request);
     await sleep(20);
     broker.runOnce();
     broker.runOnce();
-    await until('the other client is answered', () => other.answered.length === 1);
-    assert.ok(busy.answered.length < 2 * inPass);
+    await until('the other client gets a response', () => other.responded.length === 1);
+    assert.ok(busy.responded.length < 2 * perIteration);
     await Promise.all([busy.close(), other.close()]);
   }));
 

@@ -4,8 +4,8 @@ import { TidemarkError } from '../../../src/engine/common/errors.ts';
 import { ClusterChanges } from '../../../src/kafka/client/cluster-changes.ts';
 import type { TcpSession } from '../../../src/kafka/client/tcp-session.ts';
 import { createPartitions, createTopics } from '../../../src/kafka/protocol/topics.ts';
-import { assertRefused } from '../../engine/client/refusals.ts';
-import { withPlayedBroker } from './played-broker.ts';
+import { assertRejected } from '../../engine/client/refusals.ts';
+import { withFakeBroker } from './played-broker.ts';
 
 /** Controllers that take over from each other. `reachable` says whether each can be connected to. */
 function changesWith(...reachable: readonly boolean[]): { changes: ClusterChanges; sent: number[] } {
@@ -38,7 +38,7 @@ function changesWith(...reachable: readonly boolean[]): { changes: ClusterChange
 const create = (changes: ClusterChanges): Promise<unknown> =>
   changes.request(createTopics, {}, 1_000, () => []);
 
-// The session keeps a process alive during a call. This one is played.
+// The session keeps a process alive during a call. This one is simulated.
 const alive = setInterval(() => undefined, 1_000);
 test.after(() => clearInterval(alive));
 
@@ -50,12 +50,12 @@ test('a change goes to the next controller if the last one has died', async () =
 
 test('a change that may have been made is not sent again', async () => {
   const { changes, sent } = changesWith(true, true);
-  await assertRefused(create(changes), 'BROKER_FAILED');
+  await assertRejected(create(changes), 'BROKER_FAILED');
   assert.equal(sent, [0]);
 });
 
 test('new partitions of a topic that is deleted meanwhile are not waited for', () =>
-  withPlayedBroker(
+  withFakeBroker(
     (broker) =>
       broker.serve(createPartitions, () => {
         broker.topics.delete('t');
@@ -63,7 +63,7 @@ test('new partitions of a topic that is deleted meanwhile are not waited for', (
       }),
     async (client) => {
       const growth = client.admin.createPartitions('t', 3, { timeoutMs: 5_000 });
-      await assertRefused(growth, 'UNKNOWN_TOPIC_OR_PARTITION', /was deleted/);
+      await assertRejected(growth, 'UNKNOWN_TOPIC_OR_PARTITION', /was deleted/);
     },
   ));
 

@@ -4,17 +4,17 @@ import { errorNumber } from '../../../src/engine/common/errors.ts';
 import { fetch, listOffsets } from '../../../src/kafka/protocol/records.ts';
 import type { Decoded } from '../../../src/rpc/protocol/schema/message.ts';
 import { sleep } from '../../engine/client/producer-fixtures.ts';
-import { assertRefused } from '../../engine/client/refusals.ts';
+import { assertRejected } from '../../engine/client/refusals.ts';
 import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
-import { type PlayedBroker, withPlayedBroker } from './played-broker.ts';
+import { type FakeBroker, withFakeBroker } from './played-broker.ts';
 
 type Request = Decoded<typeof fetch.request>;
 
 const VALUE = Buffer.from('v');
 
 /** A broker whose partitions hold one record each, from the time on that they are in `filled`. */
-function serveRecords(broker: PlayedBroker, filled: ReadonlySet<number>, polls: number[][] = []): void {
-  const answer = ({ topics }: Request) => ({
+function serveRecords(broker: FakeBroker, filled: ReadonlySet<number>, polls: number[][] = []): void {
+  const respond = ({ topics }: Request) => ({
     responses: topics.map(({ topic, partitions }) => ({
       topic,
       partitions: partitions.map(({ partition: partitionIndex, fetchOffset }) => {
@@ -34,18 +34,18 @@ function serveRecords(broker: PlayedBroker, filled: ReadonlySet<number>, polls: 
     polls.push(asked);
     const endMs = performance.now() + request.maxWaitMs;
     while (performance.now() < endMs && !asked.some((partition) => filled.has(partition))) await sleep(2);
-    return answer(request);
+    return respond(request);
   });
 }
 
 test('reads that find no records end up in one request, and a new read does not wait for them', async () => {
   const polls: number[][] = [];
   const filled = new Set<number>();
-  const prepare = (broker: PlayedBroker): void => {
+  const prepare = (broker: FakeBroker): void => {
     broker.topics.set('t', 10);
     serveRecords(broker, filled, polls);
   };
-  await withPlayedBroker(prepare, async (client) => {
+  await withFakeBroker(prepare, async (client) => {
     const reads: Promise<unknown>[] = [];
     for (let partition = 0; partition < 9; partition++) {
       reads.push(client.read('t', { partition, offset: 0, waitMs: 20_000 }));
@@ -61,9 +61,9 @@ test('reads that find no records end up in one request, and a new read does not 
   });
 });
 
-test('several reads of one partition are answered one after the other', async () => {
+test('several reads of one partition get responses one after the other', async () => {
   const polls: number[][] = [];
-  await withPlayedBroker(
+  await withFakeBroker(
     (broker) => serveRecords(broker, new Set([0]), polls),
     async (client) => {
       const reads = [1, 2, 3].map(() => client.read('t', { partition: 0, offset: 0 }));
@@ -80,7 +80,7 @@ test('a read goes on neither at its offset nor elsewhere in a new topic of the s
   const [old, next] = ['A', 'B'].map((letter) => letter.repeat(21).concat('A'));
   const records = (offset: number, count: number): Uint8Array =>
     encodeBatch(Array(count).fill({ value: VALUE }), { baseOffset: offset });
-  const prepare = (broker: PlayedBroker): void => {
+  const prepare = (broker: FakeBroker): void => {
     broker.topicIds.set('t', old);
     const earliest = [{ name: 't', partitions: [{ partitionIndex: 0, offset: 0 }] }];
     broker.serve(listOffsets, () => ({ topics: earliest }));
@@ -91,22 +91,28 @@ test('a read goes on neither at its offset nor elsewhere in a new topic of the s
       if (isKnown && fetchOffset === end) await sleep(Math.min(maxWaitMs, 20));
       const bytes = isKnown && fetchOffset < end ? records(fetchOffset, end - fetchOffset) : Buffer.alloc(0);
       const errorCode = isKnown ? 0 : errorNumber('UNKNOWN_TOPIC_ID');
-      const answer = { partitionIndex: 0, errorCode, highWatermark: end, logStartOffset: 0, records: bytes };
-      return { responses: [{ topicId, partitions: [answer] }] };
+      const response = {
+        partitionIndex: 0,
+        errorCode,
+        highWatermark: end,
+        logStartOffset: 0,
+        records: bytes,
+      };
+      return { responses: [{ topicId, partitions: [response] }] };
     });
   };
-  await withPlayedBroker(prepare, async (client, broker) => {
+  await withFakeBroker(prepare, async (client, broker) => {
     const offsets: number[] = [];
     const consumer = client.consumer({ topics: 't' });
     const running = consumer.run(({ offset }) => void offsets.push(offset));
     while (offsets.length < 2) await sleep(2);
-    const refused = assertRefused(
+    const rejected = assertRejected(
       client.read('t', { partition: 0, offset: 2, waitMs: 20_000 }),
       'UNKNOWN_TOPIC_OR_PARTITION',
     );
     await sleep(5);
     broker.topicIds.set('t', next);
-    await refused;
+    await rejected;
     while (offsets.length < 7) await sleep(2);
     assert.equal(offsets, [0, 1, 0, 1, 2, 3, 4]);
     await consumer.close();
@@ -118,7 +124,7 @@ test('a batch whose end is missing is left to the next read', async () => {
   const batches = [0, 1].map((baseOffset) => encodeBatch([{ value: VALUE }], { baseOffset }));
   const bytes = Buffer.concat([batches[0], batches[1].subarray(0, 40)]);
   const partitions = [{ partitionIndex: 0, highWatermark: 2, records: bytes }];
-  await withPlayedBroker(
+  await withFakeBroker(
     (broker) => broker.serve(fetch, () => ({ responses: [{ topic: 't', partitions }] })),
     async (client) => {
       const { records, nextOffset } = await client.read('t', { partition: 0, offset: 0 });
@@ -134,7 +140,7 @@ test('a record that comes while a client looks for the time to begin at is not s
     if (timestamp === -1) end = 1;
     return timestamp === -1 ? end : end - 1;
   };
-  const prepare = (broker: PlayedBroker): void => {
+  const prepare = (broker: FakeBroker): void => {
     serveRecords(broker, new Set([0]));
     broker.serve(listOffsets, ({ topics }) => ({
       topics: topics.map(({ name, partitions }) => ({
@@ -143,7 +149,7 @@ test('a record that comes while a client looks for the time to begin at is not s
       })),
     }));
   };
-  await withPlayedBroker(prepare, async (client) => {
+  await withFakeBroker(prepare, async (client) => {
     assert.is((await client.read('t', { partition: 0, timestamp: 5 })).records.length, 1);
   });
 });
@@ -153,9 +159,9 @@ test('Apache Kafka is asked for the range that an offset is out of', async () =>
     [-2, 3],
     [-1, 8],
   ]);
-  const refused = [{ partitionIndex: 0, errorCode: 1, highWatermark: -1, logStartOffset: -1 }];
-  const prepare = (broker: PlayedBroker): void => {
-    broker.serve(fetch, () => ({ responses: [{ topic: 't', partitions: refused }] }));
+  const rejected = [{ partitionIndex: 0, errorCode: 1, highWatermark: -1, logStartOffset: -1 }];
+  const prepare = (broker: FakeBroker): void => {
+    broker.serve(fetch, () => ({ responses: [{ topic: 't', partitions: rejected }] }));
     broker.serve(listOffsets, ({ topics }) => ({
       topics: topics.map(({ name, partitions }) => ({
         name,
@@ -166,9 +172,9 @@ test('Apache Kafka is asked for the range that an offset is out of', async () =>
       })),
     }));
   };
-  await withPlayedBroker(prepare, async (client) => {
+  await withFakeBroker(prepare, async (client) => {
     const read = client.read('t', { partition: 0, offset: 9 });
-    await assertRefused(read, 'OFFSET_OUT_OF_RANGE', /from 3 up to 8/);
+    await assertRejected(read, 'OFFSET_OUT_OF_RANGE', /from 3 up to 8/);
   });
 });
 

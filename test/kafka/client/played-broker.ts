@@ -1,4 +1,4 @@
-// A broker without a log: the test says how it answers. Like Kafka, it serves the requests of a connection one after the other.
+// A broker without a log: the test says how it responds. Like Kafka, it serves each connection serially.
 import { once } from 'node:events';
 import { type AddressInfo, createServer, type Server, type Socket } from 'node:net';
 import { type Client, type ConnectToBrokersOptions, connect } from '../../../src/index.ts';
@@ -19,7 +19,7 @@ import { Writer } from '../../../src/rpc/protocol/schema/writer.ts';
 import { initProducerId } from '../../../src/transactions/protocol/transactions.ts';
 
 /** Undefined: no response. */
-type Answer<A extends Fields> =
+type FakeResponse<A extends Fields> =
   | Partially<Message<A>>
   | undefined
   | Promise<Partially<Message<A>> | undefined>;
@@ -27,10 +27,10 @@ type Answer<A extends Fields> =
 interface Served {
   readonly api: Api;
   readonly maxVersion: number;
-  answer(request: Message<Fields>, connection: number): Answer<Fields>;
+  respond(request: Message<Fields>, connection: number): FakeResponse<Fields>;
 }
 
-export class PlayedBroker {
+export class FakeBroker {
   /** The partitions of each topic, and the error of a topic instead of them. */
   readonly topics = new Map<string, number>([['t', 1]]);
   /** The ids of topics that have one. */
@@ -60,11 +60,11 @@ export class PlayedBroker {
     }));
   }
 
-  static async start(): Promise<PlayedBroker> {
+  static async start(): Promise<FakeBroker> {
     const server = createServer();
     server.listen(0, '127.0.0.1');
     await once(server, 'listening');
-    return new PlayedBroker(server);
+    return new FakeBroker(server);
   }
 
   get port(): number {
@@ -83,13 +83,13 @@ export class PlayedBroker {
     return { name, topicId, partitions, errorCode: partitions.length === 0 ? 3 : 0 };
   }
 
-  /** Answers the requests of an API from now on. `connection` counts from 1. */
+  /** Responds to the requests of an API from now on. `connection` counts from 1. */
   serve<Q extends Fields, A extends Fields>(
     api: Api<Q, A>,
-    answer: (request: Message<Q>, connection: number) => Answer<A>,
+    respond: (request: Message<Q>, connection: number) => FakeResponse<A>,
     maxVersion = api.maxVersion,
   ): void {
-    this.#served.set(api.key, { api, maxVersion, answer } as unknown as Served);
+    this.#served.set(api.key, { api, maxVersion, respond } as unknown as Served);
   }
 
   async close(): Promise<void> {
@@ -112,11 +112,11 @@ export class PlayedBroker {
   }
 
   async #serve(frame: Buffer, connection: number, socket: Socket): Promise<void> {
-    const { api, answer } = this.#served.get(frame.readInt16BE(0)) as Served;
+    const { api, respond } = this.#served.get(frame.readInt16BE(0)) as Served;
     const version = frame.readInt16BE(2);
     const reader = new Reader(frame);
     const { correlationId } = requestHeader.read(reader, requestHeaderVersion(api, version));
-    const response = await answer(api.request.read(reader, version), connection);
+    const response = await respond(api.request.read(reader, version), connection);
     if (response === undefined) return;
     const writer = new Writer();
     writer.int32(0);
@@ -127,13 +127,13 @@ export class PlayedBroker {
   }
 }
 
-/** Runs a test with a played broker and a client of it. `prepare` comes before the client connects. */
-export async function withPlayedBroker(
-  prepare: (broker: PlayedBroker) => void,
-  run: (client: Client, broker: PlayedBroker) => Promise<void>,
+/** Runs a test with a fake broker and a client of it. `prepare` comes before the client connects. */
+export async function withFakeBroker(
+  prepare: (broker: FakeBroker) => void,
+  run: (client: Client, broker: FakeBroker) => Promise<void>,
   options?: Partial<ConnectToBrokersOptions>,
 ): Promise<void> {
-  const broker = await PlayedBroker.start();
+  const broker = await FakeBroker.start();
   prepare(broker);
   try {
     const client = await connect({ brokers: [`127.0.0.1:${broker.port}`], ...options });

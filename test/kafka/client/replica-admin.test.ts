@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { assertRefused } from '../../engine/client/refusals.ts';
+import { assertRejected } from '../../engine/client/refusals.ts';
 import { until, withCluster } from '../../threads/fixtures.ts';
 import { connectAsToKafka } from '../../threads/kafka-client.ts';
 
@@ -25,7 +25,7 @@ test('a client spreads partitions over brokers that do not do so themselves', ()
     assert.equal((await admin.rebalance()).moves, []);
     await admin.rebalance({ brokers: [3] });
     await settled('0,0,6');
-    await assertRefused(admin.rebalance({ brokers: [7] }), 'INVALID_REPLICA_ASSIGNMENT');
+    await assertRejected(admin.rebalance({ brokers: [7] }), 'INVALID_REPLICA_ASSIGNMENT');
     await client.close();
   }));
 

@@ -4,15 +4,15 @@ import { readBaseSequence } from '../../../src/engine/log/batch/record-batch.ts'
 import { produce } from '../../../src/kafka/protocol/records.ts';
 import type { Decoded } from '../../../src/rpc/protocol/schema/message.ts';
 import { sleep } from '../../engine/client/producer-fixtures.ts';
-import { assertRefused } from '../../engine/client/refusals.ts';
+import { assertRejected } from '../../engine/client/refusals.ts';
 import { readBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
-import { type PlayedBroker, withPlayedBroker } from './played-broker.ts';
+import { type FakeBroker, withFakeBroker } from './played-broker.ts';
 
 type Request = Decoded<typeof produce.request>;
 type Response = { readonly errorCode?: number; readonly baseOffset?: number; readonly errorMessage?: string };
 
-/** Gives each partition of a request the same answer. */
-function answerWith(request: Request, response: Response) {
+/** Gives each partition of a request the same response. */
+function respondWith(request: Request, response: Response) {
   return {
     responses: request.topicData.map(({ name, partitionData }) => ({
       name,
@@ -31,14 +31,14 @@ function valuesOf({ topicData }: Request): string[][] {
 
 test('batches of different partitions go in one request, those of one partition one after the other', async () => {
   const requests: Request[] = [];
-  const prepare = (broker: PlayedBroker): void => {
+  const prepare = (broker: FakeBroker): void => {
     broker.topics.set('t', 3);
     broker.serve(produce, (request) => {
       requests.push(request);
-      return answerWith(request, { baseOffset: requests.length });
+      return respondWith(request, { baseOffset: requests.length });
     });
   };
-  await withPlayedBroker(prepare, async (client) => {
+  await withFakeBroker(prepare, async (client) => {
     const producer = client.producer({ batchBytes: 100 });
     const records = [0, 1, 2].map((partition) => ({ partition, value: `${partition}` }));
     await producer.sendBatch('t', records);
@@ -54,22 +54,22 @@ test('batches of different partitions go in one request, those of one partition 
 });
 
 test('no more batches of a partition are under way than Apache Kafka recognises, and the first one is alone', async () => {
-  let answer: () => void = () => undefined;
+  let respond: () => void = () => undefined;
   const held = new Promise<void>((resolve) => {
-    answer = resolve;
+    respond = resolve;
   });
   let letFirst: () => void = () => undefined;
   const first = new Promise<void>((resolve) => {
     letFirst = resolve;
   });
   let requests = 0;
-  const prepare = (broker: PlayedBroker): void => {
+  const prepare = (broker: FakeBroker): void => {
     broker.serve(produce, async (request) => {
       await (requests++ === 0 ? first : held);
-      return answerWith(request, { baseOffset: 0 });
+      return respondWith(request, { baseOffset: 0 });
     });
   };
-  await withPlayedBroker(prepare, async (client, broker) => {
+  await withFakeBroker(prepare, async (client, broker) => {
     const producer = client.producer({ batchBytes: 100 });
     const sent = Array.from({ length: 20 }, () => producer.send('t', { value: 'x'.repeat(90) }));
     const arrived = (): number => broker.arrived.filter((key) => key === produce.key).length;
@@ -80,7 +80,7 @@ test('no more batches of a partition are under way than Apache Kafka recognises,
     while (arrived() < 6) await sleep(5);
     await sleep(100);
     assert.is(arrived(), 6);
-    answer();
+    respond();
     await Promise.all(sent);
     assert.is(arrived(), 20);
   });
@@ -88,14 +88,14 @@ test('no more batches of a partition are under way than Apache Kafka recognises,
 
 test('a batch whose connection ends is sent again with the same sequence number', async () => {
   const sequences: number[] = [];
-  const prepare = (broker: PlayedBroker): void => {
+  const prepare = (broker: FakeBroker): void => {
     broker.serve(produce, (request) => {
       sequences.push(readBaseSequence(request.topicData[0].partitionData[0].records as Uint8Array, 0));
       if (sequences.length === 2) for (const socket of broker.sockets) socket.destroy();
-      return answerWith(request, { baseOffset: sequences.length });
+      return respondWith(request, { baseOffset: sequences.length });
     });
   };
-  await withPlayedBroker(prepare, async (client) => {
+  await withFakeBroker(prepare, async (client) => {
     const producer = client.producer();
     for (const offset of [1, 3]) assert.is((await producer.send('t', { value: 'v' })).offset, offset);
   });
@@ -103,35 +103,35 @@ test('a batch whose connection ends is sent again with the same sequence number'
 });
 
 test('a duplicate that the broker cannot find any more counts as written, at an unknown offset', () =>
-  withPlayedBroker(
-    (broker) => broker.serve(produce, (request) => answerWith(request, { errorCode: 46, baseOffset: -1 })),
+  withFakeBroker(
+    (broker) => broker.serve(produce, (request) => respondWith(request, { errorCode: 46, baseOffset: -1 })),
     async (client) => {
       assert.equal(await client.producer().send('t', { value: 'v' }), { partition: 0, offset: -1 });
     },
   ));
 
 test('an error that only Apache Kafka has is reported with its reason', () =>
-  withPlayedBroker(
+  withFakeBroker(
     (broker) =>
-      broker.serve(produce, (request) => answerWith(request, { errorCode: 44, errorMessage: 'No cats' })),
+      broker.serve(produce, (request) => respondWith(request, { errorCode: 44, errorMessage: 'No cats' })),
     async (client) => {
-      await assertRefused(client.producer().send('t', { value: 'v' }), 'UNKNOWN_SERVER_ERROR', /No cats/);
+      await assertRejected(client.producer().send('t', { value: 'v' }), 'UNKNOWN_SERVER_ERROR', /No cats/);
     },
   ));
 
 test('with acks 0 a record is on its way when the client closes', async () => {
   const values: string[][] = [];
   const broker = { arrived: new Promise<void>(() => undefined) };
-  const prepare = (played: PlayedBroker): void => {
+  const prepare = (fake: FakeBroker): void => {
     broker.arrived = new Promise((resolve) => {
-      played.serve(produce, (request) => {
+      fake.serve(produce, (request) => {
         values.push(...valuesOf(request));
         resolve();
         return undefined;
       });
     });
   };
-  await withPlayedBroker(prepare, async (client) => {
+  await withFakeBroker(prepare, async (client) => {
     const sent = client.producer({ acks: 0 }).send('t', { value: 'v' });
     await client.close();
     assert.equal(await sent, { partition: 0, offset: -1 });

@@ -5,7 +5,7 @@ import { type Metadata, TcpMetadata } from '../../../src/kafka/client/tcp-metada
 import { metadata } from '../../../src/kafka/protocol/topics.ts';
 import { sleep } from '../../engine/client/producer-fixtures.ts';
 
-interface Answer {
+interface FakeResponse {
   readonly clusterId?: string;
   readonly topicId?: string;
   readonly errorCode?: number;
@@ -17,7 +17,7 @@ const IDS = ['A', 'B'].map((letter) => letter.repeat(22));
 
 /** A metadata whose cluster knows a topic 't' as the test says. */
 class Bench {
-  answer: Answer = { leaders: [[1, 0]] };
+  response: FakeResponse = { leaders: [[1, 0]] };
   changes = 0;
   readonly metadata: TcpMetadata;
 
@@ -39,13 +39,13 @@ class Bench {
     return this.metadata.known('t')?.partitions.map(({ leader }) => leader);
   }
 
-  async learn(answer: Answer): Promise<void> {
-    this.answer = answer;
+  async learn(response: FakeResponse): Promise<void> {
+    this.response = response;
     await this.metadata.refresh();
   }
 
   #response(): Metadata {
-    const { leaders = [], errorCode = 0, topicId = IDS[0], clusterId = 'one' } = this.answer;
+    const { leaders = [], errorCode = 0, topicId = IDS[0], clusterId = 'one' } = this.response;
     const partitions = leaders.map(([leaderId, leaderEpoch], partitionIndex) => ({
       ...{ errorCode: 0, partitionIndex, leaderId, leaderEpoch },
       ...{ replicaNodes: [1, 2], isrNodes: [1, 2], offlineReplicas: [] },

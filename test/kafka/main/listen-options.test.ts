@@ -24,7 +24,7 @@ test('clients are told the host and port that are advertised', () => {
   assert.equal(told('[::1]'), ['::1', undefined]);
 });
 
-test('what cannot be an address is refused', () => {
+test('what cannot be an address is rejected', () => {
   const wrong: readonly unknown[] = [
     9092,
     'localhost',
@@ -45,7 +45,7 @@ test('what cannot be an address is refused', () => {
   }
 });
 
-test('whoever gives a port alone reads what to write instead', () => {
+test('a port alone is rejected with what to write instead', () => {
   assert.throws(() => checkListen(9092), /\{ port: 9092 \}/);
   assert.throws(() => checkHttp(8080), /\{ port: 8080 \}/);
 });

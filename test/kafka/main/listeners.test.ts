@@ -22,12 +22,12 @@ test('the brokers listen on the port and the following ones', async () => {
 test('a port that is in use is named, and the start leaves nothing behind', async () => {
   const { server: other } = await listenOnTcp('127.0.0.1', 0, () => undefined);
   const { port } = other.address() as AddressInfo;
-  let refusal: { code?: string; message?: string; retriable?: boolean } = {};
+  let rejection: { code?: string; message?: string; retriable?: boolean } = {};
   await Cluster.start({ durability: 'memory', listen: { port } }).catch((error) => {
-    refusal = error;
+    rejection = error;
   });
-  assert.is(refusal.code, 'ADDRESS_UNAVAILABLE');
-  assert.ok(refusal.message?.includes(`${port}`));
+  assert.is(rejection.code, 'ADDRESS_UNAVAILABLE');
+  assert.ok(rejection.message?.includes(`${port}`));
   other.close();
 });
 
@@ -78,7 +78,7 @@ test('a start goes on with a broker that is fenced while it opens its port', asy
   assert.equal(listeners.addresses, ['127.0.0.1:9092']);
 });
 
-test('a broker that answers late is asked once, and clients are told of it when it listens', async () => {
+test('a broker that responds late is asked once, and clients are told of it when it listens', async () => {
   let listens = (_: { port: number }): void => undefined;
   let asked = 0;
   const handle = {
@@ -100,7 +100,7 @@ test('a broker that answers late is asked once, and clients are told of it when 
   const listeners = new Listeners(coordinator, settings);
   await listeners.start();
   listeners.brokerStarted(1);
-  // It hangs, and is back before it has answered.
+  // It hangs, and is back before it has responded.
   listeners.brokerHangs(1);
   listeners.brokerStarted(1);
   assert.equal([asked, listeners.endpoints], [1, []]);

@@ -5,7 +5,7 @@ import type { Coordinator } from '../../../src/engine/coordinator/coordinator.ts
 import { Users } from '../../../src/kafka/main/users.ts';
 import { credentialOf, scramMechanisms } from '../../../src/kafka/security/scram.ts';
 
-test('whoever learns the secret of a cluster cannot log in as a user that does not exist', () => {
+test('a client that learns the secret of a cluster cannot log in as a user that does not exist', () => {
   const secret = 'of the cluster';
   const coordinator = { secret, image: { userNames: () => [], user: () => [] } };
   const users = new Users(coordinator as unknown as Coordinator);

@@ -19,15 +19,15 @@ function framesOf(pieces: readonly Buffer[], maxBytes = MAX_BYTES): Buffer[] {
   return frames;
 }
 
-function refusalOf(...pieces: Buffer[]): FrameError {
-  let refusal: unknown;
+function rejectionOf(...pieces: Buffer[]): FrameError {
+  let rejection: unknown;
   try {
     framesOf(pieces);
   } catch (error) {
-    refusal = error;
+    rejection = error;
   }
-  assert.instance(refusal, FrameError);
-  return refusal as FrameError;
+  assert.instance(rejection, FrameError);
+  return rejection as FrameError;
 }
 
 test('frames are the same however the stream is cut', () => {
@@ -82,23 +82,23 @@ test('a claimed length allocates nothing', () => {
   assert.ok(reader.bufferedBytes <= 4 * 10_100, `${reader.bufferedBytes} bytes`);
 });
 
-test('lengths that no request can have are refused', () => {
+test('lengths that no request can have are rejected', () => {
   for (const length of [-1, 0, 7, MAX_BYTES + 1, 0x7fffffff]) {
     const head = Buffer.alloc(4);
     head.writeInt32BE(length);
-    assert.is(refusalOf(head).speaks, 'unknown');
+    assert.is(rejectionOf(head).speaks, 'unknown');
     // The same, a byte at a time.
-    assert.is(refusalOf(...Array.from(head, (byte) => Buffer.of(byte))).speaks, 'unknown');
+    assert.is(rejectionOf(...Array.from(head, (byte) => Buffer.of(byte))).speaks, 'unknown');
   }
 });
 
 test('HTTP and TLS are recognised', () => {
   for (const method of ['GET / HTTP/1.1', 'POST /topics HTTP/1.1', 'PRI * HTTP/2.0', 'HEAD / HTTP/1.0'])
-    assert.is(refusalOf(Buffer.from(method)).speaks, 'HTTP');
-  for (const version of [1, 3]) assert.is(refusalOf(Buffer.of(22, 3, version, 2, 0, 1)).speaks, 'TLS');
+    assert.is(rejectionOf(Buffer.from(method)).speaks, 'HTTP');
+  for (const version of [1, 3]) assert.is(rejectionOf(Buffer.of(22, 3, version, 2, 0, 1)).speaks, 'TLS');
 });
 
-test('the frames before a refusal are taken', () => {
+test('the frames before a rejection are taken', () => {
   const taken: number[] = [];
   const reader = new FrameReader(MAX_BYTES, ({ length }) => taken.push(length));
   assert.throws(() => reader.push(Buffer.concat([framed(Buffer.alloc(9)), Buffer.alloc(4)])));

@@ -32,9 +32,9 @@ test('a client does not prove its password to a server that asks for few iterati
   const client = new ScramClient('SCRAM-SHA-256', 'user', 'pencil', 'abc');
   const outcome = await client.prove('r=abcdef,s=AAAA,i=1').then(
     () => 'proved',
-    () => 'refused',
+    () => 'rejected',
   );
-  assert.is(outcome, 'refused');
+  assert.is(outcome, 'rejected');
 });
 
 test('many checks of passwords leave the threads of the process to others', async () => {

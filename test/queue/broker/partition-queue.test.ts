@@ -14,15 +14,15 @@ for (const [direction, stepMs] of [
     withQueue(async (stage) => {
       const { clock } = stage;
       const worker = stage.worker();
-      clock.pass(2 * HOUR_MS);
+      clock.advance(2 * HOUR_MS);
       const isDueIn = async (delayMs: number): Promise<void> => {
-        clock.pass(delayMs - 200);
+        clock.advance(delayMs - 200);
         assert.equal(await worker.receive(), []);
-        clock.pass(200);
+        clock.advance(200);
         assert.is((await worker.receive()).length, 1);
       };
       await stage.send([{ value: 'sent before the first worker came', delayMs: 2_000 }]);
-      clock.pass(1_000);
+      clock.advance(1_000);
       clock.step(stepMs);
       await isDueIn(1_000);
       await stage.send([{ value: 'sent after the step', delayMs: 2_000 }]);
@@ -30,7 +30,7 @@ for (const [direction, stepMs] of [
       await stage.send([{ value: 'sent before the next step', delayMs: 2_000 }]);
       assert.equal(await worker.receive(), []);
       clock.step(-stepMs);
-      clock.pass(1_000);
+      clock.advance(1_000);
       leadAnew(stage);
       await isDueIn(1_000);
     }));
@@ -39,17 +39,17 @@ for (const [direction, stepMs] of [
     withQueue(async (stage) => {
       const { clock } = stage;
       const worker = stage.worker();
-      clock.pass(2 * HOUR_MS);
+      clock.advance(2 * HOUR_MS);
       await stage.send(['a']);
       await worker.settle(await worker.receive(), 'RETRY', 2_000);
       clock.step(stepMs);
-      clock.pass(200);
+      clock.advance(200);
       const [{ untilMs }] = (await worker.list(JobState.DELAYED)).jobs;
       assert.equal(untilMs, later(clock.wallClock(), 1_800));
-      clock.pass(800);
+      clock.advance(800);
       leadAnew(stage);
       assert.equal(await worker.receive(), []);
-      clock.pass(1_000);
+      clock.advance(1_000);
       assert.is((await worker.receive()).length, 1);
     }));
 }

@@ -1,4 +1,4 @@
-// Workers at real brokers, which do a pass when the test says so. Time is the test's too.
+// Workers at real brokers, which run an iteration when the test says so. Time is the test's too.
 
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
@@ -36,13 +36,13 @@ test('only the worker that holds a job can settle it, once, and at its attempt',
     assert.equal(await one.settle([job], 'DONE'), [121]);
   }));
 
-test('when a lease ends, the job goes to the next worker, and the late settlement is refused', () =>
+test('when a lease ends, the job goes to the next worker, and the late settlement is rejected', () =>
   withQueue(async (stage) => {
     await stage.send(['a', 'b']);
     const [one, other] = [stage.worker(), stage.worker()];
     const [late, extended] = await one.receive({ leaseMs: 1_000 });
     assert.equal(await one.settle([extended], 'EXTEND', 5_000), [0]);
-    stage.clock.pass(1_000);
+    stage.clock.advance(1_000);
     const jobs = await other.receive();
     assert.equal(
       jobs.map(({ value, attempt }) => [value, attempt]),
@@ -51,30 +51,30 @@ test('when a lease ends, the job goes to the next worker, and the late settlemen
     assert.equal(await one.settle([late, extended], 'DONE'), [121, 0]);
   }));
 
-test('a worker that was blocked settles its job after the end of the lease, unless somebody has taken it', () =>
+test('a worker that was blocked settles its job after the end of the lease, unless another worker has taken it', () =>
   withQueue(async (stage) => {
     await stage.send(['a', 'b', 'c']);
     const [blocked, other] = [stage.worker(), stage.worker()];
     const [a, b, c] = await blocked.receive({ leaseMs: 1_000 });
-    stage.clock.pass(5_000);
+    stage.clock.advance(5_000);
     assert.equal(await other.settle([a], 'DONE'), [121]);
     assert.equal(await blocked.settle([a, b], 'DONE'), [0, 0]);
     assert.equal(await blocked.settle([a], 'DONE'), [121]);
     assert.equal(await blocked.settle([c], 'EXTEND', 10_000), [0]);
-    stage.clock.pass(9_000);
+    stage.clock.advance(9_000);
     assert.equal(await other.receive(), []);
-    stage.clock.pass(1_000);
+    stage.clock.advance(1_000);
     assert.equal(values(await other.receive()), ['c']);
     assert.equal(await blocked.settle([c], 'DONE'), [121]);
   }));
 
-test('a worker that was blocked settles its job after its last attempt too, unless somebody has decided about the dead letter', () =>
+test('a worker that was blocked settles its job after its last attempt too, unless the dead letter has been decided', () =>
   withQueue(async (stage) => {
     await stage.send(['done', 'extended', 'rejected', 'resent']);
     const [blocked, other] = [stage.worker(), stage.worker()];
     const [done, extended, rejected, resent] = await blocked.receive({ leaseMs: 1_000 });
     assert.equal(await blocked.settle([rejected], 'REJECT'), [0]);
-    stage.clock.pass(1_000);
+    stage.clock.advance(1_000);
     assert.equal(await other.receive({ maxAttempts: 1 }), []);
     assert.is((await other.list(JobState.DEAD)).dead, 4);
     assert.equal(await new TestWorker('', other.ask).settle([resent], 'RETRY'), [0]);
@@ -102,7 +102,7 @@ test('jobs of the last minute are counted, and the oldest waits since it could b
     const [done, failed, rejected, released, kept] = await worker.receive({ leaseMs: 100_000 });
     assert.is((await worker.list(JobState.WAITING, 0)).oldestWaitingMs, 0);
     await worker.settle([done], 'DONE');
-    stage.clock.pass(20_000);
+    stage.clock.advance(20_000);
     await worker.settle([failed], 'RETRY', 100_000);
     await worker.settle([rejected], 'REJECT');
     await worker.settle([released], 'RELEASE');
@@ -111,14 +111,14 @@ test('jobs of the last minute are counted, and the oldest waits since it could b
       const found = await worker.list(JobState.WAITING, 0);
       return [found.donePerMinute, found.failedPerMinute, found.oldestWaitingMs];
     };
-    stage.clock.pass(15_000);
+    stage.clock.advance(15_000);
     assert.equal(await activity(), [1, 2, 15_000]);
     assert.equal(values(await worker.receive({ maxJobs: 1 })), ['delayed']);
     assert.equal(values(await worker.receive({ maxJobs: 1 })), ['released']);
     await stage.send(['new', 'newer']);
-    stage.clock.pass(26_000);
+    stage.clock.advance(26_000);
     assert.equal(await activity(), [0, 2, 26_000]);
-    stage.clock.pass(20_000);
+    stage.clock.advance(20_000);
     assert.equal((await activity()).slice(0, 2), [0, 0]);
   }));
 
@@ -139,7 +139,7 @@ test('only a worker that has left a request to show that it is there can lose it
     const cut = async (client: number): Promise<void> => {
       await stage.brokers.settle();
       stage.brokers.get(1).detach(client);
-      stage.clock.pass(6_000);
+      stage.clock.advance(6_000);
       await stage.brokers.settle();
     };
     void receiving.receive({ maxWaitMs: 60_000 }).catch(() => undefined);
@@ -155,14 +155,14 @@ test('a delayed job waits for its time, and then comes first', () =>
     await stage.send([{ value: 'late', delayMs: 5_000 }, 'now']);
     const worker = stage.worker();
     assert.equal(values(await worker.receive()), ['now']);
-    stage.clock.pass(4_999);
+    stage.clock.advance(4_999);
     assert.equal(await worker.receive(), []);
-    stage.clock.pass(1);
+    stage.clock.advance(1);
     await stage.send(['new']);
     assert.equal(values(await worker.receive()), ['late', 'new']);
   }));
 
-test('a worker that waits gets a delayed job, also if somebody else notices first that it is due', () =>
+test('a worker that waits gets a delayed job, also if another request detects first that it is due', () =>
   withQueue(async (stage) => {
     const [one, other] = [stage.worker(), stage.worker()];
     await stage.send([{ value: 'late', delayMs: 5_000 }]);
@@ -177,7 +177,7 @@ test('a worker that wants no more jobs gets none, also through a request that wa
   withQueue(async (stage) => {
     const [one, other] = [stage.worker(), stage.worker()];
     const [ended, waiting] = [one, other].map((worker) => worker.receive({ maxWaitMs: 60_000 }));
-    assert.equal(await other.list(JobState.WAITING).then((answer) => answer.waiting), 0);
+    assert.equal(await other.list(JobState.WAITING).then((response) => response.waiting), 0);
     await stage.worker(one.name).receive({ maxJobs: 0 });
     assert.equal(await ended, []);
     await stage.send(['a']);
@@ -194,7 +194,7 @@ test('all workers together begin no more jobs in a period than the limit allows'
     assert.equal(await one.receive(limit), []);
     const waiting = other.receive({ ...limit, maxWaitMs: 5_000 });
     await stage.brokers.settle();
-    stage.clock.pass(1_000);
+    stage.clock.advance(1_000);
     assert.equal(values(await waiting), ['d', 'e', 'f']);
   }));
 
@@ -217,7 +217,7 @@ test('a failed job is tried again after its delay, or becomes a dead letter with
     assert.equal(await worker.settle([a], 'RETRY', 1_000), [0]);
     assert.equal(await worker.settle([b], 'REJECT', 0, 'broken'), [0]);
     assert.equal(await worker.receive(), []);
-    stage.clock.pass(1_000);
+    stage.clock.advance(1_000);
     const [again] = await worker.receive();
     assert.equal([again.value, again.attempt], ['a', 2]);
     const { dead, running, jobs } = await worker.list(JobState.DEAD);
@@ -243,7 +243,7 @@ test('a job that its workers never settle becomes a dead letter after the last a
     for (let attempt = 1; attempt <= 3; attempt++) {
       const [job] = await worker.receive({ maxAttempts: 3, leaseMs: 100 });
       assert.is(job.attempt, attempt);
-      stage.clock.pass(100);
+      stage.clock.advance(100);
     }
     assert.equal(await worker.receive({ maxAttempts: 3 }), []);
     assert.is((await worker.list(JobState.DEAD)).dead, 1);
@@ -255,7 +255,7 @@ test('a job is tried as often as its sender wants, whatever its workers want', (
     const worker = stage.worker();
     const receive = async (): Promise<string[]> => {
       const jobs = values(await worker.receive({ maxAttempts: 2, leaseMs: 100 }));
-      stage.clock.pass(100);
+      stage.clock.advance(100);
       return jobs;
     };
     assert.equal(await receive(), ['once', 'ordinary', 'often']);
@@ -291,7 +291,7 @@ test('the jobs of a key run one after the other, and others side by side', () =>
     assert.equal(await other.receive({ byKey: true }), []);
     await one.settle(first.slice(1, 2), 'DONE');
     assert.equal(values(await other.receive({ byKey: true })), ['k2:5']);
-    stage.clock.pass(1_000);
+    stage.clock.advance(1_000);
     const [again] = await one.receive({ byKey: true });
     assert.is(again.value, 'k1:0');
     await one.settle([again], 'DONE');
@@ -314,7 +314,7 @@ test('a worker gets its jobs out of large batches, compressed ones too', () =>
     assert.equal(found, all);
   }));
 
-test('an answer keeps to the bytes that the worker asks for, but has one job at least', () =>
+test('a response keeps to the bytes that the worker asks for, but has one job at least', () =>
   withQueue(async (stage) => {
     await stage.send(Array.from({ length: 10 }, (_, n) => `${n}`.padEnd(1_000, '.')));
     const worker = stage.worker();
@@ -323,15 +323,15 @@ test('an answer keeps to the bytes that the worker asks for, but has one job at 
     assert.is((await worker.receive()).length, 6);
   }));
 
-test('an old job moves to the end of the log, so that the jobs around it free their room, and no others', () =>
+test('an old job moves to the end of the log, so that the jobs around it free their space, and no others', () =>
   withQueue(
     async (stage) => {
       const [worker, administrator] = [stage.worker(), stage.worker('')];
       const sendMany = (name: string): Promise<void> =>
         stage.send(Array.from({ length: 15 }, (_, n) => `${name}${n}`.padEnd(1_000, '.')));
-      const look = async (): Promise<void> => {
-        for (let looks = 0; looks < 5; looks++) {
-          stage.clock.pass(200);
+      const poll = async (): Promise<void> => {
+        for (let polls = 0; polls < 5; polls++) {
+          stage.clock.advance(200);
           await stage.brokers.settle();
         }
       };
@@ -342,9 +342,9 @@ test('an old job moves to the end of the log, so that the jobs around it free th
         await sendMany(name);
         await worker.settle(await worker.receive(), 'DONE');
       }
-      // Nobody has looked at these yet.
+      // These have not been examined yet.
       await sendMany('new');
-      await look();
+      await poll();
       const { log } = stage.brokers.replica(1, 0);
       assert.ok(log.logStart > 15, `the log begins at ${log.logStart}`);
       assert.is(stage.brokers.replica(2, 0).log.logStart, log.logStart);
@@ -354,10 +354,10 @@ test('an old job moves to the end of the log, so that the jobs around it free th
       assert.ok(jobs[0].firstOffset > old.offset);
       const { state, jobs: found } = await administrator.find(old.id);
       assert.equal([state, found], [JobState.DELAYED, jobs]);
-      stage.clock.pass(3_600_000);
+      stage.clock.advance(3_600_000);
       const [again] = await worker.receive({ maxJobs: 1 });
       assert.equal([again.value, again.id, again.attempt], ['old', old.id, 2]);
-      stage.clock.pass(3_600_000);
+      stage.clock.advance(3_600_000);
       await worker.receive({ maxJobs: 1 });
       assert.is((await administrator.find(old.id)).state, JobState.DEAD, 'that was its last attempt');
     },
@@ -371,7 +371,7 @@ test('jobs whose records a user deletes are gone', () =>
     assert.is((await worker.list(JobState.WAITING)).waiting, 2);
     const deleted = stage.brokers.get(1).deleteRecords(0, 1, 1_000);
     await stage.brokers.settle();
-    stage.clock.pass(1_000);
+    stage.clock.advance(1_000);
     await deleted;
     assert.equal(values(await worker.receive()), ['b']);
   }));
@@ -427,15 +427,15 @@ test('a queue that cannot be loaded for want of replicas sets no timers', () =>
       timers++;
       return schedule(delayMs, callback);
     };
-    for (let passes = 0; passes < 2_000; passes++) {
-      clock.pass(1);
+    for (let iterations = 0; iterations < 2_000; iterations++) {
+      clock.advance(1);
       brokers.get(1).runOnce();
       await Promise.resolve();
     }
     assert.ok(timers < 100, `${timers} timers`);
   }));
 
-test('invalid requests are refused', () =>
+test('invalid requests are rejected', () =>
   withQueue(async (stage) => {
     await stage.send(['a']);
     const { ask } = stage.worker();

@@ -1,4 +1,4 @@
-// Workers of a queue, and brokers that do a pass when the test says so.
+// Workers of a queue, and brokers that run an iteration when the test says so.
 
 import * as assert from 'uvu/assert';
 import type { BrokerLink } from '../../../src/engine/client/local/broker-link.ts';
@@ -13,9 +13,9 @@ import { JobOutcome, listJobs, receiveJobs, settleJobs } from '../../../src/queu
 import type { Api } from '../../../src/rpc/protocol/schema/message.ts';
 import type { Fields, Message, Partially } from '../../../src/rpc/protocol/schema/types.ts';
 import { type Brokers, withBrokers } from '../../engine/broker/broker-fixtures.ts';
-import { PlayedClock } from '../../engine/coordinator/environment-fixtures.ts';
+import { FakeClock } from '../../engine/coordinator/environment-fixtures.ts';
 
-const ROUNDS_MAX = 1_000;
+const MAX_ROUNDS = 1_000;
 
 /** Sends a request to the leader of the queue's partitions. */
 export type Ask = <Q extends Fields, A extends Fields>(
@@ -106,20 +106,20 @@ export function jobsIn(
   );
 }
 
-/** Sends requests from a thread of the process, and lets the brokers do passes until the answer is there. */
+/** Sends requests from a thread of the process, and lets the brokers run iterations until the response is there. */
 function askThrough(brokers: Brokers, link: BrokerLink): Ask {
   return async (api, request) => {
     const pending = link.request(api, request, { timeoutMs: 10_000 });
-    let isAnswered = false;
+    let hasResponse = false;
     const note = (): void => {
-      isAnswered = true;
+      hasResponse = true;
     };
     pending.then(note, note);
-    for (let rounds = 0; rounds < ROUNDS_MAX && !isAnswered; rounds++) {
+    for (let rounds = 0; rounds < MAX_ROUNDS && !hasResponse; rounds++) {
       await brokers.settle();
       link.pump();
     }
-    if (!isAnswered) throw new Error(`${api.name} has no answer`);
+    if (!hasResponse) throw new Error(`${api.name} has no response`);
     return pending;
   };
 }
@@ -134,10 +134,10 @@ export interface SentJob {
 
 export class Stage {
   readonly brokers: Brokers;
-  readonly clock: PlayedClock;
+  readonly clock: FakeClock;
   #clients = 0;
 
-  constructor(brokers: Brokers, clock: PlayedClock) {
+  constructor(brokers: Brokers, clock: FakeClock) {
     this.brokers = brokers;
     this.clock = clock;
   }
@@ -210,7 +210,7 @@ export function withQueue(
   run: (stage: Stage) => Promise<void>,
   config: TopicConfigInput = {},
 ): Promise<void> {
-  const clock = new PlayedClock();
+  const clock = new FakeClock();
   return withBrokers({ clock }, async (brokers) => {
     brokers.addPartition({ 'cleanup.policy': 'queue', ...config });
     await run(new Stage(brokers, clock));

@@ -10,7 +10,7 @@ const HELD = [
   { firstOffset: 5, lastOffset: 5, attempt: 1, worker: 'w' },
 ];
 
-function played() {
+function setUp() {
   const known = new Set<string>();
   const requests: string[] = [];
   let list: () => void = () => undefined;
@@ -33,43 +33,43 @@ function played() {
     metadata: { known: () => ({ partitions: [{ leader: 1 }] }) },
     requireLink: () => link,
   } as unknown as Session;
-  const answers = new LostResponses({ session, topic: 'q', worker: 'w', known: () => known });
-  return { answers, known, requests, list };
+  const responses = new LostResponses({ session, topic: 'q', worker: 'w', known: () => known });
+  return { responses, known, requests, list };
 }
 
-test('jobs that nobody knows are given back', async () => {
-  const { answers, requests, list } = played();
-  answers.suspect([0]);
-  const looked = answers.check();
+test('unknown jobs are given back', async () => {
+  const { responses, requests, list } = setUp();
+  responses.suspect([0]);
+  const looked = responses.check();
   list();
   await looked;
   assert.equal(requests, ['ListJobs', 'SettleJobs']);
 });
 
-test('a job is kept if its answer comes together with the list', async () => {
-  const { answers, known, requests, list } = played();
-  let answer: () => void = () => undefined;
+test('a job is kept if its response comes together with the list', async () => {
+  const { responses, known, requests, list } = setUp();
+  let respond: () => void = () => undefined;
   const asked = new Promise<void>((resolve) => {
-    answer = resolve;
+    respond = resolve;
   });
-  const received = answers.watch([0], asked).then(async () => {
+  const received = responses.watch([0], asked).then(async () => {
     // The worker reads the records first.
-    for (let turns = 0; turns < 10; turns++) await null;
+    for (let iterations = 0; iterations < 10; iterations++) await null;
     known.add('5 1');
   });
-  answers.suspect([0]);
-  const looked = answers.check();
-  answer();
+  responses.suspect([0]);
+  const looked = responses.check();
+  respond();
   list();
   await Promise.all([received, looked]);
   assert.equal(requests, ['ListJobs']);
-  answers.close();
+  responses.close();
 });
 
 test('after close() nothing is looked for', async () => {
-  const { answers, requests } = played();
-  answers.close();
-  await answers.watch([0], Promise.reject(new Error('cut off'))).catch(() => undefined);
+  const { responses, requests } = setUp();
+  responses.close();
+  await responses.watch([0], Promise.reject(new Error('cut off'))).catch(() => undefined);
   await new Promise((resolve) => setTimeout(resolve, 700));
   assert.equal(requests, []);
 });

@@ -1,13 +1,13 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Runner } from '../../../src/queue/client/runner.ts';
-import { PlayedClock } from '../../engine/coordinator/environment-fixtures.ts';
+import { FakeClock } from '../../engine/coordinator/environment-fixtures.ts';
 
 type Handler = (task: string) => unknown;
 
 /** A runner whose clock the test moves, and what it has reported. */
-function played(handler: Handler, { concurrency = 1, timeoutMs = 1_000 } = {}) {
-  const clock = new PlayedClock();
+function setUp(handler: Handler, { concurrency = 1, timeoutMs = 1_000 } = {}) {
+  const clock = new FakeClock();
   const reports: string[] = [];
   const host = {
     timeoutMs: () => timeoutMs,
@@ -34,10 +34,10 @@ function held() {
   return { handler, resolve, begun: () => [...resolve.keys()] };
 }
 
-const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
+const nextIteration = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
 
 test('tasks of handlers that return at once are done within the call', () => {
-  const { runner, reports } = played((task) => {
+  const { runner, reports } = setUp((task) => {
     if (task === 'b') throw 'an error';
     return task.toUpperCase();
   });
@@ -48,50 +48,50 @@ test('tasks of handlers that return at once are done within the call', () => {
 
 test('no more than `concurrency` tasks run at the same time', async () => {
   const { handler, resolve, begun } = held();
-  const { runner, reports } = played(handler, { concurrency: 2 });
+  const { runner, reports } = setUp(handler, { concurrency: 2 });
   runner.add(['a', 'b', 'c', 'd']);
   assert.equal(begun(), ['a', 'b']);
   assert.is(runner.waiting, 2);
   resolve.get('b')?.('!');
-  await turn();
+  await nextIteration();
   assert.equal(begun(), ['a', 'b', 'c']);
   assert.equal(reports, ['b done !']);
 });
 
-test('a task that takes too long expires, makes room, and is not heard of again', async () => {
+test('a task that takes too long expires, frees its slot, and is not heard of again', async () => {
   const { handler, resolve, begun } = held();
-  const { runner, clock, reports } = played(handler);
+  const { runner, clock, reports } = setUp(handler);
   runner.add(['a', 'b']);
-  clock.pass(990);
+  clock.advance(990);
   assert.equal(begun(), ['a']);
-  clock.pass(20);
+  clock.advance(20);
   assert.equal(begun(), ['a', 'b']);
   resolve.get('a')?.();
   resolve.get('b')?.();
-  await turn();
+  await nextIteration();
   assert.equal(reports, ['a expired', 'b done undefined']);
 });
 
 test('a task that began later expires later', async () => {
   const { handler } = held();
-  const { runner, clock, reports } = played(handler, { concurrency: 2 });
+  const { runner, clock, reports } = setUp(handler, { concurrency: 2 });
   runner.add(['a']);
-  clock.pass(500);
+  clock.advance(500);
   runner.add(['b']);
-  clock.pass(600);
+  clock.advance(600);
   assert.equal(reports, ['a expired']);
-  clock.pass(500);
+  clock.advance(500);
   assert.equal(reports, ['a expired', 'b expired']);
 });
 
 test('a paused runner gives back what it has not begun', async () => {
   const { handler, resolve, begun } = held();
-  const { runner } = played(handler);
+  const { runner } = setUp(handler);
   runner.add(['a', 'b', 'c']);
   assert.equal(runner.pause(), ['b', 'c']);
   assert.is(runner.capacity, 0);
   resolve.get('a')?.();
-  await turn();
+  await nextIteration();
   runner.add(['d']);
   assert.equal(begun(), ['a']);
   runner.resume();
@@ -100,7 +100,7 @@ test('a paused runner gives back what it has not begun', async () => {
 
 test('idle() waits for the handlers that are running', async () => {
   const { handler, resolve } = held();
-  const { runner, reports } = played(handler, { concurrency: 2 });
+  const { runner, reports } = setUp(handler, { concurrency: 2 });
   runner.add(['a', 'b', 'c']);
   assert.equal(runner.close(), ['c']);
   let isIdle = false;
@@ -108,7 +108,7 @@ test('idle() waits for the handlers that are running', async () => {
     isIdle = true;
   });
   resolve.get('a')?.();
-  await turn();
+  await nextIteration();
   assert.is(isIdle, false);
   resolve.get('b')?.();
   await idle;
@@ -117,15 +117,15 @@ test('idle() waits for the handlers that are running', async () => {
 
 test('slow handlers get no job ahead, fast ones more and more', async () => {
   const slow = held();
-  const one = played(slow.handler, { concurrency: 4 });
+  const one = setUp(slow.handler, { concurrency: 4 });
   assert.is(one.runner.capacity, 4);
   one.runner.add(['a', 'b', 'c', 'd']);
-  one.clock.pass(900);
+  one.clock.advance(900);
   for (const resolve of slow.resolve.values()) resolve();
-  await turn();
+  await nextIteration();
   assert.is(one.runner.capacity, 4);
 
-  const other = played(() => other.clock.pass(0.01), { concurrency: 4, timeoutMs: 1_000 });
+  const other = setUp(() => other.clock.advance(0.01), { concurrency: 4, timeoutMs: 1_000 });
   const rooms: number[] = [];
   for (let n = 0; n < 5; n++) {
     rooms.push(other.runner.capacity);

@@ -3,15 +3,15 @@ import * as assert from 'uvu/assert';
 import type { ListedJob } from '../../../src/queue/client/listing.ts';
 import { Schedules } from '../../../src/queue/client/schedules.ts';
 import { JobOutcome } from '../../../src/queue/protocol/queues.ts';
-import { PlayedClock } from '../../engine/coordinator/environment-fixtures.ts';
+import { FakeClock } from '../../engine/coordinator/environment-fixtures.ts';
 
 const HOUR_MS = 3_600_000;
 const DAILY = { cron: '0 8 * * *', timeZone: 'UTC' };
 
-/** Schedules whose jobs wait at a played leader. */
-function played() {
-  const clock = new PlayedClock();
-  clock.pass(7 * HOUR_MS + HOUR_MS / 2 - clock.nowMs());
+/** Schedules whose jobs wait at a fake leader. */
+function setUp() {
+  const clock = new FakeClock();
+  clock.advance(7 * HOUR_MS + HOUR_MS / 2 - clock.nowMs());
   const jobs: { due: string; endsMs: number; record: unknown; attempt: number }[] = [];
   const host = {
     session: { hold: () => undefined, release: () => undefined, claim: () => () => undefined },
@@ -41,16 +41,16 @@ function played() {
   return { schedules, clock, waiting };
 }
 
-const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
+const nextIteration = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
 
 test('a schedule follows the wall clock when that is set', async () => {
-  const { schedules, clock, waiting } = played();
+  const { schedules, clock, waiting } = setUp();
   await schedules.set('report', DAILY, 1, {});
   assert.equal(waiting(), [['1970-01-01T08:00', 0.5]]);
   const setWallClock = async (hours: number): Promise<void> => {
     clock.step(hours * HOUR_MS);
-    clock.pass(1_000);
-    await turn();
+    clock.advance(1_000);
+    await nextIteration();
   };
   await setWallClock(-2);
   assert.equal(waiting(), [['1970-01-01T08:00', 2.5]]);

@@ -6,17 +6,17 @@ import { HeldJob } from '../../../src/queue/client/held-job.ts';
 import { settingsOf } from '../../../src/queue/client/queue-options.ts';
 import { Settlements } from '../../../src/queue/client/settlements.ts';
 import { JobOutcome } from '../../../src/queue/protocol/queues.ts';
-import { assertRefused } from '../../engine/client/refusals.ts';
+import { assertRejected } from '../../engine/client/refusals.ts';
 
 interface SentRun {
   readonly firstOffset: number;
   readonly lastOffset: number;
   readonly outcome: number;
 }
-type Answer = number[] | TidemarkError;
+type FakeResponse = number[] | TidemarkError;
 
-/** A leader of one partition that answers as the test says: with an error code for each run, or not at all. */
-function played(answers: Answer[] = [], isOrdered = false) {
+/** A leader of one partition that responds as the test says: with an error code for each run, or not at all. */
+function setUp(responses: FakeResponse[] = [], isOrdered = false) {
   const requests: string[][] = [];
   const lost: string[] = [];
   let resume: () => void = () => undefined;
@@ -27,9 +27,9 @@ function played(answers: Answer[] = [], isOrdered = false) {
         jobs.map(({ firstOffset, lastOffset, outcome }) => `${firstOffset}-${lastOffset} ${outcome}`),
       );
       await new Promise((resolve) => setImmediate(resolve));
-      const answer = answers.shift() ?? jobs.map(() => 0);
-      if (answer instanceof TidemarkError) throw answer;
-      return { partitions: [{ partition: 0, errorCode: 0, jobErrorCodes: answer }] };
+      const response = responses.shift() ?? jobs.map(() => 0);
+      if (response instanceof TidemarkError) throw response;
+      return { partitions: [{ partition: 0, errorCode: 0, jobErrorCodes: response }] };
     },
   };
   const session = {
@@ -69,10 +69,10 @@ function played(answers: Answer[] = [], isOrdered = false) {
 }
 
 const { DONE, RETRY } = JobOutcome;
-const REFUSED = errorNumber('INVALID_RECORD_STATE');
+const REJECTED = errorNumber('INVALID_RECORD_STATE');
 
 test('jobs that are done in any order travel as few runs', async () => {
-  const { settlements, jobs, requests } = played();
+  const { settlements, jobs, requests } = setUp();
   for (const n of [3, 1, 2, 7, 0, 8]) jobs[n].decide(DONE);
   jobs[4].decide(RETRY, 100);
   await settlements.settled();
@@ -80,7 +80,7 @@ test('jobs that are done in any order travel as few runs', async () => {
 });
 
 test('jobs that are done wait a little for others, unless others wait for them', async () => {
-  const { jobs, requests } = played();
+  const { jobs, requests } = setUp();
   jobs[0].decide(DONE);
   await new Promise((resolve) => setImmediate(resolve));
   jobs[1].decide(DONE);
@@ -90,14 +90,14 @@ test('jobs that are done wait a little for others, unless others wait for them',
   jobs[2].decide(DONE);
   await jobs[3].settle(DONE);
   assert.equal(requests[1], [`2-3 ${DONE}`]);
-  const ordered = played([], true);
+  const ordered = setUp([], true);
   ordered.jobs[0].decide(DONE);
   await Promise.resolve();
   assert.equal(ordered.requests, [[`0-0 ${DONE}`]]);
 });
 
 test('what is decided while a request is under way goes with the next one', async () => {
-  const { settlements, jobs, requests } = played([], true);
+  const { settlements, jobs, requests } = setUp([], true);
   jobs[0].decide(DONE);
   await Promise.resolve();
   for (const n of [1, 2, 3]) {
@@ -108,8 +108,8 @@ test('what is decided while a request is under way goes with the next one', asyn
   assert.equal(requests, [[`0-0 ${DONE}`], [`1-3 ${DONE}`]]);
 });
 
-test('a refused run is sent again job by job, so that only the lost one is lost', async () => {
-  const { settlements, jobs, requests, lost } = played([[REFUSED], [0, REFUSED, 0]]);
+test('a rejected run is sent again job by job, so that only the lost one is lost', async () => {
+  const { settlements, jobs, requests, lost } = setUp([[REJECTED], [0, REJECTED, 0]]);
   for (const n of [0, 1, 2]) jobs[n].decide(DONE);
   await settlements.settled();
   assert.equal(requests[1], [`0-0 ${DONE}`, `1-1 ${DONE}`, `2-2 ${DONE}`]);
@@ -117,7 +117,7 @@ test('a refused run is sent again job by job, so that only the lost one is lost'
 });
 
 test('a job that its worker has got again meanwhile is settled at the new attempt', async () => {
-  const { settlements, jobs, requests, lost } = played([[REFUSED]]);
+  const { settlements, jobs, requests, lost } = setUp([[REJECTED]]);
   const acknowledged = jobs[0].settle(DONE);
   await Promise.resolve();
   assert.is(requests.length, 1);
@@ -127,9 +127,9 @@ test('a job that its worker has got again meanwhile is settled at the new attemp
   assert.equal([requests.length, lost], [2, []]);
 });
 
-test('a settlement whose answer was lost is sent again, and counts as done if the leader has it already', async () => {
+test('a settlement whose response was lost is sent again, and counts as done if the leader has it already', async () => {
   const error = new TidemarkError('BROKER_FAILED', 'It died.');
-  const { settlements, jobs, requests, lost, resume } = played([error, [REFUSED]]);
+  const { settlements, jobs, requests, lost, resume } = setUp([error, [REJECTED]]);
   const acknowledged = jobs[0].settle(DONE);
   await new Promise((resolve) => setTimeout(resolve, 20));
   resume();
@@ -140,9 +140,9 @@ test('a settlement whose answer was lost is sent again, and counts as done if th
 });
 
 test('a job that is done is not lost because its renewal comes late', async () => {
-  const { settlements, jobs, lost, resume } = played([
+  const { settlements, jobs, lost, resume } = setUp([
     new TidemarkError('BROKER_FAILED', 'It died.'),
-    [0, REFUSED],
+    [0, REJECTED],
   ]);
   jobs[0].renew(1_000);
   await Promise.resolve();
@@ -154,24 +154,24 @@ test('a job that is done is not lost because its renewal comes late', async () =
 });
 
 test('settlements end if their partition is gone, and others are sent', async () => {
-  const { settlements, jobs, requests } = played();
+  const { settlements, jobs, requests } = setUp();
   const { grant, record } = jobs[0];
   const gone = new HeldJob({ ...record, partition: 1 }, '1-0', 1, grant);
   const acknowledged = [gone.settle(DONE), jobs[0].settle(DONE)] as const;
-  await assertRefused(acknowledged[0], 'CLOSED');
+  await assertRejected(acknowledged[0], 'CLOSED');
   await acknowledged[1];
   await settlements.settled();
   assert.equal(requests, [[`0-0 ${DONE}`]]);
 });
 
-test('a job is settled once; a late settlement is refused', async () => {
-  const { jobs } = played([[REFUSED]]);
-  await assertRefused(jobs[0].settle(DONE), 'INVALID_RECORD_STATE');
-  await assertRefused(jobs[0].settle(DONE), 'INVALID_RECORD_STATE');
+test('a job is settled once; a late settlement is rejected', async () => {
+  const { jobs } = setUp([[REJECTED]]);
+  await assertRejected(jobs[0].settle(DONE), 'INVALID_RECORD_STATE');
+  await assertRejected(jobs[0].settle(DONE), 'INVALID_RECORD_STATE');
   assert.is(jobs[1].signal.aborted, false);
   jobs[1].lose();
   assert.is(jobs[1].signal.aborted, true);
-  await assertRefused(jobs[1].extend(100), 'INVALID_RECORD_STATE');
+  await assertRejected(jobs[1].extend(100), 'INVALID_RECORD_STATE');
 });
 
 test.run();

@@ -21,7 +21,7 @@ const STEPS = 400;
 const LEASE_MS = 50;
 
 /** Applies each change to the queue and to the model, and keeps it for a second queue. */
-class Play {
+class Simulation {
   readonly queue = new JobQueue();
   readonly jobs = new Map<number, ModelJob>();
   readonly log: ((queue: JobQueue) => void)[] = [];
@@ -42,7 +42,7 @@ class Play {
     if (act < 3) this.#append();
     else if (act < 6) this.#take();
     else if (act < 9) this.#settle();
-    else if (this.#dice.percent(70)) this.#pass();
+    else if (this.#dice.percent(70)) this.#advance();
     else this.#move();
   }
 
@@ -181,7 +181,7 @@ class Play {
     }
   }
 
-  #pass(): void {
+  #advance(): void {
     this.#nowMs += this.#dice.below(60);
     this.queue.tick(this.#nowMs);
     // The second queue learns of ended leases from the clock too.
@@ -213,22 +213,22 @@ class Play {
 
 test('a queue hands out the jobs that the rules name, whatever happened to them', () => {
   for (let seed = 1; seed <= SEEDS; seed++) {
-    const play = new Play(seed);
+    const simulation = new Simulation(seed);
     for (let step = 0; step < STEPS; step++) {
-      play.step();
-      play.check();
+      simulation.step();
+      simulation.check();
     }
-    play.checkIds();
+    simulation.checkIds();
   }
 });
 
 test('the same changes give another queue the same jobs', () => {
   for (let seed = 1; seed <= SEEDS; seed++) {
-    const play = new Play(seed);
-    for (let step = 0; step < STEPS; step++) play.step();
+    const simulation = new Simulation(seed);
+    for (let step = 0; step < STEPS; step++) simulation.step();
     const other = new JobQueue();
-    for (const change of play.log) change(other);
-    assert.equal(stateOf(other), stateOf(play.queue), `seed ${seed}`);
+    for (const change of simulation.log) change(other);
+    assert.equal(stateOf(other), stateOf(simulation.queue), `seed ${seed}`);
   }
 });
 

@@ -29,7 +29,7 @@ test('the id of a deleted job is free', () => {
   assert.equal(ids.check(), { first: [{ id: 'a', offset: 6, untilMs: 1_600 }], repeated: [7] });
 });
 
-test('a new leader judges only jobs of which the log does not say it', () => {
+test('a new leader evaluates only jobs of which the log does not say it', () => {
   const ids = new SentIds();
   // The first job is not in the log any more, and 1 was a repetition of it.
   find(ids, [1, 1_400], [3, 1_600]);
@@ -38,7 +38,7 @@ test('a new leader judges only jobs of which the log does not say it', () => {
   assert.equal(ids.check(), { first: [], repeated: [5] });
 });
 
-test('a job is no repetition of itself, if only a part of the verdicts was logged', () => {
+test('a job is no repetition of itself, if only a part of the results was logged', () => {
   const ids = new SentIds();
   find(ids, [0, 1_000], [1, 1_100]);
   ids.learn([{ id: 'a', offset: 0, untilMs: 1_500 }], -1, 2);

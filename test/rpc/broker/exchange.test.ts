@@ -1,4 +1,4 @@
-// What a handler throws, at any moment between a request and its answer.
+// What a handler throws, at any moment between a request and its response.
 
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
@@ -12,9 +12,9 @@ import type { Api } from '../../../src/rpc/protocol/schema/message.ts';
 function open(api: Api) {
   const events: unknown[] = [];
   const version = api.maxVersion;
-  let exchange!: { answer(response: object): void; onError(error: unknown): void };
-  const served = handler(api, ({ onError }, _request, answer) => {
-    exchange = { answer, onError };
+  let exchange!: { respond(response: object): void; onError(error: unknown): void };
+  const served = handler(api, ({ onError }, _request, respond) => {
+    exchange = { respond, onError };
   });
   const host = {
     metrics: { requests: { startTimer: () => () => undefined } },
@@ -35,27 +35,27 @@ const tooLong = 'x'.repeat(40_000);
 test('a handler that throws costs its request: the client gets an error, and the user a warning', () => {
   const { exchange, events } = open(heartbeat);
   exchange.onError(new Error('a fault'));
-  exchange.answer({ errorCode: 0 });
+  exchange.respond({ errorCode: 0 });
   assert.equal(events, ['Heartbeat: a fault', error]);
 });
 
-test('an answer that cannot be encoded becomes an error, too', () => {
+test('a response that cannot be encoded becomes an error, too', () => {
   const { exchange, events } = open(joinGroup);
-  exchange.answer({ memberId: tooLong });
+  exchange.respond({ memberId: tooLong });
   assert.is(events.length, 2);
   assert.equal(events[1], error);
 });
 
-test('where the response has no room for an error, the connection ends', () => {
+test('where the response has no field for an error, the connection ends', () => {
   const { exchange, events } = open(describeGroups);
-  exchange.answer({ groups: [{ groupId: tooLong }] } as object);
+  exchange.respond({ groups: [{ groupId: tooLong }] } as object);
   assert.is(events.length, 2);
   assert.is(events[1], 'disconnected');
 });
 
-test('what a handler throws after its answer changes nothing for the client', () => {
+test('what a handler throws after its response changes nothing for the client', () => {
   const { exchange, events } = open(heartbeat);
-  exchange.answer({ errorCode: 0 });
+  exchange.respond({ errorCode: 0 });
   exchange.onError(new Error('late'));
   assert.equal(events, [{ errorCode: 0 }, 'Heartbeat: late']);
 });

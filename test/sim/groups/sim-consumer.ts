@@ -3,7 +3,7 @@ import type { GroupTopics } from '../../../src/groups/core/consumer/target.ts';
 import type { GroupShard } from '../../../src/groups/core/group-shard.ts';
 import type { GroupError } from '../../../src/groups/core/membership.ts';
 import { ConsumerState } from '../../groups/core/consumer/consumer-client.ts';
-import { PLAYED_SESSION_MS } from '../../groups/core/simulated-log.ts';
+import { SIMULATED_SESSION_MS } from '../../groups/core/simulated-log.ts';
 import type { Dice } from '../dice.ts';
 import { MAX_SLOW_DELAY_MS } from '../lossy-link.ts';
 import type { Scheduler } from '../scheduler.ts';
@@ -11,7 +11,7 @@ import type { ConsumerChecker } from './consumer-checker.ts';
 
 export const CONSUMERS = 'consumers';
 const HEARTBEAT_MS = 500;
-const MAX_STALL_MS = 3 * PLAYED_SESSION_MS;
+const MAX_STALL_MS = 3 * SIMULATED_SESSION_MS;
 const NOTHING: ReadonlySet<string> = new Set();
 /** Leaves the group; a static member keeps its partitions until it returns. */
 const LEAVES = { forever: -1, forNow: -2 };
@@ -69,7 +69,7 @@ export class SimConsumer {
       const response = await this.#beat(state.request());
       if (!this.#isAlive) return;
       const isSure =
-        sentMs + MAX_SLOW_DELAY_MS < this.#heardMs + PLAYED_SESSION_MS && this.#missedHeartbeats < 2;
+        sentMs + MAX_SLOW_DELAY_MS < this.#heardMs + SIMULATED_SESSION_MS && this.#missedHeartbeats < 2;
       if (!state.take(response)) {
         if (isSure) checker.removed(state.id, (response as HeartbeatResult).error);
         this.#heardMs = Number.NEGATIVE_INFINITY;
@@ -77,7 +77,7 @@ export class SimConsumer {
         this.#heardMs = sentMs;
         this.#missedHeartbeats = 0;
       } else this.#missedHeartbeats++;
-      checker.holds(state.id, state.owned, this.#heardMs + PLAYED_SESSION_MS, scheduler.nowMs);
+      checker.holds(state.id, state.owned, this.#heardMs + SIMULATED_SESSION_MS, scheduler.nowMs);
       await this.#work();
     }
   }

@@ -41,7 +41,7 @@ class Scenario {
     this.host = new TestHost(this.replica);
   }
 
-  /** Returns the error of each partition, once all have answered. */
+  /** Returns the error of each partition, once all have responded. */
   write(marker: Partial<typeof end> = {}, partitionIndexes = [0]): { errors: number[] } {
     const outcome: { errors: number[] } = { errors: [] };
     const context = { host: this.host, nowMs: () => 0 } as unknown as RequestContext;
@@ -68,7 +68,7 @@ class Scenario {
   }
 }
 
-test('the coordinator is answered when the marker is committed', () => {
+test('the coordinator gets a response when the marker is committed', () => {
   const scenario = new Scenario();
   const outcome = scenario.write();
   const [{ batch, done }] = scenario.host.own;
@@ -79,7 +79,7 @@ test('the coordinator is answered when the marker is committed', () => {
   assert.equal([outcome.errors, scenario.ended], [[NONE], []]);
 });
 
-test('a repeated marker is not written again, and answered once the first one is committed', () => {
+test('a repeated marker is not written again, and gets its response once the first one is committed', () => {
   const scenario = new Scenario();
   scenario.write();
   scenario.append();
@@ -89,7 +89,7 @@ test('a repeated marker is not written again, and answered once the first one is
   assert.equal(outcome.errors, [NONE]);
 });
 
-test('the group coordinator hears of the end when it is committed, even if the answer was an error', () => {
+test('the group coordinator hears of the end when it is committed, even if the response was an error', () => {
   const scenario = new Scenario(OFFSETS_TOPIC);
   const outcome = scenario.write({ transactionResult: false });
   scenario.append();
@@ -103,7 +103,7 @@ test('the group coordinator hears of the end when it is committed, even if the a
   assert.equal(another.ended, [[0, 7, true]]);
 });
 
-test('unknown partitions, and those that another broker leads, are refused', () => {
+test('unknown partitions, and those that another broker leads, are rejected', () => {
   const scenario = new Scenario();
   const unknown = errorNumber('UNKNOWN_TOPIC_OR_PARTITION');
   assert.equal(scenario.write({}, [1]).errors, [unknown]);
@@ -111,7 +111,7 @@ test('unknown partitions, and those that another broker leads, are refused', () 
   assert.equal(scenario.write({}, [0, 1]).errors, [errorNumber('NOT_LEADER_OR_FOLLOWER'), unknown]);
 });
 
-test('a marker of an older epoch is refused, unless it is a repetition', () => {
+test('a marker of an older epoch is rejected, unless it is a repetition', () => {
   const scenario = new Scenario();
   scenario.write();
   scenario.append();

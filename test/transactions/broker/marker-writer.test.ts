@@ -20,8 +20,8 @@ function topicWith(partitions: number) {
 
 /** Ends a transaction in two partitions of a topic, and returns which of them were told. */
 async function markedAfter(view: number, now: number): Promise<number[]> {
-  const server = new AttachServer(newClusterHandle(crypto.randomUUID()), (question) =>
-    question === 'view'
+  const server = new AttachServer(newClusterHandle(crypto.randomUUID()), (request) =>
+    request === 'view'
       ? {
           clusterId: 'c',
           config: {},

@@ -22,7 +22,7 @@ interface Append extends StoredState {
   readonly done: (error: ErrorCode, nowMs: number) => void;
 }
 
-/** A coordinator whose log and partitions the test plays. Its records have the format of Kafka. */
+/** A coordinator whose log and partitions the test simulates. Its records have the format of Kafka. */
 export class TestTransactions {
   nowMs = 1_000_000;
   /** Whether records are committed as soon as they are appended. */
@@ -51,7 +51,7 @@ export class TestTransactions {
     return this.#appends.length;
   }
 
-  pass(milliseconds: number): void {
+  advance(milliseconds: number): void {
     const endMs = this.nowMs + milliseconds;
     while (this.nowMs < endMs) {
       this.nowMs = Math.min(endMs, this.nowMs + 1_000);
@@ -85,10 +85,10 @@ export class TestTransactions {
     this.shard.finishLoading();
   }
 
-  /** Each call returns what was answered so far. */
+  /** Each call returns the responses so far. */
   initialize(expected?: ProducerIdentity, id = ID, timeoutMs = TIMEOUT_MS): Partial<ProducerResult> {
     const outcome: Partial<ProducerResult> = {};
-    this.shard.initialize(id, expected, timeoutMs, this.nowMs, (answer) => Object.assign(outcome, answer));
+    this.shard.initialize(id, expected, timeoutMs, this.nowMs, (result) => Object.assign(outcome, result));
     return outcome;
   }
 
@@ -111,8 +111,8 @@ export class TestTransactions {
 
   finish(producer: ProducerIdentity, isCommit = true, version = 2): Partial<ProducerResult> {
     const outcome: Partial<ProducerResult> = {};
-    this.shard.finish(ID, producer, isCommit, version, this.nowMs, (answer) =>
-      Object.assign(outcome, answer),
+    this.shard.finish(ID, producer, isCommit, version, this.nowMs, (result) =>
+      Object.assign(outcome, result),
     );
     return outcome;
   }

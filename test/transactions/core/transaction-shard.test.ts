@@ -38,7 +38,7 @@ test('a producer does not wait for long for partitions without a leader, but its
   coordinator.add(producer);
   coordinator.marksAtOnce = false;
   const outcome = coordinator.finish(producer);
-  coordinator.pass(2_000);
+  coordinator.advance(2_000);
   assert.equal(outcome, { error: 'NONE', ...producer, producerEpoch: 1 });
   const next = { ...producer, producerEpoch: 1 };
   assert.is(coordinator.add(next).error, 'CONCURRENT_TRANSACTIONS');
@@ -77,9 +77,9 @@ test('a transaction is aborted when its time is up, and can then not be committe
   const coordinator = new TestTransactions();
   const producer = coordinator.begin();
   coordinator.add(producer);
-  coordinator.pass(TIMEOUT_MS - 1_000);
+  coordinator.advance(TIMEOUT_MS - 1_000);
   assert.is(coordinator.markers.length, 0);
-  coordinator.pass(2_000);
+  coordinator.advance(2_000);
   assert.is(coordinator.markers[0].isCommit, false);
   assert.is(coordinator.state.state, 'CompleteAbort');
   assert.is(coordinator.finish(producer).error, 'PRODUCER_FENCED');
@@ -89,7 +89,7 @@ test('a transaction is aborted when its time is up, and can then not be committe
 test('a producer without a transaction is not aborted', () => {
   const coordinator = new TestTransactions();
   const producer = coordinator.begin();
-  coordinator.pass(10 * TIMEOUT_MS);
+  coordinator.advance(10 * TIMEOUT_MS);
   assert.is(coordinator.add(producer).error, 'NONE');
 });
 
@@ -136,13 +136,13 @@ test('an end that cannot be stored at once is stored later', () => {
   coordinator.settle('COORDINATOR_NOT_AVAILABLE');
   assert.is(coordinator.state.state, 'PrepareCommit');
   coordinator.commitsAtOnce = true;
-  coordinator.pass(1_000);
+  coordinator.advance(1_000);
   assert.is(coordinator.state.state, 'CompleteCommit');
   assert.is(outcome.error, 'NONE');
   assert.is(coordinator.markers.length, 1);
 });
 
-test('an id without a stored state is as if nobody had used it', () => {
+test('an id without a stored state is as if it had never been used', () => {
   const coordinator = new TestTransactions();
   coordinator.hasIds = false;
   assert.is(coordinator.initialize().error, 'COORDINATOR_NOT_AVAILABLE');
@@ -165,7 +165,7 @@ test('an id needs a name, and a time that the cluster allows', () => {
   assert.is(coordinator.initialize(undefined, ID, TIMEOUT_MAX_MS).error, 'NONE');
 });
 
-test('an id that nobody uses any more is forgotten, unless its transaction is open', () => {
+test('an id that is no longer used is forgotten, unless its transaction is open', () => {
   const coordinator = new TestTransactions();
   const producer = coordinator.begin();
   coordinator.nowMs += EXPIRATION_MS - 1;

@@ -84,13 +84,13 @@ test('when epochs run out, the producer goes on with another id', () => {
   assert.is(
     errorOf(prepareEnd(done, by(LAST_EPOCH), true, 2, -1, NOW_MS)),
     'NONE',
-    'it has missed the answer',
+    'it has missed the response',
   );
   const begun = nextOf(initProducer(at('Empty', { producerEpoch: LAST_EPOCH }), undefined, 1, 8, NOW_MS));
   assert.equal([begun.producerId, begun.producerEpoch], [8, 0]);
 });
 
-test('nobody gets the last epoch, which fences its predecessor', () => {
+test('no producer gets the last epoch, which fences its predecessor', () => {
   const aborted = completeEnd(prepareFence(at('Ongoing', { producerEpoch: LAST_EPOCH }), NOW_MS), NOW_MS);
   assert.is(aborted.producerEpoch, LAST_EPOCH + 1);
   const stolen = by(LAST_EPOCH + 1);
@@ -100,7 +100,7 @@ test('nobody gets the last epoch, which fences its predecessor', () => {
   assert.equal([begun.producerId, begun.producerEpoch], [8, 0]);
 });
 
-test('a producer that goes on after an error keeps its place, also if it has missed the answer', () => {
+test('a producer that goes on after an error keeps its place, also if it has missed the response', () => {
   const before = at('CompleteAbort');
   const first = nextOf(initProducer(before, by(5), 1, -1, NOW_MS));
   assert.is(first.producerEpoch, 6);

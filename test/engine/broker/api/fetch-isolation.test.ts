@@ -1,5 +1,5 @@
-// Compares what readers of committed transactions get with a simple look at all batches, over real logs that are cut, killed,
-// closed and shortened.
+// Compares what readers of committed transactions get with a simple scan of all batches, over real logs that are
+// cut, killed, closed and shortened.
 // only in test:all: it searches many random cases
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
@@ -30,11 +30,11 @@ function replicaWith(log: PartitionLog, hwm: number): Replica {
 }
 
 function fetchFrom(host: TestHost, offset: number, maxBytes: number): FetchResponse {
-  const answers: FetchResponse[] = [];
+  const responses: FetchResponse[] = [];
   fetch(host, new TestConnection(), [{ ...read, offset, maxBytes }], 0, ([partition]) =>
-    answers.push(readRecords(host, partition)),
+    responses.push(readRecords(host, partition)),
   );
-  return answers[0];
+  return responses[0];
 }
 
 /** Reads all that a client gets, from `from` on. */
@@ -42,12 +42,12 @@ function readAll(replica: Replica, from: number, maxBytes: number): { offsets: n
   const host = new TestHost(replica);
   const offsets: number[] = [];
   for (let next = from; ; ) {
-    const answer = fetchFrom(host, next, maxBytes);
-    assert.is(answer.error, 'NONE');
-    const result = decodeRecords(replica.info, next, answer);
+    const response = fetchFrom(host, next, maxBytes);
+    assert.is(response.error, 'NONE');
+    const result = decodeRecords(replica.info, next, response);
     if (result === 'corrupt') throw new Error(`the records from ${next} on are corrupt`);
     offsets.push(...result.records.map(({ offset }) => offset));
-    if (result.nextOffset === next) return { offsets, end: answer.hwm };
+    if (result.nextOffset === next) return { offsets, end: response.hwm };
     next = result.nextOffset;
   }
 }
@@ -109,11 +109,11 @@ test('a reader waits until the transaction at its offset has ended, and its mark
   write(2, 'plain');
   const replica = replicaWith(log, 2);
   const host = new TestHost(replica);
-  const answers: number[][] = [];
+  const responses: number[][] = [];
   const request = { ...read, offset: 0, maxBytes: 1 << 20 };
   fetch(host, new TestConnection(), [request], 500, ([partition]) => {
     const result = decodeRecords(replica.info, 0, readRecords(host, partition));
-    answers.push(result === 'corrupt' ? [] : result.records.map(({ offset }) => offset));
+    responses.push(result === 'corrupt' ? [] : result.records.map(({ offset }) => offset));
   });
   /** As the broker does when the HWM rises. */
   const commit = (hwm: number): void => {
@@ -123,9 +123,9 @@ test('a reader waits until the transaction at its offset has ended, and its mark
   write(2, 'plain');
   commit(3);
   write(1, 'commit');
-  assert.equal(answers, []);
+  assert.equal(responses, []);
   commit(4);
-  assert.equal([answers, replica.reads.size], [[[0, 1, 2]], 0]);
+  assert.equal([responses, replica.reads.size], [[[0, 1, 2]], 0]);
 });
 
 test.run();

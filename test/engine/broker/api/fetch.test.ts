@@ -30,21 +30,21 @@ function partitionFetch(change: Partial<PartitionFetch> = {}): PartitionFetch {
   };
 }
 
-/** A fetch from its handler to its answer. */
+/** A fetch from its handler to its response. */
 class Fetch {
   readonly host: TestHost;
   readonly connection = new TestConnection();
-  readonly answers: (readonly FetchedPartition[])[] = [];
+  readonly responses: (readonly FetchedPartition[])[] = [];
 
   constructor(replicas: readonly (Replica | undefined)[], requests: readonly PartitionFetch[], waitMs = 0) {
     this.host = new TestHost(...replicas);
-    fetch(this.host, this.connection, requests, waitMs, (partitions) => this.answers.push(partitions));
+    fetch(this.host, this.connection, requests, waitMs, (partitions) => this.responses.push(partitions));
   }
 
-  /** The records of each partition, after the only answer. */
+  /** The records of each partition, after the only response. */
   read(): FetchResponse[] {
-    assert.is(this.answers.length, 1);
-    return this.answers[0].map((partition) => readRecords(this.host, partition));
+    assert.is(this.responses.length, 1);
+    return this.responses[0].map((partition) => readRecords(this.host, partition));
   }
 }
 
@@ -54,8 +54,8 @@ function errorOf(replica: Replica | undefined, change: Partial<PartitionFetch> =
 }
 
 test('records are read up to the HWM, in the memory of the log', () => {
-  const [answer] = new Fetch([readable(1)], [partitionFetch()]).read();
-  assert.equal(answer, {
+  const [response] = new Fetch([readable(1)], [partitionFetch()]).read();
+  assert.equal(response, {
     error: 'NONE',
     hwm: 20,
     logStart: 10,
@@ -73,7 +73,7 @@ test('a partition that the broker does not hold is at another one, and without a
   }
 });
 
-test('a follower answers only clients that accept any replica', () => {
+test('a follower serves only clients that accept any replica', () => {
   assert.is(errorOf(readable(2)), 'NOT_LEADER_OR_FOLLOWER');
   assert.is(errorOf(readable(2), { fromAnyReplica: true }), 'NONE');
   assert.is(errorOf(readable(1), { fromAnyReplica: true }), 'NONE');
@@ -93,7 +93,7 @@ test('a replica whose disk has failed is not read', () => {
     assert.is(errorOf(replica, { fromAnyReplica }), 'KAFKA_STORAGE_ERROR');
 });
 
-test('a client that knows another leader epoch than the broker is refused by every replica', () => {
+test('a client that knows another leader epoch than the broker is rejected by every replica', () => {
   for (const fromAnyReplica of [false, true]) {
     for (const id of [1, 2]) {
       assert.is(errorOf(readable(id), { fromAnyReplica, epoch: EPOCH - 1 }), 'FENCED_LEADER_EPOCH');
@@ -109,15 +109,15 @@ test('a client that names no leader epoch is served in any', () => {
   assert.is(errorOf(readable(1), { epoch: ANY_EPOCH, offset: 31 }), 'OFFSET_OUT_OF_RANGE');
 });
 
-test('a damaged log is an error of its partition alone', () => {
-  const damaged = readable(1);
-  damaged.log.read = () => {
+test('a corrupt log is an error of its partition alone', () => {
+  const corrupted = readable(1);
+  corrupted.log.read = () => {
     throw new Error('damaged');
   };
   const both = [partitionFetch(), partitionFetch({ partitionId: 1 })];
-  const answers = new Fetch([damaged, readable(1, 1)], both).read();
+  const responses = new Fetch([corrupted, readable(1, 1)], both).read();
   assert.equal(
-    answers.map(({ error, to }) => [error, to]),
+    responses.map(({ error, to }) => [error, to]),
     [
       ['CORRUPT_MESSAGE', 0],
       ['NONE', 3],
@@ -132,10 +132,10 @@ function longPoll(fromAnyReplica = false): { fetch: Fetch; replicas: readonly Re
   return { fetch: new Fetch(replicas, requests, WAIT_MS), replicas };
 }
 
-function assertOver({ fetch, replicas }: ReturnType<typeof longPoll>, answers: number): void {
-  fetch.host.clock.pass(2 * WAIT_MS);
+function assertOver({ fetch, replicas }: ReturnType<typeof longPoll>, responses: number): void {
+  fetch.host.clock.advance(2 * WAIT_MS);
   for (const replica of replicas) for (const read of replica.reads) read.respond('NONE');
-  assert.is(fetch.answers.length, answers);
+  assert.is(fetch.responses.length, responses);
   assert.is(fetch.connection.waits.size, 0);
   for (const { reads } of replicas) assert.is(reads.size, 0);
 }
@@ -143,7 +143,7 @@ function assertOver({ fetch, replicas }: ReturnType<typeof longPoll>, answers: n
 test('a fetch waits until one of its partitions has records', () => {
   const poll = longPoll();
   const { fetch, replicas } = poll;
-  assert.is(fetch.answers.length, 0);
+  assert.is(fetch.responses.length, 0);
   assert.equal(fetch.host.readers, replicas);
   replicas[1].hwm = 25;
   for (const read of replicas[1].reads) if (read.offset < 25) read.respond('NONE');
@@ -160,15 +160,15 @@ test('a fetch waits until one of its partitions has records', () => {
 test('a fetch does not wait where one partition has records or an error', () => {
   for (const offset of [19, 31]) {
     const requests = [partitionFetch({ offset: 20 }), partitionFetch({ partitionId: 1, offset })];
-    assert.is(new Fetch([readable(1), readable(1, 1)], requests, WAIT_MS).answers.length, 1);
+    assert.is(new Fetch([readable(1), readable(1, 1)], requests, WAIT_MS).responses.length, 1);
   }
 });
 
-test('a fetch is answered without records after its time, and sent at once', () => {
+test('a fetch completes without records after its time, and the response is sent at once', () => {
   const poll = longPoll();
-  poll.fetch.host.clock.pass(WAIT_MS - 1);
-  assert.is(poll.fetch.answers.length, 0);
-  poll.fetch.host.clock.pass(1);
+  poll.fetch.host.clock.advance(WAIT_MS - 1);
+  assert.is(poll.fetch.responses.length, 0);
+  poll.fetch.host.clock.advance(1);
   assert.is(poll.fetch.connection.flushes, 1);
   for (const { error, to } of poll.fetch.read()) assert.equal([error, to], ['NONE', 0]);
   assertOver(poll, 1);

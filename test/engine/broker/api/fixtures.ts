@@ -1,4 +1,4 @@
-// Handlers without a broker: the host notes what they do, and the connection keeps their answers.
+// Handlers without a broker: the host notes what they do, and the connection keeps their responses.
 
 import { crc32cByTable } from '../../../../native-free/crc32c/index.ts';
 import { commonHandlers, type MessageServer } from '../../../../src/cluster/broker/message-server.ts';
@@ -16,12 +16,12 @@ import { Replica } from '../../../../src/engine/core/replication/replica.ts';
 import { CRC_FROM } from '../../../../src/engine/log/batch/record-batch.ts';
 import type { RemoteClient } from '../../../../src/rpc/broker/context.ts';
 import { type Services, serveRequest } from '../../../../src/rpc/broker/requests.ts';
-import { PlayedClock } from '../../coordinator/environment-fixtures.ts';
+import { FakeClock } from '../../coordinator/environment-fixtures.ts';
 
 /** The leader epoch of the replicas that replicaOf() makes. */
 export const EPOCH = 5;
 
-export interface ProducedAnswer {
+export interface ProduceOutcome {
   readonly correlation: number;
   readonly error: ErrorCode;
   readonly baseOffset: number;
@@ -30,7 +30,7 @@ export interface ProducedAnswer {
 export class TestConnection implements ClientConnection, FetchClient {
   readonly client: number;
   readonly waits = new Set<() => void>();
-  readonly answers: ProducedAnswer[] = [];
+  readonly responses: ProduceOutcome[] = [];
   flushes = 0;
 
   constructor(client = 7) {
@@ -46,7 +46,7 @@ export class TestConnection implements ClientConnection, FetchClient {
   }
 
   respondProduced(correlation: number, error: ErrorCode, baseOffset: number): void {
-    this.answers.push({ correlation, error, baseOffset });
+    this.responses.push({ correlation, error, baseOffset });
   }
 
   flush(): void {
@@ -68,7 +68,7 @@ interface Appended {
 
 export class TestHost implements HandlerHost {
   readonly id = 1;
-  readonly clock = new PlayedClock();
+  readonly clock = new FakeClock();
   readonly steadyClock = new SteadyClock(this.clock);
   readonly logDir = undefined;
   readonly counters: Record<string, number> = {};
@@ -133,13 +133,13 @@ export class TestHost implements HandlerHost {
 }
 
 /**
- * Serves a request with these parts of a broker, as it serves clients of its process. `answer` gets the response
+ * Serves a request with these parts of a broker, as it serves clients of its process. `respond` gets the response
  * without its length.
  */
 export function serveWith(
   request: Buffer,
   coordinators: Partial<MessageServer>,
-  answer: (response: Buffer) => void,
+  respond: (response: Buffer) => void,
   { nowMs = () => 0, ...client }: Partial<RemoteClient> & { readonly nowMs?: () => number } = {},
 ): void {
   const clock = { nowMs };
@@ -154,7 +154,7 @@ export function serveWith(
     request,
     { handlers: commonHandlers(coordinators as MessageServer), host } as unknown as Services,
     { coordinatorPartition: 0, ...from },
-    (pieces) => answer(Buffer.concat(pieces).subarray(4)),
+    (pieces) => respond(Buffer.concat(pieces).subarray(4)),
   );
 }
 

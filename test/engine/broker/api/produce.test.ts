@@ -33,11 +33,11 @@ interface Case {
   readonly decompressed?: { bytes: number };
 }
 
-const sound = encodeBatch([{ value: Buffer.from('one') }, { value: Buffer.from('two') }]);
+const valid = encodeBatch([{ value: Buffer.from('one') }, { value: Buffer.from('two') }]);
 
 /** Produces one batch, which lies somewhere in shared memory. */
 function send(options: Case): { host: TestHost; connection: TestConnection } {
-  const { epoch = EPOCH, acks = -1, batch = sound, length = batch.length, decompressed } = options;
+  const { epoch = EPOCH, acks = -1, batch = valid, length = batch.length, decompressed } = options;
   const host = new TestHost('replica' in options ? options.replica : replicaOf());
   const connection = new TestConnection();
   const bytes = new Uint8Array(new SharedArrayBuffer(AT + batch.length + 64));
@@ -50,35 +50,35 @@ function send(options: Case): { host: TestHost; connection: TestConnection } {
 /** NONE, if the batch was appended; otherwise the error that the client got. */
 function admit(options: Case): ErrorCode | undefined {
   const { host, connection } = send(options);
-  assert.is(host.appended.length + connection.answers.length, 1);
-  return host.appended.length === 1 ? 'NONE' : connection.answers[0].error;
+  assert.is(host.appended.length + connection.responses.length, 1);
+  return host.appended.length === 1 ? 'NONE' : connection.responses[0].error;
 }
 
 function withByte(index: number, change: (byte: number) => number): Uint8Array {
-  const bytes = sound.slice();
+  const bytes = valid.slice();
   bytes[index] = change(bytes[index]);
   return bytes;
 }
 
-/** As sent by a client that wrote a bad header, and then a sound checksum over it. */
-function withSoundCrc(bytes: Uint8Array): Uint8Array {
+/** As sent by a client that wrote a bad header, and then a valid checksum over it. */
+function withValidCrc(bytes: Uint8Array): Uint8Array {
   writeCrc(bytes, 0, crc32cByTable(bytes.subarray(CRC_FROM)));
   return bytes;
 }
 
-test('acks decide what the client waits for, and with acks 0 it gets no answer', () => {
+test('acks decide what the client waits for, and with acks 0 it gets no response', () => {
   for (const [acks, client, waitsFor] of [
     [0, NO_CLIENT, 'committed'],
     [1, 7, 'durable'],
     [-1, 7, 'committed'],
   ] as const) {
     const { host, connection } = send({ acks });
-    const append = { length: sound.length, client, correlation: CORRELATION, waitsFor, timeoutMs: 1_000 };
+    const append = { length: valid.length, client, correlation: CORRELATION, waitsFor, timeoutMs: 1_000 };
     assert.equal(host.appended, [append]);
-    assert.equal(connection.answers, []);
+    assert.equal(connection.responses, []);
   }
   const { host, connection } = send({ acks: 0, epoch: EPOCH - 1 });
-  assert.equal([host.appended, connection.answers], [[], []]);
+  assert.equal([host.appended, connection.responses], [[], []]);
   assert.equal(host.counters, { batchesRefused: 1, requestsFenced: 1 });
 });
 
@@ -90,7 +90,7 @@ test('a partition that the broker does not hold is at another one', () => {
   assert.is(admit({ replica: undefined }), 'NOT_LEADER_OR_FOLLOWER');
 });
 
-test('a batch is refused by a follower, and by a leader in another epoch than the client knows', () => {
+test('a batch is rejected by a follower, and by a leader in another epoch than the client knows', () => {
   const follower = replicaOf({ brokerId: 2 });
   assert.is(admit({ replica: follower }), 'NOT_LEADER_OR_FOLLOWER');
   for (const replica of [follower, replicaOf()]) {
@@ -113,18 +113,18 @@ test('a batch may have max.message.bytes, and not one byte more', () => {
 });
 
 test('a changed byte anywhere under the checksum, or the checksum itself, is found', () => {
-  for (let index = CRC_FROM - 4; index < sound.length; index++) {
+  for (let index = CRC_FROM - 4; index < valid.length; index++) {
     assert.is(admit({ batch: withByte(index, (byte) => byte ^ 0x40) }), 'CORRUPT_MESSAGE', `byte ${index}`);
   }
 });
 
 test('a length that is not the length of what was sent is found', () => {
-  assert.is(admit({ length: sound.length - 1 }), 'CORRUPT_MESSAGE');
-  assert.is(admit({ length: sound.length + 1 }), 'CORRUPT_MESSAGE');
+  assert.is(admit({ length: valid.length - 1 }), 'CORRUPT_MESSAGE');
+  assert.is(admit({ length: valid.length + 1 }), 'CORRUPT_MESSAGE');
   assert.is(admit({ length: 0 }), 'CORRUPT_MESSAGE');
   assert.is(admit({ batch: withByte(11, (byte) => byte + 1) }), 'CORRUPT_MESSAGE');
   assert.is(admit({ batch: withByte(8, () => 0xff) }), 'CORRUPT_MESSAGE');
-  // The checksum does not cover the length field: this one is sound over what was sent.
+  // The checksum does not cover the length field: this one is valid over what was sent.
   assert.is(admit({ batch: withByte(11, (byte) => byte - 1) }), 'CORRUPT_MESSAGE');
 });
 
@@ -138,23 +138,23 @@ const wrong: Record<string, Uint8Array> = {
   'producer without sequence': encodeBatch([{ value: null }], { producer: [7, 0, -1] }),
 };
 
-test('a sound checksum over a bad header does not help', () => {
+test('a valid checksum over a bad header does not help', () => {
   for (const [name, bytes] of Object.entries(wrong))
-    assert.is(admit({ batch: withSoundCrc(bytes) }), 'INVALID_RECORD', name);
-  assert.is(admit({ batch: withSoundCrc(withByte(16, () => 1)) }), 'CORRUPT_MESSAGE');
+    assert.is(admit({ batch: withValidCrc(bytes) }), 'INVALID_RECORD', name);
+  assert.is(admit({ batch: withValidCrc(withByte(16, () => 1)) }), 'CORRUPT_MESSAGE');
   const codec = withByte(22, (byte) => byte | 7);
-  assert.is(admit({ batch: withSoundCrc(codec) }), 'UNSUPPORTED_COMPRESSION_TYPE');
+  assert.is(admit({ batch: withValidCrc(codec) }), 'UNSUPPORTED_COMPRESSION_TYPE');
 });
 
-test('a bad header under a wrong checksum is damage, so that the client sends the batch again', () => {
+test('a bad header under a wrong checksum is corruption, so that the client sends the batch again', () => {
   for (const [name, sent] of Object.entries(wrong)) {
-    const damaged = withSoundCrc(sent.slice());
-    damaged[damaged.length - 1] ^= 1;
-    assert.is(admit({ batch: damaged }), 'CORRUPT_MESSAGE', name);
+    const corrupted = withValidCrc(sent.slice());
+    corrupted[corrupted.length - 1] ^= 1;
+    assert.is(admit({ batch: corrupted }), 'CORRUPT_MESSAGE', name);
   }
 });
 
-test('with too few in-sync replicas acks=all is refused before the append, and other acks are not', () => {
+test('with too few in-sync replicas acks=all is rejected before the append, and other acks are not', () => {
   const replica = replicaOf({ isr: [1], config: { 'min.insync.replicas': 2 } });
   assert.is(admit({ replica, acks: -1 }), 'NOT_ENOUGH_REPLICAS');
   assert.is(admit({ replica, acks: 1 }), 'NONE');
@@ -163,7 +163,7 @@ test('with too few in-sync replicas acks=all is refused before the append, and o
   assert.is(admit({ replica: enough, acks: -1 }), 'NONE');
 });
 
-test('a replica whose disk has failed refuses every batch for that reason', () => {
+test('a replica whose disk has failed rejects every batch for that reason', () => {
   const replica = replicaOf();
   replica.becomeOffline();
   assert.is(admit({ replica }), 'KAFKA_STORAGE_ERROR');
@@ -173,7 +173,7 @@ test('a replica whose disk has failed refuses every batch for that reason', () =
 const key = Buffer.from('k');
 
 for (const policy of ['compact', 'compact,delete'] as const) {
-  test(`a topic with cleanup.policy ${policy} refuses batches that compaction cannot read`, () => {
+  test(`a topic with cleanup.policy ${policy} rejects batches that compaction cannot read`, () => {
     const replica = replicaOf({ config: { 'cleanup.policy': policy } });
     const admitted = (batch: Uint8Array): ErrorCode | undefined => admit({ replica, batch });
     const keyed = encodeBatch([
@@ -182,28 +182,28 @@ for (const policy of ['compact', 'compact,delete'] as const) {
     ]);
     assert.is(admitted(keyed), 'NONE');
     assert.is(admitted(encodeBatch([{ key, value: key }, { value: key }])), 'INVALID_RECORD');
-    assert.is(admitted(sound), 'INVALID_RECORD');
+    assert.is(admitted(valid), 'INVALID_RECORD');
     for (const codec of [1, 2, 3]) {
       assert.is(admitted(compressed(keyed, codec)), 'NONE');
-      assert.is(admitted(compressed(sound, codec)), 'INVALID_RECORD');
+      assert.is(admitted(compressed(valid, codec)), 'INVALID_RECORD');
     }
     const zstd = compressed(keyed, 3);
     writeAttributes(zstd, 0, 4);
-    assert.is(admitted(withSoundCrc(zstd)), 'UNSUPPORTED_COMPRESSION_TYPE');
+    assert.is(admitted(withValidCrc(zstd)), 'UNSUPPORTED_COMPRESSION_TYPE');
     // A codec other than that of the records, and a record that is longer than its batch.
     const lie = keyed.slice();
     writeAttributes(lie, 0, 1);
-    assert.is(admitted(withSoundCrc(lie)), 'INVALID_RECORD');
+    assert.is(admitted(withValidCrc(lie)), 'INVALID_RECORD');
     const long = keyed.slice();
     long[BATCH_HEADER_BYTES] = 0x7e;
-    assert.is(admitted(withSoundCrc(long)), 'INVALID_RECORD');
+    assert.is(admitted(withValidCrc(long)), 'INVALID_RECORD');
     assert.is(admitted(long.map((byte, at) => (at === 70 ? byte ^ 1 : byte))), 'CORRUPT_MESSAGE');
   });
 }
 
-test('a batch of another process is refused if consumers could not decode all of its records', () => {
-  const garbage = withSoundCrc(sound.slice().fill(0xab, BATCH_HEADER_BYTES));
-  const short = withSoundCrc(withByte(BATCH_HEADER_BYTES, (byte) => byte - 2));
+test('a batch of another process is rejected if consumers could not decode all of its records', () => {
+  const garbage = withValidCrc(valid.slice().fill(0xab, BATCH_HEADER_BYTES));
+  const short = withValidCrc(withByte(BATCH_HEADER_BYTES, (byte) => byte - 2));
   for (const batch of [garbage, short]) {
     assert.is(admit({ batch, decompressed: { bytes: 0 } }), 'INVALID_RECORD');
     for (const codec of [1, 2, 3])
@@ -213,7 +213,7 @@ test('a batch of another process is refused if consumers could not decode all of
   for (const codec of [1, 2, 3, 4]) {
     const batch = garbage.slice();
     writeAttributes(batch, 0, codec);
-    assert.is(admit({ batch: withSoundCrc(batch), decompressed: { bytes: 0 } }), 'INVALID_RECORD');
+    assert.is(admit({ batch: withValidCrc(batch), decompressed: { bytes: 0 } }), 'INVALID_RECORD');
   }
   assert.is(
     admit({ batch: garbage.map((byte, at) => (at === 70 ? 0 : byte)), decompressed: { bytes: 0 } }),
@@ -245,18 +245,18 @@ test('a request whose batches decompress to very much is served in parts', () =>
   assert.is(admit({ decompressed }), 'NONE', 'what is not compressed takes no time');
 });
 
-test('producers in this process encode sound records, which are not checked', () => {
-  const lie = sound.slice();
+test('producers in this process encode valid records, which are not checked', () => {
+  const lie = valid.slice();
   writeAttributes(lie, 0, 4);
-  assert.is(admit({ batch: withSoundCrc(lie) }), 'NONE');
+  assert.is(admit({ batch: withValidCrc(lie) }), 'NONE');
 });
 
 const original = { baseOffset: 10, nextOffset: 12 } as ProducedBatch;
 
-/** A partition whose log judges every batch of an idempotent producer like this. */
-function replicaWith(verdict: SequenceResult, durableEnd = 0, hwm = 0): Replica {
+/** A partition whose log classifies every batch of an idempotent producer like this. */
+function replicaWith(result: SequenceResult, durableEnd = 0, hwm = 0): Replica {
   const producers = {
-    checkSequence: () => verdict,
+    checkSequence: () => result,
     findDuplicate: () => original,
   } as unknown as KnownProducers;
   return replicaOf({ log: { producers, written: durableEnd, logStart: 0, read: () => undefined }, hwm });
@@ -271,8 +271,8 @@ test('of an idempotent producer only the next batch is appended', () => {
     'stale epoch': 'INVALID_PRODUCER_EPOCH',
     'unknown producer': 'UNKNOWN_PRODUCER_ID',
   };
-  for (const [verdict, code] of Object.entries(codes)) {
-    const replica = replicaWith(verdict as SequenceResult);
+  for (const [result, code] of Object.entries(codes)) {
+    const replica = replicaWith(result as SequenceResult);
     for (const acks of [1, -1]) assert.is(admit({ replica, batch: idempotent, acks }), code);
     assert.is(admit({ replica }), 'NONE', 'a batch without a producer id has no sequence');
   }
@@ -283,30 +283,30 @@ test('a producer of Kafka that the partition does not know may begin with any se
   assert.is(admit({ replica, batch: idempotent, decompressed: { bytes: 0 } }), 'NONE');
 });
 
-test('a duplicate is answered with the offset of its original, once that is as safe as acks asks', () => {
-  const answer = { correlation: CORRELATION, error: 'NONE', baseOffset: original.baseOffset };
+test('a duplicate gets the offset of its original, once that is as safe as acks asks', () => {
+  const response = { correlation: CORRELATION, error: 'NONE', baseOffset: original.baseOffset };
   for (const [acks, replica] of [
     [1, replicaWith('duplicate', 12, 0)],
     [-1, replicaWith('duplicate', 12, 12)],
   ] as const)
-    assert.equal(send({ replica, batch: idempotent, acks }).connection.answers, [answer]);
+    assert.equal(send({ replica, batch: idempotent, acks }).connection.responses, [response]);
   for (const [acks, replica] of [
     [1, replicaWith('duplicate', 11, 11)],
     [-1, replicaWith('duplicate', 12, 11)],
   ] as const) {
     const { host, connection } = send({ replica, batch: idempotent, acks });
-    assert.equal([host.appended, connection.answers], [[], []]);
+    assert.equal([host.appended, connection.responses], [[], []]);
     assert.is(replica.pending.size, 1);
     const pending = replica.pending.takeCommitted(12);
     assert.equal([pending?.client, pending?.correlation], [connection.client, CORRELATION]);
   }
   const replica = replicaWith('duplicate');
   const { host, connection } = send({ replica, batch: idempotent, acks: 0 });
-  assert.equal([host.appended.length, connection.answers.length, replica.pending.size], [0, 0, 0]);
+  assert.equal([host.appended.length, connection.responses.length, replica.pending.size], [0, 0, 0]);
   assert.equal(host.counters, { duplicateBatches: 1 });
 });
 
-test('other records with the numbers of a stored batch are refused, and not taken for a duplicate', () => {
+test('other records with the numbers of a stored batch are rejected, and not taken for a duplicate', () => {
   const stored = encodeBatch([{ key, value: key }], { producer: [7, 0, 4], baseOffset: original.baseOffset });
   const later = encodeBatch([{ key, value: key, timestamp: 99 }], { producer: [7, 0, 4] });
   const foreign = encodeBatch([{ key, value: Buffer.from('foreign') }], { producer: [7, 0, 4] });
@@ -322,11 +322,11 @@ test('other records with the numbers of a stored batch are refused, and not take
   assert.is(admit({ replica, batch: stored }), 'NONE');
 });
 
-test('a batch that is refused for another reason is not judged by its sequence', () => {
-  const damaged = idempotent.slice();
-  damaged[damaged.length - 1] ^= 1;
+test('a batch that is rejected for another reason is not checked by its sequence', () => {
+  const corrupted = idempotent.slice();
+  corrupted[corrupted.length - 1] ^= 1;
   const replica = replicaWith('duplicate');
-  assert.is(admit({ replica, batch: damaged }), 'CORRUPT_MESSAGE');
+  assert.is(admit({ replica, batch: corrupted }), 'CORRUPT_MESSAGE');
   assert.is(admit({ replica, batch: idempotent, epoch: EPOCH - 1 }), 'FENCED_LEADER_EPOCH');
 });
 
@@ -335,7 +335,7 @@ function compressed(batch: Uint8Array, codec: number): Uint8Array {
   const bytes = Buffer.concat([batch.subarray(0, BATCH_HEADER_BYTES), packed]);
   bytes.writeInt32BE(bytes.length - 12, 8);
   writeAttributes(bytes, 0, codec);
-  return withSoundCrc(bytes);
+  return withValidCrc(bytes);
 }
 
 test.run();

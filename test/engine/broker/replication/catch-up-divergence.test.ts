@@ -151,11 +151,11 @@ test('a follower does not count for a commit before its log was compared with th
     const [replica] = opened(brokers, partition);
     const info: PartitionInfo = { ...replica.info, leader: 1, epoch: 4 };
     brokers.get(1).lead([{ info, followers: [{ leo: follower.leo, lastEpoch: follower.lastEpoch }] }]);
-    const reformed = brokers.get(2).applyLeaderAndIsr([info]);
+    const applied = brokers.get(2).applyLeaderAndIsr([info]);
     brokers.get(1).runOnce();
     assert.is(brokers.get(2).table.loadLeo(partition), 0);
     assert.is(brokers.get(1).table.loadHwm(partition), 0);
-    await reformed;
+    await applied;
     await brokers.settle();
     assert.is(brokers.get(1).table.loadHwm(partition), 12);
     assert.ok(brokers.isEqual(partition));

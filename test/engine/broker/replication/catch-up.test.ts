@@ -4,7 +4,7 @@ import { inspectReplica } from '../../../../src/engine/broker/broker-control.ts'
 import { CATCH_UP_BYTES, MAX_THROTTLE_MS } from '../../../../src/engine/common/limits.ts';
 import { yieldToEventLoop } from '../../../../src/engine/platform/clock.ts';
 import { until } from '../../../threads/fixtures.ts';
-import { PlayedClock } from '../../coordinator/environment-fixtures.ts';
+import { FakeClock } from '../../coordinator/environment-fixtures.ts';
 import { type Brokers, withBrokers } from '../broker-fixtures.ts';
 
 /** Makes the follower read the leader's log, as if it had been lapped. */
@@ -26,7 +26,7 @@ test('a follower reads a long log in several pieces and then returns to the ring
     assert.ok(brokers.isEqual(partition));
   }));
 
-test('many partitions catch up together, several in one answer', () =>
+test('many partitions catch up together, several in one response', () =>
   withBrokers({}, async (brokers) => {
     const partitions = Array.from({ length: 40 }, () => brokers.addPartition());
     for (const partition of partitions) {
@@ -81,7 +81,7 @@ test('a follower on its way back to the ring finds its position there not overwr
   }));
 
 test('a follower that does not come back to the ring in time is not waited for, and asking changes nothing', () => {
-  const clock = new PlayedClock();
+  const clock = new FakeClock();
   return withBrokers({ ringCapacity: 8 << 20, clock }, async (brokers) => {
     const partition = brokers.addPartition();
     const replica = brokers.replica(1, partition);
@@ -91,7 +91,7 @@ test('a follower that does not come back to the ring in time is not waited for, 
     leader.peers.expectRejoin(2, leader.ring.position);
     for (let n = 0; n < 30; n++) brokers.append(partition, 1, 100_000);
     assert.is(leader.isThrottled, true);
-    clock.pass(MAX_THROTTLE_MS);
+    clock.advance(MAX_THROTTLE_MS);
     const before = { ...leader.peers.get(2) };
     assert.is(leader.isThrottled, false);
     assert.equal({ ...leader.peers.get(2) }, before);
@@ -149,7 +149,7 @@ test('a follower whose next record is gone begins again where the leader’s log
     );
   }));
 
-test('batches that pass in the ring while an answer is on its way are read again', () =>
+test('batches that pass in the ring while a response is on its way are read again', () =>
   withBrokers({}, async (brokers) => {
     const partition = brokers.addPartition();
     brokers.append(partition, 3);
@@ -157,7 +157,7 @@ test('batches that pass in the ring while an answer is on its way are read again
     const expectRejoin = leader.peers.expectRejoin.bind(leader.peers);
     leader.peers.expectRejoin = (follower, position) => {
       expectRejoin(follower, position);
-      // The leader has read its whole log, and the follower does not have the answer yet.
+      // The leader has read its whole log, and the follower does not have the response yet.
       queueMicrotask(() => {
         brokers.append(partition, 2);
         brokers.get(2).runOnce();
@@ -172,18 +172,18 @@ test('batches that pass in the ring while an answer is on its way are read again
     assert.ok(brokers.isEqual(partition));
   }));
 
-test('a batch that leaves a gap is rejected like a damaged one', () =>
+test('a batch that leaves a gap is rejected like a corrupt one', () =>
   withBrokers({}, async (brokers) => {
     const partition = brokers.addPartition();
     for (let n = 0; n < 3; n++) brokers.append(partition, 2);
     const { log } = brokers.replica(1, partition);
     const read = log.read.bind(log);
-    let answers = 0;
+    let responses = 0;
     let leoWhenAskedAgain = -1;
-    // As if the leader read from the wrong place: the first answer begins two records too late.
+    // As if the leader read from the wrong place: the first response begins two records too late.
     log.read = (offset, maxBytes, endOffset) => {
-      if (answers === 1) leoWhenAskedAgain = brokers.replica(2, partition).log.leo;
-      return read(answers++ === 0 ? offset + 2 : offset, maxBytes, endOffset);
+      if (responses === 1) leoWhenAskedAgain = brokers.replica(2, partition).log.leo;
+      return read(responses++ === 0 ? offset + 2 : offset, maxBytes, endOffset);
     };
     readLeaderLog(brokers, partition);
     for (let waits = 0; waits < 100 && brokers.replica(2, partition).log.leo < 6; waits++) {
@@ -196,7 +196,7 @@ test('a batch that leaves a gap is rejected like a damaged one', () =>
     assert.ok(brokers.isEqual(partition));
   }));
 
-test('a batch that is damaged in the leader’s log is reported, and not sent again before its repair', () =>
+test('a batch that is corrupt in the leader’s log is reported, and not sent again before its repair', () =>
   withBrokers({}, async (brokers) => {
     const partition = brokers.addPartition();
     const flip = (batch: Uint8Array): void => {
@@ -212,12 +212,14 @@ test('a batch that is damaged in the leader’s log is reported, and not sent ag
     };
     await brokers.settle();
     await wait();
-    // Once in the ring, and once in an answer.
+    // Once in the ring, and once in a response.
     assert.is(brokers.counters(2).corruptFrames, 2);
     assert.is(brokers.counters(1).damagedSegments, 1);
-    const damages = brokers.notices.filter((notice) => notice.type === 'corrupt-segment');
-    assert.is(damages.length, 1);
-    const [{ id, fromOffset, position }] = damages;
+    const corruptions = brokers.notifications.filter(
+      (notification) => notification.type === 'corrupt-segment',
+    );
+    assert.is(corruptions.length, 1);
+    const [{ id, fromOffset, position }] = corruptions;
     assert.equal([id, fromOffset], [partition, 2]);
     assert.ok(position > 0);
     assert.is(brokers.replica(2, partition).log.leo, 2);
@@ -229,7 +231,7 @@ test('a batch that is damaged in the leader’s log is reported, and not sent ag
     assert.ok(brokers.isEqual(partition));
   }));
 
-test('a leader of another epoch does not answer with records', () =>
+test('a leader of another epoch does not respond with records', () =>
   withBrokers({}, async (brokers) => {
     const partition = brokers.addPartition({}, { 2: { epoch: 9 } });
     brokers.append(partition, 3);
@@ -242,17 +244,17 @@ test('a leader of another epoch does not answer with records', () =>
 test('partitions whose leader keeps rejecting them do not crowd out others', () =>
   withBrokers({}, async (brokers) => {
     // More than fit into one request.
-    const refused = Array.from({ length: 80 }, () => brokers.addPartition({}, { 2: { epoch: 9 } }));
+    const rejected = Array.from({ length: 80 }, () => brokers.addPartition({}, { 2: { epoch: 9 } }));
     const partition = brokers.addPartition();
     brokers.append(partition, 3);
-    for (const each of refused) readLeaderLog(brokers, each);
+    for (const each of rejected) readLeaderLog(brokers, each);
     readLeaderLog(brokers, partition);
     for (let waits = 0; waits < 50 && brokers.replica(2, partition).log.leo < 3; waits++) {
       await brokers.settle();
-      await turn();
+      await nextIteration();
     }
     assert.is(brokers.replica(2, partition).log.leo, 3);
-    assert.is(brokers.replica(2, refused[0]).source, 'log');
+    assert.is(brokers.replica(2, rejected[0]).source, 'log');
   }));
 
 test('a follower that sleeps when it returns to the ring is woken for what it skipped there', () =>
@@ -263,8 +265,8 @@ test('a follower that sleeps when it returns to the ring is woken for what it sk
     const follower = brokers.get(2);
     const replica = brokers.replica(2, partition);
     const position = brokers.get(1).ring.position;
-    // The leader appends after it has answered. The follower skips that in the ring, before it has the
-    // answer.
+    // The leader appends after it has responded. The follower skips that in the ring, before it has the
+    // response.
     replica.source = 'log';
     brokers.append(partition);
     while (follower.runOnce());
@@ -273,17 +275,17 @@ test('a follower that sleeps when it returns to the ring is woken for what it sk
     const sleeping = brokers.sleep(2).then(() => {
       isAwake = true;
     });
-    await turn();
+    await nextIteration();
     assert.is(isAwake, false);
     replica.source = 'ring';
     follower.peers.rejoinRing(1, position);
-    await Promise.race([sleeping, turn(200)]);
+    await Promise.race([sleeping, nextIteration(200)]);
     assert.is(isAwake, true);
     await brokers.settle();
     assert.is(replica.log.leo, 2);
   }));
 
-test('an answer for a log that has been truncated since is ignored', () =>
+test('a response for a log that has been truncated since is ignored', () =>
   withBrokers({}, async (brokers) => {
     const partition = brokers.addPartition({ 'cleanup.policy': 'compact' });
     for (let n = 0; n < 10; n++) brokers.append(partition);
@@ -293,7 +295,7 @@ test('an answer for a log that has been truncated since is ignored', () =>
     brokers.append(partition);
     while (brokers.get(2).runOnce());
     readLeaderLog(brokers, partition);
-    // The log is truncated before the answer arrives. A compacted log would not notice the gap.
+    // The log is truncated before the response arrives. A compacted log would not detect the gap.
     replica.log.truncateTo(4);
     brokers.get(2).logs.republish(replica);
     await brokers.settle();
@@ -301,13 +303,13 @@ test('an answer for a log that has been truncated since is ignored', () =>
     assert.ok(brokers.isEqual(partition));
   }));
 
-function turn(afterMs = 20): Promise<void> {
+function nextIteration(afterMs = 20): Promise<void> {
   return new Promise((resolve) => {
     setTimeout(resolve, afterMs);
   });
 }
 
-test('a follower whose leader cannot answer yet pauses before it asks again', () =>
+test('a follower whose leader cannot respond yet pauses before it asks again', () =>
   withBrokers({}, async (brokers) => {
     // Broker 1 leads, but does not know it yet.
     const partition = brokers.addPartition({}, { 1: { leader: -1 } });

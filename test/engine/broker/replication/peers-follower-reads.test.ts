@@ -6,34 +6,34 @@ import { type Brokers, withBrokers } from '../broker-fixtures.ts';
 
 /** Lets a client wait at broker 2 for records from `offset` on. */
 function readAt(brokers: Brokers, partition: number, offset: number): ErrorCode[] {
-  const answers: ErrorCode[] = [];
+  const responses: ErrorCode[] = [];
   const replica = brokers.replica(2, partition);
   const read = {
     offset,
     respond: (error: ErrorCode) => {
       replica.reads.delete(read);
-      answers.push(error);
+      responses.push(error);
     },
   };
   replica.reads.add(read);
   brokers.get(2).watchHwm(replica);
-  return answers;
+  return responses;
 }
 
-/** Whether a pass of broker 1 wakes broker 2, which goes to sleep first. */
+/** Whether an iteration of broker 1 wakes broker 2, which goes to sleep first. */
 async function isWoken(brokers: Brokers): Promise<boolean> {
   let isAwake = false;
   void brokers.sleep(2).then(() => {
     isAwake = true;
   });
-  await turn();
+  await nextIteration();
   assert.is(isAwake, false, 'broker 2 had work to do');
   brokers.get(1).runOnce();
-  await turn();
+  await nextIteration();
   return isAwake;
 }
 
-function turn(): Promise<void> {
+function nextIteration(): Promise<void> {
   return new Promise((resolve) => setTimeout(resolve, 5));
 }
 
@@ -46,12 +46,12 @@ function appendUncommitted(brokers: Brokers, partition: number): void {
 test('a follower with a waiting read is woken by the commit, without a timer', () =>
   withBrokers({}, async (brokers) => {
     const partition = brokers.addPartition();
-    const answers = readAt(brokers, partition, 0);
+    const responses = readAt(brokers, partition, 0);
     appendUncommitted(brokers, partition);
-    assert.equal(answers, []);
+    assert.equal(responses, []);
     assert.is(await isWoken(brokers), true);
     brokers.get(2).runOnce();
-    assert.equal(answers, ['NONE']);
+    assert.equal(responses, ['NONE']);
     assert.is(brokers.replica(2, partition).hwm, 1);
   }));
 
@@ -71,29 +71,29 @@ test('a follower is not woken for a read that was cancelled', () =>
     assert.is(await isWoken(brokers), false);
   }));
 
-test('a read that begins just after the commit is answered', () =>
+test('a read that begins just after the commit completes', () =>
   withBrokers({}, async (brokers) => {
     const partition = brokers.addPartition();
     appendUncommitted(brokers, partition);
     brokers.get(1).runOnce();
-    const answers = readAt(brokers, partition, 0);
+    const responses = readAt(brokers, partition, 0);
     assert.is(brokers.get(2).hasWork(), true);
     brokers.get(2).runOnce();
-    assert.equal(answers, ['NONE']);
+    assert.equal(responses, ['NONE']);
     assert.is(brokers.get(2).hasWork(), false);
   }));
 
 test('a read at a higher offset still waits', () =>
   withBrokers({}, async (brokers) => {
     const partition = brokers.addPartition();
-    const answers = readAt(brokers, partition, 1);
+    const responses = readAt(brokers, partition, 1);
     appendUncommitted(brokers, partition);
     await brokers.settle();
-    assert.equal(answers, []);
+    assert.equal(responses, []);
     appendUncommitted(brokers, partition);
     assert.is(await isWoken(brokers), true);
     await brokers.settle();
-    assert.equal(answers, ['NONE']);
+    assert.equal(responses, ['NONE']);
   }));
 
 test.run();

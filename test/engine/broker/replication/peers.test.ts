@@ -16,17 +16,17 @@ function produce(brokers: Brokers, partition: number, correlation: number): void
 test('nothing passes between two sides of a network partition, and what was missed is read afterwards', () =>
   withBrokers({ count: 3 }, async (brokers) => {
     const partition = brokers.addPartition();
-    const answers = brokers.attach(1, 1);
+    const responses = brokers.attach(1, 1);
     produce(brokers, partition, 1);
     await brokers.settle();
-    assert.is(answers.length, 1);
+    assert.is(responses.length, 1);
     brokers.network.moveToSide([2], 1);
     for (let n = 2; n <= LAP; n++) produce(brokers, partition, n);
     await brokers.settle();
     assert.is(brokers.replica(3, partition).log.leo, LAP);
     assert.is(brokers.replica(2, partition).log.leo, 1);
     assert.is(brokers.replica(1, partition).hwm, 1);
-    assert.is(answers.length, 1);
+    assert.is(responses.length, 1);
     // No broker is kept awake by work that it cannot reach.
     for (const id of [1, 2, 3]) assert.is(brokers.get(id).hasWork(), false, `broker ${id}`);
     brokers.network.moveToSide([2], 0);
@@ -34,7 +34,7 @@ test('nothing passes between two sides of a network partition, and what was miss
     await brokers.settle();
     assert.is(brokers.replica(2, partition).log.leo, LAP);
     assert.is(brokers.replica(1, partition).hwm, LAP);
-    assert.is(answers.length, LAP);
+    assert.is(responses.length, LAP);
     assert.ok(brokers.isEqual(partition));
     assert.ok(brokers.counters(2).laps > 0);
   }));
@@ -68,7 +68,7 @@ test('a request that was lost in a network partition is repeated', () =>
   withBrokers({}, async (brokers) => {
     const partition = brokers.addPartition();
     brokers.append(partition);
-    // The partition drops the request, and ends before the follower has noticed it.
+    // The partition drops the request, and ends before the follower has detected it.
     brokers.get(2).catchUp.switchToLog(brokers.replica(2, partition));
     brokers.network.moveToSide([2], 1);
     await new Promise((resolve) => setTimeout(resolve, 20));

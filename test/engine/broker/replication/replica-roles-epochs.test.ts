@@ -1,4 +1,4 @@
-// Changes of leader in a running cluster, pass by pass: which LEO counts for which leader.
+// Changes of leader in a running cluster, one iteration at a time: which LEO counts for which leader.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { produce } from '../../../../src/engine/broker/api/produce.ts';
@@ -24,7 +24,7 @@ test('a leader that has not heard of its successor commits nothing more, and dro
     brokers.append(partition, 5);
     await brokers.settle();
     assert.is(hwmOf(brokers, 1, partition), 5);
-    const answers = brokers.attach(1, 7);
+    const responses = brokers.attach(1, 7);
     const next = infoOf(brokers, partition, { leader: 2, epoch: FIRST + 1, isr: [2, 3] });
     await brokers.get(2).applyLeaderAndIsr([next]);
     assert.is(hwmOf(brokers, 2, partition), 5);
@@ -33,21 +33,21 @@ test('a leader that has not heard of its successor commits nothing more, and dro
     await brokers.settle();
     assert.is(brokers.replica(3, partition).log.leo, 6);
     assert.is(hwmOf(brokers, 1, partition), 5);
-    assert.equal(answers, []);
+    assert.equal(responses, []);
     await brokers.get(1).applyLeaderAndIsr([next]);
     await brokers.get(3).applyLeaderAndIsr([next]);
     await brokers.settle();
-    assert.equal(answers, [{ correlation: 1, error: 'NOT_LEADER_OR_FOLLOWER', baseOffset: 5 }]);
+    assert.equal(responses, [{ correlation: 1, error: 'NOT_LEADER_OR_FOLLOWER', baseOffset: 5 }]);
     for (const id of [1, 2, 3]) assert.is(brokers.replica(id, partition).log.leo, 5);
     assert.ok(brokers.isEqual(partition, 2, 1) && brokers.isEqual(partition, 2, 3));
     assert.is(brokers.replica(2, partition).log.lastEpoch, FIRST + 1);
   }));
 
-test('a leader that hands over takes no more records, and is done when the next leader has them all', () =>
+test('a leader that transfers leadership takes no more records, and is done when the next leader has them all', () =>
   withBrokers({ count: 3 }, async (brokers) => {
     const partition = brokers.addPartition();
     const [leader, successor, other] = [1, 2, 3].map((id) => brokers.get(id));
-    const answers = brokers.attach(1, 7);
+    const responses = brokers.attach(1, 7);
     const send = (correlation: number): void => {
       const bytes = encodeBatch([{ value: Buffer.from('late') }]);
       const batch = { partitionId: partition, acks: 1, timeoutMs: 1_000, bytes, at: 0, length: bytes.length };
@@ -67,24 +67,24 @@ test('a leader that hands over takes no more records, and is done when the next 
     successor.runOnce();
     leader.runOnce();
     await done;
-    // The client is answered when there is another leader to turn to.
-    assert.equal([leader.replicas[partition]?.log.leo, answers], [5, []]);
+    // The client gets a response when there is another leader to turn to.
+    assert.equal([leader.replicas[partition]?.log.leo, responses], [5, []]);
     await successor.applyLeaderAndIsr([next]);
     assert.is(brokers.replica(2, partition).leaderEpochStart, 5);
     await leader.applyLeaderAndIsr([next]);
-    assert.equal(answers, [{ correlation: 1, error: 'NOT_LEADER_OR_FOLLOWER', baseOffset: -1 }]);
+    assert.equal(responses, [{ correlation: 1, error: 'NOT_LEADER_OR_FOLLOWER', baseOffset: -1 }]);
   }));
 
-test('a leader that leads again after it began to hand over takes records again', () =>
+test('a leader that leads again after it began a leadership transfer takes records again', () =>
   withBrokers({ count: 2 }, async (brokers) => {
     const partition = brokers.addPartition();
     const leader = brokers.get(1);
     void leader.transferLeadership([infoOf(brokers, partition, { leader: 2, epoch: FIRST + 1 })]);
-    const answers = brokers.attach(1, 7);
+    const responses = brokers.attach(1, 7);
     brokers.replica(1, partition).pending.pushLate(7, 1);
     await leader.applyLeaderAndIsr([infoOf(brokers, partition, { epoch: FIRST + 2 })]);
     assert.is(brokers.replica(1, partition).successor, undefined);
-    assert.equal(answers, [{ correlation: 1, error: 'NOT_LEADER_OR_FOLLOWER', baseOffset: -1 }]);
+    assert.equal(responses, [{ correlation: 1, error: 'NOT_LEADER_OR_FOLLOWER', baseOffset: -1 }]);
   }));
 
 test('a new leader counts a follower’s LEO only after the follower has compared its log', () =>
@@ -186,7 +186,7 @@ test('a follower that was removed from the ISR reports once more that it has cau
     await brokers.get(1).applyLeaderAndIsr([info]);
     await brokers.get(2).applyLeaderAndIsr([info]);
     await brokers.settle();
-    assert.equal(brokers.notices, [{ type: 'caught-up', partition }]);
+    assert.equal(brokers.notifications, [{ type: 'caught-up', partition }]);
   }));
 
 test.run();

@@ -60,7 +60,7 @@ for (const durability of ['os', 'fsync'] as const) {
         await createTwice(brokers);
         bytes = brokers.bytes(1, 1);
         await brokers.get(1).close();
-        assert.equal(brokers.notices, []);
+        assert.equal(brokers.notifications, []);
       });
       assert.is(readdirSync(path).filter((name) => name.endsWith('-stray')).length, 1);
       await withBroker(path, durability, async (brokers) => {
@@ -83,12 +83,12 @@ test('a replica whose log is being repaired takes the role that was announced la
       // The partition was written, but its directory is missing: all its records are lost.
       const [opened] = await broker.assign([{ info: beginLeading(1), ...rest }], new Map());
       assert.is(opened.state, 'damaged');
-      const answers = await Promise.all([
+      const responses = await Promise.all([
         broker.applyLeaderAndIsr([beginLeading(2)]),
         broker.applyLeaderAndIsr([beginLeading(3)]),
       ]);
       assert.equal(
-        answers.flat().map(({ state }) => state),
+        responses.flat().map(({ state }) => state),
         ['online'],
       );
       assert.is(broker.replicas[0]?.info.epoch, 3);
@@ -106,7 +106,7 @@ test('of two overlapping attempts the later one wins', () =>
       );
       brokers.append(1);
       await broker.close();
-      assert.equal(brokers.notices, []);
+      assert.equal(brokers.notifications, []);
     }),
   ));
 
@@ -115,16 +115,16 @@ test('many partitions are created with one directory sync, and without blocking 
     withBroker(path, 'os', async (brokers) => {
       const { syncDirectory } = FileDisk.prototype;
       let syncs = 0;
-      let turns = 0;
+      let iterations = 0;
       FileDisk.prototype.syncDirectory = function (this: FileDisk, directory: string) {
         if (directory === '') syncs += 1;
         return syncDirectory.call(this, directory);
       };
-      const turn = (): void => {
-        turns += 1;
-        next = setImmediate(turn);
+      const nextIteration = (): void => {
+        iterations += 1;
+        next = setImmediate(nextIteration);
       };
-      let next = setImmediate(turn);
+      let next = setImmediate(nextIteration);
       try {
         const created = Array.from({ length: 200 }, (_, id) => {
           const { info, ...rest } = attempt(0);
@@ -140,7 +140,7 @@ test('many partitions are created with one directory sync, and without blocking 
         FileDisk.prototype.syncDirectory = syncDirectory;
       }
       assert.is(syncs, 1);
-      assert.ok(turns >= 5, `${turns} turns`);
+      assert.ok(iterations >= 5, `${iterations} iterations`);
     }),
   ));
 
@@ -205,7 +205,7 @@ test('if the directory sync fails, none of the new partitions is there', () =>
         FileDisk.prototype.syncDirectory = syncDirectory;
       }
       assert.equal(
-        brokers.notices.map(({ type }) => type),
+        brokers.notifications.map(({ type }) => type),
         ['disk-failed'],
       );
     }),

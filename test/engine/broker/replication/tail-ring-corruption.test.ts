@@ -1,4 +1,4 @@
-// Damage in a leader's ring, and invalid fetches of followers: the replicas end up equal all the same.
+// Corruption in a leader's ring, and invalid fetches of followers: the replicas end up equal all the same.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { crc32cByTable } from '../../../../native-free/crc32c/index.ts';
@@ -29,7 +29,7 @@ const invalidFetches: Record<
 };
 
 for (const [name, { epoch, leo, isFenced }] of Object.entries(invalidFetches)) {
-  test(`a follower that fetches ${name} is refused and counted`, () =>
+  test(`a follower that fetches ${name} is rejected and counted`, () =>
     withBrokers({}, async (brokers) => {
       const partition = brokers.addPartition({}, { 2: { epoch } });
       const replica = brokers.replica(2, partition);
@@ -46,8 +46,8 @@ for (const [name, { epoch, leo, isFenced }] of Object.entries(invalidFetches)) {
     }));
 }
 
-/** Damage to a batch in the leader's ring. `sealed` makes the batch's checksum fit it. */
-const damages: Record<string, (batch: Uint8Array) => void> = {
+/** Corruption of a batch in the leader's ring. `sealed` makes the batch's checksum fit it. */
+const corruptions: Record<string, (batch: Uint8Array) => void> = {
   'a flipped bit': (batch) => batch.fill(batch[70] ^ 4, 70, 71),
   'a wrong count': sealed((batch) => batch.fill(0x7f, 57, 61)),
   'a length that is not its own': (batch) => batch.fill(0xff, 11, 12),
@@ -58,32 +58,32 @@ const damages: Record<string, (batch: Uint8Array) => void> = {
   'the offset of an earlier batch': (batch) => writeBaseOffset(batch, 0, 0),
 };
 
-/** Batches in sound frames that do not continue the follower's log. */
-const misfits: Record<string, (batch: Uint8Array) => void> = {
+/** Batches in valid frames that do not continue the follower's log. */
+const invalidBatches: Record<string, (batch: Uint8Array) => void> = {
   'the epoch of a stale leader': (batch) => writeLeaderEpoch(batch, 0, EPOCH - 1),
   'a newer epoch': (batch) => writeLeaderEpoch(batch, 0, EPOCH + 1),
   'an offset that leaves a gap': (batch) => writeBaseOffset(batch, 0, 1_000),
 };
 
-function sealed(damage: (batch: Uint8Array) => void): (batch: Uint8Array) => void {
+function sealed(corrupt: (batch: Uint8Array) => void): (batch: Uint8Array) => void {
   return (batch) => {
-    damage(batch);
+    corrupt(batch);
     writeCrc(batch, 0, crc32cByTable(batch.subarray(CRC_FROM)));
   };
 }
 
-for (const [name, damage] of [...Object.entries(damages), ...Object.entries(misfits)]) {
+for (const [name, corrupt] of [...Object.entries(corruptions), ...Object.entries(invalidBatches)]) {
   test(`instead of a batch with ${name} in the ring the follower takes that of the leader's log`, () =>
     withBrokers({}, async (brokers) => {
       const partition = brokers.addPartition();
       const { batch, check } = published(brokers);
-      damage(batch);
-      if (name in misfits) check();
+      corrupt(batch);
+      if (name in invalidBatches) check();
       brokers.get(2).runOnce();
       assert.is(brokers.replica(2, partition).log.leo, 2);
       assert.is(brokers.get(2).table.loadLeo(partition), 2);
-      assert.is(brokers.counters(2).corruptFrames, name in misfits ? 0 : 1);
-      assert.is(brokers.counters(2).unfitFrames, name in misfits ? 1 : 0);
+      assert.is(brokers.counters(2).corruptFrames, name in invalidBatches ? 0 : 1);
+      assert.is(brokers.counters(2).unfitFrames, name in invalidBatches ? 1 : 0);
       assert.is(brokers.replica(2, partition).source, 'log');
       brokers.get(1).runOnce();
       const leader = brokers.get(1);
@@ -97,7 +97,7 @@ for (const [name, damage] of [...Object.entries(damages), ...Object.entries(misf
     }));
 }
 
-/** Damage to the header of a frame, or to its length. */
+/** Corruption of the header of a frame, or to its length. */
 const headers: Record<string, (words: Int32Array, other: number, length: Int32Array) => void> = {
   'another partition that has the same offsets': (words, other) => {
     words[RING_PARTITION_WORD] = other;
@@ -125,14 +125,14 @@ const headers: Record<string, (words: Int32Array, other: number, length: Int32Ar
   },
 };
 
-for (const [name, damage] of Object.entries(headers)) {
+for (const [name, corrupt] of Object.entries(headers)) {
   test(`after a frame with ${name} the follower reads the leader's log for all of its partitions`, () =>
     withBrokers({}, async (brokers) => {
       const partition = brokers.addPartition();
       const other = brokers.addPartition();
       brokers.append(other, 2);
       const { words, length } = published(brokers);
-      damage(words, other, length);
+      corrupt(words, other, length);
       brokers.get(2).runOnce();
       for (const id of [partition, other]) {
         assert.is(brokers.replica(2, id).log.leo, 2);

@@ -48,10 +48,10 @@ test('a batch from outside of the shared memory is published like one from withi
     }
     await brokers.settle();
     assert.equal(
-      connection.answers.filter(({ error }) => error === 'NONE').map(({ baseOffset }) => baseOffset),
+      connection.responses.filter(({ error }) => error === 'NONE').map(({ baseOffset }) => baseOffset),
       [0, 1, 2],
     );
-    assert.is(connection.answers.filter(({ error }) => error === 'CORRUPT_MESSAGE').length, 3);
+    assert.is(connection.responses.filter(({ error }) => error === 'CORRUPT_MESSAGE').length, 3);
     assert.is(brokers.counters(2).corruptFrames, 0);
     assert.is(brokers.replica(2, partitionId).log.leo, 3);
     assert.ok(brokers.isEqual(partitionId));
@@ -96,7 +96,7 @@ test('returning to the ring never skips what other partitions still have to read
     assert.is(brokers.replica(2, partition).log.leo, 1);
   }));
 
-test('a batch with a damaged body is counted and not appended', () =>
+test('a batch with a corrupt body is counted and not appended', () =>
   withBrokers({}, (brokers) => {
     const partition = brokers.addPartition();
     brokers.append(partition, 2);

@@ -61,7 +61,7 @@ test('a full disk can be read and overwritten, but nothing on it grows', () => {
   assert.equal(disk.list('d'), []);
 });
 
-test('a failing disk refuses every call, also on files that are open, until it is sound again', async () => {
+test('a failing disk rejects every call, also on files that are open, until it recovers', async () => {
   const disk = written();
   injectDiskFault(disk, clock, 'sound');
   const file = disk.open('d/a');

@@ -51,7 +51,7 @@ function replicaOf(id: number): { replica: Replica; log: SyncedLog } {
   return { replica: new Replica(info, topicConfig({}), log as unknown as PartitionLog, 1), log };
 }
 
-function turn(): Promise<void> {
+function nextIteration(): Promise<void> {
   return new Promise((resolve) => {
     setImmediate(resolve);
   });
@@ -75,14 +75,14 @@ test('one group runs at a time, and logs added meanwhile go with the next', asyn
   assert.is(one.log.ends.length, 1);
   assert.is(two.log.ends.length, 0);
   one.log.ends[0]();
-  await turn();
+  await nextIteration();
   assert.equal(events, ['1 to 5', 'end']);
   assert.equal([one.log.ends.length, two.log.ends.length], [2, 1]);
   one.log.ends[1]();
-  await turn();
+  await nextIteration();
   assert.is(events.length, 2, 'a group ends as a whole');
   two.log.ends[0]();
-  await turn();
+  await nextIteration();
   assert.equal(events.slice(2), ['1 to 9', '2 to 9', 'end']);
   assert.is(groups.isSyncing, false);
 });
@@ -97,7 +97,7 @@ test('the syncs of a group run in parallel, but never more than MAX_CONCURRENT_S
     const running = all.filter(({ log }) => log.ends.length > 0);
     assert.is(running.length, Math.min(all.length, ended + MAX_CONCURRENT_SYNCS));
     all[ended++].log.ends[0]();
-    await turn();
+    await nextIteration();
   }
   assert.is(events.length, all.length + 1);
 });
@@ -123,7 +123,7 @@ test('a log that was truncated during a sync is not settled by it, and the other
   one.log.written = 12;
   one.log.ends[0]();
   two.log.ends[0]();
-  await turn();
+  await nextIteration();
   assert.equal(events, ['2 to 9', 'end']);
 });
 
@@ -136,9 +136,9 @@ test('after a failed sync nothing is settled or synced any more', async () => {
   groups.start();
   const error = diskFull();
   one.log.fails[0](error);
-  await turn();
+  await nextIteration();
   two.log.fails[0](diskFull());
-  await turn();
+  await nextIteration();
   assert.equal(errors, [error]);
   assert.equal(events, []);
   assert.is(groups.isSyncing, false);
@@ -158,7 +158,7 @@ test('a failed sync of an offline replica does not stop the others', async () =>
   gone.replica.becomeOffline();
   gone.log.fails[0](diskFull());
   other.log.ends[0]();
-  await turn();
+  await nextIteration();
   assert.equal(errors, []);
   assert.ok(events.includes('2 to 9'));
   groups.add(other.replica);
@@ -173,7 +173,7 @@ test('after close() there are no notifications', async () => {
   groups.start();
   groups.close();
   log.ends[0]();
-  await turn();
+  await nextIteration();
   assert.equal(events, []);
   assert.equal(errors, []);
 });
@@ -184,16 +184,16 @@ test('a log that was truncated during its sync is synced again, even without ano
   log.written = 9;
   groups.add(replica);
   groups.start();
-  await turn();
+  await nextIteration();
   log.written = 7;
   replica.onTruncated();
   log.ends[0]();
-  await turn();
-  await turn();
+  await nextIteration();
+  await nextIteration();
   assert.is(log.ends.length, 2);
   log.ends[1]();
-  await turn();
-  await turn();
+  await nextIteration();
+  await nextIteration();
   assert.equal(events, ['end', '1 to 7', 'end']);
 });
 

@@ -20,7 +20,7 @@ function produce(brokers: Brokers, partition: number, waiter: Waiter): void {
 }
 
 /** Lets the callbacks of settled promises run. */
-function turn(): Promise<void> {
+function nextIteration(): Promise<void> {
   return new Promise((resolve) => {
     setImmediate(resolve);
   });
@@ -30,28 +30,28 @@ async function endSync(log: StagedLog): Promise<void> {
   const sync = log.syncs.shift();
   if (sync === undefined) throw new Error('no sync of this log is under way');
   sync.end();
-  await turn();
+  await nextIteration();
 }
 
-test('acks 1 is answered once the leader has written the batch, without any follower', () =>
+test('acks 1 gets a response once the leader has written the batch, without any follower', () =>
   withBrokers({ durability: 'os' }, (brokers) => {
     const partition = brokers.addPartition();
     const log = brokers.stageLog(1, partition);
-    const answers = brokers.attach(1, CLIENT);
+    const responses = brokers.attach(1, CLIENT);
     produce(brokers, partition, { correlation: 7, waitsFor: 'durable' });
-    assert.equal(answers, []);
+    assert.equal(responses, []);
     assert.is(brokers.get(1).table.loadLeo(partition), 0, 'what is staged is not published as the LEO');
     assert.is(log.written, 0);
     brokers.get(1).runOnce();
     assert.is(log.written, 1);
     assert.is(brokers.get(1).table.loadLeo(partition), 1);
-    assert.equal(answers, [{ correlation: 7, error: 'NONE', baseOffset: 0 }]);
+    assert.equal(responses, [{ correlation: 7, error: 'NONE', baseOffset: 0 }]);
     brokers.get(1).runOnce();
-    assert.is(answers.length, 1, 'once');
+    assert.is(responses.length, 1, 'once');
     assert.is(brokers.get(1).table.loadHwm(partition), 0);
   }));
 
-test('the batches of a pass are written together', () =>
+test('the batches of an iteration are written together', () =>
   withBrokers({ durability: 'os' }, (brokers) => {
     const partition = brokers.addPartition();
     const logs = [brokers.stageLog(1, partition), brokers.stageLog(2, partition)];
@@ -72,14 +72,14 @@ test('the HWM waits until the leader has written a batch, even if the followers 
   withBrokers({ durability: 'os' }, (brokers) => {
     const partition = brokers.addPartition();
     brokers.stageLog(1, partition);
-    const answers = brokers.attach(1, CLIENT);
+    const responses = brokers.attach(1, CLIENT);
     produce(brokers, partition, {});
     brokers.get(2).runOnce();
     assert.is(brokers.get(2).table.loadLeo(partition), 1);
     assert.is(brokers.get(1).table.loadHwm(partition), 0);
     brokers.get(1).runOnce();
     assert.is(brokers.get(1).table.loadHwm(partition), 1);
-    assert.is(answers.length, 1);
+    assert.is(responses.length, 1);
   }));
 
 test('the leader writes staged batches before its ring overwrites them', () =>
@@ -104,7 +104,7 @@ test('fsync: neither acks 1 nor the HWM counts a batch that is written but not s
     const partition = brokers.addPartition();
     const leader = brokers.stageLog(1, partition);
     const follower = brokers.stageLog(2, partition);
-    const answers = brokers.attach(1, CLIENT);
+    const responses = brokers.attach(1, CLIENT);
     produce(brokers, partition, { correlation: 1, waitsFor: 'durable' });
     produce(brokers, partition, { correlation: 2 });
     const both = (): void => {
@@ -118,42 +118,42 @@ test('fsync: neither acks 1 nor the HWM counts a batch that is written but not s
       [1, 2].map((id) => brokers.get(id).table.loadLeo(partition)),
       [0, 0],
     );
-    assert.equal(answers, []);
+    assert.equal(responses, []);
 
     await endSync(leader);
     both();
-    assert.equal(answers, [{ correlation: 1, error: 'NONE', baseOffset: 0 }]);
+    assert.equal(responses, [{ correlation: 1, error: 'NONE', baseOffset: 0 }]);
     assert.is(brokers.get(1).table.loadLeo(partition), 2);
     assert.is(brokers.get(1).table.loadHwm(partition), 0, "the follower's disk does not have it");
 
     await endSync(follower);
-    assert.is(brokers.get(2).table.loadLeo(partition), 2, 'without a pass');
+    assert.is(brokers.get(2).table.loadLeo(partition), 2, 'without an iteration');
     brokers.get(1).runOnce();
     assert.is(brokers.get(1).table.loadHwm(partition), 2);
-    assert.equal(answers.slice(1), [{ correlation: 2, error: 'NONE', baseOffset: 1 }]);
+    assert.equal(responses.slice(1), [{ correlation: 2, error: 'NONE', baseOffset: 1 }]);
   }));
 
-test('fsync: the end of a sync commits and answers without a pass, if the followers were faster', () =>
+test('fsync: the end of a sync commits and responds without an iteration, if the followers were faster', () =>
   withBrokers({ durability: 'fsync' }, async (brokers) => {
     const partition = brokers.addPartition();
     const leader = brokers.stageLog(1, partition);
-    const answers = brokers.attach(1, CLIENT);
+    const responses = brokers.attach(1, CLIENT);
     produce(brokers, partition, {});
     brokers.get(2).runOnce();
-    await turn();
+    await nextIteration();
     assert.is(brokers.get(2).table.loadLeo(partition), 1, 'a log in memory is synced at once');
     brokers.get(1).runOnce();
-    assert.equal(answers, []);
+    assert.equal(responses, []);
     await endSync(leader);
     assert.is(brokers.get(1).table.loadHwm(partition), 1);
-    assert.is(answers.length, 1);
+    assert.is(responses.length, 1);
   }));
 
 test('fsync: batches written during a sync count after the next one', () =>
   withBrokers({ durability: 'fsync', count: 1 }, async (brokers) => {
     const partition = brokers.addPartition();
     const log = brokers.stageLog(1, partition);
-    const answers = brokers.attach(1, CLIENT);
+    const responses = brokers.attach(1, CLIENT);
     produce(brokers, partition, { correlation: 1, waitsFor: 'durable' });
     brokers.get(1).runOnce();
     for (let n = 2; n <= 5; n++) {
@@ -163,20 +163,20 @@ test('fsync: batches written during a sync count after the next one', () =>
     assert.is(log.syncs.length, 1);
     await endSync(log);
     assert.equal(
-      answers.map(({ correlation }) => correlation),
+      responses.map(({ correlation }) => correlation),
       [1],
     );
     assert.is(log.syncs.length, 1, 'one sync for all batches that came meanwhile');
     await endSync(log);
     assert.equal(
-      answers.map(({ correlation }) => correlation),
+      responses.map(({ correlation }) => correlation),
       [1, 2, 3, 4, 5],
     );
     assert.is(log.syncs.length, 0);
     assert.is(brokers.get(1).isSyncing, false);
   }));
 
-for (const flushes of ['at the end of the pass', 'in the middle of it'] as const) {
+for (const flushes of ['at the end of the iteration', 'in the middle of it'] as const) {
   test(`staged batches that the ring overwrites ${flushes} are dropped, and fetched from the leader's log`, () =>
     withBrokers({ durability: 'os', ringCapacity: 1 << 16 }, async (brokers) => {
       const partition = brokers.addPartition();
@@ -190,7 +190,7 @@ for (const flushes of ['at the end of the pass', 'in the middle of it'] as const
       };
       for (let n = 0; n < 10; n++) brokers.appendStaged(partition, 3, 500);
       // As if the follower's thread had been suspended between staging and writing.
-      if (flushes === 'at the end of the pass') {
+      if (flushes === 'at the end of the iteration') {
         const { flush } = log;
         log.flush = () => {
           log.flush = flush;
@@ -251,30 +251,30 @@ test('fsync: a batch is acknowledged once every in-sync replica has it on its de
   withBrokers({ count: 3, durability: 'fsync' }, async (brokers) => {
     const partition = brokers.addPartition();
     const logs = [1, 2, 3].map((id) => brokers.stageLog(id, partition));
-    const answers = brokers.attach(1, CLIENT);
+    const responses = brokers.attach(1, CLIENT);
     const work = async (): Promise<void> => {
       for (const id of [1, 2, 3]) brokers.get(id).runOnce();
-      await turn();
+      await nextIteration();
     };
     for (let n = 0; n < 3; n++) {
       brokers.appendStaged(partition, 1, 100, undefined, { client: CLIENT, correlation: n });
       await work();
       // All have written it, and none has synced it.
       for (const log of logs) assert.is(log.written, n + 1);
-      assert.is(answers.length, n);
+      assert.is(responses.length, n);
       // The syncs end in another order each time; the last one counts.
       for (let m = 0; m < 3; m++) {
-        assert.is(answers.length, n, `after ${m} of 3 syncs`);
+        assert.is(responses.length, n, `after ${m} of 3 syncs`);
         assert.is(brokers.replica(1, partition).hwm, n);
         await endSync(logs[(n + m) % 3]);
         await work();
       }
-      assert.is(answers.length, n + 1);
+      assert.is(responses.length, n + 1);
       assert.is(brokers.replica(1, partition).hwm, n + 1);
     }
   }));
 
-test('fsync: the pass that writes a batch also starts its sync', () =>
+test('fsync: the iteration that writes a batch also starts its sync', () =>
   withBrokers({ count: 1, durability: 'fsync' }, async (brokers) => {
     const partition = brokers.addPartition();
     const log = brokers.stageLog(1, partition);

@@ -48,7 +48,7 @@ interface Bench {
   readonly log: SegmentLog;
   readonly replica: Replica;
   readonly compactor: LogCompactor;
-  readonly notices: BrokerNotification[];
+  readonly notifications: BrokerNotification[];
   /** Errors that take the broker's replicas offline. */
   readonly failures: unknown[];
   /** All appended records, by offset. */
@@ -83,14 +83,14 @@ async function benchOn(
   replica.hwm = log.leo;
   log.committed = log.leo;
   const failures: unknown[] = [];
-  const notices: BrokerNotification[] = [];
+  const notifications: BrokerNotification[] = [];
   const host = {
     id: 1,
     clock: systemClock,
     steadyClock,
     replicas: [replica],
     metrics: { count: () => {} },
-    notify: (notice: BrokerNotification) => notices.push(notice),
+    notify: (notification: BrokerNotification) => notifications.push(notification),
   } as unknown as BrokerContext;
   const logs = {
     republish: () => replica.onTruncated(),
@@ -109,20 +109,20 @@ async function benchOn(
       saves += 1;
     },
   });
-  return { disk, log, replica, compactor, notices, failures, model, saved: () => saves };
+  return { disk, log, replica, compactor, notifications, failures, model, saved: () => saves };
 }
 
-function turn(): Promise<void> {
+function nextIteration(): Promise<void> {
   return new Promise((resolve) => {
     setImmediate(resolve);
   });
 }
 
 async function untilIdle({ compactor }: Bench): Promise<void> {
-  await turn();
-  for (let turns = 0; compactor.current !== undefined; turns++) {
-    if (turns > 2_000) throw new Error('the compaction does not end');
-    await turn();
+  await nextIteration();
+  for (let iterations = 0; compactor.current !== undefined; iterations++) {
+    if (iterations > 2_000) throw new Error('the compaction does not end');
+    await nextIteration();
   }
 }
 
@@ -203,7 +203,7 @@ for (const [name, make] of [
     await untilIdle(bench);
     assert.is(bench.saved(), 2);
     check(bench);
-    assert.equal([bench.notices, bench.failures], [[], []]);
+    assert.equal([bench.notifications, bench.failures], [[], []]);
     await checkFiles(bench);
   });
 }
@@ -233,11 +233,11 @@ const changes: Record<string, (bench: Bench) => void> = {
 for (const [what, change] of Object.entries(changes)) {
   test(`a log that ${what} during its compaction stays intact, at whatever moment`, async () => {
     let changed = 0;
-    for (let turns = 0; turns < 60; turns += 2) {
-      const bench = await benchOn(new FaultyDisk({ seed: turns + 1, syncTurns: 2 }));
+    for (let iterations = 0; iterations < 60; iterations += 2) {
+      const bench = await benchOn(new FaultyDisk({ seed: iterations + 1, syncIterations: 2 }));
       const { log, compactor } = bench;
       compactor.start(() => {});
-      for (let n = 0; n < turns && compactor.current !== undefined; n++) await turn();
+      for (let n = 0; n < iterations && compactor.current !== undefined; n++) await nextIteration();
       if (compactor.current !== undefined) changed += 1;
       if (log.sealed.length > 1) change(bench);
       const isCut = log.leo < bench.model.size || log.logStart > bench.model.size;
@@ -289,10 +289,10 @@ test('segments of which compaction leaves almost nothing are merged at once', as
 });
 
 test('a compaction that is ended early leaves no files', async () => {
-  for (let turns = 1; turns < 12; turns++) {
+  for (let iterations = 1; iterations < 12; iterations++) {
     const bench = await benchOn(new FaultyDisk());
     bench.compactor.start(() => {});
-    for (let n = 0; n < turns; n++) await turn();
+    for (let n = 0; n < iterations; n++) await nextIteration();
     await bench.compactor.close();
     check(bench);
     await checkFiles(bench);
@@ -309,15 +309,15 @@ for (const code of ['ENOSPC', 'EIO']) {
       bench.compactor.start(() => {});
       await untilIdle(bench);
       disk.heal();
-      const { notices, failures, log } = bench;
-      assert.ok(notices.length + failures.length <= 1);
+      const { notifications, failures, log } = bench;
+      assert.ok(notifications.length + failures.length <= 1);
       if (failures.length > 0) {
         counted.offline += 1;
         const again = await openTestLog({ disk: disk.kill(), config });
         check({ ...bench, log: again.log });
         continue;
       }
-      if (notices.length > 0) counted.reported += 1;
+      if (notifications.length > 0) counted.reported += 1;
       else if (bench.saved() > 0) counted.unharmed += 1;
       check(bench);
       put(bench, 25, 3);
@@ -334,9 +334,9 @@ for (const code of ['ENOSPC', 'EIO']) {
 
 test('an unreadable batch is reported once, and the log is tried again only after its segments have changed', async () => {
   const bench = await benchOn(new MemoryDisk());
-  const { log, compactor, notices } = bench;
+  const { log, compactor, notifications } = bench;
   const strange = batchOf(log.leo, [{ key: 'a', value: 'b' }]);
-  // A record that is longer than its batch, with a matching checksum: brokers refuse such a batch today.
+  // A record that is longer than its batch, with a matching checksum: brokers reject such a batch today.
   strange[61] = 0x7e;
   append(log, { bytes: sealed(strange), base: log.leo, next: log.leo + 1, timestamp: 0 });
   bench.model.set(log.leo - 1, { key: null, value: null });
@@ -350,11 +350,11 @@ test('an unreadable batch is reported once, and the log is tried again only afte
     await untilIdle(bench);
   };
   await start();
-  const [notice] = notices;
-  assert.is(notices.length, 1);
-  assert.ok(notice.type === 'compaction-failed');
-  assert.is(notice.fromOffset, 180);
-  assert.match(notice.message, /offset 180: A record is/);
+  const [notification] = notifications;
+  assert.is(notifications.length, 1);
+  assert.ok(notification.type === 'compaction-failed');
+  assert.is(notification.fromOffset, 180);
+  assert.match(notification.message, /offset 180: A record is/);
   assert.ok(log.cleanedTo > 0 && log.cleanedTo <= 180, 'what lies before it was cleaned');
   const { length } = log.sealed;
   const rounds = begun;
@@ -364,7 +364,7 @@ test('an unreadable batch is reported once, and the log is tried again only afte
   bench.replica.hwm = log.leo;
   await start();
   assert.ok(begun > rounds);
-  assert.is(notices.length, 1);
+  assert.is(notifications.length, 1);
 });
 
 test('a failure of the pool is reported once, and the pool is asked again after the segments have changed', async () => {
@@ -384,8 +384,8 @@ test('a failure of the pool is reported once, and the pool is asked again after 
   bench.compactor.start(() => {});
   await untilIdle(bench);
   assert.is(asked, 2);
-  assert.is(bench.notices.length, 1);
-  assert.match((bench.notices[0] as { message: string }).message, /thread has died/);
+  assert.is(bench.notifications.length, 1);
+  assert.match((bench.notifications[0] as { message: string }).message, /thread has died/);
   check(bench);
 });
 
@@ -400,11 +400,11 @@ test("a follower that reads the leader's log, and a partition without a leader, 
   replica.update({ ...replica.info, replicas: [1, 2], leader: 2 });
   replica.source = 'log';
   start();
-  await turn();
+  await nextIteration();
   replica.update({ ...replica.info, leader: -1 });
   replica.source = 'ring';
   start();
-  await turn();
+  await nextIteration();
   assert.is(begun, 0);
   replica.update({ ...replica.info, leader: 2 });
   start();

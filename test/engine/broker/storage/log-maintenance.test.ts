@@ -12,16 +12,16 @@ import { until } from '../../../threads/fixtures.ts';
 interface Bench {
   readonly maintenance: LogMaintenance;
   /** How often the maintenance has looked through the replicas. */
-  readonly looks: () => number;
+  readonly checks: () => number;
 }
 
 function maintenanceOf(intervalMs: number): Bench {
-  let looks = 0;
+  let checks = 0;
   const host = {
     id: 1,
     clock: systemClock,
     get replicas() {
-      looks += 1;
+      checks += 1;
       return [];
     },
   };
@@ -35,26 +35,26 @@ function maintenanceOf(intervalMs: number): Bench {
     settings: { intervalMs },
     saveCleaned: () => Promise.resolve(),
   });
-  return { maintenance, looks: () => looks };
+  return { maintenance, checks: () => checks };
 }
 
 test('maintenance that is closed while its code is loaded does not begin', async () => {
-  const { maintenance, looks } = maintenanceOf(1);
+  const { maintenance, checks } = maintenanceOf(1);
   await sleep(2);
   await maintenance.close();
   await sleep(100);
-  assert.is(looks(), 0);
+  assert.is(checks(), 0);
 });
 
 test('maintenance begins with the first tick, and ends with close()', async () => {
-  const { maintenance, looks } = maintenanceOf(1);
+  const { maintenance, checks } = maintenanceOf(1);
   // Its timer lets the process end; this one does not.
   const held = setInterval(() => {}, 1_000);
-  await until('the first look', () => looks() > 0).finally(() => clearInterval(held));
+  await until('the first check', () => checks() > 0).finally(() => clearInterval(held));
   await maintenance.close();
-  const seen = looks();
+  const seen = checks();
   await sleep(50);
-  assert.is(looks(), seen);
+  assert.is(checks(), seen);
 });
 
 test.run();

@@ -26,7 +26,7 @@ test('the files of a broker are missed once they are deleted', () => {
   }
 });
 
-test('a disk that refuses to list or open a file has not lost it', () => {
+test('a disk that will not list or open a file has not lost it', () => {
   for (const kind of ['open', 'list'] as const) {
     const disk = diskWithLog();
     const files = new LostFiles(disk);

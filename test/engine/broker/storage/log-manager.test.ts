@@ -8,7 +8,7 @@ import { CHECKPOINT_INTERVAL_MS } from '../../../../src/engine/common/limits.ts'
 import { ProducerStates } from '../../../../src/engine/core/replication/producer-states.ts';
 import { encodeProducers } from '../../../../src/engine/log/segments/producer-snapshot.ts';
 import { yieldToEventLoop } from '../../../../src/engine/platform/clock.ts';
-import { PlayedClock } from '../../coordinator/environment-fixtures.ts';
+import { FakeClock } from '../../coordinator/environment-fixtures.ts';
 import { withDirectory } from '../../data-directory/directory-fixtures.ts';
 import { keepHouse, withBrokers } from '../broker-fixtures.ts';
 
@@ -29,7 +29,7 @@ interface Written {
 async function indexFiles({ config, rounds, batches, valueBytes }: Written): Promise<number[]> {
   const found: number[] = [];
   await withDirectory(async (path) => {
-    const clock = new PlayedClock();
+    const clock = new FakeClock();
     const logDirOf = () => ({ path, isTemporary: false, wasPowerLost: false });
     await withBrokers({ count: 1, durability: 'os', logDirOf, clock }, async (brokers) => {
       await brokers.get(1).assign([{ ...assigned, config: topicConfig(config), isKept: false }], new Map());
@@ -69,7 +69,7 @@ test('the producers that a replica took over from its leader survive a kill, eve
   withDirectory(async (path) => {
     const logDirOf = () => ({ path, isTemporary: false, wasPowerLost: false });
     const assignment = { ...assigned, config: topicConfig({}) };
-    const clock = new PlayedClock();
+    const clock = new FakeClock();
     await withBrokers({ count: 1, durability: 'os', logDirOf, clock }, async (brokers) => {
       await brokers.get(1).assign([{ ...assignment, isKept: false }], new Map());
       const producers = new ProducerStates();
@@ -110,18 +110,18 @@ test('the producers whose last records are deleted are on the device before the 
     });
   }));
 
-test('a deletion answers what it has deleted, not what a later one deletes meanwhile', () =>
+test('a deletion reports what it has deleted, not what a later one deletes meanwhile', () =>
   withDirectory(async (path) => {
     const logDirOf = () => ({ path, isTemporary: false, wasPowerLost: false });
     await withBrokers({ count: 1, durability: 'os', logDirOf }, async (brokers) => {
       await brokers.get(1).assign([{ ...assigned, config: topicConfig({}), isKept: false }], new Map());
       brokers.append(0, 3);
       await brokers.settle();
-      const answers = await Promise.all(
+      const responses = await Promise.all(
         [1, 3].map((offset) => brokers.get(1).deleteRecords(0, offset, 5_000)),
       );
       assert.equal(
-        answers.map(({ error, logStart }) => [error, logStart]),
+        responses.map(({ error, logStart }) => [error, logStart]),
         [
           ['NONE', 1],
           ['NONE', 3],
@@ -133,7 +133,7 @@ test('a deletion answers what it has deleted, not what a later one deletes meanw
 test('records are kept for as long as they should be although the wall clock is set', () =>
   withDirectory(async (path) => {
     const logDirOf = () => ({ path, isTemporary: false, wasPowerLost: false });
-    const clock = new PlayedClock();
+    const clock = new FakeClock();
     clock.step(1_700_000_000_000 - clock.nowMs());
     await withBrokers({ count: 1, durability: 'os', logDirOf, clock }, async (brokers) => {
       const config = topicConfig({ 'retention.ms': 60_000 });
@@ -164,7 +164,7 @@ test('many small segments are stored, however few bytes they hold', async () => 
 test('housekeeping of many logs lets the broker work in between', () =>
   withDirectory(async (path) => {
     const logDirOf = () => ({ path, isTemporary: true, wasPowerLost: false });
-    const clock = new PlayedClock();
+    const clock = new FakeClock();
     await withBrokers({ count: 1, durability: 'os', logDirOf, clock }, async (brokers) => {
       const partitions = Array.from({ length: 100 }, (_, id) => ({
         info: { ...assigned.info, id, partition: id },
@@ -173,26 +173,26 @@ test('housekeeping of many logs lets the broker work in between', () =>
         isKept: false,
       }));
       await brokers.get(1).assign(partitions, new Map());
-      let turns = 0;
+      let iterations = 0;
       clock.yieldToEventLoop = () => {
-        turns++;
+        iterations++;
         return yieldToEventLoop();
       };
       await keepHouse(clock);
-      assert.ok(turns >= 10, `${turns}`);
+      assert.ok(iterations >= 10, `${iterations}`);
     });
   }));
 
 test('storing many segments of one log lets the broker work in between', () =>
   withDirectory(async (path) => {
     const logDirOf = () => ({ path, isTemporary: false, wasPowerLost: false });
-    const clock = new PlayedClock();
+    const clock = new FakeClock();
     await withBrokers({ count: 1, durability: 'os', logDirOf, clock }, async (brokers) => {
       const config = topicConfig({ 'segment.bytes': 16_384, 'retention.bytes': -1 });
       await brokers.get(1).assign([{ ...assigned, config, isKept: false }], new Map());
       for (let n = 0; n < 120; n++) brokers.append(0, 1, 15_000);
       await brokers.settle();
-      /** The number of index files at each turn of the broker. */
+      /** The number of index files at each iteration of the broker. */
       const seen: number[] = [];
       clock.yieldToEventLoop = () => {
         seen.push(readdirSync(join(path, 't-0')).filter((name) => name.endsWith('.index')).length);

@@ -125,13 +125,13 @@ test('a small log is scanned on the thread of its broker', () =>
 test('if the pool fails, a large log is scanned on the thread of its broker', () =>
   withDirectory(async (root) => {
     leaveLog(root, MAX_INLINE_SCAN_BYTES + (2 << 20));
-    let refused = 0;
+    let rejected = 0;
     const client = new BackgroundClient(({ task }) => {
-      refused++;
+      rejected++;
       queueMicrotask(() => client.handleReply({ task, failure: { message: 'the thread has died' } }));
     });
     const opened = await open(root, client);
-    assert.is(refused, 5);
+    assert.is(rejected, 5);
     assert.is(opened.log?.leo, 134);
   }));
 

@@ -5,14 +5,14 @@ import { ScrubSchedule } from '../../../../src/engine/broker/storage/log-scrubbe
 
 test('segments are due in order, and again after the interval', () => {
   const schedule = new ScrubSchedule<string>(100);
-  const turns: (string | undefined)[] = [];
+  const order: (string | undefined)[] = [];
   for (let nowMs = 0; nowMs <= 120; nowMs += 10) {
     const [path] = schedule.due(['a', 'b', 'c'], nowMs);
-    turns.push(path);
+    order.push(path);
     if (path !== undefined) schedule.markChecked(path, nowMs);
   }
   const none = Array(7).fill(undefined);
-  assert.equal(turns, ['a', 'b', 'c', ...none, 'a', 'b', 'c']);
+  assert.equal(order, ['a', 'b', 'c', ...none, 'a', 'b', 'c']);
 });
 
 test('the segment that has been due for longest comes first', () => {

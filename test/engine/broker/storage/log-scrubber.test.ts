@@ -9,7 +9,7 @@ import { topicConfig } from '../../../../src/engine/common/config.ts';
 import type { Replica } from '../../../../src/engine/core/replication/replica.ts';
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
 import type { BackgroundClient } from '../../../../src/engine/pool/background-client.ts';
-import { PlayedClock } from '../../coordinator/environment-fixtures.ts';
+import { FakeClock } from '../../coordinator/environment-fixtures.ts';
 import { withDirectory } from '../../data-directory/directory-fixtures.ts';
 import { withBrokers } from '../broker-fixtures.ts';
 
@@ -17,20 +17,20 @@ const INTERVAL_MS = 60_000;
 const REST_MS = 50;
 
 interface Scene {
-  readonly clock: PlayedClock;
+  readonly clock: FakeClock;
   readonly log: SegmentLog;
   /** The base offsets of the checked segments. */
   readonly checked: number[];
   busy: boolean;
   /** Starts the scrubber, and lets so many of its pauses pass. */
-  look(rests: number): Promise<void>;
+  check(rests: number): Promise<void>;
   append(batches: number): Promise<void>;
 }
 
 /** A log of six segments with one batch each. The last one is active. */
 async function withScrubber(run: (scene: Scene) => Promise<void>): Promise<void> {
   await withDirectory(async (path) => {
-    const clock = new PlayedClock();
+    const clock = new FakeClock();
     const logDirOf = () => ({ path, isTemporary: false, wasPowerLost: false });
     await withBrokers({ count: 1, durability: 'os', logDirOf, clock }, async (brokers) => {
       const info = { id: 0, topic: 't', partition: 0, replicas: [1], isr: [1], leader: 1, epoch: 0 };
@@ -71,11 +71,11 @@ async function withScrubber(run: (scene: Scene) => Promise<void>): Promise<void>
         log,
         checked,
         busy: false,
-        look: async (rests) => {
+        check: async (rests) => {
           scrubber.start(() => scene.busy);
           for (let n = 0; n <= rests; n++) {
-            for (let turn = 0; turn < 10; turn++) await Promise.resolve();
-            if (n < rests) clock.pass(REST_MS);
+            for (let iteration = 0; iteration < 10; iteration++) await Promise.resolve();
+            if (n < rests) clock.advance(REST_MS);
           }
         },
         append: async (batches) => {
@@ -96,39 +96,39 @@ async function withScrubber(run: (scene: Scene) => Promise<void>): Promise<void>
 }
 
 test('sealed segments are checked one by one, the oldest first, and the active one is not', () =>
-  withScrubber(async ({ log, checked, look }) => {
+  withScrubber(async ({ log, checked, check }) => {
     assert.is(log.segments.length, 6);
-    await look(8);
+    await check(8);
     assert.equal(checked, [0, 1, 2, 3, 4]);
   }));
 
 test('none is checked twice in an interval, and a new one only after it', () =>
-  withScrubber(async ({ checked, clock, look, append }) => {
-    await look(1);
+  withScrubber(async ({ checked, clock, check, append }) => {
+    await check(1);
     await append(1);
-    await look(8);
+    await check(8);
     assert.equal(checked, [0, 1, 2, 3, 4]);
-    clock.pass(INTERVAL_MS);
-    await look(8);
+    clock.advance(INTERVAL_MS);
+    await check(8);
     assert.equal(checked, [0, 1, 2, 3, 4, 0, 1, 2, 3, 4, 5]);
   }));
 
 test('segments of a busy log are checked once it is free', () =>
   withScrubber(async (scene) => {
-    await scene.look(1);
+    await scene.check(1);
     scene.busy = true;
-    await scene.look(3);
+    await scene.check(3);
     assert.equal(scene.checked, [0, 1]);
     scene.busy = false;
-    await scene.look(8);
+    await scene.check(8);
     assert.equal(scene.checked, [0, 1, 2, 3, 4]);
   }));
 
 test('segments that were removed or reopened since they became due are skipped', () =>
-  withScrubber(async ({ log, checked, look }) => {
-    await look(1);
+  withScrubber(async ({ log, checked, check }) => {
+    await check(1);
     log.truncateTo(4);
-    await look(8);
+    await check(8);
     assert.equal(checked, [0, 1, 2]);
   }));
 

@@ -16,7 +16,7 @@ import {
 import { encodeMarker } from '../../../../src/engine/log/batch/transaction-marker.ts';
 import { LOG_STARTS_FILE } from '../../../../src/engine/log/files/checkpoint-files.ts';
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
-import { PlayedClock, threadEnvironment } from '../../coordinator/environment-fixtures.ts';
+import { FakeClock, threadEnvironment } from '../../coordinator/environment-fixtures.ts';
 import { withDirectory } from '../../data-directory/directory-fixtures.ts';
 import { FaultyDisk } from '../../log/files/faulty-disk.ts';
 import { readAll } from '../../log/log-fixtures.ts';
@@ -31,7 +31,7 @@ const assignment = {
   isKept: false,
 };
 const EPOCHS = 4;
-const FLIPS_MAX = 14;
+const MAX_FLIPS = 14;
 
 /** Appends batches of an idempotent producer, with transactions, in the next leader epoch. */
 async function write(brokers: Brokers, epoch: number): Promise<void> {
@@ -60,7 +60,7 @@ function fatesOf(bytes: Buffer, older: Buffer | undefined): Map<string, Buffer |
   ]);
   const bits = bytes.length * 8;
   // An odd step, so that each bit of a byte is flipped in some.
-  for (let bit = 0; bit < bits; bit += Math.ceil(bits / FLIPS_MAX) | 1) {
+  for (let bit = 0; bit < bits; bit += Math.ceil(bits / MAX_FLIPS) | 1) {
     const flipped = Buffer.from(bytes);
     flipped[bit >> 3] ^= 1 << (bit & 7);
     fates.set(`has bit ${bit} flipped`, flipped);
@@ -98,7 +98,7 @@ function isWhole(found: Buffer, written: Buffer, hiddenMax: number): boolean {
 
 test('no file beside the segments keeps a record from being read, whatever has become of it', () =>
   withDirectory(async (path) => {
-    const clock = new PlayedClock();
+    const clock = new FakeClock();
     const logDirOf = () => ({ path, isTemporary: false, wasPowerLost: false });
     let older = new Map<string, Buffer>();
     let killed = new Map<string, Buffer>();

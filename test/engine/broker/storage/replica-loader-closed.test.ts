@@ -145,7 +145,7 @@ test('a log is opened if the recovery points were restored from a copy', () =>
     assert.ok((await open(path)).hasOpenedFiles);
   }));
 
-test('a log is opened if the recovery points are damaged', () =>
+test('a log is opened if the recovery points are corrupt', () =>
   withDirectory(async (path) => {
     await runBroker(path);
     writeFileSync(join(path, 'recovery-point-offset-checkpoint'), 'x');
@@ -203,7 +203,7 @@ for (const [what, touch] of Object.entries(touches)) {
     }));
 }
 
-test('a missing log is reported as damaged', () =>
+test('a missing log is reported as corrupt', () =>
   withDirectory(async (path) => {
     await runBroker(path);
     rmSync(join(path, 't-0'), { recursive: true });
@@ -212,7 +212,7 @@ test('a missing log is reported as damaged', () =>
     assert.match(found.opened.error ?? '', /t-0 is missing/);
   }));
 
-test('a directory with the id of another topic is refused', () =>
+test('a directory with the id of another topic is rejected', () =>
   withDirectory(async (path) => {
     await runBroker(path);
     const { found } = await open(path, 0, OTHER_ID);
@@ -220,7 +220,7 @@ test('a directory with the id of another topic is refused', () =>
     assert.match(found.opened.error ?? '', /belongs to another topic 't'/);
   }));
 
-test('a missing first segment is reported as damage if the start of the log is known', () =>
+test('a missing first segment is reported as corruption if the start of the log is known', () =>
   withDirectory(async (path) => {
     const table = join(path, 'log-start-offset-checkpoint');
     const unsettling: readonly [state: string, change: () => void][] = [

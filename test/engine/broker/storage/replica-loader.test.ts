@@ -26,12 +26,12 @@ async function openMissing(epoch: number, others: Partial<PartitionAssignment>):
   return state;
 }
 
-test('a missing directory is damage once the partition has had a second leader epoch', async () => {
+test('a missing directory is corruption once the partition has had a second leader epoch', async () => {
   assert.is(await openMissing(1, {}), 'damaged');
   assert.is(await openMissing(0, {}), 'online');
 });
 
-test('a missing directory is no damage if the topic was never announced, whatever its leader epoch', async () => {
+test('a missing directory is not corruption if the topic was never announced, whatever its leader epoch', async () => {
   assert.is(await openMissing(1, { isUnseen: true }), 'online');
   assert.is(await openMissing(3, { isUnseen: true }), 'online');
 });

@@ -93,30 +93,32 @@ class TestController {
   async start(): Promise<this> {
     for (let id = 1; id <= this.disks.length; id++) await this.startVoter(id);
     this.controller.quorum.elect();
-    await this.clock.pass(2_000);
+    await this.clock.advance(2_000);
     return this;
   }
 
   async startCluster(brokers = 3): Promise<this> {
     await this.done(this.controller.submit({ type: 'create-cluster', clusterId: 'test' }));
-    const introduced = Array.from({ length: brokers }, (_, n) => ({
+    const registration = Array.from({ length: brokers }, (_, n) => ({
       broker: n + 1,
       directoryId: this.#directoryIds[n] ?? newUuid(),
       rack: null,
     }));
-    await this.done(this.controller.submit({ type: 'start-cluster', brokers: introduced, found: new Map() }));
+    await this.done(
+      this.controller.submit({ type: 'start-cluster', brokers: registration, found: new Map() }),
+    );
     return this;
   }
 
   /** Moves the clock until the promise is settled. */
-  async done<T>(answer: Promise<T>, limitMs = 60_000): Promise<T> {
+  async done<T>(result: Promise<T>, limitMs = 60_000): Promise<T> {
     let isSettled = false;
     const settled = (): void => {
       isSettled = true;
     };
-    answer.then(settled, settled);
-    for (let passedMs = 0; !isSettled && passedMs < limitMs; passedMs += 10) await this.clock.pass(10);
-    return answer;
+    result.then(settled, settled);
+    for (let passedMs = 0; !isSettled && passedMs < limitMs; passedMs += 10) await this.clock.advance(10);
+    return result;
   }
 
   createTopic(name: string, limitMs?: number): Promise<unknown> {
@@ -124,16 +126,16 @@ class TestController {
   }
 }
 
-test('commands of one tick share an entry, and each gets its own answer', async () => {
+test('commands of one tick share an entry, and each gets its own response', async () => {
   const test = await (await new TestController(3).start()).startCluster();
   const { offset } = test.image;
-  const answers = Promise.allSettled([
+  const results = Promise.allSettled([
     test.createTopic('a'),
     test.createTopic('b'),
     test.createTopic('a'),
     test.createTopic('no/path'),
   ]);
-  const [a, b, again, illegal] = await test.done(answers);
+  const [a, b, again, illegal] = await test.done(results);
   assert.is(test.image.offset, offset + 1);
   assert.is(a.status, 'fulfilled');
   assert.is(b.status, 'fulfilled');
@@ -164,7 +166,7 @@ test('every entry is published once and in order, whichever voter leads', async 
   await test.controller.close();
 });
 
-test('with two of three voters dead a change is refused in time as retriable, and succeeds once one is back', async () => {
+test('with two of three voters dead a change is rejected in time as retriable, and succeeds once one is back', async () => {
   const test = await (await new TestController(3).start()).startCluster();
   test.controller.quorum.kill(1);
   test.controller.quorum.kill(2);
@@ -199,7 +201,7 @@ test('the next decision includes a change whose outcome was unknown', async () =
   test.isLinked = () => true;
   const again = await test.done(test.createTopic('a').catch((error) => error));
   assert.ok(test.image.topic('a') !== undefined);
-  // Either the first change was made and this one refused because of it, or this one was made.
+  // Either the first change was made and this one rejected because of it, or this one was made.
   if (again instanceof Error) assert.is(codeOf(again), 'TOPIC_ALREADY_EXISTS');
   await test.controller.close();
 });
@@ -208,10 +210,10 @@ test('a change that times out while it waits is not made, and others go on waiti
   const test = await (await new TestController(3).start()).startCluster();
   test.controller.quorum.kill(1);
   test.controller.quorum.kill(2);
-  await test.clock.pass(1_000);
+  await test.clock.advance(1_000);
   const beganMs = test.clock.nowMs();
   const patient = test.createTopic('patient', 30_000);
-  await test.clock.pass(5);
+  await test.clock.advance(5);
   const hasty = await test.done(test.createTopic('hasty', 1_000).catch((error) => error));
   assert.is(codeOf(hasty), 'NOT_CONTROLLER');
   const tookMs = test.clock.nowMs() - beganMs;
@@ -238,19 +240,19 @@ test('two changes of one entry have separate time limits', async () => {
   await test.controller.close();
 });
 
-test('after an unknown outcome, only commands before the first change get an answer', async () => {
+test('after an unknown outcome, only commands before the first change get a response', async () => {
   const test = await (await new TestController(3).start()).startCluster();
   const leader = test.controller.quorum.leader?.voter.self.id as number;
   test.isLinked = () => false;
-  const answers = Promise.allSettled([
+  const results = Promise.allSettled([
     test.createTopic('no/path'),
     test.createTopic('a'),
     test.createTopic('a'),
     test.createTopic('no/path'),
   ]);
-  await test.clock.pass(100);
+  await test.clock.advance(100);
   test.controller.quorum.kill(leader);
-  const codes = (await test.done(answers)).map((each) => codeOf((each as PromiseRejectedResult).reason));
+  const codes = (await test.done(results)).map((each) => codeOf((each as PromiseRejectedResult).reason));
   assert.equal(codes, [
     'INVALID_TOPIC_EXCEPTION',
     'REQUEST_TIMED_OUT',
@@ -278,7 +280,7 @@ test('a change that is committed after its timeout does not disturb the next one
     isMade = true;
   });
   disk.holdSyncs();
-  for (let turn = 0; !isMade && turn < 100; turn++) {
+  for (let iteration = 0; !isMade && iteration < 100; iteration++) {
     await settled();
     disk.releaseSyncs(1);
   }
@@ -287,7 +289,7 @@ test('a change that is committed after its timeout does not disturb the next one
   const first = await test.done(test.createTopic('a', 50).catch((error) => error));
   assert.is(codeOf(first), 'REQUEST_TIMED_OUT');
   const second = test.createTopic('a').catch((error) => error);
-  await test.clock.pass(100);
+  await test.clock.advance(100);
   disk.releaseSyncs();
   assert.is(codeOf(await test.done(second)), 'TOPIC_ALREADY_EXISTS');
   await test.controller.close();
@@ -300,10 +302,10 @@ for (const mayLoseUrgent of [true, false])
     for (const disk of disks) disk.holdSyncs();
     const { epoch } = test.image.broker(1) as BrokerRegistration;
     const fenced = test.controller.submit({ type: 'fence-broker', broker: 1, epoch });
-    await test.clock.pass(100);
+    await test.clock.advance(100);
     assert.is(test.image.broker(1)?.state, mayLoseUrgent ? 'fenced' : 'active');
     const made = test.controller.submit({ type: 'create-topic', name: 'a', assignments: [[2, 3]] });
-    await test.clock.pass(100);
+    await test.clock.advance(100);
     assert.is(test.image.topic('a'), undefined);
     for (const disk of disks) disk.releaseSyncs();
     await test.done(Promise.all([fenced, made]));
@@ -312,8 +314,8 @@ for (const mayLoseUrgent of [true, false])
     await test.controller.close();
   });
 
-test('while the leader refuses entries, a change is retried after pauses', async () => {
-  const disks = [1, 2, 3].map((seed) => new FaultyDisk({ seed, syncTurns: 2 }));
+test('while the leader rejects entries, a change is retried after pauses', async () => {
+  const disks = [1, 2, 3].map((seed) => new FaultyDisk({ seed, syncIterations: 2 }));
   const test = await (await new TestController(3, { disks }).start()).startCluster();
   const leader = test.controller.quorum.leader?.voter as Voter;
   const other = [1, 2, 3].find((id) => id !== leader.self.id) as number;
@@ -332,7 +334,7 @@ test('while the leader refuses entries, a change is retried after pauses', async
   await test.controller.close();
 });
 
-test('a malformed command is refused alone, and the others of its entry succeed', async () => {
+test('a malformed command is rejected alone, and the others of its entry succeed', async () => {
   const test = await (await new TestController(3).start()).startCluster();
   const mangled: unknown[] = [
     { type: 'delete-topic' },
@@ -341,14 +343,14 @@ test('a malformed command is refused alone, and the others of its entry succeed'
     null,
   ];
   for (const [n, command] of mangled.entries()) {
-    const answers = Promise.allSettled([
+    const results = Promise.allSettled([
       test.createTopic(`before-${n}`),
       test.controller.submit(command as Command),
       test.createTopic(`after-${n}`),
     ]);
-    const [before, refused, after] = await test.done(answers);
+    const [before, rejected, after] = await test.done(results);
     assert.equal([before.status, after.status], ['fulfilled', 'fulfilled']);
-    assert.instance((refused as PromiseRejectedResult).reason, TidemarkError);
+    assert.instance((rejected as PromiseRejectedResult).reason, TidemarkError);
   }
   await test.controller.close();
 });
@@ -385,7 +387,7 @@ test('close waits for the entry in progress, but only for a limited time', async
   const cut = await (await new TestController(3).start()).startCluster();
   cut.isLinked = () => false;
   const stuck = cut.createTopic('a').catch((error) => error);
-  await cut.clock.pass(10);
+  await cut.clock.advance(10);
   const waiting = cut.createTopic('b').catch((error) => error);
   await cut.done(cut.controller.close(), 5_000);
   assert.is(codeOf(await stuck), 'REQUEST_TIMED_OUT');
@@ -415,7 +417,7 @@ test('ten thousand topics are restored from a snapshot and the rest of the log',
   await again.controller.close();
 });
 
-test('after close every command is refused, including one that waits for a leader', async () => {
+test('after close every command is rejected, including one that waits for a leader', async () => {
   const test = new TestController(3);
   const waiting = test.createTopic('a').catch((error) => error);
   const closed = test.controller.close();

@@ -8,11 +8,11 @@ import { seededRandom } from '../../log/seeded-random.ts';
 import { openStore, TestMachine, TestQuorum } from './quorum-fixtures.ts';
 
 test('a voter neither applies nor acknowledges an entry before most voters have persisted it', async () => {
-  const played = new TestQuorum(3);
+  const quorum = new TestQuorum(3);
   const held: (() => void)[] = [];
   let areHeld = false;
   for (const id of [1, 2, 3]) {
-    const member = played.member(id);
+    const member = quorum.member(id);
     const store = await openStore(new MemoryDisk(), member);
     const persist = async (given: Persist): Promise<void> => {
       if (areHeld) await new Promise<void>((resolve) => held.push(resolve));
@@ -24,111 +24,111 @@ test('a voter neither applies nor acknowledges an entry before most voters have 
       close: () => store.close(),
       release: () => store.release(),
     };
-    played.quorum.start({ member, store: slow, machine: new TestMachine() });
+    quorum.quorum.start({ member, store: slow, machine: new TestMachine() });
   }
-  played.quorum.elect();
-  await played.clock.pass(5_000);
+  quorum.quorum.elect();
+  await quorum.clock.advance(5_000);
   areHeld = true;
   let isAcknowledged = false;
-  const proposed = played.propose('a').then(() => {
+  const proposed = quorum.propose('a').then(() => {
     isAcknowledged = true;
   });
-  await played.clock.pass(500);
+  await quorum.clock.advance(500);
   assert.ok(held.length > 0);
   // One of three voters persists the entry.
   held.shift()?.();
-  await played.clock.pass(100);
+  await quorum.clock.advance(100);
   assert.is(isAcknowledged, false);
-  for (const id of [1, 2, 3]) assert.equal(played.texts(id), []);
+  for (const id of [1, 2, 3]) assert.equal(quorum.texts(id), []);
   areHeld = false;
   for (const release of held.splice(0)) release();
-  await played.clock.pass(500);
+  await quorum.clock.advance(500);
   await proposed;
-  for (const id of [1, 2, 3]) assert.equal(played.texts(id), ['a']);
-  await played.quorum.close();
+  for (const id of [1, 2, 3]) assert.equal(quorum.texts(id), ['a']);
+  await quorum.quorum.close();
 });
 
 test('after a network partition the majority decides, and entries of the minority are dropped', async () => {
-  const played = await new TestQuorum(3).startAll();
-  const before = played.quorum.leader?.voter as Voter;
+  const quorum = await new TestQuorum(3).startAll();
+  const before = quorum.quorum.leader?.voter as Voter;
   const old = before.self.id;
-  played.isLinked = (from, to) => (from === old) === (to === old);
+  quorum.isLinked = (from, to) => (from === old) === (to === old);
   const lost = before.propose(Buffer.from('of the minority')).then(
     () => 'committed',
     () => 'rejected',
   );
-  await played.clock.pass(10_000);
+  await quorum.clock.advance(10_000);
   assert.is(await lost, 'rejected');
   assert.is(before.isLeader, false);
-  const proposed = played.propose('of the majority');
-  await played.clock.pass(1_000);
+  const proposed = quorum.propose('of the majority');
+  await quorum.clock.advance(1_000);
   await proposed;
-  assert.equal(played.texts(old), []);
-  played.isLinked = () => true;
-  await played.clock.pass(5_000);
-  for (const id of [1, 2, 3]) assert.equal(played.texts(id), ['of the majority']);
-  await played.quorum.close();
+  assert.equal(quorum.texts(old), []);
+  quorum.isLinked = () => true;
+  await quorum.clock.advance(5_000);
+  for (const id of [1, 2, 3]) assert.equal(quorum.texts(id), ['of the majority']);
+  await quorum.quorum.close();
 });
 
 test('late, duplicate and reordered messages do not raise the term', async () => {
   const draw = seededRandom(17);
   let receive = (_message: Message): void => undefined;
   let deliver = (_delayMs: number, _act: () => void): void => undefined;
-  const played = new TestQuorum(3, {
+  const quorum = new TestQuorum(3, {
     send: (message) => {
       for (let copies = 1 + draw(2); copies > 0; copies--) deliver(draw(300), () => receive(message));
     },
   });
-  deliver = (delayMs, act) => played.clock.schedule(delayMs, act);
-  receive = (message) => played.quorum.receive(message);
-  await played.startAll();
-  await played.clock.pass(5_000);
+  deliver = (delayMs, act) => quorum.clock.schedule(delayMs, act);
+  receive = (message) => quorum.quorum.receive(message);
+  await quorum.startAll();
+  await quorum.clock.advance(5_000);
   const leading = (): Voter => {
-    const { leader } = played.quorum;
+    const { leader } = quorum.quorum;
     if (leader === undefined) throw new Error('no voter leads');
     return leader.voter;
   };
   const { term } = leading().node;
   for (let n = 0; n < 20; n++) {
-    const proposed = played.propose(`entry ${n}`);
-    await played.clock.pass(5_000);
+    const proposed = quorum.propose(`entry ${n}`);
+    await quorum.clock.advance(5_000);
     await proposed;
   }
   assert.is(leading().node.term, term);
-  await played.quorum.close();
+  await quorum.quorum.close();
 });
 
 test('a voter that is cut off a hundred times costs no election', async () => {
-  const played = await new TestQuorum(3).startAll();
-  const { voter } = played.quorum.leader as { voter: Voter };
+  const quorum = await new TestQuorum(3).startAll();
+  const { voter } = quorum.quorum.leader as { voter: Voter };
   const { term } = voter.node;
   const other = (voter.self.id % 3) + 1;
   for (let n = 0; n < 100; n++) {
-    played.isLinked = (from, to) => from !== other && to !== other;
-    await played.clock.pass(5_000);
-    played.isLinked = () => true;
-    await played.clock.pass(1_000);
+    quorum.isLinked = (from, to) => from !== other && to !== other;
+    await quorum.clock.advance(5_000);
+    quorum.isLinked = () => true;
+    await quorum.clock.advance(1_000);
   }
-  assert.is(played.quorum.leader?.voter, voter);
+  assert.is(quorum.quorum.leader?.voter, voter);
   assert.is(voter.node.term, term);
-  await played.quorum.close();
+  await quorum.quorum.close();
 });
 
 test('voters without a leader elect the next one within two terms', async () => {
-  const played = await new TestQuorum(5).startAll();
+  const quorum = await new TestQuorum(5).startAll();
   for (let n = 0; n < 20; n++) {
-    const { voter } = played.quorum.leader as { voter: Voter };
+    const { voter } = quorum.quorum.leader as { voter: Voter };
     const { id } = voter.self;
     const { term } = voter.node;
-    played.isLinked = (from, to) => from !== id && to !== id;
-    await played.clock.pass(12_000);
-    const next = played.quorum.leader?.voter as Voter;
+    quorum.isLinked = (from, to) => from !== id && to !== id;
+    await quorum.clock.advance(12_000);
+    const next = quorum.quorum.leader?.voter as Voter;
     assert.is.not(next.self.id, id);
     assert.ok(next.node.term <= term + 2, `from term ${term} to ${next.node.term}`);
-    played.isLinked = () => true;
-    await played.clock.pass(5_000);
+    quorum.isLinked = () => true;
+    await quorum.clock.advance(5_000);
   }
-  await played.quorum.close();
+  await quorum.quorum.close();
 });
 
 test.run();

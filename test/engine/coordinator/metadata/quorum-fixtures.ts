@@ -31,7 +31,7 @@ export class TestClock implements QuorumClock {
   }
 
   /** Moves the clock, and lets all promises settle at each moment at which a timer fires. */
-  async pass(durationMs: number): Promise<void> {
+  async advance(durationMs: number): Promise<void> {
     const endMs = this.#nowMs + durationMs;
     for (;;) {
       await settled();
@@ -102,7 +102,7 @@ export class TestQuorum {
   async startAll(): Promise<this> {
     for (const member of this.#voters) await this.start(member);
     this.quorum.elect();
-    await this.clock.pass(2_000);
+    await this.clock.advance(2_000);
     return this;
   }
 

@@ -13,23 +13,23 @@ import { openStore, settled, TestMachine, TestQuorum } from './quorum-fixtures.t
 /** An election takes one to two timeouts, and may have to be repeated. */
 const ELECTION_MS = 3 * defaultRaftOptions.electionTimeoutMs;
 
-async function refusalOf(outcome: Promise<unknown>): Promise<ProposalError> {
+async function rejectionOf(outcome: Promise<unknown>): Promise<ProposalError> {
   try {
     await outcome;
   } catch (error) {
     if (error instanceof ProposalError) return error;
     throw error;
   }
-  throw new Error('it was not refused');
+  throw new Error('it was not rejected');
 }
 
 test('three voters elect a leader, and all apply the proposals in order', async () => {
   const { quorum, clock, propose, texts, leaderId } = bound(await new TestQuorum(3).startAll());
   assert.ok(leaderId() !== undefined);
   const places = Promise.all(['a', 'b', 'c'].map(propose));
-  await clock.pass(100);
+  await clock.advance(100);
   await places;
-  await clock.pass(500);
+  await clock.advance(500);
   for (const id of [1, 2, 3]) assert.equal(texts(id), ['a', 'b', 'c'], `voter ${id}`);
   await quorum.close();
 });
@@ -38,7 +38,7 @@ test('a single voter leads at once, without an election timeout', async () => {
   const test = new TestQuorum(1);
   await test.start(test.member(1));
   test.quorum.elect();
-  for (let turn = 0; turn < 10; turn++) await settled();
+  for (let iteration = 0; iteration < 10; iteration++) await settled();
   assert.is(test.leaderId, 1);
   assert.is(test.clock.nowMs(), 0);
   await test.propose('a');
@@ -49,13 +49,13 @@ test('a single voter leads at once, without an election timeout', async () => {
 test('when the leader dies another one leads within 100 ms, with everything committed', async () => {
   const test = await new TestQuorum(3).startAll();
   const proposed = test.propose('before');
-  await test.clock.pass(50);
+  await test.clock.advance(50);
   await proposed;
   const dead = test.leaderId as number;
   const diedAtMs = test.clock.nowMs();
   test.quorum.kill(dead);
   const next = test.propose('after');
-  await test.clock.pass(100);
+  await test.clock.advance(100);
   await next;
   assert.ok(test.clock.nowMs() - diedAtMs <= 100);
   assert.is.not(test.leaderId, dead);
@@ -63,17 +63,17 @@ test('when the leader dies another one leads within 100 ms, with everything comm
   await test.quorum.close();
 });
 
-test('when a leader hands over, the proposal that is under way is committed', async () => {
+test('when a leader transfers leadership, the proposal that is under way is committed', async () => {
   const test = await new TestQuorum(5).startAll();
   const first = test.leaderId as number;
   // Only one other voter has everything when the handover begins.
   const others = [1, 2, 3, 4, 5].filter((id) => id !== first);
   test.isLinked = (from, to) => ![from, to].some((id) => others.slice(1).includes(id));
   const before = test.propose('before');
-  await test.clock.pass(1_000);
+  await test.clock.advance(1_000);
   test.isLinked = () => true;
   const handedOver = test.quorum.transferLeadership(first, ELECTION_MS);
-  await test.clock.pass(ELECTION_MS);
+  await test.clock.advance(ELECTION_MS);
   await Promise.all([before, handedOver]);
   assert.is.not(test.leaderId, first);
   assert.equal(test.texts(test.leaderId as number), ['before']);
@@ -85,12 +85,12 @@ test('with two of three voters dead a proposal times out, and the next one succe
   const [first, second] = [1, 2, 3].filter((id) => id !== test.leaderId);
   test.quorum.kill(first);
   test.quorum.kill(second);
-  const refused = refusalOf(test.propose('lost?', 1_000));
-  await test.clock.pass(1_500);
-  assert.is((await refused).reason.replace('LEADERSHIP_LOST', 'TIMED_OUT'), 'TIMED_OUT');
+  const rejected = rejectionOf(test.propose('lost?', 1_000));
+  await test.clock.advance(1_500);
+  assert.is((await rejected).reason.replace('LEADERSHIP_LOST', 'TIMED_OUT'), 'TIMED_OUT');
   await test.start(test.member(first));
   const proposed = test.propose('back');
-  await test.clock.pass(ELECTION_MS);
+  await test.clock.advance(ELECTION_MS);
   await proposed;
   const texts = test.texts(first);
   assert.is(texts.at(-1), 'back');
@@ -102,7 +102,7 @@ test('no election follows when the thread was blocked for five seconds', async (
   const leader = test.quorum.leader?.voter;
   const term = leader?.node.term;
   test.clock.stall(5_000);
-  await test.clock.pass(1_000);
+  await test.clock.advance(1_000);
   assert.is(test.quorum.leader?.voter, leader);
   assert.is(leader?.node.term, term);
   await test.quorum.close();
@@ -115,9 +115,9 @@ test('a blocked thread never costs the leader its leadership', async () => {
     const leader = test.quorum.leader?.voter as Voter;
     const { term } = leader.node;
     // Just before the next heartbeat would have arrived.
-    await test.clock.pass(leader.dueMs - test.clock.nowMs() - 1);
+    await test.clock.advance(leader.dueMs - test.clock.nowMs() - 1);
     test.clock.stall(share * electionTimeoutMs);
-    await test.clock.pass(2 * electionTimeoutMs);
+    await test.clock.advance(2 * electionTimeoutMs);
     assert.is(test.quorum.leader?.voter, leader, `after ${share} timeouts`);
     assert.is(leader.node.term, term, `after ${share} timeouts`);
     await test.quorum.close();
@@ -131,7 +131,7 @@ test('messages that arrive after a block, before the timer fires, cause no elect
   test.clock.stall(5_000);
   for (const id of [1, 2, 3]) test.quorum.voter(id)?.handle({ kind: 'tick' });
   await settled();
-  await test.clock.pass(5_000);
+  await test.clock.advance(5_000);
   assert.is(test.quorum.leader?.voter, leader);
   assert.is(leader.node.term, term);
   await test.quorum.close();
@@ -156,7 +156,7 @@ async function withSlowDisks(delayMs: () => number): Promise<TestQuorum> {
     test.quorum.start({ member, store: slow, machine: new TestMachine() });
   }
   test.quorum.elect();
-  await test.clock.pass(5_000);
+  await test.clock.advance(5_000);
   return test;
 }
 
@@ -167,12 +167,12 @@ test('syncs that take hundreds of milliseconds are slow, but cause no election',
     const { term } = leader.node;
     for (let n = 0; n < 10; n++) {
       const proposed = test.propose(`entry ${n}`);
-      await test.clock.pass(3 * delayMs);
+      await test.clock.advance(3 * delayMs);
       await proposed;
     }
     assert.is(leader.node.term, term);
     assert.is(test.quorum.leader?.voter, leader);
-    await Promise.all([test.quorum.close(), test.clock.pass(5_000)]);
+    await Promise.all([test.quorum.close(), test.clock.advance(5_000)]);
   }
 });
 
@@ -185,10 +185,10 @@ test('a leader that is cut off steps down even while its disk is always busy', a
   const cutMs = test.clock.nowMs();
   while (leader.isLeader && test.clock.nowMs() - cutMs < 10_000) {
     leader.propose(Buffer.from('more')).catch(() => undefined);
-    await test.clock.pass(4);
+    await test.clock.advance(4);
   }
   assert.ok(test.clock.nowMs() - cutMs < 3_000, `${test.clock.nowMs() - cutMs} ms`);
-  await Promise.all([test.quorum.close(), test.clock.pass(5_000)]);
+  await Promise.all([test.quorum.close(), test.clock.advance(5_000)]);
 });
 
 test('close waits for every voter, even if one fails, and no voter can start afterwards', async () => {
@@ -210,7 +210,7 @@ test('close waits for every voter, even if one fails, and no voter can start aft
   await settled();
   assert.not(isClosed, 'the others are still at work');
   for (const disk of disks) disk.releaseSyncs();
-  await test.clock.pass(1_000);
+  await test.clock.advance(1_000);
   assert.match(await closed, /EIO/);
   let isReleased = false;
   const store: VoterStore = {
@@ -230,13 +230,13 @@ test('a leader that reaches no voter steps down, and rejoins without a new elect
   const test = await new TestQuorum(3).startAll();
   const old = test.leaderId as number;
   test.isLinked = (from, to) => from !== old && to !== old;
-  await test.clock.pass(ELECTION_MS);
+  await test.clock.advance(ELECTION_MS);
   const next = test.leaderId as number;
   assert.is.not(next, old);
   assert.not(test.quorum.voter(old)?.isLeader, 'the isolated leader has stepped down');
   const { term } = test.quorum.voter(next)?.node ?? { term: -1 };
   test.isLinked = () => true;
-  await test.clock.pass(2_000);
+  await test.clock.advance(2_000);
   assert.is(test.leaderId, next);
   assert.is(test.quorum.voter(next)?.node.term, term);
   await test.quorum.close();
@@ -252,31 +252,31 @@ test('a voter restarts with its persisted state after a crash that loses unsynce
   await test.startAll();
   for (let n = 0; n < 30; n++) {
     const proposed = test.propose(`entry ${n}`);
-    await test.clock.pass(50);
+    await test.clock.advance(50);
     await proposed;
   }
   for (const id of [1, 2, 3]) test.quorum.kill(id);
   for (const [n, disk] of disks.entries()) test.disks.set(n + 1, disk.crash());
   for (const id of [1, 2, 3]) await test.start(test.member(id));
   const proposed = test.propose('again');
-  await test.clock.pass(ELECTION_MS);
+  await test.clock.advance(ELECTION_MS);
   await proposed;
   const expected = [...Array.from({ length: 30 }, (_, n) => `entry ${n}`), 'again'];
   assert.equal(test.texts(test.leaderId as number), expected);
   await test.quorum.close();
 });
 
-test('a voter whose disk refuses a write ends and reports it, and the others go on', async () => {
+test('a voter whose disk rejects a write ends and reports it, and the others go on', async () => {
   const test = new TestQuorum(3);
   const disk = new FaultyDisk();
   test.disks.set(2, disk);
   await test.startAll();
   disk.fail({ kind: 'write', nth: 1, code: 'EIO', always: true });
   const proposed = test.propose('a');
-  await test.clock.pass(1_000);
+  await test.clock.advance(1_000);
   await proposed.catch(() => undefined);
   const again = test.propose('b');
-  await test.clock.pass(1_000);
+  await test.clock.advance(1_000);
   await again;
   assert.equal(
     test.failures.map(({ id }) => id),
@@ -299,14 +299,14 @@ test('a voter with a new directory has no vote until it is added, and gets a sna
   const fresh = test.member(lost, 2);
   await test.start(fresh);
   const proposed = test.propose('without it');
-  await test.clock.pass(1_000);
+  await test.clock.advance(1_000);
   await proposed;
   assert.equal(test.texts(lost), [], 'a directory without a vote gets no entries');
   const removed = test.quorum.request(5_000, (leader) => leader.removeVoter(test.member(lost)));
-  await test.clock.pass(1_000);
+  await test.clock.advance(1_000);
   await removed;
   const added = test.quorum.request(5_000, (leader) => leader.addVoter(fresh));
-  await test.clock.pass(2_000);
+  await test.clock.advance(2_000);
   await added;
   assert.equal(test.texts(lost), ['without it']);
   assert.ok(test.quorum.voter(lost)?.node.isVoter);
@@ -318,12 +318,12 @@ test('a leader steps down when its only other voter is known to be dead', async 
   const leader = test.leaderId as number;
   const [dead, leaving] = [1, 2, 3].filter((id) => id !== leader);
   void test.quorum.kill(dead);
-  const removed = refusalOf(test.quorum.request(1_500, (voter) => voter.removeVoter(test.member(leaving))));
-  await test.clock.pass(2_000);
+  const removed = rejectionOf(test.quorum.request(1_500, (voter) => voter.removeVoter(test.member(leaving))));
+  await test.clock.advance(2_000);
   assert.ok((await removed).isUnknown);
   assert.is(test.leaderId, undefined);
   await test.start(test.member(dead));
-  await test.clock.pass(ELECTION_MS);
+  await test.clock.advance(ELECTION_MS);
   assert.ok(test.leaderId !== undefined);
   await test.quorum.close();
 });
@@ -334,7 +334,7 @@ test('the voters are known even without a leader', async () => {
   const ids = (): number[] => test.quorum.configuration.voters.map(({ id }) => id);
   assert.equal(ids(), [1, 2, 3]);
   for (const id of [1, 2, 3]) if (id !== 3) void test.quorum.kill(id);
-  await test.clock.pass(10_000);
+  await test.clock.advance(10_000);
   assert.is(test.leaderId, undefined);
   assert.equal(ids(), [1, 2, 3], 'neither those that run, nor one that only listens');
   await test.quorum.close();

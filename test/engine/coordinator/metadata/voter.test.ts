@@ -82,7 +82,7 @@ class TestVoter {
 }
 
 /** `reason`, with a question mark if the outcome is unknown. */
-async function refusalOf(outcome: Promise<unknown>): Promise<string> {
+async function rejectionOf(outcome: Promise<unknown>): Promise<string> {
   try {
     await outcome;
   } catch (error) {
@@ -119,20 +119,20 @@ test('of two proposals decided on the same log one is committed, and the other i
   await settled();
   // Both wait while the voter writes to its disk.
   const last = voter.node.lastIndex;
-  const [first, second] = [propose('first', last), refusalOf(propose('second', last))];
+  const [first, second] = [propose('first', last), rejectionOf(propose('second', last))];
   store.letGo();
   await Promise.all([busy, first]);
   assert.is(await second, 'OVERTAKEN');
   assert.equal(machine.texts, ['busy', 'first']);
 });
 
-test('a proposal is answered after it was applied, even if it is committed in the same step', async () => {
+test('a proposal completes after it was applied, even if it is committed in the same step', async () => {
   const { machine, propose } = bound(await new TestVoter().lead());
   await propose('a');
   assert.equal(machine.texts, ['a']);
 });
 
-test('a change of voters is answered after everything before it was applied', async () => {
+test('a change of voters completes after everything before it was applied', async () => {
   const { voter, machine, propose } = bound(await new TestVoter([1, 2], {}));
   // It needs the vote of the other one to lead.
   const grant = (isPreVote: boolean): void =>
@@ -172,7 +172,7 @@ test('a change of voters is answered after everything before it was applied', as
   assert.equal(texts, ['a']);
 });
 
-test('a proposal that arrives with the winning vote, and loses the leadership in the same step, is answered', async () => {
+test('a proposal that arrives with the winning vote, and loses the leadership in the same step, completes', async () => {
   const { voter, propose } = bound(new TestVoter([1, 2, 3]));
   const vote = (isPreVote: boolean): Message => ({
     kind: 'vote-response',
@@ -188,22 +188,22 @@ test('a proposal that arrives with the winning vote, and loses the leadership in
   await settled();
   assert.is(voter.node.role, 'candidate');
   voter.handle({ kind: 'message', message: vote(false) });
-  const proposed = refusalOf(propose('a'));
+  const proposed = rejectionOf(propose('a'));
   voter.handle({
     kind: 'message',
     message: { kind: 'heartbeat', from: member(3), to: member(1), term: 7, commit: 0, round: 1 },
   });
   await settled();
   assert.is(voter.node.term, 7);
-  assert.is(await Promise.race([proposed, settled().then(() => 'no answer')]), 'LEADERSHIP_LOST?');
+  assert.is(await Promise.race([proposed, settled().then(() => 'no result')]), 'LEADERSHIP_LOST?');
 });
 
 test('when a voter is killed, waiting requests are known to have failed, and the outcome of others is unknown', async () => {
   const { voter, store, propose } = bound(await new TestVoter().lead());
   store.isHeld = true;
-  const begun = refusalOf(propose('begun'));
+  const begun = rejectionOf(propose('begun'));
   await settled();
-  const waiting = refusalOf(propose('waiting'));
+  const waiting = rejectionOf(propose('waiting'));
   const killed = voter.kill();
   store.letGo();
   await killed;
@@ -215,9 +215,9 @@ test('when a voter is killed, waiting requests are known to have failed, and the
 test('a voter reports a failed disk once, and waiting requests are known to have failed', async () => {
   const { voter, store, propose, failures } = bound(await new TestVoter().lead());
   store.isHeld = true;
-  const begun = refusalOf(propose('begun'));
+  const begun = rejectionOf(propose('begun'));
   await settled();
-  const waiting = refusalOf(propose('waiting'));
+  const waiting = rejectionOf(propose('waiting'));
   store.letGo(new Error('EIO'));
   assert.is(await begun, 'LEADERSHIP_LOST?');
   assert.is(await waiting, 'NOT_LEADER');
@@ -230,7 +230,7 @@ test('a voter reports a failed disk once, and waiting requests are known to have
 test('a disk that fails under a killed voter is not reported', async () => {
   const { voter, store, propose, failures } = bound(await new TestVoter().lead());
   store.isHeld = true;
-  const begun = refusalOf(propose('begun'));
+  const begun = rejectionOf(propose('begun'));
   await settled();
   const killed = voter.kill();
   store.letGo(new Error('EIO'));
@@ -256,7 +256,7 @@ test('an error of a callback surfaces as uncaught, and the voter goes on', async
     isFaulty = false;
     await test.propose('b');
     test.store.isHeld = true;
-    const lost = refusalOf(test.propose('c'));
+    const lost = rejectionOf(test.propose('c'));
     await settled();
     test.store.letGo(new Error('EIO'));
     await lost;
@@ -283,7 +283,7 @@ test('a waiting tick is handled after the messages that arrived meanwhile', asyn
   await settled();
   assert.ok(voter.isLeader);
   store.isHeld = true;
-  const proposed = refusalOf(test.propose('a'));
+  const proposed = rejectionOf(test.propose('a'));
   await settled();
   test.nowMs = 60_000;
   voter.handle({ kind: 'tick' });

@@ -2,7 +2,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type Acl, checkAcl, matchesFilter } from '../../../../src/engine/core/access/acl.ts';
 import { Authorizer, type AuthorizerSettings } from '../../../../src/engine/core/access/authorizer.ts';
-import { refusal } from '../../client/refusals.ts';
+import { rejection } from '../../client/refusals.ts';
 
 const rule = (fields: Partial<Acl> = {}): Acl => ({
   resourceType: 'topic',
@@ -37,7 +37,7 @@ test('without a rule for the resource only super users may use it, or everyone',
   assert.is(allowed([{ permission: 'deny' }], { superUsers: ['User:alice'] }), everything);
 });
 
-test('some rights include others, but denying one does not deny those that include it', () => {
+test('some permissions include others, but denying one does not deny those that include it', () => {
   assert.is(allowed([{}]), 'read,describe');
   assert.is(allowed([{ operation: 'alterConfigs' }]), 'describeConfigs,alterConfigs');
   assert.is(allowed([{ operation: 'describe' }]), 'describe');
@@ -90,7 +90,7 @@ test('filters find rules by their fields, and all that count for one resource', 
   assert.is(count({ principal: 'User:bob' }), 0);
 });
 
-test('wrong rules are refused', () => {
+test('wrong rules are rejected', () => {
   assert.equal(checkAcl(rule()), rule());
   const wrong: Record<string, unknown>[] = [
     { resourceType: 'planet' },
@@ -104,7 +104,7 @@ test('wrong rules are refused', () => {
   for (const fields of wrong)
     assert.throws(
       () => checkAcl({ ...rule(), ...fields } as Acl),
-      refusal('INVALID_ARGUMENT'),
+      rejection('INVALID_ARGUMENT'),
       JSON.stringify(fields),
     );
 });
@@ -124,7 +124,7 @@ test('where there are super users, only they and rules open what governs the clu
   assert.is(governs(['User:root'], [cluster]), 'describe,alter');
 });
 
-test('where there are super users, nobody else reads the names of groups and producers in internal topics', () => {
+test('where there are super users, no other user reads the names of groups and producers in internal topics', () => {
   const mayRead = (superUsers: readonly string[], acls: readonly Partial<Acl>[] = []): string =>
     ['orders', '__consumer_offsets', '__transaction_state']
       .filter((topic) => {

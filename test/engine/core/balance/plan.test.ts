@@ -10,7 +10,7 @@ import {
 } from '../../../../src/engine/core/balance/broker-loads.ts';
 import { planRebalance } from '../../../../src/engine/core/balance/plan.ts';
 import { placeReplicas, spreadReplicas } from '../../../../src/engine/core/metadata/placement.ts';
-import { refusal } from '../../client/refusals.ts';
+import { rejection } from '../../client/refusals.ts';
 
 const ENDLESS = Number.POSITIVE_INFINITY;
 
@@ -88,7 +88,7 @@ test('whatever the cluster is like, a plan keeps each partition whole and its ra
   fc.assert(
     fc.property(anyCluster, ({ all, partitions }) => {
       const roleOf = (id: number): string | undefined => all.find((each) => each.id === id)?.role;
-      const room = all.filter(({ role }) => role === 'active').length;
+      const capacity = all.filter(({ role }) => role === 'active').length;
       for (const { before, after, bytes, partition } of planRebalance(all, partitions)) {
         const source = partitions[partition];
         assert.is.not(source.leader, -1);
@@ -99,7 +99,7 @@ test('whatever the cluster is like, a plan keeps each partition whole and its ra
         assert.is(bytes, added.length * source.bytes);
         // Brokers that are down keep what they have.
         for (const id of before) if (roleOf(id) === 'down') assert.ok(after.includes(id));
-        if (room >= before.length) assert.not.ok(after.some((id) => roleOf(id) === 'draining'));
+        if (capacity >= before.length) assert.not.ok(after.some((id) => roleOf(id) === 'draining'));
         if (before.every((id) => roleOf(id) === 'active'))
           assert.ok(racksOf(all, after) >= racksOf(all, before));
       }
@@ -211,19 +211,19 @@ test('large and small partitions change places where single moves would go too f
   assertEven(all, carriedOut(all, partitions));
 });
 
-test('a plan stays within the free room, and is refused if that is too little', () => {
+test('a plan stays within the free capacity, and is rejected if that is too little', () => {
   const partitions = partitionsOf(placeReplicas([1, 2], 40, 2, 0), Array(40).fill(100));
   const joined = (freeBytes: number): BalancedBroker[] => [
     ...brokers(2),
     broker(3, { disk: 'three', freeBytes }),
   ];
-  assert.throws(() => planRebalance(joined(1_000), partitions), refusal('KAFKA_STORAGE_ERROR'));
+  assert.throws(() => planRebalance(joined(1_000), partitions), rejection('KAFKA_STORAGE_ERROR'));
   const moves = planRebalance(joined(3_000), partitions);
   const copied = moves.reduce((sum, { bytes }) => sum + bytes, 0);
   assert.ok(copied > 0 && copied <= 3_000, `${copied}`);
-  // A broker that has to be emptied needs room elsewhere too.
+  // A broker that has to be emptied needs capacity elsewhere too.
   const full = [broker(1, { role: 'draining' }), broker(2), broker(3, { disk: 'three', freeBytes: 10 })];
-  assert.throws(() => planRebalance(full, partitions), refusal('KAFKA_STORAGE_ERROR'));
+  assert.throws(() => planRebalance(full, partitions), rejection('KAFKA_STORAGE_ERROR'));
 });
 
 test('thousands of partitions are planned in a moment', () => {

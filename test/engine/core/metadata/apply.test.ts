@@ -14,8 +14,8 @@ function clusterWithTopic(): TestCluster {
 }
 
 function partitionRecord(part: Partial<PartitionRecord> = {}): PartitionRecord {
-  const standing = { replicas: [1, 2], isr: [1, 2], leader: 1, leaderEpoch: 0, partitionEpoch: 0 };
-  return { type: 'partition', id: 0, topicId, partition: 0, ...standing, ...part };
+  const partitionState = { replicas: [1, 2], isr: [1, 2], leader: 1, leaderEpoch: 0, partitionEpoch: 0 };
+  return { type: 'partition', id: 0, topicId, partition: 0, ...partitionState, ...part };
 }
 
 function change(part: object): MetadataRecord {
@@ -23,10 +23,10 @@ function change(part: object): MetadataRecord {
 }
 
 /** The record does not fit, which is a bug. The image must not change. */
-function misfit(record: MetadataRecord, sentence: RegExp): void {
+function assertInvalid(record: MetadataRecord, message: RegExp): void {
   const { image } = clusterWithTopic();
   const before = JSON.stringify(recordsOf(image));
-  assert.throws(() => apply(image, [record], image.offset + 1, 1), sentence, JSON.stringify(record));
+  assert.throws(() => apply(image, [record], image.offset + 1, 1), message, JSON.stringify(record));
   assert.is(JSON.stringify(recordsOf(image)), before);
 }
 
@@ -56,53 +56,56 @@ test('a partition change sets the given fields and the epochs', () => {
 });
 
 test('a partition that does not fit the image is rejected', () => {
-  misfit(partitionRecord({ id: 0, partition: 1 }), /partition id 0 is a new one/);
-  misfit(partitionRecord({ id: 1, partition: 0 }), /0 is the next partition of 't'/);
-  misfit(partitionRecord({ id: 1, partition: 2 }), /2 is the next partition/);
+  assertInvalid(partitionRecord({ id: 0, partition: 1 }), /partition id 0 is a new one/);
+  assertInvalid(partitionRecord({ id: 1, partition: 0 }), /0 is the next partition of 't'/);
+  assertInvalid(partitionRecord({ id: 1, partition: 2 }), /2 is the next partition/);
   const next = { id: 1, partition: 1 };
-  misfit(partitionRecord({ ...next, topicId: uuidOf('u') }), /there is a topic u/);
-  misfit(partitionRecord({ ...next, isr: [] }), /has a replica in sync/);
-  misfit(partitionRecord({ ...next, isr: [1, 3] }), /ISR of partition 1 consists/);
-  misfit(partitionRecord({ ...next, leader: 2, isr: [1] }), /leader of partition 1 is in its ISR/);
-  misfit(partitionRecord({ ...next, replicas: [1, 2, 9] }), /broker 9.* is registered/);
-  misfit(partitionRecord({ ...next, lostDirectory: directoryOf(1) }), /with a leader is not lost/);
+  assertInvalid(partitionRecord({ ...next, topicId: uuidOf('u') }), /there is a topic u/);
+  assertInvalid(partitionRecord({ ...next, isr: [] }), /has a replica in sync/);
+  assertInvalid(partitionRecord({ ...next, isr: [1, 3] }), /ISR of partition 1 consists/);
+  assertInvalid(partitionRecord({ ...next, leader: 2, isr: [1] }), /leader of partition 1 is in its ISR/);
+  assertInvalid(partitionRecord({ ...next, replicas: [1, 2, 9] }), /broker 9.* is registered/);
+  assertInvalid(partitionRecord({ ...next, lostDirectory: directoryOf(1) }), /with a leader is not lost/);
 });
 
 test('a partition change that does not fit the image is rejected', () => {
-  misfit(change({ id: 1 }), /there is a partition 1/);
-  misfit(change({ partitionEpoch: 0 }), /goes from epoch 0 to 0/);
-  misfit(change({ partitionEpoch: 2 }), /goes from epoch 0 to 2/);
-  misfit(change({ isr: [] }), /has a replica in sync/);
-  misfit(change({ isr: [2] }), /leader of partition 0 is in its ISR/);
-  misfit(change({ leader: 3 }), /leader of partition 0 is in its ISR/);
-  misfit(change({ replicas: [1] }), /ISR of partition 0 consists/);
-  misfit(change({ replicas: [1, 2, 9] }), /broker 9.* is registered/);
-  misfit(change({ removing: [3] }), /broker 3 is a replica of partition 0/);
-  misfit(change({ eligible: [2] }), /in sync with partition 0 is eligible/);
-  misfit(change({ lostDirectory: directoryOf(1) }), /with a leader is not lost/);
+  assertInvalid(change({ id: 1 }), /there is a partition 1/);
+  assertInvalid(change({ partitionEpoch: 0 }), /goes from epoch 0 to 0/);
+  assertInvalid(change({ partitionEpoch: 2 }), /goes from epoch 0 to 2/);
+  assertInvalid(change({ isr: [] }), /has a replica in sync/);
+  assertInvalid(change({ isr: [2] }), /leader of partition 0 is in its ISR/);
+  assertInvalid(change({ leader: 3 }), /leader of partition 0 is in its ISR/);
+  assertInvalid(change({ replicas: [1] }), /ISR of partition 0 consists/);
+  assertInvalid(change({ replicas: [1, 2, 9] }), /broker 9.* is registered/);
+  assertInvalid(change({ removing: [3] }), /broker 3 is a replica of partition 0/);
+  assertInvalid(change({ eligible: [2] }), /in sync with partition 0 is eligible/);
+  assertInvalid(change({ lostDirectory: directoryOf(1) }), /with a leader is not lost/);
 });
 
 test('topics, brokers and counters that do not fit the image are rejected', () => {
   const broker = { id: 1, directoryId: directoryOf(1), rack: null, state: 'active' } as const;
-  misfit({ type: 'cluster', clusterId: 'other', version: 1 }, /cluster other is the first/);
-  misfit({ type: 'topic', name: 't', topicId: uuidOf('u'), config: {} }, /topic 't' is new/);
-  misfit({ type: 'topic', name: 'u', topicId, config: {} }, /topic id t_+ is new/);
-  misfit({ type: 'topic-config', topicId: uuidOf('u'), config: {} }, /there is a topic u/);
-  misfit({ type: 'topic-removed', topicId: uuidOf('u') }, /there is a topic u/);
-  misfit({ type: 'broker', ...broker, epoch: 2 }, /epoch 2 of broker 1 is a new one/);
-  misfit({ type: 'broker-state', id: 1, epoch: 7, state: 'fenced' }, /broker 1 is registered with epoch 7/);
-  misfit({ type: 'broker-state', id: 9, epoch: 0, state: 'fenced' }, /broker 9 is registered/);
-  misfit({ type: 'broker-removed', id: 1, epoch: 0 }, /broker 1 has no replicas/);
-  misfit({ type: 'broker-removed', id: 3, epoch: 0 }, /broker 3 is registered with epoch 0/);
-  misfit({ type: 'broker-config', id: 9, config: {} }, /broker 9 is registered/);
-  misfit(
+  assertInvalid({ type: 'cluster', clusterId: 'other', version: 1 }, /cluster other is the first/);
+  assertInvalid({ type: 'topic', name: 't', topicId: uuidOf('u'), config: {} }, /topic 't' is new/);
+  assertInvalid({ type: 'topic', name: 'u', topicId, config: {} }, /topic id t_+ is new/);
+  assertInvalid({ type: 'topic-config', topicId: uuidOf('u'), config: {} }, /there is a topic u/);
+  assertInvalid({ type: 'topic-removed', topicId: uuidOf('u') }, /there is a topic u/);
+  assertInvalid({ type: 'broker', ...broker, epoch: 2 }, /epoch 2 of broker 1 is a new one/);
+  assertInvalid(
+    { type: 'broker-state', id: 1, epoch: 7, state: 'fenced' },
+    /broker 1 is registered with epoch 7/,
+  );
+  assertInvalid({ type: 'broker-state', id: 9, epoch: 0, state: 'fenced' }, /broker 9 is registered/);
+  assertInvalid({ type: 'broker-removed', id: 1, epoch: 0 }, /broker 1 has no replicas/);
+  assertInvalid({ type: 'broker-removed', id: 3, epoch: 0 }, /broker 3 is registered with epoch 0/);
+  assertInvalid({ type: 'broker-config', id: 9, config: {} }, /broker 9 is registered/);
+  assertInvalid(
     { type: 'producer-ids', broker: 1, brokerEpoch: 0, first: -1, count: 1 },
     /no producer id from -1 is taken/,
   );
   const ids = { type: 'ids', nextPartition: 1, nextBrokerEpoch: 3, nextProducerId: 0 } as const;
-  misfit({ ...ids, nextPartition: 0 }, /no partition id from 0 is taken/);
-  misfit({ ...ids, nextBrokerEpoch: 2 }, /no broker epoch from 2 is taken/);
-  misfit({ ...ids, nextProducerId: -1 }, /no producer id from -1 is taken/);
+  assertInvalid({ ...ids, nextPartition: 0 }, /no partition id from 0 is taken/);
+  assertInvalid({ ...ids, nextBrokerEpoch: 2 }, /no broker epoch from 2 is taken/);
+  assertInvalid({ ...ids, nextProducerId: -1 }, /no producer id from -1 is taken/);
 });
 
 test('the cluster record must come first', () => {

@@ -12,7 +12,7 @@ import { directoryOf, TestCluster, type TestWorld, uuidOf } from './fixtures.ts'
 import { InvariantChecker } from './invariants.ts';
 import { isSameImage } from './same-image.ts';
 
-/** A command whose details depend on the image at that time. Some of them can only be refused. */
+/** A command whose details depend on the image at that time. Some of them can only be rejected. */
 interface Step {
   readonly what: keyof typeof makers;
   readonly broker: number;
@@ -29,13 +29,13 @@ type Maker = (image: MetadataImage, step: Step) => Command;
 const NAMES = ['a', 'b', 'c', 'not a name'];
 
 const makers = {
-  register: (_, step) => ({ type: 'register-broker', ...introduced(step, step.broker) }),
+  register: (_, step) => ({ type: 'register-broker', ...registrationOf(step, step.broker) }),
   start: (image, step) => {
     const brokers = [1, 2, 3, 4, 5].filter((id) => ((step.numbers[0] >> id) & 1) === 1);
     const found = new Map(
       image.partitions().map((partition) => [partition.id, foundOf(partition.replicas, step.numbers)]),
     );
-    return { type: 'start-cluster', brokers: brokers.map((id) => introduced(step, id)), found };
+    return { type: 'start-cluster', brokers: brokers.map((id) => registrationOf(step, id)), found };
   },
   fence: (image, step) => ({ type: 'fence-broker', ...ofBroker(image, step) }),
   unfence: (image, step) => ({ type: 'unfence-broker', ...ofBroker(image, step) }),
@@ -128,7 +128,7 @@ function subset(bits: number): number[] {
   return bits % 2 === 0 ? ids : ids.reverse();
 }
 
-function introduced({ isKept, numbers }: Step, broker: number) {
+function registrationOf({ isKept, numbers }: Step, broker: number) {
   const directoryId = isKept ? directoryOf(broker) : uuidOf(`directory-${broker}-${numbers[1] % 2}`);
   return { broker, directoryId, rack: numbers[2] % 3 === 0 ? null : `rack-${numbers[2] % 2}` };
 }
@@ -189,10 +189,10 @@ interface Run {
   readonly cluster: TestCluster;
   /** The image after each entry. */
   readonly images: readonly MetadataImage[];
-  readonly refused: number;
+  readonly rejected: number;
 }
 
-type Look = (image: MetadataImage, command: Command, world: TestWorld) => void;
+type Check = (image: MetadataImage, command: Command, world: TestWorld) => void;
 
 function shape(world: TestWorld, { dead, closed }: Moment): void {
   world.dead.clear();
@@ -201,10 +201,10 @@ function shape(world: TestWorld, { dead, closed }: Moment): void {
   for (let id = 0; id < 8; id++) if ((closed >> id) & 1) world.closedLogs.add(`${1 + (id % 3)} ${id}`);
 }
 
-function play(moments: readonly Moment[], look: Look = () => undefined): Run {
+function simulate(moments: readonly Moment[], check: Check = () => undefined): Run {
   const cluster = new TestCluster(4);
   const images: MetadataImage[] = [];
-  let refused = 0;
+  let rejected = 0;
   for (const moment of moments) {
     const { step: each } = moment;
     const { world } = cluster;
@@ -214,17 +214,17 @@ function play(moments: readonly Moment[], look: Look = () => undefined): Run {
     const decision = decide(cluster.image, command, world);
     assert.is(JSON.stringify(recordsOf(cluster.image)), before, 'a decision changed something');
     if (decision.rejection !== undefined) {
-      refused += 1;
-      assert.equal(decision.records, [], 'what is refused has no records');
+      rejected += 1;
+      assert.equal(decision.records, [], 'what is rejected has no records');
     }
     cluster.commit(decision.records);
     if (decision.records.length > 0) {
       images.push(cluster.image);
       assert.is.not(JSON.stringify(recordsOf(cluster.image)), before, 'records that change nothing');
     }
-    if (decision.rejection === undefined) look(cluster.image, command, world);
+    if (decision.rejection === undefined) check(cluster.image, command, world);
   }
-  return { cluster, images, refused };
+  return { cluster, images, rejected };
 }
 
 const moments = fc.array(moment, { minLength: 1, maxLength: 100, size: 'max' });
@@ -233,7 +233,7 @@ test('the invariants of the metadata hold after any sequence of commands', () =>
   fc.assert(
     fc.property(moments, (sequence) => {
       const checker = new InvariantChecker();
-      play(sequence, (image, command, world) => checker.check(image, command, world));
+      simulate(sequence, (image, command, world) => checker.check(image, command, world));
     }),
     { numRuns: 400, includeErrorInReport: true },
   );
@@ -242,7 +242,7 @@ test('the invariants of the metadata hold after any sequence of commands', () =>
 test('a snapshot and the rest of the log give the same image as the whole log', () => {
   fc.assert(
     fc.property(moments, fc.nat(), (sequence, where) => {
-      const { cluster, images } = play(sequence);
+      const { cluster, images } = simulate(sequence);
       // Skips what the fixture has written.
       const written = cluster.entries.length - images.length;
       const all = [...cluster.entries.slice(0, written).map(() => undefined), ...images];
@@ -268,9 +268,9 @@ function replay(image: MetadataImage, entries: readonly (readonly MetadataRecord
   return entries.reduce((before, records) => apply(before, records, before.offset + 1, 1), image);
 }
 
-test('the random commands of these tests include accepted and refused ones of every type', () => {
+test('the random commands of these tests include accepted and rejected ones of every type', () => {
   const taken = new Set<string>();
-  const refused = new Set<string>();
+  const rejected = new Set<string>();
   const sample = fc.sample(moments, { numRuns: 600, seed: 7 });
   for (const sequence of sample) {
     const cluster = new TestCluster(4);
@@ -283,18 +283,18 @@ test('the random commands of these tests include accepted and refused ones of ev
         cluster.world,
       );
       cluster.commit(records);
-      if (rejection !== undefined) refused.add(each.what);
+      if (rejection !== undefined) rejected.add(each.what);
       else if (records.length > 0) taken.add(each.what);
     }
   }
   const kinds = Object.keys(makers).sort();
-  // The cluster exists already, and some commands are never refused.
+  // The cluster exists already, and some commands are never rejected.
   assert.equal(
     [...taken].sort(),
     kinds.filter((kind) => kind !== 'createCluster'),
   );
   assert.equal(
-    [...refused].sort(),
+    [...rejected].sort(),
     kinds.filter((kind) => kind !== 'balance' && kind !== 'endMoves'),
   );
 });

@@ -14,19 +14,19 @@ test('a cluster is created once', () => {
   assert.is(cluster.image.clusterId, 'test');
   assert.equal(cluster.recordsOf({ type: 'create-cluster', clusterId: 'test' }), []);
   const other = { type: 'create-cluster', clusterId: 'other' } as const;
-  cluster.refuses(other, 'INVALID_ARGUMENT', /cluster test, not to other/);
+  cluster.rejects(other, 'INVALID_ARGUMENT', /cluster test, not to other/);
   for (const clusterId of ['', 'a b', 'x'.repeat(65), 7]) {
-    cluster.refuses({ type: 'create-cluster', clusterId } as Command, 'INVALID_ARGUMENT', /id of a cluster/);
+    cluster.rejects({ type: 'create-cluster', clusterId } as Command, 'INVALID_ARGUMENT', /id of a cluster/);
   }
 });
 
-test('every other command is refused before the cluster exists', () => {
+test('every other command is rejected before the cluster exists', () => {
   const decision = decide(emptyImage, { type: 'create-topic', name: 't' }, new TestWorld());
   assert.is(decision.rejection?.code, 'INVALID_ARGUMENT');
   assert.equal(decision.records, []);
 });
 
-test('commands of one group see the changes of those before them, and refused ones change nothing', () => {
+test('commands of one group see the changes of those before them, and rejected ones change nothing', () => {
   const cluster = new TestCluster(3);
   const commands: Command[] = [
     { type: 'create-topic', name: 'a' },
@@ -77,7 +77,7 @@ test('a bug in one of several commands does not affect the others', () => {
   );
 });
 
-test('a record that nobody could read again is refused, and the other commands are carried out', () => {
+test('a record that could not be read again is rejected, and the other commands are carried out', () => {
   const cluster = new TestCluster(1);
   const credential = {
     mechanism: 'SCRAM-SHA-256',
@@ -101,15 +101,15 @@ test('a record that nobody could read again is refused, and the other commands a
 });
 
 /** One valid command of each type. */
-function soundCommands(cluster: TestCluster): Command[] {
+function validCommands(cluster: TestCluster): Command[] {
   const { epoch } = cluster.image.broker(1) ?? { epoch: -1 };
   const { id, epoch: leaderEpoch, partitionEpoch } = cluster.image.partitionOf('t', 0) ?? { id: -1 };
   const ofBroker = { broker: 1, epoch };
-  const introduced = { broker: 9, directoryId: uuidOf('nine'), rack: 'r' };
+  const registration = { broker: 9, directoryId: uuidOf('nine'), rack: 'r' };
   return [
     { type: 'create-cluster', clusterId: 'test' },
-    { type: 'register-broker', ...introduced },
-    { type: 'start-cluster', brokers: [introduced], found: new Map() },
+    { type: 'register-broker', ...registration },
+    { type: 'start-cluster', brokers: [registration], found: new Map() },
     { type: 'fence-broker', ...ofBroker },
     { type: 'unfence-broker', ...ofBroker },
     { type: 'shut-down-broker', ...ofBroker },
@@ -156,12 +156,12 @@ const JUNK: readonly unknown[] = [
   () => 1,
 ];
 
-test('any malformed command is decided or refused with a code', () => {
+test('any malformed command is decided or rejected with a code', () => {
   const cluster = new TestCluster(3);
   cluster.run({ type: 'create-topic', name: 't', assignments: [[1]] });
-  let refused = 0;
+  let rejected = 0;
   const mangled: unknown[] = [...JUNK, { type: 'no-such-command' }];
-  for (const command of soundCommands(cluster)) {
+  for (const command of validCommands(cluster)) {
     for (const name of Object.keys(command)) {
       const { [name as 'type']: _, ...without } = command;
       mangled.push(without);
@@ -175,21 +175,21 @@ test('any malformed command is decided or refused with a code', () => {
       if (rejection === undefined) continue;
       assert.instance(rejection, TidemarkError);
       assert.equal(records, []);
-      refused += 1;
+      rejected += 1;
     } catch (error) {
       assert.unreachable(`${label}: ${(error as Error).stack}`);
     }
   }
-  assert.ok(refused > 300, `${refused} refused`);
+  assert.ok(rejected > 300, `${rejected} rejected`);
 });
 
-test('a command without a target is refused as not retriable', () => {
+test('a command without a target is rejected as not retriable', () => {
   const cluster = new TestCluster(1);
   for (const type of ['delete-topic', 'create-topic', 'alter-topic-config', 'elect-leader'] as const)
-    cluster.refuses({ type } as Command, 'INVALID_TOPIC_EXCEPTION');
-  cluster.refuses({ type: 'remove-broker' } as Command, 'BROKER_ID_NOT_REGISTERED');
+    cluster.rejects({ type } as Command, 'INVALID_TOPIC_EXCEPTION');
+  cluster.rejects({ type: 'remove-broker' } as Command, 'BROKER_ID_NOT_REGISTERED');
   const assignments = [[null]] as unknown as number[][];
-  cluster.refuses({ type: 'create-topic', name: 'a', assignments }, 'INVALID_REPLICA_ASSIGNMENT');
+  cluster.rejects({ type: 'create-topic', name: 'a', assignments }, 'INVALID_REPLICA_ASSIGNMENT');
 });
 
 test.run();

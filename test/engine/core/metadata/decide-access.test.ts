@@ -34,8 +34,8 @@ test('access rules are added once, and deleted by filters', () => {
 
 test('with one wrong rule or filter nothing changes', () => {
   const cluster = new TestCluster(1);
-  cluster.refuses({ type: 'create-acls', acls: [rule('User:a'), rule('a')] }, 'INVALID_ARGUMENT');
-  cluster.refuses({ type: 'delete-acls', filters: [{}, { patternType: 'match' }] }, 'INVALID_ARGUMENT');
+  cluster.rejects({ type: 'create-acls', acls: [rule('User:a'), rule('a')] }, 'INVALID_ARGUMENT');
+  cluster.rejects({ type: 'delete-acls', filters: [{}, { patternType: 'match' }] }, 'INVALID_ARGUMENT');
 });
 
 test('nothing is written that voters could not read again', () => {
@@ -48,8 +48,8 @@ test('nothing is written that voters could not read again', () => {
   } as const;
   const alter = (name: string, salt: string) =>
     ({ type: 'alter-user', name, set: [{ ...credential, salt }], remove: [] }) as const;
-  cluster.refuses(alter('a', ''), 'UNACCEPTABLE_CREDENTIAL');
-  cluster.refuses(alter('a\n', 'aa'), 'UNACCEPTABLE_CREDENTIAL');
+  cluster.rejects(alter('a', ''), 'UNACCEPTABLE_CREDENTIAL');
+  cluster.rejects(alter('a\n', 'aa'), 'UNACCEPTABLE_CREDENTIAL');
   cluster.run(alter('a', 'aa'));
   const records = recordsOf(cluster.image);
   assert.is(decodeRecords(encodeRecords(records), 'a test').length, records.length);

@@ -11,11 +11,11 @@ function end(broker: number, leo: number, hwm = leo): RecoveredReplica {
 
 /** Starts the cluster with what these brokers found of the only partition. */
 function start(brokers: readonly number[], found: readonly RecoveredReplica[], changed = {}): StartCluster {
-  const introduced = brokers.map((broker) => {
+  const registrations = brokers.map((broker) => {
     const directoryId = (changed as Record<number, string>)[broker] ?? directoryOf(broker);
     return { broker, directoryId, rack: null };
   });
-  return { type: 'start-cluster', brokers: introduced, found: new Map([[0, found]]) };
+  return { type: 'start-cluster', brokers: registrations, found: new Map([[0, found]]) };
 }
 
 function clusterOf(...replicas: number[]): TestCluster {
@@ -26,19 +26,19 @@ function clusterOf(...replicas: number[]): TestCluster {
 
 test('a start registers all brokers anew and begins a new leader epoch, even with the same leader', () => {
   const cluster = clusterOf(1, 2, 3);
-  const answer = cluster.run(start([1, 2, 3], [end(1, 5), end(2, 5), end(3, 5)]));
-  assert.equal(cluster.standing(), [1, [1, 2, 3]]);
+  const result = cluster.run(start([1, 2, 3], [end(1, 5), end(2, 5), end(3, 5)]));
+  assert.equal(cluster.partitionState(), [1, [1, 2, 3]]);
   assert.is(cluster.partition().epoch, 1);
   assert.is(cluster.partition().partitionEpoch, 1);
   assert.equal(
-    [...answer.epochs],
+    [...result.epochs],
     [
       [1, 3],
       [2, 4],
       [3, 5],
     ],
   );
-  assert.equal(answer.leaderless, []);
+  assert.equal(result.leaderless, []);
 });
 
 test('after a power cut no partition begins a leader epoch that its logs may have', () => {
@@ -54,14 +54,14 @@ test('after a power cut no partition begins a leader epoch that its logs may hav
 test('after a start the longest log leads, and replicas that lack committed records are out of sync', () => {
   const cluster = clusterOf(1, 2, 3);
   cluster.run(start([1, 2, 3], [end(1, 5, 3), end(2, 9, 6), end(3, 6, 6)]));
-  assert.equal(cluster.standing(), [2, [2, 3]]);
+  assert.equal(cluster.partitionState(), [2, [2, 3]]);
 });
 
 test('a broker that is missing at the start is fenced and out of sync', () => {
   const cluster = clusterOf(1, 2, 3);
   cluster.run(start([2, 3], [end(2, 5), end(3, 5)]));
   assert.is(cluster.image.broker(1)?.state, 'fenced');
-  assert.equal(cluster.standing(), [2, [2, 3]]);
+  assert.equal(cluster.partitionState(), [2, [2, 3]]);
 });
 
 test('without any usable log there is no leader, and the ISR stays', () => {
@@ -70,7 +70,7 @@ test('without any usable log there is no leader, and the ISR stays', () => {
   cluster.unfence(3);
   const { leaderless } = cluster.run(start([1, 2, 3], [end(3, 9)]));
   assert.equal(leaderless, [0]);
-  assert.equal(cluster.standing(), [-1, [1, 2]]);
+  assert.equal(cluster.partitionState(), [-1, [1, 2]]);
   assert.is(cluster.partition().lostDirectory, null);
   const { partitionEpoch } = cluster.partition();
   cluster.run(start([1, 2, 3], []));
@@ -80,31 +80,31 @@ test('without any usable log there is no leader, and the ISR stays', () => {
     'what stays without a leader does not change',
   );
   cluster.run(start([1, 2], [end(2, 5)]));
-  assert.equal(cluster.standing(), [2, [2]]);
+  assert.equal(cluster.partitionState(), [2, [2]]);
 });
 
 test('a member of the ISR with another directory is out of sync, whatever it found there', () => {
   const cluster = clusterOf(1, 2, 3);
   cluster.run(start([1, 2, 3], [end(1, 9), end(2, 5), end(3, 5)], { 1: uuidOf('new') }));
-  assert.equal(cluster.standing(), [2, [2, 3]]);
+  assert.equal(cluster.partitionState(), [2, [2, 3]]);
 });
 
 test('a member with another directory leaves the ISR to members that are missing', () => {
   const cluster = clusterOf(1, 2);
   cluster.run(start([1, 3], [end(1, 9)], { 1: uuidOf('new') }));
-  assert.equal(cluster.standing(), [-1, [2]]);
+  assert.equal(cluster.partitionState(), [-1, [2]]);
 });
 
 test('if all directories were lost, the last one of the ISR is waited for', () => {
   const cluster = clusterOf(1, 2);
   const lost = { 1: uuidOf('new-1'), 2: uuidOf('new-2') };
   cluster.run(start([1, 2, 3], [end(1, 0), end(2, 0)], lost));
-  assert.equal(cluster.standing(), [-1, [2]]);
+  assert.equal(cluster.partitionState(), [-1, [2]]);
   assert.is(cluster.partition().lostDirectory, directoryOf(2));
   cluster.run(start([1, 2, 3], [end(1, 0), end(2, 0)], lost));
-  assert.equal(cluster.standing(), [-1, [2]]);
+  assert.equal(cluster.partitionState(), [-1, [2]]);
   cluster.run(start([1, 2, 3], [end(1, 0), end(2, 5)], { 1: uuidOf('new-1') }));
-  assert.equal(cluster.standing(), [2, [2]]);
+  assert.equal(cluster.partitionState(), [2, [2]]);
   assert.is(cluster.partition().lostDirectory, null);
 });
 
@@ -113,7 +113,7 @@ test('logs of deleted partitions or unknown brokers are ignored', () => {
   const command = start([1, 2], [end(1, 5), end(3, 9)]);
   const found = new Map([...command.found, [77, [end(1, 5)]]]);
   cluster.run({ ...command, found });
-  assert.equal(cluster.standing(), [1, [1]]);
+  assert.equal(cluster.partitionState(), [1, [1]]);
 });
 
 test.run();

@@ -4,7 +4,7 @@ import { MAX_BROKERS } from '../../../../src/engine/common/limits.ts';
 import type { Command } from '../../../../src/engine/core/metadata/commands.ts';
 import { directoryOf, TestCluster, uuidOf } from './fixtures.ts';
 
-const introduction = { type: 'register-broker', broker: 4, directoryId: directoryOf(4), rack: null } as const;
+const registration = { type: 'register-broker', broker: 4, directoryId: directoryOf(4), rack: null } as const;
 
 function ofBroker(cluster: TestCluster, type: 'fence-broker' | 'unfence-broker', broker: number): Command {
   return { type, broker, epoch: cluster.epochOf(broker) };
@@ -24,7 +24,7 @@ test('a new cluster has active brokers, each with its own epoch', () => {
 
 test('a registered broker is fenced until its first heartbeat', () => {
   const cluster = new TestCluster(3);
-  assert.equal(cluster.run(introduction), { epoch: 3 });
+  assert.equal(cluster.run(registration), { epoch: 3 });
   assert.is(cluster.image.broker(4)?.state, 'fenced');
   cluster.unfence(4);
   assert.is(cluster.image.broker(4)?.state, 'active');
@@ -32,8 +32,8 @@ test('a registered broker is fenced until its first heartbeat', () => {
 
 test('a broker cannot register again while it runs, but can once it is dead or fenced', () => {
   const cluster = new TestCluster(3);
-  const again = { ...introduction, broker: 3, directoryId: directoryOf(3) };
-  cluster.refuses(again, 'DUPLICATE_BROKER_REGISTRATION');
+  const again = { ...registration, broker: 3, directoryId: directoryOf(3) };
+  cluster.rejects(again, 'DUPLICATE_BROKER_REGISTRATION');
   cluster.world.dead.add(3);
   assert.equal(cluster.run(again), { epoch: 3 });
   cluster.world.dead.delete(3);
@@ -43,42 +43,42 @@ test('a broker cannot register again while it runs, but can once it is dead or f
 test('two brokers cannot have the same directory', () => {
   const cluster = new TestCluster(3);
   const directoryId = directoryOf(1);
-  cluster.refuses({ ...introduction, directoryId }, 'DUPLICATE_BROKER_REGISTRATION', /belongs to broker 1/);
+  cluster.rejects({ ...registration, directoryId }, 'DUPLICATE_BROKER_REGISTRATION', /belongs to broker 1/);
   const twins = [1, 2].map((broker) => ({ broker, directoryId, rack: null }));
   const start: Command = { type: 'start-cluster', brokers: twins, found: new Map() };
-  cluster.refuses(start, 'DUPLICATE_BROKER_REGISTRATION', /^Broker 2 has directory/);
+  cluster.rejects(start, 'DUPLICATE_BROKER_REGISTRATION', /^Broker 2 has directory/);
   const other = [{ broker: 4, directoryId, rack: null }];
-  cluster.refuses({ ...start, brokers: other }, 'DUPLICATE_BROKER_REGISTRATION', /broker 1/);
+  cluster.rejects({ ...start, brokers: other }, 'DUPLICATE_BROKER_REGISTRATION', /broker 1/);
   const swapped = [1, 2].map((broker) => ({ broker, directoryId: directoryOf(3 - broker), rack: null }));
   assert.ok(cluster.recordsOf({ ...start, brokers: swapped }).length > 0);
 });
 
-test('an invalid registration is refused', () => {
+test('an invalid registration is rejected', () => {
   const cluster = new TestCluster(3);
   const wrong = [{ broker: 0 }, { broker: 1.5 }, { directoryId: 'short' }, { rack: '' }, { rack: 'a\n' }];
-  for (const part of wrong) cluster.refuses({ ...introduction, ...part } as Command, 'INVALID_ARGUMENT');
+  for (const part of wrong) cluster.rejects({ ...registration, ...part } as Command, 'INVALID_ARGUMENT');
   const start = { type: 'start-cluster', brokers: [], found: new Map() } as const;
-  cluster.refuses(start, 'INVALID_ARGUMENT', /at least one broker/);
-  const { broker, directoryId, rack } = introduction;
+  cluster.rejects(start, 'INVALID_ARGUMENT', /at least one broker/);
+  const { broker, directoryId, rack } = registration;
   const twice = [directoryId, directoryOf(5)].map((each) => ({ broker, directoryId: each, rack }));
-  cluster.refuses({ ...start, brokers: twice }, 'DUPLICATE_BROKER_REGISTRATION');
+  cluster.rejects({ ...start, brokers: twice }, 'DUPLICATE_BROKER_REGISTRATION');
 });
 
 test('the number of brokers is limited', () => {
   const cluster = new TestCluster(MAX_BROKERS);
-  const more = { ...introduction, broker: MAX_BROKERS + 1, directoryId: directoryOf(MAX_BROKERS + 1) };
-  cluster.refuses(more, 'INVALID_ARGUMENT', /at most 128 brokers/);
-  cluster.refuses({ ...more, type: 'start-cluster', brokers: [more], found: new Map() }, 'INVALID_ARGUMENT');
+  const more = { ...registration, broker: MAX_BROKERS + 1, directoryId: directoryOf(MAX_BROKERS + 1) };
+  cluster.rejects(more, 'INVALID_ARGUMENT', /at most 128 brokers/);
+  cluster.rejects({ ...more, type: 'start-cluster', brokers: [more], found: new Map() }, 'INVALID_ARGUMENT');
   cluster.world.dead.add(1);
-  assert.ok(cluster.recordsOf({ ...introduction, broker: 1, directoryId: directoryOf(1) }).length > 0);
+  assert.ok(cluster.recordsOf({ ...registration, broker: 1, directoryId: directoryOf(1) }).length > 0);
 });
 
-test('commands with an old epoch or an unknown broker are refused', () => {
+test('commands with an old epoch or an unknown broker are rejected', () => {
   const cluster = new TestCluster(2);
   const types = ['fence-broker', 'unfence-broker', 'shut-down-broker', 'allocate-producer-ids'] as const;
   for (const type of types) {
-    cluster.refuses({ type, broker: 2, epoch: 0 }, 'STALE_BROKER_EPOCH');
-    cluster.refuses({ type, broker: 7, epoch: 0 }, 'BROKER_ID_NOT_REGISTERED');
+    cluster.rejects({ type, broker: 2, epoch: 0 }, 'STALE_BROKER_EPOCH');
+    cluster.rejects({ type, broker: 7, epoch: 0 }, 'BROKER_ID_NOT_REGISTERED');
   }
 });
 
@@ -90,10 +90,10 @@ test('a fenced broker leaves the ISRs, and other members lead in its place', () 
   ]);
   cluster.fence(1);
   assert.is(cluster.image.broker(1)?.state, 'fenced');
-  assert.equal(cluster.standing('t', 0), [2, [2, 3]]);
+  assert.equal(cluster.partitionState('t', 0), [2, [2, 3]]);
   assert.is(cluster.partition('t', 0).epoch, 1);
   assert.is(cluster.partition('t', 0).partitionEpoch, 1);
-  assert.equal(cluster.standing('t', 1), [2, [2, 3]]);
+  assert.equal(cluster.partitionState('t', 1), [2, [2, 3]]);
   assert.is(cluster.partition('t', 1).epoch, 0);
   assert.is(cluster.partition('t', 1).partitionEpoch, 1);
 });
@@ -103,11 +103,11 @@ test('the last member of an ISR stays in it while it is down, and leads when it 
   cluster.createTopic('t', [[1, 2]]);
   cluster.fence(2);
   cluster.fence(1);
-  assert.equal(cluster.standing(), [-1, [1]]);
+  assert.equal(cluster.partitionState(), [-1, [1]]);
   cluster.unfence(2);
-  assert.equal(cluster.standing(), [-1, [1]], 'a replica out of sync does not lead');
+  assert.equal(cluster.partitionState(), [-1, [1]], 'a replica out of sync does not lead');
   cluster.unfence(1);
-  assert.equal(cluster.standing(), [1, [1]]);
+  assert.equal(cluster.partitionState(), [1, [1]]);
   assert.is(cluster.partition().epoch, 2);
 });
 
@@ -117,9 +117,9 @@ test('if two members die at once, both stay in the ISR, and the first to return 
   for (const broker of [1, 2]) cluster.world.dead.add(broker);
   cluster.fence(1);
   cluster.fence(2);
-  assert.equal(cluster.standing(), [-1, [1, 2]]);
+  assert.equal(cluster.partitionState(), [-1, [1, 2]]);
   cluster.unfence(2);
-  assert.equal(cluster.standing(), [2, [2]]);
+  assert.equal(cluster.partitionState(), [2, [2]]);
 });
 
 test('a member of the ISR that is dead or has no log cannot be elected', () => {
@@ -128,10 +128,10 @@ test('a member of the ISR that is dead or has no log cannot be elected', () => {
   cluster.world.dead.add(2);
   cluster.world.closedLogs.add(`3 ${cluster.partition().id}`);
   cluster.fence(1);
-  assert.equal(cluster.standing(), [-1, [1, 2, 3]]);
+  assert.equal(cluster.partitionState(), [-1, [1, 2, 3]]);
   cluster.world.closedLogs.clear();
   cluster.run(ofBroker(cluster, 'unfence-broker', 3));
-  assert.equal(cluster.standing(), [3, [3]]);
+  assert.equal(cluster.partitionState(), [3, [3]]);
 });
 
 test('fencing a fenced broker, or unfencing an active one, writes no records', () => {
@@ -142,19 +142,19 @@ test('fencing a fenced broker, or unfencing an active one, writes no records', (
   assert.equal(cluster.recordsOf(ofBroker(cluster, 'fence-broker', 1)), []);
 });
 
-test('a broker that shuts down hands over its leaderships, except where no other replica can lead', () => {
+test('a broker that shuts down transfers its leaderships, except where no other replica can lead', () => {
   const cluster = new TestCluster(3);
   cluster.createTopic('shared', [[1, 2, 3]]);
   cluster.createTopic('alone', [[1]]);
   assert.equal(shutDown(cluster, 1), { isDone: true, waitsFor: [] });
   assert.is(cluster.image.broker(1)?.state, 'shutting-down');
-  assert.equal(cluster.standing('shared'), [2, [2, 3]]);
-  assert.equal(cluster.standing('alone'), [1, [1]]);
+  assert.equal(cluster.partitionState('shared'), [2, [2, 3]]);
+  assert.equal(cluster.partitionState('alone'), [1, [1]]);
   const again: Command = { type: 'shut-down-broker', broker: 1, epoch: cluster.epochOf(1) };
   assert.equal(cluster.recordsOf(again), []);
   assert.equal(cluster.run(ofBroker(cluster, 'unfence-broker', 1)), { state: 'shutting-down' });
   cluster.fence(1);
-  assert.equal(cluster.standing('alone'), [-1, [1]]);
+  assert.equal(cluster.partitionState('alone'), [-1, [1]]);
   assert.equal(shutDown(cluster, 1), { isDone: true, waitsFor: [] });
   assert.is(cluster.image.broker(1)?.state, 'fenced');
 });
@@ -165,22 +165,22 @@ test('a broker that shuts down waits for replicas that may still join the ISR', 
   cluster.fence(2);
   cluster.unfence(2);
   assert.equal(shutDown(cluster, 1), { isDone: false, waitsFor: [cluster.partition().id] });
-  assert.equal(cluster.standing(), [1, [1]]);
+  assert.equal(cluster.partitionState(), [1, [1]]);
   cluster.run(cluster.proposal([1, 2]));
   assert.equal(shutDown(cluster, 1), { isDone: true, waitsFor: [] });
-  assert.equal(cluster.standing(), [2, [2]]);
+  assert.equal(cluster.partitionState(), [2, [2]]);
 });
 
 test('a broker can be removed once it has no replicas, and its configuration goes with it', () => {
   const cluster = new TestCluster(3);
   cluster.createTopic('t', [[3]]);
   cluster.run({ type: 'alter-broker-config', broker: 3, set: { 'retention.ms': 1 } });
-  cluster.refuses({ type: 'remove-broker', broker: 3 }, 'INVALID_ARGUMENT', /replicas of 1 partitions/);
+  cluster.rejects({ type: 'remove-broker', broker: 3 }, 'INVALID_ARGUMENT', /replicas of 1 partitions/);
   cluster.run({ type: 'delete-topic', name: 't' });
   cluster.run({ type: 'remove-broker', broker: 3 });
   assert.is(cluster.image.broker(3), undefined);
   assert.equal(cluster.image.brokerConfig(3), {});
-  cluster.refuses({ type: 'remove-broker', broker: 3 }, 'BROKER_ID_NOT_REGISTERED');
+  cluster.rejects({ type: 'remove-broker', broker: 3 }, 'BROKER_ID_NOT_REGISTERED');
   cluster.register(3);
   assert.is(cluster.epochOf(3), 3, 'its epoch is not used again');
 });
@@ -189,10 +189,10 @@ test('a restarted broker is out of the ISRs until it has caught up', () => {
   const cluster = new TestCluster(3);
   cluster.createTopic();
   cluster.register(1);
-  assert.equal(cluster.standing(), [2, [2, 3]]);
+  assert.equal(cluster.partitionState(), [2, [2, 3]]);
   cluster.unfence(1);
   cluster.run(cluster.proposal([1, 2, 3]));
-  assert.equal(cluster.standing(), [2, [1, 2, 3]]);
+  assert.equal(cluster.partitionState(), [2, [1, 2, 3]]);
 });
 
 test('a broker that has lost its directory does not lead until the directory is back', () => {
@@ -201,13 +201,13 @@ test('a broker that has lost its directory does not lead until the directory is 
   for (const directory of [uuidOf('new'), uuidOf('newer')]) {
     cluster.register(1, directory);
     cluster.unfence(1);
-    assert.equal(cluster.standing(), [-1, [1]]);
+    assert.equal(cluster.partitionState(), [-1, [1]]);
     assert.is(cluster.partition().lostDirectory, directoryOf(1));
   }
   cluster.register(1);
-  assert.equal(cluster.standing(), [-1, [1]]);
+  assert.equal(cluster.partitionState(), [-1, [1]]);
   cluster.unfence(1);
-  assert.equal(cluster.standing(), [1, [1]]);
+  assert.equal(cluster.partitionState(), [1, [1]]);
   assert.is(cluster.partition().lostDirectory, null);
 });
 
@@ -219,9 +219,9 @@ test('a broker that has lost its directory leaves the ISR to the others, even wi
   cluster.fence(2);
   cluster.register(1, uuidOf('new'));
   cluster.unfence(1);
-  assert.equal(cluster.standing(), [-1, [2]]);
+  assert.equal(cluster.partitionState(), [-1, [2]]);
   cluster.unfence(2);
-  assert.equal(cluster.standing(), [2, [2]]);
+  assert.equal(cluster.partitionState(), [2, [2]]);
 });
 
 test('producer ids are allocated in blocks, each id once', () => {

@@ -34,9 +34,9 @@ test('a change to the same values writes no records', () => {
   }
 });
 
-test('invalid changes of a topic configuration are refused', () => {
+test('invalid changes of a topic configuration are rejected', () => {
   const cluster = clusterWith({ 'min.compaction.lag.ms': 5 });
-  cluster.refuses(altering({ topic: 'u' }), 'UNKNOWN_TOPIC_OR_PARTITION');
+  cluster.rejects(altering({ topic: 'u' }), 'UNKNOWN_TOPIC_OR_PARTITION');
   const wrong: [object, RegExp][] = [
     [{ set: { 'retention.mss': 1 } }, /Did you mean 'retention.ms'/],
     [{ set: { 'segment.bytes': 1 } }, /'segment.bytes' must be/],
@@ -48,7 +48,7 @@ test('invalid changes of a topic configuration are refused', () => {
     [{ set: { 'retention.ms': 1 }, remove: ['retention.ms'] }, /cannot be set and removed/],
     [{ remove: ['toString'] }, /Unknown configuration property 'toString'/],
   ];
-  for (const [part, sentence] of wrong) cluster.refuses(altering(part), 'INVALID_CONFIG', sentence);
+  for (const [part, message] of wrong) cluster.rejects(altering(part), 'INVALID_CONFIG', message);
 });
 
 test('the configuration of all brokers applies to topics that set nothing themselves', () => {
@@ -82,13 +82,13 @@ test('a broker configuration can be set and removed', () => {
   assert.equal(cluster.recordsOf(trial), []);
 });
 
-test('invalid broker configurations are refused', () => {
+test('invalid broker configurations are rejected', () => {
   const cluster = clusterWith({ 'min.compaction.lag.ms': 5 });
   const altered = (part: object) => ({ type: 'alter-broker-config', broker: -1, ...part }) as Command;
-  cluster.refuses(altered({ broker: 9 }), 'BROKER_ID_NOT_REGISTERED');
-  cluster.refuses(altered({ set: { nonsense: 1 } }), 'INVALID_CONFIG');
+  cluster.rejects(altered({ broker: 9 }), 'BROKER_ID_NOT_REGISTERED');
+  cluster.rejects(altered({ set: { nonsense: 1 } }), 'INVALID_CONFIG');
   const lag = altered({ set: { 'max.compaction.lag.ms': 4 } });
-  cluster.refuses(lag, 'INVALID_CONFIG', /configuration of topic 't'/);
+  cluster.rejects(lag, 'INVALID_CONFIG', /configuration of topic 't'/);
 });
 
 test.run();

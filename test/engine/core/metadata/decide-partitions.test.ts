@@ -11,13 +11,13 @@ function cluster(): TestCluster {
 
 test('a leader can shrink and expand the ISR, which keeps the order of the replicas', () => {
   const made = cluster();
-  const answer = made.run(made.proposal([1])) as object;
-  assert.equal(made.standing(), [1, [1]]);
-  assert.equal(answer, made.partition());
+  const result = made.run(made.proposal([1])) as object;
+  assert.equal(made.partitionState(), [1, [1]]);
+  assert.equal(result, made.partition());
   assert.is(made.partition().partitionEpoch, 1);
   assert.is(made.partition().epoch, 0, 'the leader stays in its epoch');
   made.run(made.proposal([3, 1]));
-  assert.equal(made.standing(), [1, [1, 3]]);
+  assert.equal(made.partitionState(), [1, [1, 3]]);
 });
 
 test('proposing the present ISR writes no records', () => {
@@ -25,30 +25,30 @@ test('proposing the present ISR writes no records', () => {
   assert.equal(made.recordsOf(made.proposal([3, 2, 1])), []);
 });
 
-test('a proposal with older epochs is refused', () => {
+test('a proposal with older epochs is rejected', () => {
   const made = cluster();
   made.fence(1);
   made.run(made.proposal([2]));
-  made.refuses(made.proposal([2, 3], { leaderEpoch: 0 }), 'FENCED_LEADER_EPOCH');
-  made.refuses(made.proposal([2, 3], { partitionEpoch: 1 }), 'INVALID_UPDATE_VERSION');
-  made.refuses(made.proposal([2, 3], { epoch: 0 }), 'STALE_BROKER_EPOCH');
+  made.rejects(made.proposal([2, 3], { leaderEpoch: 0 }), 'FENCED_LEADER_EPOCH');
+  made.rejects(made.proposal([2, 3], { partitionEpoch: 1 }), 'INVALID_UPDATE_VERSION');
+  made.rejects(made.proposal([2, 3], { epoch: 0 }), 'STALE_BROKER_EPOCH');
 });
 
-test('a proposal with newer epochs is refused, because another controller must know them', () => {
+test('a proposal with newer epochs is rejected, because another controller must know them', () => {
   const made = cluster();
-  made.refuses(made.proposal([1], { leaderEpoch: 1 }), 'NOT_CONTROLLER');
-  made.refuses(made.proposal([1], { partitionEpoch: 1 }), 'NOT_CONTROLLER');
+  made.rejects(made.proposal([1], { leaderEpoch: 1 }), 'NOT_CONTROLLER');
+  made.rejects(made.proposal([1], { partitionEpoch: 1 }), 'NOT_CONTROLLER');
 });
 
 test('only the leader can propose an ISR, for an existing partition and with valid members', () => {
   const made = cluster();
   const other = { broker: 2, epoch: made.epochOf(2) };
-  made.refuses(made.proposal([1], other), 'INVALID_ARGUMENT', /Broker 2 does not lead/);
-  made.refuses(made.proposal([1], { partition: 7 }), 'UNKNOWN_TOPIC_OR_PARTITION', /id 7/);
-  made.refuses(made.proposal([1], { leaderEpoch: undefined }), 'INVALID_ARGUMENT');
-  made.refuses(made.proposal([1], { partitionEpoch: undefined }), 'INVALID_ARGUMENT');
+  made.rejects(made.proposal([1], other), 'INVALID_ARGUMENT', /Broker 2 does not lead/);
+  made.rejects(made.proposal([1], { partition: 7 }), 'UNKNOWN_TOPIC_OR_PARTITION', /id 7/);
+  made.rejects(made.proposal([1], { leaderEpoch: undefined }), 'INVALID_ARGUMENT');
+  made.rejects(made.proposal([1], { partitionEpoch: undefined }), 'INVALID_ARGUMENT');
   for (const isr of [[], [2, 3], [1, 4], [1, 2, 2]]) {
-    made.refuses(made.proposal(isr), 'INVALID_ARGUMENT', /must contain its leader 1/);
+    made.rejects(made.proposal(isr), 'INVALID_ARGUMENT', /must contain its leader 1/);
   }
 });
 
@@ -56,16 +56,16 @@ test('a broker that is fenced, shutting down, dead or restarted cannot join the 
   const made = cluster();
   made.run(made.proposal([1]));
   made.world.dead.add(2);
-  made.refuses(made.proposal([1, 2]), 'INELIGIBLE_REPLICA');
+  made.rejects(made.proposal([1, 2]), 'INELIGIBLE_REPLICA');
   made.fence(2);
-  made.refuses(made.proposal([1, 2]), 'INELIGIBLE_REPLICA');
+  made.rejects(made.proposal([1, 2]), 'INELIGIBLE_REPLICA');
   made.run({ type: 'shut-down-broker', broker: 3, epoch: made.epochOf(3) });
-  made.refuses(made.proposal([1, 3]), 'INELIGIBLE_REPLICA');
+  made.rejects(made.proposal([1, 3]), 'INELIGIBLE_REPLICA');
   const epoch = made.epochOf(2);
   made.register(2);
   made.unfence(2);
   const isr = [1, 2].map((broker) => ({ broker, epoch: broker === 2 ? epoch : made.epochOf(broker) }));
-  made.refuses(made.proposal([1], { isr }), 'INELIGIBLE_REPLICA');
+  made.rejects(made.proposal([1], { isr }), 'INELIGIBLE_REPLICA');
   made.run(made.proposal([1, 2]));
 });
 
@@ -74,7 +74,7 @@ test('a leader that is shutting down can still change the ISR', () => {
   made.run(made.proposal([1]));
   made.run({ type: 'shut-down-broker', broker: 1, epoch: made.epochOf(1) });
   made.run(made.proposal([1, 2]));
-  assert.equal(made.standing(), [1, [1, 2]]);
+  assert.equal(made.partitionState(), [1, [1, 2]]);
 });
 
 function election(part: object = {}): Command {
@@ -85,33 +85,33 @@ test('the preferred leader can be elected once it is in sync', () => {
   const made = cluster();
   made.fence(1);
   made.unfence(1);
-  made.refuses(election(), 'PREFERRED_LEADER_NOT_AVAILABLE');
+  made.rejects(election(), 'PREFERRED_LEADER_NOT_AVAILABLE');
   made.run(made.proposal([1, 2, 3]));
   made.world.closedLogs.add('1 0');
-  made.refuses(election(), 'PREFERRED_LEADER_NOT_AVAILABLE');
+  made.rejects(election(), 'PREFERRED_LEADER_NOT_AVAILABLE');
   made.world.closedLogs.clear();
   assert.equal(made.run(election()), { leader: 1 });
-  assert.equal(made.standing(), [1, [1, 2, 3]]);
+  assert.equal(made.partitionState(), [1, [1, 2, 3]]);
   assert.is(made.partition().epoch, 2);
-  made.refuses(election(), 'ELECTION_NOT_NEEDED');
+  made.rejects(election(), 'ELECTION_NOT_NEEDED');
 });
 
 test('another in-sync replica can be elected instead of the leader', () => {
   const made = cluster();
-  const [leader, [, other]] = made.standing();
-  made.refuses(election({ insteadOf: other }), 'ELECTION_NOT_NEEDED');
+  const [leader, [, other]] = made.partitionState();
+  made.rejects(election({ insteadOf: other }), 'ELECTION_NOT_NEEDED');
   made.run(made.proposal([leader, other]));
   assert.equal(made.run(election({ insteadOf: leader })), { leader: other });
-  assert.equal(made.standing(), [other, [leader, other]]);
+  assert.equal(made.partitionState(), [other, [leader, other]]);
   made.run(made.proposal([other]));
-  made.refuses(election({ insteadOf: other }), 'PREFERRED_LEADER_NOT_AVAILABLE');
+  made.rejects(election({ insteadOf: other }), 'PREFERRED_LEADER_NOT_AVAILABLE');
 });
 
-test('an election for an unknown partition is refused', () => {
+test('an election for an unknown partition is rejected', () => {
   const made = cluster();
-  made.refuses(election({ topic: 'u' }), 'UNKNOWN_TOPIC_OR_PARTITION', /no topic 'u'/);
+  made.rejects(election({ topic: 'u' }), 'UNKNOWN_TOPIC_OR_PARTITION', /no topic 'u'/);
   for (const partition of [1, -1, 0.5]) {
-    made.refuses(election({ partition }), 'UNKNOWN_TOPIC_OR_PARTITION', /partitions 0 to 0/);
+    made.rejects(election({ partition }), 'UNKNOWN_TOPIC_OR_PARTITION', /partitions 0 to 0/);
   }
 });
 
@@ -127,8 +127,8 @@ test('balancing gives partitions back to preferred leaders that are in sync', ()
   assert.equal(made.recordsOf({ type: 'balance-leaders' }), []);
   made.run(made.proposal([1, 2]));
   assert.equal(made.run({ type: 'balance-leaders' }), { moved: [0] });
-  assert.equal(made.standing('t', 0), [1, [1, 2]]);
-  assert.equal(made.standing('t', 1), [3, [3]]);
+  assert.equal(made.partitionState('t', 0), [1, [1, 2]]);
+  assert.equal(made.partitionState('t', 1), [3, [3]]);
 });
 
 test.run();

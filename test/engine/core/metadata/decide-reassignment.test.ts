@@ -23,10 +23,10 @@ test('a reassignment adds the new replica, and removes the old one once the new 
   const made = cluster();
   assert.equal(made.run(to([1, 2, 4])), { partitions: [0] });
   assert.equal(plan(made), [[1, 2, 4, 3], [4], [3]]);
-  assert.equal(made.standing(), [1, [1, 2, 3]]);
+  assert.equal(made.partitionState(), [1, [1, 2, 3]]);
   made.run(made.proposal([1, 2, 3, 4]));
   assert.equal(plan(made), [[1, 2, 4], [], []]);
-  assert.equal(made.standing(), [1, [1, 2, 4]]);
+  assert.equal(made.partitionState(), [1, [1, 2, 4]]);
   assert.is(made.partition().epoch, 0, 'the leader stays, and so does its epoch');
   assert.equal(made.image.partitionsOn(3), []);
 });
@@ -47,7 +47,7 @@ test('a reassignment does not wait for a replica that stays and is down, but for
   assert.equal(plan(made), [[1, 2, 4, 3], [4], [3]]);
   made.run(made.proposal([1, 3, 4]));
   assert.equal(plan(made), [[1, 2, 4], [], []]);
-  assert.equal(made.standing(), [1, [1, 4]]);
+  assert.equal(made.partitionState(), [1, [1, 4]]);
   made.run(to([1, 2, 5]));
   made.fence(5);
   made.run(made.proposal([1]));
@@ -58,10 +58,10 @@ test('a leader that is removed is replaced by the first remaining replica, in a 
   const made = cluster();
   made.run(to([4, 5, 6]));
   made.run(made.proposal([1, 2, 3, 4, 5]));
-  assert.equal(made.standing(), [1, [4, 5, 1, 2, 3]]);
+  assert.equal(made.partitionState(), [1, [4, 5, 1, 2, 3]]);
   made.run(made.proposal([1, 2, 3, 4, 5, 6]));
   assert.equal(plan(made), [[4, 5, 6], [], []]);
-  assert.equal(made.standing(), [4, [4, 5, 6]]);
+  assert.equal(made.partitionState(), [4, [4, 5, 6]]);
   assert.is(made.partition().epoch, 1);
 });
 
@@ -69,7 +69,7 @@ test('the first of the new replicas leads in the end, also if the old leader sta
   const made = cluster();
   made.run(to([4, 1, 2]));
   made.run(made.proposal([1, 2, 3, 4]));
-  assert.equal(made.standing(), [4, [4, 1, 2]]);
+  assert.equal(made.partitionState(), [4, [4, 1, 2]]);
 });
 
 test('a reassignment can change the number of replicas', () => {
@@ -80,14 +80,14 @@ test('a reassignment can change the number of replicas', () => {
   assert.equal(plan(made), [[1, 2, 3], [], []]);
   made.run(to([3]));
   assert.equal(plan(made), [[3], [], []], 'the remaining replica is in sync already');
-  assert.equal(made.standing(), [3, [3]]);
+  assert.equal(made.partitionState(), [3, [3]]);
 });
 
 test('a new order of the same replicas changes the preferred leader and moves nothing', () => {
   const made = cluster();
   made.run(to([3, 1, 2]));
   assert.equal(plan(made), [[3, 1, 2], [], []]);
-  assert.equal(made.standing(), [1, [3, 1, 2]]);
+  assert.equal(made.partitionState(), [1, [3, 1, 2]]);
   made.run({ type: 'elect-leader', topic: 't', partition: 0 });
   assert.is(made.partition().leader, 3);
 });
@@ -106,9 +106,9 @@ test('a cancelled reassignment restores the original replicas', () => {
   made.run(made.proposal([1, 2, 3, 4]));
   made.run(to(null));
   assert.equal(plan(made), [[1, 2, 3], [], []]);
-  assert.equal(made.standing(), [1, [1, 2, 3]]);
+  assert.equal(made.partitionState(), [1, [1, 2, 3]]);
   assert.is(made.partition().throttle, null);
-  made.refuses(to(null), 'NO_REASSIGNMENT_IN_PROGRESS', /Partition 0 of 't'/);
+  made.rejects(to(null), 'NO_REASSIGNMENT_IN_PROGRESS', /Partition 0 of 't'/);
 });
 
 test('cancelling while a new replica leads gives the leadership back to an original one', () => {
@@ -117,13 +117,13 @@ test('cancelling while a new replica leads gives the leadership back to an origi
   made.run(made.proposal([1, 2, 3]));
   made.fence(1);
   made.fence(2);
-  assert.equal(made.standing(), [3, [3]]);
-  made.refuses(to(null), 'INVALID_REPLICA_ASSIGNMENT', /original replicas \(1, 2\)/);
+  assert.equal(made.partitionState(), [3, [3]]);
+  made.rejects(to(null), 'INVALID_REPLICA_ASSIGNMENT', /original replicas \(1, 2\)/);
   made.unfence(2);
   made.run(made.proposal([3, 2]));
   made.run(to(null));
   assert.equal(plan(made), [[1, 2], [], []]);
-  assert.equal(made.standing(), [2, [2]]);
+  assert.equal(made.partitionState(), [2, [2]]);
 });
 
 test('a reassignment cannot be cancelled if only the new replicas are alive with all records', () => {
@@ -134,9 +134,9 @@ test('a reassignment cannot be cancelled if only the new replicas are alive with
     if (dies === 'announced') {
       made.fence(3);
       made.fence(1);
-      assert.equal(made.standing(), [-1, [1]]);
+      assert.equal(made.partitionState(), [-1, [1]]);
     } else made.world.dead.add(1);
-    made.refuses(to(null), 'INVALID_REPLICA_ASSIGNMENT', /original replicas \(1, 2\)/);
+    made.rejects(to(null), 'INVALID_REPLICA_ASSIGNMENT', /original replicas \(1, 2\)/);
   }
 });
 
@@ -144,11 +144,11 @@ test('a partition without a leader gets one, if possible, before its reassignmen
   const made = cluster();
   for (const broker of [1, 2, 3]) made.world.closedLogs.add(`${broker} 0`);
   made.fence(1);
-  assert.equal(made.standing(), [-1, [1, 2, 3]]);
+  assert.equal(made.partitionState(), [-1, [1, 2, 3]]);
   made.run(to([1]));
   made.world.closedLogs.clear();
   made.run(to(null));
-  assert.equal(made.standing(), [2, [2, 3]], 'a fenced broker is not in sync');
+  assert.equal(made.partitionState(), [2, [2, 3]], 'a fenced broker is not in sync');
   assert.equal(plan(made), [[1, 2, 3], [], []]);
 });
 
@@ -158,13 +158,13 @@ test('a reassignment never causes an unclean election, even where those are allo
     made.world.dead.add(id);
     made.fence(id);
   }
-  assert.equal(made.standing(), [-1, [1]]);
+  assert.equal(made.partitionState(), [-1, [1]]);
   made.run(to([3]));
   made.run(to([3]));
-  assert.equal(made.standing(), [-1, [1]]);
+  assert.equal(made.partitionState(), [-1, [1]]);
   made.run(to([1, 2]));
   assert.equal(
-    [made.standing(), plan(made)],
+    [made.partitionState(), plan(made)],
     [
       [-1, [1]],
       [[1, 2], [], []],
@@ -178,7 +178,7 @@ test('a reassignment is not completed under a leader that has just died', () => 
   made.run(to([1]));
   assert.equal(plan(made), [[1, 2, 3], [], [2, 3]]);
   made.fence(1);
-  assert.equal(made.standing(), [2, [2, 3]]);
+  assert.equal(made.partitionState(), [2, [2, 3]]);
   assert.equal(plan(made), [[1, 2, 3], [], [2, 3]]);
 });
 
@@ -196,7 +196,7 @@ test('a new replica that leads already is not removed before others are in sync'
   made.run(to([2, 3]));
   made.run(made.proposal([1, 2]));
   made.fence(1);
-  assert.equal(made.standing(), [2, [2]]);
+  assert.equal(made.partitionState(), [2, [2]]);
   made.run(to([3, 4]));
   assert.equal(plan(made), [
     [3, 4, 2, 1],
@@ -205,7 +205,7 @@ test('a new replica that leads already is not removed before others are in sync'
   ]);
   made.run(made.proposal([2, 3, 4]));
   assert.equal(plan(made), [[3, 4], [], []]);
-  assert.equal(made.standing(), [3, [3, 4]]);
+  assert.equal(made.partitionState(), [3, [3, 4]]);
 });
 
 test('a reassignment survives the deaths of leaders, new replicas and old replicas', () => {
@@ -213,7 +213,7 @@ test('a reassignment survives the deaths of leaders, new replicas and old replic
   made.run(to([4, 5, 3]));
   made.fence(1);
   made.fence(4);
-  assert.equal(made.standing(), [3, [3, 2]]);
+  assert.equal(made.partitionState(), [3, [3, 2]]);
   assert.equal(plan(made), [
     [4, 5, 3, 1, 2],
     [4, 5],
@@ -223,7 +223,7 @@ test('a reassignment survives the deaths of leaders, new replicas and old replic
   made.unfence(4);
   made.run(made.proposal([2, 3, 4, 5]));
   assert.equal(plan(made), [[4, 5, 3], [], []]);
-  assert.equal(made.standing(), [4, [4, 5, 3]]);
+  assert.equal(made.partitionState(), [4, [4, 5, 3]]);
 });
 
 test('a reassignment continues after a restart of the whole cluster', () => {
@@ -243,7 +243,7 @@ test('a reassignment continues after a restart of the whole cluster', () => {
 test('a restart completes a reassignment if all final replicas are in sync', () => {
   const made = cluster();
   for (const broker of [2, 3, 1]) made.fence(broker);
-  assert.equal(made.standing(), [-1, [1]]);
+  assert.equal(made.partitionState(), [-1, [1]]);
   made.run(to([1]));
   assert.equal(plan(made), [[1, 2, 3], [], [2, 3]], 'not completed before all brokers have started');
   const found = [{ broker: 1, leo: 5, lastEpoch: 0, hwm: 5 }];
@@ -252,7 +252,7 @@ test('a restart completes a reassignment if all final replicas are in sync', () 
     .map(({ id, directoryId }) => ({ broker: id, directoryId, rack: null }));
   made.run({ type: 'start-cluster', brokers, found: new Map([[0, found]]) });
   assert.equal(plan(made), [[1], [], []]);
-  assert.equal(made.standing(), [1, [1]]);
+  assert.equal(made.partitionState(), [1, [1]]);
 });
 
 test('a reassignment that waited for a possible leader can be completed on request', () => {
@@ -271,32 +271,32 @@ test('a reassignment that waited for a possible leader can be completed on reque
   made.world.dead.clear();
   assert.equal(made.run({ type: 'end-reassignments' }), { ended: [0] });
   assert.equal(plan(made), [[2], [], []]);
-  assert.equal(made.standing(), [2, [2]]);
+  assert.equal(made.partitionState(), [2, [2]]);
 });
 
 test('an invalid reassignment changes nothing, nor do the others in the same command', () => {
   const made = cluster();
   made.createTopic('u', [[1]]);
-  const refuses = (replicas: unknown, sentence: RegExp): void => {
+  const rejects = (replicas: unknown, message: RegExp): void => {
     const targets = [
       { topic: 'u', partition: 0, replicas: [2] },
       { topic: 't', partition: 0, replicas },
     ];
-    made.refuses({ type: 'reassign', targets } as Command, 'INVALID_REPLICA_ASSIGNMENT', sentence);
+    made.rejects({ type: 'reassign', targets } as Command, 'INVALID_REPLICA_ASSIGNMENT', message);
   };
-  refuses([], /at least one broker/);
-  refuses('1', /at least one broker/);
-  refuses([1, 1], /listed twice/);
-  refuses([1, 9], /broker 9 is not registered/);
-  refuses([1, '2'], /not registered/);
+  rejects([], /at least one broker/);
+  rejects('1', /at least one broker/);
+  rejects([1, 1], /listed twice/);
+  rejects([1, 9], /broker 9 is not registered/);
+  rejects([1, '2'], /not registered/);
   made.world.dead.add(4);
-  refuses([1, 4], /broker 4 is not running/);
-  made.refuses(to([1], { throttle: 0 }), 'INVALID_ARGUMENT', /throttle/);
+  rejects([1, 4], /broker 4 is not running/);
+  made.rejects(to([1], { throttle: 0 }), 'INVALID_ARGUMENT', /throttle/);
   const unknown = { type: 'reassign', targets: [{ topic: 't', partition: 1, replicas: [1] }] } as const;
-  made.refuses(unknown, 'UNKNOWN_TOPIC_OR_PARTITION');
+  made.rejects(unknown, 'UNKNOWN_TOPIC_OR_PARTITION');
   const twice = [0, 0].map((partition) => ({ topic: 't', partition, replicas: [1, 2] }));
-  made.refuses({ type: 'reassign', targets: twice }, 'INVALID_REPLICA_ASSIGNMENT', /listed twice/);
-  made.refuses({ type: 'reassign' } as unknown as Command, 'INVALID_ARGUMENT', /list of partitions/);
+  made.rejects({ type: 'reassign', targets: twice }, 'INVALID_REPLICA_ASSIGNMENT', /listed twice/);
+  made.rejects({ type: 'reassign' } as unknown as Command, 'INVALID_ARGUMENT', /list of partitions/);
 });
 
 test('new partitions get the final number of replicas of a topic that is being reassigned', () => {

@@ -10,15 +10,15 @@ function creation(part: object = {}): CreateTopic {
 
 test('a topic has one partition and three replicas by default', () => {
   const cluster = new TestCluster(5);
-  const answer = cluster.run(creation());
-  assert.equal(answer.assignments, [[1, 2, 3]]);
+  const result = cluster.run(creation());
+  assert.equal(result.assignments, [[1, 2, 3]]);
   const { partitions, ...topic } = cluster.image.topic('t') ?? {};
-  assert.equal(topic, { name: 't', topicId: answer.topicId, config: {} });
+  assert.equal(topic, { name: 't', topicId: result.topicId, config: {} });
   assert.equal(partitions, [0]);
   assert.equal(cluster.partition(), {
     id: 0,
     topic: 't',
-    topicId: answer.topicId,
+    topicId: result.topicId,
     partition: 0,
     replicas: [1, 2, 3],
     isr: [1, 2, 3],
@@ -32,7 +32,7 @@ test('a topic has one partition and three replicas by default', () => {
     missing: 0,
     lostDirectory: null,
   });
-  assert.is(cluster.image.topicById(answer.topicId)?.name, 't');
+  assert.is(cluster.image.topicById(result.topicId)?.name, 't');
 });
 
 test('a topic on a single broker has one replica by default', () => {
@@ -53,7 +53,7 @@ test('a topic has the replicas that brokers can take now, and notes the others',
   assert.is(cluster.partition('few').missing, 0);
   cluster.run(creation({ name: 'many', replicationFactor: 4 }));
   assert.equal([cluster.partition('many').replicas.length, cluster.partition('many').missing], [2, 2]);
-  cluster.refuses(creation({ name: 'u', minReplicas: 3 }), 'INVALID_REPLICATION_FACTOR', /2 are running/);
+  cluster.rejects(creation({ name: 'u', minReplicas: 3 }), 'INVALID_REPLICATION_FACTOR', /2 are running/);
   cluster.fence(1);
   cluster.run({ type: 'create-partitions', topic: 't', count: 3 });
   assert.equal([cluster.partition('t', 2).replicas, cluster.partition('t', 2).missing], [[4], 2]);
@@ -96,40 +96,40 @@ test('a broker that is being drained keeps its replicas and gets no new ones', (
   const added = cluster.image.partitions().filter(({ partition }) => partition > 0);
   for (const partition of added) assert.not.ok(partition.replicas.includes(replicas[1]));
   cluster.fence(replicas[0]);
-  assert.equal(cluster.standing(), [replicas[1], [replicas[1]]]);
+  assert.equal(cluster.partitionState(), [replicas[1], [replicas[1]]]);
   cluster.unfence(replicas[0]);
-  cluster.refuses(creation({ name: 'u', replicationFactor: 3 }), 'INVALID_REPLICATION_FACTOR');
+  cluster.rejects(creation({ name: 'u', replicationFactor: 3 }), 'INVALID_REPLICATION_FACTOR');
 });
 
-test('a replication factor above the number of brokers is refused', () => {
+test('a replication factor above the number of brokers is rejected', () => {
   const cluster = new TestCluster(3);
   const code = 'INVALID_REPLICATION_FACTOR';
-  cluster.refuses(creation({ replicationFactor: 4 }), code, /needs as many brokers; the cluster has 3/);
+  cluster.rejects(creation({ replicationFactor: 4 }), code, /needs as many brokers; the cluster has 3/);
   for (const replicationFactor of [0, -1, 1.5, Number.NaN, '2']) {
-    cluster.refuses(creation({ replicationFactor }), code, /whole number of at least 1/);
+    cluster.rejects(creation({ replicationFactor }), code, /whole number of at least 1/);
   }
 });
 
-test('an invalid number of partitions is refused', () => {
+test('an invalid number of partitions is rejected', () => {
   const cluster = new TestCluster(1);
   for (const partitions of [0, -1, 1.5, Number.NaN, 10_001, '2', 1e12]) {
-    cluster.refuses(creation({ partitions }), 'INVALID_PARTITIONS', /1 to 10000 partitions/);
+    cluster.rejects(creation({ partitions }), 'INVALID_PARTITIONS', /1 to 10000 partitions/);
   }
 });
 
 test('the name of the metadata log is reserved', () => {
   const cluster = new TestCluster(1);
   for (const name of ['__cluster_metadata', '__Cluster_Metadata'])
-    cluster.refuses(creation({ name }), 'INVALID_TOPIC_EXCEPTION', /reserved/);
+    cluster.rejects(creation({ name }), 'INVALID_TOPIC_EXCEPTION', /reserved/);
   for (const name of ['__cluster_metadata-0', '__cluster_metadata_']) cluster.run(creation({ name }));
 });
 
-test('an existing or invalid topic name is refused', () => {
+test('an existing or invalid topic name is rejected', () => {
   const cluster = new TestCluster(1);
   cluster.run(creation());
-  cluster.refuses(creation(), 'TOPIC_ALREADY_EXISTS', /^Topic 't' exists already\./);
+  cluster.rejects(creation(), 'TOPIC_ALREADY_EXISTS', /^Topic 't' exists already\./);
   for (const name of ['', '.', '..', 'a b', 'ä', 'a/b', 'x'.repeat(250), undefined, 7, 't\n']) {
-    cluster.refuses(creation({ name }), 'INVALID_TOPIC_EXCEPTION', /name must have 1 to 249/);
+    cluster.rejects(creation({ name }), 'INVALID_TOPIC_EXCEPTION', /name must have 1 to 249/);
   }
   cluster.run(creation({ name: 'x'.repeat(249) }));
 });
@@ -144,13 +144,13 @@ test('the validated configuration is stored, with only the given properties', ()
   });
 });
 
-test('an invalid configuration is refused', () => {
+test('an invalid configuration is rejected', () => {
   const cluster = new TestCluster(1);
   const wrong = [{ 'retention.mss': 1 }, { 'segment.bytes': 1 }, 'text', null, { 'retention.ms': null }];
-  for (const config of wrong) cluster.refuses(creation({ config }), 'INVALID_CONFIG');
+  for (const config of wrong) cluster.rejects(creation({ config }), 'INVALID_CONFIG');
   const lag = { 'min.compaction.lag.ms': 5 };
   cluster.run({ type: 'alter-broker-config', broker: -1, set: { 'max.compaction.lag.ms': 3 } });
-  cluster.refuses(creation({ config: lag }), 'INVALID_CONFIG', /must not be above/);
+  cluster.rejects(creation({ config: lag }), 'INVALID_CONFIG', /must not be above/);
 });
 
 test('replicas can be assigned explicitly, and the running ones are in sync', () => {
@@ -164,12 +164,12 @@ test('replicas can be assigned explicitly, and the running ones are in sync', ()
       ],
     }),
   );
-  assert.equal(cluster.standing('t', 0), [1, [1]]);
-  assert.equal(cluster.standing('t', 1), [2, [2, 1]]);
+  assert.equal(cluster.partitionState('t', 0), [1, [1]]);
+  assert.equal(cluster.partitionState('t', 1), [2, [2, 1]]);
   assert.equal(cluster.partition('t', 0).replicas, [3, 1]);
 });
 
-test('invalid assignments are refused', () => {
+test('invalid assignments are rejected', () => {
   const cluster = new TestCluster(3);
   cluster.fence(3);
   const wrong: [unknown, RegExp][] = [
@@ -182,23 +182,23 @@ test('invalid assignments are refused', () => {
     [[1], /must be a list of brokers/],
     [5, /must be a list of brokers/],
   ];
-  for (const [assignments, sentence] of wrong) {
-    cluster.refuses(creation({ assignments }), 'INVALID_REPLICA_ASSIGNMENT', sentence);
+  for (const [assignments, message] of wrong) {
+    cluster.rejects(creation({ assignments }), 'INVALID_REPLICA_ASSIGNMENT', message);
   }
-  cluster.refuses(creation({ assignments: [] }), 'INVALID_PARTITIONS');
-  cluster.refuses(
+  cluster.rejects(creation({ assignments: [] }), 'INVALID_PARTITIONS');
+  cluster.rejects(
     creation({ assignments: [[1]], partitions: 1 }),
     'INVALID_ARGUMENT',
     /leave out partitions/,
   );
-  cluster.refuses(creation({ assignments: [[1]], replicationFactor: 1 }), 'INVALID_ARGUMENT');
+  cluster.rejects(creation({ assignments: [[1]], replicationFactor: 1 }), 'INVALID_ARGUMENT');
 });
 
-test('validateOnly changes nothing, and refuses what would be refused', () => {
+test('validateOnly changes nothing, and rejects what would be rejected', () => {
   const cluster = new TestCluster(2);
   assert.equal(cluster.recordsOf(creation({ validateOnly: true })), []);
   assert.equal(cluster.run(creation({ validateOnly: true, partitions: 2 })).assignments.length, 2);
-  cluster.refuses(creation({ validateOnly: true, replicationFactor: 3 }), 'INVALID_REPLICATION_FACTOR');
+  cluster.rejects(creation({ validateOnly: true, replicationFactor: 3 }), 'INVALID_REPLICATION_FACTOR');
   cluster.run(creation());
   const more: Command = { type: 'create-partitions', topic: 't', count: 3, validateOnly: true };
   assert.equal(cluster.recordsOf(more), []);
@@ -207,14 +207,14 @@ test('validateOnly changes nothing, and refuses what would be refused', () => {
 test('deleting a topic deletes its partitions, and their ids are not reused', () => {
   const cluster = new TestCluster(2);
   const { topicId } = cluster.run(creation({ partitions: 3 }));
-  const answer = cluster.run({ type: 'delete-topic', name: 't' });
-  assert.equal(answer, { topicId, partitions: [0, 1, 2] });
+  const result = cluster.run({ type: 'delete-topic', name: 't' });
+  assert.equal(result, { topicId, partitions: [0, 1, 2] });
   const { image } = cluster;
   assert.is(image.topic('t'), undefined);
   assert.is(image.topicById(topicId), undefined);
   assert.is(image.partition(0), undefined);
   assert.equal(image.partitionsOn(1), []);
-  cluster.refuses({ type: 'delete-topic', name: 't' }, 'UNKNOWN_TOPIC_OR_PARTITION', /no topic 't'/);
+  cluster.rejects({ type: 'delete-topic', name: 't' }, 'UNKNOWN_TOPIC_OR_PARTITION', /no topic 't'/);
   const again = cluster.run(creation());
   assert.is.not(again.topicId, topicId);
   assert.is(cluster.partition().id, 3);
@@ -232,7 +232,7 @@ test('added partitions get the same number of replicas as the existing ones', ()
   assert.equal(cluster.image.topic('t')?.partitions, [0, 1, 3, 4]);
   assert.is(cluster.partition('t', 3).partition, 3);
   cluster.run({ type: 'create-partitions', topic: 't', count: 5, assignments: [[3, 1]] });
-  assert.equal(cluster.standing('t', 4), [3, [3, 1]]);
+  assert.equal(cluster.partitionState('t', 4), [3, [3, 1]]);
 });
 
 test('partitions that could not be created are removed again, and others get their numbers', () => {
@@ -247,13 +247,13 @@ test('partitions that could not be created are removed again, and others get the
   assert.equal(cluster.image.topic('t')?.partitions, [0, 1, 4]);
 });
 
-test('invalid additions of partitions are refused', () => {
+test('invalid additions of partitions are rejected', () => {
   const cluster = new TestCluster(3);
   cluster.run(creation({ partitions: 2, replicationFactor: 2 }));
   const adding = (part: object): Command => ({ type: 'create-partitions', topic: 't', count: 3, ...part });
-  cluster.refuses(adding({ topic: 'u' }), 'UNKNOWN_TOPIC_OR_PARTITION');
-  for (const count of [2, 1]) cluster.refuses(adding({ count }), 'INVALID_PARTITIONS', /only grow/);
-  for (const count of [0, 2.5, 10_001]) cluster.refuses(adding({ count }), 'INVALID_PARTITIONS');
+  cluster.rejects(adding({ topic: 'u' }), 'UNKNOWN_TOPIC_OR_PARTITION');
+  for (const count of [2, 1]) cluster.rejects(adding({ count }), 'INVALID_PARTITIONS', /only grow/);
+  for (const count of [0, 2.5, 10_001]) cluster.rejects(adding({ count }), 'INVALID_PARTITIONS');
   for (const assignments of [
     [[1]],
     [[1, 2, 3]],
@@ -264,7 +264,7 @@ test('invalid additions of partitions are refused', () => {
     ],
     [[1, 7]],
   ]) {
-    cluster.refuses(adding({ assignments }), 'INVALID_REPLICA_ASSIGNMENT');
+    cluster.rejects(adding({ assignments }), 'INVALID_REPLICA_ASSIGNMENT');
   }
 });
 
@@ -274,11 +274,11 @@ test('when all partition ids are used, no more partitions can be created', () =>
   const { nextBrokerEpoch, nextProducerId } = cluster.image.fields;
   const nextPartition = MAX_PARTITIONS - 1;
   cluster.commit([{ type: 'ids', nextPartition, nextBrokerEpoch, nextProducerId }]);
-  cluster.refuses(creation({ name: 'u', partitions: 2 }), 'INVALID_PARTITIONS', /and 1 are left/);
+  cluster.rejects(creation({ name: 'u', partitions: 2 }), 'INVALID_PARTITIONS', /and 1 are left/);
   const more: Command = { type: 'create-partitions', topic: 't', count: 4 };
-  cluster.refuses(more, 'INVALID_PARTITIONS', /and 1 are left/);
+  cluster.rejects(more, 'INVALID_PARTITIONS', /and 1 are left/);
   cluster.run(creation({ name: 'u' }));
-  cluster.refuses(creation({ name: 'v' }), 'INVALID_PARTITIONS', /and 0 are left/);
+  cluster.rejects(creation({ name: 'v' }), 'INVALID_PARTITIONS', /and 0 are left/);
 });
 
 test.run();

@@ -5,7 +5,7 @@ import { TidemarkError } from '../../../../src/engine/common/errors.ts';
 import type { Acl } from '../../../../src/engine/core/access/acl.ts';
 import { decodeRecords } from '../../../../src/engine/core/metadata/decode-records.ts';
 import { encodeRecords, type MetadataRecord } from '../../../../src/engine/core/metadata/records.ts';
-import { refusal } from '../../client/refusals.ts';
+import { rejection } from '../../client/refusals.ts';
 import { directoryOf, uuidOf } from './fixtures.ts';
 
 const topicId = uuidOf('topic');
@@ -80,11 +80,11 @@ function decode(records: unknown): MetadataRecord[] {
   return decodeRecords(Buffer.from(JSON.stringify(records)), 'entry 7 of /data/log');
 }
 
-function refused(records: unknown, sentence: RegExp): void {
+function rejected(records: unknown, message: RegExp): void {
   assert.throws(
     () => decode(records),
-    refusal('DATA_DIRECTORY_INVALID', sentence),
-    `${JSON.stringify(records)} should be refused by ${sentence}`,
+    rejection('DATA_DIRECTORY_INVALID', message),
+    `${JSON.stringify(records)} should be rejected by ${message}`,
   );
 }
 
@@ -97,15 +97,15 @@ test('records are decoded as they were encoded, at any byte offset', () => {
   assert.equal(decodeRecords(encodeRecords([]), 'here'), []);
 });
 
-test('unknown types, fields and versions are refused as those of a newer Tidemark', () => {
+test('unknown types, fields and versions are rejected as those of a newer Tidemark', () => {
   const newer = /newer version of Tidemark/;
-  refused([...all, { type: 'future', id: 1 }], newer);
-  refused([{ type: 'toString' }], newer);
-  refused([{ ...all[0], version: 2 }], newer);
-  for (const record of all) refused([{ ...record, colour: 1 }], newer);
+  rejected([...all, { type: 'future', id: 1 }], newer);
+  rejected([{ type: 'toString' }], newer);
+  rejected([{ ...all[0], version: 2 }], newer);
+  for (const record of all) rejected([{ ...record, colour: 1 }], newer);
 });
 
-test('a missing field, or one of the wrong type, is refused', () => {
+test('a missing field, or one of the wrong type, is rejected', () => {
   const both = ['eligible', 'adding', 'removing', 'throttle', 'missing', 'lostDirectory'];
   const optional: Record<string, readonly string[]> = {
     partition: both,
@@ -118,46 +118,46 @@ test('a missing field, or one of the wrong type, is refused', () => {
       for (const wrong of [true, { a: [] }, [[]], 'with spaces ', -7, 1.5, 2 ** 60, [1, 1], [0]]) {
         const isFree = anyText.includes(name) || (record.type === 'user' && name === 'name');
         if (isFree && typeof wrong === 'string') continue;
-        refused(
+        rejected(
           [{ ...record, [name]: wrong }],
           new RegExp(`${name} of record 0 \\(${record.type}\\) must be`),
         );
       }
       const { [name as 'type']: _, ...rest } = record;
       if (optional[record.type]?.includes(name)) assert.equal(decode([rest]), [rest]);
-      else refused([rest], new RegExp(`${name} of record 0`));
+      else rejected([rest], new RegExp(`${name} of record 0`));
     }
   }
 });
 
-test('a partition with contradictory fields is refused', () => {
+test('a partition with contradictory fields is rejected', () => {
   const partition = all.find(({ type }) => type === 'partition');
-  refused([{ ...partition, isr: [3] }], /its ISR must be some of its replicas/);
-  refused([{ ...partition, leader: 2 }], /its leader must be in its ISR/);
-  refused([{ ...partition, adding: [3] }], /must be among its replicas/);
-  refused([{ ...partition, removing: [3] }], /must be among its replicas/);
-  refused([{ ...partition, eligible: [3] }], /eligible brokers must be among its replicas/);
-  refused([{ ...partition, eligible: [1] }], /and not in its ISR/);
-  refused([{ ...partition, isr: [] }], /isr .* at least 1 different brokers/);
+  rejected([{ ...partition, isr: [3] }], /its ISR must be some of its replicas/);
+  rejected([{ ...partition, leader: 2 }], /its leader must be in its ISR/);
+  rejected([{ ...partition, adding: [3] }], /must be among its replicas/);
+  rejected([{ ...partition, removing: [3] }], /must be among its replicas/);
+  rejected([{ ...partition, eligible: [3] }], /eligible brokers must be among its replicas/);
+  rejected([{ ...partition, eligible: [1] }], /and not in its ISR/);
+  rejected([{ ...partition, isr: [] }], /isr .* at least 1 different brokers/);
 });
 
-test('anything but a list of records is refused', () => {
-  for (const value of [{}, 'text', 5, null]) refused(value, /must be a list of records/);
-  for (const value of [null, 5, [], 'text']) refused([value], /record 0 must be an object/);
-  refused([{}], /type of record 0 must be a string/);
+test('anything but a list of records is rejected', () => {
+  for (const value of [{}, 'text', 5, null]) rejected(value, /must be a list of records/);
+  for (const value of [null, 5, [], 'text']) rejected([value], /record 0 must be an object/);
+  rejected([{}], /type of record 0 must be a string/);
   const broken = (bytes: Uint8Array) => () => decodeRecords(bytes, 'here');
-  assert.throws(broken(Buffer.from('[{')), refusal('DATA_DIRECTORY_INVALID', /not JSON/));
-  assert.throws(broken(Buffer.from([0x5b, 0xff, 0x5d])), refusal('DATA_DIRECTORY_INVALID', /not UTF-8/));
-  assert.throws(broken(new Uint8Array(0)), refusal('DATA_DIRECTORY_INVALID', /not JSON/));
+  assert.throws(broken(Buffer.from('[{')), rejection('DATA_DIRECTORY_INVALID', /not JSON/));
+  assert.throws(broken(Buffer.from([0x5b, 0xff, 0x5d])), rejection('DATA_DIRECTORY_INVALID', /not UTF-8/));
+  assert.throws(broken(new Uint8Array(0)), rejection('DATA_DIRECTORY_INVALID', /not JSON/));
 });
 
-test('a configuration property named __proto__ is refused', () => {
+test('a configuration property named __proto__ is rejected', () => {
   const text = `[{"type":"topic-config","topicId":"${topicId}","config":{"__proto__":{}}}]`;
   const decoding = () => decodeRecords(Buffer.from(text), 'here');
-  assert.throws(decoding, refusal('DATA_DIRECTORY_INVALID', /config of record 0/));
+  assert.throws(decoding, rejection('DATA_DIRECTORY_INVALID', /config of record 0/));
 });
 
-test('changed bytes are either decoded or refused with an error', () => {
+test('changed bytes are either decoded or rejected with an error', () => {
   const whole = encodeRecords(all);
   const flips = fc.array(fc.tuple(fc.nat(whole.length - 1), fc.nat(255)), { minLength: 1, maxLength: 3 });
   fc.assert(

@@ -19,7 +19,7 @@ function cluster(least = 2, config: object = {}): TestCluster {
 }
 
 /** Leader, ISR and eligible replicas. */
-function standing(made: TestCluster): [number, readonly number[], readonly number[]] {
+function partitionState(made: TestCluster): [number, readonly number[], readonly number[]] {
   const { leader, isr, eligible } = made.partition();
   return [leader, isr, eligible];
 }
@@ -35,14 +35,14 @@ function unclean(): Command {
 test('a replica that left the ISR after commits had stopped can replace the last member (KIP-966)', () => {
   const made = cluster();
   made.fence(3);
-  assert.equal(standing(made), [1, [1, 2], []], 'two are enough, and go on without the third');
+  assert.equal(partitionState(made), [1, [1, 2], []], 'two are enough, and go on without the third');
   made.fence(2);
-  assert.equal(standing(made), [1, [1], [2]]);
+  assert.equal(partitionState(made), [1, [1], [2]]);
   made.unfence(2);
   made.unfence(3);
-  assert.equal(standing(made), [1, [1], [2]], 'only replicas that have caught up are in sync');
+  assert.equal(partitionState(made), [1, [1], [2]], 'only replicas that have caught up are in sync');
   made.fence(1);
-  assert.equal(standing(made), [2, [2], [1]]);
+  assert.equal(partitionState(made), [2, [2], [1]]);
   assert.is(made.partition().epoch, 1);
 });
 
@@ -50,12 +50,12 @@ test('a replica that left the ISR while records were still committed is never el
   const made = cluster();
   made.run(made.proposal([1, 2]));
   made.run(made.proposal([1]));
-  assert.equal(standing(made), [1, [1], [2]]);
+  assert.equal(partitionState(made), [1, [1], [2]]);
   made.fence(2);
   made.fence(1);
-  assert.equal(standing(made), [-1, [1], [2]], 'broker 3 runs, but cannot lead');
+  assert.equal(partitionState(made), [-1, [1], [2]], 'broker 3 runs, but cannot lead');
   made.unfence(2);
-  assert.equal(standing(made), [2, [2], [1]]);
+  assert.equal(partitionState(made), [2, [2], [1]]);
 });
 
 test('no replica is eligible once enough are in sync again', () => {
@@ -63,7 +63,7 @@ test('no replica is eligible once enough are in sync again', () => {
   made.run(made.proposal([1, 2]));
   made.run(made.proposal([1]));
   made.run(made.proposal([1, 3]));
-  assert.equal(standing(made), [1, [1, 3], []]);
+  assert.equal(partitionState(made), [1, [1, 3], []]);
 });
 
 test('lowering min.insync.replicas ends eligibility, because records are committed again', () => {
@@ -75,15 +75,15 @@ test('lowering min.insync.replicas ends eligibility, because records are committ
     made.run(made.proposal([1, 2]));
     made.run(made.proposal([1]));
     made.run(change);
-    assert.equal(standing(made), [1, [1], []]);
+    assert.equal(partitionState(made), [1, [1], []]);
   }
   const made = new TestCluster(3);
   made.run({ type: 'alter-broker-config', broker: -1, set: { 'min.insync.replicas': 2 } });
   made.createTopic('t', [[1, 2]]);
   made.run(made.proposal([1]));
-  assert.equal(standing(made), [1, [1], [2]]);
+  assert.equal(partitionState(made), [1, [1], [2]]);
   made.run({ type: 'alter-broker-config', broker: -1, set: { 'min.insync.replicas': 1 } });
-  assert.equal(standing(made), [1, [1], []]);
+  assert.equal(partitionState(made), [1, [1], []]);
 });
 
 test('a replica that was emptied is not eligible', () => {
@@ -91,17 +91,17 @@ test('a replica that was emptied is not eligible', () => {
   made.run(made.proposal([1, 2]));
   made.run(made.proposal([1]));
   made.register(2, uuidOf('another'));
-  assert.equal(standing(made), [1, [1], []]);
+  assert.equal(partitionState(made), [1, [1], []]);
 });
 
 test('a replica that is about to lose records is not eligible', () => {
   const made = cluster(3);
   made.run(made.proposal([1, 3], { losing: 2 }));
-  assert.equal(standing(made), [1, [1, 3], []]);
+  assert.equal(partitionState(made), [1, [1, 3], []]);
   made.run(made.proposal([1]));
-  assert.equal(standing(made), [1, [1], [3]]);
+  assert.equal(partitionState(made), [1, [1], [3]]);
   made.run(made.proposal([1], { losing: 3 }));
-  assert.equal(standing(made), [1, [1], []]);
+  assert.equal(partitionState(made), [1, [1], []]);
 });
 
 test('a broker that returns without its log is not eligible, because it gets a new one', () => {
@@ -111,19 +111,19 @@ test('a broker that returns without its log is not eligible, because it gets a n
   made.world.closedLogs.add('2 0');
   made.register(2);
   made.unfence(2);
-  assert.equal(standing(made), [1, [1], []]);
+  assert.equal(partitionState(made), [1, [1], []]);
 });
 
-test('a replica with a damaged log is not eligible under a later leader, which repairs it', () => {
+test('a replica with a corrupt log is not eligible under a later leader, which repairs it', () => {
   const made = cluster();
   made.run(made.proposal([1, 2]));
   made.fence(2);
   made.fence(1);
   made.world.closedLogs.add('2 0');
   made.unfence(2);
-  assert.equal(standing(made), [-1, [1], [2]]);
+  assert.equal(partitionState(made), [-1, [1], [2]]);
   made.unfence(1);
-  assert.equal(standing(made), [1, [1], []]);
+  assert.equal(partitionState(made), [1, [1], []]);
 });
 
 test('an eligible replica replaces the last member of the ISR if that has lost its directory', () => {
@@ -135,7 +135,7 @@ test('an eligible replica replaces the last member of the ISR if that has lost i
   made.unfence(1);
   assert.is(made.partition().lostDirectory, directoryOf(1));
   made.unfence(2);
-  assert.equal(standing(made), [2, [2], []]);
+  assert.equal(partitionState(made), [2, [2], []]);
   assert.is(made.partition().lostDirectory, null);
 });
 
@@ -147,7 +147,7 @@ test('an eligible replica leads after a start if no member of the ISR can', () =
     const logs = found.map((broker) => ({ broker, leo: 9 * broker, lastEpoch: 0, hwm: 5 }));
     const brokers = [1, 2, 3].map((broker) => ({ broker, directoryId: directoryOf(broker), rack: null }));
     made.run({ type: 'start-cluster', brokers, found: new Map([[0, logs]]) });
-    assert.equal(standing(made), [2, [2], []]);
+    assert.equal(partitionState(made), [2, [2], []]);
   }
 });
 
@@ -155,12 +155,12 @@ test('a replica that may lack acknowledged records leads only after an unclean e
   const made = cluster(1);
   made.run(made.proposal([1, 2]));
   made.run(made.proposal([1]));
-  made.refuses(unclean(), 'ELECTION_NOT_NEEDED');
+  made.rejects(unclean(), 'ELECTION_NOT_NEEDED');
   made.fence(1);
-  assert.equal(standing(made), [-1, [1], []]);
+  assert.equal(partitionState(made), [-1, [1], []]);
   made.world.logEnds.set('2 0', end(5)).set('3 0', end(7));
   assert.equal(made.run(unclean()), { leader: 3 });
-  assert.equal(standing(made), [3, [3], []]);
+  assert.equal(partitionState(made), [3, [3], []]);
   assert.is(made.partition().epoch, 2);
 });
 
@@ -178,8 +178,8 @@ test('an unclean election needs a live replica with a log', () => {
   made.fence(1);
   made.fence(2);
   made.world.closedLogs.add('3 0');
-  made.refuses(unclean(), 'ELIGIBLE_LEADERS_NOT_AVAILABLE');
-  assert.equal(standing(made), [-1, [1], []]);
+  made.rejects(unclean(), 'ELIGIBLE_LEADERS_NOT_AVAILABLE');
+  assert.equal(partitionState(made), [-1, [1], []]);
 });
 
 test('unclean elections can be allowed at the creation of a topic, or when it has no leader already', () => {
@@ -188,26 +188,26 @@ test('unclean elections can be allowed at the creation of a topic, or when it ha
   allowed.run(allowed.proposal([1]));
   allowed.world.logEnds.set('3 0', end(7));
   allowed.fence(1);
-  assert.equal(standing(allowed), [3, [3], []]);
+  assert.equal(partitionState(allowed), [3, [3], []]);
   const late = cluster(1);
   late.run(late.proposal([1]));
   late.fence(1);
   assert.is(late.partition().leader, -1);
   late.run({ type: 'alter-topic-config', topic: 't', set: property });
-  assert.equal(standing(late), [2, [2], []]);
+  assert.equal(partitionState(late), [2, [2], []]);
 });
 
 test('after an unclean election no previous replica is eligible, because its extra records are cut', () => {
   const made = cluster(3);
   made.run(made.proposal([1, 2]));
   made.run(made.proposal([1]));
-  assert.equal(standing(made), [1, [1], [2, 3]]);
+  assert.equal(partitionState(made), [1, [1], [2, 3]]);
   made.fence(2);
   made.fence(3);
   made.fence(1);
   made.world.closedLogs.add('1 0').add('2 0');
   made.unfence(3);
-  assert.equal(standing(made), [3, [3], [1, 2].filter((id) => !made.world.closedLogs.has(`${id} 0`))]);
+  assert.equal(partitionState(made), [3, [3], [1, 2].filter((id) => !made.world.closedLogs.has(`${id} 0`))]);
 });
 
 test('an unclean election prefers members of the ISR, so that nothing is lost if possible', () => {
@@ -215,7 +215,7 @@ test('an unclean election prefers members of the ISR, so that nothing is lost if
   made.run(made.proposal([1, 3]));
   made.world.logEnds.set('2 0', end(100));
   made.fence(1);
-  assert.equal(standing(made), [3, [3], []]);
+  assert.equal(partitionState(made), [3, [3], []]);
 });
 
 test.run();

@@ -12,7 +12,7 @@ import {
 } from '../../../../src/engine/core/metadata/image.ts';
 import type { MetadataRecord } from '../../../../src/engine/core/metadata/records.ts';
 import type { LogEnd } from '../../../../src/engine/core/metadata/startup-election.ts';
-import { refusal } from '../../client/refusals.ts';
+import { rejection } from '../../client/refusals.ts';
 
 /** A recognizable id of 22 characters. */
 export function uuidOf(text: string): string {
@@ -77,8 +77,8 @@ export class TestCluster {
   }
 
   start(racks: readonly (string | null)[]): void {
-    const introduced = racks.map((rack, n) => ({ broker: n + 1, directoryId: directoryOf(n + 1), rack }));
-    this.run({ type: 'start-cluster', brokers: introduced, found: new Map() });
+    const registrations = racks.map((rack, n) => ({ broker: n + 1, directoryId: directoryOf(n + 1), rack }));
+    this.run({ type: 'start-cluster', brokers: registrations, found: new Map() });
   }
 
   /** Decides on a command and applies its records. */
@@ -95,12 +95,12 @@ export class TestCluster {
     this.image = apply(this.image, records, this.image.offset + 1, 1);
   }
 
-  /** Checks that the command is refused with this code, and changes nothing. */
-  refuses(command: Command, code: ErrorCode, sentence?: RegExp): void {
+  /** Checks that the command is rejected with this code, and changes nothing. */
+  rejects(command: Command, code: ErrorCode, message?: RegExp): void {
     const decision = decide(this.image, command, this.world);
     assert.ok(
-      refusal(code, sentence)(decision.rejection),
-      `expected ${code} ${sentence ?? ''}, got ${decision.rejection?.code} ${decision.rejection?.message}`,
+      rejection(code, message)(decision.rejection),
+      `expected ${code} ${message ?? ''}, got ${decision.rejection?.code} ${decision.rejection?.message}`,
     );
     assert.equal(decision.records, []);
   }
@@ -142,7 +142,7 @@ export class TestCluster {
   }
 
   /** The leader and the ISR. */
-  standing(topic = 't', index = 0): [number, readonly number[]] {
+  partitionState(topic = 't', index = 0): [number, readonly number[]] {
     const { leader, isr } = this.partition(topic, index);
     return [leader, isr];
   }

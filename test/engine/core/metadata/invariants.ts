@@ -26,7 +26,7 @@ export class InvariantChecker {
       this.#registrations.set(epoch, registration);
     }
     for (const partition of image.partitions()) {
-      checkStanding(image, partition);
+      checkPartitionState(image, partition);
       this.#checkIdentity(partition);
       this.#checkEpochs(partition);
       this.#checkHolders(image, partition, command);
@@ -78,7 +78,7 @@ export class InvariantChecker {
     this.#holders.set(id, new Set([...(isKept ? (holders ?? []) : []), ...isr.map(directory)]));
   }
 
-  /** A running broker gets damaged records from the leader, and one that reports it is about to lose some. */
+  /** A running broker gets corrupt records from the leader, and one that reports it is about to lose some. */
   #loseLogs(
     image: MetadataImage,
     { id, isr, leader, replicas }: MetadataPartition,
@@ -108,7 +108,7 @@ export class InvariantChecker {
   }
 }
 
-function checkStanding(image: MetadataImage, partition: MetadataPartition): void {
+function checkPartitionState(image: MetadataImage, partition: MetadataPartition): void {
   const { id, isr, replicas, leader, eligible, adding, removing, lostDirectory } = partition;
   const which = `partition ${id}`;
   assert.ok(isr.length > 0, `${which}: the ISR is empty`);

@@ -85,7 +85,7 @@ const places = (freeBytes: readonly number[], racks: readonly (string | null)[] 
   freeBytes.map((each, n) => ({ id: n + 1, rack: racks[n] ?? null, freeBytes: each }));
 const idsOf = (some: readonly { readonly id: number }[]): number[] => some.map(({ id }) => id);
 
-test('a disk with much less room than others gets no new replicas, while the others suffice', () => {
+test('a disk with much less free space than others gets no new replicas, while the others suffice', () => {
   assert.equal(idsOf(withFreeSpace(places([100, 49, 51]), 2)), [1, 3]);
   assert.equal(idsOf(withFreeSpace(places([100, 49, 51]), 3)), [1, 2, 3]);
   assert.equal(idsOf(withFreeSpace(places([0, 0]), 1)), [1, 2]);

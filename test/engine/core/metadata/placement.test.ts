@@ -2,7 +2,7 @@ import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { placeReplicas, requireBrokers } from '../../../../src/engine/core/metadata/placement.ts';
-import { refusal } from '../../client/refusals.ts';
+import { rejection } from '../../client/refusals.ts';
 
 const cluster = fc.integer({ min: 1, max: 12 }).chain((count) =>
   fc.record({
@@ -31,11 +31,11 @@ test('a topic needs as many running brokers as replicas, and at least one', () =
   requireBrokers(2, candidates(2, 1));
   assert.throws(
     () => requireBrokers(3, candidates(2, 1)),
-    refusal('INVALID_REPLICATION_FACTOR', /2 are running\. The disk is full\./),
+    rejection('INVALID_REPLICATION_FACTOR', /2 are running\. The disk is full\./),
   );
   assert.throws(
     () => requireBrokers(1, candidates(0, 1)),
-    refusal('INVALID_REPLICATION_FACTOR', /^No broker is running\. The disk is full\./),
+    rejection('INVALID_REPLICATION_FACTOR', /^No broker is running\. The disk is full\./),
   );
 });
 
@@ -83,9 +83,9 @@ test('the partitions of a dead leader fall to all other brokers evenly', () => {
   const brokers = [1, 2, 3, 4, 5];
   const placed = placeReplicas(brokers, 100, 3, 0);
   for (const dead of brokers) {
-    const heirs = placed.filter(([leader]) => leader === dead).map(([, heir]) => heir);
+    const newLeaders = placed.filter(([leader]) => leader === dead).map(([, newLeader]) => newLeader);
     const others = brokers.filter((id) => id !== dead);
-    assert.equal(counts(others, heirs), [5, 5, 5, 5], `heirs of ${dead}`);
+    assert.equal(counts(others, newLeaders), [5, 5, 5, 5], `new leaders of ${dead}`);
   }
 });
 

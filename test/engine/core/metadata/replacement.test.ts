@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Replacement } from '../../../../src/engine/core/metadata/replacement.ts';
-import { refusal } from '../../client/refusals.ts';
+import { rejection } from '../../client/refusals.ts';
 
 function replacement(racks: readonly (string | null)[], load: readonly number[] = []): Replacement {
   const places = racks.map((rack, n) => ({ id: n + 1, rack }));
@@ -35,15 +35,15 @@ test('a replacement takes the same position, and keeps the racks apart', () => {
   assert.equal(replacement([null, null, null], [1, 1, 0]).replace([2, 1], 2), [3, 1]);
 });
 
-test('too few brokers for the replicas are refused', () => {
+test('too few brokers for the replicas are rejected', () => {
   const chosen = replacement([null, null]);
   assert.throws(
     () => chosen.extend([1], 3),
-    refusal('INVALID_REPLICATION_FACTOR', /no broker for replica 3 of a partition: .* is 2,/),
+    rejection('INVALID_REPLICATION_FACTOR', /no broker for replica 3 of a partition: .* is 2,/),
   );
   assert.throws(
     () => chosen.replace([1, 2], 2),
-    refusal('INVALID_REPLICATION_FACTOR', /replica 2 of a partition, besides broker 2/),
+    rejection('INVALID_REPLICATION_FACTOR', /replica 2 of a partition, besides broker 2/),
   );
 });
 

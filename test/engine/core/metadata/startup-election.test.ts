@@ -16,8 +16,8 @@ const found = (broker: number, leo: number, lastEpoch = 0, hwm = 0): RecoveredRe
 const before = { leader: 2, isr: [1, 2, 3] };
 
 test('the previous leader leads again if no log is longer', () => {
-  const standing = electAtStart(before, [found(1, 10), found(2, 10), found(3, 9)]);
-  assert.equal(standing, { leader: 2, isr: [1, 2, 3] });
+  const partitionState = electAtStart(before, [found(1, 10), found(2, 10), found(3, 9)]);
+  assert.equal(partitionState, { leader: 2, isr: [1, 2, 3] });
 });
 
 test('a longer log leads, and a newer epoch counts more than a higher offset', () => {
@@ -44,8 +44,8 @@ test('records that every replica has lost keep none of them out of the ISR', () 
 });
 
 test('a replica outside the ISR never leads, however long its log is', () => {
-  const standing = electAtStart({ leader: 1, isr: [1, 2] }, [found(3, 100, 9, 100)]);
-  assert.equal(standing, { leader: -1, isr: [1, 2] });
+  const partitionState = electAtStart({ leader: 1, isr: [1, 2] }, [found(3, 100, 9, 100)]);
+  assert.equal(partitionState, { leader: -1, isr: [1, 2] });
 });
 
 test('the leader is a member of the ISR, and no member has a longer log', () => {
@@ -59,10 +59,10 @@ test('the leader is a member of the ISR, and no member has a longer log', () => 
     fc.property(fc.array(replica, { minLength: 1, maxLength: 5 }), fc.nat(4), (replicas, leader) => {
       const all = replicas.map((each, n) => ({ ...each, broker: n + 1 }));
       const isr = all.filter(({ isMember }) => isMember).map(({ broker }) => broker);
-      const standing = electAtStart({ leader: leader + 1, isr }, all);
-      if (isr.length === 0) return assert.is(standing.leader, -1);
-      assert.ok(standing.isr.includes(standing.leader));
-      const elected = all[standing.leader - 1];
+      const partitionState = electAtStart({ leader: leader + 1, isr }, all);
+      if (isr.length === 0) return assert.is(partitionState.leader, -1);
+      assert.ok(partitionState.isr.includes(partitionState.leader));
+      const elected = all[partitionState.leader - 1];
       for (const broker of isr) {
         const other = all[broker - 1];
         assert.ok(other.lastEpoch <= elected.lastEpoch);

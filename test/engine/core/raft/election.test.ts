@@ -37,7 +37,7 @@ test('a vote is persisted before it is sent', () => {
   assert.equal(out.persist.hardState, { term: 5, vote: member(2) });
 });
 
-test('a new term is persisted before it is sent, even if the vote is refused', () => {
+test('a new term is persisted before it is sent, even if the vote is rejected', () => {
   const out = new LoneNode({ terms: [4] }).requestVote(2, 5, [0, 0]);
   assert.is(isGranted(out), false);
   assert.equal(out.persist.hardState, { term: 5, vote: undefined });
@@ -68,7 +68,7 @@ test('a pre-vote changes neither term nor vote, and is granted to every candidat
   assert.equal([lone.node.term, lone.node.vote], [1, undefined]);
 });
 
-test('votes are refused while a leader is alive, except for a transfer', () => {
+test('votes are rejected while a leader is alive, except for a transfer', () => {
   const following = (): LoneNode => {
     const lone = new LoneNode();
     lone.append(3, 1, [0, 0], []);
@@ -134,7 +134,7 @@ test('votes of other nodes, lost directories and other terms do not count', () =
   assert.is(lone.node.role, 'pre-candidate');
 });
 
-test('a candidate that a majority has refused becomes a follower', () => {
+test('a candidate that a majority has rejected becomes a follower', () => {
   const lone = new LoneNode();
   lone.step({ kind: 'campaign' });
   lone.receive(2, { kind: 'vote-response', term: 0, isPreVote: true, isGranted: false });
@@ -149,7 +149,7 @@ test('after a death a split vote is repeated at once', () => {
   for (const id of [1, 2]) cluster.step(id, { kind: 'peer-lost', peer: 3 }, { kind: 'campaign' });
   cluster.settle();
   assert.equal([cluster.raft(1).role, cluster.raft(2).role], ['candidate', 'candidate']);
-  cluster.pass(60);
+  cluster.advance(60);
   assert.equal([cluster.raft(1).role, cluster.raft(2).role].sort(), ['follower', 'leader']);
 });
 
@@ -157,12 +157,12 @@ test('a leader that loses its majority to deaths campaigns at once', () => {
   const cluster = new RaftCluster({ options: { lostLeaderDelayMs: 30 } }).start(1, 2, 3).elect(1);
   cluster.crash(2);
   for (const id of [1, 3]) cluster.step(id, { kind: 'peer-lost', peer: 2 });
-  cluster.pass(100);
+  cluster.advance(100);
   cluster.restart(2);
   cluster.crash(3);
   for (const id of [1, 2]) cluster.step(id, { kind: 'peer-lost', peer: 3 });
   assert.is(cluster.raft(1).role, 'follower');
-  cluster.pass(60);
+  cluster.advance(60);
   assert.equal([cluster.raft(1).role, cluster.raft(1).term, cluster.raft(2).role], ['leader', 2, 'follower']);
 });
 
@@ -176,29 +176,29 @@ test('a split vote is repeated at once when the last voter without a vote dies',
   assert.ok(candidate.node.dueMs <= candidate.nowMs + 30, `${candidate.node.dueMs - candidate.nowMs} ms`);
 });
 
-test('a candidate waits for the timeout while votes may still arrive, or if it was refused', () => {
+test('a candidate waits for the timeout while votes may still arrive, or if it was rejected', () => {
   const candidate = new LoneNode({ options: { lostLeaderDelayMs: 30 } });
   candidate.step({ kind: 'campaign' });
   candidate.receive(2, { kind: 'vote-response', term: 1, isPreVote: true, isGranted: true });
   candidate.receive(2, { kind: 'vote-response', term: 1, isPreVote: false, isGranted: false });
   assert.is(candidate.node.role, 'candidate');
   assert.ok(candidate.node.dueMs >= candidate.nowMs + 200, `${candidate.node.dueMs - candidate.nowMs} ms`);
-  const refused = new LoneNode({ options: { lostLeaderDelayMs: 30 } });
-  refused.step({ kind: 'peer-lost', peer: 3 }, { kind: 'campaign' });
-  refused.receive(2, { kind: 'vote-response', term: 0, isPreVote: true, isGranted: false });
-  assert.is(refused.node.role, 'pre-candidate');
-  assert.ok(refused.node.dueMs >= refused.nowMs + 200, `${refused.node.dueMs - refused.nowMs} ms`);
+  const rejected = new LoneNode({ options: { lostLeaderDelayMs: 30 } });
+  rejected.step({ kind: 'peer-lost', peer: 3 }, { kind: 'campaign' });
+  rejected.receive(2, { kind: 'vote-response', term: 0, isPreVote: true, isGranted: false });
+  assert.is(rejected.node.role, 'pre-candidate');
+  assert.ok(rejected.node.dueMs >= rejected.nowMs + 200, `${rejected.node.dueMs - rejected.nowMs} ms`);
 });
 
 test('a voter that was cut off returns without a new term', () => {
   const cluster = new RaftCluster().start(1, 2, 3).elect(1);
-  cluster.pass(20_000, cutOff(3));
+  cluster.advance(20_000, cutOff(3));
   assert.is(cluster.raft(3).role, 'pre-candidate');
-  cluster.pass(1_000);
+  cluster.advance(1_000);
   assert.equal([cluster.raft(3).term, cluster.raft(1).role, cluster.raft(3).role], [1, 'leader', 'follower']);
 });
 
-test('a node that is not a voter by its own log still answers a candidate', () => {
+test('a node that is not a voter by its own log still responds to a candidate', () => {
   const lone = new LoneNode({ id: 4 });
   assert.is(lone.node.role, 'observer');
   assert.is(isGranted(lone.requestVote(2, 5, [0, 0])), true);

@@ -4,7 +4,7 @@ import type { RaftOutput } from '../../../../src/engine/core/raft/index.ts';
 import type { AppendResponse } from '../../../../src/engine/core/raft/messages.ts';
 import { bytes, entry, isInvariantError, LoneNode, member, votersOf } from './raft-cluster.ts';
 
-function answer(out: RaftOutput): AppendResponse {
+function respond(out: RaftOutput): AppendResponse {
   assert.is(out.messages.length, 1);
   return out.messages[0] as AppendResponse;
 }
@@ -17,15 +17,15 @@ test('entries that follow the log are appended, persisted and then confirmed', (
   const lone = new LoneNode({ terms: [1] });
   const out = lone.append(2, 3, [1, 1], [2, 3]);
   assert.equal(out.persist.entries, [entry(2, 2), entry(3, 3)]);
-  assert.equal([answer(out).isAccepted, answer(out).index], [true, 3]);
+  assert.equal([respond(out).isAccepted, respond(out).index], [true, 3]);
   assert.equal(lone.node.leader, member(2));
 });
 
 test('entries after a gap are rejected, with the index from which to continue', () => {
   const lone = new LoneNode({ terms: [1, 1, 2, 2] });
-  const short = answer(lone.append(2, 3, [9, 3], [3]));
+  const short = respond(lone.append(2, 3, [9, 3], [3]));
   assert.equal([short.isAccepted, short.index, short.conflictTerm, short.conflictIndex], [false, 9, 0, 5]);
-  const other = answer(lone.append(2, 3, [4, 3], [3]));
+  const other = respond(lone.append(2, 3, [4, 3], [3]));
   assert.equal([other.isAccepted, other.index, other.conflictTerm, other.conflictIndex], [false, 4, 2, 3]);
   assert.equal(terms(lone), [1, 1, 2, 2]);
 });
@@ -43,7 +43,7 @@ test('an old append removes nothing that came after it', () => {
   const out = lone.append(2, 3, [1, 1], [1]);
   assert.equal(terms(lone), [1, 1, 1, 1]);
   assert.is(out.persist.truncateFrom, undefined);
-  assert.is(answer(out).index, 2);
+  assert.is(respond(out).index, 2);
 });
 
 test('a follower commits only what it shares with the leader', () => {
@@ -86,7 +86,7 @@ test('an append never removes committed entries', () => {
   lone.append(2, 1, [2, 1], [], 2);
   const old = lone.append(3, 2, [0, 0], [2, 2, 2]);
   assert.equal(
-    [answer(old).isAccepted, lone.node.termAt(2)],
+    [respond(old).isAccepted, lone.node.termAt(2)],
     [true, 1],
     'entries below the commit index are not compared',
   );
@@ -102,8 +102,8 @@ test('an append from below the commit index is used from there on', () => {
   lone.append(2, 1, [3, 1], [], 3);
   const out = lone.append(2, 1, [1, 1], [1, 1, 1], 4);
   assert.equal(out.persist.entries, [entry(4, 1)]);
-  assert.equal([answer(out).index, lone.node.commit], [4, 4]);
-  assert.is(answer(lone.append(2, 1, [0, 0], [1])).index, 4);
+  assert.equal([respond(out).index, lone.node.commit], [4, 4]);
+  assert.is(respond(lone.append(2, 1, [0, 0], [1])).index, 4);
 });
 
 test('a heartbeat commits what the leader knows to be in this log', () => {
@@ -125,7 +125,7 @@ test('a snapshot replaces a log that conflicts with it', () => {
   assert.equal([out.persist.snapshot, out.persist.restartAt], [snapshot, 3]);
   assert.equal([lone.node.firstIndex, lone.node.lastIndex, lone.node.commit], [3, 2, 2]);
   assert.equal(lone.node.configuration, votersOf(1, 2));
-  assert.is(answer(out).index, 2);
+  assert.is(respond(out).index, 2);
 });
 
 test('a snapshot of entries that the log has commits them and removes nothing', () => {
@@ -133,7 +133,7 @@ test('a snapshot of entries that the log has commits them and removes nothing', 
   const snapshot = { index: 2, term: 1, configuration: votersOf(1, 2, 3), data: bytes('s') };
   const out = lone.receive(2, { kind: 'snapshot', term: 2, snapshot });
   assert.equal([out.snapshot, out.persist.snapshot], [undefined, undefined]);
-  assert.equal([lone.node.lastIndex, lone.node.commit, answer(out).index], [3, 2, 2]);
+  assert.equal([lone.node.lastIndex, lone.node.commit, respond(out).index], [3, 2, 2]);
   lone.receive(2, { kind: 'snapshot', term: 2, snapshot });
   assert.is(lone.node.commit, 2);
 });

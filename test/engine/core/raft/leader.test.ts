@@ -2,7 +2,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { bytes, cutOff, LoneNode, member, RaftCluster } from './raft-cluster.ts';
 
-test('a proposal is answered with its index and term', () => {
+test('a proposal completes with its index and term', () => {
   const lone = new LoneNode();
   lone.lead();
   const out = lone.step({ kind: 'propose', id: 9, data: bytes('a') });
@@ -37,16 +37,16 @@ test('uncommitted entries of earlier leaders count too', () => {
 
 test('a leader that does not hear from a majority for an election timeout steps down', () => {
   const cluster = new RaftCluster().start(1, 2, 3).elect(1);
-  cluster.pass(190, cutOff(1));
+  cluster.advance(190, cutOff(1));
   assert.is(cluster.raft(1).role, 'leader');
-  cluster.pass(60, cutOff(1));
+  cluster.advance(60, cutOff(1));
   assert.is(cluster.raft(1).role, 'follower');
 });
 
 test('a leader that hears from a bare majority stays', () => {
   const cluster = new RaftCluster().start(1, 2, 3).elect(1);
   cluster.crash(2);
-  cluster.pass(5_000);
+  cluster.advance(5_000);
   assert.is(cluster.raft(1).role, 'leader');
 });
 
@@ -70,8 +70,8 @@ test('the target of a transfer first gets what it lacks, and nothing is proposed
 test('a transfer without progress is cancelled after an election timeout', () => {
   const cluster = new RaftCluster().start(1, 2, 3).elect(1);
   cluster.step(1, { kind: 'transfer', id: 5, to: 2 });
-  cluster.pass(210, cutOff(2));
-  assert.equal(cluster.takeReports(), ['1: 5 refused TIMED_OUT leader=-']);
+  cluster.advance(210, cutOff(2));
+  assert.equal(cluster.takeReports(), ['1: 5 rejected TIMED_OUT leader=-']);
   cluster.step(1, { kind: 'propose', id: 6, data: bytes('a') });
   assert.equal(cluster.takeReports(), ['1: 6 appended at 2/1']);
 });
@@ -95,7 +95,7 @@ test('a transfer is rejected if the target cannot lead, or during another transf
   );
 });
 
-test('a leader that loses its term answers all waiting requests', () => {
+test('a leader that loses its term responds to all waiting requests', () => {
   const lone = new LoneNode();
   lone.lead();
   lone.accept(2, 1);

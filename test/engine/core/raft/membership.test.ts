@@ -30,17 +30,17 @@ test('a cluster can grow from one voter to three', () => {
   }
   assert.equal(cluster.takeReports(), ['1: 2 done', '1: 3 done']);
   cluster.crash(1);
-  cluster.pass(2_000);
+  cluster.advance(2_000);
   assert.ok([2, 3].some((id) => cluster.raft(id).role === 'leader'));
 });
 
 test('a voter that does not catch up is not added', () => {
   const cluster = new RaftCluster({ options: { catchUpTimeoutMs: 1_000 } }).start(1, 2, 3).elect(1);
   cluster.step(1, { kind: 'add-voter', id: 9, voter: member(4) });
-  cluster.pass(999);
+  cluster.advance(999);
   assert.equal(cluster.takeReports(), []);
-  cluster.pass(1);
-  assert.equal(cluster.takeReports(), ['1: 9 refused TIMED_OUT leader=-']);
+  cluster.advance(1);
+  assert.equal(cluster.takeReports(), ['1: 9 rejected TIMED_OUT leader=-']);
   assert.equal(cluster.raft(1).progress().length, 2);
 });
 
@@ -76,12 +76,12 @@ test('an uncommitted change by an earlier leader delays the next', () => {
   for (const id of [2, 3]) cluster.step(id, { kind: 'peer-lost', peer: 1 });
   assert.equal(cluster.raft(2).configuration, votersOf(1, 2));
   cluster.restart(1);
-  cluster.pass(1_000);
+  cluster.advance(1_000);
   const leader = [1, 2].find((id) => cluster.raft(id).role === 'leader') as number;
   assert.ok(leader !== undefined);
   cluster.takeReports();
   cluster.step(leader, { kind: 'add-voter', id: 2, voter: member(3) });
-  cluster.pass(500);
+  cluster.advance(500);
   assert.equal(cluster.takeReports(), [`${leader}: 2 done`]);
 });
 
@@ -95,12 +95,12 @@ test('a known voter cannot be added, and an unknown one cannot be removed', () =
   cluster.settle();
   cluster.step(1, { kind: 'remove-voter', id: 6, voter: member(1) });
   assert.equal(cluster.takeReports(), [
-    '1: 1 refused DUPLICATE_VOTER leader=-',
-    '1: 2 refused DUPLICATE_VOTER leader=-',
-    '1: 3 refused VOTER_NOT_FOUND leader=-',
-    '1: 4 refused VOTER_NOT_FOUND leader=-',
+    '1: 1 rejected DUPLICATE_VOTER leader=-',
+    '1: 2 rejected DUPLICATE_VOTER leader=-',
+    '1: 3 rejected VOTER_NOT_FOUND leader=-',
+    '1: 4 rejected VOTER_NOT_FOUND leader=-',
     '1: 5 done',
-    '1: 6 refused LAST_VOTER leader=-',
+    '1: 6 rejected LAST_VOTER leader=-',
   ]);
 });
 
@@ -110,7 +110,7 @@ test('a removed voter learns of its removal and does not campaign', () => {
   cluster.settle();
   assert.is(cluster.raft(3).role, 'observer');
   assert.is(cluster.raft(3).dueMs, Number.POSITIVE_INFINITY);
-  cluster.pass(2_000);
+  cluster.advance(2_000);
   assert.equal([cluster.raft(1).role, cluster.raft(1).term], ['leader', 1]);
 });
 
@@ -119,7 +119,7 @@ test('a removed leader leads until the removal is committed, without its own vot
   cluster.step(1, { kind: 'remove-voter', id: 1, voter: member(1) });
   cluster.settle(cutOff(3));
   assert.is(cluster.raft(1).role, 'leader', 'one of nodes 2 and 3 is no majority');
-  cluster.pass(500);
+  cluster.advance(500);
   assert.is(cluster.raft(1).role, 'observer');
   assert.ok([2, 3].some((id) => cluster.raft(id).role === 'leader'));
   assert.equal(cluster.takeReports(), ['1: 1 done']);
@@ -131,7 +131,7 @@ test('a leader that removed itself can be elected again if the only other voter 
   cluster.crash(1);
   cluster.restart(1);
   assert.is(cluster.raft(1).isVoter, false);
-  cluster.pass(3_000);
+  cluster.advance(3_000);
   assert.equal([cluster.raft(1).role, cluster.raft(2).role], ['observer', 'leader']);
   assert.equal(cluster.raft(2).configuration, votersOf(2));
 });
@@ -146,7 +146,7 @@ test('a lost directory is replaced by removing the old voter and adding the new 
   cluster.step(1, { kind: 'remove-voter', id: 2, voter: member(3) });
   cluster.settle();
   cluster.step(1, { kind: 'add-voter', id: 3, voter: member(3, 1) });
-  cluster.pass(500);
+  cluster.advance(500);
   assert.equal(cluster.takeReports(), ['1: 2 done', '1: 3 done']);
   assert.equal(cluster.host(3).machine.applied, cluster.host(1).machine.applied);
   assert.is(cluster.raft(3).role, 'follower');

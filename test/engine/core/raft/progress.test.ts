@@ -41,7 +41,7 @@ test('entries in flight are limited in number and bytes, until they are confirme
   assert.is(peer.sendableEntries, 5);
 });
 
-test('an older answer does not lower what the peer has', () => {
+test('an older response does not lower what the peer has', () => {
   const peer = peerAt(10);
   peer.onMatched(10, 0);
   peer.onMatched(4, 0);

@@ -209,14 +209,14 @@ export class RaftCluster {
     if (out.snapshot !== undefined) host.machine.restore(out.snapshot);
     for (const entry of out.committed) host.machine.apply(entry);
     for (const { id: read, index } of out.reads) {
-      assert.ok(host.machine.index >= index, 'a read is answered before the state machine is far enough');
+      assert.ok(host.machine.index >= index, 'a read completes before the state machine is far enough');
       this.reports.push(`${id}: read ${read} at ${index}`);
     }
     for (const result of out.results) {
       if (result.kind === 'appended')
         this.reports.push(`${id}: ${result.id} appended at ${result.index}/${result.term}`);
       else if (result.kind === 'done') this.reports.push(`${id}: ${result.id} done`);
-      else this.reports.push(`${id}: ${result.id} refused ${result.error} leader=${result.leader ?? '-'}`);
+      else this.reports.push(`${id}: ${result.id} rejected ${result.error} leader=${result.leader ?? '-'}`);
     }
   }
 
@@ -230,7 +230,7 @@ export class RaftCluster {
       this.step(message.to.id, { kind: 'message', message });
   }
 
-  /** Delivers all messages and the answers to them, in order, except those for which `isLost` is true. */
+  /** Delivers all messages and the responses to them, in order, except those for which `isLost` is true. */
   settle(isLost: (message: Message) => boolean = () => false): void {
     for (let left = 100_000; this.network.length > 0; left--) {
       assert.ok(left > 0, 'the nodes never stop sending');
@@ -240,7 +240,7 @@ export class RaftCluster {
   }
 
   /** Lets time pass, with every tick that is due and all messages delivered. */
-  pass(ms: number, isLost?: (message: Message) => boolean): void {
+  advance(ms: number, isLost?: (message: Message) => boolean): void {
     const endMs = this.nowMs + ms;
     for (;;) {
       this.settle(isLost);

@@ -95,7 +95,7 @@ test('a leader continues after its own last entry of the conflicting term', () =
   assert.is(log.nextAfter({ term: 0, index: 3 }, 6), 3);
 });
 
-test('a leader finds where two logs diverge with at most one question for each term', () => {
+test('a leader finds where two logs diverge with at most one request for each term', () => {
   const terms = fc.array(fc.integer({ min: 1, max: 4 }), { minLength: 1, maxLength: 30 });
   fc.assert(
     fc.property(terms, terms, fc.nat(10), (one, other, shared) => {
@@ -106,13 +106,13 @@ test('a leader finds where two logs diverge with at most one question for each t
       const leader = logOf(...common, ...rest(one), 5);
       const follower = logOf(...common, ...rest(other));
       let next = leader.lastIndex;
-      let questions = 0;
+      let requests = 0;
       while (follower.termAt(next - 1) !== leader.termAt(next - 1)) {
         const rejected = next - 1;
         next = Math.min(leader.nextAfter(follower.conflictAt(rejected), rejected), rejected);
-        questions++;
+        requests++;
       }
-      assert.ok(questions <= 9, `${questions} questions`);
+      assert.ok(requests <= 9, `${requests} requests`);
       assert.ok(next > Math.min(shared, one.length), 'shared entries are sent again');
     }),
     { numRuns: 500 },

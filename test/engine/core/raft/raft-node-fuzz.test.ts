@@ -218,12 +218,12 @@ class Schedule {
   #heal(): void {
     const { cluster } = this;
     for (const id of NODES) if (cluster.host(id).node === undefined) cluster.restart(id);
-    cluster.pass(10_000);
+    cluster.advance(10_000);
     const leaders = NODES.filter((id) => cluster.raft(id).role === 'leader');
     assert.is(leaders.length, 1, 'number of leaders after everything has healed');
     const leader = cluster.raft(leaders[0]);
     cluster.step(leaders[0], { kind: 'propose', id: 0, data: bytes('last') });
-    cluster.pass(1_000);
+    cluster.advance(1_000);
     assert.is(leader.commit, leader.lastIndex);
     for (const { id } of leader.configuration.voters) {
       assert.equal(cluster.host(id).machine.applied, cluster.host(leaders[0]).machine.applied);

@@ -14,7 +14,7 @@ test('a single voter leads and commits in one step', () => {
 test('without a leader, one is elected within two timeouts and a round', () => {
   for (let seed = 0; seed < 50; seed++) {
     const cluster = new RaftCluster({ seed }).start(1, 2, 3);
-    cluster.pass(1_000);
+    cluster.advance(1_000);
     assert.is([1, 2, 3].filter((id) => cluster.raft(id).role === 'leader').length, 1);
     assert.ok(cluster.raft(1).term <= 3, `term ${cluster.raft(1).term}`);
   }
@@ -22,7 +22,7 @@ test('without a leader, one is elected within two timeouts and a round', () => {
 
 test('a leader that others hear from stays the leader', () => {
   const cluster = new RaftCluster().start(1, 2, 3).elect(2);
-  cluster.pass(60_000);
+  cluster.advance(60_000);
   assert.is(cluster.raft(2).role, 'leader');
   assert.is(cluster.raft(1).term, 1);
 });
@@ -71,7 +71,7 @@ test('a closing node rejects requests and does not campaign', () => {
   cluster.step(1, { kind: 'transfer', id: 3, to: 2 }, { kind: 'remove-voter', id: 4, voter: member(2) });
   assert.equal(
     cluster.takeReports(),
-    [1, 2, 3, 4].map((id) => `1: ${id} refused SHUTTING_DOWN leader=-`),
+    [1, 2, 3, 4].map((id) => `1: ${id} rejected SHUTTING_DOWN leader=-`),
   );
   cluster.step(2, { kind: 'close' });
   assert.is(cluster.raft(2).dueMs, Number.POSITIVE_INFINITY);
@@ -85,15 +85,15 @@ test('a follower rejects a request and names the leader', () => {
   cluster.step(1, { kind: 'transfer', id: 3, to: 1 }, { kind: 'add-voter', id: 4, voter: member(4) });
   assert.equal(
     cluster.takeReports(),
-    [1, 2, 3, 4].map((id) => `1: ${id} refused NOT_LEADER leader=2`),
+    [1, 2, 3, 4].map((id) => `1: ${id} rejected NOT_LEADER leader=2`),
   );
 });
 
-test('a message to a lost directory is not answered', () => {
+test('a message to a lost directory has no response', () => {
   const cluster = new RaftCluster().start(1, 2, 3).elect(1);
   cluster.crash(3);
   cluster.add(member(3, 1));
-  cluster.pass(300);
+  cluster.advance(300);
   assert.is(cluster.raft(3).lastIndex, 0);
   assert.is(cluster.raft(3).role, 'observer');
   assert.is(cluster.raft(3).dueMs, Number.POSITIVE_INFINITY);
@@ -103,7 +103,7 @@ test('a broker with a new directory does not vote as the old voter', () => {
   const cluster = new RaftCluster().start(1, 2, 3);
   cluster.crash(3);
   cluster.add(member(3, 1));
-  cluster.pass(5_000, cutOff(2));
+  cluster.advance(5_000, cutOff(2));
   assert.is(cluster.raft(1).role === 'leader', false);
   assert.is(cluster.raft(3).vote, undefined);
 });
@@ -111,10 +111,10 @@ test('a broker with a new directory does not vote as the old voter', () => {
 test('an election begins at once after the host has reported the leader dead', () => {
   for (let seed = 0; seed < 50; seed++) {
     const cluster = new RaftCluster({ seed }).start(1, 2, 3).elect(1);
-    cluster.pass(10);
+    cluster.advance(10);
     cluster.crash(1);
     for (const id of [2, 3]) cluster.step(id, { kind: 'peer-lost', peer: 1 });
-    cluster.pass(31);
+    cluster.advance(31);
     assert.ok([2, 3].some((id) => cluster.raft(id).role === 'leader'));
     assert.is(cluster.raft(2).term, 2);
   }
@@ -138,20 +138,20 @@ test('a new leader knows which peers the host has reported dead before', () => {
   assert.is(cluster.raft(2).role, 'follower');
 });
 
-test('a dead peer that answers is alive again', () => {
+test('a dead peer that responds is alive again', () => {
   const cluster = new RaftCluster().start(1, 2, 3).elect(1);
   cluster.step(1, { kind: 'peer-lost', peer: 2 });
-  cluster.pass(50);
+  cluster.advance(50);
   cluster.step(1, { kind: 'peer-lost', peer: 3 });
   assert.is(cluster.raft(1).role, 'leader');
 });
 
 test('a host that was blocked causes no election', () => {
   const cluster = new RaftCluster().start(1, 2, 3).elect(1);
-  cluster.pass(10);
+  cluster.advance(10);
   cluster.nowMs += 5_000;
   for (const id of [1, 2, 3]) cluster.step(id, { kind: 'resumed' }, { kind: 'tick' });
-  cluster.pass(1_000);
+  cluster.advance(1_000);
   assert.is(cluster.raft(1).role, 'leader');
   assert.is(cluster.raft(1).term, 1);
 });
@@ -170,7 +170,7 @@ test('events that are stepped together give one append message for each follower
 
 test('progress() shows a leader’s peers, and is empty on a follower', () => {
   const cluster = new RaftCluster().start(1, 2, 3).elect(1);
-  cluster.pass(100);
+  cluster.advance(100);
   const { heardMs, ...progress } = cluster.raft(1).progress()[0];
   assert.equal(progress, { member: member(2), isVoter: true, state: 'replicate', match: 1, next: 2 });
   assert.ok(heardMs > 0);

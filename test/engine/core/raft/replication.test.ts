@@ -55,7 +55,7 @@ test('a new voter does not count while it catches up', () => {
   assert.is(lone.node.commit, 2);
 });
 
-test('answers from lost directories, unknown nodes and earlier terms do not count', () => {
+test('responses from lost directories, unknown nodes and earlier terms do not count', () => {
   const lone = withOldEntries();
   const response = {
     kind: 'append-response',
@@ -83,10 +83,10 @@ test('after a rejection the leader goes back by whole terms', () => {
   const lone = new LoneNode({ terms: [1, 1, 1, 4, 4, 4] });
   const [probe] = appends(lone.lead(), 2);
   assert.equal([probe.prevIndex, probe.prevTerm], [6, 4]);
-  const refusal = { kind: 'append-response', term: 5, isAccepted: false } as const;
-  const back = lone.receive(2, { ...refusal, index: 6, conflictTerm: 2, conflictIndex: 4 });
+  const rejection = { kind: 'append-response', term: 5, isAccepted: false } as const;
+  const back = lone.receive(2, { ...rejection, index: 6, conflictTerm: 2, conflictIndex: 4 });
   assert.is(appends(back, 2)[0].prevIndex, 3);
-  const again = lone.receive(2, { ...refusal, index: 6, conflictTerm: 1, conflictIndex: 1 });
+  const again = lone.receive(2, { ...rejection, index: 6, conflictTerm: 1, conflictIndex: 1 });
   assert.equal(again.messages, [], 'the same rejection again causes no message');
 });
 
@@ -112,7 +112,7 @@ test('lost messages are sent again', () => {
   cluster.step(1, { kind: 'propose', id: 1, data: bytes('a') });
   cluster.settle(({ kind }) => kind === 'append');
   assert.is(cluster.raft(2).lastIndex, 1);
-  cluster.pass(500);
+  cluster.advance(500);
   assert.is(cluster.host(2).machine.applied.length, 2);
 });
 
@@ -127,7 +127,7 @@ test('a follower that is behind the log gets the snapshot and the entries after 
   cluster.step(1, { kind: 'propose', id: 6, data: bytes('6') });
   cluster.settle();
   cluster.restart(3);
-  cluster.pass(1_000);
+  cluster.advance(1_000);
   assert.equal(cluster.host(3).machine.applied, cluster.host(1).machine.applied);
   assert.equal(
     [cluster.raft(3).snapshotIndex, cluster.raft(3).firstIndex, cluster.raft(3).commit],
@@ -146,7 +146,7 @@ test('a follower within the tail below the snapshot gets entries', () => {
   cluster.step(1, { kind: 'compact', index: 5, data: cluster.host(1).machine.snapshot });
   assert.is(cluster.raft(1).firstIndex, 2);
   cluster.restart(3);
-  cluster.pass(1_000);
+  cluster.advance(1_000);
   assert.equal([cluster.raft(3).snapshotIndex, cluster.raft(3).commit], [0, 5]);
 });
 
@@ -166,11 +166,11 @@ test('a read waits for an entry of the term, and for a round of heartbeats that 
   assert.equal(confirm(3).reads, [{ id: 3, index: 3 }]);
 });
 
-test('a leader that is cut off answers no reads', () => {
+test('a leader that is cut off serves no reads', () => {
   const cluster = new RaftCluster().start(1, 2, 3).elect(1);
   cluster.step(1, { kind: 'read', id: 1 });
-  cluster.pass(1_000, cutOff(1));
-  assert.equal(cluster.takeReports(), ['1: 1 refused NOT_LEADER leader=-']);
+  cluster.advance(1_000, cutOff(1));
+  assert.equal(cluster.takeReports(), ['1: 1 rejected NOT_LEADER leader=-']);
 });
 
 test('a leader rejects reads beyond the limit', () => {
@@ -180,7 +180,7 @@ test('a leader rejects reads beyond the limit', () => {
   assert.equal(out.results, [{ kind: 'rejected', id: 3, error: 'BUSY', leader: undefined }]);
 });
 
-test('a single voter answers a read at once', () => {
+test('a single voter responds to a read at once', () => {
   const lone = new LoneNode({ voters: [1] });
   lone.step({ kind: 'campaign' });
   assert.equal(lone.step({ kind: 'read', id: 1 }).reads, [{ id: 1, index: 1 }]);

@@ -2,7 +2,7 @@
 //
 // The first command may be `options maxAppendEntries=1`.
 //
-//    start 3               voters 1 to 3              deliver            all messages and their answers
+//    start 3               voters 1 to 3              deliver            all messages and their responses
 //    add 4  (add 4B)       a node without a log       deliver 1->2 3->2  the present messages of these links
 //    campaign 1            begins an election         drop 1->2          loses the messages of this link
 //    propose 1 x           a proposal to node 1       cut 3 / heal       loses messages from and to node 3
@@ -104,7 +104,7 @@ class Scenario {
     stall: ([ms]) => {
       this.#cluster.nowMs += Number(ms);
     },
-    pass: ([ms]) => this.#cluster.pass(Number(ms), (message) => this.#isCut(message)),
+    advance: ([ms]) => this.#cluster.advance(Number(ms), (message) => this.#isCut(message)),
     status: () => {
       for (const host of this.#cluster.hosts.values()) this.#printed.push(describeNode(host));
     },
@@ -177,7 +177,7 @@ function describe(message: Message): string {
     }
     case 'vote-response': {
       const what = message.isPreVote ? 'pre-vote' : 'vote';
-      return `${what} ${message.isGranted ? 'granted' : 'refused'}, ${term}`;
+      return `${what} ${message.isGranted ? 'granted' : 'rejected'}, ${term}`;
     }
     case 'append': {
       const entries = message.entries.map((entry) => `${entry.index}/${entry.term}`).join(' ');

@@ -47,7 +47,7 @@ function takeAll(queue: CommitQueue, hwm: number): number[] {
   return taken;
 }
 
-test('a batch is found by its last offset and answered with its first', () => {
+test('a batch is found by its last offset and acknowledged with its first', () => {
   const queue = new CommitQueue();
   queue.push(batch(10, 5));
   assert.is(queue.takeCommitted(14), undefined);
@@ -129,22 +129,22 @@ test('cancelling commits returns each waiting client once, and keeps the batches
   assert.equal(takeAll(queue, 7), [0, 2, 3]);
 });
 
-test('clients that wait only for the leader are answered once its log is durable, others wait', () => {
+test('clients that wait only for the leader get responses once its log is durable, others wait', () => {
   const queue = new CommitQueue();
   for (const base of [0, 4, 8]) queue.push({ ...batch(base, 4), waitsFor: 'durable' });
   queue.push(batch(12, 4));
   queue.push({ ...batch(16, 4), waitsFor: 'durable', client: NO_CLIENT });
-  const answered: number[] = [];
-  const answer = (client: number, { baseOffset }: PendingBatch): void => {
+  const responded: number[] = [];
+  const respond = (client: number, { baseOffset }: PendingBatch): void => {
     assert.is(client, 1);
-    answered.push(baseOffset);
+    responded.push(baseOffset);
   };
-  queue.completeDurable(7, answer);
-  assert.equal(answered, [0]);
-  assert.is(queue.size, 5, 'answered batches stay in the queue');
-  queue.completeDurable(20, answer);
-  queue.completeDurable(20, answer);
-  assert.equal(answered, [0, 4, 8]);
+  queue.completeDurable(7, respond);
+  assert.equal(responded, [0]);
+  assert.is(queue.size, 5, 'acknowledged batches stay in the queue');
+  queue.completeDurable(20, respond);
+  queue.completeDurable(20, respond);
+  assert.equal(responded, [0, 4, 8]);
   assert.equal(
     [queue.takeCommitted(20), queue.takeCommitted(20), queue.takeCommitted(20), queue.takeCommitted(20)].map(
       (taken) => taken?.client,
@@ -153,7 +153,7 @@ test('clients that wait only for the leader are answered once its log is durable
   );
 });
 
-test('a client that waits only for the leader is answered once, however HWM and durable end move', () => {
+test('a client that waits only for the leader gets a response once, however HWM and durable end move', () => {
   const step = fc.oneof(
     fc.record({ push: fc.integer({ min: 1, max: 300 }) }),
     fc.record({ durableEnd: fc.integer({ min: 0, max: 1_000 }) }),
@@ -162,7 +162,7 @@ test('a client that waits only for the leader is answered once, however HWM and 
   fc.assert(
     fc.property(fc.array(step, { maxLength: 60 }), (steps) => {
       const queue = new CommitQueue();
-      const answered: number[] = [];
+      const responded: number[] = [];
       const expected: number[] = [];
       let end = 0;
       let durableEnd = 0;
@@ -172,12 +172,12 @@ test('a client that waits only for the leader is answered once, however HWM and 
           for (let n = 0; n < each.push; n++) queue.push({ ...batch(end++, 1), waitsFor: 'durable' });
         } else if ('durableEnd' in each) {
           while (durableEnd < Math.min(end, hwm + each.durableEnd)) expected.push(durableEnd++);
-          queue.completeDurable(durableEnd, (_, { baseOffset }) => answered.push(baseOffset));
+          queue.completeDurable(durableEnd, (_, { baseOffset }) => responded.push(baseOffset));
         } else {
           hwm = Math.min(durableEnd, hwm + each.commit);
           takeAll(queue, hwm);
         }
-        assert.equal(answered, expected);
+        assert.equal(responded, expected);
         assert.is(queue.size, end - hwm);
       }
     }),
@@ -195,7 +195,7 @@ test('a client that waits only for the leader is not affected by a small ISR', (
   );
 });
 
-test('a client that joins a batch is answered with it, even if an earlier leader appended the batch', () => {
+test('a client that joins a batch is acknowledged with it, even if an earlier leader appended the batch', () => {
   const queue = new CommitQueue();
   // This leader took everything up to 8 as a follower.
   queue.push(batch(8, 4));
@@ -204,15 +204,15 @@ test('a client that joins a batch is answered with it, even if an earlier leader
   queue.join({ ...batch(4, 4), correlation: 100 });
   queue.join({ ...batch(8, 4), correlation: 101 });
   queue.join({ ...batch(12, 4), correlation: 102, waitsFor: 'durable' });
-  const answered: number[] = [];
-  queue.completeDurable(16, (_, { correlation }) => answered.push(correlation));
-  assert.equal(answered, [12, 102]);
+  const responded: number[] = [];
+  queue.completeDurable(16, (_, { correlation }) => responded.push(correlation));
+  assert.equal(responded, [12, 102]);
   const taken = [8, 12, 12, 16, 16].map((hwm) => queue.takeCommitted(hwm)?.correlation);
   assert.equal(taken, [100, 8, 101, 12, 102]);
   assert.is(queue.size, 0);
 });
 
-test('cancelling all returns each client that was not answered, and empties the queue', () => {
+test('cancelling all returns each client that got no response, and empties the queue', () => {
   const queue = new CommitQueue();
   for (const base of [0, 1, 2]) queue.push({ ...batch(base, 1), waitsFor: 'durable' });
   for (const base of [3, 4]) queue.push(batch(base, 1));
@@ -243,14 +243,14 @@ test('a client times out once, and its batch stays in the queue', () => {
   assert.equal(late(300), []);
   assert.equal(late(899), [0]);
   assert.is(queue.size, 4);
-  const answered: number[] = [];
+  const responded: number[] = [];
   for (let next = queue.takeCommitted(4); next !== undefined; next = queue.takeCommitted(4))
-    answered.push(next.client);
-  assert.equal(answered, [NO_CLIENT, NO_CLIENT, NO_CLIENT]);
+    responded.push(next.client);
+  assert.equal(responded, [NO_CLIENT, NO_CLIENT, NO_CLIENT]);
   assert.equal(late(2_000), [4]);
 });
 
-test('a client that was answered in time does not time out', () => {
+test('a client that got a response in time does not time out', () => {
   const queue = new CommitQueue();
   queue.push({ ...batch(0, 1, 100), waitsFor: 'durable' });
   queue.push(batch(1, 1, 100));

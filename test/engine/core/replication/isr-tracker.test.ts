@@ -16,7 +16,7 @@ class CheckedPartition {
   readonly lags = new Map<number, readonly [behindMs: number, records: number]>();
   nowMs = 5_000;
   readonly #log;
-  readonly #judge = new IsrTracker(EVERY_MS);
+  readonly #tracker = new IsrTracker(EVERY_MS);
 
   constructor(maxLagMessages = -1, isr: readonly number[] = [1, 2, 3]) {
     const config = { 'replica.lag.time.max.ms': LIMIT_MS, 'replica.lag.max.messages': maxLagMessages };
@@ -31,8 +31,8 @@ class CheckedPartition {
 
   check(afterMs = EVERY_MS): void {
     this.nowMs += afterMs;
-    this.#judge.startRound(this.nowMs);
-    const lagging = this.#judge.check(
+    this.#tracker.startRound(this.nowMs);
+    const lagging = this.#tracker.check(
       this.replica,
       (broker) => this.leos[broker],
       (follower, behindMs, records) => this.lags.set(follower, [behindMs, records]),
@@ -43,7 +43,7 @@ class CheckedPartition {
   /** A round in which this partition has nothing uncommitted. */
   skip(): void {
     this.nowMs += EVERY_MS;
-    this.#judge.startRound(this.nowMs);
+    this.#tracker.startRound(this.nowMs);
   }
 }
 

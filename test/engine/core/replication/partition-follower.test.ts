@@ -31,7 +31,7 @@ const info: PartitionInfo = {
   epoch: 5,
 };
 
-function answerTo(leader: Replica | undefined, fetch: ReplicaFetch): LogResponse {
+function responseTo(leader: Replica | undefined, fetch: ReplicaFetch): LogResponse {
   return { epoch: fetch.epoch, leo: fetch.leo, ...handleReplicaFetch(leader, fetch) };
 }
 
@@ -69,18 +69,18 @@ test('with every new epoch a follower compares its log, even if the leader stays
   assert.equal(replicaFetchOf(replica), { id: 4, epoch: 5, leo: 2, lastEpoch: 5 });
 });
 
-test('a follower ignores answers for another epoch, log or leader, and late ones', () => {
+test('a follower ignores responses for another epoch, log or leader, and late ones', () => {
   const { replica: leader } = replicaOf({ epoch: 5, records: 3 });
   const { replica, log } = unproven(5);
-  const answer = answerTo(leader, replicaFetchOf(replica));
-  assert.is(handleFetchResponse(replica, 3, answer), 'ignore');
-  assert.is(handleFetchResponse(replica, 1, { ...answer, epoch: 4 }), 'ignore');
-  assert.is(handleFetchResponse(replica, 1, { ...answer, leo: 1 }), 'ignore');
+  const response = responseTo(leader, replicaFetchOf(replica));
+  assert.is(handleFetchResponse(replica, 3, response), 'ignore');
+  assert.is(handleFetchResponse(replica, 1, { ...response, epoch: 4 }), 'ignore');
+  assert.is(handleFetchResponse(replica, 1, { ...response, leo: 1 }), 'ignore');
   assert.is(replica.source, 'unverified');
   append(log, 5, 1);
-  assert.is(handleFetchResponse(replica, 1, answer), 'ignore');
+  assert.is(handleFetchResponse(replica, 1, response), 'ignore');
   replica.source = 'ring';
-  assert.is(handleFetchResponse(replica, 1, answerTo(leader, replicaFetchOf(replica))), 'ignore');
+  assert.is(handleFetchResponse(replica, 1, responseTo(leader, replicaFetchOf(replica))), 'ignore');
 });
 
 test('a follower truncates its log to where it diverges by epoch, and not to the HWM', () => {
@@ -96,7 +96,7 @@ test('a follower truncates its log to where it diverges by epoch, and not to the
   replica.hwm = 0;
   const steps: string[] = [];
   for (let step = ''; step !== 'append'; steps.push(step))
-    step = handleFetchResponse(replica, 1, answerTo(leader, replicaFetchOf(replica)));
+    step = handleFetchResponse(replica, 1, responseTo(leader, replicaFetchOf(replica)));
   assert.is(ours.leo, 3);
   assert.is(ours.lastEpoch, 1);
   assert.is(replica.source, 'log');
@@ -112,9 +112,9 @@ test('a follower below the leader’s log start empties its log and begins there
   append(log, 5, 3);
   replica.source = 'log';
   replica.hwm = 3;
-  assert.is(handleFetchResponse(replica, 1, answerTo(leader, replicaFetchOf(replica))), 'restarted');
+  assert.is(handleFetchResponse(replica, 1, responseTo(leader, replicaFetchOf(replica))), 'restarted');
   assert.equal([log.logStart, log.leo, replica.hwm], [20, 20, 3]);
-  assert.is(handleFetchResponse(replica, 1, answerTo(leader, replicaFetchOf(replica))), 'append');
+  assert.is(handleFetchResponse(replica, 1, responseTo(leader, replicaFetchOf(replica))), 'append');
 });
 
 test('a follower with a longer log than its leader keeps what both share by epoch', () => {
@@ -125,11 +125,11 @@ test('a follower with a longer log than its leader keeps what both share by epoc
   copyFrom(theirs, log, 3);
   append(log, 4, 2);
   replica.source = 'log';
-  assert.is(handleFetchResponse(replica, 1, answerTo(leader, replicaFetchOf(replica))), 'refetch');
+  assert.is(handleFetchResponse(replica, 1, responseTo(leader, replicaFetchOf(replica))), 'refetch');
   assert.is(replica.source, 'unverified');
-  assert.is(handleFetchResponse(replica, 1, answerTo(leader, replicaFetchOf(replica))), 'refetch');
+  assert.is(handleFetchResponse(replica, 1, responseTo(leader, replicaFetchOf(replica))), 'refetch');
   assert.is(log.leo, 3);
-  assert.is(handleFetchResponse(replica, 1, answerTo(leader, replicaFetchOf(replica))), 'append');
+  assert.is(handleFetchResponse(replica, 1, responseTo(leader, replicaFetchOf(replica))), 'append');
 });
 
 test('an empty log that began elsewhere begins again where its new leader’s log begins', () => {
@@ -141,25 +141,25 @@ test('an empty log that began elsewhere begins again where its new leader’s lo
     const { replica, log } = replicaOf({ epoch: 6, isr: [1], brokerId: 2 });
     log.restartAt(more === 0 ? 100 : 70);
     replica.source = 'unverified';
-    assert.is(handleFetchResponse(replica, 1, answerTo(leader, replicaFetchOf(replica))), 'restarted');
+    assert.is(handleFetchResponse(replica, 1, responseTo(leader, replicaFetchOf(replica))), 'restarted');
     assert.equal([log.logStart, log.leo, replica.source], [0, 0, 'log']);
-    assert.is(handleFetchResponse(replica, 1, answerTo(leader, replicaFetchOf(replica))), 'append');
+    assert.is(handleFetchResponse(replica, 1, responseTo(leader, replicaFetchOf(replica))), 'append');
     assert.is(admitFollower(leader, 6, 2, log.leo), false);
   }
 });
 
-test('a follower waits after an answer without progress, each time longer, up to a second', () => {
+test('a follower waits after a response without progress, each time longer, up to a second', () => {
   const { replica } = unproven(5);
-  const refusals: ReplicaFetchError[] = [
+  const rejections: ReplicaFetchError[] = [
     'FENCED_LEADER_EPOCH',
     'UNKNOWN_LEADER_EPOCH',
     'NOT_LEADER_OR_FOLLOWER',
     'KAFKA_STORAGE_ERROR',
     'NOT_READABLE',
   ];
-  for (const error of refusals) {
-    const answer = { epoch: 5, leo: 0, logStart: 7, logEnd: 9, error };
-    assert.is(handleFetchResponse(replica, 1, answer), 'wait', error);
+  for (const error of rejections) {
+    const response = { epoch: 5, leo: 0, logStart: 7, logEnd: 9, error };
+    assert.is(handleFetchResponse(replica, 1, response), 'wait', error);
     assert.equal([replica.log.leo, replica.source], [0, 'unverified']);
   }
   const pauses = [1, 2, 3, 4, 50].map(retryAfterMs);
@@ -182,8 +182,8 @@ class Partition {
   info: PartitionInfo = { ...info, epoch: 0 };
   /** Every batch that was ever committed, by offset. */
   readonly committed: Buffer[] = [];
-  /** Answers that have not arrived yet. */
-  readonly #answers: { to: Replica; from: number; answer: LogResponse; batches: Buffer[] }[] = [];
+  /** Responses that have not arrived yet. */
+  readonly #responses: { to: Replica; from: number; response: LogResponse; batches: Buffer[] }[] = [];
 
   constructor() {
     for (const replica of this.replicas) this.announce(replica.brokerId);
@@ -222,7 +222,7 @@ class Partition {
     replica.markDurable(replica.log.written);
   }
 
-  /** A follower fetches from the broker that it takes for the leader. The answer arrives later. */
+  /** A follower fetches from the broker that it takes for the leader. The response arrives later. */
   fetch(broker: number): void {
     const to = this.get(broker);
     const from = to.info.leader;
@@ -230,16 +230,16 @@ class Partition {
     to.source = to.source === 'ring' ? 'log' : to.source;
     const fetch = replicaFetchOf(to);
     const leader = this.get(from);
-    const answer = answerTo(leader, fetch);
-    const isGiven = answer.error === 'NONE';
+    const response = responseTo(leader, fetch);
+    const isGiven = response.error === 'NONE';
     const batches = isGiven ? batchesOf(leader.log).slice(fetch.leo, fetch.leo + 2) : [];
-    this.#answers.push({ to, from, answer, batches });
+    this.#responses.push({ to, from, response, batches });
   }
 
   deliver(pick: number): void {
-    if (this.#answers.length === 0) return;
-    const [{ to, from, answer, batches }] = this.#answers.splice(pick % this.#answers.length, 1);
-    if (handleFetchResponse(to, from, answer) !== 'append') return;
+    if (this.#responses.length === 0) return;
+    const [{ to, from, response, batches }] = this.#responses.splice(pick % this.#responses.length, 1);
+    if (handleFetchResponse(to, from, response) !== 'append') return;
     for (const batch of batches) to.log.append(batch, 0, batch.length);
     to.log.flush();
     to.markDurable(to.log.written);

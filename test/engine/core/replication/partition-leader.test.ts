@@ -32,7 +32,7 @@ test('a fetch with an older leader epoch is fenced, one with a newer epoch has t
   assert.is(handleReplicaFetch(replica, fetch({ epoch: EPOCH + 1 })).error, 'UNKNOWN_LEADER_EPOCH');
 });
 
-test('neither a follower nor a replica with a failed disk answers fetches', () => {
+test('neither a follower nor a replica with a failed disk responds to fetches', () => {
   assert.is(handleReplicaFetch(undefined, fetch()).error, 'NOT_LEADER_OR_FOLLOWER');
   assert.is(
     handleReplicaFetch(replicaOf({ epoch: EPOCH, brokerId: 2 }).replica, fetch()).error,
@@ -60,7 +60,7 @@ test('a follower with more of an epoch than its leader learns where that epoch e
   const first = handleReplicaFetch(replica, fetch({ leo: 9, lastEpoch: 1 }));
   assert.is(first.error, 'DIVERGED');
   assert.equal(first.epochEnd, { epoch: 1, endOffset: 4 });
-  // The leader does not know the epoch, so it answers with the one before.
+  // The leader does not know the epoch, so it responds with the one before.
   const unknown = handleReplicaFetch(replica, fetch({ leo: 5, lastEpoch: 2 }));
   assert.is(unknown.error, 'DIVERGED');
   assert.equal(unknown.epochEnd, { epoch: 1, endOffset: 4 });
@@ -173,7 +173,7 @@ test('two logs agree up to where the newest epoch that both know ended first', (
   assert.equal(newTestLog().endOfEpoch(3).epoch, -1);
 });
 
-test('a leader hands over in a later epoch only, and until the next one has all that it had then', () => {
+test('a leader transfers leadership in a later epoch only, and until the next one has all that it had then', () => {
   const { replica, log } = replicaOf({ epoch: EPOCH, records: 3 });
   const next = { ...replica.info, leader: 2, epoch: EPOCH + 1 };
   assert.is(startTransfer(replica, { ...next, epoch: EPOCH }), false);
@@ -190,7 +190,7 @@ test('a leader hands over in a later epoch only, and until the next one has all 
   assert.is(isTransferDone(replica, leoOf), true);
 });
 
-test('a hand-over ends with the next announcement, or with the disk', () => {
+test('a leadership transfer ends with the next announcement, or with the disk', () => {
   for (const end of [
     (replica: Replica) => replica.update(replica.info),
     (replica: Replica) => replica.becomeOffline(),

@@ -21,8 +21,8 @@ class Partition {
   leo = 0;
 
   offer({ producerId = 7, epoch = 0, sequence, records = 1 }: Batch): SequenceResult {
-    const verdict = this.states.checkSequence(producerId, epoch, sequence, records);
-    if (verdict !== 'next') return verdict;
+    const result = this.states.checkSequence(producerId, epoch, sequence, records);
+    if (result !== 'next') return result;
     const batch: ProducedBatch = {
       producerId,
       producerEpoch: epoch,
@@ -34,7 +34,7 @@ class Partition {
     this.leo += records;
     this.log.push(batch);
     this.states.apply(batch);
-    return verdict;
+    return result;
   }
 
   originalOf({ producerId = 7, epoch = 0, sequence, records = 1 }: Batch): number | undefined {
@@ -92,7 +92,7 @@ test('a copy does not change when producers write again', () => {
   );
 });
 
-test('with several batches in flight, each is judged by the one before it', () => {
+test('with several batches in flight, each is checked by the one before it', () => {
   const partition = new Partition();
   const inFlight = [0, 1, 2, 3, 4].map((sequence) => ({ sequence }));
   assert.equal(
@@ -181,50 +181,53 @@ test('with too many producers, the one that wrote longest ago is forgotten', () 
 });
 
 interface Step {
-  /** Which of the producer's unanswered batches arrives next. */
+  /** Which of the producer's unacknowledged batches arrives next. */
   readonly pick: number;
-  readonly answer: 'comes' | 'is lost';
+  readonly response: 'comes' | 'is lost';
   readonly more: number;
 }
 
 const steps = fc.array(
   fc.record({
     pick: fc.nat(4),
-    answer: fc.constantFrom('comes' as const, 'is lost' as const),
+    response: fc.constantFrom('comes' as const, 'is lost' as const),
     more: fc.nat(8),
   }),
   { maxLength: 200 },
 );
 
-/** A producer with up to twenty batches in flight. It sends each again until it is answered. */
-function play(all: readonly Step[], failOver: (partition: Partition, step: number) => Partition): Partition {
+/** A producer with up to twenty batches in flight. It sends each again until it gets a response. */
+function simulate(
+  all: readonly Step[],
+  failOver: (partition: Partition, step: number) => Partition,
+): Partition {
   let partition = new Partition();
-  const unanswered: { sequence: number; records: number }[] = [];
+  const pending: { sequence: number; records: number }[] = [];
   let next = 0;
-  const bring = (index: number, answer: Step['answer']): void => {
-    const batch = unanswered[index];
-    const verdict = partition.offer(batch);
+  const bring = (index: number, response: Step['response']): void => {
+    const batch = pending[index];
+    const result = partition.offer(batch);
     // Earlier batches have not arrived yet, so this one is sent again.
-    if (verdict === 'gap' || verdict === 'unknown producer') {
-      assert.ok(index > 0, `the first unanswered batch is rejected: ${verdict}`);
+    if (result === 'gap' || result === 'unknown producer') {
+      assert.ok(index > 0, `the first unacknowledged batch is rejected: ${result}`);
       return;
     }
-    if (verdict === 'duplicate') assert.type(partition.originalOf(batch), 'number');
-    if (answer === 'comes') unanswered.splice(index, 1);
+    if (result === 'duplicate') assert.type(partition.originalOf(batch), 'number');
+    if (response === 'comes') pending.splice(index, 1);
   };
-  for (const [n, { pick, answer, more }] of all.entries()) {
-    for (let k = 0; k < more && unanswered.length < MAX_IN_FLIGHT_BATCHES; k++) {
+  for (const [n, { pick, response, more }] of all.entries()) {
+    for (let k = 0; k < more && pending.length < MAX_IN_FLIGHT_BATCHES; k++) {
       const records = 1 + ((n + k) % 3);
-      // A producer has at most this many batches after its first unanswered one.
-      if (unanswered.length > 0 && sentSince(unanswered[0].sequence) >= MAX_IN_FLIGHT_BATCHES) break;
-      unanswered.push({ sequence: next, records });
+      // A producer has at most this many batches after its first unacknowledged one.
+      if (pending.length > 0 && sentSince(pending[0].sequence) >= MAX_IN_FLIGHT_BATCHES) break;
+      pending.push({ sequence: next, records });
       next += records;
       sent.push(next - records);
     }
-    if (unanswered.length > 0) bring(pick % unanswered.length, answer);
+    if (pending.length > 0) bring(pick % pending.length, response);
     partition = failOver(partition, n);
   }
-  while (unanswered.length > 0) bring(0, 'comes');
+  while (pending.length > 0) bring(0, 'comes');
   return partition;
 
   function sentSince(sequence: number): number {
@@ -245,7 +248,7 @@ test('every batch is appended once and in order, however batches are lost, repea
   fc.assert(
     fc.property(steps, (all) => {
       sent = [];
-      assertOnceEach(play(all, (partition) => partition));
+      assertOnceEach(simulate(all, (partition) => partition));
     }),
     { numRuns: 500 },
   );
@@ -264,7 +267,7 @@ test('the same holds across changes of leader, where each leader knows only its 
         assert.equal([...successor.states.entries()], [...partition.states.entries()]);
         return successor;
       };
-      assertOnceEach(play(all, failOver));
+      assertOnceEach(simulate(all, failOver));
     }),
     { numRuns: 500 },
   );

@@ -118,13 +118,13 @@ test("the header fields of other clients' batches are read correctly", () => {
 });
 
 test('a broker accepts the batches of other clients, except for control batches', () => {
-  const refused: Record<string, number | undefined> = {};
+  const rejected: Record<string, number | undefined> = {};
   for (const { source, golden, bytes } of goldenBatches()) {
     assert.is(header.checkBatch(bytes, 0, bytes.length, LARGE), 0, `${source}: ${golden.name}`);
     const fault = header.checkProducedBatch(bytes, 0, bytes.length, LARGE);
-    if (fault !== 0) refused[golden.name] = batchFaultMessage(fault).length > 0 ? fault : undefined;
+    if (fault !== 0) rejected[golden.name] = batchFaultMessage(fault).length > 0 ? fault : undefined;
   }
-  assert.equal(refused, {
+  assert.equal(rejected, {
     'gaps left by compaction': BatchFault.COUNT_MISMATCH,
     'commit marker': BatchFault.CONTROL_FROM_CLIENT,
     'abort marker': BatchFault.CONTROL_FROM_CLIENT,

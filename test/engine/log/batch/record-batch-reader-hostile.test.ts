@@ -19,7 +19,7 @@ import { goldenBatches } from './record-batch-fixtures.ts';
 
 const SEED = 20_251_120;
 const MUTATIONS = 30_000;
-const DECOMPRESSED_BYTES_MAX = 1 << 16;
+const MAX_DECOMPRESSED_BYTES = 1 << 16;
 const MARGIN_BYTES = 64;
 
 /** Marsaglia's xorshift: the same mutations on every machine, and a seed to print. */
@@ -92,7 +92,7 @@ function outcomeOf(mutated: Uint8Array, margin: number): Outcome {
   try {
     const options = {
       decompress: gunzip,
-      maxDecompressedBytes: DECOMPRESSED_BYTES_MAX,
+      maxDecompressedBytes: MAX_DECOMPRESSED_BYTES,
       includeControl: true,
     };
     const next = readRecords(
@@ -123,7 +123,7 @@ function outcomeOf(mutated: Uint8Array, margin: number): Outcome {
   const isDecoded = codec === CODECS.none || codec === CODECS.gzip;
   if (produced === 0 && isDecoded) assert.is(checkRecords(memory, MARGIN_BYTES) >= 0, error === '');
   assert.ok(
-    bytes <= Math.max(mutated.length, DECOMPRESSED_BYTES_MAX),
+    bytes <= Math.max(mutated.length, MAX_DECOMPRESSED_BYTES),
     'no more bytes come out than there are',
   );
   return { fault, visited, error };
@@ -132,22 +132,22 @@ function outcomeOf(mutated: Uint8Array, margin: number): Outcome {
 test(`${MUTATIONS} mutated batches neither crash nor hang the reader, nor make it look beyond their end`, () => {
   const random = randomFrom(SEED);
   const originals = goldenBatches().filter(({ bytes }) => bytes.length < 4000);
-  const sentences = new Set<string>();
-  let sound = 0;
+  const messages = new Set<string>();
+  let valid = 0;
   for (let round = 0; round < MUTATIONS; round++) {
     const { bytes } = originals[round % originals.length];
     const mutated = mutate(bytes, random);
     const outcome = outcomeOf(mutated, 0x00);
     assert.equal(outcomeOf(mutated, 0xff), outcome, `seed ${SEED}, round ${round}`);
-    if (outcome.error === '') sound++;
-    else sentences.add(outcome.error);
+    if (outcome.error === '') valid++;
+    else messages.add(outcome.error);
   }
   // The mutations must reach every check, and leave some batches readable.
-  assert.ok(sentences.size >= 15, [...sentences].join('\n'));
-  assert.ok(sound > MUTATIONS / 20 && sound < MUTATIONS / 2, `${sound} stayed readable`);
+  assert.ok(messages.size >= 15, [...messages].join('\n'));
+  assert.ok(valid > MUTATIONS / 20 && valid < MUTATIONS / 2, `${valid} stayed readable`);
 });
 
-test('a batch that is cut anywhere is refused', () => {
+test('a batch that is cut anywhere is rejected', () => {
   for (const { bytes, golden } of goldenBatches()) {
     if (bytes.length > 1000) continue;
     for (let length = 0; length < bytes.length; length++) {

@@ -28,15 +28,15 @@ function batchWithSection(...section: number[]): Uint8Array {
   return bytes;
 }
 
-function corrupt(bytes: Uint8Array, sentence: RegExp): void {
+function corrupt(bytes: Uint8Array, message: RegExp): void {
   let thrown: unknown;
   try {
     readBatch(bytes);
   } catch (error) {
     thrown = error;
   }
-  assert.instance(thrown, CorruptBatchError, String(sentence));
-  assert.match((thrown as CorruptBatchError).message, sentence);
+  assert.instance(thrown, CorruptBatchError, String(message));
+  assert.match((thrown as CorruptBatchError).message, message);
   assert.is((thrown as CorruptBatchError).code, 'CORRUPT_MESSAGE');
 }
 
@@ -198,22 +198,22 @@ test('a batch is corrupt if its decoder fails or exceeds the limit', () => {
   const read = (): unknown =>
     readBatch(compressed(ten), { decompress: excessive, maxDecompressedBytes: 100 });
   assert.throws(read, /more than 100 bytes/);
-  const refusing: Decompress = () => {
+  const rejecting: Decompress = () => {
     throw new UnsupportedCompressionError('not this one');
   };
-  assert.throws(() => readBatch(compressed(ten), { decompress: refusing }), /not this one/);
+  assert.throws(() => readBatch(compressed(ten), { decompress: rejecting }), /not this one/);
 });
 
 test('each fault of a record has its own message', () => {
-  const sound = [0, 0, 0, 2, 65, 2, 66, 0];
-  assert.is(readBatch(batchOf(...sound)).length, 1);
+  const valid = [0, 0, 0, 2, 65, 2, 66, 0];
+  assert.is(readBatch(batchOf(...valid)).length, 1);
   const shortOrLong = /shorter than its fields, or longer than its batch/;
   corrupt(batchWithSection(10, 0, 0, 0, 1, 1, 0, 0), shortOrLong);
-  corrupt(batchWithSection(1, ...sound), shortOrLong);
-  corrupt(batchWithSection(18, ...sound), shortOrLong);
+  corrupt(batchWithSection(1, ...valid), shortOrLong);
+  corrupt(batchWithSection(18, ...valid), shortOrLong);
   corrupt(batchWithSection(0xff, 0xff, 0xff, 0xff, 0x0f, 0, 0, 0), shortOrLong);
   corrupt(batchWithSection(0xff, 0xff, 0xff, 0xff, 0xff, 0, 0, 0), /does not fit 32 bits/);
-  corrupt(batchWithSection(16, ...sound, 0), /remain after the last record/);
+  corrupt(batchWithSection(16, ...valid, 0), /remain after the last record/);
   corrupt(batchOf(0, 0, 1, 2, 65, 2, 66, 0), /offsets of the records are out of order/);
   corrupt(batchOf(0, 0, 2, 2, 65, 2, 66, 0), /offsets of the records are out of order/);
   corrupt(batchOf(0, 0, 0, 3, 65, 2, 66, 0), /longer than its record, or of negative length/);

@@ -64,11 +64,11 @@ test('a batch can be filled to its last byte', () => {
   const short = new BatchWriter(size - 1);
   assert.not(short.tryAppend(NOW, 'key', value));
   assert.ok(short.isEmpty);
-  assert.ok(short.tryAppend(NOW, 'key', 'a record too large leaves room for one that is not'));
+  assert.ok(short.tryAppend(NOW, 'key', 'a record too large leaves capacity for one that is not'));
   assert.is(only(short).timestamp, NOW);
 });
 
-test('the timestamp of a refused first record is not kept', () => {
+test('the timestamp of a rejected first record is not kept', () => {
   const writer = new BatchWriter(100);
   assert.not(writer.tryAppend(NOW + 99_999, null, new Uint8Array(100)));
   assert.ok(writer.tryAppend(NOW, null, 'v'));
@@ -126,7 +126,7 @@ test('an empty batch cannot be finished', () => {
   assert.throws(() => new BatchWriter(1000).finish(), /without records/);
 });
 
-test('a capacity smaller than a header is refused', () => {
+test('a capacity smaller than a header is rejected', () => {
   for (const capacity of [0, 60, 1.5, Number.NaN, 2 ** 31])
     assert.throws(() => new BatchWriter(capacity), /2 GiB/);
   assert.not(new BatchWriter(61).tryAppend(NOW, null, null));

@@ -114,7 +114,7 @@ test('each invalid field has its own fault', () => {
   );
 });
 
-test('a record count that the bytes cannot hold is refused, unless the batch is compressed', () => {
+test('a record count that the bytes cannot hold is rejected, unless the batch is compressed', () => {
   const claim = (view: DataView): void => {
     view.setInt32(57, 1000);
     view.setInt32(23, 999);
@@ -155,9 +155,9 @@ test('a producer may not send control records, nor a part of its identity only',
 });
 
 test('every fault has its own message', () => {
-  const sentences = Object.values(BatchFault).map(batchFaultMessage);
-  assert.is(new Set(sentences).size, Object.keys(BatchFault).length);
-  for (const sentence of sentences) assert.match(sentence, /^[A-Z].*\.$/);
+  const messages = Object.values(BatchFault).map(batchFaultMessage);
+  assert.is(new Set(messages).size, Object.keys(BatchFault).length);
+  for (const message of messages) assert.match(message, /^[A-Z].*\.$/);
 });
 
 test.run();

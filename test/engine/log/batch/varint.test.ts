@@ -64,14 +64,14 @@ test('any integer can be written and read again', () => {
   fc.assert(fc.property(fc.maxSafeInteger(), checkVarlong), { numRuns: 2000 });
 });
 
-test('a varint of more than 32 bits is refused', () => {
+test('a varint of more than 32 bits is rejected', () => {
   const tooWide = Uint8Array.of(0xff, 0xff, 0xff, 0xff, 0x1f);
   assert.throws(() => new VarintReader(tooWide, 0, 5).readVarint(), /does not fit 32 bits/);
   const tooLong = Uint8Array.of(0x80, 0x80, 0x80, 0x80, 0x80, 0x00);
   assert.throws(() => new VarintReader(tooLong, 0, 6).readVarint(), /does not fit 32 bits/);
 });
 
-test('a varlong of more than 64 bits is refused, but the longest valid one is read', () => {
+test('a varlong of more than 64 bits is rejected, but the longest valid one is read', () => {
   const smallest = Uint8Array.of(0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01);
   assert.is(new VarintReader(smallest, 0, 10).readVarlong(), -(2 ** 63));
   const tooWide = smallest.slice();

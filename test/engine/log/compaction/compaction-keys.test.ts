@@ -46,7 +46,7 @@ test('offsets are exact up to 2^53', () => {
   assert.is(get(keys, Buffer.from('a')), Number.MAX_SAFE_INTEGER);
 });
 
-test('there is room up to the limit, and always for the first keys', () => {
+test('there is capacity up to the limit, and always for the first keys', () => {
   const keys = new KeyOffsets(100_000);
   assert.is(keys.hasCapacityFor(1_000_000, 1 << 30), true);
   put(keys, Buffer.from('a'), 0);

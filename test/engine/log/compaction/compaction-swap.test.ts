@@ -37,7 +37,7 @@ function offsets(disk: MemoryDisk): number[] {
   return recordsOf(disk).map(({ offset }) => offset);
 }
 
-test('the owner is notified of each group in the turn in which its files are replaced', async () => {
+test('the owner is notified of each group in the event loop iteration in which its files are replaced', async () => {
   const { disk, groups } = cleaned();
   const seen: number[][] = [];
   const owner = { stillHas: () => true, swapped: () => void seen.push(offsets(disk)) };
@@ -63,7 +63,7 @@ for (const asked of [1, 2, 3, 4]) {
       },
     };
     assert.is(await swapIn(disk, DIRECTORY, groups, owner), false);
-    // The owner is asked twice for each group, and not again after it has refused one.
+    // The owner is asked twice for each group, and not again after it has rejected one.
     assert.equal([asks, swaps], [asked, asked > 2 ? 1 : 0]);
     assert.equal(offsets(disk), asked > 2 ? [1, 2, 3, 4, 5] : [0, 1, 2, 3, 4, 5]);
     assert.is(disk.list(DIRECTORY).length, 9);
@@ -87,7 +87,7 @@ test('a complete swap is finished at the next start', () => {
   assert.equal(offsets(disk), [0, 1, 3, 4, 5]);
 });
 
-test('a damaged swap stays as it is, and nothing is removed for it', () => {
+test('a corrupt swap stays as it is, and nothing is removed for it', () => {
   const { disk } = cleaned();
   const path = `${DIRECTORY}/${segmentFile(2, '.log')}`;
   disk.rename(`${path}.cleaned`, `${path}.swap`);

@@ -236,7 +236,7 @@ test('compaction stops before a batch with invalid records, which supersede noth
   assert.match(fault?.message ?? '', /offset 4: A record/);
 });
 
-test('a damaged segment is not compacted, and its records supersede nothing', () => {
+test('a corrupt segment is not compacted, and its records supersede nothing', () => {
   const disk = logOf(['a=1 b=1', 'a=2 | b=2', 'c=1']);
   const file = disk.open(`${DIRECTORY}/${segmentFile(2, LOG_SUFFIX)}`);
   const job = jobOf(disk);
@@ -246,7 +246,7 @@ test('a damaged segment is not compacted, and its records supersede nothing', ()
   assert.match(fault?.message ?? '', /^topic-0\/00000000000000000002\.log, byte \d+: .*CRC/);
 });
 
-test('a segment that is shorter than before is damaged', () => {
+test('a segment that is shorter than before is corrupt', () => {
   const disk = logOf(['a=1 b=1 | a=2', 'c=1']);
   const job = jobOf(disk);
   const first = readLog(disk)[0].bytes.length;
@@ -389,7 +389,7 @@ test('any bytes under a matching CRC lead to a reported fault or a valid log', (
         // Only the fields from the timestamps on: brokers check those before.
         bytes[27 + (at % (bytes.length - 27))] = byte;
         sealed(bytes);
-        // Faults of the header count as damage, and have a test of their own.
+        // Faults of the header count as corruption, and have a test of their own.
         fc.pre(checkBatch(bytes, 0, bytes.length, bytes.length) === 0);
       }
       file.write(0, batches.slice(0, 3));

@@ -73,14 +73,14 @@ const formats: Readonly<Record<string, Format>> = {
   },
 };
 
-function refusal(act: () => unknown): CheckpointError {
+function rejection(act: () => unknown): CheckpointError {
   try {
     act();
   } catch (error) {
     if (error instanceof CheckpointError) return error;
     throw error;
   }
-  throw new Error('nothing was refused');
+  throw new Error('nothing was rejected');
 }
 
 test("the files have the same text as Kafka's", () => {
@@ -126,10 +126,10 @@ test('encoded values are decoded again', () => {
   );
 });
 
-test('a flipped bit makes a file damaged, or changes it into other valid text', () => {
+test('a flipped bit makes a file corrupt, or changes it into other valid text', () => {
   for (const [name, { encode, again }] of Object.entries(formats)) {
     const whole = encode();
-    let refused = 0;
+    let rejected = 0;
     for (let bit = 0; bit < whole.length * 8; bit++) {
       const bytes = Buffer.from(whole);
       bytes[bit >>> 3] ^= 1 << (bit & 7);
@@ -139,17 +139,17 @@ test('a flipped bit makes a file damaged, or changes it into other valid text', 
         if (!(error instanceof CheckpointError)) throw error;
         assert.ok(error.message.startsWith('file '), error.message);
         assert.ok(/^[ -~]+$/.test(error.message), error.message);
-        refused += 1;
+        rejected += 1;
       }
     }
     assert.ok(
-      refused > whole.length * 2,
-      `${name}: only ${refused} of ${whole.length * 8} flips were refused`,
+      rejected > whole.length * 2,
+      `${name}: only ${rejected} of ${whole.length * 8} flips were rejected`,
     );
   }
 });
 
-test('a file that was cut, emptied, or extended is damaged', () => {
+test('a file that was cut, emptied, or extended is corrupt', () => {
   for (const [name, { encode, again }] of Object.entries(formats)) {
     const whole = encode();
     const broken: Buffer[] = [
@@ -162,7 +162,7 @@ test('a file that was cut, emptied, or extended is damaged', () => {
       broken.push(Buffer.concat([whole.subarray(0, length), Buffer.alloc(whole.length - length)]));
     }
     for (const bytes of broken)
-      assert.is(refusal(() => again(bytes)).reason, 'corrupt', `${name}: ${bytes.toString('latin1')}`);
+      assert.is(rejection(() => again(bytes)).reason, 'corrupt', `${name}: ${bytes.toString('latin1')}`);
   }
 });
 
@@ -171,13 +171,13 @@ test('random bytes throw a CheckpointError', () => {
   for (const { again } of Object.values(formats)) {
     fc.assert(
       fc.property(noise, (bytes) => {
-        refusal(() => again(Buffer.from(bytes as Uint8Array)));
+        rejection(() => again(Buffer.from(bytes as Uint8Array)));
       }),
     );
   }
 });
 
-test('a newer version is no damage, and the message names it', () => {
+test('a newer version is not corruption, and the message names it', () => {
   const newer: [string, RegExp][] = [
     ['epochs', /^0/],
     ['offsets', /^0/],
@@ -187,44 +187,44 @@ test('a newer version is no damage, and the message names it', () => {
   ];
   for (const [name, version] of newer) {
     const text = formats[name].encode().toString().replace(version, '3');
-    const error = refusal(() => formats[name].again(Buffer.from(text)));
+    const error = rejection(() => formats[name].again(Buffer.from(text)));
     assert.is(error.reason, 'newer', name);
     assert.match(error.message, /^file has version 3; this version of Tidemark reads [01]\. /);
   }
 });
 
 test('the message names the line, the expected text and the actual one', () => {
-  const sentenceOf = (decode: (path: string, bytes: Buffer) => unknown, text: string): string =>
-    refusal(() => decode('/data/file', Buffer.from(text))).message;
+  const messageOf = (decode: (path: string, bytes: Buffer) => unknown, text: string): string =>
+    rejection(() => decode('/data/file', Buffer.from(text))).message;
   const start = '/data/file is corrupt: ';
-  assert.is(sentenceOf(decodeOffsets, 'zero\n'), `${start}line 1 should be '0', but is 'zero'.`);
+  assert.is(messageOf(decodeOffsets, 'zero\n'), `${start}line 1 should be '0', but is 'zero'.`);
   assert.is(
-    sentenceOf(decodeOffsets, '0\n'),
+    messageOf(decodeOffsets, '0\n'),
     `${start}line 2 should be the number of entries, but is missing.`,
   );
   const entry = "'<topic> <partition> <offset>', each partition once";
-  assert.is(sentenceOf(decodeOffsets, '0\n1\na 0\n'), `${start}line 3 should be ${entry}, but is 'a 0'.`);
+  assert.is(messageOf(decodeOffsets, '0\n1\na 0\n'), `${start}line 3 should be ${entry}, but is 'a 0'.`);
   assert.is(
-    sentenceOf(decodeOffsets, '0\n2\na 0 1\na 0 1\n'),
+    messageOf(decodeOffsets, '0\n2\na 0 1\na 0 1\n'),
     `${start}line 4 should be ${entry}, but is 'a 0 1'.`,
   );
   assert.is(
-    sentenceOf(decodeOffsets, '0\n2\na 0 1\n'),
+    messageOf(decodeOffsets, '0\n2\na 0 1\n'),
     `${start}line 4 should be ${entry}, one of 2 entries, but is missing.`,
   );
   assert.is(
-    sentenceOf(decodeOffsets, '0\n1\na 0 1\nb 0 1\n'),
+    messageOf(decodeOffsets, '0\n1\na 0 1\nb 0 1\n'),
     `${start}line 4 should be the end after 1 entries, but is 'b 0 1'.`,
   );
   const epoch = "'<epoch> <start offset>', both above those before";
   for (const line of ['2 50', '1 60', '3 40', '3', '3 60 1', '03 60', '3 +60', '3 9007199254740992'])
     assert.is(
-      sentenceOf(decodeEpochs, `0\n2\n2 50\n${line}\n`),
+      messageOf(decodeEpochs, `0\n2\n2 50\n${line}\n`),
       `${start}line 4 should be ${epoch}, but is '${line}'.`,
     );
-  assert.is(sentenceOf(decodeMetaProperties, 'version=1\nnode.id=1\n'), `${start}cluster.id is missing.`);
+  assert.is(messageOf(decodeMetaProperties, 'version=1\nnode.id=1\n'), `${start}cluster.id is missing.`);
   assert.is(
-    sentenceOf(decodeMetaProperties, 'version=0\nbroker.id=1\n'),
+    messageOf(decodeMetaProperties, 'version=0\nbroker.id=1\n'),
     `${start}line 2 should be version, cluster.id, node.id or directory.id, each once, but is 'broker.id=1'.`,
   );
 });
@@ -318,7 +318,7 @@ test('replacements of one file run in the order of their calls', async () => {
 /** The disk after each operation of replacing `a`. */
 async function atEveryOperation(
   replace: (disk: FaultyDisk) => Promise<void> | void,
-  judge: (disk: FaultyDisk, wasReplaced: boolean) => void,
+  check: (disk: FaultyDisk, wasReplaced: boolean) => void,
 ): Promise<void> {
   for (const code of ['ENOSPC', 'EIO']) {
     for (const always of [false, true]) {
@@ -336,7 +336,7 @@ async function atEveryOperation(
             assert.ok(error instanceof DiskError && error.code === code);
           }
           disk.heal();
-          judge(disk, wasReplaced);
+          check(disk, wasReplaced);
         }
       }
     }
@@ -369,10 +369,10 @@ test('after a failed replacement the next one succeeds', async () => {
   disk.fail({ kind: 'sync', nth: 1, code: 'EIO' });
   const first = replaceFile(disk, 'a', Buffer.from('first')).then(
     () => 'done',
-    () => 'refused',
+    () => 'rejected',
   );
   await replaceFile(disk, 'a', Buffer.from('second'));
-  assert.is(await first, 'refused');
+  assert.is(await first, 'rejected');
   assert.is(textOf(disk.crash(), 'a'), 'second');
 });
 

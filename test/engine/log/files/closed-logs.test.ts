@@ -130,7 +130,7 @@ test('a resumed log can be appended to, truncated and closed', async () => {
   assert.equal([cuts, log?.leo, log?.lastEpoch], [[], 150, 5]);
 });
 
-test('wrong indexes of a resumed log are noticed at their first use', async () => {
+test('wrong indexes of a resumed log are detected at their first use', async () => {
   const { disk, resumed, written } = await closedLog();
   for (const name of disk.list(DIRECTORY).filter((each) => each.endsWith('index'))) {
     const file = disk.open(`${DIRECTORY}/${name}`);

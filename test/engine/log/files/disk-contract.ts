@@ -8,7 +8,7 @@ import { type Disk, DiskError, type DiskFile } from '../../../../src/engine/log/
 /** Creates an empty disk for a test, and removes it afterwards. */
 export type WithDisk = (use: (disk: Disk) => void | Promise<void>) => Promise<void>;
 
-function refuses(code: string, act: () => unknown): void {
+function rejects(code: string, act: () => unknown): void {
   assert.throws(act, (error: unknown) => error instanceof DiskError && error.code === code);
 }
 
@@ -181,7 +181,7 @@ function testHandles(withDisk: WithDisk): void {
     withDisk(async (disk) => {
       const gone = create(disk, 'a', 'before');
       disk.remove('a');
-      refuses('ENOENT', () => disk.open('a'));
+      rejects('ENOENT', () => disk.open('a'));
       const fresh = disk.open('a', 'create');
       assert.is(fresh.size, 0);
       fresh.write(0, [Buffer.from('after')]);
@@ -204,7 +204,7 @@ function testRenames(withDisk: WithDisk): void {
       disk.rename('topic-0/1.log', 'topic-0/2.log');
       assert.is(file.path, 'topic-0/2.log');
       file.write(3, [Buffer.from('+')]);
-      refuses('ENOENT', () => disk.open('topic-0/1.log'));
+      rejects('ENOENT', () => disk.open('topic-0/1.log'));
       const again = disk.open('topic-0/2.log');
       assert.is(again.size, 4);
       disk.rename('topic-0', 'topic-1');
@@ -252,18 +252,18 @@ function testRenames(withDisk: WithDisk): void {
     }));
 }
 
-function testRefusedRenames(withDisk: WithDisk): void {
-  test('an invalid rename is refused and changes nothing', () =>
+function testRejectedRenames(withDisk: WithDisk): void {
+  test('an invalid rename is rejected and changes nothing', () =>
     withDisk((disk) => {
       disk.makeDirectory('full/below');
       create(disk, 'a', 'text').close();
-      refuses('ENOENT', () => disk.rename('missing', 'b'));
-      refuses('ENOENT', () => disk.rename('a', 'missing/b'));
-      refuses('ENOTDIR', () => disk.rename('full', 'a'));
-      refuses('EISDIR', () => disk.rename('a', 'full'));
-      refuses('EINVAL', () => disk.rename('full', 'full/below/more'));
+      rejects('ENOENT', () => disk.rename('missing', 'b'));
+      rejects('ENOENT', () => disk.rename('a', 'missing/b'));
+      rejects('ENOTDIR', () => disk.rename('full', 'a'));
+      rejects('EISDIR', () => disk.rename('a', 'full'));
+      rejects('EINVAL', () => disk.rename('full', 'full/below/more'));
       disk.makeDirectory('other');
-      refuses('ENOTEMPTY', () => disk.rename('other', 'full'));
+      rejects('ENOTEMPTY', () => disk.rename('other', 'full'));
       disk.remove('full/below');
       disk.rename('other', 'full');
       assert.equal(disk.list(''), ['a', 'full/']);
@@ -300,25 +300,25 @@ function testNames(withDisk: WithDisk): void {
       assert.equal(disk.list('a/b'), []);
     }));
 
-  test("missing files and wrong types are refused with the system's code", async () =>
+  test("missing files and wrong types are rejected with the system's code", async () =>
     withDisk(async (disk) => {
       disk.makeDirectory('d');
       create(disk, 'f', 'text').close();
-      refuses('ENOENT', () => disk.open('missing'));
-      refuses('ENOENT', () => disk.open('missing/file', 'create'));
-      refuses('ENOENT', () => disk.list('missing'));
-      refuses('ENOTDIR', () => disk.list('f'));
-      refuses('ENOTDIR', () => disk.open('f/below', 'create'));
-      refuses('EISDIR', () => disk.open('d'));
-      refuses('EISDIR', () => disk.open('d', 'create'));
-      refuses('EEXIST', () => disk.makeDirectory('f'));
+      rejects('ENOENT', () => disk.open('missing'));
+      rejects('ENOENT', () => disk.open('missing/file', 'create'));
+      rejects('ENOENT', () => disk.list('missing'));
+      rejects('ENOTDIR', () => disk.list('f'));
+      rejects('ENOTDIR', () => disk.open('f/below', 'create'));
+      rejects('EISDIR', () => disk.open('d'));
+      rejects('EISDIR', () => disk.open('d', 'create'));
+      rejects('EEXIST', () => disk.makeDirectory('f'));
       const failure = await disk.syncDirectory('missing').catch((error: unknown) => error);
       assert.ok(failure instanceof DiskError);
       assert.is(failure.code, 'ENOENT');
       assert.ok(failure.message.includes('missing'), failure.message);
     }));
 
-  test("a path outside the disk's directory is refused", () =>
+  test("a path outside the disk's directory is rejected", () =>
     withDisk((disk) => {
       for (const path of ['..', '../a', 'a/../../b', '/etc', 'a//b', 'a/', './a', 'a\\b', 'a\0']) {
         assert.throws(() => disk.open(path, 'create'), isMisuse, path);
@@ -338,6 +338,6 @@ export function testDiskContract(withDisk: WithDisk): void {
   testSizes(withDisk);
   testHandles(withDisk);
   testRenames(withDisk);
-  testRefusedRenames(withDisk);
+  testRejectedRenames(withDisk);
   testNames(withDisk);
 }

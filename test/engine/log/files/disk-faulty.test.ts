@@ -17,10 +17,12 @@ function write(disk: FaultyDisk, path: string, text: string, position = 0): Disk
 }
 
 /** How often each outcome occurred, over many seeds. */
-async function outcomes(play: (disk: FaultyDisk) => string | Promise<string>): Promise<Map<string, number>> {
+async function outcomes(
+  simulate: (disk: FaultyDisk) => string | Promise<string>,
+): Promise<Map<string, number>> {
   const counts = new Map<string, number>();
   for (let seed = 0; seed < SEEDS; seed++) {
-    const outcome = await play(new FaultyDisk({ seed }));
+    const outcome = await simulate(new FaultyDisk({ seed }));
     counts.set(outcome, (counts.get(outcome) ?? 0) + 1);
   }
   return counts;
@@ -292,16 +294,16 @@ test('a held sync waits for releaseSyncs(), and covers what was written before i
   assert.ok([...seen.keys()].some((outcome) => outcome.endsWith(' 1')));
 });
 
-test('a slow sync takes as many turns of the event loop as configured', async () => {
-  const disk = new FaultyDisk({ syncTurns: 3 });
-  let turns = 0;
+test('a slow sync takes as many event loop iterations as configured', async () => {
+  const disk = new FaultyDisk({ syncIterations: 3 });
+  let iterations = 0;
   const sync = write(disk, 'a', 'text').sync();
   let isDone = false;
   void sync.then(() => {
     isDone = true;
   });
-  for (; !isDone && turns < 10; turns++) await new Promise((resolve) => setImmediate(resolve));
-  assert.ok(turns >= 3 && turns < 10, `${turns}`);
+  for (; !isDone && iterations < 10; iterations++) await new Promise((resolve) => setImmediate(resolve));
+  assert.ok(iterations >= 3 && iterations < 10, `${iterations}`);
 });
 
 test('after a kill all writes are there, except perhaps for a part of the last one', async () => {
@@ -363,7 +365,7 @@ test('the bytes of a read are overwritten as soon as they are no longer valid', 
 });
 
 test('the same seed and calls give the same disk, and a copy is independent', () => {
-  const play = (seed: number): [Map<string, Buffer>, Map<string, Buffer>] => {
+  const simulate = (seed: number): [Map<string, Buffer>, Map<string, Buffer>] => {
     const disk = new FaultyDisk({ seed });
     for (let n = 0; n < 10; n++) write(disk, `${n % 3}`, `${n}`.repeat(3000), n * 1000).close();
     const copy = disk.clone();
@@ -371,8 +373,8 @@ test('the same seed and calls give the same disk, and a copy is independent', ()
     assert.equal([disk.files().length, copy.files().length], [3, 2]);
     return [disk.crash().snapshot(), disk.crash().snapshot()];
   };
-  assert.equal(play(5), play(5));
-  assert.is.not(JSON.stringify([...play(5)[0]]), JSON.stringify([...play(6)[0]]));
+  assert.equal(simulate(5), simulate(5));
+  assert.is.not(JSON.stringify([...simulate(5)[0]]), JSON.stringify([...simulate(6)[0]]));
 });
 
 test('a test can inspect the disk before every operation', () => {

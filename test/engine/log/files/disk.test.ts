@@ -3,9 +3,9 @@ import * as assert from 'uvu/assert';
 import { DiskError, diskErrorHint, offlineBrokerHint } from '../../../../src/engine/log/files/disk.ts';
 
 test('a DiskError names the operation, the path and the code', () => {
-  const refused = new DiskError('open', '/data/voter-id', 'EACCES');
-  assert.equal([refused.code, refused.path], ['EACCES', '/data/voter-id']);
-  assert.match(refused.message, /^open \/data\/voter-id: EACCES, \w+/);
+  const rejected = new DiskError('open', '/data/voter-id', 'EACCES');
+  assert.equal([rejected.code, rejected.path], ['EACCES', '/data/voter-id']);
+  assert.match(rejected.message, /^open \/data\/voter-id: EACCES, \w+/);
   assert.is(new DiskError('open', 'a', 'EOTHER').message, 'open a: EOTHER');
 });
 

@@ -30,8 +30,8 @@ export interface Fault {
 
 export interface FaultyDiskOptions {
   readonly seed?: number;
-  /** The number of turns of the event loop that a sync takes. */
-  readonly syncTurns?: number;
+  /** The number of event loop iterations that a sync takes. */
+  readonly syncIterations?: number;
   /** Called before every operation. A test can crash a copy of the disk here. */
   readonly observe?: (kind: OperationKind, path: string) => void;
 }
@@ -47,7 +47,7 @@ interface LastWrite {
 /** With each write, the chance that the system writes back some unsynced data is one in so many. */
 const WRITES_PER_WRITE_BACK = 4;
 
-/** The bytes of a read are overwritten with this once they are invalid, so that tests notice a wrong use. */
+/** The bytes of a read are overwritten with this once they are invalid, so that tests detect a wrong use. */
 const INVALID_BYTE = 0xdd;
 
 export class FaultyDisk implements Disk {
@@ -146,7 +146,7 @@ export class FaultyDisk implements Disk {
 
   open(path: string, mode?: 'create'): DiskFile {
     requireInside(path);
-    this.#refuse('open', path);
+    this.#reject('open', path);
     const { directory, name } = this.#placeOf('open', path);
     let entry = name === '' ? directory : directory.entries.get(name);
     if (entry === undefined) {
@@ -162,14 +162,14 @@ export class FaultyDisk implements Disk {
 
   list(directory: string): string[] {
     requireInside(directory);
-    this.#refuse('list', directory);
+    this.#reject('list', directory);
     const { entries } = this.#directory('list', directory, directory.split('/'));
     return [...entries].map(([name, entry]) => (entry instanceof Directory ? `${name}/` : name)).sort();
   }
 
   makeDirectory(path: string): void {
     requireInside(path);
-    this.#refuse('makeDirectory', path);
+    this.#reject('makeDirectory', path);
     let directory = this.#names.root;
     for (const name of path === '' ? [] : path.split('/')) {
       let entry = directory.entries.get(name);
@@ -185,7 +185,7 @@ export class FaultyDisk implements Disk {
   rename(from: string, to: string): void {
     requireInside(from);
     requireInside(to);
-    this.#refuse('rename', from);
+    this.#reject('rename', from);
     const [source, target] = [this.#placeOf('rename', from), this.#placeOf('rename', to)];
     const entry = source.directory.entries.get(source.name);
     if (entry === undefined) throw new DiskError('rename', from, 'ENOENT');
@@ -207,7 +207,7 @@ export class FaultyDisk implements Disk {
   remove(path: string): void {
     requireInside(path);
     if (path === '') throw new Error('a disk cannot remove its own directory');
-    this.#refuse('remove', path);
+    this.#reject('remove', path);
     const names = path.split('/');
     const name = names.pop() as string;
     const directory = this.#names.find(names);
@@ -244,7 +244,7 @@ export class FaultyDisk implements Disk {
   writeTo(file: FaultyFile, inode: Inode, position: number, pieces: readonly Uint8Array[]): void {
     const bytes = Buffer.concat(pieces);
     const code = this.#takeFault('write', file.path);
-    // A full disk has written as much as it had room for.
+    // A full disk has written as much as it had space for.
     const length = code === undefined ? bytes.length : this.#random(bytes.length + 1);
     this.#invalidate(inode);
     const before = Buffer.from(inode.bytes.subarray(position, position + length));
@@ -255,7 +255,7 @@ export class FaultyDisk implements Disk {
   }
 
   readFrom(file: FaultyFile, inode: Inode, position: number, length: number): Buffer {
-    this.#refuse('read', file.path);
+    this.#reject('read', file.path);
     this.#invalidate();
     const bytes = Buffer.from(inode.bytes.subarray(position, position + length));
     this.#lastRead = { inode, bytes };
@@ -263,7 +263,7 @@ export class FaultyDisk implements Disk {
   }
 
   truncateTo(file: FaultyFile, inode: Inode, size: number): void {
-    this.#refuse('truncate', file.path);
+    this.#reject('truncate', file.path);
     this.#invalidate(inode);
     inode.truncate(size);
   }
@@ -297,7 +297,7 @@ export class FaultyDisk implements Disk {
   }
 
   async #device(settle: () => void): Promise<void> {
-    for (let turn = 0; turn < (this.#options.syncTurns ?? 0); turn++)
+    for (let iteration = 0; iteration < (this.#options.syncIterations ?? 0); iteration++)
       await new Promise((resolve) => setImmediate(resolve));
     const held = this.#held;
     if (held === undefined) return settle();
@@ -313,7 +313,7 @@ export class FaultyDisk implements Disk {
     });
   }
 
-  #refuse(kind: OperationKind, path: string): void {
+  #reject(kind: OperationKind, path: string): void {
     const code = this.#takeFault(kind, path);
     if (code !== undefined) throw new DiskError(kind, path, code);
   }

@@ -61,7 +61,7 @@ test('an open file is returned again, with what was written to it', () => {
   assert.is(files.get('a').read(0, 9).toString(), 'kept');
 });
 
-test('a missing file is refused every time', () => {
+test('a missing file is rejected every time', () => {
   const { disk, open } = limitedDisk();
   const files = new OpenFiles(disk, 2);
   const isMissing = (error: unknown): boolean => error instanceof DiskError && error.code === 'ENOENT';
@@ -170,7 +170,7 @@ test('under random calls the limit holds, and each file belongs to its path', ()
   );
 });
 
-test('a limit below one is refused', () => {
+test('a limit below one is rejected', () => {
   assert.throws(() => new OpenFiles(new MemoryDisk(), 0), /at least one file must be allowed open, not 0/);
 });
 

@@ -41,7 +41,7 @@ test('a partition after a clean stop has no problems, and its contents are count
   );
 });
 
-test("missing indexes and preallocated room in Kafka's indexes are no problems", () => {
+test("missing indexes and preallocated space in Kafka's indexes are no problems", () => {
   const disk = new MemoryDisk();
   const [first, second] = writePartition(disk);
   disk.remove(first.path.replace('.log', '.index'));
@@ -52,26 +52,26 @@ test("missing indexes and preallocated room in Kafka's indexes are no problems",
   assert.equal(problemsOf(disk), []);
 });
 
-test('every flipped bit of an index is noticed', () => {
+test('every flipped bit of an index is detected', () => {
   const disk = new MemoryDisk();
   const [segment] = writePartition(disk, { segments: 1, batches: 12 });
   for (const suffix of ['.index', '.timeindex']) {
     const path = segment.path.replace('.log', suffix);
-    const sound = get(disk, path);
-    assert.ok(sound.length >= 24, suffix);
+    const valid = get(disk, path);
+    assert.ok(valid.length >= 24, suffix);
     let unseen = 0;
-    for (let bit = 0; bit < sound.length * 8; bit++) {
-      put(disk, path, sound);
+    for (let bit = 0; bit < valid.length * 8; bit++) {
+      put(disk, path, valid);
       flip(disk, path, bit >> 3, 1 << (bit & 7));
       const problems = problemsOf(disk);
       // A slightly higher offset, or one within the batch, still leads to the same batch.
       if (problems.length === 0) unseen += 1;
       else assert.ok(problems[0].startsWith(`${path} `) && problems[0].includes('The index is wrong: '));
     }
-    assert.ok(unseen <= 3 * (sound.length / 8), `${unseen} of ${sound.length * 8} bits of ${suffix}`);
-    put(disk, path, sound.subarray(0, -1));
+    assert.ok(unseen <= 3 * (valid.length / 8), `${unseen} of ${valid.length * 8} bits of ${suffix}`);
+    put(disk, path, valid.subarray(0, -1));
     assert.match(problemsOf(disk)[0], /the file ends within an entry/);
-    put(disk, path, sound);
+    put(disk, path, valid);
   }
 });
 
@@ -97,16 +97,16 @@ test('an index entry without a batch is a problem', () => {
   assert.match(problemsOf(disk)[0], / 0 .*offset 6 and those before it lie after byte/);
 });
 
-test('a torn end, a damaged batch and a missing segment are reported with their positions and offsets', () => {
+test('a torn end, a corrupt batch and a missing segment are reported with their positions and offsets', () => {
   const disk = new MemoryDisk();
   const [first, second, third] = writePartition(disk);
   put(disk, third.path, third.bytes.subarray(0, -10));
   assert.equal(problemsOf(disk), [
     `${third.path} ${third.positions[5]} The file ends within the batch that should begin at offset 51.`,
   ]);
-  const [damage] = inspectPartition(disk, 't-0', strict).segments[2].corruptions;
-  assert.is(damage.kind, 'end');
-  assert.equal([damage.fromOffset, damage.toOffset], [51, 54]);
+  const [corruption] = inspectPartition(disk, 't-0', strict).segments[2].corruptions;
+  assert.is(corruption.kind, 'end');
+  assert.equal([corruption.fromOffset, corruption.toOffset], [51, 54]);
   put(disk, third.path, third.bytes);
   flip(disk, first.path, first.positions[2] + 100);
   assert.match(problemsOf(disk)[0], /The batch of offsets 6 to 8 does not match its CRC/);
@@ -135,7 +135,7 @@ test('a missing first segment is reported after a clean end of Tidemark only', (
   assert.equal([problems(), problems(true)], [[late], []]);
   disk.remove('broker-1/.kafka_cleanshutdown');
   assert.equal(problems(), []);
-  // A start that notices the missing segment creates this empty file.
+  // A start that detects the missing segment creates this empty file.
   disk.open(first.path, 'create').close();
   assert.equal(problems(), [late]);
 });
@@ -184,7 +184,7 @@ test('older bytes of a reused file are no problem in the last segment', () => {
   put(disk, last.path, first.bytes);
   for (const suffix of ['.index', '.timeindex']) disk.remove(last.path.replace('.log', suffix));
   assert.equal(problemsOf(disk), []);
-  // In the middle of a log the same bytes are damage.
+  // In the middle of a log the same bytes are corruption.
   put(disk, last.path, last.bytes);
   put(disk, first.path, Buffer.concat([first.bytes.subarray(0, first.positions[2]), Buffer.alloc(61)]));
   assert.match(problemsOf(disk)[0], /Zeros follow the last batch, which ends at offset 6/);
@@ -203,7 +203,7 @@ test('an epoch that the checkpoint does not know is reported once', () => {
   assert.is(problemsOf(disk).length, 1);
 });
 
-test('damaged small files are reported with the expected text', () => {
+test('corrupt small files are reported with the expected text', () => {
   const disk = new MemoryDisk();
   writePartition(disk);
   put(disk, 't-0/leader-epoch-checkpoint', Buffer.from('0\n1\nx 0\n'));

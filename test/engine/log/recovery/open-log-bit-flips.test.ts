@@ -1,6 +1,6 @@
 // time limit: 120 s
-// Flips two thousand single bits of logs, indexes and epoch files. Damage may cost the
-// damaged records, but it must be noticed: no reader gets a wrong record or a wrong offset, and nothing
+// Flips two thousand single bits of logs, indexes and epoch files. Corruption may cost the
+// corrupt records, but it must be detected: no reader gets a wrong record or a wrong offset, and nothing
 // disappears silently.
 // only in test:all: it opens a log after each of many bit flips
 import { test } from 'uvu';
@@ -16,7 +16,7 @@ import { seededRandom } from '../seeded-random.ts';
 const FLIPS = 2_000;
 
 /** What a client gets that reads the batch and checks its checksum. */
-function judge(log: SegmentLog, batch: ModelBatch): 'as written' | 'seen' | string {
+function check(log: SegmentLog, batch: ModelBatch): 'as written' | 'seen' | string {
   try {
     const extent = log.read(batch.base, 1, log.leo);
     if (extent === undefined) return 'nothing is there';
@@ -56,14 +56,14 @@ test('no flipped bit leads to a wrong record', async () => {
     const opened = await tryOpen({ disk: hit, isClean, leaderEpoch: 5 });
     if (opened.log === undefined) {
       assert.ok(opened.corruption?.file.startsWith(DIRECTORY), label);
-      count('refused');
+      count('rejected');
       continue;
     }
     const cut = opened.cuts[0]?.fromOffset ?? Number.POSITIVE_INFINITY;
     if (cut === Number.POSITIVE_INFINITY) assert.is(opened.log.leo, log.leo, label);
     for (const batch of written) {
       if (batch.next > cut) continue;
-      const outcome = judge(opened.log, batch);
+      const outcome = check(opened.log, batch);
       assert.ok(outcome === 'as written' || outcome === 'seen', `${label}, offset ${batch.base}: ${outcome}`);
       if (outcome === 'seen') count('seen by the reader');
     }
@@ -75,7 +75,7 @@ test('no flipped bit leads to a wrong record', async () => {
         label,
       );
   }
-  for (const outcome of ['refused', 'seen by the reader', 'cut and reported'])
+  for (const outcome of ['rejected', 'seen by the reader', 'cut and reported'])
     assert.ok((outcomes.get(outcome) ?? 0) > 0, `${outcome}: ${outcomes.get(outcome)}`);
 });
 

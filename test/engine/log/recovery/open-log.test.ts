@@ -180,12 +180,12 @@ test('a cut is also found in a reused file with older batches behind it', async 
   }
 });
 
-test('damage in the middle of a log is reported with its position, and no file is changed', async () => {
+test('corruption in the middle of a log is reported with its position, and no file is changed', async () => {
   const { files, written } = await closedLog();
   const names = [...files.keys()].filter((name) => name.endsWith('.log')).sort();
-  const damaged = Buffer.from(files.get(names[1]) as Buffer);
-  damaged[damaged.length >> 1] ^= 4;
-  const broken = new Map([...files, [names[1], damaged]]);
+  const corrupted = Buffer.from(files.get(names[1]) as Buffer);
+  corrupted[corrupted.length >> 1] ^= 4;
+  const broken = new Map([...files, [names[1], corrupted]]);
   const disk = diskOf(broken);
   const opened = await tryOpen({ disk });
   assert.is(opened.log, undefined);
@@ -210,9 +210,9 @@ test('damage in the middle of a log is reported with its position, and no file i
 test('after a segment was set aside, new records are written to files with the right names', async () => {
   const { files, written } = await closedLog();
   const names = [...files.keys()].filter((name) => name.endsWith('.log')).sort();
-  const damaged = Buffer.from(files.get(names[1]) as Buffer);
-  damaged[damaged.length >> 1] ^= 4;
-  const disk = diskOf(new Map([...files, [names[1], damaged]]));
+  const corrupted = Buffer.from(files.get(names[1]) as Buffer);
+  corrupted[corrupted.length >> 1] ^= 4;
+  const disk = diskOf(new Map([...files, [names[1], corrupted]]));
   // As in a broker, the files that were opened for the scan stay open.
   const open = new OpenFiles(disk, 100);
   const config = topicConfig({ 'segment.bytes': 16_384, 'index.interval.bytes': 256 });
@@ -224,9 +224,9 @@ test('after a segment was set aside, new records are written to files with the r
     recoveryPoint: 0,
     logStart: 0,
   };
-  const { corruption: damage } = await openLog(open, settings);
-  if (damage === undefined) throw new Error('the damage was not seen');
-  setAside(open, DIRECTORY, damage);
+  const { corruption } = await openLog(open, settings);
+  if (corruption === undefined) throw new Error('the corruption was not seen');
+  setAside(open, DIRECTORY, corruption);
   const { log } = await openLog(open, settings);
   if (log === undefined) throw new Error('the log cannot be opened');
   for (const batch of written.filter(({ base }) => base >= log.leo)) append(log, batch);
@@ -234,12 +234,12 @@ test('after a segment was set aside, new records are written to files with the r
   const { log: again } = await openTestLog({ disk: diskOf(filesOf(disk)) });
   assert.ok(readAll(again).equals(bytesOf(written)));
   assert.ok(
-    filesOf(disk).get(`${names[1]}.damaged`)?.equals(damaged),
-    'the damaged bytes are kept as they were',
+    filesOf(disk).get(`${names[1]}.damaged`)?.equals(corrupted),
+    'the corrupt bytes are kept as they were',
   );
 });
 
-test('a damaged swap of compaction is reported, and can be set aside', async () => {
+test('a corrupt swap of compaction is reported, and can be set aside', async () => {
   const { files, written } = await closedLog();
   const [name] = [...files.keys()].filter((each) => each.endsWith('.log')).sort();
   const swap = Buffer.from(files.get(name) as Buffer);
@@ -254,7 +254,7 @@ test('a damaged swap of compaction is reported, and can be set aside', async () 
   assert.ok(readAll(log).equals(bytesOf(written)));
 });
 
-test('a missing segment between two others is damage', async () => {
+test('a missing segment between two others is corruption', async () => {
   const { files } = await closedLog();
   const names = [...files.keys()].filter((name) => name.endsWith('.log')).sort();
   files.delete(names[1]);
@@ -274,7 +274,7 @@ async function beheaded(withIndexes: boolean): Promise<{ disk: MemoryDisk; first
 }
 
 for (const withIndexes of [true, false])
-  test(`a log that begins later than at its clean end is damaged, also for later starts, ${withIndexes ? 'with the indexes' : 'without indexes'}`, async () => {
+  test(`a log that begins later than at its clean end is corrupt, also for later starts, ${withIndexes ? 'with the indexes' : 'without indexes'}`, async () => {
     const { disk, first, second } = await beheaded(withIndexes);
     const known = { disk, recoveryPoint: 900, knownEnd: 900 };
     const opened = await tryOpen({ ...known, isClean: true, knownStart: 0 });
@@ -291,11 +291,11 @@ for (const withIndexes of [true, false])
     }
   });
 
-test('after the damage was set aside, such a log is empty and keeps its start', async () => {
+test('after the corruption was set aside, such a log is empty and keeps its start', async () => {
   const { disk } = await beheaded(true);
   const files = new OpenFiles(disk, 100);
-  const { corruption: damage } = await tryOpen({ disk, isClean: true, knownStart: 0 });
-  const cuts = setAside(files, DIRECTORY, damage as NonNullable<typeof damage>);
+  const { corruption } = await tryOpen({ disk, isClean: true, knownStart: 0 });
+  const cuts = setAside(files, DIRECTORY, corruption as NonNullable<typeof corruption>);
   assert.equal(
     cuts.map(({ action }) => action),
     ['set aside', ...cuts.slice(1).map(() => 'removed' as const)],
@@ -320,9 +320,9 @@ test('a log may begin later than its checkpoint if the last end was unclean, or 
 test('after a power cut the log ends at its first gap above the recovery point', async () => {
   const { files, written } = await closedLog();
   const names = [...files.keys()].filter((name) => name.endsWith('.log')).sort();
-  const damaged = Buffer.from(files.get(names[1]) as Buffer);
-  damaged.fill(0, 4_096, 8_192);
-  const disk = diskOf(new Map([...files, [names[1], damaged]]));
+  const corrupted = Buffer.from(files.get(names[1]) as Buffer);
+  corrupted.fill(0, 4_096, 8_192);
+  const disk = diskOf(new Map([...files, [names[1], corrupted]]));
   const { log, opened } = await openTestLog({ disk, wasPowerLost: true });
   const kept = written.filter(({ next }) => next <= log.leo);
   assert.ok(kept.length > 0 && kept.length < written.length);
@@ -333,12 +333,12 @@ test('after a power cut the log ends at its first gap above the recovery point',
   );
 });
 
-test('after a power cut, damage below the recovery point does not cut the log', async () => {
+test('after a power cut, corruption below the recovery point does not cut the log', async () => {
   const { files } = await closedLog();
   const names = [...files.keys()].filter((name) => name.endsWith('.log')).sort();
-  const damaged = Buffer.from(files.get(names[1]) as Buffer);
-  damaged[damaged.length >> 1] ^= 4;
-  const broken = new Map([...files, [names[1], damaged]]);
+  const corrupted = Buffer.from(files.get(names[1]) as Buffer);
+  corrupted[corrupted.length >> 1] ^= 4;
+  const broken = new Map([...files, [names[1], corrupted]]);
   // The epoch file is missing too, so that everything is scanned.
   broken.delete('leader-epoch-checkpoint');
   const recoveryPoint = Number(names.at(-1)?.slice(0, 20));
@@ -347,7 +347,7 @@ test('after a power cut, damage below the recovery point does not cut the log', 
   assert.is(opened.corruption?.file, `${DIRECTORY}/${names[1]}`);
 });
 
-test('a log that ends below its recovery point is damaged', async () => {
+test('a log that ends below its recovery point is corrupt', async () => {
   const { files } = await closedLog(20);
   const name = lastLog(files);
   const cut = (files.get(name) as Buffer).subarray(0, -1);
@@ -373,7 +373,7 @@ test('a missing epoch file is restored from the batches', async () => {
   assert.equal(again.endOfEpoch(1), { epoch: 1, endOffset: 60 });
 });
 
-test('damaged indexes do not lead to wrong reads', async () => {
+test('corrupt indexes do not lead to wrong reads', async () => {
   const { files, written } = await closedLog();
   let seed = 1;
   const random = (below: number): number => {
@@ -398,7 +398,7 @@ test('damaged indexes do not lead to wrong reads', async () => {
   }
 });
 
-test('a damaged epoch file is restored from the batches', async () => {
+test('a corrupt epoch file is restored from the batches', async () => {
   const disk = new MemoryDisk();
   const { log } = await openTestLog({ disk });
   for (const epoch of [1, 4, 9]) {
@@ -430,8 +430,8 @@ test('an outdated epoch file is built again from the batches, unless an epoch ca
       const { log: again } = await openTestLog({ disk: diskOf(files), isClean, leaderEpoch: 9 });
       assert.equal(again.endOfEpoch(8), { epoch: 4, endOffset: 120 });
       assert.is(again.lastEpoch, 9);
-      const refused = await tryOpen({ disk: diskOf(files), isClean, leaderEpoch: 8 });
-      assert.is(refused.corruption?.fromOffset, 120);
+      const rejected = await tryOpen({ disk: diskOf(files), isClean, leaderEpoch: 8 });
+      assert.is(rejected.corruption?.fromOffset, 120);
     }
   }
 });

@@ -46,7 +46,7 @@ test('reused and truncated segments have no problems', async () => {
   assert.ok(log.logStart > 0);
 });
 
-test('a damaged log can be opened after the repair, without the damaged batch', async () => {
+test('a corrupt log can be opened after the repair, without the corrupt batch', async () => {
   const disk = new MemoryDisk();
   const { log } = await openTestLog({ disk });
   const written = fill(log, 300);

@@ -44,7 +44,7 @@ function batchesWritten(segments: readonly WrittenSegment[]): Map<number, Buffer
   return written;
 }
 
-test('a sound partition needs no repair, and stays unchanged', async () => {
+test('an intact partition needs no repair, and stays unchanged', async () => {
   const disk = new MemoryDisk();
   const written = writePartition(disk);
   assert.equal(planRepair(inspectPartition(disk, 't-0', strict)), []);
@@ -111,7 +111,7 @@ test('a wrong number in a header is corrected without loss', async () => {
   }
 });
 
-test("damage that extends into the next batch's offset does not move that batch", async () => {
+test("corruption that extends into the next batch's offset does not move that batch", async () => {
   const disk = new MemoryDisk();
   const written = writePartition(disk);
   const [first] = written;
@@ -124,7 +124,7 @@ test("damage that extends into the next batch's offset does not move that batch"
   assert.equal(batchesOf(disk), left);
 });
 
-test('a segment without a sound batch still covers its offsets', async () => {
+test('a segment without a valid batch still covers its offsets', async () => {
   const disk = new MemoryDisk();
   const written = writePartition(disk);
   const [, second] = written;
@@ -154,7 +154,7 @@ test('the offsets of a missing segment are covered by the one before it', async 
 });
 
 for (const wasStarted of [false, true])
-  test(`a log without its first segment begins with the next one, ${wasStarted ? 'also after a start has noticed it' : 'after a clean end'}`, async () => {
+  test(`a log without its first segment begins with the next one, ${wasStarted ? 'also after a start has detected it' : 'after a clean end'}`, async () => {
     const disk = new MemoryDisk();
     const [first, second] = writePartition(disk);
     const starts = 'log-start-offset-checkpoint';
@@ -197,7 +197,7 @@ test('a missing directory is replaced by an empty log with the same start', asyn
   assert.equal(planRepair(inspectPartition(disk, 't-0', strict)), []);
 });
 
-test('in a compacted log a base offset that is too high is noticed at the next batch', async () => {
+test('in a compacted log a base offset that is too high is detected at the next batch', async () => {
   const disk = new MemoryDisk();
   const written = writePartition(disk, { gap: (batch) => (batch % 3 === 2 ? 4 : 0) });
   const [first] = written;
@@ -209,12 +209,12 @@ test('in a compacted log a base offset that is too high is noticed at the next b
   assert.equal(batchesOf(disk, true), left);
 });
 
-test('damaged indexes and epochs are rebuilt', async () => {
+test('corrupt indexes and epochs are rebuilt', async () => {
   const disk = new MemoryDisk();
   const [first] = writePartition(disk);
   const paths = ['.index', '.timeindex'].map((suffix) => first.path.replace('.log', suffix));
   paths.push('t-0/leader-epoch-checkpoint');
-  const sound = paths.map((path) => get(disk, path));
+  const valid = paths.map((path) => get(disk, path));
   for (const path of paths.slice(0, 2)) flip(disk, path, 4, 0x40);
   put(disk, paths[2], Buffer.from('zeros'));
   assert.equal(
@@ -226,7 +226,7 @@ test('damaged indexes and epochs are rebuilt', async () => {
   await repair(disk);
   assert.equal(
     paths.map((path) => get(disk, path)),
-    sound,
+    valid,
   );
 });
 
@@ -234,19 +234,19 @@ test('an outdated epoch file is rebuilt, and an epoch that the partition has not
   const disk = new MemoryDisk();
   const [, , last] = writePartition(disk);
   const path = 't-0/leader-epoch-checkpoint';
-  const sound = get(disk, path);
+  const valid = get(disk, path);
   const options = { ...strict, leaderEpoch: 2 };
-  const mend = async (): Promise<string[]> => {
+  const repair = async (): Promise<string[]> => {
     const found = inspectPartition(disk, 't-0', options);
     await repairPartition(disk, found, { keepDropped: false });
     assert.equal(inspectPartition(disk, 't-0', options).problems, []);
-    assert.equal([get(disk, path), get(disk, last.path)], [sound, last.bytes]);
+    assert.equal([get(disk, path), get(disk, last.path)], [valid, last.bytes]);
     return planRepair(found).map(({ action, file }) => `${action} ${file}`);
   };
   put(disk, path, Buffer.from('0\n1\n0 0\n'));
-  assert.equal(await mend(), [`rebuild ${path}`]);
+  assert.equal(await repair(), [`rebuild ${path}`]);
   flip(disk, last.path, last.positions[5] + 15, 64);
-  assert.equal(await mend(), [`renumber ${last.path}`]);
+  assert.equal(await repair(), [`renumber ${last.path}`]);
 });
 
 test('overlapping segments are not repaired', async () => {
@@ -280,7 +280,7 @@ function strike(
   return [from, to];
 }
 
-test('after random damage and a repair, all undamaged batches are there, and no others', async () => {
+test('after random corruption and a repair, all intact batches are there, and no others', async () => {
   const blow = fc.record({
     kind: fc.constantFrom<Blow['kind']>('flip', 'zero', 'cut', 'noise'),
     segment: fc.nat(2),
@@ -307,7 +307,7 @@ test('after random damage and a repair, all undamaged batches are there, and no 
     const left = batchesOf(disk);
     const end = found.segments.at(-1)?.nextOffset ?? 0;
     for (const [offset, bytes] of whole) {
-      // A damaged offset or epoch is corrected, and then the batch is as before.
+      // A corrupt offset or epoch is corrected, and then the batch is as before.
       if (hit.has(offset) || (offset >= end && hit.size > 0 && offset > Math.min(...hit))) continue;
       assert.equal(left.get(offset), bytes, `offset ${offset}`);
     }

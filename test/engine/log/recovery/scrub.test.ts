@@ -39,7 +39,7 @@ function drain(disk: Disk, segment: ScrubbedSegment): { fault: ScrubFault | unde
   }
 }
 
-test('a sound segment has no fault, and every byte is checked in steps', () => {
+test('an intact segment has no fault, and every byte is checked in steps', () => {
   const { disk, segment } = sealedSegment();
   const { fault, steps } = drain(disk, segment);
   assert.is(fault, undefined);
@@ -69,7 +69,7 @@ test('a segment that is shorter than before is reported, whether or not a batch 
   }
 });
 
-test('sound batches with other offsets or epochs than before are reported', () => {
+test('valid batches with other offsets or epochs than before are reported', () => {
   const { disk, segment, positions } = sealedSegment();
   assert.match(drain(disk, { ...segment, nextOffset: 200 }).fault?.message ?? '', /ended at offset 200/);
   const file = disk.open(PATH);

@@ -80,17 +80,17 @@ test('after any truncation the states match the remaining batches', async () => 
   }
 });
 
-test('a damaged or missing snapshot does not change the states', async () => {
+test('a corrupt or missing snapshot does not change the states', async () => {
   const disk = new FaultyDisk();
   const { batches } = await filled({ disk });
   const newest = `${DIRECTORY}/${snapshots(disk).at(-1)}`;
   const { size } = disk.open(newest);
   for (let at = 0; at < size; at += 7) {
-    const damaged = disk.kill();
-    const file = damaged.open(newest);
+    const corrupted = disk.kill();
+    const file = corrupted.open(newest);
     const [byte] = file.read(at, 1);
     file.write(at, [Uint8Array.of(byte ^ (1 << (at % 8)))]);
-    const { log } = await openTestLog({ disk: damaged });
+    const { log } = await openTestLog({ disk: corrupted });
     assert.equal(known(log.producers.states), truth(batches), `byte ${at}`);
   }
   for (let length = 0; length < size; length += 11) {
@@ -361,7 +361,7 @@ test('batches that were overwritten during the append leave no producer', async 
   assert.equal(known(log.producers.states), truth(batches));
 });
 
-test('batches that the disk refused leave no producer', async () => {
+test('batches that the disk rejected leave no producer', async () => {
   const disk = new FaultyDisk();
   const { log } = await openTestLog({ disk });
   const batches = appendProduced(log, new Producers(7), 3);

@@ -54,7 +54,7 @@ test('a producer without a batch keeps its epoch', () => {
   assert.equal([...(found?.states.entries() ?? [])], [...states.entries()]);
 });
 
-test('every changed byte and every cut is noticed', () => {
+test('every changed byte and every cut is detected', () => {
   const bytes = encodeProducers(
     statesOf(
       [1, 2, 1].map((producerId) => ({ producerId, records: 2, firstSequence: 0, timestamp: 1, gap: 0 })),
@@ -62,14 +62,14 @@ test('every changed byte and every cut is noticed', () => {
     { offset: 6, leaderEpoch: 0 },
   );
   for (let at = 0; at < bytes.length; at++) {
-    const damaged = Buffer.from(bytes);
-    damaged[at] ^= 1 << (at % 8);
-    assert.is(decodeProducers(damaged), undefined, `byte ${at}`);
+    const corrupted = Buffer.from(bytes);
+    corrupted[at] ^= 1 << (at % 8);
+    assert.is(decodeProducers(corrupted), undefined, `byte ${at}`);
     assert.is(decodeProducers(bytes.subarray(0, at)), undefined, `length ${at}`);
   }
 });
 
-test('inconsistent numbers are refused even if the checksum matches', () => {
+test('inconsistent numbers are rejected even if the checksum matches', () => {
   const states = statesOf([{ producerId: 1, records: 1, firstSequence: 0, timestamp: 1, gap: 0 }]);
   const bytes = encodeProducers(states, { offset: 1, leaderEpoch: 0 });
   for (const count of [-1, 2, 2 ** 31 - 1]) {

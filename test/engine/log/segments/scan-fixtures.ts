@@ -6,7 +6,7 @@ import { encodeBatch } from '../batch/record-batch-fixtures.ts';
 /** A read-only file. Each read overwrites the bytes of the last one, as a disk may do. */
 export function fileOf(bytes: Uint8Array, path = 't-0/00000000000000000000.log'): DiskFile {
   let last: Buffer | undefined;
-  const refuse = (): never => {
+  const reject = (): never => {
     throw new Error('this file only reads');
   };
   return {
@@ -17,9 +17,9 @@ export function fileOf(bytes: Uint8Array, path = 't-0/00000000000000000000.log')
       last = Buffer.from(bytes.slice(position, position + length));
       return last;
     },
-    write: refuse,
-    truncate: refuse,
-    sync: refuse,
+    write: reject,
+    truncate: reject,
+    sync: reject,
     close: () => undefined,
   };
 }

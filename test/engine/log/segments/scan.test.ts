@@ -17,7 +17,7 @@ function scanned(bytes: Uint8Array): ScanResult {
   return scan(fileOf(bytes), fromStart);
 }
 
-test('a sound file is scanned to its end, and every batch is visited in order', () => {
+test('an intact file is scanned to its end, and every batch is visited in order', () => {
   const { bytes, positions, offsets } = segmentOf({ batches: 7, epoch: (batch) => batch >> 1 });
   const seen: [number, number][] = [];
   const result = scan(fileOf(bytes), {
@@ -69,19 +69,19 @@ test('batches across window borders, and larger than a window, are scanned', () 
     assert.is(result.fault, undefined);
     assert.is(result.position, bytes.length);
     assert.is(reached, bytes.length);
-    // A flipped bit in the last batch is noticed with and without a visitor.
-    const damaged = Buffer.from(bytes);
-    damaged[damaged.length - 5] ^= 1;
+    // A flipped bit in the last batch is detected with and without a visitor.
+    const corrupted = Buffer.from(bytes);
+    corrupted[corrupted.length - 5] ^= 1;
     const last = result.batches - 1;
     for (const batch of [undefined, () => undefined]) {
-      const partial = scan(fileOf(damaged), { ...fromStart, ...(batch && { onBatch: batch }) });
+      const partial = scan(fileOf(corrupted), { ...fromStart, ...(batch && { onBatch: batch }) });
       assert.is(partial.fault?.kind, 'crc');
       assert.is(partial.batches, last);
     }
   }
 });
 
-test('a file that is cut anywhere is sound up to its last complete batch, and torn behind it', () => {
+test('a file that is cut anywhere is intact up to its last complete batch, and torn behind it', () => {
   const { bytes, positions, offsets } = segmentOf({ batches: 3 });
   for (let size = 0; size < bytes.length; size++) {
     const whole = positions.findLastIndex((position) => position <= size);
@@ -108,18 +108,18 @@ test('zeros behind the last batch end the log, however many there are', () => {
   assert.is(scanned(Buffer.concat([bytes, Buffer.alloc(61), stale])).fault?.kind, 'end-mark');
 });
 
-test('every flipped bit of a batch is noticed, except in the epoch of the last one', () => {
+test('every flipped bit of a batch is detected, except in the epoch of the last one', () => {
   const { bytes, positions } = segmentOf({ batches: 2, recordsPerBatch: 2 });
   for (let at = 0; at < bytes.length; at++) {
     const batch = at < positions[1] ? 0 : 1;
     const inEpoch = at >= positions[batch] + 12 && at < positions[batch] + 16;
     for (let bit = 0; bit < 8; bit++) {
-      const damaged = Buffer.from(bytes);
-      damaged[at] ^= 1 << bit;
-      const { fault, position } = scanned(damaged);
+      const corrupted = Buffer.from(bytes);
+      corrupted[at] ^= 1 << bit;
+      const { fault, position } = scanned(corrupted);
       if (inEpoch && batch === 1 && fault === undefined) continue;
       assert.ok(fault !== undefined, `bit ${bit} of byte ${at}`);
-      // An epoch that is too high is noticed at the next batch, and a negative one at its own.
+      // An epoch that is too high is detected at the next batch, and a negative one at its own.
       if (!inEpoch) assert.is(position, positions[batch], `bit ${bit} of byte ${at}`);
       assert.ok(fault.message.startsWith(`t-0/00000000000000000000.log, byte ${fault.position}: `));
     }
@@ -194,7 +194,7 @@ test('a scan inside the callback of another does not disturb it', () => {
   assert.equal(inner, [50, 50, 50, 50]);
 });
 
-test('findValidBatch() finds a sound batch behind damage, wherever it is', () => {
+test('findValidBatch() finds a valid batch behind corruption, wherever it is', () => {
   const { bytes, positions, offsets } = segmentOf({ batches: 6, valueBytes: 100 });
   for (let from = 1; from <= positions[5]; from += 13) {
     const expected = positions.find((position) => position >= from);
@@ -209,7 +209,7 @@ test('findValidBatch() finds a sound batch behind damage, wherever it is', () =>
   }
 });
 
-test('findValidBatch() ignores older batches, damaged ones and random bytes', () => {
+test('findValidBatch() ignores older batches, corrupt ones and random bytes', () => {
   const { bytes, positions, offsets } = segmentOf({ batches: 3 });
   assert.is(findValidBatch(fileOf(bytes), 0, offsets[2] + 1), undefined);
   assert.is(findValidBatch(fileOf(bytes), 0, offsets[2]), positions[2]);
@@ -233,7 +233,7 @@ test('a search through many false headers ends, and does not declare the rest as
   assert.ok(Date.now() - startedMs < 2_000);
 });
 
-test('a batch with a matching CRC counts as sound', () => {
+test('a batch with a matching CRC counts as valid', () => {
   const { bytes, positions } = segmentOf({ batches: 2 });
   bytes[positions[1] - 1] ^= 1;
   assert.is(scanned(bytes).fault?.kind, 'crc');

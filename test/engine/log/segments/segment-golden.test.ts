@@ -47,7 +47,7 @@ import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log
 import { append, batchAt, bytesOf, readAll } from '../log-fixtures.ts';
 
 /** Kafka's own description of a partition. test/vectors/segments/README.md explains the fields. */
-interface Answers {
+interface ExpectedResults {
   readonly logStart: number;
   readonly leo: number;
   readonly segments: readonly number[];
@@ -59,7 +59,7 @@ type StoredFile = { readonly text: string } | { readonly gzip: string } | { read
 
 const vectors = JSON.parse(
   readFileSync(new URL('../../../../../test/vectors/segments/kafka-3.9.1.json', import.meta.url), 'utf8'),
-) as { answers: Record<string, Answers>; files: Record<string, StoredFile> };
+) as { answers: Record<string, ExpectedResults>; files: Record<string, StoredFile> };
 
 const kafkaFiles = new Map(
   Object.entries(vectors.files).map(([path, file]) => {
@@ -151,9 +151,9 @@ async function tryOpen(disk: Disk, name: string, settings: Partial<LogSettings> 
 }
 
 async function open(disk: Disk, name: string, settings: Partial<LogSettings> = {}): Promise<SegmentLog> {
-  const { log, corruption: damage, cuts } = await tryOpen(disk, name, settings);
+  const { log, corruption, cuts } = await tryOpen(disk, name, settings);
   assert.equal(cuts, []);
-  if (log === undefined) throw new Error(`the log is damaged: ${damage?.message}`);
+  if (log === undefined) throw new Error(`the log is corrupt: ${corruption?.message}`);
   return log;
 }
 
@@ -183,8 +183,8 @@ function checkSame(found: ReadonlyMap<string, Buffer>, expected: ReadonlyMap<str
   }
 }
 
-/** Compares all answers to readers with Kafka's. */
-function checkAnswers(log: SegmentLog, name: string): void {
+/** Compares all read results with Kafka's. */
+function checkResults(log: SegmentLog, name: string): void {
   const { logStart, leo, segments, epochEnds, times } = vectors.answers[name];
   assert.equal([log.logStart, log.leo, log.written], [logStart, leo, leo]);
   assert.equal(
@@ -259,7 +259,7 @@ test("sealed segments have the same files as Kafka's, while the log is in use", 
       new Map([...filesOn(disk, name)].filter(isSealed)),
       new Map([...filesOfKafka(name)].filter(isSealed)),
     );
-    checkAnswers(log, name);
+    checkResults(log, name);
   }
 });
 
@@ -267,7 +267,7 @@ test('a log that Kafka has closed can be read, and closed again unchanged', asyn
   for (const name of names) {
     const disk = diskOfKafka(name);
     const log = await open(disk, name, { isClean: true, logStart: vectors.answers[name].logStart });
-    checkAnswers(log, name);
+    checkResults(log, name);
     await log.close();
     checkSame(filesOn(disk, name), filesOfKafka(name));
   }
@@ -306,7 +306,7 @@ test('a log that Kafka has not closed is scanned, and gets the same indexes', as
     for (const recoveryPoint of [0, ...vectors.answers[name].segments]) {
       const disk = diskOfKafka(name);
       const log = await open(disk, name, { recoveryPoint });
-      checkAnswers(log, name);
+      checkResults(log, name);
       await log.close();
       checkSame(filesOn(disk, name), filesOfKafka(name));
     }
@@ -329,7 +329,7 @@ test('the zeros that a killed Kafka leaves behind its active files are ignored',
       file.close();
     }
     const log = await open(disk, name, { recoveryPoint });
-    checkAnswers(log, name);
+    checkResults(log, name);
     await log.close();
     checkSame(filesOn(disk, name), filesOfKafka(name));
   }

@@ -150,7 +150,7 @@ test('a log that is killed at any operation keeps everything written', async () 
     let beforeWrite: Model | undefined;
     const disk: FaultyDisk = new FaultyDisk({
       seed,
-      syncTurns: 1,
+      syncIterations: 1,
       observe: (kind, path) => {
         if (kind === 'read' || kind === 'list') return;
         const now = model.clone();
@@ -175,7 +175,7 @@ test('after a power cut at any operation a log has everything synced', async () 
     const model = new Model();
     const disk: FaultyDisk = new FaultyDisk({
       seed,
-      syncTurns: 1,
+      syncIterations: 1,
       observe: (kind, path) => {
         if (kind === 'read' || kind === 'list') return;
         for (let round = 0; round < 2; round++) {
@@ -211,7 +211,7 @@ for (const code of ['ENOSPC', 'EIO']) {
     let failures = 0;
     for (let nth = 1; nth < 2_000; nth++) {
       const model = new Model();
-      const disk = new FaultyDisk({ seed: nth, syncTurns: 1 });
+      const disk = new FaultyDisk({ seed: nth, syncIterations: 1 });
       disk.fail({ kind: 'any', nth, code, always: nth % 2 === 0 });
       const error = await run(disk, 21, 60, model);
       if (error === undefined) break;

@@ -226,7 +226,7 @@ test('after a truncation the log continues there, and truncated batches never re
   }
 });
 
-test('a truncation that fails because of damage leaves a consistent log', async () => {
+test('a truncation that fails because of corruption leaves a consistent log', async () => {
   const disk = new FaultyDisk();
   const { log } = await openTestLog({ disk });
   fill(log, 300);
@@ -244,7 +244,7 @@ test('a truncation that fails because of damage leaves a consistent log', async 
   assert.is(log.written, end);
 });
 
-test('a read returns the batches before damage, and the next one throws', async () => {
+test('a read returns the batches before corruption, and the next one throws', async () => {
   for (const [byte, what] of [
     [16, 'magic'],
     [7, 'base offset'],
@@ -255,7 +255,7 @@ test('a read returns the batches before damage, and the next one throws', async 
     await log.store();
     const before = bytesOf(batches.slice(0, 10));
     disk.flipBit(`${DIRECTORY}/${segmentFiles(disk)[0]}`, 8 * (before.length + byte));
-    for (let look = 0; look < 2; look++) {
+    for (let check = 0; check < 2; check++) {
       const extent = log.read(3, 1 << 20, log.leo);
       assert.is(extent && extent.to - extent.from, before.length - batches[0].bytes.length, what);
       assert.throws(
@@ -342,7 +342,7 @@ test('uncommitted records do not expire', async () => {
   assert.is(log.logStart, 6);
 });
 
-test('a read that checks ends before a damaged batch, and those behind it can be read', async () => {
+test('a read that checks ends before a corrupt batch, and those behind it can be read', async () => {
   const disk = new FaultyDisk();
   const { log } = await openTestLog({ disk });
   const batches = fill(log, 5);

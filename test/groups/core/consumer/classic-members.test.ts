@@ -32,11 +32,11 @@ class ClassicClient {
 
   /** Joins and fetches its partitions, in a group of the newer protocol. */
   rejoin(): GroupError {
-    const { answer } = this.join();
-    if (answer?.error !== 'NONE') return answer?.error ?? 'NOT_COORDINATOR';
-    this.id = answer.memberId;
-    this.generation = answer.generation;
-    const synced = this.#coordinator.sync(answer).answer;
+    const { result } = this.join();
+    if (result?.error !== 'NONE') return result?.error ?? 'NOT_COORDINATOR';
+    this.id = result.memberId;
+    this.generation = result.generation;
+    const synced = this.#coordinator.sync(result).result;
     if (synced?.error === 'NONE')
       this.owned = decodeAssignment(synced.assignment).assignedPartitions.flatMap(
         ({ partitions }) => partitions,
@@ -61,7 +61,7 @@ class ClassicClient {
 function classicGroup(): { coordinator: TestCoordinator; classic: ClassicClient } {
   const coordinator = new TestCoordinator();
   const classic = new ClassicClient(coordinator);
-  const joined = classic.join().answer;
+  const joined = classic.join().result;
   if (joined === undefined) throw new Error('the member has not joined');
   classic.id = joined.memberId;
   classic.generation = joined.generation;
@@ -100,8 +100,8 @@ test('a group moves to the newer protocol while it runs, and back', () => {
   checkShares(numbers(consumer), classic.owned);
   assert.is(classic.owned.length, 3);
   assert.equal([...coordinator.shard.classicGroups.keys()], []);
-  assert.is(coordinator.commit(7, classic.id, classic.generation).answer, 'NONE');
-  assert.is(coordinator.commit(7, classic.id, classic.generation + 1).answer, 'ILLEGAL_GENERATION');
+  assert.is(coordinator.commit(7, classic.id, classic.generation).result, 'NONE');
+  assert.is(coordinator.commit(7, classic.id, classic.generation + 1).result, 'ILLEGAL_GENERATION');
   // The next coordinator finds the same group.
   coordinator.failOver();
   consumer.beat(TOPICS);
@@ -114,8 +114,8 @@ test('a group moves to the newer protocol while it runs, and back', () => {
   assert.is(group?.state, 'joining');
   // Its generation is still valid: it loses nothing before it joins again.
   assert.is(coordinator.heartbeat(classic.id, classic.generation), 'REBALANCE_IN_PROGRESS');
-  assert.is(coordinator.commit(8, classic.id, classic.generation).answer, 'NONE');
-  const joined = classic.join().answer;
+  assert.is(coordinator.commit(8, classic.id, classic.generation).result, 'NONE');
+  const joined = classic.join().result;
   assert.is(joined?.leader, classic.id);
   assert.ok(Number(joined?.generation) > classic.generation);
   coordinator.failOver();
@@ -130,10 +130,10 @@ test('the last member in the newer protocol may also die', () => {
     classic.beat();
   }
   for (let ms = 0; ms < 44_000; ms += 4_000) {
-    coordinator.pass(4_000);
+    coordinator.advance(4_000);
     classic.beat();
   }
-  coordinator.pass(2_000);
+  coordinator.advance(2_000);
   assert.equal([...coordinator.shard.classicGroups.keys()], [GROUP]);
 });
 
@@ -144,7 +144,7 @@ test('members that are no consumers keep their group for themselves', () => {
   assert.is(consumer.beat(TOPICS)?.error, 'GROUP_ID_NOT_FOUND');
   const other = new TestCoordinator();
   new ConsumerClient(other, 'new').beat(TOPICS);
-  assert.is(other.join({ protocolType: 'connect' }).answer?.error, 'INCONSISTENT_GROUP_PROTOCOL');
+  assert.is(other.join({ protocolType: 'connect' }).result?.error, 'INCONSISTENT_GROUP_PROTOCOL');
 });
 
 test('an empty group takes the protocol of its next member, and keeps its offsets', () => {
@@ -155,7 +155,7 @@ test('an empty group takes the protocol of its next member, and keeps its offset
   consumer.beat(TOPICS);
   assert.is(consumer.owned.size, 6);
   consumer.beat(TOPICS, { changes: { epoch: -1 } });
-  assert.is(new ClassicClient(coordinator).join().answer?.error, 'NONE');
+  assert.is(new ClassicClient(coordinator).join().result?.error, 'NONE');
   assert.equal([...coordinator.shard.consumerGroups.keys()], []);
   assert.is(coordinator.committed(), 5);
 });
@@ -167,16 +167,16 @@ test('a member that asks the next coordinator for its partitions joins again, an
     consumer.beat(TOPICS);
     classic.beat();
   }
-  const joined = classic.join().answer;
+  const joined = classic.join().result;
   assert.ok(joined);
   coordinator.failOver();
-  assert.is(coordinator.sync(joined).answer?.error, 'REBALANCE_IN_PROGRESS');
+  assert.is(coordinator.sync(joined).result?.error, 'REBALANCE_IN_PROGRESS');
   consumer.beat(TOPICS);
   assert.is(classic.rejoin(), 'NONE');
   checkShares(numbers(consumer), classic.owned);
 });
 
-test('a member in the newer protocol that is refused leaves the group as it is', () => {
+test('a member in the newer protocol that is rejected leaves the group as it is', () => {
   const { coordinator, classic } = classicGroup();
   const consumer = new ConsumerClient(coordinator, 'new', { topics: ['t'], assignor: 'none' });
   assert.is(consumer.beat(TOPICS)?.error, 'UNSUPPORTED_ASSIGNOR');

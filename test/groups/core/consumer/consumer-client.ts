@@ -19,7 +19,7 @@ export function topicsOf(counts: Readonly<Record<string, number>>): GroupTopics 
   );
 }
 
-/** The coordinator may answer later. */
+/** The coordinator may respond later. */
 const PASSING: readonly GroupError[] = ['COORDINATOR_NOT_AVAILABLE', 'NOT_COORDINATOR'];
 
 /** What a member knows of itself, and so says in its next heartbeat. */
@@ -54,13 +54,13 @@ export class ConsumerState {
     };
   }
 
-  /** Takes the answer to the last request; undefined if there was none. Returns whether the member still has its place. */
-  take(answer: HeartbeatResult | undefined): boolean {
-    if (answer === undefined || PASSING.includes(answer.error)) {
+  /** Handles the response to the last request, if any. Returns whether the client is still a member. */
+  take(result: HeartbeatResult | undefined): boolean {
+    if (result === undefined || PASSING.includes(result.error)) {
       this.#mustRepeat = true;
       return true;
     }
-    if (answer.error !== 'NONE') {
+    if (result.error !== 'NONE') {
       // It begins anew without partitions.
       this.epoch = 0;
       this.owned.clear();
@@ -68,10 +68,10 @@ export class ConsumerState {
     }
     this.#mustRepeat = false;
     this.#hasChanged = false;
-    this.epoch = answer.epoch;
-    if (answer.assigned !== undefined) {
+    this.epoch = result.epoch;
+    if (result.assigned !== undefined) {
       this.owned = new Set(
-        [...answer.assigned].flatMap(([topicId, partitions]) =>
+        [...result.assigned].flatMap(([topicId, partitions]) =>
           Array.from(partitions.keys(), (partition) => `${topicId}:${partition}`),
         ),
       );
@@ -89,15 +89,15 @@ export class ConsumerClient extends ConsumerState {
     this.#coordinator = coordinator;
   }
 
-  /** Sends a heartbeat and takes the answer, if it comes at once and is not lost. */
+  /** Sends a heartbeat and takes the response, if it comes at once and is not lost. */
   beat(topics: GroupTopics, options: { isLost?: boolean; changes?: Partial<HeartbeatRequest> } = {}) {
-    const outcome: { answer?: HeartbeatResult } = {};
+    const outcome: { result?: HeartbeatResult } = {};
     const { shard, nowMs } = this.#coordinator;
-    shard.consumerHeartbeat(GROUP, this.request(options.changes), topics, nowMs, (answer) => {
-      outcome.answer = answer;
+    shard.consumerHeartbeat(GROUP, this.request(options.changes), topics, nowMs, (result) => {
+      outcome.result = result;
     });
-    this.take(options.isLost === true ? undefined : outcome.answer);
-    return outcome.answer;
+    this.take(options.isLost === true ? undefined : outcome.result);
+    return outcome.result;
   }
 }
 

@@ -10,8 +10,8 @@ const TOPICS = topicsOf({ t: 6, u: 3, 'logs.a': 2, 'logs.b': 1 });
 /** Heartbeats of all until nothing changes any more. Returns how many rounds that took. */
 function settle(clients: readonly ConsumerClient[], topics = TOPICS): number {
   for (let round = 1; ; round++) {
-    const answers = clients.map((client) => client.beat(topics));
-    if (answers.every((answer) => answer?.error === 'NONE' && answer.assigned === undefined)) return round;
+    const results = clients.map((client) => client.beat(topics));
+    if (results.every((result) => result?.error === 'NONE' && result.assigned === undefined)) return round;
     assert.ok(round < 20, 'the group does not settle');
   }
 }
@@ -20,10 +20,10 @@ function sizes(clients: readonly ConsumerClient[]): number[] {
   return clients.map(({ owned }) => owned.size).sort();
 }
 
-test('the first member gets all partitions with the first answer', () => {
+test('the first member gets all partitions with the first response', () => {
   const client = new ConsumerClient(new TestCoordinator(), 'a');
-  const answer = client.beat(TOPICS);
-  assert.is(answer?.epoch, 1);
+  const result = client.beat(TOPICS);
+  assert.is(result?.epoch, 1);
   assert.is(client.owned.size, 6);
 });
 
@@ -49,7 +49,7 @@ test('a partition goes to its next member once the one before has given it up', 
   assert.is(coordinator.shard.consumerGroups.get(GROUP)?.state, 'stable');
 });
 
-test('members choose the assignor range, and one that does not exist is refused', () => {
+test('members choose the assignor range, and one that does not exist is rejected', () => {
   const coordinator = new TestCoordinator();
   const clients = ['a', 'b'].map(
     (id) => new ConsumerClient(coordinator, id, { topics: ['t', 'u'], assignor: 'range' }),
@@ -66,7 +66,7 @@ test('a pattern matches whole names, and finds topics that are created later', (
   const client = new ConsumerClient(coordinator, 'a', { pattern: 'logs\\..' });
   client.beat(TOPICS);
   assert.is(client.owned.size, 3);
-  coordinator.pass(1_000);
+  coordinator.advance(1_000);
   settle([client], topicsOf({ 'logs.a': 2, 'logs.b': 1, 'logs.c': 4, 'logs.ab': 1, 'my.logs.a': 1 }));
   assert.is(client.owned.size, 7);
   const other = new ConsumerClient(coordinator, 'b', { pattern: '(' });
@@ -84,7 +84,7 @@ test('a pattern finds no topics that the member may not know, also after a failo
   };
   const before = topicsOf({ 'logs.a': 2, 'logs.b': 2 });
   for (let round = 0; round < 5; round++) {
-    coordinator.pass(100);
+    coordinator.advance(100);
     other.beat(before);
     beat(before);
   }
@@ -92,7 +92,7 @@ test('a pattern finds no topics that the member may not know, also after a failo
   const { epoch } = client;
   coordinator.failOver();
   for (let round = 0; round < 5; round++) {
-    coordinator.pass(1_000);
+    coordinator.advance(1_000);
     other.beat(before);
     beat(before);
   }
@@ -101,14 +101,14 @@ test('a pattern finds no topics that the member may not know, also after a failo
   // The other member comes first, when the new coordinator does not know yet what this one may see.
   const after = topicsOf({ 'logs.a': 2, 'logs.b': 2, 'logs.c': 8 });
   for (let round = 0; round < 5; round++) {
-    coordinator.pass(1_000);
+    coordinator.advance(1_000);
     other.beat(after);
     beat(after);
   }
   assert.is(other.owned.size, 10);
 });
 
-test('epochs that are not the present one are refused, unless an answer was lost', () => {
+test('epochs that are not the present one are rejected, unless a response was lost', () => {
   const coordinator = new TestCoordinator();
   const [a, b] = ['a', 'b'].map((id) => new ConsumerClient(coordinator, id));
   settle([a, b]);
@@ -134,7 +134,7 @@ test('members may commit with an older epoch what they have had since then', () 
   const own = Number([...a.owned][0].split(':')[1]);
   const lost = [0, 1, 2, 3, 4, 5].find((each) => !a.owned.has(`${idOf('t')}:${each}`)) as number;
   const commit = (epoch: number, partition: number, id = 'a') =>
-    coordinator.commit(7, id, epoch, partition).answer;
+    coordinator.commit(7, id, epoch, partition).result;
   assert.is(commit(a.epoch, own), 'NONE');
   assert.is(commit(a.epoch - 1, own), 'NONE');
   assert.is(commit(a.epoch - 1, lost), 'STALE_MEMBER_EPOCH');
@@ -145,7 +145,7 @@ test('members may commit with an older epoch what they have had since then', () 
   assert.is(group?.fetchError(null, -1), 'NONE');
 });
 
-test('a static member that returns has its partitions again, and the others notice nothing', () => {
+test('a static member that returns has its partitions again, and the others are not affected', () => {
   const coordinator = new TestCoordinator();
   const first = new ConsumerClient(coordinator, 'a', { topics: ['t'], instanceId: 'i' });
   const other = new ConsumerClient(coordinator, 'b');
@@ -168,9 +168,9 @@ test('silent members lose their partitions, and so do members that do not give t
   const coordinator = new TestCoordinator();
   const [a, b] = ['a', 'b'].map((id) => new ConsumerClient(coordinator, id));
   settle([a, b]);
-  coordinator.pass(CONSUMER_SESSION_MS - 1_000);
+  coordinator.advance(CONSUMER_SESSION_MS - 1_000);
   a.beat(TOPICS);
-  coordinator.pass(1_000);
+  coordinator.advance(1_000);
   settle([a]);
   assert.is(a.owned.size, 6);
   const c = new ConsumerClient(coordinator, 'c');
@@ -178,7 +178,7 @@ test('silent members lose their partitions, and so do members that do not give t
     // It hears that it has to give up partitions, and does not.
     a.beat(TOPICS, { isLost: true, changes: { owned: undefined, epoch: a.epoch } });
     c.beat(TOPICS);
-    coordinator.pass(1_000);
+    coordinator.advance(1_000);
   }
   settle([c]);
   assert.is(c.owned.size, 6);
@@ -189,10 +189,10 @@ test('a group with members cannot be deleted, and an empty one is gone for the n
   const coordinator = new TestCoordinator();
   const client = new ConsumerClient(coordinator, 'a');
   client.beat(TOPICS);
-  assert.is(coordinator.delete().answer, 'NON_EMPTY_GROUP');
+  assert.is(coordinator.delete().result, 'NON_EMPTY_GROUP');
   client.beat(TOPICS, { changes: { epoch: -1 } });
   assert.is(coordinator.shard.consumerGroups.get(GROUP)?.state, 'empty');
-  assert.is(coordinator.delete().answer, 'NONE');
+  assert.is(coordinator.delete().result, 'NONE');
   coordinator.failOver();
   assert.equal(coordinator.shard.ids(), []);
 });
@@ -213,7 +213,7 @@ test('a hundred members share a thousand partitions, and those that stay are not
 });
 
 /** What a seed does to a group: each step is one event, and after each no partition may have two members. */
-function play(seed: number): void {
+function simulate(seed: number): void {
   const dice = new Dice(seed);
   const coordinator = new TestCoordinator();
   let clients: ConsumerClient[] = [];
@@ -241,11 +241,11 @@ function play(seed: number): void {
       while (coordinator.uncommitted > 0) coordinator.settle('COORDINATOR_NOT_AVAILABLE');
       coordinator.commitsAtOnce = true;
     } else client.beat(topics, { isLost: kind === 5 });
-    coordinator.pass(dice.below(2) * 500);
+    coordinator.advance(dice.below(2) * 500);
     check();
   }
   if (clients.length === 0) return;
-  coordinator.pass(1_000);
+  coordinator.advance(1_000);
   for (let round = 0; round < 15; round++) for (const client of clients) client.beat(topics);
   check();
   assert.is(coordinator.shard.consumerGroups.get(GROUP)?.state, 'stable', `seed ${seed}`);
@@ -285,7 +285,7 @@ test('a member that begins alone gets its partitions soon, also if the group was
     client.beat(TOPICS);
     assert.is(client.owned.size, 6);
     client.beat(TOPICS, { changes: { epoch: -1 } });
-    coordinator.pass(1_000);
+    coordinator.advance(1_000);
   }
 });
 
@@ -305,7 +305,7 @@ test('members that keep joining do not keep the others waiting for long', () => 
 });
 
 test('no partition ever has two members, whatever fails, and in the end each has one', () => {
-  for (let seed = 1; seed <= 30; seed++) play(seed);
+  for (let seed = 1; seed <= 30; seed++) simulate(seed);
 });
 
 test('offsets expire once their group has been empty for the retention time, also after a failover', () => {
@@ -313,7 +313,7 @@ test('offsets expire once their group has been empty for the retention time, als
   const coordinator = new TestCoordinator({ offsetsRetentionMs: retentionMs });
   const client = new ConsumerClient(coordinator, 'a');
   client.beat(TOPICS);
-  assert.is(coordinator.commit(1, 'a', client.epoch).answer, 'NONE');
+  assert.is(coordinator.commit(1, 'a', client.epoch).result, 'NONE');
   coordinator.nowMs += 2 * retentionMs;
   client.beat(TOPICS, { changes: { epoch: -1 } });
   coordinator.failOver();

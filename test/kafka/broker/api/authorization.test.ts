@@ -1,4 +1,4 @@
-// What clients in other processes may do: the table of rights against Kafka's, and requests without any right.
+// What clients in other processes may do: the permission table against Kafka's, and unauthorized requests.
 // RUNS=100 sends more requests of each version, SEED=... the same again.
 // time limit: 300 s
 // only in test:all: it sends thousands of requests
@@ -20,7 +20,7 @@ import { ask, encodeRequest, WireClient } from '../../../threads/wire-client.ts'
 
 const RUNS = Number(process.env.RUNS ?? 6);
 const SEED = Number(process.env.SEED ?? Math.floor(Math.random() * 1e9));
-const PATIENCE_MS = 2_000;
+const TIMEOUT_MS = 2_000;
 
 /** Maps each API key to the operations and resources that the security chapter of Kafka 4's documentation lists. */
 const DOCUMENTED: Readonly<Record<number, string>> = {
@@ -83,7 +83,7 @@ const DOCUMENTED: Readonly<Record<number, string>> = {
 };
 
 /** Where Kafka's code does something else than its documentation says, Tidemark follows the code. */
-const DIFFERENT: Readonly<Record<number, readonly [rights: string, reason: string]>> = {
+const DIFFERENT: Readonly<Record<number, readonly [permissions: string, reason: string]>> = {
   0: ['write transactionalId, write topic', 'since Kafka 3.0 the right to write includes idempotent writes'],
   1: ['read topic', 'the first right is for followers, which do not use this API here'],
   24: ['clusterAction cluster, write transactionalId, write topic', 'its newer versions are for brokers'],
@@ -112,7 +112,7 @@ async function servedBy(cluster: Cluster) {
   });
 }
 
-test('every API that is served asks for the rights that Kafka documents', () =>
+test('every API that is served asks for the permissions that Kafka documents', () =>
   withCluster({ ...closed, brokers: 1 }, async (cluster) => {
     const textOf = (needs: readonly RequiredPermission[]): string =>
       [...new Set(needs.map(([operation, type]) => `${operation} ${type}`))].sort().join(', ');
@@ -171,7 +171,7 @@ const seeing = (resourceType: Acl['resourceType'], operation: Operation): Acl =>
 async function exchange(address: string, request: Buffer): Promise<string> {
   const client = await WireClient.connect(address, true);
   client.socket.write(request);
-  const endMs = performance.now() + PATIENCE_MS;
+  const endMs = performance.now() + TIMEOUT_MS;
   let isEnded = false;
   void client.ended.then(() => {
     isEnded = true;
@@ -185,7 +185,7 @@ async function exchange(address: string, request: Buffer): Promise<string> {
   return isEnded ? 'ended' : 'silent';
 }
 
-test(`without rights a client cannot tell what exists from what does not, and changes nothing (SEED=${SEED})`, () =>
+test(`without permissions a client cannot tell what exists from what does not, and changes nothing (SEED=${SEED})`, () =>
   withCluster(closed, async (cluster) => {
     const below = seededRandom(SEED);
     const { admin } = cluster;
@@ -210,7 +210,7 @@ test(`without rights a client cannot tell what exists from what does not, and ch
       seeing('transactionalId', 'describe'),
     ]);
     const before = await state();
-    let answered = 0;
+    let responded = 0;
     for (const { api, minVersion, maxVersion } of await servedBy(cluster)) {
       for (let version = minVersion; version <= maxVersion; version++) {
         for (let run = 0; run < RUNS; run++) {
@@ -220,13 +220,13 @@ test(`without rights a client cannot tell what exists from what does not, and ch
             exchange(cluster.addresses[0], request),
             exchange(cluster.addresses[0], twin),
           ]);
-          if (known.length > 10) answered++;
+          if (known.length > 10) responded++;
           assert.is(unknown.replaceAll('absent', 'secret'), known, `${api.name} version ${version}`);
           assert.not.match(known, 'of the topic');
         }
       }
     }
-    assert.ok(answered > 500, `${answered} requests were answered`);
+    assert.ok(responded > 500, `${responded} requests got responses`);
     assert.equal(await state(), before);
   }));
 

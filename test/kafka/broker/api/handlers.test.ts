@@ -37,7 +37,7 @@ import { GROUP, TestCoordinator } from '../../../groups/core/group-fixtures.ts';
 type Target = TestCoordinator | GroupError;
 
 /**
- * Sends a request to the coordinator, or to a broker that refuses to serve the group. Every answer comes at
+ * Sends a request to the coordinator, or to a broker that does not serve the group. Every response comes at
  * once.
  */
 function call<Q extends Fields, A extends Fields>(
@@ -90,7 +90,7 @@ const commitOf = (committedOffset: number, committedMetadata = '') => ({
   topics: [{ name: 't', partitions: [{ partitionIndex: 0, committedOffset, committedMetadata }] }],
 });
 
-test('each version of the group APIs is answered, by the coordinator and by other brokers', () => {
+test('each version of the group APIs is served, by the coordinator and by other brokers', () => {
   const apis: readonly [Api, unknown][] = [
     [offsetCommit, commitOf(1)],
     [offsetFetch, { ...group, topics: [{ name: 't', partitionIndexes: [0] }] }],
@@ -109,7 +109,7 @@ test('each version of the group APIs is answered, by the coordinator and by othe
         call(target, api, version, request as Message<Fields>);
 });
 
-test('offsets are committed and found by the id of their topic, and an unknown id is refused alone', () => {
+test('offsets are committed and found by the id of their topic, and an unknown id is rejected alone', () => {
   const topics = topicsOf({ t: 1 });
   const topicById = (id: string) => (id === idOf('t') ? { name: 't' } : undefined);
   const options = { cluster: { topics, topicById } as unknown as MetadataCache };
@@ -213,7 +213,7 @@ test('a request that is cut off is malformed, wherever it ends', () => {
     return errors;
   };
   for (let length = 0; length < written.length; length++) {
-    // An answer needs the number of its request.
+    // A response needs the number of its request.
     if (length >= 8) assert.equal(serveCut(length), [errorNumber('INVALID_ARGUMENT')]);
     else
       assert.throws(
@@ -275,7 +275,7 @@ test('members need a group with a name and a session timeout within the limits',
   }
 });
 
-test('a sync that does not name its protocol is refused since version 5', () => {
+test('a sync that does not name its protocol is rejected since version 5', () => {
   const coordinator = new TestCoordinator();
   const [memberId] = coordinator.form(1);
   const request = { ...group, memberId, generationId: 1 };
@@ -344,7 +344,7 @@ test('each version of a fetch has its error where its clients look for it', () =
   assert.equal([fetch(8).groups[0].errorCode, fetch(8).groups[0].topics], [error, []]);
 });
 
-test('an offset with too much metadata is refused, the others are committed', () => {
+test('an offset with too much metadata is rejected, the others are committed', () => {
   const coordinator = new TestCoordinator();
   const partitions = [4_097, 4_096].map((length, partitionIndex) => ({
     partitionIndex,

@@ -49,13 +49,13 @@ async function logIn(login: Login, password: string): Promise<Buffer[]> {
 }
 
 /** Changes, cuts or repeats a few bytes. */
-function damaged(message: Buffer, below: Random): Buffer {
+function corrupted(message: Buffer, below: Random): Buffer {
   const copy = Buffer.from(message);
   for (let left = below(3); left > 0; left--) copy[below(copy.length)] = below(256);
   return below(4) === 0 ? copy.subarray(0, below(copy.length + 1)) : copy;
 }
 
-test(`${LOGINS} damaged, replayed and disordered logins let nobody in (SEED=${SEED})`, async () => {
+test(`${LOGINS} corrupt, replayed and disordered logins let no client in (SEED=${SEED})`, async () => {
   const below = seededRandom(SEED);
   const host = await newHost();
   const known = new Login(host, '/1');
@@ -66,14 +66,14 @@ test(`${LOGINS} damaged, replayed and disordered logins let nobody in (SEED=${SE
     const login = new Login(host, `/${n}`);
     for (let step = 0; step < 4; step++) {
       if (below(3) > 0) login.start(login.mechanisms[below(3)] ?? '');
-      await login.authenticate(damaged(messages[below(messages.length)], below));
+      await login.authenticate(corrupted(messages[below(messages.length)], below));
       assert.is(login.user, undefined);
       assert.ok(login.rejectionReason(metadata));
     }
   }
 });
 
-test('after many failures a user is refused from that address without a look, for a minute', async () => {
+test('after many failures a user is rejected from that address without a check, for a minute', async () => {
   const host = await newHost();
   const isLetIn = async (from: string, password: string): Promise<boolean> => {
     const login = new Login(host, from);

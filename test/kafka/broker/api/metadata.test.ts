@@ -21,7 +21,7 @@ test('a topic that was created through another broker is found before this one h
 });
 
 test('clients try again when it is not known whether a topic exists', async () => {
-  const cluster = unawareBroker(() => Promise.reject(new TidemarkError('REQUEST_TIMED_OUT', 'No answer.')));
+  const cluster = unawareBroker(() => Promise.reject(new TidemarkError('REQUEST_TIMED_OUT', 'No response.')));
   assert.equal(await findTopic(cluster, 't'), { name: 't', errorCode: errorNumber('LEADER_NOT_AVAILABLE') });
 });
 

@@ -40,10 +40,10 @@ function list(replica: Replica | undefined, change: Partial<ListOffsetsRequest> 
 }
 
 function place(timestamp: number, timestamps = TIMESTAMPS): readonly number[] {
-  const answer = list(replicaWith(timestamps), { timestamp });
-  assert.is(answer.error, 'NONE');
-  assert.is(answer.hwm, HWM);
-  return [answer.offset, answer.timestamp];
+  const response = list(replicaWith(timestamps), { timestamp });
+  assert.is(response.error, 'NONE');
+  assert.is(response.hwm, HWM);
+  return [response.offset, response.timestamp];
 }
 
 test('the first committed record that is not older than a timestamp is found', () => {
@@ -69,19 +69,19 @@ test('a partition that the broker does not hold is at another one', () => {
   assert.is(list(undefined, { fromAnyReplica: true }).error, 'NOT_LEADER_OR_FOLLOWER');
 });
 
-test('a follower answers only clients that accept any replica', () => {
+test('a follower serves only clients that accept any replica', () => {
   assert.is(list(replicaWith(TIMESTAMPS, 2)).error, 'NOT_LEADER_OR_FOLLOWER');
   assert.is(list(replicaWith(TIMESTAMPS, 2), { fromAnyReplica: true }).error, 'NONE');
 });
 
-test('a replica whose disk has failed does not answer', () => {
+test('a replica whose disk has failed does not respond', () => {
   const replica = replicaWith(TIMESTAMPS);
   replica.becomeOffline();
   const { error, offset } = list(replica);
   assert.equal([error, offset], ['KAFKA_STORAGE_ERROR', -1]);
 });
 
-test('a client that knows a newer leader epoch than the broker is refused', () => {
+test('a client that knows a newer leader epoch than the broker is rejected', () => {
   assert.is(list(replicaWith(TIMESTAMPS), { epoch: EPOCH + 1 }).error, 'UNKNOWN_LEADER_EPOCH');
 });
 

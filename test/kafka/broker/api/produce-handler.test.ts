@@ -15,7 +15,7 @@ const PRODUCER = 7;
 class Leader {
   /** The records of the batches, in the order of their appends. */
   readonly appended: string[] = [];
-  /** Answers the question whether the producer may write. */
+  /** Decides whether the producer may write. */
   readonly joins: ((error: ErrorCode) => void)[] = [];
   owner: string | undefined;
   readonly #context: RemoteContext;
@@ -63,7 +63,7 @@ class Leader {
     return outcome;
   }
 
-  async answer(error: ErrorCode): Promise<void> {
+  async respond(error: ErrorCode): Promise<void> {
     this.joins.shift()?.(error);
     await new Promise(setImmediate);
   }
@@ -72,25 +72,25 @@ class Leader {
 test('a batch does not overtake an earlier one whose producer is being looked up', async () => {
   const leader = new Leader();
   leader.send('1');
-  // Another partition of the transaction has brought the answer.
+  // Another partition of the transaction has brought the response.
   leader.owner = 'id';
   leader.send('2');
   leader.send('3');
   assert.equal(leader.appended, []);
-  await leader.answer('NONE');
+  await leader.respond('NONE');
   assert.equal(leader.appended, ['1', '2', '3']);
   leader.send('4');
-  assert.equal(leader.appended, ['1', '2', '3', '4'], 'nobody is asked any more');
+  assert.equal(leader.appended, ['1', '2', '3', '4'], 'no broker is asked any more');
 });
 
-test('a refused batch takes with it those behind it, but none of another epoch of the producer', async () => {
+test('a rejected batch takes with it those behind it, but none of another epoch of the producer', async () => {
   const leader = new Leader();
-  const refused = [leader.send('1'), leader.send('2')];
+  const rejected = [leader.send('1'), leader.send('2')];
   leader.owner = 'id';
   const next = leader.send('3', 1);
-  await leader.answer('PRODUCER_FENCED');
+  await leader.respond('PRODUCER_FENCED');
   const expected = errorNumber('INVALID_PRODUCER_EPOCH');
-  assert.equal(refused, [{ errorCode: expected }, { errorCode: expected }]);
+  assert.equal(rejected, [{ errorCode: expected }, { errorCode: expected }]);
   assert.equal([leader.appended, next], [['3'], { errorCode: 0 }]);
 });
 

@@ -1,4 +1,4 @@
-// A request that names very much, of which its client may use a half. The broker serves nobody else meanwhile.
+// A request that names very much, of which its client may use a half. The broker serves no other client meanwhile.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { MetadataCache } from '../../../../src/engine/broker/api/handler-host.ts';
@@ -15,7 +15,7 @@ import { apis, versionsOf } from '../../../rpc/protocol/wire-fixtures.ts';
 const CPU_MAX_MS = 1_000;
 const LONGEST = 'x'.repeat(MAX_STRING_BYTES);
 
-test('the time for refusals does not grow with the square of what a request names', () => {
+test('the time for rejections does not grow with the square of what a request names', () => {
   const acl = {
     resourceType: 'topic',
     resourceName: 'mine',
@@ -26,7 +26,7 @@ test('the time for refusals does not grow with the square of what a request name
     permission: 'allow',
   } as const;
   const authorizer = new Authorizer([acl], { superUsers: [], isOpenWithoutRules: false });
-  const rights = new Permissions({ authorizer }, 'User:alice', '/h');
+  const permissions = new Permissions({ authorizer }, 'User:alice', '/h');
   const cluster = { topics: new Map(), config: {} } as unknown as MetadataCache;
   const topics = Array.from({ length: MAX_REQUEST_ELEMENTS }, (_, n) => ({
     name: `${n % 2 === 0 ? 'mine' : 'other'}-${n}`,
@@ -34,7 +34,7 @@ test('the time for refusals does not grow with the square of what a request name
   }));
   for (const api of ['ListOffsets', 'Metadata']) {
     const before = process.cpuUsage();
-    const { request, isRestricted } = authorize(api, 1, { topics }, { permissions: rights, cluster });
+    const { request, isRestricted } = authorize(api, 1, { topics }, { permissions, cluster });
     const { user, system } = process.cpuUsage(before);
     assert.is((request.topics as unknown[]).length, MAX_REQUEST_ELEMENTS / 2);
     assert.ok(isRestricted);
@@ -53,28 +53,28 @@ function longest(fields: Fields): Record<string, unknown> {
   );
 }
 
-test('each refusal fits its answer, however long the name is that it refuses', () => {
+test('each rejection fits its response, however long the name is that it rejects', () => {
   const authorizer = new Authorizer([], { superUsers: [], isOpenWithoutRules: false });
-  const rights = new Permissions({ authorizer }, 'User:alice', '/h');
+  const permissions = new Permissions({ authorizer }, 'User:alice', '/h');
   const cluster = {
     topics: new Map(),
     config: {},
     topicById: () => undefined,
   } as unknown as MetadataCache;
-  let refused = 0;
+  let rejected = 0;
   for (const api of apis) {
     if (requiredPermissions[api.name] === undefined) continue;
     for (const version of versionsOf(api.response)) {
       const { response } = authorize(api.name, version, longest(api.request.fields), {
-        permissions: rights,
+        permissions,
         cluster,
       });
       if (response === undefined) continue;
       api.response.write(new Writer(), response, version);
-      refused++;
+      rejected++;
     }
   }
-  assert.ok(refused > 100, `${refused}`);
+  assert.ok(rejected > 100, `${rejected}`);
 });
 
 test.run();

@@ -37,15 +37,15 @@ const requests: readonly (readonly [Api, number, object])[] = [
 
 test('a broker does not look through its replicas for each unknown name', () =>
   withBrokers({ count: 1 }, async (brokers) => {
-    let looks = 0;
+    let lookups = 0;
     for (let n = 0; n < PARTITIONS; n++) {
       const replica = brokers.replica(1, brokers.addPartition());
       const { info } = replica;
-      const look = () => {
-        looks += 1;
+      const lookUp = () => {
+        lookups += 1;
         return info;
       };
-      Object.defineProperty(replica, 'info', { get: look });
+      Object.defineProperty(replica, 'info', { get: lookUp });
     }
     const host = brokers.get(1);
     const open = { authorizer: { isOpen: true }, partitionCount: PARTITIONS };
@@ -59,13 +59,13 @@ test('a broker does not look through its replicas for each unknown name', () =>
     // A broker may hold a partition before it hears that clients know it.
     assert.is(host.replicaOf('t', 1), brokers.replica(1, 1));
     for (const [api, version, request] of requests) {
-      looks = 0;
-      let isAnswered = false;
+      lookups = 0;
+      let hasResponse = false;
       serveRequest(encodeRequest(api, version, request).subarray(4), services, client, () => {
-        isAnswered = true;
+        hasResponse = true;
       });
-      await until(`${api.name} is answered`, () => isAnswered);
-      assert.ok(looks <= PARTITIONS, `${looks} looks for ${api.name}`);
+      await until(`${api.name} gets a response`, () => hasResponse);
+      assert.ok(lookups <= PARTITIONS, `${lookups} lookups for ${api.name}`);
     }
   }));
 

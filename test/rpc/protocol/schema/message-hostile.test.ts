@@ -19,7 +19,7 @@ const MUTATIONS_PER_MESSAGE = 100;
 const NOISE_PER_VERSION = 100;
 const SURROUNDING_BYTES = 64;
 /** Far below the gigabytes that lengths claim here, and above what the runner itself needs. */
-const ALLOCATED_BYTES_MAX = 64 * 1024 * 1024;
+const MAX_ALLOCATED_BYTES = 64 * 1024 * 1024;
 
 interface Message {
   readonly what: string;
@@ -86,7 +86,7 @@ test('a length that claims gigabytes is malformed, and allocates nothing', () =>
       const parts = [bytes.subarray(0, at), Buffer.from(claim, 'hex'), bytes.subarray(at + lengthBytes)];
       if (decode(Reader.of(Buffer.concat(parts)), message) === undefined) rejected++;
     }
-    assert.ok(process.memoryUsage().arrayBuffers < ALLOCATED_BYTES_MAX, what);
+    assert.ok(process.memoryUsage().arrayBuffers < MAX_ALLOCATED_BYTES, what);
   }
   assert.ok(rejected > messages.length, `${rejected} lengths were rejected`);
 });
@@ -102,20 +102,20 @@ const mutators: readonly ((bytes: Buffer, at: number, random: Random) => Buffer)
   (bytes, at, random) => Buffer.concat([bytes.subarray(0, at), bytes.subarray(random(bytes.length))]),
 ];
 
-test('a damaged message is malformed, or decodes to a value that can be encoded', () => {
+test('a corrupt message is malformed, or decodes to a value that can be encoded', () => {
   const random = seededRandom(SEED);
   let decoded = 0;
   for (const message of messages.filter(({ bytes }) => bytes.length > 0)) {
     for (let n = 0; n < MUTATIONS_PER_MESSAGE; n++) {
       const copy = Buffer.from(message.bytes);
-      const damaged = mutators[random(mutators.length)](copy, random(copy.length), random);
-      const value = decodeWithin(damaged, message);
+      const corrupted = mutators[random(mutators.length)](copy, random(copy.length), random);
+      const value = decodeWithin(corrupted, message);
       if (value === undefined) continue;
       checkEncodable(value, message);
       decoded++;
     }
   }
-  assert.ok(decoded > messages.length, `${decoded} damaged messages were decoded`);
+  assert.ok(decoded > messages.length, `${decoded} corrupt messages were decoded`);
 });
 
 test('noise is malformed, or decodes to a value that can be encoded', () => {

@@ -78,7 +78,7 @@ test('messages that lack a field cannot change its default for each other', () =
   }, TypeError);
 });
 
-test('a version that is not declared is refused', () => {
+test('a version that is not declared is rejected', () => {
   assert.throws(() => encode({ name: 'a' }, 3), RangeError);
   assert.throws(() => decode('000161', -1), RangeError);
 });

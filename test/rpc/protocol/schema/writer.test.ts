@@ -57,13 +57,13 @@ test('what was written stays in place while the buffer grows', () => {
   assert.equal(writer.written, Buffer.concat([Buffer.from('000003e8', 'hex'), Buffer.alloc(1000, 7)]));
 });
 
-test('an id that is not 16 bytes long is refused', () => {
+test('an id that is not 16 bytes long is rejected', () => {
   for (const id of ['', 'AAAA', 'A'.repeat(23), '*'.repeat(22)]) {
     assert.throws(() => new Writer().uuid(id), /is not an id/);
   }
 });
 
-test('a message is refused before it takes more memory than a client would accept', () => {
+test('a message is rejected before it takes more memory than a client would accept', () => {
   const writer = new Writer();
   writer.reserve(MAX_TCP_RESPONSE_BYTES);
   assert.throws(() => writer.reserve(1), /longer/);
