@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import { AdminRequests } from '../../src/cluster/admin-requests.ts';
 import type { Coordinator } from '../../src/engine/coordinator/coordinator.ts';
-import { assertRejected } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/error-assertions.ts';
 
 test('what would make transactions under way unknown to their coordinators is rejected', async () => {
   const done = () => Promise.resolve();

@@ -1,7 +1,7 @@
 // What the checks of our client ask for. They are the same wherever the client runs.
 import * as assert from 'uvu/assert';
 import type { Client, ReadRecord, TopicConfigInput } from '../../src/index.ts';
-import { outcomeOf } from '../engine/client/refusals.ts';
+import { outcomeOf } from '../engine/client/error-assertions.ts';
 
 /** What a cluster in this process and a client of another one have in common. */
 export type AnyClient = Pick<Client, 'admin' | 'consumer' | 'producer' | 'queue' | 'read'>;

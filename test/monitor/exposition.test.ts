@@ -2,7 +2,7 @@ import { Registry } from 'prom-client';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster, METRICS_CONTENT_TYPE } from '../../src/index.ts';
-import { rejection } from '../engine/client/refusals.ts';
+import { rejection } from '../engine/client/error-assertions.ts';
 import { numbered, withCluster } from '../threads/fixtures.ts';
 import { Scrape } from './samples.ts';
 

@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster } from '../../src/index.ts';
-import { rejection } from '../engine/client/refusals.ts';
+import { rejection } from '../engine/client/error-assertions.ts';
 import { allInSync, partitionOf, until, withCluster } from '../threads/fixtures.ts';
 
 const WELL = { ok: true, problems: [] };

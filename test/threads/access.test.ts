@@ -14,7 +14,7 @@ import { createAcls } from '../../src/kafka/protocol/access.ts';
 import { apiVersions } from '../../src/kafka/protocol/cluster.ts';
 import { fetch } from '../../src/kafka/protocol/records.ts';
 import { metadata } from '../../src/kafka/protocol/topics.ts';
-import { assertRejected } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/error-assertions.ts';
 import { sleep, until, valuesOf, withCluster } from './fixtures.ts';
 import { ask, WireClient } from './wire-client.ts';
 

@@ -1,7 +1,7 @@
 // also in npm test: it covers replication
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { assertRejected } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/error-assertions.ts';
 import { assertReplicated, numbered, partitionOf, until, valuesOf, withCluster } from './fixtures.ts';
 
 test('with acks=0 the records arrive, and their offsets are reported as -1', () =>

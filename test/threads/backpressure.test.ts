@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { RecordPlace } from '../../src/index.ts';
-import { outcomeOf, rejection } from '../engine/client/refusals.ts';
+import { outcomeOf, rejection } from '../engine/client/error-assertions.ts';
 import { assertReplicated, numbered, partitionOf, until, withCluster } from './fixtures.ts';
 
 test('sends beyond a small buffer wait, and all records arrive in order', () =>

@@ -6,7 +6,7 @@ import * as assert from 'uvu/assert';
 import { TopicRegistry } from '../../src/engine/coordinator/topic-registry.ts';
 import type { Cluster, RecordPlace } from '../../src/index.ts';
 import { connect } from '../../src/index.ts';
-import { assertRejected, outcomeOf } from '../engine/client/refusals.ts';
+import { assertRejected, outcomeOf } from '../engine/client/error-assertions.ts';
 import { allInSync, partitionOf, sleep, stateOf, text, until, withCluster } from './fixtures.ts';
 
 /** The partition of the topic that a broker leads. */

@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { connect } from '../../src/index.ts';
-import { assertRejected, outcomeOf } from '../engine/client/refusals.ts';
+import { assertRejected, outcomeOf } from '../engine/client/error-assertions.ts';
 import { numbered, partitionOf, sleep, withCluster } from './fixtures.ts';
 
 /** Rejections that would end a user's process. */

@@ -14,7 +14,7 @@ import {
   type QueueWorker,
   type TidemarkError,
 } from '../../src/index.ts';
-import { assertRejected, outcomeOf, rejection } from '../engine/client/refusals.ts';
+import { assertRejected, outcomeOf, rejection } from '../engine/client/error-assertions.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { runExample } from '../tools/examples.ts';
 import { numbered, partitionOf, until, withCluster } from './fixtures.ts';

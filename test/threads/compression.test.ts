@@ -3,7 +3,7 @@ import * as assert from 'uvu/assert';
 import { isCodecAvailable } from '../../src/engine/log/batch/codecs.ts';
 import { CODECS } from '../../src/engine/log/batch/record-batch.ts';
 import { type Compression, json } from '../../src/index.ts';
-import { assertRejected } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/error-assertions.ts';
 import { assertReplicated, partitionOf, withCluster } from './fixtures.ts';
 
 const compressions = (Object.keys(CODECS) as Compression[]).filter((name) => isCodecAvailable(CODECS[name]));

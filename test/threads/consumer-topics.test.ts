@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type Cluster, type Consumer, type ConsumerOptions, connect } from '../../src/index.ts';
-import { assertRejected, rejection } from '../engine/client/refusals.ts';
+import { assertRejected, rejection } from '../engine/client/error-assertions.ts';
 import { numbered, sleep, text, until, withCluster } from './fixtures.ts';
 
 /** Everything that the consumer gets, as it comes. It goes on until the consumer closes. */

@@ -8,7 +8,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { terminateSafely } from '../../src/engine/platform/thread-end.ts';
 import { json } from '../../src/index.ts';
-import { assertRejected, outcomeOf } from '../engine/client/refusals.ts';
+import { assertRejected, outcomeOf } from '../engine/client/error-assertions.ts';
 import { GROUP, nextOfGroup, take, texts } from './consumer-fixtures.ts';
 import { numbered, sleep, text, until, withCluster } from './fixtures.ts';
 

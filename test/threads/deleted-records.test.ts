@@ -3,7 +3,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type Cluster, connect } from '../../src/index.ts';
-import { assertRejected } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/error-assertions.ts';
 import { numbered, partitionOf, text, until, withCluster } from './fixtures.ts';
 
 async function assertBeginsAt(cluster: Cluster, offset: number): Promise<void> {

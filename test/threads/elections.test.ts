@@ -3,7 +3,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type Cluster, connect } from '../../src/index.ts';
-import { assertRejected } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/error-assertions.ts';
 import { assertReplicated, numbered, partitionOf, sleep, until, valuesOf, withCluster } from './fixtures.ts';
 
 async function inSync(cluster: Cluster, count: number, partition = 0): Promise<void> {

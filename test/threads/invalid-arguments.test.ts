@@ -2,7 +2,7 @@ import { deserialize, serialize } from 'node:v8';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster, type ClusterOptions, connect } from '../../src/index.ts';
-import { assertRejected, rejection } from '../engine/client/refusals.ts';
+import { assertRejected, rejection } from '../engine/client/error-assertions.ts';
 import { assertReplicated, numbered, partitionOf, withCluster } from './fixtures.ts';
 
 /** Lets a test pass what a caller without types might pass. */

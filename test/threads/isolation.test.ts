@@ -2,7 +2,7 @@
 // time limit: 120 s
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { assertRejected, outcomeOf } from '../engine/client/refusals.ts';
+import { assertRejected, outcomeOf } from '../engine/client/error-assertions.ts';
 import { oneIfQuick } from '../tools/quick.ts';
 import {
   allInSync,

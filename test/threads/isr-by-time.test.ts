@@ -3,7 +3,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Cluster } from '../../src/index.ts';
-import { outcomeOf } from '../engine/client/refusals.ts';
+import { outcomeOf } from '../engine/client/error-assertions.ts';
 import { oneIfQuick } from '../tools/quick.ts';
 import { allInSync, assertReplicated, numbered, partitionOf, sleep, until, withCluster } from './fixtures.ts';
 

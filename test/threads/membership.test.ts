@@ -7,7 +7,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { readMetadata } from '../../src/engine/data-directory/metadata-reader.ts';
 import { Cluster, connect } from '../../src/index.ts';
-import { assertRejected } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/error-assertions.ts';
 import { assertReplicated, numbered, partitionOf, until, withCluster } from './fixtures.ts';
 
 test('a standalone broker grows to three, and new topics use all of them', () =>

@@ -3,7 +3,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { connect, json } from '../../src/index.ts';
-import { assertRejected } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/error-assertions.ts';
 import { partitionOf, until, valuesOf, withCluster } from './fixtures.ts';
 
 test('a job is found by its id in each state, also after a failover', () =>

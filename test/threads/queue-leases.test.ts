@@ -2,7 +2,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Job } from '../../src/index.ts';
-import { assertRejected } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/error-assertions.ts';
 import { sleep, until, withCluster } from './fixtures.ts';
 
 const QUICK = { backoff: { baseMs: 1, maxMs: 5 } };

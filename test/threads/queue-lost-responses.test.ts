@@ -8,7 +8,7 @@ import { TidemarkError } from '../../src/engine/common/errors.ts';
 import { JobHolder } from '../../src/queue/client/holder.ts';
 import { settingsOf } from '../../src/queue/client/queue-options.ts';
 import { JobOutcome, receiveJobs } from '../../src/queue/protocol/queues.ts';
-import { assertRejected } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/error-assertions.ts';
 import { withCluster } from './fixtures.ts';
 
 /** Loses the responses to requests for jobs while `isLossy` says so. */

@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { connect, type Queue } from '../../src/index.ts';
-import { assertRejected } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/error-assertions.ts';
 import { sleep, until, withCluster } from './fixtures.ts';
 
 const HOURLY = { everyMs: 3_600_000 };

@@ -3,7 +3,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { connect, type FailedJob, type Job } from '../../src/index.ts';
-import { assertRejected, rejection } from '../engine/client/refusals.ts';
+import { assertRejected, rejection } from '../engine/client/error-assertions.ts';
 import { partitionOf, sleep, until, withCluster } from './fixtures.ts';
 
 const QUICK = { backoff: { baseMs: 1, maxMs: 5 } };

@@ -9,7 +9,7 @@ import * as assert from 'uvu/assert';
 import { defaultRaftOptions } from '../../src/engine/core/raft/index.ts';
 import { terminateSafely } from '../../src/engine/platform/thread-end.ts';
 import { Cluster, TidemarkError } from '../../src/index.ts';
-import { assertRejected, outcomeOf } from '../engine/client/refusals.ts';
+import { assertRejected, outcomeOf } from '../engine/client/error-assertions.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { oneIfQuick } from '../tools/quick.ts';
 import {

@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type Client, type Cluster, connect } from '../../src/index.ts';
-import { assertRejected } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/error-assertions.ts';
 import { partitionOf, sleep, text, until, withCluster } from './fixtures.ts';
 
 const RACKS = ['a', 'b', 'c'];

@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { ReadOptions } from '../../src/index.ts';
-import { assertRejected } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/error-assertions.ts';
 import { text, until, withCluster } from './fixtures.ts';
 
 const TIMES = [100, 300, 200, 400, 2 ** 33, 2 ** 33];

@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster, connect } from '../../src/index.ts';
-import { assertRejected, outcomeOf, rejection } from '../engine/client/refusals.ts';
+import { assertRejected, outcomeOf, rejection } from '../engine/client/error-assertions.ts';
 import { oneIfQuick } from '../tools/quick.ts';
 import { assertReplicated, numbered, partitionOf, sleep, until, withCluster } from './fixtures.ts';
 import { Load } from './load.ts';

@@ -4,7 +4,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { isBalanced, MAX_IMBALANCE } from '../../src/engine/core/balance/broker-loads.ts';
 import { type Cluster, connect } from '../../src/index.ts';
-import { assertRejected } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/error-assertions.ts';
 import { oneIfQuick } from '../tools/quick.ts';
 import { assertReplicated, numbered, stateOf, until, withCluster } from './fixtures.ts';
 import { Load } from './load.ts';

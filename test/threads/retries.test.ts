@@ -14,7 +14,7 @@ import {
   type RecordPlace,
   type TidemarkError,
 } from '../../src/index.ts';
-import { assertRejected, outcomeOf } from '../engine/client/refusals.ts';
+import { assertRejected, outcomeOf } from '../engine/client/error-assertions.ts';
 import { oneIfQuick } from '../tools/quick.ts';
 import {
   allInSync,

@@ -3,7 +3,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { partitionOfKey } from '../../src/engine/client/topic-sender.ts';
 import type { Cluster, ReadRecord, RecordInput } from '../../src/index.ts';
-import { assertRejected } from '../engine/client/refusals.ts';
+import { assertRejected } from '../engine/client/error-assertions.ts';
 import { assertReplicated, numbered, partitionOf, sleep, text, until, withCluster } from './fixtures.ts';
 
 /** All committed records of a partition. `maxBytes` makes the reads small. */

@@ -5,7 +5,7 @@ import * as assert from 'uvu/assert';
 import { OFFSETS_TOPIC } from '../../src/engine/core/coordinator-partition.ts';
 import type { Client, Cluster } from '../../src/index.ts';
 import { connect, json } from '../../src/index.ts';
-import { assertRejected, outcomeOf, rejection } from '../engine/client/refusals.ts';
+import { assertRejected, outcomeOf, rejection } from '../engine/client/error-assertions.ts';
 import { runExample } from '../tools/examples.ts';
 import { GROUP, take, texts } from './consumer-fixtures.ts';
 import {

@@ -4,8 +4,8 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { connect } from '../../../src/index.ts';
 import { metadata } from '../../../src/kafka/protocol/topics.ts';
-import { assertRejected } from '../../engine/client/refusals.ts';
-import { FakeBroker } from '../../kafka/client/played-broker.ts';
+import { assertRejected } from '../../engine/client/error-assertions.ts';
+import { FakeBroker } from '../../kafka/client/fake-broker.ts';
 
 /** Runs a server that does something else with a connection than Kafka. */
 async function withServer(

@@ -8,7 +8,7 @@ import * as assert from 'uvu/assert';
 import type { PageState } from '../../../src/console/page-data.ts';
 import { Cluster, openQueue } from '../../../src/index.ts';
 import { linesOf, tidemark } from '../../cli/fixtures.ts';
-import { assertRejected } from '../../engine/client/refusals.ts';
+import { assertRejected } from '../../engine/client/error-assertions.ts';
 import { assertReplicated, numbered, sleep, until } from '../../threads/fixtures.ts';
 import { valuesIn, withSharing } from './process-fixtures.ts';
 

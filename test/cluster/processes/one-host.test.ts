@@ -27,7 +27,7 @@ import { connectTo } from '../../../src/engine/platform/local-socket.ts';
 import { SocketPipe } from '../../../src/engine/shared/socket-pipe.ts';
 import { connect, openQueue } from '../../../src/index.ts';
 import { tidemark } from '../../cli/fixtures.ts';
-import { assertRejected } from '../../engine/client/refusals.ts';
+import { assertRejected } from '../../engine/client/error-assertions.ts';
 import { sleep, until } from '../../threads/fixtures.ts';
 import {
   CONTAINER,

@@ -9,7 +9,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster, openQueue, type TidemarkError } from '../../../src/index.ts';
 import { tidemark } from '../../cli/fixtures.ts';
-import { assertRejected } from '../../engine/client/refusals.ts';
+import { assertRejected } from '../../engine/client/error-assertions.ts';
 import { freePorts, sleep, until } from '../../threads/fixtures.ts';
 import { valuesIn, withSharing } from './process-fixtures.ts';
 

@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { outcomeOf } from './error-assertions.ts';
 import { nextIteration, ProducerBench } from './producer-fixtures.ts';
-import { outcomeOf } from './refusals.ts';
 
 test('a second close waits for buffered records too', async () => {
   const bench = new ProducerBench();

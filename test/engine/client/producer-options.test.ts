@@ -17,8 +17,8 @@ import {
 import type { Producer } from '../../../src/transactions/client/producer.ts';
 import { readBatch } from '../log/batch/record-batch-fixtures.ts';
 import { seededRandom } from '../log/seeded-random.ts';
+import { assertRejected, outcomeOf, rejection } from './error-assertions.ts';
 import { nextIteration, ProducerBench, sleep } from './producer-fixtures.ts';
-import { assertRejected, outcomeOf, rejection } from './refusals.ts';
 
 const MAX_BYTES = 2_000;
 const codecs = Object.entries(CODECS).filter(([, codec]) => isCodecAvailable(codec));

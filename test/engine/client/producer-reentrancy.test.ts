@@ -3,8 +3,8 @@ import * as assert from 'uvu/assert';
 import type { ProducerOptions } from '../../../src/engine/client/producer-options.ts';
 import { TidemarkError } from '../../../src/engine/common/errors.ts';
 import type { RecordInput, RecordPlace } from '../../../src/engine/common/types.ts';
+import { outcomeOf } from './error-assertions.ts';
 import { ProducerBench, valuesOf } from './producer-fixtures.ts';
-import { outcomeOf } from './refusals.ts';
 
 const rejected = () => new TidemarkError('CORRUPT_MESSAGE', 'The broker rejected the batch.');
 const numbered = (count: number, size = 0): RecordInput[] =>

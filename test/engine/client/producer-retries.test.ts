@@ -3,6 +3,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type ErrorCode, TidemarkError } from '../../../src/engine/common/errors.ts';
 import type { RecordInput } from '../../../src/engine/common/types.ts';
+import { assertRejected, outcomeOf, rejection } from './error-assertions.ts';
 import {
   type BenchOptions,
   nextIteration,
@@ -10,7 +11,6 @@ import {
   type SentBatch,
   sleep,
 } from './producer-fixtures.ts';
-import { assertRejected, outcomeOf, rejection } from './refusals.ts';
 
 const failure = (code: ErrorCode): TidemarkError => new TidemarkError(code, `It was ${code}.`);
 

@@ -4,8 +4,8 @@ import type { ProducerOptions } from '../../../src/engine/client/producer-option
 import { partitionOfKey } from '../../../src/engine/client/topic-sender.ts';
 import { TidemarkError } from '../../../src/engine/common/errors.ts';
 import type { RecordInput } from '../../../src/engine/common/types.ts';
+import { assertRejected, outcomeOf, rejection } from './error-assertions.ts';
 import { nextIteration, ProducerBench, sleep, valuesOf } from './producer-fixtures.ts';
-import { assertRejected, outcomeOf, rejection } from './refusals.ts';
 
 const rejected = () => new TidemarkError('CORRUPT_MESSAGE', 'The broker rejected the batch.');
 const numbered = (count: number, size = 0): RecordInput[] =>

@@ -5,7 +5,7 @@ import { ReadOperation } from '../../../src/engine/client/read-operation.ts';
 import { Retries, type Session, type SessionListener } from '../../../src/engine/client/session.ts';
 import { TidemarkError } from '../../../src/engine/common/errors.ts';
 import type { FetchResponse } from '../../../src/engine/shared/client-requests.ts';
-import { assertRejected, outcomeOf } from './refusals.ts';
+import { assertRejected, outcomeOf } from './error-assertions.ts';
 
 /** A session whose brokers respond to every fetch with the same error. */
 class RejectingSession {

@@ -4,7 +4,7 @@ import * as assert from 'uvu/assert';
 import { checkFields, checkRecord } from '../../../src/engine/client/record-check.ts';
 import type { RecordInput } from '../../../src/engine/common/types.ts';
 import { BatchWriter } from '../../../src/engine/log/batch/record-batch-writer.ts';
-import { rejection } from './refusals.ts';
+import { rejection } from './error-assertions.ts';
 
 const MAX_BYTES = 1_000;
 const RULES = { maxBytes: MAX_BYTES, needsKey: false, partitions: { length: 3 } };

@@ -16,7 +16,7 @@ import {
 import { encodeMarker } from '../../../src/engine/log/batch/transaction-marker.ts';
 import type { FetchResponse } from '../../../src/engine/shared/client-requests.ts';
 import { encodeBatch } from '../log/batch/record-batch-fixtures.ts';
-import { rejection } from './refusals.ts';
+import { rejection } from './error-assertions.ts';
 
 const INFO = { id: 0, topic: 't', partition: 3, replicas: [1], isr: [1], leader: 1, epoch: 0 };
 const MIB = 1 << 20;

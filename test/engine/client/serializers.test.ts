@@ -2,7 +2,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { encodeValue, json, type Serializer, text } from '../../../src/engine/client/serializers.ts';
 import type { RecordInput } from '../../../src/engine/common/types.ts';
-import { rejection } from './refusals.ts';
+import { rejection } from './error-assertions.ts';
 
 test('json and text give back what they have encoded, and null for a tombstone', () => {
   for (const value of [{ item: 'teapöt', count: 2 }, [1, 'two', null], 'text', 0, false])

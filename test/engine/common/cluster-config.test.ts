@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { clusterConfig } from '../../../src/engine/common/cluster-config.ts';
-import { rejection } from '../client/refusals.ts';
+import { rejection } from '../client/error-assertions.ts';
 
 const ENABLE = 'auto.leader.rebalance.enable';
 const SESSION = 'broker.session.timeout.ms';

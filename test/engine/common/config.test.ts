@@ -13,7 +13,7 @@ import {
   MAX_LARGE_MESSAGE_BYTES,
   MIN_SEGMENT_BYTES,
 } from '../../../src/engine/common/limits.ts';
-import { rejection } from '../client/refusals.ts';
+import { rejection } from '../client/error-assertions.ts';
 
 /** For arguments that the types forbid. */
 const anything = (input: unknown): TopicConfigInput => input as TopicConfigInput;

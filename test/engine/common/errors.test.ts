@@ -14,7 +14,7 @@ import {
   textOfThrown,
   UnrecoverableError,
 } from '../../../src/engine/common/errors.ts';
-import { rejection } from '../client/refusals.ts';
+import { rejection } from '../client/error-assertions.ts';
 
 test('an error has its code, message and cause, and says whether a retry can help', () => {
   const cause = new Error('deeper');

@@ -7,7 +7,7 @@ import type { BrokerThread } from '../../../src/engine/coordinator/environment.t
 import { systemClock } from '../../../src/engine/platform/clock.ts';
 import { Background } from '../../../src/engine/pool/background.ts';
 import type { BrokerAddresses, BrokerThreadData } from '../../../src/engine/shared/control-messages.ts';
-import { outcomeOf, rejection } from '../client/refusals.ts';
+import { outcomeOf, rejection } from '../client/error-assertions.ts';
 
 /** A thread that does nothing, and emits what the test says. */
 class SilentThread extends EventEmitter implements BrokerThread {

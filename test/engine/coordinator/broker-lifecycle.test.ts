@@ -4,8 +4,8 @@ import { BrokerAvailability } from '../../../src/engine/coordinator/broker-avail
 import { BrokerLifecycle } from '../../../src/engine/coordinator/broker-lifecycle.ts';
 import type { BrokerRegistry } from '../../../src/engine/coordinator/broker-registry.ts';
 import type { Command } from '../../../src/engine/core/metadata/commands.ts';
-import { assertRejected, outcomeOf } from '../client/refusals.ts';
-import { settled, withFakeBrokers } from './played-brokers.ts';
+import { assertRejected, outcomeOf } from '../client/error-assertions.ts';
+import { settled, withFakeBrokers } from './fake-brokers.ts';
 
 /**
  * One broker, registered with epoch 7. `decisions` are the decisions about it, which the test makes when it

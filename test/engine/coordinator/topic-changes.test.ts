@@ -6,7 +6,7 @@ import type { BrokerState } from '../../../src/engine/common/status-types.ts';
 import { TopicChanges } from '../../../src/engine/coordinator/topic-changes.ts';
 import type { Command } from '../../../src/engine/core/metadata/commands.ts';
 import { systemClock } from '../../../src/engine/platform/clock.ts';
-import { assertRejected } from '../client/refusals.ts';
+import { assertRejected } from '../client/error-assertions.ts';
 
 /**
  * One topic and no broker. The quorum does not respond in time; `settled` decides whether the topic was

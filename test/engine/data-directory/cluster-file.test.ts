@@ -11,7 +11,7 @@ import {
   writeClusterFile,
 } from '../../../src/engine/data-directory/cluster-file.ts';
 import { newUuid } from '../../../src/engine/platform/random.ts';
-import { assertRejected } from '../client/refusals.ts';
+import { assertRejected } from '../client/error-assertions.ts';
 import { withDirectory } from './directory-fixtures.ts';
 
 const PATH = '/data/cluster.json';

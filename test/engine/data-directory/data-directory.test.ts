@@ -21,7 +21,7 @@ import {
 } from '../../../src/engine/data-directory/data-directory.ts';
 import { QUORUM_DIRECTORY, QuorumStoreError } from '../../../src/engine/log/quorum-store.ts';
 import { until } from '../../threads/fixtures.ts';
-import { assertRejected } from '../client/refusals.ts';
+import { assertRejected } from '../client/error-assertions.ts';
 import { withDirectory } from './directory-fixtures.ts';
 import { clusterRecords, writeEntries } from './voter-fixtures.ts';
 

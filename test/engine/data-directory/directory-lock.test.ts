@@ -20,7 +20,7 @@ import type { TidemarkError } from '../../../src/engine/common/errors.ts';
 import { DirectoryLock, lockHolder } from '../../../src/engine/data-directory/directory-lock.ts';
 import { CONTAINER, containerObstacle, testUnless } from '../../cluster/processes/process-fixtures.ts';
 import { until } from '../../threads/fixtures.ts';
-import { assertRejected, rejection } from '../client/refusals.ts';
+import { assertRejected, rejection } from '../client/error-assertions.ts';
 import { withDirectory } from './directory-fixtures.ts';
 
 const TAKERS = 5;

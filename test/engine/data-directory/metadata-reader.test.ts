@@ -6,7 +6,7 @@ import type { MetadataImage } from '../../../src/engine/core/metadata/image.ts';
 import { type DataDirectory, openDataDirectory } from '../../../src/engine/data-directory/data-directory.ts';
 import { readMetadata } from '../../../src/engine/data-directory/metadata-reader.ts';
 import { QUORUM_DIRECTORY } from '../../../src/engine/log/quorum-store.ts';
-import { assertRejected } from '../client/refusals.ts';
+import { assertRejected } from '../client/error-assertions.ts';
 import { withDirectory } from './directory-fixtures.ts';
 import { clusterRecords, dataEntry, persistOf, topicRecords, writeEntries } from './voter-fixtures.ts';
 

@@ -2,7 +2,7 @@ import * as zlib from 'node:zlib';
 import * as assert from 'uvu/assert';
 import { partitionOfKey } from '../../../src/engine/client/topic-sender.ts';
 import { json, type TidemarkError } from '../../../src/index.ts';
-import { assertRejected, outcomeOf } from '../../engine/client/refusals.ts';
+import { assertRejected, outcomeOf } from '../../engine/client/error-assertions.ts';
 import { numbered } from '../../threads/fixtures.ts';
 import type { Checks } from '../trial.ts';
 

@@ -1,6 +1,6 @@
 import * as assert from 'uvu/assert';
 import { json, type TidemarkError, UnrecoverableError } from '../../../src/index.ts';
-import { assertRejected } from '../../engine/client/refusals.ts';
+import { assertRejected } from '../../engine/client/error-assertions.ts';
 import { sleep, until } from '../../threads/fixtures.ts';
 import { attempt, type Checks } from '../trial.ts';
 

@@ -1,5 +1,5 @@
 import * as assert from 'uvu/assert';
-import { assertRejected } from '../../engine/client/refusals.ts';
+import { assertRejected } from '../../engine/client/error-assertions.ts';
 import { numbered, until } from '../../threads/fixtures.ts';
 import type { Checks, Trial } from '../trial.ts';
 

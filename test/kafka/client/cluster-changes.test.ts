@@ -4,8 +4,8 @@ import { TidemarkError } from '../../../src/engine/common/errors.ts';
 import { ClusterChanges } from '../../../src/kafka/client/cluster-changes.ts';
 import type { TcpSession } from '../../../src/kafka/client/tcp-session.ts';
 import { createPartitions, createTopics } from '../../../src/kafka/protocol/topics.ts';
-import { assertRejected } from '../../engine/client/refusals.ts';
-import { withFakeBroker } from './played-broker.ts';
+import { assertRejected } from '../../engine/client/error-assertions.ts';
+import { withFakeBroker } from './fake-broker.ts';
 
 /** Controllers that take over from each other. `reachable` says whether each can be connected to. */
 function changesWith(...reachable: readonly boolean[]): { changes: ClusterChanges; sent: number[] } {

@@ -3,10 +3,10 @@ import * as assert from 'uvu/assert';
 import { errorNumber } from '../../../src/engine/common/errors.ts';
 import { fetch, listOffsets } from '../../../src/kafka/protocol/records.ts';
 import type { Decoded } from '../../../src/rpc/protocol/schema/message.ts';
+import { assertRejected } from '../../engine/client/error-assertions.ts';
 import { sleep } from '../../engine/client/producer-fixtures.ts';
-import { assertRejected } from '../../engine/client/refusals.ts';
 import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
-import { type FakeBroker, withFakeBroker } from './played-broker.ts';
+import { type FakeBroker, withFakeBroker } from './fake-broker.ts';
 
 type Request = Decoded<typeof fetch.request>;
 

@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { assertRejected } from '../../engine/client/refusals.ts';
+import { assertRejected } from '../../engine/client/error-assertions.ts';
 import { until, withCluster } from '../../threads/fixtures.ts';
 import { connectAsToKafka } from '../../threads/kafka-client.ts';
 

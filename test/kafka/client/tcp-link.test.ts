@@ -3,10 +3,10 @@ import * as assert from 'uvu/assert';
 import { readBaseSequence } from '../../../src/engine/log/batch/record-batch.ts';
 import { produce } from '../../../src/kafka/protocol/records.ts';
 import type { Decoded } from '../../../src/rpc/protocol/schema/message.ts';
+import { assertRejected } from '../../engine/client/error-assertions.ts';
 import { sleep } from '../../engine/client/producer-fixtures.ts';
-import { assertRejected } from '../../engine/client/refusals.ts';
 import { readBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
-import { type FakeBroker, withFakeBroker } from './played-broker.ts';
+import { type FakeBroker, withFakeBroker } from './fake-broker.ts';
 
 type Request = Decoded<typeof produce.request>;
 type Response = { readonly errorCode?: number; readonly baseOffset?: number; readonly errorMessage?: string };

@@ -2,7 +2,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { TidemarkError } from '../../../src/engine/common/errors.ts';
 import { Replies, type RepliesHost } from '../../../src/queue/client/replies.ts';
-import { assertRejected } from '../../engine/client/refusals.ts';
+import { assertRejected } from '../../engine/client/error-assertions.ts';
 
 test('a request is possible again after one that found no topic for its reply', async () => {
   let tries = 0;

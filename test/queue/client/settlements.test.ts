@@ -6,7 +6,7 @@ import { HeldJob } from '../../../src/queue/client/held-job.ts';
 import { settingsOf } from '../../../src/queue/client/queue-options.ts';
 import { Settlements } from '../../../src/queue/client/settlements.ts';
 import { JobOutcome } from '../../../src/queue/protocol/queues.ts';
-import { assertRejected } from '../../engine/client/refusals.ts';
+import { assertRejected } from '../../engine/client/error-assertions.ts';
 
 interface SentRun {
   readonly firstOffset: number;

@@ -2,7 +2,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type Acl, checkAcl, matchesFilter } from '../../../../src/engine/core/access/acl.ts';
 import { Authorizer, type AuthorizerSettings } from '../../../../src/engine/core/access/authorizer.ts';
-import { rejection } from '../../client/refusals.ts';
+import { rejection } from '../../client/error-assertions.ts';
 
 const rule = (fields: Partial<Acl> = {}): Acl => ({
   resourceType: 'topic',

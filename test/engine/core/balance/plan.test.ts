@@ -10,7 +10,7 @@ import {
 } from '../../../../src/engine/core/balance/broker-loads.ts';
 import { planRebalance } from '../../../../src/engine/core/balance/plan.ts';
 import { placeReplicas, spreadReplicas } from '../../../../src/engine/core/metadata/placement.ts';
-import { rejection } from '../../client/refusals.ts';
+import { rejection } from '../../client/error-assertions.ts';
 
 const ENDLESS = Number.POSITIVE_INFINITY;
 

@@ -5,7 +5,7 @@ import { TidemarkError } from '../../../../src/engine/common/errors.ts';
 import type { Acl } from '../../../../src/engine/core/access/acl.ts';
 import { decodeRecords } from '../../../../src/engine/core/metadata/decode-records.ts';
 import { encodeRecords, type MetadataRecord } from '../../../../src/engine/core/metadata/records.ts';
-import { rejection } from '../../client/refusals.ts';
+import { rejection } from '../../client/error-assertions.ts';
 import { directoryOf, uuidOf } from './fixtures.ts';
 
 const topicId = uuidOf('topic');

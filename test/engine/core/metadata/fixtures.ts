@@ -12,7 +12,7 @@ import {
 } from '../../../../src/engine/core/metadata/image.ts';
 import type { MetadataRecord } from '../../../../src/engine/core/metadata/records.ts';
 import type { LogEnd } from '../../../../src/engine/core/metadata/startup-election.ts';
-import { rejection } from '../../client/refusals.ts';
+import { rejection } from '../../client/error-assertions.ts';
 
 /** A recognizable id of 22 characters. */
 export function uuidOf(text: string): string {

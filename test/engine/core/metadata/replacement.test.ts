@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Replacement } from '../../../../src/engine/core/metadata/replacement.ts';
-import { rejection } from '../../client/refusals.ts';
+import { rejection } from '../../client/error-assertions.ts';
 
 function replacement(racks: readonly (string | null)[], load: readonly number[] = []): Replacement {
   const places = racks.map((rack, n) => ({ id: n + 1, rack }));
