@@ -10,7 +10,7 @@
 //    add-voter 1 4         a request to node 1        lost 1             the hosts report node 1 dead
 //    remove-voter 1 3                                 resume             the hosts were blocked
 //    transfer 1 2                                     stall 5000         moves the clock without a tick
-//    compact 1 5           node 1 takes a snapshot    pass 300           ticks and deliveries, not printed
+//    compact 1 5           node 1 takes a snapshot    advance 300        ticks and deliveries, not printed
 //    status                the state of each node     applied 2          what node 2 has applied
 import type { Message, RaftOptions, RaftOutput } from '../../../../src/engine/core/raft/index.ts';
 import { bytes, member, RaftCluster, type TestEvent, type TestHost } from './raft-cluster.ts';
