@@ -60,7 +60,9 @@ export class SimPort implements Port {
 
   on(_event: 'message', listener: (message: unknown) => void): void {
     this.#listener = listener;
-    for (const message of this.#early.splice(0)) this.#arrive(message);
+    // A MessagePort never calls its listener from within on(), where a broker may still be under construction.
+    // Microtasks run before the next event, so the order of the messages is kept.
+    for (const message of this.#early.splice(0)) queueMicrotask(() => this.#arrive(message));
   }
 
   close(): void {
