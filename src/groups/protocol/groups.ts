@@ -15,6 +15,8 @@ import {
 } from '../../rpc/protocol/schema/fields.ts';
 import { api } from '../../rpc/protocol/schema/message.ts';
 
+const partitionResult = { partitionIndex: int32(), errorCode: int16() };
+
 export const offsetCommit = api({
   key: 8,
   name: 'OffsetCommit',
@@ -48,12 +50,7 @@ export const offsetCommit = api({
       struct({
         name: string({ to: 9 }),
         topicId: uuid({ from: 10 }),
-        partitions: array(
-          struct({
-            partitionIndex: int32(),
-            errorCode: int16(),
-          }),
-        ),
+        partitions: array(struct(partitionResult)),
       }),
     ),
   },
@@ -383,12 +380,7 @@ export const offsetDelete = api({
     topics: array(
       struct({
         name: string(),
-        partitions: array(
-          struct({
-            partitionIndex: int32(),
-            errorCode: int16(),
-          }),
-        ),
+        partitions: array(struct(partitionResult)),
       }),
     ),
   },

@@ -13,6 +13,10 @@ import {
 } from '../../rpc/protocol/schema/fields.ts';
 import { api } from '../../rpc/protocol/schema/message.ts';
 
+// A response tells a client that has reached the wrong broker where the leader is (KIP-951).
+const leader = { leaderId: int32({ default: -1 }), leaderEpoch: int32({ default: -1 }) };
+const endpoint = { nodeId: int32(), host: string(), port: int32(), rack: nullableString() };
+
 export const produce = api({
   key: 0,
   name: 'Produce',
@@ -55,27 +59,13 @@ export const produce = api({
               { from: 8 },
             ),
             errorMessage: nullableString({ from: 8 }),
-            currentLeader: struct(
-              {
-                leaderId: int32({ default: -1 }),
-                leaderEpoch: int32({ default: -1 }),
-              },
-              { from: 10, tag: 0 },
-            ),
+            currentLeader: struct(leader, { from: 10, tag: 0 }),
           }),
         ),
       }),
     ),
     throttleTimeMs: int32({ from: 1 }),
-    nodeEndpoints: array(
-      struct({
-        nodeId: int32(),
-        host: string(),
-        port: int32(),
-        rack: nullableString(),
-      }),
-      { from: 10, tag: 0 },
-    ),
+    nodeEndpoints: array(struct(endpoint), { from: 10, tag: 0 }),
   },
 });
 
@@ -151,13 +141,7 @@ export const fetch = api({
               },
               { from: 12, tag: 0 },
             ),
-            currentLeader: struct(
-              {
-                leaderId: int32({ default: -1 }),
-                leaderEpoch: int32({ default: -1 }),
-              },
-              { from: 12, tag: 1 },
-            ),
+            currentLeader: struct(leader, { from: 12, tag: 1 }),
             snapshotId: struct(
               {
                 endOffset: int64({ default: -1 }),
@@ -178,15 +162,7 @@ export const fetch = api({
         ),
       }),
     ),
-    nodeEndpoints: array(
-      struct({
-        nodeId: int32(),
-        host: string(),
-        port: int32(),
-        rack: nullableString(),
-      }),
-      { from: 16, tag: 0 },
-    ),
+    nodeEndpoints: array(struct(endpoint), { from: 16, tag: 0 }),
   },
 });
 

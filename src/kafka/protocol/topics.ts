@@ -13,6 +13,9 @@ import {
 } from '../../rpc/protocol/schema/fields.ts';
 import { api } from '../../rpc/protocol/schema/message.ts';
 
+const config = { name: string(), value: nullableString() };
+const resource = { resourceType: int8(), resourceName: string() };
+
 export const metadata = api({
   key: 3,
   name: 'Metadata',
@@ -85,12 +88,7 @@ export const createTopics = api({
             brokerIds: array(int32()),
           }),
         ),
-        configs: array(
-          struct({
-            name: string(),
-            value: nullableString(),
-          }),
-        ),
+        configs: array(struct(config)),
       }),
     ),
     timeoutMs: int32({ default: 60000 }),
@@ -185,6 +183,8 @@ export const createPartitions = api({
   },
 });
 
+const cursor = nullableStruct({ topicName: string(), partitionIndex: int32() });
+
 export const describeTopicPartitions = api({
   key: 75,
   name: 'DescribeTopicPartitions',
@@ -197,10 +197,7 @@ export const describeTopicPartitions = api({
       }),
     ),
     responsePartitionLimit: int32({ default: 2000 }),
-    cursor: nullableStruct({
-      topicName: string(),
-      partitionIndex: int32(),
-    }),
+    cursor,
   },
   response: {
     throttleTimeMs: int32(),
@@ -226,10 +223,7 @@ export const describeTopicPartitions = api({
         topicAuthorizedOperations: int32({ default: -2147483648 }),
       }),
     ),
-    nextCursor: nullableStruct({
-      topicName: string(),
-      partitionIndex: int32(),
-    }),
+    nextCursor: cursor,
   },
 });
 
@@ -241,8 +235,7 @@ export const describeConfigs = api({
   request: {
     resources: array(
       struct({
-        resourceType: int8(),
-        resourceName: string(),
+        ...resource,
         configurationKeys: nullableArray(string()),
       }),
     ),
@@ -255,8 +248,7 @@ export const describeConfigs = api({
       struct({
         errorCode: int16(),
         errorMessage: nullableString(),
-        resourceType: int8(),
-        resourceName: string(),
+        ...resource,
         configs: array(
           struct({
             name: string(),
@@ -282,6 +274,11 @@ export const describeConfigs = api({
   },
 });
 
+const alterConfigsResponse = {
+  throttleTimeMs: int32(),
+  responses: array(struct({ errorCode: int16(), errorMessage: nullableString(), ...resource })),
+};
+
 export const alterConfigs = api({
   key: 33,
   name: 'AlterConfigs',
@@ -290,29 +287,13 @@ export const alterConfigs = api({
   request: {
     resources: array(
       struct({
-        resourceType: int8(),
-        resourceName: string(),
-        configs: array(
-          struct({
-            name: string(),
-            value: nullableString(),
-          }),
-        ),
+        ...resource,
+        configs: array(struct(config)),
       }),
     ),
     validateOnly: bool(),
   },
-  response: {
-    throttleTimeMs: int32(),
-    responses: array(
-      struct({
-        errorCode: int16(),
-        errorMessage: nullableString(),
-        resourceType: int8(),
-        resourceName: string(),
-      }),
-    ),
-  },
+  response: alterConfigsResponse,
 });
 
 export const incrementalAlterConfigs = api({
@@ -324,8 +305,7 @@ export const incrementalAlterConfigs = api({
   request: {
     resources: array(
       struct({
-        resourceType: int8(),
-        resourceName: string(),
+        ...resource,
         configs: array(
           struct({
             name: string(),
@@ -337,17 +317,7 @@ export const incrementalAlterConfigs = api({
     ),
     validateOnly: bool(),
   },
-  response: {
-    throttleTimeMs: int32(),
-    responses: array(
-      struct({
-        errorCode: int16(),
-        errorMessage: nullableString(),
-        resourceType: int8(),
-        resourceName: string(),
-      }),
-    ),
-  },
+  response: alterConfigsResponse,
 });
 
 export const electLeaders = api({

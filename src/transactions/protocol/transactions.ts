@@ -36,6 +36,8 @@ export const initProducerId = api({
   },
 });
 
+const producer = { transactionalId: string(), producerId: int64(), producerEpoch: int16() };
+
 const topics = struct({
   name: string(),
   partitions: array(int32()),
@@ -55,9 +57,7 @@ export const addPartitionsToTxn = api({
   request: {
     transactions: array(
       struct({
-        transactionalId: string(),
-        producerId: int64(),
-        producerEpoch: int16(),
+        ...producer,
         verifyOnly: bool(),
         topics: array(topics),
       }),
@@ -84,9 +84,7 @@ export const addOffsetsToTxn = api({
   versions: [0, 4],
   flexibleFrom: 3,
   request: {
-    transactionalId: string(),
-    producerId: int64(),
-    producerEpoch: int16(),
+    ...producer,
     groupId: string(),
   },
   response: {
@@ -101,9 +99,7 @@ export const endTxn = api({
   versions: [0, 5],
   flexibleFrom: 3,
   request: {
-    transactionalId: string(),
-    producerId: int64(),
-    producerEpoch: int16(),
+    ...producer,
     committed: bool(),
   },
   response: {
