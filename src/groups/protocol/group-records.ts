@@ -9,7 +9,7 @@ import {
   nullableString,
   nullableStruct,
   string,
-  struct,
+  structArray,
   timestamp,
   uuid,
 } from '../../rpc/protocol/schema/fields.ts';
@@ -56,18 +56,16 @@ export const groupValue = new VersionedSchema(
     protocol: nullableString(),
     leader: nullableString(),
     currentStateTimestamp: timestamp({ from: 2, default: wallTime(-1) }),
-    members: array(
-      struct({
-        memberId: string(),
-        groupInstanceId: nullableString({ from: 3 }),
-        clientId: string(),
-        clientHost: string(),
-        rebalanceTimeout: int32({ from: 1, default: -1 }),
-        sessionTimeout: int32(),
-        subscription: bytes(),
-        assignment: bytes(),
-      }),
-    ),
+    members: structArray({
+      memberId: string(),
+      groupInstanceId: nullableString({ from: 3 }),
+      clientId: string(),
+      clientHost: string(),
+      rebalanceTimeout: int32({ from: 1, default: -1 }),
+      sessionTimeout: int32(),
+      subscription: bytes(),
+      assignment: bytes(),
+    }),
   },
   VALUE_VERSIONS,
 );
@@ -118,7 +116,7 @@ export const consumerMemberValue = new VersionedSchema(
     classicMemberMetadata: nullableStruct(
       {
         sessionTimeoutMs: int32(),
-        supportedProtocols: array(struct({ name: string(), metadata: bytes() })),
+        supportedProtocols: structArray({ name: string(), metadata: bytes() }),
       },
       { tag: 0, default: { sessionTimeoutMs: 0, supportedProtocols: [] } },
     ),
@@ -132,19 +130,17 @@ export const targetEpochValue = new VersionedSchema(
 );
 
 export const targetValue = new VersionedSchema(
-  { topicPartitions: array(struct({ topicId: uuid(), partitions: array(int32()) })) },
+  { topicPartitions: structArray({ topicId: uuid(), partitions: array(int32()) }) },
   VALUE,
 );
 
 const heldPartitions = () =>
-  array(
-    struct({
-      topicId: uuid(),
-      partitions: array(int32()),
-      /** The epoch in which the member got each of the partitions. */
-      assignmentEpochs: nullableArray(int32(), { tag: 0 }),
-    }),
-  );
+  structArray({
+    topicId: uuid(),
+    partitions: array(int32()),
+    /** The epoch in which the member got each of the partitions. */
+    assignmentEpochs: nullableArray(int32(), { tag: 0 }),
+  });
 
 export const memberStateValue = new VersionedSchema(
   {

@@ -9,8 +9,10 @@ import {
   nullableArray,
   nullableString,
   nullableStruct,
+  nullableStructArray,
   string,
   struct,
+  structArray,
   uuid,
 } from '../../rpc/protocol/schema/fields.ts';
 import { api } from '../../rpc/protocol/schema/message.ts';
@@ -28,31 +30,25 @@ export const offsetCommit = api({
     memberId: string({ from: 1 }),
     groupInstanceId: nullableString({ from: 7 }),
     retentionTimeMs: int64({ from: 2, to: 4, default: -1 }),
-    topics: array(
-      struct({
-        name: string({ to: 9 }),
-        topicId: uuid({ from: 10 }),
-        partitions: array(
-          struct({
-            partitionIndex: int32(),
-            committedOffset: int64(),
-            committedLeaderEpoch: int32({ from: 6, default: -1 }),
-            commitTimestamp: int64({ from: 1, to: 1, default: -1 }),
-            committedMetadata: nullableString(),
-          }),
-        ),
+    topics: structArray({
+      name: string({ to: 9 }),
+      topicId: uuid({ from: 10 }),
+      partitions: structArray({
+        partitionIndex: int32(),
+        committedOffset: int64(),
+        committedLeaderEpoch: int32({ from: 6, default: -1 }),
+        commitTimestamp: int64({ from: 1, to: 1, default: -1 }),
+        committedMetadata: nullableString(),
       }),
-    ),
+    }),
   },
   response: {
     throttleTimeMs: int32({ from: 3 }),
-    topics: array(
-      struct({
-        name: string({ to: 9 }),
-        topicId: uuid({ from: 10 }),
-        partitions: array(struct(partitionResult)),
-      }),
-    ),
+    topics: structArray({
+      name: string({ to: 9 }),
+      topicId: uuid({ from: 10 }),
+      partitions: structArray(partitionResult),
+    }),
   },
 });
 
@@ -63,69 +59,63 @@ export const offsetFetch = api({
   flexibleFrom: 6,
   request: {
     groupId: string({ to: 7 }),
-    topics: nullableArray(
-      struct({
+    topics: nullableStructArray(
+      {
         name: string({ to: 7 }),
         partitionIndexes: array(int32(), { to: 7 }),
-      }),
+      },
       { to: 7, nullableFrom: 2, default: [] },
     ),
-    groups: array(
-      struct({
+    groups: structArray(
+      {
         groupId: string(),
         memberId: nullableString({ from: 9 }),
         memberEpoch: int32({ from: 9, default: -1 }),
-        topics: nullableArray(
-          struct({
-            name: string({ to: 9 }),
-            topicId: uuid({ from: 10 }),
-            partitionIndexes: array(int32()),
-          }),
-        ),
-      }),
+        topics: nullableStructArray({
+          name: string({ to: 9 }),
+          topicId: uuid({ from: 10 }),
+          partitionIndexes: array(int32()),
+        }),
+      },
       { from: 8 },
     ),
     requireStable: bool({ from: 7 }),
   },
   response: {
     throttleTimeMs: int32({ from: 3 }),
-    topics: array(
-      struct({
+    topics: structArray(
+      {
         name: string({ to: 7 }),
-        partitions: array(
-          struct({
+        partitions: structArray(
+          {
             partitionIndex: int32({ to: 7 }),
             committedOffset: int64({ to: 7 }),
             committedLeaderEpoch: int32({ from: 5, to: 7, default: -1 }),
             metadata: nullableString({ to: 7 }),
             errorCode: int16({ to: 7 }),
-          }),
+          },
           { to: 7 },
         ),
-      }),
+      },
       { to: 7 },
     ),
     errorCode: int16({ from: 2, to: 7 }),
-    groups: array(
-      struct({
+    groups: structArray(
+      {
         groupId: string(),
-        topics: array(
-          struct({
-            name: string({ to: 9 }),
-            topicId: uuid({ from: 10 }),
-            partitions: array(
-              struct({
-                partitionIndex: int32(),
-                committedOffset: int64(),
-                committedLeaderEpoch: int32({ default: -1 }),
-                metadata: nullableString(),
-                errorCode: int16(),
-              }),
-            ),
+        topics: structArray({
+          name: string({ to: 9 }),
+          topicId: uuid({ from: 10 }),
+          partitions: structArray({
+            partitionIndex: int32(),
+            committedOffset: int64(),
+            committedLeaderEpoch: int32({ default: -1 }),
+            metadata: nullableString(),
+            errorCode: int16(),
           }),
-        ),
+        }),
         errorCode: int16(),
-      }),
+      },
       { from: 8 },
     ),
   },
@@ -148,15 +138,15 @@ export const findCoordinator = api({
     nodeId: int32({ to: 3 }),
     host: string({ to: 3 }),
     port: int32({ to: 3 }),
-    coordinators: array(
-      struct({
+    coordinators: structArray(
+      {
         key: string(),
         nodeId: int32(),
         host: string(),
         port: int32(),
         errorCode: int16(),
         errorMessage: nullableString(),
-      }),
+      },
       { from: 4 },
     ),
   },
@@ -175,12 +165,10 @@ export const joinGroup = api({
     memberId: string(),
     groupInstanceId: nullableString({ from: 5 }),
     protocolType: string(),
-    protocols: array(
-      struct({
-        name: string(),
-        metadata: bytes(),
-      }),
-    ),
+    protocols: structArray({
+      name: string(),
+      metadata: bytes(),
+    }),
     reason: nullableString({ from: 8 }),
   },
   response: {
@@ -192,13 +180,11 @@ export const joinGroup = api({
     leader: string(),
     skipAssignment: bool({ from: 9 }),
     memberId: string(),
-    members: array(
-      struct({
-        memberId: string(),
-        groupInstanceId: nullableString({ from: 5 }),
-        metadata: bytes(),
-      }),
-    ),
+    members: structArray({
+      memberId: string(),
+      groupInstanceId: nullableString({ from: 5 }),
+      metadata: bytes(),
+    }),
   },
 });
 
@@ -227,24 +213,24 @@ export const leaveGroup = api({
   request: {
     groupId: string(),
     memberId: string({ to: 2 }),
-    members: array(
-      struct({
+    members: structArray(
+      {
         memberId: string(),
         groupInstanceId: nullableString(),
         reason: nullableString({ from: 5 }),
-      }),
+      },
       { from: 3 },
     ),
   },
   response: {
     throttleTimeMs: int32({ from: 1 }),
     errorCode: int16(),
-    members: array(
-      struct({
+    members: structArray(
+      {
         memberId: string(),
         groupInstanceId: nullableString(),
         errorCode: int16(),
-      }),
+      },
       { from: 3 },
     ),
   },
@@ -263,12 +249,10 @@ export const syncGroup = api({
     groupInstanceId: nullableString({ from: 3 }),
     protocolType: nullableString({ from: 5 }),
     protocolName: nullableString({ from: 5 }),
-    assignments: array(
-      struct({
-        memberId: string(),
-        assignment: bytes(),
-      }),
-    ),
+    assignments: structArray({
+      memberId: string(),
+      assignment: bytes(),
+    }),
   },
   response: {
     throttleTimeMs: int32({ from: 1 }),
@@ -290,27 +274,23 @@ export const describeGroups = api({
   },
   response: {
     throttleTimeMs: int32({ from: 1 }),
-    groups: array(
-      struct({
-        errorCode: int16(),
-        errorMessage: nullableString({ from: 6 }),
-        groupId: string(),
-        groupState: string(),
-        protocolType: string(),
-        protocolData: string(),
-        members: array(
-          struct({
-            memberId: string(),
-            groupInstanceId: nullableString({ from: 4 }),
-            clientId: string(),
-            clientHost: string(),
-            memberMetadata: bytes(),
-            memberAssignment: bytes(),
-          }),
-        ),
-        authorizedOperations: int32({ from: 3, default: -2147483648 }),
+    groups: structArray({
+      errorCode: int16(),
+      errorMessage: nullableString({ from: 6 }),
+      groupId: string(),
+      groupState: string(),
+      protocolType: string(),
+      protocolData: string(),
+      members: structArray({
+        memberId: string(),
+        groupInstanceId: nullableString({ from: 4 }),
+        clientId: string(),
+        clientHost: string(),
+        memberMetadata: bytes(),
+        memberAssignment: bytes(),
       }),
-    ),
+      authorizedOperations: int32({ from: 3, default: -2147483648 }),
+    }),
   },
 });
 
@@ -326,14 +306,12 @@ export const listGroups = api({
   response: {
     throttleTimeMs: int32({ from: 1 }),
     errorCode: int16(),
-    groups: array(
-      struct({
-        groupId: string(),
-        protocolType: string(),
-        groupState: string({ from: 4 }),
-        groupType: string({ from: 5 }),
-      }),
-    ),
+    groups: structArray({
+      groupId: string(),
+      protocolType: string(),
+      groupState: string({ from: 4 }),
+      groupType: string({ from: 5 }),
+    }),
   },
 });
 
@@ -347,13 +325,11 @@ export const deleteGroups = api({
   },
   response: {
     throttleTimeMs: int32(),
-    results: array(
-      struct({
-        groupId: string(),
-        errorCode: int16(),
-        errorMessage: nullableString({ from: 3 }),
-      }),
-    ),
+    results: structArray({
+      groupId: string(),
+      errorCode: int16(),
+      errorMessage: nullableString({ from: 3 }),
+    }),
   },
 });
 
@@ -363,26 +339,20 @@ export const offsetDelete = api({
   versions: [0, 0],
   request: {
     groupId: string(),
-    topics: array(
-      struct({
-        name: string(),
-        partitions: array(
-          struct({
-            partitionIndex: int32(),
-          }),
-        ),
+    topics: structArray({
+      name: string(),
+      partitions: structArray({
+        partitionIndex: int32(),
       }),
-    ),
+    }),
   },
   response: {
     errorCode: int16(),
     throttleTimeMs: int32(),
-    topics: array(
-      struct({
-        name: string(),
-        partitions: array(struct(partitionResult)),
-      }),
-    ),
+    topics: structArray({
+      name: string(),
+      partitions: structArray(partitionResult),
+    }),
   },
 });
 
@@ -418,7 +388,7 @@ export const consumerGroupHeartbeat = api({
 });
 
 const assignment = struct({
-  topicPartitions: array(struct({ topicId: uuid(), topicName: string(), partitions: array(int32()) })),
+  topicPartitions: structArray({ topicId: uuid(), topicName: string(), partitions: array(int32()) }),
 });
 
 export const consumerGroupDescribe = api({
@@ -432,33 +402,29 @@ export const consumerGroupDescribe = api({
   },
   response: {
     throttleTimeMs: int32(),
-    groups: array(
-      struct({
-        errorCode: int16(),
-        errorMessage: nullableString(),
-        groupId: string(),
-        groupState: string(),
-        groupEpoch: int32(),
-        assignmentEpoch: int32(),
-        assignorName: string(),
-        members: array(
-          struct({
-            memberId: string(),
-            instanceId: nullableString(),
-            rackId: nullableString(),
-            memberEpoch: int32(),
-            clientId: string(),
-            clientHost: string(),
-            subscribedTopicNames: array(string()),
-            subscribedTopicRegex: nullableString(),
-            assignment,
-            targetAssignment: assignment,
-            /** 0: classic protocol, 1: consumer protocol. */
-            memberType: int8({ from: 1, default: -1 }),
-          }),
-        ),
-        authorizedOperations: int32({ default: -2147483648 }),
+    groups: structArray({
+      errorCode: int16(),
+      errorMessage: nullableString(),
+      groupId: string(),
+      groupState: string(),
+      groupEpoch: int32(),
+      assignmentEpoch: int32(),
+      assignorName: string(),
+      members: structArray({
+        memberId: string(),
+        instanceId: nullableString(),
+        rackId: nullableString(),
+        memberEpoch: int32(),
+        clientId: string(),
+        clientHost: string(),
+        subscribedTopicNames: array(string()),
+        subscribedTopicRegex: nullableString(),
+        assignment,
+        targetAssignment: assignment,
+        /** 0: classic protocol, 1: consumer protocol. */
+        memberType: int8({ from: 1, default: -1 }),
       }),
-    ),
+      authorizedOperations: int32({ default: -2147483648 }),
+    }),
   },
 });

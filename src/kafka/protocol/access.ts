@@ -5,10 +5,10 @@ import {
   int16,
   int32,
   int64,
-  nullableArray,
   nullableString,
+  nullableStructArray,
   string,
-  struct,
+  structArray,
 } from '../../rpc/protocol/schema/fields.ts';
 import { api } from '../../rpc/protocol/schema/message.ts';
 
@@ -64,7 +64,7 @@ export const describeAcls = api({
     throttleTimeMs: int32(),
     errorCode: int16(),
     errorMessage: nullableString(),
-    resources: array(struct({ ...aclResource, acls: array(struct(permission)) })),
+    resources: structArray({ ...aclResource, acls: structArray(permission) }),
   },
 });
 
@@ -74,18 +74,16 @@ export const createAcls = api({
   versions: [0, 3],
   flexibleFrom: 2,
   request: {
-    creations: array(
-      struct({
-        resourceType: int8(),
-        resourceName: string(),
-        resourcePatternType: int8({ from: 1, default: 3 }),
-        ...permission,
-      }),
-    ),
+    creations: structArray({
+      resourceType: int8(),
+      resourceName: string(),
+      resourcePatternType: int8({ from: 1, default: 3 }),
+      ...permission,
+    }),
   },
   response: {
     throttleTimeMs: int32(),
-    results: array(struct({ errorCode: int16(), errorMessage: nullableString() })),
+    results: structArray({ errorCode: int16(), errorMessage: nullableString() }),
   },
 });
 
@@ -94,18 +92,19 @@ export const deleteAcls = api({
   name: 'DeleteAcls',
   versions: [0, 3],
   flexibleFrom: 2,
-  request: { filters: array(struct(aclFilter)) },
+  request: { filters: structArray(aclFilter) },
   response: {
     throttleTimeMs: int32(),
-    filterResults: array(
-      struct({
+    filterResults: structArray({
+      errorCode: int16(),
+      errorMessage: nullableString(),
+      matchingAcls: structArray({
         errorCode: int16(),
         errorMessage: nullableString(),
-        matchingAcls: array(
-          struct({ errorCode: int16(), errorMessage: nullableString(), ...aclResource, ...permission }),
-        ),
+        ...aclResource,
+        ...permission,
       }),
-    ),
+    }),
   },
 });
 
@@ -115,25 +114,21 @@ export const describeUserScramCredentials = api({
   versions: [0, 0],
   flexibleFrom: 0,
   request: {
-    users: nullableArray(struct({ name: string() })),
+    users: nullableStructArray({ name: string() }),
   },
   response: {
     throttleTimeMs: int32(),
     errorCode: int16(),
     errorMessage: nullableString(),
-    results: array(
-      struct({
-        user: string(),
-        errorCode: int16(),
-        errorMessage: nullableString(),
-        credentialInfos: array(
-          struct({
-            mechanism: int8(),
-            iterations: int32(),
-          }),
-        ),
+    results: structArray({
+      user: string(),
+      errorCode: int16(),
+      errorMessage: nullableString(),
+      credentialInfos: structArray({
+        mechanism: int8(),
+        iterations: int32(),
       }),
-    ),
+    }),
   },
 });
 
@@ -143,30 +138,24 @@ export const alterUserScramCredentials = api({
   versions: [0, 0],
   flexibleFrom: 0,
   request: {
-    deletions: array(
-      struct({
-        name: string(),
-        mechanism: int8(),
-      }),
-    ),
-    upsertions: array(
-      struct({
-        name: string(),
-        mechanism: int8(),
-        iterations: int32(),
-        salt: bytes(),
-        saltedPassword: bytes(),
-      }),
-    ),
+    deletions: structArray({
+      name: string(),
+      mechanism: int8(),
+    }),
+    upsertions: structArray({
+      name: string(),
+      mechanism: int8(),
+      iterations: int32(),
+      salt: bytes(),
+      saltedPassword: bytes(),
+    }),
   },
   response: {
     throttleTimeMs: int32(),
-    results: array(
-      struct({
-        user: string(),
-        errorCode: int16(),
-        errorMessage: nullableString(),
-      }),
-    ),
+    results: structArray({
+      user: string(),
+      errorCode: int16(),
+      errorMessage: nullableString(),
+    }),
   },
 });

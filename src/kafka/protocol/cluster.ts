@@ -5,10 +5,11 @@ import {
   int16,
   int32,
   int64,
-  nullableArray,
   nullableString,
+  nullableStructArray,
   string,
   struct,
+  structArray,
   uint16,
   uuid,
 } from '../../rpc/protocol/schema/fields.ts';
@@ -27,29 +28,27 @@ export const apiVersions = api({
   },
   response: {
     errorCode: int16(),
-    apiKeys: array(
-      struct({
-        apiKey: int16(),
-        minVersion: int16(),
-        maxVersion: int16(),
-      }),
-    ),
+    apiKeys: structArray({
+      apiKey: int16(),
+      minVersion: int16(),
+      maxVersion: int16(),
+    }),
     throttleTimeMs: int32({ from: 1 }),
-    supportedFeatures: array(
-      struct({
+    supportedFeatures: structArray(
+      {
         name: string(),
         minVersion: int16(),
         maxVersion: int16(),
-      }),
+      },
       { from: 3, tag: 0 },
     ),
     finalizedFeaturesEpoch: int64({ from: 3, default: -1, tag: 1 }),
-    finalizedFeatures: array(
-      struct({
+    finalizedFeatures: structArray(
+      {
         name: string(),
         maxVersionLevel: int16(),
         minVersionLevel: int16(),
-      }),
+      },
       { from: 3, tag: 2 },
     ),
     zkMigrationReady: bool({ from: 3, tag: 3 }),
@@ -62,38 +61,30 @@ export const describeLogDirs = api({
   versions: [0, 5],
   flexibleFrom: 2,
   request: {
-    topics: nullableArray(
-      struct({
-        topic: string(),
-        partitions: array(int32()),
-      }),
-    ),
+    topics: nullableStructArray({
+      topic: string(),
+      partitions: array(int32()),
+    }),
   },
   response: {
     throttleTimeMs: int32(),
     errorCode: int16({ from: 3 }),
-    results: array(
-      struct({
-        errorCode: int16(),
-        logDir: string(),
-        topics: array(
-          struct({
-            name: string(),
-            partitions: array(
-              struct({
-                partitionIndex: int32(),
-                partitionSize: int64(),
-                offsetLag: int64(),
-                isFutureKey: bool(),
-              }),
-            ),
-          }),
-        ),
-        totalBytes: int64({ from: 4, default: -1 }),
-        usableBytes: int64({ from: 4, default: -1 }),
-        isCordoned: bool({ from: 5 }),
+    results: structArray({
+      errorCode: int16(),
+      logDir: string(),
+      topics: structArray({
+        name: string(),
+        partitions: structArray({
+          partitionIndex: int32(),
+          partitionSize: int64(),
+          offsetLag: int64(),
+          isFutureKey: bool(),
+        }),
       }),
-    ),
+      totalBytes: int64({ from: 4, default: -1 }),
+      usableBytes: int64({ from: 4, default: -1 }),
+      isCordoned: bool({ from: 5 }),
+    }),
   },
 });
 
@@ -111,48 +102,38 @@ export const describeQuorum = api({
   versions: [0, 2],
   flexibleFrom: 0,
   request: {
-    topics: array(
-      struct({
-        topicName: string(),
-        partitions: array(
-          struct({
-            partitionIndex: int32(),
-          }),
-        ),
+    topics: structArray({
+      topicName: string(),
+      partitions: structArray({
+        partitionIndex: int32(),
       }),
-    ),
+    }),
   },
   response: {
     errorCode: int16(),
     errorMessage: nullableString({ from: 2 }),
-    topics: array(
-      struct({
-        topicName: string(),
-        partitions: array(
-          struct({
-            partitionIndex: int32(),
-            errorCode: int16(),
-            errorMessage: nullableString({ from: 2 }),
-            leaderId: int32(),
-            leaderEpoch: int32(),
-            highWatermark: int64(),
-            currentVoters: array(replicaState),
-            observers: array(replicaState),
-          }),
-        ),
+    topics: structArray({
+      topicName: string(),
+      partitions: structArray({
+        partitionIndex: int32(),
+        errorCode: int16(),
+        errorMessage: nullableString({ from: 2 }),
+        leaderId: int32(),
+        leaderEpoch: int32(),
+        highWatermark: int64(),
+        currentVoters: array(replicaState),
+        observers: array(replicaState),
       }),
-    ),
-    nodes: array(
-      struct({
+    }),
+    nodes: structArray(
+      {
         nodeId: int32(),
-        listeners: array(
-          struct({
-            name: string(),
-            host: string(),
-            port: uint16(),
-          }),
-        ),
-      }),
+        listeners: structArray({
+          name: string(),
+          host: string(),
+          port: uint16(),
+        }),
+      },
       { from: 2 },
     ),
   },
@@ -175,15 +156,13 @@ export const describeCluster = api({
     endpointType: int8({ from: 1, default: 1 }),
     clusterId: string(),
     controllerId: int32({ default: -1 }),
-    brokers: array(
-      struct({
-        brokerId: int32(),
-        host: string(),
-        port: int32(),
-        rack: nullableString(),
-        isFenced: bool({ from: 2 }),
-      }),
-    ),
+    brokers: structArray({
+      brokerId: int32(),
+      host: string(),
+      port: int32(),
+      rack: nullableString(),
+      isFenced: bool({ from: 2 }),
+    }),
     clusterAuthorizedOperations: int32({ default: -2147483648 }),
   },
 });

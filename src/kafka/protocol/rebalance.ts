@@ -8,11 +8,11 @@ import {
   nullableArray,
   nullableString,
   string,
-  struct,
+  structArray,
 } from '../../rpc/protocol/schema/fields.ts';
 import { api } from '../../rpc/protocol/schema/message.ts';
 
-const loads = () => array(struct({ broker: int32(), leaders: int32(), replicas: int32(), bytes: int64() }));
+const loads = () => structArray({ broker: int32(), leaders: int32(), replicas: int32(), bytes: int64() });
 
 /** Can be sent to any broker, which responds once the moves have started. */
 export const rebalanceCluster = api({
@@ -31,15 +31,13 @@ export const rebalanceCluster = api({
   response: {
     errorCode: int16(),
     errorMessage: nullableString(),
-    moves: array(
-      struct({
-        topic: string(),
-        partition: int32(),
-        before: array(int32()),
-        after: array(int32()),
-        bytes: int64(),
-      }),
-    ),
+    moves: structArray({
+      topic: string(),
+      partition: int32(),
+      before: array(int32()),
+      after: array(int32()),
+      bytes: int64(),
+    }),
     bytes: int64(),
     before: loads(),
     after: loads(),

@@ -4,11 +4,12 @@ import {
   int16,
   int32,
   int64,
-  nullableArray,
   nullableString,
+  nullableStructArray,
   records,
   string,
   struct,
+  structArray,
   uuid,
 } from '../../rpc/protocol/schema/fields.ts';
 import { api } from '../../rpc/protocol/schema/message.ts';
@@ -26,46 +27,38 @@ export const produce = api({
     transactionalId: nullableString({ from: 3 }),
     acks: int16(),
     timeoutMs: int32(),
-    topicData: array(
-      struct({
-        name: string({ to: 12 }),
-        topicId: uuid({ from: 13 }),
-        partitionData: array(
-          struct({
-            index: int32(),
-            records: records(),
-          }),
-        ),
+    topicData: structArray({
+      name: string({ to: 12 }),
+      topicId: uuid({ from: 13 }),
+      partitionData: structArray({
+        index: int32(),
+        records: records(),
       }),
-    ),
+    }),
   },
   response: {
-    responses: array(
-      struct({
-        name: string({ to: 12 }),
-        topicId: uuid({ from: 13 }),
-        partitionResponses: array(
-          struct({
-            index: int32(),
-            errorCode: int16(),
-            baseOffset: int64(),
-            logAppendTimeMs: int64({ from: 2, default: -1 }),
-            logStartOffset: int64({ from: 5, default: -1 }),
-            recordErrors: array(
-              struct({
-                batchIndex: int32(),
-                batchIndexErrorMessage: nullableString(),
-              }),
-              { from: 8 },
-            ),
-            errorMessage: nullableString({ from: 8 }),
-            currentLeader: struct(leader, { from: 10, tag: 0 }),
-          }),
+    responses: structArray({
+      name: string({ to: 12 }),
+      topicId: uuid({ from: 13 }),
+      partitionResponses: structArray({
+        index: int32(),
+        errorCode: int16(),
+        baseOffset: int64(),
+        logAppendTimeMs: int64({ from: 2, default: -1 }),
+        logStartOffset: int64({ from: 5, default: -1 }),
+        recordErrors: structArray(
+          {
+            batchIndex: int32(),
+            batchIndexErrorMessage: nullableString(),
+          },
+          { from: 8 },
         ),
+        errorMessage: nullableString({ from: 8 }),
+        currentLeader: struct(leader, { from: 10, tag: 0 }),
       }),
-    ),
+    }),
     throttleTimeMs: int32({ from: 1 }),
-    nodeEndpoints: array(struct(endpoint), { from: 10, tag: 0 }),
+    nodeEndpoints: structArray(endpoint, { from: 10, tag: 0 }),
   },
 });
 
@@ -91,30 +84,26 @@ export const fetch = api({
     isolationLevel: int8({ from: 4 }),
     sessionId: int32({ from: 7 }),
     sessionEpoch: int32({ from: 7, default: -1 }),
-    topics: array(
-      struct({
-        topic: string({ to: 12 }),
-        topicId: uuid({ from: 13 }),
-        partitions: array(
-          struct({
-            partition: int32(),
-            currentLeaderEpoch: int32({ from: 9, default: -1 }),
-            fetchOffset: int64(),
-            lastFetchedEpoch: int32({ from: 12, default: -1 }),
-            logStartOffset: int64({ from: 5, default: -1 }),
-            partitionMaxBytes: int32(),
-            replicaDirectoryId: uuid({ from: 17, tag: 0 }),
-            highWatermark: int64({ from: 18, default: 2 ** 63, tag: 1 }),
-          }),
-        ),
+    topics: structArray({
+      topic: string({ to: 12 }),
+      topicId: uuid({ from: 13 }),
+      partitions: structArray({
+        partition: int32(),
+        currentLeaderEpoch: int32({ from: 9, default: -1 }),
+        fetchOffset: int64(),
+        lastFetchedEpoch: int32({ from: 12, default: -1 }),
+        logStartOffset: int64({ from: 5, default: -1 }),
+        partitionMaxBytes: int32(),
+        replicaDirectoryId: uuid({ from: 17, tag: 0 }),
+        highWatermark: int64({ from: 18, default: 2 ** 63, tag: 1 }),
       }),
-    ),
-    forgottenTopicsData: array(
-      struct({
+    }),
+    forgottenTopicsData: structArray(
+      {
         topic: string({ to: 12 }),
         topicId: uuid({ from: 13 }),
         partitions: array(int32()),
-      }),
+      },
       { from: 7 },
     ),
     rackId: string({ from: 11 }),
@@ -123,46 +112,42 @@ export const fetch = api({
     throttleTimeMs: int32({ from: 1 }),
     errorCode: int16({ from: 7 }),
     sessionId: int32({ from: 7 }),
-    responses: array(
-      struct({
-        topic: string({ to: 12 }),
-        topicId: uuid({ from: 13 }),
-        partitions: array(
-          struct({
-            partitionIndex: int32(),
-            errorCode: int16(),
-            highWatermark: int64(),
-            lastStableOffset: int64({ from: 4, default: -1 }),
-            logStartOffset: int64({ from: 5, default: -1 }),
-            divergingEpoch: struct(
-              {
-                epoch: int32({ default: -1 }),
-                endOffset: int64({ default: -1 }),
-              },
-              { from: 12, tag: 0 },
-            ),
-            currentLeader: struct(leader, { from: 12, tag: 1 }),
-            snapshotId: struct(
-              {
-                endOffset: int64({ default: -1 }),
-                epoch: int32({ default: -1 }),
-              },
-              { from: 12, tag: 2 },
-            ),
-            abortedTransactions: nullableArray(
-              struct({
-                producerId: int64(),
-                firstOffset: int64(),
-              }),
-              { from: 4 },
-            ),
-            preferredReadReplica: int32({ from: 11, default: -1 }),
-            records: records(),
-          }),
+    responses: structArray({
+      topic: string({ to: 12 }),
+      topicId: uuid({ from: 13 }),
+      partitions: structArray({
+        partitionIndex: int32(),
+        errorCode: int16(),
+        highWatermark: int64(),
+        lastStableOffset: int64({ from: 4, default: -1 }),
+        logStartOffset: int64({ from: 5, default: -1 }),
+        divergingEpoch: struct(
+          {
+            epoch: int32({ default: -1 }),
+            endOffset: int64({ default: -1 }),
+          },
+          { from: 12, tag: 0 },
         ),
+        currentLeader: struct(leader, { from: 12, tag: 1 }),
+        snapshotId: struct(
+          {
+            endOffset: int64({ default: -1 }),
+            epoch: int32({ default: -1 }),
+          },
+          { from: 12, tag: 2 },
+        ),
+        abortedTransactions: nullableStructArray(
+          {
+            producerId: int64(),
+            firstOffset: int64(),
+          },
+          { from: 4 },
+        ),
+        preferredReadReplica: int32({ from: 11, default: -1 }),
+        records: records(),
       }),
-    ),
-    nodeEndpoints: array(struct(endpoint), { from: 16, tag: 0 }),
+    }),
+    nodeEndpoints: structArray(endpoint, { from: 16, tag: 0 }),
   },
 });
 
@@ -174,38 +159,30 @@ export const listOffsets = api({
   request: {
     replicaId: int32(),
     isolationLevel: int8({ from: 2 }),
-    topics: array(
-      struct({
-        name: string(),
-        partitions: array(
-          struct({
-            partitionIndex: int32(),
-            currentLeaderEpoch: int32({ from: 4, default: -1 }),
-            timestamp: int64(),
-            maxNumOffsets: int32({ to: 0, default: 1 }),
-          }),
-        ),
+    topics: structArray({
+      name: string(),
+      partitions: structArray({
+        partitionIndex: int32(),
+        currentLeaderEpoch: int32({ from: 4, default: -1 }),
+        timestamp: int64(),
+        maxNumOffsets: int32({ to: 0, default: 1 }),
       }),
-    ),
+    }),
     timeoutMs: int32({ from: 10 }),
   },
   response: {
     throttleTimeMs: int32({ from: 2 }),
-    topics: array(
-      struct({
-        name: string(),
-        partitions: array(
-          struct({
-            partitionIndex: int32(),
-            errorCode: int16(),
-            oldStyleOffsets: array(int64(), { to: 0 }),
-            timestamp: int64({ from: 1, default: -1 }),
-            offset: int64({ from: 1, default: -1 }),
-            leaderEpoch: int32({ from: 4, default: -1 }),
-          }),
-        ),
+    topics: structArray({
+      name: string(),
+      partitions: structArray({
+        partitionIndex: int32(),
+        errorCode: int16(),
+        oldStyleOffsets: array(int64(), { to: 0 }),
+        timestamp: int64({ from: 1, default: -1 }),
+        offset: int64({ from: 1, default: -1 }),
+        leaderEpoch: int32({ from: 4, default: -1 }),
       }),
-    ),
+    }),
   },
 });
 
@@ -216,33 +193,25 @@ export const deleteRecords = api({
   versions: [0, 2],
   flexibleFrom: 2,
   request: {
-    topics: array(
-      struct({
-        name: string(),
-        partitions: array(
-          struct({
-            partitionIndex: int32(),
-            offset: int64(),
-          }),
-        ),
+    topics: structArray({
+      name: string(),
+      partitions: structArray({
+        partitionIndex: int32(),
+        offset: int64(),
       }),
-    ),
+    }),
     timeoutMs: int32(),
   },
   response: {
     throttleTimeMs: int32(),
-    topics: array(
-      struct({
-        name: string(),
-        partitions: array(
-          struct({
-            partitionIndex: int32(),
-            lowWatermark: int64(),
-            errorCode: int16(),
-          }),
-        ),
+    topics: structArray({
+      name: string(),
+      partitions: structArray({
+        partitionIndex: int32(),
+        lowWatermark: int64(),
+        errorCode: int16(),
       }),
-    ),
+    }),
   },
 });
 
@@ -253,34 +222,26 @@ export const offsetForLeaderEpoch = api({
   flexibleFrom: 4,
   request: {
     replicaId: int32({ from: 3, default: -2 }),
-    topics: array(
-      struct({
-        topic: string(),
-        partitions: array(
-          struct({
-            partition: int32(),
-            currentLeaderEpoch: int32({ from: 2, default: -1 }),
-            leaderEpoch: int32(),
-          }),
-        ),
+    topics: structArray({
+      topic: string(),
+      partitions: structArray({
+        partition: int32(),
+        currentLeaderEpoch: int32({ from: 2, default: -1 }),
+        leaderEpoch: int32(),
       }),
-    ),
+    }),
   },
   response: {
     throttleTimeMs: int32({ from: 2 }),
-    topics: array(
-      struct({
-        topic: string(),
-        partitions: array(
-          struct({
-            errorCode: int16(),
-            partition: int32(),
-            leaderEpoch: int32({ from: 1, default: -1 }),
-            endOffset: int64({ default: -1 }),
-          }),
-        ),
+    topics: structArray({
+      topic: string(),
+      partitions: structArray({
+        errorCode: int16(),
+        partition: int32(),
+        leaderEpoch: int32({ from: 1, default: -1 }),
+        endOffset: int64({ default: -1 }),
       }),
-    ),
+    }),
   },
 });
 
@@ -290,36 +251,28 @@ export const describeProducers = api({
   versions: [0, 0],
   flexibleFrom: 0,
   request: {
-    topics: array(
-      struct({
-        name: string(),
-        partitionIndexes: array(int32()),
-      }),
-    ),
+    topics: structArray({
+      name: string(),
+      partitionIndexes: array(int32()),
+    }),
   },
   response: {
     throttleTimeMs: int32(),
-    topics: array(
-      struct({
-        name: string(),
-        partitions: array(
-          struct({
-            partitionIndex: int32(),
-            errorCode: int16(),
-            errorMessage: nullableString(),
-            activeProducers: array(
-              struct({
-                producerId: int64(),
-                producerEpoch: int32(),
-                lastSequence: int32({ default: -1 }),
-                lastTimestamp: int64({ default: -1 }),
-                coordinatorEpoch: int32(),
-                currentTxnStartOffset: int64({ default: -1 }),
-              }),
-            ),
-          }),
-        ),
+    topics: structArray({
+      name: string(),
+      partitions: structArray({
+        partitionIndex: int32(),
+        errorCode: int16(),
+        errorMessage: nullableString(),
+        activeProducers: structArray({
+          producerId: int64(),
+          producerEpoch: int32(),
+          lastSequence: int32({ default: -1 }),
+          lastTimestamp: int64({ default: -1 }),
+          coordinatorEpoch: int32(),
+          currentTxnStartOffset: int64({ default: -1 }),
+        }),
       }),
-    ),
+    }),
   },
 });

@@ -7,8 +7,9 @@ import {
   nullableArray,
   nullableString,
   nullableStruct,
+  nullableStructArray,
   string,
-  struct,
+  structArray,
   uuid,
 } from '../../rpc/protocol/schema/fields.ts';
 import { api } from '../../rpc/protocol/schema/message.ts';
@@ -22,11 +23,11 @@ export const metadata = api({
   versions: [0, 13],
   flexibleFrom: 9,
   request: {
-    topics: nullableArray(
-      struct({
+    topics: nullableStructArray(
+      {
         topicId: uuid({ from: 10 }),
         name: nullableString({ nullableFrom: 10 }),
-      }),
+      },
       { nullableFrom: 1, default: [] },
     ),
     allowAutoTopicCreation: bool({ from: 4, default: true }),
@@ -35,36 +36,30 @@ export const metadata = api({
   },
   response: {
     throttleTimeMs: int32({ from: 3 }),
-    brokers: array(
-      struct({
-        nodeId: int32(),
-        host: string(),
-        port: int32(),
-        rack: nullableString({ from: 1 }),
-      }),
-    ),
+    brokers: structArray({
+      nodeId: int32(),
+      host: string(),
+      port: int32(),
+      rack: nullableString({ from: 1 }),
+    }),
     clusterId: nullableString({ from: 2 }),
     controllerId: int32({ from: 1, default: -1 }),
-    topics: array(
-      struct({
+    topics: structArray({
+      errorCode: int16(),
+      name: nullableString({ nullableFrom: 12 }),
+      topicId: uuid({ from: 10 }),
+      isInternal: bool({ from: 1 }),
+      partitions: structArray({
         errorCode: int16(),
-        name: nullableString({ nullableFrom: 12 }),
-        topicId: uuid({ from: 10 }),
-        isInternal: bool({ from: 1 }),
-        partitions: array(
-          struct({
-            errorCode: int16(),
-            partitionIndex: int32(),
-            leaderId: int32(),
-            leaderEpoch: int32({ from: 7, default: -1 }),
-            replicaNodes: array(int32()),
-            isrNodes: array(int32()),
-            offlineReplicas: array(int32(), { from: 5 }),
-          }),
-        ),
-        topicAuthorizedOperations: int32({ from: 8, default: -2147483648 }),
+        partitionIndex: int32(),
+        leaderId: int32(),
+        leaderEpoch: int32({ from: 7, default: -1 }),
+        replicaNodes: array(int32()),
+        isrNodes: array(int32()),
+        offlineReplicas: array(int32(), { from: 5 }),
       }),
-    ),
+      topicAuthorizedOperations: int32({ from: 8, default: -2147483648 }),
+    }),
     clusterAuthorizedOperations: int32({ from: 8, to: 10, default: -2147483648 }),
     errorCode: int16({ from: 13 }),
   },
@@ -77,46 +72,40 @@ export const createTopics = api({
   versions: [0, 7],
   flexibleFrom: 5,
   request: {
-    topics: array(
-      struct({
-        name: string(),
-        numPartitions: int32(),
-        replicationFactor: int16(),
-        assignments: array(
-          struct({
-            partitionIndex: int32(),
-            brokerIds: array(int32()),
-          }),
-        ),
-        configs: array(struct(config)),
+    topics: structArray({
+      name: string(),
+      numPartitions: int32(),
+      replicationFactor: int16(),
+      assignments: structArray({
+        partitionIndex: int32(),
+        brokerIds: array(int32()),
       }),
-    ),
+      configs: structArray(config),
+    }),
     timeoutMs: int32({ default: 60000 }),
     validateOnly: bool({ from: 1 }),
   },
   response: {
     throttleTimeMs: int32({ from: 2 }),
-    topics: array(
-      struct({
-        name: string(),
-        topicId: uuid({ from: 7 }),
-        errorCode: int16(),
-        errorMessage: nullableString({ from: 1 }),
-        topicConfigErrorCode: int16({ from: 5, tag: 0 }),
-        numPartitions: int32({ from: 5, default: -1 }),
-        replicationFactor: int16({ from: 5, default: -1 }),
-        configs: nullableArray(
-          struct({
-            name: string(),
-            value: nullableString(),
-            readOnly: bool(),
-            configSource: int8({ default: -1 }),
-            isSensitive: bool(),
-          }),
-          { from: 5 },
-        ),
-      }),
-    ),
+    topics: structArray({
+      name: string(),
+      topicId: uuid({ from: 7 }),
+      errorCode: int16(),
+      errorMessage: nullableString({ from: 1 }),
+      topicConfigErrorCode: int16({ from: 5, tag: 0 }),
+      numPartitions: int32({ from: 5, default: -1 }),
+      replicationFactor: int16({ from: 5, default: -1 }),
+      configs: nullableStructArray(
+        {
+          name: string(),
+          value: nullableString(),
+          readOnly: bool(),
+          configSource: int8({ default: -1 }),
+          isSensitive: bool(),
+        },
+        { from: 5 },
+      ),
+    }),
   },
 });
 
@@ -127,11 +116,11 @@ export const deleteTopics = api({
   versions: [0, 6],
   flexibleFrom: 4,
   request: {
-    topics: array(
-      struct({
+    topics: structArray(
+      {
         name: nullableString(),
         topicId: uuid(),
-      }),
+      },
       { from: 6 },
     ),
     topicNames: array(string(), { to: 5 }),
@@ -139,14 +128,12 @@ export const deleteTopics = api({
   },
   response: {
     throttleTimeMs: int32({ from: 1 }),
-    responses: array(
-      struct({
-        name: nullableString({ nullableFrom: 6 }),
-        topicId: uuid({ from: 6 }),
-        errorCode: int16(),
-        errorMessage: nullableString({ from: 5 }),
-      }),
-    ),
+    responses: structArray({
+      name: nullableString({ nullableFrom: 6 }),
+      topicId: uuid({ from: 6 }),
+      errorCode: int16(),
+      errorMessage: nullableString({ from: 5 }),
+    }),
   },
 });
 
@@ -157,29 +144,23 @@ export const createPartitions = api({
   versions: [0, 3],
   flexibleFrom: 2,
   request: {
-    topics: array(
-      struct({
-        name: string(),
-        count: int32(),
-        assignments: nullableArray(
-          struct({
-            brokerIds: array(int32()),
-          }),
-        ),
+    topics: structArray({
+      name: string(),
+      count: int32(),
+      assignments: nullableStructArray({
+        brokerIds: array(int32()),
       }),
-    ),
+    }),
     timeoutMs: int32(),
     validateOnly: bool(),
   },
   response: {
     throttleTimeMs: int32(),
-    results: array(
-      struct({
-        name: string(),
-        errorCode: int16(),
-        errorMessage: nullableString(),
-      }),
-    ),
+    results: structArray({
+      name: string(),
+      errorCode: int16(),
+      errorMessage: nullableString(),
+    }),
   },
 });
 
@@ -191,38 +172,32 @@ export const describeTopicPartitions = api({
   versions: [0, 0],
   flexibleFrom: 0,
   request: {
-    topics: array(
-      struct({
-        name: string(),
-      }),
-    ),
+    topics: structArray({
+      name: string(),
+    }),
     responsePartitionLimit: int32({ default: 2000 }),
     cursor,
   },
   response: {
     throttleTimeMs: int32(),
-    topics: array(
-      struct({
+    topics: structArray({
+      errorCode: int16(),
+      name: nullableString(),
+      topicId: uuid(),
+      isInternal: bool(),
+      partitions: structArray({
         errorCode: int16(),
-        name: nullableString(),
-        topicId: uuid(),
-        isInternal: bool(),
-        partitions: array(
-          struct({
-            errorCode: int16(),
-            partitionIndex: int32(),
-            leaderId: int32(),
-            leaderEpoch: int32({ default: -1 }),
-            replicaNodes: array(int32()),
-            isrNodes: array(int32()),
-            eligibleLeaderReplicas: nullableArray(int32()),
-            lastKnownElr: nullableArray(int32()),
-            offlineReplicas: array(int32()),
-          }),
-        ),
-        topicAuthorizedOperations: int32({ default: -2147483648 }),
+        partitionIndex: int32(),
+        leaderId: int32(),
+        leaderEpoch: int32({ default: -1 }),
+        replicaNodes: array(int32()),
+        isrNodes: array(int32()),
+        eligibleLeaderReplicas: nullableArray(int32()),
+        lastKnownElr: nullableArray(int32()),
+        offlineReplicas: array(int32()),
       }),
-    ),
+      topicAuthorizedOperations: int32({ default: -2147483648 }),
+    }),
     nextCursor: cursor,
   },
 });
@@ -233,50 +208,44 @@ export const describeConfigs = api({
   versions: [0, 4],
   flexibleFrom: 4,
   request: {
-    resources: array(
-      struct({
-        ...resource,
-        configurationKeys: nullableArray(string()),
-      }),
-    ),
+    resources: structArray({
+      ...resource,
+      configurationKeys: nullableArray(string()),
+    }),
     includeSynonyms: bool({ from: 1 }),
     includeDocumentation: bool({ from: 3 }),
   },
   response: {
     throttleTimeMs: int32(),
-    results: array(
-      struct({
-        errorCode: int16(),
-        errorMessage: nullableString(),
-        ...resource,
-        configs: array(
-          struct({
+    results: structArray({
+      errorCode: int16(),
+      errorMessage: nullableString(),
+      ...resource,
+      configs: structArray({
+        name: string(),
+        value: nullableString(),
+        readOnly: bool(),
+        isDefault: bool({ to: 0 }),
+        configSource: int8({ from: 1, default: -1 }),
+        isSensitive: bool(),
+        synonyms: structArray(
+          {
             name: string(),
             value: nullableString(),
-            readOnly: bool(),
-            isDefault: bool({ to: 0 }),
-            configSource: int8({ from: 1, default: -1 }),
-            isSensitive: bool(),
-            synonyms: array(
-              struct({
-                name: string(),
-                value: nullableString(),
-                source: int8(),
-              }),
-              { from: 1 },
-            ),
-            configType: int8({ from: 3 }),
-            documentation: nullableString({ from: 3 }),
-          }),
+            source: int8(),
+          },
+          { from: 1 },
         ),
+        configType: int8({ from: 3 }),
+        documentation: nullableString({ from: 3 }),
       }),
-    ),
+    }),
   },
 });
 
 const alterConfigsResponse = {
   throttleTimeMs: int32(),
-  responses: array(struct({ errorCode: int16(), errorMessage: nullableString(), ...resource })),
+  responses: structArray({ errorCode: int16(), errorMessage: nullableString(), ...resource }),
 };
 
 export const alterConfigs = api({
@@ -285,12 +254,10 @@ export const alterConfigs = api({
   versions: [0, 2],
   flexibleFrom: 2,
   request: {
-    resources: array(
-      struct({
-        ...resource,
-        configs: array(struct(config)),
-      }),
-    ),
+    resources: structArray({
+      ...resource,
+      configs: structArray(config),
+    }),
     validateOnly: bool(),
   },
   response: alterConfigsResponse,
@@ -303,18 +270,14 @@ export const incrementalAlterConfigs = api({
   versions: [0, 1],
   flexibleFrom: 1,
   request: {
-    resources: array(
-      struct({
-        ...resource,
-        configs: array(
-          struct({
-            name: string(),
-            configOperation: int8(),
-            value: nullableString(),
-          }),
-        ),
+    resources: structArray({
+      ...resource,
+      configs: structArray({
+        name: string(),
+        configOperation: int8(),
+        value: nullableString(),
       }),
-    ),
+    }),
     validateOnly: bool(),
   },
   response: alterConfigsResponse,
@@ -328,29 +291,23 @@ export const electLeaders = api({
   flexibleFrom: 2,
   request: {
     electionType: int8({ from: 1 }),
-    topicPartitions: nullableArray(
-      struct({
-        topic: string(),
-        partitions: array(int32()),
-      }),
-    ),
+    topicPartitions: nullableStructArray({
+      topic: string(),
+      partitions: array(int32()),
+    }),
     timeoutMs: int32({ default: 60000 }),
   },
   response: {
     throttleTimeMs: int32(),
     errorCode: int16({ from: 1 }),
-    replicaElectionResults: array(
-      struct({
-        topic: string(),
-        partitionResult: array(
-          struct({
-            partitionId: int32(),
-            errorCode: int16(),
-            errorMessage: nullableString(),
-          }),
-        ),
+    replicaElectionResults: structArray({
+      topic: string(),
+      partitionResult: structArray({
+        partitionId: int32(),
+        errorCode: int16(),
+        errorMessage: nullableString(),
       }),
-    ),
+    }),
   },
 });
 
@@ -363,35 +320,27 @@ export const alterPartitionReassignments = api({
   request: {
     timeoutMs: int32({ default: 60000 }),
     allowReplicationFactorChange: bool({ from: 1, default: true }),
-    topics: array(
-      struct({
-        name: string(),
-        partitions: array(
-          struct({
-            partitionIndex: int32(),
-            replicas: nullableArray(int32()),
-          }),
-        ),
+    topics: structArray({
+      name: string(),
+      partitions: structArray({
+        partitionIndex: int32(),
+        replicas: nullableArray(int32()),
       }),
-    ),
+    }),
   },
   response: {
     throttleTimeMs: int32(),
     allowReplicationFactorChange: bool({ from: 1, default: true }),
     errorCode: int16(),
     errorMessage: nullableString(),
-    responses: array(
-      struct({
-        name: string(),
-        partitions: array(
-          struct({
-            partitionIndex: int32(),
-            errorCode: int16(),
-            errorMessage: nullableString(),
-          }),
-        ),
+    responses: structArray({
+      name: string(),
+      partitions: structArray({
+        partitionIndex: int32(),
+        errorCode: int16(),
+        errorMessage: nullableString(),
       }),
-    ),
+    }),
   },
 });
 
@@ -402,29 +351,23 @@ export const listPartitionReassignments = api({
   flexibleFrom: 0,
   request: {
     timeoutMs: int32({ default: 60000 }),
-    topics: nullableArray(
-      struct({
-        name: string(),
-        partitionIndexes: array(int32()),
-      }),
-    ),
+    topics: nullableStructArray({
+      name: string(),
+      partitionIndexes: array(int32()),
+    }),
   },
   response: {
     throttleTimeMs: int32(),
     errorCode: int16(),
     errorMessage: nullableString(),
-    topics: array(
-      struct({
-        name: string(),
-        partitions: array(
-          struct({
-            partitionIndex: int32(),
-            replicas: array(int32()),
-            addingReplicas: array(int32()),
-            removingReplicas: array(int32()),
-          }),
-        ),
+    topics: structArray({
+      name: string(),
+      partitions: structArray({
+        partitionIndex: int32(),
+        replicas: array(int32()),
+        addingReplicas: array(int32()),
+        removingReplicas: array(int32()),
       }),
-    ),
+    }),
   },
 });

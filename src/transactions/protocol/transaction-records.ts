@@ -7,9 +7,8 @@ import {
   int16,
   int32,
   int64,
-  nullableArray,
+  nullableStructArray,
   string,
-  struct,
   timestamp,
 } from '../../rpc/protocol/schema/fields.ts';
 import { VersionedSchema } from '../../rpc/protocol/schema/message.ts';
@@ -30,7 +29,7 @@ export const transactionValue = new VersionedSchema(
     nextProducerEpoch: int16({ from: 1, tag: 3, default: -1 }),
     transactionTimeoutMs: int32(),
     transactionStatus: int8(),
-    transactionPartitions: nullableArray(struct({ topic: string(), partitionIds: array(int32()) })),
+    transactionPartitions: nullableStructArray({ topic: string(), partitionIds: array(int32()) }),
     transactionLastUpdateTimestampMs: timestamp(),
     transactionStartTimestampMs: timestamp(),
     clientTransactionVersion: int16({ from: 1, tag: 2 }),

@@ -8,6 +8,7 @@ import {
   nullableString,
   string,
   struct,
+  structArray,
   timestamp,
   uuid,
 } from '../../rpc/protocol/schema/fields.ts';
@@ -45,7 +46,7 @@ const topics = struct({
 
 const topicResults = struct({
   name: string(),
-  resultsByPartition: array(struct({ partitionIndex: int32(), partitionErrorCode: int16() })),
+  resultsByPartition: structArray({ partitionIndex: int32(), partitionErrorCode: int16() }),
 });
 
 /** Clients use the versions up to 3. Brokers use the newer ones, which can contain several transactions. */
@@ -55,12 +56,12 @@ export const addPartitionsToTxn = api({
   versions: [0, 5],
   flexibleFrom: 3,
   request: {
-    transactions: array(
-      struct({
+    transactions: structArray(
+      {
         ...producer,
         verifyOnly: bool(),
         topics: array(topics),
-      }),
+      },
       { from: 4 },
     ),
     v3AndBelowTransactionalId: string({ to: 3 }),
@@ -71,9 +72,12 @@ export const addPartitionsToTxn = api({
   response: {
     throttleTimeMs: int32(),
     errorCode: int16({ from: 4 }),
-    resultsByTransaction: array(struct({ transactionalId: string(), topicResults: array(topicResults) }), {
-      from: 4,
-    }),
+    resultsByTransaction: structArray(
+      { transactionalId: string(), topicResults: array(topicResults) },
+      {
+        from: 4,
+      },
+    ),
     resultsByTopicV3AndBelow: array(topicResults, { to: 3 }),
   },
 });
@@ -116,29 +120,23 @@ export const writeTxnMarkers = api({
   versions: [0, 2],
   flexibleFrom: 1,
   request: {
-    markers: array(
-      struct({
-        producerId: int64(),
-        producerEpoch: int16(),
-        transactionResult: bool(),
-        topics: array(struct({ name: string(), partitionIndexes: array(int32()) })),
-        coordinatorEpoch: int32(),
-        transactionVersion: int8({ from: 2 }),
-      }),
-    ),
+    markers: structArray({
+      producerId: int64(),
+      producerEpoch: int16(),
+      transactionResult: bool(),
+      topics: structArray({ name: string(), partitionIndexes: array(int32()) }),
+      coordinatorEpoch: int32(),
+      transactionVersion: int8({ from: 2 }),
+    }),
   },
   response: {
-    markers: array(
-      struct({
-        producerId: int64(),
-        topics: array(
-          struct({
-            name: string(),
-            partitions: array(struct({ partitionIndex: int32(), errorCode: int16() })),
-          }),
-        ),
+    markers: structArray({
+      producerId: int64(),
+      topics: structArray({
+        name: string(),
+        partitions: structArray({ partitionIndex: int32(), errorCode: int16() }),
       }),
-    ),
+    }),
   },
 });
 
@@ -155,30 +153,24 @@ export const txnOffsetCommit = api({
     generationIdOrMemberEpoch: int32({ from: 3, default: -1 }),
     memberId: string({ from: 3 }),
     groupInstanceId: nullableString({ from: 3 }),
-    topics: array(
-      struct({
-        name: string({ to: 5 }),
-        topicId: uuid({ from: 6 }),
-        partitions: array(
-          struct({
-            partitionIndex: int32(),
-            committedOffset: int64(),
-            committedLeaderEpoch: int32({ from: 2, default: -1 }),
-            committedMetadata: nullableString(),
-          }),
-        ),
+    topics: structArray({
+      name: string({ to: 5 }),
+      topicId: uuid({ from: 6 }),
+      partitions: structArray({
+        partitionIndex: int32(),
+        committedOffset: int64(),
+        committedLeaderEpoch: int32({ from: 2, default: -1 }),
+        committedMetadata: nullableString(),
       }),
-    ),
+    }),
   },
   response: {
     throttleTimeMs: int32(),
-    topics: array(
-      struct({
-        name: string({ to: 5 }),
-        topicId: uuid({ from: 6 }),
-        partitions: array(struct({ partitionIndex: int32(), errorCode: int16() })),
-      }),
-    ),
+    topics: structArray({
+      name: string({ to: 5 }),
+      topicId: uuid({ from: 6 }),
+      partitions: structArray({ partitionIndex: int32(), errorCode: int16() }),
+    }),
   },
 });
 
@@ -192,18 +184,16 @@ export const describeTransactions = api({
   },
   response: {
     throttleTimeMs: int32(),
-    transactionStates: array(
-      struct({
-        errorCode: int16(),
-        transactionalId: string(),
-        transactionState: string(),
-        transactionTimeoutMs: int32(),
-        transactionStartTimeMs: timestamp(),
-        producerId: int64(),
-        producerEpoch: int16(),
-        topics: array(struct({ topic: string(), partitions: array(int32()) })),
-      }),
-    ),
+    transactionStates: structArray({
+      errorCode: int16(),
+      transactionalId: string(),
+      transactionState: string(),
+      transactionTimeoutMs: int32(),
+      transactionStartTimeMs: timestamp(),
+      producerId: int64(),
+      producerEpoch: int16(),
+      topics: structArray({ topic: string(), partitions: array(int32()) }),
+    }),
   },
 });
 
@@ -222,12 +212,10 @@ export const listTransactions = api({
     throttleTimeMs: int32(),
     errorCode: int16(),
     unknownStateFilters: array(string()),
-    transactionStates: array(
-      struct({
-        transactionalId: string(),
-        producerId: int64(),
-        transactionState: string(),
-      }),
-    ),
+    transactionStates: structArray({
+      transactionalId: string(),
+      producerId: int64(),
+      transactionState: string(),
+    }),
   },
 });

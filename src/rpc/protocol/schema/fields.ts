@@ -136,6 +136,14 @@ export function struct<F extends Fields>(fields: F, presence: Presence<Message<F
   return { default: defaultsOf(fields), ...presence, type: '{}', fields, codec };
 }
 
+export function structArray<F extends Fields>(fields: F, presence?: Presence<Message<F>[]>) {
+  return array(struct(fields), presence);
+}
+
+export function nullableStructArray<F extends Fields>(fields: F, presence?: Presence<Message<F>[] | null>) {
+  return nullableArray(struct(fields), presence);
+}
+
 /**
  * A struct that may be null. It has no length, so a byte before it says whether it is null: 0 in a tagged
  * field, and -1 otherwise.
