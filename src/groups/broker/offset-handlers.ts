@@ -2,12 +2,13 @@ import { type ErrorCode, errorNumber } from '../../engine/common/errors.ts';
 import type { RemoteClient, RequestClient } from '../../rpc/broker/context.ts';
 import { handler, type RequestContext, type RequestHandler } from '../../rpc/broker/context.ts';
 import { ZERO_UUID } from '../../rpc/protocol/schema/fields.ts';
-import { MalformedMessageError } from '../../rpc/protocol/schema/reader.ts';
+import { unlessMalformed } from '../../rpc/protocol/schema/reader.ts';
 import { offsetsPartitionOf } from '../../transactions/broker/handlers.ts';
 import type { TransactionCoordinator } from '../../transactions/broker/transaction-coordinator.ts';
 import { txnOffsetCommit } from '../../transactions/protocol/transactions.ts';
 import type { Group } from '../core/group.ts';
 import type { GroupShard, OffsetCommit } from '../core/group-shard.ts';
+import type { Member } from '../core/membership.ts';
 import { topicIdIn, withoutAddedId, withTopicId } from '../core/offset-metadata.ts';
 import type { CommittedOffset, OffsetRecord } from '../core/offsets.ts';
 import { CONSUMER_PROTOCOL, decodeSubscription } from '../protocol/consumer-protocol.ts';
@@ -332,15 +333,7 @@ const offsetDeleteHandler = (coordinator: GroupCoordinator) =>
 /** Returns the topics that the members subscribe to, or undefined if a subscription cannot be decoded. */
 function subscriptionOf({ members, protocolType }: Group): ReadonlySet<string> | undefined {
   if (members.size > 0 && protocolType !== CONSUMER_PROTOCOL) return undefined;
-  try {
-    // A member lists the same topics for every assignor.
-    const topics = Array.from(
-      members.values(),
-      ({ protocols }) => decodeSubscription(protocols[0].metadata).topics,
-    );
-    return new Set(topics.flat());
-  } catch (error) {
-    if (!(error instanceof MalformedMessageError)) throw error;
-    return undefined;
-  }
+  // A member lists the same topics for every assignor.
+  const topicsOf = ({ protocols }: Member) => decodeSubscription(protocols[0].metadata).topics;
+  return unlessMalformed(() => new Set([...members.values()].flatMap(topicsOf)));
 }

@@ -1,6 +1,6 @@
 import type { SteadyClock } from '../../engine/common/wall-time.ts';
 import type { Decoded, VersionedSchema } from '../../rpc/protocol/schema/message.ts';
-import { MalformedMessageError, Reader } from '../../rpc/protocol/schema/reader.ts';
+import { Reader, unlessMalformed } from '../../rpc/protocol/schema/reader.ts';
 import type {
   ConsumerRecord,
   HeldPartitions,
@@ -73,12 +73,7 @@ export function decodeShardRecord(
   value: Uint8Array | null,
   clock: SteadyClock,
 ): ShardRecord | undefined {
-  try {
-    return decode(key, value, clock);
-  } catch (error) {
-    if (error instanceof MalformedMessageError) return undefined;
-    throw error;
-  }
+  return unlessMalformed(() => decode(key, value, clock));
 }
 
 function decode(key: Uint8Array, value: Uint8Array | null, clock: SteadyClock): ShardRecord | undefined {

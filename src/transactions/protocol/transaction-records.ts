@@ -12,7 +12,7 @@ import {
   timestamp,
 } from '../../rpc/protocol/schema/fields.ts';
 import { VersionedSchema } from '../../rpc/protocol/schema/message.ts';
-import { MalformedMessageError } from '../../rpc/protocol/schema/reader.ts';
+import { unlessMalformed } from '../../rpc/protocol/schema/reader.ts';
 import { NO_ID, TRANSACTION_STATES, type Transaction } from '../core/transaction.ts';
 
 export const transactionKey = new VersionedSchema({ transactionalId: string() }, { versions: [0, 0] });
@@ -66,7 +66,7 @@ export function decodeState(
   value: Uint8Array | null,
   clock: SteadyClock,
 ): { readonly id: string; readonly transaction: Transaction | null } | undefined {
-  try {
+  return unlessMalformed(() => {
     const { transactionalId: id } = transactionKey.decode(key);
     if (value === null) return { id, transaction: null };
     const stored = transactionValue.decode(value);
@@ -90,8 +90,5 @@ export function decodeState(
       version: stored.clientTransactionVersion,
     };
     return { id, transaction };
-  } catch (error) {
-    if (error instanceof MalformedMessageError) return undefined;
-    throw error;
-  }
+  });
 }

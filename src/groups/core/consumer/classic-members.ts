@@ -1,7 +1,7 @@
 // Classic members can take part in a consumer group (KIP-848), so that a group can migrate one member at a
 // time. Their JoinGroup acts as a ConsumerGroupHeartbeat, SyncGroup fetches their partitions, and Heartbeat
 // tells them when to rejoin.
-import { MalformedMessageError } from '../../../rpc/protocol/schema/reader.ts';
+import { unlessMalformed } from '../../../rpc/protocol/schema/reader.ts';
 import {
   CONSUMER_PROTOCOL,
   consumerAssignment,
@@ -210,13 +210,4 @@ function byTopic(
   list: readonly { readonly topic: string; readonly partitions: readonly number[] }[],
 ): TopicPartitions {
   return new Map(list.map(({ topic, partitions }) => [topic, partitions]));
-}
-
-function unlessMalformed<T>(read: () => T): T | undefined {
-  try {
-    return read();
-  } catch (error) {
-    if (error instanceof MalformedMessageError) return undefined;
-    throw error;
-  }
 }

@@ -4,6 +4,16 @@
  */
 export class MalformedMessageError extends Error {}
 
+/** Returns undefined if `read` finds malformed bytes. */
+export function unlessMalformed<T>(read: () => T): T | undefined {
+  try {
+    return read();
+  } catch (error) {
+    if (error instanceof MalformedMessageError) return undefined;
+    throw error;
+  }
+}
+
 /** The highest length in the 16 bits of older versions. Flexible versions have the same limit. */
 export const MAX_STRING_BYTES = 0x7fff;
 
