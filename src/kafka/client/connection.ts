@@ -30,7 +30,7 @@ interface PendingRequest {
   fail(error: TidemarkError): void;
 }
 
-export interface ConnectionHost extends Omit<ConnectionsHost, 'outdated'> {
+interface ConnectionHost extends Omit<ConnectionsHost, 'outdated'> {
   /** Called after all requests of the connection have failed. */
   onClose(connection: BrokerConnection): void;
 }

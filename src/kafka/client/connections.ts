@@ -3,10 +3,8 @@ import { TidemarkError } from '../../engine/common/errors.ts';
 import type { RequestType } from '../../engine/shared/client-requests.ts';
 import { apiVersions } from '../protocol/cluster.ts';
 import type { Address } from './address.ts';
-import { BrokerConnection, type ConnectionHost } from './connection.ts';
+import { BrokerConnection } from './connection.ts';
 import type { ConnectionsHost } from './hosts.ts';
-import type { Security } from './security.ts';
-import type { SupportedVersions } from './versions.ts';
 
 /** A broker that takes longer for a request that is not delayed is hanging. */
 const FAST_REQUEST_TIMEOUT_MS = 5_000;
@@ -15,7 +13,7 @@ const PROBE_AFTER_MS = 1_000;
 const MAX_IDLE = 4;
 
 /** The connections to one broker, opened on demand. */
-export class Connections implements RequestLink, ConnectionHost {
+export class Connections implements RequestLink {
   readonly address: Address;
   readonly #host: ConnectionsHost;
   readonly #all = new Set<BrokerConnection>();
@@ -27,10 +25,6 @@ export class Connections implements RequestLink, ConnectionHost {
   constructor(address: Address, host: ConnectionsHost) {
     this.address = address;
     this.#host = host;
-  }
-
-  get security(): Security {
-    return this.#host.security;
   }
 
   get outstanding(): number {
@@ -74,27 +68,6 @@ export class Connections implements RequestLink, ConnectionHost {
     connection.close();
   }
 
-  onRequestSent(): void {
-    this.#host.onRequestSent();
-  }
-
-  onApiVersions(versions: SupportedVersions): void {
-    this.#host.onApiVersions(versions);
-  }
-
-  onSettled(): void {
-    this.#host.onSettled();
-  }
-
-  onClose(connection: BrokerConnection): void {
-    const isLost = this.#all.delete(connection) && this.#failure === undefined;
-    const index = this.#idle.indexOf(connection);
-    if (index !== -1) this.#idle.splice(index, 1);
-    // The broker may have stopped.
-    if (isLost) this.#host.outdated();
-    this.#host.onSettled();
-  }
-
   /** Closes connections with a timed-out request, because the responses after it could not arrive either. */
   expire(nowMs: number): void {
     for (const connection of this.#all) if (connection.hasTimedOut(nowMs)) this.#timeOut(connection, nowMs);
@@ -127,9 +100,19 @@ export class Connections implements RequestLink, ConnectionHost {
     for (const each of hangs ? this.#all : [connection]) each.close(error);
   }
 
+  #onClose(connection: BrokerConnection): void {
+    const isLost = this.#all.delete(connection) && this.#failure === undefined;
+    const index = this.#idle.indexOf(connection);
+    if (index !== -1) this.#idle.splice(index, 1);
+    // The broker may have stopped.
+    if (isLost) this.#host.outdated();
+    this.#host.onSettled();
+  }
+
   #connect(): BrokerConnection {
     if (this.#failure !== undefined) throw this.#failure;
-    const connection = new BrokerConnection(this.address, this);
+    const host = { ...this.#host, onClose: (closed: BrokerConnection) => this.#onClose(closed) };
+    const connection = new BrokerConnection(this.address, host);
     this.#all.add(connection);
     return connection;
   }

@@ -197,9 +197,9 @@ class ProduceRequests implements BatchLink {
     if (index !== -1) this.#queue.splice(index, 1);
   }
 
-  /** Batches that were sent fail with their connection. */
+  /** Fails the queued batches. Those that were sent fail with their connection. */
   fail(error: TidemarkError): void {
-    this.#failQueue(error);
+    for (const batch of this.#queue.splice(0)) batch.fail(error);
   }
 
   #flush(): void {
@@ -219,18 +219,14 @@ class ProduceRequests implements BatchLink {
       const connection = await this.#connections.acquire();
       connection.onDrain = () => this.#flush();
       // Unsent batches fail too: none may overtake one that has failed.
-      connection.onClose = (error) => this.#failQueue(error);
+      connection.onClose = (error) => this.fail(error);
       this.#connection = connection;
       this.#state = 'idle';
       this.#flush();
     } catch (error) {
       this.#state = 'idle';
-      this.#failQueue(error as TidemarkError);
+      this.fail(error as TidemarkError);
     }
-  }
-
-  #failQueue(error: TidemarkError): void {
-    for (const batch of this.#queue.splice(0)) batch.fail(error);
   }
 
   #nextBatches(): OutboundBatch[] {

@@ -30,8 +30,6 @@ const NOT_READY: ReadonlySet<string> = new Set(['UNKNOWN_TOPIC_OR_PARTITION', 'L
 export interface MetadataHost {
   /** Sends to any broker. */
   readonly cluster: RequestLink;
-  /** The cached topics may be stale. */
-  outdated(): void;
   onBrokers(response: Metadata): void;
   topicsChanged(): void;
 }

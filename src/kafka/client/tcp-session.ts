@@ -73,7 +73,6 @@ export class TcpSession extends Session {
       cluster: this.cluster,
       onBrokers: (response) => this.#updateBrokers(response),
       topicsChanged: () => this.topicsChanged(),
-      outdated: () => this.outdated(),
     });
   }
 

@@ -27,7 +27,6 @@ class Bench {
     this.metadata = new TcpMetadata({
       cluster: { request } as unknown as RequestLink,
       onBrokers: () => undefined,
-      outdated: () => undefined,
       topicsChanged: () => {
         this.changes++;
       },
