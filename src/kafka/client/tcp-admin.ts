@@ -39,8 +39,7 @@ import { ReplicaAdmin } from './replica-admin.ts';
 import type { TcpLink } from './tcp-link.ts';
 import type { TcpSession } from './tcp-session.ts';
 
-const DESCRIBE_TIMEOUT_MS = 10_000;
-const LIST_TIMEOUT_MS = 10_000;
+const OPTIONS = { timeoutMs: 10_000 };
 
 /** Implements Admin over Kafka's protocol. */
 export class TcpAdmin {
@@ -110,10 +109,30 @@ export class TcpAdmin {
         return this.#describeUsers(request.names);
       case 'list-topics':
         return metadata.list();
-      case 'create-acls':
-      case 'delete-acls':
+      case 'create-acls': {
+        const creations = request.acls.map(fieldsOf).map(({ patternType, ...fields }) => ({
+          ...fields,
+          resourcePatternType: patternType,
+        }));
+        await this.#changes.request(createAcls, { creations }, request.timeoutMs, ({ results }) => results);
+        return this.#waitForAcl(request.acls.at(-1), true, request.timeoutMs);
+      }
+      case 'delete-acls': {
+        const filters = request.filters.map(filterFieldsOf);
+        const { filterResults } = await this.#changes.request(
+          deleteAcls,
+          { filters },
+          request.timeoutMs,
+          (response) => response.filterResults,
+        );
+        const deleted = filterResults.map(({ matchingAcls }) =>
+          matchingAcls.map((acl) => aclOf(acl, acl.patternType)),
+        );
+        await this.#waitForAcl(deleted.flat().at(-1), false, request.timeoutMs);
+        return deleted;
+      }
       case 'list-acls':
-        return new AccessAdmin(this.#session, this.#changes).handle(request);
+        return this.#listAcls(request.filter);
       case 'describe-quorum':
       case 'limit-reassignments':
         throw new TidemarkError('UNSUPPORTED', 'Only brokers send this request.');
@@ -171,8 +190,7 @@ export class TcpAdmin {
 
   async #describeConfig(name: string): Promise<TopicConfigDescription> {
     const resources = [{ resourceType: RESOURCE.topic, resourceName: name }];
-    const options = { timeoutMs: DESCRIBE_TIMEOUT_MS };
-    const { results } = await this.#session.cluster.request(describeConfigs, { resources }, options);
+    const { results } = await this.#session.cluster.request(describeConfigs, { resources }, OPTIONS);
     requireSuccess(results[0]);
     const rows = results[0].configs.map(({ name: property, value, configSource }) => [
       property,
@@ -202,8 +220,7 @@ export class TcpAdmin {
 
   async #describeUsers(names: readonly string[] | undefined): Promise<UserDescription[]> {
     const users = names?.map((name) => ({ name })) ?? null;
-    const options = { timeoutMs: DESCRIBE_TIMEOUT_MS };
-    const response = await this.#session.cluster.request(describeUserScramCredentials, { users }, options);
+    const response = await this.#session.cluster.request(describeUserScramCredentials, { users }, OPTIONS);
     requireSuccess(response);
     return response.results.map(({ user, credentialInfos }) => ({
       name: user,
@@ -240,6 +257,33 @@ export class TcpAdmin {
     // Producers use some of the properties.
     if (this.#session.metadata.known(name) !== undefined) await this.#session.metadata.find(name);
   }
+
+  /**
+   * Waits until an ACL is present or gone. Changes become visible in order, so checking the last one is
+   * enough.
+   */
+  async #waitForAcl(acl: Acl | undefined, isPresent: boolean, timeoutMs: number): Promise<void> {
+    if (acl === undefined) return;
+    const isVisible = async (): Promise<boolean> => {
+      try {
+        return (await this.#listAcls(acl)).length > 0 === isPresent;
+      } catch (error) {
+        // The permission to alter ACLs implies describing them, so the change has just revoked both from this
+        // client.
+        if (error instanceof TidemarkError && error.code === 'CLUSTER_AUTHORIZATION_FAILED') return true;
+        throw error;
+      }
+    };
+    await this.#changes.waitUntilVisible('The ACL', timeoutMs, isVisible);
+  }
+
+  async #listAcls(filter: AclFilter): Promise<Acl[]> {
+    const response = await this.#session.cluster.request(describeAcls, filterFieldsOf(filter), OPTIONS);
+    requireSuccess(response);
+    return response.resources.flatMap(({ acls, patternType, ...resource }) =>
+      acls.map((acl) => aclOf({ ...resource, ...acl }, patternType)),
+    );
+  }
 }
 
 function entriesOf(config: TopicConfigInput = {}) {
@@ -258,74 +302,4 @@ function typed(name: string, value: string | null): number | string | null {
   const isNumber = property?.kind === 'whole number' || property?.kind === 'fraction';
   // The largest 64-bit number means no limit.
   return isNumber && value !== null ? Math.min(Number(value), Number.MAX_SAFE_INTEGER) : value;
-}
-
-type AccessRequest = Extract<AdminRequest, { type: 'create-acls' | 'delete-acls' | 'list-acls' }>;
-
-/** The part of Admin that manages ACLs. */
-class AccessAdmin {
-  readonly #session: TcpSession;
-  readonly #changes: ClusterChanges;
-
-  constructor(session: TcpSession, changes: ClusterChanges) {
-    this.#session = session;
-    this.#changes = changes;
-  }
-
-  async handle(request: AccessRequest): Promise<unknown> {
-    switch (request.type) {
-      case 'create-acls': {
-        const creations = request.acls.map(fieldsOf).map(({ patternType, ...fields }) => ({
-          ...fields,
-          resourcePatternType: patternType,
-        }));
-        await this.#changes.request(createAcls, { creations }, request.timeoutMs, ({ results }) => results);
-        return this.#waitForAcl(request.acls.at(-1), true, request.timeoutMs);
-      }
-      case 'delete-acls': {
-        const filters = request.filters.map(filterFieldsOf);
-        const { filterResults } = await this.#changes.request(
-          deleteAcls,
-          { filters },
-          request.timeoutMs,
-          (response) => response.filterResults,
-        );
-        const deleted = filterResults.map(({ matchingAcls }) =>
-          matchingAcls.map((acl) => aclOf(acl, acl.patternType)),
-        );
-        await this.#waitForAcl(deleted.flat().at(-1), false, request.timeoutMs);
-        return deleted;
-      }
-      case 'list-acls':
-        return this.#list(request.filter);
-    }
-  }
-
-  /**
-   * Waits until an ACL is present or gone. Changes become visible in order, so checking the last one is
-   * enough.
-   */
-  async #waitForAcl(acl: Acl | undefined, isPresent: boolean, timeoutMs: number): Promise<void> {
-    if (acl === undefined) return;
-    const isVisible = async (): Promise<boolean> => {
-      try {
-        return (await this.#list(acl)).length > 0 === isPresent;
-      } catch (error) {
-        // The permission to alter ACLs implies describing them, so the change has just revoked both from this
-        // client.
-        if (error instanceof TidemarkError && error.code === 'CLUSTER_AUTHORIZATION_FAILED') return true;
-        throw error;
-      }
-    };
-    await this.#changes.waitUntilVisible('The ACL', timeoutMs, isVisible);
-  }
-
-  async #list(filter: AclFilter): Promise<Acl[]> {
-    const options = { timeoutMs: LIST_TIMEOUT_MS };
-    const response = await this.#session.cluster.request(describeAcls, filterFieldsOf(filter), options);
-    requireSuccess(response);
-    return response.resources.flatMap(({ acls, patternType, ...resource }) =>
-      acls.map((acl) => aclOf({ ...resource, ...acl }, patternType)),
-    );
-  }
 }
