@@ -1,6 +1,6 @@
 import { TidemarkError } from '../../engine/common/errors.ts';
 import type { RequestType } from '../../engine/shared/client-requests.ts';
-import { consumerGroupHeartbeat, findCoordinator, offsetFetch } from '../../groups/protocol/groups.ts';
+import { findCoordinator, offsetFetch } from '../../groups/protocol/groups.ts';
 import { fetch, produce } from '../protocol/records.ts';
 import { metadata } from '../protocol/topics.ts';
 import type { Address } from './address.ts';
@@ -13,11 +13,6 @@ interface Range {
 /** The versions that a broker supports, by API key. */
 export type SupportedVersions = ReadonlyMap<number, Range>;
 
-interface Usable extends Partial<Range> {
-  /** The first version of Apache Kafka that serves the API. */
-  readonly since?: string;
-}
-
 /** Tidemark's own requests have keys from this number on. Kafka's protocol does not use these. */
 const TIDEMARK_KEYS_FROM = 10_000;
 
@@ -25,19 +20,16 @@ const TIDEMARK_KEYS_FROM = 10_000;
 const OLDEST_KAFKA = '3.0';
 
 /** This client can use every version of the APIs that are not listed here. */
-const USABLE: ReadonlyMap<RequestType<never, unknown>, Usable> = new Map<RequestType<never, unknown>, Usable>(
-  [
-    [fetch, { minVersion: 4 }],
-    // Later versions identify topics by id.
-    [produce, { minVersion: 3, maxVersion: 12 }],
-    // Earlier versions have no topic ids.
-    [metadata, { minVersion: 10 }],
-    // Earlier versions have a different format, for a single group.
-    [offsetFetch, { minVersion: 8 }],
-    [findCoordinator, { minVersion: 4 }],
-    [consumerGroupHeartbeat, { since: '4.0' }],
-  ],
-);
+const USABLE = new Map<RequestType<never, unknown>, Partial<Range>>([
+  [fetch, { minVersion: 4 }],
+  // Later versions identify topics by id.
+  [produce, { minVersion: 3, maxVersion: 12 }],
+  // Earlier versions have no topic ids.
+  [metadata, { minVersion: 10 }],
+  // Earlier versions have a different format, for a single group.
+  [offsetFetch, { minVersion: 8 }],
+  [findCoordinator, { minVersion: 4 }],
+]);
 
 /**
  * Returns the newest version that the broker, this client and the caller support. Throws if there is none.
@@ -48,8 +40,7 @@ export function versionFor(
   served: Range | undefined,
   { name }: Address,
 ): number {
-  const usable = USABLE.get(api) ?? {};
-  const { minVersion = api.minVersion, maxVersion = api.maxVersion, since = OLDEST_KAFKA } = usable;
+  const { minVersion = api.minVersion, maxVersion = api.maxVersion } = USABLE.get(api) ?? {};
   const version = Math.min(maxVersion, newest ?? maxVersion, served?.maxVersion ?? -1);
   if (served !== undefined && version >= minVersion && version >= served.minVersion) return version;
   if (api.key >= TIDEMARK_KEYS_FROM)
@@ -61,6 +52,6 @@ export function versionFor(
     served === undefined ? 'not at all' : `in versions ${served.minVersion} to ${served.maxVersion}`;
   throw new TidemarkError(
     'UNSUPPORTED',
-    `The broker at ${name} serves ${api.name} ${range}, and this client needs version ${minVersion} or later. Apache Kafka has it since ${since}.`,
+    `The broker at ${name} serves ${api.name} ${range}, and this client needs version ${minVersion} or later. Apache Kafka has it since ${OLDEST_KAFKA}.`,
   );
 }
