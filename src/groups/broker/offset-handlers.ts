@@ -2,6 +2,7 @@ import { type ErrorCode, errorNumber } from '../../engine/common/errors.ts';
 import type { RemoteClient, RequestClient } from '../../rpc/broker/context.ts';
 import { handler, type RequestContext, type RequestHandler } from '../../rpc/broker/context.ts';
 import { ZERO_UUID } from '../../rpc/protocol/schema/fields.ts';
+import type { Decoded } from '../../rpc/protocol/schema/message.ts';
 import { unlessMalformed } from '../../rpc/protocol/schema/reader.ts';
 import { offsetsPartitionOf } from '../../transactions/broker/handlers.ts';
 import type { TransactionCoordinator } from '../../transactions/broker/transaction-coordinator.ts';
@@ -143,14 +144,8 @@ function resolveTopicNames<Topic extends RequestedTopic>(
     : topics;
 }
 
-interface CommittedTopic extends RequestedTopic {
-  readonly partitions: readonly {
-    readonly partitionIndex: number;
-    readonly committedOffset: number;
-    readonly committedLeaderEpoch: number;
-    readonly committedMetadata: string | null;
-  }[];
-}
+/** OffsetCommit has these fields too. */
+type CommittedTopic = Decoded<typeof txnOffsetCommit.request>['topics'][number];
 
 /** Builds the topics of a commit response. A partition may have an error of its own. */
 function commitResults(topics: readonly Named<CommittedTopic>[], error: ErrorCode) {

@@ -43,13 +43,7 @@ const MAX_BACKOFF_MS = 10_000;
 /** How often a record that waits for a retry checks whether the consumer has closed. */
 const POLL_INTERVAL_MS = 20;
 
-export interface CheckedRunOptions {
-  readonly concurrency: number;
-  readonly orderBy: OrderBy;
-  readonly retries: number;
-  readonly onFailure: NonNullable<RunOptions['onFailure']>;
-  readonly exactlyOnce: boolean;
-}
+export type CheckedRunOptions = Required<RunOptions>;
 
 /** The consumer options that the options of a run must be compatible with. */
 type RunningConsumer = Pick<CheckedOptions<unknown>, 'names' | 'patterns' | 'group' | 'isolation'>;

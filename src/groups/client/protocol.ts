@@ -106,10 +106,7 @@ export function decodeAssignment(assignment: Uint8Array): TopicPartitions {
   return mapOf(decodeMemberAssignment(assignment).assignedPartitions);
 }
 
-interface PartitionsOfTopic {
-  topic: string;
-  partitions: number[];
-}
+type PartitionsOfTopic = ConsumerSubscription['ownedPartitions'][number];
 
 function listOf(partitions: TopicPartitions): PartitionsOfTopic[] {
   return [...partitions].map(([topic, numbers]) => ({ topic, partitions: [...numbers] }));

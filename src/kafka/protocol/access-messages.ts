@@ -13,6 +13,8 @@ import {
   type ResourceType,
   resourceTypes,
 } from '../../engine/core/access/acl.ts';
+import type { Decoded } from '../../rpc/protocol/schema/message.ts';
+import type { createAcls, describeAcls } from './access.ts';
 
 /** Matches any value in a filter. */
 const ANY = 1;
@@ -20,24 +22,8 @@ const ANY = 1;
 const MATCH = 2;
 
 /** The fields that have the same names in all ACL messages. */
-export interface AclFields {
-  readonly resourceType: number;
-  readonly resourceName: string;
-  readonly principal: string;
-  readonly host: string;
-  readonly operation: number;
-  readonly permissionType: number;
-}
-
-export interface FilterFields {
-  readonly resourceTypeFilter: number;
-  readonly resourceNameFilter: string | null;
-  readonly patternTypeFilter: number;
-  readonly principalFilter: string | null;
-  readonly hostFilter: string | null;
-  readonly operation: number;
-  readonly permissionType: number;
-}
+type AclFields = Omit<Decoded<typeof createAcls.request>['creations'][number], 'resourcePatternType'>;
+type FilterFields = Decoded<typeof describeAcls.request>;
 
 /**
  * Returns the name for a number. Throws if the number is invalid, or stands for something that Tidemark does

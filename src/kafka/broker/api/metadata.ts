@@ -16,11 +16,6 @@ import { mapInBatches } from './admin-results.ts';
 /** Clients retry for the remaining topics. */
 const MAX_CREATED_TOPICS_PER_REQUEST = 100;
 
-interface RequestedTopic {
-  readonly topicId: string;
-  readonly name: string | null;
-}
-
 /**
  * Returns the brokers and topics. Creates missing topics that the request names, if that is allowed. Each
  * topic is encoded once for all clients until it changes, because hundreds of clients may request thousands
@@ -90,7 +85,7 @@ export function controllerOf({ brokers }: MetadataCache): number {
 
 function findAll(
   cluster: MetadataCache,
-  topics: readonly RequestedTopic[],
+  topics: NonNullable<Decoded<typeof metadata.request>['topics']>,
   mayCreate: boolean,
   describe: (topic: TopicInfo) => DescribedTopic,
 ): Promise<DescribedTopic[]> {

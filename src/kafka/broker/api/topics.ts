@@ -35,10 +35,7 @@ import { findTopic } from './metadata.ts';
 /** Requests use this value for the cluster's default number of partitions or replicas. */
 const DEFAULT = -1;
 
-interface Assignment {
-  readonly partitionIndex: number;
-  readonly brokerIds: readonly number[];
-}
+type Assignment = Decoded<typeof createTopics.request>['topics'][number]['assignments'][number];
 
 const createTopicsHandler = asyncHandler(
   createTopics,
@@ -281,11 +278,7 @@ async function changeConfig(
   return {};
 }
 
-interface Operation {
-  readonly name: string;
-  readonly configOperation: number;
-  readonly value: string | null;
-}
+type Operation = Decoded<typeof incrementalAlterConfigs.request>['resources'][number]['configs'][number];
 
 const incrementalAlterConfigsHandler = asyncHandler(
   incrementalAlterConfigs,
