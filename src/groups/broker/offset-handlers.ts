@@ -225,14 +225,7 @@ const offsetFetchHandler = (coordinator: GroupCoordinator) =>
       return;
     }
     const topics = request.topics?.map((topic) => ({ ...topic, topicId: NO_ID })) ?? null;
-    const { errorCode, topics: committed } = fetchCommitted(
-      coordinator,
-      context,
-      request.groupId,
-      topics,
-      requireStable,
-    );
-    respond({ errorCode, topics: committed });
+    respond(fetchCommitted(coordinator, context, request.groupId, topics, requireStable));
   });
 
 /** With `requireStable`, offsets that a pending transaction may change get an error. */

@@ -216,10 +216,9 @@ function decodeProfile(bytes: Uint8Array): MemberProfile {
     classic: classic?.supportedProtocols.length
       ? {
           sessionTimeoutMs: classic.sessionTimeoutMs,
-          // Copy the bytes: they are a view of a buffer that many other records share.
           protocols: classic.supportedProtocols.map(({ name, metadata }) => ({
             name,
-            metadata: new Uint8Array(metadata),
+            metadata: copyOf(metadata),
           })),
         }
       : null,

@@ -112,8 +112,8 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
           onError: (error) => this.#fail(error),
         },
       );
+      void this.#autoCommit();
     }
-    if (group !== undefined) void this.#autoCommit();
     signal?.addEventListener('abort', this.#onAbort, { once: true });
     if (signal?.aborted === true) void this.close();
   }

@@ -180,11 +180,8 @@ export class GroupAdmin {
   }
 
   async #unknownGroupError(group: string): Promise<TidemarkError> {
-    const groups = await this.list();
-    return unknownGroup(
-      group,
-      groups.map((each) => each.group),
-    );
+    const known = (await this.list()).map((each) => each.group);
+    return unknownGroup(group, known);
   }
 
   /** Returns all partitions of `topics`, plus `named`. Rejects if one of them does not exist. */
@@ -251,23 +248,15 @@ export class GroupAdmin {
   async #lagOf(where: NamedPartition, offset: number): Promise<number> {
     try {
       const [start, end] = await Promise.all([
-        this.#offsetAt(where, 'earliest', LAG_TIMEOUT_MS),
-        this.#offsetAt(where, 'latest', LAG_TIMEOUT_MS),
+        this.#read(where, 'earliest', 0, LAG_TIMEOUT_MS),
+        this.#read(where, 'latest', 0, LAG_TIMEOUT_MS),
       ]);
-      return Math.max(0, end - Math.max(offset, start));
+      return Math.max(0, end.nextOffset - Math.max(offset, start.nextOffset));
     } catch (error) {
       const { code, retriable } = error as TidemarkError;
       if (retriable || code === 'DATA_DIRECTORY_INVALID') return -1;
       throw error;
     }
-  }
-
-  async #offsetAt(
-    where: NamedPartition,
-    start: 'earliest' | 'latest',
-    timeoutMs = TIMEOUT_MS,
-  ): Promise<number> {
-    return (await this.#read(where, start, 0, timeoutMs)).nextOffset;
   }
 
   #read(

@@ -118,10 +118,7 @@ export class PartitionFetcher {
 
   /** Moves to another position, and drops the prefetched records. */
   seek(start: StartPosition): void {
-    this.#reading?.cancel();
-    this.#reading = undefined;
-    this.#fetched.length = 0;
-    this.#next = start;
+    this.#moveTo(start);
     this.progress = progressFrom(start);
     this.#fetch();
   }
@@ -160,7 +157,9 @@ export class PartitionFetcher {
     while (!decoder.isAtEnd) {
       const slice = decodeSlice(decoder);
       if (slice === undefined || slice.nextOffset === from) {
-        this.#refetch(from);
+        // The batch is corrupt or cannot be decoded. The next fetch reports the error, or gets the batch from
+        // another replica.
+        this.#moveTo({ offset: from });
         return;
       }
       const { records, nextOffset } = slice;
@@ -173,15 +172,11 @@ export class PartitionFetcher {
     }
   }
 
-  /**
-   * Refetches from a batch that is corrupt or cannot be decoded. The next fetch reports the error, or gets
-   * the batch from another replica.
-   */
-  #refetch(offset: number): void {
+  #moveTo(start: StartPosition): void {
     this.#reading?.cancel();
     this.#reading = undefined;
     this.#fetched.length = 0;
-    this.#next = { offset };
+    this.#next = start;
   }
 
   #fetch(): void {

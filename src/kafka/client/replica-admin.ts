@@ -39,6 +39,9 @@ type ElectionRequest = Extract<AdminRequest, { type: 'elect-leaders' }>;
 const LIST_TIMEOUT_MS = 10_000;
 const ELECTION_TYPES = { preferred: 0, unclean: 1 } as const;
 
+/** For responses whose only outcome is their top-level error. */
+const asOutcome = <T>(response: T): T[] => [response];
+
 /** The part of Admin that moves replicas and leaders. */
 export class ReplicaAdmin {
   readonly #session: TcpSession;
@@ -113,9 +116,7 @@ export class ReplicaAdmin {
     const { brokers, throttle, dryRun, timeoutMs } = request;
     if (!this.#session.serves(rebalanceCluster)) return this.#planAndMove(request);
     const requested = { brokers: brokers && [...brokers], throttle, dryRun, timeoutMs };
-    const response = await this.#changes.request(rebalanceCluster, requested, timeoutMs, (response) => [
-      response,
-    ]);
+    const response = await this.#changes.request(rebalanceCluster, requested, timeoutMs, asOutcome);
     const { moves, bytes, before, after } = response;
     return { moves, bytes, before, after };
   }
@@ -127,7 +128,9 @@ export class ReplicaAdmin {
     const plan = await planRebalanceFor(this.#session, brokers);
     if (dryRun) return plan;
     const targets = plan.moves.map(({ topic, partition, after: replicas }) => ({
-      ...{ topic, partition, replicas },
+      topic,
+      partition,
+      replicas,
     }));
     if (targets.length > 0) await this.#reassign(targets, throttle, timeoutMs);
     // Where nothing has to be copied, the preferred leaders can lead at once.
@@ -137,10 +140,7 @@ export class ReplicaAdmin {
 
   /** Lists the reassignments in progress. Brokers do not report how far the new replicas are. */
   async #list(): Promise<Reassignment[]> {
-    const request = this.#changes.request(listPartitionReassignments, {}, LIST_TIMEOUT_MS, (listed) => [
-      listed,
-    ]);
-    const response = await request;
+    const response = await this.#changes.request(listPartitionReassignments, {}, LIST_TIMEOUT_MS, asOutcome);
     return response.topics.flatMap(({ name: topic, partitions }) =>
       partitions.map(({ partitionIndex: partition, replicas, addingReplicas, removingReplicas }) => ({
         topic,
@@ -165,7 +165,7 @@ export class ReplicaAdmin {
       electLeaders,
       request,
       timeoutMs,
-      (response) => [response],
+      asOutcome,
     );
     const results: ElectionResult[] = [];
     for (const { topic, partitionResult } of replicaElectionResults) {

@@ -112,18 +112,14 @@ function nameOf(part: Body, names: readonly string[]): unknown {
   return names.length === 1 ? part[names[0]] : names.map((name) => part[name]).join('\n');
 }
 
-export interface Slices<Q extends Fields = Fields, A extends Fields = Fields> {
-  readonly requests: readonly Message<Q>[];
+export interface Slices {
+  readonly requests: readonly Message<Fields>[];
   /** Combines the responses to all slices into one. */
-  join(responses: readonly Partially<Message<A>>[]): Partially<Message<A>>;
+  join(responses: readonly Partially<Message<Fields>>[]): Partially<Message<Fields>>;
 }
 
 /** Returns undefined if the request is short, or has to be served as a whole. */
-export function slicesOf<Q extends Fields, A extends Fields>(
-  api: string,
-  body: Message<Q>,
-  elements: number,
-): Slices<Q, A> | undefined {
+export function slicesOf(api: string, body: Message<Fields>, elements: number): Slices | undefined {
   const [requestField, responseField, sliceElements = SLICE_ELEMENTS] = SLICED.get(api) ?? [];
   if (elements <= sliceElements || requestField === undefined || responseField === undefined)
     return undefined;
@@ -149,7 +145,7 @@ export function slicesOf<Q extends Fields, A extends Fields>(
     const names = NAMES.filter((name) => results[0][name] !== undefined);
     return { ...responses[0], [responseField]: names.length === 0 ? results : merged(results, names) };
   };
-  return { requests, join } as unknown as Slices<Q, A>;
+  return { requests, join } as unknown as Slices;
 }
 
 function sizeOf(part: unknown): number {

@@ -139,13 +139,8 @@ const alterUserScramCredentialsHandler = asyncHandler(
         const set = upserted.map(({ mechanism, salt, saltedPassword, iterations }) => {
           checkIterations(iterations);
           // The bytes are views of the request, so the main thread gets copies.
-          const [ownSalt, ownPassword] = [salt, saltedPassword].map((bytes) => new Uint8Array(bytes));
-          return {
-            mechanism: mechanismOf(mechanism),
-            salt: ownSalt,
-            saltedPassword: ownPassword,
-            iterations,
-          };
+          const copies = { salt: new Uint8Array(salt), saltedPassword: new Uint8Array(saltedPassword) };
+          return { mechanism: mechanismOf(mechanism), ...copies, iterations };
         });
         const remove = deleted.map((each) => mechanismOf(each.mechanism));
         const changed = [...remove, ...set.map(({ mechanism }) => mechanism)];

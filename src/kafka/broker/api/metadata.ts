@@ -35,12 +35,7 @@ export const metadataHandler = asyncHandler(
     // In version 0, an empty list means all topics.
     const isAllTopics = topics === null || (version === 0 && topics.length === 0);
     return {
-      brokers: [...cluster.brokers.values()].map(({ id, host, port, rack }) => ({
-        nodeId: id,
-        host,
-        port,
-        rack,
-      })),
+      brokers: endpointsOf({ cluster }, cluster.brokers.keys()),
       clusterId: cluster.clusterId,
       controllerId: controllerOf(cluster),
       topics: isAllTopics
@@ -171,12 +166,10 @@ export function currentLeaderOf(
 
 export function endpointsOf(
   { cluster }: Pick<RemoteContext, 'cluster'>,
-  leaders: Iterable<number>,
+  ids: Iterable<number>,
 ): { readonly nodeId: number; readonly host: string; readonly port: number; readonly rack: string | null }[] {
-  return [...new Set(leaders)].flatMap((leader) => {
-    const broker = cluster.brokers.get(leader);
-    return broker === undefined
-      ? []
-      : [{ nodeId: leader, host: broker.host, port: broker.port, rack: broker.rack }];
+  return [...new Set(ids)].flatMap((nodeId) => {
+    const broker = cluster.brokers.get(nodeId);
+    return broker === undefined ? [] : [{ nodeId, host: broker.host, port: broker.port, rack: broker.rack }];
   });
 }
