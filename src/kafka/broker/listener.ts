@@ -136,10 +136,10 @@ export class Listener implements ClientConnection, ConnectionOwner {
         request = connection.nextRequest()
       ) {
         const before = this.#bufferedBytes;
-        const unpackedBytes = this.#serve(connection, request);
+        const decompressedBytes = this.#serve(connection, request);
         // The memory of responses is freed only after the iteration.
         const responseBytes = this.#bufferedBytes - before;
-        servedBytes += Math.max(request.length + unpackedBytes, responseBytes, MIN_BATCH_COST_BYTES);
+        servedBytes += Math.max(request.length + decompressedBytes, responseBytes, MIN_BATCH_COST_BYTES);
         if (servedBytes < ITERATION_BYTES) continue;
         // The connections that were not served come first in the next iteration.
         this.#ready.add(connection);
@@ -237,13 +237,20 @@ export class Listener implements ClientConnection, ConnectionOwner {
     const { tracked, isUnauthenticated } = connection;
     if (tracked !== undefined && !isUnauthenticated) tracked.usedAtMs = this.#broker.clock.nowMs();
     try {
-      const unpackedBytes = serveRequest(request, this.#services, connection, connection.reserveResponse());
+      const decompressedBytes = serveRequest(
+        request,
+        this.#services,
+        connection,
+        connection.reserveResponse(),
+      );
       // Its records have been copied. Handlers of other requests may still read theirs.
       if (isProduceRequest(request)) this.buffers.release(request);
       // A small request can take long to decompress, and this thread serves no other client meanwhile.
-      if (unpackedBytes > DECOMPRESSED_BURST_BYTES)
-        connection.mute((1_000 * (unpackedBytes - DECOMPRESSED_BURST_BYTES)) / DECOMPRESSED_BYTES_PER_SECOND);
-      return unpackedBytes;
+      if (decompressedBytes > DECOMPRESSED_BURST_BYTES)
+        connection.mute(
+          (1_000 * (decompressedBytes - DECOMPRESSED_BURST_BYTES)) / DECOMPRESSED_BYTES_PER_SECOND,
+        );
+      return decompressedBytes;
     } catch (error) {
       if (!(error instanceof MalformedMessageError)) throw error;
       this.#broker.metrics.count('corruptRequests');

@@ -116,9 +116,7 @@ export class TransactionCoordinator {
     return this.#owners.get(producerId);
   }
 
-  async #joinWithRetries(
-    ...request: [id: string, producer: ProducerIdentity, topics: readonly TopicPartitions[], isNew: boolean]
-  ): Promise<ErrorCode> {
+  async #joinWithRetries(...request: Parameters<TransactionCoordinator['join']>): Promise<ErrorCode> {
     const { clock } = this.#broker;
     const deadlineMs = clock.nowMs() + JOIN_TIMEOUT_MS;
     for (;;) {

@@ -211,8 +211,13 @@ async function joinTransaction(
 ): Promise<ErrorCode> {
   if (transactionalId === null) return 'INVALID_TXN_STATE';
   const producer = { producerId: readProducerId(records, 0), producerEpoch: readProducerEpoch(records, 0) };
-  const isNew = version >= ADDS_PARTITIONS_FROM;
-  const error = await transactions.join(transactionalId, producer, [{ topic, partitions: [index] }], isNew);
+  const shouldAdd = version >= ADDS_PARTITIONS_FROM;
+  const error = await transactions.join(
+    transactionalId,
+    producer,
+    [{ topic, partitions: [index] }],
+    shouldAdd,
+  );
   switch (error) {
     case 'PRODUCER_FENCED':
       return 'INVALID_PRODUCER_EPOCH';
