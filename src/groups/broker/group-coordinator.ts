@@ -167,7 +167,9 @@ function assignedTo(group: Group | ConsumerGroup | undefined): (readonly [string
       ...byTopicName(progress.assigned, group.topics),
     ]);
   if (group?.state !== 'stable' || group.protocolType !== CONSUMER_PROTOCOL) return [];
-  return [...group.members.values()].flatMap(({ assignment }) => [...readAssignment(assignment)]);
+  return [...group.members.values()].flatMap(({ assignment }) =>
+    readAssignment(assignment).map(({ topic, partitions }) => [topic, partitions] as const),
+  );
 }
 
 function stateOf(group: Group | ConsumerGroup | undefined): MeasuredGroup['state'] {

@@ -3,10 +3,12 @@ import * as assert from 'uvu/assert';
 import { produce } from '../../../src/engine/broker/api/produce.ts';
 import { clusterConfig } from '../../../src/engine/common/cluster-config.ts';
 import type { TopicConfigInput } from '../../../src/engine/common/config.ts';
+import { OFFSETS_TOPIC } from '../../../src/engine/core/coordinator-partition.ts';
 import { GroupCoordinator } from '../../../src/groups/broker/group-coordinator.ts';
 import type { GroupShard } from '../../../src/groups/core/group-shard.ts';
 import type { GroupError } from '../../../src/groups/core/membership.ts';
 import type { CommittedOffset } from '../../../src/groups/core/offsets.ts';
+import { consumerAssignment } from '../../../src/groups/protocol/consumer-protocol.ts';
 import { decodeGroupRecordKey, offsetValue } from '../../../src/groups/protocol/group-records.ts';
 import { TestConnection } from '../../engine/broker/api/fixtures.ts';
 import { type Brokers, type BrokersOptions, withBrokers } from '../../engine/broker/broker-fixtures.ts';
@@ -224,5 +226,30 @@ test('offsets that do not fit into one batch are committed together all the same
     {},
     { ringCapacity: 1 << 23 },
   ));
+
+test('the lag of a group covers all partitions of an assignment that lists a topic twice', () =>
+  withCoordinators(async (coordinators) => {
+    const { brokers } = coordinators;
+    const partition = brokers.addPartition({}, { 1: { topic: OFFSETS_TOPIC }, 2: { topic: OFFSETS_TOPIC } });
+    const find = () => coordinators.of(1).shardOf({ partitionFor: () => partition }, 'g');
+    find();
+    await brokers.settle();
+    const shard = find() as GroupShard;
+    const member = { memberId: '', instanceId: null, protocolType: 'consumer' };
+    const timeouts = { sessionTimeoutMs: 10_000, rebalanceTimeoutMs: 10_000 };
+    const protocols = [{ name: 'range', metadata: new Uint8Array(0) }];
+    const join = { ...member, ...timeouts, clientId: 'c', clientHost: '', protocols, needsKnownId: false };
+    shard.join('g', join, 0, ({ memberId }) => Object.assign(member, { memberId }));
+    const assignedPartitions = [0, 1].map((each) => ({ topic: 'orders', partitions: [each] }));
+    const assignments = [{ ...member, assignment: consumerAssignment.encode({ assignedPartitions }) }];
+    shard.sync('g', { ...member, generation: 1, protocol: 'range', assignments }, 0, () => undefined);
+    await brokers.settle();
+    const [{ offsets }] = coordinators.of(1).measure();
+    // Each partition has three numbers, starting with its own.
+    assert.equal(
+      [...(offsets.get('orders') ?? [])].filter((_, n) => n % 3 === 0),
+      [0, 1],
+    );
+  }));
 
 test.run();

@@ -139,7 +139,7 @@ export function toConsumer(
     assignor: null,
     classic: { sessionTimeoutMs, protocols },
   };
-  return { id, profile, assigned: byTopicId(readAssignment(assignment), topics) };
+  return { id, profile, assigned: byTopicId(byTopic(readAssignment(assignment)), topics) };
 }
 
 /**
@@ -197,8 +197,8 @@ function readSubscription(metadata: Uint8Array) {
 }
 
 /** Returns no partitions for a malformed assignment: only members have to be able to decode one. */
-export function readAssignment(assignment: Uint8Array): TopicPartitions {
-  return byTopic(unlessMalformed(() => decodeAssignment(assignment))?.assignedPartitions ?? []);
+export function readAssignment(assignment: Uint8Array) {
+  return unlessMalformed(() => decodeAssignment(assignment))?.assignedPartitions ?? [];
 }
 
 export function writeAssignment(byName: TopicPartitions): Uint8Array {
