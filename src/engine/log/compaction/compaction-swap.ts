@@ -12,6 +12,8 @@
 //
 // Steps 4 and 5 run synchronously on the broker thread, so that no reader finds a segment missing.
 // Journalling file systems persist the changes of one directory in order.
+
+import { syncFile } from '../files/checkpoint-files.ts';
 import type { Disk } from '../files/disk.ts';
 import { baseOffsetOf, INDEX_SUFFIXES, LOG_SUFFIX, segmentFile } from '../files/file-names.ts';
 import type { OpenFiles } from '../files/open-files.ts';
@@ -154,15 +156,6 @@ function endOfSwap(disk: Disk, path: string, baseOffset: number): number {
     });
     if (fault === undefined && batches > 0) return nextOffset;
     throw new CorruptSegmentError(path, position, fault?.message ?? 'The file holds no batch.');
-  } finally {
-    file.close();
-  }
-}
-
-async function syncFile(disk: Disk, path: string): Promise<void> {
-  const file = disk.open(path);
-  try {
-    await file.sync();
   } finally {
     file.close();
   }

@@ -291,6 +291,15 @@ export function hasDirectory(disk: Disk, directory: string): boolean {
   }
 }
 
+export async function syncFile(disk: Disk, path: string): Promise<void> {
+  const file = disk.open(path);
+  try {
+    await file.sync();
+  } finally {
+    file.close();
+  }
+}
+
 /** Returns a copy of the whole file, or undefined if it is missing. */
 export function readWhole(disk: Disk, path: string): Buffer | undefined {
   let file: DiskFile;
@@ -359,12 +368,7 @@ export function replaceFile(disk: Disk, path: string, bytes: Uint8Array): Promis
 
 async function replaceDurably(disk: Disk, path: string, bytes: Uint8Array): Promise<void> {
   const temporary = writeTemporary(disk, path, bytes);
-  const file = disk.open(temporary);
-  try {
-    await file.sync();
-  } finally {
-    file.close();
-  }
+  await syncFile(disk, temporary);
   disk.rename(temporary, path);
   await disk.syncDirectory(path.slice(0, Math.max(0, path.lastIndexOf('/'))));
 }

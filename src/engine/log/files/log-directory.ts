@@ -1,4 +1,4 @@
-import type { EpochStart } from './checkpoint-files.ts';
+import { type EpochStart, syncFile } from './checkpoint-files.ts';
 import type { Disk } from './disk.ts';
 import { writeEpochs } from './epoch-list.ts';
 import { DELETED_SUFFIX, EPOCHS_FILE } from './file-names.ts';
@@ -55,8 +55,7 @@ export class LogDirectory {
   async #syncNames(): Promise<void> {
     if (this.#areEpochsUnsynced) {
       this.#areEpochsUnsynced = false;
-      const file = this.#disk.open(`${this.#path}/${EPOCHS_FILE}`);
-      await file.sync().finally(() => file.close());
+      await syncFile(this.#disk, `${this.#path}/${EPOCHS_FILE}`);
     }
     await this.#disk.syncDirectory(this.#path);
     if (!this.#isNew) return;

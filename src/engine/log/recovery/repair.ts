@@ -12,16 +12,17 @@ import {
   writeLastOffsetDelta,
   writeLeaderEpoch,
 } from '../batch/record-batch.ts';
-import type { EpochStart } from '../files/checkpoint-files.ts';
 import {
   CLOSED_LOGS_FILE,
   decodeOffsets,
+  type EpochStart,
   encodeOffsets,
   HIGH_WATERMARKS_FILE,
   LOG_STARTS_FILE,
   RECOVERY_POINTS_FILE,
   readDecoded,
   replaceFile,
+  syncFile,
   writeWhole,
 } from '../files/checkpoint-files.ts';
 import type { Disk, DiskFile } from '../files/disk.ts';
@@ -357,12 +358,7 @@ async function rebuildEpochs(disk: Disk, partition: InspectedPartition): Promise
     for (const start of found.epochs) if (start.epoch > (epochs.at(-1)?.epoch ?? -1)) epochs.push(start);
   }
   writeEpochs(disk, partition.directory, epochs);
-  const file = disk.open(`${partition.directory}/${EPOCHS_FILE}`);
-  try {
-    await file.sync();
-  } finally {
-    file.close();
-  }
+  await syncFile(disk, `${partition.directory}/${EPOCHS_FILE}`);
 }
 
 function pathOf({ directory }: InspectedPartition, { baseOffset }: InspectedSegment, suffix: string): string {

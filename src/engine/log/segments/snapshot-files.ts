@@ -1,5 +1,5 @@
 import type { ProducerStates } from '../../core/replication/producer-states.ts';
-import { readWhole, writeWhole } from '../files/checkpoint-files.ts';
+import { readWhole, syncFile, writeWhole } from '../files/checkpoint-files.ts';
 import type { Disk, DiskFile } from '../files/disk.ts';
 import { baseOffsetOf, SNAPSHOT_SUFFIX, segmentFile } from '../files/file-names.ts';
 import { decodeProducers, encodeProducers } from './producer-snapshot.ts';
@@ -177,10 +177,8 @@ export class SnapshotFiles {
   async #sync(offset: number, pending: PendingSnapshot): Promise<void> {
     // The snapshot may have been removed since.
     const listed = this.#listed();
-    if (listed.has(offset) && listed.get(offset)?.mayHaveFile !== false) {
-      const file = this.#disk.open(this.#path(offset));
-      await file.sync().finally(() => file.close());
-    }
+    if (listed.has(offset) && listed.get(offset)?.mayHaveFile !== false)
+      await syncFile(this.#disk, this.#path(offset));
     this.#synced(offset, pending);
   }
 
