@@ -15,7 +15,7 @@
 
 import { syncFile } from '../files/checkpoint-files.ts';
 import type { Disk } from '../files/disk.ts';
-import { baseOffsetOf, INDEX_SUFFIXES, LOG_SUFFIX, segmentFile } from '../files/file-names.ts';
+import { baseOffsetsIn, INDEX_SUFFIXES, LOG_SUFFIX, segmentFile } from '../files/file-names.ts';
 import type { OpenFiles } from '../files/open-files.ts';
 import { scan } from '../segments/scan.ts';
 import { CorruptSegmentError, Segment } from '../segments/segment.ts';
@@ -114,12 +114,11 @@ export function dropCleaned(disk: Disk, directory: string, baseOffset: number): 
  * swap is corrupt, and leaves that swap as it is.
  */
 export function finishSwaps(disk: Disk, directory: string): number[] {
-  const finished: number[] = [];
-  for (const name of disk.list(directory)) {
-    const baseOffset = baseOffsetOf(name, `${LOG_SUFFIX}${SWAP_SUFFIX}`);
-    if (baseOffset === undefined) continue;
-    replaceSegments(disk, directory, baseOffset, endOfSwap(disk, `${directory}/${name}`, baseOffset));
-    finished.push(baseOffset);
+  const suffix = `${LOG_SUFFIX}${SWAP_SUFFIX}`;
+  const finished = baseOffsetsIn(disk.list(directory), suffix);
+  for (const base of finished) {
+    const end = endOfSwap(disk, `${directory}/${segmentFile(base, suffix)}`, base);
+    replaceSegments(disk, directory, base, end);
   }
   for (const name of disk.list(directory)) {
     if (name.endsWith(CLEANED_SUFFIX) || name.endsWith(SWAP_SUFFIX)) disk.remove(`${directory}/${name}`);
@@ -130,9 +129,8 @@ export function finishSwaps(disk: Disk, directory: string): number[] {
 /** Does steps 4 and 5, or what is left of them after a crash. */
 function replaceSegments(disk: Disk, directory: string, baseOffset: number, nextOffset: number): void {
   const names = disk.list(directory);
-  for (const name of names) {
-    const base = baseOffsetOf(name, LOG_SUFFIX);
-    if (base === undefined || base <= baseOffset || base >= nextOffset) continue;
+  for (const base of baseOffsetsIn(names, LOG_SUFFIX)) {
+    if (base <= baseOffset || base >= nextOffset) continue;
     for (const suffix of SUFFIXES) disk.remove(`${directory}/${segmentFile(base, suffix)}`);
   }
   for (const suffix of SUFFIXES) {

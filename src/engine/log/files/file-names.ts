@@ -45,3 +45,9 @@ export function baseOffsetOf(name: string, suffix: string): number | undefined {
   const offset = Number(digits);
   return /^\d+$/.test(digits) && Number.isSafeInteger(offset) ? offset : undefined;
 }
+
+/** Returns the base offsets in the names that have this suffix, ascending. */
+export function baseOffsetsIn(names: Iterable<string>, suffix: string): number[] {
+  const found = [...names].map((name) => baseOffsetOf(name, suffix));
+  return found.filter((base) => base !== undefined).sort((one, other) => one - other);
+}

@@ -24,7 +24,7 @@ import {
 import { decodeClosedLogs } from '../files/closed-logs.ts';
 import type { Disk } from '../files/disk.ts';
 import {
-  baseOffsetOf,
+  baseOffsetsIn,
   EPOCHS_FILE,
   INDEX_SUFFIX,
   INDEX_SUFFIXES,
@@ -88,8 +88,7 @@ export interface InspectionOptions {
 
 /** Returns the base offsets of a partition's segments, ascending. */
 export function segmentBases(disk: Disk, directory: string): number[] {
-  const bases = disk.list(directory).map((name) => baseOffsetOf(name, LOG_SUFFIX));
-  return bases.filter((base) => base !== undefined).sort((one, other) => one - other);
+  return baseOffsetsIn(disk.list(directory), LOG_SUFFIX);
 }
 
 export function inspectPartition(
@@ -259,11 +258,10 @@ function orphansIn(disk: Disk, directory: string): Problem[] {
   const names = disk.list(directory);
   const found: Problem[] = [];
   for (const suffix of INDEX_SUFFIXES) {
-    for (const name of names) {
-      const base = baseOffsetOf(name, suffix);
-      if (base === undefined || names.includes(segmentFile(base, LOG_SUFFIX))) continue;
+    for (const base of baseOffsetsIn(names, suffix)) {
+      if (names.includes(segmentFile(base, LOG_SUFFIX))) continue;
       const message = `This index has no segment: ${segmentFile(base, LOG_SUFFIX)} is missing. Either it was lost, or the process was killed while it removed both. Nothing reads the index.`;
-      found.push({ file: `${directory}/${name}`, position: undefined, message });
+      found.push({ file: `${directory}/${segmentFile(base, suffix)}`, position: undefined, message });
     }
   }
   return found;
@@ -271,10 +269,9 @@ function orphansIn(disk: Disk, directory: string): Problem[] {
 
 function badSnapshotsIn(disk: Disk, directory: string): Problem[] {
   const found: Problem[] = [];
-  for (const name of disk.list(directory)) {
-    const offset = baseOffsetOf(name, SNAPSHOT_SUFFIX);
-    const file = `${directory}/${name}`;
-    const bytes = offset === undefined ? undefined : readWhole(disk, file);
+  for (const offset of baseOffsetsIn(disk.list(directory), SNAPSHOT_SUFFIX)) {
+    const file = `${directory}/${segmentFile(offset, SNAPSHOT_SUFFIX)}`;
+    const bytes = readWhole(disk, file);
     if (bytes === undefined) continue;
     const snapshot = decodeProducers(bytes);
     if (snapshot !== undefined && (snapshot.id?.offset ?? offset) === offset) continue;

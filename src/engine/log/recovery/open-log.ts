@@ -6,6 +6,7 @@ import { type Disk, DiskError } from '../files/disk.ts';
 import { EpochList, readEpochs } from '../files/epoch-list.ts';
 import {
   baseOffsetOf,
+  baseOffsetsIn,
   CORRUPT_SUFFIX,
   DELETED_SUFFIX,
   INDEX_SUFFIX,
@@ -121,7 +122,8 @@ export function setAside(files: OpenFiles, directory: string, corruption: LogCor
     disk.rename(file, `${file}${CORRUPT_SUFFIX}`);
     return [{ file, position: 0, bytes, fromOffset, action: 'set aside', reason }];
   }
-  for (const base of baseOffsets(disk.list(directory)).filter((offset) => offset >= corruption.baseOffset)) {
+  for (const base of baseOffsetsIn(disk.list(directory), LOG_SUFFIX)) {
+    if (base < corruption.baseOffset) continue;
     const file = `${directory}/${segmentFile(base, LOG_SUFFIX)}`;
     const { size: bytes } = sized(disk, file);
     const isCorrupt = base === corruption.baseOffset;
@@ -142,11 +144,6 @@ export function setAside(files: OpenFiles, directory: string, corruption: LogCor
     });
   }
   return cuts;
-}
-
-function baseOffsets(names: Iterable<string>): number[] {
-  const found = [...names].map((name) => baseOffsetOf(name, LOG_SUFFIX));
-  return found.filter((base) => base !== undefined).sort((one, other) => one - other);
 }
 
 function sized(disk: Disk, path: string): { size: number } {
@@ -204,7 +201,7 @@ class LogLoader {
   async run(): Promise<OpenedLog> {
     const { directory, config } = this.#settings;
     const names = this.#names();
-    const bases = baseOffsets(names);
+    const bases = baseOffsetsIn(names, LOG_SUFFIX);
     const missingStart = await this.#missingStart(bases[0]);
     if (missingStart !== undefined) return { log: undefined, corruption: missingStart, cuts: [] };
     const stored = readEpochs(this.#disk, directory);

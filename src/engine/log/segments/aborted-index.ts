@@ -10,7 +10,7 @@ import { Buffer } from 'node:buffer';
 import type { AbortedTransaction } from '../../common/types.ts';
 import { readWhole, writeWhole } from '../files/checkpoint-files.ts';
 import type { Disk, DiskFile } from '../files/disk.ts';
-import { baseOffsetOf, TRANSACTION_INDEX_SUFFIX } from '../files/file-names.ts';
+import { baseOffsetsIn, TRANSACTION_INDEX_SUFFIX } from '../files/file-names.ts';
 import { indexOfSegment, type Segment } from './segment.ts';
 
 const VERSION = 0;
@@ -201,10 +201,5 @@ export function firstEndingAt(list: readonly AbortedTransaction[], offset: numbe
 }
 
 function basesIn(names: Iterable<string>): Set<number> {
-  const bases = new Set<number>();
-  for (const name of names) {
-    const base = baseOffsetOf(name, TRANSACTION_INDEX_SUFFIX);
-    if (base !== undefined) bases.add(base);
-  }
-  return bases;
+  return new Set(baseOffsetsIn(names, TRANSACTION_INDEX_SUFFIX));
 }

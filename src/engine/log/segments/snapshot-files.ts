@@ -1,7 +1,7 @@
 import type { ProducerStates } from '../../core/replication/producer-states.ts';
 import { readWhole, syncFile, writeWhole } from '../files/checkpoint-files.ts';
 import type { Disk, DiskFile } from '../files/disk.ts';
-import { baseOffsetOf, SNAPSHOT_SUFFIX, segmentFile } from '../files/file-names.ts';
+import { baseOffsetsIn, SNAPSHOT_SUFFIX, segmentFile } from '../files/file-names.ts';
 import { decodeProducers, encodeProducers } from './producer-snapshot.ts';
 
 /**
@@ -225,10 +225,5 @@ export class SnapshotFiles {
 }
 
 function snapshotsIn(names: Iterable<string>): Map<number, undefined> {
-  const found = new Map<number, undefined>();
-  for (const name of names) {
-    const offset = baseOffsetOf(name, SNAPSHOT_SUFFIX);
-    if (offset !== undefined) found.set(offset, undefined);
-  }
-  return found;
+  return new Map(baseOffsetsIn(names, SNAPSHOT_SUFFIX).map((offset) => [offset, undefined]));
 }
