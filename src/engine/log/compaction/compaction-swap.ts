@@ -43,9 +43,6 @@ export interface CleanedGroup {
   /** The base offsets of the replaced segments. */
   readonly replaced: readonly number[];
   readonly bytes: number;
-  /** The largest timestamp of the first batch. `maxTimestamp` is the largest of all batches. */
-  readonly firstTimestamp: number;
-  readonly maxTimestamp: number;
 }
 
 /** The log whose segments are replaced. */

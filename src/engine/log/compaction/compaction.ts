@@ -237,10 +237,9 @@ class Compaction {
         if (!(yield* this.#walk(segment, visit))) return false;
       }
       output.finish(this.#job.aborted);
-      const { nextOffset: next, bytes, firstTimestamp, maxTimestamp } = output;
+      const { nextOffset: next, bytes } = output;
       const replaced = group.map(({ baseOffset }) => baseOffset);
-      const { baseOffset } = first;
-      this.#groups.push({ baseOffset, nextOffset: next, replaced, bytes, firstTimestamp, maxTimestamp });
+      this.#groups.push({ baseOffset: first.baseOffset, nextOffset: next, replaced, bytes });
       this.#bytesWritten += bytes;
       isDone = true;
       return true;
@@ -415,8 +414,6 @@ class CleanedSegment {
   #staged = 0;
   #written = 0;
   nextOffset: number;
-  /** The largest timestamp of the first batch. */
-  firstTimestamp = -1;
 
   constructor(disk: Disk, directory: string, baseOffset: number, intervalBytes: number) {
     this.#disk = disk;
@@ -431,15 +428,9 @@ class CleanedSegment {
     return this.#written + this.#staged;
   }
 
-  get maxTimestamp(): number {
-    return this.#index.maxTimestamp;
-  }
-
   append(bytes: Uint8Array, at: number, length: number): void {
     const next = nextOffset(bytes, at);
-    const maxTimestamp = readMaxTimestamp(bytes, at);
-    if (this.bytes === 0) this.firstTimestamp = maxTimestamp;
-    this.#index.add(this.bytes, next - 1, maxTimestamp);
+    this.#index.add(this.bytes, next - 1, readMaxTimestamp(bytes, at));
     this.nextOffset = next;
     if (isMarkerHeader(bytes, at)) this.#markers.add(next - 1);
     if (this.#staged + length > STAGING_BYTES) this.#flush();

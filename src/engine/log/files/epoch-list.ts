@@ -77,11 +77,6 @@ export class EpochList {
     if (this.#starts.length > 0 && this.#starts[0] < logStart) this.#starts[0] = logStart;
     return this.#starts.length < count;
   }
-
-  clear(): void {
-    this.#starts.length = 0;
-    this.#epochs.length = 0;
-  }
 }
 
 /**

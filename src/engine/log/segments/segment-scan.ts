@@ -17,8 +17,6 @@ export interface SegmentScan {
   /** The end of the last valid batch, and the offset after it. */
   readonly bytes: number;
   readonly nextOffset: number;
-  readonly batches: number;
-  readonly firstTimestamp: number;
   /** The leader epochs of its batches, each with its first offset. */
   readonly epochs: readonly EpochStart[];
   readonly fileBytes: number;
@@ -50,14 +48,12 @@ export function scanSegment(file: DiskFile, options: SegmentScanOptions): Segmen
   const index = new SegmentIndex(intervalBytes);
   const epochs: EpochStart[] = [];
   const producers = new ProducerStates();
-  let firstTimestamp = -1;
   let hasTransactions = false;
   const result = scan(file, {
     position: 0,
     offset: baseOffset,
     gapsAllowed,
     onBatch: (bytes, at, position) => {
-      if (position === 0) firstTimestamp = readMaxTimestamp(bytes, at);
       index.add(position, nextOffset(bytes, at) - 1, readMaxTimestamp(bytes, at));
       const epoch = readLeaderEpoch(bytes, at);
       if (epoch > (epochs.at(-1)?.epoch ?? -1))
@@ -75,8 +71,6 @@ export function scanSegment(file: DiskFile, options: SegmentScanOptions): Segmen
     baseOffset,
     bytes: position,
     nextOffset: end,
-    batches: result.batches,
-    firstTimestamp,
     epochs,
     fileBytes: file.size,
     fault,
