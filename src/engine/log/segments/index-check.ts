@@ -1,6 +1,7 @@
 // Checks the two index files of a segment against its batches. Their format is in segment-index.ts.
 import type { Buffer } from 'node:buffer';
 import { nextOffset, readBaseOffset, readMaxTimestamp } from '../batch/record-batch.ts';
+import { OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES } from './segment-index.ts';
 
 export interface OffsetEntry {
   readonly offset: number;
@@ -13,9 +14,6 @@ export interface TimeEntry {
   readonly timestamp: number;
   readonly offset: number;
 }
-
-const OFFSET_ENTRY_BYTES = 8;
-const TIME_ENTRY_BYTES = 12;
 
 /** Kafka preallocates the indexes of an active segment: zeros at the end are not entries. */
 function usedBytes(bytes: Buffer, entryBytes: number): number {

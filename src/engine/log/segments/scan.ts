@@ -23,6 +23,7 @@ import {
   readRecordCount,
 } from '../batch/record-batch.ts';
 import type { DiskFile } from '../files/disk.ts';
+import { MAX_OFFSETS_PER_SEGMENT } from './segment-index.ts';
 
 export interface ScanOptions {
   /** The position in the file where the scan starts. */
@@ -71,8 +72,6 @@ export interface ScanFault {
  */
 const WINDOW_BYTES = 1 << 20;
 const PAGE_BYTES = 65_536;
-/** A segment's index stores offsets as 32-bit deltas from its base, so no batch can be further away. */
-const MAX_OFFSET_DELTA = 0x7fff_ffff;
 /** The position and value of a batch's magic byte, which findValidBatch() searches for. */
 const MAGIC_AT = 16;
 const MAGIC = 2;
@@ -289,5 +288,5 @@ export function findValidBatch(file: DiskFile, from: number, offset: number): nu
 function isPlausible(bytes: Uint8Array, at: number, available: number, offset: number): boolean {
   if (checkBatch(bytes, at, available, Number.MAX_SAFE_INTEGER) !== 0) return false;
   const base = readBaseOffset(bytes, at);
-  return base >= offset && base - offset <= MAX_OFFSET_DELTA;
+  return base >= offset && base - offset <= MAX_OFFSETS_PER_SEGMENT;
 }

@@ -8,8 +8,8 @@ import { Buffer } from 'node:buffer';
 // A batch gets an entry if it begins more than `index.interval.bytes` after the last one that has one. Both
 // kinds ascend.
 
-const OFFSET_ENTRY_BYTES = 8;
-const TIME_ENTRY_BYTES = 12;
+export const OFFSET_ENTRY_BYTES = 8;
+export const TIME_ENTRY_BYTES = 12;
 /** Index entries hold offsets as 32-bit deltas from the segment's base. */
 export const MAX_OFFSETS_PER_SEGMENT = 2 ** 31 - 1;
 
