@@ -41,14 +41,15 @@ const SEQUENCES = 2 ** 31;
 const MAX_RECORD_PREFIX_BYTES = 5 + 1 + 10 + 5;
 const NO_TIMESTAMP = -1;
 
-export interface CleaningRules {
-  /** The last offset of each key between the clean part of the log and `cleanedTo`. */
-  readonly keys: KeyOffsets;
-  /** Batches that end beyond this offset are kept as they are. */
-  readonly cleanedTo: number;
+/** The part of a compaction job that decides what is kept of a batch. */
+export interface CleaningSettings {
   readonly nowMs: number;
   /** How long a tombstone is kept after the records that it deletes are gone. */
   readonly deleteRetentionMs: number;
+  /**
+   * Whether expired tombstones and markers are kept. Required while a replica is offline: it may have the
+   * records that they delete or end, and would keep those forever.
+   */
   readonly keepsDeletions: boolean;
   /** A batch that has grown beyond this size is split, because readers could not fetch it. */
   readonly maxBatchBytes: number;
@@ -57,6 +58,13 @@ export interface CleaningRules {
    * the producer's sequence.
    */
   readonly producerEnds: ReadonlyMap<number, number>;
+}
+
+interface CleaningRules extends CleaningSettings {
+  /** The last offset of each key between the clean part of the log and `cleanedTo`. */
+  readonly keys: KeyOffsets;
+  /** Batches that end beyond this offset are kept as they are. */
+  readonly cleanedTo: number;
   readonly transactions: CompactedTransactions;
   /**
    * Whether markers without records may be removed. They must stay if some segments are skipped, because

@@ -39,7 +39,7 @@ import {
 import { encodeAborted } from '../segments/aborted-index.ts';
 import { scan } from '../segments/scan.ts';
 import { MAX_OFFSETS_PER_SEGMENT, SegmentIndex } from '../segments/segment-index.ts';
-import { BatchCleaner, CompactedTransactions } from './compaction-batch.ts';
+import { BatchCleaner, type CleaningSettings, CompactedTransactions } from './compaction-batch.ts';
 import { KeyOffsets } from './compaction-keys.ts';
 import { RecordWalker, sectionOf } from './compaction-records.ts';
 import { CLEANED_SUFFIX, type CleanedGroup, dropCleaned, type SealedSegment } from './compaction-swap.ts';
@@ -47,7 +47,7 @@ import { CLEANED_SUFFIX, type CleanedGroup, dropCleaned, type SealedSegment } fr
 const SLICE_BYTES = 256 * 1024;
 
 /** Describes a compaction. It is plain data, because it goes to another thread. */
-export interface CompactionJob {
+export interface CompactionJob extends CleaningSettings {
   readonly directory: string;
   /** The sealed segments from the log start on. None of them is empty. */
   readonly segments: readonly SealedSegment[];
@@ -55,19 +55,9 @@ export interface CompactionJob {
   readonly firstDirtyOffset: number;
   /** Batches that end beyond this offset are not compacted: they are uncommitted, or too recent. */
   readonly uncleanableFrom: number;
-  readonly deleteRetentionMs: number;
-  /**
-   * Whether expired tombstones and markers are kept. Required while a replica is offline: it may have the
-   * records that they delete or end, and would keep those forever.
-   */
-  readonly keepsDeletions: boolean;
   /** Small adjacent segments are merged up to this size. */
   readonly segmentBytes: number;
   readonly indexIntervalBytes: number;
-  readonly maxBatchBytes: number;
-  readonly nowMs: number;
-  /** Maps a producer id to the offset after the producer's last batch. */
-  readonly producerEnds: ReadonlyMap<number, number>;
   /** Transactions with records below `uncleanableFrom`, in the order of their markers. */
   readonly aborted: readonly AbortedTransaction[];
   /** Limits the memory for keys. If they do not fit, a smaller part of the log is compacted. */
@@ -140,17 +130,12 @@ class Compaction {
   }
 
   *run(): Generator<number, CompactionResult> {
-    const { firstDirtyOffset, producerEnds, nowMs, deleteRetentionMs, keepsDeletions, maxBatchBytes } =
-      this.#job;
+    const { firstDirtyOffset } = this.#job;
     let cleanedTo = yield* this.#collectKeys();
     const cleaner = new BatchCleaner({
+      ...this.#job,
       keys: this.#keys,
       cleanedTo,
-      nowMs,
-      deleteRetentionMs,
-      keepsDeletions,
-      maxBatchBytes,
-      producerEnds,
       transactions: this.#transactions,
       dropsMarkers: !this.#isMerge,
     });
