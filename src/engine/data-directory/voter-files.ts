@@ -9,6 +9,7 @@ import {
   QUORUM_DIRECTORY,
   QuorumStore,
   QuorumStoreError,
+  type QuorumStoreSettings,
 } from '../log/quorum-store.ts';
 import { wallClock } from '../platform/clock.ts';
 import { newUuid } from '../platform/random.ts';
@@ -30,14 +31,8 @@ const ASIDE_NUMBER = /^[0-9a-f]{8}$/;
 
 const UUID = /^[\w-]{22}$/;
 
-export interface VoterFileSettings {
-  readonly clusterId: string;
+export interface VoterFileSettings extends Omit<QuorumStoreSettings, 'self' | 'wallClockMs'> {
   readonly broker: number;
-  /** Whether votes must survive a power loss. */
-  readonly isDurable: boolean;
-  /** Whether a power loss may undo the leader changes of a failover. */
-  readonly mayLoseUrgent?: boolean;
-  readonly wasPowerLost: boolean;
 }
 
 export interface OpenedVoter {
@@ -78,17 +73,9 @@ export function areVoterFilesClean(disk: Disk): boolean {
 
 /** Opens the files of a broker's voter. A new directory gets a new identity. Throws a QuorumStoreError. */
 export async function openVoterFiles(disk: Disk, settings: VoterFileSettings): Promise<OpenedVoter> {
-  const { clusterId, broker, isDurable, mayLoseUrgent, wasPowerLost } = settings;
-  const member = { id: broker, directoryId: await voterIdOf(disk, isDurable) };
-  const store = await QuorumStore.open(disk, {
-    clusterId,
-    self: member,
-    isDurable,
-    mayLoseUrgent,
-    wasPowerLost,
-    wallClockMs: () => sinceEpochMs(wallClock()),
-  });
-  return { member, store };
+  const member = { id: settings.broker, directoryId: await voterIdOf(disk, settings.isDurable) };
+  const wallClockMs = (): number => sinceEpochMs(wallClock());
+  return { member, store: await QuorumStore.open(disk, { ...settings, self: member, wallClockMs }) };
 }
 
 /**
