@@ -117,7 +117,7 @@ export function setAside(files: OpenFiles, directory: string, corruption: LogCor
   if (corruption.file.endsWith(SWAP_SUFFIX)) {
     // The segments that this swap was to replace may still exist. Opening the log will show that.
     const { file, baseOffset: fromOffset, message: reason } = corruption;
-    const { size: bytes } = sized(disk, file);
+    const bytes = sizeOf(disk, file);
     files.evict(file);
     disk.rename(file, `${file}${CORRUPT_SUFFIX}`);
     return [{ file, position: 0, bytes, fromOffset, action: 'set aside', reason }];
@@ -125,7 +125,7 @@ export function setAside(files: OpenFiles, directory: string, corruption: LogCor
   for (const base of baseOffsetsIn(disk.list(directory), LOG_SUFFIX)) {
     if (base < corruption.baseOffset) continue;
     const file = `${directory}/${segmentFile(base, LOG_SUFFIX)}`;
-    const { size: bytes } = sized(disk, file);
+    const bytes = sizeOf(disk, file);
     const isCorrupt = base === corruption.baseOffset;
     // Files that stay open would be used for new segments of the same names.
     for (const suffix of [LOG_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX])
@@ -133,24 +133,18 @@ export function setAside(files: OpenFiles, directory: string, corruption: LogCor
     if (isCorrupt) disk.rename(file, `${file}${CORRUPT_SUFFIX}`);
     for (const suffix of [LOG_SUFFIX, ...INDEX_SUFFIXES])
       disk.remove(`${directory}/${segmentFile(base, suffix)}`);
+    const action = isCorrupt ? 'set aside' : 'removed';
     const reason = isCorrupt ? corruption.message : 'It follows a corrupt segment.';
-    cuts.push({
-      file,
-      position: 0,
-      bytes,
-      fromOffset: base,
-      action: isCorrupt ? 'set aside' : 'removed',
-      reason,
-    });
+    cuts.push({ file, position: 0, bytes, fromOffset: base, action, reason });
   }
   return cuts;
 }
 
-function sized(disk: Disk, path: string): { size: number } {
+function sizeOf(disk: Disk, path: string): number {
   const file = disk.open(path);
   const { size } = file;
   file.close();
-  return { size };
+  return size;
 }
 
 /**
@@ -208,7 +202,11 @@ class LogLoader {
     let firstScanned = stored === undefined ? 0 : this.#loadUnscanned(bases, names);
     if (!this.#matchBatches(stored ?? [])) firstScanned = 0;
     this.#segments.length = firstScanned;
-    const scans = await this.#scan(bases.slice(firstScanned));
+    const scans = await Promise.all(
+      bases
+        .slice(firstScanned)
+        .map((base) => this.#scanFile(this.#segment(base).path, this.#scanOptions(base))),
+    );
     const corruption =
       this.#findCorruption(bases, firstScanned, scans) ?? this.#unknownEpoch(stored ?? [], scans);
     if (corruption !== undefined) return { log: undefined, corruption, cuts: [] };
@@ -359,19 +357,9 @@ class LogLoader {
     return count;
   }
 
-  async #scan(bases: readonly number[]): Promise<SegmentScan[]> {
-    return Promise.all(
-      bases.map((base) => this.#scanFile(this.#segment(base).path, this.#scanOptions(base))),
-    );
-  }
-
   #scanOptions(baseOffset: number): SegmentScanOptions {
-    const { config } = this.#settings;
-    return {
-      baseOffset,
-      intervalBytes: config['index.interval.bytes'],
-      gapsAllowed: this.#gapsAllowed,
-    };
+    const intervalBytes = this.#settings.config['index.interval.bytes'];
+    return { baseOffset, intervalBytes, gapsAllowed: this.#gapsAllowed };
   }
 
   #segment(base: number): Segment {

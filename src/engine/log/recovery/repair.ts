@@ -36,7 +36,7 @@ import {
   segmentFile,
   TIME_INDEX_SUFFIX,
 } from '../files/file-names.ts';
-import { scanSegment } from '../segments/segment-scan.ts';
+import { type SegmentScan, scanSegment } from '../segments/segment-scan.ts';
 import type { Corruption } from '../segments/segment-walk.ts';
 import {
   brokerFilePath,
@@ -138,16 +138,8 @@ const actions: Readonly<Record<Corruption['kind'], RepairStep['action']>> = {
 function stepOf(segment: InspectedSegment, corruption: Corruption, isLast: boolean): RepairStep {
   const { position, bytes, message } = corruption;
   const action = needsTruncation(corruption, isLast) ? 'cut' : actions[corruption.kind];
-  const lost = action === 'renumber' ? nothingLost(segment) : corruption;
-  return {
-    file: segment.file,
-    action,
-    position,
-    bytes,
-    fromOffset: lost.fromOffset,
-    toOffset: lost.toOffset,
-    message,
-  };
+  const { fromOffset, toOffset } = action === 'renumber' ? nothingLost(segment) : corruption;
+  return { file: segment.file, action, position, bytes, fromOffset, toOffset, message };
 }
 
 /** Corruption at the end of a log is truncated, because no offsets follow that would have to be kept. */
@@ -317,16 +309,20 @@ function fillers({ fromOffset, toOffset }: Corruption, epoch: number): Buffer[] 
   return batches;
 }
 
+function rescan(disk: Disk, { gapsAllowed }: InspectedPartition, segment: InspectedSegment): SegmentScan {
+  const { baseOffset } = segment;
+  const file = disk.open(segment.file);
+  const found = scanSegment(file, { baseOffset, intervalBytes: INDEX_INTERVAL_BYTES, gapsAllowed });
+  file.close();
+  return found;
+}
+
 async function rebuildIndexes(
   disk: Disk,
   partition: InspectedPartition,
   segment: InspectedSegment,
 ): Promise<void> {
-  const file = disk.open(segment.file);
-  const { baseOffset } = segment;
-  const { gapsAllowed } = partition;
-  const found = scanSegment(file, { baseOffset, intervalBytes: INDEX_INTERVAL_BYTES, gapsAllowed });
-  file.close();
+  const found = rescan(disk, partition, segment);
   if (found.hasTransactions) {
     // The segment's index of aborted transactions may be wrong too. Only the whole log shows where they
     // start, so the indexes are removed, and rebuilt when the log is opened.
@@ -350,11 +346,7 @@ async function replace(disk: Disk, path: string, bytes: Uint8Array): Promise<voi
 async function rebuildEpochs(disk: Disk, partition: InspectedPartition): Promise<void> {
   const epochs: EpochStart[] = [];
   for (const segment of partition.segments) {
-    const file = disk.open(segment.file);
-    const { baseOffset } = segment;
-    const { gapsAllowed } = partition;
-    const found = scanSegment(file, { baseOffset, intervalBytes: INDEX_INTERVAL_BYTES, gapsAllowed });
-    file.close();
+    const found = rescan(disk, partition, segment);
     for (const start of found.epochs) if (start.epoch > (epochs.at(-1)?.epoch ?? -1)) epochs.push(start);
   }
   writeEpochs(disk, partition.directory, epochs);

@@ -114,20 +114,8 @@ class Walk implements WalkResult {
   }
 
   #result(): WalkResult {
-    const { fileBytes, validBytes, batches, records, nextOffset, maxTimestamp, lastEpoch } = this;
     const corruptions = [...this.corruptions].sort((one, other) => one.position - other.position);
-    const { unusedBytes } = this;
-    return {
-      fileBytes,
-      validBytes,
-      batches,
-      records,
-      nextOffset,
-      maxTimestamp,
-      lastEpoch,
-      unusedBytes,
-      corruptions,
-    };
+    return { ...this, corruptions };
   }
 
   #scan(maxBytes: number): { fault: ScanFault | undefined } {
