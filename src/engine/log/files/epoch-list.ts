@@ -1,11 +1,11 @@
 import type { EpochEnd } from '../../common/types.ts';
-import type { EpochStart } from './checkpoint-files.ts';
 import {
   CheckpointError,
   decodeEpochs,
+  type EpochStart,
   encodeEpochs,
   overwriteFileNow,
-  readWhole,
+  readDecoded,
   replaceFileNow,
 } from './checkpoint-files.ts';
 import type { Disk } from './disk.ts';
@@ -84,11 +84,8 @@ export class EpochList {
  * is corrupt. The epochs can be rebuilt from the batches.
  */
 export function readEpochs(disk: Disk, directory: string): EpochStart[] | undefined {
-  const path = `${directory}/${EPOCHS_FILE}`;
-  const bytes = readWhole(disk, path);
-  if (bytes === undefined) return [];
   try {
-    return decodeEpochs(path, bytes);
+    return readDecoded(disk, `${directory}/${EPOCHS_FILE}`, decodeEpochs) ?? [];
   } catch (error) {
     if (error instanceof CheckpointError) return undefined;
     throw error;

@@ -49,7 +49,11 @@ export class OpenFiles {
 
   /** Closes the file. Call it before the file is removed, or renamed by other code. */
   evict(path: string): void {
-    if (this.#files.has(path)) this.#close(path);
+    const open = this.#files.get(path);
+    if (open === undefined) return;
+    this.#files.delete(path);
+    unlink(open);
+    open.file?.close();
   }
 
   /** Call it after renaming a file. The file stays open under its new name. */
@@ -65,7 +69,7 @@ export class OpenFiles {
   }
 
   closeAll(): void {
-    for (const path of [...this.#files.keys()]) this.#close(path);
+    for (const path of [...this.#files.keys()]) this.evict(path);
   }
 
   #use(path: string, mode?: 'create'): DiskFile {
@@ -78,7 +82,7 @@ export class OpenFiles {
       return known.file;
     }
     // One file is closed before the next is opened, so that the limit is never exceeded.
-    if (this.#files.size >= this.#max) this.#close(this.#sentinel.next.path);
+    if (this.#files.size >= this.#max) this.evict(this.#sentinel.next.path);
     const file = this.#open(path, mode);
     const open = { path, file, previous: this.#sentinel, next: this.#sentinel };
     this.#files.set(path, open);
@@ -110,17 +114,9 @@ export class OpenFiles {
   #shrink(): boolean {
     if (this.#files.size === 0) return false;
     for (let count = Math.ceil(this.#files.size / 2); count > 0; count--)
-      this.#close(this.#sentinel.next.path);
+      this.evict(this.#sentinel.next.path);
     if (this.#max > 2 * MIN_OPEN_FILES) this.#max = Math.floor(this.#max / 2);
     return true;
-  }
-
-  #close(path: string): void {
-    const open = this.#files.get(path);
-    if (open === undefined) return;
-    this.#files.delete(path);
-    unlink(open);
-    open.file?.close();
   }
 }
 

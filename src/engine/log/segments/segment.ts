@@ -272,10 +272,7 @@ export class Segment {
 
   /** Restores the state of a clean shutdown, without opening a file. */
   resume({ bytes, nextOffset, firstTimestamp, maxTimestamp }: ClosedSegment): void {
-    this.bytes = bytes;
-    this.syncedBytes = bytes;
-    this.isIndexStored = true;
-    this.nextOffset = nextOffset;
+    this.adopt(bytes, true, nextOffset);
     this.#firstTimestamp = firstTimestamp;
     this.#maxTimestamp = maxTimestamp;
   }
