@@ -23,6 +23,7 @@ import { dirname, isAbsolute, join } from 'node:path';
 import { DIRECTORY_SYNC_DELAY_MS } from '../common/limits.ts';
 import { type Disk, DiskError, type DiskFile, isFileLimitError, requireInside } from '../log/files/disk.ts';
 import { systemClock } from './clock.ts';
+import { pause } from './timers.ts';
 
 /** The maximum number of buffers in one writev on Linux and macOS. */
 const IOV_MAX = 1024;
@@ -377,7 +378,9 @@ export class FileDisk implements Disk {
     let synced = this.#delayedSyncs.get(path);
     if (synced === undefined) {
       if (this.#delayedSyncs.size === 0)
-        this.#lastDelayedSync = syncDelay().then(() => this.#delayedSyncs.clear());
+        this.#lastDelayedSync = pause(systemClock, DIRECTORY_SYNC_DELAY_MS).then(() =>
+          this.#delayedSyncs.clear(),
+        );
       // The syncs run one after the other, because the first one often writes what the others would write.
       synced = this.#lastDelayedSync = this.#lastDelayedSync.then(() => this.syncDirectory(path));
       this.#delayedSyncs.set(path, synced);
@@ -473,10 +476,4 @@ function locationOf(root: string, path: string): string {
 function makeOne(location: string): void {
   if (statSync(location, { throwIfNoEntry: false })?.isDirectory() !== true)
     mkdirSync(location, PRIVATE_DIRECTORY);
-}
-
-function syncDelay(): Promise<void> {
-  return new Promise((resolve) => {
-    systemClock.schedule(DIRECTORY_SYNC_DELAY_MS, resolve);
-  });
 }

@@ -18,7 +18,7 @@ export function withTimeout<T>(
 }
 
 /** Does not keep the process alive. */
-export function pause(clock: Clock, milliseconds: number): Promise<void> {
+export function pause(clock: Pick<Clock, 'schedule'>, milliseconds: number): Promise<void> {
   return new Promise((resolve) => {
     clock.schedule(milliseconds, resolve);
   });

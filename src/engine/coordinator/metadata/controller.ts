@@ -7,7 +7,7 @@ import { decodeRecords } from '../../core/metadata/decode-records.ts';
 import { emptyImage, type MetadataImage, recordsOf } from '../../core/metadata/image.ts';
 import { encodeRecords, type MetadataRecord } from '../../core/metadata/records.ts';
 import { type Entry, isProposal, type Snapshot } from '../../core/raft/index.ts';
-import { throwLater } from '../../platform/timers.ts';
+import { pause, throwLater } from '../../platform/timers.ts';
 import { Quorum, type QuorumSetup, type VoterParts } from './quorum.ts';
 import { ProposalError, type StateMachine, type Voter } from './voter.ts';
 
@@ -151,7 +151,7 @@ export class Controller {
     else for (const pending of retries) settle(pending, () => pending.reject(closedError()));
     // This needs a real delay. #waitForChange() would return at once, because the rejection itself counts as
     // a change.
-    await this.#waitAtMost(RETRY_MS, undefined);
+    await pause(this.#options.clock, RETRY_MS);
   }
 
   #waitForChange(): Promise<void> {
@@ -161,12 +161,12 @@ export class Controller {
   }
 
   /** Resolves when `done` does, or after the timeout. */
-  async #waitAtMost(timeoutMs: number, done: Promise<void> | undefined): Promise<void> {
+  async #waitAtMost(timeoutMs: number, done: Promise<void>): Promise<void> {
     let cancel = (): void => undefined;
     const timeout = new Promise<void>((resolve) => {
       cancel = this.#options.clock.schedule(timeoutMs, resolve);
     });
-    await Promise.race(done === undefined ? [timeout] : [done, timeout]);
+    await Promise.race([done, timeout]);
     cancel();
   }
 

@@ -7,6 +7,7 @@ import {
   type RaftOptions,
 } from '../../core/raft/index.ts';
 import type { Clock } from '../../platform/ports.ts';
+import { pause } from '../../platform/timers.ts';
 import { type LogPosition, ProposalError, type StateMachine, Voter, type VoterStore } from './voter.ts';
 
 const LEADER_POLL_MS = 5;
@@ -192,7 +193,7 @@ export class Quorum<M extends StateMachine = StateMachine> {
         const isRetried = error instanceof ProposalError && error.reason === 'NOT_LEADER' && !error.isUnknown;
         if (!isRetried) throw error;
       }
-      await this.#sleep(LEADER_POLL_MS);
+      await pause(this.#setup.clock, LEADER_POLL_MS);
     }
   }
 
@@ -223,7 +224,7 @@ export class Quorum<M extends StateMachine = StateMachine> {
       const found = this.leader;
       if (found !== undefined) return found.voter;
       if (this.#setup.clock.nowMs() >= deadlineMs) throw new ProposalError('TIMED_OUT', false);
-      await this.#sleep(LEADER_POLL_MS);
+      await pause(this.#setup.clock, LEADER_POLL_MS);
     }
   }
 
@@ -234,10 +235,6 @@ export class Quorum<M extends StateMachine = StateMachine> {
       const cancel = this.#setup.clock.schedule(leftMs, () => reject(new ProposalError('TIMED_OUT', true)));
       result.then(resolve, reject).finally(cancel);
     });
-  }
-
-  #sleep(delayMs: number): Promise<void> {
-    return new Promise((resolve) => this.#setup.clock.schedule(delayMs, resolve));
   }
 
   #dropVoter(id: number): void {
