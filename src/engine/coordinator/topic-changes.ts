@@ -78,11 +78,11 @@ interface CreatePartitionsOptions extends ChangeOptions {
  */
 export class TopicChanges {
   readonly #deps: Deps;
-  readonly #queue: SerialQueue;
+  /** The tail of the queue. Changes run serially, so that each is decided on the result of the previous one. */
+  #tail: Promise<void> = Promise.resolve();
 
   constructor(deps: Deps) {
     this.#deps = deps;
-    this.#queue = new SerialQueue(deps.clock);
   }
 
   create(name: string, topic: NewTopic, timeoutMs?: number): Promise<CreatedTopic> {
@@ -263,8 +263,8 @@ export class TopicChanges {
   }
 
   /**
-   * Queues a change. After the timeout the caller gets an error, but the change continues, and the next one
-   * waits for it.
+   * Queues a change, and drops it if it cannot start in time. If it has started, the caller gets an error
+   * after the timeout, but the change continues, and the next one waits for it.
    */
   #enqueue<T>(
     timeoutMs = DEFAULT_ADMIN_TIMEOUT_MS,
@@ -274,12 +274,18 @@ export class TopicChanges {
     const { clock } = this.#deps;
     const deadlineMs = clock.nowMs() + timeoutMs;
     return new Promise((resolve, reject) => {
-      const start = async (): Promise<void> => {
+      let isExpired = false;
+      const cancel = clock.scheduleKeepAlive(timeoutMs, () => {
+        isExpired = true;
+        reject(notStartedError());
+      });
+      this.#tail = this.#tail.then(async () => {
+        if (isExpired) return;
+        cancel();
         const done = action(deadlineMs);
         withTimeout(clock, done, deadlineMs - clock.nowMs(), onTimeout).then(resolve, reject);
         await done.catch(() => undefined);
-      };
-      this.#queue.run(start, timeoutMs).catch(reject);
+      });
     });
   }
 
@@ -405,33 +411,6 @@ function creationTimeoutError(name: string): TidemarkError {
     'REQUEST_TIMED_OUT',
     `Topic '${name}' was not created in time. Its creation goes on, and either completes or is undone: too few voters of the metadata quorum may be running, or one of them hangs. Check the status, and create the topic again; TOPIC_ALREADY_EXISTS then means that it is there.`,
   );
-}
-
-/** Runs topic changes serially, so that each is decided on the result of the previous one. */
-class SerialQueue {
-  readonly #clock: Clock;
-  #last: Promise<unknown> = Promise.resolve();
-
-  constructor(clock: Clock) {
-    this.#clock = clock;
-  }
-
-  /** Rejects without running `action` if it cannot start in time. Once started, it has no timeout. */
-  run<T>(action: () => Promise<T>, timeoutMs = DEFAULT_ADMIN_TIMEOUT_MS): Promise<T> {
-    let state: 'waiting' | 'started' | 'expired' = 'waiting';
-    return new Promise((resolve, reject) => {
-      const cancel = this.#clock.scheduleKeepAlive(timeoutMs, () => {
-        state = 'expired';
-        reject(notStartedError());
-      });
-      this.#last = this.#last.then(async () => {
-        if (state === 'expired') return;
-        state = 'started';
-        cancel();
-        await action().then(resolve, reject);
-      });
-    });
-  }
 }
 
 function notStartedError(): TidemarkError {
