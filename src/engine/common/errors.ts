@@ -197,6 +197,10 @@ export function closedError(what: Closed): TidemarkError {
   return new TidemarkError('CLOSED', CLOSED_MESSAGES[what]);
 }
 
+export function closingError(): TidemarkError {
+  return new TidemarkError('CLOSED', 'The cluster is closing.');
+}
+
 /** Whether a metadata change failed for lack of a quorum, or has an unknown outcome. */
 export function isUndecided(error: unknown): boolean {
   return (

@@ -1,4 +1,4 @@
-import { TidemarkError } from '../common/errors.ts';
+import { closingError, TidemarkError } from '../common/errors.ts';
 import {
   CONTROLLED_SHUTDOWN_TIMEOUT_MS,
   HEARTBEAT_INTERVAL_MS,
@@ -485,10 +485,6 @@ export class BrokerLifecycle {
   #notifyStopped(handle: BrokerHandle, cause: Error): void {
     for (const listener of this.#deps.listeners) listener.brokerEnded(handle.id, handle.incarnation, cause);
   }
-}
-
-function closingError(): TidemarkError {
-  return new TidemarkError('CLOSED', 'The cluster is closing.');
 }
 
 /** Returns one more than the highest id, or the lowest free id if that is too high. */

@@ -1,4 +1,4 @@
-import { TidemarkError } from '../common/errors.ts';
+import { closingError } from '../common/errors.ts';
 import type { AlterIsr } from '../core/metadata/commands.ts';
 import type { MetadataPartition } from '../core/metadata/image.ts';
 import type { Clock } from '../platform/ports.ts';
@@ -54,7 +54,7 @@ export class IsrChanges {
         return { ...this.#alterIsrCommand(info, isr), losing: broker };
       });
       // A closing cluster may not have committed the removal.
-      if (this.#changes.isClosing) throw new TidemarkError('CLOSED', 'The cluster is closing.');
+      if (this.#changes.isClosing) throw closingError();
       if (this.#topics.find(partition)?.isr.includes(broker) === true)
         throw new Error('the replica has become the leader');
       return await action();

@@ -1,4 +1,4 @@
-import { isUndecided, TidemarkError } from '../common/errors.ts';
+import { closingError, isUndecided, TidemarkError } from '../common/errors.ts';
 import type { PartitionInfo } from '../common/types.ts';
 import type { Command, ResultOf } from '../core/metadata/commands.ts';
 import type { MetadataImage, MetadataPartition } from '../core/metadata/image.ts';
@@ -106,7 +106,7 @@ export class PartitionChanges {
       isSettled = true;
     }
     if (outcome.rejection !== undefined) throw outcome.rejection;
-    if (!outcome.isCommitted) throw new TidemarkError('CLOSED', 'The cluster is closing.');
+    if (!outcome.isCommitted) throw closingError();
     return outcome.result as ResultOf<Each>;
   }
 

@@ -1,4 +1,4 @@
-import { TidemarkError } from '../../common/errors.ts';
+import { closingError, TidemarkError } from '../../common/errors.ts';
 import { CONTROL_TIMEOUT_MS } from '../../common/limits.ts';
 import { apply } from '../../core/metadata/apply.ts';
 import type { Command, Decided, DecisionContext, ResultOf } from '../../core/metadata/commands.ts';
@@ -67,7 +67,7 @@ export class Controller {
 
   /** Resolves when the change is committed and published. A rejected command changes nothing. */
   submit<Each extends Command>(command: Each, timeoutMs = CONTROL_TIMEOUT_MS): Promise<ResultOf<Each>> {
-    if (this.#isClosed) return Promise.reject(closedError());
+    if (this.#isClosed) return Promise.reject(closingError());
     const result = new Promise<ResultOf<Each>>((resolve, reject) => {
       const pending: PendingCommand = { command, resolve, reject, isSettled: false, cancel: () => undefined };
       pending.cancel = this.#options.clock.schedule(timeoutMs, () => this.#expire(pending));
@@ -80,7 +80,7 @@ export class Controller {
   /** Rejects all queued commands, and waits a few seconds for the entry in flight. */
   async close(): Promise<void> {
     this.#isClosed = true;
-    for (const pending of this.#queue.splice(0)) settle(pending, () => pending.reject(closedError()));
+    for (const pending of this.#queue.splice(0)) settle(pending, () => pending.reject(closingError()));
     this.#wake();
     if (this.#running !== undefined) await this.#waitAtMost(CLOSE_TIMEOUT_MS, this.#running);
     try {
@@ -148,7 +148,7 @@ export class Controller {
     }
     const retries = batch.filter(({ isSettled }) => !isSettled);
     if (!this.#isClosed) this.#queue.unshift(...retries);
-    else for (const pending of retries) settle(pending, () => pending.reject(closedError()));
+    else for (const pending of retries) settle(pending, () => pending.reject(closingError()));
     // This needs a real delay. #waitForChange() would return at once, because the rejection itself counts as
     // a change.
     await pause(this.#options.clock, RETRY_MS);
@@ -214,10 +214,6 @@ function unknownOutcome(): TidemarkError {
     'REQUEST_TIMED_OUT',
     'It is not known whether the change was made: the metadata quorum lost its leader, or did not respond in time. Check the status, and try again.',
   );
-}
-
-function closedError(): TidemarkError {
-  return new TidemarkError('CLOSED', 'The cluster is closing.');
 }
 
 /**
