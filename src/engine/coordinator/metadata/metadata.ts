@@ -316,19 +316,17 @@ export class Metadata {
         };
       });
       const leader = this.#controller.quorum.leader?.voter;
-      const { voters } = leader?.node.configuration ?? { voters: [] };
-      const change =
-        leader === undefined ? undefined : nextQuorumChange(voters, candidates, this.#options.voters);
-      if (leader !== undefined && change === undefined) return;
-      try {
-        if (change !== undefined) {
+      if (leader !== undefined) {
+        const change = nextQuorumChange(leader.node.configuration.voters, candidates, this.#options.voters);
+        if (change === undefined) return;
+        try {
           await this.#controller.quorum.request(VOTER_CHANGE_TIMEOUT_MS, (voter) =>
             'add' in change ? voter.addVoter(change.add) : voter.removeVoter(change.remove),
           );
           continue;
+        } catch {
+          // The loop retries with the then current voters.
         }
-      } catch {
-        // The loop retries with the then current voters.
       }
       await pause(this.#options.clock, VOTER_CHANGE_DELAY_MS);
     }
