@@ -83,7 +83,7 @@ export interface HandleOwner {
   onStateChange(broker: BrokerHandle, previous: BrokerState): void;
   /** Called when the thread exits unexpectedly. */
   onFailure(broker: BrokerHandle, cause: Error): void;
-  onNotification(broker: BrokerHandle, notice: BrokerNotification): void;
+  onNotification(broker: BrokerHandle, notification: BrokerNotification): void;
 }
 
 export interface HandleDeps {
@@ -312,13 +312,13 @@ export class BrokerHandle {
     }
   }
 
-  #handleNotification(notice: BrokerNotification): void {
-    if (notice.type === 'disk-failed') {
-      this.#error = `${notice.message} ${offlineBrokerHint(notice, this.id, this.restartsAutomatically)}`;
-      this.#diskError = notice.code;
+  #handleNotification(notification: BrokerNotification): void {
+    if (notification.type === 'disk-failed') {
+      this.#error = `${notification.message} ${offlineBrokerHint(notification, this.id, this.restartsAutomatically)}`;
+      this.#diskError = notification.code;
       this.#transition('disk failed', this.#error);
     }
-    this.#owner.onNotification(this, notice);
+    this.#owner.onNotification(this, notification);
   }
 
   /** Runs a task of the broker in the pool. A reply to a thread that has exited is lost. */

@@ -408,7 +408,7 @@ export class Coordinator {
           for (const listener of this.#listeners) listener.brokerChanged?.(change);
         },
         onFailure: (handle, cause) => this.#handleFailure(handle, cause),
-        onNotification: (handle, notice) => this.#handleNotification(handle, notice),
+        onNotification: (handle, notification) => this.#handleNotification(handle, notification),
       },
       groups,
       transactions,
@@ -527,37 +527,37 @@ export class Coordinator {
     for (const listener of this.#listeners) listener.topicsChanged?.(shown, []);
   }
 
-  #handleNotification(handle: BrokerHandle, notice: BrokerNotification): void {
+  #handleNotification(handle: BrokerHandle, notification: BrokerNotification): void {
     const { id, incarnation } = handle;
-    switch (notice.type) {
+    switch (notification.type) {
       case 'disk-failed':
         void this.lifecycle.fence(id);
-        if (notice.code === 'ENOENT') this.#reportDirectoryLoss(this.#metadata.directoryLossFor(id));
+        if (notification.code === 'ENOENT') this.#reportDirectoryLoss(this.#metadata.directoryLossFor(id));
         break;
       case 'caught-up':
-        void this.#isr.expand(handle, notice.partition);
+        void this.#isr.expand(handle, notification.partition);
         break;
       case 'lagging':
-        void this.#isr.shrink(handle, notice.partition, notice.epoch, notice.followers);
+        void this.#isr.shrink(handle, notification.partition, notification.epoch, notification.followers);
         break;
       case 'client-disconnected': {
         const cause = new Error(
-          `it got an invalid message from this client, and closed the link: ${notice.reason}`,
+          `it got an invalid message from this client, and closed the link: ${notification.reason}`,
         );
         for (const listener of this.#listeners)
-          listener.clientDisconnected?.(notice.client, id, incarnation, cause);
+          listener.clientDisconnected?.(notification.client, id, incarnation, cause);
         break;
       }
       case 'warning':
-        this.warn(notice.message);
+        this.warn(notification.message);
         break;
       case 'recovering': {
-        const { type: _, ...progress } = notice;
+        const { type: _, ...progress } = notification;
         this.#options.onRecovery?.({ broker: id, ...progress });
         break;
       }
       default:
-        this.#corruptionReports.add(id, notice);
+        this.#corruptionReports.add(id, notification);
     }
   }
 }

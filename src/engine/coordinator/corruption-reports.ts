@@ -41,9 +41,9 @@ export class CorruptionReports {
     this.#deps = deps;
   }
 
-  add(broker: number, notice: Corruption | Uncompacted): void {
-    if (notice.type === 'compaction-failed') this.#reportUncompacted(broker, notice);
-    else this.#handling = this.#handling.then(() => this.#handleCorruption(broker, notice));
+  add(broker: number, notification: Corruption | Uncompacted): void {
+    if (notification.type === 'compaction-failed') this.#reportUncompacted(broker, notification);
+    else this.#handling = this.#handling.then(() => this.#handleCorruption(broker, notification));
   }
 
   #reportUncompacted(broker: number, { type: _, message, file, ...fault }: Uncompacted): void {

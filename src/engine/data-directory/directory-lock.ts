@@ -424,7 +424,7 @@ function lockedError(directory: string, conflict: Conflict): TidemarkError {
   if (state === 'silent') {
     return new TidemarkError(
       code,
-      `${inUse}, which shows no sign of life. It may only be paused, and could then write again: ${isElsewhere(other) ? 'this is a network file system' : 'its socket cannot be reached from this container'}, so nothing tells the difference. Make sure that the process has ended, and then delete ${join(directory, LOCK_NAME)}.`,
+      `${inUse}, which has stopped refreshing its lock. It may only be paused, and could then write again: ${isElsewhere(other) ? 'this is a network file system' : 'its socket cannot be reached from this container'}, so nothing tells the difference. Make sure that the process has ended, and then delete ${join(directory, LOCK_NAME)}.`,
     );
   }
   return new TidemarkError(code, `${inUse}. ${unreachableReason(other)}`);

@@ -42,8 +42,8 @@ export class HeldLock {
 
   /**
    * Throws a DiskError if another process has taken the directory. Call it before each write, and again
-   * before the write counts. It reads the lock once per LOCK_TRUST_MS, and a new holder does not touch the
-   * files for that long.
+   * before the write counts. It reads the lock once per LOCK_CHECK_INTERVAL_MS, and a new holder does not
+   * touch the files for that long.
    */
   readonly require = (): void => {
     const nowMs = sinceEpochMs(this.#clock.wallClock());

@@ -249,7 +249,7 @@ export class Voter {
     // The time is read before the events are taken, because reading it may put a 'resumed' event in front of
     // them.
     const nowMs = this.#setup.nowMs();
-    for (const event of this.#drainQueue()) this.#feed(event, nowMs);
+    for (const event of this.#drainQueue()) this.#stepNode(event, nowMs);
     if (hasToPersist(out) || out.persist.firstIndex !== undefined) {
       await this.#setup.store.persist(out.persist);
       if (this.#state === 'ended') return;
@@ -271,7 +271,7 @@ export class Voter {
     return events;
   }
 
-  #feed(event: QueuedEvent, nowMs: number): void {
+  #stepNode(event: QueuedEvent, nowMs: number): void {
     const { after } = event;
     if (event.kind === 'propose' && after !== undefined && after !== this.node.lastIndex) {
       this.#takeRequest(event.id)?.reject(new ProposalError('OVERTAKEN', false));

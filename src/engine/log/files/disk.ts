@@ -114,7 +114,7 @@ export function diskErrorHint({ code }: { readonly code: string }): string {
   switch (code) {
     case 'ENOSPC':
     case 'EDQUOT':
-      return 'Make room on the disk';
+      return 'Free some disk space';
     case 'EMFILE':
     case 'ENFILE':
       return 'Raise the limit';

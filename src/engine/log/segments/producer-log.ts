@@ -355,7 +355,7 @@ export class ProducerLog implements KnownProducers {
 
   #takeSnapshot(offset: number): void {
     try {
-      // From now on the states are known, and rolled() keeps a snapshot of each new segment.
+      // From now on the states are known, and onRoll() keeps a snapshot of each new segment.
       const { states } = this;
       this.#snapshots.add(offset, states.end <= offset ? states : this.#statesAt(offset));
     } catch (error) {

@@ -163,7 +163,7 @@ function ascends(values: readonly number[], min: number): boolean {
   return true;
 }
 
-/** Returns the index of the last of the ascending values that is not above `wanted`, or -1. */
+/** Returns the index of the last of the ascending values that is not above `target`, or -1. */
 function lastNotAbove(values: readonly number[], target: number): number {
   let low = -1;
   let high = values.length - 1;
