@@ -37,7 +37,7 @@ import {
   TRANSACTION_INDEX_SUFFIX,
 } from '../files/file-names.ts';
 import { encodeAborted } from '../segments/aborted-index.ts';
-import { scan } from '../segments/scan.ts';
+import { type ScanResult, scan } from '../segments/scan.ts';
 import { MAX_OFFSETS_PER_SEGMENT, SegmentIndex } from '../segments/segment-index.ts';
 import { BatchCleaner, type CleaningSettings, CompactedTransactions } from './compaction-batch.ts';
 import { KeyOffsets } from './compaction-keys.ts';
@@ -111,7 +111,6 @@ class Compaction {
   readonly #keys: KeyOffsets;
   readonly #transactions: CompactedTransactions;
   #fault: CompactionFault | undefined;
-  #isCorrupt = false;
   #bytesRead = 0;
   #bytesWritten = 0;
   #shouldStop = false;
@@ -122,6 +121,10 @@ class Compaction {
     this.#groups = groups;
     this.#keys = new KeyOffsets(job.maxMapBytes);
     this.#transactions = new CompactedTransactions(job.aborted);
+  }
+
+  get #isCorrupt(): boolean {
+    return this.#fault?.isCorruption === true;
   }
 
   /** Whether the job only merges small segments, because nothing is dirty. */
@@ -287,20 +290,17 @@ class Compaction {
     offset: number,
     end: number,
     visit: Visit,
-  ): { readonly position: number; readonly nextOffset: number } | undefined {
+  ): ScanResult | undefined {
     const maxBytes = Math.min(SLICE_BYTES, end - position);
-    const unreadable: { position: number; offset: number; message: string }[] = [];
-    const shrunk = (): { position: number; message: string } | undefined =>
-      file.size >= end
-        ? undefined
-        : { position: file.size, message: `${file.path} ends at byte ${file.size}, but had ${end} bytes.` };
+    const { path } = file;
+    let fault: CompactionFault | undefined;
     const result = scan(file, {
       position,
       offset,
       gapsAllowed: true,
       maxBytes,
       onBatch: (bytes, at, batchPosition) => {
-        if (this.#shouldStop || unreadable.length > 0) return;
+        if (this.#shouldStop || fault !== undefined) return;
         try {
           visit(bytes, at, batchPosition);
         } catch (error) {
@@ -308,26 +308,28 @@ class Compaction {
           if (!(error instanceof CorruptBatchError) && !(error instanceof UnsupportedCompressionError))
             throw error;
           const batchOffset = readBaseOffset(bytes, at);
-          const message = `${file.path}, byte ${batchPosition}, offset ${batchOffset}: ${error.message}`;
-          unreadable.push({ position: batchPosition, offset: batchOffset, message });
+          const message = `${path}, byte ${batchPosition}, offset ${batchOffset}: ${error.message}`;
+          fault = { path, position: batchPosition, offset: batchOffset, message, isCorruption: false };
         }
       },
     });
-    const corruption = this.#shouldStop || unreadable.length > 0 ? undefined : (result.fault ?? shrunk());
-    if (corruption === undefined && unreadable.length === 0) return result;
-    this.#isCorrupt = corruption !== undefined;
-    const { path } = file;
-    const isCorruption = this.#isCorrupt;
-    const fault = unreadable[0] ?? { ...corruption, offset: result.nextOffset };
-    this.#fault = {
-      path,
-      position: fault.position,
-      offset: fault.offset,
-      message: fault.message,
-      isCorruption,
-    };
+    if (!this.#shouldStop) fault ??= corruptionOf(file, result, end);
+    if (fault === undefined) return result;
+    this.#fault = fault;
     return undefined;
   }
+}
+
+/** Returns the fault of a scan, or one for a file that no longer reaches position `end`. */
+function corruptionOf(
+  { path, size }: DiskFile,
+  result: ScanResult,
+  end: number,
+): CompactionFault | undefined {
+  if (result.fault === undefined && size >= end) return undefined;
+  const { position = size, message = `${path} ends at byte ${size}, but had ${end} bytes.` } =
+    result.fault ?? {};
+  return { path, position, offset: result.nextOffset, message, isCorruption: true };
 }
 
 /**
