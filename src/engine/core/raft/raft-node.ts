@@ -23,38 +23,11 @@ import {
 } from './leader.ts';
 import { addVoter, removeVoter } from './membership.ts';
 import type { Message } from './messages.ts';
-import { checkedOptions, type RaftOptions } from './options.ts';
-import { assertInvariants, RaftState } from './raft-state.ts';
+import { assertInvariants, type RaftSetup, RaftState } from './raft-state.ts';
 import { onAppendResponse, onHeartbeatResponse } from './replication.ts';
 import { applyConfiguration, becomeFollower, restartElectionTimer } from './roles.ts';
 import { compact } from './storage.ts';
-import {
-  type Configuration,
-  type Entry,
-  type HardState,
-  isSameMember,
-  type Member,
-  type Role,
-  type Snapshot,
-} from './types.ts';
-
-export interface RaftNodeSetup {
-  readonly self: Member;
-  readonly options?: Partial<RaftOptions>;
-  /** Uniform over [0, 1). The node is deterministic given these numbers and the events. */
-  readonly random: () => number;
-  readonly nowMs: number;
-  /** The persisted state. Omit it for a new node. */
-  readonly hardState?: HardState | undefined;
-  readonly snapshot?: Snapshot | undefined;
-  readonly entries?: readonly Entry[];
-  /**
-   * The initial voters, which apply until a snapshot or an entry contains a configuration. Pass it only for
-   * directories that were created with the cluster. A replacement directory must be added as a new voter
-   * instead.
-   */
-  readonly bootstrap?: Configuration | undefined;
-}
+import { type Configuration, type Entry, isSameMember, type Member, type Role } from './types.ts';
 
 export interface PeerProgress {
   readonly member: Member;
@@ -70,18 +43,9 @@ export class RaftNode {
   readonly self: Member;
   readonly #state: RaftState;
 
-  constructor(setup: RaftNodeSetup) {
+  constructor(setup: RaftSetup) {
     this.self = setup.self;
-    this.#state = new RaftState({
-      self: setup.self,
-      options: checkedOptions(setup.options),
-      random: setup.random,
-      nowMs: setup.nowMs,
-      hardState: setup.hardState,
-      snapshot: setup.snapshot,
-      entries: setup.entries ?? [],
-      bootstrap: setup.bootstrap,
-    });
+    this.#state = new RaftState(setup);
     becomeFollower(this.#state, this.#state.term, undefined, newOutput());
     assertInvariants(this.#state);
   }

@@ -1,7 +1,7 @@
 // The whole state of a node. The other files change it, but only roles.ts changes `role`, `term` and `vote`.
 import { assert } from './assert.ts';
 import { ConfigurationHistory, emptyConfiguration, isVoter } from './configuration.ts';
-import type { RaftOptions } from './options.ts';
+import { checkedOptions, type RaftOptions } from './options.ts';
 import type { Progress } from './progress.ts';
 import { RaftLog } from './raft-log.ts';
 import type { Configuration, Entry, HardState, Member, Role, Snapshot } from './types.ts';
@@ -60,14 +60,20 @@ export interface Leadership {
 
 export interface RaftSetup {
   readonly self: Member;
-  readonly options: RaftOptions;
-  /** Uniform over [0, 1). */
+  readonly options?: Partial<RaftOptions>;
+  /** Uniform over [0, 1). The node is deterministic given these numbers and the events. */
   readonly random: () => number;
   readonly nowMs: number;
-  readonly hardState: HardState | undefined;
-  readonly snapshot: Snapshot | undefined;
-  readonly entries: readonly Entry[];
-  readonly bootstrap: Configuration | undefined;
+  /** The persisted state. Omit it for a new node. */
+  readonly hardState?: HardState | undefined;
+  readonly snapshot?: Snapshot | undefined;
+  readonly entries?: readonly Entry[];
+  /**
+   * The initial voters, which apply until a snapshot or an entry contains a configuration. Pass it only for
+   * directories that were created with the cluster. A replacement directory must be added as a new voter
+   * instead.
+   */
+  readonly bootstrap?: Configuration | undefined;
 }
 
 export class RaftState {
@@ -101,14 +107,15 @@ export class RaftState {
   nowMs: number;
 
   constructor(setup: RaftSetup) {
+    const { entries = [] } = setup;
     this.self = setup.self;
-    this.options = setup.options;
+    this.options = checkedOptions(setup.options);
     this.random = setup.random;
     this.nowMs = setup.nowMs;
-    this.log = new RaftLog(setup.snapshot, setup.entries);
+    this.log = new RaftLog(setup.snapshot, entries);
     const base = setup.snapshot?.configuration ?? setup.bootstrap ?? emptyConfiguration;
     this.configurations = new ConfigurationHistory(this.log.snapshotIndex, base);
-    for (const entry of setup.entries) {
+    for (const entry of entries) {
       if (entry.index > this.log.snapshotIndex) this.configurations.append(entry);
     }
     this.term = setup.hardState?.term ?? 0;
