@@ -1,6 +1,6 @@
 import type { ClusterConfigDescription } from '../../common/cluster-config.ts';
 import { isInternalTopic } from '../coordinator-partition.ts';
-import { type Acl, ANY, covers, type Operation, operationsOf, type ResourceType } from './acl.ts';
+import { type Acl, ANY, covers, type Operation, type ResourceType } from './acl.ts';
 
 export interface AuthorizerSettings {
   readonly superUsers: readonly string[];
@@ -87,10 +87,6 @@ export class Authorizer {
         resourceName !== ANY &&
         this.allows(principal, host, operation, type, resourceName),
     );
-  }
-
-  allowedOperations(principal: string, host: string, type: ResourceType, name: string): Operation[] {
-    return operationsOf[type].filter((operation) => this.allows(principal, host, operation, type, name));
   }
 
   #rulesFor(type: ResourceType, name: string): Acl[] {

@@ -23,6 +23,7 @@ const MIN_GAIN = 1e-6;
 
 interface Placement {
   readonly source: BalancedPartition;
+  /** The preferred leader comes first. */
   replicas: readonly number[];
   /** How much the partition adds to `leads` of each broker that holds it. */
   readonly leads: number;
@@ -134,7 +135,7 @@ class Plan {
     );
     for (const { disk, freeBytes } of brokers) this.#freeBytes.set(disk, freeBytes * USABLE_SPACE_SHARE);
     for (const placed of partitions)
-      for (const id of placed.replicas) addReplica(this.#brokers.get(id), placed, placed.source.bytes);
+      for (const id of placed.replicas) addReplica(this.#brokers.get(id), placed);
     const holders = [...this.#brokers.values()];
     this.#active = holders.filter(({ broker }) => broker.role === 'active');
     const moved = holders.filter(({ broker }) => broker.role !== 'down');
@@ -178,18 +179,9 @@ class Plan {
   }
 
   #isBalanced(limit: number): boolean {
-    return (
-      isBalanced(
-        this.#active.map(({ bytes }) => bytes),
-        limit,
-        0,
-      ) &&
-      isBalanced(
-        this.#active.map(({ leads }) => leads),
-        limit,
-        1,
-      )
-    );
+    const bytes = this.#active.map((broker) => broker.bytes);
+    const leads = this.#active.map((broker) => broker.leads);
+    return isBalanced(bytes, limit, 0) && isBalanced(leads, limit, 1);
   }
 
   /** Returns the move from one of `sources` that spreads the partition best over racks. Load breaks ties. */
@@ -329,7 +321,7 @@ class Plan {
     from.placed.delete(placed);
     from.bytes -= bytes;
     from.leads -= placed.leads;
-    addReplica(to, placed, bytes);
+    addReplica(to, placed);
     const use = (broker: BalancedBroker, change: number): void => {
       if (!replicas.includes(broker.id))
         this.#freeBytes.set(broker.disk, (this.#freeBytes.get(broker.disk) ?? 0) - change);
@@ -347,10 +339,10 @@ class Plan {
   }
 }
 
-function addReplica(holder: PlannedBroker | undefined, placed: Placement, bytes: number): void {
+function addReplica(holder: PlannedBroker | undefined, placed: Placement): void {
   if (holder === undefined) return;
   holder.placed.add(placed);
-  holder.bytes += bytes;
+  holder.bytes += placed.source.bytes;
   holder.leads += placed.leads;
 }
 
@@ -365,17 +357,12 @@ function sample(placed: ReadonlySet<Placement>): Placement[] {
   return sorted.filter((_, n) => n % stride === 0);
 }
 
-export interface ReplicaOrder {
-  /** The preferred leader comes first. */
-  replicas: readonly number[];
-}
-
 /**
  * Spreads preferred leaders evenly by reordering replicas, which copies nothing. If an overloaded broker
  * shares no partition with an underloaded one, leaderships shift along a chain of brokers.
  */
-function spreadLeaders(partitions: readonly ReplicaOrder[], brokers: readonly number[]): void {
-  const led = new Map(brokers.map((id) => [id, new Set<ReplicaOrder>()]));
+function spreadLeaders(partitions: readonly Placement[], brokers: readonly number[]): void {
+  const led = new Map(brokers.map((id) => [id, new Set<Placement>()]));
   for (const partition of partitions) {
     const leader = partition.replicas.find((id) => led.has(id));
     if (leader !== undefined) lead(partition, leader, led);
@@ -393,19 +380,19 @@ function spreadLeaders(partitions: readonly ReplicaOrder[], brokers: readonly nu
 }
 
 interface LeaderStep {
-  readonly partition: ReplicaOrder;
+  readonly partition: Placement;
   readonly from: number;
   readonly to: number;
 }
 
-function lead(partition: ReplicaOrder, leader: number, led: ReadonlyMap<number, Set<ReplicaOrder>>): void {
+function lead(partition: Placement, leader: number, led: ReadonlyMap<number, Set<Placement>>): void {
   led.get(leader)?.add(partition);
   if (partition.replicas[0] === leader) return;
   partition.replicas = [leader, ...partition.replicas.filter((id) => id !== leader)];
 }
 
 /** Finds the shortest path from a broker with many leaders to one that has at least two fewer. */
-function shortestPath(led: ReadonlyMap<number, ReadonlySet<ReplicaOrder>>): LeaderStep[] | undefined {
+function shortestPath(led: ReadonlyMap<number, ReadonlySet<Placement>>): LeaderStep[] | undefined {
   const size = (id: number): number => led.get(id)?.size ?? 0;
   const sources = [...led.keys()].sort((one, other) => size(other) - size(one));
   for (const source of sources) {

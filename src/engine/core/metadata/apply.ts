@@ -46,7 +46,7 @@ function invalidRecord(what: string): never {
   throw new Error(`metadata: a record does not fit the image, because this does not hold: ${what}`);
 }
 
-type Index = Map<number, IdSet>;
+type IndexName = 'held' | 'led';
 
 /** A mutable image. */
 class Draft {
@@ -58,8 +58,7 @@ class Draft {
    */
   readonly #ownLists = new Set<readonly number[]>();
   /** Changes to the two per-broker indexes, which build() merges. */
-  readonly #held: Index = new Map();
-  readonly #led: Index = new Map();
+  readonly #changed = { held: new Map<number, IdSet>(), led: new Map<number, IdSet>() };
 
   constructor(fields: ImageFields) {
     this.fields = { ...fields };
@@ -121,14 +120,14 @@ class Draft {
   }
 
   build(offset: number, term: number): MetadataImage {
-    const held = this.#merge(this.fields.held, this.#held);
-    const led = this.#merge(this.fields.led, this.#led);
+    const held = this.#merge('held');
+    const led = this.#merge('led');
     return new MetadataImage({ ...this.fields, held, led, offset, term });
   }
 
-  #merge(index: PersistentMap<number, IdSet>, changed: Index): PersistentMap<number, IdSet> {
-    let merged = index;
-    for (const [broker, ids] of changed) {
+  #merge(name: IndexName): PersistentMap<number, IdSet> {
+    let merged = this.fields[name];
+    for (const [broker, ids] of this.#changed[name]) {
       merged = ids.size === 0 ? merged.delete(broker, this.#owner) : merged.set(broker, ids, this.#owner);
     }
     return merged;
@@ -156,7 +155,7 @@ class Draft {
   }
 
   #removeBroker({ id }: BrokerRegistration): void {
-    if (this.#idsOf(this.#held, 'held', id).size > 0) invalidRecord(`broker ${id} has no replicas`);
+    if (this.#idsOf('held', id).size > 0) invalidRecord(`broker ${id} has no replicas`);
     this.fields.brokers = this.fields.brokers.delete(id, this.#owner);
     this.fields.brokerConfigs = this.fields.brokerConfigs.delete(id, this.#owner);
   }
@@ -203,8 +202,8 @@ class Draft {
   #removePartitions(topic: MetadataTopic, count: number): void {
     for (const id of topic.partitions.slice(count)) {
       const { replicas, leader } = this.#partition(id);
-      for (const broker of replicas) this.#removeFromIndex(this.#held, 'held', broker, id);
-      this.#removeFromIndex(this.#led, 'led', leader, id);
+      for (const broker of replicas) this.#removeFromIndex('held', broker, id);
+      this.#removeFromIndex('led', leader, id);
       this.fields.partitions = this.fields.partitions.delete(id, this.#owner);
     }
     this.#setTopic({ ...topic, partitions: topic.partitions.slice(0, count) });
@@ -279,12 +278,12 @@ class Draft {
     this.#check(partition);
     const { id, replicas, leader } = partition;
     if (replicas !== before?.replicas) {
-      for (const broker of before?.replicas ?? NONE) this.#removeFromIndex(this.#held, 'held', broker, id);
-      for (const broker of replicas) this.#addToIndex(this.#held, 'held', broker, id);
+      for (const broker of before?.replicas ?? NONE) this.#removeFromIndex('held', broker, id);
+      for (const broker of replicas) this.#addToIndex('held', broker, id);
     }
     if (leader !== before?.leader) {
-      if (before !== undefined) this.#removeFromIndex(this.#led, 'led', before.leader, id);
-      this.#addToIndex(this.#led, 'led', leader, id);
+      if (before !== undefined) this.#removeFromIndex('led', before.leader, id);
+      this.#addToIndex('led', leader, id);
     }
     this.fields.partitions = this.fields.partitions.set(id, partition, this.#owner);
   }
@@ -310,16 +309,16 @@ class Draft {
     if (lostDirectory !== null) invalidRecord(`partition ${id} with a leader is not lost`);
   }
 
-  #idsOf(index: Index, name: 'held' | 'led', broker: number): IdSet {
-    return index.get(broker) ?? this.fields[name].get(broker) ?? IdSet.empty;
+  #idsOf(name: IndexName, broker: number): IdSet {
+    return this.#changed[name].get(broker) ?? this.fields[name].get(broker) ?? IdSet.empty;
   }
 
-  #addToIndex(index: Index, name: 'held' | 'led', broker: number, id: number): void {
-    index.set(broker, this.#idsOf(index, name, broker).add(id, this.#owner));
+  #addToIndex(name: IndexName, broker: number, id: number): void {
+    this.#changed[name].set(broker, this.#idsOf(name, broker).add(id, this.#owner));
   }
 
-  #removeFromIndex(index: Index, name: 'held' | 'led', broker: number, id: number): void {
-    index.set(broker, this.#idsOf(index, name, broker).delete(id, this.#owner));
+  #removeFromIndex(name: IndexName, broker: number, id: number): void {
+    this.#changed[name].set(broker, this.#idsOf(name, broker).delete(id, this.#owner));
   }
 
   #addAcl({ type: _, ...acl }: AclRecord): void {

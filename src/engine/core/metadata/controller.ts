@@ -74,7 +74,8 @@ export function decide<Each extends Command>(
 ): Decision<ResultOf<Each>> {
   try {
     if (!Object.hasOwn(deciders, (command as Command | null)?.type ?? '')) throw unknownCommand(command);
-    if (image.clusterId === undefined && command.type !== 'create-cluster') throw noCluster();
+    if (image.clusterId === undefined && command.type !== 'create-cluster')
+      throw new TidemarkError('INVALID_ARGUMENT', 'There is no cluster yet. Create it first.');
     // The table's type guarantees that each function matches its command.
     const decider = deciders[command.type] as (...args: unknown[]) => Outcome<ResultOf<Each>>;
     return decider(image, command, context);
@@ -146,8 +147,4 @@ function unknownCommand(command: unknown): TidemarkError {
   const type = (command as { type?: unknown } | null)?.type;
   const known = Object.keys(deciders).join(', ');
   return new TidemarkError('INVALID_ARGUMENT', `There is no command ${show(type)}. Known: ${known}.`);
-}
-
-function noCluster(): TidemarkError {
-  return new TidemarkError('INVALID_ARGUMENT', 'There is no cluster yet. Create it first.');
 }

@@ -1,5 +1,4 @@
 import { show, TidemarkError } from '../../common/errors.ts';
-import type { ScramCredential } from '../../common/types.ts';
 import { type Acl, checkAcl, checkAclFilter, keyOfAcl, matchesFilter } from '../access/acl.ts';
 import type { AlterUser, CreateAcls, DeleteAcls, Outcome, ResultOf } from './commands.ts';
 import type { MetadataImage } from './image.ts';
@@ -42,10 +41,6 @@ export function alterUser(image: MetadataImage, { name, set, remove }: AlterUser
   }
   const replaced = [...remove, ...set.map(({ mechanism }) => mechanism)];
   const kept = before.filter(({ mechanism }) => !replaced.includes(mechanism));
-  const credentials = [...kept, ...set].sort(byMechanism);
+  const credentials = [...kept, ...set].sort((one, other) => (one.mechanism < other.mechanism ? -1 : 1));
   return { records: [{ type: 'user', name, credentials }], result: undefined };
-}
-
-function byMechanism(one: ScramCredential, other: ScramCredential): number {
-  return one.mechanism < other.mechanism ? -1 : 1;
 }

@@ -90,7 +90,8 @@ export function startCluster(
   });
   const epochs = new Map(registrations.map(({ id, epoch }) => [id, epoch]));
   const absent = image.brokers().filter(({ id, state }) => !epochs.has(id) && state !== 'fenced');
-  const records: (MetadataRecord | undefined)[] = [...registrations, ...absent.map(fenced)];
+  const fenced = absent.map((broker) => stateRecord({ ...broker, state: 'fenced' }));
+  const records: (MetadataRecord | undefined)[] = [...registrations, ...fenced];
   const leaderless: number[] = [];
   for (const partition of image.partitions()) {
     const found = command.found.get(partition.id) ?? [];
@@ -119,7 +120,7 @@ export function fenceBroker(
   const after = { ...before, state: 'fenced' } as const;
   return {
     records: defined([
-      before.state === 'fenced' ? undefined : fenced(before),
+      before.state === 'fenced' ? undefined : stateRecord(after),
       ...reconcileAll(image.partitionsOn(broker), new Eligibility(image, context, after)),
     ]),
     result: undefined,
@@ -231,10 +232,6 @@ function withDirectory(
   return { update: { isr: isr.filter((id) => id !== broker), lostDirectory }, lost };
 }
 
-interface UpdateAtStart extends PartitionUpdate {
-  readonly leader: number;
-}
-
 /** Elects a partition's leader at startup, from the recovered logs. */
 function updateAtStart(
   image: MetadataImage,
@@ -242,7 +239,7 @@ function updateAtStart(
   starting: readonly BrokerIdentity[],
   found: readonly RecoveredReplica[],
   isUncleanAllowed: boolean,
-): UpdateAtStart {
+): PartitionUpdate & { readonly leader: number } {
   let before = partition;
   const lost: number[] = [];
   for (const { broker, directoryId } of starting) {
@@ -279,10 +276,6 @@ function* reconcileAll(
   eligibility: Eligibility,
 ): Generator<MetadataRecord | undefined, void> {
   for (const partition of partitions) yield eligibility.change(partition, eligibility.reconcile(partition));
-}
-
-function fenced({ id, epoch }: BrokerRegistration): BrokerStateRecord {
-  return { type: 'broker-state', id, epoch, state: 'fenced' };
 }
 
 function stateRecord({ id, epoch, state }: BrokerRegistration): BrokerStateRecord {

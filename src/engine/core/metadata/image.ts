@@ -159,7 +159,8 @@ export class MetadataImage {
 
   /** The access rules, in an order that does not depend on their history. */
   acls(): Acl[] {
-    return inKeyOrder(this.fields.acls);
+    const { acls } = this.fields;
+    return [...acls.keys()].sort().map((key) => acls.get(key) as Acl);
   }
 
   /** The partitions with a replica on this broker. */
@@ -240,10 +241,6 @@ function recordOf(from: MetadataPartition): MetadataRecord {
     ...(from.missing === 0 ? undefined : { missing: from.missing }),
     ...(from.lostDirectory === null ? undefined : { lostDirectory: from.lostDirectory }),
   };
-}
-
-function inKeyOrder<T>(map: PersistentMap<string, T>): T[] {
-  return [...map.keys()].sort().map((key) => map.get(key) as T);
 }
 
 /** Sorts properties by name, so that equal configurations have equal text. */

@@ -42,9 +42,9 @@ function propertyOf(
 
 /** Validates properties and normalizes their values, such as numeric strings to numbers. */
 export function parseConfig(given: Overrides | undefined, base: TopicConfig): ConfigValues {
-  const accepted = checked(given, base);
+  const accepted: ConfigValues = checked(given, base);
   const names = Object.keys(given ?? {}).filter((name) => given?.[name] !== undefined);
-  return pick(names, accepted);
+  return sortedConfig(Object.fromEntries(names.map((name) => [name, accepted[name]])));
 }
 
 /** Returns the overrides after a change. Removing a property that is not set is allowed. */
@@ -79,9 +79,4 @@ function checkRemoved(name: string, set: Overrides | undefined, base: TopicConfi
 
 function checked(given: Overrides | undefined, base: TopicConfig | undefined): TopicConfig {
   return topicConfig(given as TopicConfigInput | undefined, base);
-}
-
-function pick(names: readonly string[], accepted: TopicConfig): ConfigValues {
-  const values: ConfigValues = accepted;
-  return sortedConfig(Object.fromEntries(names.map((name) => [name, values[name]])));
 }
