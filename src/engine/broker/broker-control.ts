@@ -66,16 +66,13 @@ export class BrokerControl {
       case 'leader-and-isr':
         return broker.applyLeaderAndIsr(request.partitions);
       case 'lead':
-        broker.lead(request.assignments);
-        return undefined;
+        return broker.lead(request.assignments);
       case 'admit':
         return broker.admit(request.partition, request.epoch, request.follower);
       case 'peer-joined':
-        broker.addPeer(request.addresses, request.port);
-        return undefined;
+        return broker.addPeer(request.addresses, request.port);
       case 'peer-left':
-        broker.removePeer(request.broker);
-        return undefined;
+        return broker.removePeer(request.broker);
       case 're-replicate':
         return broker.reReplicate(request.partition);
       case 'delete-records':
@@ -93,26 +90,21 @@ export class BrokerControl {
       case 'listen-for-processes':
         return broker.messages.listenForProcesses(request.path, request.secret);
       case 'renew-keys':
-        broker.messages.renewKeys(request.tls);
-        return undefined;
+        return broker.messages.renewKeys(request.tls);
       case 'endpoints':
-        broker.messages.advertise(request.endpoints);
-        return undefined;
+        return broker.messages.advertise(request.endpoints);
       case 'attach':
-        broker.attach(
+        return broker.attach(
           new ClientLink(broker, request.client, new MemoryPipe(broker.arena, request.addresses, 'broker')),
         );
-        return undefined;
       case 'detach':
-        broker.detach(request.client);
-        return undefined;
+        return broker.detach(request.client);
       case 'inspect':
         return inspectReplica(broker, request.partition, request.offset, request.maxBytes);
       case 'measure':
         return measure(broker, process.memoryUsage());
       case 'metadata':
-        heartbeat.storeMetadata(request.offset);
-        return undefined;
+        return heartbeat.storeMetadata(request.offset);
       case 'inject-disk-fault':
         return broker.injectDiskFault(request.condition);
       case 'close':

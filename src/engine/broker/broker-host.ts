@@ -1,6 +1,5 @@
 import type { Kernels } from '../../../native-free/kernels/index.ts';
 import type { BrokerEndpoint, ScramCredential } from '../common/types.ts';
-import type { SteadyClock } from '../common/wall-time.ts';
 import type { Replica } from '../core/replication/replica.ts';
 import type { Disk } from '../log/files/disk.ts';
 import type { Clock } from '../platform/ports.ts';
@@ -98,8 +97,6 @@ export interface PeerLink {
 /** The broker as its extension sees it, such as the coordinators of groups and queues. */
 export interface BrokerHost extends HandlerHost {
   readonly clock: Clock;
-  /** The clock for times that are stored, or were read from storage. */
-  readonly steadyClock: SteadyClock;
   readonly arena: ArenaView;
   readonly metrics: Meters;
   /** Deletes the records before `offset` on this leader and its followers. -1 means the HWM. */
@@ -140,7 +137,7 @@ export interface BrokerContext
 export interface BrokerEnvironment {
   readonly clock: Clock;
   /** Makes the names of deleted directories unique. */
-  newUuid(): string;
+  readonly newUuid: () => string;
   /** Returns an in-memory disk if there is no log directory. */
   openDisk(logDir: BrokerLogDir | undefined): Disk;
   /** Wakes the broker's own thread. */

@@ -55,7 +55,6 @@ export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<
   const environment: BrokerEnvironment = {
     clock: systemClock,
     wake,
-    // platform/uuid.ts would load node:crypto, which slows down the start of the thread.
     newUuid: () => crypto.randomUUID(),
     openDisk: (logDir) => {
       if (logDir === undefined) return new MemoryDisk();

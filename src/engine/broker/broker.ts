@@ -201,7 +201,7 @@ export class Broker implements BrokerHost {
     this.appendOwn = appends.appendOwn;
     this.produce = appends.produce;
     this.peerMessages = catchUp.messages;
-    this.messages = new Messages(this, data, environment, () => this.wake());
+    this.messages = new Messages(this, data, environment, context.wake);
     this.#stopTicking = this.clock.every(TICK_INTERVAL_MS, this.#tick);
   }
 

@@ -12,6 +12,8 @@ import type {
 } from './broker-host.ts';
 import type { ProcessLinks } from './process-links.ts';
 
+type Settings = MessageSettings & { readonly cluster: ClusterHandle };
+
 const THREAD_HOST = 'thread ';
 const NO_EXTENSION = 'This broker serves only the log.';
 
@@ -23,7 +25,7 @@ export function isStaleHost(clientHost: string, startId: string): boolean {
 /** Passes requests to the broker's extension, which is loaded on first use to keep start-up fast. */
 export class Messages {
   readonly #broker: BrokerHost;
-  readonly #settings: MessageSettings & { readonly cluster: ClusterHandle };
+  readonly #settings: Settings;
   readonly #environment: BrokerEnvironment;
   readonly #wake: () => void;
   #extension: BrokerExtension | undefined;
@@ -31,12 +33,7 @@ export class Messages {
   #metadata: Promise<BrokerMetadataCache> | undefined;
   #processes: ProcessLinks | undefined;
 
-  constructor(
-    broker: BrokerHost,
-    settings: MessageSettings & { readonly cluster: ClusterHandle },
-    environment: BrokerEnvironment,
-    wake: () => void,
-  ) {
+  constructor(broker: BrokerHost, settings: Settings, environment: BrokerEnvironment, wake: () => void) {
     this.#broker = broker;
     this.#settings = settings;
     this.#environment = environment;
@@ -121,13 +118,8 @@ export class Messages {
   }
 
   async #load(): Promise<BrokerExtension | undefined> {
-    const newUuid = (): string => this.#environment.newUuid();
-    this.#extension = await this.#environment.loadExtension?.(
-      this.#broker,
-      this.#settings,
-      newUuid,
-      this.#wake,
-    );
+    const { loadExtension, newUuid } = this.#environment;
+    this.#extension = await loadExtension?.(this.#broker, this.#settings, newUuid, this.#wake);
     return this.#extension;
   }
 

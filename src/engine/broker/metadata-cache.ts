@@ -20,12 +20,12 @@ import type { BrokerMetadataCache } from './broker-host.ts';
 export class ThreadMetadataCache implements BrokerMetadataCache {
   clusterId = '';
   config: ClusterConfigDescription = {};
+  brokers: ReadonlyMap<number, BrokerEndpoint> = new Map();
   readonly topics = new Map<string, TopicInfo>();
   partitionCount = 0;
   authorizer = new Authorizer([], authorizerSettings({}));
   readonly #channel: AttachClient;
   readonly #namesById = new Map<string, string>();
-  #brokers: ReadonlyMap<number, BrokerEndpoint> = new Map();
   /** Notifications that arrive before the initial view, which may already contain their changes. */
   #buffered: TopicNotification[] | undefined = [];
 
@@ -44,16 +44,8 @@ export class ThreadMetadataCache implements BrokerMetadataCache {
     }
   }
 
-  get brokers(): ReadonlyMap<number, BrokerEndpoint> {
-    return this.#brokers;
-  }
-
   advertise(endpoints: readonly BrokerEndpoint[]): void {
-    this.#setBrokers(endpoints);
-  }
-
-  #setBrokers(endpoints: readonly BrokerEndpoint[]): void {
-    this.#brokers = new Map(endpoints.map((endpoint) => [endpoint.id, endpoint]));
+    this.brokers = new Map(endpoints.map((endpoint) => [endpoint.id, endpoint]));
   }
 
   topicById(id: string): TopicInfo | undefined {
@@ -103,8 +95,7 @@ export class ThreadMetadataCache implements BrokerMetadataCache {
     this.clusterId = clusterId;
     this.config = config;
     this.#setAccess(access);
-    this.#setBrokers(brokers);
-    for (const name of this.topics.keys()) this.#remove(name);
+    this.advertise(brokers);
     for (const topic of topics) this.#put(topic);
     const buffered = this.#buffered ?? [];
     this.#buffered = undefined;

@@ -43,21 +43,16 @@ export type ReadonlyPartitionTable = Omit<PartitionTable, `store${string}` | 'be
 
 export class PartitionTable {
   readonly #arena: ArenaView;
-  readonly #chunks: number[];
+  readonly #chunks: number[] = [];
 
   constructor(arena: ArenaView, chunks: readonly number[]) {
     this.#arena = arena;
-    this.#chunks = [];
-    for (const address of chunks) this.addChunk(address);
-  }
-
-  addChunk(address: number): void {
-    this.#chunks.push(address / 4);
+    this.extendTo(chunks);
   }
 
   /** Adds new chunks. The list only ever grows at its end. */
   extendTo(chunks: readonly number[]): void {
-    for (const address of chunks.slice(this.#chunks.length)) this.addChunk(address);
+    for (const address of chunks.slice(this.#chunks.length)) this.#chunks.push(address / 4);
   }
 
   get chunkCount(): number {

@@ -17,10 +17,11 @@ import {
   readProducerId,
   readRecordCount,
 } from '../../log/batch/record-batch.ts';
-import type { FetchResponse, PartitionFetch } from '../../shared/client-requests.ts';
 import {
+  type FetchResponse,
   type ListOffsetsRequest,
   type ListOffsetsResponse,
+  type PartitionFetch,
   TIMESTAMP,
 } from '../../shared/client-requests.ts';
 import type { FetchClient, HandlerHost } from './handler-host.ts';
@@ -112,7 +113,7 @@ function readCommitted(
   offset: number,
   maxBytes: number,
   stableEnd: number,
-  verifyCrc = false,
+  verifyCrc: boolean,
 ): { readonly extent: Extent | undefined; readonly aborted: readonly AbortedRecords[] } {
   const extent = log.read(offset, maxBytes, stableEnd, verifyCrc);
   if (extent === undefined) return { extent, aborted: NONE_ABORTED };

@@ -16,6 +16,7 @@ import type { RequestTimes } from '../meters.ts';
 export interface HandlerHost {
   readonly id: number;
   readonly clock: Pick<Clock, 'nowMs' | 'schedule' | 'wallClock'>;
+  /** The clock for times that are stored, or were read from storage. */
   readonly steadyClock: SteadyClock;
   readonly metrics: Pick<Metrics, 'count'> & { readonly requests: RequestTimes };
   /** Undefined if the logs are in memory. */

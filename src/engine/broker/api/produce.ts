@@ -185,11 +185,7 @@ function hashRecords({ bytes, at, end }: BatchSlice): string | undefined {
  * Returns the error code for an invalid batch. Some codes blame the producer, which is only right if the
  * checksum matches. Otherwise the batch was corrupted in transit.
  */
-function errorCodeOf(
-  host: HandlerHost,
-  fault: BatchFault,
-  { bytes, at, length }: Pick<InboundBatch, 'bytes' | 'at' | 'length'>,
-): ErrorCode {
+function errorCodeOf(host: HandlerHost, fault: BatchFault, { bytes, at, length }: InboundBatch): ErrorCode {
   switch (fault) {
     case BatchFault.HEADER_TRUNCATED:
     case BatchFault.BODY_TRUNCATED:

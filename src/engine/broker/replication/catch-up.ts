@@ -79,7 +79,7 @@ export class CatchUp {
   readonly #fetching = new Map<number, Set<Replica>>();
   /** Leaders whose last response did not reach the end of every log. */
   readonly #leadersAhead = new Set<number>();
-  /** When #isReading last became true. */
+  /** When #isBehind last became true. */
   #behindSinceMs = 0;
   /** Leaders with a request in flight. */
   readonly #inFlight = new Set<number>();
@@ -115,11 +115,8 @@ export class CatchUp {
    * Connects to a broker that has joined or restarted. `port` is undefined if it has already stopped again.
    */
   connect(peer: number, port: Port | undefined): void {
-    this.#ports.get(peer)?.close();
-    this.#ports.delete(peer);
+    this.#closePort(peer);
     if (!this.#fetching.has(peer)) this.#fetching.set(peer, new Set());
-    this.#inFlight.delete(peer);
-    this.messages.onPeerLost(peer);
     if (port === undefined) return;
     this.#ports.set(peer, port);
     port.on('message', (received) => {
@@ -137,12 +134,16 @@ export class CatchUp {
   }
 
   disconnect(peer: number): void {
+    this.#closePort(peer);
+    this.#fetching.delete(peer);
+    this.#server.remove(peer);
+  }
+
+  #closePort(peer: number): void {
     this.#ports.get(peer)?.close();
     this.#ports.delete(peer);
-    this.#fetching.delete(peer);
     this.#inFlight.delete(peer);
     this.messages.onPeerLost(peer);
-    this.#server.remove(peer);
   }
 
   /** Repeats the fetch, because a network partition may have dropped the request or its response. */
@@ -317,12 +318,12 @@ export class CatchUp {
     // The replica may have left the partition since the request.
     if (replica?.info.replicas.includes(replica.brokerId) !== true) return 'done';
     try {
-      const wasUnproven = replica.source === 'unverified';
+      const wasUnverified = replica.source === 'unverified';
       const step = handleFetchResponse(replica, leader, result);
       if (step === 'ignore') return 'done';
       // Invalidate the published LEO before the log is truncated.
-      if (!wasUnproven && replica.source === 'unverified') this.#host.invalidateLeo(replica);
-      if (step === 'restarted' || (wasUnproven && replica.source !== 'unverified'))
+      if (!wasUnverified && replica.source === 'unverified') this.#host.invalidateLeo(replica);
+      if (step === 'restarted' || (wasUnverified && replica.source !== 'unverified'))
         this.#host.validateLeo(replica);
       // The log may have been truncated. Publish its LEO, because an unclean election compares LEOs.
       if (step === 'refetch') {
@@ -375,15 +376,13 @@ export class CatchUp {
     if (bytes === undefined) return true;
     this.#chargeThrottle(replica, bytes.length);
     const { log } = replica;
-    let isValid = true;
-    for (let at = 0; at < bytes.length && isValid; ) {
+    for (let at = 0; at < bytes.length; ) {
       const isWellFormed = checkBatch(bytes, at, bytes.length - at, bytes.length) === 0;
       const length = isWellFormed ? batchBytes(bytes, at) : 0;
       const isAhead = isWellFormed && readBaseOffset(bytes, at) > log.leo && !isCompacted(replica.config);
       if (!isWellFormed || isAhead || !matchesCrc(bytes, at)) {
         this.#context.metrics.count('corruptFrames');
-        isValid = false;
-        continue;
+        return false;
       }
       // A batch that begins below the LEO was requested from its middle: the replica already has all of it.
       if (readBaseOffset(bytes, at) >= log.leo) {
@@ -392,7 +391,7 @@ export class CatchUp {
       }
       at += length;
     }
-    return isValid;
+    return true;
   }
 
   /**

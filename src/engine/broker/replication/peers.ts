@@ -87,21 +87,11 @@ export class Peers {
     return this.#network.areLinked(this.#context.id, id);
   }
 
-  get(id: number): Readonly<Peer> | undefined {
-    return this.#byId.get(id);
-  }
-
   /** Returns the partition table of this broker or of a peer. */
   tableOf(id: number): ReadonlyPartitionTable {
     const table = id === this.#context.id ? this.#context.table : this.#byId.get(id)?.table;
     if (table === undefined) throw new Error(`broker ${this.#context.id} does not know broker ${id}`);
     return table;
-  }
-
-  /** Returns the peer, unless a network partition separates the two. */
-  #linked(id: number): Peer | undefined {
-    const peer = this.#byId.get(id);
-    return peer?.isLinked === true ? peer : undefined;
   }
 
   /** Adds a broker that has joined, or replaces one that has restarted. */
@@ -202,7 +192,8 @@ export class Peers {
   /** A follower's LEO, or -1 if it has not been published under the partition's current epoch. */
   readonly leoOf = (brokerId: number, partitionId: number): number => {
     const { epoch } = (this.#context.replicas[partitionId] as Replica).info;
-    return this.#linked(brokerId)?.table.loadLeoIn(epoch, partitionId) ?? -1;
+    const peer = this.#byId.get(brokerId);
+    return peer?.isLinked === true ? peer.table.loadLeoIn(epoch, partitionId) : -1;
   };
 
   /**
@@ -388,7 +379,7 @@ class FollowerReads {
   readonly #progress: ProgressRow;
   readonly #replicas = new Set<Replica>();
   /** Leaders for which this broker has set the flag. */
-  readonly #flagged = new Set<number>();
+  #flagged = new Set<number>();
 
   constructor(progress: ProgressRow, refreshHwm: (replica: Replica) => void) {
     this.#refreshHwm = refreshHwm;
@@ -429,7 +420,6 @@ class FollowerReads {
     for (const { info } of this.#replicas) if (info.leader !== -1) leaders.add(info.leader);
     for (const leader of this.#flagged) if (!leaders.has(leader)) this.#progress.storeReaders(leader, 0);
     for (const leader of leaders) if (!this.#flagged.has(leader)) this.#progress.storeReaders(leader, 1);
-    this.#flagged.clear();
-    for (const leader of leaders) this.#flagged.add(leader);
+    this.#flagged = leaders;
   }
 }

@@ -87,12 +87,10 @@ export class BrokerCheckpoints {
   async #read(): Promise<void> {
     const disk = this.#disk;
     const isMarked = disk.list('').includes(CLEAN_SHUTDOWN_FILE);
-    const recoveryPoints = this.#load('recoveryPoints');
-    const logStarts = this.#load('logStarts');
-    const highWatermarks = this.#load('highWatermarks');
+    const areValid = [this.#load('recoveryPoints'), this.#load('logStarts'), this.#load('highWatermarks')];
     this.#load('cleanedOffsets');
     // Without valid tables it is unknown where the logs should end, so they are scanned.
-    this.isClean = isMarked && ![recoveryPoints, logStarts, highWatermarks].includes('corrupt');
+    this.isClean = isMarked && !areValid.includes(false);
     const closed = this.isClean ? readWhole(disk, CLOSED_LOGS_FILE) : undefined;
     if (closed !== undefined) {
       const [{ decodeClosedLogs }] = await this.#loadClosedLogModules();
@@ -106,17 +104,17 @@ export class BrokerCheckpoints {
   }
 
   /**
-   * Loads a table. A corrupt one counts as missing, because tables only save time: the logs contain the same
-   * facts.
+   * Loads a table, and returns false if it is corrupt. It then counts as missing, because tables only save time: the
+   * logs contain the same facts.
    */
-  #load(name: TableName): 'valid' | 'corrupt' | 'missing' {
+  #load(name: TableName): boolean {
     try {
       const entries = readDecoded(this.#disk, FILES[name], decodeOffsets);
       for (const { topic, partition, offset } of entries ?? [])
         this[name].set(partitionDirectory(topic, partition), offset);
-      return entries === undefined ? 'missing' : 'valid';
+      return true;
     } catch (error) {
-      if (error instanceof CheckpointError) return 'corrupt';
+      if (error instanceof CheckpointError) return false;
       throw error;
     }
   }
@@ -135,8 +133,8 @@ export class BrokerCheckpoints {
     this.#closed.delete(directory);
     // Tables that were restored from a copy belong to another shutdown.
     if (closed.topicId !== topicId || closed.leo !== this.recoveryPoints.get(directory)) return undefined;
-    const [, { matchesStamp: isUntouched }] = await this.#loadClosedLogModules();
-    return { log: closed, isUnchanged: isUntouched(root, closed) };
+    const [, { matchesStamp }] = await this.#loadClosedLogModules();
+    return { log: closed, isUnchanged: matchesStamp(root, closed) };
   }
 
   /**

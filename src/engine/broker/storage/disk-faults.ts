@@ -28,8 +28,13 @@ export function injectDiskFault(disk: Disk, clock: Clock, condition: DiskConditi
   }
   const state: InjectedDiskFault = { clock, condition };
   injectedFaults.set(disk, state);
-  const { open, list, makeDirectory, rename, remove, syncDirectory, syncDirectoryLater } =
-    originalMethods(disk);
+  const open = disk.open.bind(disk);
+  const list = disk.list.bind(disk);
+  const makeDirectory = disk.makeDirectory.bind(disk);
+  const rename = disk.rename.bind(disk);
+  const remove = disk.remove.bind(disk);
+  const syncDirectory = disk.syncDirectory.bind(disk);
+  const syncDirectoryLater = disk.syncDirectoryLater.bind(disk);
   const openFile: Disk['open'] = (path, mode) => {
     if (state.condition !== 'full' || mode === undefined) return open(path, mode);
     try {
@@ -68,18 +73,6 @@ export function injectDiskFault(disk: Disk, clock: Clock, condition: DiskConditi
   disk.syncDirectoryLater = async (path) => {
     await applyFaultAsync(state, 'sync directory', disk.locate(path));
     await syncDirectoryLater(path);
-  };
-}
-
-function originalMethods(disk: Disk): Omit<Disk, 'isVolatile' | 'isPersistent' | 'locate'> {
-  return {
-    open: disk.open.bind(disk),
-    list: disk.list.bind(disk),
-    makeDirectory: disk.makeDirectory.bind(disk),
-    rename: disk.rename.bind(disk),
-    remove: disk.remove.bind(disk),
-    syncDirectory: disk.syncDirectory.bind(disk),
-    syncDirectoryLater: disk.syncDirectoryLater.bind(disk),
   };
 }
 

@@ -135,7 +135,7 @@ export class DurableLogs {
 /** A replica in a group, and the offset up to which the group's sync makes it durable. */
 interface GroupMember {
   readonly replica: Replica;
-  readonly restarts: number;
+  readonly truncations: number;
   end: number;
 }
 
@@ -182,7 +182,7 @@ export class GroupCommit {
     if (this.#state !== 'idle' || this.#waiting.size === 0) return;
     this.#state = 'syncing';
     const online = [...this.#waiting].filter(({ state }) => state === 'online');
-    const group = online.map((replica) => ({ replica, restarts: replica.truncations, end: 0 }));
+    const group = online.map((replica) => ({ replica, truncations: replica.truncations, end: 0 }));
     this.#waiting.clear();
     const synced = syncAll(group);
     this.#group = synced.catch(() => undefined);
@@ -209,8 +209,8 @@ export class GroupCommit {
   #complete(group: readonly GroupMember[]): void {
     if (this.#state === 'closed') return;
     this.#state = 'idle';
-    for (const { replica, restarts, end } of group) {
-      if (replica.truncations === restarts) this.#onDurable(replica, end);
+    for (const { replica, truncations, end } of group) {
+      if (replica.truncations === truncations) this.#onDurable(replica, end);
       // The log was truncated during the sync, which may therefore not cover what was written since.
       else if (replica.state === 'online' && replica.log.written > replica.durableEnd) this.add(replica);
     }

@@ -163,7 +163,7 @@ export class LogCompactor {
   async #compact(candidate: Candidate): Promise<void> {
     const { log, plan, replica } = candidate;
     const { files } = this.#deps;
-    const { truncations: restarts } = replica;
+    const { truncations } = replica;
     const held = new HeldSegments(files, log, plan.segments);
     try {
       const result = await this.#runJob(candidate, held);
@@ -171,7 +171,7 @@ export class LogCompactor {
       const isSwapped = await swapIn(files.disk, log.directory, result.groups, held);
       // If the log was truncated in the meantime, what was written since is dirty, though it may lie below
       // `cleanedTo`.
-      if (isSwapped && replica.truncations === restarts && result.cleanedTo > log.cleanedTo) {
+      if (isSwapped && replica.truncations === truncations && result.cleanedTo > log.cleanedTo) {
         log.cleanedTo = result.cleanedTo;
         await this.#deps.saveCleaned();
       }
@@ -208,11 +208,13 @@ export class LogCompactor {
       if (error instanceof DiskError && error.code === 'ENOENT' && !held.isIntact) return undefined;
       this.#giveUp(log);
       const { message } = error as Error;
-      const place = { file: log.directory, position: 0, fromOffset: candidate.plan.firstDirtyOffset };
-      this.#report(candidate, error instanceof DiskError ? error.code : message, {
-        ...place,
+      const fault = {
+        file: log.directory,
+        position: 0,
+        fromOffset: candidate.plan.firstDirtyOffset,
         message,
-      });
+      };
+      this.#report(candidate, error instanceof DiskError ? error.code : message, fault);
       return undefined;
     }
   }

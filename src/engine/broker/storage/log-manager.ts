@@ -364,13 +364,13 @@ export class LogManager {
  * A few small segments are quick to scan, and retention may drop them before the next start: storing them
  * saves little.
  */
-function isWorthStoring({ unstored: waiting, config }: SegmentLog): boolean {
-  const bytes = waiting.reduce((sum, segment) => sum + segment.bytes, 0);
+function isWorthStoring({ unstored, config }: SegmentLog): boolean {
+  const bytes = unstored.reduce((sum, segment) => sum + segment.bytes, 0);
   const enoughBytes = Math.min(
     INDEX_THRESHOLD_BYTES,
     INDEX_THRESHOLD_FULL_SEGMENTS * config['segment.bytes'],
   );
-  return bytes >= enoughBytes || waiting.length >= INDEX_THRESHOLD_SEGMENTS;
+  return bytes >= enoughBytes || unstored.length >= INDEX_THRESHOLD_SEGMENTS;
 }
 
 /** How many logs each check covers, round-robin. One takes microseconds, but there may be thousands. */

@@ -42,7 +42,7 @@ export class LogScrubber {
   #running: Promise<void> | undefined;
   #current: { readonly log: SegmentLog; readonly abort: AbortController } | undefined;
   #cancelPause: (() => void) | undefined;
-  #state: 'open' | 'closed' = 'open';
+  #isClosed = false;
 
   constructor(context: BrokerContext, deps: ScrubberDeps) {
     this.#context = context;
@@ -52,7 +52,7 @@ export class LogScrubber {
 
   /** Checks the segments that are due, unless a check is in progress. Busy logs are checked later. */
   start(isBusy: (log: SegmentLog) => boolean): void {
-    if (this.#running !== undefined || this.#cancelPause !== undefined || this.#state === 'closed') return;
+    if (this.#running !== undefined || this.#cancelPause !== undefined || this.#isClosed) return;
     this.#running = this.#checkNext(isBusy)
       .catch((error) => {
         this.#deps.logs.handleError(error);
@@ -60,7 +60,7 @@ export class LogScrubber {
       })
       .then((hasMore) => {
         this.#running = undefined;
-        if (hasMore && this.#state === 'open') this.#scheduleNext(isBusy);
+        if (hasMore && !this.#isClosed) this.#scheduleNext(isBusy);
       });
   }
 
@@ -70,7 +70,7 @@ export class LogScrubber {
   }
 
   async close(): Promise<void> {
-    this.#state = 'closed';
+    this.#isClosed = true;
     this.#cancelPause?.();
     this.#current?.abort.abort();
     await this.#running;
@@ -103,8 +103,7 @@ export class LogScrubber {
       this.#schedule.markChecked(segment, this.#context.clock.nowMs());
       const isUnchanged = log.segmentAt(path) === segment && segment.bytes === bytes;
       if (fault === undefined || !isUnchanged || replica.state !== 'online') return true;
-      const { position, offset: fromOffset, message } = fault;
-      corruptSegments.report(replica, segment, { position, fromOffset, message });
+      corruptSegments.report(replica, segment, { ...fault, fromOffset: fault.offset });
       return true;
     } catch (error) {
       // This segment is still due, and others may be due too.

@@ -21,7 +21,7 @@ export class ReplicaRemoval {
   /** Directories to empty, one after the other. */
   readonly #waiting: string[] = [];
   #emptying: Promise<void> | undefined;
-  #state: 'open' | 'closed' = 'open';
+  #isClosed = false;
 
   constructor(logs: DurableLogs, logManager: LogManager, loader: ReplicaLoader) {
     this.#logs = logs;
@@ -88,7 +88,7 @@ export class ReplicaRemoval {
 
   /** Stops the removal, and leaves the rest to the next start. */
   async close(): Promise<void> {
-    this.#state = 'closed';
+    this.#isClosed = true;
     await this.#emptying;
   }
 
@@ -121,7 +121,7 @@ export class ReplicaRemoval {
       try {
         for (const name of disk.list(next)) {
           await this.#loader.environment.clock.yieldToEventLoop();
-          if (this.#state === 'closed') return;
+          if (this.#isClosed) return;
           disk.remove(`${next}/${name.replace(/\/$/, '')}`);
         }
         disk.remove(next);

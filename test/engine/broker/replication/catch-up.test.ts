@@ -92,9 +92,10 @@ test('a follower that does not come back to the ring in time is not waited for, 
     for (let n = 0; n < 30; n++) brokers.append(partition, 1, 100_000);
     assert.is(leader.isThrottled, true);
     clock.advance(MAX_THROTTLE_MS);
-    const before = { ...leader.peers.get(2) };
+    const peers = () => leader.peers.all.map((peer) => ({ ...peer }));
+    const before = peers();
     assert.is(leader.isThrottled, false);
-    assert.equal({ ...leader.peers.get(2) }, before);
+    assert.equal(peers(), before);
   });
 });
 
