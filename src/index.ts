@@ -63,6 +63,7 @@ export type {
 } from './engine/common/status-types.ts';
 export type {
   Acks,
+  BackoffOptions,
   Compression,
   DecodedHeader,
   Durability,
@@ -74,6 +75,7 @@ export type {
   RecordInput,
   RecordPlace,
   ReplicaBytes,
+  SendOptions,
 } from './engine/common/types.ts';
 export type { Acl, AclFilter, Operation } from './engine/core/access/acl.ts';
 export type {
@@ -110,7 +112,6 @@ export type { Job } from './queue/client/job.ts';
 export type { Queue } from './queue/client/queue.ts';
 export type {
   AttemptOptions,
-  BackoffOptions,
   CompletedJob,
   FailedJob,
   JobInput,
@@ -126,7 +127,6 @@ export type {
   RescheduleOptions,
   ScheduleOptions,
   ScheduleRule,
-  SendOptions,
   StoredJob,
   WorkerEvents,
 } from './queue/client/types.ts';

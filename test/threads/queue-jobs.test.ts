@@ -232,6 +232,8 @@ test('a job that cannot be sent aborts its transaction', () =>
     for (const call of wrong) {
       const sent = producer.transaction((tx) => {
         tx.sendJob(queue, 'good');
+        // @ts-expect-error The options are checked even with an explicit type argument.
+        void (() => tx.sendJob<unknown>(queue, 'never sent', { delay: 1 }));
         tx.sendJob(...(call as [typeof queue, unknown])).catch(() => undefined);
       });
       await assertRejected(sent, call[1] === undefined ? 'INVALID_RECORD' : 'INVALID_ARGUMENT');

@@ -28,6 +28,43 @@ export interface RecordPlace {
   readonly offset: number;
 }
 
+/**
+ * The pause doubles with each failed attempt, from `baseMs` up to `maxMs`. Each is shortened at random, by up
+ * to a half.
+ */
+export interface BackoffOptions {
+  /** Default 1,000. */
+  readonly baseMs?: number;
+  /** Default 300,000: five minutes. */
+  readonly maxMs?: number;
+}
+
+/** Options for sending a job, with a queue or in a transaction. */
+export interface SendOptions {
+  /** The job waits at least this long before a worker gets it. */
+  readonly delayMs?: number;
+  /** From 0, the default, to 9. Jobs of a higher priority pass all others that wait. */
+  readonly priority?: number;
+  /** Jobs of a key stay in one partition, and in their order if the queue is opened with `orderBy: 'key'`. */
+  readonly key?: string;
+  /**
+   * Names the job: if one with the same name was sent within the last `dedupeMs`, and not deleted, this one
+   * is dropped, and `send` resolves to the id of the other.
+   */
+  readonly dedupeId?: string;
+  /** Default 300,000: five minutes. At most a day. */
+  readonly dedupeMs?: number;
+  /**
+   * How often the job is tried. Default for this and the next two: the options of the queue that processes
+   * it.
+   */
+  readonly attempts?: number;
+  /** The pause after a failed attempt. */
+  readonly backoff?: BackoffOptions;
+  /** How long an attempt may take. */
+  readonly timeoutMs?: number;
+}
+
 export type Acks = 0 | 1 | 'all';
 /**
  * Which transactional records a reader gets. 'read_committed': only those of committed transactions, and

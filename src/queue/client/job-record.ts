@@ -4,10 +4,9 @@
 import { encodeValue, type ValueEncoder } from '../../engine/client/serializers.ts';
 import { partitionOfKey } from '../../engine/client/topic-sender.ts';
 import { TidemarkError } from '../../engine/common/errors.ts';
-import type { ReadRecord, RecordInput, RecordPlace } from '../../engine/common/types.ts';
+import type { ReadRecord, RecordInput, RecordPlace, SendOptions } from '../../engine/common/types.ts';
 import { ATTEMPT_HEADERS, attemptHeaders } from './attempt-settings.ts';
 import { attemptSettingsOf } from './queue-options.ts';
-import type { SendOptions } from './types.ts';
 
 const DEDUPE_MS = 300_000;
 const PRIORITY_HEADER = 'tidemark-priority';

@@ -14,11 +14,11 @@ import {
   MAX_JOB_LEASE_MS,
   MAX_JOB_PRIORITY,
 } from '../../engine/common/limits.ts';
+import type { BackoffOptions, SendOptions } from '../../engine/common/types.ts';
 import { JobState } from '../protocol/queues.ts';
 import type { AttemptSettings } from './attempt-settings.ts';
 import type {
   AttemptOptions,
-  BackoffOptions,
   JobInput,
   PeekOptions,
   ProcessOptions,
@@ -28,7 +28,6 @@ import type {
   RequestOptions,
   RescheduleOptions,
   ScheduleOptions,
-  SendOptions,
 } from './types.ts';
 
 const ATTEMPTS = 5;

@@ -4,7 +4,7 @@ import { BaseProducer } from '../../engine/client/producer.ts';
 import type { Session } from '../../engine/client/session.ts';
 import { isQueue } from '../../engine/common/config.ts';
 import { show, TidemarkError } from '../../engine/common/errors.ts';
-import type { RecordInput, RecordPlace } from '../../engine/common/types.ts';
+import type { RecordInput, RecordPlace, SendOptions } from '../../engine/common/types.ts';
 import { checkNewTopicName } from '../../engine/core/metadata/topic-name.ts';
 import { systemClock } from '../../engine/platform/clock.ts';
 import { pause } from '../../engine/platform/timers.ts';
@@ -43,7 +43,6 @@ import type {
   RescheduleOptions,
   ScheduleOptions,
   ScheduleRule,
-  SendOptions,
   StoredJob,
 } from './types.ts';
 import { QueueWorker } from './worker.ts';

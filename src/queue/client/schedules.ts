@@ -8,7 +8,7 @@ import {
   TidemarkError,
 } from '../../engine/common/errors.ts';
 import { packageModule } from '../../engine/common/package-files.ts';
-import type { RecordInput } from '../../engine/common/types.ts';
+import type { RecordInput, SendOptions } from '../../engine/common/types.ts';
 import {
   later,
   msBetween,
@@ -22,7 +22,7 @@ import type { Clock } from '../../engine/platform/ports.ts';
 import { JobOutcome, JobState } from '../protocol/queues.ts';
 import { isSameJob } from './job-record.ts';
 import type { JobBrowser, ListedJob } from './listing.ts';
-import type { ScheduleOptions, ScheduleRule, SendOptions } from './types.ts';
+import type { ScheduleOptions, ScheduleRule } from './types.ts';
 
 /** Headers with the name of a job's schedule, and with the time for which the job was sent. */
 const SCHEDULE_HEADER = 'tidemark-schedule';

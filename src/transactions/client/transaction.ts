@@ -1,6 +1,6 @@
 import type { BaseProducer } from '../../engine/client/producer.ts';
 import { show, TidemarkError } from '../../engine/common/errors.ts';
-import type { RecordInput, RecordPlace } from '../../engine/common/types.ts';
+import type { RecordInput, RecordPlace, SendOptions } from '../../engine/common/types.ts';
 import type { TransactionalId } from './transactional-id.ts';
 
 /** The part of a producer that a queue uses. @internal */
@@ -21,10 +21,10 @@ export interface GroupReader {
 }
 
 /** A queue to which a transaction can send jobs. */
-export interface JobQueue<J, Options> {
-  send(value: J, options?: Options): Promise<string>;
+export interface JobQueue<J> {
+  send(value: J, options?: SendOptions): Promise<string>;
   /** @internal */
-  sendIn(writer: JobWriter, value: J, options?: Options): Promise<string>;
+  sendIn(writer: JobWriter, value: J, options?: SendOptions): Promise<string>;
 }
 
 /** Writes the records of one transaction: readers of committed records see all of them, or none. */
@@ -60,11 +60,7 @@ export class Transaction<V = Uint8Array | string> {
    * Sends a job, with the options of `queue.send`. Resolves to its id. Workers get the job once the
    * transaction is committed. A delay counts from this call.
    */
-  sendJob<J, Options = object>(
-    queue: JobQueue<J, Options>,
-    value: J,
-    options?: Readonly<Options>,
-  ): Promise<string> {
+  sendJob<J>(queue: JobQueue<J>, value: J, options?: SendOptions): Promise<string> {
     return this.#call(async () => {
       if (typeof queue?.sendIn !== 'function')
         throw new TidemarkError(
