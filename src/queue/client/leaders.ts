@@ -10,6 +10,7 @@ import type { Link } from '../../engine/client/link.ts';
 import { decodeRecords } from '../../engine/client/record-decoding.ts';
 import type { Session } from '../../engine/client/session.ts';
 import { responseError, TidemarkError } from '../../engine/common/errors.ts';
+import { DEFAULT_ADMIN_TIMEOUT_MS } from '../../engine/common/limits.ts';
 import type { PartitionInfo, ReadRecord } from '../../engine/common/types.ts';
 import { nowMs, systemClock } from '../../engine/platform/clock.ts';
 import { pause } from '../../engine/platform/timers.ts';
@@ -33,23 +34,22 @@ export function partitionsByLeader(
 }
 
 /**
- * Sends a request to the leader of a partition, and retries during leader changes until `timeoutMs` has
+ * Sends a request to the leader of a partition, and retries during leader changes until the timeout has
  * elapsed. Rejects at once if disk failures have left the partition without a leader, as `send` does.
  */
 export async function requestFromLeader<T>(
   session: Session,
   queue: string,
   partition: number,
-  send: (link: Link, info: PartitionInfo) => Promise<T>,
-  timeoutMs: number,
+  send: (link: Link) => Promise<T>,
 ): Promise<T> {
-  const endMs = nowMs() + timeoutMs;
+  const endMs = nowMs() + DEFAULT_ADMIN_TIMEOUT_MS;
   session.hold();
   try {
     for (;;) {
       session.requireOpen();
       try {
-        return await send(...linkTo(session, queue, partition));
+        return await send(linkTo(session, queue, partition));
       } catch (error) {
         const isLasting = session.metadata.known(queue)?.partitions[partition]?.failure !== undefined;
         if (!(error instanceof TidemarkError) || !error.retriable || isLasting || nowMs() >= endMs)
@@ -62,13 +62,13 @@ export async function requestFromLeader<T>(
   }
 }
 
-function linkTo(session: Session, queue: string, partition: number): [Link, PartitionInfo] {
+function linkTo(session: Session, queue: string, partition: number): Link {
   const info = session.metadata.known(queue)?.partitions[partition];
   if (info === undefined) throw deletedTopic(queue);
   requireLeader(info);
   const link = session.link(info.leader);
   if (link === undefined) throw leaderStopped(info);
-  return [link, info];
+  return link;
 }
 
 export function noQueue(topic: string): TidemarkError {

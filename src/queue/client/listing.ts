@@ -1,7 +1,7 @@
 import type { Serializer } from '../../engine/client/serializers.ts';
 import type { Session } from '../../engine/client/session.ts';
 import { show, TidemarkError } from '../../engine/common/errors.ts';
-import { DEFAULT_ADMIN_TIMEOUT_MS, DEFAULT_REQUEST_TIMEOUT_MS } from '../../engine/common/limits.ts';
+import { DEFAULT_REQUEST_TIMEOUT_MS } from '../../engine/common/limits.ts';
 import type { ReadRecord, RecordPlace } from '../../engine/common/types.ts';
 import { sinceEpochMs } from '../../engine/common/wall-time.ts';
 import type { Message, Partially } from '../../rpc/protocol/schema/types.ts';
@@ -127,31 +127,20 @@ export class JobBrowser {
    * Gives these jobs an outcome, which is one of JobOutcome. Resolves to the number of jobs that had not been
    * started or changed meanwhile.
    */
-  async settle(
-    jobs: readonly ListedJob[],
-    outcome: number,
-    reason: string | null = null,
-    plan: RescheduleOptions = {},
-  ): Promise<number> {
+  async settle(jobs: readonly ListedJob[], outcome: number, plan: RescheduleOptions = {}): Promise<number> {
     let settled = 0;
     for (const partition of new Set(jobs.map(({ record }) => record.partition))) {
       const ofPartition = jobs.filter(({ record }) => record.partition === partition);
       const runs = ofPartition.map(({ record: { offset }, attempt, reason: last }) => {
-        const kept = outcome === JobOutcome.RELEASE ? last : reason;
+        const kept = outcome === JobOutcome.RELEASE ? last : null;
         return { firstOffset: offset, lastOffset: offset, attempt, outcome, reason: kept, ...plan };
       });
       const request = { topic: this.#queue, partitions: [{ partition, jobs: runs }] };
-      settled += await requestFromLeader(
-        this.#session,
-        this.#queue,
-        partition,
-        async (link) => {
-          const { partitions } = await link.request(settleJobs, request, REQUEST_OPTIONS);
-          requireServed(this.#queue, partitions[0]);
-          return partitions[0].jobErrorCodes.filter((code) => code === 0).length;
-        },
-        DEFAULT_ADMIN_TIMEOUT_MS,
-      );
+      settled += await requestFromLeader(this.#session, this.#queue, partition, async (link) => {
+        const { partitions } = await link.request(settleJobs, request, REQUEST_OPTIONS);
+        requireServed(this.#queue, partitions[0]);
+        return partitions[0].jobErrorCodes.filter((code) => code === 0).length;
+      });
     }
     return settled;
   }
@@ -161,7 +150,7 @@ export class JobBrowser {
     checkJobId(id);
     const { job } = await this.#lookUp(id);
     if (job === undefined) return false;
-    return (await this.settle([job], JobOutcome.RESCHEDULE, null, { delayMs, priority })) === 1;
+    return (await this.settle([job], JobOutcome.RESCHEDULE, { delayMs, priority })) === 1;
   }
 
   /** Gives an outcome to jobs in these states: to all of them, or to those with these ids. */
@@ -218,17 +207,11 @@ export class JobBrowser {
 
   #request(pending: RequestedPartition, state: number, maxJobs: number): Promise<PartitionJobs> {
     const request = { topic: this.#queue, state, maxJobs, partitions: [pending] };
-    return requestFromLeader(
-      this.#session,
-      this.#queue,
-      pending.partition,
-      async (link) => {
-        const { partitions } = await link.request(listJobs, request, REQUEST_OPTIONS);
-        requireServed(this.#queue, partitions[0]);
-        return partitions[0];
-      },
-      DEFAULT_ADMIN_TIMEOUT_MS,
-    );
+    return requestFromLeader(this.#session, this.#queue, pending.partition, async (link) => {
+      const { partitions } = await link.request(listJobs, request, REQUEST_OPTIONS);
+      requireServed(this.#queue, partitions[0]);
+      return partitions[0];
+    });
   }
 }
 

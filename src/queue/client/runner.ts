@@ -7,10 +7,6 @@ const SLICE_MS = 5;
 /** How much work is prefetched: more than a round trip to a broker takes, and too little to be noticeable. */
 const PREFETCH_MS = 50;
 
-export interface RunnerOptions {
-  readonly concurrency: number;
-}
-
 /** What the runner asks of its worker. */
 export interface RunnerHost<T> {
   timeoutMs(task: T): number;
@@ -33,7 +29,7 @@ export interface RunnerHost<T> {
  *   closed    paused for good
  */
 export class Runner<T> {
-  readonly #options: RunnerOptions;
+  readonly #concurrency: number;
   readonly #host: RunnerHost<T>;
   readonly #clock: Clock;
   readonly #pace = new Pace();
@@ -48,8 +44,8 @@ export class Runner<T> {
   #isBeginning = false;
   #onIdle: (() => void) | undefined;
 
-  constructor(options: RunnerOptions, host: RunnerHost<T>, clock: Clock) {
-    this.#options = options;
+  constructor(concurrency: number, host: RunnerHost<T>, clock: Clock) {
+    this.#concurrency = concurrency;
     this.#host = host;
     this.#clock = clock;
     this.#timer = new DeadlineTimer(clock, () => this.#expire());
@@ -66,8 +62,8 @@ export class Runner<T> {
   /** How many tasks it would take now. */
   get capacity(): number {
     if (this.#state !== 'running') return 0;
-    const ahead = this.#pace.measure(this.#clock.nowMs(), this.#options.concurrency);
-    return Math.max(0, this.#options.concurrency + ahead - this.running - this.waiting);
+    const ahead = this.#pace.measure(this.#clock.nowMs(), this.#concurrency);
+    return Math.max(0, this.#concurrency + ahead - this.running - this.waiting);
   }
 
   add(tasks: readonly T[]): void {
@@ -126,7 +122,7 @@ export class Runner<T> {
   }
 
   get #canBegin(): boolean {
-    return this.#state === 'running' && this.waiting > 0 && this.running < this.#options.concurrency;
+    return this.#state === 'running' && this.waiting > 0 && this.running < this.#concurrency;
   }
 
   #begin(): void {
@@ -149,7 +145,7 @@ export class Runner<T> {
     }
     this.#isBeginning = false;
     if (this.waiting === 0 && this.running === 0) this.#rest();
-    if (this.running < this.#options.concurrency) this.#host.onCapacity();
+    if (this.running < this.#concurrency) this.#host.onCapacity();
   }
 
   readonly #continue = (): void => {

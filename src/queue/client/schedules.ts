@@ -192,7 +192,7 @@ export class Schedules {
         // A job that has failed waits for its next attempt.
         if (job.attempt > 0) continue;
         const delayMs = Math.max(0, msBetween(this.#clock.wallClock(), dueOf(job.record)));
-        await this.#host.listing.settle([job], JobOutcome.RESCHEDULE, null, { delayMs });
+        await this.#host.listing.settle([job], JobOutcome.RESCHEDULE, { delayMs });
       }
       this.#wait(schedule, next);
     } catch {

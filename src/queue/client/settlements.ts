@@ -25,11 +25,6 @@ export interface SettlementsHost {
 
 type SettledPartition = Message<typeof settleJobs.response.fields>['partitions'][number];
 
-interface RunsOfPartition {
-  readonly partition: number;
-  readonly jobs: readonly Run[];
-}
-
 /** Jobs of consecutive offsets with the same outcome travel as one. */
 interface Run {
   readonly settlements: Settlement[];
@@ -68,8 +63,6 @@ export class Settlements {
   #failures = 0;
   #failingSinceMs = Number.POSITIVE_INFINITY;
   #open = 0;
-  /** Set for good once the jobs are gone. */
-  #over: TidemarkError | undefined;
   #onEmpty: (() => void)[] = [];
 
   constructor(host: SettlementsHost) {
@@ -77,10 +70,6 @@ export class Settlements {
   }
 
   add(settlement: Settlement): void {
-    if (this.#over !== undefined) {
-      settlement.onSettled?.(this.#over);
-      return;
-    }
     if (this.#open++ === 0) this.#host.session.hold();
     this.#wait(settlement);
     if (this.#isFlushScheduled) return;
@@ -97,12 +86,6 @@ export class Settlements {
     if (this.#open === 0) return;
     this.#flush();
     await new Promise<void>((resolve) => this.#onEmpty.push(resolve));
-  }
-
-  /** Fails all outcomes, because the jobs are gone. */
-  end(error: TidemarkError): void {
-    this.#over = error;
-    for (const settlement of this.#take([...this.#waiting.keys()])) this.#end(settlement, error);
   }
 
   /** Sends what waits, after a pause or a change of leaders. */
@@ -150,8 +133,16 @@ export class Settlements {
     this.#inFlight.add(leader);
     try {
       requireLeader(infos[partitions[0]]);
-      const runs = Array.from(sent, ([partition, jobs]) => ({ partition, jobs }));
-      const responses = await this.#request(leader, runs);
+      const { session, topic, worker } = this.#host;
+      const request = {
+        topic,
+        worker,
+        partitions: Array.from(sent, ([partition, jobs]) => ({ partition, jobs })),
+      };
+      const options = { timeoutMs: DEFAULT_REQUEST_TIMEOUT_MS };
+      const { partitions: responses } = await session
+        .requireLink(leader)
+        .request(settleJobs, request, options);
       this.#inFlight.delete(leader);
       for (const response of responses) this.#onResponse(sent.get(response.partition) ?? [], response);
     } catch (error) {
@@ -159,13 +150,6 @@ export class Settlements {
       for (const runs of sent.values()) this.#failed(runs, error as TidemarkError);
     }
     if (this.#isBlocked && this.#failures === 0) this.#flush();
-  }
-
-  async #request(leader: number, partitions: RunsOfPartition[]): Promise<readonly SettledPartition[]> {
-    const { session, topic, worker } = this.#host;
-    const options = { timeoutMs: DEFAULT_REQUEST_TIMEOUT_MS };
-    const request = { topic, worker, partitions };
-    return (await session.requireLink(leader).request(settleJobs, request, options)).partitions;
   }
 
   #onResponse(runs: readonly Run[], { errorCode, jobErrorCodes }: SettledPartition): void {
@@ -221,10 +205,6 @@ export class Settlements {
   #failed(runs: readonly Run[], error: TidemarkError): void {
     const { session, topic, warn } = this.#host;
     const settlements = runs.flatMap((run) => run.settlements);
-    if (this.#over !== undefined) {
-      for (const settlement of settlements) this.#end(settlement, this.#over);
-      return;
-    }
     const now = nowMs();
     this.#failingSinceMs = Math.min(this.#failingSinceMs, now);
     const isOver = now - this.#failingSinceMs >= session.deliveryTimeoutMs;

@@ -90,7 +90,7 @@ export class QueueWorker<V = unknown, R = unknown> extends EventEmitter<WorkerEv
       expired: (held: HeldJob) => this.#expired(held),
       onCapacity: () => this.#requestJobs(),
     };
-    this.#runner = new Runner({ concurrency: options.concurrency }, runnerHost, systemClock);
+    this.#runner = new Runner(options.concurrency, runnerHost, systemClock);
     this.#listener = {
       tick: () => undefined,
       topicsChanged: () => this.#topicsChanged(),

@@ -18,7 +18,7 @@ function setUp(handler: Handler, { concurrency = 1, timeoutMs = 1_000 } = {}) {
     onCapacity: () => undefined,
   };
   return {
-    runner: new Runner<string>({ concurrency }, host, clock),
+    runner: new Runner<string>(concurrency, host, clock),
     clock,
     reports,
   };

@@ -26,7 +26,7 @@ function setUp() {
       async *pages() {
         yield jobs as unknown as ListedJob[];
       },
-      async settle(settled: readonly unknown[], outcome: number, _reason: unknown, { delayMs = 0 } = {}) {
+      async settle(settled: readonly unknown[], outcome: number, { delayMs = 0 } = {}) {
         for (const job of jobs.filter((each) => settled.includes(each))) {
           if (outcome === JobOutcome.REMOVE) jobs.splice(jobs.indexOf(job), 1);
           else job.endsMs = clock.nowMs() + delayMs;
