@@ -504,8 +504,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   async #attach(threadId: number): Promise<ThreadAttachment> {
     const { attachments, arena, module } = this.#coordinator;
     const attachment = await attachments.attach(threadId);
-    const { settings } = this.#session;
-    return { memory: arena.memory, module, attachment, settings };
+    return { memory: arena.memory, module, attachment, deliveryTimeoutMs: this.#session.deliveryTimeoutMs };
   }
 
   #topicResponse(name: string): TopicResponse {

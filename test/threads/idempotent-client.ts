@@ -68,7 +68,7 @@ export class IdempotentClient {
       names: () => Promise.resolve([]),
       newProducerId: () => channel.request('producer-id', undefined) as Promise<NewProducer>,
     };
-    session = new LocalSession(directory, { deliveryTimeoutMs: 2_000 });
+    session = new LocalSession(directory, 2_000);
     session.useMemory(new ArenaView(memory), module, attachment);
     const producer = before?.producer ?? (await directory.newProducerId());
     const client = new IdempotentClient(channel, session, attachment.client, producer);

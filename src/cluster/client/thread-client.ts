@@ -1,5 +1,5 @@
 import { types } from 'node:util';
-import { LocalSession, type ThreadSettings } from '../../engine/client/local/local-session.ts';
+import { LocalSession } from '../../engine/client/local/local-session.ts';
 import type { Session } from '../../engine/client/session.ts';
 import { TidemarkError } from '../../engine/common/errors.ts';
 import { findKernels } from '../../engine/common/package-files.ts';
@@ -56,7 +56,7 @@ export interface ThreadAttachment {
   readonly memory: WebAssembly.Memory;
   readonly module: WebAssembly.Module;
   readonly attachment: Attachment;
-  readonly settings: ThreadSettings;
+  readonly deliveryTimeoutMs: number;
 }
 
 function requireShared(handle: ClusterHandle): void {
@@ -105,13 +105,12 @@ export async function attach(handle: ClusterHandle, rack: string | undefined): P
     );
   };
   try {
-    const { memory, module, attachment, settings } = (await channel.request(
+    const { memory, module, attachment, deliveryTimeoutMs } = (await channel.request(
       'attach',
       channel.threadId,
     )) as ThreadAttachment;
     clientId = attachment.client;
-    const metadata = metadataOver(channel, topics);
-    session = new LocalSession(metadata, settings, rack);
+    session = new LocalSession(metadataOver(channel, topics), deliveryTimeoutMs, rack);
     session.useMemory(new ArenaView(memory), module, attachment);
     client = new ThreadClient(session, channel, topics, clientId);
     for (const apply of pendingNotifications) apply();

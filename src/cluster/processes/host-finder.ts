@@ -90,7 +90,7 @@ export class HostFinder implements ClientMetadata {
 
   private constructor(settings: FinderSettings) {
     this.#settings = settings;
-    this.session = new LocalSession(this, settings, settings.rack);
+    this.session = new LocalSession(this, settings.deliveryTimeoutMs, settings.rack);
   }
 
   /** Resolves when there is a host. */

@@ -61,9 +61,8 @@ export abstract class Session {
   readonly #listeners = new Set<SessionListener>();
   /** The number of producers and reads with work that no link knows of yet. */
   #holders = 0;
-  /** Whether the client or the cluster was closed. Valid once the session is closed. */
-  #closed: Closed = 'cluster';
-  #state: 'open' | 'closed' = 'open';
+  /** Whether the client or the cluster was closed. Undefined while the session is open. */
+  #closed: Closed | undefined;
 
   constructor(deliveryTimeoutMs: number, rack: string | undefined) {
     this.deliveryTimeoutMs = deliveryTimeoutMs;
@@ -111,11 +110,11 @@ export abstract class Session {
   protected async disconnect(): Promise<void> {}
 
   get isOpen(): boolean {
-    return this.#state === 'open';
+    return this.#closed === undefined;
   }
 
   requireOpen(): void {
-    if (!this.isOpen) throw closedError(this.#closed);
+    if (this.#closed !== undefined) throw closedError(this.#closed);
   }
 
   /** Like link(), but throws if the broker is not running. */
@@ -183,10 +182,6 @@ export abstract class Session {
     this.#listeners.delete(listener);
   }
 
-  protected get holders(): number {
-    return this.#holders;
-  }
-
   /** Keeps the event loop alive until release(). */
   hold(): void {
     this.#holders++;
@@ -209,8 +204,7 @@ export abstract class Session {
 
   /** Fails pending requests with `error`. Resolves when the connection has closed. */
   async close(what: Closed, error = requestAbortedError(what)): Promise<void> {
-    if (this.#state === 'open') {
-      this.#state = 'closed';
+    if (this.isOpen) {
       this.#closed = what;
       for (const listener of this.#listeners) listener.ended(error);
       this.fail(error);

@@ -12,11 +12,6 @@ import type { Link, RequestLink } from '../link.ts';
 import { type ClientMetadata, type CoordinatedKind, Session } from '../session.ts';
 import { BrokerLink } from './broker-link.ts';
 
-/** Settings that the clients in all threads of the cluster's process share. */
-export interface ThreadSettings {
-  readonly deliveryTimeoutMs: number;
-}
-
 /** What a session needs to reach brokers in its own process. */
 interface SharedMemory {
   readonly arena: ArenaView;
@@ -39,16 +34,14 @@ interface Linked {
  * until that process becomes the host.
  */
 export class LocalSession extends Session {
-  readonly settings: ThreadSettings;
   readonly metadata: ClientMetadata;
   readonly #linked = new Map<number, Linked>();
   /** Maps each broker to the incarnation that its shared-memory link belongs to. */
   readonly #incarnations = new Map<number, number>();
   #memory: SharedMemory | undefined;
 
-  constructor(metadata: ClientMetadata, { deliveryTimeoutMs }: ThreadSettings, rack?: string) {
+  constructor(metadata: ClientMetadata, deliveryTimeoutMs: number, rack?: string) {
     super(deliveryTimeoutMs, rack);
-    this.settings = { deliveryTimeoutMs };
     this.metadata = metadata;
   }
 
