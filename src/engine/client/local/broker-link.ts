@@ -125,13 +125,10 @@ export class BrokerLink implements Link {
     fail: (error: TidemarkError) => void,
   ): () => void {
     const expiresAtMs = this.#now() + request.waitMs + request.timeoutMs;
-    return this.#submit({ expiresAtMs, onRecords: onResponse, fail }, (correlation) => {
-      const at = this.#requests.reserve(FETCH_BYTES, REQUEST_FETCH);
-      if (at === -1) return false;
-      encodeFetch(this.#pipe.outgoing, at, correlation, request);
-      this.#send(FETCH_BYTES);
-      return true;
-    });
+    const pending = { expiresAtMs, onRecords: onResponse, fail };
+    return this.#submit(pending, REQUEST_FETCH, FETCH_BYTES, (at, correlation) =>
+      encodeFetch(this.#pipe.outgoing, at, correlation, request),
+    );
   }
 
   offsetForTime(
@@ -140,13 +137,10 @@ export class BrokerLink implements Link {
     fail: (error: TidemarkError) => void,
   ): () => void {
     const expiresAtMs = this.#now() + request.timeoutMs;
-    return this.#submit({ expiresAtMs, onOffsets: onResponse, fail }, (correlation) => {
-      const at = this.#requests.reserve(LIST_OFFSETS_BYTES, REQUEST_LIST_OFFSETS);
-      if (at === -1) return false;
-      encodeListOffsets(this.#pipe.outgoing, at, correlation, request);
-      this.#send(LIST_OFFSETS_BYTES);
-      return true;
-    });
+    const pending = { expiresAtMs, onOffsets: onResponse, fail };
+    return this.#submit(pending, REQUEST_LIST_OFFSETS, LIST_OFFSETS_BYTES, (at, correlation) =>
+      encodeListOffsets(this.#pipe.outgoing, at, correlation, request),
+    );
   }
 
   /**
@@ -165,13 +159,9 @@ export class BrokerLink implements Link {
     const expiresAtMs = this.#now() + timeoutMs;
     return new Promise((resolve, fail) => {
       const onMessage = (response: Buffer): void => resolve(api.decodeResponse(response, version));
-      this.#submit({ expiresAtMs, onMessage, fail }, (correlation) => {
-        const at = this.#requests.reserve(length, REQUEST_MESSAGE);
-        if (at === -1) return false;
-        encodeMessage(this.#pipe.outgoing, at, correlation, coordinatorPartition, bytes);
-        this.#send(length);
-        return true;
-      });
+      this.#submit({ expiresAtMs, onMessage, fail }, REQUEST_MESSAGE, length, (at, correlation) =>
+        encodeMessage(this.#pipe.outgoing, at, correlation, coordinatorPartition, bytes),
+      );
     });
   }
 
@@ -209,16 +199,24 @@ export class BrokerLink implements Link {
   }
 
   /** Sends a request, now or once there is capacity. The returned function cancels it. */
-  #submit(pending: PendingRequest, write: (correlation: number) => boolean): () => void {
+  #submit(
+    pending: PendingRequest,
+    kind: number,
+    length: number,
+    encode: (at: number, correlation: number) => void,
+  ): () => void {
     const correlation = this.#nextCorrelation();
     const { expiresAtMs, fail } = pending;
     const waiting: WaitingRequest = {
       expiresAtMs,
       fail,
       write: () => {
-        const isWritten = write(correlation);
-        if (isWritten) this.#pending.set(correlation, pending);
-        return isWritten;
+        const at = this.#requests.reserve(length, kind);
+        if (at === -1) return false;
+        encode(at, correlation);
+        this.#send(length);
+        this.#pending.set(correlation, pending);
+        return true;
       },
     };
     if (this.#failure !== undefined) fail(this.#failure);
