@@ -18,7 +18,6 @@ import { TRANSACTIONS_TOPIC } from '../engine/core/coordinator-partition.ts';
 import type {
   AdminRequest,
   ConfigChange,
-  CreatePartitionsRequest,
   CreateTopicRequest,
   DeleteRecordsRequest,
   QuorumDescription,
@@ -56,15 +55,17 @@ export class AdminRequests {
         return this.#createTopic(request);
       case 'delete-topic':
         return topicChanges.delete(request.name, request.timeoutMs, request.id);
-      case 'create-partitions':
-        return this.#createPartitions(request);
+      case 'create-partitions': {
+        const { name, total, assignments, validateOnly, timeoutMs } = request;
+        return topicChanges.createPartitions(name, total, { assignments, validateOnly, timeoutMs });
+      }
       case 'alter-config':
         return this.#alterConfig(request);
       case 'reassign':
         return reassignments.reassign(request.targets, request.throttle ?? this.#throttle, request.timeoutMs);
       case 'limit-reassignments':
         this.#throttle = request.bytesPerSecond;
-        return Promise.resolve();
+        return undefined;
       case 'resize':
         return reassignments.resize(
           request.topic,
@@ -75,7 +76,7 @@ export class AdminRequests {
       case 'rebalance':
         return rebalancer.rebalance({ ...request, throttle: request.throttle ?? this.#throttle });
       case 'list-reassignments':
-        return Promise.resolve(reassignments.list());
+        return reassignments.list();
       case 'cancel-reassignments':
         return reassignments.cancel(request.partitions, request.timeoutMs);
       case 'elect-leaders':
@@ -88,22 +89,20 @@ export class AdminRequests {
         const { timeoutMs, ...command } = request;
         return this.#coordinator.changeAccess(command, timeoutMs).then(({ deleted }) => deleted);
       }
-      case 'list-acls': {
-        const acls = this.#coordinator.image.acls();
-        return Promise.resolve(acls.filter((acl) => matchesFilter(acl, request.filter)));
-      }
+      case 'list-acls':
+        return this.#coordinator.image.acls().filter((acl) => matchesFilter(acl, request.filter));
       case 'describe-config':
         return this.#describeConfig(request.name);
       case 'describe-quorum': {
         const { quorum, metadataLogEnds: logEnds } = this.#coordinator;
-        return Promise.resolve({ ...quorum, logEnds } satisfies QuorumDescription);
+        return { ...quorum, logEnds } satisfies QuorumDescription;
       }
       case 'alter-user':
         return this.users().then((users) => users.alter(request));
       case 'describe-users':
         return this.users().then((users) => users.describe(request.names));
       case 'list-topics':
-        return Promise.resolve(this.#coordinator.topicNames);
+        return this.#coordinator.topicNames;
       case 'delete-records':
         return this.#deleteRecords(request);
     }
@@ -132,17 +131,6 @@ export class AdminRequests {
         created.config,
       ),
     };
-  }
-
-  #createPartitions({
-    name,
-    total,
-    assignments,
-    validateOnly,
-    timeoutMs,
-  }: CreatePartitionsRequest): Promise<void> {
-    const options = { assignments, validateOnly, timeoutMs };
-    return this.#coordinator.topicChanges.createPartitions(name, total, options);
   }
 
   async #alterConfig({ name, set, remove, validateOnly, timeoutMs }: ConfigChange): Promise<void> {

@@ -272,8 +272,12 @@ export class Admin {
   /** Adds ACLs for clients in other processes. ACLs that already exist are left unchanged. */
   async createAcls(acls: readonly Acl[], options: ChangeTopicOptions = {}): Promise<void> {
     requireOptions('createAcls options', options, ['timeoutMs']);
-    const checked = requireList('createAcls', 'access rules', acls).map(checkAcl);
-    await this.#send({ type: 'create-acls', acls: checked, timeoutMs: checkTimeout(options) });
+    if (!Array.isArray(acls))
+      throw new TidemarkError(
+        'INVALID_ARGUMENT',
+        `createAcls takes an array of access rules; got ${show(acls)}.`,
+      );
+    await this.#send({ type: 'create-acls', acls: acls.map(checkAcl), timeoutMs: checkTimeout(options) });
   }
 
   /** Lists the ACLs that match the filter. Default: all. */
@@ -351,11 +355,6 @@ export class Admin {
   resetOffsets(group: string, options: ResetOffsetsOptions): Promise<OffsetReset[]> {
     return this.#groups.resetOffsets(group, options);
   }
-}
-
-function requireList<T>(call: string, what: string, value: readonly T[]): readonly T[] {
-  if (Array.isArray(value)) return value;
-  throw new TidemarkError('INVALID_ARGUMENT', `${call} takes an array of ${what}; got ${show(value)}.`);
 }
 
 function checkUser(name: unknown): void {

@@ -11,7 +11,6 @@ import {
   type BrokerEvent,
   type ClientEndpoint,
   type NewProducer,
-  type TopicChange,
   type TopicInfo,
   type TopicNotification,
   type TopicResponse,
@@ -165,13 +164,11 @@ export class KnownTopics {
   applyUpdate({ version, offset, changed, removed }: TopicNotification): void {
     this.#version = version;
     this.#offset = offset;
-    for (const topic of changed) this.#update(topic);
+    // Notifications are ordered and never lost, so partitions that one omits are unchanged.
+    for (const change of changed) {
+      const known = this.#byName.get(change.name);
+      if (known !== undefined) this.#byName.set(change.name, withChange(known, change));
+    }
     for (const name of removed) this.#byName.delete(name);
-  }
-
-  /** Notifications are ordered and never lost, so partitions that one omits are unchanged. */
-  #update(applyUpdate: TopicChange): void {
-    const known = this.#byName.get(applyUpdate.name);
-    if (known !== undefined) this.#byName.set(applyUpdate.name, withChange(known, applyUpdate));
   }
 }

@@ -5,7 +5,7 @@ import type { PartitionInfo } from '../common/types.ts';
 import { notAuthorizedMessage } from './common-errors.ts';
 
 /** Transient errors, which a new leader, a returning replica, free disk space or time can resolve. */
-const RETRIABLE: ReadonlySet<ErrorCode> = new Set([
+export const RETRIABLE_ERRORS: ReadonlySet<ErrorCode> = new Set([
   'BROKER_FAILED',
   'FENCED_LEADER_EPOCH',
   'INVALID_PRODUCER_EPOCH',
@@ -22,15 +22,15 @@ const RETRIABLE: ReadonlySet<ErrorCode> = new Set([
 ]);
 
 /** Errors for a batch that does not continue the producer's sequence. */
-const OUT_OF_SEQUENCE: ReadonlySet<ErrorCode> = new Set([
+export const SEQUENCE_ERRORS: ReadonlySet<ErrorCode> = new Set([
   'INVALID_PRODUCER_EPOCH',
   'OUT_OF_ORDER_SEQUENCE_NUMBER',
   'UNKNOWN_PRODUCER_ID',
 ]);
 
 /** Errors raised before the append: this attempt wrote nothing, though earlier ones may have. */
-const REJECTED: ReadonlySet<ErrorCode> = new Set([
-  ...OUT_OF_SEQUENCE,
+export const REJECTIONS: ReadonlySet<ErrorCode> = new Set([
+  ...SEQUENCE_ERRORS,
   'CORRUPT_MESSAGE',
   'FENCED_LEADER_EPOCH',
   'INVALID_RECORD',
@@ -41,18 +41,6 @@ const REJECTED: ReadonlySet<ErrorCode> = new Set([
   'UNKNOWN_LEADER_EPOCH',
   'UNSUPPORTED_COMPRESSION_TYPE',
 ]);
-
-export function isRetriable(code: ErrorCode): boolean {
-  return RETRIABLE.has(code);
-}
-
-export function isSequenceError(code: ErrorCode): boolean {
-  return OUT_OF_SEQUENCE.has(code);
-}
-
-export function isRejection(code: ErrorCode): boolean {
-  return REJECTED.has(code);
-}
 
 /** If min.insync.replicas exceeds the replication factor, no send with acks 'all' can ever succeed. */
 export function isMinIsrUnreachable(code: ErrorCode, { replicas }: PartitionInfo, minIsr: number): boolean {

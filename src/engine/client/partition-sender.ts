@@ -4,7 +4,7 @@ import type { BatchWriter } from '../log/batch/record-batch-writer.ts';
 import { nowMs } from '../platform/clock.ts';
 import type { NewProducer } from '../shared/client-messages.ts';
 import { leaderStopped, noLeader } from './common-errors.ts';
-import { deliveryError, isMinIsrUnreachable, isRetriable } from './delivery-errors.ts';
+import { deliveryError, isMinIsrUnreachable, RETRIABLE_ERRORS } from './delivery-errors.ts';
 import type { BatchLink } from './link.ts';
 import { type BatchOwner, ProducerBatch } from './producer-batch.ts';
 import type { SendBuffer, TransactionContext } from './send-buffer.ts';
@@ -168,7 +168,9 @@ export class PartitionSender implements BatchOwner {
     this.#lastError = error;
     const isStateExpired = code === 'UNKNOWN_PRODUCER_ID' && batch.mayBeWritten;
     const isFatal =
-      isStateExpired || !isRetriable(code) || isMinIsrUnreachable(code, this.#info, this.#limits.minIsr);
+      isStateExpired ||
+      !RETRIABLE_ERRORS.has(code) ||
+      isMinIsrUnreachable(code, this.#info, this.#limits.minIsr);
     const isFinal = this.#state === 'ended' || isFatal;
     if (isFinal || batch.deadlineMs <= nowMs()) {
       // The error that stopped the sender is more informative than the leader's last response.

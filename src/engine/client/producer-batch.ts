@@ -3,7 +3,7 @@ import type { PartitionInfo, RecordPlace } from '../common/types.ts';
 import { BatchAttribute, CODECS } from '../log/batch/record-batch.ts';
 import type { BatchWriter } from '../log/batch/record-batch-writer.ts';
 import type { NewProducer } from '../shared/client-messages.ts';
-import { isRejection, isSequenceError } from './delivery-errors.ts';
+import { REJECTIONS, SEQUENCE_ERRORS } from './delivery-errors.ts';
 import type { BatchLink, OutboundBatch } from './link.ts';
 import type { SendSettings } from './producer-options.ts';
 
@@ -224,10 +224,10 @@ export class ProducerBatch implements OutboundBatch {
    */
   recordError(code: ErrorCode, wasAcknowledged: boolean): void {
     this.#lastError = code;
-    if (isSequenceError(code)) {
+    if (SEQUENCE_ERRORS.has(code)) {
       this.#sequenceError = code;
       this.#mayBeWritten = code === 'UNKNOWN_PRODUCER_ID' && wasAcknowledged && this.#couldBeWrittenBefore;
-    } else if (isRejection(code)) {
+    } else if (REJECTIONS.has(code)) {
       this.#mayBeWritten = this.#couldBeWrittenBefore;
     }
   }
