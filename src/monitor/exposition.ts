@@ -30,10 +30,13 @@ export class Exposition {
    * scrape.
    */
   readonly #labelTexts = new WeakMap<Labels, string>();
-  readonly #registries: MetricRegistry[] = [];
+  readonly #registry: MetricRegistry | undefined;
 
-  constructor(reader: ClusterReader) {
+  /** Adds the metrics to `registry`, which collects their values whenever it is scraped. */
+  constructor(reader: ClusterReader, registry: MetricRegistry | undefined) {
     this.#reader = reader;
+    this.#registry = registry;
+    for (const family of metricFamilies) registry?.registerMetric(this.#toRegistryMetric(family) as never);
   }
 
   async text(): Promise<string> {
@@ -57,16 +60,8 @@ export class Exposition {
     return text;
   }
 
-  /** Adds the metrics to a registry, which collects their values whenever it is scraped. */
-  register(registry: MetricRegistry): void {
-    for (const family of metricFamilies) registry.registerMetric(this.#toRegistryMetric(family) as never);
-    this.#registries.push(registry);
-  }
-
-  /** Removes the metrics from all registries. */
   close(): void {
-    for (const registry of this.#registries.splice(0))
-      for (const { name } of metricFamilies) registry.removeSingleMetric(name);
+    for (const { name } of metricFamilies) this.#registry?.removeSingleMetric(name);
   }
 
   /**

@@ -13,6 +13,7 @@ import {
   brokerMetric,
   clusterMetric,
   groupMetric,
+  labelledBrokerMetric,
   latencyMetric,
   partitionMetric,
   replicaMetric,
@@ -85,19 +86,12 @@ export const metricFamilies: readonly MetricFamily[] = [
     'Records that consumers have fetched from the broker.',
     'recordsOut',
   ),
-  {
-    name: 'kafka_network_requestmetrics_requests_total',
-    type: 'counter',
-    labels: ['broker', 'request'],
-    help: "Requests of clients, by their name in Kafka's protocol. Of a client in the same process, each batch is a Produce request.",
-    samples: ({ brokers }) =>
-      brokers.flatMap(({ id, measured }) =>
-        (measured?.requests ?? []).map(({ api, count }) => ({
-          labels: { broker: String(id), request: requestName(api) },
-          value: count,
-        })),
-      ),
-  },
+  labelledBrokerMetric(
+    'kafka_network_requestmetrics_requests_total',
+    'request',
+    "Requests of clients, by their name in Kafka's protocol. Of a client in the same process, each batch is a Produce request.",
+    ({ measured }) => (measured?.requests ?? []).map(({ api, count }) => [requestName(api), count]),
+  ),
   latencyMetric(
     'kafka_network_requestmetrics_totaltimems',
     'request',
@@ -236,32 +230,18 @@ export const metricFamilies: readonly MetricFamily[] = [
     "What the broker's thread holds outside of its heap, shared memory included.",
     ({ measured }) => measured?.bufferBytes,
   ),
-  {
-    name: 'tidemark_client_limit_used',
-    type: 'gauge',
-    labels: ['broker', 'limit'],
-    help: 'How much of a limit clients in other processes use: at 1, the one that uses most is rejected.',
-    samples: ({ brokers }) =>
-      brokers.flatMap(({ id, measured }) =>
-        Object.entries(measured?.limits ?? {}).map(([limit, value]) => ({
-          labels: { broker: String(id), limit },
-          value,
-        })),
-      ),
-  },
-  {
-    name: 'tidemark_broker_events_total',
-    type: 'counter',
-    labels: ['broker', 'event'],
-    help: 'The counters of `cluster.metrics()`.',
-    samples: ({ brokers }) =>
-      brokers.flatMap(({ id, metrics }) =>
-        Object.entries(metrics.counters).map(([event, value]) => ({
-          labels: { broker: String(id), event },
-          value,
-        })),
-      ),
-  },
+  labelledBrokerMetric(
+    'tidemark_client_limit_used',
+    'limit',
+    'How much of a limit clients in other processes use: at 1, the one that uses most is rejected.',
+    ({ measured }) => Object.entries(measured?.limits ?? {}),
+  ),
+  labelledBrokerMetric(
+    'tidemark_broker_events_total',
+    'event',
+    'The counters of `cluster.metrics()`.',
+    ({ metrics }) => Object.entries(metrics.counters),
+  ),
 ];
 
 /** Kafka distinguishes the fetches of consumers from those of followers. */

@@ -49,6 +49,29 @@ export function brokerMetric(name: string, help: string, measure: Measure<Broker
   return { name, type: name.endsWith('_total') ? 'counter' : 'gauge', labels: ['broker'], help, samples };
 }
 
+/** Like brokerMetric(), with one sample for each value of a second label. */
+export function labelledBrokerMetric(
+  name: string,
+  label: string,
+  help: string,
+  measure: (broker: BrokerReading) => readonly (readonly [labelled: string, value: number])[],
+): MetricFamily {
+  const samples = ({ brokers }: ClusterReading): Sample[] =>
+    brokers.flatMap((broker) =>
+      measure(broker).map(([labelled, value]) => ({
+        labels: { broker: String(broker.id), [label]: labelled },
+        value,
+      })),
+    );
+  return {
+    name,
+    type: name.endsWith('_total') ? 'counter' : 'gauge',
+    labels: ['broker', label],
+    help,
+    samples,
+  };
+}
+
 export function partitionMetric(
   name: string,
   help: string,

@@ -33,8 +33,7 @@ export class Monitor implements ChangeListener {
     this.#events = events;
     this.#logger = logger;
     this.#reader = new ClusterReader(coordinator, status);
-    this.#exposition = new Exposition(this.#reader);
-    if (registry !== undefined) this.#exposition.register(registry);
+    this.#exposition = new Exposition(this.#reader, registry);
     // These reports are from startup.
     if (logger !== undefined && coordinator.recovery.length > 0)
       logChanges(logger, { damage: coordinator.recovery });
