@@ -9,10 +9,10 @@ import {
 } from '../engine/common/cluster-config.ts';
 import { type TopicConfigInput, topicConfig, topicDefaults } from '../engine/common/config.ts';
 import {
+  argumentError,
   requireInteger,
   requireOneOf,
   requireOptions,
-  show,
   TidemarkError,
 } from '../engine/common/errors.ts';
 import { DEFAULT_DELIVERY_TIMEOUT_MS, MAX_BROKERS_PER_PROCESS } from '../engine/common/limits.ts';
@@ -118,12 +118,8 @@ export interface CheckedOptions {
 
 export function directoryPath(dataDir: unknown): string {
   const path = dataDir instanceof URL && dataDir.protocol === 'file:' ? fileURLToPath(dataDir) : dataDir;
-  if (typeof path !== 'string' || path === '') {
-    throw new TidemarkError(
-      'INVALID_ARGUMENT',
-      `dataDir must be the path of a directory, or its URL; got ${show(dataDir)}.`,
-    );
-  }
+  if (typeof path !== 'string' || path === '')
+    throw argumentError('dataDir must be the path of a directory, or its URL', dataDir);
   if (path.includes('\0'))
     throw new TidemarkError('INVALID_ARGUMENT', 'dataDir must not contain a NUL byte.');
   return path;
@@ -146,9 +142,8 @@ export function checkedOptions(options: ClusterOptions): CheckedOptions {
       "durability 'memory' writes no files, so it takes no dataDir. Leave dataDir out, or choose durability 'os' or 'fsync'.",
     );
   }
-  if (onRecovery !== undefined && typeof onRecovery !== 'function') {
-    throw new TidemarkError('INVALID_ARGUMENT', `onRecovery must be a function; got ${show(onRecovery)}.`);
-  }
+  if (onRecovery !== undefined && typeof onRecovery !== 'function')
+    throw argumentError('onRecovery must be a function', onRecovery);
   const listen = checkListen(options.listen);
   const http = checkHttp(options.http);
   if (http !== undefined && !isLoopback(http.host) && listen?.users === undefined)

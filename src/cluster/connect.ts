@@ -1,11 +1,5 @@
 import { checkRack } from '../engine/client/argument-checks.ts';
-import {
-  isPlainObject,
-  requireInteger,
-  requireOptions,
-  show,
-  TidemarkError,
-} from '../engine/common/errors.ts';
+import { argumentError, isPlainObject, requireInteger, requireOptions } from '../engine/common/errors.ts';
 import { DEFAULT_DELIVERY_TIMEOUT_MS } from '../engine/common/limits.ts';
 import type { ClusterHandle } from '../engine/shared/attach-channel.ts';
 import type { SecurityOptions } from '../kafka/client/security.ts';
@@ -49,12 +43,11 @@ export async function connect(
   // Suggests the correct name for a misspelled option.
   if (isPlainObject(target) && !('kind' in target))
     requireOptions('connect options', target, [...new Set([...DIRECTORY_OPTIONS, ...BROKERS_OPTIONS])]);
-  if (target === null || typeof target !== 'object' || target.kind !== 'tidemark-cluster') {
-    throw new TidemarkError(
-      'INVALID_ARGUMENT',
-      `connect takes a directory, such as { dataDir: './data' }, the handle of a cluster (cluster.handle), or addresses, such as { brokers: ['127.0.0.1:9092'] }; got ${show(target)}.`,
+  if (target === null || typeof target !== 'object' || target.kind !== 'tidemark-cluster')
+    throw argumentError(
+      "connect takes a directory, such as { dataDir: './data' }, the handle of a cluster (cluster.handle), or addresses, such as { brokers: ['127.0.0.1:9092'] }",
+      target,
     );
-  }
   requireOptions('connect options', options, ['rack']);
   return attach(target, rackOf(options));
 }

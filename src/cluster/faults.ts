@@ -1,5 +1,5 @@
 import { checkBroker } from '../engine/client/argument-checks.ts';
-import { requireOneOf, show, TidemarkError } from '../engine/common/errors.ts';
+import { argumentError, requireOneOf } from '../engine/common/errors.ts';
 import type { DiskFault } from '../engine/common/status-types.ts';
 import type { Coordinator } from '../engine/coordinator/coordinator.ts';
 
@@ -49,10 +49,7 @@ export class Faults {
    */
   async isolate(brokers: readonly number[]): Promise<void> {
     if (!Array.isArray(brokers) || brokers.length === 0)
-      throw new TidemarkError(
-        'INVALID_ARGUMENT',
-        `isolate takes an array of broker ids, such as [2, 3]; got ${show(brokers)}.`,
-      );
+      throw argumentError('isolate takes an array of broker ids, such as [2, 3]', brokers);
     const ids = Array.from(brokers, (id) => checkBroker(id));
     await this.#whileOpen(async () => this.#coordinator.brokers.isolate(ids));
   }

@@ -1,4 +1,4 @@
-import { show, TidemarkError } from '../engine/common/errors.ts';
+import { argumentError, TidemarkError } from '../engine/common/errors.ts';
 import type { ClusterReader, Labels } from './cluster-reader.ts';
 import { metricFamilies } from './metric-families.ts';
 import type { MetricFamily, Sample } from './metric-family.ts';
@@ -88,10 +88,7 @@ export class Exposition {
 export function checkRegistry(registry: unknown): MetricRegistry | undefined {
   if (registry === undefined) return undefined;
   if (!isRegistry(registry))
-    throw new TidemarkError(
-      'INVALID_ARGUMENT',
-      `registry must be a Registry of prom-client, such as its \`register\`; got ${show(registry)}.`,
-    );
+    throw argumentError('registry must be a Registry of prom-client, such as its `register`', registry);
   const taken = metricFamilies.find(({ name }) => registry.getSingleMetric(name) !== undefined);
   if (taken === undefined) return registry;
   throw new TidemarkError(

@@ -4,7 +4,7 @@ import { Cluster } from '../cluster/cluster.ts';
 import type { ClusterOptions } from '../cluster/cluster-options.ts';
 import type { Faults } from '../cluster/faults.ts';
 import { unknownPartition, unknownTopic } from '../engine/client/common-errors.ts';
-import { isPlainObject, requireOptions, show, TidemarkError } from '../engine/common/errors.ts';
+import { argumentError, isPlainObject, requireOptions, TidemarkError } from '../engine/common/errors.ts';
 import type { PartitionStatus } from '../engine/common/status-types.ts';
 import type { ReadRecord } from '../engine/common/types.ts';
 import { isInternalTopic } from '../engine/core/coordinator-partition.ts';
@@ -179,12 +179,11 @@ function ignoreInUseOrMissing(error: TidemarkError): void {
 }
 
 function checkTopics(given: KafkaOptions['topics'] = {}): Topics {
-  if (!isPlainObject(given)) {
-    throw new TidemarkError(
-      'INVALID_ARGUMENT',
-      `topics must be an object with the partitions of each topic, such as { orders: 3 }; got ${show(given)}.`,
+  if (!isPlainObject(given))
+    throw argumentError(
+      'topics must be an object with the partitions of each topic, such as { orders: 3 }',
+      given,
     );
-  }
   return new Map(
     Object.entries(given).map(([name, topic]) => [
       name,

@@ -9,6 +9,7 @@ import { requireTopicName } from '../../engine/client/common-errors.ts';
 import type { Session } from '../../engine/client/session.ts';
 import { type PropertyName, type TopicConfigInput, topicConfig } from '../../engine/common/config.ts';
 import {
+  argumentError,
   isPlainObject,
   requireInteger,
   requireOneOf,
@@ -272,11 +273,7 @@ export class Admin {
   /** Adds ACLs for clients in other processes. ACLs that already exist are left unchanged. */
   async createAcls(acls: readonly Acl[], options: ChangeTopicOptions = {}): Promise<void> {
     requireOptions('createAcls options', options, ['timeoutMs']);
-    if (!Array.isArray(acls))
-      throw new TidemarkError(
-        'INVALID_ARGUMENT',
-        `createAcls takes an array of access rules; got ${show(acls)}.`,
-      );
+    if (!Array.isArray(acls)) throw argumentError('createAcls takes an array of access rules', acls);
     await this.#send({ type: 'create-acls', acls: acls.map(checkAcl), timeoutMs: checkTimeout(options) });
   }
 
@@ -372,12 +369,8 @@ function checkValidateOnly({ validateOnly = false }: TriedChangeOptions): boolea
 }
 
 function checkOffsets(offsets: unknown): [number, number][] {
-  if (!isPlainObject(offsets)) {
-    throw new TidemarkError(
-      'INVALID_ARGUMENT',
-      `deleteRecords takes an object of offsets by partition, such as { 0: 100 }; got ${show(offsets)}.`,
-    );
-  }
+  if (!isPlainObject(offsets))
+    throw argumentError('deleteRecords takes an object of offsets by partition, such as { 0: 100 }', offsets);
   return Object.entries(offsets).map(([partition, offset]) => {
     if (!/^\d{1,10}$/.test(partition)) {
       throw new TidemarkError(

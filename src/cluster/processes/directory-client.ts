@@ -1,7 +1,12 @@
 import { resolve } from 'node:path';
 import { type CloseOptions, checkClose } from '../../engine/client/argument-checks.ts';
 import type { Session } from '../../engine/client/session.ts';
-import { requireInteger, requireOptions, show, TidemarkError } from '../../engine/common/errors.ts';
+import {
+  argumentError,
+  requireInteger,
+  requireOptions,
+  type TidemarkError,
+} from '../../engine/common/errors.ts';
 import {
   DEFAULT_DELIVERY_TIMEOUT_MS,
   DEFAULT_HOST_TIMEOUT_MS,
@@ -141,12 +146,11 @@ export function checkDirectoryOptions(options: DirectoryOptions, rack?: string):
   const { host = false, hostTimeoutMs = DEFAULT_HOST_TIMEOUT_MS } = options;
   const { deliveryTimeoutMs = DEFAULT_DELIVERY_TIMEOUT_MS } = options;
   const path = resolve(directoryPath(options.dataDir));
-  if (typeof host !== 'boolean' && (typeof host !== 'object' || host === null)) {
-    throw new TidemarkError(
-      'INVALID_ARGUMENT',
-      `host says whether this process may run the brokers: true, false, or their options, such as { brokers: 3 }; got ${show(host)}.`,
+  if (typeof host !== 'boolean' && (typeof host !== 'object' || host === null))
+    throw argumentError(
+      'host says whether this process may run the brokers: true, false, or their options, such as { brokers: 3 }',
+      host,
     );
-  }
   const cluster = typeof host === 'boolean' ? {} : host;
   requireOptions('host', cluster, HOST_OPTIONS, { durability: 'Set it next to host, not inside it.' });
   const durability: Durability | undefined = options.durability;

@@ -11,7 +11,8 @@ import type { TopicInfo } from '../../engine/shared/client-messages.ts';
 /**
  * Two versions of Tidemark can share a directory if this number is equal. Increment it for every incompatible
  * change to these messages, to shared/admin-requests.ts or shared/client-frames.ts, or to the newest version
- * of a request in wire/. `Hello` and `HostResponse` must never change, because they carry the version check.
+ * of a request in a protocol/ folder. `Hello` and `HostResponse` must never change, because they carry the
+ * version check.
  */
 export const PROTOCOL = 1;
 

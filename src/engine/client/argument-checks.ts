@@ -1,6 +1,7 @@
 // Argument validation that needs no cluster state.
 
 import {
+  argumentError,
   isPlainObject,
   requireInteger,
   requireOneOf,
@@ -48,12 +49,11 @@ export function checkBroker(id: unknown, what = 'the id of a broker'): number {
 
 export function checkRacks(value: unknown): ReadonlyMap<number, string> {
   if (value === undefined) return new Map();
-  if (!Array.isArray(value) && !isPlainObject(value)) {
-    throw new TidemarkError(
-      'INVALID_ARGUMENT',
-      `racks must be an array of names, one for each broker, or an object of names by broker id, such as { 1: 'a', 2: 'b' }; got ${show(value)}.`,
+  if (!Array.isArray(value) && !isPlainObject(value))
+    throw argumentError(
+      "racks must be an array of names, one for each broker, or an object of names by broker id, such as { 1: 'a', 2: 'b' }",
+      value,
     );
-  }
   const named = Array.isArray(value)
     ? Array.from(value, (rack, n): [number, unknown] => [n + 1, rack])
     : Object.entries(value).map(([id, rack]): [number, unknown] => [checkRackKey(id), rack]);
@@ -70,10 +70,7 @@ function checkRackKey(id: string): number {
 
 export function checkRack(what: string, rack: unknown): string {
   if (typeof rack === 'string' && RACK.test(rack)) return rack;
-  throw new TidemarkError(
-    'INVALID_ARGUMENT',
-    `${what} must be a string of 1 to 255 characters; got ${show(rack)}.`,
-  );
+  throw argumentError(`${what} must be a string of 1 to 255 characters`, rack);
 }
 
 export function checkAddition(options: AddBrokerOptions): string | undefined {
@@ -109,12 +106,8 @@ export function checkClose(options: CloseOptions): number {
 }
 
 export function checkBrokers(value: unknown): void {
-  if (!Array.isArray(value) || value.length === 0) {
-    throw new TidemarkError(
-      'INVALID_ARGUMENT',
-      `brokers must be an array of at least one broker id; got ${show(value)}.`,
-    );
-  }
+  if (!Array.isArray(value) || value.length === 0)
+    throw argumentError('brokers must be an array of at least one broker id', value);
   for (const id of value) checkBroker(id, 'a broker in brokers');
 }
 
@@ -124,21 +117,16 @@ export function checkThrottle(value: unknown): number | undefined {
 
 export function checkReassignments(value: unknown): PartitionReplicas[] {
   const example = "[{ topic: 'orders', partition: 0, replicas: [1, 2] }]";
-  if (!Array.isArray(value) || value.length === 0) {
-    throw new TidemarkError(
-      'INVALID_ARGUMENT',
-      `reassign takes the name of a topic, or an array of partitions such as ${example}; got ${show(value)}.`,
+  if (!Array.isArray(value) || value.length === 0)
+    throw argumentError(
+      `reassign takes the name of a topic, or an array of partitions such as ${example}`,
+      value,
     );
-  }
   return value.map((each) => {
     requireOptions('a reassignment', each, ['topic', 'partition', 'replicas']);
     const { replicas } = each;
-    if (!Array.isArray(replicas)) {
-      throw new TidemarkError(
-        'INVALID_ARGUMENT',
-        `replicas must be an array of broker ids, the preferred leader first; got ${show(replicas)}.`,
-      );
-    }
+    if (!Array.isArray(replicas))
+      throw argumentError('replicas must be an array of broker ids, the preferred leader first', replicas);
     return {
       ...checkPartitionName(each),
       replicas: replicas.map((id) => requireInteger('a replica', id, 1)),
@@ -148,12 +136,11 @@ export function checkReassignments(value: unknown): PartitionReplicas[] {
 
 /** `what` names the argument in error messages. */
 export function checkPartitionNames(what: string, value: unknown): PartitionName[] {
-  if (!Array.isArray(value) || value.length === 0) {
-    throw new TidemarkError(
-      'INVALID_ARGUMENT',
-      `${what} must be an array of partitions such as [{ topic: 'orders', partition: 0 }]; got ${show(value)}.`,
+  if (!Array.isArray(value) || value.length === 0)
+    throw argumentError(
+      `${what} must be an array of partitions such as [{ topic: 'orders', partition: 0 }]`,
+      value,
     );
-  }
   return value.map((each) => {
     requireOptions('a partition', each, ['topic', 'partition']);
     return checkPartitionName(each);
@@ -161,8 +148,7 @@ export function checkPartitionNames(what: string, value: unknown): PartitionName
 }
 
 function checkPartitionName({ topic, partition }: { topic?: unknown; partition?: unknown }): PartitionName {
-  if (typeof topic !== 'string')
-    throw new TidemarkError('INVALID_ARGUMENT', `topic must be the name of a topic; got ${show(topic)}.`);
+  if (typeof topic !== 'string') throw argumentError('topic must be the name of a topic', topic);
   return { topic, partition: requireInteger('partition', partition, 0) };
 }
 

@@ -1,4 +1,11 @@
-import { type Closed, type ErrorCode, responseError, show, TidemarkError } from '../common/errors.ts';
+import {
+  argumentError,
+  type Closed,
+  type ErrorCode,
+  responseError,
+  show,
+  TidemarkError,
+} from '../common/errors.ts';
 import type { PartitionInfo } from '../common/types.ts';
 import { checkTopicName } from '../core/metadata/topic-name.ts';
 
@@ -16,8 +23,7 @@ export function operationAbortedError(cause: unknown): TidemarkError {
 }
 
 export function requireTopicName(name: unknown, what = 'topic'): asserts name is string {
-  if (typeof name !== 'string')
-    throw new TidemarkError('INVALID_ARGUMENT', `The name of a ${what} must be a string; got ${show(name)}.`);
+  if (typeof name !== 'string') throw argumentError(`The name of a ${what} must be a string`, name);
 }
 
 /** The result of one part of a request, as it appears in the response. */

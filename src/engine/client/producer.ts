@@ -1,4 +1,4 @@
-import { requireInteger, show, TidemarkError } from '../common/errors.ts';
+import { argumentError, requireInteger, TidemarkError } from '../common/errors.ts';
 import { DEFAULT_MAX_BLOCK_MS, MAX_WAITING_RECORDS } from '../common/limits.ts';
 import type { RecordInput, RecordPlace } from '../common/types.ts';
 import { nowMs } from '../platform/clock.ts';
@@ -129,12 +129,7 @@ export class BaseProducer<V = Uint8Array | string> {
       this.requireOpen();
       if (typeof topic !== 'string' || extraArgument !== undefined)
         throwInvalidCall('sendBatch', topic, extraArgument);
-      if (!Array.isArray(inputs)) {
-        throw new TidemarkError(
-          'INVALID_ARGUMENT',
-          `sendBatch takes an array of records; got ${show(inputs)}.`,
-        );
-      }
+      if (!Array.isArray(inputs)) throw argumentError('sendBatch takes an array of records', inputs);
       const encoder = this.#encoder;
       if (encoder !== undefined) records = inputs.map((input, n) => encodeValue(encoder, topic, input, n));
       for (const record of records) checkRecord(record, sender ?? ANY_TOPIC);

@@ -1,6 +1,6 @@
 import type { Buffer } from 'node:buffer';
 import { isMap, isSet, isUint8Array } from 'node:util/types';
-import { messageOfThrown, show, TidemarkError } from '../common/errors.ts';
+import { argumentError, messageOfThrown, show, TidemarkError } from '../common/errors.ts';
 import type { RecordInput } from '../common/types.ts';
 import { checkFields, chosenPartition } from './record-check.ts';
 
@@ -44,10 +44,7 @@ export type ValueDecoder<T> = Pick<Serializer<T>, 'decode'>;
 export function requireSerializer(value: unknown, method: keyof Serializer<unknown>): void {
   if (value === undefined || typeof (value as Partial<Serializer<unknown>> | null)?.[method] === 'function')
     return;
-  throw new TidemarkError(
-    'INVALID_ARGUMENT',
-    `The option value must be a serializer, such as json or text; got ${show(value)}.`,
-  );
+  throw argumentError('The option value must be a serializer, such as json or text', value);
 }
 
 /** Returns the record with its value encoded. `index` is its position in a sendBatch() call. */

@@ -208,6 +208,11 @@ export function isUndecided(error: unknown): boolean {
   );
 }
 
+/** Returns the error for an argument that breaks a rule, such as 'name must be a string'. */
+export function argumentError(rule: string, value: unknown): TidemarkError {
+  return new TidemarkError('INVALID_ARGUMENT', `${rule}; got ${show(value)}.`);
+}
+
 /** Validates an argument of a public call. `what` names it in the error. */
 export function requireInteger(
   what: string,
@@ -217,15 +222,12 @@ export function requireInteger(
 ): number {
   if (typeof value === 'number' && Number.isInteger(value) && value >= min && value <= max) return value;
   const range = max === Number.MAX_SAFE_INTEGER ? `of at least ${min}` : `from ${min} to ${max}`;
-  throw new TidemarkError('INVALID_ARGUMENT', `${what} must be a whole number ${range}; got ${show(value)}.`);
+  throw argumentError(`${what} must be a whole number ${range}`, value);
 }
 
 export function requireOneOf<T>(what: string, value: unknown, allowed: readonly T[]): T {
   if (allowed.includes(value as T)) return value as T;
-  throw new TidemarkError(
-    'INVALID_ARGUMENT',
-    `${what} must be one of ${allowed.map(show).join(', ')}; got ${show(value)}.`,
-  );
+  throw argumentError(`${what} must be one of ${allowed.map(show).join(', ')}`, value);
 }
 
 /**
@@ -238,9 +240,8 @@ export function requireOptions(
   known: readonly string[],
   hints: Readonly<Record<string, string>> = {},
 ): void {
-  if (options === null || typeof options !== 'object' || Array.isArray(options)) {
-    throw new TidemarkError('INVALID_ARGUMENT', `${what} must be an object; got ${show(options)}.`);
-  }
+  if (options === null || typeof options !== 'object' || Array.isArray(options))
+    throw argumentError(`${what} must be an object`, options);
   for (const name of Object.keys(options)) {
     if (known.includes(name)) continue;
     const hint = Object.hasOwn(hints, name) ? ` ${hints[name]}` : didYouMean(name, known);
