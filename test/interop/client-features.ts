@@ -237,7 +237,7 @@ const features: Readonly<Record<string, Try>> = {
     assert.is((await cluster.admin.describeTopicConfig('t'))['segment.ms'].value, 60_000);
     return YES;
   },
-  async 'work on while a broker dies'(client, cluster) {
+  async 'survive a broker crash'(client, cluster) {
     await cluster.admin.createTopic('busy');
     const work = await client.work('busy', 'workers');
     const until100More = async (): Promise<void> => {
@@ -258,7 +258,7 @@ const features: Readonly<Record<string, Try>> = {
     // Without an idempotent producer, some may be there twice.
     const found = new Set(await valuesOf(cluster, 0, 'busy'));
     assert.equal(found, new Set(numbered(written).map(({ value }) => value)));
-    return client.canOnlyWrite === true ? 'producers that send again' : YES;
+    return client.canOnlyWrite === true ? 'if the application resends' : YES;
   },
 };
 

@@ -99,7 +99,7 @@ export const administration: Checks = {
       await until('nothing moves', isDone);
     }),
 
-  async 'the speed of a move is limited'({ client, name }) {
+  async 'a reassignment can be throttled'({ client, name }) {
     const topic = name();
     await client.admin.createTopic(topic, { replicationFactor: 1 });
     return attempt(() =>
