@@ -70,7 +70,7 @@ export async function runCommandLine(args: readonly string[], terminal: Terminal
 
 async function program(args: readonly string[], context: CommandContext): Promise<Command> {
   const root = new Command('tidemark')
-    .description('A replicated log for Node.js, which Kafka clients can use too.')
+    .description('A job queue, a replicated log and a Kafka for tests, inside Node.js.')
     .version(packageVersion(), '-V, --version', 'print the version')
     .exitOverride()
     .showHelpAfterError('(run it with --help to see its arguments)')

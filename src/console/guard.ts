@@ -1,5 +1,5 @@
 // Keeps foreign pages out. A browser sends requests to this machine for any page that asks it to. So each
-// request has to show that it comes from the live page, from a person's own navigation, or from a program
+// request has to show that it comes from the web console, from a person's own navigation, or from a program
 // that is not a browser.
 import type { IncomingHttpHeaders } from 'node:http';
 import { isIP } from 'node:net';

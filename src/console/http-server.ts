@@ -1,4 +1,4 @@
-// The HTTP server of a cluster: metrics and health for monitoring, and the live page with its requests.
+// The HTTP server of a cluster: metrics and health for monitoring, and the web console with its requests.
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
 import { createServer as createSecureServer, Server as SecureServer } from 'node:https';
 import type { AddressInfo, Socket } from 'node:net';

@@ -13,7 +13,7 @@ const MAX_RECORDS = 500;
 
 type Handler = (query: URLSearchParams) => Promise<object>;
 
-/** Handles the live page's requests, by method and path. All arguments are in the query. */
+/** Handles the web console's requests, by method and path. All arguments are in the query. */
 export class PageApi {
   readonly handlers: Readonly<Record<string, Handler>> = {
     'GET /api/state': (query) => this.#state(query),

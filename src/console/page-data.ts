@@ -1,4 +1,4 @@
-// The data that the server sends to the live page, as JSON. Both are compiled with these types, and the page
+// The data that the server sends to the web console, as JSON. Both are compiled with these types, and the page
 // runs in a browser, so this file imports nothing.
 
 /** The response to GET /api/state. The page polls it about once a second. */

@@ -10,7 +10,7 @@ interface Page {
 }
 
 /**
- * Loads the live page, which `src/build/build.mjs` makes from the files in page/. Browsers run no other script and
+ * Loads the web console, which `src/build/build.mjs` makes from the files in page/. Browsers run no other script and
  * load nothing else.
  */
 export function loadPage(): Page {

@@ -38,7 +38,7 @@ export const metricFamilies: readonly MetricFamily[] = [
   ),
   brokerMetric(
     'kafka_server_replicamanager_underreplicatedpartitions',
-    'Partitions that the broker leads, and that lack an in-sync replica.',
+    'Partitions that the broker leads, and that have a replica out of sync.',
     countLed(({ isUnderReplicated }) => isUnderReplicated),
   ),
   brokerMetric(

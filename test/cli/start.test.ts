@@ -176,7 +176,7 @@ test('--config sets properties, and --advertise is what clients are told', async
   });
 });
 
-test('--http serves the live page, and --json says where', () =>
+test('--http serves the web console, and --json says where', () =>
   withServer(['--http', '127.0.0.1:0'], async ({ http }) => {
     assert.is((await fetch(`${http}/health/ready`)).status, 200);
   }));

@@ -106,7 +106,7 @@ test('bad options are rejected, and nothing stays open', () =>
     await (await Cluster.start({ dataDir })).close();
   }));
 
-test('a topic with records for others is no queue, unless it is made one', () =>
+test('a topic with records for others is not a queue, unless it is made one', () =>
   withDirectory(async (dataDir) => {
     const cluster = await Cluster.start({ dataDir });
     await cluster.producer().send('orders', { value: 'an event' });

@@ -1,5 +1,5 @@
 // time limit: 120 s
-// The live page in a headless browser: Chromium, from PATH or named by the variable CHROMIUM.
+// The web console in a headless browser: Chromium, from PATH or named by the variable CHROMIUM.
 import { existsSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
 import { type Browser, chromium, type Page } from 'playwright-core';
@@ -25,7 +25,7 @@ function findBrowser(): string | undefined {
 const executablePath = findBrowser();
 if (executablePath === undefined)
   console.log(
-    'skipped: the live page: there is no Chromium on PATH. Install it, or set CHROMIUM to its path.',
+    'skipped: the web console: there is no Chromium on PATH. Install it, or set CHROMIUM to its path.',
   );
 const browser =
   executablePath === undefined ? undefined : await chromium.launch({ executablePath, args: ARGUMENTS });

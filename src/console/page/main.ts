@@ -1,4 +1,4 @@
-// The live page: asks the server about once a second what has changed, and shows it.
+// The web console: asks the server about once a second what has changed, and shows it.
 import type { Moment, PageEvent, PageState } from '../page-data.ts';
 import { byId, setText } from './dom.ts';
 import { Events } from './events.ts';

@@ -21,10 +21,7 @@ export function encodeJob<V>(
 ): RecordInput {
   const { delayMs = 0, priority = 0, key, dedupeId, dedupeMs = DEDUPE_MS } = options;
   if (value === undefined)
-    throw new TidemarkError(
-      'INVALID_RECORD',
-      'A job needs a value. It may be null if there is nothing to say.',
-    );
+    throw new TidemarkError('INVALID_RECORD', 'A job needs a value. Pass null for none.');
   const record = encodeValue(encoder, queue, { key, value });
   const hasOwnAttempts = (options.attempts ?? options.backoff ?? options.timeoutMs) !== undefined;
   const isPlain = delayMs === 0 && priority === 0 && dedupeId === undefined && !hasOwnAttempts;

@@ -74,7 +74,7 @@ function linkTo(session: Session, queue: string, partition: number): Link {
 export function noQueue(topic: string): TidemarkError {
   return new TidemarkError(
     'INVALID_ARGUMENT',
-    `The topic '${topic}' is no queue: its records are kept for others too. If a producer has created it for jobs, before the queue was first used, make it one: admin.alterTopicConfig('${topic}', { set: { 'cleanup.policy': 'queue' } }). Jobs are deleted once they are done. Otherwise choose another name.`,
+    `The topic '${topic}' is not a queue: its records are retained for consumers. If a producer has created it for jobs, before the queue was first used, make it one: admin.alterTopicConfig('${topic}', { set: { 'cleanup.policy': 'queue' } }). Jobs are deleted once they are done. Otherwise choose another name.`,
   );
 }
 

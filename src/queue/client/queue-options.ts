@@ -102,7 +102,7 @@ export function attemptSettingsOf({
 
 function backoffOf(backoff: BackoffOptions): Pick<AttemptSettings, 'backoffBaseMs' | 'backoffMaxMs'> {
   requireOptions('backoff', backoff, ['baseMs', 'maxMs'], {
-    type: 'The pause always doubles, from baseMs to maxMs. Let both be the same for a fixed one.',
+    type: 'The delay doubles from baseMs to maxMs. For a fixed delay, set both to the same value.',
     delay: 'Use baseMs.',
   });
   const { baseMs = BACKOFF_BASE_MS, maxMs = Math.max(baseMs, DEFAULT_MAX_BACKOFF_MS) } = backoff;

@@ -211,7 +211,7 @@ export const queues: Checks = {
     await queue.close();
   },
 
-  async 'a topic that others need is no queue'({ client, topic }) {
+  async 'a topic that others need is not a queue'({ client, topic }) {
     const queue = client.queue(await topic());
     await assertRejected(queue.send(1), 'INVALID_ARGUMENT');
     await queue.close();
