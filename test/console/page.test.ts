@@ -1,4 +1,5 @@
 // time limit: 120 s
+// only in test:all: it drives a browser
 // The web console in a headless browser: Chromium, from PATH or named by the variable CHROMIUM.
 import { existsSync } from 'node:fs';
 import { delimiter, join } from 'node:path';

@@ -1,4 +1,5 @@
 // time limit: 120 s
+// only in test:all: it starts many processes
 // A directory has one host whatever happens, and a process that cannot use it writes nothing there.
 import { spawnSync } from 'node:child_process';
 import { once } from 'node:events';

@@ -1,3 +1,4 @@
+// only in test:all: it mutates every message many times
 // Whatever bytes arrive: a message comes out, or MalformedMessageError.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
