@@ -113,7 +113,7 @@ const MAX_PACED_CALL_RECORDS = 2_048;
  */
 function pause(ms: number): Promise<void> {
   pacer.sleepSync(() => false, Math.min(Math.max(TICK_MS, ms), MAX_PAUSE_MS));
-  return new Promise((resolve) => setImmediate(resolve));
+  return setImmediate();
 }
 
 /**
