@@ -118,7 +118,7 @@ export const clients: Readonly<Record<string, Connect>> = {
         const producer = new Producer({ ...options, serializers: stringSerializers });
         const write = async (value: string, attempts = 5): Promise<void> => {
           try {
-            // By default it only waits for the leader, and the last record may not be committed when the test checks.
+            // The producer waits only for the leader by default, so the last record could still be uncommitted.
             await producer.send({ acks: ProduceAcks.ALL, messages: [{ topic, value }] });
           } catch (error) {
             // It asks the dead broker again for three seconds, and looks for the next leader in a later send().
