@@ -39,7 +39,7 @@ trap 'cat /errors >&2; systemctl stop' EXIT
 `;
 
 /** Waits until all replicas are in sync, and shows what is in the topic. */
-const CHECK = `for n in $(seq 100); do npx tidemark topics > /topics; grep -q 'sync\\|leader' /topics || break; sleep 0.1; done
+const CHECK = `for n in $(seq 100); do npx tidemark topics > /topics; grep -q 'replicated\\|leader' /topics || break; sleep 0.1; done
 cat /topics >&2
 npx tidemark consume orders --key-separator :
 `;
