@@ -58,7 +58,10 @@ export type MessageSettings = Pick<BrokerThreadData, 'groups' | 'transactions' |
 export interface BrokerExtension {
   /** Serves a request of a client with a link, or of another broker. */
   serve(message: InboundMessage, clientHost: string, respond: (response: Buffer) => void): void;
-  /** Runs a few times a second. Returns true if the broker loop has to run. */
+  /**
+   * Runs a few times a second, and soon after this broker starts or stops leading a partition. Returns true if the
+   * broker loop has to run.
+   */
   tick(): boolean;
   clientClosed(clientHost: string): void;
   listen(address: ListenAddress): Promise<ListenResult>;

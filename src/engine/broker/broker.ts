@@ -183,7 +183,16 @@ export class Broker implements BrokerHost {
     this.catchUp = catchUp;
     this.#commits = commits;
     this.#corruptSegments = corruptSegments;
-    this.#roles = new ReplicaRoles(context, { replicas, table, loader, logs, peers, commits, catchUp });
+    this.#roles = new ReplicaRoles(context, {
+      replicas,
+      table,
+      loader,
+      logs,
+      peers,
+      commits,
+      catchUp,
+      onChange: () => this.messages.onRolesChanged(),
+    });
     this.#logManager = new LogManager(context, {
       loader,
       logs,

@@ -1,3 +1,4 @@
+import { isQueue } from '../common/config.ts';
 import type { BrokerEndpoint } from '../common/types.ts';
 import type { TlsKeys } from '../platform/tcp-server.ts';
 import type { ClusterHandle } from '../shared/attach-channel.ts';
@@ -32,6 +33,7 @@ export class Messages {
   #loading: Promise<BrokerExtension | undefined> | undefined;
   #metadata: Promise<BrokerMetadataCache> | undefined;
   #processes: ProcessLinks | undefined;
+  #isClosed = false;
 
   constructor(broker: BrokerHost, settings: Settings, environment: BrokerEnvironment, wake: () => void) {
     this.#broker = broker;
@@ -84,6 +86,7 @@ export class Messages {
   }
 
   close(): void {
+    this.#isClosed = true;
     this.#processes?.close();
     this.#extension?.close();
     this.#withMetadata((metadata) => metadata.close());
@@ -102,7 +105,17 @@ export class Messages {
 
   /** Called a few times a second. */
   tick(): void {
-    if (this.#extension?.tick() === true) this.#wake();
+    if (!this.#isClosed && this.#extension?.tick() === true) this.#wake();
+  }
+
+  /**
+   * Ticks the extension after a change of leadership, so that it loads or drops its state without a request. The
+   * tick is deferred, because the caller may be in the middle of an append.
+   */
+  onRolesChanged(): void {
+    if (this.#isClosed) return;
+    const leadsQueue = this.#broker.replicas.some((each) => each?.isLeader === true && isQueue(each.config));
+    void (leadsQueue ? this.loadExtension() : this.#loading)?.then(() => this.tick());
   }
 
   /** Removes the client's group members at once, so that the others need not wait for a session timeout. */

@@ -6,6 +6,7 @@ import { compileKernels } from '../../../native-free/kernels/index.ts';
 import { ringBytes, Sleeper } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import { Broker } from '../../../src/engine/broker/broker.ts';
 import { inspectReplica } from '../../../src/engine/broker/broker-control.ts';
+import type { ExtensionLoader } from '../../../src/engine/broker/broker-host.ts';
 import { ClientLink } from '../../../src/engine/broker/client-link.ts';
 import { LogManager } from '../../../src/engine/broker/storage/log-manager.ts';
 import { BrokerLink } from '../../../src/engine/client/local/broker-link.ts';
@@ -43,6 +44,7 @@ const MAX_ROUNDS = 1_000;
 const module = compileKernels();
 
 export interface BrokersOptions {
+  readonly loadExtension?: ExtensionLoader;
   readonly count?: number;
   /** The size of the tail rings. Small ones overtake their readers soon. */
   readonly ringCapacity?: number;
@@ -78,7 +80,11 @@ export class Brokers {
 
   constructor(options: BrokersOptions = {}) {
     const { count = 2, ringCapacity = 1 << 16, durability = 'memory', logDirOf } = options;
-    const environment = { ...threadEnvironment, clock: options.clock ?? threadEnvironment.clock };
+    const environment = {
+      ...threadEnvironment,
+      clock: options.clock ?? threadEnvironment.clock,
+      ...(options.loadExtension && { loadExtension: options.loadExtension }),
+    };
     const { arena } = this;
     this.#scratch = arena.allocate(SCRATCH_BYTES);
     const network = arena.allocate(NETWORK_PARTITIONS_BYTES);

@@ -28,6 +28,8 @@ interface ReplicaRolesOptions {
   readonly peers: Peers;
   readonly commits: Commits;
   readonly catchUp: CatchUp;
+  /** Called after a change of the replicas, their leaders, their epochs or their configurations. */
+  readonly onChange: () => void;
 }
 
 /**
@@ -43,6 +45,7 @@ export class ReplicaRoles {
   readonly #peers: Peers;
   readonly #commits: Commits;
   readonly #catchUp: CatchUp;
+  readonly #onChange: () => void;
   /** Keyed by directory name. */
   readonly #byDirectory = new Map<string, Replica>();
   /** The latest announced state of each partition whose log is being opened or repaired. */
@@ -54,7 +57,7 @@ export class ReplicaRoles {
 
   constructor(
     context: BrokerContext,
-    { replicas, table, loader, logs, peers, commits, catchUp }: ReplicaRolesOptions,
+    { replicas, table, loader, logs, peers, commits, catchUp, onChange }: ReplicaRolesOptions,
   ) {
     this.#context = context;
     this.#replicas = replicas;
@@ -64,6 +67,7 @@ export class ReplicaRoles {
     this.#peers = peers;
     this.#commits = commits;
     this.#catchUp = catchUp;
+    this.#onChange = onChange;
   }
 
   find(topic: string, partition: number): Replica | undefined {
@@ -212,6 +216,7 @@ export class ReplicaRoles {
       replica.update(info);
       this.#becomeLeader(replica, hwmAtStart(replica, followers));
     }
+    this.#onChange();
   }
 
   /**
@@ -331,6 +336,7 @@ export class ReplicaRoles {
       if (log !== undefined) log.config = config;
       if (replica.isLeader && !replica.hasMinIsr) this.#commits.failUncommitted(replica);
     }
+    this.#onChange();
   }
 
   /** Fails all waiting requests and rejects further ones, after a disk failure. */
@@ -340,10 +346,14 @@ export class ReplicaRoles {
       replica.becomeOffline();
       this.#commits.failRequests(replica, 'KAFKA_STORAGE_ERROR');
     }
+    this.#onChange();
   }
 
   #track<T>(work: Promise<T>): Promise<T> {
-    const tracked = work.finally(() => this.#inProgress.delete(tracked));
+    const tracked = work.finally(() => {
+      this.#inProgress.delete(tracked);
+      this.#onChange();
+    });
     this.#inProgress.add(tracked);
     return tracked;
   }
