@@ -16,6 +16,7 @@ import { CHECKPOINT_INTERVAL_MS } from '../../../src/engine/common/limits.ts';
 import type { Durability, PartitionInfo } from '../../../src/engine/common/types.ts';
 import { NO_CLIENT, type PendingBatch } from '../../../src/engine/core/replication/commit-queue.ts';
 import type { Replica } from '../../../src/engine/core/replication/replica.ts';
+import type { Disk } from '../../../src/engine/log/files/disk.ts';
 import type { Clock } from '../../../src/engine/platform/ports.ts';
 import { Arena, ArenaView, createKernels } from '../../../src/engine/shared/arena.ts';
 import { type ClusterHandle, newClusterHandle } from '../../../src/engine/shared/attach-channel.ts';
@@ -51,6 +52,8 @@ export interface BrokersOptions {
   readonly durability?: Durability;
   /** Where a broker's files lie. Default: in memory. */
   readonly logDirOf?: (brokerId: number) => BrokerLogDir;
+  /** Replaces the disk of each broker's directory. */
+  readonly diskOf?: (brokerId: number) => Disk;
   /** A clock that the test controls. Default: the system's. */
   readonly clock?: Clock;
   /** By which brokers find the main thread. Default: there is none. */
@@ -79,7 +82,7 @@ export class Brokers {
   #partitions = 0;
 
   constructor(options: BrokersOptions = {}) {
-    const { count = 2, ringCapacity = 1 << 16, durability = 'memory', logDirOf } = options;
+    const { count = 2, ringCapacity = 1 << 16, durability = 'memory', logDirOf, diskOf } = options;
     const environment = {
       ...threadEnvironment,
       clock: options.clock ?? threadEnvironment.clock,
@@ -129,10 +132,8 @@ export class Brokers {
         cluster: options.cluster ?? newClusterHandle('none'),
         startId: 'start',
       };
-      this.#brokers.set(
-        id,
-        new Broker(data, environment, (notification) => this.notifications.push(notification)),
-      );
+      const own = diskOf === undefined ? environment : { ...environment, openDisk: () => diskOf(id) };
+      this.#brokers.set(id, new Broker(data, own, (notification) => this.notifications.push(notification)));
     }
   }
 

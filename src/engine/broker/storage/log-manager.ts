@@ -1,4 +1,4 @@
-import { isCompacted } from '../../common/config.ts';
+import { isCompacted, isQueue } from '../../common/config.ts';
 import {
   CHECKPOINT_INTERVAL_MS,
   INDEX_THRESHOLD_BYTES,
@@ -123,12 +123,38 @@ export class LogManager {
     // A replica that has left the ISR, but may still become the leader, would bring the records back.
     if (!replica.hasMinIsr) return result('NOT_ENOUGH_REPLICAS');
     try {
+      if (this.#needsSync(replica)) {
+        await this.#syncCopies(replica);
+        if (this.#state !== 'open' || replica.state !== 'online') return result('KAFKA_STORAGE_ERROR');
+        if (!replica.leadsIn(info.epoch)) return result('NOT_LEADER_OR_FOLLOWER');
+        if (!replica.hasMinIsr) return result('NOT_ENOUGH_REPLICAS');
+      }
       logStart = await this.#deleteBefore(replica, offset === -1 ? hwm : offset);
     } catch (error) {
       this.#handleError(error);
       return result('KAFKA_STORAGE_ERROR');
     }
     return result(await this.#awaitLogStarts(replica, info.epoch, logStart, timeoutMs));
+  }
+
+  /**
+   * Whether a deletion has to wait for a sync, whatever the durability. The leader of a queue copies unfinished
+   * jobs to the end of the log before it deletes them, so a power loss could otherwise lose jobs that have long
+   * been on disk.
+   */
+  #needsSync({ config }: Replica): boolean {
+    return isQueue(config) && this.#loader.disk.isPersistent;
+  }
+
+  /** Syncs everything that was appended to a queue's log. */
+  async #syncCopies(replica: Replica): Promise<void> {
+    try {
+      replica.log.flush();
+      await replica.log.sync();
+    } catch (error) {
+      // The files may have been removed meanwhile. Such an error says nothing about the disk.
+      if (this.#state === 'open' && replica.state === 'online') throw error;
+    }
   }
 
   /**
@@ -195,10 +221,12 @@ export class LogManager {
     this.#stopMaintenance();
     await this.maintenance.close();
     await this.#maintaining;
-    if (this.#state === 'open' && this.#logDir?.isTemporary === false) {
+    const isOpen = this.#state === 'open';
+    // A deletion that still waits for its sync must not change a log that is being closed.
+    this.#state = 'closed';
+    if (isOpen && this.#logDir?.isTemporary === false) {
       await this.#closeLogs().catch((error) => this.#handleError(error));
     }
-    this.#state = 'closed';
     this.#loader.files.closeAll();
   }
 
@@ -243,7 +271,8 @@ export class LogManager {
     for (const replica of this.#context.replicas) {
       await this.#maybeYield(1);
       if (replica?.state !== 'online') continue;
-      this.#followLogStart(replica);
+      if (!this.#needsSync(replica)) this.#followLogStart(replica);
+      else if (this.#leaderStartOf(replica) > replica.log.logStart) this.followLogStarts();
       await this.#corruptSegments.guard(replica, () => segmentLogOf(replica)?.applyRetention(nowMs, ageOf));
       if (replica.isLeader) this.#logs.publishLogStart(replica, replica.log.logStart);
     }
@@ -272,15 +301,42 @@ export class LogManager {
     await this.#context.clock.yieldToEventLoop();
   }
 
+  /** Returns the log start of a follower's leader, or -1 if there is none to follow. */
+  #leaderStartOf({ id, info, isLeader }: Replica): number {
+    if (isLeader || info.leader === -1 || !this.#peers.isLinked(info.leader)) return -1;
+    return this.#peers.tableOf(info.leader).loadLogStart(id);
+  }
+
   /** Advances a follower's log start to its leader's, but not past the HWM. Returns whether it has moved. */
-  #followLogStart(replica: Replica): boolean {
-    const { info, log, id } = replica;
+  #followLogStart(replica: Replica, leaderStart = this.#leaderStartOf(replica)): boolean {
+    const { log } = replica;
     const { logStart } = log;
-    if (replica.isLeader || info.leader === -1 || !this.#peers.isLinked(info.leader)) return false;
+    if (leaderStart === -1) return false;
     this.#peers.refreshHwm(replica);
     log.committed = Math.max(log.committed, replica.hwm);
-    log.deleteBefore(Math.min(this.#peers.tableOf(info.leader).loadLogStart(id), replica.hwm));
+    log.deleteBefore(Math.min(leaderStart, replica.hwm));
     return log.logStart > logStart;
+  }
+
+  /** Advances the log start of a queue's follower, once it has synced the copies of the deleted jobs. */
+  async #followQueueStart(replica: Replica): Promise<boolean> {
+    const { id, info, log } = replica;
+    const leaderStart = this.#leaderStartOf(replica);
+    if (leaderStart <= log.logStart) return false;
+    // The HWM is loaded after the log start, so the copies for that start lie below it.
+    const copiesEnd = this.#peers.tableOf(info.leader).loadHwmIn(info.epoch, id);
+    const hasCopies = (): boolean => {
+      if (this.#state !== 'open' || replica.state !== 'online' || replica.info.epoch !== info.epoch)
+        return false;
+      this.#peers.refreshHwm(replica);
+      return copiesEnd !== -1 && replica.hwm >= copiesEnd;
+    };
+    // A follower outside the ISR may always be slightly behind a busy leader's HWM.
+    if (!hasCopies()) await pause(this.#context.clock, LOG_START_POLL_MS);
+    if (!hasCopies()) return false;
+    const { truncations } = replica;
+    await this.#syncCopies(replica);
+    return replica.truncations === truncations && hasCopies() && this.#followLogStart(replica, leaderStart);
   }
 
   /**
@@ -295,10 +351,14 @@ export class LogManager {
   async #followLogStarts(): Promise<void> {
     await pause(this.#context.clock, LOG_START_POLL_MS);
     if (this.#state !== 'open') return;
-    const advanced = this.#context.replicas.filter(
-      (replica) => replica?.state === 'online' && this.#followLogStart(replica),
-    ) as Replica[];
-    await this.#storeProducers(advanced);
+    const online = this.#context.replicas.filter((replica) => replica?.state === 'online') as Replica[];
+    const moved = await Promise.all(
+      online.map((replica) =>
+        this.#needsSync(replica) ? this.#followQueueStart(replica) : this.#followLogStart(replica),
+      ),
+    );
+    if (this.#state !== 'open') return;
+    await this.#storeProducers(online.filter((_, index) => moved[index]));
     await this.#saveLogStarts();
   }
 
