@@ -1,4 +1,4 @@
-import { isCompacted, type TopicConfig } from '../../common/config.ts';
+import { isCompacted, isQueue, type TopicConfig } from '../../common/config.ts';
 import { FLUSH_THRESHOLD_BYTES } from '../../common/limits.ts';
 import type {
   EpochEnd,
@@ -253,13 +253,20 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     return this.#epochs.endOf(epoch, this.#logStart, this.#leo);
   }
 
-  /** Advances the log start to `offset`, and drops the segments below it. */
+  /**
+   * Advances the log start to `offset`, and drops the segments below it. A queue also seals an active segment
+   * that it has partly deleted, so that a later deletion up to the current LEO drops that segment on every replica.
+   */
   deleteBefore(offset: number): void {
     if (offset <= this.#logStart) return;
     this.flush();
     this.#logStart = Math.min(offset, this.#leo);
-    if (this.#logStart === this.#leo && (this.#segments.at(-1)?.bytes ?? 0) > 0) this.#roll(this.#leo);
-    while (this.#segments.length > 1 && this.#segments[1].baseOffset <= this.#logStart) this.#dropOldest();
+    const active = this.#segments.at(-1);
+    if (active !== undefined && active.bytes > 0) {
+      const isPartlyDeleted = this.#logStart > active.baseOffset;
+      if (this.#logStart === this.#leo || (isPartlyDeleted && isQueue(this.config))) this.#roll(this.#leo);
+    }
+    this.#dropDeleted();
     if (this.#epochs.startAt(this.#logStart)) this.#writeEpochs();
   }
 
@@ -278,9 +285,15 @@ export class SegmentLog implements PartitionLog, ProducedLog {
       this.flush();
       this.#roll(this.#leo);
     }
+    this.#dropDeleted();
     while (this.#mayDropOldest() && isExpired(this.#segments[0])) this.#dropOldest();
     while (this.#isTooLarge() && this.#mayDropOldest()) this.#dropOldest();
     this.#spares.trim();
+    if (isQueue(config)) {
+      // The topic may have reused files before it became a queue.
+      this.#spares.clear();
+      this.#segments.at(-1)?.trim();
+    }
     this.producers.expire(nowMs, config['producer.id.expiration.ms']);
   }
 
@@ -475,18 +488,26 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     return (this.#segments[1]?.baseOffset ?? first.nextOffset) <= this.committed;
   }
 
+  /** Drops the sealed segments below the log start. A power loss may have undone their removal. */
+  #dropDeleted(): void {
+    while (this.#segments.length > 1 && this.#segments[1].baseOffset <= this.#logStart) this.#dropOldest();
+  }
+
   #dropOldest(): void {
     this.#recycleOldest();
     this.#spares.markDeleted();
   }
 
-  /** Drops the oldest segment. Its file becomes a spare file. */
+  /**
+   * Drops the oldest segment. Its file becomes a spare file, except in a queue, whose removed jobs must leave the
+   * disk.
+   */
   #recycleOldest(): void {
     this.producers.beforeDropBelow(this.#segments[1]?.baseOffset ?? this.#segments[0].nextOffset);
     const segment = this.#segments.shift() as Segment;
     this.#bytes -= segment.bytes;
     this.#unsynced.delete(segment);
-    if (segment.holders > 0 || this.#spares.isFull) this.#remove(segment);
+    if (segment.holders > 0 || this.#spares.isFull || isQueue(this.config)) this.#remove(segment);
     else this.#spares.add(segment.retire());
     this.#directory.markChanged();
     this.#logStart = Math.max(this.#logStart, this.#segments[0]?.baseOffset ?? segment.nextOffset);

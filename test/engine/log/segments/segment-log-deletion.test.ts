@@ -1,0 +1,68 @@
+// When the bytes of deleted records leave the disk.
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { topicConfig } from '../../../../src/engine/common/config.ts';
+import { yieldToEventLoop } from '../../../../src/engine/platform/clock.ts';
+import { FaultyDisk } from '../files/faulty-disk.ts';
+import { bytesOf, fill, type ModelBatch, openTestLog, readAll, segmentFiles } from '../log-fixtures.ts';
+
+const QUEUE = { 'cleanup.policy': 'queue' } as const;
+const NOW_MS = 1_700_000_000_000;
+
+/** The base offsets of those batches that some file still holds. */
+function stillOnDisk(disk: FaultyDisk, batches: readonly ModelBatch[]): number[] {
+  const files = [...disk.snapshot().values()];
+  return batches
+    .filter(({ bytes }) => files.some((file) => file.includes(Buffer.from(bytes))))
+    .map(({ base }) => base);
+}
+
+test('retention drops the segments below the log start that a power loss has brought back', async () => {
+  const disk = new FaultyDisk();
+  const { log } = await openTestLog({ disk, config: QUEUE });
+  const batches = fill(log, 40, { valueBytes: 400 });
+  const logStart = log.segments[2].baseOffset;
+  const { log: reopened } = await openTestLog({ disk, config: QUEUE, logStart, wasPowerLost: true });
+  reopened.applyRetention(NOW_MS);
+  assert.is(segmentFiles(disk).length, log.segments.length - 2);
+  assert.ok(readAll(reopened).equals(bytesOf(batches.filter(({ base }) => base >= logStart))));
+});
+
+test('the deleted segments of a queue stay neither in spare files nor in a reused one', async () => {
+  const disk = new FaultyDisk();
+  const { log } = await openTestLog({ disk, config: QUEUE });
+  for (let round = 0; round < 3; round++) {
+    const batches = fill(log, 40, { valueBytes: 400 });
+    log.deleteBefore(log.leo);
+    assert.equal(stillOnDisk(disk, batches), []);
+    await log.sync();
+  }
+});
+
+test('a topic that becomes a queue loses its spare files, and the stale bytes of its empty segment', async () => {
+  const disk = new FaultyDisk();
+  const { log } = await openTestLog({ disk });
+  const batches = fill(log, 60, { valueBytes: 400 });
+  log.deleteBefore(log.segments[3].baseOffset);
+  await log.sync();
+  await yieldToEventLoop();
+  log.deleteBefore(log.leo);
+  assert.ok(log.segments[0].staleEnd > 0);
+  log.config = topicConfig(QUEUE);
+  log.applyRetention(NOW_MS);
+  assert.equal(stillOnDisk(disk, batches), []);
+});
+
+test("a deletion within a queue's active segment seals it, so that the next deletion drops it", async () => {
+  const disk = new FaultyDisk();
+  const { log } = await openTestLog({ disk, config: QUEUE });
+  const batches = fill(log, 4);
+  log.deleteBefore(batches[2].base);
+  const copies = fill(log, 2);
+  log.deleteBefore(copies[0].base);
+  assert.equal(stillOnDisk(disk, batches), []);
+  assert.ok(readAll(log).equals(bytesOf(copies)));
+  assert.is(log.segments.length, 1);
+});
+
+test.run();
