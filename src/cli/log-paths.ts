@@ -2,6 +2,7 @@
 // cluster. Accepts the files of both Tidemark and Apache Kafka.
 import { type Dirent, readdirSync, statSync } from 'node:fs';
 import { basename, dirname, join, resolve } from 'node:path';
+import { topicConfig } from '../engine/common/config.ts';
 import type { MetadataImage } from '../engine/core/metadata/image.ts';
 import { CLUSTER_FILE } from '../engine/data-directory/cluster-file.ts';
 import { isVoterDirectory } from '../engine/data-directory/voter-files.ts';
@@ -9,6 +10,7 @@ import { META_PROPERTIES_FILE, PARTITION_METADATA_FILE } from '../engine/log/fil
 import { EPOCHS_FILE, LOG_SUFFIX, partitionDirectory, partitionOf } from '../engine/log/files/file-names.ts';
 import { QUORUM_DIRECTORY } from '../engine/log/quorum-store.ts';
 import { knownPartitions } from '../engine/log/recovery/inspection.ts';
+import { keepsCorruptBatches } from '../engine/log/recovery/known-log.ts';
 import { FileDisk } from '../engine/platform/file-disk.ts';
 import { CommandError } from './command-line.ts';
 
@@ -97,12 +99,16 @@ export function partitionsAt(
   image: MetadataImage | undefined,
 ): string[] {
   const lost = brokers.flatMap((broker) => {
-    const id = Number(basename(join(root, broker)).slice('broker-'.length));
+    const id = brokerIdOf(join(root, broker));
     return knownNames(root, broker)
       .filter((name) => hasReplica(image, name, id))
       .map((name) => (broker === '' ? name : `${broker}/${name}`));
   });
   return [...new Set([...partitions, ...lost])].sort();
+}
+
+function brokerIdOf(path: string): number {
+  return Number(basename(path).slice('broker-'.length));
 }
 
 function knownNames(root: string, broker: string): string[] {
@@ -173,6 +179,15 @@ export function isCompacted(image: MetadataImage | undefined, partition: string)
   const [, topic] = PARTITION_NAME.exec(basename(partition)) ?? [];
   const policy = image?.topic(topic ?? '')?.config['cleanup.policy'];
   return policy !== undefined && String(policy).includes('compact');
+}
+
+/** Whether a start opens the log at this absolute path even if batches do not match their CRC. */
+export function opensWithCorruptBatches(image: MetadataImage | undefined, path: string): boolean {
+  const { topic, partition } = partitionOf(basename(path));
+  const config = image?.topic(topic)?.config;
+  const info = image?.partitionOf(topic, partition);
+  if (config === undefined || info === undefined) return false;
+  return keepsCorruptBatches(topicConfig(config), info, brokerIdOf(dirname(path)));
 }
 
 export function leaderEpochOf(image: MetadataImage | undefined, directory: string): number | undefined {

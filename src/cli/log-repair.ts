@@ -5,7 +5,14 @@ import { inspectPartition } from '../engine/log/recovery/inspection.ts';
 import { planRepair, type RepairStep, repairPartition } from '../engine/log/recovery/repair.ts';
 import { FileDisk } from '../engine/platform/file-disk.ts';
 import { type CommandContext, CommandError, ExitCode, isSystemError, type Terminal } from './command-line.ts';
-import { type DirectoryPath, isCompacted, isMetadataLog, leaderEpochOf, partitionsAt } from './log-paths.ts';
+import {
+  type DirectoryPath,
+  isCompacted,
+  isMetadataLog,
+  leaderEpochOf,
+  opensWithCorruptBatches,
+  partitionsAt,
+} from './log-paths.ts';
 import { COMPACTED_HELP, logsAt, metadataOf, pluralize } from './log-verify.ts';
 import { ProgressLine } from './progress.ts';
 
@@ -82,9 +89,11 @@ async function repairAll(
   for (const directory of partitionsAt(target, image)) {
     const gapsAllowed = options.compacted === true || isCompacted(image, directory);
     const leaderEpoch = leaderEpochOf(image, directory);
+    const keepsCorrupt = opensWithCorruptBatches(image, join(target.root, directory));
     const inspect = () =>
       inspectPartition(disk, directory, {
         gapsAllowed,
+        keepCorruptBelow: keepsCorrupt ? Number.POSITIVE_INFINITY : 0,
         leaderEpoch,
         onProgress: (bytes) => progress.add(bytes),
       });

@@ -38,6 +38,19 @@ test('repairs are shown, and made with --yes only', async () => {
   });
 });
 
+test("a corrupt batch in a queue's only replica is kept, also when its segment is repaired", async () => {
+  await withDataDirectory({ config: { 'cleanup.policy': 'queue' } }, async ({ path, disk, segments }) => {
+    const last = segments[2];
+    flip(disk, last.path, last.positions[1] + 90);
+    const corrupted = get(disk, last.path);
+    put(disk, last.path, corrupted.subarray(0, -7));
+    const made = await tidemark('log', 'repair', path, '--yes');
+    assert.is(made.exitCode, 0, made.out);
+    assert.equal(get(disk, last.path), corrupted.subarray(0, last.positions[5]));
+    assert.is((await tidemark('log', 'verify', path)).exitCode, 1);
+  });
+});
+
 test('with --discard the dropped bytes are not kept', async () => {
   await withDataDirectory({}, async ({ at, disk, segments }) => {
     flip(disk, segments[0].path, 90);

@@ -14,7 +14,7 @@ import {
 import type { Disk } from '../../log/files/disk.ts';
 import { partitionDirectory } from '../../log/files/file-names.ts';
 import { OpenFiles } from '../../log/files/open-files.ts';
-import { knownEnd, newLog, resumeLog } from '../../log/recovery/known-log.ts';
+import { keepsCorruptBatches, knownEnd, newLog, resumeLog } from '../../log/recovery/known-log.ts';
 import type { LogCorruption, RecoveryCut } from '../../log/recovery/open-log.ts';
 import { SegmentLog } from '../../log/segments/segment-log.ts';
 import type { BackgroundClient } from '../../pool/background-client.ts';
@@ -296,6 +296,7 @@ export class ReplicaLoader {
       knownStart,
       knownEnd: knownEnd(recoveryPoints.get(directory), highWatermarks.get(directory)),
       leaderEpoch: assignment.info.epoch,
+      keepsCorruptBatches: keepsCorruptBatches(assignment.config, assignment.info, this.#brokerId),
     };
     const { log, corruption, cuts } = await openLog(this.files, settings, (...file) => scans.scan(...file));
     if (log !== undefined && corruption === undefined)

@@ -59,6 +59,7 @@ export interface InspectedPartition {
   readonly directory: string;
   readonly isMissing: boolean;
   readonly gapsAllowed: boolean;
+  readonly keepCorruptBelow?: number | undefined;
   /** In offset order. */
   readonly segments: readonly InspectedSegment[];
   /** Whether the epoch checkpoint exists, but cannot be read or does not match the batches. */
@@ -78,6 +79,8 @@ export interface InspectedPartition {
 export interface InspectionOptions {
   /** Whether the topic is, or was, compacted. */
   readonly gapsAllowed: boolean;
+  /** See ScanOptions. The batches that are kept do not count as problems. */
+  readonly keepCorruptBelow?: number | undefined;
   /** The partition's epoch in the metadata: no batch can have a later one. Default: no limit. */
   readonly leaderEpoch?: number | undefined;
   /** The base offset of the only segment to check. Default: all of them. */
@@ -137,11 +140,12 @@ export function inspectPartition(
   const orphans =
     options.segment === undefined ? [...orphansIn(disk, directory), ...badSnapshotsIn(disk, directory)] : [];
   problems.push(...orphans);
-  const { gapsAllowed } = options;
+  const { gapsAllowed, keepCorruptBelow } = options;
   return {
     directory,
     isMissing: false,
     gapsAllowed,
+    keepCorruptBelow,
     segments,
     areEpochsCorrupt: areEpochsUnreadable || mismatch !== undefined,
     orphans,
@@ -302,6 +306,7 @@ function inspectSegment(
       baseOffset,
       endOffset,
       gapsAllowed: options.gapsAllowed,
+      keepCorruptBelow: options.keepCorruptBelow,
       onBatch: (bytes, at, position) => {
         indexCheck.add(bytes, at, position);
         wrongEpochs.push(...epochCheck.add(bytes, at, position));

@@ -1,4 +1,5 @@
-import type { TopicConfig } from '../../common/config.ts';
+import { isQueue, type TopicConfig } from '../../common/config.ts';
+import type { PartitionInfo } from '../../common/types.ts';
 import type { ClosedLog } from '../files/closed-logs.ts';
 import { EpochList } from '../files/epoch-list.ts';
 import type { OpenFiles } from '../files/open-files.ts';
@@ -30,6 +31,18 @@ export function startOf(
   if (first === undefined) return Math.min(checkpoint, leo);
   const isPossible = wasPowerLost || checkpoint <= (second?.baseOffset ?? leo);
   return isPossible ? Math.min(Math.max(checkpoint, first.baseOffset), leo) : first.baseOffset;
+}
+
+/**
+ * Whether a broker's replica keeps batches that do not match their CRC. A queue finds the corrupt jobs in such a
+ * batch itself, and fails only those. But if another replica is in sync, the batch is re-replicated instead.
+ */
+export function keepsCorruptBatches(
+  config: TopicConfig,
+  { isr }: Pick<PartitionInfo, 'isr'>,
+  broker: number,
+): boolean {
+  return isQueue(config) && isr.length === 1 && isr[0] === broker;
 }
 
 export function newLog(files: OpenFiles, directory: string, config: TopicConfig): SegmentLog {

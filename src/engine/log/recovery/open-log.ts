@@ -52,16 +52,18 @@ export interface LogSettings {
   readonly leaderEpoch?: number;
   /** The log's start at a clean shutdown. If it starts later now, records are missing. */
   readonly knownStart?: number | undefined;
+  /** Whether a complete batch that does not match its CRC is kept and reported. Default: false. */
+  readonly keepsCorruptBatches?: boolean;
 }
 
-/** Bytes that were removed from a log when it was opened. */
+/** Bytes that were removed from a log when it was opened, or with 'reported' a corrupt batch that was kept. */
 export interface RecoveryCut {
   readonly file: string;
   readonly position: number;
   readonly bytes: number;
   /** The first missing offset. The last one may be unknown. */
   readonly fromOffset: number;
-  readonly action: 'cut' | 'removed' | 'set aside';
+  readonly action: 'cut' | 'removed' | 'set aside' | 'reported';
   readonly reason: string;
 }
 
@@ -243,6 +245,9 @@ class LogLoader {
           hasTransactions,
         })),
     });
+    // Closing raises the recovery point, so that a kept batch does not look torn after a later power loss. A closed
+    // log reopens its files on demand.
+    if (this.#cuts.some(({ action }) => action === 'reported')) await log.close();
     return { log, corruption: undefined, cuts: this.#cuts };
   }
 
@@ -358,8 +363,15 @@ class LogLoader {
   }
 
   #scanOptions(baseOffset: number): SegmentScanOptions {
-    const intervalBytes = this.#settings.config['index.interval.bytes'];
-    return { baseOffset, intervalBytes, gapsAllowed: this.#gapsAllowed };
+    const { config, keepsCorruptBatches = false, wasPowerLost, recoveryPoint } = this.#settings;
+    // After a power loss, a batch that was not durable may have its full length and still lack pages.
+    const writtenBelow = wasPowerLost ? recoveryPoint : Number.POSITIVE_INFINITY;
+    return {
+      baseOffset,
+      intervalBytes: config['index.interval.bytes'],
+      gapsAllowed: this.#gapsAllowed,
+      keepCorruptBelow: keepsCorruptBatches ? writtenBelow : 0,
+    };
   }
 
   #segment(base: number): Segment {
@@ -463,7 +475,12 @@ class LogLoader {
     });
   }
 
-  #report(segment: Segment, { fault, fileBytes, nextValidPosition }: SegmentScan): void {
+  #report(segment: Segment, { fault, fileBytes, nextValidPosition, kept }: SegmentScan): void {
+    if (kept !== undefined) {
+      const { position, bytes, baseOffset: fromOffset } = kept;
+      const reason = `The batch at offset ${fromOffset} does not match its checksum, and no other replica is in sync. It was kept, and the queue fails the jobs that are corrupt. Check the disk.`;
+      this.#cuts.push({ file: segment.path, position, bytes, fromOffset, action: 'reported', reason });
+    }
     if (fault === undefined || fault.kind === 'end-mark') return;
     // A reused file holds older bytes, which are no loss.
     if (fault.kind === 'offset' && nextValidPosition === undefined) return;

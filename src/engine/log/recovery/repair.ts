@@ -309,10 +309,19 @@ function fillers({ fromOffset, toOffset }: Corruption, epoch: number): Buffer[] 
   return batches;
 }
 
-function rescan(disk: Disk, { gapsAllowed }: InspectedPartition, segment: InspectedSegment): SegmentScan {
+function rescan(
+  disk: Disk,
+  { gapsAllowed, keepCorruptBelow }: InspectedPartition,
+  segment: InspectedSegment,
+): SegmentScan {
   const { baseOffset } = segment;
   const file = disk.open(segment.file);
-  const found = scanSegment(file, { baseOffset, intervalBytes: INDEX_INTERVAL_BYTES, gapsAllowed });
+  const found = scanSegment(file, {
+    baseOffset,
+    intervalBytes: INDEX_INTERVAL_BYTES,
+    gapsAllowed,
+    keepCorruptBelow,
+  });
   file.close();
   return found;
 }

@@ -21,7 +21,9 @@ import {
   readLeaderEpoch,
   readMaxTimestamp,
   readRecordCount,
+  writeBaseOffset,
 } from '../batch/record-batch.ts';
+import { isMarkerHeader } from '../batch/transaction-marker.ts';
 import type { DiskFile } from '../files/disk.ts';
 import { MAX_OFFSETS_PER_SEGMENT } from './segment-index.ts';
 
@@ -35,6 +37,11 @@ export interface ScanOptions {
    * ends.
    */
   readonly gapsAllowed: boolean;
+  /**
+   * Below this offset, a complete batch counts as valid even if it does not match its CRC. Only for readers that
+   * find the corrupt records themselves. Default: 0.
+   */
+  readonly keepCorruptBelow?: number | undefined;
   /** The scan stops after about this many bytes. */
   readonly maxBytes?: number;
   /** Called for every valid batch, in order. `bytes` may only be used during the call. */
@@ -53,6 +60,14 @@ export interface ScanResult {
   readonly lastEpoch: number;
   /** Why the scan stopped early. Undefined if it reached the end of the file, or `maxBytes`. */
   readonly fault: ScanFault | undefined;
+  /** The first batch that was kept because of `keepCorruptBelow`. */
+  readonly kept: KeptBatch | undefined;
+}
+
+export interface KeptBatch {
+  readonly position: number;
+  readonly bytes: number;
+  readonly baseOffset: number;
 }
 
 export interface ScanFault {
@@ -75,6 +90,7 @@ const PAGE_BYTES = 65_536;
 /** The position and value of a batch's magic byte, which findValidBatch() searches for. */
 const MAGIC_AT = 16;
 const MAGIC = 2;
+const BASE_OFFSET_BYTES = 8;
 /**
  * A search may check this many bytes per byte of the file. After that it trusts the next plausible header.
  */
@@ -129,6 +145,7 @@ class Scanner implements ScanResult {
   maxTimestamp = -1;
   lastEpoch = -1;
   fault: ScanFault | undefined = undefined;
+  kept: KeptBatch | undefined = undefined;
 
   constructor(file: DiskFile, options: ScanOptions, window: Window) {
     this.#file = file;
@@ -146,8 +163,8 @@ class Scanner implements ScanResult {
       if (windowBytes === 0) throw new Error(`${this.#file.path} has shrunk while it was scanned`);
       if (!this.#walk(windowBytes, end)) this.#checkLargeBatch();
     }
-    const { position, nextOffset, batches, records, maxTimestamp, lastEpoch, fault } = this;
-    return { position, nextOffset, batches, records, maxTimestamp, lastEpoch, fault };
+    const { position, nextOffset, batches, records, maxTimestamp, lastEpoch, fault, kept } = this;
+    return { position, nextOffset, batches, records, maxTimestamp, lastEpoch, fault, kept };
   }
 
   /** Checks the batches that are entirely in the window. Returns false if not even the first one is. */
@@ -166,7 +183,7 @@ class Scanner implements ScanResult {
       }
       if (!this.#continues(bytes, at)) return true;
       const size = batchBytes(bytes, at);
-      if (!this.#window.crcMatches(at, size)) {
+      if (!this.#window.crcMatches(at, size) && !this.#keepCorrupt(bytes, at)) {
         this.#stopAtCrc(bytes, at);
         return true;
       }
@@ -189,13 +206,25 @@ class Scanner implements ScanResult {
       return;
     }
     if (!this.#continues(bytes, 0)) return;
-    if (!crcMatchesInPieces(file, this.position, batchBytes(bytes, 0), readCrc(bytes, 0))) {
+    const isIntact = crcMatchesInPieces(file, this.position, batchBytes(bytes, 0), readCrc(bytes, 0));
+    if (!isIntact && !this.#keepCorrupt(bytes, 0)) {
       this.#stopAtCrc(bytes, 0);
     } else if (this.#options.onBatch === undefined) {
       this.#accept(bytes, 0);
     } else {
       this.#accept(file.read(this.position, batchBytes(bytes, 0)), 0);
     }
+  }
+
+  /** Keeps a batch that does not match its CRC, if the options allow that. Returns whether it was kept. */
+  #keepCorrupt(bytes: Uint8Array, at: number): boolean {
+    const { keepCorruptBelow = 0 } = this.#options;
+    // The broker itself acts on a marker, and a flipped bit may have turned a commit into an abort.
+    if (nextOffset(bytes, at) > keepCorruptBelow || isMarkerHeader(bytes, at)) return false;
+    if (!isComplete(this.#file, this.position, bytes, at)) return false;
+    const baseOffset = readBaseOffset(bytes, at);
+    this.kept ??= { position: this.position, bytes: batchBytes(bytes, at), baseOffset };
+    return true;
   }
 
   #accept(bytes: Uint8Array, at: number): void {
@@ -245,6 +274,23 @@ class Scanner implements ScanResult {
     const { position } = this;
     this.fault = { kind, position, message: `${this.#file.path}, byte ${position}: ${reason}`, reason };
   }
+}
+
+/**
+ * Whether what follows a corrupt batch confirms its length and its last offset: either the next base offset, or
+ * the end of the file. A write that was interrupted leaves the file shorter than the batch, or in a reused file
+ * leaves older bytes after it.
+ */
+function isComplete(file: DiskFile, position: number, bytes: Uint8Array, at: number): boolean {
+  const next = nextOffset(bytes, at);
+  const expected = Buffer.alloc(BASE_OFFSET_BYTES);
+  writeBaseOffset(expected, 0, next);
+  const following = file.read(position + batchBytes(bytes, at), BASE_OFFSET_BYTES);
+  if (!following.equals(expected.subarray(0, following.length))) return false;
+  if (following.length === BASE_OFFSET_BYTES) return true;
+  // No offset follows, so the record count must confirm the last one. A corrupt length may span valid batches.
+  const isLastOffsetRight = readBaseOffset(bytes, at) + readRecordCount(bytes, at) === next;
+  return isLastOffsetRight && findValidBatch(file, position + 1, next) === undefined;
 }
 
 function crcMatchesInPieces(file: DiskFile, position: number, size: number, expected: number): boolean {

@@ -5,7 +5,7 @@ import type { EpochStart } from '../files/checkpoint-files.ts';
 import type { DiskFile } from '../files/disk.ts';
 import { producedBatch } from './producer-log.ts';
 import { encodeProducers } from './producer-snapshot.ts';
-import { findValidBatch, type ScanFault, scan } from './scan.ts';
+import { findValidBatch, type KeptBatch, type ScanFault, type ScanOptions, scan } from './scan.ts';
 import { SegmentIndex } from './segment-index.ts';
 
 /**
@@ -27,6 +27,7 @@ export interface SegmentScan {
    * not just torn at its tail.
    */
   readonly nextValidPosition: number | undefined;
+  readonly kept: KeptBatch | undefined;
   /** The indexes in their stored form. */
   readonly offsets: Uint8Array;
   readonly times: Uint8Array;
@@ -37,14 +38,13 @@ export interface SegmentScan {
   readonly hasTransactions: boolean;
 }
 
-export interface SegmentScanOptions {
+export interface SegmentScanOptions extends Pick<ScanOptions, 'gapsAllowed' | 'keepCorruptBelow'> {
   readonly baseOffset: number;
   readonly intervalBytes: number;
-  readonly gapsAllowed: boolean;
 }
 
 export function scanSegment(file: DiskFile, options: SegmentScanOptions): SegmentScan {
-  const { baseOffset, intervalBytes, gapsAllowed } = options;
+  const { baseOffset, intervalBytes, gapsAllowed, keepCorruptBelow } = options;
   const index = new SegmentIndex(intervalBytes);
   const epochs: EpochStart[] = [];
   const producers = new ProducerStates();
@@ -53,6 +53,7 @@ export function scanSegment(file: DiskFile, options: SegmentScanOptions): Segmen
     position: 0,
     offset: baseOffset,
     gapsAllowed,
+    keepCorruptBelow,
     onBatch: (bytes, at, position) => {
       index.add(position, nextOffset(bytes, at) - 1, readMaxTimestamp(bytes, at));
       const epoch = readLeaderEpoch(bytes, at);
@@ -75,6 +76,7 @@ export function scanSegment(file: DiskFile, options: SegmentScanOptions): Segmen
     fileBytes: file.size,
     fault,
     nextValidPosition: isTorn ? findValidBatch(file, position + 1, end) : undefined,
+    kept: result.kept,
     offsets: index.encodeOffsets(baseOffset),
     times: index.encodeTimes(baseOffset),
     producers:

@@ -14,7 +14,7 @@ import {
   readRecordCount,
 } from '../batch/record-batch.ts';
 import type { DiskFile } from '../files/disk.ts';
-import { findValidBatch, type ScanFault, scan } from './scan.ts';
+import { findValidBatch, type ScanFault, type ScanOptions, scan } from './scan.ts';
 
 export interface Corruption {
   /**
@@ -35,14 +35,13 @@ export interface Corruption {
   readonly message: string;
 }
 
-export interface WalkOptions {
+export interface WalkOptions extends Pick<ScanOptions, 'gapsAllowed' | 'keepCorruptBelow'> {
   readonly baseOffset: number;
   /**
    * The base offset of the next segment. Undefined for the last one, whose file may hold older bytes after
    * its batches.
    */
   readonly endOffset: number | undefined;
-  readonly gapsAllowed: boolean;
   /** Called for every valid batch, as by scan(). */
   readonly onBatch?: (bytes: Uint8Array, at: number, position: number) => void;
   readonly onCorruption?: (corruption: Corruption) => void;
@@ -123,6 +122,7 @@ class Walk implements WalkResult {
       position: this.#position,
       offset: this.nextOffset,
       gapsAllowed: this.#options.gapsAllowed,
+      keepCorruptBelow: this.#options.keepCorruptBelow,
       maxBytes,
       onBatch: (bytes, at, position) => {
         const base = readBaseOffset(bytes, at);

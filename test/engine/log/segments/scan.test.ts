@@ -42,6 +42,7 @@ test('an intact file is scanned to its end, and every batch is visited in order'
     maxTimestamp: 1_700_000_000_020,
     lastEpoch: 3,
     fault: undefined,
+    kept: undefined,
   });
 });
 
@@ -50,6 +51,13 @@ test('an empty file has no fault', () => {
   assert.is(result.fault, undefined);
   assert.is(result.nextOffset, 17);
   assert.is(result.maxTimestamp, -1);
+});
+
+test('a corrupt batch that is larger than a window is kept on request', () => {
+  const { bytes } = segmentOf({ batches: 2, recordsPerBatch: 1, valueBytes: 1.5 * MIB });
+  bytes[MIB] ^= 1;
+  const { nextOffset, kept } = scan(fileOf(bytes), { ...fromStart, keepCorruptBelow: 2 });
+  assert.equal([nextOffset, kept?.position], [2, 0]);
 });
 
 test('batches across window borders, and larger than a window, are scanned', () => {
