@@ -22,6 +22,7 @@ import {
 import { dirname, isAbsolute, join } from 'node:path';
 import { DIRECTORY_SYNC_DELAY_MS } from '../common/limits.ts';
 import { type Disk, DiskError, type DiskFile, isFileLimitError, requireInside } from '../log/files/disk.ts';
+import { LOG_SUFFIX } from '../log/files/file-names.ts';
 import { systemClock } from './clock.ts';
 import { pause } from './timers.ts';
 
@@ -37,6 +38,9 @@ const INITIAL_SCRATCH_BYTES = 64 * 1024;
 
 /** Windows cannot open directories, and does not need this. */
 const HAS_DIRECTORY_SYNC = process.platform !== 'win32';
+
+/** How many removed segments a disk frees in the background at a time. Each takes a file descriptor. */
+const MAX_BACKGROUND_REMOVALS = process.platform === 'win32' ? 0 : 4;
 
 /** Turns errors of the operating system into DiskErrors. Other errors are bugs, and stay as they are. */
 function diskError(operation: string, path: string, error: unknown): unknown {
@@ -312,6 +316,7 @@ export class FileDisk implements Disk {
   /** The directories that wait for a sync by syncDirectoryLater(), each with its promise. */
   readonly #delayedSyncs = new Map<string, Promise<void>>();
   #lastDelayedSync: Promise<void> = Promise.resolve();
+  #backgroundRemovals = 0;
   onFileLimit: () => boolean = () => false;
 
   constructor(path: string, options: FileDiskOptions = {}) {
@@ -370,8 +375,27 @@ export class FileDisk implements Disk {
   remove(path: string): void {
     if (path === '') throw new Error('a disk cannot remove its own directory');
     this.#requireLock();
-    this.#attempt('remove', path, (location) => rmSync(location, { recursive: true, force: true }));
+    // Freeing a segment's blocks takes about a millisecond per MiB. The last close does that, so it is left to
+    // Node's thread pool.
+    const descriptor = this.#holdSegment(path);
+    try {
+      this.#attempt('remove', path, (location) => rmSync(location, { recursive: true, force: true }));
+    } finally {
+      if (descriptor !== undefined) close(descriptor, () => this.#backgroundRemovals--);
+    }
     this.#evict(path);
+  }
+
+  #holdSegment(path: string): number | undefined {
+    if (!path.endsWith(LOG_SUFFIX) || this.#backgroundRemovals >= MAX_BACKGROUND_REMOVALS) return undefined;
+    try {
+      const descriptor = openSync(this.#at(path), constants.O_RDONLY);
+      this.#backgroundRemovals++;
+      return descriptor;
+    } catch {
+      // The removal itself reports any error that matters.
+      return undefined;
+    }
   }
 
   syncDirectoryLater(path: string): Promise<void> {
