@@ -250,11 +250,12 @@ export class Quorum<M extends StateMachine = StateMachine> {
   }
 
   /**
-   * Sets one timer for all voters. It also fires at every heartbeat interval, to detect that this thread was
-   * blocked.
+   * Sets one timer for all voters. While any of them has a deadline, it also fires at every heartbeat interval, to
+   * detect that this thread was blocked.
    */
   #schedule(): void {
-    if (this.#isClosed || this.#voters.size === 0) return;
+    const hasDeadline = [...this.#voters.values()].some(({ voter }) => Number.isFinite(voter.node.dueMs));
+    if (this.#isClosed || !hasDeadline) return;
     const nowMs = this.#setup.clock.nowMs();
     let dueMs = nowMs + this.#options.heartbeatMs;
     for (const { voter } of this.#voters.values()) dueMs = Math.min(dueMs, voter.dueMs);

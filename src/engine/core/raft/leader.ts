@@ -121,11 +121,12 @@ export function tickLeader(state: RaftState, out: RaftOutput): void {
   if (nowMs >= leadership.heartbeatDueMs) startRound(state, out);
 }
 
-/** When this leader needs the next tick. */
+/** When this leader needs the next tick. One without peers sends no heartbeats. */
 export function leaderDueMs(state: RaftState): number {
   const { leadership } = state;
   assert(leadership !== undefined, 'a node that does not lead runs the leader’s timers');
-  const { change, transfer: pending, heartbeatDueMs } = leadership;
+  const { change, transfer: pending, peers } = leadership;
+  const heartbeatDueMs = peers.size > 0 ? leadership.heartbeatDueMs : Number.POSITIVE_INFINITY;
   const changeDueMs = change?.phase === 'catching-up' ? change.deadlineMs : Number.POSITIVE_INFINITY;
   const transferDueMs = pending?.deadlineMs ?? Number.POSITIVE_INFINITY;
   return Math.min(heartbeatDueMs, quorumLostMs(state), changeDueMs, transferDueMs);
