@@ -1,10 +1,10 @@
 import { closingError, TidemarkError } from '../common/errors.ts';
 import {
   CONTROLLED_SHUTDOWN_TIMEOUT_MS,
-  HEARTBEAT_INTERVAL_MS,
   MAX_BROKERS,
   MAX_BROKERS_PER_PROCESS,
   MIN_RESTART_FREE_BYTES,
+  TICK_INTERVAL_MS,
 } from '../common/limits.ts';
 import { FailureDetector } from '../core/metadata/failure-detector.ts';
 import type { DataDirectory } from '../data-directory/data-directory.ts';
@@ -62,7 +62,8 @@ export class BrokerLifecycle {
   readonly #starter: BrokerStarter;
   readonly #heartbeats: HeartbeatMonitor;
   readonly #states = new Map<number, LifecycleState>();
-  #stopAutoRestart = (): void => undefined;
+  #autoRestarts = false;
+  #stopPolling: (() => void) | undefined;
 
   constructor(deps: Deps) {
     this.#deps = deps;
@@ -267,13 +268,24 @@ export class BrokerLifecycle {
    */
   watch(autoRestart = false): void {
     this.#heartbeats.check();
-    if (autoRestart)
-      this.#stopAutoRestart = this.#deps.clock.every(RESTART_POLL_MS, () => this.#restartFailed());
+    this.#autoRestarts = autoRestart;
+    this.scheduleRestarts();
+  }
+
+  /** Call this when a broker's state has changed. The timer for restarts runs only while one has failed. */
+  scheduleRestarts(): void {
+    if (this.#autoRestarts && this.#brokers.all.some(({ handle }) => hasFailed(handle))) {
+      this.#stopPolling ??= this.#deps.clock.every(RESTART_POLL_MS, () => this.#restartFailed());
+      return;
+    }
+    this.#stopPolling?.();
+    this.#stopPolling = undefined;
   }
 
   stopWatching(): void {
     this.#heartbeats.stop();
-    this.#stopAutoRestart();
+    this.#autoRestarts = false;
+    this.scheduleRestarts();
   }
 
   /** Returns false for a broker that was stopped or killed on purpose. */
@@ -317,15 +329,14 @@ export class BrokerLifecycle {
       const { count, atMs } = entry.restarts;
       const backoffMs = Math.min(MAX_RESTART_BACKOFF_MS, RESTART_POLL_MS * 2 ** count);
       if (entry.desired !== 'up' || entry.pendingOperations > 0 || nowMs - atMs < backoffMs) continue;
-      if (!this.#canRestart(handle)) continue;
+      if (!hasFailed(handle) || !this.#canRestart(handle)) continue;
       entry.restarts = { count: nowMs - atMs > RESTART_BACKOFF_RESET_MS ? 1 : count + 1, atMs: nowMs };
       // The status shows the error, and the next attempt may succeed.
       this.start(id).catch(() => undefined);
     }
   }
 
-  #canRestart({ id, state, diskError }: BrokerHandle): boolean {
-    if (state !== 'failed' && state !== 'offline') return false;
+  #canRestart({ id, diskError }: BrokerHandle): boolean {
     if (!isRestartable(diskError) || this.#brokers.diskFaultOf(id) !== undefined) return false;
     return this.#brokers.diskSpaceOf(id).freeBytes >= MIN_RESTART_FREE_BYTES;
   }
@@ -487,6 +498,10 @@ export class BrokerLifecycle {
   }
 }
 
+function hasFailed({ state }: BrokerHandle): boolean {
+  return state === 'failed' || state === 'offline';
+}
+
 /** Returns one more than the highest id, or the lowest free id if that is too high. */
 function freeId(ids: readonly number[]): number {
   const next = Math.max(...ids) + 1;
@@ -514,7 +529,7 @@ class HeartbeatMonitor {
 
   constructor(options: HeartbeatMonitorOptions) {
     this.#options = options;
-    this.#detector = new FailureDetector(HEARTBEAT_INTERVAL_MS, options.sessionMs);
+    this.#detector = new FailureDetector(TICK_INTERVAL_MS, options.sessionMs);
     this.#timer = new DeadlineTimer(options.clock, () => this.check());
   }
 

@@ -406,6 +406,7 @@ export class Coordinator {
         onStateChange: ({ id: broker, state, error: reason }, previous) => {
           const change = { broker, state, previous, ...(reason !== undefined && { reason }) };
           for (const listener of this.#listeners) listener.brokerChanged?.(change);
+          this.lifecycle.scheduleRestarts();
         },
         onFailure: (handle, cause) => this.#handleFailure(handle, cause),
         onNotification: (handle, notification) => this.#handleNotification(handle, notification),
