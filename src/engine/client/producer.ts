@@ -239,6 +239,7 @@ export class BaseProducer<V = Uint8Array | string> {
 
   #wait(send: WaitingSend): void {
     this.#waiting.add(send);
+    this.session.tickSoon();
     if (this.#senderFor(send.topic) === undefined) this.#lookUp(send.topic);
   }
 
@@ -288,6 +289,7 @@ export class BaseProducer<V = Uint8Array | string> {
     // Calls that have timed out must fail before expired batches free buffer space for them.
     this.#waiting.expire();
     this.#buffer.expire(nowMs());
+    if (!this.#waiting.isEmpty) this.session.tickSoon();
   }
 
   /** @internal */

@@ -104,7 +104,9 @@ export class ReadOperation implements SessionListener {
   }
 
   tick(): void {
-    if (this.#state === 'waiting' && nowMs() >= this.#deadlineMs) this.#fail(this.#lastError);
+    if (this.#state !== 'waiting') return;
+    if (nowMs() >= this.#deadlineMs) this.#fail(this.#lastError);
+    else this.#session.tickSoon();
   }
 
   /** A fetch that waits at a former leader, or at a replica that left the ISR, would miss new records. */
@@ -281,6 +283,7 @@ export class ReadOperation implements SessionListener {
     }
     this.#lastError = error;
     this.#state = 'waiting';
+    this.#session.tickSoon();
     const isRetriable =
       RETRIABLE.has(error.code) && this.#request.broker === undefined && this.#session.isOpen;
     if (isRetriable && nowMs() < this.#deadlineMs) this.#session.retries.waitAfter(++this.#failures, this);

@@ -130,6 +130,7 @@ export class SendBuffer {
     const expired = new Set<Sender>();
     for (const [batch, sender] of this.#sent) if (batch.deadlineMs <= nowMs) expired.add(sender);
     for (const sender of expired) sender.expire(nowMs);
+    if (this.#sent.size > 0) this.session.tickSoon();
   }
 
   /** Called when nothing more can be sent. */

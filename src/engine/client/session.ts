@@ -7,6 +7,7 @@ import type { NewProducer, TopicInfo } from '../shared/client-messages.ts';
 import { requestAbortedError, requireTopicName, unknownTopic } from './common-errors.ts';
 import type { Link, RequestLink } from './link.ts';
 
+/** The least time between two ticks, and so the precision of timeouts. */
 const TICK_INTERVAL_MS = 500;
 const INITIAL_BACKOFF_MS = 10;
 const MAX_BACKOFF_MS = 1_000;
@@ -14,7 +15,7 @@ const MAX_BACKOFF_MS = 1_000;
 const BACKOFF_JITTER = 0.2;
 
 export interface SessionListener {
-  /** Called about twice per second while requests are pending or the session is held. */
+  /** Checks the listener's timeouts. A listener that has some calls tickSoon() for each next tick. */
   tick(): void;
   /** Called when topics, their leaders or their configurations have changed. */
   topicsChanged(): void;
@@ -57,7 +58,8 @@ export abstract class Session {
   readonly queues = new Map<string, { ready(): Promise<void> }>();
   /** Maps a name to the workers or schedules that have it: see claim(). */
   named = new Map<string, Set<{ readonly content: string | undefined; end(): void }>>();
-  readonly #keepAlive = new KeepAlive(TICK_INTERVAL_MS, () => this.#tick());
+  readonly #keepAlive = new KeepAlive();
+  readonly #tickTimer = new DeadlineTimer(systemClock, () => this.#tick());
   readonly #listeners = new Set<SessionListener>();
   /** The number of producers and reads with work that no link knows of yet. */
   #holders = 0;
@@ -100,8 +102,8 @@ export abstract class Session {
   /** The number of requests that await a response. */
   protected abstract get outstanding(): number;
 
-  /** Fails the requests that have timed out. */
-  protected abstract expire(nowMs: number): void;
+  /** Fails the requests that have timed out. Returns when to check again, if no new request is sent. */
+  protected abstract expire(nowMs: number): number;
 
   /** Fails all pending and future requests. */
   protected abstract fail(error: TidemarkError): void;
@@ -185,17 +187,21 @@ export abstract class Session {
   /** Keeps the event loop alive until release(). */
   hold(): void {
     this.#holders++;
-    this.#keepAlive.hold(true);
+    this.ref();
   }
 
   release(): void {
-    this.#holders--;
+    if (--this.#holders === 0) this.tickSoon();
   }
 
   /** Call after sending a request, to keep the event loop alive until its response. */
   ref(): void {
     this.#keepAlive.hold(true);
+    this.tickSoon();
   }
+
+  /** Schedules one tick. Without this call, the session sleeps until a request times out. */
+  readonly tickSoon = (): void => this.#tickTimer.set(nowMs() + TICK_INTERVAL_MS);
 
   /** Call when the metadata has changed. */
   topicsChanged(): void {
@@ -212,6 +218,7 @@ export abstract class Session {
     }
     await this.disconnect();
     this.#keepAlive.stop();
+    this.#tickTimer.clear();
   }
 
   protected get isBusy(): boolean {
@@ -224,9 +231,13 @@ export abstract class Session {
   }
 
   #tick(): void {
+    if (!this.isOpen || !this.#keepAlive.isHeld) return;
     for (const listener of this.#listeners) listener.tick();
-    this.expire(nowMs());
+    const dueMs = this.expire(nowMs());
     this.unrefIfIdle();
+    // Without a holder, only requests keep the process alive, and they can be cancelled unnoticed.
+    if (this.#holders === 0) this.tickSoon();
+    else this.#tickTimer.set(Math.max(dueMs, nowMs() + TICK_INTERVAL_MS));
   }
 }
 

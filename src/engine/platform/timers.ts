@@ -30,18 +30,13 @@ export function keepProcessAlive(): () => void {
   return () => clearInterval(timer);
 }
 
-/** A coarse clock tick that runs, and keeps the process alive, only while it is held. */
+/** Keeps the process alive while it is held. Switching it creates no timer. */
 export class KeepAlive {
-  readonly #timer: NodeJS.Timeout;
-  readonly #tick: () => void;
+  readonly #timer = setInterval(() => undefined, MAX_TIMER_MS).unref();
   #held = false;
 
-  constructor(intervalMs: number, tick: () => void) {
-    this.#tick = tick;
-    this.#timer = setInterval(() => {
-      if (this.#held) this.#tick();
-    }, intervalMs);
-    this.#timer.unref();
+  get isHeld(): boolean {
+    return this.#held;
   }
 
   hold(held: boolean): void {
@@ -73,7 +68,7 @@ export class DeadlineTimer {
     this.clear();
     this.#atMs = atMs;
     // A timer may fire a fraction of a millisecond early.
-    const delayMs = Math.max(0, Math.ceil(atMs - this.#clock.nowMs()) + 1);
+    const delayMs = Math.min(Math.max(0, Math.ceil(atMs - this.#clock.nowMs()) + 1), MAX_TIMER_MS);
     this.#cancel = this.#clock.schedule(delayMs, () => {
       this.#atMs = Number.POSITIVE_INFINITY;
       this.#onExpired();

@@ -164,10 +164,12 @@ export class TcpSession extends Session {
     return outstanding;
   }
 
-  protected expire(now: number): void {
+  /** Asks for every tick, because a remote broker that hangs or moves does not announce it. */
+  protected expire(now: number): number {
     for (const link of this.#links.values()) link.expire(now);
     for (const connections of this.#seedConnections) connections.expire(now);
     if (this.#isOutdated || now - this.#refreshedAtMs > MAX_METADATA_AGE_MS) this.outdated();
+    return now;
   }
 
   protected fail(error: TidemarkError): void {

@@ -99,6 +99,7 @@ export class ProducerBench {
       },
       link: (broker: number) => (this.stopped.has(broker) ? undefined : this.#link(broker)),
       ref: () => {},
+      tickSoon: () => undefined,
       retries: this.#retries,
       hold: () => undefined,
       release: () => undefined,

@@ -31,6 +31,8 @@ class RejectingSession {
     this.listeners.delete(listener);
   }
 
+  tickSoon(): void {}
+
   hold(): void {
     this.holders++;
   }

@@ -55,7 +55,14 @@ function sessionWith(
     },
   };
   const nothing = (): undefined => undefined;
-  const calls = { listen: nothing, unlisten: nothing, hold: nothing, release: nothing, ref: nothing };
+  const calls = {
+    listen: nothing,
+    unlisten: nothing,
+    hold: nothing,
+    release: nothing,
+    ref: nothing,
+    tickSoon: nothing,
+  };
   const topics = {
     metadata: { known: () => ({ partitions: [INFO] }) },
     topicId: nothing,

@@ -66,6 +66,8 @@ export interface Checksums {
 /** A client's link to one broker: the other end of src/engine/broker/client-link.ts. */
 export class BrokerLink implements Link {
   readonly broker: number;
+  /** Called for each request other than a batch, so that its timeout is checked. Producers watch their batches. */
+  onRequest: () => void = () => undefined;
   readonly #pipe: FramePipe;
   readonly #checksums: Checksums;
   readonly #requests: FrameWriter;
@@ -95,6 +97,14 @@ export class BrokerLink implements Link {
 
   get outstanding(): number {
     return this.#pending.size + this.#waiting.length;
+  }
+
+  /** When the first request times out. Infinity if there is none. */
+  get nextExpiryMs(): number {
+    return [...this.#pending.values(), ...this.#waiting].reduce(
+      (firstMs, { expiresAtMs }) => Math.min(firstMs, expiresAtMs),
+      Number.POSITIVE_INFINITY,
+    );
   }
 
   hasWork(): boolean {
@@ -207,6 +217,7 @@ export class BrokerLink implements Link {
   ): () => void {
     const correlation = this.#nextCorrelation();
     const { expiresAtMs, fail } = pending;
+    this.onRequest();
     const waiting: WaitingRequest = {
       expiresAtMs,
       fail,

@@ -117,6 +117,7 @@ export class LocalSession extends Session {
   addLink(link: BrokerLink, rack: string | null, hint = ''): void {
     if (!this.isOpen) return;
     this.#linked.set(link.broker, { link, rack, hint });
+    link.onRequest = this.tickSoon;
     this.retries.resumeAll();
   }
 
@@ -154,13 +155,16 @@ export class LocalSession extends Session {
     return outstanding;
   }
 
-  protected expire(now: number): void {
+  protected expire(now: number): number {
+    let dueMs = Number.POSITIVE_INFINITY;
     for (const { link, hint } of this.#linked.values()) {
       link.expire(
         now,
         () => new TidemarkError('REQUEST_TIMED_OUT', `Broker ${link.broker} did not respond in time.${hint}`),
       );
+      dueMs = Math.min(dueMs, link.nextExpiryMs);
     }
+    return dueMs;
   }
 
   protected fail(error: TidemarkError): void {
