@@ -194,12 +194,19 @@ export class GroupShard {
       for (const { profile } of group.members.values()) yield [profile.clientHost, lengthOf(profile.topics)];
   }
 
-  tick(nowMs: number): void {
-    for (const group of this.#classicGroups.values()) if (group.nextDeadlineMs <= nowMs) group.tick(nowMs);
+  /** Returns whether any group had a deadline. */
+  tick(nowMs: number): boolean {
+    let isBusy = false;
+    for (const group of this.#classicGroups.values()) {
+      isBusy ||= Number.isFinite(group.nextDeadlineMs);
+      if (group.nextDeadlineMs <= nowMs) group.tick(nowMs);
+    }
     for (const [id, group] of this.#consumerGroups) {
+      isBusy ||= group.members.size > 0;
       group.tick(nowMs);
       this.#downgrade(id, nowMs);
     }
+    return isBusy;
   }
 
   consumerHeartbeat(

@@ -45,7 +45,8 @@ export type AppendRecords = (
 /** A coordinator's state for one partition. All of it can be rebuilt from the partition's records. */
 interface Shard {
   end(nowMs: number): void;
-  tick(nowMs: number): void;
+  /** Returns whether the shard had anything that can time out. */
+  tick(nowMs: number): boolean;
   expire(nowMs: number): void;
 }
 
@@ -125,14 +126,12 @@ export class LedShards<S extends Shard> {
     for (const { shard, state } of this.#led.values()) if (state === 'active') yield shard;
   }
 
-  /** Called a few times a second. Returns whether the broker loop has to run, to write new records. */
+  /** Called with every tick of the broker. Returns whether the broker loop has to run, to write new records. */
   tick(): boolean {
     const nowMs = this.#broker.steadyClock.nowMs();
-    for (const [partitionId, led] of this.#led) {
-      if (!led.replica.leadsIn(led.epoch)) this.#resign(partitionId);
-      else if (led.state === 'active') this.#tick(led, nowMs);
-    }
-    return this.#led.size > 0;
+    let isBusy = false;
+    for (const led of this.#led.values()) if (this.#tick(led, nowMs)) isBusy = true;
+    return isBusy;
   }
 
   /** Called when a transaction marker is committed in the partition. */
@@ -153,11 +152,17 @@ export class LedShards<S extends Shard> {
     led?.shard.end(this.#broker.steadyClock.nowMs());
   }
 
-  #tick(led: LedShard<S>, nowMs: number): void {
-    led.shard.tick(nowMs);
-    if (nowMs < led.nextExpiryMs) return;
+  #tick(led: LedShard<S>, nowMs: number): boolean {
+    if (!led.replica.leadsIn(led.epoch)) {
+      this.#resign(led.replica.id);
+      return true;
+    }
+    if (led.state === 'loading') return true;
+    const isBusy = led.shard.tick(nowMs);
+    if (nowMs < led.nextExpiryMs) return isBusy;
     led.nextExpiryMs = nowMs + EXPIRY_INTERVAL_MS;
     led.shard.expire(nowMs);
+    return true;
   }
 
   #open(replica: Replica): LedShard<S> {

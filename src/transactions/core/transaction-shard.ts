@@ -192,10 +192,13 @@ export class TransactionShard {
     });
   }
 
-  /** Aborts transactions that have timed out. */
-  tick(nowMs: number): void {
+  /** Aborts transactions that have timed out. Returns whether any transaction was unfinished. */
+  tick(nowMs: number): boolean {
+    let isBusy = false;
     for (const entry of this.#entries.values()) {
       const { transaction, waiting } = entry;
+      isBusy ||=
+        waiting !== undefined || entry.isChanging || entry.hasMarkers || transaction?.state === 'Ongoing';
       if (waiting !== undefined && waiting.deadlineMs <= nowMs) this.#respondToWaiting(entry);
       if (transaction === undefined || entry.isChanging) continue;
       const { state, startedAtMs, timeoutMs } = transaction;
@@ -203,6 +206,7 @@ export class TransactionShard {
       else if (state === 'Ongoing' && startedAtMs + timeoutMs <= nowMs)
         this.#store(entry, prepareFence(transaction, nowMs), () => undefined);
     }
+    return isBusy;
   }
 
   /** Deletes the ids that have been unused for `idExpirationMs`. */
