@@ -59,8 +59,8 @@ export interface BrokerExtension {
   /** Serves a request of a client with a link, or of another broker. */
   serve(message: InboundMessage, clientHost: string, respond: (response: Buffer) => void): void;
   /**
-   * Runs a few times a second, and soon after this broker starts or stops leading a partition. Returns true if the
-   * broker loop has to run.
+   * Runs with every tick of the broker, and soon after it starts or stops leading a partition. Returns true if the
+   * broker loop has to run, which also keeps the broker from ticking at its idle interval.
    */
   tick(): boolean;
   clientClosed(clientHost: string): void;

@@ -1,13 +1,6 @@
 import { parentPort, workerData } from 'node:worker_threads';
 import { Sleeper } from '../../../native-free/sharedarraybuffer-utils/index.ts';
-import {
-  HEARTBEAT_INTERVAL_MS,
-  HOT_WAIT_MS,
-  LOG_DIR_CHECK_INTERVAL_MS,
-  MAX_THROTTLE_MS,
-  SYNC_YIELD_INTERVAL_MS,
-  YIELD_INTERVAL_MS,
-} from '../common/limits.ts';
+import { HOT_WAIT_MS, MAX_THROTTLE_MS, SYNC_YIELD_INTERVAL_MS, YIELD_INTERVAL_MS } from '../common/limits.ts';
 import { DiskError } from '../log/files/disk.ts';
 import { MemoryDisk } from '../log/files/memory-disk.ts';
 import { nowMs, systemClock, yieldToEventLoop } from '../platform/clock.ts';
@@ -22,6 +15,7 @@ import { Heartbeat } from '../shared/heartbeat.ts';
 import { Broker } from './broker.ts';
 import { BrokerControl } from './broker-control.ts';
 import type { BrokerEnvironment, ExtensionLoader } from './broker-host.ts';
+import { Ticker } from './ticker.ts';
 
 /**
  * Runs a broker in this worker thread until it is closed: iterates while there is work, and otherwise sleeps until its
@@ -72,22 +66,21 @@ export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<
     background,
   );
   const heartbeat = new Heartbeat(broker.arena, data.heartbeat);
-  // Heartbeats come from the event loop, so that the coordinator detects a thread that never returns to it.
-  let beatAtMs = nowMs();
-  setInterval(() => {
-    const beforeMs = beatAtMs;
-    beatAtMs = nowMs();
-    broker.metrics.loopDelays.record(beatAtMs - beforeMs - HEARTBEAT_INTERVAL_MS);
-    heartbeat.beat(beatAtMs);
-  }, HEARTBEAT_INTERVAL_MS).unref();
   let closing = false;
-  // Open files stay writable after their directory was deleted, so nothing else would detect that soon.
-  const stopLogDirCheck = systemClock.every(LOG_DIR_CHECK_INTERVAL_MS, () => {
+  let isLogDirLost = false;
+
+  /** Open files stay writable after their directory was deleted, so nothing else would detect that soon. */
+  function checkLogDir(): void {
     const { logDir } = data;
-    if (closing || logDir === undefined) return;
-    if (leadsTo(logDir.path, logDir.root ?? logDir.path) && lock?.isOurs !== false) return;
-    stopLogDirCheck();
-    broker.logs.handleError(new DiskError('find', logDir.path, 'ENOENT'));
+    if (isLogDirLost || logDir === undefined) return;
+    if (leadsTo(logDir.path, logDir.root ?? logDir.path) && lock?.renew() !== false) return;
+    isLogDirLost = true;
+    if (!closing) broker.logs.handleError(new DiskError('find', logDir.path, 'ENOENT'));
+  }
+
+  const ticker = new Ticker(systemClock, heartbeat, broker.metrics.loopDelays, () => {
+    checkLogDir();
+    return closing || broker.tick();
   });
 
   const control = new BrokerControl({
@@ -119,6 +112,7 @@ export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<
 
   let yieldedMs = nowMs();
   while (!closing) {
+    ticker.markActive();
     if (heartbeat.isPaused) heartbeat.blockWhilePaused();
     while (broker.runOnce() && !heartbeat.isPaused && nowMs() - yieldedMs < sliceMs());
     if (nowMs() - yieldedMs > sliceMs()) {

@@ -1,7 +1,6 @@
 import { ringBell } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import type { TopicConfig } from '../common/config.ts';
 import type { ErrorCode } from '../common/errors.ts';
-import { TICK_INTERVAL_MS } from '../common/limits.ts';
 import type { DiskCondition } from '../common/status-types.ts';
 import type { PartitionInfo } from '../common/types.ts';
 import { SteadyClock } from '../common/wall-time.ts';
@@ -49,7 +48,7 @@ const MAX_WARNINGS_PER_INTERVAL = 10;
 
 /**
  * One broker: its replicas, the ring that it publishes to, the rings that it follows, and its clients. Its
- * thread calls `runOnce` in a loop, and an iteration never blocks.
+ * thread calls `runOnce` in a loop, and `tick` from a timer. An iteration never blocks.
  *
  * A batch is validated in api/produce.ts. `append` publishes it to the TailRing and stages it in its log. In
  * `runOnce`, DurableLogs writes it, and Commits raises the HWM once the ISR has it. Each piece of state has
@@ -90,7 +89,6 @@ export class Broker implements BrokerHost {
   readonly #logManager: LogManager;
   readonly #roles: ReplicaRoles;
   readonly #removal: ReplicaRemoval;
-  readonly #stopTicking: () => void;
   /** Set by work on the event loop whose results the next iteration has to write or send. */
   #isIterationDue = false;
   /** True while replication or a log is being changed. It stays true if that change throws. */
@@ -211,7 +209,6 @@ export class Broker implements BrokerHost {
     this.produce = appends.produce;
     this.peerMessages = catchUp.messages;
     this.messages = new Messages(this, data, environment, context.wake);
-    this.#stopTicking = this.clock.every(TICK_INTERVAL_MS, this.#tick);
   }
 
   /** Whether producers wait for an fsync, which can only complete on the event loop. */
@@ -435,7 +432,6 @@ export class Broker implements BrokerHost {
 
   /** Releases everything that keeps the thread alive, and shuts the logs down cleanly. */
   async close(): Promise<void> {
-    this.#stopTicking();
     this.flush();
     this.logs.close();
     this.#flushResponses();
@@ -457,15 +453,19 @@ export class Broker implements BrokerHost {
     return this.#commits.advance();
   }
 
-  /** Runs a few times a second: fails requests that have timed out, and reports followers that lag. */
-  readonly #tick = (): void => {
+  /**
+   * Fails requests that have timed out, and reports followers that lag. Call it every TICK_INTERVAL_MS, until
+   * close(). Returns false if longer intervals will do until the next iteration.
+   */
+  tick(): boolean {
     this.steadyClock.tick();
     this.messages.tick();
     const nowMs = this.clock.nowMs();
     const led = this.#commits.expire(nowMs);
     this.peers.maybeShrinkIsrs(nowMs, led);
     this.#flushResponses();
-  };
+    return this.#isIterationDue || led.length > 0 || this.peers.all.length > 0;
+  }
 
   readonly #onDurable = (replica: Replica): void => {
     if (replica.isLeader) {

@@ -103,7 +103,6 @@ export class Messages {
     return this.#extension;
   }
 
-  /** Called a few times a second. */
   tick(): void {
     if (!this.#isClosed && this.#extension?.tick() === true) this.#wake();
   }

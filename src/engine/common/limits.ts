@@ -302,15 +302,7 @@ export const COMPACTION_MAP_BYTES = 32 * MIB;
 export const SCRUB_INTERVAL_MS = 24 * 60 * 60 * 1000;
 export const SCRUB_BYTES_PER_SECOND = 16 * MIB;
 
-/** Each heartbeat costs a wake-up of tens of microseconds. */
-export const HEARTBEAT_INTERVAL_MS = 200;
-
-/** How often a broker checks that its directory still exists, and that no other process has taken it. */
-export const LOG_DIR_CHECK_INTERVAL_MS = 250;
-
-/**
- * How often each thread touches the data directory's lock, to show other machines that its holder is alive.
- */
+/** How often the data directory's lock is touched, to show other machines that its holder is alive. */
 export const LOCK_TOUCH_INTERVAL_MS = 2_000;
 /** A lock held by another machine is stale if it has not been touched for this long. */
 export const LOCK_STALE_MS = 10_000;
@@ -329,8 +321,14 @@ export const MAX_HELLO_BYTES = 16 * KIB;
 /** Limits both a host's unsent messages to a connected process, and one request of that process. */
 export const MAX_HOST_MESSAGE_BYTES = 64 * MIB;
 
-/** How often a leader checks for expired requests and lagging followers. */
+/**
+ * How often a broker sends a heartbeat, and checks for expired requests, lagging followers, and the loss of its
+ * directory or lock.
+ */
 export const TICK_INTERVAL_MS = 200;
+
+/** The same for an idle broker without peers. A wake-up with cold caches costs about 0.3 ms of CPU time. */
+export const IDLE_TICK_INTERVAL_MS = 2_000;
 
 /**
  * A broker without a heartbeat for this long is fenced. Kafka waits nine seconds, because networks lose
@@ -378,7 +376,8 @@ function assertLimits(): void {
     ],
     [DEFAULT_MESSAGE_BYTES <= MAX_MESSAGE_BYTES, 'the default message size is within the maximum'],
     [DEFAULT_BATCH_BYTES <= DEFAULT_MESSAGE_BYTES, "a producer's default batch fits a topic's default limit"],
-    [5 * HEARTBEAT_INTERVAL_MS <= BROKER_SESSION_MS, 'a few late heartbeats do not fence a broker'],
+    [5 * TICK_INTERVAL_MS <= BROKER_SESSION_MS, 'a few late heartbeats do not fence a broker'],
+    [IDLE_TICK_INTERVAL_MS <= LOCK_TOUCH_INTERVAL_MS, 'an idle broker touches the lock in time'],
     [4 * LOCK_TOUCH_INTERVAL_MS <= LOCK_STALE_MS, 'a few late touches do not cost the lock'],
     [MAX_MESSAGE_BYTES <= CATCH_UP_BYTES, 'a follower can catch up by at least one batch per response'],
   ];

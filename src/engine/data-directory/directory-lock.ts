@@ -92,8 +92,10 @@ export class DirectoryLock {
     { mine, isTakenOver }: Extract<AcquireResult, { mine: Holder }>,
   ) {
     this.isTakenOver = isTakenOver;
-    this.file = { path: join(directory.path, LOCK_NAME), mark: `"token":"${mine.token}"` };
+    const touched = new Int32Array(new SharedArrayBuffer(4));
+    this.file = { path: join(directory.path, LOCK_NAME), mark: `"token":"${mine.token}"`, touched };
     this.#held = new HeldLock(this.file);
+    this.#held.keepTouching();
     this.#directory = directory;
     this.#path = join(directory.root, LOCK_NAME);
     this.#socket = socket;

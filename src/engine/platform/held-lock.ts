@@ -1,5 +1,5 @@
-import { promises, readFileSync } from 'node:fs';
-import { LOCK_CHECK_INTERVAL_MS, LOCK_TOUCH_INTERVAL_MS } from '../common/limits.ts';
+import { promises, readFileSync, utimesSync } from 'node:fs';
+import { LOCK_CHECK_INTERVAL_MS, LOCK_TOUCH_INTERVAL_MS, TICK_INTERVAL_MS } from '../common/limits.ts';
 import { sinceEpochMs } from '../common/wall-time.ts';
 import { DiskError } from '../log/files/disk.ts';
 import { systemClock } from './clock.ts';
@@ -9,16 +9,20 @@ export interface LockFile {
   readonly path: string;
   /** A part of the lock's text that no other holder has. */
   readonly mark: string;
+  /** One word in shared memory. Brokers set it when they touch the file, and the main thread clears it. */
+  readonly touched: Int32Array;
 }
 
 /**
- * A data directory's lock, as seen by a thread of the process that holds it. The thread touches the file as a
- * heartbeat for other machines, and detects whether another process has taken the directory.
+ * A data directory's lock, as seen by a thread of the process that holds it. The thread detects whether
+ * another process has taken the directory, and touches the file as a heartbeat for other machines: a broker with
+ * renew(), and the main thread with keepTouching().
  */
 export class HeldLock {
   readonly #file: LockFile;
   readonly #clock: Clock;
-  readonly #stop: () => void;
+  #stop = (): void => undefined;
+  #renewedMs = Number.NEGATIVE_INFINITY;
   /**
    * When the lock was last verified. This is wall time, because the monotonic clock stops while the machine
    * sleeps.
@@ -28,7 +32,6 @@ export class HeldLock {
   constructor(file: LockFile, clock: Clock = systemClock) {
     this.#file = file;
     this.#clock = clock;
-    this.#stop = clock.every(LOCK_TOUCH_INTERVAL_MS, () => void this.#touch());
   }
 
   /** False if the lock was deleted, or another process has taken it since. */
@@ -51,6 +54,32 @@ export class HeldLock {
     if (!this.isOurs) throw new DiskError('find the lock', this.#file.path, 'ENOENT');
     this.#checkedMs = nowMs;
   };
+
+  /** Returns `isOurs`, and touches the file if that is due before the next tick. */
+  renew(): boolean {
+    if (!this.isOurs) return false;
+    const nowMs = this.#clock.nowMs();
+    if (nowMs + TICK_INTERVAL_MS < this.#renewedMs + LOCK_TOUCH_INTERVAL_MS) return true;
+    this.#renewedMs = nowMs;
+    try {
+      const seconds = sinceEpochMs(this.#clock.wallClock()) / 1000;
+      utimesSync(this.#file.path, seconds, seconds);
+      Atomics.store(this.#file.touched, 0, 1);
+    } catch {
+      // The next check detects whether the lock is gone.
+    }
+    return true;
+  }
+
+  /**
+   * Touches the file whenever no broker has, until stop(). This never blocks the caller's thread, but costs ten
+   * wake-ups in Node's thread pool and event loop.
+   */
+  keepTouching(): void {
+    this.#stop = this.#clock.every(LOCK_TOUCH_INTERVAL_MS, () => {
+      if (Atomics.exchange(this.#file.touched, 0, 0) === 0) void this.#touch();
+    });
+  }
 
   stop(): void {
     this.#stop();

@@ -27,7 +27,7 @@ export class Heartbeat {
     this.#base = address / 4;
   }
 
-  /** Call this from the broker's event loop, which a hanging thread does not reach. */
+  /** Call this from the broker's event loop, which a hanging thread does not reach. The time may lie ahead. */
   beat(nowMs: number): void {
     // 0 means that there was no beat yet.
     Atomics.store(this.#int32, this.#base + layout.index.beat, wordOf(nowMs) || 1);

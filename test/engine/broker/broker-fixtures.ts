@@ -12,7 +12,7 @@ import { LogManager } from '../../../src/engine/broker/storage/log-manager.ts';
 import { BrokerLink } from '../../../src/engine/client/local/broker-link.ts';
 import { clusterConfig } from '../../../src/engine/common/cluster-config.ts';
 import { type TopicConfigInput, topicConfig } from '../../../src/engine/common/config.ts';
-import { CHECKPOINT_INTERVAL_MS } from '../../../src/engine/common/limits.ts';
+import { CHECKPOINT_INTERVAL_MS, TICK_INTERVAL_MS } from '../../../src/engine/common/limits.ts';
 import type { Durability, PartitionInfo } from '../../../src/engine/common/types.ts';
 import { NO_CLIENT, type PendingBatch } from '../../../src/engine/core/replication/commit-queue.ts';
 import type { Replica } from '../../../src/engine/core/replication/replica.ts';
@@ -79,6 +79,7 @@ export class Brokers {
   readonly #bells = new Map<number, number>();
   readonly network: NetworkPartitions;
   readonly #scratch: number;
+  readonly #stopTicking: () => void;
   #partitions = 0;
 
   constructor(options: BrokersOptions = {}) {
@@ -135,6 +136,9 @@ export class Brokers {
       const own = diskOf === undefined ? environment : { ...environment, openDisk: () => diskOf(id) };
       this.#brokers.set(id, new Broker(data, own, (notification) => this.notifications.push(notification)));
     }
+    this.#stopTicking = environment.clock.every(TICK_INTERVAL_MS, () => {
+      for (const broker of this.#brokers.values()) broker.tick();
+    });
   }
 
   get(id: number): Broker {
@@ -258,6 +262,7 @@ export class Brokers {
   }
 
   close(): void {
+    this.#stopTicking();
     for (const port of this.#ports) port.close();
   }
 }

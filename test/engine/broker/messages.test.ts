@@ -42,7 +42,7 @@ test('the extension is loaded and ticked whenever its broker starts or stops lea
     assert.equal(await seenAfter(broker.remove([0], false)), [3]);
     assert.equal(await seenAfter(broker.logs.handleError(new DiskError('write', 'log', 'EIO'))), []);
   } finally {
-    await brokers.close();
+    brokers.close();
   }
 });
 

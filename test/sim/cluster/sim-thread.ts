@@ -3,7 +3,7 @@ import { ASLEEP, AWAKE } from '../../../native-free/sharedarraybuffer-utils/inde
 import { Broker } from '../../../src/engine/broker/broker.ts';
 import { BrokerControl } from '../../../src/engine/broker/broker-control.ts';
 import type { BrokerEnvironment } from '../../../src/engine/broker/broker-host.ts';
-import { HEARTBEAT_INTERVAL_MS, MAX_THROTTLE_MS } from '../../../src/engine/common/limits.ts';
+import { MAX_THROTTLE_MS, TICK_INTERVAL_MS } from '../../../src/engine/common/limits.ts';
 import type { BrokerThread } from '../../../src/engine/coordinator/environment.ts';
 import type {
   BrokerAddresses,
@@ -125,7 +125,10 @@ export class SimThread extends EventEmitter implements BrokerThread {
     const heartbeat = this.#heartbeat;
     this.strand.isBlocked = () => heartbeat.isPaused;
     const { clock } = this.strand;
-    clock.every(HEARTBEAT_INTERVAL_MS, () => heartbeat.beat(clock.nowMs()));
+    clock.every(TICK_INTERVAL_MS, () => {
+      if (this.#state !== 'closing') this.broker?.tick();
+      heartbeat.beat(clock.nowMs());
+    });
     this.#control = new BrokerControl({
       broker: this.broker,
       heartbeat,

@@ -8,7 +8,7 @@ export interface CheckResult {
 interface Session {
   /** The sender's timestamp of its last heartbeat. Undefined before the first. */
   heartbeatMs: number | undefined;
-  /** The time of the last heartbeat, or of the session's restart. */
+  /** The time of the latest heartbeat, or of the session's restart. It never decreases. */
   sinceMs: number;
   isSuspected: boolean;
 }
@@ -20,6 +20,8 @@ const CHECKS_PER_SESSION = 4;
  * Detects hung senders from the times of their heartbeats. If the observer or the whole process was blocked,
  * no sender is suspected for that pause, and all sessions restart. If all senders fall silent together, the
  * machine is probably overloaded and none could take over, so they get a second session.
+ *
+ * An idle sender dates its heartbeat ahead. It is not expected, nor checked for, before that time.
  */
 export class FailureDetector {
   readonly #intervalMs: number;
@@ -43,15 +45,20 @@ export class FailureDetector {
     for (const id of [...this.#sessions.keys()]) if (!heartbeats.has(id)) this.#sessions.delete(id);
     for (const [id, heartbeatMs] of heartbeats) {
       const session = this.#sessions.get(id);
-      if (session === undefined) this.#sessions.set(id, { heartbeatMs, sinceMs: nowMs, isSuspected: false });
+      if (session === undefined)
+        this.#sessions.set(id, {
+          heartbeatMs,
+          sinceMs: Math.max(nowMs, heartbeatMs ?? nowMs),
+          isSuspected: false,
+        });
       else if (heartbeatMs !== undefined && heartbeatMs !== session.heartbeatMs) {
         session.heartbeatMs = heartbeatMs;
-        session.sinceMs = heartbeatMs;
+        session.sinceMs = Math.max(session.sinceMs, heartbeatMs);
       }
     }
     const limitMs = this.#areAllSilent(nowMs) ? 2 * this.#sessionMs : this.#sessionMs;
     for (const [id, session] of this.#sessions) {
-      if (hasStalled && !session.isSuspected) session.sinceMs = nowMs;
+      if (hasStalled && !session.isSuspected) session.sinceMs = Math.max(session.sinceMs, nowMs);
       const isSilent = nowMs - session.sinceMs >= (session.isSuspected ? this.#sessionMs : limitMs);
       if (isSilent === session.isSuspected) continue;
       session.isSuspected = isSilent;
@@ -75,7 +82,9 @@ export class FailureDetector {
   }
 
   #nextCheckMs(nowMs: number): number {
-    let nextMs = nowMs + this.#sessionMs / CHECKS_PER_SESSION;
+    const starts = Array.from(this.#sessions.values(), ({ sinceMs }) => sinceMs);
+    const fromMs = starts.length === 0 ? nowMs : Math.max(nowMs, Math.min(...starts));
+    let nextMs = fromMs + this.#sessionMs / CHECKS_PER_SESSION;
     for (const { sinceMs, isSuspected } of this.#sessions.values()) {
       const endMs = sinceMs + this.#sessionMs;
       // Suspects and senders in their second session are checked often, so that a new heartbeat is seen soon.

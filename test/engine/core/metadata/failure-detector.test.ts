@@ -85,4 +85,12 @@ test('senders that fall silent together get a second session, and one that is si
   assert.equal(check(detector, 3_250, [1, 0], [2, 1_250])[0], [2]);
 });
 
+test('a sender that dates its heartbeat ahead has a whole session from that time, even if it beats earlier', () => {
+  const detector = new FailureDetector(200, 1_000);
+  assert.equal(check(detector, 0, [1, 1_800]), [[], [], 2_050]);
+  for (const nowMs of [2_050, 2_300]) assert.equal(check(detector, nowMs, [1, 100]), [[], [], nowMs + 250]);
+  assert.equal(check(detector, 2_550, [1, 100]), [[], [], 2_800]);
+  assert.equal(check(detector, 2_800, [1, 100]), [[1], [], 3_000]);
+});
+
 test.run();
