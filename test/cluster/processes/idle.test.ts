@@ -5,12 +5,12 @@ import * as assert from 'uvu/assert';
 import { sleep } from '../../threads/fixtures.ts';
 import { testUnless, withSharing } from './process-fixtures.ts';
 
-const WINDOW_MS = 2_000;
+const WINDOW_MS = 1_000;
 /** Start-up, garbage collections and checkpoints add wake-ups to some windows, so one quiet window is enough. */
-const MAX_WINDOWS = 15;
-/** The broker's tick, the check of its heartbeat and that of the lock make three. */
-const MAX_HOST_WAKE_UPS = 5;
-const MAX_CONNECTED_WAKE_UPS = 1;
+const MAX_WINDOWS = 30;
+/** The host has three timers of two seconds, so some windows contain only one of them. */
+const MAX_HOST_WAKE_UPS = 1;
+const MAX_CONNECTED_WAKE_UPS = 0;
 
 /** Counts how often the threads of a process have gone to sleep. */
 function wakeUpsOf(pid: number): number {
