@@ -327,7 +327,7 @@ export const MAX_HOST_MESSAGE_BYTES = 64 * MIB;
  */
 export const TICK_INTERVAL_MS = 200;
 
-/** The same for an idle broker without peers. A wake-up with cold caches costs about 0.3 ms of CPU time. */
+/** The same for an idle broker without peers. A wake-up with cold caches costs 0.2 to 0.6 ms of CPU time. */
 export const IDLE_TICK_INTERVAL_MS = 2_000;
 
 /**

@@ -59,7 +59,10 @@ export class SteadyClock {
     return Math.round(this.#originMs + this.#clock.nowMs());
   }
 
-  /** Returns how far the wall clock has jumped since the last call. Call it a few times a second while the clock is in use. */
+  /**
+   * Returns how far the wall clock has jumped since the last call. Call it a few times a second while the clock is in
+   * use.
+   */
   tick(): number {
     const nowMs = this.nowMs();
     const aheadMs = sinceEpochMs(this.#clock.wallClock()) - nowMs;
