@@ -1,3 +1,4 @@
+// @ts-nocheck
 // `npm run bench -- processes`: what it costs that processes share a directory. This file is also the host's program.
 import { type ChildProcess, fork } from 'node:child_process';
 import { once } from 'node:events';

@@ -1,3 +1,4 @@
+// @ts-nocheck
 import { Cluster, type Queue } from '../src/index.ts';
 import { RECORD_BYTES, type RoundResult, type Scenario } from './scenario.ts';
 

@@ -107,29 +107,29 @@ export type { Logger } from './monitor/event-log.ts';
 export { METRICS_CONTENT_TYPE, type MetricRegistry } from './monitor/exposition.ts';
 export type { Health, HealthAnswer, HealthOptions, ProblemsOptions } from './monitor/health.ts';
 export type { Latency, Rates, Traffic, TrafficMeter } from './monitor/traffic-meter.ts';
-export type { DeadLetters } from './queue/client/dead-letters.ts';
-export type { Job } from './queue/client/job.ts';
-export type { Queue } from './queue/client/queue.ts';
+export type { Job, Postponed } from './queue/client/job.ts';
+export type { ModuleJob } from './queue/client/module-thread.ts';
+export type { BatchHandler, JobHandler, Queue } from './queue/client/queue.ts';
 export type {
-  AttemptOptions,
-  CompletedJob,
-  FailedJob,
+  BatchOptions,
+  JobDefaults,
+  JobError,
+  JobInfo,
   JobInput,
-  JobStatus,
-  ModuleJob,
-  PeekOptions,
+  ListOptions,
   ProcessOptions,
+  QueueEvents,
   QueueOptions,
   QueueStats,
-  RateLimit,
-  ReceiveOptions,
-  RequestOptions,
-  RescheduleOptions,
+  ResultOptions,
+  ScheduleInfo,
   ScheduleOptions,
-  ScheduleRule,
-  StoredJob,
-  WorkerEvents,
+  StandardSchema,
 } from './queue/client/types.ts';
-export type { QueueWorker } from './queue/client/worker.ts';
+export type { QueueWorker, WorkerEvents } from './queue/client/worker.ts';
+export type { JobState } from './queue/core/job.ts';
+export type { JobChanges, JobFilter } from './queue/core/job-queue.ts';
+export type { ScheduleRule } from './queue/core/schedules.ts';
+export type { QueueSettings, RateLimit, SettingsInput } from './queue/core/settings.ts';
 export type { Producer } from './transactions/client/producer.ts';
 export type { Transaction } from './transactions/client/transaction.ts';

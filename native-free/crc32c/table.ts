@@ -23,11 +23,10 @@ function makeTables(): Int32Array {
 }
 
 /** `seed` is the checksum of the preceding bytes. */
-export function crc32cByTable(bytes: Uint8Array, seed = 0): number {
-  const length = bytes.length;
+export function crc32cByTable(bytes: Uint8Array, seed = 0, from = 0, to = bytes.length): number {
   let register = ~seed;
-  let at = 0;
-  for (const whole = length - 7; at < whole; at += 8) {
+  let at = from;
+  for (const whole = to - 7; at < whole; at += 8) {
     register =
       (tables[1792 + ((bytes[at] as number) ^ (register & 0xff))] as number) ^
       (tables[1536 + ((bytes[at + 1] as number) ^ ((register >>> 8) & 0xff))] as number) ^
@@ -38,7 +37,7 @@ export function crc32cByTable(bytes: Uint8Array, seed = 0): number {
       (tables[256 + (bytes[at + 6] as number)] as number) ^
       (tables[bytes[at + 7] as number] as number);
   }
-  for (; at < length; at++) {
+  for (; at < to; at++) {
     register = (tables[(register ^ (bytes[at] as number)) & 0xff] as number) ^ (register >>> 8);
   }
   return ~register >>> 0;

@@ -1,8 +1,8 @@
 import { isUtf8 } from 'node:buffer';
 import { dirname } from 'node:path';
 import { Command, Option } from 'commander';
+import { printable } from '../engine/common/errors.ts';
 import type { TransactionMarker } from '../engine/common/types.ts';
-import { sinceEpochMs } from '../engine/common/wall-time.ts';
 import { decompressAny } from '../engine/log/batch/codecs.ts';
 import {
   BatchAttribute,
@@ -55,8 +55,8 @@ import { offsetEntries, timeEntries } from '../engine/log/segments/index-check.t
 import { decodeProducers } from '../engine/log/segments/producer-snapshot.ts';
 import { type Corruption, walkSegment } from '../engine/log/segments/segment-walk.ts';
 import { FileDisk } from '../engine/platform/file-disk.ts';
-import { controlKey, JOB_CHANGES_TYPE, JobState, jobChanges } from '../queue/protocol/queues.ts';
-import type { Message } from '../rpc/protocol/schema/types.ts';
+import { Decoder, readBody } from '../queue/core/codec.ts';
+import { ENTRIES_TYPE, EntryReader, hasEntries } from '../queue/protocol/entries.ts';
 import { wholeNumber } from './arguments.ts';
 import { type CommandContext, CommandError, ExitCode } from './command-line.ts';
 import {
@@ -68,8 +68,6 @@ import {
 } from './log-dump-metadata.ts';
 import { classify, type DirectoryPath, type FilePath, isMetadataLog } from './log-paths.ts';
 import { Output } from './output.ts';
-
-const STATES: readonly string[] = Object.keys(JobState).map((name) => name.toLowerCase());
 
 interface DumpOptions {
   readonly from: number;
@@ -269,10 +267,10 @@ function dumpRecords(bytes: Uint8Array, at: number, from: number, output: Output
       at,
       end,
       (offset, timestamp, key, value, headers) => {
-        const changes = isControl(readAttributes(bytes, at)) ? jobChangesIn(key, value) : undefined;
-        if (changes !== undefined) {
-          output.line(`  offset ${offset}  ${formatTime(timestamp)}`, { offset, timestamp, queue: changes });
-          output.text(describeChanges(changes).map((line) => `    ${line}`));
+        if (hasEntries(bytes, at) && key?.length === 4 && key.readInt16BE(2) === ENTRIES_TYPE) {
+          const entries = queueEntries(bytes, at);
+          output.line(`  offset ${offset}  ${formatTime(timestamp)}`, { offset, timestamp, queue: entries });
+          output.text(entries.map(describeEntry));
           return;
         }
         const headerText = headers.map(([name, data]) => `  header ${name}=${formatBytes(data)}`).join('');
@@ -381,52 +379,33 @@ function jsonField(name: string, data: Uint8Array | null): object {
   return { [`${name}Base64`]: Buffer.from(data).toString('base64') };
 }
 
-type Changes = Message<typeof jobChanges.fields>;
+type QueueEntry = Readonly<Record<string, string | number | undefined>>;
 
-/** Returns undefined if the control record does not belong to a queue. */
-function jobChangesIn(key: Buffer | null, value: Buffer | null): Changes | undefined {
-  if (key === null || value === null || controlKey.decode(key).type !== JOB_CHANGES_TYPE) return undefined;
-  return jobChanges.decode(value);
+function queueEntries(bytes: Uint8Array, at: number): QueueEntry[] {
+  const entries: QueueEntry[] = [];
+  for (const reader = new EntryReader(bytes, at); reader.next(); ) {
+    const { kind, position, event, contentBytes } = reader;
+    if (kind === 'damaged') {
+      entries.push({ kind, position, bytes: reader.bytes });
+      continue;
+    }
+    const name = reader.name();
+    const job = kind === 'add' || kind === 'update' ? reader.job() : undefined;
+    const { state, failures, stalls, worker, key, options, part } = job ?? {};
+    const raw = reader.content();
+    const content = kind === 'add' && raw ? readBody(new Decoder(raw)).value : raw;
+    const text = content === undefined ? '(damaged)' : contentBytes === 0 ? undefined : formatBytes(content);
+    entries.push({ kind, name, state, event, failures, stalls, worker, key, options, part, content: text });
+  }
+  return entries;
 }
 
-function describeChanges({ worker, leaseMs, jobs, ids, checkedTo }: Changes): string[] {
-  const lines = jobs.map((job) => {
-    const {
-      firstOffset,
-      lastOffset,
-      state,
-      attempts,
-      untilMs,
-      reason,
-      copyOffset,
-      id,
-      priority,
-      newPriority,
-      maxAttempts,
-    } = job;
-    const subject =
-      firstOffset === lastOffset ? `job ${firstOffset}` : `jobs ${firstOffset} to ${lastOffset}`;
-    const details = [STATES[state] ?? `state ${state}`];
-    if (state === JobState.RUNNING)
-      details.push(`attempt ${attempts}`, `worker ${worker}`, `lease ${leaseMs} ms`);
-    else if (attempts > 0) details.push(`after ${attempts} attempts`);
-    if (state === JobState.DELAYED) details.push(`until ${new Date(sinceEpochMs(untilMs)).toISOString()}`);
-    if (copyOffset >= 0) details.push(`copied to offset ${copyOffset}`, `id ${id}`, `priority ${priority}`);
-    if (maxAttempts > 0) details.push(`${maxAttempts} attempts at most`);
-    if (newPriority >= 0) details.push(`priority ${newPriority}`);
-    if (reason !== null) details.push(JSON.stringify(reason));
-    return `${subject}: ${details.join(', ')}`;
-  });
-  for (const { id, offset, untilMs } of ids) {
-    const name = JSON.stringify(id);
-    const isFree = sinceEpochMs(untilMs) === 0;
-    const details = isFree
-      ? `deleted, and its dedupe id ${name} is free`
-      : `the first with the dedupe id ${name}, until ${new Date(sinceEpochMs(untilMs)).toISOString()}`;
-    lines.push(`job ${offset}: ${details}`);
-  }
-  if (checkedTo >= 0) lines.push(`jobs before ${checkedTo}: checked for duplicates`);
-  return lines;
+/** Leaves out the fields that are empty or 0. */
+function describeEntry({ kind, name, ...fields }: QueueEntry): string {
+  const details = Object.entries(fields).flatMap(([field, value]) => (value ? [`${field} ${value}`] : []));
+  return printable(
+    `    ${[name === undefined ? kind : `${kind} ${JSON.stringify(name)}`, ...details].join('  ')}`,
+  );
 }
 
 function isProducerSnapshot(name: string): boolean {

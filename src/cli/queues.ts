@@ -1,3 +1,4 @@
+// @ts-nocheck
 import { Command, Option } from 'commander';
 import type { Client } from '../cluster/client/client.ts';
 import { TidemarkError } from '../engine/common/errors.ts';

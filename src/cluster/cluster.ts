@@ -254,7 +254,10 @@ export class Cluster extends EventEmitter<ClusterEvents> {
    * Opens a queue, creating it if it does not exist. Each job is delivered at least once, to a worker in any
    * thread or process.
    */
-  queue<V = unknown>(name: string, options: QueueOptions<V> = {}): Queue<V> {
+  queue<Value = unknown, Result = unknown, Input = Value>(
+    name: string,
+    options: QueueOptions<Value, Input> = {},
+  ): Queue<Value, Result, Input> {
     this.#checkOpen();
     return this.#resources.queue(name, options, this.admin);
   }

@@ -4,13 +4,13 @@ import { requireTopicName } from '../engine/client/common-errors.ts';
 import { requireOptions, show, TidemarkError } from '../engine/common/errors.ts';
 import type { Durability } from '../engine/common/types.ts';
 import type { ListenOptions } from '../kafka/main/listen-options.ts';
+import { QUEUE_HINTS, QUEUE_OPTIONS } from '../queue/client/options.ts';
 import type { Queue } from '../queue/client/queue.ts';
-import { QUEUE_OPTIONS, QUEUE_OPTIONS_ELSEWHERE } from '../queue/client/queue-options.ts';
 import type { QueueOptions } from '../queue/client/types.ts';
 import { Cluster } from './cluster.ts';
 import { checkDirectoryOptions, DirectoryClient } from './processes/directory-client.ts';
 
-export interface OpenQueueOptions<V = unknown> extends QueueOptions<V> {
+export interface OpenQueueOptions<Value = unknown, Input = Value> extends QueueOptions<Value, Input> {
   /** The directory that holds the jobs. Any number of queues, and of processes on one machine, can share it. */
   readonly dataDir?: string | URL;
   /**
@@ -61,15 +61,15 @@ const IN_MEMORY = '';
 /**
  * Opens a queue that needs no server: its jobs are stored in `dataDir`. The first process to open the
  * directory runs a broker thread. The others connect to it, and one of them takes over when it exits. An open
- * queue keeps the process alive only while it processes jobs.
+ * queue keeps the process alive only while it has a worker or a listener for jobs. Delivery is at least once.
  */
-export async function openQueue<V = unknown>(
+export async function openQueue<Value = unknown, Result = unknown, Input = Value>(
   name: string,
-  options: OpenQueueOptions<V> = {},
-): Promise<Queue<V>> {
+  options: OpenQueueOptions<Value, Input> = {},
+): Promise<Queue<Value, Result, Input>> {
   requireTopicName(name, 'queue');
   const names = [...QUEUE_OPTIONS, 'dataDir', 'hostTimeoutMs', ...SHARED];
-  requireOptions('openQueue options', options, names, QUEUE_OPTIONS_ELSEWHERE);
+  requireOptions('openQueue options', options, names, QUEUE_HINTS);
   const { dataDir: _, hostTimeoutMs: __, durability, host, listen, http, ...queueOptions } = options;
   const { directory, open } = resolveStorage(name, options);
   const shared = share(directory, { durability, host, listen, http }, open);
@@ -78,10 +78,10 @@ export async function openQueue<V = unknown>(
     if (clients.get(directory) === shared) clients.delete(directory);
     await (await shared.opened).close();
   };
-  let queue: Queue<V>;
+  let queue: Queue<Value, Result, Input>;
   try {
     const client = await shared.opened;
-    queue = client.queue<V>(name, queueOptions);
+    queue = client.queue<Value, Result, Input>(name, queueOptions);
     queue.onClose((closeOptions) => {
       if (--shared.open > 0 || !(client instanceof DirectoryClient)) return;
       // This client may stop waiting for a host, so queues that open later get a new one.

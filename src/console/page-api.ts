@@ -61,16 +61,29 @@ export class PageApi {
   }
 
   async #jobs(query: URLSearchParams): Promise<PageJobs> {
-    const jobs = await this.#withQueue(query, (queue) => queue.deadLetters.list({ max: MAX_RECORDS }));
-    return { jobs: jobs.map((job) => ({ ...job, value: JSON.stringify(job.value) ?? 'undefined' })) };
+    const jobs = await this.#withQueue(query, (queue) => queue.list({ state: 'failed', limit: MAX_RECORDS }));
+    return {
+      jobs: jobs.map(({ id, key = null, value, attempts, errors, times }) => ({
+        id,
+        key,
+        value: JSON.stringify(value) ?? 'undefined',
+        attempts,
+        reason: errors.at(-1)?.message ?? '',
+        timestamp: times.sent,
+      })),
+    };
   }
 
   async #changeJobs(query: URLSearchParams): Promise<object> {
-    const action = requireOneOf('action', query.get('action'), ['retry', 'drop']);
-    const ids = query.has('id') ? query.getAll('id') : undefined;
-    const changed = await this.#withQueue(query, ({ deadLetters }) =>
-      action === 'retry' ? deadLetters.resend(ids) : deadLetters.drop(ids),
-    );
+    const method =
+      requireOneOf('action', query.get('action'), ['retry', 'drop']) === 'retry' ? 'retry' : 'remove';
+    const changed = await this.#withQueue(query, async (queue) => {
+      if (!query.has('id')) return queue[method]({ state: 'failed' });
+      let count = 0;
+      for (const id of query.getAll('id'))
+        if ((await queue.get(id))?.state === 'failed' && (await queue[method](id))) count++;
+      return count;
+    });
     return { changed };
   }
 

@@ -93,7 +93,7 @@ export interface PageQueue {
   readonly waiting: number;
   readonly delayed: number;
   readonly running: number;
-  readonly dead: number;
+  readonly failed: number;
   readonly oldestWaitingMs: number;
 }
 
@@ -157,7 +157,7 @@ export type PageBytes = {
   readonly isBinary: boolean;
 } | null;
 
-/** The response to GET /api/jobs: dead letters of a queue. */
+/** The response to GET /api/jobs: the failed jobs of a queue. */
 export interface PageJobs {
   readonly jobs: readonly PageJob[];
 }

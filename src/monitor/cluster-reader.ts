@@ -88,7 +88,7 @@ export interface ClusterReading {
   readonly partitionById: ReadonlyMap<number, PartitionReading>;
   readonly brokers: readonly BrokerReading[];
   readonly groups: readonly GroupReading[];
-  readonly queues: readonly Omit<MeasuredQueue, 'partition'>[];
+  readonly queues: readonly MeasuredQueue[];
 }
 
 /** Returns a follower's lag in records. Without a leader it is unknown, and counts as 0. */
@@ -231,23 +231,7 @@ function lagsOf(topic: string, numbers: Float64Array, byTopic: ByTopic): GroupRe
 }
 
 function queuesOf(brokers: readonly BrokerReading[], byTopic: ByTopic): ClusterReading['queues'] {
-  const queues = new Map<string, Omit<MeasuredQueue, 'partition'>>();
-  for (const { id, measured } of brokers) {
-    for (const { partition, ...jobs } of measured?.queues ?? []) {
-      const { topic } = jobs;
-      if (byTopic.get(topic)?.[partition]?.leader !== id) continue;
-      const before = queues.get(topic);
-      if (before === undefined) queues.set(topic, jobs);
-      else
-        queues.set(topic, {
-          topic,
-          waiting: before.waiting + jobs.waiting,
-          delayed: before.delayed + jobs.delayed,
-          running: before.running + jobs.running,
-          dead: before.dead + jobs.dead,
-          oldestWaitingMs: Math.max(before.oldestWaitingMs, jobs.oldestWaitingMs),
-        });
-    }
-  }
-  return [...queues.values()];
+  return brokers.flatMap(({ id, measured }) =>
+    (measured?.queues ?? []).filter(({ topic }) => byTopic.get(topic)?.[0]?.leader === id),
+  );
 }

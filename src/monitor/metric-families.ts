@@ -95,7 +95,7 @@ export const metricFamilies: readonly MetricFamily[] = [
   latencyMetric(
     'kafka_network_requestmetrics_totaltimems',
     'request',
-    'Milliseconds until the response. FetchConsumer and ReceiveJobs may wait for something new.',
+    'Milliseconds until the response. FetchConsumer, PollJobs and WatchJobs may wait for something new.',
     ({ measured }) => (measured?.requests ?? []).map(({ api, times: counts }) => [requestName(api), counts]),
   ),
   latencyMetric(
@@ -189,13 +189,15 @@ export const metricFamilies: readonly MetricFamily[] = [
     name: 'tidemark_queue_jobs',
     type: 'gauge',
     labels: ['queue', 'state'],
-    help: 'Jobs of a queue, by state: waiting, delayed, running, or dead.',
+    help: 'Jobs of a queue, by state. Finished jobs count while they are kept.',
     samples: ({ queues }) =>
-      queues.flatMap(({ topic: queue, waiting, delayed, running, dead }) =>
-        Object.entries({ waiting, delayed, running, dead }).map(([state, value]) => ({
-          labels: { queue, state },
-          value,
-        })),
+      queues.flatMap(({ topic: queue, waiting, delayed, running, suspended, completed, failed, cancelled }) =>
+        Object.entries({ waiting, delayed, running, suspended, completed, failed, cancelled }).map(
+          ([state, value]) => ({
+            labels: { queue, state },
+            value,
+          }),
+        ),
       ),
   },
   {

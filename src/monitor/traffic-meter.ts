@@ -1,3 +1,4 @@
+import type { MeasuredQueue } from '../engine/shared/measurements.ts';
 import { type Percentiles, percentiles } from '../engine/shared/metrics.ts';
 import {
   type BrokerReading,
@@ -42,14 +43,7 @@ export interface Traffic extends Rates {
   readonly topics: readonly ({ readonly name: string } & Rates)[];
   readonly brokers: readonly BrokerTraffic[];
   readonly groups: readonly (GroupReading & { readonly lag: number })[];
-  readonly queues: readonly {
-    readonly name: string;
-    readonly waiting: number;
-    readonly delayed: number;
-    readonly running: number;
-    readonly dead: number;
-    readonly oldestWaitingMs: number;
-  }[];
+  readonly queues: readonly ({ readonly name: string } & Omit<MeasuredQueue, 'topic'>)[];
 }
 
 const COUNTERS = ['recordsIn', 'bytesIn', 'recordsOut', 'bytesOut'] as const;

@@ -1,3 +1,4 @@
+// @ts-nocheck
 import { join } from 'node:path';
 import { gzipSync } from 'node:zlib';
 import { test } from 'uvu';

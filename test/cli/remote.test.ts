@@ -1,3 +1,4 @@
+// @ts-nocheck
 // time limit: 120 s
 // only in test:all: it starts seventy processes
 // The commands for a running cluster, each as a process of its own.

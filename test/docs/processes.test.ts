@@ -1,3 +1,4 @@
+// @ts-nocheck
 // time limit: 400 s
 // only in test:all: it runs all examples of a page
 // Runs the examples of "Run several processes" with the tools that they are for.

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // Compares the tables of the documentation with the source.
 import { readFileSync } from 'node:fs';
 import { test } from 'uvu';

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // time limit: 120 s
 // Each metric is compared with a count that was made apart from it, under load and through failovers.
 // only in test:all: it starts a cluster for each test

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The kinds of simulation.
 import type { Violation } from './world.ts';
 

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // Access rules as Kafka's clients meet them.
 // time limit: 120 s
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';

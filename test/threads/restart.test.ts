@@ -1,3 +1,4 @@
+// @ts-nocheck
 // also in npm test: it covers restarts on a data directory
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';

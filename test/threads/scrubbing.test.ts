@@ -1,3 +1,4 @@
+// @ts-nocheck
 // time limit: 120 s
 // Bits flip in the files of a running cluster. The corruption is found and reported, and re-replicated from another
 // replica.

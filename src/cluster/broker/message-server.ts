@@ -12,7 +12,6 @@ import { GroupCoordinator } from '../../groups/broker/group-coordinator.ts';
 import { groupHandlers } from '../../groups/broker/handlers.ts';
 import { offsetHandlers } from '../../groups/broker/offset-handlers.ts';
 import type { Listener } from '../../kafka/broker/listener.ts';
-import { queueHandlers } from '../../queue/broker/handlers.ts';
 import { QueueCoordinator } from '../../queue/broker/queue-coordinator.ts';
 import type { RequestHandlers } from '../../rpc/broker/context.ts';
 import { SliceScheduler } from '../../rpc/broker/request-parts.ts';
@@ -47,11 +46,7 @@ export class MessageServer implements BrokerExtension, Services {
     this.#wake = wake;
     this.#newUuid = newUuid;
     this.groups = new GroupCoordinator(broker, settings, newUuid);
-    this.queues = new QueueCoordinator(
-      broker,
-      { isGone: (host) => isStaleHost(host, settings.startId) },
-      wake,
-    );
+    this.queues = new QueueCoordinator(broker, (client) => isStaleHost(client, settings.startId), wake);
     this.transactions = new TransactionCoordinator(broker, settings, wake);
     this.handlers = commonHandlers(this);
     broker.attach(this.queues);
@@ -97,7 +92,7 @@ export class MessageServer implements BrokerExtension, Services {
 
   clientClosed(clientHost: string): void {
     this.groups.onClientClosed(clientHost);
-    this.queues.hostEnded(clientHost);
+    this.queues.onClientClosed(clientHost);
   }
 
   async measure(): ReturnType<BrokerExtension['measure']> {
@@ -129,7 +124,7 @@ export function commonHandlers({
     ...groupHandlers(groups),
     ...offsetHandlers(groups, transactions),
     ...transactionHandlers(transactions, (...marker) => groups.onTransactionMarker(...marker)),
-    ...queueHandlers(queues),
+    ...queues.handlers(),
   ];
   return new Map(handlers.map((each) => [each.api.key, each]));
 }

@@ -50,7 +50,10 @@ export class Client {
    * Opens a queue, creating it if it does not exist. Each job is delivered at least once, to a worker in any
    * thread or process.
    */
-  queue<V = unknown>(name: string, options: QueueOptions<V> = {}): Queue<V> {
+  queue<Value = unknown, Result = unknown, Input = Value>(
+    name: string,
+    options: QueueOptions<Value, Input> = {},
+  ): Queue<Value, Result, Input> {
     if (this.#closing !== undefined) throw closedError(this.#closed);
     return this.#resources.queue(name, options, this.admin);
   }

@@ -4,7 +4,8 @@ import type { Session } from '../../engine/client/session.ts';
 import { systemClock } from '../../engine/platform/clock.ts';
 import { Consumer } from '../../groups/client/consumer.ts';
 import type { ConsumerOptions } from '../../groups/client/consumer-options.ts';
-import { Queue } from '../../queue/client/queue.ts';
+import { TidemarkBackend } from '../../queue/backends/tidemark/backend.ts';
+import { Queue, type QueueHost } from '../../queue/client/queue.ts';
 import type { QueueOptions } from '../../queue/client/types.ts';
 import { Producer } from '../../transactions/client/producer.ts';
 import type { Admin } from './admin.ts';
@@ -44,12 +45,18 @@ export class SessionResources {
     return consumer;
   }
 
-  queue<V>(name: string, options: QueueOptions<V>, admin: Admin): Queue<V> {
-    const { queues } = this.#session;
-    const queue: Queue<V> = new Queue<V>(this.#session, admin, name, options, () => {
-      this.#queues.delete(queue);
-      if (queues.get(name) === queue) queues.delete(name);
-    });
+  queue<V, R, I>(name: string, options: QueueOptions<V, I>, admin: Admin): Queue<V, R, I> {
+    const session = this.#session;
+    const { queues } = session;
+    const host: QueueHost = {
+      openBackend: (backendOptions) => new TidemarkBackend(session, admin, name, backendOptions),
+      claim: (claimed, close) => session.claim(claimed, close),
+      onClosed: () => {
+        this.#queues.delete(queue);
+        if (queues.get(name) === queue) queues.delete(name);
+      },
+    };
+    const queue = new Queue<V, R, I>(host, name, options);
     this.#queues.add(queue);
     queues.set(name, queue);
     return queue;

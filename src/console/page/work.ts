@@ -110,9 +110,9 @@ function groupPart(name: string, refresh: () => void): Part<PageGroup> {
 }
 
 function queuePart(name: string, refresh: () => void): Part<PageQueue> {
-  const [waiting, delayed, running, dead] = numberCells(4);
+  const [waiting, delayed, running, failed] = numberCells(4);
   const jobs = new FailedJobs(name, refresh);
-  const { root, isOpen } = openingRow(refresh, name, [waiting, delayed, running, dead], jobs.root);
+  const { root, isOpen } = openingRow(refresh, name, [waiting, delayed, running, failed], jobs.root);
   return {
     root,
     update: (queue) => {
@@ -120,14 +120,14 @@ function queuePart(name: string, refresh: () => void): Part<PageQueue> {
       waiting.title = queue.waiting === 0 ? '' : `the oldest for ${duration(queue.oldestWaitingMs)}`;
       setText(delayed, count(queue.delayed));
       setText(running, count(queue.running));
-      setText(dead, count(queue.dead));
-      dead.classList.toggle('trouble', queue.dead > 0);
+      setText(failed, count(queue.failed));
+      failed.classList.toggle('trouble', queue.failed > 0);
       if (isOpen()) void jobs.loadIfOld();
     },
   };
 }
 
-/** Shows the dead letters of a queue, which can become jobs again. */
+/** Shows the failed jobs of a queue, which can be retried or removed. */
 class FailedJobs {
   readonly root: HTMLElement;
   readonly #queue: string;

@@ -102,6 +102,8 @@ export interface BrokerHost extends HandlerHost {
   readonly clock: Clock;
   readonly arena: ArenaView;
   readonly metrics: Meters;
+  /** Writes the staged batches, so that they can be read. */
+  flush(): void;
   /** Deletes the records before `offset` on this leader and its followers. -1 means the HWM. */
   deleteRecords(partition: number, offset: number, timeoutMs: number): Promise<DeletedRecords>;
   /** Whether another broker may already lead the partition without this leader knowing it yet. */

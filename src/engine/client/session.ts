@@ -56,8 +56,8 @@ export abstract class Session {
   readonly retries = new Retries();
   /** The queues that this client has opened, by name. A send to one of them first creates it as a queue. */
   readonly queues = new Map<string, { ready(): Promise<void> }>();
-  /** Maps a name to the workers or schedules that have it: see claim(). */
-  named = new Map<string, Set<{ readonly content: string | undefined; end(): void }>>();
+  /** Maps a name to the function that closes the worker which has it: see claim(). */
+  named = new Map<string, () => void>();
   readonly #keepAlive = new KeepAlive();
   readonly #tickTimer = new DeadlineTimer(systemClock, () => this.#tick());
   readonly #listeners = new Set<SessionListener>();
@@ -161,18 +161,14 @@ export abstract class Session {
   }
 
   /**
-   * Registers a worker or schedule under a name and stops the others with that name, such as those of a
-   * module that was since reloaded. Those with the same `content` keep running. The returned function
-   * releases the name.
+   * Registers a worker under a name and closes the previous one with that name, such as that of a module that was
+   * since reloaded. The returned function releases the name.
    */
-  claim(name: string, end: () => void, content?: string): () => void {
-    for (const other of [...(this.named.get(name) ?? [])])
-      if (content === undefined || other.content !== content) other.end();
-    const claim = { content, end };
-    const claims = this.named.get(name) ?? new Set();
-    this.named.set(name, claims.add(claim));
+  claim(name: string, close: () => void): () => void {
+    this.named.get(name)?.();
+    this.named.set(name, close);
     return () => {
-      if (claims.delete(claim) && claims.size === 0) this.named.delete(name);
+      if (this.named.get(name) === close) this.named.delete(name);
     };
   }
 

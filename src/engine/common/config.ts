@@ -135,11 +135,12 @@ export const topicProperties = {
     max: 0x7fff_ffff,
     help: 'How long a partition keeps the state of an idle idempotent producer.',
   },
-  'queue.paused': {
-    kind: 'choice',
-    default: 'false',
-    choices: ['true', 'false'],
-    help: 'Queues: whether delivery of jobs to workers is paused.',
+  'queue.format': {
+    kind: 'whole number',
+    default: 1,
+    min: 1,
+    max: 0x7fff,
+    help: 'Queues: the format of the log. It is set when a topic becomes a queue, and a broker serves only its own format.',
   },
   'replica.lag.max.messages': {
     kind: 'whole number',
@@ -240,6 +241,9 @@ function memoryDefaultOf(property: Property): number | string {
 export function isCompacted(config: TopicConfig): boolean {
   return config['cleanup.policy'].includes('compact');
 }
+
+/** The value of 'queue.format' for the queues of this version. */
+export const QUEUE_FORMAT = 2;
 
 /** The leader of a queue deletes finished jobs. */
 export function isQueue(config: TopicConfig): boolean {

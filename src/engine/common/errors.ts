@@ -85,7 +85,6 @@ export const errorCodes = {
   UNSUPPORTED_ASSIGNOR: { kafka: 112, retriable: false },
   STALE_MEMBER_EPOCH: { kafka: 113, retriable: false },
   TRANSACTION_ABORTABLE: { kafka: 120, retriable: true },
-  INVALID_RECORD_STATE: { kafka: 121, retriable: false },
   INVALID_REGULAR_EXPRESSION: { kafka: 128, retriable: false },
   // Kafka has no errors with these names. The numbers are those of INVALID_REQUEST and UNSUPPORTED_VERSION.
   INVALID_ARGUMENT: { kafka: 42, retriable: false },
@@ -94,8 +93,16 @@ export const errorCodes = {
   GROUP_AUTHORIZATION_FAILED: { kafka: 30, retriable: false },
   CLUSTER_AUTHORIZATION_FAILED: { kafka: 31, retriable: false },
   TRANSACTIONAL_ID_AUTHORIZATION_FAILED: { kafka: 53, retriable: false },
+  // The numbers of these errors lie far outside of Kafka's range, like the keys of the requests that return them.
+  JOB_NOT_FOUND: { kafka: 10_000, retriable: false },
+  INVALID_JOB_STATE: { kafka: 10_001, retriable: false },
   UNKNOWN_SERVER_ERROR: { kafka: -1, retriable: false },
   HANDLER_FAILED: { kafka: -1, retriable: false },
+  JOB_FAILED: { kafka: -1, retriable: false },
+  JOB_CANCELLED: { kafka: -1, retriable: false },
+  JOB_EXPIRED: { kafka: -1, retriable: false },
+  JOB_TIMED_OUT: { kafka: -1, retriable: false },
+  JOB_STALLED: { kafka: -1, retriable: false },
   CLOSED: { kafka: -1, retriable: false },
   BROKER_FAILED: { kafka: -1, retriable: true },
   DATA_DIRECTORY_INVALID: { kafka: -1, retriable: false },
@@ -177,10 +184,7 @@ export class UnreadableBatchError extends TidemarkError {
   }
 }
 
-/**
- * Throw this from a job's handler if retrying cannot help. The job becomes a dead letter at once, with this
- * message as the reason.
- */
+/** Throw this from a job's handler if retrying cannot help. The job then fails without another attempt. */
 export class UnrecoverableError extends Error {
   override readonly name = 'UnrecoverableError';
 }
@@ -260,7 +264,7 @@ export function isPlainObject(value: unknown): value is Record<string, unknown> 
 }
 
 /** Also accepts errors of other realms: Jest gives tests their own Error class. */
-function isError(value: unknown): value is Error {
+export function isError(value: unknown): value is Error {
   return value instanceof Error || isNativeError(value);
 }
 

@@ -241,16 +241,44 @@ export const REQUEST_GRACE_MS = 1_000;
 /** A hundred years, so that sums of times stay exact. */
 export const MAX_JOB_DELAY_MS = 100 * 365 * 24 * 3_600_000;
 
-/** The largest value of a timer, and of an int32 in a request. It also limits the duration of an attempt. */
-export const MAX_JOB_LEASE_MS = 2 ** 31 - 1;
+/** The largest value of a timer. It limits the duration of an attempt, and of a lease. */
+export const MAX_JOB_TIMEOUT_MS = 2 ** 31 - 1;
+
+/** A worker renews its leases when a third of their time is over, and a busy event loop may be late. */
+export const MIN_JOB_LEASE_MS = 1_000;
 
 export const MAX_JOB_ATTEMPTS = 1_000_000;
 
-/** The most urgent priority. The default is 0. */
-export const MAX_JOB_PRIORITY = 9;
+/** A job fails at this many stalls. It has run alone for the last three. */
+export const MAX_JOB_STALLS = 5;
 
-/** Leaders write many deduplication ids to the log together. */
-export const MAX_JOB_DEDUPE_ID_BYTES = 1_000;
+/** The most urgent priority. The default is 0, and the least urgent is the negative of this. */
+export const MAX_JOB_PRIORITY = 1_000_000;
+
+/** Applies to the id, the key and the name of a job, which a queue's leader keeps in memory. */
+export const MAX_JOB_NAME_BYTES = 256;
+
+/** The id of a scheduled job is the name of its schedule and the time of its tick. */
+export const MAX_SCHEDULE_NAME_BYTES = 200;
+
+/** A job with all of these at their limits must fit into one response. */
+export const MAX_JOB_VALUE_BYTES = 1_000_000;
+export const MAX_JOB_RESULT_BYTES = 500_000;
+export const MAX_JOB_PROGRESS_BYTES = 32_000;
+export const MAX_JOB_ERROR_BYTES = 8_000;
+export const MAX_JOB_ERRORS = 50;
+
+/** The memory of all schedules of a queue, at two kilobytes each plus their values. */
+export const MAX_SCHEDULE_BYTES = 64 * MIB;
+
+/** Limits a worker's concurrency times its batch size. */
+export const MAX_JOBS_PER_WORKER = 20_000;
+
+/** A request of a queue's client takes no more jobs beyond this size. Its changes are one batch in the log. */
+export const MAX_QUEUE_REQUEST_BYTES = 128 * KIB;
+
+/** A response of a queue's leader takes no more jobs beyond this size. */
+export const MAX_QUEUE_RESPONSE_BYTES = MIB;
 
 /** How long a send may wait for space in the producer's buffer; Kafka's max.block.ms. */
 export const DEFAULT_MAX_BLOCK_MS = 60_000;

@@ -41,27 +41,33 @@ export interface BackoffOptions {
 
 /** Options for sending a job, with a queue or in a transaction. */
 export interface SendOptions {
+  /**
+   * The job's id, instead of a generated one. It is taken while its job is unfinished, and `uniqueForMs` longer.
+   * If it is taken, `send` adds nothing.
+   */
+  readonly id?: string;
+  /**
+   * With 'replace', a job with this id that has not started is replaced, and one that has started is followed by
+   * this one. Default: 'ignore'.
+   */
+  readonly ifExists?: 'ignore' | 'replace';
+  /** How long the id stays taken after the job has finished. Default: 0. */
+  readonly uniqueForMs?: number;
+  /** A label for handlers, lists and telemetry. */
+  readonly name?: string;
+  /** Groups jobs for `orderBy: 'key'` and `limit.perKey`, for example by customer. */
+  readonly key?: string;
   /** The job waits at least this long before a worker gets it. */
   readonly delayMs?: number;
-  /** From 0, the default, to 9. Jobs of a higher priority pass all others that wait. */
+  /** Higher priorities run first. From -1,000,000 to 1,000,000. Default: 0. */
   readonly priority?: number;
-  /** Jobs of a key stay in one partition, and in their order if the queue is opened with `orderBy: 'key'`. */
-  readonly key?: string;
-  /**
-   * Names the job: if one with the same name was sent within the last `dedupeMs`, and not deleted, this one
-   * is dropped, and `send` resolves to the id of the other.
-   */
-  readonly dedupeId?: string;
-  /** Default 300,000: five minutes. At most a day. */
-  readonly dedupeMs?: number;
-  /**
-   * How often the job is tried. Default for this and the next two: the options of the queue that processes
-   * it.
-   */
+  /** The job is cancelled if it has not started this long after it became due. Default: never. */
+  readonly expiresInMs?: number;
+  /** How often the job is tried before it fails. Default: 5. */
   readonly attempts?: number;
-  /** The pause after a failed attempt. */
+  /** The delay after a failed attempt, which doubles each time. */
   readonly backoff?: BackoffOptions;
-  /** How long an attempt may take. */
+  /** How long an attempt may take. Then its signal aborts, and the attempt has failed. Default: one hour. */
   readonly timeoutMs?: number;
 }
 

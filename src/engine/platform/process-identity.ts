@@ -89,3 +89,8 @@ function readSystem(path: string): string {
     return '';
   }
 }
+
+/** Returns a name that all threads of this process share. */
+export function processName(): string {
+  return `${process.pid}@${hostname().slice(0, 200)}`;
+}

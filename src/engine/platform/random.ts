@@ -20,3 +20,8 @@ export function newUuid(): string {
 export function newSalt(): Uint8Array {
   return crypto.getRandomValues(new Uint8Array(16));
 }
+
+/** Returns 11 letters and digits with about 60 random bits. */
+export function newShortId(): string {
+  return newUuid().replace(/[-_]/g, '').slice(0, 11);
+}

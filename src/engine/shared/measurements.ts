@@ -48,15 +48,19 @@ export interface MeasuredGroup {
   readonly offsets: ReadonlyMap<string, Float64Array>;
 }
 
-/** The jobs of one partition. */
+/** The number of a queue's jobs in each state. */
 export interface MeasuredQueue {
   readonly topic: string;
-  readonly partition: number;
   readonly waiting: number;
   readonly delayed: number;
   readonly running: number;
-  readonly dead: number;
+  readonly suspended: number;
+  readonly completed: number;
+  readonly failed: number;
+  readonly cancelled: number;
+  readonly workers: number;
   readonly oldestWaitingMs: number;
+  readonly isPaused: boolean;
 }
 
 export interface BrokerMeasurements {

@@ -1,515 +1,352 @@
 import type { BrokerHost } from '../../engine/broker/broker-host.ts';
-import { readVerified } from '../../engine/broker/storage/corrupt-segments.ts';
 import { isQueue } from '../../engine/common/config.ts';
-import type { ErrorCode } from '../../engine/common/errors.ts';
-import { DEFAULT_REQUEST_TIMEOUT_MS, MAX_READ_BYTES, TICK_INTERVAL_MS } from '../../engine/common/limits.ts';
-import type { SteadyClock } from '../../engine/common/wall-time.ts';
-import type { Replica, WaitingRead } from '../../engine/core/replication/replica.ts';
+import { argumentError, type ErrorCode, TidemarkError } from '../../engine/common/errors.ts';
 import {
-  batchBytes,
-  isControl,
-  isJobCopies,
-  isTransactional,
-  matchesCrc,
-  nextOffset,
-  readAttributes,
-} from '../../engine/log/batch/record-batch.ts';
-import { type JobChange, JobQueue } from '../core/job-queue.ts';
-import type { Holder, JobSpan, JobState } from '../core/job-spans.ts';
-import { BegunJobs, MinuteCount } from '../core/rates.ts';
-import { type SentId, SentIds } from '../core/sent-ids.ts';
-import { outcomeOf, type Settlement } from '../core/settlement.ts';
-import { applyChanges, type Changes, encodeChanges } from './change-records.ts';
-import { addJobs, type Capacity, JobReader } from './job-batches.ts';
-import { copyJobs, endOfOldPart, isWorthDeleting, jobsToMove } from './old-jobs.ts';
-import type {
-  FoundJob,
-  JobListing,
-  JobRange,
-  JobRequest,
-  ListedJobs,
-  PartitionJobs,
-  QueueActivity,
-} from './queue-host.ts';
-import { TransactionJobs } from './transaction-jobs.ts';
+  MAX_IDEMPOTENT_DELIVERY_MS,
+  MAX_JOB_VALUE_BYTES,
+  MAX_JOBS_PER_WORKER,
+} from '../../engine/common/limits.ts';
+import type { Replica, WaitingRead } from '../../engine/core/replication/replica.ts';
+import { DiskError } from '../../engine/log/files/disk.ts';
+import { CorruptSegmentError } from '../../engine/log/segments/segment.ts';
+import { DeadlineTimer } from '../../engine/platform/timers.ts';
+import type { RequestClient } from '../../rpc/broker/context.ts';
+import type { Api } from '../../rpc/protocol/schema/message.ts';
+import type { Fields, Message } from '../../rpc/protocol/schema/types.ts';
+import { Decoder, Encoder, readNewJob } from '../core/codec.ts';
+import { requireName } from '../core/job-options.ts';
+import { JobQueue } from '../core/job-queue.ts';
+import {
+  type alterQueue,
+  type Call,
+  type Commands,
+  decodeJson,
+  encodeJson,
+  type pollJobs,
+  type Queries,
+  type QueueCounts,
+  type readQueue,
+  type sendJobs,
+  type settleJobs,
+  type watchJobs,
+} from '../protocol/requests.ts';
+import { Dispatcher, type Leased, parsed } from './dispatcher.ts';
+import { Inbox } from './inbox.ts';
+import { countJobs, runCommand, runQuery } from './operations.ts';
+import { type LogHost, QueueLog } from './queue-log.ts';
+import { type Events, Watchers } from './watchers.ts';
 
-/** How many dedupe ids are logged again at a time. */
-const MAX_IDS_MOVED = 2_000;
-/** How many jobs a worker skips in one attempt, because other jobs with their keys are running. */
-const MAX_PARKED = 1_000;
-/** After this time without a tick, the broker counts as stalled. */
-const STALL_MS = 2 * TICK_INTERVAL_MS;
+/** A timer that fires this late shows that the broker was not running. */
+const STALL_MS = 500;
+/** How long to wait before another try, if the log cannot be written or cleaned now. */
+const RETRY_MS = 200;
+/** A timer cannot wait for longer than 24 days. */
+const MAX_TIMER_MS = 3_600_000;
+/** An allowance for the fields of a job's body besides its value. */
+const BODY_FIELD_BYTES = 1_000;
 
-/** What the queue of a partition needs from its coordinator. */
-export interface PartitionQueueHost {
-  readonly broker: BrokerHost;
-  /** Whether a worker has ended together with its process. */
-  isGone(host: string): boolean;
-  /** Appends batches to the partition's log. Calls `done` once they are committed. */
-  append(queue: PartitionQueue, batches: readonly Uint8Array[], done: (error: ErrorCode) => void): void;
-  /** There may be something new for the workers that wait for this queue. */
-  changed(queue: PartitionQueue): void;
+export type Respond<T> = (response: T | TidemarkError) => void;
+export type RequestOf<A> = A extends Api<infer Q, Fields> ? Message<Q> : never;
+
+interface Loaded {
+  readonly jobs: JobQueue;
+  readonly dispatcher: Dispatcher;
 }
 
-/** The jobs of one partition, for as long as this broker leads it in one epoch. */
+export interface QueueHost {
+  readonly broker: LogHost & Pick<BrokerHost, 'clock' | 'mayHaveBeenReplaced' | 'handleRequestError'>;
+  /** Whether a client was a thread of an earlier start of the process. */
+  isStale(client: string): boolean;
+  /** Makes the broker loop call `run` of this queue. */
+  wake(queue: PartitionQueue): void;
+}
+
+/**
+ * A queue while this broker leads its partition in one epoch. Each request is a step: the state machine
+ * decides, its changes are appended, and the response waits until they are committed. So no client sees anything
+ * that a failover could undo.
+ */
 export class PartitionQueue {
-  readonly replica: Replica;
-  /** Retries the requests of workers that found no job. Called when there may be one. */
-  readonly waiting = new Set<() => void>();
-  /** Requests that wait until the queue has found all jobs that existed when they arrived. */
-  readonly early: (() => void)[] = [];
-  readonly #host: PartitionQueueHost;
-  readonly #clock: SteadyClock;
-  readonly #epoch: number;
-  readonly #jobs = new JobQueue();
-  readonly #ids = new SentIds();
-  readonly #transactions: TransactionJobs;
-  /** Counts what workers have reported since this broker became the leader. */
-  readonly #done = new MinuteCount();
-  readonly #failed = new MinuteCount();
-  readonly #begun = new BegunJobs();
-  readonly #reader: JobReader;
-  /**
-   * The offset after the batches that were read. The jobs of a transaction become known when its marker is
-   * read.
-   */
-  #scanned: number;
-  #state: 'loading' | 'active' | 'failed' = 'loading';
-  /** Why the log could not be read. */
-  #error: ErrorCode = 'NONE';
-  /** When the log ended at `knownAt`, all jobs before `offset` were done. */
-  #doneBefore = { offset: 0, knownAt: 0 };
-  #isDeleting = false;
-  /** When the broker was last seen to run. */
-  #ranAtMs = 0;
-  /** Whether the queue was paused at the last freeSpace(). */
-  #wasPaused = false;
-  /** A pending read that ends when more of the log is committed. */
-  #expected: WaitingRead | undefined;
+  readonly #host: QueueHost;
+  readonly #replica: Replica;
+  readonly #log: QueueLog;
+  readonly #inbox: Inbox;
+  readonly #watchers: Watchers;
+  readonly #timer: DeadlineTimer;
+  /** Wakes the queue when a producer has written to its topic. */
+  readonly #nextRecord: WaitingRead;
+  #loaded: Loaded | undefined;
+  /** The requests that have arrived while the log is replayed. */
+  readonly #early: (() => void)[] = [];
+  /** The responses of the current step. */
+  #responses: ((error: TidemarkError | undefined) => void)[] = [];
+  /** When the queue expected to run next. */
+  #dueMs = Number.POSITIVE_INFINITY;
+  #cleanAfterMs = 0;
+  #error: TidemarkError | undefined;
 
-  constructor(host: PartitionQueueHost, replica: Replica) {
+  constructor(host: QueueHost, replica: Replica) {
+    const wake = (): void => host.wake(this);
     this.#host = host;
-    this.#clock = host.broker.steadyClock;
-    this.#transactions = new TransactionJobs(this.#jobs, this.#ids, this.#clock);
-    this.replica = replica;
-    this.#epoch = replica.info.epoch;
-    this.#reader = new JobReader(host.broker, replica);
-    this.#scanned = replica.log.logStart;
-    void this.#load();
+    this.#replica = replica;
+    this.#log = new QueueLog(host.broker, replica);
+    this.#inbox = new Inbox(this.#log);
+    this.#watchers = new Watchers(this.#log, replica, wake);
+    this.#timer = new DeadlineTimer(host.broker.clock, wake);
+    this.#nextRecord = {
+      offset: 0,
+      respond: () => {
+        replica.reads.delete(this.#nextRecord);
+        wake();
+      },
+    };
+    wake();
   }
 
-  get isLoading(): boolean {
-    return this.#state === 'loading';
-  }
-
-  get error(): ErrorCode {
+  /** Why the queue serves no more requests. It closes itself once this broker no longer leads. */
+  get error(): TidemarkError | undefined {
+    if (!this.#log.isCurrent || !isQueue(this.#replica.config))
+      this.close(this.#replica.state === 'online' ? 'NOT_LEADER_OR_FOLLOWER' : 'KAFKA_STORAGE_ERROR');
     return this.#error;
   }
 
-  /** False once another broker may lead the partition, or the log could not be read. */
-  get isCurrent(): boolean {
-    return this.#state !== 'failed' && this.replica.leadsIn(this.#epoch);
-  }
-
-  /** The offset after the last job that was found. */
-  get knownTo(): number {
-    return this.#scanned;
-  }
-
-  /** The time at which the next delay, lease or limit period ends, if a worker waits for it. */
-  get dueMs(): number {
-    if (this.#state !== 'active' || this.waiting.size === 0) return Number.POSITIVE_INFINITY;
-    return Math.min(this.#jobs.dueMs, this.#begun.dueMs);
-  }
-
-  /** Returns the priority of the next job, or -1 if none is available. Scans for new jobs first. */
-  nextPriority(): number {
-    if (this.#state !== 'active') return -1;
-    this.#scanCommitted();
-    this.#deduplicate();
-    this.#tick();
-    return this.#isPaused ? -1 : (this.#jobs.next?.priority ?? -1);
-  }
-
-  /** How many jobs are held by workers. */
-  get running(): number {
-    return this.#jobs.counts.running;
-  }
-
-  get #isPaused(): boolean {
-    return this.replica.config['queue.paused'] === 'true';
-  }
-
-  /**
-   * Gives jobs to a worker. If there are any, `done` is called once that is committed. The worker must not
-   * get them earlier.
-   */
-  take(
-    { holder, maxAttempts, byKey, limit }: Pick<JobRequest, 'holder' | 'maxAttempts' | 'byKey' | 'limit'>,
-    capacity: Capacity,
-    done: (error: ErrorCode) => void,
-  ): PartitionJobs {
-    const { partition } = this.replica.info;
-    const changes: JobChange[] = [];
-    const jobs: JobRange[] = [];
-    const records: Uint8Array[] = [];
-    const change = (each: JobChange): void => {
-      changes.push(each);
-      this.#jobs.change(each, each.state === 'running' ? holder : undefined);
-    };
-    const nowMs = this.#clock.nowMs();
-    const untilMs = nowMs + holder.leaseMs;
-    // Another partition may use the capacity that the rate limit leaves over.
-    const heldBack =
-      limit === undefined ? 0 : Math.max(0, capacity.jobs - this.#begun.capacity(limit, nowMs));
-    capacity.jobs -= heldBack;
-    let error: ErrorCode = this.replica.hasMinIsr ? 'NONE' : 'NOT_ENOUGH_REPLICAS';
-    const keyOf = (offset: number): number | undefined => this.#reader.keyOf(offset);
-    let parked = 0;
-    try {
-      if (byKey) this.#jobs.orderByKey(keyOf);
-      while (error === 'NONE' && capacity.jobs > 0 && parked < MAX_PARKED) {
-        const span = this.#jobs.next;
-        if (span === undefined) break;
-        const { from, attempts } = span;
-        if (attempts >= (span.maxAttempts || maxAttempts)) {
-          change({ from, to: span.to, state: 'dead', attempts, untilMs: 0, reason: span.reason });
-          continue;
-        }
-        const firstId = from + span.idShift;
-        const end = this.#jobs.admit(span, Math.min(span.to, from + capacity.jobs), keyOf);
-        if (end === from) {
-          parked++;
-          continue;
-        }
-        const to = this.#reader.read(from, end, capacity, records);
-        if (to === from) break;
-        change({ from, to, state: 'running', attempts: attempts + 1, untilMs });
-        jobs.push({ from, to, firstId, attempts: attempts + 1 });
-        this.#begun.add(to - from);
-      }
-    } catch (cause) {
-      // The jobs that were read before the error are valid.
-      error = this.#host.broker.handleReadError(this.replica, cause);
-    }
-    capacity.jobs += heldBack;
-    if (changes.length > 0) this.#log({ jobs: changes, holder }, jobs.length > 0 ? done : undefined);
-    if (parked === MAX_PARKED) this.#host.changed(this);
-    return { partition, error: jobs.length > 0 ? 'NONE' : error, jobs, records };
-  }
-
-  settle(
-    worker: string,
-    settlements: readonly Settlement[],
-    respond: (error: ErrorCode, errors: readonly ErrorCode[]) => void,
-  ): void {
-    if (!this.replica.hasMinIsr) {
-      respond('NOT_ENOUGH_REPLICAS', []);
-      return;
-    }
-    const nowMs = this.#clock.nowMs();
-    this.#tick();
-    const changes: JobChange[] = [];
-    const ids: SentId[] = [];
-    let extended: Holder | undefined;
-    const errors = settlements.map((settlement): ErrorCode => {
-      const { from, to, attempts, outcome } = settlement;
-      if (outcome === undefined) return 'INVALID_ARGUMENT';
-      const wasDead = this.#jobs.since(from)?.state === 'dead';
-      const isHeld =
-        this.#jobs.isHeld(from, to, worker, attempts) ||
-        this.#jobs.holdAgain(from, to, worker, attempts, nowMs);
-      if (!isHeld) return 'INVALID_RECORD_STATE';
-      const span = this.#jobs.since(from) as JobSpan;
-      const holder = worker === '' ? undefined : span.holder;
-      const change = outcomeOf(settlement, nowMs, span);
-      if (change === undefined) return 'INVALID_RECORD_STATE';
-      if (outcome === 'remove') ids.push(...this.#ids.free(from + span.idShift, to + span.idShift));
-      if (holder !== undefined && outcome === 'done') this.#done.add(nowMs, to - from);
-      if (holder !== undefined && (outcome === 'retry' || outcome === 'reject'))
-        this.#failed.add(nowMs, to - from);
-      // A new leader renews the lease of each running job anyway. So an extension is only logged if it is
-      // longer than the lease, or makes a dead letter run again.
-      const mustLog =
-        holder !== undefined &&
-        change.state === 'running' &&
-        (wasDead || settlement.delayMs > holder.leaseMs);
-      if (mustLog) {
-        const leaseMs = Math.max(settlement.delayMs, holder.leaseMs, extended?.leaseMs ?? 0);
-        extended = { ...holder, leaseMs };
-      }
-      if (mustLog || change.state !== 'running') changes.push(change);
-      this.#jobs.change(change, change.state === 'running' ? (mustLog ? extended : holder) : undefined);
-      return 'NONE';
+  send(request: RequestOf<typeof sendJobs>, respond: Respond<object>): void {
+    this.#step(respond, ({ jobs }) => {
+      const sent = parsed(() => decodeJobs(request.jobs));
+      this.#once(request, () => {
+        for (const job of sent) jobs.send(job, job.body);
+      });
+      return {};
     });
-    if (changes.length === 0) respond('NONE', errors);
-    else
-      this.#log({ jobs: changes, holder: extended, ids }, (error) =>
-        respond(error, error === 'NONE' ? errors : []),
-      );
-    // The end of a job may also allow the next job with its key to begin.
-    if (this.waiting.size > 0) this.#host.changed(this);
   }
 
-  list(
-    state: JobState,
-    fromOffset: number,
-    capacity: Capacity,
-    dedupeIds: readonly string[] = [],
-  ): JobListing {
-    const jobs: ListedJobs[] = [];
-    const records: Uint8Array[] = [];
-    let error = this.isCurrent || this.#error !== 'NONE' ? this.#error : 'NOT_LEADER_OR_FOLLOWER';
-    let activity: QueueActivity | undefined;
+  alter(request: RequestOf<typeof alterQueue>, respond: Respond<{ result: Uint8Array }>): void {
+    this.#step(respond, ({ jobs }, nowMs) => {
+      const command = parsed(() => decodeJson<Call<Commands>>(request.command));
+      const result = this.#once(request, () => runCommand(jobs, this.#log.toWall(nowMs), command));
+      return { result: encodeJson(result) };
+    });
+  }
+
+  read(
+    request: RequestOf<typeof readQueue>,
+    respond: Respond<{ result: Uint8Array; data: Uint8Array }>,
+  ): void {
+    const work = ({ jobs }: Loaded) => {
+      const data = new Encoder();
+      const query = parsed(() => decodeJson<Call<Queries>>(request.query));
+      return { result: encodeJson(runQuery(jobs, this.#log, query, data)), data: data.written };
+    };
+    this.#step(respond, work, true);
+  }
+
+  settle(request: RequestOf<typeof settleJobs>, client: RequestClient, respond: Respond<Leased>): void {
+    this.#step(respond, ({ dispatcher }, nowMs) => dispatcher.settle(request, client, nowMs));
+  }
+
+  poll(request: RequestOf<typeof pollJobs>, client: RequestClient, respond: Respond<Leased>): void {
+    const end: Respond<Leased> = (leased) => {
+      // An empty response must not wait for a slow disk, because the next poll renews the worker's leases.
+      if (leased instanceof TidemarkError || leased.jobs.length + leased.losses.length === 0) respond(leased);
+      else this.#responses.push((error) => respond(error ?? leased));
+    };
+    this.#step(respond, ({ dispatcher }, nowMs) => void dispatcher.poll(request, client, nowMs, end));
+  }
+
+  watch(request: RequestOf<typeof watchJobs>, client: RequestClient, respond: Respond<Events>): void {
+    this.#step(respond, (_, nowMs) => void this.#watchers.watch(request, client, nowMs, respond), true);
+  }
+
+  /** Resolves to undefined if the queue cannot be loaded. */
+  measure(): Promise<QueueCounts | undefined> {
+    return new Promise((resolve) => {
+      const count = ({ jobs }: Loaded) => void resolve(countJobs(jobs));
+      this.#step(() => resolve(undefined), count, true);
+    });
+  }
+
+  /** Expires the leases of a client that has ended, so that other workers get its jobs at once. */
+  onClientClosed(client: string): void {
+    if (this.#loaded === undefined) this.#early.push(() => this.onClientClosed(client));
+    else this.#expireClients(this.#loaded.jobs, (each) => each === client);
+    this.#host.wake(this);
+  }
+
+  /** Does a slice of the work that no request has asked for: the replay, what is due, and cleaning. */
+  run(): void {
+    if (this.error !== undefined) return;
     try {
-      if (capacity.jobs === 0) activity = this.#activity();
-      for (let span = this.#jobs.since(fromOffset); span !== undefined && capacity.jobs > 0; ) {
-        if (span.state === state) {
-          const { attempts, holder, idShift, priority } = span;
-          const untilMs = this.#clock.toWall(span.untilMs);
-          const from = Math.max(span.from, fromOffset);
-          const to = this.#reader.read(from, span.to, capacity, records);
-          if (to === from) break;
-          const worker = state === 'running' ? (holder?.worker ?? '') : '';
-          const unsettled = `It was begun ${attempts} times, and its worker never settled it.`;
-          const reason = span.reason ?? (state === 'dead' ? unsettled : undefined);
-          jobs.push({ from, to, firstId: from + idShift, attempts, untilMs, worker, reason, priority });
-        }
-        span = this.#jobs.since(span.to);
-      }
-    } catch (cause) {
-      error = this.#host.broker.handleReadError(this.replica, cause);
-    }
-    const counts = { ...this.#jobs.counts };
-    const firstIds = dedupeIds.map((id) => this.#ids.jobOf(id));
-    return { partition: this.replica.info.partition, error, jobs, records, counts, activity, firstIds };
-  }
-
-  find(id: number, capacity: Capacity): FoundJob {
-    const found = this.#jobs.find(id);
-    const hasBeen = id < this.#scanned && !this.#transactions.has(id);
-    const state = found?.state ?? (hasBeen ? 'done' : undefined);
-    return {
-      ...this.list(found?.state ?? 'dead', found?.offset ?? Number.POSITIVE_INFINITY, capacity),
-      state,
-    };
-  }
-
-  #activity(): QueueActivity {
-    const nowMs = this.#clock.nowMs();
-    const { sent, sinceMs } = this.#jobs.longestWaiting();
-    const sentAt = sent === undefined ? undefined : this.#reader.sentAt(sent.from);
-    const sentMs = sentAt === undefined ? nowMs : this.#clock.fromWall(sentAt);
-    return {
-      donePerMinute: this.#done.total(nowMs),
-      failedPerMinute: this.#failed.total(nowMs),
-      oldestWaitingMs: nowMs - Math.min(nowMs, sinceMs, sentMs),
-      isPaused: this.#isPaused,
-    };
-  }
-
-  /** The leases of workers that have ended expire at once, so that others get their jobs. */
-  dropWorkers(isGone: (holder: Holder) => boolean): void {
-    if (this.#state !== 'active') return;
-    const nowMs = this.#clock.nowMs();
-    this.#jobs.adjustLeases((holder, untilMs) => (isGone(holder) ? Math.min(nowMs, untilMs) : untilMs));
-    this.#host.changed(this);
-  }
-
-  /** Calls the coordinator as soon as there may be new jobs. */
-  expectJobs(): void {
-    if (this.#state !== 'active' || this.#expected !== undefined) return;
-    if (this.replica.hwm > this.#scanned) {
-      this.#host.changed(this);
-      return;
-    }
-    const scanned = (): number => this.#scanned;
-    this.#expected = {
-      get offset() {
-        return scanned();
-      },
-      respond: () => {
-        this.end();
-        this.#host.changed(this);
-      },
-    };
-    this.replica.reads.add(this.#expected);
-  }
-
-  /** Stops waiting for new jobs, because no worker waits for them any more. */
-  end(): void {
-    if (this.#expected !== undefined) this.replica.reads.delete(this.#expected);
-    this.#expected = undefined;
-  }
-
-  /** Lets the log begin at the oldest job that is not done, which frees the space before it. */
-  freeSpace(): void {
-    // In a topic that is not a queue, records are also kept for other readers.
-    if (this.#state !== 'active' || !this.isCurrent || !isQueue(this.replica.config)) return;
-    this.#allowForStall(this.#clock.nowMs());
-    if (this.#wasPaused && !this.#isPaused) this.#host.changed(this);
-    this.#wasPaused = this.#isPaused;
-    const { log, hwm } = this.replica;
-    const { offset: doneBefore, knownAt } = this.#doneBefore;
-    // Jobs whose end is not committed could come back with a failover.
-    if (hwm < knownAt) return;
-    if (!this.#isDeleting && isWorthDeleting(this.replica, doneBefore)) {
-      this.#isDeleting = true;
-      void this.#host.broker
-        .deleteRecords(this.replica.id, doneBefore, DEFAULT_REQUEST_TIMEOUT_MS)
-        .finally(() => {
-          this.#isDeleting = false;
-        });
-    }
-    this.#moveOld();
-    // Old jobs may have been copied to offsets after others that were not read yet.
-    const known = Math.min(this.#scanned, this.#transactions.oldest);
-    const oldest = Math.min(known, this.#jobs.oldest?.from ?? known);
-    if (this.#scanned >= hwm) this.#ids.evictExpired(this.#clock.nowMs());
-    this.#doneBefore = { offset: Math.min(oldest, this.#ids.oldest), knownAt: log.leo };
-  }
-
-  /** Logs again what keeps the oldest part of the log from being deleted, if it is little. */
-  #moveOld(): void {
-    const { replica } = this;
-    const { log } = replica;
-    const end = endOfOldPart(replica);
-    // The jobs after `scanned` are not known yet.
-    if (end === -1 || end > this.#scanned || !replica.hasMinIsr) return;
-    const ids = this.#ids.loggedBefore(end, MAX_IDS_MOVED);
-    if (ids.length > 0) this.#log({ jobs: [], ids });
-    const old = jobsToMove(this.#jobs, log.logStart, end);
-    if (old.length === 0) return;
-    try {
-      const copied = copyJobs(old, this.#reader, log.leo);
-      if (copied === undefined) return;
-      for (const move of copied.moves) this.#jobs.move(move);
-      const batches = [copied.batch, ...encodeChanges({ jobs: copied.moves }, this.#clock)];
-      this.#append(batches, () => this.#host.changed(this));
+      if (this.#loaded === undefined) this.#load();
+      else if (this.#writeError === undefined) this.#clean();
     } catch (error) {
-      this.#host.broker.handleReadError(replica, error);
+      this.#fail(error);
     }
-  }
-
-  /** Drops duplicate jobs. Any later change of the other jobs is logged after this decision. */
-  #deduplicate(): void {
-    const { first: ids, repeated } = this.#ids.check();
-    if (ids.length + repeated.length === 0) return;
-    const jobs = repeated.map(
-      (from) => ({ from, to: from + 1, state: 'done', attempts: 0, untilMs: 0 }) as const,
+    if (this.#loaded === undefined) return;
+    this.#step(
+      () => undefined,
+      () => undefined,
+      true,
     );
-    for (const change of jobs) this.#jobs.change(change);
-    this.#log({ jobs, ids, checkedTo: this.#scanned });
+    for (const serve of this.#early.splice(0)) serve();
   }
 
-  /**
-   * Expires delays and leases, and wakes waiting workers if any expired: the timer will not fire for them
-   * again.
-   */
-  #tick(): void {
-    const nowMs = this.#clock.nowMs();
-    this.#allowForStall(nowMs);
-    this.#begun.tick(nowMs);
-    if (this.#jobs.tick(nowMs) && this.waiting.size > 0) this.#host.changed(this);
+  close(code: ErrorCode, message = `The broker does not serve the queue: ${code}.`): void {
+    if (this.#error !== undefined) return;
+    const error = new TidemarkError(code, message);
+    this.#error = error;
+    this.#timer.clear();
+    this.#replica.reads.delete(this.#nextRecord);
+    this.#watchers.close(error);
+    this.#loaded?.dispatcher.close(error);
+    for (const respond of this.#responses.splice(0)) respond(error);
+    for (const serve of this.#early.splice(0)) serve();
   }
 
-  /** Leases do not run while the broker is stalled, because workers cannot renew them then. */
-  #allowForStall(nowMs: number): void {
-    const stalledMs = nowMs - this.#ranAtMs;
-    this.#ranAtMs = nowMs;
-    if (stalledMs > STALL_MS)
-      this.#jobs.adjustLeases((_, untilMs) => (untilMs > nowMs - stalledMs ? untilMs + stalledMs : untilMs));
-  }
-
-  #log(changes: Changes, done: (error: ErrorCode) => void = () => undefined): void {
-    const { leo } = this.replica.log;
-    if (changes.ids !== undefined) this.#ids.learn(changes.ids, -1, leo);
-    this.#append(encodeChanges(changes, this.#clock), done);
-  }
-
-  #append(batches: readonly Uint8Array[], done: (error: ErrorCode) => void): void {
-    const { log } = this.replica;
-    const from = log.leo;
-    this.#host.append(this, batches, done);
-    // These batches contain no new jobs. Skip them, unless there are unread batches before them.
-    if (this.#scanned === from) this.#scanned = log.leo;
-  }
-
-  /**
-   * Reads the whole log, including what is not committed yet. The queue is only used once that is committed,
-   * because another failover could undo it.
-   */
-  async #load(): Promise<void> {
-    const { replica } = this;
-    const end = replica.log.leo;
-    try {
-      while (this.#scanned < end && this.isCurrent) {
-        // Old records may have been deleted during the last event loop iteration.
-        this.#scanned = Math.max(this.#scanned, replica.log.logStart);
-        this.#scan(replica.log.written, true);
-        await this.#host.broker.clock.yieldToEventLoop();
-      }
-    } catch (error) {
-      this.#fail(this.#host.broker.handleReadError(replica, error));
+  #load(): void {
+    const log = this.#log;
+    log.scan(true, this.#inbox.add);
+    if (log.scannedTo < this.#replica.log.leo) {
+      this.#host.wake(this);
       return;
     }
-    // Waiting requests then look up the leader again. It may still be this broker, in another epoch.
-    if (!this.isCurrent) this.#fail('NONE');
-    else
-      replica.whenCommitted((error) => {
-        if (error === 'NONE') this.#activate();
-        else this.#fail('NONE');
-      }, end);
+    const nowMs = log.nowMs();
+    const jobs = new JobQueue(log, log.jobs, log.records, nowMs, log.toWall(nowMs));
+    log.append();
+    this.#expireClients(jobs, (client) => this.#host.isStale(client));
+    this.#loaded = { jobs, dispatcher: new Dispatcher(jobs, log, () => this.#host.wake(this)) };
   }
 
-  #activate(): void {
-    const nowMs = this.#clock.nowMs();
-    this.#jobs.adjustLeases(({ host, leaseMs }) => (this.#host.isGone(host) ? nowMs : nowMs + leaseMs));
-    this.#ranAtMs = nowMs;
-    this.#state = 'active';
-    this.#host.changed(this);
+  #expireClients({ workers }: JobQueue, hasEnded: (client: string) => boolean): void {
+    for (const worker of workers.values())
+      if (hasEnded(worker.identity.client)) workers.expireAt(worker, Number.NEGATIVE_INFINITY);
   }
 
-  /** Fails the waiting requests. The next request loads the partition again. */
-  #fail(error: ErrorCode): void {
-    this.#state = 'failed';
-    this.#error = error;
-    this.#host.changed(this);
+  #clean(): void {
+    const nowMs = this.#log.nowMs();
+    if (Math.max(this.#log.cleanDueMs, this.#cleanAfterMs) > nowMs) return;
+    if (!this.#log.clean(Math.min(this.#inbox.oldest, this.#watchers.oldest)))
+      this.#cleanAfterMs = nowMs + RETRY_MS;
   }
 
-  /** Reads only a slice of the new batches at a time, so that other partitions do not starve. */
-  #scanCommitted(): void {
-    const { hwm, log } = this.replica;
-    // A user may have deleted records, and jobs with them.
-    if (log.logStart > (this.#jobs.oldest?.from ?? log.logStart))
-      this.#jobs.change({ from: 0, to: log.logStart, state: 'done', attempts: 0, untilMs: 0 });
-    this.#scanned = Math.max(this.#scanned, log.logStart);
-    if (this.#scanned >= hwm) return;
-    try {
-      this.#scan(hwm, false);
-    } catch (error) {
-      this.#fail(this.#host.broker.handleReadError(this.replica, error));
+  get #writeError(): ErrorCode | undefined {
+    if (this.#replica.successor !== undefined) return 'NOT_LEADER_OR_FOLLOWER';
+    return this.#replica.hasMinIsr ? undefined : 'NOT_ENOUGH_REPLICAS';
+  }
+
+  /** Runs `work`, and responds with what it returns or throws. If it returns undefined, it responds itself. */
+  #step<T>(
+    respond: Respond<T>,
+    work: (loaded: Loaded, nowMs: number) => T | undefined,
+    isRead = false,
+  ): void {
+    const loaded = this.#loaded;
+    const writeError = this.#writeError;
+    if (this.error !== undefined) respond(this.error);
+    else if (loaded === undefined) this.#early.push(() => this.#step(respond, work, isRead));
+    else if (writeError !== undefined && !isRead)
+      respond(new TidemarkError(writeError, `The queue cannot be changed now: ${writeError}.`));
+    else {
+      let response: T | TidemarkError | undefined;
+      this.#responses.push((error) => respond(error ?? (response as T)));
+      try {
+        this.#host.broker.steadyClock.tick();
+        const nowMs = this.#log.nowMs();
+        if (writeError === undefined) this.#advance(loaded.jobs, nowMs);
+        response = orError(() => work(loaded, nowMs));
+        if (response === undefined) this.#responses.shift();
+        if (writeError === undefined) loaded.dispatcher.dispatch(nowMs);
+        this.#log.append();
+        this.#watchers.serve(nowMs);
+        this.#respondOnCommit();
+        this.#setTimer(loaded, nowMs);
+      } catch (error) {
+        this.#fail(error);
+      }
     }
   }
 
-  #scan(end: number, isReplay: boolean): void {
-    const { replica } = this;
-    const extent = isReplay
-      ? readVerified(this.#host.broker, replica, this.#scanned, MAX_READ_BYTES, end)
-      : replica.log.read(this.#scanned, MAX_READ_BYTES, end);
-    if (extent === undefined) return;
-    // The wall clock may have been set right before new jobs were sent.
-    this.#clock.tick();
-    const { bytes, from, to } = extent;
-    for (let at = from; at < to; at += batchBytes(bytes, at)) {
-      const attributes = readAttributes(bytes, at);
-      if (isTransactional(attributes)) {
-        this.#transactions.take(bytes, at);
-      } else if (isControl(attributes)) {
-        if (isReplay && matchesCrc(bytes, at))
-          applyChanges(this.#jobs, this.#ids, this.#clock, bytes, at, to);
-      } else if (!isJobCopies(attributes)) addJobs(this.#jobs, this.#ids, this.#clock, bytes, at);
-      this.#scanned = nextOffset(bytes, at);
+  #advance(jobs: JobQueue, nowMs: number): void {
+    // Workers could not renew their leases while this broker was stalled, or could not write.
+    if (nowMs - this.#dueMs > STALL_MS)
+      for (const worker of jobs.workers.values())
+        if (worker.untilMs >= this.#dueMs) worker.untilMs = nowMs + worker.identity.leaseMs;
+    jobs.advance(nowMs, this.#log.toWall(nowMs));
+    this.#log.scan(false, this.#inbox.add);
+    this.#inbox.drain(jobs);
+  }
+
+  /** Applies a client's request unless it has already been applied. Returns its result either way. */
+  #once<T>({ client, sequence }: RequestOf<typeof sendJobs | typeof alterQueue>, apply: () => T): T {
+    const name = `client ${requireName('The id of a client', client)}`;
+    const last = this.#log.records.get(name)?.value as [sequence: number, result: T] | undefined;
+    if (last?.[0] === sequence) return last[1];
+    if (last !== undefined && last[0] > sequence)
+      throw new TidemarkError('OUT_OF_ORDER_SEQUENCE_NUMBER', 'The client has given this request up.');
+    const result = apply();
+    this.#log.put(name, [sequence, result], this.#log.nowMs() + MAX_IDEMPOTENT_DELIVERY_MS);
+    return result;
+  }
+
+  #respondOnCommit(): void {
+    const responses = this.#responses;
+    if (responses.length === 0) return;
+    this.#responses = [];
+    this.#replica.whenCommitted((code) => {
+      // A leader that has been replaced could answer a query from old state, without writing anything.
+      const isCurrent = this.#log.isCurrent && !this.#host.broker.mayHaveBeenReplaced(this.#replica);
+      const failure = code === 'NONE' && !isCurrent ? 'NOT_LEADER_OR_FOLLOWER' : code;
+      const error =
+        failure === 'NONE' ? undefined : new TidemarkError(failure, `The queue's leader failed: ${failure}.`);
+      for (const respond of responses) respond(error);
+    });
+  }
+
+  #setTimer({ jobs, dispatcher }: Loaded, nowMs: number): void {
+    const log = this.#log;
+    const replica = this.#replica;
+    let dueMs = this.#watchers.dueMs;
+    if (this.#writeError === undefined) {
+      const hasRecords = !this.#inbox.isEmpty || log.scannedTo < replica.log.leo;
+      this.#dueMs = Math.max(nowMs, Math.min(jobs.dueMs, dispatcher.dueMs));
+      dueMs = Math.min(dueMs, hasRecords ? nowMs : this.#dueMs, Math.max(log.cleanDueMs, this.#cleanAfterMs));
+      this.#nextRecord.offset = log.scannedTo;
+      replica.reads.add(this.#nextRecord);
+    } else dueMs = Math.min(dueMs, nowMs + RETRY_MS);
+    if (dueMs <= nowMs) this.#host.wake(this);
+    else if (dueMs !== Number.POSITIVE_INFINITY)
+      this.#timer.set(this.#host.broker.clock.nowMs() + Math.min(dueMs - nowMs, MAX_TIMER_MS));
+  }
+
+  /** The state in memory may now differ from the log, so it is dropped. The next request loads it again. */
+  #fail(error: unknown): void {
+    const { broker } = this.#host;
+    if (error instanceof CorruptSegmentError || error instanceof DiskError)
+      this.close(broker.handleReadError(this.#replica, error), `The queue cannot be read. ${error.message}`);
+    else if (this.error === undefined) {
+      broker.handleRequestError('a queue', error);
+      this.close('UNKNOWN_SERVER_ERROR');
     }
   }
+}
+
+function orError<T>(work: () => T): T | TidemarkError {
+  try {
+    return work();
+  } catch (error) {
+    if (error instanceof TidemarkError) return error;
+    throw error;
+  }
+}
+
+function decodeJobs(encoded: Uint8Array): ReturnType<typeof readNewJob>[] {
+  const jobs: ReturnType<typeof readNewJob>[] = [];
+  for (const decoder = new Decoder(encoded); decoder.hasMore; ) {
+    const job = readNewJob(decoder);
+    const { length } = job.body;
+    if (length === 0 || length > MAX_JOB_VALUE_BYTES + BODY_FIELD_BYTES)
+      throw argumentError('The body of a job has an invalid size', length);
+    if (jobs.push(job) > MAX_JOBS_PER_WORKER)
+      throw argumentError('The request has too many jobs', jobs.length);
+  }
+  return jobs;
 }

@@ -1,81 +1,169 @@
-import type { Serializer } from '../../engine/client/serializers.ts';
-import { messageOfThrown, requireInteger, show, TidemarkError } from '../../engine/common/errors.ts';
-import { MAX_JOB_DELAY_MS, MAX_JOB_LEASE_MS } from '../../engine/common/limits.ts';
-import { JobOutcome } from '../protocol/queues.ts';
-import type { HeldJob } from './held-job.ts';
+import { inspect } from 'node:util';
+import { isError, textOfThrown } from '../../engine/common/errors.ts';
+import {
+  MAX_JOB_DELAY_MS,
+  MAX_JOB_ERROR_BYTES,
+  MAX_JOB_PROGRESS_BYTES,
+  MAX_JOB_RESULT_BYTES,
+} from '../../engine/common/limits.ts';
+import { requireDelay } from '../core/job-options.ts';
+import type { ErrorData } from '../core/job-queue.ts';
+import type { Lease, LeaseListener } from './backend.ts';
+import { encodeLimited } from './options.ts';
 
-/** A job, as its handler gets it. */
-export class Job<V = unknown> {
-  /** Unique in its queue, and the same in each attempt. */
+const MAX_CAUSES = 4;
+
+declare const postponed: unique symbol;
+
+/** What `job.postpone()` returns, for the handler to return. */
+export interface Postponed {
+  readonly [postponed]: true;
+}
+
+/** @internal */
+export const POSTPONED = Object.freeze({}) as Postponed;
+
+/**
+ * A job, as its handler gets it. Delivery is at least once: after a crash or a stall the handler may get a job
+ * that it has already done, so make it idempotent.
+ */
+export class Job<Value = unknown> {
+  /** The same in each attempt. */
   readonly id: string;
-  readonly value: V;
-  readonly key: string | null;
-  /** 1 for the first attempt. Attempts that a crash has ended count too. */
+  readonly name: string | undefined;
+  readonly key: string | undefined;
+  readonly value: Value;
+  readonly priority: number;
+  /** 1 for the first attempt. Only a handler's own failures count. */
   readonly attempt: number;
-  /** When it was sent, in milliseconds since 1970. */
-  readonly timestamp: number;
-  readonly #held: HeldJob;
+  readonly maxAttempts: number;
+  /** When the job was sent, in milliseconds since 1970. */
+  readonly sentAt: number;
+  readonly #run: JobRun<Value>;
 
   /** @internal */
-  constructor(held: HeldJob, value: V) {
-    const { key, timestamp } = held.record;
-    this.id = held.id;
+  constructor(run: JobRun<Value>, value: Value) {
+    const { lease } = run;
+    this.id = lease.id;
+    this.name = lease.options.name;
+    this.key = lease.key;
     this.value = value;
-    this.key = key === null ? null : key.toString();
-    this.attempt = held.attempt;
-    this.timestamp = timestamp;
-    this.#held = held;
-  }
-
-  /** Aborts when the attempt has taken too long, or when its worker closes without waiting for it. */
-  get signal(): AbortSignal {
-    return this.#held.signal;
-  }
-
-  /** Marks the job as done. A handler of process() need not call this: it just returns. */
-  ack(): Promise<void> {
-    return this.#held.settle(JobOutcome.DONE);
+    this.priority = lease.options.priority;
+    this.attempt = lease.attempt;
+    this.maxAttempts = lease.options.attempts;
+    this.sentAt = lease.sentAt;
+    this.#run = run;
   }
 
   /**
-   * Lets the job be tried again, at once or after `delayMs`. This attempt counts: after the last one, the job
-   * becomes a dead letter.
+   * Aborts when the job is cancelled, times out or stalls, and when its worker closes without waiting for it. The
+   * `code` of the reason says which.
    */
-  retry({ delayMs = 0 }: { readonly delayMs?: number } = {}): Promise<void> {
-    requireInteger('delayMs', delayMs, 0, MAX_JOB_DELAY_MS);
-    const { attempt, settings } = this.#held;
-    if (attempt < settings.attempts) return this.#held.settle(JobOutcome.RETRY, delayMs);
-    return this.#held.settle(
-      JobOutcome.REJECT,
-      0,
-      `It was to be tried again after attempt ${attempt}, the last one.`,
-    );
+  get signal(): AbortSignal {
+    return this.#run.signal;
   }
 
-  /** Makes the job a dead letter at once, because trying again would not help. */
-  reject(reason = 'rejected'): Promise<void> {
-    if (typeof reason !== 'string')
-      throw new TidemarkError('INVALID_ARGUMENT', `The reason must be a string; got ${show(reason)}.`);
-    return this.#held.settle(JobOutcome.REJECT, 0, reason);
+  /** Stores any JSON as the job's progress, and emits it to all processes. You need not await it. */
+  progress(progress: unknown): Promise<void> {
+    return this.#run.lease.progress(encodeProgress(progress));
   }
 
-  /** Holds the job for this long from now on. A handler of process() need not call this: its worker does. */
-  extend(milliseconds: number): Promise<void> {
-    requireInteger('the time', milliseconds, 1, MAX_JOB_LEASE_MS);
-    return this.#held.extend(milliseconds);
+  /** Runs the job again after a delay, without using an attempt. It takes effect when the handler returns. */
+  postpone(delayMs: number): Postponed {
+    this.#run.postponedMs = requireDelay(delayMs);
+    return POSTPONED;
   }
 }
 
 /**
- * Throws if the value cannot be decoded. The job then becomes a dead letter, because it would fail each time.
+ * What a worker knows of one run of a job.
+ *
+ * @internal
  */
-export function openJob<V>(held: HeldJob, serializer: Serializer<V>): Job<V> {
-  try {
-    return new Job(held, serializer.decode(held.record.value));
-  } catch (cause) {
-    const reason = messageOfThrown(cause);
-    const message = `The value of job ${held.id} cannot be decoded: ${reason}`;
-    held.decide(JobOutcome.REJECT, 0, message);
-    throw new TidemarkError('INVALID_RECORD', message, { cause });
+export class JobRun<Value> implements LeaseListener {
+  readonly lease: Lease;
+  readonly job: Job<Value>;
+  postponedMs: number | undefined = undefined;
+  result: unknown = undefined;
+  /** Why the signal has aborted. */
+  abortReason: Error | undefined = undefined;
+  readonly #onCompleted: (run: JobRun<Value>) => void;
+  /** Most handlers never use their signal, and creating one takes longer than the rest of a job. */
+  #controller: AbortController | undefined;
+
+  constructor(lease: Lease, value: Value, onCompleted: (run: JobRun<Value>) => void) {
+    this.lease = lease;
+    this.job = new Job(this, value);
+    this.#onCompleted = onCompleted;
+    lease.listener = this;
   }
+
+  get signal(): AbortSignal {
+    this.#controller ??= new AbortController();
+    if (this.abortReason !== undefined) this.#controller.abort(this.abortReason);
+    return this.#controller.signal;
+  }
+
+  onAbort(reason: Error): void {
+    this.abortReason ??= reason;
+    this.#controller?.abort(this.abortReason);
+  }
+
+  onCompleted(): void {
+    this.#onCompleted(this);
+  }
+}
+
+/**
+ * Converts whatever a handler has thrown to what is stored. Long texts are cut until it fits.
+ *
+ * @internal
+ */
+export function errorData(thrown: unknown): ErrorData {
+  for (let maxLength = MAX_JOB_ERROR_BYTES / 2; ; maxLength /= 2) {
+    const data = describeThrown(thrown, maxLength, MAX_CAUSES);
+    // The report and the stored error have a few more fields.
+    if (Buffer.byteLength(JSON.stringify(data)) < MAX_JOB_ERROR_BYTES - 100) return data;
+  }
+}
+
+function describeThrown(thrown: unknown, maxLength: number, causes: number): ErrorData {
+  const cut = (text: unknown): string => String(text).slice(0, maxLength);
+  try {
+    if (!isError(thrown))
+      return { name: 'Error', message: cut(typeof thrown === 'string' ? thrown : inspect(thrown)) };
+    const { name, message, stack, cause, code } = thrown as Error & { code?: unknown };
+    return {
+      name: cut(name),
+      message: cut(message),
+      ...(code !== undefined && { code: cut(code) }),
+      ...(stack !== undefined && { stack: cut(stack) }),
+      ...(cause !== undefined && causes > 0 && { cause: describeThrown(cause, maxLength, causes - 1) }),
+    };
+  } catch {
+    // A getter has thrown.
+    return { name: 'Error', message: cut(textOfThrown(thrown)) };
+  }
+}
+
+/** An error can choose the delay before the next attempt, such as that of a Retry-After header. @internal */
+export function retryAfterMs(thrown: unknown): number | undefined {
+  try {
+    const delayMs = (thrown as { retryAfterMs?: unknown } | undefined)?.retryAfterMs;
+    return typeof delayMs === 'number' && delayMs >= 0
+      ? Math.min(Math.ceil(delayMs), MAX_JOB_DELAY_MS)
+      : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
+/** @internal */
+export function encodeProgress(progress: unknown): string {
+  return encodeLimited('progress', MAX_JOB_PROGRESS_BYTES, () => JSON.stringify(progress) ?? 'null');
+}
+
+/** Returns an empty string if there is no result. @internal */
+export function encodeResult(result: unknown): string {
+  return encodeLimited('result', MAX_JOB_RESULT_BYTES, () => JSON.stringify(result) ?? '');
 }

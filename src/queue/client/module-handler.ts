@@ -2,6 +2,7 @@ import type { Piscina } from 'piscina';
 import { messageOfThrown, TidemarkError } from '../../engine/common/errors.ts';
 import { packageFile, packageModule } from '../../engine/common/package-files.ts';
 import { terminateSafely } from '../../engine/platform/thread-end.ts';
+import type { ErrorData } from '../core/job-queue.ts';
 import type { Job } from './job.ts';
 import type { handle, ModuleOutcome } from './module-thread.ts';
 
@@ -18,15 +19,12 @@ const IDLE_MS = 10_000;
 export class ModuleHandler {
   readonly #module: string;
   readonly #pool: Pool;
-  readonly #warn: (error: TidemarkError) => void;
-  #hasWarned = false;
 
-  constructor(module: URL, concurrency: number, warn: (error: TidemarkError) => void) {
+  constructor(module: URL, concurrency: number) {
     // This does not use import(): a bundler would follow it, and the pool finds its own worker only in its
     // own package.
     const { Piscina } = packageModule('piscina') as typeof import('piscina');
     this.#module = module.href;
-    this.#warn = warn;
     this.#pool = new Piscina({
       filename: packageFile('./job-thread.js'),
       name: 'handle',
@@ -49,28 +47,30 @@ export class ModuleHandler {
     }
   }
 
-  async handle({ id, value, key, attempt, timestamp, signal }: Job<unknown>): Promise<unknown> {
-    const task = { module: this.#module, job: { id, value, key, attempt, timestamp } };
-    const outcome = await this.#pool.run(task, { signal });
-    if ('result' in outcome) return outcome.result;
-    if ('notCopied' in outcome) {
-      this.#warnOf(outcome.notCopied);
-      return undefined;
+  async handle(job: Job): Promise<unknown> {
+    const { MessageChannel, receiveMessageOnPort } = process.getBuiltinModule('node:worker_threads');
+    const { port1: port, port2: progressPort } = new MessageChannel();
+    const onProgress = (progress: string): void => void job.progress(JSON.parse(progress));
+    port.on('message', onProgress);
+    try {
+      const task = { module: this.#module, job: { ...job }, progressPort };
+      const outcome = await this.#pool.run(task, { signal: job.signal, transferList: [progressPort] });
+      // The last progress may still be in the port.
+      for (let last = receiveMessageOnPort(port); last !== undefined; last = receiveMessageOnPort(port))
+        onProgress(last.message);
+      if ('postponedMs' in outcome) return job.postpone(outcome.postponedMs);
+      if ('result' in outcome) return outcome.result === '' ? undefined : JSON.parse(outcome.result);
+      throw Object.assign(toError(outcome.error), { retryAfterMs: outcome.retryAfterMs });
+    } finally {
+      port.close();
     }
-    const { error, name } = outcome;
-    if (error instanceof Error && error.name !== name) Object.defineProperty(error, 'name', { value: name });
-    throw error;
-  }
-
-  /** Warns only once, because the handler may return the same for every job. */
-  #warnOf(result: string): void {
-    if (this.#hasWarned) return;
-    this.#hasWarned = true;
-    const message = `The module ${this.#module} has done a job, but what it has returned cannot be copied between threads, and is lost: ${result}. Return plain data, or nothing.`;
-    this.#warn(new TidemarkError('INVALID_ARGUMENT', message));
   }
 
   async close(): Promise<void> {
     await terminateSafely(() => this.#pool.destroy());
   }
+}
+
+function toError({ cause, ...fields }: ErrorData): Error {
+  return Object.assign(new Error(fields.message, cause && { cause: toError(cause) }), fields);
 }

@@ -1,46 +1,53 @@
 // Runs in the threads of a pool: calls the function that a module of the user exports, for one job at a time.
-import { inspect } from 'node:util';
+import type { MessagePort } from 'node:worker_threads';
 import { moduleErrorLocation } from '../../engine/platform/module-error.ts';
-import type { ModuleJob } from './types.ts';
+import { requireDelay } from '../core/job-options.ts';
+import type { ErrorData } from '../core/job-queue.ts';
+import { encodeProgress, encodeResult, errorData, type Job, POSTPONED, retryAfterMs } from './job.ts';
+
+/** A job, as a handler in a worker thread gets it. It has no signal, because its thread is ended instead. */
+export type ModuleJob<Value = unknown> = Omit<Job<Value>, 'signal'>;
 
 interface ModuleTask {
   /** The URL of the module. */
   readonly module: string;
   /** If there is no job, the module is only loaded. */
-  readonly job?: ModuleJob;
+  readonly job?: Omit<ModuleJob, 'progress' | 'postpone'>;
+  readonly progressPort?: MessagePort;
 }
 
-/** What a handler has returned or thrown, so that it can be copied to another thread. */
+/** What a handler has returned or thrown, in a form that can be copied to another thread. @internal */
 export type ModuleOutcome =
-  | { readonly result: unknown }
-  /** The handler has returned something that cannot be copied. */
-  | { readonly notCopied: string }
-  /** Copies of errors lose their names. */
-  | { readonly error: unknown; readonly name: string | undefined };
+  | { readonly result: string }
+  | { readonly postponedMs: number }
+  | { readonly error: ErrorData; readonly retryAfterMs?: number | undefined };
 
-export async function handle({ module, job }: ModuleTask): Promise<ModuleOutcome> {
+/** @internal */
+export async function handle({ module, job, progressPort }: ModuleTask): Promise<ModuleOutcome> {
   const { default: handler } = (await load(module)) as { default: unknown };
   if (typeof handler !== 'function')
     throw new TypeError(
       `${module} has no function as its default export, such as: export default async (job) => {}`,
     );
-  if (job === undefined) return { result: undefined };
+  if (job === undefined) return { result: '' };
+  let postponedMs: number | undefined;
+  const methods: Pick<ModuleJob, 'progress' | 'postpone'> = {
+    progress: (progress) => Promise.resolve(progressPort?.postMessage(encodeProgress(progress))),
+    postpone: (delayMs) => {
+      postponedMs = requireDelay(delayMs);
+      return POSTPONED;
+    },
+  };
+  let result: unknown;
   try {
-    const result = await handler(job);
-    return canBeCopied(result) ? { result } : { notCopied: inspect(result, { depth: 0 }) };
+    result = await handler({ ...job, ...methods });
   } catch (error) {
-    if (!(error instanceof Error))
-      return { error: canBeCopied(error) ? error : inspect(error), name: undefined };
-    return { error: canBeCopied(error) ? error : new Error(error.message), name: error.name };
+    return { error: errorData(error), retryAfterMs: retryAfterMs(error) };
   }
-}
-
-function canBeCopied(value: unknown): boolean {
   try {
-    structuredClone(value);
-    return true;
-  } catch {
-    return false;
+    return postponedMs === undefined ? { result: encodeResult(result) } : { postponedMs };
+  } catch (error) {
+    return { error: { ...errorData(error), name: 'UnrecoverableError' } };
   }
 }
 

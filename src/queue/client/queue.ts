@@ -1,131 +1,509 @@
+import { EventEmitter } from 'node:events';
+import { isUint8Array } from 'node:util/types';
 import { type CloseOptions, checkClose } from '../../engine/client/argument-checks.ts';
-import { requireTopicName } from '../../engine/client/common-errors.ts';
-import { BaseProducer } from '../../engine/client/producer.ts';
-import type { Session } from '../../engine/client/session.ts';
-import { isQueue } from '../../engine/common/config.ts';
-import { show, TidemarkError } from '../../engine/common/errors.ts';
-import type { RecordInput, RecordPlace, SendOptions } from '../../engine/common/types.ts';
-import { checkNewTopicName } from '../../engine/core/metadata/topic-name.ts';
-import { systemClock } from '../../engine/platform/clock.ts';
-import { pause } from '../../engine/platform/timers.ts';
+import {
+  argumentError,
+  isPlainObject,
+  requireInteger,
+  requireOptions,
+  show,
+  TidemarkError,
+} from '../../engine/common/errors.ts';
+import { MAX_JOB_VALUE_BYTES, MAX_SCHEDULE_NAME_BYTES } from '../../engine/common/limits.ts';
+import type { SendOptions } from '../../engine/common/types.ts';
+import { sinceEpochMs } from '../../engine/common/wall-time.ts';
+import { queueMicrotask, systemClock, wallClock } from '../../engine/platform/clock.ts';
+import { newShortId } from '../../engine/platform/random.ts';
+import { throwLater } from '../../engine/platform/timers.ts';
 import type { JobWriter } from '../../transactions/client/transaction.ts';
-import { JobOutcome, JobState, receiveJobs } from '../protocol/queues.ts';
-import { DeadLetters } from './dead-letters.ts';
-import type { Job } from './job.ts';
-import { encodeJob, idOf, placeJob, rethrowForJob } from './job-record.ts';
-import { noQueue } from './leaders.ts';
-import { JobBrowser } from './listing.ts';
+import { EVENT_TYPES, type EventType } from '../core/job.ts';
+import {
+  JOB_OPTIONS,
+  jobOptions,
+  newJob,
+  requireDelay,
+  requireName,
+  SEND_HINTS,
+  SEND_OPTIONS,
+} from '../core/job-options.ts';
+import { type JobAction, type JobChanges, type JobFilter, jobNotFound } from '../core/job-queue.ts';
+import { checkRule, type ScheduleRule } from '../core/schedules.ts';
+import type { QueueSettings, SettingChange, SettingsInput } from '../core/settings.ts';
+import type { BackendOptions, EncodedJob, QueueBackend, StoredJob, Subscription } from './backend.ts';
+import type { Job, Postponed } from './job.ts';
 import { ModuleHandler } from './module-handler.ts';
 import {
-  checkJobInput,
-  checkPeekOptions,
-  checkProcessOptions,
-  checkReceiveOptions,
-  checkRequestOptions,
-  checkReschedule,
-  checkScheduleOptions,
-  checkSendOptions,
-  type QueueSettings,
-  settingsOf,
-} from './queue-options.ts';
-import { Receiver } from './receiver.ts';
-import { REPLY_HEADER, Replies, type TopicAdmin } from './replies.ts';
-import { Schedules } from './schedules.ts';
+  type CheckedOptions,
+  checkFilter,
+  checkQueueOptions,
+  checkSettings,
+  checkWorkerOptions,
+  encodeLimited,
+  REMOVED_CALLS,
+  requireId,
+  schemaOutput,
+  type WorkerSettings,
+} from './options.ts';
+import { FINAL_EVENTS, Results } from './results.ts';
 import type {
+  BatchOptions,
+  JobInfo,
   JobInput,
-  JobStatus,
-  PeekOptions,
+  ListOptions,
   ProcessOptions,
+  QueueEvents,
   QueueOptions,
   QueueStats,
-  ReceiveOptions,
-  RequestOptions,
-  RescheduleOptions,
+  ResultOptions,
+  ScheduleInfo,
   ScheduleOptions,
-  ScheduleRule,
-  StoredJob,
+  SchemaResult,
 } from './types.ts';
 import { QueueWorker } from './worker.ts';
 
-/** Jobs that are done are deleted by whole segments, so segments are small. */
-const TOPIC_CONFIG = { 'cleanup.policy': 'queue', 'segment.bytes': 16 << 20 } as const;
-/** The states of jobs that no worker holds. */
-const UNHELD = [JobState.DELAYED, JobState.WAITING, JobState.DEAD];
-/** How many times to try to find or create the topic, if brokers fail meanwhile. */
-const MAX_OPEN_TRIES = 3;
-const IDLE_POLL_INTERVAL_MS = 50;
+const DEFAULT_LIST_LIMIT = 100;
+const IDLE_POLL_INTERVAL_MS = 20;
+const BATCH_JOB_FIELDS = ['value', ...SEND_OPTIONS];
+const SCHEDULE_OPTIONS = ['name', 'key', ...JOB_OPTIONS.filter((option) => option !== 'uniqueForMs')];
+/** The field in which each event has its content. */
+const EVENT_FIELDS: Partial<Record<EventType, string>> = { completed: 'result', progress: 'progress' };
+
+/** Returns the job's result, or throws to fail the attempt. It may be called more than once for a job. */
+export type JobHandler<Value, Result> = (
+  job: Job<Value>,
+) => Result | Postponed | PromiseLike<Result | Postponed>;
 
 /**
- * A queue of jobs. Any thread or process can send jobs and process them. Delivery is at least once, so
- * handlers should be idempotent.
+ * If it throws, the attempt fails for all jobs. If it returns an array with one element per job, those are the
+ * results, and an Error among them fails only its own job. It may be called more than once for a job.
  */
-export class Queue<V = unknown> {
+export type BatchHandler<Value> = (jobs: Job<Value>[]) => unknown;
+
+/** @internal */
+export interface QueueHost {
+  openBackend(options: BackendOptions): QueueBackend;
+  /** Calls `close` of the previous holder of a name. The returned function releases the name. */
+  claim(name: string, close: () => void): () => void;
+  onClosed(): unknown;
+}
+
+/**
+ * A queue of jobs. Any thread or process can send jobs and process them. Delivery is at least once, so handlers
+ * should be idempotent.
+ */
+export class Queue<Value = unknown, Result = unknown, Input = Value> extends EventEmitter<
+  QueueEvents<Result>
+> {
   readonly name: string;
-  /** Jobs that have failed for good. */
-  readonly deadLetters: DeadLetters<V>;
-  readonly #session: Session;
-  readonly #admin: TopicAdmin;
-  readonly #settings: QueueSettings<V>;
-  readonly #producer: BaseProducer;
-  readonly #listing: JobBrowser;
-  readonly #schedules: Schedules;
-  readonly #replies: Replies;
-  readonly #workers = new Set<Pick<QueueWorker<V>, 'close' | 'running'>>();
+  readonly #host: QueueHost;
+  readonly #options: CheckedOptions<Value>;
+  readonly #backend: QueueBackend;
+  readonly #subscription: Subscription;
+  readonly #results: Results;
+  readonly #workers = new Set<Pick<QueueWorker, 'close' | 'running'>>();
   /** Called in this order once the queue has closed. */
   readonly #onClosed: (() => unknown)[];
-  readonly #receiver: Receiver<V>;
   #onClosing: ((options: CloseOptions) => void) | undefined;
-  #opening: Promise<void> | undefined;
-  /** Whether the topic counts as a queue although this client may not see its properties. */
-  #isChecked = false;
-  /** While it closes, handlers may still send. */
+  readonly #idPrefix = newShortId();
+  #sentJobs = 0;
+  /** While the queue is closing, its handlers may still use it, but no worker starts. */
   #state: 'open' | 'closing' | 'closed' = 'open';
-  #ending: Promise<void> | undefined;
+  #ending: Promise<unknown> | undefined;
   #closing: Promise<void> | undefined;
 
   /** @internal */
-  constructor(
-    session: Session,
-    admin: TopicAdmin,
-    name: string,
-    options: QueueOptions<V>,
-    onClosed: () => unknown,
-  ) {
-    requireTopicName(name, 'queue');
-    checkNewTopicName(name, 'queue');
-    if (!session.serves(receiveJobs))
-      throw new TidemarkError(
-        'UNSUPPORTED',
-        `Cannot open the queue '${name}': queues need Tidemark brokers, and this server is not one. Use a producer and a consumer group instead.`,
-      );
+  constructor(host: QueueHost, name: string, options: QueueOptions<Value, Input>) {
+    super();
     this.name = name;
-    this.#session = session;
-    this.#admin = admin;
-    this.#settings = settingsOf(options);
-    this.#onClosed = [onClosed];
-    this.#producer = new BaseProducer(session, {});
-    const ready = (): Promise<void> => this.ready();
-    const listing = new JobBrowser(session, name, ready);
-    this.#listing = listing;
-    this.#receiver = new Receiver({ session, queue: name, settings: this.#settings, ready });
-    this.#schedules = new Schedules({
-      session,
-      queue: name,
-      listing,
-      send: (value, send, headers) => this.#send(value as V, send, headers),
-      encode: (value, options) => this.#encode(value as V, options),
+    this.#host = host;
+    this.#options = checkQueueOptions(options);
+    this.#onClosed = [() => host.onClosed()];
+    this.#backend = host.openBackend({
+      settings: this.#options.settings,
+      onSettingsChanged: (changes) => this.#onSettingsChanged(changes),
+      onWarning: this.#warn,
     });
-    this.#replies = new Replies({ session, admin, producer: this.#producer, queue: name });
-    this.deadLetters = new DeadLetters(listing, this.#settings.value);
+    this.#subscription = this.#backend.subscribe({
+      onEvent: (type, id, content) => this.#onEvent(type, id, content),
+      onGap: () => this.#results.onGap(),
+    });
+    this.#results = new Results(this.#backend, {
+      subscribe: () => this.#subscribe(),
+      catchUp: () => this.#subscription.catchUp(),
+    });
+    this.#watchListeners();
   }
 
-  /** Creates the queue if it does not exist. Every other call does that too. */
-  ready(): Promise<void> {
-    if (this.#isReady) return Promise.resolve();
-    this.#opening ??= this.#open().finally(() => {
-      this.#opening = undefined;
+  /** Creates the queue if it does not exist, and stores its settings. Every other call does that too. */
+  async ready(): Promise<void> {
+    await this.#open().ready();
+  }
+
+  // Sending
+
+  /** Sends a job, and resolves to its id once it is stored. If the id is taken, nothing is added. */
+  send(value: Input, options: SendOptions = {}): Promise<string> {
+    return this.#send(value, options, (job) => this.#open().send([job]));
+  }
+
+  /** Sends many jobs with one promise, and resolves to their ids. If one of them is invalid, none is sent. */
+  async sendBatch(jobs: readonly JobInput<Input>[]): Promise<string[]> {
+    const rule =
+      'sendBatch takes an array of jobs, each with its value, such as [{ value: 1, delayMs: 500 }]';
+    if (!Array.isArray(jobs)) throw argumentError(rule, jobs);
+    const validated = jobs.map((job) => {
+      if (!isPlainObject(job) || !('value' in job)) throw argumentError(rule, job);
+      requireOptions('a job', job, BATCH_JOB_FIELDS, SEND_HINTS);
+      return this.#validate(job.value);
     });
-    return this.#opening;
+    const isPending = validated.some((result) => result instanceof Promise);
+    const results = isPending ? await Promise.all(validated) : (validated as SchemaResult<Value>[]);
+    const encoded = jobs.map((job, index) => this.#encode(schemaOutput(results[index]), job));
+    await this.#open().send(encoded);
+    return encoded.map(({ id }) => id);
+  }
+
+  /**
+   * Sends a job in a transaction: see Transaction.sendJob().
+   *
+   * @internal
+   */
+  sendIn(writer: JobWriter, value: Input, options: SendOptions = {}): Promise<string> {
+    return this.#send(value, options, (job) => this.#open().sendIn(writer, job));
+  }
+
+  /** Waits only for a schema that is asynchronous, so that calls without `await` keep their order. */
+  async #send(
+    value: Input,
+    options: SendOptions,
+    store: (job: EncodedJob) => Promise<void>,
+  ): Promise<string> {
+    requireOptions('send options', options, SEND_OPTIONS, SEND_HINTS);
+    const validated = this.#validate(value);
+    const job = this.#encode(
+      schemaOutput(validated instanceof Promise ? await validated : validated),
+      options,
+    );
+    await store(job);
+    return job.id;
+  }
+
+  #validate(value: unknown): SchemaResult<Value> | Promise<SchemaResult<Value>> {
+    const result = this.#options.schema?.['~standard'].validate(value) ?? { value: value as Value };
+    // Test runners give their tests another Promise class.
+    return 'then' in result ? Promise.resolve(result) : result;
+  }
+
+  #encode(value: Value, sendOptions: SendOptions): EncodedJob {
+    const { id, key, options, delayMs, replaces } = newJob(sendOptions, this.#options.defaults, this.#newId);
+    const body = { sentAt: sinceEpochMs(wallClock()), trace: undefined, value: this.#encodeValue(value) };
+    return { id, key, options, delayMs, replaces, body };
+  }
+
+  #encodeValue(value: Value): Uint8Array | string | null {
+    if (value === undefined)
+      throw new TidemarkError('INVALID_RECORD', 'A job needs a value. Pass null for none.');
+    return encodeLimited('value', MAX_JOB_VALUE_BYTES, () => {
+      const encoded = value === null ? null : this.#options.serializer.encode(value);
+      if (encoded === null || typeof encoded === 'string' || isUint8Array(encoded)) return encoded;
+      throw new TypeError(
+        `encode() must return a string, a Uint8Array or null; it returned ${show(encoded)}`,
+      );
+    });
+  }
+
+  readonly #newId = (): string => this.#idPrefix + (this.#sentJobs++).toString(36);
+
+  // Processing
+
+  /**
+   * Calls the handler for each job, up to `concurrency` at a time. What it returns is the job's result. If it
+   * throws, the job is retried after a delay, and fails after its last attempt. Delivery is at least once. A URL
+   * names a module whose default export is the handler, which then runs in worker threads.
+   */
+  process(
+    handler: JobHandler<Value, Result> | URL,
+    options: ProcessOptions = {},
+  ): QueueWorker<Value, Result> {
+    if (typeof handler !== 'function' && !(handler instanceof URL))
+      throw argumentError(
+        'process takes a function, such as process(async (job) => {}), or the URL of a module that exports one',
+        handler,
+      );
+    return this.#startWorker(handler, checkWorkerOptions(options, false));
+  }
+
+  /** Like `process`, but calls the handler with up to `size` jobs. Delivery is at least once. */
+  processBatch(handler: BatchHandler<Value>, options: BatchOptions = {}): QueueWorker<Value, Result> {
+    if (typeof handler !== 'function')
+      throw argumentError('processBatch takes a function, such as processBatch(async (jobs) => {})', handler);
+    return this.#startWorker(handler, checkWorkerOptions(options, true));
+  }
+
+  #startWorker(
+    handler: ((jobs: never) => unknown) | URL,
+    settings: WorkerSettings,
+  ): QueueWorker<Value, Result> {
+    if (this.#state !== 'open') throw this.#closedError();
+    const backend = this.#open();
+    const module = handler instanceof URL ? new ModuleHandler(handler, settings.concurrency) : undefined;
+    const host = {
+      queue: this.name,
+      backend,
+      serializer: this.#options.serializer,
+      leaseMs: this.#options.leaseMs,
+      loaded: module?.load(),
+      reportsFailures: () => this.listenerCount('failed') + this.listenerCount('retrying') > 0,
+      onWarning: this.#warn,
+      onClosed: () => {
+        this.#workers.delete(worker);
+        releaseName?.();
+        return module?.close();
+      },
+    };
+    const handle = handler instanceof URL ? (job: Job) => module?.handle(job) : handler;
+    const worker = new QueueWorker<Value, Result>(host, handle, settings);
+    this.#workers.add(worker);
+    const releaseName =
+      settings.name === undefined
+        ? undefined
+        : this.#host.claim(`worker ${this.name} ${settings.name}`, () => void worker.close());
+    return worker;
+  }
+
+  // Inspecting
+
+  /** Resolves to undefined if the id was never issued, or its job is no longer kept. */
+  async get(id: string): Promise<JobInfo<Value, Result> | undefined> {
+    const job = await this.#open().get(requireId(id));
+    return job && this.#decode(job);
+  }
+
+  /** Waits until the job has finished, and resolves to its result. Rejects if it fails or is cancelled. */
+  async result(id: string, options: ResultOptions = {}): Promise<Result> {
+    requireOptions('result options', options, ['signal'], {
+      timeoutMs: 'Use signal: AbortSignal.timeout(ms).',
+    });
+    this.#open();
+    return (await this.#results.wait(requireId(id), options.signal)) as Result;
+  }
+
+  /** Lists jobs, the oldest first. A page is shorter than `limit` only if it is the last. */
+  async list(options: ListOptions = {}): Promise<JobInfo<Value, Result>[]> {
+    const filter = checkFilter('list options', options, ['after', 'limit']);
+    const { after, limit = DEFAULT_LIST_LIMIT } = options;
+    requireInteger('limit', limit, 1);
+    const last = typeof after === 'string' ? await this.#open().get(after) : after;
+    if (typeof after === 'string' && last === undefined) throw jobNotFound(after);
+    if (last !== undefined && typeof last?.cursor !== 'string')
+      throw argumentError('after must be the last job of the previous page, or its id', after);
+    return (await this.#open().list(filter, last?.cursor, limit)).map((job) => this.#decode(job));
+  }
+
+  /** Counts the jobs in each state. */
+  async stats(): Promise<QueueStats> {
+    return this.#open().stats();
+  }
+
+  /** Resolves once no job is waiting or running. Delayed jobs do not count, including retries. */
+  async idle(): Promise<void> {
+    for (;;) {
+      const { waiting, running } = await this.stats();
+      if (waiting + running === 0) return;
+      await new Promise<void>((resolve) => systemClock.scheduleKeepAlive(IDLE_POLL_INTERVAL_MS, resolve));
+    }
+  }
+
+  #decode(job: StoredJob): JobInfo<Value, Result> {
+    return { ...job, value: this.#decodeValue(job.value) } as JobInfo<Value, Result>;
+  }
+
+  /** One value that cannot be decoded must not hide the other jobs of a list. */
+  #decodeValue(value: Buffer | null | undefined): Value {
+    try {
+      return value === undefined ? (value as Value) : this.#options.serializer.decode(value);
+    } catch {
+      return undefined as Value;
+    }
+  }
+
+  // Managing. With an id, a call resolves to false if the job was already as it should be, and rejects if the
+  // job's state does not allow it. With a filter, it skips such jobs, and resolves to the number of the others.
+
+  /** Cancels an unfinished job. If it is running, its signal aborts, in whichever process it runs. */
+  cancel(id: string): Promise<boolean>;
+  cancel(filter: JobFilter): Promise<number>;
+  cancel(jobs: string | JobFilter): Promise<boolean | number> {
+    return this.#change('cancel', jobs);
+  }
+
+  /** Runs a finished job again, with all its attempts. A filter's state defaults to 'failed'. */
+  retry(id: string): Promise<boolean>;
+  retry(filter: JobFilter): Promise<number>;
+  retry(jobs: string | JobFilter): Promise<boolean | number> {
+    return this.#change('retry', jobs);
+  }
+
+  /** Deletes a job that is not running, and frees its id. */
+  remove(id: string): Promise<boolean>;
+  remove(filter: JobFilter): Promise<number>;
+  remove(jobs: string | JobFilter): Promise<boolean | number> {
+    return this.#change('remove', jobs);
+  }
+
+  /** Ends the delay of a delayed job. */
+  promote(id: string): Promise<boolean>;
+  promote(filter: JobFilter): Promise<number>;
+  promote(jobs: string | JobFilter): Promise<boolean | number> {
+    return this.#change('promote', jobs);
+  }
+
+  async #change(action: JobAction, jobs: string | JobFilter): Promise<boolean | number> {
+    if (typeof jobs === 'string') return this.#open().change(action, jobs);
+    if (!isPlainObject(jobs))
+      throw argumentError(`${action} takes the id of a job, or a filter such as { state: 'failed' }`, jobs);
+    const filter = checkFilter('a filter', jobs);
+    const { state = action === 'retry' ? 'failed' : undefined } = filter;
+    return this.#open().changeAll(action, { ...filter, state });
+  }
+
+  /** Changes the delay or the priority of a waiting or delayed job. */
+  async reschedule(id: string, changes: JobChanges): Promise<void> {
+    requireOptions('reschedule options', changes, ['delayMs', 'priority'], SEND_HINTS);
+    if (changes.delayMs !== undefined || changes.priority === undefined) requireDelay(changes.delayMs);
+    jobOptions(changes, this.#options.defaults);
+    await this.#open().change('reschedule', requireId(id), changes);
+  }
+
+  /** Starts no more jobs in any process until resume(), even across restarts. Running jobs go on. */
+  async pause(): Promise<void> {
+    await this.#open().setPaused(true);
+  }
+
+  async resume(): Promise<void> {
+    await this.#open().setPaused(false);
+  }
+
+  /** Returns the settings that are stored with the queue. */
+  async settings(): Promise<QueueSettings> {
+    return this.#open().settings();
+  }
+
+  /** Changes settings for all processes. What is left out stays as it is, and null removes a limit. */
+  async configure(settings: SettingsInput): Promise<void> {
+    await this.#open().configure(checkSettings(settings));
+  }
+
+  #onSettingsChanged(changes: readonly SettingChange[]): void {
+    const described = changes.map(
+      ({ name, before, after }) => `${name} from ${JSON.stringify(before)} to ${JSON.stringify(after)}`,
+    );
+    const message = `Opening the queue '${this.name}' has changed ${described.join(', and ')}, for all processes. If that is not intended, pass the same settings everywhere, or only in one process.`;
+    // The caller of openQueue() cannot have added a listener yet.
+    systemClock.scheduleKeepAlive(0, () => this.#warn(new TidemarkError('INVALID_CONFIG', message)));
+  }
+
+  // Schedules
+
+  /**
+   * Sends a job with this value at each tick, until `unschedule`. The schedule is stored with the queue, and
+   * replaces the one with the same name.
+   */
+  async schedule(
+    name: string,
+    rule: ScheduleRule,
+    value: Input,
+    options: ScheduleOptions = {},
+  ): Promise<void> {
+    requireName('The name of a schedule', name, MAX_SCHEDULE_NAME_BYTES);
+    requireOptions('schedule options', options, SCHEDULE_OPTIONS, SEND_HINTS);
+    const checkedRule = checkRule(rule);
+    const validated = this.#validate(value);
+    const output = schemaOutput(validated instanceof Promise ? await validated : validated);
+    const job = this.#encode(output, { ...options, name: options.name ?? name });
+    const encoded = job.body.value === null ? null : Buffer.from(job.body.value).toString('base64');
+    await this.#open().schedule({
+      name,
+      rule: checkedRule,
+      key: job.key,
+      options: job.options.text,
+      value: encoded,
+    });
+  }
+
+  /** Resolves to whether there was such a schedule. The jobs that it has sent stay. */
+  async unschedule(name: string): Promise<boolean> {
+    return this.#open().unschedule(requireName('The name of a schedule', name));
+  }
+
+  /** Lists the schedules by name, whichever process has set them. */
+  async schedules(): Promise<ScheduleInfo<Value>[]> {
+    return (await this.#open().schedules()).map(({ name, rule, value, nextAt }) => ({
+      name,
+      ...rule,
+      value: this.#decodeValue(value === null ? null : Buffer.from(value, 'base64')),
+      nextAt: nextAt ?? undefined,
+    }));
+  }
+
+  // Events
+
+  /** Only the events that have listeners are fetched from the backend. */
+  #watchListeners(): void {
+    const emitter = this as EventEmitter;
+    const subscribe = (added?: unknown): void => void this.#subscribe(added).catch(() => undefined);
+    emitter.on('newListener', subscribe);
+    emitter.on('removeListener', () => queueMicrotask(subscribe));
+  }
+
+  /** @internal */
+  override removeAllListeners(...event: [never?]): this {
+    super.removeAllListeners(...event);
+    if (event.length === 0) this.#watchListeners();
+    this.#subscribe().catch(() => undefined);
+    return this;
+  }
+
+  #subscribe(added?: unknown): Promise<void> {
+    const isWanted = (type: EventType): boolean =>
+      type === added ||
+      this.listenerCount(type) > 0 ||
+      (this.#results.isWaiting && FINAL_EVENTS.includes(type));
+    return this.#subscription.setTypes(EVENT_TYPES.filter(isWanted));
+  }
+
+  #onEvent(type: EventType, id: string, content: unknown): void {
+    this.#results.onEvent(type, id, content);
+    const field = EVENT_FIELDS[type] ?? (content === undefined ? undefined : 'error');
+    this.#emit(type, field === undefined ? { id } : { id, [field]: content });
+  }
+
+  readonly #warn = (error: TidemarkError): void => {
+    if (!this.#emit('warning', error)) process.emitWarning(error);
+  };
+
+  /** A listener that throws must not keep the other events from being delivered. */
+  #emit(type: keyof QueueEvents, event: object): boolean {
+    try {
+      return (this as EventEmitter).emit(type, event);
+    } catch (error) {
+      throwLater(error);
+      return true;
+    }
+  }
+
+  // Closing
+
+  /** Closes the workers, waits for what was sent, and rejects further calls. */
+  close(options: CloseOptions = {}): Promise<void> {
+    const timeoutMs = checkClose(options);
+    if (this.#closing === undefined) this.#onClosing?.(options);
+    this.#closing ??= this.#close(timeoutMs);
+    return this.#closing;
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
   }
 
   /**
@@ -148,338 +526,41 @@ export class Queue<V = unknown> {
   }
 
   /**
-   * Sends a job, and resolves to its id once it is stored. If the job repeats another one, it is dropped, and
-   * the id is that of the other job.
-   */
-  send(value: V, options?: SendOptions): Promise<string> {
-    try {
-      if (options !== undefined) checkSendOptions(options);
-      return this.#send(value, options);
-    } catch (error) {
-      return Promise.reject(error);
-    }
-  }
-
-  /**
-   * Sends a job in the transaction that the writer belongs to: see Transaction.sendJob().
+   * The first part of close(). Handlers of other queues may still use this one afterwards.
    *
    * @internal
    */
-  async sendIn(writer: JobWriter, value: V, options: SendOptions = {}): Promise<string> {
-    checkSendOptions(options);
-    if (writer.session !== this.#session)
-      throw new TidemarkError(
-        'INVALID_ARGUMENT',
-        `The queue '${this.name}' and the producer of the transaction have different clients. Open both with the same cluster or client.`,
-      );
-    return this.#send(value, options, undefined, writer);
-  }
-
-  /**
-   * Sends a job, and resolves to what its handler has returned, of the type that you name. Rejects if the job
-   * becomes a dead letter, or after `timeoutMs`.
-   */
-  async request<R = unknown>(value: V, options: RequestOptions = {}): Promise<R> {
-    const timeoutMs = checkRequestOptions(options);
-    this.#requireOpen();
-    // Here timeoutMs limits the wait for the result, not an attempt.
-    const { timeoutMs: _, ...ofJob } = options;
-    const send = (id: string): Promise<string> => this.#send(value, ofJob, { [REPLY_HEADER]: id });
-    return (await this.#replies.request(send, timeoutMs)) as R;
-  }
-
-  /** Sends many jobs with one promise. Resolves to their ids. If one of them is invalid, none is sent. */
-  async sendBatch(jobs: readonly JobInput<V>[]): Promise<string[]> {
-    if (!Array.isArray(jobs)) {
-      throw new TidemarkError(
-        'INVALID_ARGUMENT',
-        `sendBatch takes an array of jobs, such as [{ value: 1 }]; got ${show(jobs)}.`,
-      );
-    }
-    const records = jobs.map((job) => {
-      checkJobInput(job);
-      return this.#encode(job.value, job);
-    });
-    await this.ready();
-    const placed = records.map((record, n) => this.#placed(record, jobs[n]));
-    const places = await this.#producer.sendBatch(this.name, placed).catch(rethrowForJob);
-    if (jobs.every(({ dedupeId }) => dedupeId === undefined)) return places.map(idOf);
-    return Promise.all(places.map((place, n) => this.#idOf(place, jobs[n].dedupeId)));
-  }
-
-  /**
-   * Calls the handler for each job, up to `concurrency` at a time. The job is done when it returns. If it
-   * throws, the job is tried again after a pause, and becomes a dead letter after the last attempt. A URL
-   * names a module whose default export is the handler: it runs in threads of its own.
-   */
-  process<R = unknown>(
-    handler: ((job: Job<V>) => R) | URL,
-    options: ProcessOptions = {},
-  ): QueueWorker<V, Awaited<R>> {
-    const settings = checkProcessOptions(handler, options);
-    this.#requireOpen();
-    const warn = (error: TidemarkError): void => worker.warn(error);
-    const module =
-      handler instanceof URL ? new ModuleHandler(handler, settings.concurrency, warn) : undefined;
-    let loaded: Promise<void> | undefined;
-    const host = {
-      session: this.#session,
-      queue: this.name,
-      settings: this.#settings,
-      replies: this.#replies,
-      isReady: () => this.#isReady,
-      ready: async () => {
-        loaded ??= module?.load();
-        await loaded;
-        await this.ready();
-      },
-      closed: async () => {
-        this.#workers.delete(worker);
-        freeName?.();
-        await module?.close();
-      },
-    };
-    const handle = module === undefined ? handler : (job: Job<V>) => module.handle(job);
-    const worker = new QueueWorker<V, Awaited<R>>(host, handle as (job: Job<V>) => unknown, settings);
-    this.#workers.add(worker);
-    const name = options.name && `worker ${this.name} ${options.name}`;
-    const freeName = name ? this.#session.claim(name, () => void worker.close()) : undefined;
-    return worker;
-  }
-
-  /**
-   * Gets some jobs; an empty array if there is none in time. Call ack(), retry() or reject() of each before
-   * its lease ends.
-   */
-  async receive(options: ReceiveOptions = {}): Promise<Job<V>[]> {
-    const { max, waitMs } = checkReceiveOptions(options);
-    this.#requireOpen();
-    return this.#receiver.receive(max, waitMs);
-  }
-
-  /**
-   * Sends a job with this value again and again, for as long as the queue is open in some process that has
-   * called this. The next job is stored ahead. A call replaces the schedule with the same name, so call it at
-   * each start.
-   */
-  async schedule(name: string, rule: ScheduleRule, value: V, options: ScheduleOptions = {}): Promise<void> {
-    checkScheduleOptions(options);
-    this.#requireOpen();
-    await this.#schedules.set(name, rule, value, options);
-  }
-
-  /** Ends a schedule, and deletes its next job. Resolves to whether there was one. */
-  async unschedule(name: string): Promise<boolean> {
-    this.#requireOpen();
-    return this.#schedules.remove(name);
-  }
-
-  /** How many jobs there are in each state, and how work goes on. */
-  async stats(): Promise<QueueStats> {
-    this.#requireOpen();
-    const stats = await this.#listing.stats();
-    const processes = this.#session.metadata.processes?.();
-    return processes === undefined ? stats : { ...stats, processes };
-  }
-
-  /**
-   * Stops handing out jobs to all workers, in any process, until resume(), even across restarts. Workers
-   * finish the jobs that they have.
-   */
-  pause(): Promise<void> {
-    return this.#setPaused(true);
-  }
-
-  resume(): Promise<void> {
-    return this.#setPaused(false);
-  }
-
-  /**
-   * Resolves once no job is waiting or running. Delayed ones do not count, nor do those that wait for their
-   * next attempt.
-   */
-  async idle(): Promise<void> {
-    this.#session.hold();
-    try {
-      for (;;) {
-        const { waiting, running } = await this.stats();
-        if (waiting + running === 0) return;
-        await pause(systemClock, IDLE_POLL_INTERVAL_MS);
-      }
-    } finally {
-      this.#session.release();
-    }
-  }
-
-  /** Looks a job up by its id: where it is, and what has happened to it so far. */
-  async find(id: string): Promise<JobStatus<V>> {
-    this.#requireOpen();
-    return this.#listing.find(id, this.#settings.value);
-  }
-
-  /** Shows jobs without taking them. */
-  async peek(options: PeekOptions = {}): Promise<StoredJob<V>[]> {
-    const { state, max } = checkPeekOptions(options);
-    this.#requireOpen();
-    return this.#listing.peek(state, max, this.#settings.value);
-  }
-
-  /**
-   * Lets delayed jobs begin now, also those that wait for their next attempt. Default: all. Resolves to their
-   * number.
-   */
-  async promote(ids?: readonly string[]): Promise<number> {
-    this.#requireOpen();
-    return this.#listing.settleSome([JobState.DELAYED], JobOutcome.RELEASE, ids ?? 'all');
-  }
-
-  /**
-   * Lets a job that no worker has got begin at another time, or with another priority. Resolves to false if
-   * there is none with this id.
-   */
-  async reschedule(id: string, options: RescheduleOptions): Promise<boolean> {
-    checkReschedule(options);
-    this.#requireOpen();
-    return this.#listing.reschedule(id, options);
-  }
-
-  /** Deletes all jobs that no worker holds, dead letters too. Resolves to their number. */
-  async purge(): Promise<number> {
-    this.#requireOpen();
-    return this.#listing.settleSome(UNHELD, JobOutcome.REMOVE, 'all');
-  }
-
-  /** Deletes these jobs, unless a worker holds them. Resolves to the number of those that were there. */
-  async remove(ids: readonly string[]): Promise<number> {
-    this.#requireOpen();
-    return this.#listing.settleSome(UNHELD, JobOutcome.REMOVE, ids);
-  }
-
-  /** Closes the workers, waits for what was sent, and rejects further calls. */
-  close(options: CloseOptions = {}): Promise<void> {
-    const timeoutMs = checkClose(options);
-    if (this.#closing === undefined) this.#onClosing?.(options);
-    this.#closing ??= this.#close(timeoutMs);
-    return this.#closing;
-  }
-
-  /**
-   * The first part of close(). Handlers of other queues may still send jobs to this one after that.
-   *
-   * @internal
-   */
-  endWork(timeoutMs: number): Promise<void> {
-    this.#ending ??= this.#endWork(timeoutMs);
+  endWork(timeoutMs: number): Promise<unknown> {
+    if (this.#state === 'open') this.#state = 'closing';
+    this.#ending ??= Promise.all(Array.from(this.#workers, (worker) => worker.close({ timeoutMs })));
     return this.#ending;
-  }
-
-  [Symbol.asyncDispose](): Promise<void> {
-    return this.close();
-  }
-
-  async #endWork(timeoutMs: number): Promise<void> {
-    this.#state = 'closing';
-    this.#schedules.close();
-    const workers = Array.from(this.#workers, (worker) => worker.close({ timeoutMs }));
-    await Promise.all([this.#replies.close(), this.#receiver.end(), ...workers]);
   }
 
   async #close(timeoutMs: number): Promise<void> {
     await this.endWork(timeoutMs);
     this.#state = 'closed';
-    await this.#producer.close();
-    await this.#receiver.close();
-    for (const act of this.#onClosed) await act();
+    this.#results.close(this.#closedError());
+    await this.#backend.close();
+    for (const onClosed of this.#onClosed) await onClosed();
   }
 
-  async #setPaused(isPaused: boolean): Promise<void> {
-    this.#requireOpen();
-    await this.ready();
-    await this.#admin.alterTopicConfig(this.name, { set: { 'queue.paused': isPaused } });
-  }
-
-  /**
-   * Whether the topic exists, and is that of a queue. If it was deleted, it has to be created again as one.
-   */
-  get #isReady(): boolean {
-    const topic = this.#session.metadata.known(this.name);
-    return topic !== undefined && (this.#isChecked || isQueue(topic.config));
-  }
-
-  #requireOpen(): void {
-    if (this.#state !== 'open') throw this.#closedError();
-    this.#session.requireOpen();
+  /** Returns the backend, unless the queue is closed. */
+  #open(): QueueBackend {
+    if (this.#state === 'closed') throw this.#closedError();
+    return this.#backend;
   }
 
   #closedError(): TidemarkError {
     return new TidemarkError('CLOSED', `The queue '${this.name}' is closed. Open it again.`);
   }
 
-  /** Retries if a broker fails before it responds. The requests are idempotent. */
-  async #open(): Promise<void> {
-    for (let tries = 1; ; tries++) {
-      try {
-        return await this.#findOrCreate();
-      } catch (error) {
-        if ((error as TidemarkError).code !== 'BROKER_FAILED' || tries === MAX_OPEN_TRIES) throw error;
-      }
+  static {
+    for (const [name, replacement] of Object.entries(REMOVED_CALLS)) {
+      const removed = (): never => {
+        throw new TidemarkError('UNSUPPORTED', `queue.${name} no longer exists. Use ${replacement}.`);
+      };
+      const methods = { list: removed, resend: removed, drop: removed };
+      Object.defineProperty(Queue.prototype, name, { value: Object.assign(removed, methods) });
     }
-  }
-
-  async #findOrCreate(): Promise<void> {
-    const { metadata } = this.#session;
-    if (this.#state === 'closed') throw this.#closedError();
-    // This asks the cluster again, because an ordinary topic may have become that of a queue.
-    let topic = await metadata.find(this.name);
-    if (topic === undefined) {
-      await this.#admin.createTopic(this.name, { config: TOPIC_CONFIG }).catch((error: TidemarkError) => {
-        if (error.code !== 'TOPIC_ALREADY_EXISTS') throw error;
-      });
-      topic = await this.#session.topic(this.name);
-    }
-    if (isQueue(topic.config)) return;
-    if (await this.#isOrdinary()) throw noQueue(this.name);
-    this.#isChecked = true;
-  }
-
-  /**
-   * Whether the topic is an ordinary one. It may have become a queue since the last check. A client without
-   * permission to see the topic's config finds out from its leaders.
-   */
-  async #isOrdinary(): Promise<boolean> {
-    try {
-      const config = await this.#admin.describeTopicConfig(this.name);
-      return config['cleanup.policy'].value !== 'queue';
-    } catch (error) {
-      if (error instanceof TidemarkError && error.code === 'TOPIC_AUTHORIZATION_FAILED') return false;
-      throw error;
-    }
-  }
-
-  #send(
-    value: V,
-    options: SendOptions | undefined,
-    extra?: Readonly<Record<string, string>>,
-    writer: JobWriter = this.#producer,
-  ): Promise<string> {
-    if (this.#state === 'closed') throw this.#closedError();
-    const record = this.#encode(value, options, extra);
-    const dedupeId = writer === this.#producer ? options?.dedupeId : undefined;
-    const idOfSent = dedupeId === undefined ? idOf : (place: RecordPlace) => this.#idOf(place, dedupeId);
-    const store = (): Promise<string> =>
-      writer.sendEncoded(this.name, this.#placed(record, options)).then(idOfSent, rethrowForJob);
-    return this.#isReady ? store() : this.ready().then(store);
-  }
-
-  #idOf(place: RecordPlace, dedupeId: string | undefined): string | Promise<string> {
-    return dedupeId === undefined ? idOf(place) : this.#listing.firstOf(place, dedupeId).then(idOf);
-  }
-
-  #encode(value: V, options?: SendOptions, extra?: Readonly<Record<string, string>>): RecordInput {
-    return encodeJob(this.name, this.#settings.value, value, options, extra);
-  }
-
-  #placed(record: RecordInput, options: SendOptions | undefined): RecordInput {
-    return placeJob(record, options, this.#session.metadata.known(this.name)?.partitions.length ?? 0);
   }
 }

@@ -1,183 +1,150 @@
 import type { Serializer } from '../../engine/client/serializers.ts';
 import type { TidemarkError } from '../../engine/common/errors.ts';
 import type { Processes } from '../../engine/common/status-types.ts';
-import type { BackoffOptions, SendOptions } from '../../engine/common/types.ts';
-import type { Job } from './job.ts';
+import type { SendOptions } from '../../engine/common/types.ts';
+import type { JobState } from '../core/job.ts';
+import type { ErrorData, JobFilter } from '../core/job-queue.ts';
+import type { ScheduleRule } from '../core/schedules.ts';
+import type { SettingsInput } from '../core/settings.ts';
+import type { QueueCounts } from '../protocol/requests.ts';
 
-/** Options for all jobs of a queue. Each process that opens the queue sets its own. */
-export interface QueueOptions<V = unknown> {
-  /** How often a job is tried before it becomes a dead letter. Default 5. */
-  readonly attempts?: number;
-  /** The pause after a failed attempt. */
-  readonly backoff?: BackoffOptions;
+/** The part of a Standard Schema that a queue uses. zod, valibot and arktype implement it. */
+export interface StandardSchema<Input = unknown, Output = Input> {
+  readonly '~standard': {
+    readonly validate: (value: unknown) => SchemaResult<Output> | Promise<SchemaResult<Output>>;
+    readonly types?: { readonly input: Input; readonly output: Output } | undefined;
+  };
+}
+
+export type SchemaResult<Output> =
+  | { readonly value: Output; readonly issues?: undefined }
+  | { readonly issues: readonly SchemaIssue[] };
+
+export interface SchemaIssue {
+  readonly message: string;
+  readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined;
+}
+
+/** Defaults for the jobs that this process sends. They travel with each job, so workers need not know them. */
+export type JobDefaults = Pick<
+  SendOptions,
+  'priority' | 'attempts' | 'backoff' | 'timeoutMs' | 'expiresInMs' | 'uniqueForMs'
+>;
+
+/** `orderBy`, `limit` and `keep` are stored with the queue. The other options apply to this process. */
+export interface QueueOptions<Value = unknown, Input = Value> extends JobDefaults, SettingsInput {
+  /** Checks each value in `send`, which stores the schema's output. */
+  readonly schema?: StandardSchema<Input, Value> | StandardSchema<unknown, Value>;
+  /** Encodes and decodes the values. Default: `json`. Results and progress are always JSON. */
+  readonly value?: Serializer<Value>;
   /**
-   * How long a job stays with a worker that has gone silent. Then another worker gets it. Workers renew their
-   * leases, so a job may take longer. Default 30 s.
+   * How long a worker may be silent before other workers get its jobs. Workers renew their leases, so a job may
+   * take longer. Default: 30,000.
    */
   readonly leaseMs?: number;
-  /** How long an attempt may take. Then its signal aborts, and the attempt has failed. Default: one hour. */
-  readonly timeoutMs?: number;
-  /** 'key': the jobs of one key are processed one after the other, in their order. Default 'none'. */
-  readonly orderBy?: 'key' | 'none';
-  /** Encodes and decodes the values. Default: `json`. */
-  readonly value?: Serializer<V>;
 }
 
-/** Options that a queue sets for all jobs, and that a single job may override. */
-export type AttemptOptions = Pick<SendOptions, 'attempts' | 'backoff' | 'timeoutMs'>;
-
-/** The changes of a job. What is left out stays as it is. */
-export interface RescheduleOptions {
-  /** How long the job waits, counted from now. */
-  readonly delayMs?: number;
-  /** From 0 to 9. */
-  readonly priority?: number;
-}
-
-export interface RequestOptions extends Omit<SendOptions, 'timeoutMs'> {
-  /** How long to wait for the result, whatever an attempt may take. Default 30,000. */
-  readonly timeoutMs?: number;
-}
-
-/** A job for sendBatch. */
-export interface JobInput<V> extends SendOptions {
-  readonly value: V;
+/** A job for `sendBatch`. */
+export interface JobInput<Value> extends SendOptions {
+  readonly value: Value;
 }
 
 export interface ProcessOptions {
-  /** How many jobs may be processed at the same time. Default 1. */
+  /** How many calls of the handler may run at the same time. Default: 1. */
   readonly concurrency?: number;
-  /** How many jobs may begin in a period of time, in all workers with a limit together. Default: no limit. */
-  readonly rateLimit?: RateLimit;
+  /** Limits each attempt in this worker. If the job has a shorter `timeoutMs`, that applies. */
+  readonly timeoutMs?: number;
   /**
-   * Closes the worker of this queue that has the same name in this thread. Give one in a module that a development
-   * server reloads, so that the handler of the old module gets no more jobs.
+   * Closes the worker of this queue that has the same name in this thread. Set it in a module that a development
+   * server reloads, so that the old handler gets no more jobs.
    */
   readonly name?: string;
 }
 
-export interface RateLimit {
-  readonly jobs: number;
-  /** Default 1,000. */
-  readonly perMs?: number;
+export interface BatchOptions extends ProcessOptions {
+  /** The largest number of jobs in one call. A call does not wait for its batch to fill. Default: 100. */
+  readonly size?: number;
 }
 
-export interface ReceiveOptions {
-  /** The largest number of jobs to return. Default 1. */
-  readonly max?: number;
-  /** How long to wait for the first one. Default 0. */
-  readonly waitMs?: number;
-}
-
-/** What a module that processes jobs gets. */
-export type ModuleJob<V = unknown> = Pick<Job<V>, 'id' | 'value' | 'key' | 'attempt' | 'timestamp'>;
-
-export interface CompletedJob<V, R = unknown> {
-  readonly job: Job<V>;
-  /** What the handler has returned. */
-  readonly result: R;
-}
-
-export interface FailedJob<V> {
-  readonly id: string;
-  /** Undefined if its value could not be decoded. */
-  readonly job: Job<V> | undefined;
-  readonly error: unknown;
-  /** 1 for the first attempt. */
+/** Why an attempt has failed, or why the queue has ended a job. */
+export interface JobError extends ErrorData {
   readonly attempt: number;
-  /** Whether the job is a dead letter now. */
-  readonly isLast: boolean;
-  /** After how long it is tried again; 0 if it is not. */
-  readonly retryInMs: number;
+  /** Milliseconds since 1970. */
+  readonly time: number;
 }
 
-export interface WorkerEvents<V, R = unknown> {
-  /** A handler has done its job. */
-  completed: [job: CompletedJob<V, R>];
-  /** A handler has thrown, has taken too long, or has called retry() or reject() of its job. */
-  failed: [job: FailedJob<V>];
-  /** The lease of a job has ended before its handler has, and another worker has got the job. */
-  lost: [job: Job<V>];
-  /** Something needs attention, and the worker goes on. Without a listener, Node.js prints it. */
-  warning: [error: TidemarkError];
-}
-
-/** When a schedule sends its jobs: either `everyMs` or `cron`. */
-export type ScheduleRule = IntervalRule | CronRule;
-
-/** The options of each job that a schedule sends. */
-export type ScheduleOptions = AttemptOptions & Pick<SendOptions, 'priority'>;
-
-export interface IntervalRule {
-  /** The interval, at least 1,000. It is counted from 1970, so that hourly jobs come on the hour. */
-  readonly everyMs: number;
-  readonly cron?: undefined;
-  readonly timeZone?: undefined;
-}
-
-export interface CronRule {
-  readonly everyMs?: undefined;
-  /**
-   * Minute, hour, day of the month, month and day of the week, such as '0 3 * * *'. A sixth field in front is
-   * for seconds.
-   */
-  readonly cron: string;
-  /** The time zone of `cron`, such as 'Europe/Berlin'. Default: that of the process. */
-  readonly timeZone?: string;
-}
-
-/** A job as the queue stores it. Looking at a job does not take it. */
-export interface StoredJob<V = unknown> {
+/** A job as the queue has stored it. */
+export interface JobInfo<Value = unknown, Result = unknown> {
   readonly id: string;
-  readonly value: V;
-  readonly key: string | null;
-  /** When it was sent, in milliseconds since 1970. */
-  readonly timestamp: number;
-  /** How many attempts have begun. */
-  readonly attempts: number;
-  /** Why its last attempt has failed; empty if none has, or if the reason is unknown. */
-  readonly reason: string;
+  readonly name: string | undefined;
+  readonly key: string | undefined;
+  readonly state: JobState;
+  /** Undefined if the stored value is damaged, or cannot be decoded. */
+  readonly value: Value;
   readonly priority: number;
-  /** When a delayed job may begin, in milliseconds since 1970. */
-  readonly dueMs?: number;
+  /** How many attempts have failed, plus one if the job is running or has completed. */
+  readonly attempts: number;
+  readonly maxAttempts: number;
+  /** How often a worker has died or gone silent while it ran the job. Stalls are not attempts. */
+  readonly stalls: number;
+  /** The last argument of `job.progress()`. */
+  readonly progress: unknown;
+  readonly result: Result | undefined;
+  /** The oldest first. The last 50 are kept. */
+  readonly errors: readonly JobError[];
+  /** Milliseconds since 1970. Only a delayed job has `due`, and `started` refers to the last run. */
+  readonly times: {
+    readonly sent: number;
+    readonly due?: number;
+    readonly started?: number;
+    readonly finished?: number;
+  };
+  /** The job's place in a list. It lets `after` work even if the job has changed or is gone. */
+  readonly cursor: string;
 }
 
-/** What the queue knows of a job. It keeps nothing of a job that is done, except its id and its state. */
-export type JobStatus<V = unknown> =
-  | (StoredJob<V> & { readonly state: 'waiting' | 'delayed' | 'running' | 'dead' })
-  | ({
-      readonly id: string;
-      /**
-       * 'done': it was processed, deleted, or dropped as a repetition. 'unknown': the queue has given no job
-       * this id.
-       */
-      readonly state: 'done' | 'unknown';
-    } & { readonly [Field in Exclude<keyof StoredJob, 'id'>]?: undefined });
-
-export interface PeekOptions {
-  /** Default 'waiting'. */
-  readonly state?: 'waiting' | 'delayed' | 'running' | 'dead';
-  /** The largest number of jobs to return. Default 100. */
-  readonly max?: number;
+export interface ListOptions extends JobFilter {
+  /** The last job of the previous page. Its id works too, as long as that job stays as it is. */
+  readonly after?: Pick<JobInfo, 'cursor'> | string | undefined;
+  /** Default: 100. */
+  readonly limit?: number;
 }
 
-export interface QueueStats {
-  /** Jobs that are ready to be processed. */
-  readonly waiting: number;
-  /** Jobs that were sent with a delay, or wait for their next attempt. */
-  readonly delayed: number;
-  /** Jobs that workers hold. */
-  readonly running: number;
-  /** Dead letters. */
-  readonly dead: number;
-  /** Jobs that were done within the last minute. A leader that has just taken over counts from then on. */
-  readonly donePerMinute: number;
-  /** Attempts that have failed within the last minute. */
-  readonly failedPerMinute: number;
-  /** How long the oldest waiting job has waited; 0 if there is none. */
-  readonly oldestWaitingMs: number;
-  /** Whether pause() was called, in any process. */
-  readonly isPaused: boolean;
+export interface ResultOptions {
+  /** Stops waiting, for example with `AbortSignal.timeout(5000)`. The job is not affected. */
+  readonly signal?: AbortSignal;
+}
+
+/** The options of each job that a schedule sends. The jobs' name defaults to that of the schedule. */
+export type ScheduleOptions = Omit<JobDefaults, 'uniqueForMs'> & Pick<SendOptions, 'name' | 'key'>;
+
+export type ScheduleInfo<Value = unknown> = ScheduleRule & {
+  readonly name: string;
+  readonly value: Value;
+  /** The next tick, in milliseconds since 1970. Undefined if there is none. */
+  readonly nextAt: number | undefined;
+};
+
+/** How many jobs are in each state, and more. */
+export interface QueueStats extends QueueCounts {
   /** The processes that share the data directory. Missing without one, over TCP, and with connect(handle). */
   readonly processes?: Processes;
+}
+
+/** A queue emits the events of all its jobs, wherever their handlers run. */
+export interface QueueEvents<Result = unknown> {
+  completed: [event: { readonly id: string; readonly result: Result }];
+  /** The job has failed for good. */
+  failed: [event: { readonly id: string; readonly error: JobError }];
+  /** An attempt has failed, and another follows. */
+  retrying: [event: { readonly id: string; readonly error: JobError }];
+  /** `error` is set if the job has expired. */
+  cancelled: [event: { readonly id: string; readonly error?: JobError }];
+  progress: [event: { readonly id: string; readonly progress: unknown }];
+  /** The job's worker has died or gone silent, and the job waits again. */
+  stalled: [event: { readonly id: string }];
+  /** `remove()` has removed the job. */
+  removed: [event: { readonly id: string }];
+  /** Something needs attention. Without a listener, Node.js prints it. */
+  warning: [error: TidemarkError];
 }

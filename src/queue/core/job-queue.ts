@@ -1,381 +1,689 @@
-import { comesFirst, type Holder, JobSpan, type JobState, SpanHeap, SpanList } from './job-spans.ts';
+// The life of a job:
+//
+//              due             start             its handler returns
+//    delayed ------> waiting --------> running ----------------------> completed
+//       ^               ^                |||    its last attempt fails
+//       |               '-- a stall, ----'|'-------------------------> failed
+//       |                   a shutdown    |
+//       '-- an attempt fails, postpone ---'     cancel, expiry ------> cancelled
 
-/** A new state of the jobs at these offsets. Done jobs are forgotten. */
-export interface JobChange {
-  readonly from: number;
-  readonly to: number;
-  readonly state: JobState | 'done';
-  readonly attempts: number;
-  readonly untilMs: number;
-  /** Why a dead letter has failed; undefined if its worker has never settled it. */
-  readonly reason?: string;
-  /** Undefined keeps the present priority. */
-  readonly priority?: number;
+import { type ErrorCode, show, TidemarkError } from '../../engine/common/errors.ts';
+import { MAX_JOB_ERRORS, MAX_JOB_STALLS } from '../../engine/common/limits.ts';
+import { Decoder, Encoder, encodeBody, readNewJob, writeNewJob } from './codec.ts';
+import {
+  bySequence,
+  type EventType,
+  FINISHED_STATES,
+  type FinishedState,
+  isFinished,
+  JOB_STATES,
+  Job,
+  type JobState,
+  type Journal,
+  type Lease,
+  Part,
+  type StoredRecord,
+  type StoredState,
+} from './job.ts';
+import { jobOptions, type NewJob, parseJobOptions } from './job-options.ts';
+import { Scheduler, type Start } from './scheduler.ts';
+import { type Schedule, Schedules } from './schedules.ts';
+import {
+  DEFAULT_SETTINGS,
+  mergeSettings,
+  type QueueSettings,
+  type RateLimit,
+  type SettingChange,
+  type SettingsInput,
+} from './settings.ts';
+import { SortedSet } from './sorted-set.ts';
+import { type Worker, type WorkerIdentity, Workers } from './workers.ts';
+
+/** Bounds the work of one call of `advance`, for each kind of thing that can be due. */
+const MAX_DUE_PER_CALL = 2_000;
+/** How long a schedule may miss a step of the wall clock. */
+const WALL_CLOCK_CHECK_MS = 10_000;
+/** Jitter lengthens a backoff by up to this fraction. */
+const MAX_JITTER = 0.25;
+const NO_BODY = encodeBody({ sentAt: 0, trace: undefined, value: null });
+
+/** What a handler has thrown, or why the queue itself has ended a job. */
+export interface ErrorData {
+  readonly name: string;
+  readonly message: string;
+  readonly code?: string;
+  readonly stack?: string;
+  readonly cause?: ErrorData;
 }
 
-/**
- * A job that was copied to the end of the log. The record has all that is known about the job, because the
- * log may no longer have its old place.
- */
-export interface JobMove extends Omit<JobChange, 'to'> {
-  readonly copy: number;
-  readonly id: number;
-  readonly priority: number;
-  readonly maxAttempts: number;
+/** How a run has ended. 'released' means that the job has not run, or was interrupted by a shutdown. */
+export type Outcome<Data = Uint8Array | string> =
+  | { readonly type: 'completed'; readonly result: Data }
+  /** `delayMs` replaces the backoff. */
+  | { readonly type: 'failed' | 'unrecoverable'; readonly error: ErrorData; readonly delayMs?: number }
+  | { readonly type: 'postponed'; readonly delayMs: number }
+  | { readonly type: 'released' };
+
+export interface JobFilter {
+  readonly state?: JobState;
+  readonly key?: string;
+  readonly name?: string;
 }
 
-/**
- * After this many attempts that were never settled, jobs run one at a time. One of them may crash its
- * process, and the others would lose all of their attempts together with it.
- */
-const SUSPECT_ATTEMPTS = 2;
-
-export type JobCounts = Readonly<Record<JobState, number>>;
+/** Why a lease no longer counts. With 'completed', it is lost too, but the job is done. */
+export type LeaseLoss = 'cancelled' | 'lost' | 'completed';
 
 /**
- * The jobs of one partition, and who works on them. Its leader logs each change, and a new leader gets the
- * same state by applying them again. Only the ends of leases are not logged: they follow from the clock.
+ * The state machine of a queue. It decides everything about its jobs, and writes each change to the journal. It
+ * has no clock, no randomness and no I/O: call `advance` with the time before anything else. A method that
+ * throws a TidemarkError has changed nothing.
  */
 export class JobQueue {
-  readonly #spans = new SpanList();
-  readonly #counts: Record<JobState, number> = { waiting: 0, delayed: 0, running: 0, dead: 0 };
-  readonly #waiting = new SpanHeap(comesFirst);
-  readonly #suspects = new SpanHeap(comesFirst);
-  #runningSuspects = 0;
-  readonly #delayed = new SpanHeap((one, other) => one.untilMs < other.untilMs);
-  readonly #running = new SpanHeap((one, other) => one.untilMs < other.untilMs);
-  /** Maps the id of a job that was copied to the end of the log to its offset there. */
-  readonly #moved = new Map<number, number>();
+  readonly workers: Workers;
+  readonly schedules: Schedules;
+  readonly #journal: Journal;
+  readonly #jobs: Map<string, Job>;
+  readonly #byState = Object.fromEntries(
+    [...JOB_STATES, 'reserved'].map((state) => [state, new SortedSet(bySequence)]),
+  ) as Record<StoredState, SortedSet<Job>>;
+  /** The jobs that have a deadline. */
+  readonly #timers = new SortedSet<Job>(
+    (one, other) => deadlineOf(one) - deadlineOf(other) || one.sequence - other.sequence,
+  );
+  #settings = DEFAULT_SETTINGS;
+  #scheduler: Scheduler;
+  #isPaused = false;
+  #sequence = 0;
+  #nowMs: number;
+  /** The wall clock's time, in milliseconds since 1970. */
+  #wallMs: number;
 
-  /** Set only if the jobs of a key run one after the other. */
-  #locks: KeyLocks | undefined;
-
-  get counts(): JobCounts {
-    return this.#counts;
+  /** Restores a queue from what its journal contains. It takes over the map of jobs. */
+  constructor(
+    journal: Journal,
+    jobs: Map<string, Job>,
+    records: ReadonlyMap<string, StoredRecord>,
+    nowMs: number,
+    wallMs: number,
+  ) {
+    this.#journal = journal;
+    this.#jobs = jobs;
+    this.#nowMs = nowMs;
+    this.#wallMs = wallMs;
+    this.workers = new Workers(journal);
+    this.schedules = new Schedules(journal);
+    this.#settings = (records.get('settings')?.value as QueueSettings) ?? DEFAULT_SETTINGS;
+    this.#isPaused = records.has('paused');
+    this.#scheduler = new Scheduler(this.#settings);
+    const leases: Lease[] = [];
+    for (const [name, { value, untilMs }] of records) {
+      const [kind] = name.split(' ', 1);
+      if (kind === 'worker') this.workers.restore(value as WorkerIdentity, nowMs);
+      else if (kind === 'schedule') this.schedules.restore(value as Schedule);
+      else if (kind === 'lease') leases.push(value as Lease);
+      else if (kind === 'start') {
+        this.#scheduler.addStart({ ...(value as Start), untilMs });
+        this.#sequence = Math.max(this.#sequence, (value as Start).sequence);
+      }
+    }
+    this.#restoreJobs(leases);
+    this.schedules.realign(wallMs);
   }
 
-  /** The jobs with the highest priority, and the oldest of these. Only one suspect may run at a time. */
-  get next(): JobSpan | undefined {
-    const { top } = this.#waiting;
-    const suspect = this.#runningSuspects > 0 ? undefined : this.#suspects.top;
-    if (suspect === undefined || top === undefined) return top ?? suspect;
-    return comesFirst(suspect, top) ? suspect : top;
+  get settings(): QueueSettings {
+    return this.#settings;
   }
 
-  /** The oldest jobs that are not done. */
-  get oldest(): JobSpan | undefined {
-    return this.#spans.first;
+  get isPaused(): boolean {
+    return this.#isPaused;
+  }
+
+  count(state: JobState): number {
+    return this.#byState[state].size;
+  }
+
+  get oldestWaitingMs(): number {
+    return this.#nowMs - (this.#byState.waiting.first?.timeMs ?? this.#nowMs);
+  }
+
+  get(id: string): Job | undefined {
+    const job = this.#jobs.get(id);
+    return job?.state === 'reserved' ? undefined : job;
   }
 
   /**
-   * Returns the first job that has waited since it was sent, and the time since when any other job has waited
-   * that was delayed or begun before.
+   * Looks at up to `maxScanned` jobs with sequence numbers above `after`, in that order, and returns up to
+   * `limit` that match. The search continues after `last`, which is undefined if no job is left.
    */
-  longestWaiting(): { readonly sent: JobSpan | undefined; readonly sinceMs: number } {
-    let sent: JobSpan | undefined;
-    let sinceMs = Number.POSITIVE_INFINITY;
-    for (const spans of [this.#waiting.all, this.#suspects.all, ...(this.#locks?.parked ?? [])]) {
-      for (const span of spans) {
-        if (span.untilMs > 0) sinceMs = Math.min(sinceMs, span.untilMs);
-        else if (sent === undefined || span.from + span.idShift < sent.from + sent.idShift) sent = span;
-      }
+  search({ state, key, name }: JobFilter, after: number, limit: number, maxScanned: number) {
+    const cursors = (state === undefined ? JOB_STATES : [state]).map((each) => {
+      const rest = this.#byState[each].values((job) => job.sequence <= after);
+      return { rest, job: rest.next().value };
+    });
+    const jobs: Job[] = [];
+    let last = after;
+    for (let scanned = 0; scanned < maxScanned && jobs.length < limit; scanned++) {
+      const cursor = cursors.reduce((one, other) =>
+        other.job && (!one.job || other.job.sequence < one.job.sequence) ? other : one,
+      );
+      const { job } = cursor;
+      if (job === undefined) return { jobs, last: undefined };
+      if ((key ?? job.key) === job.key && (name ?? job.options.name) === job.options.name) jobs.push(job);
+      last = job.sequence;
+      cursor.job = cursor.rest.next().value;
     }
-    return { sent, sinceMs };
+    return { jobs, last };
   }
 
-  /** When tick() has something to do. */
+  /** The highest sequence number so far. */
+  get sequence(): number {
+    return this.#sequence;
+  }
+
+  // Time
+
+  /** When `advance` next has something to do. */
   get dueMs(): number {
-    const delayedMs = this.#delayed.top?.untilMs ?? Number.POSITIVE_INFINITY;
-    return Math.min(delayedMs, this.#running.top?.untilMs ?? Number.POSITIVE_INFINITY);
+    const timer = this.#timers.first;
+    let dueMs = Math.min(this.workers.expiryMs, timer ? deadlineOf(timer) : Number.POSITIVE_INFINITY);
+    for (const state of FINISHED_STATES) dueMs = Math.min(dueMs, this.#retentionDueMs(state));
+    const start = this.#scheduler.starts.first;
+    if (start !== undefined && this.count('waiting') > 0) dueMs = Math.min(dueMs, start.untilMs);
+    const { nextAt } = this.schedules;
+    if (nextAt === Number.POSITIVE_INFINITY) return dueMs;
+    return Math.min(dueMs, this.#nowMs + Math.min(nextAt - this.#wallMs, WALL_CLOCK_CHECK_MS));
   }
 
-  /** The first jobs at or after the offset that are not done. */
-  since(offset: number): JobSpan | undefined {
-    return this.#spans.since(offset);
+  /** Sets the time, and does some of what is due. `dueMs` tells if more is left. */
+  advance(nowMs: number, wallMs: number): void {
+    const wasSetBack = wallMs - nowMs < this.#wallMs - this.#nowMs - 1_000;
+    this.#nowMs = nowMs;
+    this.#wallMs = wallMs;
+    if (wasSetBack) this.schedules.realign(wallMs);
+    this.#scheduler.expireStarts(nowMs);
+    for (const worker of this.workers.expired(nowMs)) this.#dismiss(worker);
+    for (let done = 0; done < MAX_DUE_PER_CALL && this.#fireTimer(); done++) this.#journal.split();
+    for (let done = 0; done < MAX_DUE_PER_CALL / 20 && this.#fireSchedule(); done++) this.#journal.split();
+    for (const state of FINISHED_STATES)
+      for (let done = 0; done < MAX_DUE_PER_CALL && this.#evict(state); done++) this.#journal.split();
   }
 
-  /** Finds the job with this id. Undefined if it is done, or never existed. */
-  find(id: number): { readonly offset: number; readonly state: JobState } | undefined {
-    const offset = this.#moved.get(id) ?? id;
-    const span = this.#spans.since(offset);
-    // A copied job has another id than its offset.
-    const isThere = span !== undefined && span.from <= offset && offset + span.idShift === id;
-    return isThere ? { offset, state: span.state } : undefined;
-  }
-
-  /** From now on the jobs of a key run one after the other. */
-  orderByKey(keyOf: (offset: number) => number | undefined): void {
-    if (this.#locks !== undefined) return;
-    this.#locks = new KeyLocks();
-    for (let span = this.#spans.first; span !== undefined; span = this.#spans.since(span.to)) {
-      if (span.attempts === 0 || span.state === 'dead') continue;
-      for (let offset = span.from; offset < span.to; offset++) {
-        const key = keyOf(offset);
-        if (key !== undefined) this.#locks.lock(key, offset);
-      }
+  #fireTimer(): boolean {
+    const job = this.#timers.first;
+    if (job === undefined || deadlineOf(job) > this.#nowMs) return false;
+    if (job.state === 'reserved') this.#delete(job);
+    else if (job.state === 'delayed') {
+      this.#move(job, 'waiting', job.timeMs);
+      this.#journal.update(job);
+    } else {
+      const message = `The job did not start within ${job.options.expiresInMs} ms.`;
+      this.#finish(job, 'cancelled', ...this.#errorPart(job, queueError('JOB_EXPIRED', message)));
     }
-  }
-
-  /** Returns the offset up to which these jobs may run now. If none of them may, the first one is parked. */
-  admit(span: JobSpan, to: number, keyOf: (offset: number) => number | undefined): number {
-    const locks = this.#locks;
-    const end = span.isSuspect ? span.from + 1 : to;
-    if (locks === undefined) return end;
-    for (let offset = span.from; offset < end; offset++) {
-      const key = keyOf(offset);
-      if (key === undefined || locks.lock(key, offset)) continue;
-      if (offset === span.from) {
-        const piece = this.#cut(span, offset, offset + 1);
-        this.#heapOf(piece)?.remove(piece);
-        locks.park(key, piece);
-      }
-      return offset;
-    }
-    return end;
-  }
-
-  /** Adds new jobs, which are at the end of the log. */
-  append(from: number, to: number, priority = 0, untilMs = 0, maxAttempts = 0): void {
-    const { last } = this.#spans;
-    const isAlike = last?.state === 'waiting' && last.priority === priority && last.parkedFor === undefined;
-    if (
-      isAlike &&
-      last.maxAttempts === maxAttempts &&
-      last.to === from &&
-      last.attempts === 0 &&
-      last.idShift === 0 &&
-      last.untilMs + untilMs === 0
-    ) {
-      last.to = to;
-      this.#counts.waiting += to - from;
-      return;
-    }
-    const state = untilMs === 0 ? 'waiting' : 'delayed';
-    const span = new JobSpan(from, to, state, 0, untilMs, priority, 0);
-    span.maxAttempts = maxAttempts;
-    this.#insert(span);
-  }
-
-  /** Changes the jobs at these offsets. Those that are done stay done. */
-  change({ from, to, state, attempts, untilMs, reason, priority }: JobChange, holder?: Holder): void {
-    for (let span = this.#spans.since(from); span !== undefined && span.from < to; ) {
-      const piece = this.#cut(span, from, to);
-      this.#leave(piece);
-      if (state === 'done' || state === 'dead')
-        for (const freed of this.#locks?.release(piece.from, piece.to) ?? []) this.#heapOf(freed)?.add(freed);
-      if (state === 'done') {
-        this.#spans.remove(piece);
-        if (piece.idShift !== 0) this.#moved.delete(piece.from + piece.idShift);
-      } else {
-        piece.state = state;
-        piece.attempts = attempts;
-        piece.untilMs = untilMs;
-        piece.priority = priority ?? piece.priority;
-        const isUnsettled = state === 'dead' && reason === undefined;
-        // Its last worker may have been blocked: see holdAgain().
-        if (!isUnsettled) piece.holder = holder;
-        if (state !== 'running') {
-          piece.reason = reason;
-          piece.isSuspect = false;
-        }
-        this.#enter(piece);
-      }
-      span = this.#spans.since(piece.to);
-    }
-  }
-
-  /** Gives a job its new place in the log. */
-  move({ from, state, attempts, untilMs, reason, copy, id, priority, maxAttempts }: JobMove): void {
-    this.#locks?.move(from, copy);
-    this.change({ from, to: from + 1, state: 'done', attempts, untilMs });
-    if (state === 'done') return;
-    const span = new JobSpan(copy, copy + 1, state, attempts, untilMs, priority, id - copy);
-    span.reason = reason;
-    span.maxAttempts = maxAttempts;
-    this.#moved.set(id, copy);
-    this.#insert(span);
-  }
-
-  /**
-   * Whether all jobs at these offsets are at this attempt, and the worker holds them. An empty name checks
-   * that no worker holds them.
-   */
-  isHeld(from: number, to: number, worker: string, attempts: number): boolean {
-    let at = from;
-    while (at < to) {
-      const span = this.#spans.since(at);
-      if (span === undefined || span.from > at || span.attempts !== attempts) return false;
-      if ((span.state === 'running' ? span.holder?.worker : '') !== worker) return false;
-      at = span.to;
-    }
-    return from < to;
-  }
-
-  /**
-   * A worker that was blocked holds its jobs again after their leases have ended, if no other worker has
-   * taken them since. They may have become dead letters meanwhile, if that was their last attempt.
-   */
-  holdAgain(from: number, to: number, worker: string, attempts: number, nowMs: number): boolean {
-    const { holder, state } = this.#spans.since(from) ?? {};
-    if (holder?.worker !== worker || state === 'running') return false;
-    for (let at = from; at < to; ) {
-      const span = this.#spans.since(at);
-      if (span?.attempts !== attempts || span.from > at || span.state !== state) return false;
-      if (span.holder?.worker !== worker) return false;
-      at = span.to;
-    }
-    this.change({ from, to, state: 'running', attempts, untilMs: nowMs + holder.leaseMs }, holder);
-    return from < to;
-  }
-
-  /**
-   * Ends the delays and leases that are due. Returns whether there were any: their jobs can be handed out.
-   */
-  tick(nowMs: number): boolean {
-    let hasEnded = false;
-    for (const heap of [this.#delayed, this.#running]) {
-      for (let span = heap.top; span !== undefined && span.untilMs <= nowMs; span = heap.top) {
-        this.#wait(span);
-        hasEnded = true;
-      }
-    }
-    return hasEnded;
-  }
-
-  /** Changes the time at which each lease ends. */
-  adjustLeases(endOf: (holder: Holder, untilMs: number) => number): void {
-    for (const span of [...this.#running.all]) {
-      this.#running.remove(span);
-      span.untilMs = endOf(span.holder as Holder, span.untilMs);
-      this.#running.add(span);
-    }
-  }
-
-  #insert(span: JobSpan): void {
-    this.#spans.insert(span);
-    this.#enter(span);
-  }
-
-  #wait(span: JobSpan): void {
-    this.#leave(span);
-    if (span.state === 'running') {
-      span.isSuspect = span.attempts >= SUSPECT_ATTEMPTS;
-      // The reason for this failure is unknown.
-      span.reason = undefined;
-    }
-    span.state = 'waiting';
-    this.#enter(span);
-  }
-
-  /** Returns the part of a span within these bounds. The jobs outside of them become spans of their own. */
-  #cut(span: JobSpan, from: number, to: number): JobSpan {
-    const piece = span.from < from ? this.#split(span, from) : span;
-    if (piece.to > to) this.#split(piece, to);
-    return piece;
-  }
-
-  /** Ends a span at an offset, and returns the rest. */
-  #split(span: JobSpan, at: number): JobSpan {
-    const rest = span.split(at);
-    this.#spans.insert(rest);
-    this.#heapOf(rest)?.add(rest);
-    return rest;
-  }
-
-  #enter(span: JobSpan): void {
-    this.#counts[span.state] += span.to - span.from;
-    if (span.state === 'running' && span.isSuspect) this.#runningSuspects += span.to - span.from;
-    this.#heapOf(span)?.add(span);
-  }
-
-  #leave(span: JobSpan): void {
-    this.#counts[span.state] -= span.to - span.from;
-    if (span.state === 'running' && span.isSuspect) this.#runningSuspects -= span.to - span.from;
-    if (span.parkedFor === undefined) this.#heapOf(span)?.remove(span);
-    else this.#locks?.unpark(span);
-  }
-
-  #heapOf({ state, isSuspect }: JobSpan): SpanHeap | undefined {
-    switch (state) {
-      case 'waiting':
-        return isSuspect ? this.#suspects : this.#waiting;
-      case 'delayed':
-        return this.#delayed;
-      case 'running':
-        return this.#running;
-      case 'dead':
-        return undefined;
-    }
-  }
-}
-
-/**
- * Lets the jobs of each key run one after the other. One job has the key until it is done or dead, and the
- * others that were examined are parked. Only these cost memory for each job.
- */
-class KeyLocks {
-  /** Maps a key to the offset of the job that has it. `#keys` maps that offset to the key. */
-  readonly #owners = new Map<number, number>();
-  readonly #keys = new Map<number, number>();
-  readonly #parked = new Map<number, JobSpan[]>();
-
-  /** Gives a key to a job, unless another one has it. */
-  lock(key: number, offset: number): boolean {
-    const owner = this.#owners.get(key);
-    if (owner !== undefined) return owner === offset;
-    this.#owners.set(key, offset);
-    this.#keys.set(offset, key);
     return true;
   }
 
-  /** Parks a span of one job until the job gets its key. */
-  park(key: number, span: JobSpan): void {
-    span.parkedFor = key;
-    const others = this.#parked.get(key) ?? [];
-    let place = others.length;
-    // Most jobs come last, but those that were copied to the end of the log do not.
-    while (place > 0 && comesFirst(span, others[place - 1])) place--;
-    others.splice(place, 0, span);
-    if (others.length === 1) this.#parked.set(key, others);
+  #fireSchedule(): boolean {
+    const schedule = this.schedules.takeDue(this.#wallMs);
+    if (schedule === undefined) return false;
+    const { name, key, nextAt, value } = schedule;
+    const id = `${name}@${new Date(nextAt as number).toISOString()}`;
+    const bytes = value === null ? null : Buffer.from(value, 'base64');
+    const body = encodeBody({ sentAt: this.#wallMs, trace: undefined, value: bytes });
+    this.send({ id, key, options: parseJobOptions(schedule.options), delayMs: 0, replaces: false }, body);
+    return true;
   }
 
-  get parked(): Iterable<readonly JobSpan[]> {
-    return this.#parked.values();
+  #retentionDueMs(state: FinishedState): number {
+    const { count, ageMs } = this.#settings.keep[state];
+    const { first, size } = this.#byState[state];
+    if (count !== null && size > count) return this.#nowMs;
+    return first === undefined || ageMs === null ? Number.POSITIVE_INFINITY : first.timeMs + ageMs;
   }
 
-  /** The job does not wait for its key any more. */
-  unpark(span: JobSpan): void {
-    const key = span.parkedFor as number;
-    const others = this.#parked.get(key) as JobSpan[];
-    span.parkedFor = undefined;
-    if (others.length === 1) this.#parked.delete(key);
-    else others.splice(others.indexOf(span), 1);
+  /** Removes the oldest job in this state if it exceeds the retention. Its id may stay reserved. */
+  #evict(state: FinishedState): boolean {
+    if (this.#retentionDueMs(state) > this.#nowMs) return false;
+    const job = this.#byState[state].first as Job;
+    this.#delete(job);
+    const untilMs = this.#takenUntilMs(job);
+    if (untilMs > this.#nowMs)
+      this.#add(new Job(job.id, undefined, job.options), 'reserved', untilMs, NO_BODY);
+    return true;
   }
 
-  /** Frees the keys of jobs that have ended. Returns the next jobs, which have these keys now. */
-  release(from: number, to: number): readonly JobSpan[] {
-    const free: JobSpan[] = [];
-    if (this.#keys.size === 0) return free;
-    for (let offset = from; offset < to; offset++) {
-      const key = this.#keys.get(offset);
-      if (key === undefined) continue;
-      this.#keys.delete(offset);
-      this.#owners.delete(key);
-      const next = this.#parked.get(key)?.[0];
-      if (next === undefined) continue;
-      this.unpark(next);
-      this.lock(key, next.from);
-      free.push(next);
+  // Producers and operators
+
+  /** Adds a job, unless its id is taken. */
+  send(input: NewJob, body: Uint8Array): void {
+    const { id, key, options, delayMs, replaces } = input;
+    const before = this.#jobs.get(id);
+    if (before !== undefined) {
+      if (!replaces && this.#takenUntilMs(before) > this.#nowMs) return;
+      if (before.hasStarted && !isFinished(before.state)) {
+        const successor = writeNewJob(new Encoder().number(this.#wallMs), input, body).written;
+        this.#journal.update(before, undefined, Part.SUCCESSOR, successor);
+        return;
+      }
+      this.#delete(before);
     }
-    return free;
+    const job = new Job(id, key, options);
+    this.#add(job, delayMs > 0 ? 'delayed' : 'waiting', this.#after(delayMs), body);
   }
 
-  /** Notes that a job has another offset now. */
-  move(from: number, to: number): void {
-    const key = this.#keys.get(from);
-    if (key === undefined) return;
-    this.#keys.delete(from);
-    this.#keys.set(to, key);
-    this.#owners.set(key, to);
+  /** Adds a job that can never run, so that users see what has become of it. */
+  addFailed(input: NewJob, error: TidemarkError): void {
+    if (this.#jobs.has(input.id)) return;
+    this.send(input, NO_BODY);
+    this.reject(this.#jobs.get(input.id) as Job, error.code, error.message);
   }
+
+  /** Fails an unfinished job without another attempt. */
+  reject(job: Job, code: ErrorCode, message: string): void {
+    this.#interrupt(job);
+    this.#finish(job, 'failed', ...this.#errorPart(job, queueError(code, message)));
+  }
+
+  rejectDamaged(job: Job): void {
+    const message = 'The stored job is damaged: it does not match its checksum. Send it again.';
+    this.reject(job, 'CORRUPT_MESSAGE', message);
+  }
+
+  /** Returns whether `action` applies to a job in this state. */
+  static allows(action: JobAction, { state }: Job): boolean {
+    if (action === 'remove') return state !== 'running';
+    if (action === 'reschedule') return state === 'waiting' || state === 'delayed';
+    if (action === 'promote') return state === 'delayed';
+    return isFinished(state) === (action === 'retry');
+  }
+
+  /** Returns false if the job was already as the action would leave it. */
+  change(action: JobAction, id: string, changes: JobChanges = {}): boolean {
+    const job = this.get(id);
+    if (job === undefined && action === 'remove') return false;
+    if (job === undefined) throw jobNotFound(id);
+    if (job.state === (action === 'cancel' ? 'cancelled' : action === 'promote' && 'waiting')) return false;
+    if (!JobQueue.allows(action, job)) {
+      const message = `Cannot ${action} the job ${show(id)}, because it is ${job.state}. ${STATE_HINTS[action]}`;
+      throw new TidemarkError('INVALID_JOB_STATE', message);
+    }
+    if (action === 'remove') this.#delete(job, 'removed');
+    else if (action === 'cancel') this.#cancel(job);
+    else if (action === 'retry') this.#retry(job);
+    else this.#reschedule(job, action === 'promote' ? { delayMs: 0 } : changes);
+    return true;
+  }
+
+  #cancel(job: Job): void {
+    if (job.part(Part.SUCCESSOR)) this.#journal.update(job, undefined, Part.SUCCESSOR, '');
+    this.#interrupt(job);
+    this.#finish(job, 'cancelled');
+  }
+
+  #retry(job: Job): void {
+    Object.assign(job.track(), { failures: 0, stalls: 0, startedMs: undefined });
+    this.#move(job, 'waiting', this.#nowMs);
+    this.#journal.update(job, undefined, Part.RESULT, '');
+  }
+
+  #reschedule(job: Job, { delayMs, priority }: JobChanges): void {
+    const options = jobOptions({ priority }, job.options);
+    // The options are stored with the body. A damaged body fails its job later.
+    const body = options === job.options ? undefined : this.#journal.read(job);
+    if (body !== undefined) {
+      this.#unlink(job);
+      job.options = options;
+      this.#link(job);
+      this.#journal.add(job, body);
+    }
+    if (delayMs === undefined) return;
+    this.#move(job, delayMs > 0 ? 'delayed' : 'waiting', this.#after(delayMs));
+    this.#journal.update(job);
+  }
+
+  configure(input: SettingsInput): readonly SettingChange[] {
+    const before = this.#settings;
+    const { settings, changes } = mergeSettings(before, input);
+    if (JSON.stringify(settings) === JSON.stringify(before)) return changes;
+    this.#settings = settings;
+    this.#journal.put('settings', settings);
+    if (JSON.stringify({ ...settings, keep: before.keep }) === JSON.stringify(before)) return changes;
+    const { starts } = this.#scheduler;
+    this.#scheduler = new Scheduler(settings);
+    for (const start of starts.values()) this.#scheduler.addStart(start);
+    for (const { leases } of this.workers.values())
+      for (const { key } of leases.values()) this.#scheduler.countRunning(key, 1);
+    for (const state of ['waiting', 'delayed', 'running'] as const)
+      for (const job of this.#byState[state].values()) this.#scheduler.add(job);
+    return changes;
+  }
+
+  setPaused(isPaused: boolean): void {
+    this.#isPaused = isPaused;
+    this.#journal.put('paused', isPaused || undefined);
+  }
+
+  // Workers
+
+  /**
+   * Registers a worker, and compares the leases that it knows, by number and job id, with those that it has
+   * here. They differ if a response was lost, or if the worker was silent for too long.
+   */
+  join(identity: WorkerIdentity, nextLease: number, held: ReadonlyMap<number, string>) {
+    const worker = this.workers.register(identity, this.#nowMs);
+    worker.nextLease = Math.max(worker.nextLease, nextLease);
+    worker.cancelled = [];
+    for (const number of [...worker.leases.keys()]) {
+      if (!held.has(number)) this.settle(worker, number, { type: 'released' });
+      this.#journal.split();
+    }
+    const losses = new Map<number, LeaseLoss>();
+    for (const [number, id] of held) {
+      const job = this.get(id);
+      const expired = job?.state === 'waiting' ? job.history?.lease : undefined;
+      const lease = worker.leases.get(number);
+      if (lease !== undefined) {
+        if (lease.job === undefined) losses.set(number, 'cancelled');
+      } else if (job !== undefined && expired?.worker === identity.id && expired.number === number) {
+        // No other worker has started the job since it stalled, so its handler may go on.
+        this.#lease(job, worker, number);
+      } else losses.set(number, (job?.state ?? 'completed') === 'completed' ? 'completed' : 'lost');
+    }
+    return { worker, losses };
+  }
+
+  /**
+   * Removes a worker that has closed. Its jobs go back without a stall. If it still has handlers running, their
+   * keys stay held until its leases expire.
+   */
+  leave(worker: Worker): void {
+    worker.isActive = false;
+    for (const { number, job } of [...worker.leases.values()]) {
+      if (job !== undefined) this.settle(worker, number, { type: 'released' });
+      this.#journal.split();
+    }
+    if (worker.leases.size === 0) this.workers.delete(worker);
+  }
+
+  /** Whether some worker could get a job now. */
+  get hasNext(): boolean {
+    return !this.#isPaused && (this.#scheduler.next ?? this.#scheduler.nextAlone) !== undefined;
+  }
+
+  /** Returns the job that this worker may start now. */
+  next(worker: Worker): Job | undefined {
+    if (this.#isPaused || !worker.isActive) return undefined;
+    const job = this.workers.choose(worker, this.#scheduler.next, this.#scheduler.nextAlone);
+    // An expired job must not start while `advance` works through a long list of timers.
+    return job !== undefined && deadlineOf(job) > this.#nowMs ? job : undefined;
+  }
+
+  /** Leases the job that `next` has returned. Returns the number of the lease. */
+  start(job: Job, worker: Worker): number {
+    const { rate, perKey } = this.#settings.limit;
+    const number = worker.nextLease;
+    this.#lease(job, worker, number);
+    if (rate !== null) this.#countStart(undefined, rate);
+    if (perKey?.rate && job.key !== undefined) this.#countStart(job.key, perKey.rate);
+    return number;
+  }
+
+  /** Returns false if the lease no longer counts. */
+  progress(worker: Worker, number: number, progress: Uint8Array | string): boolean {
+    const job = worker.leases.get(number)?.job;
+    if (job !== undefined) this.#journal.update(job, 'progress', Part.PROGRESS, progress);
+    return job !== undefined;
+  }
+
+  /**
+   * Applies the outcome of a run. Returns false if the lease no longer counts. If the handler is still running,
+   * the lease stays until it is settled once more.
+   */
+  settle(worker: Worker, number: number, outcome: Outcome, isRunning = false): boolean {
+    const lease = worker.leases.get(number);
+    if (lease === undefined) return false;
+    const { job } = lease;
+    if (!isRunning) this.#endLease(worker, lease);
+    if (job === undefined) return false;
+    if (isRunning) this.#detach(lease);
+    job.track().lease = undefined;
+    if (outcome.type === 'completed') this.#finish(job, 'completed', Part.RESULT, outcome.result);
+    else if (outcome.type === 'released') this.#putBack(job);
+    else if (outcome.type === 'postponed') {
+      this.#move(job, outcome.delayMs > 0 ? 'delayed' : 'waiting', this.#after(outcome.delayMs));
+      this.#journal.update(job);
+    } else {
+      const part = this.#errorPart(job, outcome.error);
+      const failures = ++job.track().failures;
+      if (outcome.type === 'unrecoverable' || failures >= job.options.attempts)
+        this.#finish(job, 'failed', ...part);
+      else {
+        const delayMs = outcome.delayMs ?? backoffMs(job, failures);
+        this.#move(job, delayMs > 0 ? 'delayed' : 'waiting', this.#after(delayMs));
+        this.#journal.update(job, 'retrying', ...part);
+      }
+    }
+    return true;
+  }
+
+  #lease(job: Job, worker: Worker, number: number): void {
+    const lease = { worker: worker.identity.id, number, key: job.key, job };
+    this.#addLease(worker, lease);
+    this.#unlink(job);
+    const history = job.track();
+    history.lease = lease;
+    history.startedMs = this.#nowMs;
+    job.state = 'running';
+    job.timeMs = this.#nowMs;
+    this.#link(job);
+    this.#journal.update(job);
+  }
+
+  #addLease(worker: Worker, lease: Lease): void {
+    this.workers.addLease(worker, lease);
+    this.#scheduler.countRunning(lease.key, 1);
+  }
+
+  #endLease(worker: Worker, lease: Lease): void {
+    this.workers.deleteLease(worker, lease);
+    this.#scheduler.countRunning(lease.key, -1);
+    if (lease.job === undefined) this.#journal.put(`lease ${lease.worker} ${lease.number}`, undefined);
+  }
+
+  /** Lets a lease outlive its job's run. The job no longer stores the lease, so it gets its own record. */
+  #detach(lease: Lease): void {
+    lease.job = undefined;
+    this.#journal.put(`lease ${lease.worker} ${lease.number}`, lease);
+  }
+
+  /** Tells the worker of a running job to abort its handler. */
+  #interrupt(job: Job): void {
+    const lease = job.state === 'running' ? job.history?.lease : undefined;
+    if (lease === undefined) return;
+    this.#detach(lease);
+    this.workers.get(lease.worker)?.cancelled.push(lease.number);
+  }
+
+  #countStart(key: string | undefined, { perMs }: RateLimit): void {
+    const start = { sequence: ++this.#sequence, key, untilMs: this.#after(perMs) };
+    this.#scheduler.addStart(start);
+    this.#journal.put(`start ${start.sequence}`, { sequence: start.sequence, key }, start.untilMs);
+  }
+
+  #dismiss(worker: Worker): void {
+    for (const lease of [...worker.leases.values()]) {
+      this.#endLease(worker, lease);
+      if (lease.job !== undefined) this.#stall(lease.job);
+      this.#journal.split();
+    }
+    this.workers.delete(worker);
+  }
+
+  #stall(job: Job): void {
+    const stalls = ++job.track().stalls;
+    if (stalls < MAX_JOB_STALLS) {
+      this.#putBack(job, 'stalled');
+      return;
+    }
+    const message = `The job's worker died or stopped responding ${stalls} times, also while the job ran alone. The job may crash its process, run out of memory, or block the event loop.`;
+    this.#finish(job, 'failed', ...this.#errorPart(job, queueError('JOB_STALLED', message)));
+  }
+
+  // Changes of state
+
+  /** Makes a running job wait again, at its old place in line. */
+  #putBack(job: Job, event?: EventType): void {
+    this.#unlink(job);
+    job.state = 'waiting';
+    job.timeMs = this.#nowMs;
+    this.#link(job);
+    this.#journal.update(job, event);
+  }
+
+  /** Sends a job to the back of the line of a state, unless key order needs it to keep its place. */
+  #move(job: Job, state: JobState, timeMs: number): void {
+    const keepsPlace = !isFinished(state) && this.#scheduler.keepsPlace(job);
+    this.#unlink(job);
+    job.state = state;
+    job.timeMs = timeMs;
+    if (!keepsPlace) job.sequence = ++this.#sequence;
+    if (job.history !== undefined) job.history.lease = undefined;
+    this.#link(job);
+  }
+
+  #finish(job: Job, state: FinishedState, part?: string, content?: Uint8Array | string): void {
+    this.#move(job, state, this.#nowMs);
+    this.#journal.update(job, state, part, content);
+    const successor = job.part(Part.SUCCESSOR);
+    if (successor === undefined) {
+      this.#evict(state);
+      return;
+    }
+    const bytes = this.#journal.read(successor);
+    this.#delete(job);
+    if (bytes === undefined) {
+      this.#add(new Job(job.id, job.key, job.options), 'waiting', this.#nowMs, NO_BODY);
+      this.rejectDamaged(this.#jobs.get(job.id) as Job);
+      return;
+    }
+    const decoder = new Decoder(bytes);
+    const waitedMs = Math.max(0, this.#wallMs - decoder.number());
+    const next = readNewJob(decoder);
+    this.send({ ...next, delayMs: Math.max(0, next.delayMs - waitedMs) }, next.body);
+  }
+
+  /** Returns the name and the content of the part for a new error, and drops the oldest of too many. */
+  #errorPart(job: Job, error: ErrorData): [name: string, content: string] {
+    const { parts, failures } = job.track();
+    const numbers = parts
+      .filter(({ name }) => name.startsWith(Part.ERROR))
+      .map(({ name }) => Number(name.slice(Part.ERROR.length)));
+    if (numbers.length >= MAX_JOB_ERRORS)
+      this.#journal.update(job, undefined, Part.ERROR + Math.min(...numbers), '');
+    const content = JSON.stringify({ ...error, attempt: failures + 1, time: this.#wallMs });
+    return [Part.ERROR + (Math.max(0, ...numbers) + 1), content];
+  }
+
+  #add(job: Job, state: StoredState, timeMs: number, body: Uint8Array): void {
+    job.state = state;
+    job.timeMs = timeMs;
+    job.sequence = ++this.#sequence;
+    this.#jobs.set(job.id, job);
+    this.#link(job);
+    this.#journal.add(job, body);
+  }
+
+  #delete(job: Job, event?: EventType): void {
+    this.#unlink(job);
+    this.#jobs.delete(job.id);
+    this.#journal.remove(job, event);
+  }
+
+  /** Adds a job to the indexes. Whatever orders them may change only between `#unlink` and `#link`. */
+  #link(job: Job): void {
+    this.#byState[job.state].add(job);
+    if (deadlineOf(job) !== Number.POSITIVE_INFINITY) this.#timers.add(job);
+    this.#scheduler.add(job);
+  }
+
+  #unlink(job: Job): void {
+    this.#byState[job.state].delete(job);
+    if (deadlineOf(job) !== Number.POSITIVE_INFINITY) this.#timers.delete(job);
+    this.#scheduler.delete(job);
+  }
+
+  /** The clock is rounded to milliseconds, so one more keeps a delay from ending early. */
+  #after(delayMs: number): number {
+    return delayMs === 0 ? this.#nowMs : this.#nowMs + delayMs + 1;
+  }
+
+  #takenUntilMs({ state, timeMs, options }: Job): number {
+    if (state === 'reserved') return timeMs;
+    return isFinished(state) ? timeMs + options.uniqueForMs : Number.POSITIVE_INFINITY;
+  }
+
+  /** Indexes the restored jobs. Damage to the journal may have cost a job its body or its worker. */
+  #restoreJobs(leases: Lease[]): void {
+    const jobs = [...this.#jobs.values()].sort(bySequence);
+    this.#sequence = Math.max(this.#sequence, jobs.at(-1)?.sequence ?? 0);
+    const damaged: Job[] = [];
+    for (const job of jobs) {
+      if (job.sequence === 0) job.sequence = ++this.#sequence;
+      this.#link(job);
+      if (job.state === 'running') leases.push(job.track().lease as Lease);
+      if (job.offset === -1) damaged.push(job);
+    }
+    for (const lease of leases) {
+      const identity = { id: lease.worker, process: '', client: '', leaseMs: 0 };
+      this.#addLease(this.workers.get(lease.worker) ?? this.workers.restore(identity, this.#nowMs), lease);
+    }
+    for (const job of damaged) {
+      this.#journal.add(job, NO_BODY);
+      if (job.state !== 'reserved' && !isFinished(job.state)) this.rejectDamaged(job);
+      this.#journal.split();
+    }
+  }
+}
+
+export const JOB_ACTIONS = ['cancel', 'retry', 'remove', 'promote', 'reschedule'] as const;
+export type JobAction = (typeof JOB_ACTIONS)[number];
+
+/** What `reschedule` changes. What is left out stays as it is. */
+export interface JobChanges {
+  /** How long the job waits, counted from now. */
+  readonly delayMs?: number;
+  readonly priority?: number;
+}
+
+const STATE_HINTS: Readonly<Record<JobAction, string>> = {
+  cancel: 'Only unfinished jobs can be cancelled.',
+  retry: 'Only finished jobs can be retried. To run a delayed job now, promote it.',
+  remove: 'Cancel it first.',
+  promote: 'Only delayed jobs can be promoted.',
+  reschedule: 'Only waiting and delayed jobs can be rescheduled.',
+};
+
+export function jobNotFound(id: string): TidemarkError {
+  return new TidemarkError(
+    'JOB_NOT_FOUND',
+    `There is no job ${show(id)}. It was never sent, was removed, or is no longer kept: see the queue option keep.`,
+  );
+}
+
+function queueError(code: ErrorCode, message: string): ErrorData {
+  return { name: 'TidemarkError', code, message };
+}
+
+/** When a delay, a reservation or the wait of a job with `expiresInMs` ends. */
+function deadlineOf(job: Job): number {
+  if (job.state === 'delayed' || job.state === 'reserved') return job.timeMs;
+  const { expiresInMs } = job.options;
+  const expires = expiresInMs > 0 && job.state === 'waiting' && !job.hasStarted;
+  return expires ? job.timeMs + expiresInMs : Number.POSITIVE_INFINITY;
+}
+
+/** The jitter comes from a hash of the job's sequence number, which keeps the state machine deterministic. */
+function backoffMs({ options, sequence }: Job, failures: number): number {
+  const jitter = (MAX_JITTER * (Math.imul(sequence + failures, 0x9e3779b1) >>> 0)) / 2 ** 32;
+  const doubledMs = options.backoffBaseMs * 2 ** Math.min(failures - 1, 50);
+  return Math.min(Math.round(doubledMs * (1 + jitter)), options.backoffMaxMs);
 }

@@ -23,7 +23,7 @@ const REPEATABLE: ReadonlySet<string> = new Set([
   ...['Fetch', 'ListOffsets', 'OffsetForLeaderEpoch', 'OffsetFetch', 'Metadata', 'FindCoordinator'],
   ...['DescribeGroups', 'ConsumerGroupDescribe'],
   ...['DescribeConfigs', 'DescribeLogDirs', 'DescribeProducers', 'DescribeTransactions'],
-  ...['DescribeTopicPartitions', 'ListPartitionReassignments', 'ReceiveJobs', 'ListJobs'],
+  ...['DescribeTopicPartitions', 'ListPartitionReassignments'],
   ...['DeleteRecords', 'DeleteGroups', 'ElectLeaders'],
 ]);
 

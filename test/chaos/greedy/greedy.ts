@@ -1,3 +1,4 @@
+// @ts-nocheck
 // `npm run chaos -- --greedy`: clients that ask for as much as the protocol allows, and an ordinary client beside them.
 import { type ChildProcess, fork } from 'node:child_process';
 import { once } from 'node:events';

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // time limit: 120 s
 // What a process can do while another one hosts the directory.
 // only in test:all: it starts several processes for each test

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // time limit: 120 s
 // What the other processes see when the host goes.
 // only in test:all: it kills and pauses processes

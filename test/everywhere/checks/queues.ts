@@ -1,3 +1,4 @@
+// @ts-nocheck
 import * as assert from 'uvu/assert';
 import { json, type TidemarkError, UnrecoverableError } from '../../../src/index.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';

@@ -5,15 +5,16 @@ import type { AlterBrokerConfig, AlterTopicConfig, DecisionContext, Outcome, Res
 import { Eligibility } from './election.ts';
 import { existingTopic, type MetadataImage, type MetadataPartition, registeredBroker } from './image.ts';
 import { ALL_BROKERS, type ConfigValues, type MetadataRecord } from './records.ts';
-import { alterConfig, clusterDefaults, parseConfig } from './topic-config.ts';
+import { alterConfig, clusterDefaults, parseConfig, withQueueFormat } from './topic-config.ts';
 
 export function alterTopicConfig(
   image: MetadataImage,
   { topic, set, remove, validateOnly }: AlterTopicConfig,
   context: DecisionContext,
 ): Outcome<ResultOf<AlterTopicConfig>> {
-  const { topicId, config: before } = existingTopic(image, topic);
-  const config = alterConfig(before, set, remove, clusterDefaults(image, context.defaults));
+  const { topicId, config: before, partitions } = existingTopic(image, topic);
+  const altered = alterConfig(before, set, remove, clusterDefaults(image, context.defaults));
+  const config = withQueueFormat(before, altered, partitions.length);
   if (validateOnly === true || isSame(before, config)) return { records: [], result: { config } };
   const isInTopic = ({ topicId: id }: MetadataPartition): boolean => id === topicId;
   return {

@@ -13,7 +13,7 @@ import { Eligibility } from './election.ts';
 import { existingTopic, type MetadataImage, type MetadataPartition } from './image.ts';
 import { spreadReplicas, withFreeSpace } from './placement.ts';
 import type { PartitionRecord } from './records.ts';
-import { clusterDefaults, parseConfig } from './topic-config.ts';
+import { clusterDefaults, parseConfig, requireOnePartition, withQueueFormat } from './topic-config.ts';
 import { checkNewTopicName } from './topic-name.ts';
 
 type Assignments = readonly (readonly number[])[];
@@ -41,10 +41,11 @@ export function createTopic(
   const { name, validateOnly } = command;
   checkNewTopicName(name);
   if (image.topic(name) !== undefined) throw topicExistsError(name);
-  const config = parseConfig(command.config, clusterDefaults(image, context.defaults));
+  const given = parseConfig(command.config, clusterDefaults(image, context.defaults));
   const eligibility = new Eligibility(image, context);
   const placement = placementOf(image, command, eligibility);
   const { assignments } = placement;
+  const config = withQueueFormat({}, given, assignments.length);
   checkPartitionIds(image, assignments.length);
   const topicId = context.newUuid();
   const partitions = partitionRecords(image, topicId, 0, placement, eligibility);
@@ -64,9 +65,10 @@ export function createPartitions(
   { topic: name, count, assignments: given, validateOnly }: CreatePartitions,
   context: DecisionContext,
 ): Outcome<ResultOf<CreatePartitions>> {
-  const { topicId, partitions } = existingTopic(image, name);
+  const { topicId, partitions, config } = existingTopic(image, name);
   const before = partitions.length;
   checkPartitions(count);
+  if (config['cleanup.policy'] === 'queue') requireOnePartition(count);
   if (count <= before) {
     throw new TidemarkError(
       'INVALID_PARTITIONS',

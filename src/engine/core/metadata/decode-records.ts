@@ -135,6 +135,8 @@ function recordOf(where: string, n: number, value: unknown): MetadataRecord {
       throw newerVersionError(where, `record ${n} (${type}) has a field ${show(name)}`);
     }
   }
+  // This property of earlier versions is no longer known.
+  if (isObject(value.config)) delete value.config['queue.paused'];
   const record: Record<string, unknown> = { type };
   for (const name of Object.keys(fields)) {
     const field = value[name];

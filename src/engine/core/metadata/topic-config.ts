@@ -1,5 +1,6 @@
 import {
   type PropertyName,
+  QUEUE_FORMAT,
   type TopicConfig,
   type TopicConfigInput,
   topicConfig,
@@ -45,6 +46,26 @@ export function parseConfig(given: Overrides | undefined, base: TopicConfig): Co
   const accepted: ConfigValues = checked(given, base);
   const names = Object.keys(given ?? {}).filter((name) => given?.[name] !== undefined);
   return sortedConfig(Object.fromEntries(names.map((name) => [name, accepted[name]])));
+}
+
+/**
+ * Returns the overrides of a topic with the format of its queue. A queue keeps its format, whatever a change
+ * says, and a new one gets this version's. Throws if a queue would have several partitions.
+ */
+export function withQueueFormat(before: ConfigValues, after: ConfigValues, partitions: number): ConfigValues {
+  const { 'queue.format': _, ...others } = after;
+  if (after['cleanup.policy'] !== 'queue') return others;
+  const isNew = before['cleanup.policy'] !== 'queue';
+  if (isNew) requireOnePartition(partitions);
+  return sortedConfig({ ...others, 'queue.format': isNew ? QUEUE_FORMAT : (before['queue.format'] ?? 1) });
+}
+
+export function requireOnePartition(partitions: number): void {
+  if (partitions === 1) return;
+  throw new TidemarkError(
+    'INVALID_PARTITIONS',
+    `A queue has one partition, because its order, ids and limits hold for all its jobs; got ${partitions}. For more throughput, use several queues.`,
+  );
 }
 
 /** Returns the overrides after a change. Removing a property that is not set is allowed. */

@@ -13,7 +13,6 @@
 //
 // attributes:  bit 0-2 codec (0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd)   bit 3 timestamps are append times
 //              bit 4 transactional   bit 5 control batch   bit 6 delete horizon set
-//              bit 7 copies of jobs (Tidemark's own)
 //
 // All numbers are big-endian. These are free functions over (bytes, at), because a batch may lie anywhere in
 // a shared arena of up to 4 GiB. So `at` must never go through bit operations, which have 32 bits. There is
@@ -60,8 +59,6 @@ export const BatchAttribute = {
   CONTROL: 0x20,
   /** The base timestamp is the time until which the batch's tombstones are kept (KIP-534). */
   DELETE_HORIZON: 0x40,
-  /** The leader of a queue copied these jobs from older batches: see src/queue/README.md. */
-  JOB_COPIES: 0x80,
 } as const;
 
 export function readBaseOffset(bytes: Uint8Array, at: number): number {
@@ -120,10 +117,6 @@ export function codecOf(attributes: number): number {
 /** Control batches hold markers for brokers and clients. Users never see their records. */
 export function isControl(attributes: number): boolean {
   return (attributes & BatchAttribute.CONTROL) !== 0;
-}
-
-export function isJobCopies(attributes: number): boolean {
-  return (attributes & BatchAttribute.JOB_COPIES) !== 0;
 }
 
 export function readLastOffsetDelta(bytes: Uint8Array, at: number): number {
@@ -253,7 +246,7 @@ export function checkProducedBatch(
   const count = readRecordCount(bytes, at);
   if (count < 1 || count - 1 !== readLastOffsetDelta(bytes, at)) return BatchFault.COUNT_MISMATCH;
   const attributes = readAttributes(bytes, at);
-  if (isControl(attributes) || isJobCopies(attributes)) return BatchFault.CONTROL_FROM_CLIENT;
+  if (isControl(attributes)) return BatchFault.CONTROL_FROM_CLIENT;
   if (readProducerId(bytes, at) < 0) return isTransactional(attributes) ? BatchFault.PRODUCER_MISSING : 0;
   const sequenced = readBaseSequence(bytes, at) >= 0 && readProducerEpoch(bytes, at) >= 0;
   return sequenced ? 0 : BatchFault.SEQUENCE_MISSING;
@@ -342,7 +335,7 @@ const messages: Record<BatchFault, string> = {
   [BatchFault.UNKNOWN_CODEC]: 'The compression codec is unknown.',
   [BatchFault.COUNT_MISMATCH]:
     'The last offset delta must be the record count minus one, because producers number records without gaps.',
-  [BatchFault.CONTROL_FROM_CLIENT]: 'Clients may not write control records, nor copies of jobs.',
+  [BatchFault.CONTROL_FROM_CLIENT]: 'Clients may not write control records.',
   [BatchFault.SEQUENCE_MISSING]:
     'A batch with a producer id must carry a sequence number and a producer epoch.',
   [BatchFault.PRODUCER_MISSING]: 'A transactional batch must carry a producer id.',

@@ -15,7 +15,7 @@ import { authorize } from './required-permissions.ts';
 import { topicHandlers } from './topics.ts';
 
 /** The APIs whose responses contain records. */
-const SENDS_RECORDS: ReadonlySet<string> = new Set(['Fetch', 'ReceiveJobs']);
+const SENDS_RECORDS: ReadonlySet<string> = new Set(['Fetch', 'PollJobs', 'WatchJobs']);
 
 /** What the listener shares with the clients in this process. */
 export interface SharedServices extends Services {

@@ -316,9 +316,12 @@ export const requiredPermissions: { readonly [api: string]: readonly Check[] } =
   ],
   DescribeTopicPartitions: [topicPartitions],
   // These APIs exist only in Tidemark.
-  ReceiveJobs: [whole(READ_TOPIC, topicOf, ['partitions'])],
-  SettleJobs: [whole(READ_TOPIC, topicOf, ['partitions'])],
-  ListJobs: [whole(READ_TOPIC, topicOf, ['partitions'])],
+  SendJobs: [whole(WRITE_TOPIC, topicOf)],
+  AlterQueue: [whole(WRITE_TOPIC, topicOf), whole(READ_TOPIC, topicOf)],
+  ReadQueue: [whole(READ_TOPIC, topicOf)],
+  SettleJobs: [whole(READ_TOPIC, topicOf)],
+  PollJobs: [whole(READ_TOPIC, topicOf)],
+  WatchJobs: [whole(READ_TOPIC, topicOf)],
   RebalanceCluster: [whole(ALTER_CLUSTER)],
 };
 

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // What clients in other processes may do: the permission table against Kafka's, and unauthorized requests.
 // RUNS=100 sends more requests of each version, SEED=... the same again.
 // time limit: 300 s

@@ -1,0 +1,417 @@
+import { Backlog } from '../../../engine/client/backlog.ts';
+import { requireTopicName } from '../../../engine/client/common-errors.ts';
+import type { Session } from '../../../engine/client/session.ts';
+import { isQueue, QUEUE_FORMAT, type TopicConfigInput } from '../../../engine/common/config.ts';
+import { TidemarkError } from '../../../engine/common/errors.ts';
+import { DEFAULT_ADMIN_TIMEOUT_MS, MAX_QUEUE_REQUEST_BYTES } from '../../../engine/common/limits.ts';
+import { checkNewTopicName } from '../../../engine/core/metadata/topic-name.ts';
+import { nowMs } from '../../../engine/platform/clock.ts';
+import { newShortId } from '../../../engine/platform/random.ts';
+import type { JobWriter } from '../../../transactions/client/transaction.ts';
+import type {
+  BackendOptions,
+  Consumer,
+  ConsumerOptions,
+  EncodedJob,
+  EventListener,
+  QueueBackend,
+  StoredJob,
+  Subscription,
+} from '../../client/backend.ts';
+import type { JobError, QueueStats } from '../../client/types.ts';
+import { type Body, Decoder, Encoder, encodeBody, readBody, writeNewJob } from '../../core/codec.ts';
+import { isFinished, Part } from '../../core/job.ts';
+import { parseJobOptions } from '../../core/job-options.ts';
+import type { JobAction, JobChanges, JobFilter } from '../../core/job-queue.ts';
+import type { NewSchedule, Schedule } from '../../core/schedules.ts';
+import type { QueueSettings, SettingsInput } from '../../core/settings.ts';
+import {
+  alterQueue,
+  type Commands,
+  decodeJson,
+  encodeJson,
+  type JobSummary,
+  OPTIONS_HEADER,
+  type Queries,
+  readQueue,
+  type SequenceRange,
+  sendJobs,
+  TRACE_HEADER,
+} from '../../protocol/requests.ts';
+import { TidemarkConsumer } from './consumer.ts';
+import { Leader } from './leader.ts';
+import { parseContent, TidemarkSubscription } from './subscription.ts';
+
+/** The log is freed by whole segments, so they are small. What is removed leaves it within an hour. */
+const TOPIC_CONFIG = {
+  'cleanup.policy': 'queue',
+  'segment.bytes': 16 << 20,
+  'max.compaction.lag.ms': 3_600_000,
+} as const;
+/** How often to try to find or create the topic, if brokers fail meanwhile. */
+const MAX_OPEN_TRIES = 3;
+
+export interface TopicAdmin {
+  createTopic(name: string, options: { partitions: number; config: TopicConfigInput }): Promise<unknown>;
+}
+
+/** A change that waits for its turn. */
+interface Task {
+  readonly deadlineMs: number;
+  run(): Promise<unknown>;
+  resolve(result: unknown): void;
+  reject(error: unknown): void;
+}
+
+/**
+ * Keeps a queue in a topic of Tidemark's brokers. One change is in flight at a time, which keeps their order on
+ * any transport. Jobs that are sent meanwhile share the next request.
+ */
+export class TidemarkBackend implements QueueBackend {
+  readonly #session: Session;
+  readonly #admin: TopicAdmin;
+  readonly #topic: string;
+  readonly #options: BackendOptions;
+  readonly #leader: Leader;
+  readonly #client = newShortId();
+  #sequence = 0;
+  readonly #tasks = new Backlog<Task>();
+  #working: Promise<void> | undefined;
+  /** The last task, if it sends jobs and has not started. */
+  #batch: { readonly jobs: Encoder; readonly stored: Promise<void> } | undefined;
+  /** The id of the topic that was last checked and configured. */
+  #openedId: string | undefined;
+  #opening: Promise<void> | undefined;
+  readonly #reads = new Set<Promise<unknown>>();
+  readonly #consumers = new Set<TidemarkConsumer>();
+  readonly #subscriptions = new Set<TidemarkSubscription>();
+
+  constructor(session: Session, admin: TopicAdmin, topic: string, options: BackendOptions) {
+    requireTopicName(topic, 'queue');
+    checkNewTopicName(topic, 'queue');
+    if (!session.serves(sendJobs))
+      throw new TidemarkError(
+        'UNSUPPORTED',
+        `Cannot open the queue '${topic}': queues need Tidemark brokers of this version, and this server is not one. Use a producer and a consumer group instead.`,
+      );
+    this.#session = session;
+    this.#admin = admin;
+    this.#topic = topic;
+    this.#options = options;
+    this.#leader = new Leader(session, topic);
+  }
+
+  async ready(): Promise<void> {
+    await this.#ready();
+  }
+
+  send(jobs: readonly EncodedJob[]): Promise<void> {
+    const stored: Promise<void>[] = [];
+    for (const job of jobs) {
+      const body = encodeBody(job.body);
+      if (this.#batch === undefined || this.#batch.jobs.at + body.length > MAX_QUEUE_REQUEST_BYTES)
+        this.#startBatch();
+      const batch = this.#batch as { jobs: Encoder; stored: Promise<void> };
+      writeNewJob(batch.jobs, job, body);
+      if (stored.at(-1) !== batch.stored) stored.push(batch.stored);
+    }
+    return stored.length === 1 ? stored[0] : Promise.all(stored).then(() => undefined);
+  }
+
+  /** Writes the job as a record, which the leader turns into a job once the transaction is committed. */
+  async sendIn(writer: JobWriter, { id, key, options, delayMs, replaces, body }: EncodedJob): Promise<void> {
+    if (writer.session !== this.#session)
+      throw new TidemarkError(
+        'INVALID_ARGUMENT',
+        `The queue '${this.#topic}' and the producer of the transaction have different clients. Open both with the same cluster or client.`,
+      );
+    const { text: _, backoffBaseMs: baseMs, backoffMaxMs: maxMs, ...others } = options;
+    const all = {
+      ...others,
+      id,
+      delayMs,
+      backoff: { baseMs, maxMs },
+      ifExists: replaces ? 'replace' : 'ignore',
+    };
+    const headers = {
+      [OPTIONS_HEADER]: JSON.stringify(all),
+      ...(body.trace && { [TRACE_HEADER]: body.trace }),
+    };
+    const opening = this.#ready();
+    if (opening !== undefined) await opening;
+    await writer.sendEncoded(this.#topic, { key, value: body.value, headers, partition: 0 });
+  }
+
+  async get(id: string): Promise<StoredJob | undefined> {
+    const [{ jobs }, data] = await this.#query('get', { id });
+    return jobs.length === 0 ? undefined : decodeJob(jobs[0], data);
+  }
+
+  async list(filter: JobFilter, cursor: string | undefined, limit: number): Promise<StoredJob[]> {
+    const listed: StoredJob[] = [];
+    let after: number | undefined = Number(cursor ?? 0);
+    while (after !== undefined && listed.length < limit) {
+      const page: [Queries['list'][1], Decoder] = await this.#query('list', {
+        filter,
+        after,
+        limit: limit - listed.length,
+      });
+      for (const job of page[0].jobs) listed.push(decodeJob(job, page[1]));
+      after = page[0].last;
+    }
+    return listed;
+  }
+
+  async stats(): Promise<QueueStats> {
+    const [counts] = await this.#query('stats', {});
+    const processes = this.#session.metadata.processes?.();
+    return processes === undefined ? counts : { ...counts, processes };
+  }
+
+  change(action: JobAction, id: string, changes?: JobChanges): Promise<boolean> {
+    return this.#command('change', { action, id, changes });
+  }
+
+  async changeAll(action: JobAction, filter: JobFilter): Promise<number> {
+    let changed = 0;
+    let range: SequenceRange | undefined;
+    do {
+      const { count, next } = await this.#command('changeAll', { action, filter, range });
+      changed += count;
+      range = next;
+    } while (range !== undefined);
+    return changed;
+  }
+
+  async settings(): Promise<QueueSettings> {
+    return (await this.#query('settings', {}))[0];
+  }
+
+  async configure(settings: SettingsInput): Promise<void> {
+    await this.#command('configure', { settings });
+  }
+
+  async setPaused(isPaused: boolean): Promise<void> {
+    await this.#command('pause', { isPaused });
+  }
+
+  async schedule(schedule: NewSchedule): Promise<void> {
+    await this.#command('schedule', { schedule });
+  }
+
+  unschedule(name: string): Promise<boolean> {
+    return this.#command('unschedule', { name });
+  }
+
+  async schedules(): Promise<Schedule[]> {
+    const all: Schedule[] = [];
+    for (;;) {
+      const [page] = await this.#query('schedules', { after: all.at(-1)?.name ?? '' });
+      if (page.length === 0) return all;
+      all.push(...page);
+    }
+  }
+
+  consume(options: ConsumerOptions): Consumer {
+    this.#session.requireOpen();
+    const ready = async (isFirst: boolean): Promise<void> => {
+      // Listeners that are added right after the worker is started must not miss its first jobs.
+      await null;
+      if (isFirst) await this.#enqueue(async () => undefined);
+      await this.#ready(isFirst);
+    };
+    const consumer = new TidemarkConsumer(this.#leader, options, ready, () =>
+      this.#consumers.delete(consumer),
+    );
+    this.#consumers.add(consumer);
+    return consumer;
+  }
+
+  subscribe(listener: EventListener): Subscription {
+    const subscription = new TidemarkSubscription(this.#leader, listener, {
+      ready: (mayCreate) => this.#ready(mayCreate),
+      waitFor: (promise) => {
+        const settled = promise.catch(() => undefined);
+        this.#enqueue(() => settled).catch(() => undefined);
+      },
+      onWarning: this.#options.onWarning,
+    });
+    this.#subscriptions.add(subscription);
+    return subscription;
+  }
+
+  async close(): Promise<void> {
+    await Promise.all([this.#working, ...Array.from(this.#consumers, (consumer) => consumer.close(true))]);
+    await Promise.all(Array.from(this.#subscriptions, (subscription) => subscription.close()));
+    await Promise.allSettled(this.#reads);
+    this.#leader.close();
+  }
+
+  // Requests
+
+  #startBatch(): void {
+    const jobs = new Encoder();
+    const stored = this.#enqueue(async (deadlineMs) => {
+      if (this.#batch?.jobs === jobs) this.#batch = undefined;
+      const request = {
+        topic: this.#topic,
+        client: this.#client,
+        sequence: ++this.#sequence,
+        jobs: jobs.written,
+      };
+      await this.#leader.request(sendJobs, request, deadlineMs, this.#ready);
+    });
+    this.#batch = { jobs, stored };
+  }
+
+  #command<Type extends keyof Commands>(type: Type, fields: Commands[Type][0]): Promise<Commands[Type][1]> {
+    const command = encodeJson({ type, ...fields });
+    return this.#enqueue(async (deadlineMs) => {
+      const request = { topic: this.#topic, client: this.#client, sequence: ++this.#sequence, command };
+      return decodeJson((await this.#leader.request(alterQueue, request, deadlineMs, this.#ready)).result);
+    });
+  }
+
+  async #query<Type extends keyof Queries>(
+    type: Type,
+    fields: Queries[Type][0],
+    prepare: (() => Promise<void> | undefined) | undefined = this.#ready,
+  ): Promise<[Queries[Type][1], Decoder]> {
+    const request = { topic: this.#topic, query: encodeJson({ type, ...fields }) };
+    const read = this.#leader.request(readQueue, request, nowMs() + DEFAULT_ADMIN_TIMEOUT_MS, prepare);
+    this.#reads.add(read);
+    const { result, data } = await read.finally(() => this.#reads.delete(read));
+    return [decodeJson(result), new Decoder(data)];
+  }
+
+  #enqueue<T>(run: (deadlineMs: number) => Promise<T>): Promise<T> {
+    const deadlineMs = nowMs() + this.#session.deliveryTimeoutMs;
+    this.#batch = undefined;
+    this.#working ??= this.#work();
+    return new Promise((resolve, reject) =>
+      this.#tasks.push({
+        deadlineMs,
+        run: () => run(deadlineMs),
+        resolve: resolve as Task['resolve'],
+        reject,
+      }),
+    );
+  }
+
+  async #work(): Promise<void> {
+    let outage: unknown;
+    // Each turn first lets the callers go on, so that the jobs which they send next share a request.
+    for (await null; this.#tasks.length > 0; await null) {
+      const { deadlineMs, run, resolve, reject } = this.#tasks.shift();
+      try {
+        // Each overdue task would otherwise wait for a timeout of its own.
+        if (outage !== undefined && nowMs() >= deadlineMs && this.#tasks.length > 0) throw outage;
+        resolve(await run());
+        outage = undefined;
+      } catch (error) {
+        outage = this.#leader.mayPass(error) ? error : undefined;
+        reject(error);
+      }
+    }
+    this.#working = undefined;
+  }
+
+  // Opening
+
+  /** Returns undefined if the topic exists, and was checked and configured. It may have been created again. */
+  readonly #ready = (mayCreate = true): Promise<void> | undefined => {
+    const topic = this.#session.metadata.known(this.#topic);
+    if (topic !== undefined && topic.topicId === this.#openedId) return undefined;
+    if (topic === undefined && !mayCreate)
+      return this.#session.metadata.find(this.#topic).then((found) => found && this.#ready());
+    this.#opening ??= this.#open().finally(() => {
+      this.#opening = undefined;
+    });
+    return this.#opening;
+  };
+
+  async #open(): Promise<void> {
+    const { topicId, config, partitions } = await this.#findOrCreate();
+    const topic = this.#topic;
+    // The leader says what is wrong with the topic. Clients over TCP do not know its configuration.
+    if (!isQueue(config) || config['queue.format'] !== QUEUE_FORMAT || partitions.length > 1)
+      await this.#query('stats', {}, () => undefined).catch((error) => {
+        if (error.code !== 'TOPIC_AUTHORIZATION_FAILED') throw error;
+      });
+    const { settings, onSettingsChanged } = this.#options;
+    if (settings !== undefined) {
+      // This request does not take its turn with the others, so it has its own sequence.
+      const request = { topic, client: newShortId(), command: encodeJson({ type: 'configure', settings }) };
+      const { result } = await this.#leader.request(alterQueue, request, nowMs() + DEFAULT_ADMIN_TIMEOUT_MS);
+      const changes = decodeJson<Commands['configure'][1]>(result);
+      if (changes.length > 0) onSettingsChanged(changes);
+    }
+    this.#openedId = topicId;
+  }
+
+  async #findOrCreate() {
+    for (let tries = 1; ; tries++) {
+      try {
+        this.#session.requireOpen();
+        const found = await this.#session.metadata.find(this.#topic);
+        if (found !== undefined) return found;
+        await this.#admin.createTopic(this.#topic, { partitions: 1, config: TOPIC_CONFIG }).catch((error) => {
+          if (error.code !== 'TOPIC_ALREADY_EXISTS') throw error;
+        });
+        return await this.#session.topic(this.#topic);
+      } catch (error) {
+        if ((error as TidemarkError).code !== 'BROKER_FAILED' || tries === MAX_OPEN_TRIES) throw error;
+      }
+    }
+  }
+}
+
+/** Reads a job's body and parts from `data`. */
+function decodeJob(summary: JobSummary, data: Decoder): StoredJob {
+  const { id, key, state, sequence, time, startedAt, failures, stalls } = summary;
+  const { name, priority, attempts: maxAttempts } = parseJobOptions(summary.options);
+  const body = decodeBody(data.data());
+  const parts = new Map(summary.parts.map((part) => [part, data.data()]));
+  const numberOf = (part: string): number => Number(part.slice(Part.ERROR.length));
+  const errors = summary.parts
+    .filter((part) => part.startsWith(Part.ERROR))
+    .sort((one, other) => numberOf(one) - numberOf(other))
+    .map((part) => (parseContent(parts.get(part) ?? null) as JobError) ?? damaged('error', failures, time));
+  if (parts.get(Part.RESULT) === null) errors.push(damaged('result', failures + 1, time));
+  return {
+    id,
+    name,
+    key,
+    state,
+    value: body?.value,
+    priority,
+    attempts: failures + Number(state === 'running' || state === 'completed'),
+    maxAttempts,
+    stalls,
+    progress: parseContent(parts.get(Part.PROGRESS) ?? null),
+    result: parseContent(parts.get(Part.RESULT) ?? null),
+    errors,
+    times: {
+      sent: body?.sentAt ?? time,
+      ...(state === 'delayed' && { due: time }),
+      ...(startedAt !== undefined && { started: startedAt }),
+      ...(isFinished(state) && { finished: time }),
+    },
+    cursor: String(sequence),
+  };
+}
+
+/** Returns undefined if the body is damaged or was lost. */
+function decodeBody(bytes: Buffer | null): Body | undefined {
+  try {
+    const body = bytes === null ? undefined : readBody(new Decoder(bytes));
+    return body?.sentAt === 0 ? undefined : body;
+  } catch {
+    return undefined;
+  }
+}
+
+function damaged(what: string, attempt: number, time: number): JobError {
+  const message = `The stored ${what} is damaged: it does not match its checksum.`;
+  return { name: 'TidemarkError', code: 'CORRUPT_MESSAGE', message, attempt, time };
+}

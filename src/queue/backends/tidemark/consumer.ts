@@ -1,0 +1,405 @@
+import { TidemarkError } from '../../../engine/common/errors.ts';
+import { MAX_QUEUE_REQUEST_BYTES } from '../../../engine/common/limits.ts';
+import { nowMs, queueMicrotask, systemClock } from '../../../engine/platform/clock.ts';
+import { processName } from '../../../engine/platform/process-identity.ts';
+import { newShortId } from '../../../engine/platform/random.ts';
+import type { Message } from '../../../rpc/protocol/schema/types.ts';
+import type { Consumer, ConsumerOptions, Lease, LeaseListener } from '../../client/backend.ts';
+import { Decoder, Encoder } from '../../core/codec.ts';
+import { type JobOptions, parseJobOptions } from '../../core/job-options.ts';
+import type { LeaseLoss, Outcome } from '../../core/job-queue.ts';
+import {
+  decodeJson,
+  encodeJson,
+  type Join,
+  pollJobs,
+  type Report,
+  settleJobs,
+  writeReport,
+} from '../../protocol/requests.ts';
+import { Failures, type Leader } from './leader.ts';
+
+/** How long close() tries to store the last outcomes. */
+const CLOSE_TIMEOUT_MS = 10_000;
+const MAX_POLL_MS = 30_000;
+/** How long a job waits if this worker still runs a handler for it or its key, under a lease that it has lost. */
+const CONFLICT_DELAY_MS = 500;
+const NOTHING = new Uint8Array();
+
+type Response = Message<typeof pollJobs.response.fields>;
+
+interface PendingReport {
+  readonly lease: HeldLease;
+  report: Report<string>;
+  /** Whether it was last sent while the handler was still running. */
+  isRunning: boolean;
+  /** Resolves the promise of a progress report. */
+  onStored: (() => void) | undefined;
+}
+
+class HeldLease implements Lease {
+  readonly number: number;
+  readonly attempt: number;
+  readonly id: string;
+  readonly key: string | undefined;
+  readonly options: JobOptions;
+  readonly sentAt: number;
+  readonly trace: string | undefined;
+  readonly value: Buffer | null;
+  listener: LeaseListener | undefined = undefined;
+  /** Whether its handler was called and has not settled. */
+  isRunning = false;
+  isSettled = false;
+  /** Whether the leader was told to hold the job's key, and so waits to hear that the handler has settled. */
+  isOutlived = false;
+  loss: LeaseLoss | undefined = undefined;
+  /** The progress that has not been sent yet. Newer progress replaces it. */
+  unsent: { readonly pending: PendingReport; readonly stored: Promise<void> } | undefined = undefined;
+  readonly #report: (pending: PendingReport) => void;
+
+  constructor(decoder: Decoder, report: (pending: PendingReport) => void) {
+    this.number = decoder.number();
+    this.attempt = decoder.number();
+    this.id = decoder.text() as string;
+    this.key = decoder.text();
+    this.options = parseJobOptions(decoder.text() as string);
+    // The body is read in place. A malformed one must not affect the jobs after it.
+    const { end } = decoder;
+    const bodyEnd = decoder.number() + decoder.at;
+    decoder.end = bodyEnd;
+    try {
+      this.sentAt = decoder.number();
+      this.trace = decoder.text();
+      this.value = decoder.data();
+    } catch {
+      this.sentAt = 0;
+      this.value = Buffer.alloc(0);
+    }
+    decoder.at = bodyEnd;
+    decoder.end = end;
+    this.#report = report;
+  }
+
+  progress(progress: string): Promise<void> {
+    if (this.isSettled || this.loss !== undefined) return Promise.resolve();
+    const report = { type: 'progress', progress } as const;
+    if (this.unsent === undefined) {
+      const pending: PendingReport = { lease: this, report, isRunning: false, onStored: undefined };
+      const stored = new Promise<void>((resolve) => {
+        pending.onStored = resolve;
+      });
+      this.unsent = { pending, stored };
+      this.#report(pending);
+    }
+    this.unsent.pending.report = report;
+    return this.unsent.stored;
+  }
+
+  settle(outcome: Outcome<string>): void {
+    if (this.isSettled) return;
+    this.isSettled = true;
+    this.#report({ lease: this, report: outcome, isRunning: false, onStored: undefined });
+  }
+
+  /** Call this when the handler has settled. */
+  end(): void {
+    this.isRunning = false;
+    if (this.isOutlived)
+      this.#report({ lease: this, report: { type: 'released' }, isRunning: false, onStored: undefined });
+  }
+}
+
+/**
+ * A worker's side of the protocol. It has at most two requests in flight: SettleJobs reports outcomes and brings
+ * the next jobs, and PollJobs waits for jobs that become available later. After any failure it starts a new
+ * epoch, in which it first tells the leader what it holds. So nothing depends on a response that was lost.
+ */
+export class TidemarkConsumer implements Consumer {
+  readonly #leader: Leader;
+  readonly #options: ConsumerOptions;
+  /** Resolves when the worker may join a leader. */
+  readonly #ready: (isFirst: boolean) => Promise<void>;
+  readonly #onStopped: () => void;
+  readonly #failures: Failures;
+  readonly #id = newShortId();
+  /** The leases that the leader may still have for this worker. */
+  readonly #held = new Map<number, HeldLease>();
+  /** The leases that are lost, but whose handlers are still running. */
+  readonly #lost = new Set<HeldLease>();
+  #reports: PendingReport[] = [];
+  /** The reports of the SettleJobs in flight, and what waits for its response. */
+  #inFlight: { readonly reports: PendingReport[]; readonly after: (() => void)[] } | undefined;
+  #state: 'waiting' | 'joining' | 'joined' | 'stopped' = 'waiting';
+  #epoch = 0;
+  #isPaused = true;
+  #isFlushDue = false;
+  #busySlots = 0;
+  /** How many slots the leader has filled in this epoch, and how many it may fill. */
+  #filledSlots = 0;
+  #grantedSlots = 0;
+  #nextLease = 0;
+  /** When the latest request that has got a response was sent. The leases last at least from then. */
+  #renewedAtMs = 0;
+  /** 'idle' leaves once no handler is running, and 'now' even if one is. */
+  #leaving: 'no' | 'idle' | 'now' = 'no';
+  #onFlushed: (() => void)[] = [];
+
+  constructor(
+    leader: Leader,
+    options: ConsumerOptions,
+    ready: (isFirst: boolean) => Promise<void>,
+    onStopped: () => void,
+  ) {
+    this.#leader = leader;
+    this.#options = options;
+    this.#ready = ready;
+    this.#onStopped = onStopped;
+    this.#failures = new Failures(leader, 'process the jobs', options.onWarning);
+    leader.session.hold();
+    void this.#join();
+  }
+
+  setPaused(isPaused: boolean): void {
+    this.#isPaused = isPaused;
+    this.#flushSoon();
+  }
+
+  /** Handlers that are still running keep their keys, so the consumer goes on until they settle or `isFinal`. */
+  close(isFinal = false): Promise<void> {
+    this.#isPaused = true;
+    if (this.#leaving !== 'now') this.#leaving = isFinal ? 'now' : 'idle';
+    if (this.#state === 'waiting' && this.#held.size === 0) this.#stop();
+    if (this.#state === 'stopped') return Promise.resolve();
+    this.#flushSoon();
+    return new Promise((resolve) => {
+      const cancel = systemClock.scheduleKeepAlive(CLOSE_TIMEOUT_MS, () => this.#stop());
+      this.#onFlushed.push(cancel, resolve);
+    });
+  }
+
+  async #join(): Promise<void> {
+    const epoch = this.#epoch;
+    try {
+      if (this.#failures.count > 1) await this.#leader.backoff(this.#failures.count - 1);
+      if (epoch === this.#epoch) await this.#ready(this.#nextLease === 0 && this.#renewedAtMs === 0);
+    } catch (error) {
+      this.#onError(epoch, error as TidemarkError);
+    }
+    if (epoch !== this.#epoch) return;
+    this.#state = 'joining';
+    this.#flush();
+  }
+
+  /** Lets the handlers that settle together share a request. */
+  #flushSoon(): void {
+    if (this.#isFlushDue) return;
+    this.#isFlushDue = true;
+    queueMicrotask(this.#flush);
+  }
+
+  readonly #flush = (): void => {
+    this.#isFlushDue = false;
+    const isJoining = this.#state === 'joining';
+    if (this.#inFlight !== undefined || (!isJoining && this.#state !== 'joined')) return;
+    const slots = this.#isPaused ? -1 : this.#filledSlots + this.#options.concurrency - this.#busySlots;
+    const wantsToLeave = this.#leaving === 'now' || (this.#leaving === 'idle' && this.#busySlots === 0);
+    if (!isJoining && !wantsToLeave && this.#reports.length === 0 && slots === this.#grantedSlots) {
+      for (const onFlushed of this.#onFlushed.splice(0)) onFlushed();
+      return;
+    }
+    const join = isJoining ? this.#encodeJoin() : NOTHING;
+    const encoder = new Encoder();
+    let count = 0;
+    while (count < this.#reports.length && encoder.at < MAX_QUEUE_REQUEST_BYTES) {
+      const pending = this.#reports[count++];
+      const { lease, report } = pending;
+      pending.isRunning = lease.isRunning && report.type !== 'progress';
+      lease.isOutlived ||= pending.isRunning;
+      lease.unsent = undefined;
+      writeReport(encoder, lease.number, report, pending.isRunning);
+    }
+    this.#inFlight = { reports: this.#reports.splice(0, count), after: [] };
+    const hasMore = this.#reports.length > 0;
+    // A slot counts as free only once its outcome is sent, or the leader would see too many jobs running.
+    if (!hasMore || slots === -1) this.#grantedSlots = slots;
+    const isLeaving = wantsToLeave && !hasMore;
+    const [epoch, sentAtMs] = [this.#epoch, nowMs()];
+    const request = {
+      topic: this.#leader.topic,
+      worker: this.#id,
+      epoch,
+      join,
+      reports: encoder.written,
+      slots: this.#grantedSlots,
+      isLeaving,
+    };
+    this.#leader.attempt(settleJobs, request).then(
+      (response) => {
+        if (epoch === this.#epoch) this.#onSettled(response, sentAtMs, isLeaving);
+      },
+      (error) => this.#onError(epoch, error),
+    );
+  };
+
+  #encodeJoin(): Uint8Array {
+    const { leaseMs, batchSize } = this.#options;
+    const held = Array.from(this.#held.values(), ({ number, id }) => [number, id] as const);
+    return encodeJson({
+      process: processName(),
+      leaseMs,
+      batchSize,
+      nextLease: this.#nextLease,
+      held,
+    } satisfies Join);
+  }
+
+  #onSettled(response: Response, sentAtMs: number, hasLeft: boolean): void {
+    const { reports, after } = this.#inFlight as { reports: PendingReport[]; after: (() => void)[] };
+    const epoch = this.#epoch;
+    this.#inFlight = undefined;
+    this.#applyLosses(response.losses);
+    for (const { lease, report, isRunning, onStored } of reports) {
+      if (report.type === 'progress') onStored?.();
+      else if (!isRunning) this.#held.delete(lease.number);
+      if (report.type === 'completed' && (lease.loss ?? 'completed') === 'completed')
+        lease.listener?.onCompleted();
+    }
+    if (hasLeft) {
+      this.#stop();
+      return;
+    }
+    if (this.#state === 'joining') {
+      this.#state = 'joined';
+      void this.#poll(epoch);
+    }
+    this.#startJobs(response.jobs, sentAtMs);
+    for (const callback of after) callback();
+    this.#flushSoon();
+  }
+
+  async #poll(epoch: number): Promise<void> {
+    const maxWaitMs = Math.floor(Math.min(this.#options.leaseMs / 3, MAX_POLL_MS));
+    const request = { topic: this.#leader.topic, worker: this.#id, epoch, maxWaitMs };
+    try {
+      while (epoch === this.#epoch) {
+        const sentAtMs = nowMs();
+        const { jobs, losses } = await this.#leader.attempt(pollJobs, request, maxWaitMs);
+        if (epoch !== this.#epoch) return;
+        // A cancellation may have overtaken the response that brings its job.
+        if (losses.length > 0) this.#inFlight?.after.push(() => this.#applyLosses(losses));
+        this.#applyLosses(losses);
+        this.#startJobs(jobs, sentAtMs);
+      }
+    } catch (error) {
+      // The leader forgets a worker that leaves, so its poll may fail before the response to that arrives.
+      if (this.#leaving === 'no' || this.#inFlight === undefined)
+        this.#onError(epoch, error as TidemarkError);
+      else this.#inFlight.after.push(() => this.#onError(epoch, error as TidemarkError));
+    }
+  }
+
+  #startJobs(jobs: Uint8Array, sentAtMs: number): void {
+    const { batchSize, leaseMs } = this.#options;
+    this.#failures.reset();
+    this.#renewedAtMs = Math.max(this.#renewedAtMs, sentAtMs);
+    const decoder = new Decoder(jobs);
+    while (decoder.hasMore) {
+      // This thread may have been suspended or blocked for so long that other workers have these jobs by now.
+      if (nowMs() - this.#renewedAtMs >= leaseMs) {
+        this.#onError(
+          this.#epoch,
+          new TidemarkError('REQUEST_TIMED_OUT', 'The jobs came after their lease.'),
+        );
+        return;
+      }
+      const leases: HeldLease[] = [];
+      for (let count = 0; count < batchSize && decoder.hasMore; count++) {
+        const lease = new HeldLease(decoder, this.#addReport);
+        this.#held.set(lease.number, lease);
+        this.#nextLease = Math.max(this.#nextLease, lease.number + 1);
+        if (this.#isPaused) lease.settle({ type: 'released' });
+        else if (this.#conflicts(lease)) lease.settle({ type: 'postponed', delayMs: CONFLICT_DELAY_MS });
+        else leases.push(lease);
+      }
+      this.#filledSlots++;
+      if (leases.length > 0) this.#run(leases);
+    }
+  }
+
+  #run(leases: HeldLease[]): void {
+    this.#busySlots++;
+    for (const lease of leases) lease.isRunning = true;
+    this.#options.run(leases, () => {
+      this.#busySlots--;
+      for (const lease of leases) {
+        lease.end();
+        if (lease.loss !== undefined) this.#lost.delete(lease);
+      }
+      this.#flushSoon();
+    });
+  }
+
+  /** The leader does not know of handlers whose leases are lost, so it cannot hold their keys. */
+  #conflicts({ id, key }: HeldLease): boolean {
+    if (this.#lost.size === 0) return false;
+    return [...this.#lost].some((lost) => lost.id === id || (key !== undefined && lost.key === key));
+  }
+
+  readonly #addReport = (pending: PendingReport): void => {
+    if (this.#state === 'stopped') pending.onStored?.();
+    else this.#reports.push(pending);
+    this.#flushSoon();
+  };
+
+  #applyLosses(encoded: Uint8Array): void {
+    if (encoded.length === 0) return;
+    for (const [number, loss] of decodeJson<[number, LeaseLoss][]>(encoded)) {
+      const lease = this.#held.get(number);
+      if (lease === undefined || lease.loss !== undefined) continue;
+      lease.loss = loss;
+      if (!lease.isRunning) continue;
+      if (loss !== 'cancelled') this.#lost.add(lease);
+      const message = `The worker was silent for longer than leaseMs (${this.#options.leaseMs} ms), so the job is no longer its own.`;
+      lease.listener?.onAbort(
+        loss === 'cancelled'
+          ? new TidemarkError('JOB_CANCELLED', 'The job was cancelled.')
+          : new TidemarkError('JOB_STALLED', message),
+      );
+    }
+  }
+
+  #onError(epoch: number, error: TidemarkError): void {
+    if (epoch !== this.#epoch) return;
+    this.#endEpoch();
+    this.#state = 'waiting';
+    const isLasting = this.#failures.add(error);
+    const isFutile = this.#leaving !== 'no' && (this.#held.size === 0 || isLasting);
+    if (isFutile || !this.#leader.session.isOpen) this.#stop();
+    else void this.#join();
+  }
+
+  #endEpoch(): void {
+    this.#epoch++;
+    this.#reports = [...(this.#inFlight?.reports ?? []), ...this.#reports];
+    this.#inFlight = undefined;
+    this.#filledSlots = 0;
+    this.#grantedSlots = 0;
+  }
+
+  #stop(): void {
+    if (this.#state === 'stopped') return;
+    this.#state = 'stopped';
+    this.#endEpoch();
+    const unstored = this.#reports.filter(
+      ({ report }) => report.type !== 'released' && report.type !== 'progress',
+    );
+    if (unstored.length > 0) {
+      const message = `The worker of the queue '${this.#leader.topic}' has closed before it could store the outcomes of ${unstored.length} jobs. They will run again.`;
+      this.#options.onWarning(new TidemarkError('CLOSED', message));
+    }
+    for (const { onStored } of this.#reports.splice(0)) onStored?.();
+    for (const onFlushed of this.#onFlushed.splice(0)) onFlushed();
+    this.#leader.session.release();
+    this.#onStopped();
+  }
+}

@@ -1,0 +1,188 @@
+import {
+  deletedTopic,
+  leaderStopped,
+  notAuthorizedMessage,
+  requireLeader,
+} from '../../../engine/client/common-errors.ts';
+import type { Session, SessionListener } from '../../../engine/client/session.ts';
+import { responseError, TidemarkError } from '../../../engine/common/errors.ts';
+import { DEFAULT_REQUEST_TIMEOUT_MS } from '../../../engine/common/limits.ts';
+import type { PartitionInfo } from '../../../engine/common/types.ts';
+import { nowMs } from '../../../engine/platform/clock.ts';
+import type { RequestType } from '../../../engine/shared/client-requests.ts';
+
+/** A takeover or a failover takes less time than this, and needs no warning. */
+const QUIET_FAILURE_MS = 10_000;
+const MIN_ATTEMPT_MS = 1_000;
+
+export interface Response {
+  readonly errorCode: number;
+  readonly errorMessage: string | null;
+}
+
+/** Sends requests to the leader of a queue's partition, whichever broker that is. */
+export class Leader implements SessionListener {
+  readonly session: Session;
+  readonly topic: string;
+  /** Rejects the attempts in flight. A leader that was replaced may never respond to them. */
+  readonly #attempts = new Map<(error: TidemarkError) => void, number>();
+  readonly #backoffs = new Set<{ resume(): void }>();
+
+  constructor(session: Session, topic: string) {
+    this.session = session;
+    this.topic = topic;
+    session.listen(this);
+  }
+
+  get partition(): PartitionInfo | undefined {
+    return this.session.metadata.known(this.topic)?.partitions[0];
+  }
+
+  /** Sends a request once. Rejects if the response has an error. */
+  attempt<Q, A extends Response>(
+    api: RequestType<Q, A>,
+    request: Q,
+    waitMs = 0,
+    timeoutMs = DEFAULT_REQUEST_TIMEOUT_MS,
+  ): Promise<A> {
+    return new Promise((resolve, reject) => {
+      const { session, partition } = this;
+      session.requireOpen();
+      if (partition === undefined) throw deletedTopic(this.topic);
+      requireLeader(partition);
+      const link = session.link(partition.leader);
+      if (link === undefined) throw leaderStopped(partition);
+      this.#attempts.set(reject, partition.leader);
+      session.ref();
+      link.request(api, request, { timeoutMs: waitMs + timeoutMs }).then(
+        (response) => {
+          this.#attempts.delete(reject);
+          if (response.errorCode === 0) resolve(response);
+          else reject(this.#errorOf(api.name, response));
+        },
+        (error) => {
+          this.#attempts.delete(reject);
+          reject(error);
+        },
+      );
+    });
+  }
+
+  /**
+   * Repeats a request until it succeeds or the deadline has passed. `prepare` runs before each attempt. Gives up
+   * at once if a failed disk or a damaged log makes waiting pointless.
+   */
+  async request<Q, A extends Response>(
+    api: RequestType<Q, A>,
+    request: Q,
+    deadlineMs: number,
+    prepare?: () => Promise<void> | undefined,
+  ): Promise<A> {
+    this.session.hold();
+    try {
+      for (let failures = 1; ; failures++) {
+        try {
+          const preparing = prepare?.();
+          if (preparing !== undefined) await preparing;
+          const leftMs = Math.max(MIN_ATTEMPT_MS, deadlineMs - nowMs());
+          return await this.attempt(api, request, 0, Math.min(leftMs, DEFAULT_REQUEST_TIMEOUT_MS));
+        } catch (error) {
+          if (!this.mayPass(error) || nowMs() >= deadlineMs) throw error;
+        }
+        await this.backoff(failures);
+      }
+    } finally {
+      this.session.release();
+    }
+  }
+
+  /** Whether an error may go away without anyone's help. */
+  mayPass(error: unknown): boolean {
+    const isRetriable = error instanceof TidemarkError && error.retriable && error.code !== 'CORRUPT_MESSAGE';
+    return isRetriable && this.partition?.failure === undefined;
+  }
+
+  /** Waits before the next attempt, but only until the metadata changes. */
+  async backoff(failures: number): Promise<void> {
+    const { retries, metadata, isOpen } = this.session;
+    if (!isOpen) return;
+    await new Promise<void>((resolve) => {
+      const backoff = {
+        resume: (): void => {
+          retries.cancel(backoff);
+          this.#backoffs.delete(backoff);
+          resolve();
+        },
+      };
+      this.#backoffs.add(backoff);
+      retries.waitAfter(failures, backoff);
+      metadata.refresh?.().catch(() => undefined);
+    });
+  }
+
+  topicsChanged(): void {
+    const leader = this.partition?.leader;
+    for (const [reject, broker] of this.#attempts)
+      if (broker !== leader)
+        reject(new TidemarkError('NOT_LEADER_OR_FOLLOWER', 'The queue has another leader.'));
+    for (const backoff of this.#backoffs) backoff.resume();
+  }
+
+  tick(): void {}
+
+  ended(): void {}
+
+  close(): void {
+    this.session.unlisten(this);
+  }
+
+  #errorOf(api: string, { errorCode, errorMessage }: Response): TidemarkError {
+    const code = responseError(errorCode);
+    if (code !== 'TOPIC_AUTHORIZATION_FAILED')
+      return new TidemarkError(code, errorMessage ?? `The queue '${this.topic}' cannot be used: ${code}.`);
+    const message = notAuthorizedMessage(
+      api === 'SendJobs' || api === 'AlterQueue' ? 'write' : 'read',
+      this.topic,
+    );
+    const more = api === 'AlterQueue' ? " Changing a queue or its jobs also needs 'read'." : '';
+    return new TidemarkError(code, message + more);
+  }
+}
+
+/** Counts the failures of a loop that never gives up, and warns once of each kind that lasts. */
+export class Failures {
+  count = 0;
+  readonly #leader: Leader;
+  readonly #what: string;
+  readonly #warn: (error: TidemarkError) => void;
+  readonly #warned = new Set<string>();
+  #sinceMs = 0;
+
+  /** `what` completes the sentence "This process cannot …". */
+  constructor(leader: Leader, what: string, warn: (error: TidemarkError) => void) {
+    this.#leader = leader;
+    this.#what = what;
+    this.#warn = warn;
+  }
+
+  /** Returns whether the failure is a lasting one. */
+  add(cause: TidemarkError): boolean {
+    if (this.count++ === 0) this.#sinceMs = nowMs();
+    const mayPass = this.#leader.mayPass(cause) || cause.code === 'UNKNOWN_MEMBER_ID';
+    if (mayPass && nowMs() - this.#sinceMs < QUIET_FAILURE_MS) return false;
+    if (this.#warned.has(cause.code) || !this.#leader.session.isOpen) return true;
+    this.#warned.add(cause.code);
+    const message = `This process cannot ${this.#what} of the queue '${this.#leader.topic}', and keeps trying. ${cause.message}`;
+    this.#warn(
+      new TidemarkError(cause instanceof TidemarkError ? cause.code : 'UNKNOWN_SERVER_ERROR', message, {
+        cause,
+      }),
+    );
+    return true;
+  }
+
+  reset(): void {
+    if (this.count > 0) this.#warned.clear();
+    this.count = 0;
+  }
+}

@@ -1,0 +1,181 @@
+import { TidemarkError } from '../../../engine/common/errors.ts';
+import { systemClock } from '../../../engine/platform/clock.ts';
+import { newShortId } from '../../../engine/platform/random.ts';
+import type { EventListener, Subscription } from '../../client/backend.ts';
+import { Decoder } from '../../core/codec.ts';
+import { EVENT_TYPES, type EventType } from '../../core/job.ts';
+import { watchJobs } from '../../protocol/requests.ts';
+import { Failures, type Leader } from './leader.ts';
+
+const POLL_MS = 30_000;
+/** Over TCP, a request may overtake the poll that it is to end, so it is repeated at this interval. */
+const INTERRUPT_INTERVAL_MS = 50;
+const UNKNOWN_OFFSET = -1;
+
+export interface SubscriptionHost {
+  /** Resolves when the queue exists. */
+  ready(mayCreate: boolean): Promise<void> | undefined;
+  /** Makes the backend's later calls wait for this promise. */
+  waitFor(promise: Promise<void>): void;
+  onWarning(error: TidemarkError): void;
+}
+
+interface Waiter {
+  resolve(): void;
+  reject(error: unknown): void;
+}
+
+/** Follows a queue's log for events, from its end at the time when the first type is chosen. */
+export class TidemarkSubscription implements Subscription {
+  readonly #leader: Leader;
+  readonly #listener: EventListener;
+  readonly #host: SubscriptionHost;
+  readonly #failures: Failures;
+  readonly #id = newShortId();
+  /** One bit for each of EVENT_TYPES. */
+  #types = 0;
+  #isClosed = false;
+  #offset = UNKNOWN_OFFSET;
+  #topicId: string | undefined;
+  #loop: Promise<void> | undefined;
+  /** Ends the poll in flight. */
+  #interrupt: (() => void) | undefined;
+  /** Resolves once the current types are in effect. */
+  #inEffect: Promise<void> = Promise.resolve();
+  /** The callers that wait for a request that has not been sent yet. That request does not wait for events. */
+  #waiters: Waiter[] = [];
+
+  constructor(leader: Leader, listener: EventListener, host: SubscriptionHost) {
+    this.#leader = leader;
+    this.#listener = listener;
+    this.#host = host;
+    this.#failures = new Failures(leader, 'receive the events', host.onWarning);
+  }
+
+  setTypes(types: readonly EventType[]): Promise<void> {
+    if (this.#isClosed) return Promise.resolve();
+    const before = this.#types;
+    this.#types = types.reduce((bits, type) => bits | (1 << EVENT_TYPES.indexOf(type)), 0);
+    if (this.#types === 0) this.#interrupt?.();
+    else if ((this.#types & ~before) !== 0) {
+      this.#inEffect = this.catchUp();
+      this.#host.waitFor(this.#inEffect);
+    }
+    return this.#inEffect;
+  }
+
+  catchUp(): Promise<void> {
+    const caughtUp = new Promise<void>((resolve, reject) => this.#waiters.push({ resolve, reject }));
+    this.#interrupt?.();
+    this.#loop ??= this.#follow();
+    return caughtUp;
+  }
+
+  /** Delivers the events so far, unless the leader cannot be reached. */
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    if (this.#types !== 0) await this.catchUp().catch(() => undefined);
+    this.#types = 0;
+    this.#interrupt?.();
+    await this.#loop;
+  }
+
+  async #follow(): Promise<void> {
+    const { session } = this.#leader;
+    session.hold();
+    // The caller stores this function's promise first.
+    await null;
+    while (this.#waiters.length > 0 || (this.#types !== 0 && !this.#isClosed && session.isOpen)) {
+      const waiters = this.#waiters.splice(0);
+      try {
+        await this.#host.ready(this.#topicId === undefined);
+        if (waiters.length === 0)
+          await this.#fetch(this.#waiters.length > 0 || this.#types === 0 ? 0 : POLL_MS);
+        else await this.#fetchAll();
+        this.#failures.reset();
+        for (const { resolve } of waiters) resolve();
+      } catch (error) {
+        await this.#onError(error as TidemarkError, waiters);
+      }
+    }
+    if (!session.isOpen) this.#listener.onGap();
+    this.#offset = UNKNOWN_OFFSET;
+    this.#topicId = undefined;
+    this.#loop = undefined;
+    session.release();
+  }
+
+  async #onError(error: TidemarkError, waiters: readonly Waiter[]): Promise<void> {
+    if (error.code === 'OFFSET_OUT_OF_RANGE') {
+      const message = `This process has missed events of the queue '${this.#leader.topic}', because it was blocked or disconnected for too long.`;
+      this.#host.onWarning(new TidemarkError(error.code, message));
+      this.#offset = await this.#end().catch(() => UNKNOWN_OFFSET);
+      this.#listener.onGap();
+    } else if (this.#isClosed || this.#failures.add(error)) {
+      for (const { reject } of waiters) reject(error);
+      this.#inEffect = Promise.resolve();
+      // The queue may be gone for good, which only a call that waits for a result can tell its caller.
+      this.#listener.onGap();
+      if (!this.#isClosed) await this.#leader.backoff(this.#failures.count);
+      return;
+    } else await this.#leader.backoff(this.#failures.count);
+    this.#waiters.push(...waiters);
+  }
+
+  async #fetchAll(): Promise<void> {
+    const end = await this.#end();
+    if (this.#offset === UNKNOWN_OFFSET) this.#offset = end;
+    while (this.#offset < end) await this.#fetch(0);
+  }
+
+  /** Returns the end of the log. This request also ends the watcher's poll. */
+  async #end(): Promise<number> {
+    const request = { topic: this.#leader.topic, watcher: this.#id, offset: UNKNOWN_OFFSET };
+    this.#checkTopic();
+    return (await this.#leader.attempt(watchJobs, request)).offset;
+  }
+
+  /** A queue that was created again is followed from its start. */
+  #checkTopic(): void {
+    const topicId = this.#leader.session.topicId(this.#leader.topic) ?? this.#topicId;
+    if (this.#topicId !== undefined && topicId !== this.#topicId) {
+      this.#offset = 0;
+      this.#listener.onGap();
+    }
+    this.#topicId = topicId;
+  }
+
+  async #fetch(maxWaitMs: number): Promise<void> {
+    const { topic } = this.#leader;
+    this.#checkTopic();
+    const request = { topic, watcher: this.#id, offset: this.#offset, types: this.#types, maxWaitMs };
+    let cancelRepeat = (): void => undefined;
+    const interrupt = (): void => {
+      this.#interrupt = undefined;
+      this.#leader.attempt(watchJobs, { ...request, offset: UNKNOWN_OFFSET }).catch(() => undefined);
+      cancelRepeat = systemClock.schedule(INTERRUPT_INTERVAL_MS, interrupt);
+    };
+    if (maxWaitMs > 0) this.#interrupt = interrupt;
+    try {
+      const { offset, events } = await this.#leader.attempt(watchJobs, request, maxWaitMs);
+      this.#interrupt = undefined;
+      this.#offset = offset;
+      for (const decoder = new Decoder(events); decoder.hasMore; ) {
+        const [type, id] = [EVENT_TYPES[decoder.number()], decoder.text() as string];
+        this.#listener.onEvent(type, id, parseContent(decoder.data()));
+      }
+    } finally {
+      this.#interrupt = undefined;
+      cancelRepeat();
+    }
+  }
+}
+
+/** Returns undefined if there is no content, or if another client has stored something that is not JSON. */
+export function parseContent(content: Buffer | null): unknown {
+  try {
+    return content === null || content.length === 0 ? undefined : JSON.parse(content.toString());
+  } catch {
+    return undefined;
+  }
+}

@@ -1,0 +1,242 @@
+import { argumentError, requireInteger, TidemarkError } from '../../engine/common/errors.ts';
+import {
+  MAX_JOB_ERROR_BYTES,
+  MAX_JOB_PROGRESS_BYTES,
+  MAX_JOB_RESULT_BYTES,
+  MAX_JOB_TIMEOUT_MS,
+  MAX_JOBS_PER_WORKER,
+  MAX_QUEUE_RESPONSE_BYTES,
+  MIN_JOB_LEASE_MS,
+} from '../../engine/common/limits.ts';
+import type { RequestClient } from '../../rpc/broker/context.ts';
+import type { Message } from '../../rpc/protocol/schema/types.ts';
+import { Encoder } from '../core/codec.ts';
+import { requireName } from '../core/job-options.ts';
+import type { JobQueue, LeaseLoss } from '../core/job-queue.ts';
+import type { Worker } from '../core/workers.ts';
+import { NO_CONTENT } from '../protocol/entries.ts';
+import {
+  decodeJson,
+  encodeJson,
+  type Join,
+  type pollJobs,
+  type ReadReport,
+  readReports,
+  type settleJobs,
+} from '../protocol/requests.ts';
+import type { QueueLog } from './queue-log.ts';
+
+/** How long a worker may take to come back after its connection has closed. */
+const RECONNECT_MS = 5_000;
+/** An allowance for a job's fields in a response. */
+const JOB_FIELD_BYTES = 64;
+const MAX_REPORT_BYTES: Readonly<Record<string, number>> = {
+  completed: MAX_JOB_RESULT_BYTES,
+  progress: MAX_JOB_PROGRESS_BYTES,
+};
+
+export interface Leased {
+  readonly jobs: Uint8Array;
+  readonly losses: Uint8Array;
+}
+
+type SettleRequest = Message<typeof settleJobs.request.fields>;
+type PollRequest = Message<typeof pollJobs.request.fields>;
+
+/** What a leader knows of one epoch of a worker. It is not stored: a worker joins each new leader. */
+interface Connection {
+  readonly worker: Worker;
+  readonly epoch: number;
+  readonly batchSize: number;
+  /** How many slots may be filled, and how many were. */
+  slots: number;
+  filled: number;
+}
+
+interface Poll {
+  readonly deadlineMs: number;
+  readonly end: (leased: Leased | TidemarkError) => void;
+}
+
+const NOTHING: Leased = { jobs: NO_CONTENT, losses: NO_CONTENT };
+
+/** Serves the workers of a queue: applies their reports, and fills their free slots. */
+export class Dispatcher {
+  readonly #queue: JobQueue;
+  readonly #log: QueueLog;
+  readonly #connections = new WeakMap<Worker, Connection>();
+  /** The polls that wait, the oldest first, so that idle workers take turns. */
+  readonly #polls = new Map<Connection, Poll>();
+  readonly #onDisconnect: () => void;
+
+  /** `onDisconnect` is called when a lease has become shorter without any request. */
+  constructor(queue: JobQueue, log: QueueLog, onDisconnect: () => void) {
+    this.#onDisconnect = onDisconnect;
+    this.#queue = queue;
+    this.#log = log;
+  }
+
+  /** When the first poll times out. */
+  get dueMs(): number {
+    let dueMs = Number.POSITIVE_INFINITY;
+    for (const { deadlineMs } of this.#polls.values()) dueMs = Math.min(dueMs, deadlineMs);
+    return dueMs;
+  }
+
+  settle(request: SettleRequest, client: RequestClient, nowMs: number): Leased {
+    const queue = this.#queue;
+    const reports = parsed(() => checkReports(request.reports));
+    let losses = new Map<number, LeaseLoss>();
+    if (request.join.length > 0) losses = this.#join(request, client);
+    const connection = this.#connectionOf(request, nowMs);
+    const { worker } = connection;
+    for (const { lease, report, isRunning } of reports) {
+      const isAccepted =
+        report.type === 'progress'
+          ? queue.progress(worker, lease, report.progress)
+          : queue.settle(worker, lease, report, isRunning);
+      if (!isAccepted && !losses.has(lease)) losses.set(lease, 'cancelled');
+      this.#log.split();
+    }
+    worker.isActive = request.slots >= 0 && !request.isLeaving;
+    connection.slots = request.slots;
+    if (request.isLeaving) {
+      this.#polls.get(connection)?.end(NOTHING);
+      queue.leave(worker);
+    }
+    return { jobs: this.#take(connection), losses: losses.size === 0 ? NO_CONTENT : encodeJson([...losses]) };
+  }
+
+  /** Makes a poll wait. `dispatch` ends it. */
+  poll(request: PollRequest, { waits }: RequestClient, nowMs: number, respond: Poll['end']): void {
+    const connection = this.#connectionOf(request, nowMs);
+    const { worker } = connection;
+    const forget = (): void => {
+      this.#polls.delete(connection);
+      waits.delete(onDisconnect);
+    };
+    const onDisconnect = (): void => {
+      forget();
+      this.#queue.workers.expireAt(worker, Math.min(worker.untilMs, this.#log.nowMs() + RECONNECT_MS));
+      this.#onDisconnect();
+    };
+    this.#polls.get(connection)?.end(NOTHING);
+    waits.add(onDisconnect);
+    this.#polls.set(connection, {
+      deadlineMs: nowMs + request.maxWaitMs,
+      end: (leased) => {
+        forget();
+        respond(leased);
+      },
+    });
+  }
+
+  /** Ends the polls that have jobs, cancellations or a timeout to report. */
+  dispatch(nowMs: number): void {
+    const queue = this.#queue;
+    for (const [connection, { deadlineMs, end }] of this.#polls) {
+      const { worker } = connection;
+      if (queue.workers.get(worker.identity.id) !== worker) {
+        end(unknownWorker());
+        continue;
+      }
+      const jobs = this.#take(connection);
+      if (jobs.length === 0 && worker.cancelled.length === 0 && deadlineMs > nowMs) continue;
+      const losses = worker.cancelled.splice(0).map((lease) => [lease, 'cancelled']);
+      end({ jobs, losses: losses.length === 0 ? NO_CONTENT : encodeJson(losses) });
+    }
+  }
+
+  close(error: TidemarkError): void {
+    for (const { end } of this.#polls.values()) end(error);
+  }
+
+  #join(request: SettleRequest, { clientHost }: RequestClient): Map<number, LeaseLoss> {
+    const { epoch } = request;
+    const { process, leaseMs, batchSize, nextLease, held } = parsed(() => checkJoin(request.join));
+    const id = requireName('The id of a worker', request.worker);
+    const known = this.#queue.workers.get(id);
+    const before = known && this.#connections.get(known);
+    if (before !== undefined && before.epoch >= epoch) throw unknownWorker();
+    if (before !== undefined) this.#polls.get(before)?.end(NOTHING);
+    const { worker, losses } = this.#queue.join(
+      { id, process, client: clientHost, leaseMs },
+      nextLease,
+      held,
+    );
+    this.#connections.set(worker, { worker, epoch, batchSize, slots: 0, filled: 0 });
+    return losses;
+  }
+
+  /** Finds the connection of a request, and renews its leases. */
+  #connectionOf({ worker: id, epoch }: SettleRequest | PollRequest, nowMs: number): Connection {
+    const worker = this.#queue.workers.get(id);
+    const connection = worker && this.#connections.get(worker);
+    if (worker === undefined || connection?.epoch !== epoch) throw unknownWorker();
+    worker.untilMs = nowMs + worker.identity.leaseMs;
+    return connection;
+  }
+
+  /** Leases jobs for the free slots of a worker, and returns them encoded. */
+  #take(connection: Connection): Uint8Array {
+    const queue = this.#queue;
+    const { worker, batchSize } = connection;
+    const free = (connection.slots - connection.filled) * batchSize;
+    const max = Math.min(free, MAX_JOBS_PER_WORKER - worker.leases.size);
+    if (max <= 0 || !queue.hasNext) return NO_CONTENT;
+    const out = new Encoder(Math.min(max, 64) * 256);
+    let taken = 0;
+    for (
+      let job = queue.next(worker);
+      job !== undefined;
+      job = taken < max ? queue.next(worker) : undefined
+    ) {
+      if (taken > 0 && out.at + job.bytes + JOB_FIELD_BYTES > MAX_QUEUE_RESPONSE_BYTES) break;
+      const body = this.#log.read(job);
+      if (body === undefined) queue.rejectDamaged(job);
+      else {
+        out.number(worker.nextLease).number((job.history?.failures ?? 0) + 1);
+        out.data(job.id).data(job.key).data(job.options.text).data(body);
+        queue.start(job, worker);
+        taken++;
+      }
+      this.#log.split();
+    }
+    connection.filled += Math.ceil(taken / batchSize);
+    return out.written;
+  }
+}
+
+function unknownWorker(): TidemarkError {
+  return new TidemarkError('UNKNOWN_MEMBER_ID', "The worker has to join the queue's leader again.");
+}
+
+/** Runs a function that only decodes a request, and turns whatever it throws into an error for the client. */
+export function parsed<T>(decode: () => T): T {
+  try {
+    return decode();
+  } catch (cause) {
+    if (cause instanceof TidemarkError) throw cause;
+    throw new TidemarkError('INVALID_ARGUMENT', 'The request is malformed.', { cause });
+  }
+}
+
+function checkReports(encoded: Uint8Array): ReadReport[] {
+  const reports = readReports(encoded);
+  for (const { report, bytes } of reports)
+    if (bytes > (MAX_REPORT_BYTES[report.type] ?? MAX_JOB_ERROR_BYTES))
+      throw argumentError(`A report of the type '${report.type}' has too many bytes`, bytes);
+  return reports;
+}
+
+function checkJoin(encoded: Uint8Array) {
+  const { process, leaseMs, batchSize, nextLease, held } = decodeJson<Join>(encoded);
+  requireInteger('The number of leases', held.length, 0, MAX_JOBS_PER_WORKER);
+  return {
+    process: requireName('process', process),
+    leaseMs: requireInteger('leaseMs', leaseMs, MIN_JOB_LEASE_MS, MAX_JOB_TIMEOUT_MS),
+    batchSize: requireInteger('size', batchSize, 1, MAX_JOBS_PER_WORKER),
+    nextLease: requireInteger('nextLease', nextLease, 0, 2 ** 50),
+    held: new Map(held),
+  };
+}

@@ -1,0 +1,398 @@
+import type { BrokerHost } from '../../engine/broker/broker-host.ts';
+import { readVerified } from '../../engine/broker/storage/corrupt-segments.ts';
+import { DEFAULT_REQUEST_TIMEOUT_MS } from '../../engine/common/limits.ts';
+import { sinceEpochMs, wallTime } from '../../engine/common/wall-time.ts';
+import type { Replica } from '../../engine/core/replication/replica.ts';
+import {
+  batchBytes,
+  copyBytes,
+  matchesCrc,
+  nextOffset,
+  readBaseOffset,
+} from '../../engine/log/batch/record-batch.ts';
+import {
+  type EventType,
+  Job,
+  type Journal,
+  type Location,
+  type StoredPart,
+  type StoredRecord,
+} from '../core/job.ts';
+import { DEFAULT_JOB_OPTIONS, parseJobOptions } from '../core/job-options.ts';
+import { EntryReader, EntryWriter, hasEntries, NO_CONTENT } from '../protocol/entries.ts';
+
+/** Reading one job reads its whole batch, so batches are split at this size where atomicity allows it. */
+const SPLIT_BYTES = 64 << 10;
+/** How much is read at a time. Other partitions get their turn in between. */
+export const SLICE_BYTES = 1 << 20;
+
+export type LogHost = Pick<
+  BrokerHost,
+  'steadyClock' | 'appendOwn' | 'flush' | 'handleReadError' | 'deleteRecords'
+>;
+type BatchVisitor = (bytes: Uint8Array, at: number) => void;
+
+interface LocatedRecord extends StoredRecord, Location {}
+
+/**
+ * A queue's journal in its partition. It knows which entries are still needed, and frees the start of the log
+ * by copying those to the end. Any method may throw an error of the disk, after which the queue must be loaded
+ * again.
+ */
+export class QueueLog implements Journal {
+  /** The replay fills this map, and then JobQueue owns it. */
+  readonly jobs = new Map<string, Job>();
+  readonly records = new Map<string, LocatedRecord>();
+  /** The offset after the batches that were written or scanned. Those of producers follow. */
+  scannedTo: number;
+  readonly #host: LogHost;
+  readonly #replica: Replica;
+  readonly #epoch: number;
+  /** The queue's clock starts at this time of the broker's, because small integers need no allocation. */
+  readonly #originMs: number;
+  readonly #writer = new EntryWriter();
+  /** The last batch that was read, because the next job is usually in it too. */
+  #cached: EntryReader | undefined;
+  #cache = NO_CONTENT;
+  /** Nothing before this offset is needed any more. */
+  #cleanedTo: number;
+  /** The size of the batches from `cleanedTo` on, and that of the entries in them that are needed. */
+  #bytes = 0;
+  #liveBytes = 0;
+  /** Cleaning goes on up to this offset, unless it has freed enough before. */
+  #reclaimTo = 0;
+  /** When the oldest removal that is still in the log took place. */
+  #removedAtMs = Number.POSITIVE_INFINITY;
+  /** Everything before this offset has to go, because a removal there is overdue. */
+  #purgeTo = 0;
+  /** The purge that is under way, if any. The segment in which the first one ends needs a second. */
+  #purge: 'none' | 'first' | 'second' = 'none';
+  #isDeleting = false;
+  /** The last conversion of a time of writing. */
+  #written = { at: -1, ms: 0 };
+
+  constructor(host: LogHost, replica: Replica) {
+    this.#host = host;
+    this.#replica = replica;
+    this.#epoch = replica.info.epoch;
+    this.#originMs = host.steadyClock.nowMs();
+    this.scannedTo = replica.log.logStart;
+    this.#cleanedTo = replica.log.logStart;
+  }
+
+  /** False once another broker may lead the partition, or its disk has failed. */
+  get isCurrent(): boolean {
+    return this.#replica.leadsIn(this.#epoch);
+  }
+
+  nowMs(): number {
+    return this.#host.steadyClock.nowMs() - this.#originMs;
+  }
+
+  /** Converts a time on the queue's clock to milliseconds since 1970. */
+  toWall(ms: number): number {
+    return sinceEpochMs(this.#host.steadyClock.toWall(ms + this.#originMs));
+  }
+
+  // The journal
+
+  add(job: Job, body: Uint8Array, crc?: number): void {
+    const writer = this.#open();
+    writer.job(job, undefined, undefined, body, crc);
+    this.#locate(job, writer.offset, writer.position, writer.size - writer.position);
+  }
+
+  update(job: Job, event?: EventType, part = '', content: Uint8Array | string = NO_CONTENT, crc?: number) {
+    const writer = this.#open();
+    const bytes = typeof content === 'string' ? Buffer.from(content) : content;
+    writer.job(job, event, part, bytes, crc);
+    const size = bytes.length === 0 ? 0 : writer.size - writer.position;
+    if (part !== '') this.#setPart(job, part, writer.offset, writer.position, size);
+  }
+
+  remove(job: Job, event?: EventType): void {
+    this.#open().remove(job.id, event);
+    this.#release(job);
+    if (this.#removedAtMs === Number.POSITIVE_INFINITY) this.#removedAtMs = this.nowMs();
+  }
+
+  put(name: string, value: unknown, untilMs = Number.POSITIVE_INFINITY): void {
+    const writer = this.#open();
+    writer.put(name, value === undefined ? NO_CONTENT : Buffer.from(JSON.stringify(value)), untilMs);
+    const { offset, position, size } = writer;
+    this.#setRecord(name, { value, untilMs, offset, position, bytes: size - position });
+    if (value === undefined) this.#removedAtMs = Math.min(this.#removedAtMs, this.nowMs());
+  }
+
+  read({ offset, position }: Location): Buffer | undefined {
+    const reader = this.#readerOf(offset);
+    const content = reader?.seek(position) === true ? reader.content() : undefined;
+    if (content === undefined) this.reportDamage(offset);
+    return content;
+  }
+
+  split(): void {
+    if (!this.#writer.isEmpty && this.#writer.size >= SPLIT_BYTES) this.append();
+  }
+
+  /** Appends the entries so far. This must happen before anything else can append to the partition. */
+  append(): void {
+    const { offset, isEmpty } = this.#writer;
+    if (isEmpty) return;
+    const batch = this.#writer.close();
+    // The append is forced, because the log must get what the queue has already decided.
+    if (this.isCurrent) this.#host.appendOwn(this.#replica, batch, () => undefined, true);
+    if (this.#replica.log.leo !== offset + 1)
+      throw new Error('The log has not accepted a batch of the queue.');
+    this.#bytes += batch.length;
+    if (this.scannedTo === offset) this.scannedTo++;
+  }
+
+  #open(): EntryWriter {
+    if (this.#writer.isEmpty) {
+      const nowMs = this.nowMs();
+      this.#writer.open(this.#replica.log.leo, nowMs, this.toWall(nowMs));
+    }
+    return this.#writer;
+  }
+
+  // Reading
+
+  /** Visits a slice of the batches from `offset` on. Returns the offset after them. */
+  visit(offset: number, end: number, maxBytes: number, visitor: BatchVisitor): number {
+    const { log } = this.#replica;
+    if (end > log.written) this.#host.flush();
+    const extent = log.read(offset, maxBytes, end);
+    if (extent === undefined) throw new Error(`The log of the queue has no batch at offset ${offset}.`);
+    // The visitor may read from the log too, which would overwrite the bytes of this read.
+    const bytes = Buffer.allocUnsafe(extent.to - extent.from);
+    copyBytes(bytes, 0, extent.bytes.subarray(extent.from, extent.to));
+    let next = offset;
+    for (let at = 0; at < bytes.length; at += batchBytes(bytes, at)) {
+      next = nextOffset(bytes, at);
+      visitor(bytes, at);
+    }
+    return next;
+  }
+
+  /** Scans a slice of the new batches, and passes those of producers on. A replay also applies all entries. */
+  scan(isReplay: boolean, onProduced: BatchVisitor): void {
+    const { leo, logStart } = this.#replica.log;
+    this.scannedTo = Math.max(this.scannedTo, logStart);
+    if (this.scannedTo >= leo) return;
+    this.scannedTo = this.visit(this.scannedTo, leo, SLICE_BYTES, (bytes, at) => {
+      const isOwn = hasEntries(bytes, at);
+      if (isReplay || !isOwn) this.#bytes += batchBytes(bytes, at);
+      if (!isOwn) onProduced(bytes, at);
+      else if (isReplay)
+        for (const reader = new EntryReader(bytes, at); reader.next(); ) this.#replay(reader);
+    });
+  }
+
+  #readerOf(offset: number): EntryReader | undefined {
+    const writer = this.#writer;
+    if (offset === writer.offset) return new EntryReader(writer.bytes, 0, offset, writer.size);
+    if (offset === this.#cached?.offset) return this.#cached;
+    const { log } = this.#replica;
+    if (offset >= log.written) this.#host.flush();
+    const extent = offset < log.logStart ? undefined : log.read(offset, 1, log.written);
+    if (extent === undefined) return undefined;
+    const size = extent.to - extent.from;
+    if (this.#cache.length < size) this.#cache = Buffer.allocUnsafeSlow(Math.max(size, 4 * SPLIT_BYTES));
+    copyBytes(this.#cache, 0, extent.bytes.subarray(extent.from, extent.to));
+    this.#cached = new EntryReader(this.#cache, 0);
+    return this.#cached;
+  }
+
+  /** Throws if another replica can take over, so that no job fails while it has an intact copy. */
+  reportDamage(offset: number): void {
+    const { log } = this.#replica;
+    const batch =
+      offset < log.logStart ? undefined : readVerified(this.#host, this.#replica, offset, 1, log.written);
+    // A new follower cannot copy a batch whose checksum is wrong, so the batch has to go soon.
+    if (batch !== undefined && !matchesCrc(batch.bytes, batch.from) && offset >= this.#purgeTo)
+      this.#removedAtMs = Number.NEGATIVE_INFINITY;
+  }
+
+  #replay(reader: EntryReader): void {
+    const { kind, offset, position, bytes, contentBytes } = reader;
+    if (kind === 'damaged') {
+      // The entry's job is unknown. A job without a body stands in for it, and fails.
+      this.reportDamage(offset);
+      this.#jobOf(`damaged-${offset}-${position}`);
+      return;
+    }
+    const name = reader.name();
+    const writtenMs = this.#timeOf(reader);
+    if (kind === 'put') {
+      const content = reader.content();
+      if (content === undefined) this.reportDamage(offset);
+      const value = content?.length ? JSON.parse(content.toString()) : undefined;
+      const untilMs = writtenMs + reader.lifetimeMs();
+      if (content !== undefined) this.#setRecord(name, { value, untilMs, offset, position, bytes });
+    } else if (kind === 'remove') {
+      const job = this.jobs.get(name);
+      if (job !== undefined) this.#release(job);
+      this.jobs.delete(name);
+    } else this.#replayJob(this.#jobOf(name), reader, writtenMs);
+    if (kind === 'remove' || (kind === 'put' && contentBytes === 0))
+      this.#removedAtMs = Math.min(this.#removedAtMs, writtenMs);
+  }
+
+  #replayJob(job: Job, reader: EntryReader, writtenMs: number): void {
+    const { offset, position, bytes } = reader;
+    const { state, sequence, timeMs, failures, stalls, sinceStartMs, worker, lease, key, options, part } =
+      reader.job();
+    job.state = state;
+    job.sequence = sequence;
+    job.timeMs = writtenMs + timeMs;
+    if (options !== undefined) {
+      job.key = key;
+      job.options = parseJobOptions(options);
+      this.#locate(job, offset, position, bytes);
+    } else if (part) this.#setPart(job, part, offset, position, reader.contentBytes === 0 ? 0 : bytes);
+    if (sinceStartMs === -1 && job.history === undefined) return;
+    const history = job.track();
+    history.failures = failures;
+    history.stalls = stalls;
+    history.startedMs = sinceStartMs === -1 ? undefined : writtenMs - sinceStartMs;
+    history.lease = worker === undefined ? undefined : { worker, number: lease, key: job.key, job };
+  }
+
+  #jobOf(id: string): Job {
+    let job = this.jobs.get(id);
+    if (job === undefined) {
+      job = new Job(id, undefined, DEFAULT_JOB_OPTIONS);
+      this.jobs.set(id, job);
+    }
+    return job;
+  }
+
+  /** Returns when an entry was written, on the queue's clock. That is never in the future. */
+  #timeOf({ writtenAt }: EntryReader): number {
+    if (writtenAt !== this.#written.at)
+      this.#written = {
+        at: writtenAt,
+        ms: this.#host.steadyClock.fromWall(wallTime(writtenAt)) - this.#originMs,
+      };
+    return this.#written.ms;
+  }
+
+  // Which entries are needed
+
+  #locate(job: Job, offset: number, position: number, bytes: number): void {
+    this.#liveBytes += bytes - job.bytes;
+    job.offset = offset;
+    job.position = position;
+    job.bytes = bytes;
+  }
+
+  /** A size of 0 deletes the part. */
+  #setPart(job: Job, name: string, offset: number, position: number, bytes: number): void {
+    const before = job.part(name);
+    if (before === undefined && bytes === 0) return;
+    const history = job.track();
+    const others = before === undefined ? history.parts : history.parts.filter((part) => part !== before);
+    const part: StoredPart = { name, offset, position, bytes };
+    history.parts = bytes === 0 ? others : others.length === 0 ? [part] : [...others, part];
+    this.#liveBytes += bytes - (before?.bytes ?? 0);
+  }
+
+  #release(job: Job): void {
+    this.#liveBytes -= job.bytes;
+    if (job.history !== undefined) for (const part of job.history.parts) this.#liveBytes -= part.bytes;
+  }
+
+  #setRecord(name: string, record: LocatedRecord | undefined): void {
+    this.#liveBytes -= this.records.get(name)?.bytes ?? 0;
+    if (record?.value === undefined) this.records.delete(name);
+    else {
+      this.records.set(name, record);
+      this.#liveBytes += record.bytes;
+    }
+  }
+
+  // Cleaning
+
+  /** When `clean` has something to do, unless the log grows before. */
+  get cleanDueMs(): number {
+    const { config } = this.#replica;
+    const isDue = this.#purge !== 'none' || this.#cleanedTo < this.#reclaimTo || this.#hasGarbage(2);
+    return isDue ? Number.NEGATIVE_INFINITY : this.#removedAtMs + config['max.compaction.lag.ms'];
+  }
+
+  /**
+   * Moves the needed entries of a slice of the log's start to its end, and deletes that start. Everything from
+   * `keepFrom` on stays. Returns whether it has made progress.
+   */
+  clean(keepFrom: number): boolean {
+    const { config, log, hwm } = this.#replica;
+    const from = Math.max(this.#cleanedTo, log.logStart);
+    if (this.#purge === 'none' && this.#removedAtMs + config['max.compaction.lag.ms'] <= this.nowMs()) {
+      this.#removedAtMs = Number.POSITIVE_INFINITY;
+      this.#purge = 'first';
+      this.#purgeTo = log.leo;
+    } else if (this.#purge !== 'none' && !this.#isDeleting && log.logStart >= this.#purgeTo) {
+      this.#purge = this.#purge === 'first' ? 'second' : 'none';
+      if (this.#purge === 'second') this.#purgeTo = log.leo;
+    }
+    if (from >= this.#reclaimTo && this.#hasGarbage(2)) this.#reclaimTo = log.leo;
+    const end = Math.min(Math.max(this.#purgeTo, this.#reclaimTo), keepFrom, hwm, this.scannedTo);
+    if (from < end) {
+      const maxBytes = Math.min(SLICE_BYTES, config['segment.bytes'] / 4);
+      this.#cleanedTo = this.visit(from, end, maxBytes, (bytes, at) => this.#moveEntries(bytes, at));
+      this.append();
+      if (!this.#hasGarbage(1)) this.#reclaimTo = 0;
+    }
+    this.#deleteCleaned();
+    return from < end;
+  }
+
+  /** Copying starts at a ratio of 2 and stops at 1, so its cost is a constant share of what was written. */
+  #hasGarbage(ratio: 1 | 2): boolean {
+    return this.#bytes - this.#liveBytes > ratio * (this.#liveBytes + this.#replica.config['segment.bytes']);
+  }
+
+  #moveEntries(bytes: Uint8Array, at: number): void {
+    this.#bytes -= batchBytes(bytes, at);
+    if (!hasEntries(bytes, at)) return;
+    const offset = readBaseOffset(bytes, at);
+    for (const reader = new EntryReader(bytes, at); reader.next(); this.split()) {
+      const { kind, position, contentBytes } = reader;
+      if (kind === 'damaged') this.reportDamage(offset);
+      if (contentBytes === 0) continue;
+      const name = reader.name();
+      const isHere = (location: Location | undefined) =>
+        location?.offset === offset && location.position === position;
+      if (kind === 'put') {
+        const record = this.records.get(name);
+        if (record === undefined || !isHere(record)) continue;
+        if (record.untilMs > this.nowMs()) this.put(name, record.value, record.untilMs);
+        else this.#setRecord(name, undefined);
+        continue;
+      }
+      const job = this.jobs.get(name);
+      const part = job?.history?.parts.find(isHere);
+      if (job === undefined || (part === undefined && !isHere(job))) continue;
+      if (reader.content() === undefined) this.reportDamage(offset);
+      if (part === undefined) this.add(job, reader.rawContent, reader.contentCrc);
+      else this.update(job, undefined, part.name, reader.rawContent, reader.contentCrc);
+    }
+  }
+
+  /** The copies must be committed first. Each replica then syncs them before it deletes anything. */
+  #deleteCleaned(): void {
+    const replica = this.#replica;
+    const offset = this.#cleanedTo;
+    if (this.#isDeleting || offset <= replica.log.logStart) return;
+    this.#isDeleting = true;
+    replica.whenCommitted(async (error) => {
+      // This runs in the middle of a commit, which must finish first.
+      await null;
+      if (error !== 'NONE' || !this.isCurrent) return;
+      const deleted = await this.#host.deleteRecords(replica.id, offset, DEFAULT_REQUEST_TIMEOUT_MS);
+      this.#isDeleting = false;
+      if (deleted.error === 'NONE') this.#deleteCleaned();
+    });
+  }
+}

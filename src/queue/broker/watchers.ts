@@ -1,0 +1,130 @@
+import { TidemarkError } from '../../engine/common/errors.ts';
+import type { Replica, WaitingRead } from '../../engine/core/replication/replica.ts';
+import { nextOffset } from '../../engine/log/batch/record-batch.ts';
+import type { RequestClient } from '../../rpc/broker/context.ts';
+import type { Message } from '../../rpc/protocol/schema/types.ts';
+import { Encoder } from '../core/codec.ts';
+import { EVENT_TYPES } from '../core/job.ts';
+import { EntryReader, hasEntries } from '../protocol/entries.ts';
+import type { watchJobs } from '../protocol/requests.ts';
+import { type QueueLog, SLICE_BYTES } from './queue-log.ts';
+
+/** How long the log is kept for a watcher that has no request waiting. */
+const WATCHER_TIMEOUT_MS = 10_000;
+
+export interface Events {
+  readonly offset: number;
+  readonly events: Uint8Array;
+}
+
+interface Watcher {
+  offset: number;
+  /** When its request times out, or when it is forgotten if it has none. */
+  deadlineMs: number;
+  request: { readonly types: number; readonly end: (events: Events | TidemarkError) => void } | undefined;
+}
+
+/**
+ * Serves events. They are the committed entries of the log, so every process sees the same ones in the same
+ * order, also across a failover.
+ */
+export class Watchers {
+  readonly #log: QueueLog;
+  readonly #replica: Replica;
+  readonly #watchers = new Map<string, Watcher>();
+  /** Wakes the queue when something is committed. */
+  readonly #nextCommit: WaitingRead;
+
+  constructor(log: QueueLog, replica: Replica, wake: () => void) {
+    this.#log = log;
+    this.#replica = replica;
+    this.#nextCommit = {
+      offset: 0,
+      respond: () => {
+        replica.reads.delete(this.#nextCommit);
+        wake();
+      },
+    };
+  }
+
+  /** The log should be kept from this offset on. */
+  get oldest(): number {
+    let oldest = Number.POSITIVE_INFINITY;
+    for (const { offset } of this.#watchers.values()) oldest = Math.min(oldest, offset);
+    return oldest;
+  }
+
+  get dueMs(): number {
+    let dueMs = Number.POSITIVE_INFINITY;
+    for (const { request, offset, deadlineMs } of this.#watchers.values())
+      dueMs = Math.min(dueMs, request && offset < this.#replica.hwm ? Number.NEGATIVE_INFINITY : deadlineMs);
+    return dueMs;
+  }
+
+  /** Makes a request wait. `serve` ends it. */
+  watch(
+    { watcher: id, offset, types, maxWaitMs }: Message<typeof watchJobs.request.fields>,
+    { waits }: RequestClient,
+    nowMs: number,
+    respond: (events: Events | TidemarkError) => void,
+  ): void {
+    const { log, hwm } = this.#replica;
+    const before = this.#watchers.get(id);
+    before?.request?.end({ offset: before.offset, events: new Uint8Array() });
+    if (offset === -1) {
+      respond({ offset: Math.max(hwm, this.#replica.leaderEpochStart), events: new Uint8Array() });
+      return;
+    }
+    if (offset < log.logStart || offset > log.leo)
+      throw new TidemarkError('OFFSET_OUT_OF_RANGE', 'The events from there on are no longer in the log.');
+    const forget = (): void => {
+      waits.delete(forget);
+      watcher.request = undefined;
+      watcher.deadlineMs = this.#log.nowMs() + WATCHER_TIMEOUT_MS;
+    };
+    const end = (events: Events | TidemarkError): void => {
+      forget();
+      respond(events);
+    };
+    const watcher: Watcher = { offset, deadlineMs: nowMs + maxWaitMs, request: { types, end } };
+    waits.add(forget);
+    this.#watchers.set(id, watcher);
+  }
+
+  /** Ends the requests that have events or have timed out. */
+  serve(nowMs: number): void {
+    if (this.#watchers.size === 0) return;
+    const { hwm, reads } = this.#replica;
+    for (const [id, watcher] of this.#watchers) {
+      const { request, deadlineMs } = watcher;
+      if (request === undefined) {
+        if (deadlineMs <= nowMs) this.#watchers.delete(id);
+        continue;
+      }
+      const events = watcher.offset < hwm ? this.#read(watcher, request.types, hwm) : new Uint8Array();
+      if (events.length > 0 || deadlineMs <= nowMs) request.end({ offset: watcher.offset, events });
+    }
+    this.#nextCommit.offset = hwm;
+    reads.add(this.#nextCommit);
+  }
+
+  close(error: TidemarkError): void {
+    this.#replica.reads.delete(this.#nextCommit);
+    for (const { request } of this.#watchers.values()) request?.end(error);
+  }
+
+  /** Returns the events of a slice of the log, and moves the watcher past it. */
+  #read(watcher: Watcher, types: number, end: number): Uint8Array {
+    const out = new Encoder();
+    this.#log.visit(watcher.offset, end, SLICE_BYTES, (bytes, at) => {
+      watcher.offset = nextOffset(bytes, at);
+      if (!hasEntries(bytes, at)) return;
+      for (const reader = new EntryReader(bytes, at); reader.next(); ) {
+        const type = reader.event === undefined ? -1 : EVENT_TYPES.indexOf(reader.event);
+        if (type === -1 || (types & (1 << type)) === 0) continue;
+        out.number(type).data(reader.name()).data(reader.content());
+      }
+    });
+    return out.written;
+  }
+}

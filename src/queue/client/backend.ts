@@ -1,0 +1,102 @@
+// The seam between a queue's API and the place where its jobs are kept. Above it are options, schemas,
+// serializers, handlers, timeouts and telemetry. Below it are storage, order, limits and leases.
+
+import type { TidemarkError } from '../../engine/common/errors.ts';
+import type { JobWriter } from '../../transactions/client/transaction.ts';
+import type { Body, NewBody } from '../core/codec.ts';
+import type { EventType } from '../core/job.ts';
+import type { JobOptions, NewJob } from '../core/job-options.ts';
+import type { JobAction, JobChanges, JobFilter, Outcome } from '../core/job-queue.ts';
+import type { NewSchedule, Schedule } from '../core/schedules.ts';
+import type { QueueSettings, SettingChange, SettingsInput } from '../core/settings.ts';
+import type { JobInfo, QueueStats } from './types.ts';
+
+export interface EncodedJob extends NewJob {
+  readonly body: NewBody;
+}
+
+/** The value is undefined if it is damaged. */
+export type StoredJob = JobInfo<Buffer | null | undefined>;
+
+/** A job that one worker may run. */
+export interface Lease extends Body {
+  readonly id: string;
+  readonly key: string | undefined;
+  readonly options: JobOptions;
+  readonly attempt: number;
+  /** The worker sets this when it starts the job. */
+  listener: LeaseListener | undefined;
+  /** Stores JSON. Resolves when it is stored, or no longer can be. */
+  progress(progress: string): Promise<void>;
+  /** Reports the outcome. Only the first call counts. The job's key stays held until its slot is free. */
+  settle(outcome: Outcome<string>): void;
+}
+
+export interface LeaseListener {
+  /** The job was cancelled, or is no longer this worker's. */
+  onAbort(reason: TidemarkError): void;
+  /** The outcome 'completed' was accepted, and is stored. */
+  onCompleted(): void;
+}
+
+export interface ConsumerOptions {
+  /** The number of slots. */
+  readonly concurrency: number;
+  /** The largest number of jobs in one slot. */
+  readonly batchSize: number;
+  readonly leaseMs: number;
+  /** Starts jobs in a free slot, and calls `freeSlot` once their handler has settled. */
+  run(leases: Lease[], freeSlot: () => void): void;
+  onWarning(error: TidemarkError): void;
+}
+
+/** Fetches jobs for the free slots of one worker, and never more. It starts paused. */
+export interface Consumer {
+  setPaused(isPaused: boolean): void;
+  /** Resolves when all outcomes so far are stored, or cannot be. */
+  close(): Promise<void>;
+}
+
+export interface EventListener {
+  /** `content` is the result, the progress or the error. */
+  onEvent(type: EventType, id: string, content: unknown): void;
+  /** Events may have been missed. */
+  onGap(): void;
+}
+
+export interface Subscription {
+  /** Chooses the events to deliver. That includes the events of all later calls of the backend. */
+  setTypes(types: readonly EventType[]): Promise<void>;
+  /** Resolves when the events of everything that has happened so far are delivered. */
+  catchUp(): Promise<void>;
+}
+
+export interface BackendOptions {
+  /** The backend stores these before anything else, and again if the queue is created again. */
+  readonly settings: SettingsInput | undefined;
+  onSettingsChanged(changes: readonly SettingChange[]): void;
+  onWarning(error: TidemarkError): void;
+}
+
+/** Calls that change something take effect once, and in the order in which they were made. */
+export interface QueueBackend {
+  /** Creates the queue if it does not exist. All other calls do that too. */
+  ready(): Promise<void>;
+  send(jobs: readonly EncodedJob[]): Promise<void>;
+  sendIn(transaction: JobWriter, job: EncodedJob): Promise<void>;
+  get(id: string): Promise<StoredJob | undefined>;
+  list(filter: JobFilter, cursor: string | undefined, limit: number): Promise<StoredJob[]>;
+  stats(): Promise<QueueStats>;
+  change(action: JobAction, id: string, changes?: JobChanges): Promise<boolean>;
+  changeAll(action: JobAction, filter: JobFilter): Promise<number>;
+  settings(): Promise<QueueSettings>;
+  configure(settings: SettingsInput): Promise<void>;
+  setPaused(isPaused: boolean): Promise<void>;
+  schedule(schedule: NewSchedule): Promise<void>;
+  unschedule(name: string): Promise<boolean>;
+  schedules(): Promise<Schedule[]>;
+  consume(options: ConsumerOptions): Consumer;
+  subscribe(listener: EventListener): Subscription;
+  /** Waits for the calls so far, and ends all consumers and subscriptions. */
+  close(): Promise<void>;
+}

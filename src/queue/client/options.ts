@@ -1,0 +1,168 @@
+// Checks the arguments of a queue's API. A hint says what replaces an option of BullMQ, or a removed one.
+
+import { json, type Serializer } from '../../engine/client/serializers.ts';
+import {
+  argumentError,
+  messageOfThrown,
+  requireInteger,
+  requireOneOf,
+  requireOptions,
+  TidemarkError,
+} from '../../engine/common/errors.ts';
+import { MAX_JOB_TIMEOUT_MS, MAX_JOBS_PER_WORKER, MIN_JOB_LEASE_MS } from '../../engine/common/limits.ts';
+import { JOB_STATES } from '../core/job.ts';
+import {
+  DEFAULT_JOB_OPTIONS,
+  JOB_OPTIONS,
+  type JobOptions,
+  jobOptions,
+  SEND_HINTS,
+} from '../core/job-options.ts';
+import type { JobFilter } from '../core/job-queue.ts';
+import { DEFAULT_SETTINGS, mergeSettings, type SettingsInput } from '../core/settings.ts';
+import type { BatchOptions, QueueOptions, SchemaIssue, SchemaResult, StandardSchema } from './types.ts';
+
+const DEFAULT_LEASE_MS = 30_000;
+const DEFAULT_BATCH_SIZE = 100;
+const MAX_SHOWN_ISSUES = 5;
+
+export const QUEUE_OPTIONS = [...JOB_OPTIONS, 'orderBy', 'limit', 'keep', 'schema', 'value', 'leaseMs'];
+const RATE_HINT = 'Use the queue option limit, such as { rate: { jobs: 100, perMs: 1000 } }.';
+export const QUEUE_HINTS = {
+  concurrency: 'It is an option of process(). For a limit over all workers, use limit: { running }.',
+  connection: 'There is no server to connect to: see openQueue(name, { dataDir }), or connect({ brokers }).',
+  defaultJobOptions: 'Give them to the queue itself, such as { attempts, backoff }.',
+  delay: 'It is an option of send(value, { delayMs }).',
+  delayMs: 'It is an option of send(value, { delayMs }).',
+  limiter: RATE_HINT,
+  lockDuration: 'Use leaseMs.',
+  prefix: 'Put it into the name of the queue.',
+  rateLimit: RATE_HINT,
+  removeOnComplete: SEND_HINTS.removeOnComplete,
+  removeOnFail: SEND_HINTS.removeOnFail,
+};
+
+/** The calls of earlier versions, and what replaces them. */
+export const REMOVED_CALLS = {
+  deadLetters: "list({ state: 'failed' }), retry() and remove()",
+  find: 'get(id)',
+  peek: 'list({ state })',
+  purge: 'remove({})',
+  receive: 'process() or processBatch()',
+  request: 'result(await send(value))',
+};
+
+export interface CheckedOptions<Value> {
+  readonly defaults: JobOptions;
+  readonly settings: SettingsInput | undefined;
+  readonly schema: StandardSchema<unknown, Value> | undefined;
+  readonly serializer: Serializer<Value>;
+  readonly leaseMs: number;
+}
+
+export function checkQueueOptions<Value>(options: QueueOptions<Value, unknown>): CheckedOptions<Value> {
+  requireOptions('queue options', options, QUEUE_OPTIONS, QUEUE_HINTS);
+  const { orderBy, limit, keep, schema, value: serializer = json, leaseMs = DEFAULT_LEASE_MS } = options;
+  if (typeof serializer?.encode !== 'function' || typeof serializer.decode !== 'function')
+    throw argumentError('The option value must be a serializer, such as json or text', serializer);
+  if (schema !== undefined && typeof schema?.['~standard']?.validate !== 'function')
+    throw argumentError('schema must be a Standard Schema, such as one of zod, valibot or arktype', schema);
+  const hasSettings = [orderBy, limit, keep].some((setting) => setting !== undefined);
+  return {
+    defaults: jobOptions(options, DEFAULT_JOB_OPTIONS),
+    settings: hasSettings ? checkSettings({ orderBy, limit, keep }) : undefined,
+    schema,
+    serializer,
+    leaseMs: requireInteger('leaseMs', leaseMs, MIN_JOB_LEASE_MS, MAX_JOB_TIMEOUT_MS),
+  };
+}
+
+export function checkSettings(settings: SettingsInput): SettingsInput {
+  requireOptions('settings', settings, Object.keys(DEFAULT_SETTINGS), QUEUE_HINTS);
+  mergeSettings(DEFAULT_SETTINGS, settings);
+  return settings;
+}
+
+export interface WorkerSettings {
+  readonly concurrency: number;
+  readonly timeoutMs: number;
+  /** Undefined if the handler takes one job. */
+  readonly size: number | undefined;
+  readonly name: string | undefined;
+}
+
+export function checkWorkerOptions(options: BatchOptions, isBatch: boolean): WorkerSettings {
+  requireOptions(
+    'process options',
+    options,
+    ['concurrency', 'timeoutMs', 'name', ...(isBatch ? ['size'] : [])],
+    {
+      limiter: RATE_HINT,
+      rateLimit: RATE_HINT,
+      lockDuration: 'Use the queue option leaseMs.',
+      size: 'Use processBatch().',
+    },
+  );
+  const { concurrency = 1, timeoutMs = MAX_JOB_TIMEOUT_MS, size = DEFAULT_BATCH_SIZE, name } = options;
+  if (name !== undefined && (typeof name !== 'string' || name === ''))
+    throw argumentError('The name of a worker must be a string that is not empty', name);
+  const jobsPerSlot = isBatch ? requireInteger('size', size, 1, MAX_JOBS_PER_WORKER) : 1;
+  return {
+    concurrency: requireInteger('concurrency', concurrency, 1, Math.floor(MAX_JOBS_PER_WORKER / jobsPerSlot)),
+    timeoutMs: requireInteger('timeoutMs', timeoutMs, 1, MAX_JOB_TIMEOUT_MS),
+    size: isBatch ? size : undefined,
+    name,
+  };
+}
+
+export function checkFilter(what: string, filter: JobFilter, more: readonly string[] = []): JobFilter {
+  requireOptions(what, filter, ['state', 'key', 'name', ...more], { max: 'Use limit.' });
+  const { state, key, name } = filter;
+  if ((state as string) === 'dead') throw argumentError("The state is now called 'failed'", state);
+  if (state !== undefined) requireOneOf('state', state, JOB_STATES);
+  for (const [field, value] of Object.entries({ key, name }))
+    if (value !== undefined && typeof value !== 'string')
+      throw argumentError(`${field} must be a string`, value);
+  return { state, key, name };
+}
+
+export function requireId(id: unknown): string {
+  if (typeof id === 'string') return id;
+  throw argumentError('The id of a job must be a string', id);
+}
+
+/** Returns the output of a schema, or throws what it has found. The issues are the error's cause. */
+export function schemaOutput<Value>(result: SchemaResult<Value>): Value {
+  if (result.issues === undefined) return result.value;
+  const describe = ({ path = [], message }: SchemaIssue): string => {
+    const names = path.map((step) => String(typeof step === 'object' ? step.key : step));
+    return names.length === 0 ? message : `${names.join('.')}: ${message}`;
+  };
+  const shown = result.issues.slice(0, MAX_SHOWN_ISSUES).map(describe).join('; ');
+  const message = `The value does not match the queue's schema, so the job was not sent. ${shown}`;
+  throw new TidemarkError('INVALID_RECORD', message, { cause: result.issues });
+}
+
+/** Runs an encoder of the user's data, and checks the size of what it returns. */
+export function encodeLimited<Encoded extends Uint8Array | string | null>(
+  what: string,
+  maxBytes: number,
+  encode: () => Encoded,
+): Encoded {
+  let encoded: Encoded;
+  try {
+    encoded = encode();
+  } catch (cause) {
+    // Some errors of Node.js have several lines and no full stop.
+    const [reason] = messageOfThrown(cause).split(/\.?(?:\n|$)/, 1);
+    throw new TidemarkError('INVALID_RECORD', `The ${what} of the job cannot be encoded: ${reason}.`, {
+      cause,
+    });
+  }
+  if (encoded !== null && 3 * encoded.length > maxBytes && Buffer.byteLength(encoded) > maxBytes)
+    throw new TidemarkError(
+      'MESSAGE_TOO_LARGE',
+      `The ${what} of the job has ${Buffer.byteLength(encoded)} bytes, and ${maxBytes} are allowed. Store large data elsewhere, for example in a file, and pass its path.`,
+    );
+  return encoded;
+}

@@ -1,0 +1,124 @@
+import { show, TidemarkError } from '../../engine/common/errors.ts';
+import { type EventType, isFinished } from '../core/job.ts';
+import { jobNotFound } from '../core/job-queue.ts';
+import type { QueueBackend, Subscription } from './backend.ts';
+import type { JobError } from './types.ts';
+
+/** The events after which a job may have its outcome. */
+export const FINAL_EVENTS: readonly EventType[] = ['completed', 'failed', 'cancelled', 'removed'];
+
+interface ResultEvents extends Pick<Subscription, 'catchUp'> {
+  /** Subscribes to FINAL_EVENTS if `isWaiting` holds, and otherwise unsubscribes. */
+  subscribe(): Promise<void>;
+}
+
+interface Waiter {
+  /** The last event of the job. It decides if the job is no longer kept. */
+  event: { readonly type: EventType; readonly content: unknown } | undefined;
+  /** Rises with each event, and whenever some may have been missed. */
+  changes: number;
+  wake(): void;
+}
+
+/**
+ * Waits for the outcomes of jobs. An event only makes it get the job again, because it may belong to an
+ * earlier job with the same id, or to one that runs once more.
+ */
+export class Results {
+  readonly #backend: Pick<QueueBackend, 'get'>;
+  readonly #events: ResultEvents;
+  readonly #waiters = new Map<string, Set<Waiter>>();
+  #closed: TidemarkError | undefined;
+
+  constructor(backend: Pick<QueueBackend, 'get'>, events: ResultEvents) {
+    this.#backend = backend;
+    this.#events = events;
+  }
+
+  get isWaiting(): boolean {
+    return this.#waiters.size > 0;
+  }
+
+  async wait(id: string, signal: AbortSignal | undefined): Promise<unknown> {
+    signal?.throwIfAborted();
+    const waiter: Waiter = { event: undefined, changes: 0, wake: () => undefined };
+    const waiters = this.#waiters.get(id) ?? new Set();
+    this.#waiters.set(id, waiters.add(waiter));
+    let onAbort = (): void => undefined;
+    const aborted = new Promise<never>((_, reject) => {
+      onAbort = () => reject(signal?.reason);
+    });
+    signal?.addEventListener('abort', onAbort);
+    try {
+      return await Promise.race([this.#outcomeOf(id, waiter), aborted]);
+    } finally {
+      signal?.removeEventListener('abort', onAbort);
+      waiters.delete(waiter);
+      if (waiters.size === 0) this.#waiters.delete(id);
+      this.#events.subscribe().catch(() => undefined);
+    }
+  }
+
+  onEvent(type: EventType, id: string, content: unknown): void {
+    const waiters = this.#waiters.get(id);
+    if (waiters === undefined || !FINAL_EVENTS.includes(type)) return;
+    for (const waiter of waiters) {
+      waiter.event = { type, content };
+      wake(waiter);
+    }
+  }
+
+  onGap(): void {
+    for (const waiters of this.#waiters.values()) for (const waiter of waiters) wake(waiter);
+  }
+
+  /** Makes each waiter get its job once more, and reject if its job is still unfinished. */
+  close(error: TidemarkError): void {
+    this.#closed = error;
+    this.onGap();
+  }
+
+  async #outcomeOf(id: string, waiter: Waiter): Promise<unknown> {
+    await this.#events.subscribe();
+    for (;;) {
+      const { changes } = waiter;
+      const job = await this.#backend.get(id);
+      if (job !== undefined && isFinished(job.state))
+        return outcome(id, job.state, job.state === 'completed' ? job.result : job.errors.at(-1), job.errors);
+      if (job === undefined) {
+        // The job may just have ended without being kept, while its event is still on its way.
+        if (waiter.event === undefined) await this.#events.catchUp();
+        const { event } = waiter;
+        if (event === undefined || event.type === 'removed') throw jobNotFound(id);
+        return outcome(id, event.type, event.content, []);
+      }
+      if (this.#closed !== undefined) throw this.#closed;
+      if (waiter.changes === changes)
+        await new Promise<void>((resolve) => {
+          waiter.wake = resolve;
+        });
+    }
+  }
+}
+
+function wake(waiter: Waiter): void {
+  waiter.changes++;
+  waiter.wake();
+}
+
+function outcome(id: string, type: EventType, content: unknown, errors: readonly JobError[]): unknown {
+  const error = content as JobError | undefined;
+  if (type === 'completed') {
+    if (content !== undefined || errors.at(-1)?.code !== 'CORRUPT_MESSAGE') return content;
+    throw new TidemarkError('CORRUPT_MESSAGE', `The stored result of the job ${show(id)} is damaged.`);
+  }
+  if (type === 'failed')
+    throw new TidemarkError('JOB_FAILED', `The job ${show(id)} has failed: ${error?.message}`, {
+      cause: error,
+    });
+  if (error?.code === 'JOB_EXPIRED')
+    throw new TidemarkError('JOB_CANCELLED', `The job ${show(id)} has expired. ${error.message}`, {
+      cause: error,
+    });
+  throw new TidemarkError('JOB_CANCELLED', `The job ${show(id)} was cancelled.`);
+}

@@ -1,0 +1,145 @@
+// The compact encoding of everything that exists once per job, in requests and in the log. Numbers are
+// zigzag varints. Text and data have their length in front, and -1 stands for none.
+
+import { CorruptBatchError } from '../../engine/log/batch/record-batch.ts';
+import { VarintReader, writeVarint, writeVarlong } from '../../engine/log/batch/varint.ts';
+import { type NewJob, parseJobOptions, requireDelay, requireName } from './job-options.ts';
+
+const MAX_NUMBER_BYTES = 10;
+/** Up to this length, a loop is faster than the native call that encodes text. */
+const SHORT_TEXT = 32;
+
+export class Encoder {
+  bytes: Buffer;
+  at = 0;
+
+  constructor(expectedBytes = 256) {
+    this.bytes = Buffer.allocUnsafe(expectedBytes);
+  }
+
+  get written(): Buffer {
+    return this.bytes.subarray(0, this.at);
+  }
+
+  /** Makes sure that this many more bytes fit. */
+  reserve(length: number): void {
+    if (this.at + length <= this.bytes.length) return;
+    const larger = Buffer.allocUnsafe(Math.max(this.at + length, 2 * this.bytes.length));
+    this.bytes.copy(larger, 0, 0, this.at);
+    this.bytes = larger;
+  }
+
+  number(value: number): this {
+    this.reserve(MAX_NUMBER_BYTES);
+    this.at = (value === (value | 0) ? writeVarint : writeVarlong)(this.bytes, this.at, value);
+    return this;
+  }
+
+  /** Writes text or bytes, with their length. */
+  data(value: Uint8Array | string | null | undefined): this {
+    if (value === null || value === undefined) return this.number(-1);
+    if (typeof value !== 'string') return this.number(value.length).raw(value);
+    if (value.length <= SHORT_TEXT && this.#writeAscii(value)) return this;
+    const length = Buffer.byteLength(value);
+    this.number(length).reserve(length);
+    this.at += this.bytes.write(value, this.at, length);
+    return this;
+  }
+
+  raw(value: Uint8Array): this {
+    this.reserve(value.length);
+    this.bytes.set(value, this.at);
+    this.at += value.length;
+    return this;
+  }
+
+  #writeAscii(text: string): boolean {
+    this.reserve(1 + text.length);
+    const { bytes } = this;
+    let at = writeVarint(bytes, this.at, text.length);
+    for (let index = 0; index < text.length; index++) {
+      const code = text.charCodeAt(index);
+      if (code > 0x7f) return false;
+      bytes[at++] = code;
+    }
+    this.at = at;
+    return true;
+  }
+}
+
+/** Throws a CorruptBatchError if the bytes end too early. */
+export class Decoder extends VarintReader {
+  declare bytes: Buffer;
+
+  constructor(bytes: Uint8Array) {
+    const buffer = Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
+    super(buffer, 0, bytes.length);
+  }
+
+  get hasMore(): boolean {
+    return this.at < this.end;
+  }
+
+  number(): number {
+    return this.readVarlong();
+  }
+
+  text(): string | undefined {
+    const from = this.#skipField();
+    if (from === -1) return undefined;
+    return from === this.at ? '' : this.bytes.toString('utf8', from, this.at);
+  }
+
+  /** Returns a view of the bytes. */
+  data(): Buffer | null {
+    const from = this.#skipField();
+    return from === -1 ? null : this.bytes.subarray(from, this.at);
+  }
+
+  /** Returns where the content starts, or -1 if there is none. */
+  #skipField(): number {
+    const length = this.readVarint();
+    if (length < 0) return -1;
+    if (length > this.end - this.at) throw new CorruptBatchError('A field is longer than its message.');
+    this.at += length;
+    return this.at - length;
+  }
+}
+
+/** The part of a job that stays in the log, and that only its handler needs. */
+export interface Body<Value = Buffer | null> {
+  /** Milliseconds since 1970. */
+  readonly sentAt: number;
+  /** The trace context of the sender. */
+  readonly trace: string | undefined;
+  readonly value: Value;
+}
+
+export type NewBody = Body<Uint8Array | string | null>;
+
+export function encodeBody({ sentAt, trace, value }: NewBody): Buffer {
+  const expectedBytes = 3 * MAX_NUMBER_BYTES + (trace?.length ?? 0) + (value?.length ?? 0);
+  return new Encoder(expectedBytes).number(sentAt).data(trace).data(value).written;
+}
+
+export function readBody(decoder: Decoder): Body {
+  return { sentAt: decoder.number(), trace: decoder.text(), value: decoder.data() };
+}
+
+export function writeNewJob(encoder: Encoder, job: NewJob, body: Uint8Array): Encoder {
+  const { id, key, options, delayMs, replaces } = job;
+  return encoder.data(id).data(key).data(options.text).number(delayMs).number(Number(replaces)).data(body);
+}
+
+/** Throws if the job is invalid. */
+export function readNewJob(decoder: Decoder): NewJob & { readonly body: Buffer } {
+  const [id, key] = [decoder.text(), decoder.text()];
+  return {
+    id: requireName('id', id),
+    key: key === undefined ? undefined : requireName('key', key),
+    options: parseJobOptions(decoder.text() ?? ''),
+    delayMs: requireDelay(decoder.number()),
+    replaces: decoder.number() === 1,
+    body: decoder.data() ?? Buffer.alloc(0),
+  };
+}

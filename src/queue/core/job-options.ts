@@ -1,0 +1,152 @@
+// Clients and brokers check the options of a job with the same functions.
+
+import { argumentError, requireInteger, requireOneOf, requireOptions } from '../../engine/common/errors.ts';
+import {
+  MAX_JOB_ATTEMPTS,
+  MAX_JOB_DELAY_MS,
+  MAX_JOB_NAME_BYTES,
+  MAX_JOB_PRIORITY,
+  MAX_JOB_TIMEOUT_MS,
+} from '../../engine/common/limits.ts';
+import type { SendOptions } from '../../engine/common/types.ts';
+
+const DEFAULT_BACKOFF_MAX_MS = 300_000;
+const DEFAULTS = {
+  name: undefined as string | undefined,
+  priority: 0,
+  attempts: 5,
+  backoffBaseMs: 1_000,
+  backoffMaxMs: DEFAULT_BACKOFF_MAX_MS,
+  timeoutMs: 3_600_000,
+  /** 0 means never. */
+  expiresInMs: 0,
+  uniqueForMs: 0,
+};
+const RANGES = {
+  priority: [-MAX_JOB_PRIORITY, MAX_JOB_PRIORITY],
+  attempts: [1, MAX_JOB_ATTEMPTS],
+  backoffBaseMs: [0, MAX_JOB_DELAY_MS],
+  backoffMaxMs: [0, MAX_JOB_DELAY_MS],
+  timeoutMs: [1, MAX_JOB_TIMEOUT_MS],
+  expiresInMs: [0, MAX_JOB_DELAY_MS],
+  uniqueForMs: [0, MAX_JOB_DELAY_MS],
+} as const;
+const MAX_CACHED_OPTIONS = 1_000;
+
+/** The options that travel with a job. Jobs with the same options share one object. */
+export interface JobOptions extends Readonly<typeof DEFAULTS> {
+  /** The options that differ from the defaults, as JSON. Empty if none does. */
+  readonly text: string;
+}
+
+export const DEFAULT_JOB_OPTIONS: JobOptions = { ...DEFAULTS, text: '' };
+
+/** The options of `send` that become JobOptions. A queue may have defaults for them. */
+export const JOB_OPTIONS = ['priority', 'attempts', 'backoff', 'timeoutMs', 'expiresInMs', 'uniqueForMs'];
+export const SEND_OPTIONS = ['id', 'name', 'key', 'delayMs', 'ifExists', ...JOB_OPTIONS];
+export const SEND_HINTS = {
+  dedupeId: 'Use id, and uniqueForMs to keep it taken after the job has finished.',
+  dedupeMs: 'Use uniqueForMs.',
+  jobId: 'Use id.',
+  deduplication: "Use id, with uniqueForMs or ifExists: 'replace'.",
+  delay: 'Use delayMs.',
+  repeat: 'Use queue.schedule().',
+  removeOnComplete: 'Use the queue option keep, such as { completed: { count: 1000 } }.',
+  removeOnFail: 'Use the queue option keep, such as { failed: { count: 1000 } }.',
+};
+
+/** A job as it is sent. */
+export interface NewJob {
+  readonly id: string;
+  readonly key: string | undefined;
+  readonly options: JobOptions;
+  readonly delayMs: number;
+  /** Whether it replaces an unfinished job with the same id. */
+  readonly replaces: boolean;
+}
+
+/** Checks the options of `send`. `newId` is called if they have no id. */
+export function newJob(input: SendOptions, defaults: JobOptions, newId: () => string): NewJob {
+  const { id, key, delayMs = 0, ifExists = 'ignore' } = input;
+  if (id === undefined && (input.ifExists ?? input.uniqueForMs) !== undefined)
+    throw argumentError('ifExists and uniqueForMs need an id', id);
+  return {
+    id: id === undefined ? newId() : requireName('id', id),
+    key: key === undefined ? undefined : requireName('key', key),
+    options: jobOptions(input, defaults),
+    delayMs: requireDelay(delayMs),
+    replaces: requireOneOf('ifExists', ifExists, ['ignore', 'replace']) === 'replace',
+  };
+}
+
+/** Returns `defaults` with the options that the input sets. */
+export function jobOptions(input: SendOptions, defaults: JobOptions): JobOptions {
+  const { name, priority, attempts, backoff, timeoutMs, expiresInMs, uniqueForMs } = input;
+  const given = { name, priority, attempts, timeoutMs, expiresInMs, uniqueForMs };
+  if (backoff === undefined && Object.values(given).every((value) => value === undefined)) return defaults;
+  const values: Record<string, unknown> = backoff === undefined ? given : { ...given, ...backoffOf(backoff) };
+  const changed: Record<string, unknown> = {};
+  for (const [option, initial] of Object.entries(DEFAULTS)) {
+    const value = values[option] === undefined ? defaults[option as keyof JobOptions] : values[option];
+    if (value !== initial) changed[option] = value;
+  }
+  check(changed);
+  return parseJobOptions(JSON.stringify(changed));
+}
+
+function backoffOf(backoff: NonNullable<SendOptions['backoff']>): Partial<JobOptions> {
+  requireOptions('backoff', backoff, ['baseMs', 'maxMs'], {
+    type: 'The delay doubles from baseMs to maxMs. For a fixed delay, set both to the same value.',
+    delay: 'Use baseMs.',
+  });
+  const { baseMs = DEFAULTS.backoffBaseMs, maxMs = Math.max(baseMs, DEFAULT_BACKOFF_MAX_MS) } = backoff;
+  return {
+    backoffBaseMs: requireInteger('backoff.baseMs', baseMs, 0, MAX_JOB_DELAY_MS),
+    backoffMaxMs: requireInteger('backoff.maxMs', maxMs, baseMs, MAX_JOB_DELAY_MS),
+  };
+}
+
+const cache = new Map<string, JobOptions>();
+
+/** The inverse of `JobOptions.text`. Throws if the text is invalid. */
+export function parseJobOptions(text: string): JobOptions {
+  if (text === '' || text === '{}') return DEFAULT_JOB_OPTIONS;
+  let options = cache.get(text);
+  if (options === undefined) {
+    const values = parseObject(text);
+    check(values);
+    // The text is encoded again, so that a client cannot pad it.
+    options = { ...DEFAULTS, ...values, text: JSON.stringify(values) } as JobOptions;
+    if (cache.size === MAX_CACHED_OPTIONS) cache.clear();
+    cache.set(text, options);
+  }
+  return options;
+}
+
+function parseObject(text: string): Record<string, unknown> {
+  try {
+    return JSON.parse(text);
+  } catch {
+    throw argumentError('The options of a job must be JSON', text);
+  }
+}
+
+function check(values: Record<string, unknown>): void {
+  requireOptions('job options', values, Object.keys(DEFAULTS));
+  if (values.name !== undefined) requireName('name', values.name);
+  for (const [option, [min, max]] of Object.entries(RANGES))
+    if (values[option] !== undefined) requireInteger(option, values[option], min, max);
+}
+
+export function requireDelay(delayMs: unknown): number {
+  return requireInteger('delayMs', delayMs, 0, MAX_JOB_DELAY_MS);
+}
+
+/** Checks an id, a key or a name. A lone surrogate would not survive the encoding as UTF-8. */
+export function requireName(what: string, name: unknown, maxBytes = MAX_JOB_NAME_BYTES): string {
+  if (typeof name !== 'string' || name === '' || /\p{Surrogate}/u.test(name))
+    throw argumentError(`${what} must be a string that is not empty`, name);
+  if (name.length * 3 > maxBytes && Buffer.byteLength(name) > maxBytes)
+    throw argumentError(`${what} may have at most ${maxBytes} bytes, so use a hash of a longer one`, name);
+  return name;
+}

@@ -1,0 +1,137 @@
+// What a queue's leader keeps in memory of a job, and the journal in which it stores the rest. All times are
+// on the leader's monotonic clock.
+
+import type { JobOptions } from './job-options.ts';
+
+export const JOB_STATES = [
+  'waiting',
+  'delayed',
+  'running',
+  'suspended',
+  'completed',
+  'failed',
+  'cancelled',
+] as const;
+export const FINISHED_STATES = ['completed', 'failed', 'cancelled'] as const;
+export const EVENT_TYPES = [
+  'completed',
+  'failed',
+  'cancelled',
+  'removed',
+  'retrying',
+  'stalled',
+  'progress',
+] as const;
+
+/** A job is in exactly one state. It ends in one of the last three. */
+export type JobState = (typeof JOB_STATES)[number];
+export type FinishedState = (typeof FINISHED_STATES)[number];
+export type EventType = (typeof EVENT_TYPES)[number];
+/** 'reserved' is invisible to users: the job is no longer kept, but `uniqueForMs` still holds its id. */
+export type StoredState = JobState | 'reserved';
+
+export function isFinished(state: StoredState): state is FinishedState {
+  return state === 'completed' || state === 'failed' || state === 'cancelled';
+}
+
+/** Where the journal has stored something. Only the journal uses these fields. */
+export interface Location {
+  offset: number;
+  position: number;
+  bytes: number;
+}
+
+/** The parts that a job may have besides its body. The name of an error is this prefix and a number. */
+export const Part = { RESULT: 'result', PROGRESS: 'progress', SUCCESSOR: 'successor', ERROR: 'error ' };
+
+export interface StoredPart extends Location {
+  readonly name: string;
+}
+
+/** The fields that a job needs only once it has run. Keeping them apart makes waiting jobs smaller. */
+export class History {
+  /** How many attempts have failed. */
+  failures = 0;
+  /** How often a worker has died or gone silent while it held the job. */
+  stalls = 0;
+  /** When the last run started. Undefined if the job has not started since it was sent or retried by hand. */
+  startedMs: number | undefined = undefined;
+  /** The lease of a running job. After a stall it is the expired one, which its worker may take up again. */
+  lease: Lease | undefined = undefined;
+  /** Only the journal changes this list. */
+  parts: readonly StoredPart[] = NO_PARTS;
+}
+
+const NO_PARTS: readonly StoredPart[] = [];
+
+/** The job's own location is that of its body, which contains its value. */
+export class Job implements Location {
+  readonly id: string;
+  key: string | undefined;
+  options: JobOptions;
+  state: StoredState = 'waiting';
+  /** Orders the jobs of a queue. A job gets a new number whenever it goes to the back of a line. */
+  sequence = 0;
+  /** When a delayed job is due, or a reservation ends. Otherwise, when the job entered its state. */
+  timeMs = 0;
+  history: History | undefined = undefined;
+  offset = -1;
+  position = 0;
+  bytes = 0;
+
+  constructor(id: string, key: string | undefined, options: JobOptions) {
+    this.id = id;
+    this.key = key;
+    this.options = options;
+  }
+
+  get hasStarted(): boolean {
+    return this.history?.startedMs !== undefined;
+  }
+
+  /** Returns the history, which is created on first use. */
+  track(): History {
+    this.history ??= new History();
+    return this.history;
+  }
+
+  part(name: string): StoredPart | undefined {
+    return this.history?.parts.find((part) => part.name === name);
+  }
+}
+
+export const bySequence = (one: Job, other: Job): number => one.sequence - other.sequence;
+
+/**
+ * Stands for a handler that was called and has not settled. It holds a slot and a key, even after its job has
+ * timed out or was cancelled.
+ */
+export interface Lease {
+  readonly worker: string;
+  /** Unique for its worker. */
+  readonly number: number;
+  readonly key: string | undefined;
+  /** Undefined once the job no longer depends on the handler. */
+  job: Job | undefined;
+}
+
+/** The durable record of a queue. A new leader restores the queue from it, without deciding anything again. */
+export interface Journal {
+  /** Stores a job's state together with its key, its options and its body. */
+  add(job: Job, body: Uint8Array): void;
+  /** Stores a job's state, and possibly a part. Empty content deletes the part. */
+  update(job: Job, event?: EventType, part?: string, content?: Uint8Array | string): void;
+  remove(job: Job, event?: EventType): void;
+  /** Returns a body or a part, or undefined if it is damaged. The bytes are valid until the next read. */
+  read(location: Location): Uint8Array | undefined;
+  /** Stores something that is not a job as JSON, at least until `untilMs`. Undefined deletes it. */
+  put(name: string, value: unknown, untilMs?: number): void;
+  /** Everything between two calls is stored atomically. Long loops call it to keep batches small. */
+  split(): void;
+}
+
+/** What a journal returns for a call of `put`. */
+export interface StoredRecord {
+  readonly value: unknown;
+  readonly untilMs: number;
+}

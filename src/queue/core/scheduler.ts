@@ -1,0 +1,176 @@
+import { bySequence, type Job } from './job.ts';
+import type { Limits, QueueSettings } from './settings.ts';
+import { SortedSet } from './sorted-set.ts';
+
+/** After this many stalls a job runs alone, so that it takes no other jobs down with its process. */
+const STALLS_TO_RUN_ALONE = 2;
+
+export function mustRunAlone(job: Job): boolean {
+  return (job.history?.stalls ?? 0) >= STALLS_TO_RUN_ALONE;
+}
+
+/** The start of a job, which counts against a rate limit for a while. */
+export interface Start {
+  readonly sequence: number;
+  readonly untilMs: number;
+  /** Undefined for the limit of the whole queue. */
+  readonly key: string | undefined;
+}
+
+interface Usage {
+  running: number;
+  /** The starts within the period of the rate limit. */
+  starts: number;
+}
+
+/** Jobs of which only the first can be next: those of one key, or those that no rule for keys applies to. */
+class Lane implements Usage {
+  readonly key: string | undefined;
+  readonly jobs: SortedSet<Job>;
+  running = 0;
+  starts = 0;
+  /** Rises whenever the lane is served, which sends it to the back if keys take turns. */
+  turn: number;
+  /** The set that contains this lane, if its first job may start. */
+  readyIn: SortedSet<Lane> | undefined = undefined;
+  /** The lane's order in that set. */
+  priority = 0;
+  rank = 0;
+
+  constructor(key: string | undefined, compare: typeof bySequence, turn: number) {
+    this.key = key;
+    this.jobs = new SortedSet(compare);
+    this.turn = turn;
+  }
+}
+
+const byPriority = (one: Job, other: Job): number =>
+  other.options.priority - one.options.priority || one.sequence - other.sequence;
+const byRank = (one: Lane, other: Lane): number => other.priority - one.priority || one.rank - other.rank;
+
+/**
+ * Decides which job starts next, by priority, key order, limits and the turns of keys. It is built for one set
+ * of rules, and built again when they change.
+ */
+export class Scheduler {
+  readonly #limit: QueueSettings['limit'];
+  readonly #isOrdered: boolean;
+  readonly #takesTurns: boolean;
+  readonly #total: Usage = { running: 0, starts: 0 };
+  readonly #lanes = new Map<string, Lane>();
+  readonly #common = new Lane(undefined, byPriority, 0);
+  /** Jobs that must run alone have their own lane, because other jobs need not wait for them. */
+  readonly #alone = new Lane(undefined, byPriority, -1);
+  readonly #ready = new SortedSet(byRank);
+  readonly #readyAlone = new SortedSet(byRank);
+  readonly starts = new SortedSet<Start>(
+    (one, other) => one.untilMs - other.untilMs || one.sequence - other.sequence,
+  );
+  #turns = 0;
+
+  constructor({ orderBy, limit }: QueueSettings) {
+    this.#limit = limit;
+    this.#isOrdered = orderBy === 'key';
+    this.#takesTurns = limit.perKey !== null;
+  }
+
+  /** The next job among those that may run together with others. */
+  get next(): Job | undefined {
+    return allows(this.#limit, this.#total) ? this.#ready.first?.jobs.first : undefined;
+  }
+
+  /** The next job among those that must run alone. */
+  get nextAlone(): Job | undefined {
+    return allows(this.#limit, this.#total) ? this.#readyAlone.first?.jobs.first : undefined;
+  }
+
+  /** Whether the job keeps its place until it has finished, so that later jobs of its key wait for it. */
+  keepsPlace(job: Job): boolean {
+    return this.#isOrdered && job.key !== undefined && job.hasStarted;
+  }
+
+  /** Call this after each change of a job's state, and `delete` before it. */
+  add(job: Job): void {
+    const lane = this.#laneOf(job);
+    if (lane === undefined) return;
+    lane.jobs.add(job);
+    this.#update(lane);
+  }
+
+  delete(job: Job): void {
+    const lane = this.#laneOf(job);
+    if (lane === undefined) return;
+    lane.jobs.delete(job);
+    this.#update(lane);
+  }
+
+  /** Counts a handler that was called, or one that has settled. */
+  countRunning(key: string | undefined, change: 1 | -1): void {
+    this.#total.running += change;
+    if (!this.#isOrdered && !this.#takesTurns) return;
+    const lane = this.#laneOfKey(key) ?? this.#common;
+    lane.running += change;
+    if (change === 1) lane.turn = ++this.#turns;
+    this.#update(lane);
+  }
+
+  addStart(start: Start): void {
+    this.starts.add(start);
+    this.#countStart(start, 1);
+  }
+
+  expireStarts(nowMs: number): void {
+    for (let start = this.starts.first; start && start.untilMs <= nowMs; start = this.starts.first) {
+      this.starts.delete(start);
+      this.#countStart(start, -1);
+    }
+  }
+
+  #countStart({ key }: Start, change: 1 | -1): void {
+    if (key === undefined) this.#total.starts += change;
+    const lane = this.#laneOfKey(key);
+    if (lane === undefined) return;
+    lane.starts += change;
+    this.#update(lane);
+  }
+
+  /** Returns undefined if the job is in no lane. */
+  #laneOf(job: Job): Lane | undefined {
+    const { state } = job;
+    if (state !== 'waiting' && !((state === 'running' || state === 'delayed') && this.keepsPlace(job)))
+      return undefined;
+    return this.#laneOfKey(job.key) ?? (mustRunAlone(job) ? this.#alone : this.#common);
+  }
+
+  #laneOfKey(key: string | undefined): Lane | undefined {
+    if (key === undefined || (!this.#isOrdered && !this.#takesTurns)) return undefined;
+    let lane = this.#lanes.get(key);
+    if (lane === undefined) {
+      lane = new Lane(key, this.#isOrdered ? bySequence : byPriority, ++this.#turns);
+      this.#lanes.set(key, lane);
+    }
+    return lane;
+  }
+
+  /** Puts a lane that has changed into the right set, and drops it if it is unused. */
+  #update(lane: Lane): void {
+    lane.readyIn?.delete(lane);
+    lane.readyIn = undefined;
+    const { key } = lane;
+    const job = lane.jobs.first;
+    if (job === undefined && key !== undefined && lane.running + lane.starts === 0) this.#lanes.delete(key);
+    if (job?.state !== 'waiting') return;
+    if (key !== undefined && (!allows(this.#limit.perKey, lane) || (this.#isOrdered && lane.running > 0)))
+      return;
+    lane.priority = job.options.priority;
+    lane.rank = this.#takesTurns ? lane.turn : job.sequence;
+    lane.readyIn = mustRunAlone(job) ? this.#readyAlone : this.#ready;
+    lane.readyIn.add(lane);
+  }
+}
+
+function allows(limits: Limits | null, usage: Usage): boolean {
+  if (limits === null) return true;
+  const { running, rate } = limits;
+  return (running === null || usage.running < running) && (rate === null || usage.starts < rate.jobs);
+}

@@ -1,0 +1,191 @@
+// Schedules follow the wall clock, so the times in this file are milliseconds since 1970.
+
+import {
+  argumentError,
+  messageOfThrown,
+  requireInteger,
+  requireOptions,
+  show,
+  TidemarkError,
+} from '../../engine/common/errors.ts';
+import { MAX_JOB_DELAY_MS, MAX_SCHEDULE_BYTES, MAX_SCHEDULE_NAME_BYTES } from '../../engine/common/limits.ts';
+import { packageModule } from '../../engine/common/package-files.ts';
+import type { Journal } from './job.ts';
+import { parseJobOptions, requireName } from './job-options.ts';
+import { SortedSet } from './sorted-set.ts';
+
+const MIN_INTERVAL_MS = 100;
+const MAX_CRON_LENGTH = 500;
+/** If the wall clock is set back by less than this, a cron schedule does not repeat its ticks. */
+const MAX_CLOCK_CORRECTION_MS = 3 * 3_600_000;
+
+/** When a schedule sends its jobs. */
+export type ScheduleRule =
+  | {
+      /** The interval. It is counted from 1970, so hourly jobs come on the hour. */
+      readonly everyMs: number;
+      readonly cron?: undefined;
+      readonly timeZone?: undefined;
+    }
+  | {
+      /** Minute, hour, day, month and weekday, such as '0 3 * * *'. A sixth field in front is for seconds. */
+      readonly cron: string;
+      /** A name such as 'Europe/Berlin'. Default: the time zone of the process that sets the schedule. */
+      readonly timeZone?: string;
+      readonly everyMs?: undefined;
+    };
+
+export interface NewSchedule {
+  readonly name: string;
+  readonly rule: ScheduleRule;
+  readonly key: string | undefined;
+  /** The `text` of its jobs' options. */
+  readonly options: string;
+  /** The value of its jobs, in base64. */
+  readonly value: string | null;
+}
+
+export interface Schedule extends NewSchedule {
+  /** The next tick. Null if a cron expression has no more. */
+  readonly nextAt: number | null;
+}
+
+/** The schedules of a queue, in the order of their next ticks. */
+export class Schedules {
+  readonly #journal: Journal;
+  readonly #byName = new Map<string, Schedule>();
+  readonly #byTime = new SortedSet<Schedule>(
+    (one, other) => tickOf(one) - tickOf(other) || (one.name < other.name ? -1 : Number(one !== other)),
+  );
+  #bytes = 0;
+
+  constructor(journal: Journal) {
+    this.#journal = journal;
+  }
+
+  get nextAt(): number {
+    return this.#byTime.first?.nextAt ?? Number.POSITIVE_INFINITY;
+  }
+
+  /** Returns the schedules whose names follow this one. */
+  after(name: string): Schedule[] {
+    const found = [...this.#byName.values()].filter((schedule) => schedule.name > name);
+    return found.sort((one, other) => (one.name < other.name ? -1 : 1));
+  }
+
+  /** A schedule whose rule stays the same keeps its next tick, even if that is overdue. */
+  set(input: NewSchedule, now: number): void {
+    const { key, value } = input;
+    const schedule = {
+      name: requireName('The name of a schedule', input.name, MAX_SCHEDULE_NAME_BYTES),
+      rule: checkRule(input.rule),
+      key: key === undefined ? undefined : requireName('key', key),
+      options: parseJobOptions(input.options).text,
+      value: value === null ? null : String(value),
+    };
+    const before = this.#byName.get(schedule.name);
+    if (this.#bytes - (before ? bytesOf(before) : 0) + bytesOf(schedule) > MAX_SCHEDULE_BYTES) {
+      const message = `The schedules of a queue may take at most ${MAX_SCHEDULE_BYTES} bytes. Remove some, or use smaller values.`;
+      throw new TidemarkError('MESSAGE_TOO_LARGE', message);
+    }
+    const isSameRule = JSON.stringify(before?.rule) === JSON.stringify(schedule.rule);
+    this.#store({ ...schedule, nextAt: isSameRule && before ? before.nextAt : nextTick(schedule.rule, now) });
+  }
+
+  delete(name: string): boolean {
+    if (!this.#forget(name)) return false;
+    this.#journal.put(`schedule ${name}`, undefined);
+    return true;
+  }
+
+  /** Returns a schedule that is due, and moves it on. All ticks that it has missed count as one. */
+  takeDue(now: number): Schedule | undefined {
+    const schedule = this.#byTime.first;
+    if (schedule === undefined || tickOf(schedule) > now) return undefined;
+    this.#store({ ...schedule, nextAt: nextTick(schedule.rule, now) });
+    return schedule;
+  }
+
+  /** Call this when the wall clock may have been set back, so that no schedule pauses until it has caught up. */
+  realign(now: number): void {
+    for (const schedule of [...this.#byName.values()]) {
+      const { rule, nextAt } = schedule;
+      const toleranceMs = rule.everyMs ?? MAX_CLOCK_CORRECTION_MS;
+      if (nextAt === null || nextAt - now <= toleranceMs) continue;
+      const expected = nextTick(rule, now) ?? nextAt;
+      if (nextAt - expected > toleranceMs) this.#store({ ...schedule, nextAt: expected });
+      this.#journal.split();
+    }
+  }
+
+  restore(schedule: Schedule): void {
+    this.#byName.set(schedule.name, schedule);
+    this.#byTime.add(schedule);
+    this.#bytes += bytesOf(schedule);
+  }
+
+  #store(schedule: Schedule): void {
+    this.#forget(schedule.name);
+    this.restore(schedule);
+    this.#journal.put(`schedule ${schedule.name}`, schedule);
+  }
+
+  #forget(name: string): boolean {
+    const schedule = this.#byName.get(name);
+    if (schedule === undefined) return false;
+    this.#byTime.delete(schedule);
+    this.#bytes -= bytesOf(schedule);
+    return this.#byName.delete(name);
+  }
+}
+
+function tickOf({ nextAt }: Schedule): number {
+  return nextAt ?? Number.MAX_SAFE_INTEGER;
+}
+
+/** Estimates the memory of a schedule. */
+export function bytesOf({ value }: NewSchedule): number {
+  return 2_000 + (value?.length ?? 0);
+}
+
+/** Returns the rule with an explicit time zone. Throws if it is invalid. */
+export function checkRule(rule: ScheduleRule): ScheduleRule {
+  requireOptions('a schedule', rule, ['everyMs', 'cron', 'timeZone'], {
+    every: 'Use everyMs.',
+    pattern: "Use cron, such as { cron: '0 3 * * *' }.",
+    tz: 'Use timeZone.',
+  });
+  const { everyMs, cron, timeZone } = rule;
+  if (everyMs !== undefined && (cron ?? timeZone) === undefined)
+    return { everyMs: requireInteger('everyMs', everyMs, MIN_INTERVAL_MS, MAX_JOB_DELAY_MS) };
+  if (everyMs !== undefined || cron === undefined)
+    throw new TidemarkError(
+      'INVALID_ARGUMENT',
+      "A schedule needs either everyMs or cron, such as { everyMs: 60000 } or { cron: '0 3 * * *', timeZone: 'Europe/Berlin' }.",
+    );
+  const checked = { cron, timeZone: checkTimeZone(timeZone) };
+  try {
+    if (requireName('It', cron, MAX_CRON_LENGTH) && nextTick(checked, 0) === null)
+      throw new Error('It matches no date');
+  } catch (cause) {
+    const reason = messageOfThrown(cause).replace(/\.?$/, '.');
+    const message = `cron must be an expression such as '0 3 * * *', for three o'clock each night; got ${show(cron)}. ${reason}`;
+    throw new TidemarkError('INVALID_ARGUMENT', message, { cause });
+  }
+  return checked;
+}
+
+function checkTimeZone(timeZone: string | undefined): string {
+  try {
+    return new Intl.DateTimeFormat('en', { timeZone }).resolvedOptions().timeZone ?? 'UTC';
+  } catch {
+    throw argumentError("timeZone must be the name of a time zone, such as 'Europe/Berlin'", timeZone);
+  }
+}
+
+function nextTick({ everyMs, cron, timeZone }: ScheduleRule, after: number): number | null {
+  if (everyMs !== undefined) return (Math.floor(after / everyMs) + 1) * everyMs;
+  const { Cron } = packageModule('croner') as typeof import('croner');
+  const next = new Cron(cron, { timezone: timeZone }).nextRun(new Date(after));
+  return next === null ? null : next.getTime();
+}

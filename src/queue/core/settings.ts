@@ -1,0 +1,108 @@
+// The settings that are stored with a queue, and hold for every process.
+
+import { requireInteger, requireOneOf, requireOptions } from '../../engine/common/errors.ts';
+import { MAX_JOB_DELAY_MS } from '../../engine/common/limits.ts';
+
+/** At most `jobs` jobs start within any period of `perMs`. */
+export interface RateLimit {
+  readonly jobs: number;
+  readonly perMs: number;
+}
+
+/** Null means no limit. */
+export interface Limits {
+  /** How many handlers may run at the same time, in all workers together. */
+  readonly running: number | null;
+  readonly rate: RateLimit | null;
+}
+
+/** A finished job is removed once it exceeds either bound. Null means no bound. */
+export interface Retention {
+  readonly count: number | null;
+  readonly ageMs: number | null;
+}
+
+export interface QueueSettings {
+  /** With 'key', the jobs of one key run one at a time, in the order in which they became due. */
+  readonly orderBy: 'key' | 'none';
+  /** The limits of the whole queue, and those of each key. Unless `perKey` is null, keys take turns. */
+  readonly limit: Limits & { readonly perKey: Limits | null };
+  /** How long finished jobs are kept, with their results and errors. */
+  readonly keep: { readonly completed: Retention; readonly failed: Retention; readonly cancelled: Retention };
+}
+
+/** A setting that is left out stays as it is. Null removes a limit. */
+export interface SettingsInput {
+  /** With 'key', the jobs of one key run one at a time, in order. Default: 'none'. */
+  readonly orderBy?: QueueSettings['orderBy'];
+  /** Limits for all workers together. With `perKey`, even an empty one, keys take turns. Default: none. */
+  readonly limit?: (Partial<Limits> & { readonly perKey?: Partial<Limits> | null }) | null;
+  /** Default: 10,000 completed and 10,000 cancelled jobs for a day, and failed jobs until they are removed. */
+  readonly keep?: { readonly [State in keyof QueueSettings['keep']]?: Partial<Retention> | null };
+}
+
+/** A setting that had been given one value, and now has another. */
+export interface SettingChange {
+  readonly name: string;
+  readonly before: unknown;
+  readonly after: unknown;
+}
+
+const RECENT = { count: 10_000, ageMs: 86_400_000 };
+
+export const DEFAULT_SETTINGS: QueueSettings = {
+  orderBy: 'none',
+  limit: { running: null, rate: null, perKey: null },
+  keep: { completed: RECENT, failed: { count: null, ageMs: null }, cancelled: RECENT },
+};
+
+type Check = (name: string, value: unknown) => unknown;
+type Rules = { readonly [name: string]: Rules | Check };
+type Values = Readonly<Record<string, unknown>>;
+
+const atLeast =
+  (min: number, max?: number): Check =>
+  (name, value) =>
+    value === null ? null : requireInteger(name, value, min, max);
+
+const checkRate: Check = (name, rate) => {
+  if (rate === null) return null;
+  requireOptions(name, rate, ['jobs', 'perMs'], { max: 'Use jobs.', duration: 'Use perMs.' });
+  return {
+    jobs: requireInteger(`${name}.jobs`, (rate as Values).jobs, 1),
+    perMs: requireInteger(`${name}.perMs`, (rate as Values).perMs, 1, MAX_JOB_DELAY_MS),
+  };
+};
+
+const LIMITS = { running: atLeast(1), rate: checkRate };
+const RETENTION = { count: atLeast(0), ageMs: atLeast(0, MAX_JOB_DELAY_MS) };
+const RULES: Rules = {
+  orderBy: (name, value) => requireOneOf(name, value, ['key', 'none']),
+  limit: { ...LIMITS, perKey: LIMITS },
+  keep: { completed: RETENTION, failed: RETENTION, cancelled: RETENTION },
+};
+
+/** Checks the input, and returns the settings with it. `changes` leaves out settings that had their default. */
+export function mergeSettings(
+  before: QueueSettings,
+  input: SettingsInput,
+): { readonly settings: QueueSettings; readonly changes: readonly SettingChange[] } {
+  const changes: SettingChange[] = [];
+  const merge = (rule: Rules | Check, name: string, initial: unknown, old: unknown, given: unknown) => {
+    if (given === undefined) return old;
+    if (typeof rule === 'function') {
+      const after = rule(name, given);
+      const isNew = [initial, after].every((value) => JSON.stringify(value) !== JSON.stringify(old));
+      if (isNew) changes.push({ name, before: old, after });
+      return after;
+    }
+    if (given === null && initial === null) return null;
+    if (given !== null) requireOptions(name || 'settings', given, Object.keys(rule), { age: 'Use ageMs.' });
+    const merged = Object.entries(rule).map(([field, inner]): [string, unknown] => {
+      const values = [initial, old, given].map((each) => (each === null ? null : (each as Values)[field]));
+      return [field, merge(inner, name === '' ? field : `${name}.${field}`, values[0], values[1], values[2])];
+    });
+    return Object.fromEntries(merged);
+  };
+  return { settings: merge(RULES, '', DEFAULT_SETTINGS, before, input) as QueueSettings, changes };
+}

@@ -1,0 +1,78 @@
+/** Moving this many items of a chunk costs about as much as finding the chunk. */
+const CHUNK_ITEMS = 128;
+
+/**
+ * A set in sorted order, stored as a list of short arrays. It takes about eight bytes per item, and adding the
+ * last item or deleting the first needs no search. No two items may compare as equal, and an item's order must
+ * not change while it is in the set.
+ */
+export class SortedSet<T> {
+  readonly #compare: (one: T, other: T) => number;
+  /** No chunk is empty. */
+  readonly #chunks: T[][] = [];
+  #size = 0;
+
+  constructor(compare: (one: T, other: T) => number) {
+    this.#compare = compare;
+  }
+
+  get size(): number {
+    return this.#size;
+  }
+
+  get first(): T | undefined {
+    return this.#size === 0 ? undefined : this.#chunks[0][0];
+  }
+
+  add(item: T): void {
+    const chunks = this.#chunks;
+    const last = this.#size++ === 0 ? undefined : chunks[chunks.length - 1];
+    if (last === undefined || this.#compare(last[last.length - 1], item) < 0) {
+      if (last === undefined || last.length >= CHUNK_ITEMS) chunks.push([item]);
+      else last.push(item);
+      return;
+    }
+    const [index, position] = this.#find((other) => this.#compare(other, item) < 0);
+    const chunk = chunks[index];
+    chunk.splice(position, 0, item);
+    if (chunk.length > CHUNK_ITEMS) chunks.splice(index + 1, 0, chunk.splice(CHUNK_ITEMS / 2));
+  }
+
+  /** The item must be in the set. */
+  delete(item: T): void {
+    const chunks = this.#chunks;
+    if (item === this.first) {
+      if (chunks[0].length === 1) chunks.shift();
+      else chunks[0].shift();
+    } else {
+      const [index, position] = this.#find((other) => this.#compare(other, item) < 0);
+      if (chunks[index]?.[position] !== item) throw new Error('The item is not in the sorted set.');
+      if (chunks[index].length === 1) chunks.splice(index, 1);
+      else chunks[index].splice(position, 1);
+    }
+    this.#size--;
+  }
+
+  /** Iterates over the items that follow those for which `isBefore` holds. The set must not change meanwhile. */
+  *values(isBefore: (item: T) => boolean = () => false): Generator<T, undefined> {
+    let [index, position] = this.#find(isBefore);
+    for (; index < this.#chunks.length; index++, position = 0)
+      for (const chunk = this.#chunks[index]; position < chunk.length; position++) yield chunk[position];
+  }
+
+  /** Returns the chunk and the position of the first item for which `isBefore` does not hold. */
+  #find(isBefore: (item: T) => boolean): [index: number, position: number] {
+    const index = countLeading(this.#chunks, (chunk) => isBefore(chunk[chunk.length - 1]));
+    return [index, index === this.#chunks.length ? 0 : countLeading(this.#chunks[index], isBefore)];
+  }
+}
+
+function countLeading<T>(items: readonly T[], isBefore: (item: T) => boolean): number {
+  let [low, high] = [0, items.length];
+  while (low < high) {
+    const middle = (low + high) >>> 1;
+    if (isBefore(items[middle])) low = middle + 1;
+    else high = middle;
+  }
+  return low;
+}

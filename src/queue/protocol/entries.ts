@@ -1,0 +1,283 @@
+// The format of a queue's log. The leader writes control batches, which Kafka's clients skip. Each has one
+// record, whose value is a sequence of entries:
+//
+//   0      1           3          7             11
+//   +------+-----------+----------+-------------+------------------------------+---------+
+//   | 0xff | head size | head CRC | content CRC | fields                       | content |
+//   +------+-----------+----------+-------------+------------------------------+---------+
+//                                 '- the head, which the head CRC covers -------'
+//
+//   all:      content size, kind, event, time of writing, name
+//   update:   state, sequence, time, failures, stalls, start time, worker and lease if running, name of a part
+//   add:      the same, with key and options in place of the part
+//   put:      expiry time
+//
+// Every entry of a job has its whole state, and its own checksums. So no entry depends on another, any of them
+// can be copied to the end of the log, and damage costs no more than the entry that it hits.
+
+import { crc32c, crc32cByTable } from '../../../native-free/crc32c/index.ts';
+import {
+  BATCH_HEADER_BYTES,
+  BatchAttribute,
+  batchBytes,
+  CRC_FROM,
+  isControl,
+  isTransactional,
+  readAttributes,
+  readBaseOffset,
+  writeAttributes,
+  writeBatchHeader,
+  writeCrc,
+} from '../../engine/log/batch/record-batch.ts';
+import { Decoder, Encoder } from '../core/codec.ts';
+import { EVENT_TYPES, type EventType, JOB_STATES, type Job, type StoredState } from '../core/job.ts';
+
+/** The type in the key of the control record. Kafka's own control records have low types. */
+export const ENTRIES_TYPE = 10_001;
+
+/** UTF-8 never contains this byte, which makes the next entry quick to find after damage. */
+const MAGIC = 0xff;
+const HEAD_FROM = 7;
+const FIELDS_FROM = 11;
+const MAX_HEAD_BYTES = 4_096;
+/** The record's two lengths are padded to this size, so that an entry's position is known before they are. */
+const LENGTH_BYTES = 4;
+/** The record's attributes, timestamp delta, offset delta and key. */
+const RECORD_FIELDS = Uint8Array.of(0, 0, 0, 8, 0, 0, ENTRIES_TYPE >> 8, ENTRIES_TYPE & 0xff);
+const FIRST_ENTRY = BATCH_HEADER_BYTES + 2 * LENGTH_BYTES + RECORD_FIELDS.length;
+/** Writing times are stored relative to this one, which is in 2026. */
+const EPOCH_MS = 1_790_000_000_000;
+
+const KINDS = ['add', 'update', 'remove', 'put'] as const;
+const STATES: readonly StoredState[] = [...JOB_STATES, 'reserved'];
+
+export type EntryKind = (typeof KINDS)[number];
+
+/** Whether the leader has written this batch. Others come from producers, or end their transactions. */
+export function hasEntries(bytes: Uint8Array, at: number): boolean {
+  const attributes = readAttributes(bytes, at);
+  return isControl(attributes) && !isTransactional(attributes);
+}
+
+/** Builds a batch of entries. The times of jobs are stored relative to the time of writing. */
+export class EntryWriter {
+  readonly #out = new Encoder(64 << 10);
+  /** The offset that the batch will get. */
+  offset = -1;
+  /** Where the last entry starts. */
+  position = 0;
+  #nowMs = 0;
+  #wallMs = 0;
+  /** The content of the entry that is being written. */
+  #content: Uint8Array = NO_CONTENT;
+
+  get isEmpty(): boolean {
+    return this.offset === -1;
+  }
+
+  get bytes(): Buffer {
+    return this.#out.bytes;
+  }
+
+  get size(): number {
+    return this.#out.at;
+  }
+
+  /** Starts a batch. The two times are the same moment, on the queue's clock and on the wall clock. */
+  open(offset: number, nowMs: number, wallMs: number): void {
+    this.offset = offset;
+    this.#nowMs = nowMs;
+    this.#wallMs = wallMs;
+    this.#out.at = FIRST_ENTRY;
+  }
+
+  /** Without a part, the content is the job's body. `contentCrc` keeps damaged content damaged in a copy. */
+  job(job: Job, event: EventType | undefined, part: string | undefined, content: Uint8Array, crc?: number) {
+    const out = this.#begin(part === undefined ? 'add' : 'update', event, job.id, content);
+    const { history } = job;
+    out.number(STATES.indexOf(job.state)).number(job.sequence);
+    out.number(job.timeMs - this.#nowMs);
+    out.number(history?.failures ?? 0).number(history?.stalls ?? 0);
+    out.number(history?.startedMs === undefined ? -1 : Math.max(0, this.#nowMs - history.startedMs));
+    if (job.state === 'running') out.data(history?.lease?.worker).number(history?.lease?.number ?? 0);
+    if (part === undefined) out.data(job.key).data(job.options.text);
+    else out.data(part);
+    this.#end(crc);
+  }
+
+  remove(id: string, event: EventType | undefined): void {
+    this.#begin('remove', event, id, NO_CONTENT);
+    this.#end();
+  }
+
+  put(name: string, content: Uint8Array, untilMs: number): void {
+    const out = this.#begin('put', undefined, name, content);
+    out.number(untilMs === Number.POSITIVE_INFINITY ? -1 : Math.max(0, untilMs - this.#nowMs));
+    this.#end();
+  }
+
+  /** Returns the batch, which is valid until the next one is opened. */
+  close(): Buffer {
+    const out = this.#out;
+    const valueBytes = out.at - FIRST_ENTRY;
+    // The record has no headers.
+    const batch = out.number(0).written;
+    writePaddedLength(batch, BATCH_HEADER_BYTES, batch.length - BATCH_HEADER_BYTES - LENGTH_BYTES);
+    batch.set(RECORD_FIELDS, BATCH_HEADER_BYTES + LENGTH_BYTES);
+    writePaddedLength(batch, FIRST_ENTRY - LENGTH_BYTES, valueBytes);
+    writeBatchHeader(batch, 0, batch.length, 1, this.#wallMs, this.#wallMs);
+    writeAttributes(batch, 0, BatchAttribute.CONTROL);
+    writeCrc(batch, 0, crc32c(batch.subarray(CRC_FROM)));
+    this.offset = -1;
+    return batch;
+  }
+
+  #begin(kind: EntryKind, event: EventType | undefined, name: string, content: Uint8Array): Encoder {
+    const out = this.#out;
+    this.position = out.at;
+    this.#content = content;
+    out.reserve(FIELDS_FROM);
+    out.at += FIELDS_FROM;
+    out.number(content.length).number(KINDS.indexOf(kind));
+    out.number(event === undefined ? -1 : EVENT_TYPES.indexOf(event));
+    return out.number(this.#wallMs - EPOCH_MS).data(name);
+  }
+
+  #end(contentCrc = crc32c(this.#content)): void {
+    const { bytes, at: end } = this.#out;
+    const at = this.position;
+    bytes[at] = MAGIC;
+    bytes.writeUInt16BE(end - at, at + 1);
+    bytes.writeInt32BE(contentCrc | 0, at + HEAD_FROM);
+    bytes.writeInt32BE(crc32cByTable(bytes, seedOf(this.offset, at), at + HEAD_FROM, end) | 0, at + 3);
+    if (this.#content.length > 0) this.#out.raw(this.#content);
+  }
+}
+
+export const NO_CONTENT = Buffer.alloc(0);
+
+/** An entry is valid only at its own place, so a job's value cannot pass for one after damage. */
+function seedOf(offset: number, position: number): number {
+  return (offset + position) | 0;
+}
+
+function writePaddedLength(bytes: Uint8Array, at: number, length: number): void {
+  for (let index = 0; index < LENGTH_BYTES; index++)
+    bytes[at + index] = (((2 * length) >>> (7 * index)) & 0x7f) | (index < LENGTH_BYTES - 1 ? 0x80 : 0);
+}
+
+/** Reads the entries of a batch. It holds the fields of the current entry, and decodes the rest on request. */
+export class EntryReader {
+  readonly #in: Decoder;
+  readonly #from: number;
+  readonly #end: number;
+  #contentFrom = 0;
+  readonly offset: number;
+  /** The entry's position in the batch, and its size. */
+  position = FIRST_ENTRY;
+  bytes = 0;
+  /** 'damaged' stands for bytes that are not a valid entry. They have no other fields. */
+  kind: EntryKind | 'damaged' = 'damaged';
+  event: EventType | undefined = undefined;
+  contentBytes = 0;
+  /** Milliseconds since 1970. */
+  writtenAt = 0;
+
+  /** A batch that is still being written has no header, so its offset and its end must be given. */
+  constructor(
+    bytes: Uint8Array,
+    at: number,
+    offset = readBaseOffset(bytes, at),
+    end = at + batchBytes(bytes, at) - 1,
+  ) {
+    this.#in = new Decoder(bytes);
+    this.#from = at;
+    this.#end = end;
+    this.offset = offset;
+  }
+
+  /** Moves to the next entry. Returns false after the last one. */
+  next(): boolean {
+    const position = this.position + this.bytes;
+    if (this.#from + position >= this.#end) return false;
+    if (this.seek(position)) return true;
+    let next = position + 1;
+    while (this.#from + next < this.#end && !this.seek(next)) next++;
+    this.kind = 'damaged';
+    this.event = undefined;
+    this.contentBytes = 0;
+    this.position = position;
+    this.bytes = next - position;
+    return true;
+  }
+
+  /** Moves to the entry at a position. Returns false if its head is damaged. */
+  seek(position: number): boolean {
+    const decoder = this.#in;
+    const { bytes } = decoder;
+    const at = this.#from + position;
+    if (bytes[at] !== MAGIC || at + FIELDS_FROM > this.#end) return false;
+    const headBytes = bytes.readUInt16BE(at + 1);
+    const end = at + headBytes;
+    if (headBytes <= FIELDS_FROM || headBytes > MAX_HEAD_BYTES || end > this.#end) return false;
+    const crc = crc32cByTable(bytes, seedOf(this.offset, position), at + HEAD_FROM, end);
+    if ((crc | 0) !== bytes.readInt32BE(at + 3)) return false;
+    decoder.at = at + FIELDS_FROM;
+    this.#contentFrom = end;
+    this.contentBytes = decoder.number();
+    this.position = position;
+    this.bytes = headBytes + this.contentBytes;
+    this.kind = KINDS[decoder.number()];
+    const event = decoder.number();
+    this.event = event === -1 ? undefined : EVENT_TYPES[event];
+    this.writtenAt = decoder.number() + EPOCH_MS;
+    return true;
+  }
+
+  /** Reads the job's id, or the name of what was put. Call it once, before the other fields are read. */
+  name(): string {
+    return this.#in.text() ?? '';
+  }
+
+  /** Reads the fields of an 'add' or an 'update'. Times are relative to `writtenAt`. */
+  job() {
+    const decoder = this.#in;
+    const state = STATES[decoder.number()];
+    const isAdd = this.kind === 'add';
+    return {
+      state,
+      sequence: decoder.number(),
+      timeMs: decoder.number(),
+      failures: decoder.number(),
+      stalls: decoder.number(),
+      /** -1 if the job has not started. */
+      sinceStartMs: decoder.number(),
+      worker: state === 'running' ? (decoder.text() ?? '') : undefined,
+      lease: state === 'running' ? decoder.number() : 0,
+      key: isAdd ? decoder.text() : undefined,
+      options: isAdd ? decoder.text() : undefined,
+      part: isAdd ? undefined : decoder.text(),
+    };
+  }
+
+  /** Reads for how long after `writtenAt` a 'put' is needed. */
+  lifetimeMs(): number {
+    const lifetimeMs = this.#in.number();
+    return lifetimeMs === -1 ? Number.POSITIVE_INFINITY : lifetimeMs;
+  }
+
+  /** A view of the content, which may be damaged. */
+  get rawContent(): Buffer {
+    return this.#in.bytes.subarray(this.#contentFrom, this.#contentFrom + this.contentBytes);
+  }
+
+  get contentCrc(): number {
+    return this.#in.bytes.readInt32BE(this.#from + this.position + HEAD_FROM);
+  }
+
+  /** Returns a view of the content, or undefined if it is damaged. */
+  content(): Buffer | undefined {
+    const content = this.rawContent;
+    return (crc32c(content) | 0) === this.contentCrc ? content : undefined;
+  }
+}

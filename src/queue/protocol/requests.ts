@@ -1,0 +1,238 @@
+// The requests of a queue's clients, which are the same over shared memory and TCP. Kafka has no such
+// requests, so their keys lie far outside of its range. What exists once per job is encoded with codec.ts, and
+// everything else as JSON.
+
+import { requireOneOf } from '../../engine/common/errors.ts';
+import {
+  bool,
+  bytes,
+  int16,
+  int32,
+  int64,
+  nullableString,
+  string,
+} from '../../rpc/protocol/schema/fields.ts';
+import { api } from '../../rpc/protocol/schema/message.ts';
+import { Decoder, type Encoder } from '../core/codec.ts';
+import type { JobState } from '../core/job.ts';
+import { requireDelay } from '../core/job-options.ts';
+import type { JobAction, JobChanges, JobFilter, Outcome } from '../core/job-queue.ts';
+import type { NewSchedule, Schedule } from '../core/schedules.ts';
+import type { QueueSettings, SettingChange, SettingsInput } from '../core/settings.ts';
+
+const VERSIONS = { versions: [0, 0], flexibleFrom: 0 } as const;
+const ERROR = { errorCode: int16(), errorMessage: nullableString() };
+
+/**
+ * A client has one such request in flight, and repeats it with the same sequence number until it gets a
+ * response. The leader stores the last number and result of each client, so a request takes effect once.
+ */
+const ONCE = { topic: string(), client: string(), sequence: int64() };
+
+export const sendJobs = api({
+  key: 10_010,
+  name: 'SendJobs',
+  isDelayed: true,
+  ...VERSIONS,
+  request: { ...ONCE, /** Written by writeNewJob(). */ jobs: bytes() },
+  response: ERROR,
+});
+
+/** Each command, with its arguments and its result. */
+export interface Commands {
+  configure: [{ readonly settings: SettingsInput }, readonly SettingChange[]];
+  pause: [{ readonly isPaused: boolean }, null];
+  change: [{ readonly action: JobAction; readonly id: string; readonly changes?: JobChanges }, boolean];
+  /** Changes some of the matching jobs. The client repeats it with `next` until there is none. */
+  changeAll: [
+    { readonly action: JobAction; readonly filter: JobFilter; readonly range?: SequenceRange | undefined },
+    { readonly count: number; readonly next?: SequenceRange },
+  ];
+  schedule: [{ readonly schedule: NewSchedule }, null];
+  unschedule: [{ readonly name: string }, boolean];
+}
+
+export type SequenceRange = readonly [after: number, last: number];
+
+/** A command or a query, with its name in `type`. */
+export type Call<Calls> = {
+  [Type in keyof Calls]: { readonly type: Type } & (Calls[Type] extends [infer Arguments, unknown]
+    ? Arguments
+    : never);
+}[keyof Calls];
+
+export const alterQueue = api({
+  key: 10_011,
+  name: 'AlterQueue',
+  isDelayed: true,
+  ...VERSIONS,
+  request: { ...ONCE, command: bytes() },
+  response: { ...ERROR, result: bytes() },
+});
+
+export interface QueueCounts extends Readonly<Record<JobState, number>> {
+  /** How many workers there are, in all processes. */
+  readonly workers: number;
+  /** How long the oldest waiting job has waited; 0 if there is none. */
+  readonly oldestWaitingMs: number;
+  readonly isPaused: boolean;
+}
+
+/** What the leader knows of a job without reading the log. Times are milliseconds since 1970. */
+export interface JobSummary {
+  readonly id: string;
+  readonly key?: string | undefined;
+  readonly options: string;
+  readonly state: JobState;
+  readonly sequence: number;
+  readonly time: number;
+  readonly startedAt?: number | undefined;
+  readonly failures: number;
+  readonly stalls: number;
+  /** The names of its parts. Their contents follow its body in the response's `data`. */
+  readonly parts: readonly string[];
+}
+
+/** Each query, with its arguments and its result. A list continues after `last`, if there is one. */
+export interface Queries {
+  get: [{ readonly id: string }, { readonly jobs: readonly JobSummary[] }];
+  list: [
+    { readonly filter: JobFilter; readonly after: number; readonly limit: number },
+    { readonly jobs: readonly JobSummary[]; readonly last?: number | undefined },
+  ];
+  stats: [object, QueueCounts];
+  settings: [object, QueueSettings];
+  schedules: [{ readonly after: string }, readonly Schedule[]];
+}
+
+export const readQueue = api({
+  key: 10_012,
+  name: 'ReadQueue',
+  ...VERSIONS,
+  request: { topic: string(), query: bytes() },
+  response: { ...ERROR, result: bytes(), /** Damaged content is null. */ data: bytes() },
+});
+
+/** The first request of each of a worker's epochs says who it is, and what it holds. */
+export interface Join {
+  readonly process: string;
+  readonly leaseMs: number;
+  /** How many jobs one slot takes. */
+  readonly batchSize: number;
+  /** A number above those of all leases that the worker has seen. */
+  readonly nextLease: number;
+  readonly held: readonly (readonly [lease: number, id: string])[];
+}
+
+/** After any failure a worker starts a new epoch, and ignores the responses of earlier ones. */
+const WORKER = { topic: string(), worker: string(), epoch: int32() };
+const LEASED = {
+  ...ERROR,
+  /** Each job's lease, attempt, id, key, options and body. Consecutive jobs fill one slot after the other. */
+  jobs: bytes(),
+  /** JSON pairs of a lease and a LeaseLoss. Empty if there are none. */
+  losses: bytes(),
+};
+
+/** Reports outcomes and fetches jobs in one round trip. It never waits for jobs. */
+export const settleJobs = api({
+  key: 10_013,
+  name: 'SettleJobs',
+  isDelayed: true,
+  ...VERSIONS,
+  request: {
+    ...WORKER,
+    /** A Join as JSON, or empty. */
+    join: bytes(),
+    /** Written by writeReport(). */
+    reports: bytes(),
+    /**
+     * How many slots the leader may fill in this epoch, counting those that it has filled. Like the window of
+     * TCP, this is right even while responses are on their way. -1 pauses the worker.
+     */
+    slots: int64(),
+    isLeaving: bool(),
+  },
+  response: LEASED,
+});
+
+/** Waits for jobs for the free slots, or for the cancellation of a job. It also renews the worker's leases. */
+export const pollJobs = api({
+  key: 10_014,
+  name: 'PollJobs',
+  isDelayed: true,
+  ...VERSIONS,
+  request: { ...WORKER, maxWaitMs: int32() },
+  response: LEASED,
+});
+
+/** Reads events from the log, and waits if there are none. It ends the watcher's previous request. */
+export const watchJobs = api({
+  key: 10_015,
+  name: 'WatchJobs',
+  isDelayed: true,
+  ...VERSIONS,
+  request: {
+    topic: string(),
+    watcher: string(),
+    /** -1 only asks for the current offset. */
+    offset: int64(),
+    /** One bit for each of EVENT_TYPES. */
+    types: int32(),
+    maxWaitMs: int32(),
+  },
+  response: { ...ERROR, offset: int64(), /** Each event's type, job id and content. */ events: bytes() },
+});
+
+/** The header with the options of a job that a producer writes as a record: those of `send`, as JSON. */
+export const OPTIONS_HEADER = 'tidemark-options';
+/** The header with the trace context of such a job. */
+export const TRACE_HEADER = 'traceparent';
+
+export type Report<Data = Uint8Array | string> =
+  | Outcome<Data>
+  | { readonly type: 'progress'; readonly progress: Data };
+
+const REPORT_TYPES = ['completed', 'failed', 'unrecoverable', 'postponed', 'released', 'progress'] as const;
+
+/** `isRunning` means that the handler has not settled, although its outcome is decided. */
+export function writeReport(encoder: Encoder, lease: number, report: Report, isRunning: boolean): void {
+  encoder.number(lease).number(2 * REPORT_TYPES.indexOf(report.type) + Number(isRunning));
+  if (report.type === 'completed') encoder.data(report.result);
+  else if (report.type === 'progress') encoder.data(report.progress);
+  else encoder.data(JSON.stringify(report));
+}
+
+export interface ReadReport {
+  readonly lease: number;
+  readonly report: Report<Uint8Array>;
+  readonly isRunning: boolean;
+  readonly bytes: number;
+}
+
+/** Throws if a report is invalid. */
+export function readReports(encoded: Uint8Array): ReadReport[] {
+  const reports: ReadReport[] = [];
+  for (const decoder = new Decoder(encoded); decoder.hasMore; ) {
+    const [lease, flags, data] = [decoder.number(), decoder.number(), decoder.data() ?? Buffer.alloc(0)];
+    const type = requireOneOf('The type of a report', REPORT_TYPES[flags >> 1], REPORT_TYPES);
+    let report: Report<Uint8Array>;
+    if (type === 'completed') report = { type, result: data };
+    else if (type === 'progress') report = { type, progress: data };
+    else {
+      const { error, delayMs } = JSON.parse(data.toString());
+      if (type === 'postponed' || delayMs !== undefined) requireDelay(delayMs);
+      report = { type, error, delayMs };
+    }
+    reports.push({ lease, report, isRunning: (flags & 1) === 1, bytes: data.length });
+  }
+  return reports;
+}
+
+export function encodeJson(value: unknown): Buffer {
+  return Buffer.from(JSON.stringify(value));
+}
+
+export function decodeJson<T>(encoded: Uint8Array): T {
+  return JSON.parse(Buffer.from(encoded.buffer, encoded.byteOffset, encoded.length).toString());
+}
