@@ -5,8 +5,6 @@ import { isQueue, QUEUE_FORMAT, type TopicConfigInput } from '../../../engine/co
 import { TidemarkError } from '../../../engine/common/errors.ts';
 import { DEFAULT_ADMIN_TIMEOUT_MS, MAX_QUEUE_REQUEST_BYTES } from '../../../engine/common/limits.ts';
 import { checkNewTopicName } from '../../../engine/core/metadata/topic-name.ts';
-import { nowMs } from '../../../engine/platform/clock.ts';
-import { newShortId } from '../../../engine/platform/random.ts';
 import type { JobWriter } from '../../../transactions/client/transaction.ts';
 import type {
   BackendOptions,
@@ -39,7 +37,7 @@ import {
   TRACE_HEADER,
 } from '../../protocol/requests.ts';
 import { TidemarkConsumer } from './consumer.ts';
-import { Leader } from './leader.ts';
+import { Leader, type Platform } from './leader.ts';
 import { parseContent, TidemarkSubscription } from './subscription.ts';
 
 /** The log is freed by whole segments, so they are small. What is removed leaves it within an hour. */
@@ -73,7 +71,7 @@ export class TidemarkBackend implements QueueBackend {
   readonly #topic: string;
   readonly #options: BackendOptions;
   readonly #leader: Leader;
-  readonly #client = newShortId();
+  readonly #client: string;
   #sequence = 0;
   readonly #tasks = new Backlog<Task>();
   #working: Promise<void> | undefined;
@@ -86,7 +84,13 @@ export class TidemarkBackend implements QueueBackend {
   readonly #consumers = new Set<TidemarkConsumer>();
   readonly #subscriptions = new Set<TidemarkSubscription>();
 
-  constructor(session: Session, admin: TopicAdmin, topic: string, options: BackendOptions) {
+  constructor(
+    session: Session,
+    admin: TopicAdmin,
+    topic: string,
+    options: BackendOptions,
+    platform?: Platform,
+  ) {
     requireTopicName(topic, 'queue');
     checkNewTopicName(topic, 'queue');
     if (!session.serves(sendJobs))
@@ -98,7 +102,8 @@ export class TidemarkBackend implements QueueBackend {
     this.#admin = admin;
     this.#topic = topic;
     this.#options = options;
-    this.#leader = new Leader(session, topic);
+    this.#leader = new Leader(session, topic, platform);
+    this.#client = this.#leader.platform.newId();
   }
 
   async ready(): Promise<void> {
@@ -278,14 +283,19 @@ export class TidemarkBackend implements QueueBackend {
     prepare: (() => Promise<void> | undefined) | undefined = this.#ready,
   ): Promise<[Queries[Type][1], Decoder]> {
     const request = { topic: this.#topic, query: encodeJson({ type, ...fields }) };
-    const read = this.#leader.request(readQueue, request, nowMs() + DEFAULT_ADMIN_TIMEOUT_MS, prepare);
+    const read = this.#leader.request(
+      readQueue,
+      request,
+      this.#leader.nowMs() + DEFAULT_ADMIN_TIMEOUT_MS,
+      prepare,
+    );
     this.#reads.add(read);
     const { result, data } = await read.finally(() => this.#reads.delete(read));
     return [decodeJson(result), new Decoder(data)];
   }
 
   #enqueue<T>(run: (deadlineMs: number) => Promise<T>): Promise<T> {
-    const deadlineMs = nowMs() + this.#session.deliveryTimeoutMs;
+    const deadlineMs = this.#leader.nowMs() + this.#session.deliveryTimeoutMs;
     this.#batch = undefined;
     this.#working ??= this.#work();
     return new Promise((resolve, reject) =>
@@ -305,7 +315,8 @@ export class TidemarkBackend implements QueueBackend {
       const { deadlineMs, run, resolve, reject } = this.#tasks.shift();
       try {
         // Each overdue task would otherwise wait for a timeout of its own.
-        if (outage !== undefined && nowMs() >= deadlineMs && this.#tasks.length > 0) throw outage;
+        if (outage !== undefined && this.#leader.nowMs() >= deadlineMs && this.#tasks.length > 0)
+          throw outage;
         resolve(await run());
         outage = undefined;
       } catch (error) {
@@ -341,8 +352,16 @@ export class TidemarkBackend implements QueueBackend {
     const { settings, onSettingsChanged } = this.#options;
     if (settings !== undefined) {
       // This request does not take its turn with the others, so it has its own sequence.
-      const request = { topic, client: newShortId(), command: encodeJson({ type: 'configure', settings }) };
-      const { result } = await this.#leader.request(alterQueue, request, nowMs() + DEFAULT_ADMIN_TIMEOUT_MS);
+      const request = {
+        topic,
+        client: this.#leader.platform.newId(),
+        command: encodeJson({ type: 'configure', settings }),
+      };
+      const { result } = await this.#leader.request(
+        alterQueue,
+        request,
+        this.#leader.nowMs() + DEFAULT_ADMIN_TIMEOUT_MS,
+      );
       const changes = decodeJson<Commands['configure'][1]>(result);
       if (changes.length > 0) onSettingsChanged(changes);
     }

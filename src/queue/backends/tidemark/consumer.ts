@@ -1,8 +1,6 @@
 import { TidemarkError } from '../../../engine/common/errors.ts';
 import { MAX_QUEUE_REQUEST_BYTES } from '../../../engine/common/limits.ts';
-import { nowMs, queueMicrotask, systemClock } from '../../../engine/platform/clock.ts';
-import { processName } from '../../../engine/platform/process-identity.ts';
-import { newShortId } from '../../../engine/platform/random.ts';
+import { queueMicrotask } from '../../../engine/platform/clock.ts';
 import type { Message } from '../../../rpc/protocol/schema/types.ts';
 import type { Consumer, ConsumerOptions, Lease, LeaseListener } from '../../client/backend.ts';
 import { Decoder, Encoder } from '../../core/codec.ts';
@@ -121,7 +119,7 @@ export class TidemarkConsumer implements Consumer {
   readonly #ready: (isFirst: boolean) => Promise<void>;
   readonly #onStopped: () => void;
   readonly #failures: Failures;
-  readonly #id = newShortId();
+  readonly #id: string;
   /** The leases that the leader may still have for this worker. */
   readonly #held = new Map<number, HeldLease>();
   /** The leases that are lost, but whose handlers are still running. */
@@ -151,6 +149,7 @@ export class TidemarkConsumer implements Consumer {
     onStopped: () => void,
   ) {
     this.#leader = leader;
+    this.#id = leader.platform.newId();
     this.#options = options;
     this.#ready = ready;
     this.#onStopped = onStopped;
@@ -172,7 +171,7 @@ export class TidemarkConsumer implements Consumer {
     if (this.#state === 'stopped') return Promise.resolve();
     this.#flushSoon();
     return new Promise((resolve) => {
-      const cancel = systemClock.scheduleKeepAlive(CLOSE_TIMEOUT_MS, () => this.#stop());
+      const cancel = this.#leader.platform.clock.scheduleKeepAlive(CLOSE_TIMEOUT_MS, () => this.#stop());
       this.#onFlushed.push(cancel, resolve);
     });
   }
@@ -223,7 +222,7 @@ export class TidemarkConsumer implements Consumer {
     // A slot counts as free only once its outcome is sent, or the leader would see too many jobs running.
     if (!hasMore || slots === -1) this.#grantedSlots = slots;
     const isLeaving = wantsToLeave && !hasMore;
-    const [epoch, sentAtMs] = [this.#epoch, nowMs()];
+    const [epoch, sentAtMs] = [this.#epoch, this.#leader.nowMs()];
     const request = {
       topic: this.#leader.topic,
       worker: this.#id,
@@ -245,7 +244,7 @@ export class TidemarkConsumer implements Consumer {
     const { leaseMs, batchSize } = this.#options;
     const held = Array.from(this.#held.values(), ({ number, id }) => [number, id] as const);
     return encodeJson({
-      process: processName(),
+      process: this.#leader.platform.processName(),
       leaseMs,
       batchSize,
       nextLease: this.#nextLease,
@@ -282,7 +281,7 @@ export class TidemarkConsumer implements Consumer {
     const request = { topic: this.#leader.topic, worker: this.#id, epoch, maxWaitMs };
     try {
       while (epoch === this.#epoch) {
-        const sentAtMs = nowMs();
+        const sentAtMs = this.#leader.nowMs();
         const { jobs, losses } = await this.#leader.attempt(pollJobs, request, maxWaitMs);
         if (epoch !== this.#epoch) return;
         // A cancellation may have overtaken the response that brings its job.
@@ -305,7 +304,7 @@ export class TidemarkConsumer implements Consumer {
     const decoder = new Decoder(jobs);
     while (decoder.hasMore) {
       // This thread may have been suspended or blocked for so long that other workers have these jobs by now.
-      if (nowMs() - this.#renewedAtMs >= leaseMs) {
+      if (this.#leader.nowMs() - this.#renewedAtMs >= leaseMs) {
         this.#onError(
           this.#epoch,
           new TidemarkError('REQUEST_TIMED_OUT', 'The jobs came after their lease.'),

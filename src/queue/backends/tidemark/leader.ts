@@ -8,12 +8,24 @@ import type { Session, SessionListener } from '../../../engine/client/session.ts
 import { responseError, TidemarkError } from '../../../engine/common/errors.ts';
 import { DEFAULT_REQUEST_TIMEOUT_MS } from '../../../engine/common/limits.ts';
 import type { PartitionInfo } from '../../../engine/common/types.ts';
-import { nowMs } from '../../../engine/platform/clock.ts';
+import { systemClock } from '../../../engine/platform/clock.ts';
+import type { Clock } from '../../../engine/platform/ports.ts';
+import { processName } from '../../../engine/platform/process-identity.ts';
+import { newShortId } from '../../../engine/platform/random.ts';
 import type { RequestType } from '../../../engine/shared/client-requests.ts';
 
 /** A takeover or a failover takes less time than this, and needs no warning. */
 const QUIET_FAILURE_MS = 10_000;
 const MIN_ATTEMPT_MS = 1_000;
+
+/** What the backend takes from its process. The simulator replaces it. */
+export interface Platform {
+  readonly clock: Clock;
+  newId(): string;
+  processName(): string;
+}
+
+const SYSTEM: Platform = { clock: systemClock, newId: newShortId, processName };
 
 export interface Response {
   readonly errorCode: number;
@@ -24,11 +36,13 @@ export interface Response {
 export class Leader implements SessionListener {
   readonly session: Session;
   readonly topic: string;
+  readonly platform: Platform;
   /** Rejects the attempts in flight. A leader that was replaced may never respond to them. */
   readonly #attempts = new Map<(error: TidemarkError) => void, number>();
   readonly #backoffs = new Set<{ resume(): void }>();
 
-  constructor(session: Session, topic: string) {
+  constructor(session: Session, topic: string, platform = SYSTEM) {
+    this.platform = platform;
     this.session = session;
     this.topic = topic;
     session.listen(this);
@@ -36,6 +50,10 @@ export class Leader implements SessionListener {
 
   get partition(): PartitionInfo | undefined {
     return this.session.metadata.known(this.topic)?.partitions[0];
+  }
+
+  nowMs(): number {
+    return this.platform.clock.nowMs();
   }
 
   /** Sends a request once. Rejects if the response has an error. */
@@ -84,10 +102,10 @@ export class Leader implements SessionListener {
         try {
           const preparing = prepare?.();
           if (preparing !== undefined) await preparing;
-          const leftMs = Math.max(MIN_ATTEMPT_MS, deadlineMs - nowMs());
+          const leftMs = Math.max(MIN_ATTEMPT_MS, deadlineMs - this.nowMs());
           return await this.attempt(api, request, 0, Math.min(leftMs, DEFAULT_REQUEST_TIMEOUT_MS));
         } catch (error) {
-          if (!this.mayPass(error) || nowMs() >= deadlineMs) throw error;
+          if (!this.mayPass(error) || this.nowMs() >= deadlineMs) throw error;
         }
         await this.backoff(failures);
       }
@@ -167,9 +185,9 @@ export class Failures {
 
   /** Returns whether the failure is a lasting one. */
   add(cause: TidemarkError): boolean {
-    if (this.count++ === 0) this.#sinceMs = nowMs();
+    if (this.count++ === 0) this.#sinceMs = this.#leader.nowMs();
     const mayPass = this.#leader.mayPass(cause) || cause.code === 'UNKNOWN_MEMBER_ID';
-    if (mayPass && nowMs() - this.#sinceMs < QUIET_FAILURE_MS) return false;
+    if (mayPass && this.#leader.nowMs() - this.#sinceMs < QUIET_FAILURE_MS) return false;
     if (this.#warned.has(cause.code) || !this.#leader.session.isOpen) return true;
     this.#warned.add(cause.code);
     const message = `This process cannot ${this.#what} of the queue '${this.#leader.topic}', and keeps trying. ${cause.message}`;

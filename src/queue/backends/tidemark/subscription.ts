@@ -1,6 +1,4 @@
 import { TidemarkError } from '../../../engine/common/errors.ts';
-import { systemClock } from '../../../engine/platform/clock.ts';
-import { newShortId } from '../../../engine/platform/random.ts';
 import type { EventListener, Subscription } from '../../client/backend.ts';
 import { Decoder } from '../../core/codec.ts';
 import { EVENT_TYPES, type EventType } from '../../core/job.ts';
@@ -31,7 +29,7 @@ export class TidemarkSubscription implements Subscription {
   readonly #listener: EventListener;
   readonly #host: SubscriptionHost;
   readonly #failures: Failures;
-  readonly #id = newShortId();
+  readonly #id: string;
   /** One bit for each of EVENT_TYPES. */
   #types = 0;
   #isClosed = false;
@@ -47,6 +45,7 @@ export class TidemarkSubscription implements Subscription {
 
   constructor(leader: Leader, listener: EventListener, host: SubscriptionHost) {
     this.#leader = leader;
+    this.#id = leader.platform.newId();
     this.#listener = listener;
     this.#host = host;
     this.#failures = new Failures(leader, 'receive the events', host.onWarning);
@@ -153,7 +152,7 @@ export class TidemarkSubscription implements Subscription {
     const interrupt = (): void => {
       this.#interrupt = undefined;
       this.#leader.attempt(watchJobs, { ...request, offset: UNKNOWN_OFFSET }).catch(() => undefined);
-      cancelRepeat = systemClock.schedule(INTERRUPT_INTERVAL_MS, interrupt);
+      cancelRepeat = this.#leader.platform.clock.schedule(INTERRUPT_INTERVAL_MS, interrupt);
     };
     if (maxWaitMs > 0) this.#interrupt = interrupt;
     try {
