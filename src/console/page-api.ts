@@ -68,7 +68,7 @@ export class PageApi {
         key,
         value: JSON.stringify(value) ?? 'undefined',
         attempts,
-        reason: errors.at(-1)?.message ?? '',
+        reason: errors.map(({ name, message }) => `${name}: ${message}`).at(-1) ?? '',
         timestamp: times.sent,
       })),
     };

@@ -1,4 +1,3 @@
-// @ts-nocheck
 import { execFile } from 'node:child_process';
 import { X509Certificate } from 'node:crypto';
 import { subscribe, unsubscribe } from 'node:diagnostics_channel';
@@ -260,7 +259,7 @@ test('failed jobs are shown with their errors, and retried', () =>
     const worker = queue.process(() => {
       throw new Error('no such address');
     });
-    await until('the job has failed', async () => (await queue.stats()).dead === 1);
+    await until('the job has failed', async () => (await queue.stats()).failed === 1);
     await worker.close();
     const { jobs } = await get<PageJobs>(cluster, '/api/jobs?queue=emails');
     assert.equal(
