@@ -1,6 +1,6 @@
-// @ts-nocheck
 // Access rules as Kafka's clients meet them.
 // time limit: 120 s
+import { once } from 'node:events';
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { Consumer as PlatformaticConsumer, Producer as PlatformaticProducer } from '@platformatic/kafka';
@@ -10,11 +10,12 @@ import * as assert from 'uvu/assert';
 import { errorCode } from '../../src/engine/common/errors.ts';
 import { makeTemporaryDirectory } from '../../src/engine/data-directory/data-directory.ts';
 import { consumerGroupHeartbeat, findCoordinator } from '../../src/groups/protocol/groups.ts';
-import { type Acl, Cluster, connect } from '../../src/index.ts';
+import { type Acl, type Client, Cluster, connect } from '../../src/index.ts';
 import { createAcls } from '../../src/kafka/protocol/access.ts';
 import { apiVersions } from '../../src/kafka/protocol/cluster.ts';
 import { fetch } from '../../src/kafka/protocol/records.ts';
 import { metadata } from '../../src/kafka/protocol/topics.ts';
+import { pollJobs, watchJobs } from '../../src/queue/protocol/requests.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
 import { sleep, until, valuesOf, withCluster } from './fixtures.ts';
 import { ask, WireClient } from './wire-client.ts';
@@ -132,20 +133,73 @@ test('@platformatic/kafka gets the errors of Kafka where a right is missing', ()
     await consumer.close(true);
   }));
 
-test('to read a topic is enough to work on a queue, and to learn that another one is none', () =>
-  withCluster(closed, async (cluster) => {
-    await cluster.queue('jobs').send('a job');
-    await cluster.producer().send('t', { value: 'v' });
-    await cluster.admin.createAcls([
-      rule({ operation: 'read', resourceName: 'jobs' }),
-      rule({ operation: 'read', resourceName: 't' }),
-    ]);
+/** Runs a test with a client that has only these operations on the queue 'jobs', which has one job. */
+function withQueueUser(
+  operations: readonly Acl['operation'][],
+  run: (client: Client, id: string, cluster: Cluster) => Promise<void>,
+): Promise<void> {
+  return withCluster({ ...closed, brokers: 1 }, async (cluster) => {
+    const id = await cluster.queue('jobs').send('a job');
+    await cluster.admin.createAcls(operations.map((operation) => rule({ operation, resourceName: 'jobs' })));
     const client = await connect({ brokers: cluster.addresses });
-    const [job] = await client.queue<string>('jobs').receive({ waitMs: 10_000 });
-    assert.is(job.value, 'a job');
-    await job.ack();
+    await run(client, id, cluster).finally(() => client.close());
+  });
+}
+
+/** Each of these calls is an AlterQueue request. */
+async function assertUnchangeable(client: Client, id: string): Promise<void> {
+  const queue = client.queue('jobs');
+  for (const change of [
+    () => queue.cancel(id),
+    () => queue.remove({}),
+    () => queue.pause(),
+    () => queue.schedule('tick', { everyMs: 1_000 }, 'a'),
+    () => client.queue('jobs', { limit: { running: 1 } }).ready(),
+  ])
+    await assertRejected(change(), 'TOPIC_AUTHORIZATION_FAILED');
+}
+
+test('to read a topic is enough to work on a queue, and to learn that another one is none', () =>
+  withQueueUser(['read'], async (client, id, cluster) => {
+    const queue = client.queue('jobs');
+    await queue.ready();
+    await assertRejected(queue.send('another'), 'TOPIC_AUTHORIZATION_FAILED', /'write'/);
+    await assertUnchangeable(client, id);
+    const result = queue.result(id);
+    queue.process(({ value }) => value);
+    assert.is(await result, 'a job');
+    await cluster.producer().send('t', { value: 'v' });
+    await cluster.admin.createAcls([rule({ operation: 'read' })]);
     await assertRejected(client.queue('t').stats(), 'INVALID_ARGUMENT');
-    await client.close();
+  }));
+
+test('to write a topic is enough to send jobs, but not to see, process or change them', () =>
+  withQueueUser(['write'], async (client, id, cluster) => {
+    const queue = client.queue('jobs');
+    await queue.ready();
+    await queue.send('another');
+    await assertRejected(queue.get(id), 'TOPIC_AUTHORIZATION_FAILED', /'read'/);
+    await assertRejected(queue.result(id), 'TOPIC_AUTHORIZATION_FAILED', /'read'/);
+    await assertUnchangeable(client, id);
+    const [warning] = await once(
+      queue.process(() => undefined),
+      'warning',
+    );
+    assert.is(warning.code, 'TOPIC_AUTHORIZATION_FAILED');
+    const { waiting, workers } = await cluster.queue('jobs').stats();
+    assert.equal({ waiting, workers }, { waiting: 2, workers: 0 });
+    // A client that cannot join or read does not get as far as these requests.
+    const polled = await ask(cluster, pollJobs, { topic: 'jobs' }, 0);
+    const watched = await ask(cluster, watchJobs, { topic: 'jobs' }, 0);
+    for (const response of [polled, watched])
+      assert.is(errorCode(response.errorCode), 'TOPIC_AUTHORIZATION_FAILED');
+  }));
+
+test('to read and write a topic is enough to change a queue and its jobs', () =>
+  withQueueUser(['read', 'write'], async (client, id) => {
+    const queue = client.queue('jobs', { limit: { running: 1 } });
+    assert.is(await queue.cancel(id), true);
+    assert.is((await queue.settings()).limit.running, 1);
   }));
 
 test('without rules everything is allowed, and a rule closes only what it is about', () =>

@@ -1,4 +1,3 @@
-// @ts-nocheck
 // What clients in other processes may do: the permission table against Kafka's, and unauthorized requests.
 // RUNS=100 sends more requests of each version, SEED=... the same again.
 // time limit: 300 s
@@ -10,7 +9,14 @@ import type { RequiredPermission } from '../../../../src/kafka/broker/api/author
 import { requiredPermissions } from '../../../../src/kafka/broker/api/required-permissions.ts';
 import { apiVersions } from '../../../../src/kafka/protocol/cluster.ts';
 import { rebalanceCluster } from '../../../../src/kafka/protocol/rebalance.ts';
-import { listJobs, receiveJobs, settleJobs } from '../../../../src/queue/protocol/queues.ts';
+import {
+  alterQueue,
+  pollJobs,
+  readQueue,
+  sendJobs,
+  settleJobs,
+  watchJobs,
+} from '../../../../src/queue/protocol/requests.ts';
 import { ZERO_UUID } from '../../../../src/rpc/protocol/schema/fields.ts';
 import type { Field, Fields } from '../../../../src/rpc/protocol/schema/types.ts';
 import { encodeBatch } from '../../../engine/log/batch/record-batch-fixtures.ts';
@@ -99,7 +105,7 @@ const DIFFERENT: Readonly<Record<number, readonly [permissions: string, reason: 
   69: ['describe group', 'Kafka asks for this one'],
 };
 
-const own = [receiveJobs, settleJobs, listJobs, rebalanceCluster];
+const own = [sendJobs, alterQueue, readQueue, settleJobs, pollJobs, watchJobs, rebalanceCluster];
 const all = [...apis, ...own];
 
 const closed = { listen: { port: 0 }, config: { 'allow.everyone.if.no.acl.found': false } };
