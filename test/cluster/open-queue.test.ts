@@ -1,4 +1,3 @@
-// @ts-nocheck
 import { execFile } from 'node:child_process';
 import { join } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
@@ -16,12 +15,11 @@ test('jobs are there again at the next start', () =>
     for (let run = 0; run < 3; run++) {
       const queue = await openQueue<number>('q', { dataDir });
       if (run > 0) {
-        const jobs = await queue.receive({ max: 10, waitMs: 5_000 });
-        assert.equal(
-          jobs.map(({ value }) => value),
-          [run - 1],
-        );
-        await jobs[0].ack();
+        const values: number[] = [];
+        const worker = queue.process(({ value }) => values.push(value));
+        await queue.idle();
+        await worker.close();
+        assert.equal(values, [run - 1]);
       }
       await queue.send(run);
       await queue.close();
@@ -35,11 +33,10 @@ test('queues of one directory share a cluster, which closes with the last of the
       openQueue('one', { dataDir: join(dataDir, '.') }),
       openQueue('other', { dataDir }),
     ]);
-    await one.send('from one');
+    const id = await one.send('from one');
     await one.close();
-    const [job] = await same.receive({ waitMs: 5_000 });
-    assert.is(job.value, 'from one');
-    await job.ack();
+    same.process(({ value }) => value);
+    assert.is(await same.result(id), 'from one');
     await assertRejected(one.send('late'), 'CLOSED', /^The queue 'one'/);
     await same.close();
     await assertRejected(Cluster.start({ dataDir }), 'DATA_DIRECTORY_LOCKED', /connect\(\{ dataDir/);
@@ -135,14 +132,19 @@ test('a program that only sends ends by itself, and its jobs are stored', () =>
     await queue.close();
   }));
 
-test('a schedule that was rejected, or has had its last time, does not keep a program alive', () =>
+test('a schedule does not keep a program alive, whether it was stored or rejected', () =>
   withDirectory(async (dataDir) => {
     await runProgram(
       dataDir,
-      `await queue.schedule('rejected', { everyMs: 1_000 }, undefined).catch(() => {});`,
+      `await queue.schedule('rejected', { everyMs: 1_000 }, undefined).catch(() => {});
+      await queue.schedule('stored', { everyMs: 1_000 }, 'a');`,
     );
-    const cron = `new Date(Date.now() + 2_000).toISOString().slice(0, 19)`;
-    await runProgram(dataDir, `await queue.schedule('once', { cron: ${cron}, timeZone: 'UTC' }, 'a');`);
+    const queue = await openQueue('q', { dataDir });
+    const schedules = await queue.schedules().finally(() => queue.close());
+    assert.equal(
+      schedules.map(({ name }) => name),
+      ['stored'],
+    );
   }));
 
 test.run();

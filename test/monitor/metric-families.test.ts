@@ -1,4 +1,3 @@
-// @ts-nocheck
 // time limit: 120 s
 // Each metric is compared with a count that was made apart from it, under load and through failovers.
 // only in test:all: it starts a cluster for each test
@@ -159,18 +158,23 @@ test('a consumer that has committed nothing yet lags by all records', () =>
 
 test('jobs of a queue are counted by state, also if no worker has ever asked for them', () =>
   withCluster({}, async (cluster) => {
-    const queue = cluster.queue('emails');
-    await queue.sendBatch(['a', 'b', 'c', 'd'].map((value) => ({ value })));
+    const queue = cluster.queue('emails', { attempts: 1 });
+    const ids = await queue.sendBatch(['a', 'b', 'c', 'd'].map((value) => ({ value })));
     await queue.send('later', { delayMs: 60_000 });
     const jobsIn = async (state: string): Promise<number[]> =>
       (await Scrape.of(cluster)).values('tidemark_queue_jobs', { queue: 'emails', state });
     assert.equal(await jobsIn('waiting'), [4]);
     assert.equal(await jobsIn('delayed'), [1]);
-    const [job] = await queue.receive({ max: 1 });
+    const fail = await new Promise<(error: Error) => void>((resolve) =>
+      queue.process(() => new Promise((_, reject) => resolve(reject))),
+    );
+    await queue.pause();
     assert.equal(await jobsIn('waiting'), [3]);
     assert.equal(await jobsIn('running'), [1]);
-    await job.reject('no such address');
-    assert.equal(await jobsIn('dead'), [1]);
+    fail(new Error('no such address'));
+    await until('the job has failed', async () => (await jobsIn('failed'))[0] === 1);
+    await queue.cancel(ids[3]);
+    assert.equal([await jobsIn('cancelled'), await jobsIn('completed')], [[1], [0]]);
     const sinceMs = performance.now();
     await new Promise((resolve) => {
       setTimeout(resolve, 50);

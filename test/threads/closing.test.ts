@@ -1,4 +1,3 @@
-// @ts-nocheck
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { rmSync } from 'node:fs';
@@ -293,7 +292,7 @@ test('while a client closes, handlers may still send jobs to its other queues', 
     await first.send('a');
     await until('the handler runs', () => worker.running === 1);
     await client.close();
-    const [job] = await cluster.queue('next').receive({ waitMs: 5_000 });
+    const [job] = await cluster.queue('next').list({ state: 'waiting' });
     assert.is(job?.value, 'a, passed on');
   }));
 

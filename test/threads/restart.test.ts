@@ -1,4 +1,3 @@
-// @ts-nocheck
 // also in npm test: it covers restarts on a data directory
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
@@ -24,13 +23,15 @@ async function withKept(
   }
 }
 
-test('a directory with records of share groups opens, and its consumer groups and queues work', () =>
+test('a directory with records of share groups opens, its consumer groups work, and its queue of an earlier format is refused', () =>
   withDirectory(async (dataDir) => {
     const vector = new URL('../../../test/vectors/data-directory/share-groups.json', import.meta.url);
     for (const [path, base64] of Object.entries<string>(JSON.parse(readFileSync(vector, 'utf8')))) {
       mkdirSync(dirname(join(dataDir, path)), { recursive: true });
       writeFileSync(join(dataDir, path), base64, 'base64');
     }
+    const segment = join(dataDir, 'broker-1/jobs-0/00000000000000000000.log');
+    const written = readFileSync(segment);
     const check = async (cluster: Cluster): Promise<void> => {
       const { admin } = cluster;
       const offsets = async () => {
@@ -44,19 +45,12 @@ test('a directory with records of share groups opens, and its consumer groups an
       await admin.resetOffsets('g', { topics: ['t'], to: 1 });
       assert.equal(await offsets(), ['after 4', 'before 2', 'g 1']);
 
-      const queue = cluster.queue<number>('jobs');
-      await queue.send(5);
-      const done: number[] = [];
-      const worker = queue.process(({ value }) => void done.push(value));
-      await until('the waiting jobs are done', () => done.length === 3);
-      await worker.close();
-      assert.equal(done.sort(), [2, 4, 5]);
-      // Job 3 stays running until its lease expires, 30 seconds after the start.
-      const { waiting, running, dead } = await queue.stats();
-      assert.equal({ waiting, running, dead }, { waiting: 0, running: 1, dead: 1 });
+      await assertRejected(cluster.queue('jobs').send(5), 'UNSUPPORTED', /another version/);
+      await cluster.queue('new').send(5);
     };
     // The offsets must not expire, however old the directory is.
     await withKept(dataDir, check, { brokers: 1, config: { 'offsets.retention.minutes': 2 ** 31 - 1 } });
+    assert.equal(readFileSync(segment), written);
   }));
 
 test('a cluster restarts with its topics and records', () =>

@@ -1,4 +1,3 @@
-// @ts-nocheck
 // time limit: 120 s
 // Bits flip in the files of a running cluster. The corruption is found and reported, and re-replicated from another
 // replica.
@@ -174,7 +173,7 @@ test('corruption in a log that begins in the middle of a batch is re-replicated'
     }),
   ));
 
-test('a job in a corrupt segment is processed, and is no dead letter', () =>
+test('a job in a corrupt segment is processed, and does not fail', () =>
   withDirectory((dataDir) =>
     withKept({ dataDir }, async (cluster) => {
       const queue = cluster.queue<string>('t', { attempts: 1 });
@@ -186,7 +185,7 @@ test('a job in a corrupt segment is processed, and is no dead letter', () =>
       await until('all jobs are done', () => done.size === jobs.length);
       await worker.close();
       assert.equal(done, new Set(jobs.map(({ value }) => value)));
-      assert.is((await queue.stats()).dead, 0);
+      assert.is((await queue.stats()).failed, 0);
     }),
   ));
 

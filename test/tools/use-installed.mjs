@@ -17,7 +17,7 @@ try {
   // piscina starts the thread that processes this.
   const numbers = cluster.queue('numbers');
   numbers.process(new URL('data:text/javascript,export default ({ value }) => 2 * value'));
-  const double = await numbers.request(21, { timeoutMs: 30_000 });
+  const double = await numbers.result(await numbers.send(21), { signal: AbortSignal.timeout(30_000) });
   if (double !== 42) throw new Error(`a thread returned ${double}`);
   console.log('a thread processed a job');
 

@@ -1,4 +1,3 @@
-// @ts-nocheck
 // time limit: 120 s
 // What a process can do while another one hosts the directory.
 // only in test:all: it starts several processes for each test
@@ -40,7 +39,8 @@ test('processes that open a new directory at the same moment have one host and o
     await Promise.all(peers.map((peer) => peer.run('')));
     const send = `globalThis.queue = await openQueue('q', { dataDir: '${dataDir}' }); return queue.send(1);`;
     const ids = await Promise.all(peers.map((peer) => peer.run(send)));
-    assert.equal(ids.sort(), ['0-0', '0-1', '0-2', '0-3']);
+    const listed = await peers[0].run<string[]>('return (await queue.list()).map(({ id }) => id)');
+    assert.equal(listed.sort(), ids.sort());
     const hosts = await Promise.all(
       peers.map((peer) => peer.run('return (await queue.stats()).processes.host.pid')),
     );
@@ -79,9 +79,8 @@ test('records and jobs flow while the main thread of the host is blocked', () =>
     await queue.send('before');
     await host.run('setImmediate(() => { for (;;); })');
     await queue.send('meanwhile');
-    const jobs = await queue.receive({ max: 2, waitMs: 5_000 });
-    await Promise.all(jobs.map((job) => job.ack()));
-    assert.is(jobs.length, 2);
+    queue.process(() => undefined);
+    await until('both jobs have completed', async () => (await queue.stats()).completed === 2, 5_000);
     await host.kill();
   }));
 
@@ -113,15 +112,17 @@ test('the jobs and partitions of a connected process that is killed go to others
   withSharing(async ({ start, open }) => {
     const host = await open();
     const queue = host.queue('q', { leaseMs: 600_000 });
-    await Promise.all([queue.send('a'), host.producer().send('t', { value: 'v' })]);
+    const [id] = await Promise.all([queue.send('a'), host.producer().send('t', { value: 'v' })]);
     const peer = await start();
     await peer.run(`
-      await client.queue('q', { leaseMs: 600_000 }).receive({ waitMs: 5_000 });
+      await new Promise((got) => client.queue('q', { leaseMs: 600_000 }).process(() => new Promise(got)));
       await new Promise((got) => client.consumer({ group: 'g', topics: 't', sessionTimeoutMs: 600_000 }).run(got));`);
-    assert.equal(await queue.receive(), []);
+    queue.process(({ attempt }) => attempt);
+    await until('both workers have joined', async () => (await queue.stats()).workers === 2);
+    assert.is((await queue.get(id))?.state, 'running');
     await peer.kill();
-    const [job] = await queue.receive({ waitMs: 3_000 });
-    assert.is(job.attempt, 2);
+    assert.is(await queue.result(id, { signal: AbortSignal.timeout(3_000) }), 1);
+    assert.is((await queue.get(id))?.stalls, 1);
     await until(
       'the group is empty',
       async () => (await host.admin.describeGroup('g')).members.length === 0,

@@ -1,4 +1,3 @@
-// @ts-nocheck
 // time limit: 120 s
 // What the other processes see when the host goes.
 // only in test:all: it kills and pauses processes
@@ -26,11 +25,18 @@ for (const how of ['is killed', 'closes'] as const)
     withSharing(async ({ dataDir, start, open }) => {
       const host = await start();
       const [one, other] = [await open(), await open()];
-      await one.queue('held', LONG_LEASE).send('a');
-      const [held] = await one.queue('held', LONG_LEASE).receive({ waitMs: 5_000 });
-      const thief = other.queue('held', LONG_LEASE).receive({ waitMs: 2_000 });
-      await other.queue('later').ready();
-      const waiting = other.queue('later').receive({ waitMs: 30_000 });
+      const held = one.queue('held', LONG_LEASE);
+      const id = await held.send('a');
+      const finish = await new Promise<(result: string) => void>((resolve) =>
+        held.process(() => new Promise(resolve)),
+      );
+      const stolen: string[] = [];
+      other.queue('held', LONG_LEASE).process((job) => stolen.push(job.id));
+      const later = other.queue('later');
+      const waiting = new Promise((resolve) => later.process(({ value }) => resolve(value)));
+      const workers = async (): Promise<number> =>
+        (await held.stats()).workers + (await later.stats()).workers;
+      await until('all workers have joined', async () => (await workers()) === 3);
       const producer = one.producer();
       await producer.send('t', { value: '0' });
       const sent: Promise<unknown>[] = [];
@@ -42,9 +48,14 @@ for (const how of ['is killed', 'closes'] as const)
       await Promise.all([gone, ...sent]);
       assert.equal(await valuesIn(other, 't'), ['0', ...sent.map((_, n) => String(n + 1))]);
       await one.queue('later').send('b');
-      assert.is((await waiting)[0].value, 'b');
-      assert.equal(await thief, []);
-      await held.ack();
+      assert.is(await waiting, 'b');
+      // The other worker would get the held job before this one.
+      const next = await held.send('b');
+      await held.result(next);
+      assert.equal(stolen, [next]);
+      finish('by the first worker');
+      assert.is(await held.result(id), 'by the first worker');
+      assert.is((await held.get(id))?.stalls, 0);
       await Promise.all([one.close(), other.close()]);
       assert.equal(readdirSync(dataDir).sort(), ['broker-1', 'cluster.json']);
     }));
@@ -53,10 +64,14 @@ test('the jobs of a host that is killed come back at once', () =>
   withSharing(async ({ start, open }) => {
     const host = await start();
     const queue = (await open()).queue('q', LONG_LEASE);
-    await queue.send('a');
-    await host.run(`await client.queue('q', { leaseMs: 600_000 }).receive({ waitMs: 5_000 })`);
+    const id = await queue.send('a');
+    await host.run(
+      `await new Promise((got) => client.queue('q', { leaseMs: 600_000 }).process(() => new Promise(got)))`,
+    );
     await host.kill();
-    assert.is((await queue.receive({ waitMs: 10_000 }))[0].attempt, 2);
+    queue.process(({ attempt }) => attempt);
+    assert.is(await queue.result(id, { signal: AbortSignal.timeout(10_000) }), 1);
+    assert.is((await queue.get(id))?.stalls, 1);
   }));
 
 test('changes of topics have their usual outcome although the host dies before it responds', () =>
