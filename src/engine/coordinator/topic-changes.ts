@@ -9,6 +9,7 @@ import type { Command, CreatedTopic, CreateTopic } from '../core/metadata/comman
 import { topicExistsError } from '../core/metadata/decide-topics.ts';
 import { requireBrokers } from '../core/metadata/placement.ts';
 import type { ConfigValues } from '../core/metadata/records.ts';
+import { withQueueFormat } from '../core/metadata/topic-config.ts';
 import type { Clock } from '../platform/ports.ts';
 import { pause, withTimeout } from '../platform/timers.ts';
 import type { TopicInfo } from '../shared/client-messages.ts';
@@ -224,8 +225,9 @@ export class TopicChanges {
     return this.#enqueue(timeoutMs, async (deadlineMs) => {
       const topic = this.#requireTopic(name);
       const kept = Object.entries(topic.given).filter(([key]) => !remove.includes(key as PropertyName));
-      const given: TopicConfigInput = { ...Object.fromEntries(kept), ...set };
-      const config = topicConfig(given, this.#deps.topics.base);
+      const given = { ...Object.fromEntries(kept), ...set } as ConfigValues;
+      const stored = withQueueFormat(topic.given as ConfigValues, given, topic.partitions.length);
+      const config = topicConfig(stored, this.#deps.topics.base);
       if (isCompacted(config) !== isCompacted(topic.config)) {
         throw new TidemarkError(
           'INVALID_CONFIG',
