@@ -113,7 +113,9 @@ export class AdminRequests {
     const { name, assignments, config, validateOnly, timeoutMs } = request;
     const defaults = assignments === undefined ? provisioner.defaults() : {};
     const topic = {
-      partitions: request.partitions ?? defaults.partitions,
+      // A queue has one partition, whatever num.partitions says.
+      partitions:
+        request.partitions ?? (config?.['cleanup.policy'] === 'queue' ? undefined : defaults.partitions),
       replicationFactor: request.replicationFactor,
       maxReplicas: defaults.maxReplicas,
       assignments,

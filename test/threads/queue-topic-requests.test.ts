@@ -58,6 +58,8 @@ test('a queue is created with one partition, and gets no more', async () => {
   assert.is(await create('two', 2), 'INVALID_PARTITIONS');
   assert.is(await create('one', 1), 'NONE');
   await assertTakesJobs('one');
+  assert.is(await create('default', -1), 'NONE');
+  await assertTakesJobs('default');
   const topics = [{ name: 'one', count: 2, assignments: null }];
   const { results } = await ask(cluster, createPartitions, { topics, timeoutMs });
   assert.is(errorCode(results[0].errorCode), 'INVALID_PARTITIONS');
