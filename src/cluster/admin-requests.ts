@@ -5,6 +5,7 @@ import {
   unknownTopic,
 } from '../engine/client/common-errors.ts';
 import {
+  isQueue,
   type PropertyName,
   type TopicConfig,
   type TopicConfigInput,
@@ -153,6 +154,11 @@ export class AdminRequests {
   async #deleteRecords({ topic, offsets, timeoutMs }: DeleteRecordsRequest): Promise<Map<number, number>> {
     const found = this.#coordinator.topics.get(topic);
     if (found === undefined) throw unknownTopic(topic);
+    if (isQueue(found.config))
+      throw new TidemarkError(
+        'INVALID_TOPIC_EXCEPTION',
+        `The topic '${topic}' is a queue, and deleting its records would destroy jobs, settings and schedules. Remove jobs with queue.remove(), or delete the topic.`,
+      );
     const { partitions, topicId } = found;
     const infos = offsets.map(([partition, offset]) => {
       const info = partitions[partition];

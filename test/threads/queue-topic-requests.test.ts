@@ -4,6 +4,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type ErrorCode, errorCode } from '../../src/engine/common/errors.ts';
 import { Cluster } from '../../src/index.ts';
+import { deleteRecords } from '../../src/kafka/protocol/records.ts';
 import {
   alterConfigs,
   createPartitions,
@@ -11,6 +12,7 @@ import {
   incrementalAlterConfigs,
 } from '../../src/kafka/protocol/topics.ts';
 import { CONFIG_OPERATION, RESOURCE } from '../../src/rpc/protocol/numbers.ts';
+import { assertRejected } from '../engine/client/error-assertions.ts';
 import { ask } from './wire-client.ts';
 
 const timeoutMs = 10_000;
@@ -63,6 +65,15 @@ test('a queue is created with one partition, and gets no more', async () => {
   const topics = [{ name: 'one', count: 2, assignments: null }];
   const { results } = await ask(cluster, createPartitions, { topics, timeoutMs });
   assert.is(errorCode(results[0].errorCode), 'INVALID_PARTITIONS');
+});
+
+test('the records of a queue cannot be deleted', async () => {
+  await assertTakesJobs('kept');
+  await assertRejected(cluster.admin.deleteRecords('kept', { 0: -1 }), 'INVALID_TOPIC_EXCEPTION', /queue/);
+  const topics = [{ name: 'kept', partitions: [{ partitionIndex: 0, offset: -1 }] }];
+  const response = await ask(cluster, deleteRecords, { topics, timeoutMs });
+  assert.is(errorCode(response.topics[0].partitions[0].errorCode), 'INVALID_TOPIC_EXCEPTION');
+  assert.is((await cluster.queue('kept').list())[0].value, 'a');
 });
 
 for (const [api, isIncremental] of [
