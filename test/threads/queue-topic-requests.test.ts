@@ -95,6 +95,13 @@ for (const [api, isIncremental] of [
       await assertTakesJobs(api);
     }
   });
+
+  test(`${api} cannot expose the jobs of a queue to retention`, async () => {
+    await assertTakesJobs(api);
+    for (const value of [null, 'delete'])
+      assert.is(await alter(isIncremental, api, [{ ...POLICY, value }]), 'INVALID_CONFIG');
+    await assertTakesJobs(api);
+  });
 }
 
 test.run();

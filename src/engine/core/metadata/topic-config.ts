@@ -50,12 +50,18 @@ export function parseConfig(given: Overrides | undefined, base: TopicConfig): Co
 
 /**
  * Returns the overrides of a topic with the format of its queue. A queue keeps its format, whatever a change
- * says, and a new one gets this version's. Throws if a queue would have several partitions.
+ * says, and a new one gets this version's. Throws if a queue would have several partitions, or cease to be one.
  */
 export function withQueueFormat(before: ConfigValues, after: ConfigValues, partitions: number): ConfigValues {
   const { 'queue.format': _, ...others } = after;
-  if (after['cleanup.policy'] !== 'queue') return others;
   const isNew = before['cleanup.policy'] !== 'queue';
+  if (after['cleanup.policy'] !== 'queue') {
+    if (isNew) return others;
+    throw new TidemarkError(
+      'INVALID_CONFIG',
+      "The cleanup.policy of a queue must stay 'queue', because any other would delete its jobs. Keep the property, or delete the topic.",
+    );
+  }
   if (isNew) requireOnePartition(partitions);
   return sortedConfig({ ...others, 'queue.format': isNew ? QUEUE_FORMAT : (before['queue.format'] ?? 1) });
 }
