@@ -7,7 +7,7 @@ import {
   clusterConfig,
   describeClusterConfig,
 } from '../engine/common/cluster-config.ts';
-import { type TopicConfigInput, topicConfig, topicDefaults } from '../engine/common/config.ts';
+import { isQueue, type TopicConfigInput, topicConfig, topicDefaults } from '../engine/common/config.ts';
 import {
   argumentError,
   requireInteger,
@@ -152,6 +152,11 @@ export function checkedOptions(options: ClusterOptions): CheckedOptions {
     );
   const { topics, ...settings } = clusterConfig(options.config);
   const config = topicConfig(topics, topicDefaults(durability));
+  if (isQueue(config))
+    throw new TidemarkError(
+      'INVALID_CONFIG',
+      "The cleanup.policy 'queue' cannot be the default for all topics. Open each queue with queue(name), which creates its topic.",
+    );
   return {
     coordinator: {
       ...settings,

@@ -32,6 +32,10 @@ test('Cluster.start() rejects invalid options', async () => {
     await assertRejected(start(options), 'INVALID_ARGUMENT', /^deliveryTimeoutMs/);
   }
   await assertRejected(start({ durability: 'memory', config: [] }), 'INVALID_CONFIG');
+  await assertRejected(
+    start({ durability: 'memory', config: { 'cleanup.policy': 'queue' } }),
+    'INVALID_CONFIG',
+  );
   const config = { 'min.insync.replica': 1 };
   await assertRejected(start({ durability: 'memory', config }), 'INVALID_CONFIG', /'min\.insync\.replicas'/);
 });
