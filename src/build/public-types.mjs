@@ -3,7 +3,8 @@
 import { readFileSync } from 'node:fs';
 import { join, posix } from 'node:path';
 
-const STATEMENT = /^(?=\/\*\*|export |import |declare |type |interface )/m;
+/** A comment between the members of a union is not indented either, but the line after it is. */
+const STATEMENT = /^(?=\/\*\*(?:(?!\*\/).)*\*\/\n(?! )|export |import |declare |type |interface )/ms;
 const LIST = /^(import|export) (?:type )?\{((?!.* as )[^}]*)\} from '([^']+)';\n$/;
 const DECLARATION =
   /^(export )?((?:declare )?(?:abstract )?(?:class|const|function|interface|type) ([\w$]+).*)$/s;
@@ -34,10 +35,10 @@ function readModule(directory, path) {
   return names;
 }
 
-/** Returns the identifiers that may refer to other declarations. The name of a value follows `typeof`. */
+/** Returns the identifiers that may refer to other declarations. A value follows `typeof`, or is a key. */
 function namesIn({ parts }) {
   const code = parts.map((part) => part.code.replace(COMMENT_OR_STRING, '')).join('');
-  return code.match(/\b[A-Z][\w$]*|(?<=\btypeof )[\w$]+/g) ?? [];
+  return code.match(/\b[A-Z][\w$]*|(?<=\btypeof )[\w$]+|(?<=\[)[\w$]+(?=\])/g) ?? [];
 }
 
 function textOf(imported, exported, internal) {

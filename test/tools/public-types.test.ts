@@ -57,7 +57,8 @@ test('what the types refer to is collected, and what one entry exports, the next
     'log.d.ts': [
       "import type { Size } from './size.ts';",
       '/** Its text names Unused. */',
-      'export declare class Log {\n    size: Size;\n}',
+      'export declare class Log {\n    size: Size;\n    [brand]: true;\n}',
+      'declare const brand: unique symbol;',
       'export type Unused = 1;\n',
     ].join('\n'),
     'size.d.ts':
@@ -68,6 +69,7 @@ test('what the types refer to is collected, and what one entry exports, the next
   assert.match(index, /\/\*\* Its text names Unused\. \*\/\nexport declare class Log/);
   assert.match(index, /^type Size = keyof typeof sizes;$/m);
   assert.match(index, /^declare const sizes: \{$/m);
+  assert.match(index, /^declare const brand: unique symbol;$/m);
   assert.not.match(index, 'type Unused');
   assert.match(types.get('kit') ?? '', "import { Log } from './index.cjs';");
 });
@@ -84,6 +86,17 @@ test('two declarations of one name are rejected', async () => {
     (error: Error) => error.message,
   );
   assert.match(rejection ?? '', /Size.*log\.ts.*size\.ts/);
+});
+
+test('a comment between the members of a union stays with its statement', async () => {
+  const size = "export type Size = 'small'\n/** The other. */\n | 'large';\n";
+  const types = await collect({
+    'index.d.ts': "export { Name } from './size.ts';\n",
+    'size.d.ts': `${size}export type Name = string;\n`,
+    'kit.d.ts': "export { Size } from './size.ts';\n",
+  });
+  assert.not.match(types.get('index') ?? '', 'large');
+  assert.match(types.get('kit') ?? '', size);
 });
 
 test.run();
