@@ -40,6 +40,8 @@ export class Leader implements SessionListener {
   /** Rejects the attempts in flight. A leader that was replaced may never respond to them. */
   readonly #attempts = new Map<(error: TidemarkError) => void, number>();
   readonly #backoffs = new Set<{ resume(): void }>();
+  /** Why the session has closed, such as a host that stayed away. */
+  #endedBy: TidemarkError | undefined;
 
   constructor(session: Session, topic: string, platform = SYSTEM) {
     this.platform = platform;
@@ -105,6 +107,7 @@ export class Leader implements SessionListener {
           const leftMs = Math.max(MIN_ATTEMPT_MS, deadlineMs - this.nowMs());
           return await this.attempt(api, request, 0, Math.min(leftMs, DEFAULT_REQUEST_TIMEOUT_MS));
         } catch (error) {
+          if (this.#endedBy !== undefined) throw this.#endedBy;
           if (!this.mayPass(error) || this.nowMs() >= deadlineMs) throw error;
         }
         await this.backoff(failures);
@@ -148,7 +151,9 @@ export class Leader implements SessionListener {
 
   tick(): void {}
 
-  ended(): void {}
+  ended(error: TidemarkError): void {
+    this.#endedBy = error;
+  }
 
   close(): void {
     this.session.unlisten(this);
