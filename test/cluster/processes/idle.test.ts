@@ -6,7 +6,7 @@ import { sleep } from '../../threads/fixtures.ts';
 import { testUnless, withSharing } from './process-fixtures.ts';
 
 const WINDOW_MS = 1_000;
-/** Start-up, garbage collections and checkpoints add wake-ups to some windows, so one quiet window is enough. */
+/** Start-up, garbage collections, checkpoints and polls add wake-ups to some windows, so one quiet window is enough. */
 const MAX_WINDOWS = 30;
 /** The host has three timers of two seconds, so some windows contain only one of them. */
 const MAX_HOST_WAKE_UPS = 1;
@@ -20,7 +20,7 @@ function wakeUpsOf(pid: number): number {
 }
 
 testUnless(existsSync('/proc/self/task') ? undefined : 'this system does not count context switches')(
-  'an idle host and a connected process rarely wake up, also after a transaction and a consumer',
+  'an idle host and a connected process rarely wake up, also with queue workers, and after a transaction and a consumer',
   () =>
     withSharing(async ({ start }) => {
       const host = await start();
@@ -32,7 +32,13 @@ testUnless(existsSync('/proc/self/task') ? undefined : 'this system does not cou
         for await (const _ of consumer) break;
         await consumer.close();`);
       for (const peer of [host, connected])
-        await peer.run(`void client.read('t', { partition: 0, offset: 2, waitMs: 60_000 });`);
+        await peer.run(`
+          void client.read('t', { partition: 0, offset: 2, waitMs: 60_000 });
+          const queue = client.queue('q').on('completed', () => {});
+          queue.process(() => 'done');
+          await queue.result(await queue.send('now'));
+          await queue.send('later', { delayMs: 3_600_000 });
+          await queue.schedule('hourly', { everyMs: 3_600_000 }, 'tick');`);
       const windows: number[][] = [];
       while (windows.length < MAX_WINDOWS) {
         const before = [host, connected].map(({ pid }) => wakeUpsOf(pid));
