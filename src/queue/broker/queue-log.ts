@@ -20,6 +20,7 @@ import {
 } from '../core/job.ts';
 import { DEFAULT_JOB_OPTIONS, parseJobOptions } from '../core/job-options.ts';
 import { EntryReader, EntryWriter, hasEntries, NO_CONTENT } from '../protocol/entries.ts';
+import { LogUsage } from './log-usage.ts';
 
 /** Reading one job reads its whole batch, so batches are split at this size where atomicity allows it. */
 const SPLIT_BYTES = 64 << 10;
@@ -54,11 +55,8 @@ export class QueueLog implements Journal {
   /** The last batch that was read, because the next job is usually in it too. */
   #cached: EntryReader | undefined;
   #cache = NO_CONTENT;
-  /** Nothing before this offset is needed any more. */
-  #cleanedTo: number;
-  /** The size of the batches from `cleanedTo` on, and that of the entries in them that are needed. */
-  #bytes = 0;
-  #liveBytes = 0;
+  /** Nothing before its first region is needed any more. */
+  readonly #usage: LogUsage;
   /** Cleaning goes on up to this offset, unless it has freed enough before. */
   #reclaimTo = 0;
   /** When the oldest removal that is still in the log took place. */
@@ -77,7 +75,7 @@ export class QueueLog implements Journal {
     this.#epoch = replica.info.epoch;
     this.#originMs = host.steadyClock.nowMs();
     this.scannedTo = replica.log.logStart;
-    this.#cleanedTo = replica.log.logStart;
+    this.#usage = new LogUsage(replica.log.logStart);
   }
 
   /** False once another broker may lead the partition, or its disk has failed. */
@@ -144,7 +142,8 @@ export class QueueLog implements Journal {
     if (this.isCurrent) this.#host.appendOwn(this.#replica, batch, () => undefined, true);
     if (this.#replica.log.leo !== offset + 1)
       throw new Error('The log has not accepted a batch of the queue.');
-    this.#bytes += batch.length;
+    this.#usage.addBatch(offset, batch.length);
+    this.#usage.cut(offset + 1, this.#regionBytes);
     if (this.scannedTo === offset) this.scannedTo++;
   }
 
@@ -182,7 +181,9 @@ export class QueueLog implements Journal {
     if (this.scannedTo >= leo) return;
     this.scannedTo = this.visit(this.scannedTo, leo, SLICE_BYTES, (bytes, at) => {
       const isOwn = hasEntries(bytes, at);
-      if (isReplay || !isOwn) this.#bytes += batchBytes(bytes, at);
+      const offset = readBaseOffset(bytes, at);
+      if (isReplay) this.#usage.cut(offset, this.#regionBytes);
+      if (isReplay || !isOwn) this.#usage.addBatch(offset, batchBytes(bytes, at));
       if (!isOwn) onProduced(bytes, at);
       else if (isReplay)
         for (const reader = new EntryReader(bytes, at); reader.next(); ) this.#replay(reader);
@@ -281,7 +282,8 @@ export class QueueLog implements Journal {
   // Which entries are needed
 
   #locate(job: Job, offset: number, position: number, bytes: number): void {
-    this.#liveBytes += bytes - job.bytes;
+    this.#free(job);
+    this.#usage.addEntry(offset, bytes);
     job.offset = offset;
     job.position = position;
     job.bytes = bytes;
@@ -295,20 +297,25 @@ export class QueueLog implements Journal {
     const others = before === undefined ? history.parts : history.parts.filter((part) => part !== before);
     const part: StoredPart = { name, offset, position, bytes };
     history.parts = bytes === 0 ? others : others.length === 0 ? [part] : [...others, part];
-    this.#liveBytes += bytes - (before?.bytes ?? 0);
+    this.#free(before);
+    this.#usage.addEntry(offset, bytes);
   }
 
   #release(job: Job): void {
-    this.#liveBytes -= job.bytes;
-    if (job.history !== undefined) for (const part of job.history.parts) this.#liveBytes -= part.bytes;
+    this.#free(job);
+    if (job.history !== undefined) for (const part of job.history.parts) this.#free(part);
+  }
+
+  #free(location: Location | undefined): void {
+    if (location !== undefined) this.#usage.addEntry(location.offset, -location.bytes);
   }
 
   #setRecord(name: string, record: LocatedRecord | undefined): void {
-    this.#liveBytes -= this.records.get(name)?.bytes ?? 0;
+    this.#free(this.records.get(name));
     if (record?.value === undefined) this.records.delete(name);
     else {
       this.records.set(name, record);
-      this.#liveBytes += record.bytes;
+      this.#usage.addEntry(record.offset, record.bytes);
     }
   }
 
@@ -317,44 +324,59 @@ export class QueueLog implements Journal {
   /** When `clean` has something to do, unless the log grows before. */
   get cleanDueMs(): number {
     const { config } = this.#replica;
-    const isDue = this.#purge !== 'none' || this.#cleanedTo < this.#reclaimTo || this.#hasGarbage(2);
+    const isDue = this.#purge !== 'none' || this.#usage.first.from < this.#reclaimTo || this.#hasGarbage(2);
     return isDue ? Number.NEGATIVE_INFINITY : this.#removedAtMs + config['max.compaction.lag.ms'];
   }
 
   /**
-   * Moves the needed entries of a slice of the log's start to its end, and deletes that start. Everything from
-   * `keepFrom` on stays. Returns whether it has made progress.
+   * Frees the start of the log: skips the regions that are not needed, moves the entries of at most one other
+   * to the end, and deletes them. Everything from `keepFrom` on stays. Returns whether it has made progress.
    */
   clean(keepFrom: number): boolean {
     const { config, log, hwm } = this.#replica;
-    const from = Math.max(this.#cleanedTo, log.logStart);
+    const usage = this.#usage;
+    const { from } = usage.first;
     if (this.#purge === 'none' && this.#removedAtMs + config['max.compaction.lag.ms'] <= this.nowMs()) {
       this.#removedAtMs = Number.POSITIVE_INFINITY;
       this.#purge = 'first';
-      this.#purgeTo = log.leo;
+      this.#purgeTo = this.#cut();
     } else if (this.#purge !== 'none' && !this.#isDeleting && log.logStart >= this.#purgeTo) {
       this.#purge = this.#purge === 'first' ? 'second' : 'none';
-      if (this.#purge === 'second') this.#purgeTo = log.leo;
+      if (this.#purge === 'second') this.#purgeTo = this.#cut();
     }
-    if (from >= this.#reclaimTo && this.#hasGarbage(2)) this.#reclaimTo = log.leo;
+    if (from >= this.#reclaimTo && this.#hasGarbage(2)) this.#reclaimTo = this.#cut();
     const end = Math.min(Math.max(this.#purgeTo, this.#reclaimTo), keepFrom, hwm, this.scannedTo);
-    if (from < end) {
-      const maxBytes = Math.min(SLICE_BYTES, config['segment.bytes'] / 4);
-      this.#cleanedTo = this.visit(from, end, maxBytes, (bytes, at) => this.#moveEntries(bytes, at));
+    while (usage.firstEnd <= end && usage.first.liveBytes === 0) usage.dropFirst();
+    if (!this.#hasGarbage(1)) this.#reclaimTo = 0;
+    const { firstEnd } = usage;
+    if (firstEnd <= Math.min(end, Math.max(this.#purgeTo, this.#reclaimTo))) {
+      for (let offset = Math.max(usage.first.from, log.logStart); offset < firstEnd; )
+        offset = this.visit(offset, firstEnd, 2 * SLICE_BYTES, (bytes, at) => this.#moveEntries(bytes, at));
       this.append();
-      if (!this.#hasGarbage(1)) this.#reclaimTo = 0;
+      usage.dropFirst();
     }
     this.#deleteCleaned();
-    return from < end;
+    return usage.first.from > from;
+  }
+
+  /** Ends the last region, and returns its end. */
+  #cut(): number {
+    const { leo } = this.#replica.log;
+    this.#usage.cut(leo, 0);
+    return leo;
+  }
+
+  get #regionBytes(): number {
+    return Math.min(SLICE_BYTES, this.#replica.config['segment.bytes'] / 4);
   }
 
   /** Copying starts at a ratio of 2 and stops at 1, so its cost is a constant share of what was written. */
   #hasGarbage(ratio: 1 | 2): boolean {
-    return this.#bytes - this.#liveBytes > ratio * (this.#liveBytes + this.#replica.config['segment.bytes']);
+    const { bytes, liveBytes } = this.#usage;
+    return bytes - liveBytes > ratio * (liveBytes + this.#replica.config['segment.bytes']);
   }
 
   #moveEntries(bytes: Uint8Array, at: number): void {
-    this.#bytes -= batchBytes(bytes, at);
     if (!hasEntries(bytes, at)) return;
     const offset = readBaseOffset(bytes, at);
     for (const reader = new EntryReader(bytes, at); reader.next(); this.split()) {
@@ -383,7 +405,7 @@ export class QueueLog implements Journal {
   /** The copies must be committed first. Each replica then syncs them before it deletes anything. */
   #deleteCleaned(): void {
     const replica = this.#replica;
-    const offset = this.#cleanedTo;
+    const offset = this.#usage.first.from;
     if (this.#isDeleting || offset <= replica.log.logStart) return;
     this.#isDeleting = true;
     replica.whenCommitted(async (error) => {
