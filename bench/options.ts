@@ -41,6 +41,7 @@ const BENCHMARKS = new Map([
   ['growth', { module: './growth/main.js', measures: 'the cost of more brokers, partitions and clients' }],
   ['kit', { module: './kit/main.js', measures: 'checksums, codecs, batches, compaction and shared memory' }],
   ['processes', { module: './processes.js', measures: 'processes that share a directory, and takeovers' }],
+  ['queue', { module: './queue.js', measures: 'a queue with a million jobs, and an idle one' }],
   ['rebalance', { module: './rebalance.js', measures: 'rebalances of a group of 100 consumers' }],
   ['replication', { module: './replication.js', measures: 'replica catch-up, and clusters of 21 brokers' }],
 ]);
@@ -123,7 +124,7 @@ function commandLine(): Command {
     .addOption(
       new Option(
         '--peers',
-        'measure only other systems beside Tidemark: Redis Streams, BullMQ, and Apache Kafka, which needs Java and Maven; ten minutes',
+        'measure only other systems beside Tidemark: Redis Streams, BullMQ, plainjob, and Apache Kafka, which needs Java and Maven; a quarter of an hour',
       ).conflicts(['quick', 'all', 'html', 'guard']),
     )
     .optionsGroup('Your own workload, instead of the scenarios:')

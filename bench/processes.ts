@@ -1,4 +1,3 @@
-// @ts-nocheck
 // `npm run bench -- processes`: what it costs that processes share a directory. This file is also the host's program.
 import { type ChildProcess, fork } from 'node:child_process';
 import { once } from 'node:events';
@@ -115,19 +114,18 @@ async function takeOver(
   child.kill('SIGKILL');
   await queue.send('after');
   const sentMs = performance.now() - killedMs;
-  await queue.receive({ waitMs: 60_000 });
+  await new Promise((resolve) => queue.process(resolve));
   const receivedMs = performance.now() - killedMs;
   await client.close();
   return { sentMs, receivedMs };
 }
 
-function filling(topic: string, settleMs: number): (client: DirectoryClient) => Promise<void> {
+function filling(settleMs: number): (client: DirectoryClient) => Promise<void> {
   return async (client) => {
-    await client.queue('jobs').ready();
     const producer = client.producer();
     const records = Array.from({ length: 4_096 }, () => ({ value: `"${'x'.repeat(VALUE_BYTES - 2)}"` }));
     for (let bytes = 0; bytes < DIRECTORY_BYTES; bytes += records.length * VALUE_BYTES)
-      await producer.sendBatch(topic, records);
+      await producer.sendBatch(TOPIC, records);
     await sleep(settleMs);
   };
 }
@@ -145,9 +143,8 @@ It takes no arguments, about three minutes, and 1 GiB in the temporary directory
   await inDirectory((dataDir) => withHost(dataDir, (child) => compareLoads(dataDir, child)));
   for (const [what, fill, times] of [
     ['an empty directory', undefined, TAKEOVERS],
-    ['1 GiB of records', filling(TOPIC, SETTLE_MS), 3],
-    ['1 GiB of records that were written just now', filling(TOPIC, 0), 3],
-    ['1 GiB of waiting jobs', filling('jobs', SETTLE_MS), 3],
+    ['1 GiB of records', filling(SETTLE_MS), 3],
+    ['1 GiB of records that were written just now', filling(0), 3],
   ] as const) {
     const results = [];
     for (let n = 0; n < times; n++)

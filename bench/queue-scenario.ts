@@ -1,4 +1,3 @@
-// @ts-nocheck
 import { Cluster, type Queue } from '../src/index.ts';
 import { RECORD_BYTES, type RoundResult, type Scenario } from './scenario.ts';
 
@@ -52,13 +51,13 @@ export class QueueScenario implements Scenario {
   async verify(): Promise<boolean> {
     // The last acknowledgements may be on their way.
     await new Promise((resolve) => setTimeout(resolve, 200));
-    const { waiting, delayed, running, dead } = (await this.#queue?.stats()) ?? {
+    const { waiting, delayed, running, failed } = (await this.#queue?.stats()) ?? {
       waiting: -1,
       delayed: 0,
       running: 0,
-      dead: 0,
+      failed: 0,
     };
-    return this.#repeated === 0 && waiting === 0 && delayed + running + dead === 0;
+    return this.#repeated === 0 && waiting === 0 && delayed + running + failed === 0;
   }
 
   async close(): Promise<void> {

@@ -1,5 +1,6 @@
 // What a run says first: a reader who knows nothing about Tidemark must understand it.
 import { comparedWithKafka } from './peers/index.ts';
+import { comparedQueues } from './peers/jobs.ts';
 import { isDifference, noiseOf, type Report, ratioOf, resultOf } from './report.ts';
 import type { Lags, Result } from './scenario.ts';
 import { SCENARIOS } from './scenarios.ts';
@@ -92,7 +93,7 @@ function failover(results: readonly Result[]): string | undefined {
 }
 
 /** These scenarios only count records: a single broker, bare threads, and other systems. */
-const WITHOUT_REPLICAS = /^(standalone|limit|streams|jobs|tcp|kafkajs|java\w*)\.|over=tcp$|^brokers=1 /;
+const WITHOUT_REPLICAS = /^(standalone|limit|streams|jobs\w*|tcp|kafkajs|java\w*)\.|over=tcp$|^brokers=1 /;
 
 function checks({ results, config }: Report): string | undefined {
   const wrong = results.filter(({ verified }) => !verified).map(({ scenario }) => scenario);
@@ -114,7 +115,7 @@ export function findingsOf(report: Report): (readonly [string, string])[] {
     ['Replication lag', lags(results)],
     ['Writes go on after a leader crashes', failover(results)],
     ...results
-      .filter(({ scenario }) => /^(streams|jobs)\./.test(scenario))
+      .filter(({ scenario }) => scenario.startsWith('streams.'))
       .map(
         ({ scenario, recordsPerSecond }) =>
           [SCENARIOS[scenario].what, `${rounded(recordsPerSecond)} records/s`] as const,
@@ -140,6 +141,7 @@ export function summaryOf(report: Report, workloadTable?: string): string {
     ...(report.config.isPartial ? ['Interrupted: this is what was measured until then.', ''] : []),
     ...(workloadTable === undefined ? [] : [workloadTable, '']),
     ...throughput(report.results),
+    ...comparedQueues(report.results),
     ...comparedWithKafka(report.results),
     ...findings.map(([label, finding]) => `${label.padEnd(width)}   ${finding}`),
     '',

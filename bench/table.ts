@@ -9,7 +9,7 @@ type Column = readonly [name: string, cell: (result: Result) => string];
 /** The light load of a failover says nothing about rates. */
 const isRate = ({ scenario }: Result): boolean => !scenario.startsWith('failover.');
 /** The servers of other systems are processes of their own, whose processor time is not counted. */
-const isWhole = ({ scenario }: Result): boolean => !/^(streams|jobs)\./.test(scenario);
+const isWhole = ({ scenario }: Result): boolean => !/^(streams|jobs\w*)\./.test(scenario);
 
 const COLUMNS: readonly Column[] = [
   ['scenario', ({ scenario }) => scenario],

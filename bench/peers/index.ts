@@ -6,7 +6,7 @@ import type { Group, Result } from '../scenario.ts';
 import { median } from '../statistics.ts';
 import { aligned } from '../text.ts';
 import { ApacheKafka } from './apache-kafka.ts';
-import { bullmq, JobScenario, tidemarkJobs } from './jobs.ts';
+import { JOB_PEERS } from './jobs.ts';
 import { RedisStreams } from './redis.ts';
 import { apacheKafka, type ClientName, KAFKA_VARIABLE, TcpScenario, tidemarkServer } from './tcp.ts';
 
@@ -108,17 +108,6 @@ export const PEERS: readonly Group[] = [
       only: 'peers',
     },
   },
-  {
-    'jobs.tidemark': {
-      what: '128 callers add a job and wait for its handler: Tidemark, one broker, in files',
-      make: () => new JobScenario(tidemarkJobs),
-      only: 'peers',
-    },
-    'jobs.bullmq': {
-      what: '128 callers add a job and wait for its handler: BullMQ, append-only file',
-      make: () => new JobScenario(bullmq),
-      only: 'peers',
-    },
-  },
+  ...JOB_PEERS,
   ...Object.entries(CLIENTS).map(besideKafka),
 ];
