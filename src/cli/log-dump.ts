@@ -39,7 +39,7 @@ import {
   RECOVERY_POINTS_FILE,
   readWhole,
 } from '../engine/log/files/checkpoint-files.ts';
-import type { Disk } from '../engine/log/files/disk.ts';
+import type { Disk, DiskFile } from '../engine/log/files/disk.ts';
 import {
   baseOffsetOf,
   EPOCHS_FILE,
@@ -56,7 +56,7 @@ import { decodeProducers } from '../engine/log/segments/producer-snapshot.ts';
 import { type Corruption, walkSegment } from '../engine/log/segments/segment-walk.ts';
 import { FileDisk } from '../engine/platform/file-disk.ts';
 import { Decoder, readBody } from '../queue/core/codec.ts';
-import { ENTRIES_TYPE, EntryReader, hasEntries } from '../queue/protocol/entries.ts';
+import { EntryReader, FIRST_ENTRY, isQueueBatch } from '../queue/protocol/entries.ts';
 import { wholeNumber } from './arguments.ts';
 import { type CommandContext, CommandError, ExitCode } from './command-line.ts';
 import {
@@ -89,7 +89,7 @@ export function logDumpCommand(context: CommandContext): Command {
         .argParser(wholeNumber)
         .default(Number.MAX_SAFE_INTEGER, 'all'),
     )
-    .option('--records', 'also print the records of each batch')
+    .option('--records', "also print the records of each batch, or a queue's entries")
     .option('--json', 'print one JSON object per line')
     .addHelpText('after', '\nChanges nothing. Exits with 1 if it finds corruption.')
     .action((path: string, options: DumpOptions) => {
@@ -200,12 +200,15 @@ function dumpSegment(
         batches += 1;
         dumpBatch(bytes, at, position, output);
         const isEntry = isMetadata && dumpEntry(bytes, at, options.records === true, output);
-        if (!isEntry && options.records) dumpRecords(bytes, at, options.from, output);
+        if (isEntry || !options.records) return;
+        if (!isQueueBatch(bytes, at)) dumpRecords(bytes, at, options.from, output);
+        else if (!dumpQueueEntries(bytes, at, output)) isValid = false;
       },
       onCorruption: (corruption) => {
         if (batches >= options.limit) return;
         isValid = false;
         dumpCorruption(corruption, output);
+        if (options.records) dumpCorruptQueueBatch(file, corruption, output);
       },
       onProgress: () => batches < options.limit,
     });
@@ -267,12 +270,6 @@ function dumpRecords(bytes: Uint8Array, at: number, from: number, output: Output
       at,
       end,
       (offset, timestamp, key, value, headers) => {
-        if (hasEntries(bytes, at) && key?.length === 4 && key.readInt16BE(2) === ENTRIES_TYPE) {
-          const entries = queueEntries(bytes, at);
-          output.line(`  offset ${offset}  ${formatTime(timestamp)}`, { offset, timestamp, queue: entries });
-          output.text(entries.map(describeEntry));
-          return;
-        }
         const headerText = headers.map(([name, data]) => `  header ${name}=${formatBytes(data)}`).join('');
         output.line(
           `  offset ${offset}  ${formatTime(timestamp)}  key ${formatBytes(key)}  value ${formatBytes(value)}${headerText}`,
@@ -379,33 +376,43 @@ function jsonField(name: string, data: Uint8Array | null): object {
   return { [`${name}Base64`]: Buffer.from(data).toString('base64') };
 }
 
-type QueueEntry = Readonly<Record<string, string | number | undefined>>;
+/** A queue still uses the intact entries of a batch that does not match its checksum. */
+function dumpCorruptQueueBatch(file: DiskFile, { position, bytes }: Corruption, output: Output): void {
+  const start = file.read(position, Math.min(bytes, FIRST_ENTRY));
+  if (start.length < FIRST_ENTRY || !isQueueBatch(start, 0)) return;
+  const size = batchBytes(start, 0);
+  if (size > FIRST_ENTRY && size <= bytes) dumpQueueEntries(file.read(position, size), 0, output);
+}
 
-function queueEntries(bytes: Uint8Array, at: number): QueueEntry[] {
-  const entries: QueueEntry[] = [];
+/** Prints the entries of a batch that a queue's leader has written. Returns false if one is damaged. */
+function dumpQueueEntries(bytes: Uint8Array, at: number, output: Output): boolean {
+  let isValid = true;
   for (const reader = new EntryReader(bytes, at); reader.next(); ) {
-    const { kind, position, event, contentBytes } = reader;
+    const { offset, kind, position, event } = reader;
     if (kind === 'damaged') {
-      entries.push({ kind, position, bytes: reader.bytes });
+      const message = `  The ${reader.bytes} bytes at position ${position} of the batch are not a valid entry.`;
+      isValid = output.corrupt(message, { offset, position, bytes: reader.bytes });
       continue;
     }
     const name = reader.name();
     const job = kind === 'add' || kind === 'update' ? reader.job() : undefined;
     const { state, failures, stalls, worker, key, options, part } = job ?? {};
-    const raw = reader.content();
-    const content = kind === 'add' && raw ? readBody(new Decoder(raw)).value : raw;
-    const text = content === undefined ? '(damaged)' : contentBytes === 0 ? undefined : formatBytes(content);
-    entries.push({ kind, name, state, event, failures, stalls, worker, key, options, part, content: text });
+    const fields = { state, event, failures, stalls, worker, key, options, part };
+    const details = Object.entries(fields).flatMap(([field, value]) => (value ? [`${field} ${value}`] : []));
+    const text = printable([`  ${kind} ${JSON.stringify(name)}`, ...details].join('  '));
+    const values = { offset, entry: kind, name, ...fields };
+    const content = reader.content();
+    if (content === undefined) isValid = output.corrupt(`${text}  (its content is damaged)`, values);
+    else if (content.length === 0) output.line(text, values);
+    else {
+      const value = kind === 'add' ? readBody(new Decoder(content)).value : content;
+      output.line(`${text}  value ${printable(formatBytes(value))}`, {
+        ...values,
+        ...jsonField('value', value),
+      });
+    }
   }
-  return entries;
-}
-
-/** Leaves out the fields that are empty or 0. */
-function describeEntry({ kind, name, ...fields }: QueueEntry): string {
-  const details = Object.entries(fields).flatMap(([field, value]) => (value ? [`${field} ${value}`] : []));
-  return printable(
-    `    ${[name === undefined ? kind : `${kind} ${JSON.stringify(name)}`, ...details].join('  ')}`,
-  );
+  return isValid;
 }
 
 function isProducerSnapshot(name: string): boolean {

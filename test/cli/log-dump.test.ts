@@ -1,4 +1,3 @@
-// @ts-nocheck
 import { join } from 'node:path';
 import { gzipSync } from 'node:zlib';
 import { test } from 'uvu';
@@ -6,7 +5,6 @@ import * as assert from 'uvu/assert';
 import { crc32c } from '../../native-free/crc32c/index.ts';
 import { lz4CompressFrame } from '../../native-free/lz4/index.ts';
 import { snappyCompress } from '../../native-free/snappy/index.ts';
-import { SteadyClock, wallTime } from '../../src/engine/common/wall-time.ts';
 import { ProducerStates } from '../../src/engine/core/replication/producer-states.ts';
 import { openVoterFiles } from '../../src/engine/data-directory/voter-files.ts';
 import {
@@ -17,7 +15,10 @@ import {
 } from '../../src/engine/log/batch/record-batch.ts';
 import { encodeProducers } from '../../src/engine/log/segments/producer-snapshot.ts';
 import { FileDisk } from '../../src/engine/platform/file-disk.ts';
-import { encodeChanges } from '../../src/queue/broker/change-records.ts';
+import { encodeBody } from '../../src/queue/core/codec.ts';
+import { Job } from '../../src/queue/core/job.ts';
+import { parseJobOptions } from '../../src/queue/core/job-options.ts';
+import { EntryWriter } from '../../src/queue/protocol/entries.ts';
 import {
   clusterRecords,
   configEntry,
@@ -304,53 +305,60 @@ test("Kafka's metadata log, which has the same name, is printed like any other l
   });
 });
 
-test('what the leader of a queue has logged is said in words', async () => {
-  await withDataDirectory({ segments: 1 }, async ({ at, disk, segments }) => {
-    const nowMs = 1_700_000_000_000;
-    const common = { attempts: 1, untilMs: 0 };
-    const [batch] = encodeChanges(
-      {
-        holder: { worker: 'w', host: 'h', leaseMs: 30_000 },
-        jobs: [
-          { ...common, from: 0, to: 9, state: 'running' },
-          { ...common, from: 9, to: 10, state: 'delayed', untilMs: nowMs, priority: 0 },
-          { ...common, from: 10, to: 12, state: 'done', attempts: 0 },
-          {
-            ...common,
-            from: 12,
-            state: 'dead',
-            reason: 'no "a"',
-            copy: 20,
-            id: 3,
-            priority: 4,
-            maxAttempts: 2,
-          },
-        ],
-        ids: [
-          { id: 'x', offset: 13, untilMs: nowMs },
-          { id: 'y', offset: 9, untilMs: 0 },
-        ],
-        checkedTo: 14,
-      },
-      new SteadyClock({ nowMs: () => 0, wallClock: () => wallTime(nowMs) }),
-    );
-    put(disk, segments[0].path, Buffer.from(batch));
-    const { exitCode, out } = await tidemark('log', 'dump', at(segments[0].path), '--records');
+/** Returns a batch with one entry of each kind, and their positions. */
+function queueBatch(): { batch: Buffer; positions: number[] } {
+  const writer = new EntryWriter();
+  const job = new Job('a', 'k\x1b', parseJobOptions('{"priority":4}'));
+  writer.open(0, 0, 1_700_000_000_000);
+  const positions = [
+    () => writer.job(job, undefined, undefined, encodeBody({ sentAt: 1, trace: undefined, value: 'tea' })),
+    () => writer.job(Object.assign(job, { state: 'completed' }), 'completed', 'result', Buffer.from('42')),
+    () => writer.remove('a', 'removed'),
+    () => writer.put('paused', Buffer.from('true'), Number.POSITIVE_INFINITY),
+  ].map((write) => {
+    write();
+    return writer.position;
+  });
+  return { batch: Buffer.from(writer.close()), positions };
+}
+
+test('the entries of a queue are printed one per line', async () => {
+  await withDataDirectory({ segments: 1 }, async ({ at, disk, segments: [{ path }] }) => {
+    put(disk, path, queueBatch().batch);
+    const { exitCode, out } = await tidemark('log', 'dump', at(path), '--records');
     assert.is(exitCode, 0);
     assert.equal(out.trimEnd().split('\n').slice(1), [
-      '  offset 0  2023-11-14T22:13:20.000Z',
-      '    jobs 0 to 8: running, attempt 1, worker w, lease 30000 ms',
-      '    job 9: delayed, after 1 attempts, until 2023-11-14T22:13:20.000Z, priority 0',
-      '    jobs 10 to 11: done',
-      '    job 12: dead, after 1 attempts, copied to offset 20, id 3, priority 4, 2 attempts at most, "no \\"a\\""',
-      '    job 13: the first with the dedupe id "x", until 2023-11-14T22:13:20.000Z',
-      '    job 9: deleted, and its dedupe id "y" is free',
-      '    jobs before 14: checked for duplicates',
+      '  add "a"  state waiting  key k\\x1b  options {"priority":4}  value "tea"',
+      '  update "a"  state completed  event completed  part result  value "42"',
+      '  remove "a"  event removed',
+      '  put "paused"  value "true"',
     ]);
-    const [, { queue }] = linesOf(
-      (await tidemark('log', 'dump', at(segments[0].path), '--records', '--json')).out,
+    const [, added] = linesOf((await tidemark('log', 'dump', at(path), '--records', '--json')).out);
+    assert.equal([added.entry, added.name, added.key, added.value], ['add', 'a', 'k\x1b', 'tea']);
+  });
+});
+
+test("a queue's corrupt batch is printed with its damaged and its intact entries", async () => {
+  await withDataDirectory({ segments: 1 }, async ({ at, disk, segments: [{ path }] }) => {
+    const { batch, positions } = queueBatch();
+    put(disk, path, batch);
+    // These are the last byte of the job's value, and the head checksum of its removal.
+    flip(disk, path, positions[1] - 1);
+    flip(disk, path, positions[2] + 3);
+    const { exitCode, out } = await tidemark('log', 'dump', at(path), '--records', '--json');
+    assert.is(exitCode, 1);
+    assert.equal(
+      linesOf(out)
+        .filter((line) => !('endOffset' in line))
+        .map(({ entry, position, value, damage }) => [entry ?? position, value, damage !== undefined]),
+      [
+        [0, undefined, true],
+        ['add', undefined, true],
+        ['update', '42', false],
+        [positions[2], undefined, true],
+        ['put', 'true', false],
+      ],
     );
-    assert.is((queue as { worker: string }).worker, 'w');
   });
 });
 

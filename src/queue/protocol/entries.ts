@@ -33,7 +33,7 @@ import { Decoder, Encoder } from '../core/codec.ts';
 import { EVENT_TYPES, type EventType, JOB_STATES, type Job, type StoredState } from '../core/job.ts';
 
 /** The type in the key of the control record. Kafka's own control records have low types. */
-export const ENTRIES_TYPE = 10_001;
+const ENTRIES_TYPE = 10_001;
 
 /** UTF-8 never contains this byte, which makes the next entry quick to find after damage. */
 const MAGIC = 0xff;
@@ -44,7 +44,7 @@ const MAX_HEAD_BYTES = 4_096;
 const LENGTH_BYTES = 4;
 /** The record's attributes, timestamp delta, offset delta and key. */
 const RECORD_FIELDS = Uint8Array.of(0, 0, 0, 8, 0, 0, ENTRIES_TYPE >> 8, ENTRIES_TYPE & 0xff);
-const FIRST_ENTRY = BATCH_HEADER_BYTES + 2 * LENGTH_BYTES + RECORD_FIELDS.length;
+export const FIRST_ENTRY = BATCH_HEADER_BYTES + 2 * LENGTH_BYTES + RECORD_FIELDS.length;
 /** Writing times are stored relative to this one, which is in 2026. */
 const EPOCH_MS = 1_790_000_000_000;
 
@@ -57,6 +57,12 @@ export type EntryKind = (typeof KINDS)[number];
 export function hasEntries(bytes: Uint8Array, at: number): boolean {
   const attributes = readAttributes(bytes, at);
   return isControl(attributes) && !isTransactional(attributes);
+}
+
+/** Tells a queue's batch from the control batches of other logs, such as those of Kafka's metadata log. */
+export function isQueueBatch(bytes: Uint8Array, at: number): boolean {
+  const fields = at + BATCH_HEADER_BYTES + LENGTH_BYTES;
+  return hasEntries(bytes, at) && RECORD_FIELDS.every((byte, index) => bytes[fields + index] === byte);
 }
 
 /** Builds a batch of entries. The times of jobs are stored relative to the time of writing. */
