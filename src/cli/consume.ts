@@ -64,6 +64,7 @@ async function consume(topic: string, options: ConsumeOptions, terminal: Termina
   const signals = new StopSignals();
   const output = new Output(terminal, options.json === true);
   await withCluster(options, async (cluster) => {
+    await refuseQueue(cluster, topic);
     const ends = follow ? undefined : await endOffsets(topic, cluster, isolation);
     const consumer = cluster.client.consumer({
       topics: topic,
@@ -108,6 +109,7 @@ async function consumePartition(
   const signals = new StopSignals();
   const output = new Output(terminal, options.json === true);
   await withCluster(options, async (cluster) => {
+    await refuseQueue(cluster, topic);
     const end = follow ? undefined : (await endOffsets(topic, cluster, isolation)).get(partition);
     let isDone = false;
     async function* records(): AsyncGenerator<ReadRecord> {
@@ -128,6 +130,16 @@ async function consumePartition(
     output.flush();
   });
   signals.dispose();
+}
+
+/** Consumers skip the entries of a queue, so it would look empty. */
+async function refuseQueue({ client }: RemoteCluster, topic: string): Promise<void> {
+  // Reading needs neither the permission to describe properties, nor with --follow an existing topic.
+  const config = await client.admin.describeTopicConfig(topic).catch(() => undefined);
+  if (config?.['cleanup.policy'].value === 'queue')
+    throw new CommandError(
+      `The topic '${topic}' is a queue. \`tidemark queues jobs ${topic}\` lists its jobs.`,
+    );
 }
 
 function startPosition(from: Position | number): { offset: number } | { timestamp: number } {
