@@ -9,6 +9,23 @@ export function wholeNumber(text: string): number {
   return number;
 }
 
+export function integer(text: string): number {
+  const number = Number(text);
+  if (/^[-+]?\d+$/.test(text) && Number.isSafeInteger(number)) return number;
+  throw new InvalidArgumentError('It must be an integer, such as 100 or -100.');
+}
+
+const UNIT_MS = { ms: 1, s: 1_000, min: 60_000, h: 3_600_000, d: 86_400_000 };
+
+/** Returns milliseconds. */
+export function duration(text: string): number {
+  const [, count, unit] = /^(\d+)(ms|s|min|h|d)$/.exec(text) ?? [];
+  if (count !== undefined) return Number(count) * UNIT_MS[unit as keyof typeof UNIT_MS];
+  throw new InvalidArgumentError(
+    'It must be a whole number with a unit, such as 500ms, 30s, 5min, 2h or 7d.',
+  );
+}
+
 export function wholeNumbers(text: string): number[] {
   return text.split(',').map(wholeNumber);
 }
@@ -46,8 +63,7 @@ export type Position = 'earliest' | 'latest' | Date;
  * A date must start with year and month, because `new Date()` would also accept a number meant as an offset.
  */
 const DATE = /^\d{4}-\d\d/;
-const AGE = /^(\d+)(min|h|d)$/;
-const UNIT_MS = { min: 60_000, h: 3_600_000, d: 86_400_000 };
+const AGE = /^\d+(min|h|d)$/;
 export const POSITIONS_HELP =
   'earliest, latest, a time such as 2026-01-31T12:00Z, or an age such as 30min, 2h or 7d';
 
@@ -57,11 +73,9 @@ export function positionOrOffset(text: string): Position | number {
 
 function position(text: string): Position {
   if (text === 'earliest' || text === 'latest') return text;
-  const [, count, unit] = AGE.exec(text) ?? [];
-  const date =
-    count === undefined
-      ? new Date(DATE.test(text) ? text : Number.NaN)
-      : new Date(Date.now() - Number(count) * UNIT_MS[unit as keyof typeof UNIT_MS]);
+  const date = AGE.test(text)
+    ? new Date(Date.now() - duration(text))
+    : new Date(DATE.test(text) ? text : Number.NaN);
   if (!Number.isNaN(date.getTime())) return date;
   throw new InvalidArgumentError(`It must be ${POSITIONS_HELP}.`);
 }

@@ -1,9 +1,10 @@
-import { Command, InvalidArgumentError } from 'commander';
+import { Command } from 'commander';
 import { notAuthorizedMessage } from '../engine/client/common-errors.ts';
 import { didYouMean } from '../engine/common/did-you-mean.ts';
 import { printable, TidemarkError } from '../engine/common/errors.ts';
 import type { GroupDescription, GroupListing, ResetOffsetsOptions } from '../groups/client/types.ts';
 import {
+  integer,
   POSITIONS_HELP,
   positionOrOffset,
   repeated,
@@ -71,7 +72,7 @@ function resetCommand(terminal: Terminal): Command {
     )
     .argument('<group>')
     .option('--to <position>', `${POSITIONS_HELP}; or an offset`, positionOrOffset)
-    .option('--shift-by <records>', 'move by this many records; negative values rewind', parseShift)
+    .option('--shift-by <records>', 'move by this many records; negative values rewind', integer)
     .option(
       '--topic <name>',
       'only this topic, or some partitions: orders:0,2; repeatable (default: all with committed offsets)',
@@ -158,12 +159,6 @@ function deleteCommand(context: CommandContext): Command {
         ),
       );
     });
-}
-
-function parseShift(text: string): number {
-  const records = Number(text);
-  if (/^[-+]?\d+$/.test(text) && Number.isSafeInteger(records)) return records;
-  throw new InvalidArgumentError('It must be a number of records, such as 100 or -100.');
 }
 
 function offsetText(offset: number): number | string {

@@ -3,11 +3,9 @@ import { MAX_WAITING_RECORDS } from '../engine/common/limits.ts';
 import type { RecordInput } from '../engine/common/types.ts';
 import type { Producer } from '../transactions/client/producer.ts';
 import { CommandError, examples, type Terminal } from './command-line.ts';
-import { decodeRecord } from './records.ts';
+import { decodeRecord, linesOf } from './records.ts';
 import { type RemoteOptions, remoteCommand, withCluster } from './remote.ts';
 
-const NEWLINE = 10;
-const CARRIAGE_RETURN = 13;
 /** Each batch holds the lines of one input chunk of up to 64 KiB. */
 const MAX_BATCHES_IN_FLIGHT = 16;
 
@@ -65,27 +63,6 @@ async function writeLines(
   }
   await Promise.all(inFlight.map(({ sent }) => sent));
   return count;
-}
-
-/** Yields the complete lines of each chunk, without line endings. */
-async function* linesOf(input: AsyncIterable<Buffer>): AsyncGenerator<Buffer[], void, undefined> {
-  let rest: Buffer[] = [];
-  for await (const chunk of input) {
-    const lines: Buffer[] = [];
-    let from = 0;
-    for (let end = chunk.indexOf(NEWLINE); end !== -1; end = chunk.indexOf(NEWLINE, from)) {
-      lines.push(withoutReturn(Buffer.concat([...rest, chunk.subarray(from, end)])));
-      rest = [];
-      from = end + 1;
-    }
-    if (from < chunk.length) rest.push(chunk.subarray(from));
-    if (lines.length > 0) yield lines;
-  }
-  if (rest.length > 0) yield [withoutReturn(Buffer.concat(rest))];
-}
-
-function withoutReturn(line: Buffer): Buffer {
-  return line.at(-1) === CARRIAGE_RETURN ? line.subarray(0, -1) : line;
 }
 
 function lineParser({ json, keySeparator }: ProduceOptions): (line: Buffer, number: number) => RecordInput {

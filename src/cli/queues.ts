@@ -1,11 +1,18 @@
-// @ts-nocheck
+import { isUtf8 } from 'node:buffer';
 import { Command, Option } from 'commander';
 import type { Client } from '../cluster/client/client.ts';
-import { TidemarkError } from '../engine/common/errors.ts';
+import type { Serializer } from '../engine/client/serializers.ts';
+import { isPlainObject, printable, show, TidemarkError } from '../engine/common/errors.ts';
+import type { SendOptions } from '../engine/common/types.ts';
 import type { Queue } from '../queue/client/queue.ts';
-import { wholeNumber } from './arguments.ts';
-import { type CommandContext, CommandError, type Terminal } from './command-line.ts';
+import type { JobInfo } from '../queue/client/types.ts';
+import { FINISHED_STATES, isFinished, JOB_STATES, type JobState } from '../queue/core/job.ts';
+import { type ErrorData, jobNotFound } from '../queue/core/job-queue.ts';
+import type { ScheduleRule } from '../queue/core/schedules.ts';
+import { duration, integer, property, wholeNumber } from './arguments.ts';
+import { type CommandContext, CommandError, ExitCode, examples, type Terminal } from './command-line.ts';
 import { printResults, table } from './output.ts';
+import { linesOf } from './records.ts';
 import {
   forEachName,
   JSON_LINES,
@@ -20,141 +27,112 @@ const UNKNOWN_POLICY_CODES: ReadonlySet<string> = new Set([
   'TOPIC_AUTHORIZATION_FAILED',
   'UNKNOWN_TOPIC_OR_PARTITION',
 ]);
-const STATES = ['waiting', 'delayed', 'running', 'dead'] as const;
+/** A page is held in memory, with the values and results of its jobs. */
+const JOBS_PER_PAGE = 200;
+const MAX_CELL_LENGTH = 60;
 
-interface PeekOptions extends RemoteOptions {
-  readonly state: (typeof STATES)[number];
-  readonly count: number;
+const REMOVED_COMMANDS = { peek: 'jobs QUEUE', find: 'get QUEUE ID', purge: 'remove QUEUE --all' };
+
+/** The description of each action, and the states of the jobs that it can change. */
+const ACTIONS = {
+  retry: ['run finished jobs again; without ids or --state, only failed ones', FINISHED_STATES],
+  cancel: ['cancel unfinished jobs, even running ones', JOB_STATES.filter((state) => !isFinished(state))],
+  remove: ['delete jobs that are not running', JOB_STATES.filter((state) => state !== 'running')],
+  promote: ['end the delay of delayed jobs', ['delayed']],
+} as const;
+
+/** The application may use any serializer, so values stay bytes until they are printed. */
+type Value = Buffer | null;
+const BYTES: Serializer<Value> = { encode: (value) => value, decode: (bytes) => bytes };
+
+/** The options of all subcommands. Durations are in milliseconds. */
+interface Options
+  extends RemoteOptions,
+    Pick<SendOptions, 'id' | 'ifExists' | 'name' | 'priority' | 'attempts'> {
+  readonly jobKey?: string;
+  readonly state?: JobState;
+  readonly all?: true;
+  readonly count?: number;
+  readonly delay?: number;
+  readonly timeout?: number;
+  readonly expiresIn?: number;
+  readonly uniqueFor?: number;
+  readonly backoff?: number;
+  readonly maxBackoff?: number;
+  readonly wait?: true;
+  readonly cron?: string;
+  readonly timeZone?: string;
+  readonly every?: number;
+  readonly set?: Readonly<Record<string, string>>;
 }
 
 export function queuesCommand(context: CommandContext): Command {
-  return new Command('queues')
-    .description('list queues, inspect and manage jobs, retry dead letters')
-    .addCommand(listCommand(context), { isDefault: true })
-    .addCommand(peekCommand(context))
-    .addCommand(findCommand(context))
-    .addCommand(
-      changeCommand(context, 'retry', 'move dead letters back to the queue', (queue, ids) =>
-        queue.deadLetters.resend(ids),
-      ).argument('[id...]', 'only these jobs'),
-    )
-    .addCommand(
-      changeCommand(context, 'promote', 'make delayed jobs available now', (queue, ids) =>
-        queue.promote(ids),
-      ).argument('[id...]', 'only these jobs'),
-    )
-    .addCommand(
-      changeCommand(context, 'remove', 'delete jobs that are not running', (queue, ids = []) =>
-        queue.remove(ids),
-      ).argument('<id...>'),
-    )
-    .addCommand(pauseCommand('pause', 'stop delivering jobs to workers', (queue) => queue.pause()))
-    .addCommand(pauseCommand('resume', 'resume delivering jobs to workers', (queue) => queue.resume()))
-    .addCommand(
-      changeCommand(
-        context,
-        'purge',
-        'delete all jobs that are not running, including dead letters',
-        (queue) => queue.purge(),
+  const queues = new Command('queues')
+    .description('list queues, and send, inspect and manage their jobs')
+    .addHelpText(
+      ...examples(
+        `tidemark queues send emails '{"to":"ada"}' --id welcome --delay 10min`,
+        'tidemark queues jobs emails --state delayed',
+        'tidemark queues get emails welcome',
+        'tidemark queues cancel emails welcome',
+        'tidemark queues retry emails --state failed --name invoice',
       ),
-    );
+    )
+    .addCommand(listCommand(context), { isDefault: true });
+  for (const command of [
+    jobsCommand(context),
+    getCommand(context),
+    sendCommand(context),
+    ...Object.keys(ACTIONS).map((action) => changeCommand(context, action as keyof typeof ACTIONS)),
+    rescheduleCommand(context),
+    pauseCommand(context, 'pause', 'start no more jobs, in any process'),
+    pauseCommand(context, 'resume', 'start jobs again'),
+    settingsCommand(context),
+    schedulesCommand(context),
+    scheduleCommand(context),
+    unscheduleCommand(context),
+  ])
+    queues.addCommand(command.option(...JSON_LINES));
+  for (const [name, replacement] of Object.entries(REMOVED_COMMANDS)) {
+    const refuse = (): never => {
+      throw new CommandError(`\`queues ${name}\` no longer exists. Use \`tidemark queues ${replacement}\`.`);
+    };
+    const removed = new Command(name).argument('[any...]').helpOption(false).allowUnknownOption();
+    queues.addCommand(removed.action(refuse), { hidden: true });
+  }
+  return queues;
 }
+
+// Inspecting
 
 function listCommand(context: CommandContext): Command {
   return remoteCommand('list', 'count the jobs of all queues, or of the given ones (default)')
     .argument('[queue...]')
     .option(...JSON_LINES)
-    .action(async (names: string[], options: RemoteOptions) => {
+    .action(async (names: string[], options: Options) => {
       const queues = await withCluster(options, async (cluster) => {
         const isListed = names.length === 0;
-        const all = isListed ? await possibleQueues(cluster.client) : names;
-        const statsOf = async (name: string) => ({
-          name,
-          ...(await (await existingQueue(cluster, name)).stats()),
-        });
-        return forEachName(all, statsOf, context, isListed);
+        const statsOf = async (name: string) => {
+          const { processes: _, ...counts } = await (await existingQueue(cluster, name)).stats();
+          return { name, ...counts };
+        };
+        return forEachName(
+          isListed ? await possibleQueues(cluster.client) : names,
+          statsOf,
+          context,
+          isListed,
+        );
       });
       const rows = queues.map((queue) => [
         queue.name,
-        ...STATES.map((state) => queue[state]),
-        queue.donePerMinute,
-        queue.failedPerMinute,
+        ...JOB_STATES.map((state) => queue[state]),
+        queue.workers,
         queue.waiting === 0 ? '' : minutes(queue.oldestWaitingMs),
         queue.isPaused ? 'paused' : '',
       ]);
-      const headers = ['queue', ...STATES, 'done/min', 'failed/min', 'oldest', ''];
+      const headers = ['queue', ...JOB_STATES, 'workers', 'oldest', ''];
       printResults(context, options, queues, table([headers, ...rows], 'There are no queues.'));
     });
-}
-
-function minutes(ms: number): string {
-  return ms < 60_000 ? '<1 min' : `${Math.floor(ms / 60_000)} min`;
-}
-
-function peekCommand(terminal: Terminal): Command {
-  return remoteCommand('peek', 'show jobs without receiving them')
-    .argument('<queue>')
-    .addOption(new Option('--state <state>', 'show jobs in this state').choices(STATES).default('waiting'))
-    .option('--count <number>', 'show at most this many jobs', wholeNumber, 10)
-    .option(...JSON_LINES)
-    .action(async (name: string, options: PeekOptions) => {
-      const { state, count: max } = options;
-      const jobs = await withQueue(options, name, (queue) => queue.peek({ state, max }));
-      const isDelayed = state === 'delayed';
-      const rows = jobs.map(({ id, priority, attempts, dueMs = 0, value, reason }) => [
-        id,
-        priority,
-        attempts,
-        ...(isDelayed ? [new Date(dueMs).toISOString()] : []),
-        JSON.stringify(value),
-        reason,
-      ]);
-      const due = isDelayed ? ['due'] : [];
-      const text = table([['id', 'priority', 'attempts', ...due, 'value', 'error'], ...rows]);
-      printResults(terminal, options, jobs, text);
-    });
-}
-
-function findCommand(terminal: Terminal): Command {
-  return remoteCommand('find', 'show the state of a job')
-    .argument('<queue>')
-    .argument('<id>')
-    .option(...JSON_LINES)
-    .action(async (name: string, id: string, options: RemoteOptions) => {
-      const job = await withQueue(options, name, (queue) => queue.find(id));
-      if (job.state === 'unknown')
-        throw new CommandError(`The queue '${name}' has never had a job with the id ${id}.`);
-      const { state, attempts = '', dueMs, value, reason = '' } = job;
-      const due = dueMs === undefined ? '' : new Date(dueMs).toISOString();
-      const headers = ['id', 'state', 'attempts', 'due', 'value', 'error'];
-      const row = [id, state, attempts, due, JSON.stringify(value) ?? '', reason];
-      printResults(terminal, options, [job], table([headers, row]));
-    });
-}
-
-function changeCommand(
-  terminal: Terminal,
-  name: string,
-  description: string,
-  change: (queue: Queue, ids: readonly string[] | undefined) => Promise<number>,
-): Command {
-  return remoteCommand(name, description)
-    .argument('<queue>')
-    .action(async (queue: string, ...rest: unknown[]) => {
-      const ids = Array.isArray(rest[0]) && rest[0].length > 0 ? (rest[0] as string[]) : undefined;
-      const options = rest.find((each) => !Array.isArray(each)) as RemoteOptions;
-      const changed = await withQueue(options, queue, (opened) => change(opened, ids));
-      terminal.out(`${changed}\n`);
-      const missing = (ids?.length ?? changed) - changed;
-      if (missing > 0)
-        throw new CommandError(`The queue '${queue}' has no such job for ${missing} of these ids.`);
-    });
-}
-
-function pauseCommand(name: string, description: string, act: (queue: Queue) => Promise<void>): Command {
-  return remoteCommand(name, description)
-    .argument('<queue>')
-    .action((queue: string, options: RemoteOptions) => withQueue(options, queue, act));
 }
 
 /** Returns the topics that are queues, and those whose properties this user may not describe. */
@@ -173,12 +151,390 @@ async function possibleQueues({ admin }: Client): Promise<string[]> {
   return names.filter((_, n) => found[n] === 'queue');
 }
 
-function withQueue<T>(options: RemoteOptions, name: string, use: (queue: Queue) => Promise<T>): Promise<T> {
+function jobsCommand(terminal: Terminal): Command {
+  return addFilter(queueCommand('jobs', 'list jobs, the oldest first'), JOB_STATES)
+    .option('--count <jobs>', 'exit after this many jobs (default: all)', wholeNumber)
+    .action((name: string, options: Options) =>
+      withQueue(options, name, async (queue) => {
+        const headers = ['id', 'state', 'time', 'name', 'key', 'attempts', 'value', 'error'];
+        let after: JobInfo | undefined;
+        for (let left = options.count ?? Number.POSITIVE_INFINITY; left > 0; left -= JOBS_PER_PAGE) {
+          const jobs = await queue.list({
+            ...filterOf(options),
+            after,
+            limit: Math.min(left, JOBS_PER_PAGE),
+          });
+          const lines = options.json ? [] : table([headers, ...jobs.map(jobRow)], 'There are no such jobs.');
+          printResults(terminal, options, options.json ? jobs.map(jobJson) : [], lines.slice(after ? 1 : 0));
+          if (jobs.length < JOBS_PER_PAGE) return;
+          after = jobs.at(-1);
+        }
+      }),
+    );
+}
+
+function getCommand(terminal: Terminal): Command {
+  return queueCommand('get', 'show a job with its value, progress, result and errors')
+    .argument('<id>')
+    .action(async (name: string, id: string, options: Options) => {
+      const job = await withQueue(options, name, (queue) => queue.get(id));
+      if (job === undefined) throw jobNotFound(id);
+      printResults(terminal, options, [jobJson(job)], jobText(job));
+    });
+}
+
+// Sending
+
+function sendCommand(context: CommandContext): Command {
+  const command = queueCommand('send', 'send a job, or one for each line of stdin, and print the ids')
+    .addHelpText(
+      ...examples(
+        `tidemark queues send emails '{"to":"bob"}' --name invoice --priority 5 --attempts 3`,
+        'seq 100 | tidemark queues send thumbnails --timeout 30s',
+      ),
+    )
+    .argument('[value]', 'the value, as JSON')
+    .option('--id <id>', 'the id of the job; if it is taken, nothing is added')
+    .addOption(
+      new Option('--if-exists <action>', 'what to do if the id is taken').choices(['ignore', 'replace']),
+    )
+    .option('--unique-for <duration>', 'keep the id taken this long after the job has finished', duration)
+    .option('--delay <duration>', 'wait this long before the job runs, such as 500ms, 30s or 2h', duration);
+  return addJobOptions(command)
+    .option('--wait', 'wait until the job has finished, and print its result instead of its id')
+    .action((name: string, value: string | undefined, options: Options) => {
+      const { id, ifExists, uniqueFor: uniqueForMs, delay: delayMs } = options;
+      const sendOptions = { ...jobOptionsOf(options), id, ifExists, uniqueForMs, delayMs };
+      const batches = value === undefined ? readValues(context, id) : [[requireJson(value)]];
+      return withCluster(options, async ({ client }) => {
+        const queue = client.queue(name, { value: BYTES });
+        for await (const values of batches) {
+          const ids = await queue.sendBatch(values.map((value) => ({ ...sendOptions, value })));
+          if (options.wait) await printOutcomes(context, options, queue, ids);
+          else printResults(context, options, ids.map(idJson), ids.map(printable));
+        }
+      });
+    });
+}
+
+/** Yields the values of stdin in batches. All lines before an invalid one are yielded. */
+async function* readValues(terminal: Terminal, id: string | undefined): AsyncGenerator<Buffer[]> {
+  if (terminal.keys !== undefined) terminal.err('Each line of JSON becomes a job. Ctrl-D ends the input.\n');
+  let lineNumber = 0;
+  let count = 0;
+  for await (const lines of linesOf(process.stdin)) {
+    const values: Buffer[] = [];
+    for (const line of lines) {
+      lineNumber++;
+      if (line.toString().trim() === '') continue;
+      const isRepeated = id !== undefined && count++ > 0;
+      if (isRepeated || !('value' in valueJson(line))) {
+        yield values;
+        const problem = isRepeated ? 'is a second job, but --id names only one' : 'is not JSON';
+        throw new CommandError(`Line ${lineNumber} ${problem}. Only the lines before it were sent.`);
+      }
+      values.push(line);
+    }
+    yield values;
+  }
+}
+
+function requireJson(text: string): Buffer {
+  const value = Buffer.from(text);
+  if ('value' in valueJson(value)) return value;
+  throw new CommandError(`The value must be JSON, such as '{"to":"ada"}' or '"text"'; got ${show(text)}.`);
+}
+
+async function printOutcomes(context: CommandContext, options: Options, queue: Queue<Value>, ids: string[]) {
+  const outcomes = await Promise.allSettled(ids.map((id) => queue.result(id)));
+  for (const [n, outcome] of outcomes.entries()) {
+    if (outcome.status === 'fulfilled') {
+      const result = outcome.value ?? null;
+      printResults(context, options, [{ id: ids[n], result }], [printable(JSON.stringify(result))]);
+    } else {
+      context.err(`tidemark: ${printable(outcome.reason.message)}\n`);
+      context.setExitCode(ExitCode.FAILED);
+    }
+  }
+}
+
+/** Adds the options that `send` and `schedule` share. */
+function addJobOptions(command: Command): Command {
+  return command
+    .option('--name <name>', 'a label for handlers and lists')
+    .option('--job-key <key>', 'groups jobs for key order and for limits per key')
+    .option('--priority <number>', 'higher priorities run first', integer)
+    .option('--attempts <number>', 'how often a job is tried before it fails', wholeNumber)
+    .option('--backoff <duration>', 'the delay after the first failed attempt, which then doubles', duration)
+    .option('--max-backoff <duration>', 'the longest delay between attempts', duration)
+    .option('--timeout <duration>', 'how long an attempt may take', duration)
+    .option(
+      '--expires-in <duration>',
+      'cancel a job that has not started this long after it was due',
+      duration,
+    );
+}
+
+function jobOptionsOf(options: Options): SendOptions {
+  const { name, jobKey: key, priority, attempts, timeout: timeoutMs, expiresIn: expiresInMs } = options;
+  const backoff = { baseMs: options.backoff, maxMs: options.maxBackoff };
+  return { name, key, priority, attempts, timeoutMs, expiresInMs, backoff };
+}
+
+// Managing
+
+function changeCommand(context: CommandContext, action: keyof typeof ACTIONS): Command {
+  const [description, states] = ACTIONS[action];
+  return addFilter(queueCommand(action, description).argument('[id...]'), states)
+    .option('--all', action === 'retry' ? 'all failed jobs' : 'all such jobs')
+    .action(async (name: string, ids: string[], options: Options) => {
+      const filter = filterOf(options);
+      const hasFilter = Object.values(filter).some((value) => value !== undefined);
+      if ([ids.length > 0, hasFilter, options.all].filter(Boolean).length !== 1)
+        throw new CommandError(
+          `Specify the jobs to ${action} in exactly one way: by ids, by a filter (--state, --job-key, --name), or with --all.`,
+        );
+      const changed = await withQueue(options, name, async (queue) => {
+        if (ids.length === 0) return queue[action](filter);
+        const change = async (id: string): Promise<boolean> => {
+          const isChanged = await queue[action](id);
+          // For the API a missing job is already removed, but here it is more likely a typo.
+          if (!isChanged && action === 'remove') throw jobNotFound(id);
+          return isChanged;
+        };
+        return (await forEachName([...new Set(ids)], change, context)).filter(Boolean).length;
+      });
+      printResults(context, options, [{ changed }], [`${changed}`]);
+    });
+}
+
+function rescheduleCommand(terminal: Terminal): Command {
+  return queueCommand('reschedule', 'change the delay or the priority of a waiting or delayed job')
+    .argument('<id>')
+    .option('--delay <duration>', 'the new delay, counted from now', duration)
+    .option('--priority <number>', 'the new priority', integer)
+    .action(async (name: string, id: string, options: Options) => {
+      const { delay: delayMs, priority } = options;
+      if ((delayMs ?? priority) === undefined)
+        throw new CommandError('Nothing to change: specify --delay or --priority.');
+      await withQueue(options, name, (queue) => queue.reschedule(id, { delayMs, priority }));
+      printResults(terminal, options, [{ id }], []);
+    });
+}
+
+function pauseCommand(terminal: Terminal, action: 'pause' | 'resume', description: string): Command {
+  return queueCommand(action, description).action(async (name: string, options: Options) => {
+    await withQueue(options, name, (queue) => queue[action]());
+    printResults(terminal, options, [{ name, isPaused: action === 'pause' }], []);
+  });
+}
+
+function settingsCommand(terminal: Terminal): Command {
+  return queueCommand('settings', 'show or change the order, limits and retention of a queue')
+    .addHelpText(
+      ...examples(
+        'tidemark queues settings emails --set limit.rate.jobs=100 --set limit.rate.perMs=1000',
+        'tidemark queues settings emails --set limit.rate=null --set keep.failed.count=1000',
+      ),
+    )
+    .option('--set <name=value>', 'change a setting; null removes a limit; repeatable', property)
+    .action(async (name: string, options: Options) => {
+      const settings = await withQueue(options, name, async (queue) => {
+        let changes = {};
+        for (const [path, text] of Object.entries(options.set ?? {})) {
+          const parsed = valueJson(Buffer.from(text));
+          changes = withField(changes, path.split('.'), 'value' in parsed ? parsed.value : text);
+        }
+        if (options.set !== undefined) await queue.configure(changes);
+        return queue.settings();
+      });
+      printResults(
+        terminal,
+        options,
+        [settings],
+        table([['setting', 'value'], ...settingRows(settings, [])]),
+      );
+    });
+}
+
+function withField(before: unknown, [name, ...rest]: readonly string[], value: unknown): object {
+  const fields = isPlainObject(before) ? before : {};
+  return { ...fields, [name]: rest.length === 0 ? value : withField(fields[name], rest, value) };
+}
+
+function settingRows(value: unknown, path: readonly string[]): string[][] {
+  if (!isPlainObject(value)) return [[path.join('.'), String(value)]];
+  return Object.entries(value).flatMap(([name, inner]) => settingRows(inner, [...path, name]));
+}
+
+// Schedules
+
+function schedulesCommand(terminal: Terminal): Command {
+  return queueCommand('schedules', 'list the schedules of a queue').action((name: string, options: Options) =>
+    withQueue(options, name, (queue) => printSchedules(terminal, options, queue)),
+  );
+}
+
+function scheduleCommand(terminal: Terminal): Command {
+  const command = queueCommand('schedule', 'add or replace a schedule, which sends a job at each tick')
+    .addHelpText(
+      ...examples(`tidemark queues schedule emails digest '{"to":"all"}' --cron '0 3 * * *' --time-zone UTC`),
+    )
+    .argument('<schedule>', 'the name of the schedule')
+    .argument('<value>', 'the value of its jobs, as JSON')
+    .option('--cron <expression>', "when to send a job, such as '0 3 * * *'")
+    .option('--time-zone <name>', 'the time zone of --cron (default: that of this machine)')
+    .addOption(
+      new Option('--every <duration>', 'send a job at this interval instead, such as 30s or 2h')
+        .argParser(duration)
+        .conflicts(['cron', 'timeZone']),
+    );
+  return addJobOptions(command).action((name: string, schedule: string, text: string, options: Options) => {
+    const { cron, timeZone, every: everyMs } = options;
+    if ((cron ?? everyMs) === undefined) throw new CommandError('A schedule needs --cron or --every.');
+    const value = requireJson(text);
+    return withQueue(options, name, async (queue) => {
+      await queue.schedule(
+        schedule,
+        { cron, timeZone, everyMs } as ScheduleRule,
+        value,
+        jobOptionsOf(options),
+      );
+      await printSchedules(terminal, options, queue, schedule);
+    });
+  });
+}
+
+function unscheduleCommand(terminal: Terminal): Command {
+  return queueCommand('unschedule', 'remove a schedule, but not the jobs that it has sent')
+    .argument('<schedule>', 'the name of the schedule')
+    .action(async (name: string, schedule: string, options: Options) => {
+      if (!(await withQueue(options, name, (queue) => queue.unschedule(schedule))))
+        throw new CommandError(
+          `There is no schedule ${show(schedule)}. \`tidemark queues schedules ${name}\` lists all.`,
+        );
+      printResults(terminal, options, [{ name: schedule }], []);
+    });
+}
+
+async function printSchedules(terminal: Terminal, options: Options, queue: Queue<Value>, only?: string) {
+  const schedules = (await queue.schedules()).filter(({ name }) => name === (only ?? name));
+  const rows = schedules.map(({ name, cron, timeZone, everyMs, nextAt, value }) => [
+    name,
+    cron === undefined ? `every ${everyMs} ms` : `${cron} (${timeZone})`,
+    nextAt === undefined ? 'never' : timeText(nextAt),
+    shortened(valueText(value)),
+  ]);
+  const results = schedules.map(({ value, ...rest }) => ({ ...rest, ...valueJson(value) }));
+  const text = table([['schedule', 'rule', 'next', 'value'], ...rows], 'There are no schedules.');
+  printResults(terminal, options, results, text);
+}
+
+// Arguments
+
+function queueCommand(name: string, description: string): Command {
+  return remoteCommand(name, description)
+    .argument('<queue>')
+    .hook('preAction', (command) => {
+      // With --data the option would be ignored, and `remove` would delete the jobs of all keys.
+      const { key, cert, data } = command.opts<Options>();
+      if (key !== undefined && (!cert || data !== undefined))
+        throw new CommandError('--key is the private key for --cert. For the key of a job, use --job-key.');
+    });
+}
+
+function addFilter(command: Command, states: readonly JobState[]): Command {
+  return command
+    .addOption(new Option('--state <state>', 'only jobs in this state').choices(states))
+    .option('--job-key <key>', 'only jobs with this key')
+    .option('--name <name>', 'only jobs with this name');
+}
+
+function filterOf({ state, jobKey, name }: Options) {
+  return { state, key: jobKey, name };
+}
+
+function withQueue<T>(options: Options, name: string, use: (queue: Queue<Value>) => Promise<T>): Promise<T> {
   return withCluster(options, async (cluster) => use(await existingQueue(cluster, name)));
 }
 
 /** Fails if the queue does not exist, where `client.queue()` alone would create it. */
-async function existingQueue({ client, describe }: RemoteCluster, name: string): Promise<Queue> {
+async function existingQueue({ client, describe }: RemoteCluster, name: string): Promise<Queue<Value>> {
   await describe([name]);
-  return client.queue(name);
+  return client.queue(name, { value: BYTES });
+}
+
+// Output
+
+function jobRow({ id, state, times, name = '', key = '', attempts, value, errors }: JobInfo<Value>) {
+  const time = timeText(times.finished ?? times.due ?? times.started ?? times.sent);
+  const error = state === 'completed' ? '' : (errors.at(-1)?.message ?? '');
+  return [id, state, time, name, key, attempts, shortened(valueText(value)), shortened(error)];
+}
+
+function jobText(job: JobInfo<Value>): string[] {
+  const { id, state, name, key, priority, stalls } = job;
+  const fields = {
+    ...{ id, state, name, key, priority, attempts: `${job.attempts} of ${job.maxAttempts}`, stalls },
+    ...Object.fromEntries(Object.entries(job.times).map(([what, time]) => [what, timeText(time)])),
+    value: valueText(job.value),
+    progress: JSON.stringify(job.progress),
+    result: JSON.stringify(job.result),
+  };
+  const rows = Object.entries(fields).flatMap(([what, value]) =>
+    value === undefined ? [] : [[what, `${value}`]],
+  );
+  const errors = job.errors.flatMap((error) => [
+    '',
+    `attempt ${error.attempt}, ${timeText(error.time)}`,
+    ...errorText(error, ''),
+  ]);
+  return [...table(rows), ...errors];
+}
+
+function errorText({ name, message, code, stack = '', cause }: ErrorData, prefix: string): string[] {
+  // A stack starts with the message, unless that was changed later.
+  const text = stack !== '' && stack.includes(message) ? stack : `${name}: ${message}\n${stack}`;
+  const lines = `${prefix}${text}`.trimEnd().split('\n');
+  if (code !== undefined) lines.push(`code: ${code}`);
+  return [...lines.map((line) => `  ${printable(line)}`), ...(cause ? errorText(cause, 'caused by ') : [])];
+}
+
+function jobJson({ value, cursor: _, ...job }: JobInfo<Value>): object {
+  return { ...job, ...valueJson(value) };
+}
+
+function idJson(id: string): object {
+  return { id };
+}
+
+/** Returns the field for a value, whose name tells its encoding. A damaged value has none. */
+function valueJson(bytes: Value | undefined): { value: unknown } | Record<string, string> {
+  if (bytes === undefined) return {};
+  if (bytes === null) return { value: null };
+  if (!isUtf8(bytes)) return { valueBase64: bytes.toString('base64') };
+  try {
+    return { value: JSON.parse(bytes.toString()) };
+  } catch {
+    return { valueText: bytes.toString() };
+  }
+}
+
+function valueText(bytes: Value | undefined): string {
+  if (bytes === undefined) return '(damaged)';
+  if (bytes === null) return 'null';
+  return isUtf8(bytes) ? bytes.toString() : `0x${bytes.toString('hex')}`;
+}
+
+function shortened(text: string): string {
+  return text.length > MAX_CELL_LENGTH ? `${text.slice(0, MAX_CELL_LENGTH - 3)}...` : text;
+}
+
+function timeText(time: number): string {
+  // A Kafka producer chooses the timestamp of its job, which need not be a valid date.
+  return new Date(time).toJSON() ?? String(time);
+}
+
+function minutes(ms: number): string {
+  return ms < 60_000 ? '<1 min' : `${Math.floor(ms / 60_000)} min`;
 }

@@ -1,9 +1,11 @@
-// The JSON lines that `consume --json` prints and `produce --json` reads.
+// The lines of stdin, and the JSON lines that `consume --json` prints and `produce --json` reads.
 import { isUtf8 } from 'node:buffer';
 import { didYouMean } from '../engine/common/did-you-mean.ts';
 import { isPlainObject, show } from '../engine/common/errors.ts';
 import type { ReadRecord, RecordInput } from '../engine/common/types.ts';
 
+const NEWLINE = 10;
+const CARRIAGE_RETURN = 13;
 /** `produce` accepts but ignores `topic`, `partition` and `offset`. */
 const FIELDS = ['topic', 'partition', 'offset', 'timestamp', 'key', 'value', 'headers'];
 
@@ -65,4 +67,25 @@ function decode(value: unknown): Uint8Array | string | null {
   if (isPlainObject(value) && Object.keys(value).join() === 'base64')
     return Buffer.from(String(value.base64), 'base64');
   return JSON.stringify(value);
+}
+
+/** Yields the complete lines of each chunk, without line endings. */
+export async function* linesOf(input: AsyncIterable<Buffer>): AsyncGenerator<Buffer[], void, undefined> {
+  let rest: Buffer[] = [];
+  for await (const chunk of input) {
+    const lines: Buffer[] = [];
+    let from = 0;
+    for (let end = chunk.indexOf(NEWLINE); end !== -1; end = chunk.indexOf(NEWLINE, from)) {
+      lines.push(withoutReturn(Buffer.concat([...rest, chunk.subarray(from, end)])));
+      rest = [];
+      from = end + 1;
+    }
+    if (from < chunk.length) rest.push(chunk.subarray(from));
+    if (lines.length > 0) yield lines;
+  }
+  if (rest.length > 0) yield [withoutReturn(Buffer.concat(rest))];
+}
+
+function withoutReturn(line: Buffer): Buffer {
+  return line.at(-1) === CARRIAGE_RETURN ? line.subarray(0, -1) : line;
 }

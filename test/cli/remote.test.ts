@@ -1,4 +1,3 @@
-// @ts-nocheck
 // time limit: 120 s
 // only in test:all: it starts seventy processes
 // The commands for a running cluster, each as a process of its own.
@@ -78,47 +77,17 @@ test('a topic is printed up to a transaction that is under way, or with all reco
   await run(['topics', 'delete', 'orders']);
 });
 
-test('queues are counted, dead letters are shown and sent again', async () => {
-  assert.match(await run(['queues']), /no queues/);
-  const client = await connect({ brokers: server.bootstrap.split(',') });
-  const queue = client.queue<string>('tasks', { attempts: 1 });
-  await queue.sendBatch([{ value: 'a' }, { value: 'b' }, { value: 'c', delayMs: 1_000_000 }]);
-  for (const job of await queue.receive({ max: 2, waitMs: 5_000 })) await job.reject(`no ${job.value}`);
-  await client.close();
-  assert.match(await run(['queues']), /^tasks +0 +1 +0 +2 +0 +2$/m);
-  const dead = linesOf(await run(['queues', 'peek', 'tasks', '--state', 'dead', '--json']));
+test('records that are produced to a queue become its jobs', async () => {
+  await run(['topics', 'create', 'tasks', '--config', 'cleanup.policy=queue']);
+  await run(['produce', 'tasks', '--key-separator', '='], 'ada={"n":1}\nbob=plain\n');
+  const jobs = linesOf(await run(['queues', 'jobs', 'tasks', '--json']));
   assert.equal(
-    dead.map(({ value, reason }) => [value, reason]),
+    jobs.map(({ key, value, valueText }) => [key, value ?? valueText]),
     [
-      ['a', 'no a'],
-      ['b', 'no b'],
+      ['ada', { n: 1 }],
+      ['bob', 'plain'],
     ],
   );
-  assert.is(await run(['queues', 'retry', 'tasks', String(dead[1].id)]), '1\n');
-  assert.is(await run(['queues', 'retry', 'tasks']), '1\n');
-  assert.match(await run(['queues', 'tasks']), /^tasks +2 +1 +0 +0 +0 +2 +<1 min$/m);
-  await run(['queues', 'pause', 'tasks']);
-  assert.match(await run(['queues', 'tasks']), /^tasks .* paused$/m);
-  await run(['queues', 'resume', 'tasks']);
-  assert.not.match(await run(['queues', 'tasks']), /paused/);
-  const delayed = await run(['queues', 'peek', 'tasks', '--state', 'delayed']);
-  const [, id, due] = /^(\S+) +0 +0 +(\S+Z) +"c"/m.exec(delayed) ?? [];
-  assert.ok(Date.parse(due) > Date.now() + 500_000, delayed);
-  assert.match(
-    await run(['queues', 'find', 'tasks', id]),
-    new RegExp(`^${id} +delayed +0 +${due} +"c"`, 'm'),
-  );
-  assert.is(await run(['queues', 'promote', 'tasks', id]), '1\n');
-  assert.is(await run(['queues', 'promote', 'tasks']), '0\n');
-  assert.is(await run(['queues', 'remove', 'tasks', id]), '1\n');
-  const [gone] = linesOf(await run(['queues', 'find', 'tasks', id, '--json']));
-  assert.equal(gone, { id, state: 'done' });
-  assert.is(await run(['queues', 'purge', 'tasks']), '2\n');
-  for (const command of ['queues taks', 'queues retry tasks 9-9', 'queues find tasks 9-9']) {
-    const { exitCode, err } = await launch([...command.split(' '), '--bootstrap', server.bootstrap]).ended;
-    assert.is(exitCode, 2, `${command}: ${err}`);
-  }
-  assert.is((await run(['topics'])).includes('taks'), false);
   await run(['topics', 'delete', 'tasks']);
 });
 

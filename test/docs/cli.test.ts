@@ -60,6 +60,7 @@ test('the examples in the help work, in its order', () =>
 for (const [header, command] of [
   ['option of `start`', 'start'],
   ['option of `consume`', 'consume'],
+  ['option of `queues send`', 'queues send'],
   ['option of `groups reset`', 'groups reset'],
 ]) {
   test(`the table "${header}" has the options of ${command}`, async () => {
