@@ -40,6 +40,7 @@ export {
   UnreadableBatchError,
   UnrecoverableError,
 } from './engine/common/errors.ts';
+export type { Logger, MetricRegistry } from './engine/common/observers.ts';
 export type {
   BrokerChange,
   BrokerLoad,
@@ -103,8 +104,7 @@ export type {
 } from './groups/client/types.ts';
 export type { ListenOptions } from './kafka/main/listen-options.ts';
 export type { ClusterEvents, IsrChange, LeaderChange } from './monitor/changes.ts';
-export type { Logger } from './monitor/event-log.ts';
-export { METRICS_CONTENT_TYPE, type MetricRegistry } from './monitor/exposition.ts';
+export { METRICS_CONTENT_TYPE } from './monitor/exposition.ts';
 export type { Health, HealthAnswer, HealthOptions, ProblemsOptions } from './monitor/health.ts';
 export type { Latency, Rates, Traffic, TrafficMeter } from './monitor/traffic-meter.ts';
 export type { Job, Postponed } from './queue/client/job.ts';

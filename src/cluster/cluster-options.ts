@@ -16,6 +16,7 @@ import {
   TidemarkError,
 } from '../engine/common/errors.ts';
 import { DEFAULT_DELIVERY_TIMEOUT_MS, MAX_BROKERS_PER_PROCESS } from '../engine/common/limits.ts';
+import { checkLogger, type Logger, type MetricRegistry } from '../engine/common/observers.ts';
 import type { RecoveryProgress } from '../engine/common/status-types.ts';
 import type { Durability } from '../engine/common/types.ts';
 import type { CoordinatorOptions } from '../engine/coordinator/coordinator.ts';
@@ -27,8 +28,7 @@ import {
   type ListenOptions,
   type ListenSettings,
 } from '../kafka/main/listen-options.ts';
-import { checkLogger, type Logger } from '../monitor/event-log.ts';
-import { checkRegistry, type MetricRegistry } from '../monitor/exposition.ts';
+import { checkClusterRegistry } from '../monitor/exposition.ts';
 import type { MonitorOptions } from '../monitor/monitor.ts';
 
 export interface ClusterOptions {
@@ -180,7 +180,7 @@ export function checkedOptions(options: ClusterOptions): CheckedOptions {
     deliveryTimeoutMs: requireInteger('deliveryTimeoutMs', deliveryTimeoutMs, 1),
     listen,
     http,
-    monitoring: { logger: checkLogger(options.logger), registry: checkRegistry(options.registry) },
+    monitoring: { logger: checkLogger(options.logger), registry: checkClusterRegistry(options.registry) },
     isRef: requireOneOf('ref', ref, [true, false]),
     stored: {
       durability: durability === 'fsync' ? durability : undefined,

@@ -1,27 +1,9 @@
-import { show, TidemarkError } from '../engine/common/errors.ts';
+import type { Logger } from '../engine/common/observers.ts';
 import type { BrokerChange } from '../engine/common/status-types.ts';
 import type { Changes, IsrChange, LeaderChange } from './changes.ts';
 
-/** A logger with the interface of pino. `console` works too. */
-export interface Logger {
-  info(fields: object, message: string): void;
-  warn(fields: object, message: string): void;
-  error(fields: object, message: string): void;
-}
-
-const LEVELS = ['info', 'warn', 'error'] as const;
 /** How many partitions a log line names. The others are only counted. */
 const MAX_NAMED_PARTITIONS = 10;
-
-export function checkLogger(logger: unknown): Logger | undefined {
-  if (logger === undefined) return undefined;
-  const missing = LEVELS.find((level) => typeof (logger as Partial<Logger> | null)?.[level] !== 'function');
-  if (missing === undefined) return logger as Logger;
-  throw new TidemarkError(
-    'INVALID_ARGUMENT',
-    `logger must have the methods info, warn and error, as those of pino have; ${show(logger)} has no ${missing}.`,
-  );
-}
 
 /** Logs one line per event, however many partitions it affects. */
 export function logChanges(

@@ -1,7 +1,7 @@
-import { argumentError, TidemarkError } from '../engine/common/errors.ts';
+import { TidemarkError } from '../engine/common/errors.ts';
+import { addMetric, checkRegistry, type MetricRegistry } from '../engine/common/observers.ts';
 import type { ClusterReader, Labels } from './cluster-reader.ts';
 import { metricFamilies } from './metric-families.ts';
-import type { MetricFamily, Sample } from './metric-family.ts';
 import { RecentCounts } from './recent-counts.ts';
 
 /** The Content-Type of metricsText(). */
@@ -9,13 +9,6 @@ export const METRICS_CONTENT_TYPE = 'text/plain; version=0.0.4; charset=utf-8';
 
 /** Percentiles cover the last one or two periods of this length. */
 const RECENT_MS = 60_000;
-
-/** The part of prom-client's registry that is used here. */
-export interface MetricRegistry {
-  registerMetric(metric: never): void;
-  getSingleMetric(name: string): unknown;
-  removeSingleMetric(name: string): void;
-}
 
 /**
  * Exposes the metrics of a cluster as text, and through prom-client registries.
@@ -30,13 +23,16 @@ export class Exposition {
    * scrape.
    */
   readonly #labelTexts = new WeakMap<Labels, string>();
-  readonly #registry: MetricRegistry | undefined;
+  readonly #removeMetrics: (() => void)[] = [];
 
   /** Adds the metrics to `registry`, which collects their values whenever it is scraped. */
   constructor(reader: ClusterReader, registry: MetricRegistry | undefined) {
     this.#reader = reader;
-    this.#registry = registry;
-    for (const family of metricFamilies) registry?.registerMetric(this.#toRegistryMetric(family) as never);
+    if (registry === undefined) return;
+    // The registry collects all metrics in one tick, so they share one reading.
+    this.#removeMetrics = metricFamilies.map((family) =>
+      addMetric(registry, family, async () => family.samples(await reader.read(), this.#recent)),
+    );
   }
 
   async text(): Promise<string> {
@@ -61,45 +57,18 @@ export class Exposition {
   }
 
   close(): void {
-    for (const { name } of metricFamilies) this.#registry?.removeSingleMetric(name);
-  }
-
-  /**
-   * Returns a metric in the form that a registry expects. The registry collects all metrics in one tick, so
-   * they share one reading.
-   */
-  #toRegistryMetric({ name, type, help, samples }: MetricFamily) {
-    const values = async (): Promise<readonly Sample[]> => samples(await this.#reader.read(), this.#recent);
-    return {
-      // The registry changes the name for OpenMetrics.
-      name,
-      help,
-      type,
-      aggregator: 'sum',
-      async get() {
-        return { name: this.name, help, type, aggregator: this.aggregator, values: await values() };
-      },
-      reset: () => undefined,
-    };
+    for (const remove of this.#removeMetrics) remove();
   }
 }
 
-/** Checks the registry. Call this before anything starts that would have to be stopped again. */
-export function checkRegistry(registry: unknown): MetricRegistry | undefined {
-  if (registry === undefined) return undefined;
-  if (!isRegistry(registry))
-    throw argumentError('registry must be a Registry of prom-client, such as its `register`', registry);
-  const taken = metricFamilies.find(({ name }) => registry.getSingleMetric(name) !== undefined);
-  if (taken === undefined) return registry;
+/** Queues may share a cluster's registry, but another cluster may not: it would report the same series. */
+export function checkClusterRegistry(option: unknown): MetricRegistry | undefined {
+  const registry = checkRegistry(option, metricFamilies);
+  if (registry?.getSingleMetric('kafka_brokers') === undefined) return registry;
   throw new TidemarkError(
     'INVALID_ARGUMENT',
-    `The registry already has a metric '${taken.name}'. Give each cluster a registry of its own, and join them with Registry.merge().`,
+    'The registry already has the metrics of a cluster. Give each cluster a registry of its own.',
   );
-}
-
-function isRegistry(registry: unknown): registry is MetricRegistry {
-  const { registerMetric, getSingleMetric, removeSingleMetric } = (registry ?? {}) as Partial<MetricRegistry>;
-  return [registerMetric, getSingleMetric, removeSingleMetric].every((each) => typeof each === 'function');
 }
 
 function textOf(labels: Labels): string {

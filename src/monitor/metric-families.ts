@@ -1,6 +1,7 @@
 // All Prometheus metrics. Those that Kafka also has use the names that dashboards know: the JMX exporter's
 // for brokers, and kafka_exporter's for partitions and groups.
 
+import { QUEUE_JOBS, QUEUE_OLDEST_WAITING } from '../engine/common/observers.ts';
 import {
   type BrokerReading,
   type ClusterReading,
@@ -186,10 +187,7 @@ export const metricFamilies: readonly MetricFamily[] = [
       groups.map(({ group, members }) => ({ labels: { consumergroup: group }, value: members })),
   },
   {
-    name: 'tidemark_queue_jobs',
-    type: 'gauge',
-    labels: ['queue', 'state'],
-    help: 'Jobs of a queue, by state. Finished jobs count while they are kept.',
+    ...QUEUE_JOBS,
     samples: ({ queues }) =>
       queues.flatMap(({ topic: queue, waiting, delayed, running, suspended, completed, failed, cancelled }) =>
         Object.entries({ waiting, delayed, running, suspended, completed, failed, cancelled }).map(
@@ -201,10 +199,7 @@ export const metricFamilies: readonly MetricFamily[] = [
       ),
   },
   {
-    name: 'tidemark_queue_oldest_waiting_seconds',
-    type: 'gauge',
-    labels: ['queue'],
-    help: 'For how long the oldest waiting job has waited.',
+    ...QUEUE_OLDEST_WAITING,
     samples: ({ queues }) =>
       queues.map(({ topic, oldestWaitingMs }) => ({
         labels: { queue: topic },

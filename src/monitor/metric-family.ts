@@ -1,20 +1,10 @@
+import type { Metric, Sample } from '../engine/common/observers.ts';
 import { bucketEnd, percentiles } from '../engine/shared/metrics.ts';
-import type { BrokerReading, ClusterReading, Labels, PartitionReading } from './cluster-reader.ts';
+import type { BrokerReading, ClusterReading, PartitionReading } from './cluster-reader.ts';
 import type { RecentCounts } from './recent-counts.ts';
 
-export interface Sample {
-  readonly labels: Labels;
-  readonly value: number;
-  /** Set if it differs from the family's name, as for a sum or a count. */
-  readonly metricName?: string;
-}
-
 /** A metric with all its samples, which are computed on demand. */
-export interface MetricFamily {
-  readonly name: string;
-  readonly type: 'gauge' | 'counter' | 'summary';
-  readonly labels: readonly string[];
-  readonly help: string;
+export interface MetricFamily extends Metric {
   samples(reading: ClusterReading, recent: RecentCounts): readonly Sample[];
 }
 

@@ -1,11 +1,12 @@
 // The observability of a cluster: metrics, events, log lines and health checks.
 import type { EventEmitter } from 'node:events';
+import type { Logger, MetricRegistry } from '../engine/common/observers.ts';
 import type { ClusterStatus } from '../engine/common/status-types.ts';
 import type { Coordinator } from '../engine/coordinator/coordinator.ts';
 import { type ChangeListener, type Changes, ChangeTracker, type ClusterEvents, publish } from './changes.ts';
 import { ClusterReader } from './cluster-reader.ts';
-import { type Logger, logChanges } from './event-log.ts';
-import { Exposition, type MetricRegistry } from './exposition.ts';
+import { logChanges } from './event-log.ts';
+import { Exposition } from './exposition.ts';
 import { type Health, type HealthOptions, healthOf, type ProblemsOptions, problemsOf } from './health.ts';
 import { TrafficMeter } from './traffic-meter.ts';
 
