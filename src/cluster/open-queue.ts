@@ -111,7 +111,8 @@ function resolveStorage(
     hostTimeoutMs,
     listen = false,
     http = false,
-  }: Omit<OpenQueueOptions, keyof QueueOptions>,
+    logger,
+  }: Omit<OpenQueueOptions, Exclude<keyof QueueOptions, 'logger'>>,
 ): { readonly directory: string; open(): SharedClient['opened'] } {
   if (typeof host !== 'boolean') {
     throw new TidemarkError(
@@ -125,12 +126,14 @@ function resolveStorage(
       "With host: false this process runs no broker, so it cannot have listen, http or durability 'memory'. Set them in the processes that may become the host.",
     );
   }
+  // The registry is not passed on, because it can hold the brokers of only one directory.
+  const hostOptions = { listen, http, ...(logger !== undefined && { logger }) };
   if (dataDir !== undefined) {
     const options = {
       dataDir,
       durability: durability as 'os',
       hostTimeoutMs,
-      host: host && { listen, http },
+      host: host && hostOptions,
     };
     const settings = checkDirectoryOptions(options);
     return { directory: settings.path, open: () => DirectoryClient.open(settings) };
@@ -142,7 +145,7 @@ function resolveStorage(
     );
   }
   const open = (): Promise<Cluster> =>
-    Cluster.start({ durability, listen, http, ref: false, restartBrokers: true });
+    Cluster.start({ durability, ...hostOptions, ref: false, restartBrokers: true });
   return { directory: IN_MEMORY, open };
 }
 

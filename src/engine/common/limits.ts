@@ -267,6 +267,7 @@ export const MAX_JOB_RESULT_BYTES = 500_000;
 export const MAX_JOB_PROGRESS_BYTES = 32_000;
 export const MAX_JOB_ERROR_BYTES = 8_000;
 export const MAX_JOB_ERRORS = 50;
+export const MAX_JOB_TRACE_BYTES = 2_000;
 
 /** The memory of all schedules of a queue, at two kilobytes each plus their values. */
 export const MAX_SCHEDULE_BYTES = 64 * MIB;

@@ -196,7 +196,7 @@ export class Dispatcher {
       if (body === undefined) queue.rejectDamaged(job);
       else {
         out.number(worker.nextLease).number((job.history?.failures ?? 0) + 1);
-        out.data(job.id).data(job.key).data(job.options.text).data(body);
+        out.data(job.id).data(job.key).data(job.options.text).data(body).number(queue.waitedMs(job));
         queue.start(job, worker);
         taken++;
       }

@@ -1,5 +1,5 @@
 import { messageOfThrown, requireOptions, TidemarkError } from '../../engine/common/errors.ts';
-import { MAX_JOB_VALUE_BYTES } from '../../engine/common/limits.ts';
+import { MAX_JOB_TRACE_BYTES, MAX_JOB_VALUE_BYTES } from '../../engine/common/limits.ts';
 import type { DecodedHeader } from '../../engine/common/types.ts';
 import { decompressAny } from '../../engine/log/batch/codecs.ts';
 import {
@@ -14,7 +14,7 @@ import {
 } from '../../engine/log/batch/record-batch.ts';
 import { readRecords } from '../../engine/log/batch/record-batch-reader.ts';
 import { readMarker } from '../../engine/log/batch/transaction-marker.ts';
-import { encodeBody } from '../core/codec.ts';
+import { decodeTrace, encodeBody, encodeTrace } from '../core/codec.ts';
 import { DEFAULT_JOB_OPTIONS, type NewJob, newJob, SEND_OPTIONS } from '../core/job-options.ts';
 import type { JobQueue } from '../core/job-queue.ts';
 import { SortedSet } from '../core/sorted-set.ts';
@@ -22,7 +22,7 @@ import { OPTIONS_HEADER, TRACE_HEADER } from '../protocol/requests.ts';
 import type { QueueLog } from './queue-log.ts';
 
 const MAX_RECORDS_PER_CALL = 10_000;
-const MAX_TRACE_LENGTH = 100;
+const W3C_TRACE_HEADERS = ['traceparent', 'tracestate', 'baggage'];
 
 /** Orders records: by the offset at which they became visible, and then by their own. */
 type Position = readonly [visibleAt: number, offset: number];
@@ -152,5 +152,11 @@ function addRecord(
     queue.addFailed(plainJob(id), new TidemarkError('INVALID_RECORD', message));
     return;
   }
-  queue.send(job, encodeBody({ sentAt, trace: header(TRACE_HEADER)?.slice(0, MAX_TRACE_LENGTH), value }));
+  const own = header(TRACE_HEADER)?.slice(0, MAX_JOB_TRACE_BYTES);
+  const trace = encodeTrace(
+    own === undefined
+      ? Object.fromEntries(W3C_TRACE_HEADERS.map((name) => [name, header(name)]))
+      : decodeTrace(own),
+  );
+  queue.send(job, encodeBody({ sentAt, trace, value }));
 }

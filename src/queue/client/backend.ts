@@ -24,6 +24,8 @@ export interface Lease extends Body {
   readonly key: string | undefined;
   readonly options: JobOptions;
   readonly attempt: number;
+  /** How long the job was in the state 'waiting' before this lease. */
+  readonly waitedMs: number;
   /** The worker sets this when it starts the job. */
   listener: LeaseListener | undefined;
   /** Stores JSON. Resolves when it is stored, or no longer can be. */
@@ -35,6 +37,8 @@ export interface Lease extends Body {
 export interface LeaseListener {
   /** The job was cancelled, or is no longer this worker's. */
   onAbort(reason: TidemarkError): void;
+  /** The lease has expired. The handler may have settled already. */
+  onLost?(reason: TidemarkError): void;
   /** The outcome 'completed' was accepted, and is stored. */
   onCompleted(): void;
 }
@@ -86,7 +90,8 @@ export interface QueueBackend {
   sendIn(transaction: JobWriter, job: EncodedJob): Promise<void>;
   get(id: string): Promise<StoredJob | undefined>;
   list(filter: JobFilter, cursor: string | undefined, limit: number): Promise<StoredJob[]>;
-  stats(): Promise<QueueStats>;
+  /** A monitor passes `timeoutMs`. The call then does not create the queue. */
+  stats(timeoutMs?: number): Promise<QueueStats>;
   change(action: JobAction, id: string, changes?: JobChanges): Promise<boolean>;
   changeAll(action: JobAction, filter: JobFilter): Promise<number>;
   settings(): Promise<QueueSettings>;

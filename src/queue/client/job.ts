@@ -1,5 +1,5 @@
 import { inspect } from 'node:util';
-import { isError, textOfThrown } from '../../engine/common/errors.ts';
+import { isError, type TidemarkError, textOfThrown } from '../../engine/common/errors.ts';
 import {
   MAX_JOB_DELAY_MS,
   MAX_JOB_ERROR_BYTES,
@@ -10,6 +10,7 @@ import { requireDelay } from '../core/job-options.ts';
 import type { ErrorData } from '../core/job-queue.ts';
 import type { Lease, LeaseListener } from './backend.ts';
 import { encodeLimited } from './options.ts';
+import type { JobSpan } from './tracing.ts';
 
 const MAX_CAUSES = 4;
 
@@ -75,6 +76,12 @@ export class Job<Value = unknown> {
   }
 }
 
+/** @internal */
+export interface RunListener<Value> {
+  onCompleted(run: JobRun<Value>): void;
+  onLost(run: JobRun<Value>, reason: TidemarkError): void;
+}
+
 /**
  * What a worker knows of one run of a job.
  *
@@ -87,14 +94,17 @@ export class JobRun<Value> implements LeaseListener {
   result: unknown = undefined;
   /** Why the signal has aborted. */
   abortReason: Error | undefined = undefined;
-  readonly #onCompleted: (run: JobRun<Value>) => void;
+  /** Telemetry writes these two. */
+  span: JobSpan | undefined = undefined;
+  hasFailed = false;
+  readonly #listener: RunListener<Value>;
   /** Most handlers never use their signal, and creating one takes longer than the rest of a job. */
   #controller: AbortController | undefined;
 
-  constructor(lease: Lease, value: Value, onCompleted: (run: JobRun<Value>) => void) {
+  constructor(lease: Lease, value: Value, listener: RunListener<Value>) {
     this.lease = lease;
     this.job = new Job(this, value);
-    this.#onCompleted = onCompleted;
+    this.#listener = listener;
     lease.listener = this;
   }
 
@@ -110,7 +120,11 @@ export class JobRun<Value> implements LeaseListener {
   }
 
   onCompleted(): void {
-    this.#onCompleted(this);
+    this.#listener.onCompleted(this);
+  }
+
+  onLost(reason: TidemarkError): void {
+    this.#listener.onLost(this, reason);
   }
 }
 

@@ -10,6 +10,12 @@ import {
   TidemarkError,
 } from '../../engine/common/errors.ts';
 import { MAX_JOB_TIMEOUT_MS, MAX_JOBS_PER_WORKER, MIN_JOB_LEASE_MS } from '../../engine/common/limits.ts';
+import {
+  checkLogger,
+  checkRegistry,
+  type Logger,
+  type MetricRegistry,
+} from '../../engine/common/observers.ts';
 import { JOB_STATES } from '../core/job.ts';
 import {
   DEFAULT_JOB_OPTIONS,
@@ -20,13 +26,24 @@ import {
 } from '../core/job-options.ts';
 import type { JobFilter } from '../core/job-queue.ts';
 import { DEFAULT_SETTINGS, mergeSettings, type SettingsInput } from '../core/settings.ts';
+import { QUEUE_METRICS } from './metrics.ts';
 import type { BatchOptions, QueueOptions, SchemaIssue, SchemaResult, StandardSchema } from './types.ts';
 
 const DEFAULT_LEASE_MS = 30_000;
 const DEFAULT_BATCH_SIZE = 100;
 const MAX_SHOWN_ISSUES = 5;
 
-export const QUEUE_OPTIONS = [...JOB_OPTIONS, 'orderBy', 'limit', 'keep', 'schema', 'value', 'leaseMs'];
+export const QUEUE_OPTIONS = [
+  ...JOB_OPTIONS,
+  'orderBy',
+  'limit',
+  'keep',
+  'schema',
+  'value',
+  'leaseMs',
+  'logger',
+  'registry',
+];
 const RATE_HINT = 'Use the queue option limit, such as { rate: { jobs: 100, perMs: 1000 } }.';
 export const QUEUE_HINTS = {
   concurrency: 'It is an option of process(). For a limit over all workers, use limit: { running }.',
@@ -40,6 +57,7 @@ export const QUEUE_HINTS = {
   rateLimit: RATE_HINT,
   removeOnComplete: SEND_HINTS.removeOnComplete,
   removeOnFail: SEND_HINTS.removeOnFail,
+  telemetry: 'No option is needed: a queue uses the tracer provider that is registered with OpenTelemetry.',
 };
 
 /** The calls of earlier versions, and what replaces them. */
@@ -58,6 +76,8 @@ export interface CheckedOptions<Value> {
   readonly schema: StandardSchema<unknown, Value> | undefined;
   readonly serializer: Serializer<Value>;
   readonly leaseMs: number;
+  readonly logger: Logger | undefined;
+  readonly registry: MetricRegistry | undefined;
 }
 
 export function checkQueueOptions<Value>(options: QueueOptions<Value, unknown>): CheckedOptions<Value> {
@@ -74,6 +94,8 @@ export function checkQueueOptions<Value>(options: QueueOptions<Value, unknown>):
     schema,
     serializer,
     leaseMs: requireInteger('leaseMs', leaseMs, MIN_JOB_LEASE_MS, MAX_JOB_TIMEOUT_MS),
+    logger: checkLogger(options.logger),
+    registry: checkRegistry(options.registry, QUEUE_METRICS),
   };
 }
 

@@ -45,6 +45,7 @@ import {
   type WorkerSettings,
 } from './options.ts';
 import { FINAL_EVENTS, Results } from './results.ts';
+import { Telemetry } from './telemetry.ts';
 import type {
   BatchOptions,
   JobInfo,
@@ -100,6 +101,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   readonly #backend: QueueBackend;
   readonly #subscription: Subscription;
   readonly #results: Results;
+  readonly #telemetry: Telemetry;
   readonly #workers = new Set<Pick<QueueWorker, 'close' | 'running'>>();
   /** Called in this order once the queue has closed. */
   readonly #onClosed: (() => unknown)[];
@@ -123,6 +125,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
       onSettingsChanged: (changes) => this.#onSettingsChanged(changes),
       onWarning: this.#warn,
     });
+    this.#telemetry = new Telemetry(name, this.#options, (timeoutMs) => this.#backend.stats(timeoutMs));
     this.#subscription = this.#backend.subscribe({
       onEvent: (type, id, content) => this.#onEvent(type, id, content),
       onGap: () => this.#results.onGap(),
@@ -143,7 +146,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
 
   /** Sends a job, and resolves to its id once it is stored. If the id is taken, nothing is added. */
   send(value: Input, options: SendOptions = {}): Promise<string> {
-    return this.#send(value, options, (job) => this.#open().send([job]));
+    return this.#send(value, options, this.#store);
   }
 
   /** Sends many jobs with one promise, and resolves to their ids. If one of them is invalid, none is sent. */
@@ -159,7 +162,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     const isPending = validated.some((result) => result instanceof Promise);
     const results = isPending ? await Promise.all(validated) : (validated as SchemaResult<Value>[]);
     const encoded = jobs.map((job, index) => this.#encode(schemaOutput(results[index]), job));
-    await this.#open().send(encoded);
+    await this.#telemetry.send(encoded, true, this.#store);
     return encoded.map(({ id }) => id);
   }
 
@@ -169,14 +172,14 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
    * @internal
    */
   sendIn(writer: JobWriter, value: Input, options: SendOptions = {}): Promise<string> {
-    return this.#send(value, options, (job) => this.#open().sendIn(writer, job));
+    return this.#send(value, options, ([job]) => this.#open().sendIn(writer, job));
   }
 
   /** Waits only for a schema that is asynchronous, so that calls without `await` keep their order. */
   async #send(
     value: Input,
     options: SendOptions,
-    store: (job: EncodedJob) => Promise<void>,
+    store: (jobs: readonly EncodedJob[]) => Promise<void>,
   ): Promise<string> {
     requireOptions('send options', options, SEND_OPTIONS, SEND_HINTS);
     const validated = this.#validate(value);
@@ -184,9 +187,11 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
       schemaOutput(validated instanceof Promise ? await validated : validated),
       options,
     );
-    await store(job);
+    await this.#telemetry.send([job], false, store);
     return job.id;
   }
+
+  readonly #store = (jobs: readonly EncodedJob[]): Promise<void> => this.#open().send(jobs);
 
   #validate(value: unknown): SchemaResult<Value> | Promise<SchemaResult<Value>> {
     const result = this.#options.schema?.['~standard'].validate(value) ?? { value: value as Value };
@@ -252,6 +257,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
       backend,
       serializer: this.#options.serializer,
       leaseMs: this.#options.leaseMs,
+      telemetry: this.#telemetry,
       loaded: module?.load(),
       reportsFailures: () => this.listenerCount('failed') + this.listenerCount('retrying') > 0,
       onWarning: this.#warn,
@@ -479,7 +485,8 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   }
 
   readonly #warn = (error: TidemarkError): void => {
-    if (!this.#emit('warning', error)) process.emitWarning(error);
+    this.#telemetry.onWarning(error);
+    if (!this.#emit('warning', error) && !this.#telemetry.isLogging) process.emitWarning(error);
   };
 
   /** A listener that throws must not keep the other events from being delivered. */
@@ -539,6 +546,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   async #close(timeoutMs: number): Promise<void> {
     await this.endWork(timeoutMs);
     this.#state = 'closed';
+    this.#telemetry.close();
     this.#results.close(this.#closedError());
     await this.#backend.close();
     for (const onClosed of this.#onClosed) await onClosed();

@@ -1,5 +1,6 @@
 import type { Serializer } from '../../engine/client/serializers.ts';
 import type { TidemarkError } from '../../engine/common/errors.ts';
+import type { Logger, MetricRegistry } from '../../engine/common/observers.ts';
 import type { Processes } from '../../engine/common/status-types.ts';
 import type { SendOptions } from '../../engine/common/types.ts';
 import type { JobState } from '../core/job.ts';
@@ -42,6 +43,10 @@ export interface QueueOptions<Value = unknown, Input = Value> extends JobDefault
    * take longer. Default: 30,000.
    */
   readonly leaseMs?: number;
+  /** Logs this process's failed attempts, lost leases and warnings. Takes pino, or a logger with its interface. */
+  readonly logger?: Logger;
+  /** A prom-client registry to add the queue's metrics to. Several queues and a cluster may share one. */
+  readonly registry?: MetricRegistry;
 }
 
 /** A job for `sendBatch`. */
@@ -145,6 +150,6 @@ export interface QueueEvents<Result = unknown> {
   stalled: [event: { readonly id: string }];
   /** `remove()` has removed the job. */
   removed: [event: { readonly id: string }];
-  /** Something needs attention. Without a listener, Node.js prints it. */
+  /** Something needs attention. Without a listener or a logger, Node.js prints it. */
   warning: [error: TidemarkError];
 }

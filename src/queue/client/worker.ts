@@ -12,8 +12,9 @@ import {
 import { nowMs, systemClock } from '../../engine/platform/clock.ts';
 import { DeadlineTimer, throwLater } from '../../engine/platform/timers.ts';
 import type { Consumer, Lease, QueueBackend } from './backend.ts';
-import { encodeResult, errorData, type Job, JobRun, retryAfterMs } from './job.ts';
+import { encodeResult, errorData, type Job, JobRun, type RunListener, retryAfterMs } from './job.ts';
 import type { WorkerSettings } from './options.ts';
+import type { Observation, Telemetry } from './telemetry.ts';
 
 /** After this time, close() warns that it is still waiting. */
 const CLOSE_WARNING_MS = 5_000;
@@ -36,6 +37,7 @@ export interface WorkerHost<Value> {
   readonly backend: Pick<QueueBackend, 'consume'>;
   readonly serializer: Serializer<Value>;
   readonly leaseMs: number;
+  readonly telemetry: Telemetry;
   /** Resolves when the handler can be called. */
   readonly loaded: Promise<void> | undefined;
   /** Whether something other than this worker tells the user of failed jobs. */
@@ -51,6 +53,7 @@ interface Call<Value> {
   /** Infinity once the call has timed out. */
   deadlineMs: number;
   readonly freeSlot: () => void;
+  readonly observation: Observation | undefined;
 }
 
 /** Processes the jobs of a queue until it is closed. Delivery is at least once. */
@@ -147,7 +150,10 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
       this.#warn(this.#shutdown);
       for (const { runs } of this.#calls) for (const run of runs) run.onAbort(this.#shutdown);
       await this.#whenIdle(ABORT_GRACE_MS);
-      for (const { runs } of this.#calls) for (const { lease } of runs) lease.settle({ type: 'released' });
+      for (const { runs, observation } of this.#calls) {
+        for (const { lease } of runs) lease.settle({ type: 'released' });
+        observation?.end();
+      }
     }
     this.#timer.clear();
     await this.#consumer.close();
@@ -178,13 +184,15 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
       freeSlot();
       return;
     }
-    const call = { runs, timeoutMs, deadlineMs: nowMs() + timeoutMs, freeSlot };
+    const observation = this.#host.telemetry.observe(runs, this.#settings.size !== undefined);
+    const call = { runs, timeoutMs, deadlineMs: nowMs() + timeoutMs, freeSlot, observation };
     this.#calls.add(call);
     this.#timer.set(call.deadlineMs);
     const argument = this.#settings.size === undefined ? runs[0].job : runs.map(({ job }) => job);
     let returned: unknown;
     try {
-      returned = this.#handler(argument as never);
+      const span = observation?.span;
+      returned = span ? span.run(() => this.#handler(argument as never)) : this.#handler(argument as never);
     } catch (error) {
       returned = Promise.reject(error);
     }
@@ -200,11 +208,11 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
   /** A value that cannot be decoded fails its job, because every attempt would. */
   #open(lease: Lease): JobRun<Value> | undefined {
     try {
-      return new JobRun(lease, this.#host.serializer.decode(lease.value), this.#onCompleted);
+      return new JobRun(lease, this.#host.serializer.decode(lease.value), this.#runListener);
     } catch (cause) {
       const message = `The value of the job ${show(lease.id)} cannot be decoded: ${messageOfThrown(cause)}`;
       const error = new TidemarkError('INVALID_RECORD', message, { cause });
-      this.#fail(new JobRun(lease, undefined as Value, this.#onCompleted), error, true);
+      this.#fail(new JobRun(lease, undefined as Value, this.#runListener), error, true);
       return undefined;
     }
   }
@@ -250,14 +258,16 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     const type = isFinal ? 'unrecoverable' : 'failed';
     lease.settle({ type, error: errorData(error), delayMs: retryAfterMs(error) });
     const willRetry = !isFinal && job.attempt < job.maxAttempts;
+    this.#host.telemetry.onFailed(run, error, willRetry);
     if (this.#emit(() => this.emit('failed', { job, error, willRetry }))) return;
-    if (this.#hasWarnedOfFailure || this.#host.reportsFailures()) return;
+    if (this.#hasWarnedOfFailure || this.#host.telemetry.isLogging || this.#host.reportsFailures()) return;
     this.#hasWarnedOfFailure = true;
     const message = `Attempt ${job.attempt} of the job ${show(job.id)} in the queue '${this.#host.queue}' has failed: ${textOfThrown(error)}. To see further failures, pass a logger, or use worker.on('failed').`;
     this.#warn(new TidemarkError('HANDLER_FAILED', message, { cause: error }));
   }
 
   #end(call: Call<Value>): void {
+    call.observation?.end();
     this.#calls.delete(call);
     call.freeSlot();
     if (this.#calls.size === 0) this.#onIdle?.();
@@ -277,12 +287,16 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
         this.#fail(run, error);
         run.onAbort(error);
       }
+      call.observation?.end();
     }
   }
 
-  readonly #onCompleted = ({ job, result }: JobRun<Value>): void => {
-    if (this.listenerCount('completed') > 0)
-      this.#emit(() => this.emit('completed', { job, result: result as Result }));
+  readonly #runListener: RunListener<Value> = {
+    onCompleted: ({ job, result }) => {
+      if (this.listenerCount('completed') > 0)
+        this.#emit(() => this.emit('completed', { job, result: result as Result }));
+    },
+    onLost: (run, reason) => this.#host.telemetry.onLost(run, reason),
   };
 
   #warn(error: TidemarkError): void {

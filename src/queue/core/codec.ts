@@ -1,6 +1,7 @@
 // The compact encoding of everything that exists once per job, in requests and in the log. Numbers are
 // zigzag varints. Text and data have their length in front, and -1 stands for none.
 
+import { MAX_JOB_TRACE_BYTES } from '../../engine/common/limits.ts';
 import { CorruptBatchError } from '../../engine/log/batch/record-batch.ts';
 import { VarintReader, writeVarint, writeVarlong } from '../../engine/log/batch/varint.ts';
 import { type NewJob, parseJobOptions, requireDelay, requireName } from './job-options.ts';
@@ -110,7 +111,7 @@ export class Decoder extends VarintReader {
 export interface Body<Value = Buffer | null> {
   /** Milliseconds since 1970. */
   readonly sentAt: number;
-  /** The trace context of the sender. */
+  /** The trace context of the sender, from encodeTrace(). */
   readonly trace: string | undefined;
   readonly value: Value;
 }
@@ -124,6 +125,25 @@ export function encodeBody({ sentAt, trace, value }: NewBody): Buffer {
 
 export function readBody(decoder: Decoder): Body {
   return { sentAt: decoder.number(), trace: decoder.text(), value: decoder.data() };
+}
+
+/** What a propagator of OpenTelemetry writes, such as `traceparent`, `tracestate` and `baggage`. */
+export type TraceFields = Record<string, string | undefined>;
+
+/** Returns a line for each field. A field that does not fit is left out, because a part of it is of no use. */
+export function encodeTrace(fields: TraceFields): string | undefined {
+  let trace = '';
+  for (const [name, value] of Object.entries(fields)) {
+    const longer = `${trace}${name}:${value}\n`;
+    if (value !== undefined && Buffer.byteLength(longer) <= MAX_JOB_TRACE_BYTES) trace = longer;
+  }
+  return trace || undefined;
+}
+
+export function decodeTrace(trace: string): TraceFields {
+  return Object.fromEntries(
+    Array.from(trace.matchAll(/^([^:\n]+):(.*)$/gm), ([, name, value]) => [name, value]),
+  );
 }
 
 export function writeNewJob(encoder: Encoder, job: NewJob, body: Uint8Array): Encoder {

@@ -146,6 +146,11 @@ export class JobQueue {
     return this.#nowMs - (this.#byState.waiting.first?.timeMs ?? this.#nowMs);
   }
 
+  /** Returns for how long a waiting job has been waiting, in whole milliseconds. */
+  waitedMs(job: Job): number {
+    return Math.max(0, Math.round(this.#nowMs - job.timeMs));
+  }
+
   get(id: string): Job | undefined {
     const job = this.#jobs.get(id);
     return job?.state === 'reserved' ? undefined : job;

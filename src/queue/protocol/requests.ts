@@ -186,8 +186,8 @@ export const watchJobs = api({
 
 /** The header with the options of a job that a producer writes as a record: those of `send`, as JSON. */
 export const OPTIONS_HEADER = 'tidemark-options';
-/** The header with the trace context of such a job. */
-export const TRACE_HEADER = 'traceparent';
+/** The header with the trace context of such a job, from encodeTrace(). Without it, the W3C's headers count. */
+export const TRACE_HEADER = 'tidemark-trace';
 
 export type Report<Data = Uint8Array | string> =
   | Outcome<Data>

@@ -167,8 +167,8 @@ export class TidemarkBackend implements QueueBackend {
     return listed;
   }
 
-  async stats(): Promise<QueueStats> {
-    const [counts] = await this.#query('stats', {});
+  async stats(timeoutMs?: number): Promise<QueueStats> {
+    const [counts] = await this.#query('stats', {}, () => this.#ready(timeoutMs === undefined), timeoutMs);
     const processes = this.#session.metadata.processes?.();
     return processes === undefined ? counts : { ...counts, processes };
   }
@@ -281,14 +281,10 @@ export class TidemarkBackend implements QueueBackend {
     type: Type,
     fields: Queries[Type][0],
     prepare: (() => Promise<void> | undefined) | undefined = this.#ready,
+    timeoutMs = DEFAULT_ADMIN_TIMEOUT_MS,
   ): Promise<[Queries[Type][1], Decoder]> {
     const request = { topic: this.#topic, query: encodeJson({ type, ...fields }) };
-    const read = this.#leader.request(
-      readQueue,
-      request,
-      this.#leader.nowMs() + DEFAULT_ADMIN_TIMEOUT_MS,
-      prepare,
-    );
+    const read = this.#leader.request(readQueue, request, this.#leader.nowMs() + timeoutMs, prepare);
     this.#reads.add(read);
     const { result, data } = await read.finally(() => this.#reads.delete(read));
     return [decodeJson(result), new Decoder(data)];

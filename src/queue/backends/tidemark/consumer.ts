@@ -44,6 +44,7 @@ class HeldLease implements Lease {
   readonly sentAt: number;
   readonly trace: string | undefined;
   readonly value: Buffer | null;
+  readonly waitedMs: number;
   listener: LeaseListener | undefined = undefined;
   /** Whether its handler was called and has not settled. */
   isRunning = false;
@@ -75,6 +76,7 @@ class HeldLease implements Lease {
     }
     decoder.at = bodyEnd;
     decoder.end = end;
+    this.waitedMs = decoder.number();
     this.#report = report;
   }
 
@@ -356,14 +358,17 @@ export class TidemarkConsumer implements Consumer {
       const lease = this.#held.get(number);
       if (lease === undefined || lease.loss !== undefined) continue;
       lease.loss = loss;
-      if (!lease.isRunning) continue;
-      if (loss !== 'cancelled') this.#lost.add(lease);
       const message = `The worker was silent for longer than leaseMs (${this.#options.leaseMs} ms), so the job is no longer its own.`;
-      lease.listener?.onAbort(
+      const reason =
         loss === 'cancelled'
           ? new TidemarkError('JOB_CANCELLED', 'The job was cancelled.')
-          : new TidemarkError('JOB_STALLED', message),
-      );
+          : new TidemarkError('JOB_STALLED', message);
+      // After a takeover, the new leader also knows no lease for an outcome that the old one has stored.
+      const isSilent = this.#leader.nowMs() - this.#renewedAtMs >= this.#options.leaseMs;
+      if (loss !== 'cancelled' && (lease.isRunning || isSilent)) lease.listener?.onLost?.(reason);
+      if (!lease.isRunning) continue;
+      if (loss !== 'cancelled') this.#lost.add(lease);
+      lease.listener?.onAbort(reason);
     }
   }
 

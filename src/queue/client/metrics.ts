@@ -1,0 +1,149 @@
+// A queue's metrics in the caller's prom-client registry. The only label that a user chooses is the queue's name.
+import {
+  addMetric,
+  type Metric,
+  type MetricRegistry,
+  QUEUE_JOBS,
+  QUEUE_OLDEST_WAITING,
+  type Sample,
+} from '../../engine/common/observers.ts';
+import { systemClock } from '../../engine/platform/clock.ts';
+import { JOB_STATES } from '../core/job.ts';
+import type { QueueStats } from './types.ts';
+
+/** A scrape leaves out what the leader has not reported by then. Prometheus waits 10 s by default. */
+const STATS_TIMEOUT_MS = 1_000;
+const BUCKET_SECONDS = [0.001, 0.005, 0.025, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60, 300, 900, 3600];
+
+class Histogram {
+  /** The last bucket has no upper bound. */
+  readonly #counts = new Float64Array(BUCKET_SECONDS.length + 1);
+  #sumSeconds = 0;
+
+  observe(milliseconds: number): void {
+    const seconds = milliseconds / 1000;
+    let bucket = 0;
+    while (bucket < BUCKET_SECONDS.length && seconds > BUCKET_SECONDS[bucket]) bucket++;
+    this.#counts[bucket]++;
+    this.#sumSeconds += seconds;
+  }
+
+  samples(name: string, queue: string): Sample[] {
+    let count = 0;
+    const buckets = Array.from(this.#counts, (inBucket, bucket) => {
+      count += inBucket;
+      const le = String(BUCKET_SECONDS[bucket] ?? '+Inf');
+      return { metricName: `${name}_bucket`, labels: { queue, le }, value: count };
+    });
+    return [
+      ...buckets,
+      { metricName: `${name}_sum`, labels: { queue }, value: this.#sumSeconds },
+      { metricName: `${name}_count`, labels: { queue }, value: count },
+    ];
+  }
+}
+
+/** What this thread has done with a queue. Queue objects with the same name and registry share it. */
+export class Counters {
+  sent = 0;
+  lostLeases = 0;
+  readonly attempts = { completed: 0, retrying: 0, failed: 0, postponed: 0, aborted: 0 };
+  readonly duration = new Histogram();
+  readonly wait = new Histogram();
+  openQueues = 0;
+}
+
+const countersByRegistry = new WeakMap<MetricRegistry, Map<string, Counters>>();
+
+interface ProcessMetric extends Metric {
+  samples(counters: Counters, queue: string): Sample[];
+}
+
+function counter(name: string, help: string, field: 'sent' | 'lostLeases'): ProcessMetric {
+  const samples = (counters: Counters, queue: string) => [{ labels: { queue }, value: counters[field] }];
+  return { name, type: 'counter', labels: ['queue'], help, samples };
+}
+
+function histogram(name: string, help: string, field: 'duration' | 'wait'): ProcessMetric {
+  const samples = (counters: Counters, queue: string) => counters[field].samples(name, queue);
+  return { name, type: 'histogram', labels: ['queue', 'le'], help, samples };
+}
+
+const PROCESS_METRICS: readonly ProcessMetric[] = [
+  counter('tidemark_queue_sent_total', 'Jobs that this process has sent.', 'sent'),
+  {
+    name: 'tidemark_queue_attempts_total',
+    type: 'counter',
+    labels: ['queue', 'outcome'],
+    help: 'Jobs that this process has run, by outcome: completed, retrying, failed, postponed or aborted.',
+    samples: ({ attempts }, queue) =>
+      Object.entries(attempts).map(([outcome, value]) => ({ labels: { queue, outcome }, value })),
+  },
+  counter(
+    'tidemark_queue_lost_leases_total',
+    'Jobs that this process has lost to other workers, because it was silent for longer than leaseMs.',
+    'lostLeases',
+  ),
+  histogram(
+    'tidemark_queue_handler_duration_seconds',
+    'From the call of a handler in this process until it settles or times out. A batch counts once.',
+    'duration',
+  ),
+  histogram(
+    'tidemark_queue_wait_duration_seconds',
+    'How long a job was waiting before this process started it. Delays and backoff do not count.',
+    'wait',
+  ),
+];
+
+export const QUEUE_METRICS: readonly Metric[] = [QUEUE_JOBS, QUEUE_OLDEST_WAITING, ...PROCESS_METRICS];
+
+export type ReadStats = (timeoutMs: number) => Promise<QueueStats>;
+
+/** Keeps the series of one Queue object in a registry, until it is closed. */
+export class QueueMetrics {
+  readonly counters: Counters;
+  readonly #readStats: ReadStats;
+  readonly #onClose: (() => void)[];
+  /** The metrics of one scrape share a request. */
+  #reading: Promise<QueueStats | undefined> | undefined;
+
+  constructor(registry: MetricRegistry, queue: string, readStats: ReadStats) {
+    const byQueue = countersByRegistry.get(registry) ?? new Map<string, Counters>();
+    const counters = byQueue.get(queue) ?? new Counters();
+    countersByRegistry.set(registry, byQueue.set(queue, counters));
+    counters.openQueues++;
+    this.counters = counters;
+    this.#readStats = readStats;
+    this.#onClose = [
+      addMetric(registry, QUEUE_JOBS, async () => {
+        const stats = await this.#stats();
+        return stats ? JOB_STATES.map((state) => ({ labels: { queue, state }, value: stats[state] })) : [];
+      }),
+      addMetric(registry, QUEUE_OLDEST_WAITING, async () => {
+        const stats = await this.#stats();
+        return stats ? [{ labels: { queue }, value: stats.oldestWaitingMs / 1000 }] : [];
+      }),
+      ...PROCESS_METRICS.map((metric) => addMetric(registry, metric, () => metric.samples(counters, queue))),
+      () => {
+        if (--counters.openQueues === 0) byQueue.delete(queue);
+      },
+    ];
+  }
+
+  close(): void {
+    for (const onClose of this.#onClose.splice(0)) onClose();
+  }
+
+  #stats(): Promise<QueueStats | undefined> {
+    this.#reading ??= new Promise<QueueStats | undefined>((resolve) => {
+      const cancel = systemClock.scheduleKeepAlive(STATS_TIMEOUT_MS, () => resolve(undefined));
+      this.#readStats(STATS_TIMEOUT_MS)
+        .then(resolve, () => resolve(undefined))
+        .finally(cancel);
+    }).finally(() => {
+      this.#reading = undefined;
+    });
+    return this.#reading;
+  }
+}

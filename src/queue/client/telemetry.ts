@@ -1,0 +1,131 @@
+// Reports what a queue does to the caller's logger, registry and tracer provider. It only observes.
+import { show, type TidemarkError, textOfThrown } from '../../engine/common/errors.ts';
+import type { Logger, MetricRegistry } from '../../engine/common/observers.ts';
+import { nowMs } from '../../engine/platform/clock.ts';
+import type { EncodedJob } from './backend.ts';
+import { errorData, type JobRun } from './job.ts';
+import { QueueMetrics, type ReadStats } from './metrics.ts';
+import { isTracing, JobSpan } from './tracing.ts';
+
+export interface TelemetryOptions {
+  readonly logger: Logger | undefined;
+  readonly registry: MetricRegistry | undefined;
+}
+
+/** Measures one call of a handler. */
+export interface Observation {
+  readonly span: JobSpan | undefined;
+  /** Call this when the outcomes are decided. Only the first call counts. */
+  end(): void;
+}
+
+type Store = (jobs: readonly EncodedJob[]) => Promise<void>;
+
+export class Telemetry {
+  readonly #queue: string;
+  readonly #logger: Logger | undefined;
+  readonly #metrics: QueueMetrics | undefined;
+
+  constructor(queue: string, { logger, registry }: TelemetryOptions, readStats: ReadStats) {
+    this.#queue = queue;
+    this.#logger = logger;
+    this.#metrics = registry && new QueueMetrics(registry, queue, readStats);
+  }
+
+  get isLogging(): boolean {
+    return this.#logger !== undefined;
+  }
+
+  /** Calls `store` at once, with the trace context added to the jobs. */
+  send(jobs: readonly EncodedJob[], isBatch: boolean, store: Store): Promise<void> {
+    return this.#metrics === undefined && !isTracing() ? store(jobs) : this.#send(jobs, isBatch, store);
+  }
+
+  async #send(jobs: readonly EncodedJob[], isBatch: boolean, store: Store): Promise<void> {
+    const span = isTracing() ? JobSpan.send(this.#queue, jobs, isBatch) : undefined;
+    try {
+      const trace = span?.inject();
+      await store(trace === undefined ? jobs : jobs.map((job) => ({ ...job, body: { ...job.body, trace } })));
+      if (this.#metrics !== undefined) this.#metrics.counters.sent += jobs.length;
+    } catch (error) {
+      span?.fail(errorData(error));
+      throw error;
+    } finally {
+      span?.end();
+    }
+  }
+
+  /** Returns undefined if there is nobody to report to. */
+  observe<Value>(runs: readonly JobRun<Value>[], isBatch: boolean): Observation | undefined {
+    const counters = this.#metrics?.counters;
+    if (counters === undefined && !isTracing()) return undefined;
+    const leases = runs.map(({ lease }) => lease);
+    const span = isTracing() ? JobSpan.process(this.#queue, leases, isBatch) : undefined;
+    for (const run of runs) {
+      run.span = span;
+      counters?.wait.observe(run.lease.waitedMs);
+    }
+    const startMs = nowMs();
+    let hasEnded = false;
+    const end = (): void => {
+      if (hasEnded) return;
+      hasEnded = true;
+      const abortReason = runs.find((run) => run.abortReason !== undefined)?.abortReason;
+      if (abortReason !== undefined) span?.fail(errorData(abortReason));
+      span?.end();
+      if (counters === undefined) return;
+      counters.duration.observe(nowMs() - startMs);
+      for (const run of runs) {
+        if (run.hasFailed) continue;
+        if (run.abortReason !== undefined) counters.attempts.aborted++;
+        else if (run.postponedMs !== undefined) counters.attempts.postponed++;
+        else counters.attempts.completed++;
+      }
+    };
+    return { span, end };
+  }
+
+  onFailed<Value>(run: JobRun<Value>, error: unknown, willRetry: boolean): void {
+    const event = willRetry ? 'retrying' : 'failed';
+    run.hasFailed = true;
+    run.span?.fail(errorData(error));
+    if (this.#metrics !== undefined) this.#metrics.counters.attempts[event]++;
+    if (willRetry) this.#logJob('warn', run, event, error, 'has failed an attempt, and will be retried');
+    else this.#logJob('error', run, event, error, 'has failed');
+  }
+
+  onLost<Value>(run: JobRun<Value>, reason: TidemarkError): void {
+    if (this.#metrics !== undefined) this.#metrics.counters.lostLeases++;
+    this.#logJob('warn', run, 'stalled', reason, 'has lost its lease, and may run twice');
+  }
+
+  onWarning(error: TidemarkError): void {
+    this.#log('warn', { event: 'warning', queue: this.#queue, err: error }, error.message);
+  }
+
+  close(): void {
+    this.#metrics?.close();
+  }
+
+  #logJob<Value>(level: keyof Logger, run: JobRun<Value>, event: string, err: unknown, what: string): void {
+    if (this.#logger === undefined) return;
+    const { id, name, key, attempt, maxAttempts } = run.job;
+    // The job's fields are nested, because pino uses `name` for the logger.
+    const fields = { event, queue: this.#queue, job: { id, name, key, attempt, maxAttempts }, err };
+    const log = (): void => this.#log(level, fields, `The job ${show(id)} ${what}.`);
+    // Loggers take the trace id from the active span.
+    if (run.span === undefined) log();
+    else run.span.run(log);
+  }
+
+  /** A logger that throws, perhaps in a getter of a handler's error, must not stop the worker. */
+  #log(level: keyof Logger, fields: object, message: string): void {
+    try {
+      this.#logger?.[level](fields, message);
+    } catch (error) {
+      process.emitWarning(
+        `${message} The logger of the queue '${this.#queue}' has thrown: ${textOfThrown(error)}`,
+      );
+    }
+  }
+}

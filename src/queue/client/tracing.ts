@@ -1,0 +1,138 @@
+// Spans that follow OpenTelemetry's semantic conventions for messaging.
+//
+// All copies of @opentelemetry/api 1.x in a thread share what is registered through one global object. This
+// module reads that object instead of loading the package. So it finds the application's provider even in a
+// bundle, and a second copy of another version cannot disable tracing.
+import type {
+  Attributes,
+  Context,
+  ContextManager,
+  Link,
+  Span,
+  TextMapGetter,
+  TextMapPropagator,
+  TracerProvider,
+} from '@opentelemetry/api';
+import { decodeTrace, encodeTrace, type TraceFields } from '../core/codec.ts';
+import type { ErrorData } from '../core/job-queue.ts';
+import type { EncodedJob, Lease } from './backend.ts';
+
+interface Registered {
+  readonly trace?: TracerProvider;
+  readonly context?: ContextManager;
+  readonly propagation?: TextMapPropagator<TraceFields>;
+}
+
+const REGISTERED = Symbol.for('opentelemetry.js.api.1');
+const SPAN_KEY = Symbol.for('OpenTelemetry Context Key SPAN');
+const SPAN_KINDS = { send: 3, process: 4 } as const;
+const STATUS_ERROR = 2;
+const ROOT_CONTEXT = newContext(new Map());
+const GETTER: TextMapGetter<TraceFields> = { keys: Object.keys, get: (fields, name) => fields[name] };
+
+function registered(): Registered | undefined {
+  return (globalThis as { [REGISTERED]?: Registered })[REGISTERED];
+}
+
+/** Whether a tracer provider is registered. That may change at any time. */
+export function isTracing(): boolean {
+  return registered()?.trace !== undefined;
+}
+
+/** The span of one send, or of one call of a handler. Create it only while `isTracing()`. */
+export class JobSpan {
+  readonly #span: Span;
+  readonly #context: Context;
+  #hasFailed = false;
+
+  private constructor(
+    operation: keyof typeof SPAN_KINDS,
+    queue: string,
+    parent: Context,
+    own: Attributes,
+    links: Link[] = [],
+  ) {
+    const attributes = {
+      'messaging.system': 'tidemark',
+      'messaging.destination.name': queue,
+      'messaging.operation.name': operation,
+      'messaging.operation.type': operation,
+      ...own,
+    };
+    const { trace: provider } = registered() as Required<Registered>;
+    this.#span = provider
+      .getTracer('tidemark')
+      .startSpan(`${operation} ${queue}`, { kind: SPAN_KINDS[operation], attributes, links }, parent);
+    this.#context = parent.setValue(SPAN_KEY, this.#span);
+  }
+
+  static send(queue: string, jobs: readonly EncodedJob[], isBatch: boolean): JobSpan {
+    const parent = registered()?.context?.active() ?? ROOT_CONTEXT;
+    return new JobSpan('send', queue, parent, isBatch ? batchAttributes(jobs) : jobAttributes(jobs[0]));
+  }
+
+  /** The parent is never the active context, which belongs to whatever has started or woken the worker. */
+  static process(queue: string, leases: readonly Lease[], isBatch: boolean): JobSpan {
+    const senders = Array.from(new Set(leases.map(({ trace }) => trace)), extract);
+    const links = senders.flatMap((sender) => {
+      const span = sender.getValue(SPAN_KEY) as Span | undefined;
+      return span === undefined ? [] : [{ context: span.spanContext() }];
+    });
+    if (isBatch) return new JobSpan('process', queue, ROOT_CONTEXT, batchAttributes(leases), links);
+    const attributes = { ...jobAttributes(leases[0]), 'messaging.tidemark.job.attempt': leases[0].attempt };
+    return new JobSpan('process', queue, senders[0], attributes, links);
+  }
+
+  /** Returns what travels with a job. */
+  inject(): string | undefined {
+    const fields: TraceFields = {};
+    const set = (_: unknown, name: string, value: string): void => {
+      fields[name] = value;
+    };
+    registered()?.propagation?.inject(this.#context, fields, { set });
+    return encodeTrace(fields);
+  }
+
+  /** Calls a function in which this span is active. */
+  run<T>(callback: () => T): T {
+    const manager = registered()?.context;
+    return manager === undefined ? callback() : manager.with(this.#context, callback);
+  }
+
+  /** Records only the first error, because a batch may have thousands. */
+  fail({ name, message, stack, code }: ErrorData): void {
+    if (this.#hasFailed) return;
+    this.#hasFailed = true;
+    this.#span.recordException({ name, message, ...(stack !== undefined && { stack }) });
+    this.#span.setAttribute('error.type', code ?? name).setStatus({ code: STATUS_ERROR, message });
+  }
+
+  end(): void {
+    this.#span.end();
+  }
+}
+
+function jobAttributes({ id, key, options }: EncodedJob | Lease): Attributes {
+  return {
+    'messaging.message.id': id,
+    ...(options.name !== undefined && { 'messaging.tidemark.job.name': options.name }),
+    ...(key !== undefined && { 'messaging.tidemark.job.key': key }),
+  };
+}
+
+function batchAttributes({ length }: readonly unknown[]): Attributes {
+  return { 'messaging.batch.message_count': length };
+}
+
+function extract(trace: string | undefined): Context {
+  if (trace === undefined) return ROOT_CONTEXT;
+  return registered()?.propagation?.extract(ROOT_CONTEXT, decodeTrace(trace), GETTER) ?? ROOT_CONTEXT;
+}
+
+function newContext(values: ReadonlyMap<symbol, unknown>): Context {
+  return {
+    getValue: (key) => values.get(key),
+    setValue: (key, value) => newContext(new Map(values).set(key, value)),
+    deleteValue: (key) => newContext(new Map(values).set(key, undefined)),
+  };
+}

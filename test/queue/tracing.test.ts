@@ -1,0 +1,198 @@
+import { execFile } from 'node:child_process';
+import { fileURLToPath } from 'node:url';
+import { promisify } from 'node:util';
+import { context, propagation, SpanKind, SpanStatusCode, trace } from '@opentelemetry/api';
+import {
+  InMemorySpanExporter,
+  NodeTracerProvider,
+  type ReadableSpan,
+  SimpleSpanProcessor,
+} from '@opentelemetry/sdk-trace-node';
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { MAX_JOB_TRACE_BYTES } from '../../src/engine/common/limits.ts';
+import { Cluster, openQueue } from '../../src/index.ts';
+import { assertRejected } from '../engine/client/error-assertions.ts';
+import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { until } from '../threads/fixtures.ts';
+
+const exporter = new InMemorySpanExporter();
+let cluster: Cluster;
+
+function register(): void {
+  new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] }).register();
+}
+
+function unregister(): void {
+  for (const api of [trace, context, propagation]) api.disable();
+}
+
+test.before(async () => {
+  cluster = await Cluster.start({ brokers: 1, durability: 'memory' });
+});
+test.before.each(register);
+test.after.each(unregister);
+test.after(() => cluster.close());
+
+/** Waits until `count` spans with this name have ended. */
+async function spansOf(name: string, count = 1): Promise<ReadableSpan[]> {
+  const found = () => exporter.getFinishedSpans().filter((span) => span.name === name);
+  await until(`there are ${count} spans '${name}'`, () => found().length === count);
+  return found();
+}
+
+function inSpan<T>(name: string, run: () => T): T {
+  return trace.getTracer('test').startActiveSpan(name, (span) => {
+    span.end();
+    return run();
+  });
+}
+
+function withBaggage<T>(user: string, run: () => T): T {
+  const baggage = propagation.createBaggage({ user: { value: user } });
+  return context.with(propagation.setBaggage(context.active(), baggage), run);
+}
+
+/** A handler that returns what it sees of the trace. */
+async function activeTrace() {
+  await new Promise(setImmediate);
+  const { traceId, traceState } = trace.getActiveSpan()?.spanContext() ?? {};
+  const user = propagation.getActiveBaggage()?.getEntry('user')?.value;
+  return { traceId: traceId ?? null, state: traceState?.serialize() ?? null, user: user ?? null };
+}
+
+const idOf = (span: ReadableSpan): string => span.spanContext().spanId;
+
+test('one trace leads from the send to the handler in another process', () =>
+  withDirectory(async (dataDir) => {
+    const queue = await openQueue('orders', { dataDir });
+    try {
+      await inSpan('request', () => queue.send('job'));
+      const child = fileURLToPath(new URL('./tracing-child.js', import.meta.url));
+      const { stdout } = await promisify(execFile)(process.execPath, [child, dataDir], { timeout: 30_000 });
+      const [charge, processing] = JSON.parse(stdout);
+      const [[request], [send]] = [await spansOf('request'), await spansOf('send orders')];
+      assert.equal([charge.name, processing.name], ['charge', 'process orders']);
+      assert.equal(
+        [send.parentSpanContext?.spanId, processing.parent, charge.parent],
+        [idOf(request), idOf(send), processing.id],
+      );
+      assert.is(charge.traceId, request.spanContext().traceId);
+    } finally {
+      await queue.close();
+    }
+  }));
+
+test('spans have the kinds and attributes of the conventions for messaging', async () => {
+  const queue = cluster.queue('attributes');
+  queue.process(() => undefined);
+  await queue.send('job', { id: 'a', name: 'checkout', key: 'ada' });
+  const [[send], [processing]] = [await spansOf('send attributes'), await spansOf('process attributes')];
+  const attributesOf = (operation: string) => ({
+    'messaging.system': 'tidemark',
+    'messaging.destination.name': 'attributes',
+    'messaging.operation.name': operation,
+    'messaging.operation.type': operation,
+    'messaging.message.id': 'a',
+    'messaging.tidemark.job.name': 'checkout',
+    'messaging.tidemark.job.key': 'ada',
+  });
+  assert.equal([send.kind, processing.kind], [SpanKind.PRODUCER, SpanKind.CONSUMER]);
+  assert.equal(send.attributes, attributesOf('send'));
+  assert.equal(processing.attributes, { ...attributesOf('process'), 'messaging.tidemark.job.attempt': 1 });
+  assert.is(processing.status.code, SpanStatusCode.UNSET);
+});
+
+test('the span of a batch starts a trace, and links to each send', async () => {
+  const queue = cluster.queue('batches');
+  await queue.sendBatch([{ value: 1 }, { value: 2 }]);
+  await queue.send(3);
+  queue.processBatch(() => undefined);
+  const [sends, [processing]] = [await spansOf('send batches', 2), await spansOf('process batches')];
+  assert.equal(
+    [...sends, processing].map(({ attributes }) => attributes['messaging.batch.message_count']),
+    [2, undefined, 3],
+  );
+  assert.equal(
+    processing.links.map((link) => link.context.spanId),
+    sends.map(idOf),
+  );
+  assert.is(processing.parentSpanContext, undefined);
+});
+
+test('a throw, a timeout of a handler that never settles, and a failed send end their spans with an error', async () => {
+  const queue = cluster.queue('errors', { attempts: 2, backoff: { baseMs: 1, maxMs: 1 }, timeoutMs: 50 });
+  queue.on('warning', () => undefined);
+  queue.process(({ attempt }) =>
+    attempt === 1 ? Promise.reject(new RangeError('no')) : new Promise(() => {}),
+  );
+  await queue.send('job');
+  const attempts = await spansOf('process errors', 2);
+  await queue.close({ timeoutMs: 0 });
+  await assertRejected(queue.send('late'), 'CLOSED');
+  const [, send] = await spansOf('send errors', 2);
+  assert.equal(
+    [...attempts, send].map(({ status, attributes, events }) => [
+      status.code,
+      attributes['error.type'],
+      events.map(({ name }) => name),
+    ]),
+    ['RangeError', 'JOB_TIMED_OUT', 'CLOSED'].map((type) => [SpanStatusCode.ERROR, type, ['exception']]),
+  );
+});
+
+test('a provider that is registered later is used, and a handler never joins the trace that started its worker', async () => {
+  unregister();
+  const queue = cluster.queue('late');
+  const untraced = await queue.send('job');
+  register();
+  inSpan('startup', () => withBaggage('root', () => queue.process(activeTrace)));
+  await queue.result(untraced);
+  await queue.result(await queue.send('job'));
+  const [[send], attempts] = [await spansOf('send late'), await spansOf('process late', 2)];
+  assert.equal(
+    attempts.map((span) => span.parentSpanContext?.spanId),
+    [undefined, idOf(send)],
+  );
+});
+
+test('baggage travels with a job, and is left out if it is too large', async () => {
+  const queue = cluster.queue('baggage');
+  queue.process(activeTrace);
+  const seen = [];
+  for (const user of ['ada', 'x'.repeat(MAX_JOB_TRACE_BYTES)])
+    seen.push(await queue.result(await withBaggage(user, () => queue.send('job'))));
+  const [first, second] = (await spansOf('send baggage', 2)).map((span) => span.spanContext().traceId);
+  assert.equal(seen, [
+    { traceId: first, state: null, user: 'ada' },
+    { traceId: second, state: null, user: null },
+  ]);
+});
+
+test('a job that is sent in a transaction keeps its trace and baggage', async () => {
+  const queue = cluster.queue('outbox');
+  queue.process(activeTrace);
+  const producer = cluster.producer({ transactionalId: 'outbox' });
+  await producer.transaction((tx) => withBaggage('ada', () => tx.sendJob(queue, 'job', { id: 'a' })));
+  await until('the job exists', async () => (await queue.get('a')) !== undefined);
+  const [send] = await spansOf('send outbox');
+  assert.equal(await queue.result('a'), { traceId: send.spanContext().traceId, state: null, user: 'ada' });
+});
+
+test("a producer's record continues the trace of its W3C headers", async () => {
+  const queue = cluster.queue('records');
+  await queue.ready();
+  queue.process(activeTrace);
+  const traceId = '12'.repeat(16);
+  const headers = {
+    traceparent: `00-${traceId}-${'34'.repeat(8)}-01`,
+    tracestate: 'vendor=a:b',
+    baggage: 'user=ada',
+    'tidemark-options': '{"id":"a"}',
+  };
+  await cluster.producer().send('records', { value: '1', headers });
+  await spansOf('process records');
+  assert.equal(await queue.result('a'), { traceId, state: 'vendor=a:b', user: 'ada' });
+});
+
+test.run();
