@@ -11,10 +11,12 @@ import { clusterProperties } from '../../src/engine/common/cluster-config.ts';
 import { describeProperties } from '../../src/engine/common/config.ts';
 import { type ErrorCode, errorCodes } from '../../src/engine/common/errors.ts';
 import * as limits from '../../src/engine/common/limits.ts';
+import type { Metric } from '../../src/engine/common/observers.ts';
 import { Consumer } from '../../src/groups/client/consumer.ts';
 import { metricFamilies } from '../../src/monitor/metric-families.ts';
 import { DeadLetters } from '../../src/queue/client/dead-letters.ts';
 import { Job } from '../../src/queue/client/job.ts';
+import { QUEUE_METRICS } from '../../src/queue/client/metrics.ts';
 import { Queue } from '../../src/queue/client/queue.ts';
 import { QueueWorker } from '../../src/queue/client/worker.ts';
 import { Producer } from '../../src/transactions/client/producer.ts';
@@ -187,13 +189,15 @@ test('the table of counters has all counters', () => {
   assert.equal(namesIn('counter').sort(), counters.sort());
 });
 
-test('the table of metrics equals their definition', () => {
-  const expected = metricFamilies.map(({ name, labels, help }) => [
+test('the tables of metrics equal their definition', () => {
+  const rowOf = ({ name, labels, help }: Metric) => [
     `\`${name}\``,
     labels.map((label) => `\`${label}\``).join(', '),
     help,
-  ]);
-  assert.equal(tableOf(page, 'metric'), expected);
+  ];
+  const ofQueues = QUEUE_METRICS.filter(({ name }) => !metricFamilies.some((family) => family.name === name));
+  assert.equal(tableOf(page, 'metric'), metricFamilies.map(rowOf));
+  assert.equal(tableOf(page, 'queue metric'), ofQueues.map(rowOf));
 });
 
 test('the documentation mentions every public method', () => {
