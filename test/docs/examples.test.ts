@@ -8,7 +8,7 @@ import { examplesOf, listPages, readPage, runExample } from '../tools/examples.t
 const RUN_ELSEWHERE = ['kafka/testing.md', 'operations/processes.md'];
 
 /** Asserted so that no example stops running unnoticed, for example when its page moves. */
-const EXAMPLE_COUNT = 36;
+const EXAMPLE_COUNT = 38;
 
 const examples = listPages()
   .filter((path) => !RUN_ELSEWHERE.includes(path))
