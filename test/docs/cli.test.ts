@@ -25,9 +25,10 @@ test('the examples print what the guide says', () =>
   }));
 
 const commandsIn = (help: string): string[] =>
-  Array.from((help.split('Commands:\n')[1] ?? '').matchAll(/^ {2}([\w-]+)/gm), ([, name]) => name).filter(
-    (name) => name !== 'help',
-  );
+  Array.from(
+    (help.split('Commands:\n')[1]?.split('\n\n')[0] ?? '').matchAll(/^ {2}([\w-]+)/gm),
+    ([, name]) => name,
+  ).filter((name) => name !== 'help');
 
 async function helpExamplesOf(...command: string[]): Promise<string[]> {
   const { out } = await tidemark(...command, '--help');
