@@ -17,8 +17,12 @@ export default ({ production }) => ({
   ignoreFiles: ['native-free/kernels/assembly/**'],
   // A type may be exported so that callers can name it, and a value that its own file uses, for a test.
   ignoreExportsUsedInFile: production ? true : { interface: true, type: true },
-  // These are run as programs.
-  ignoreDependencies: ['assemblyscript', 'c8', 'no-node-gyp'],
+  ignoreDependencies: [
+    // These are run as programs.
+    ...['assemblyscript', 'c8', 'no-node-gyp'],
+    // The examples of the documentation import these.
+    ...['@nestjs/common', '@nestjs/core', 'node-sqlite3-wasm', 'reflect-metadata', 'rxjs', 'zod'],
+  ],
   include: production
     ? ['files', 'exports', 'types']
     : ['files', 'exports', 'types', 'dependencies', 'unlisted'],
