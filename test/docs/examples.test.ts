@@ -2,22 +2,36 @@
 // only in test:all: it runs all examples of the documentation
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { examplesOf, listPages, readPage, runExample } from '../tools/examples.ts';
+import { compileExample, examplesOf, listPages, readPage, runExample } from '../tools/examples.ts';
 
-/** Pages whose programs need other tools. test-kit.test.ts and processes.test.ts run and count them. */
-const RUN_ELSEWHERE = ['kafka/testing.md', 'operations/processes.md'];
+/** Pages whose programs need other tools or each other. Their own test files run and count them. */
+const RUN_ELSEWHERE = ['kafka/testing.md', 'operations/processes.md', 'queue/web-server.md'];
 
 /** Asserted so that no example stops running unnoticed, for example when its page moves. */
-const EXAMPLE_COUNT = 38;
+const EXAMPLE_COUNT = 46;
 
 const examples = listPages()
   .filter((path) => !RUN_ELSEWHERE.includes(path))
-  .flatMap((path) =>
-    examplesOf(readPage(path)).map((example, n) => ({ ...example, name: `example ${n + 1} of ${path}` })),
-  );
+  .flatMap((path) => {
+    const page = readPage(path);
+    // A TypeScript block without output is a fragment.
+    const typed = examplesOf(page, 'ts').filter(({ output }) => output !== undefined);
+    return [...examplesOf(page), ...typed].map((example, n) => ({
+      ...example,
+      isTyped: typed.includes(example),
+      name: `example ${n + 1} of ${path}`,
+    }));
+  });
 
 test('all examples are found', () => {
   assert.is(examples.length, EXAMPLE_COUNT);
+});
+
+test('every page about queues says that delivery is at least once', () => {
+  const silent = listPages().filter(
+    (path) => path.startsWith('queue/') && !/at\s+least\s+once/.test(readPage(path)),
+  );
+  assert.equal(silent, []);
 });
 
 test('only the pages of security.test.ts and cli.test.ts show the output of commands', () => {
@@ -27,9 +41,9 @@ test('only the pages of security.test.ts and cli.test.ts show the output of comm
   assert.equal(pages, ['kafka/security.md', 'reference/cli.md']);
 });
 
-for (const { name, program, output } of examples) {
+for (const { name, program, output, isTyped } of examples) {
   test(`${name} prints what the page says`, async () => {
-    const printed = await runExample(program);
+    const printed = await runExample(isTyped ? await compileExample(program) : program);
     // The output of node:test contains durations, so only its exit code is checked.
     if (!program.includes("'node:test'")) assert.is(printed, output);
   });

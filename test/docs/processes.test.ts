@@ -1,4 +1,3 @@
-// @ts-nocheck
 // time limit: 400 s
 // only in test:all: it runs all examples of a page
 // Runs the examples of "Run several processes" with the tools that they are for.
@@ -96,7 +95,8 @@ class Project {
 
   /** Sends a job, and resolves once a worker has done it. */
   async assertWorks(): Promise<void> {
-    await (await this.client()).queue('emails').request({ to: 'the test' }, { timeoutMs: LIMIT_MS });
+    const queue = (await this.client()).queue('emails');
+    await queue.result(await queue.send({ to: 'the test' }), { signal: AbortSignal.timeout(LIMIT_MS) });
   }
 
   async end(): Promise<void> {
@@ -204,8 +204,7 @@ async function assertReloads(project: Project, send: () => Promise<boolean>): Pr
     'the new handler gets a job',
     async () => (await send()) && project.output.includes('a letter to'),
   );
-  const queue = (await project.client()).queue('emails');
-  for (let n = 0; n < 10; n++) await queue.request({ to: 'the test' });
+  for (let n = 0; n < 10; n++) await project.assertWorks();
   await project.printed('a letter to the test', 10);
   assert.not.match(project.output, 'a mail to the test');
 }

@@ -25,12 +25,10 @@ const { Cluster, openQueue } = require('tidemark');
 
 test('a program that uses the package itself can be tested', async () => {
   const tasks = await openQueue('tasks', { durability: 'memory', attempts: 1 });
-  const worker = tasks.process(() => { throw new Error('no'); });
-  const failed = new Promise((resolve) => worker.once('failed', resolve));
-  await tasks.send('a');
-  await failed;
-  const [{ reason }] = await tasks.deadLetters.list();
-  expect(reason).toBe('Error: no');
+  tasks.process(() => { throw new Error('no'); }).on('failed', () => {});
+  const id = await tasks.send('a');
+  await expect(tasks.result(id)).rejects.toMatchObject({ code: 'JOB_FAILED' });
+  expect((await tasks.get(id)).errors).toMatchObject([{ name: 'Error', message: 'no' }]);
   await tasks.close();
 
   const cluster = await Cluster.start({ durability: 'memory' });

@@ -5,9 +5,20 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'n
 import { join, sep } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
+import { runProgram } from '../interop/programs.ts';
 
 const LIMIT_MS = 30_000;
 const FENCE = '```';
+const COMPILER_OPTIONS = {
+  target: 'es2023',
+  module: 'nodenext',
+  types: ['node'],
+  strict: true,
+  skipLibCheck: true,
+  // NestJS projects have these two.
+  experimentalDecorators: true,
+  emitDecoratorMetadata: true,
+};
 
 /** Inside the package, so that the programs can import it by its name. */
 const dist = fileURLToPath(new URL('../../', import.meta.url));
@@ -33,16 +44,36 @@ interface Example {
   readonly output: string | undefined;
 }
 
-export function examplesOf(page: string, language: 'js' | 'sh' = 'js'): Example[] {
+export function examplesOf(page: string, language: 'js' | 'ts' | 'sh' = 'js'): Example[] {
   const blocks = page.matchAll(
     new RegExp(`^${FENCE}${language}\\n(.*?)^${FENCE}\\n(?:\\n${FENCE}text\\n(.*?)^${FENCE}\\n)?`, 'gms'),
   );
   return Array.from(blocks, ([, program, output]) => ({ program, output }));
 }
 
+/** Returns a new directory in which programs can import the package and its development dependencies. */
+export function exampleDirectory(): string {
+  return mkdtempSync(join(dist, 'example-'));
+}
+
+/** Type-checks a TypeScript program against the published types, and resolves to it as JavaScript. */
+export async function compileExample(program: string): Promise<string> {
+  const directory = exampleDirectory();
+  try {
+    writeFileSync(join(directory, 'example.mts'), program);
+    writeFileSync(join(directory, 'tsconfig.json'), JSON.stringify({ compilerOptions: COMPILER_OPTIONS }));
+    const tsc = join(dist, '../node_modules/typescript/bin/tsc');
+    const { code, output } = await runProgram(process.execPath, [tsc], LIMIT_MS, directory);
+    if (code !== 0) throw new Error(`the example does not compile: ${output}`);
+    return readFileSync(join(directory, 'example.mjs'), 'utf8');
+  } finally {
+    rmSync(directory, { recursive: true, force: true });
+  }
+}
+
 /** Resolves to the output of the program. Rejects if it fails, writes to stderr or does not end. */
 export async function runExample(program: string): Promise<string> {
-  const directory = mkdtempSync(join(dist, 'example-'));
+  const directory = exampleDirectory();
   try {
     writeFileSync(join(directory, 'example.mjs'), program);
     const options = { cwd: directory, timeout: LIMIT_MS, killSignal: 'SIGKILL' } as const;
