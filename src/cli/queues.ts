@@ -288,14 +288,13 @@ function changeCommand(context: CommandContext, action: keyof typeof ACTIONS): C
   return addFilter(queueCommand(action, description).argument('[id...]'), states)
     .option('--all', action === 'retry' ? 'all failed jobs' : 'all such jobs')
     .action(async (name: string, ids: string[], options: Options) => {
-      const filter = filterOf(options);
-      const hasFilter = Object.values(filter).some((value) => value !== undefined);
-      if ([ids.length > 0, hasFilter, options.all].filter(Boolean).length !== 1)
+      const given = Object.entries(filterOf(options)).filter(([, value]) => value !== undefined);
+      if ([ids.length > 0, given.length > 0, options.all].filter(Boolean).length !== 1)
         throw new CommandError(
           `Specify the jobs to ${action} in exactly one way: by ids, by a filter (--state, --job-key, --name), or with --all.`,
         );
       const changed = await withQueue(options, name, async (queue) => {
-        if (ids.length === 0) return queue[action](filter);
+        if (ids.length === 0) return queue[action](Object.fromEntries(given));
         const change = async (id: string): Promise<boolean> => {
           const isChanged = await queue[action](id);
           // For the API a missing job is already removed, but here it is more likely a typo.

@@ -369,6 +369,10 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     if (!isPlainObject(jobs))
       throw argumentError(`${action} takes the id of a job, or a filter such as { state: 'failed' }`, jobs);
     const filter = checkFilter('a filter', jobs);
+    // A missing variable would otherwise widen the filter, and remove({ key }) would delete all jobs.
+    for (const [field, value] of Object.entries(jobs))
+      if (value === undefined)
+        throw argumentError(`To ${action} jobs with any ${field}, leave ${field} out of the filter`, value);
     const { state = action === 'retry' ? 'failed' : undefined } = filter;
     return this.#open().changeAll(action, { ...filter, state });
   }
