@@ -16,4 +16,19 @@ test('a filter with an undefined field is rejected, and changes no job', async (
   assert.is(await queue.remove({}), 2);
 });
 
+const error = new Error('not stored');
+for (const [index, { what, returned, states }] of [
+  { what: 'one element per job', returned: [error, 'stored'], states: ['failed', 'completed'] },
+  { what: 'too few elements, with an Error', returned: [error], states: ['failed', 'failed'] },
+  { what: 'an Error', returned: error, states: ['failed', 'failed'] },
+  { what: 'too few elements, without an Error', returned: ['a row'], states: ['completed', 'completed'] },
+].entries())
+  test(`if a batch handler returns ${what}, its jobs are ${states.join(' and ')}`, async () => {
+    const queue = cluster.queue(`batch-${index}`, { attempts: 1 });
+    const ids = await queue.sendBatch([{ value: 1 }, { value: 2 }]);
+    queue.processBatch(() => returned).on('failed', () => undefined);
+    await queue.idle();
+    assert.equal(await Promise.all(ids.map(async (id) => (await queue.get(id))?.state)), states);
+  });
+
 test.run();

@@ -222,8 +222,10 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     if (this.#settings.size === undefined) this.#complete(runs[0], returned);
     else {
       const results = Array.isArray(returned) && returned.length === runs.length ? returned : undefined;
+      // An Error that cannot be matched to its job fails all of them, so that no undone job completes.
+      const unmatched = results === undefined ? [returned].flat().find(isError) : undefined;
       for (let index = 0; index < runs.length; index++) {
-        const result = results?.[index];
+        const result = results === undefined ? unmatched : results[index];
         if (result !== undefined && isError(result)) this.#fail(runs[index], result);
         else this.#complete(runs[index], result);
       }
