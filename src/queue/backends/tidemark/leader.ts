@@ -120,7 +120,8 @@ export class Leader implements SessionListener {
   /** Whether an error may go away without anyone's help. */
   mayPass(error: unknown): boolean {
     const isRetriable = error instanceof TidemarkError && error.retriable && error.code !== 'CORRUPT_MESSAGE';
-    return isRetriable && this.partition?.failure === undefined;
+    // If the partition has failed since another error, the next attempt reports that failure.
+    return isRetriable && error.code !== this.partition?.failure;
   }
 
   /** Waits before the next attempt, but only until the metadata changes. */
