@@ -161,7 +161,7 @@ export function schemaOutput<Value>(result: SchemaResult<Value>): Value {
     return names.length === 0 ? message : `${names.join('.')}: ${message}`;
   };
   const shown = result.issues.slice(0, MAX_SHOWN_ISSUES).map(describe).join('; ');
-  const message = `The value does not match the queue's schema, so the job was not sent. ${shown}`;
+  const message = `The value does not match the queue's schema, so the job was not sent. ${shown.replace(/\.?$/, '.')}`;
   throw new TidemarkError('INVALID_RECORD', message, { cause: result.issues });
 }
 

@@ -112,10 +112,10 @@ function outcome(id: string, type: EventType, content: unknown, errors: readonly
     if (content !== undefined || errors.at(-1)?.code !== 'CORRUPT_MESSAGE') return content;
     throw new TidemarkError('CORRUPT_MESSAGE', `The stored result of the job ${show(id)} is damaged.`);
   }
-  if (type === 'failed')
-    throw new TidemarkError('JOB_FAILED', `The job ${show(id)} has failed: ${error?.message}`, {
-      cause: error,
-    });
+  if (type === 'failed') {
+    const reason = String(error?.message).replace(/\.?$/, '.');
+    throw new TidemarkError('JOB_FAILED', `The job ${show(id)} has failed: ${reason}`, { cause: error });
+  }
   if (error?.code === 'JOB_EXPIRED')
     throw new TidemarkError('JOB_CANCELLED', `The job ${show(id)} has expired. ${error.message}`, {
       cause: error,
