@@ -290,8 +290,11 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     requireOptions('result options', options, ['signal'], {
       timeoutMs: 'Use signal: AbortSignal.timeout(ms).',
     });
+    const { signal } = options;
+    if (signal !== undefined && typeof signal?.throwIfAborted !== 'function')
+      throw argumentError('signal must be an AbortSignal, such as AbortSignal.timeout(5000)', signal);
     this.#open();
-    return (await this.#results.wait(requireId(id), options.signal)) as Result;
+    return (await this.#results.wait(requireId(id), signal)) as Result;
   }
 
   /** Lists jobs, the oldest first. A page is shorter than `limit` only if it is the last. */
