@@ -2,7 +2,7 @@ import { Backlog } from '../../../engine/client/backlog.ts';
 import { requireTopicName } from '../../../engine/client/common-errors.ts';
 import type { Session } from '../../../engine/client/session.ts';
 import { isQueue, QUEUE_FORMAT, type TopicConfigInput } from '../../../engine/common/config.ts';
-import { TidemarkError } from '../../../engine/common/errors.ts';
+import { argumentError, TidemarkError } from '../../../engine/common/errors.ts';
 import { DEFAULT_ADMIN_TIMEOUT_MS, MAX_QUEUE_REQUEST_BYTES } from '../../../engine/common/limits.ts';
 import { checkNewTopicName } from '../../../engine/core/metadata/topic-name.ts';
 import type { JobWriter } from '../../../transactions/client/transaction.ts';
@@ -155,6 +155,7 @@ export class TidemarkBackend implements QueueBackend {
   async list(filter: JobFilter, cursor: string | undefined, limit: number): Promise<StoredJob[]> {
     const listed: StoredJob[] = [];
     let after: number | undefined = Number(cursor ?? 0);
+    if (!Number.isSafeInteger(after)) throw argumentError('The cursor is not that of a job', cursor);
     while (after !== undefined && listed.length < limit) {
       const page: [Queries['list'][1], Decoder] = await this.#query('list', {
         filter,
