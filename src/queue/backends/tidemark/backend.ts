@@ -332,11 +332,19 @@ export class TidemarkBackend implements QueueBackend {
     if (topic !== undefined && topic.topicId === this.#openedId) return undefined;
     if (topic === undefined && !mayCreate)
       return this.#session.metadata.find(this.#topic).then((found) => found && this.#ready());
+    if (this.#opening === undefined) return this.#openOnce();
+    // The attempt under way is older than this call, so the cause of its refusal may be gone.
+    return this.#opening.catch((error) =>
+      this.#leader.mayPass(error) ? Promise.reject(error) : this.#openOnce(),
+    );
+  };
+
+  #openOnce(): Promise<void> {
     this.#opening ??= this.#open().finally(() => {
       this.#opening = undefined;
     });
     return this.#opening;
-  };
+  }
 
   async #open(): Promise<void> {
     const { topicId, config, partitions } = await this.#findOrCreate();
