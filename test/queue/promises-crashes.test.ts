@@ -1,0 +1,69 @@
+// What a queue promises while its processes are killed.
+// time limit: 120 s
+// only in test:all: it starts many processes
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { MAX_JOB_STALLS } from '../../src/engine/common/limits.ts';
+import { withSharing } from '../cluster/processes/process-fixtures.ts';
+import { until } from '../threads/fixtures.ts';
+import { countsOf, eventsOf, fieldsOf, HOUR, named } from './api-fixtures.ts';
+
+test('every job that was acknowledged runs at least once, although its host is killed under load', () =>
+  withSharing(async ({ start, open }) => {
+    const host = await start();
+    const queue = (await open()).queue<number>('q', { attempts: 1, keep: { completed: null } });
+    await host.run(`client.queue('q', { leaseMs: ${HOUR} }).process(
+      ({ value }) => value === 100 ? process.kill(process.pid, 'SIGKILL') : value, { concurrency: 8 })`);
+    const ids: string[] = [];
+    for (let value = 0; value < 300; value++) ids.push(await queue.send(value));
+    queue.process(({ value }) => value, { concurrency: 8 });
+    assert.equal(await Promise.all(ids.map((id) => queue.result(id))), [...ids.keys()]);
+    assert.equal(await countsOf(queue), { completed: 300 });
+    assert.equal(await fieldsOf(queue, ids[100], 'attempts', 'stalls'), [1, 1]);
+  }));
+
+test('a job that keeps killing its process stalls, then runs alone, and then fails with that reason', () =>
+  withSharing(async ({ start, open }) => {
+    const queue = (await open()).queue<string>('q', { attempts: 1 });
+    const events = eventsOf(queue);
+    await queue.sendBatch(named('poison', 'innocent'));
+    for (let stalls = 1; stalls <= MAX_JOB_STALLS; stalls++) {
+      const peer = await start({ host: false });
+      void peer.run(`client.queue('q').process(async ({ value }) => {
+        await new Promise((resolve) => setTimeout(resolve, value === 'poison' ? 20 : 200));
+        if (value === 'poison') process.kill(process.pid, 'SIGKILL');
+      }, { concurrency: 2 })`);
+      await until(`stall ${stalls} is counted`, async () => (await queue.get('poison'))?.stalls === stalls);
+    }
+    queue.process(() => undefined);
+    await queue.result('innocent');
+    const fields = ['state', 'attempts', 'stalls', 'errors'];
+    assert.equal(await fieldsOf(queue, 'poison', ...fields), ['failed', 0, MAX_JOB_STALLS, ['JOB_STALLED']]);
+    assert.equal(await fieldsOf(queue, 'innocent', ...fields), ['completed', 1, 2, []]);
+    assert.is(events.filter((event) => event === 'stalled poison').length, MAX_JOB_STALLS - 1);
+  }));
+
+test('a schedule fires once per tick for all processes, also after the one that set it is killed', () =>
+  withSharing(async ({ start, open }) => {
+    const host = await start();
+    const clients = [await open(), await open()];
+    const ticks: string[] = [];
+    const queues = clients.map((client) => client.queue<string>('q'));
+    for (const queue of queues) queue.process(({ id }) => void ticks.push(id));
+    await host.run(`await client.queue('q').schedule('tick', { everyMs: 100 }, 'tock')`);
+    await until('it has fired', () => ticks.length >= 3);
+    await host.kill();
+    await until('another process hosts', () => clients.some(({ isHost }) => isHost));
+    const before = ticks.length;
+    await until('it fires again', () => ticks.length >= before + 4);
+    assert.equal(
+      (await queues[1].schedules()).map(({ name, everyMs, value }) => [name, everyMs, value]),
+      [['tick', 100, 'tock']],
+    );
+    assert.is(await queues[0].unschedule('tick'), true);
+    await queues[0].idle();
+    assert.is(new Set(ticks).size, ticks.length);
+    assert.equal(await countsOf(queues[0]), { completed: ticks.length });
+  }));
+
+test.run();

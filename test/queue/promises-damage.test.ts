@@ -1,0 +1,121 @@
+// A flipped bit in a queue's log costs at most the job that it hits.
+// time limit: 120 s
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { Cluster, type Queue } from '../../src/index.ts';
+import { assertRejected } from '../engine/client/error-assertions.ts';
+import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { allInSync, assertReplicated, partitionOf } from '../threads/fixtures.ts';
+import { isQuick, oneIfQuick } from '../tools/quick.ts';
+import { countsOf, fieldsOf } from './api-fixtures.ts';
+
+const JOBS = 32;
+/** The bytes that get a flipped bit. Each occurs once in the log of the queue with that name. */
+const TARGETS = { value: 'value 07', result: 'result 03', head: 'id 09' };
+const label = (what: string, index: number): string => `${what} ${String(index).padStart(2, '0')}`;
+
+/** Sends jobs in one batch, and completes those of the queue 'result'. Later batches follow in the log. */
+async function fill(queue: Queue<string>): Promise<void> {
+  const jobs = Array.from({ length: JOBS }, (_, n) => ({ id: label('id', n), value: label('value', n) }));
+  await queue.sendBatch(jobs);
+  if (queue.name === 'result') await workOff(queue);
+  await queue.send(label('value', JOBS), { id: label('id', JOBS) });
+  await queue.close();
+}
+
+/** Resolves to the values that the handler has got. */
+async function workOff(queue: Queue<string>): Promise<string[]> {
+  const values: string[] = [];
+  const worker = queue.process(
+    ({ value }) => {
+      values.push(value);
+      return value.replace('value', 'result');
+    },
+    { concurrency: 8 },
+  );
+  await queue.idle();
+  await worker.close();
+  return values;
+}
+
+function flip(dataDir: string, broker: number, topic: string, target: string): void {
+  const directory = join(dataDir, `broker-${broker}`, `${topic}-0`);
+  const path = join(directory, readdirSync(directory).find((name) => name.endsWith('.log')) as string);
+  const bytes = readFileSync(path);
+  const at = bytes.indexOf(target);
+  assert.ok(at > 0, `${path} does not contain ${target}`);
+  bytes[at + 1] ^= 0x10;
+  writeFileSync(path, bytes, { flag: 'r+' });
+}
+
+/** Fills a queue for each target, stops the brokers, flips a bit on each queue's leader, and starts them again. */
+function withDamage(
+  brokers: number,
+  stop: string,
+  check: (cluster: Cluster) => Promise<void>,
+): Promise<void> {
+  return withDirectory(async (dataDir) => {
+    const options = { brokers, dataDir };
+    let cluster = await Cluster.start(options);
+    try {
+      await Promise.all(Object.keys(TARGETS).map((name) => fill(cluster.queue(name))));
+      const leaders = Object.keys(TARGETS).map((name) => partitionOf(cluster, 0, name).leader);
+      const ids = cluster.status().brokers.map(({ id }) => id);
+      if (stop === 'a clean close') await cluster.close();
+      else if (stop === 'a kill') await Promise.all(ids.map((id) => cluster.faults.kill(id)));
+      for (const [index, [name, target]] of Object.entries(TARGETS).entries())
+        flip(dataDir, leaders[index], name, target);
+      if (stop === 'a clean close') cluster = await Cluster.start(options);
+      else if (stop === 'a kill') await Promise.all(ids.map((id) => cluster.startBroker(id)));
+      await check(cluster);
+    } finally {
+      await cluster.close();
+    }
+  });
+}
+
+const allValues = Array.from({ length: JOBS + 1 }, (_, n) => label('value', n));
+
+for (const stop of oneIfQuick(['a clean close', 'a kill']))
+  test(`after ${stop}, a damaged value, head or result costs its own job, and its neighbours run`, () =>
+    withDamage(1, stop, async (cluster) => {
+      for (const [name, victim] of Object.entries({ value: 7, head: 9 })) {
+        const queue = cluster.queue<string>(name);
+        assert.equal(
+          await workOff(queue),
+          allValues.filter((_, n) => n !== victim),
+        );
+        assert.equal(await countsOf(queue), { completed: JOBS, failed: 1 });
+        const [{ id, value, errors }] = await queue.list({ state: 'failed' });
+        assert.equal([value, errors.map(({ code }) => code)], [undefined, ['CORRUPT_MESSAGE']]);
+        // The id is in the head.
+        assert.match(id, name === 'value' ? 'id 07' : /^damaged-/);
+      }
+      const queue = cluster.queue<string>('result');
+      assert.equal(await workOff(queue), [label('value', JOBS)]);
+      await assertRejected(queue.result('id 03'), 'CORRUPT_MESSAGE');
+      assert.equal(await fieldsOf(queue, 'id 03', 'value', 'errors'), ['value 03', ['CORRUPT_MESSAGE']]);
+      assert.equal(
+        (await queue.list()).map(({ result }) => result),
+        allValues.map((_, n) => (n === 3 ? undefined : label('result', n))),
+      );
+    }));
+
+for (const stop of isQuick ? [] : ['a clean close', 'a kill'])
+  test(`after ${stop}, damage to one of three replicas costs no job`, () =>
+    withDamage(3, stop, async (cluster) => {
+      for (const name of Object.keys(TARGETS)) {
+        const queue = cluster.queue<string>(name);
+        assert.equal(await workOff(queue), name === 'result' ? allValues.slice(-1) : allValues);
+        assert.equal(
+          (await queue.list()).map(({ result }) => result),
+          allValues.map((_, n) => label('result', n)),
+        );
+        await allInSync(cluster, name);
+        await assertReplicated(cluster, partitionOf(cluster, 0, name).hwm, name);
+      }
+    }));
+
+test.run();
