@@ -1,14 +1,18 @@
-// Our client does the same in the process of its cluster, in one that shares its directory, and over TCP.
+// Our client does the same in the process of its cluster, in one that shares its directory, and over TCP. Its
+// queues do so in a worker thread too.
 // `npm run interop -- everywhere` asks the same of Apache Kafka.
 // time limit: 180 s
 // only in test:all: it tries each call of the client in three places
+import { once } from 'node:events';
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
+import { Worker } from 'node:worker_threads';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { makeTemporaryDirectory } from '../../src/engine/data-directory/data-directory.ts';
 import { Cluster, connect } from '../../src/index.ts';
 import { connectAsToKafka } from '../threads/kafka-client.ts';
+import { queues } from './checks/queues.ts';
 import { checksOf, documentedResult, type Findings, type Place, tryAll } from './suite.ts';
 import type { AnyClient } from './trial.ts';
 
@@ -22,11 +26,18 @@ process.once('exit', () => rmSync(root, { recursive: true, force: true }));
 const host = await Cluster.start({ brokers: 3, dataDir: join(root, 'data') });
 const connected = await connect({ dataDir: join(root, 'data') });
 
-function testIn(where: string, tried: AnyClient, names: readonly string[], place: Place): void {
+async function tryInThread(names: readonly string[]): Promise<Findings> {
+  const workerData = { handle: cluster.handle, names, sideBySide: SIDE_BY_SIDE };
+  const thread = new Worker(new URL('./checks-worker.js', import.meta.url), { workerData });
+  const [[findings]] = await Promise.all([once(thread, 'message'), once(thread, 'exit')]);
+  return findings;
+}
+
+function testIn(where: string, tried: AnyClient | 'a thread', names: readonly string[], place: Place): void {
   let findings: Findings | undefined;
   for (const name of names) {
     test(`${where}: ${name}`, async () => {
-      findings ??= await tryAll(tried, names, SIDE_BY_SIDE);
+      findings ??= await (tried === 'a thread' ? tryInThread(names) : tryAll(tried, names, SIDE_BY_SIDE));
       const finding = findings.get(name);
       if (finding?.error !== undefined) throw finding.error;
       assert.is(finding?.result, documentedResult(name, place));
@@ -36,6 +47,7 @@ function testIn(where: string, tried: AnyClient, names: readonly string[], place
 
 testIn('in the process', cluster, checksOf([]), 'in the process');
 testIn('in a connected process', connected, checksOf([]), 'in the process');
+testIn('in a worker thread', 'a thread', Object.keys(queues), 'in the process');
 testIn('over TCP', client, checksOf([]), 'over TCP');
 testIn('as to Apache Kafka', asToKafka, ['job queues', 'rebalance()'], 'Apache Kafka');
 

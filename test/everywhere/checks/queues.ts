@@ -1,292 +1,289 @@
-// @ts-nocheck
 import * as assert from 'uvu/assert';
-import { json, type TidemarkError, UnrecoverableError } from '../../../src/index.ts';
+import { json, type Queue, type QueueOptions, UnrecoverableError } from '../../../src/index.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
+import {
+  countsOf,
+  eventsOf,
+  fieldsOf,
+  HeldJobs,
+  HOUR,
+  NO_BACKOFF,
+  named,
+  numbers,
+  quiesce,
+  untilState,
+} from '../../queue/api-fixtures.ts';
 import { sleep, until } from '../../threads/fixtures.ts';
-import { attempt, type Checks } from '../trial.ts';
+import type { Check, Checks, Trial } from '../trial.ts';
 
-const QUICK = { backoff: { baseMs: 1, maxMs: 5 } };
-const LEASE_MS = 3_000;
+/** Gives a check a new queue, and another object of it that shares only the client. Closes both afterwards. */
+function withQueue<Value = string>(
+  options: QueueOptions<Value>,
+  check: (queue: Queue<Value>, other: Queue<Value>, trial: Trial) => Promise<void>,
+): Check {
+  return async (trial) => {
+    const name = trial.name();
+    const both = [trial.client.queue<Value>(name, options), trial.client.queue<Value>(name)];
+    try {
+      await both[0].ready();
+      await check(both[0], both[1], trial);
+    } finally {
+      await Promise.all(both.map((queue) => queue.close({ timeoutMs: 0 })));
+    }
+  };
+}
+
+const ignore = (): void => undefined;
 
 /** These checks do not run against Apache Kafka, which has no queues. */
 export const queues: Checks = {
-  async 'each job is processed once, some at a time'({ client, name }) {
-    const queue = client.queue<number>(name());
-    const ids = await queue.sendBatch(Array.from({ length: 200 }, (_, value) => ({ value })));
-    assert.is(new Set(ids).size, 200);
-    const done: number[] = [];
-    let running = 0;
-    let most = 0;
-    const handler = async ({ value }: { value: number }): Promise<void> => {
-      most = Math.max(most, ++running);
-      await sleep(1);
-      running--;
-      done.push(value);
-    };
-    const workers = [1, 2].map(() => queue.process(handler, { concurrency: 5 }));
-    let completed = 0;
-    for (const worker of workers) worker.on('completed', () => completed++);
-    await queue.send(200);
-    await until('all are done', () => done.length >= 201);
-    await queue.close();
-    assert.equal(
-      done.sort((one, other) => one - other),
-      Array.from({ length: 201 }, (_, n) => n),
-    );
-    assert.ok(most > 1 && most <= 10, `${most} jobs ran at the same time`);
-    assert.is(completed, 201);
-  },
+  'each job is processed once, by workers that keep to their concurrency': withQueue<number>(
+    {},
+    async (queue, other) => {
+      const ids = await queue.sendBatch(numbers(200));
+      const running = new Set<number>();
+      let mostRunning = 0;
+      let calls = 0;
+      const handler = async ({ value }: { value: number }): Promise<number> => {
+        calls++;
+        mostRunning = Math.max(mostRunning, running.add(value).size);
+        await sleep(1);
+        running.delete(value);
+        return value;
+      };
+      for (const each of [queue, other]) each.process(handler, { concurrency: 5 });
+      assert.equal(await Promise.all(ids.map((id) => queue.result(id))), [...ids.keys()]);
+      assert.is(calls, 200);
+      assert.ok(mostRunning >= 5 && mostRunning <= 10, `${mostRunning} jobs ran at the same time`);
+    },
+  ),
 
-  async 'a job that fails is tried again, and becomes a dead letter after the last attempt'({
-    client,
-    name,
-  }) {
-    const queue = client.queue<string>(name(), { ...QUICK, attempts: 3 });
-    const failures: [number, boolean][] = [];
-    const worker = queue.process(({ value }) => {
-      throw value === 'never' ? new UnrecoverableError('no good') : new Error('no such address');
+  'a job has its options, progress, errors, result and times': withQueue(NO_BACKOFF, async (queue, other) => {
+    const payloads: unknown[] = [];
+    queue.on('progress', ({ progress }) => payloads.push(progress));
+    queue.on('retrying', ({ error }) => payloads.push(error.message));
+    queue.on('completed', ({ result }) => payloads.push(result));
+    other.on('failed', ignore).process(async (job) => {
+      await job.progress({ attempt: job.attempt });
+      if (job.attempt === 1) throw new RangeError('not yet');
+      return { receipt: job.value };
     });
-    worker.on('failed', ({ attempt: n, isLast }) => failures.push([n, isLast]));
-    const id = await queue.send('ada', { key: 'a' });
-    await until('it is dead', async () => (await queue.deadLetters.list()).length === 1);
-    assert.equal(failures, [
-      [1, false],
-      [2, false],
-      [3, true],
-    ]);
-    const [{ timestamp, ...letter }] = await queue.deadLetters.list();
-    assert.equal(letter, {
-      id,
-      value: 'ada',
-      key: 'a',
-      attempts: 3,
-      reason: 'Error: no such address',
-      priority: 0,
+    const options = { id: 'order:7', name: 'checkout', key: 'ada', priority: -3 };
+    assert.is(await queue.send('ä', { ...options, attempts: 2 }), 'order:7');
+    assert.equal(await queue.result('order:7'), { receipt: 'ä' });
+    assert.equal(payloads, [{ attempt: 1 }, 'not yet', { attempt: 2 }, { receipt: 'ä' }]);
+    const [{ times, errors, cursor: _, ...job }] = await other.list();
+    assert.equal(job, {
+      ...options,
+      ...{ state: 'completed', value: 'ä', attempts: 2, maxAttempts: 2, stalls: 0 },
+      ...{ progress: { attempt: 2 }, result: { receipt: 'ä' } },
     });
-    assert.ok(Math.abs(timestamp - Date.now()) < 60_000);
-    await queue.send('never');
-    await until('that is dead too', async () => (await queue.deadLetters.list()).length === 2);
-    assert.equal((await queue.deadLetters.list())[1].reason, 'no good');
-    await queue.close();
-  },
+    assert.match(errors[0].stack ?? '', /^RangeError: not yet\n +at /);
+    for (const time of [times.sent, errors[0].time, times.started, times.finished])
+      assert.ok(Math.abs((time ?? 0) - Date.now()) < 60_000, `the job has the time ${time}`);
+  }),
 
-  async 'dead letters are sent again or dropped'({ client, name }) {
-    const queue = client.queue<string | null>(name(), { attempts: 1 });
-    const ids = await queue.sendBatch([{ value: 'a' }, { value: null }, { value: 'c', key: 'k' }]);
-    const failing = queue.process(({ value }) => Promise.reject(value));
-    failing.on('failed', () => undefined);
-    await until('all are dead', async () => (await queue.deadLetters.list()).length === 3);
-    await failing.close();
-    assert.is(await queue.deadLetters.drop([ids[0]]), 1);
-    assert.is(await queue.deadLetters.drop([ids[0]]), 0);
-    assert.is(await queue.deadLetters.resend(), 2);
-    assert.equal(await queue.deadLetters.list(), []);
-    const jobs = await queue.receive({ max: 2, waitMs: 10_000 });
-    if (jobs.length < 2) jobs.push(...(await queue.receive({ waitMs: 10_000 })));
+  'failed jobs are listed, retried and removed': withQueue(
+    { attempts: 2, ...NO_BACKOFF },
+    async (queue, other) => {
+      const events = eventsOf(other);
+      await other.pause();
+      await queue.sendBatch(named('a', 'b', 'c'));
+      await other.resume();
+      const failing = queue.process(({ id }) => Promise.reject(id === 'a' ? id : new UnrecoverableError(id)));
+      const willRetry: boolean[] = [];
+      failing.on('failed', (event) => willRetry.push(event.willRetry));
+      await assertRejected(other.result('a'), 'JOB_FAILED');
+      await failing.close();
+      assert.equal(willRetry, [true, false, false, false]);
+      const page = await other.list({ state: 'failed', limit: 2 });
+      const rest = await other.list({ state: 'failed', after: page[1] });
+      assert.equal(
+        [page, rest].map((jobs) => jobs.map(({ id }) => id)),
+        [['b', 'c'], ['a']],
+      );
+      assert.equal([await other.remove('b'), await other.retry('c'), await other.retry({})], [true, true, 1]);
+      queue.process(({ attempt }) => attempt);
+      assert.is(await other.result('a'), 1);
+      assert.equal(events, [
+        'retrying a',
+        'failed b',
+        'failed c',
+        'failed a',
+        'removed b',
+        'completed c',
+        'completed a',
+      ]);
+    },
+  ),
+
+  'cancel() and a timeout abort the signal of a running job': withQueue(
+    { attempts: 1 },
+    async (queue, other) => {
+      const held = new HeldJobs();
+      queue.on('failed', ignore).process(held.handler, { concurrency: 3 });
+      await queue.sendBatch([
+        ...named('cancelled', 'neighbour'),
+        { id: 'slow', value: 'slow', timeoutMs: 10 },
+      ]);
+      await held.started(3);
+      assert.is(await other.cancel('cancelled'), true);
+      await assertRejected(other.result('cancelled'), 'JOB_CANCELLED');
+      await assertRejected(other.result('slow'), 'JOB_FAILED');
+      await until('the signal has aborted', () => held.jobs[0].signal.aborted);
+      assert.equal(
+        held.jobs.map(({ signal }) => signal.reason?.code),
+        ['JOB_CANCELLED', undefined, 'JOB_TIMED_OUT'],
+      );
+      held.release();
+      await other.result('neighbour');
+      await assertRejected(other.cancel('neighbour'), 'INVALID_JOB_STATE');
+      await assertRejected(other.cancel('unknown'), 'JOB_NOT_FOUND');
+    },
+  ),
+
+  'jobs are delayed, postponed, promoted and rescheduled': withQueue({}, async (queue, other) => {
+    await queue.sendBatch(named('a', 'b', 'c').map((job) => ({ ...job, delayMs: HOUR })));
+    assert.is(await other.promote('a'), true);
+    await other.reschedule('b', { delayMs: 0, priority: 1 });
+    const order: string[] = [];
+    queue.process((job) => (order.push(job.id) === 2 ? job.postpone(HOUR) : undefined));
+    await other.idle();
+    assert.equal(await fieldsOf(other, 'a', 'state', 'attempts'), ['delayed', 0]);
+    assert.is(await other.promote({ state: 'delayed' }), 2);
+    await other.idle();
+    assert.equal(order, ['b', 'a', 'c', 'a']);
+  }),
+
+  'a taken id adds no job, or replaces it, and calls keep their order': withQueue(
+    {},
+    async (queue, other) => {
+      await Promise.all([
+        queue.send('first', { id: 'a' }),
+        queue.send('ignored', { id: 'a' }),
+        queue.send('first', { id: 'b', name: 'n' }),
+        queue.send('replaces', { id: 'b', name: 'n', ifExists: 'replace' }),
+        queue.send('removed', { key: 'k' }),
+        queue.remove({ key: 'k' }),
+      ]);
+      const valuesOf = async (filter: object) => (await other.list(filter)).map(({ value }) => value);
+      assert.equal(
+        [await valuesOf({}), await valuesOf({ name: 'n' })],
+        [['first', 'replaces'], ['replaces']],
+      );
+    },
+  ),
+
+  'settings and the pause hold for every worker': withQueue({ orderBy: 'key' }, async (queue, other) => {
+    await other.configure({ limit: { running: 2 }, keep: { completed: { count: 1, ageMs: null } } });
+    const { orderBy, limit, keep } = await queue.settings();
     assert.equal(
-      jobs.map(({ value, key, attempt: n }) => [value, key, n]),
-      [
-        [null, null, 1],
-        ['c', 'k', 1],
-      ],
+      [orderBy, limit, keep.completed],
+      ['key', { running: 2, rate: null, perKey: null }, { count: 1, ageMs: null }],
     );
-    await Promise.all(jobs.map((job) => job.ack()));
-    await queue.close();
-  },
+    await other.pause();
+    const held = new HeldJobs();
+    queue.process(held.handler, { concurrency: 9 });
+    await queue.sendBatch(['a1', 'a2', 'b1', 'c1'].map((value) => ({ value, key: value[0] })));
+    await until('the worker has joined', async () => (await other.stats()).workers === 1);
+    await quiesce(other);
+    assert.equal([held.values, (await queue.stats()).isPaused], [[], true]);
+    await other.resume();
+    await held.started(2);
+    await quiesce(other);
+    assert.equal(held.values, ['a1', 'b1']);
+    held.release();
+    await other.idle();
+    assert.equal(await countsOf(other), { completed: 1 });
+  }),
 
-  async 'a worker keeps a job for as long as it takes'({ client, name }) {
-    const queue = client.queue<string>(name(), { leaseMs: LEASE_MS });
-    let begun = 0;
-    let rejection: TidemarkError | undefined;
-    const workers = [1, 2].map(() =>
-      queue.process(async () => {
-        begun++;
-        await sleep(1.7 * LEASE_MS);
-      }),
+  'a schedule sends jobs after its queue object has closed': withQueue({}, async (queue, other) => {
+    await queue.schedule('often', { everyMs: HOUR }, 'replaced');
+    await queue.schedule('often', { everyMs: 100 }, 'tick', { key: 'k', priority: 2 });
+    await queue.close();
+    await until('it has fired twice', async () => (await other.list({ key: 'k' })).length >= 2);
+    const [{ name, value, priority }] = await other.list({ key: 'k' });
+    assert.equal([name, value, priority], ['often', 'tick', 2]);
+    assert.equal(
+      (await other.schedules()).map((schedule) => [schedule.name, schedule.everyMs, schedule.value]),
+      [['often', 100, 'tick']],
     );
-    let isDone = false;
-    for (const worker of workers) {
-      worker.on('completed', () => {
-        isDone = true;
-      });
-      worker.on('warning', (warning) => {
-        rejection = warning;
-      });
-    }
-    await queue.send('long');
-    const endMs = performance.now() + 10_000 + 3 * LEASE_MS;
-    while (!isDone && rejection === undefined && performance.now() < endMs) await sleep(20);
-    await queue.close();
-    assert.equal([isDone, begun, rejection], [true, 1, undefined]);
-  },
+    assert.equal([await other.unschedule('often'), await other.unschedule('often')], [true, false]);
+    assert.equal(await other.schedules(), []);
+  }),
 
-  async 'received jobs are acknowledged, tried again, rejected or extended'({ client, name }) {
-    const queue = client.queue<string>(name());
-    await queue.sendBatch(['a', 'b', 'c'].map((value) => ({ value })));
-    const jobs = await queue.receive({ max: 3, waitMs: 10_000 });
-    while (jobs.length < 3) jobs.push(...(await queue.receive({ max: 3 - jobs.length, waitMs: 10_000 })));
-    const [a, b, c] = jobs;
-    await a.ack();
-    await assertRejected(a.ack(), 'INVALID_RECORD_STATE');
-    await b.extend(60_000);
-    await b.retry({ delayMs: 10 });
-    await c.reject('no good');
-    const [again] = await queue.receive({ waitMs: 10_000 });
-    assert.equal([again.value, again.attempt], ['b', 2]);
-    await again.ack();
-    const [letter] = await queue.deadLetters.list();
-    assert.equal([letter.value, letter.reason], ['c', 'no good']);
-    assert.equal(await queue.receive(), []);
-    await queue.close();
-  },
+  'processBatch() stores an outcome for each job': withQueue<number>(
+    { attempts: 1 },
+    async (queue, other) => {
+      await queue.sendBatch(numbers(5));
+      const sizes: number[] = [];
+      other.on('failed', ignore).processBatch(
+        (jobs) => {
+          sizes.push(jobs.length);
+          return jobs.map(({ value }) => (value === 1 ? new Error('on purpose') : 10 * value));
+        },
+        { size: 3 },
+      );
+      await queue.idle();
+      const outcomes = (await queue.list()).map(({ state, result }) => result ?? state);
+      assert.equal(
+        [sizes, outcomes],
+        [
+          [3, 2],
+          [0, 'failed', 20, 30, 40],
+        ],
+      );
+    },
+  ),
 
-  async 'a request resolves to the result of its handler'({ client, name }) {
-    const queue = client.queue<number>(name(), { ...QUICK, attempts: 1 });
-    queue
-      .process(({ value }) => {
-        if (value === 3) throw new Error('three is too much');
-        return 2 * value;
-      })
-      .on('failed', () => undefined);
-    assert.equal(await Promise.all([1, 2].map((value) => queue.request(value))), [2, 4]);
-    await assertRejected(queue.request(3), 'HANDLER_FAILED', /three is too much/);
-    await queue.close();
-  },
+  'a handler runs in a thread': withQueue<number>({}, async (queue, other) => {
+    other.process(new URL('data:text/javascript,export default ({ value }) => 2 * value'));
+    assert.is(await queue.result(await queue.send(21)), 42);
+  }),
 
-  async 'a job belongs to a transaction'({ client, name }) {
-    const topic = name();
-    const queue = client.queue<string>(topic);
-    await queue.ready();
+  'a job belongs to a transaction, with its options': withQueue({}, async (queue, other, { client }) => {
     const producer = client.producer({ value: json });
-    for (const value of ['aborted', 'committed'])
-      await producer
-        .transaction(async (tx) => {
-          await tx.send(topic, { value });
-          await tx.sendJob(queue, `${value} too`);
-          if (value === 'aborted') throw new Error('on purpose');
-        })
-        .catch(() => undefined);
-    const done: string[] = [];
-    queue.process(({ value }) => void done.push(value));
-    await queue.send('last');
-    await until('all are done', () => done.includes('last'));
-    assert.equal(done, ['committed', 'committed too', 'last']);
-    await queue.close();
-  },
-
-  async 'close() waits for the handlers, and others get the rest'({ client, name }) {
-    const topic = name();
-    const queue = client.queue<number>(topic);
-    let begun = 0;
-    let ended = 0;
-    const worker = queue.process(
-      async () => {
-        begun++;
-        await sleep(50);
-        ended++;
-      },
-      { concurrency: 2 },
+    for (const id of ['aborted', 'committed']) {
+      const ended = producer.transaction(async (tx) => {
+        await tx.sendJob(queue, id, { id, name: 'n', key: 'k', delayMs: HOUR, priority: 9, attempts: 2 });
+        await tx.send(queue.name, { value: `${id} record` });
+        if (id === 'aborted') throw id;
+      });
+      assert.is(await ended.catch((error) => error), id === 'aborted' ? id : undefined);
+    }
+    const fields = await fieldsOf(other, 'committed', 'state', 'name', 'key', 'priority', 'maxAttempts');
+    assert.equal(fields, ['delayed', 'n', 'k', 9, 2]);
+    assert.equal(
+      (await other.list()).map(({ value }) => value),
+      ['committed', 'committed record'],
     );
-    await queue.sendBatch(Array.from({ length: 10 }, (_, value) => ({ value })));
-    await until('some have begun', () => begun >= 2);
-    await worker.close();
-    assert.is(begun, ended);
-    const rest: number[] = [];
-    queue.process(({ attempt: n }) => void rest.push(n));
-    await until('the rest is done', () => rest.length === 10 - begun);
-    assert.equal(new Set(rest), new Set([1]));
-    await queue.close();
-  },
+  }),
 
-  async 'idle() waits until all jobs are done'({ client, name }) {
-    const queue = client.queue<number>(name());
-    await queue.idle();
-    await queue.sendBatch([1, 2, 3].map((value) => ({ value })));
-    let done = 0;
-    queue.process(async () => {
-      await sleep(20);
-      done++;
-    });
-    await queue.idle();
-    assert.is(done, 3);
-    await queue.close();
-  },
+  'close() waits for handlers, and after its timeout gives their jobs back': withQueue(
+    {},
+    async (queue, other) => {
+      const held = new HeldJobs();
+      const [patient, hasty] = [1, 2].map(() => queue.process(held.handler).on('warning', ignore));
+      hasty.pause();
+      await queue.sendBatch(named('a', 'b'));
+      await held.started(1);
+      hasty.resume();
+      await held.started(2);
+      const closed = patient.close();
+      await hasty.close({ timeoutMs: 0 });
+      assert.is(held.jobs[1].signal.reason?.code, 'CLOSED');
+      assert.equal(await fieldsOf(other, 'b', 'state', 'attempts'), ['waiting', 0]);
+      held.release();
+      await closed;
+      assert.equal(await countsOf(other), { waiting: 1, completed: 1 });
+      other.process(ignore);
+      await untilState(other, 'b', 'completed');
+    },
+  ),
 
   async 'a topic that others need is not a queue'({ client, topic }) {
     const queue = client.queue(await topic());
     await assertRejected(queue.send(1), 'INVALID_ARGUMENT');
     await queue.close();
   },
-
-  'jobs wait: delayMs': ({ client, name }) => attempt(() => client.queue(name()).send(1, { delayMs: 10 })),
-  'jobs pass others: priority': ({ client, name }) =>
-    attempt(() => client.queue(name()).send(1, { priority: 9 })),
-  'jobs have attempts, backoff and timeoutMs of their own': ({ client, name }) =>
-    attempt(() => client.queue(name()).send(1, { attempts: 1 })),
-  'repeated jobs are dropped: dedupeId': ({ client, name }) =>
-    attempt(() => client.queue(name()).send(1, { dedupeId: 'a' })),
-  'jobs of a transaction have options too: tx.sendJob()': ({ client, name }) =>
-    attempt(async () => {
-      const queue = client.queue<string>(name());
-      const send = client
-        .producer()
-        .transaction((tx) => tx.sendJob(queue, 'a', { delayMs: 3_600_000, priority: 9 }));
-      assert.is((await queue.find(await send)).state, 'delayed');
-    }),
-  "jobs of a key keep their order: orderBy: 'key'": ({ client, name }) =>
-    attempt(() => client.queue(name(), { orderBy: 'key' })),
-  'workers share a limit: rateLimit': ({ client, name }) =>
-    attempt(() =>
-      client
-        .queue(name())
-        .process(() => undefined, { rateLimit: { jobs: 1 } })
-        .close(),
-    ),
-  'schedule() and unschedule()': ({ client, name }) =>
-    attempt(async () => {
-      const queue = client.queue(name());
-      await queue.schedule('daily', { cron: '0 3 * * *' }, 1);
-      await queue.unschedule('daily');
-    }),
-  'stats()': ({ client, name }) => attempt(() => client.queue(name()).stats()),
-  'pause() and resume() of a queue': ({ client, name }) =>
-    attempt(async () => {
-      const queue = client.queue(name());
-      await queue.pause();
-      await queue.resume();
-    }),
-  'a job is found by its id: find()': ({ client, name }) =>
-    attempt(async () => {
-      const queue = client.queue<string>(name());
-      const id = await queue.send('a');
-      const { state, value, attempts } = await queue.find(id);
-      assert.equal([state, value, attempts], ['waiting', 'a', 0]);
-      const [job] = await queue.receive({ waitMs: 10_000 });
-      assert.is((await queue.find(id)).state, 'running');
-      await job.ack();
-      assert.is((await queue.find(id)).state, 'done');
-    }),
-  'delayed jobs begin at once: promote()': ({ client, name }) =>
-    attempt(async () => {
-      const queue = client.queue<string>(name());
-      assert.is(await queue.promote(), 0);
-      const id = await queue.send('a', { delayMs: 3_600_000 });
-      assert.is(await queue.promote([id]), 1);
-      assert.is((await queue.receive({ waitMs: 10_000 })).length, 1);
-    }),
-  'jobs begin at another time, or with another priority: reschedule()': ({ client, name }) =>
-    attempt(async () => {
-      const queue = client.queue<string>(name());
-      const id = await queue.send('a');
-      assert.is(await queue.reschedule(id, { delayMs: 3_600_000, priority: 9 }), true);
-      const { state, priority } = await queue.find(id);
-      assert.equal([state, priority], ['delayed', 9]);
-    }),
-  'peek(), remove() and purge()': ({ client, name }) =>
-    attempt(async () => {
-      const queue = client.queue(name());
-      assert.equal(await queue.peek(), []);
-      await queue.remove(['0-1']);
-      await queue.purge();
-    }),
 };
