@@ -1,4 +1,3 @@
-// @ts-nocheck
 // Compares the tables of the documentation with the source.
 import { readFileSync } from 'node:fs';
 import { test } from 'uvu';
@@ -14,9 +13,9 @@ import * as limits from '../../src/engine/common/limits.ts';
 import type { Metric } from '../../src/engine/common/observers.ts';
 import { Consumer } from '../../src/groups/client/consumer.ts';
 import { metricFamilies } from '../../src/monitor/metric-families.ts';
-import { DeadLetters } from '../../src/queue/client/dead-letters.ts';
 import { Job } from '../../src/queue/client/job.ts';
 import { QUEUE_METRICS } from '../../src/queue/client/metrics.ts';
+import { QUEUE_OPTIONS, REMOVED_CALLS } from '../../src/queue/client/options.ts';
 import { Queue } from '../../src/queue/client/queue.ts';
 import { QueueWorker } from '../../src/queue/client/worker.ts';
 import { Producer } from '../../src/transactions/client/producer.ts';
@@ -61,18 +60,7 @@ const INTERNAL_CODES: readonly ErrorCode[] = [
   'UNSUPPORTED_FOR_MESSAGE_FORMAT',
 ];
 
-const PUBLIC_CLASSES = [
-  Admin,
-  Client,
-  Cluster,
-  Consumer,
-  DeadLetters,
-  Faults,
-  Job,
-  Producer,
-  Queue,
-  QueueWorker,
-];
+const PUBLIC_CLASSES = [Admin, Client, Cluster, Consumer, Faults, Job, Producer, Queue, QueueWorker];
 
 /** The names that begin a code span in this cell. */
 function namesInCell(cell: string): string[] {
@@ -107,13 +95,13 @@ for (const [header, type] of [
   ['option of `consumer`', 'ConsumerOptions'],
   ['option of `run`', 'RunOptions'],
   ['option of `openQueue`', 'OpenQueueOptions'],
-  ['option of a queue', 'QueueOptions'],
   ['option of `send`', 'SendOptions'],
   ['option of `process`', 'ProcessOptions'],
   ['option of `startKafka`', 'KafkaOptions'],
   ['member of the result', 'TestKafka'],
   ['cluster event', 'ClusterEvents'],
   ['consumer event', 'ConsumerEvents'],
+  ['queue event', 'QueueEvents'],
   ['worker event', 'WorkerEvents'],
 ]) {
   test(`the table "${header}" has every member of ${type}`, () => {
@@ -121,12 +109,19 @@ for (const [header, type] of [
   });
 }
 
+// QueueOptions inherits most of its members.
+test('the table "option of a queue" has every option that a queue accepts', () => {
+  assert.equal(namesIn('option of a queue').sort(), [...QUEUE_OPTIONS].sort());
+});
+
 test('the tables of limits equal their definition', () => {
-  const units: Record<string, number> = { bytes: 1, MiB: 2 ** 20 };
-  const rows = [...tableOf(page, 'limit'), ...tableOf(page, 'client limit')].map(([name, value]) => {
-    const [number, unit] = value.replaceAll(',', '').split(' ');
-    return [name, Number(number) * (unit === undefined ? 1 : units[unit])];
-  });
+  const units: Record<string, number> = { bytes: 1, MiB: 2 ** 20, ms: 1, days: 86_400_000 };
+  const rows = ['limit', 'queue limit', 'client limit']
+    .flatMap((header) => tableOf(page, header))
+    .map(([name, value]) => {
+      const [number, unit] = value.replaceAll(',', '').split(' ');
+      return [name, Number(number) * (unit === undefined ? 1 : units[unit])];
+    });
   assert.equal(Object.fromEntries(rows), {
     Brokers: limits.MAX_BROKERS_PER_PROCESS,
     'Partitions per topic': limits.MAX_PARTITIONS_PER_TOPIC,
@@ -140,6 +135,21 @@ test('the tables of limits equal their definition', () => {
     'Shared memory per broker': limits.TAIL_RING_BYTES,
     'Shared memory per client thread and broker':
       limits.REQUEST_CHANNEL_BYTES + limits.RESPONSE_CHANNEL_BYTES,
+    'Value of a job': limits.MAX_JOB_VALUE_BYTES,
+    Result: limits.MAX_JOB_RESULT_BYTES,
+    Progress: limits.MAX_JOB_PROGRESS_BYTES,
+    'Error, with its stack and causes': limits.MAX_JOB_ERROR_BYTES,
+    'Errors kept per job': limits.MAX_JOB_ERRORS,
+    'Id, key or name of a job': limits.MAX_JOB_NAME_BYTES,
+    Attempts: limits.MAX_JOB_ATTEMPTS,
+    Stalls: limits.MAX_JOB_STALLS,
+    'Priority, above or below zero': limits.MAX_JOB_PRIORITY,
+    Delay: limits.MAX_JOB_DELAY_MS,
+    'Timeout or lease': limits.MAX_JOB_TIMEOUT_MS,
+    'Shortest lease': limits.MIN_JOB_LEASE_MS,
+    'Running jobs per worker': limits.MAX_JOBS_PER_WORKER,
+    'Name of a schedule': limits.MAX_SCHEDULE_NAME_BYTES,
+    'All schedules of a queue': limits.MAX_SCHEDULE_BYTES,
     Connections: limits.MAX_CONNECTIONS,
     'Request size, with records': limits.MAX_REQUEST_BYTES,
     'Request size, without records': limits.MAX_PLAIN_REQUEST_BYTES,
@@ -212,6 +222,8 @@ test('the documentation mentions every public method', () => {
     'sendEncoded',
     'sendIn',
     'warn',
+    'removeAllListeners',
+    ...Object.keys(REMOVED_CALLS),
   ];
   for (const { prototype } of PUBLIC_CLASSES) {
     for (const name of Object.getOwnPropertyNames(prototype))
