@@ -17,14 +17,6 @@ export function sinceEpochMs(time: WallTime): number {
   return time as unknown as number;
 }
 
-export function later(time: WallTime, milliseconds: number): WallTime {
-  return wallTime(sinceEpochMs(time) + milliseconds);
-}
-
-export function msBetween(from: WallTime, to: WallTime): number {
-  return sinceEpochMs(to) - sinceEpochMs(from);
-}
-
 /** A smaller difference may come from reading the two clocks one after the other. */
 const MIN_STEP_MS = 20;
 const MAX_READ_MS = 5;
@@ -82,19 +74,10 @@ export class SteadyClock {
     return wallTime(ms <= 0 ? ms : ms + this.#aheadMs);
   }
 
-  /**
-   * Converts a time that was stored at `writtenAt`. `time` may lie in the future, but `writtenAt` may not.
-   */
-  fromWall(time: WallTime, writtenAt = time): number {
-    if (sinceEpochMs(time) <= 0) return sinceEpochMs(time);
-    return this.#writtenMs(sinceEpochMs(writtenAt)) + msBetween(writtenAt, time);
-  }
-
-  get #aheadMs(): number {
-    return this.#steps[this.#steps.length - 1].aheadMs;
-  }
-
-  #writtenMs(wallMs: number): number {
+  /** Converts a stored time. The result never lies in the future. */
+  fromWall(time: WallTime): number {
+    const wallMs = sinceEpochMs(time);
+    if (wallMs <= 0) return wallMs;
     const nowMs = this.nowMs();
     for (let index = this.#steps.length - 1; index >= 0; index--) {
       const { sinceMs, aheadMs } = this.#steps[index];
@@ -102,5 +85,9 @@ export class SteadyClock {
       if (ms >= sinceMs - MAX_SKEW_MS && ms <= nowMs + MAX_SKEW_MS) return Math.min(ms, nowMs);
     }
     return Math.min(wallMs - this.#aheadMs, nowMs);
+  }
+
+  get #aheadMs(): number {
+    return this.#steps[this.#steps.length - 1].aheadMs;
   }
 }

@@ -1,11 +1,11 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { later, SteadyClock, wallTime } from '../../../src/engine/common/wall-time.ts';
+import { SteadyClock, sinceEpochMs, wallTime } from '../../../src/engine/common/wall-time.ts';
 import { FakeClock } from '../coordinator/environment-fixtures.ts';
 
 const HOUR_MS = 3_600_000;
 
-test('a time that was written down cannot be compared with one to wait for, and adding a duration works', () => {
+test('a time that was written down cannot be compared with one to wait for', () => {
   const clock = new FakeClock();
   const written = clock.wallClock();
   const now = clock.nowMs();
@@ -15,7 +15,7 @@ test('a time that was written down cannot be compared with one to wait for, and 
   assert.is(written - now, 0);
   // @ts-expect-error
   const wrong: typeof written = now;
-  assert.ok(later(wrong, 1) > written);
+  assert.ok(sinceEpochMs(wrong) >= 0);
 });
 
 test('times mean what they did when they were written, however often the wall clock is set', () => {
@@ -33,10 +33,7 @@ test('times mean what they did when they were written, however often the wall cl
     steady.tick();
     note();
     note();
-    for (const [time, ms] of written) {
-      assert.is(steady.fromWall(time), ms);
-      assert.is(steady.fromWall(later(time, HOUR_MS), time), ms + HOUR_MS);
-    }
+    for (const [time, ms] of written) assert.is(steady.fromWall(time), ms);
     assert.equal(steady.toWall(steady.nowMs()), clock.wallClock());
   }
 });
@@ -45,10 +42,9 @@ test('what was written before the start counts by the wall clock, and nothing wa
   const clock = new FakeClock();
   clock.step(24 * HOUR_MS);
   const steady = new SteadyClock(clock);
-  assert.is(steady.fromWall(later(clock.wallClock(), -HOUR_MS)), steady.nowMs() - HOUR_MS);
-  const future = later(clock.wallClock(), HOUR_MS);
-  assert.is(steady.fromWall(future), steady.nowMs());
-  assert.is(steady.fromWall(later(future, 2_000), future), steady.nowMs() + 2_000);
+  const wallMs = sinceEpochMs(clock.wallClock());
+  assert.is(steady.fromWall(wallTime(wallMs - HOUR_MS)), steady.nowMs() - HOUR_MS);
+  assert.is(steady.fromWall(wallTime(wallMs + HOUR_MS)), steady.nowMs());
   assert.is(steady.fromWall(wallTime(-1)), -1);
 });
 
