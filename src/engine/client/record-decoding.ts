@@ -12,18 +12,6 @@ import { MAX_DECOMPRESSED_BYTES, readRecords } from '../log/batch/record-batch-r
 import { AbortedBatches } from '../log/batch/transaction-marker.ts';
 import type { FetchResponse } from '../shared/client-requests.ts';
 
-/**
- * Decodes the records of a fetch response from `offset` on, stopping before a corrupt or undecodable batch.
- * If that is the first batch, returns 'corrupt' for a checksum mismatch, and throws otherwise.
- */
-export function decodeRecords(
-  info: PartitionInfo,
-  offset: number,
-  response: FetchResponse,
-): ReadResult | 'corrupt' {
-  return new RecordDecoder(info, offset, response).next();
-}
-
 /** Decodes a fetch response incrementally, so that a large one does not block the event loop. */
 export class RecordDecoder {
   readonly #info: PartitionInfo;
@@ -63,7 +51,10 @@ export class RecordDecoder {
     this.#at = 0;
   }
 
-  /** Decodes whole batches until there are at least `minRecords` records. */
+  /**
+   * Decodes whole batches until there are at least `minRecords` records, stopping before a corrupt or undecodable
+   * batch. If that is the first batch, returns 'corrupt' for a checksum mismatch, and throws otherwise.
+   */
   next(minRecords = Number.POSITIVE_INFINITY): ReadResult | 'corrupt' {
     const { topic, partition } = this.#info;
     const offset = this.#offset;

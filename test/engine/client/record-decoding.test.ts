@@ -2,7 +2,7 @@ import { gzipSync } from 'node:zlib';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { crc32c } from '../../../native-free/crc32c/index.ts';
-import { decodeRecords, RecordDecoder } from '../../../src/engine/client/record-decoding.ts';
+import { RecordDecoder } from '../../../src/engine/client/record-decoding.ts';
 import type { ReadResult } from '../../../src/engine/common/types.ts';
 import { wallTime } from '../../../src/engine/common/wall-time.ts';
 import { compress, isCodecAvailable } from '../../../src/engine/log/batch/codecs.ts';
@@ -48,7 +48,7 @@ function responseOf(batches: readonly Uint8Array[], aborted: FetchResponse['abor
 }
 
 function decode(batches: readonly Uint8Array[], offset = 0): ReadResult | 'corrupt' {
-  return decodeRecords(INFO, offset, responseOf(batches));
+  return new RecordDecoder(INFO, offset, responseOf(batches)).next();
 }
 
 function valuesOf(result: ReadResult | 'corrupt'): string[] {
@@ -119,7 +119,7 @@ test('pieces of a response have the same records as the whole, and remember whic
     marker(6, true),
   ];
   const response = responseOf(batches, [{ producerId: 7, firstOffset: 1 }]);
-  assert.equal(valuesOf(decodeRecords(INFO, 0, response)), ['0 one', '2 two', '5 three']);
+  assert.equal(valuesOf(new RecordDecoder(INFO, 0, response).next()), ['0 one', '2 two', '5 three']);
   const decoder = new RecordDecoder(INFO, 0, response);
   assert.is(decoder.endOffset, 7);
   const pieces = [valuesOf(decoder.next(1))];

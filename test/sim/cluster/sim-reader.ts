@@ -1,4 +1,4 @@
-import { decodeRecords } from '../../../src/engine/client/record-decoding.ts';
+import { RecordDecoder } from '../../../src/engine/client/record-decoding.ts';
 import type { Isolation, PartitionInfo } from '../../../src/engine/common/types.ts';
 import { ANY_EPOCH } from '../../../src/engine/core/replication/partition-leader.ts';
 import { batchBytes, nextOffset } from '../../../src/engine/log/batch/record-batch.ts';
@@ -106,7 +106,7 @@ function allOf({ bytes, from, to }: FetchResponse): Taken {
 
 /** What the product's readers get of committed transactions. */
 function committedOf(info: PartitionInfo, offset: number, response: FetchResponse): Taken {
-  const result = decodeRecords(info, offset, response);
+  const result = new RecordDecoder(info, offset, response).next();
   if (result === 'corrupt') return { records: [], next: offset };
   const records = result.records.map((record) => ({ offset: record.offset, id: idOf(record.value) }));
   return { records, next: result.nextOffset };

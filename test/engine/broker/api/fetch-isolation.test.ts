@@ -4,7 +4,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { fetch, listOffsets, readRecords } from '../../../../src/engine/broker/api/fetch.ts';
-import { decodeRecords } from '../../../../src/engine/client/record-decoding.ts';
+import { RecordDecoder } from '../../../../src/engine/client/record-decoding.ts';
 import type { PartitionLog } from '../../../../src/engine/common/types.ts';
 import type { Replica } from '../../../../src/engine/core/replication/replica.ts';
 import type { FetchResponse } from '../../../../src/engine/shared/client-requests.ts';
@@ -44,7 +44,7 @@ function readAll(replica: Replica, from: number, maxBytes: number): { offsets: n
   for (let next = from; ; ) {
     const response = fetchFrom(host, next, maxBytes);
     assert.is(response.error, 'NONE');
-    const result = decodeRecords(replica.info, next, response);
+    const result = new RecordDecoder(replica.info, next, response).next();
     if (result === 'corrupt') throw new Error(`the records from ${next} on are corrupt`);
     offsets.push(...result.records.map(({ offset }) => offset));
     if (result.nextOffset === next) return { offsets, end: response.hwm };
@@ -112,7 +112,7 @@ test('a reader waits until the transaction at its offset has ended, and its mark
   const responses: number[][] = [];
   const request = { ...read, offset: 0, maxBytes: 1 << 20 };
   fetch(host, new TestConnection(), [request], 500, ([partition]) => {
-    const result = decodeRecords(replica.info, 0, readRecords(host, partition));
+    const result = new RecordDecoder(replica.info, 0, readRecords(host, partition)).next();
     responses.push(result === 'corrupt' ? [] : result.records.map(({ offset }) => offset));
   });
   /** As the broker does when the HWM rises. */
