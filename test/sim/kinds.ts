@@ -1,4 +1,3 @@
-// @ts-nocheck
 // The kinds of simulation.
 import type { Violation } from './world.ts';
 
@@ -47,8 +46,8 @@ export async function runKind(kind: Kind, seed: number, options: SimOptions): Pr
   }
   if (kind === 'queue') {
     const { runQueue } = await import('./queue/simulation.ts');
-    const { workers, ...rest } = await runQueue(seed, options);
-    return { kind, what: `${workers} workers`, ...rest };
+    const { processes, ...rest } = await runQueue(seed, options);
+    return { kind, what: `${processes} processes`, ...rest };
   }
   if (kind === 'groups') {
     const { runGroups } = await import('./groups/simulation.ts');

@@ -1,0 +1,384 @@
+// Checks the promises of a queue. It follows the committed log with a naive model, and compares that with what
+// clients have asked for and what they see. Each job has a unique value, its token, so jobs with the same id
+// can be told apart.
+
+import { readBaseOffset } from '../../../src/engine/log/batch/record-batch.ts';
+import { Decoder, readBody, readNewJob } from '../../../src/queue/core/codec.ts';
+import { isFinished, Part, type StoredState } from '../../../src/queue/core/job.ts';
+import { type JobOptions, type NewJob, parseJobOptions } from '../../../src/queue/core/job-options.ts';
+import { DEFAULT_SETTINGS, type RateLimit } from '../../../src/queue/core/settings.ts';
+import { hasEntries } from '../../../src/queue/protocol/entries.ts';
+import { type Entry, type JobFields, readEntries } from '../../queue/protocol/read-entries.ts';
+import type { Violate } from '../component-run.ts';
+import type { Scheduler } from '../scheduler.ts';
+
+/** The leader rounds its clock to milliseconds. */
+const ROUNDING_MS = 1;
+const STALLS_TO_RUN_ALONE = 2;
+const NEXT_STATES: Readonly<Record<string, readonly StoredState[]>> = {
+  waiting: ['running', 'delayed', 'cancelled'],
+  delayed: ['waiting', 'cancelled'],
+  running: ['waiting', 'delayed', 'completed', 'failed', 'cancelled'],
+  completed: ['waiting'],
+  failed: ['waiting'],
+  cancelled: ['waiting'],
+};
+
+/** What clients know of a job. */
+interface Sent {
+  readonly job: NewJob;
+  readonly sentMs: number;
+  /** False while its transaction is open, and for ever if that is aborted. */
+  isVisible: boolean;
+  stored: 'no' | 'as a successor' | 'as a job';
+  /** How often its handlers have failed. */
+  failures: number;
+}
+
+/** What the log says of a job. */
+interface Logged {
+  readonly id: string;
+  readonly token: string;
+  readonly key: string | undefined;
+  options: JobOptions;
+  fields: JobFields;
+  /** Its last lease. */
+  lease: string;
+  changedMs: number;
+}
+
+interface LoggedLease {
+  readonly worker: string;
+  readonly job: Logged;
+  readonly attempt: number;
+  /** Whether it has outlived the run of its job. */
+  isDetached: boolean;
+}
+
+export interface WorkerFacts {
+  readonly process: string;
+  readonly leaseMs: number;
+  /** When the last request arrived that the leader has accepted. */
+  heardMs: number;
+}
+
+export interface LoggedEvent {
+  readonly offset: number;
+  readonly text: string;
+}
+
+export const tokenOf = (value: Buffer | null): string => String(value).trimEnd();
+
+export class QueueChecker {
+  readonly violate: Violate;
+  readonly counts = {
+    runs: 0,
+    stalls: 0,
+    adoptions: 0,
+    successors: 0,
+    failovers: 0,
+    deletions: 0,
+    replays: 0,
+  };
+  readonly jobs = new Map<string, Logged>();
+  readonly workers = new Map<string, WorkerFacts>();
+  readonly events: LoggedEvent[] = [];
+  /** The ids of the jobs that an operator may have made due. */
+  readonly rescheduled = new Set<string>();
+  /** The offset of the last removal of a job. */
+  removedAt = -1;
+  readonly #scheduler: Scheduler;
+  readonly #sent = new Map<string, Sent>();
+  readonly #ticks = new Set<string>();
+  readonly #leases = new Map<string, LoggedLease>();
+  /** The leases whose handlers were called and have not settled. */
+  readonly #handlers = new Set<string>();
+  /** Until when `uniqueForMs` holds an id. */
+  readonly #takenUntil = new Map<string, number>();
+  readonly #results = new Map<string, string>();
+  #starts: { readonly key: string | undefined; readonly atMs: number }[] = [];
+  #settings = DEFAULT_SETTINGS;
+  #isPaused = false;
+  /** When the batch that is being checked was appended. */
+  #atMs = 0;
+  /** An unfinished job that the last entry has removed, although no operator has asked for it. */
+  #replaced: Logged | undefined;
+
+  constructor(scheduler: Scheduler, violate: Violate) {
+    this.#scheduler = scheduler;
+    this.violate = violate;
+  }
+
+  // What clients do and see
+
+  onSend(token: string, job: NewJob, isVisible: boolean): void {
+    this.#sent.set(token, { job, sentMs: this.#scheduler.nowMs, isVisible, stored: 'no', failures: 0 });
+  }
+
+  onCommitting(token: string): void {
+    (this.#sent.get(token) as Sent).isVisible = true;
+  }
+
+  /** Call this once a job must be in the log, unless its id was taken. */
+  requireStored(token: string): void {
+    const { job, stored } = this.#sent.get(token) as Sent;
+    const mayBeIgnored = job.id !== token && !job.replaces;
+    this.#require(stored !== 'no' || mayBeIgnored, 'An acknowledged job is not lost', token);
+  }
+
+  /** `result` is what the queue has decided about a change, even if the response is then lost. */
+  onResponse(request: string, result: string): void {
+    const first = this.#results.get(request) ?? result;
+    this.#require(
+      first === result,
+      'A repeated request gets the same result',
+      `${request}: ${first}, ${result}`,
+    );
+    this.#results.set(request, result);
+  }
+
+  onHandlerCalled(lease: string, id: string, token: string, attempt: number): void {
+    const logged = this.#leases.get(lease);
+    const isSame = logged?.job.id === id && logged.job.token === token && logged.attempt === attempt;
+    this.#require(isSame, 'A handler starts only under a committed lease', `${token} under ${lease}`);
+    this.#require(!this.#handlers.has(lease), 'A lease has one handler', lease);
+    this.#handlers.add(lease);
+    this.counts.runs++;
+  }
+
+  onHandlerFailed(token: string): void {
+    const sent = this.#sent.get(token);
+    if (sent !== undefined) sent.failures++;
+  }
+
+  onHandlerSettled(lease: string): void {
+    this.#handlers.delete(lease);
+  }
+
+  onCompleted(lease: string): void {
+    const isStored = this.#leases.get(lease)?.isDetached ?? true;
+    this.#require(isStored, 'An acknowledged outcome is committed', lease);
+  }
+
+  compare(state: string, replayed: string): void {
+    this.counts.replays++;
+    if (state === replayed) return;
+    let at = 0;
+    while (state[at] === replayed[at]) at++;
+    const [one, other] = [state, replayed].map((text) => text.slice(Math.max(0, at - 200), at + 100));
+    this.violate(
+      "A replay of the log gives the leader's state",
+      `the leader has ${one}, the replay ${other}`,
+    );
+  }
+
+  // The log
+
+  onCommit(batch: Uint8Array, appendedMs: number): void {
+    if (!hasEntries(batch, 0)) return;
+    const offset = readBaseOffset(batch, 0);
+    this.#atMs = appendedMs;
+    for (const entry of readEntries(batch)) {
+      const { kind, name, event, content, job } = entry;
+      if (this.#scheduler.isTraced)
+        this.#scheduler.note(`${offset}: ${kind} ${name} ${event ?? ''} ${JSON.stringify(job) ?? content}`);
+      this.#require(content !== undefined, 'The log is intact', `offset ${offset}`);
+      if (event !== undefined) this.events.push({ offset, text: `${event} ${name}` });
+      const replaced = this.#replaced;
+      this.#replaced = undefined;
+      if (replaced !== undefined) this.#checkReplacement(replaced, entry);
+      if (kind === 'put') this.#onPut(name, String(content));
+      else if (kind === 'remove') this.#onRemove(entry, offset);
+      else if (kind === 'add' && !this.jobs.has(name)) this.#onAdd(entry);
+      else this.#onChange(entry);
+    }
+    this.#require(this.#replaced === undefined, 'No unfinished job vanishes', `${this.#replaced?.token}`);
+  }
+
+  #onPut(name: string, content: string): void {
+    if (name === 'paused') this.#isPaused = content !== '';
+    else if (name === 'settings') {
+      const ratesOf = ({ limit } = this.#settings) => JSON.stringify([limit.rate, limit.perKey?.rate]);
+      const before = ratesOf();
+      this.#settings = JSON.parse(content);
+      if (ratesOf() !== before) this.#starts = [];
+    } else if (name.startsWith('lease ')) {
+      const lease = name.slice('lease '.length);
+      if (content === '') this.#endLease(lease);
+      else (this.#leases.get(lease) as LoggedLease).isDetached = true;
+    }
+  }
+
+  #onRemove({ name, event }: Entry, offset: number): void {
+    const job = this.jobs.get(name) as Logged;
+    const { state } = job.fields;
+    this.jobs.delete(name);
+    this.removedAt = offset;
+    this.#require(state !== 'running', 'A running job is not removed', job.token);
+    if (event === 'removed') this.#takenUntil.delete(name);
+    else if (state === 'waiting' || state === 'delayed') this.#replaced = job;
+  }
+
+  #checkReplacement({ id, token, fields }: Logged, { kind, name, content }: Entry): void {
+    const next = kind === 'add' && name === id ? this.#sent.get(tokenIn(content)) : undefined;
+    const isAllowed = next?.job.replaces === true && fields.sinceStartMs === -1;
+    this.#require(isAllowed, 'Only a job that has not started is replaced', token);
+  }
+
+  #onAdd({ name: id, content, job }: Entry): void {
+    const fields = job as JobFields;
+    const token = tokenIn(content);
+    const options = parseJobOptions(fields.options as string);
+    this.jobs.set(id, { id, token, key: fields.key, options, fields, lease: '', changedMs: this.#atMs });
+    if (fields.state === 'reserved') return;
+    const sent = this.#sent.get(token);
+    if (sent === undefined) {
+      const isNewTick = id.includes('@') && !this.#ticks.has(id);
+      this.#require(isNewTick, 'A schedule fires once per tick', id);
+      this.#ticks.add(id);
+      return;
+    }
+    this.#require(sent.stored !== 'as a job', 'A job is added once', token);
+    this.#require(sent.isVisible, 'Only a committed transaction adds jobs', token);
+    const isFree = sent.job.replaces || this.#atMs + ROUNDING_MS >= (this.#takenUntil.get(id) ?? 0);
+    this.#require(isFree, 'An id stays taken for uniqueForMs', token);
+    if (sent.stored === 'as a successor') this.counts.successors++;
+    // The delay of a successor is measured on the wall clock.
+    if (sent.stored === 'as a successor') this.rescheduled.add(id);
+    this.#takenUntil.delete(id);
+    sent.stored = 'as a job';
+  }
+
+  #onChange({ kind, name, event, content, job: changed }: Entry): void {
+    const fields = changed as JobFields;
+    const job = this.jobs.get(name) as Logged;
+    const { token, fields: before } = job;
+    const sent = this.#sent.get(token);
+    if (kind === 'add') {
+      this.#require(tokenIn(content) === token, 'A job keeps its value', token);
+      job.options = parseJobOptions(fields.options as string);
+    } else if (fields.part === Part.SUCCESSOR && content?.length) this.#onSuccessor(content);
+    const isExplained = fields.failures <= (sent?.failures ?? Number.POSITIVE_INFINITY);
+    this.#require(isExplained, "Only a handler's failure costs an attempt", token);
+    this.#require(fields.failures <= job.options.attempts, 'A job has at most its attempts', token);
+    if (fields.state !== before.state) {
+      const change = `${token}: from ${before.state} to ${fields.state}`;
+      this.#require(NEXT_STATES[before.state].includes(fields.state), 'A job changes as documented', change);
+      this.#require(!isFinished(fields.state) || event === fields.state, 'Each outcome is an event', change);
+      if (before.state === 'running') this.#onRunEnded(job, fields, content);
+      if (fields.state === 'running') this.#onStart(job, fields);
+      if (isFinished(fields.state)) this.#takenUntil.set(name, this.#atMs + job.options.uniqueForMs);
+      if (isFinished(before.state)) this.rescheduled.add(name);
+      job.changedMs = this.#atMs;
+    }
+    job.fields = fields;
+  }
+
+  #onSuccessor(content: Buffer): void {
+    const decoder = new Decoder(content);
+    decoder.number();
+    const sent = this.#sent.get(tokenIn(readNewJob(decoder).body)) as Sent;
+    this.#require(sent.stored !== 'as a job' && sent.isVisible, 'A job is added once', sent.job.id);
+    sent.stored = 'as a successor';
+  }
+
+  #onRunEnded(job: Logged, { state, stalls }: JobFields, content: Buffer | undefined): void {
+    const lease = this.#leases.get(job.lease) as LoggedLease;
+    if (state === 'completed')
+      this.#require(
+        String(content) === JSON.stringify(job.lease),
+        'A result is that of the lease',
+        job.token,
+      );
+    if (stalls > job.fields.stalls) {
+      this.counts.stalls++;
+      this.#require(this.#isSilent(lease.worker), 'Only the jobs of a silent worker stall', job.token);
+    }
+    if (!lease.isDetached) this.#endLease(job.lease);
+  }
+
+  #endLease(name: string): void {
+    const { worker } = this.#leases.get(name) as LoggedLease;
+    const isFree = !this.#handlers.has(name) || this.#isSilent(worker);
+    this.#require(isFree, 'A slot and a key are held until the handler has settled', name);
+    this.#leases.delete(name);
+  }
+
+  #isSilent(worker: string): boolean {
+    const { heardMs, leaseMs } = this.workers.get(worker) as WorkerFacts;
+    return this.#atMs + ROUNDING_MS >= heardMs + leaseMs;
+  }
+
+  #onStart(job: Logged, fields: JobFields): void {
+    const worker = fields.worker as string;
+    const lease = `${worker} ${fields.lease}`;
+    // A worker that comes back after a stall takes up its lease again, whatever the rules say by then.
+    if (lease === job.lease && fields.stalls > 0) this.counts.adoptions++;
+    else {
+      this.#checkLimits(job, worker);
+      this.#checkOrder(job);
+    }
+    this.#require(!this.#leases.has(lease), 'A lease has one job', lease);
+    this.#leases.set(lease, { worker, job, attempt: fields.failures + 1, isDetached: false });
+    job.lease = lease;
+  }
+
+  #checkLimits(job: Logged, worker: string): void {
+    const { key, token } = job;
+    const { orderBy, limit } = this.#settings;
+    const leases = [...this.#leases.values()];
+    const ofKey = key === undefined ? 0 : leases.filter((other) => other.job.key === key).length;
+    const maxOfKey = orderBy === 'key' ? 1 : (limit.perKey?.running ?? Number.POSITIVE_INFINITY);
+    this.#require(!this.#isPaused, 'A paused queue starts nothing', token);
+    this.#require(leases.length < (limit.running ?? Number.POSITIVE_INFINITY), 'limit.running holds', token);
+    this.#require(ofKey < maxOfKey, 'A key has no more handlers than allowed', token);
+    const allows = (rate: RateLimit | null | undefined, only?: string): boolean =>
+      !rate ||
+      this.#starts.filter(({ atMs, key }) => atMs > this.#atMs - rate.perMs && (only ?? key) === key).length <
+        rate.jobs;
+    const isWithinRates = allows(limit.rate) && (key === undefined || allows(limit.perKey?.rate, key));
+    this.#require(isWithinRates, 'Rate limits hold', token);
+    this.#starts.push({ key, atMs: this.#atMs });
+    const processOf = (id: string) => this.workers.get(id)?.process;
+    const isShared = leases.some(
+      (other) =>
+        processOf(other.worker) === processOf(worker) &&
+        !other.isDetached &&
+        [job, other.job].some(runsAlone),
+    );
+    this.#require(!isShared, 'A job runs alone after its second stall', token);
+  }
+
+  #checkOrder(job: Logged): void {
+    const { id, key, token, fields, options, changedMs } = job;
+    const { orderBy, limit } = this.#settings;
+    const sent = this.#sent.get(token);
+    const dueMs = sent === undefined || this.rescheduled.has(id) ? 0 : sent.sentMs + sent.job.delayMs;
+    this.#require(this.#atMs >= dueMs, 'A job does not start before its delay ends', token);
+    const mayExpire = options.expiresInMs > 0 && fields.sinceStartMs === -1;
+    const isExpired = mayExpire && this.#atMs > changedMs + options.expiresInMs + ROUNDING_MS;
+    this.#require(!isExpired, 'An expired job does not start', token);
+    const isOrdered = orderBy === 'key' && key !== undefined;
+    const hasKeyRules = orderBy === 'key' || limit.perKey !== null;
+    for (const other of this.jobs.values()) {
+      const { state, sequence, sinceStartMs } = other.fields;
+      const isInLine = state === 'waiting' || (isOrdered && state === 'delayed' && sinceStartMs !== -1);
+      if (!isInLine || (hasKeyRules && other.key !== key)) continue;
+      if (!isOrdered && (runsAlone(job) || runsAlone(other))) continue;
+      const lead = (isOrdered ? 0 : other.options.priority - options.priority) || fields.sequence - sequence;
+      if (lead > 0) this.violate('Jobs start in their order', `${token} has overtaken ${other.token}`);
+    }
+  }
+
+  #require(holds: boolean, invariant: string, detail: string): void {
+    if (!holds) this.violate(invariant, detail);
+  }
+}
+
+function tokenIn(body: Buffer | undefined): string {
+  return tokenOf(readBody(new Decoder(body as Buffer)).value);
+}
+
+function runsAlone({ fields }: Logged): boolean {
+  return fields.stalls >= STALLS_TO_RUN_ALONE;
+}

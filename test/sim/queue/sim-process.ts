@@ -1,0 +1,294 @@
+// A process that has the queue open, with the product's backend on a simulated session. It may freeze or die.
+
+import type { Session, SessionListener } from '../../../src/engine/client/session.ts';
+import { topicConfig } from '../../../src/engine/common/config.ts';
+import { responseError, TidemarkError } from '../../../src/engine/common/errors.ts';
+import type { Clock } from '../../../src/engine/platform/ports.ts';
+import { TidemarkBackend } from '../../../src/queue/backends/tidemark/backend.ts';
+import type { Consumer, Lease } from '../../../src/queue/client/backend.ts';
+import { EVENT_TYPES } from '../../../src/queue/core/job.ts';
+import type { Outcome } from '../../../src/queue/core/job-queue.ts';
+import type { RequestClient } from '../../../src/rpc/broker/context.ts';
+import type { Api } from '../../../src/rpc/protocol/schema/message.ts';
+import { newClient, QUEUE_CONFIG, TOPIC } from '../../queue/broker/test-leader.ts';
+import { clockOf } from '../component-run.ts';
+import type { Dice } from '../dice.ts';
+import type { LossyLink } from '../lossy-link.ts';
+import type { Scheduler } from '../scheduler.ts';
+import { type QueueChecker, tokenOf } from './checker.ts';
+import type { SimPartition } from './partition.ts';
+
+/** A lost message breaks its connection after this time. Responses that take longer are lost too. */
+const TIMEOUT_MS = 600;
+const MAX_WAIT_MS = 2_000;
+const MAX_BACKOFF_MS = 200;
+const MAX_METADATA_DELAY_MS = 100;
+const CONFIG = topicConfig(QUEUE_CONFIG);
+
+export interface World {
+  readonly scheduler: Scheduler;
+  readonly partition: SimPartition;
+  readonly link: LossyLink;
+  readonly checker: QueueChecker;
+}
+
+/** The fields of all requests and responses that the checker needs. */
+interface Request {
+  readonly worker?: string;
+  readonly client?: string;
+  readonly sequence?: number;
+  readonly watcher?: string;
+  readonly offset?: number;
+  readonly maxWaitMs?: number;
+}
+
+interface Response {
+  readonly errorCode: number;
+  readonly result?: Uint8Array;
+}
+
+export class SimProcess {
+  readonly backend: TidemarkBackend;
+  readonly #name: string;
+  readonly #world: World;
+  readonly #dice: Dice;
+  readonly #clock: Clock;
+  readonly #client: RequestClient;
+  readonly #workers = new Map<string, Consumer>();
+  readonly #listeners = new Set<SessionListener>();
+  /** The partition as this process knows it. */
+  #info: SimPartition['info'];
+  #ids = 0;
+  #isDead = false;
+  #frozenUntilMs = 0;
+  /** The offset from which it follows events, and how many it has got since. */
+  #watched: { readonly from: number; count: number } | undefined;
+
+  constructor(name: string, world: World, dice: Dice) {
+    const clock = clockOf(world.scheduler);
+    const schedule: Clock['schedule'] = (delayMs, callback) => {
+      let isCancelled = false;
+      const cancel = clock.schedule(delayMs, () => this.#whenAwake(() => isCancelled || callback()));
+      return () => {
+        isCancelled = true;
+        cancel();
+      };
+    };
+    this.#name = name;
+    this.#world = world;
+    this.#dice = dice;
+    this.#clock = { ...clock, schedule, scheduleKeepAlive: schedule };
+    this.#client = newClient(name);
+    this.#info = world.partition.info;
+    const ignore = (): void => undefined;
+    this.backend = new TidemarkBackend(
+      this.#newSession(),
+      { createTopic: async () => undefined },
+      TOPIC,
+      { settings: undefined, onSettingsChanged: ignore, onWarning: ignore },
+      { clock: this.#clock, newId: () => `${name}.${++this.#ids}`, processName: () => name },
+    );
+  }
+
+  /** How many committed events have not reached its listener yet. */
+  get eventsBehind(): number {
+    const watched = this.#watched;
+    if (watched === undefined) return 0;
+    return this.#world.checker.events.filter(({ offset }) => offset >= watched.from).length - watched.count;
+  }
+
+  listen(): void {
+    const { checker } = this.#world;
+    const subscription = this.backend.subscribe({
+      onEvent: (type, id) => {
+        const watched = this.#watched as { readonly from: number; count: number };
+        const first = checker.events.findIndex(({ offset }) => offset >= watched.from);
+        const expected = checker.events[first + watched.count++]?.text;
+        if (expected !== `${type} ${id}`)
+          checker.violate(
+            'A listener gets each committed event once',
+            `${type} ${id} in place of ${expected}`,
+          );
+      },
+      onGap: () => {
+        this.#watched = undefined;
+      },
+    });
+    subscription.setTypes(EVENT_TYPES).catch(() => undefined);
+  }
+
+  addWorker(): void {
+    const dice = this.#dice;
+    const { checker } = this.#world;
+    const [concurrency, batchSize] = [1 + dice.below(4), dice.pick([1, 1, 3])];
+    const leaseMs = 1_000 + dice.below(1_000);
+    let busy = 0;
+    const run = (leases: Lease[], freeSlot: () => void): void => {
+      if (++busy > concurrency || leases.length > batchSize)
+        checker.violate('A worker holds no more jobs than it has slots', id);
+      this.#runHandler(id, leases, () => {
+        busy--;
+        freeSlot();
+      });
+    };
+    const consumer = this.backend.consume({
+      concurrency,
+      batchSize,
+      leaseMs,
+      run,
+      onWarning: () => undefined,
+    });
+    const id = `${this.#name}.${this.#ids}`;
+    checker.workers.set(id, { process: this.#name, leaseMs, heardMs: Number.NEGATIVE_INFINITY });
+    this.#workers.set(id, consumer);
+    consumer.setPaused(false);
+  }
+
+  /** Pauses a worker for a while, or closes it and starts another. */
+  disturbWorker(): void {
+    const [id, consumer] = this.#dice.pick([...this.#workers]);
+    this.#whenAwake(() => {
+      if (!this.#workers.has(id)) return;
+      if (this.#dice.percent(50)) {
+        consumer.setPaused(true);
+        this.#clock.schedule(this.#dice.below(500), () => this.#workers.has(id) && consumer.setPaused(false));
+        return;
+      }
+      this.#workers.delete(id);
+      void consumer.close();
+      this.addWorker();
+    });
+  }
+
+  freeze(durationMs: number): void {
+    this.#frozenUntilMs = Math.max(this.#frozenUntilMs, this.#world.scheduler.nowMs + durationMs);
+  }
+
+  /** The leader may hear of it, or notice only that the leases expire. */
+  die(): void {
+    const { checker, partition } = this.#world;
+    this.#isDead = true;
+    if (this.#dice.percent(50)) return;
+    // A request that is still on its way does not make the process alive again.
+    for (const [id, facts] of checker.workers)
+      if (facts.process === this.#name)
+        checker.workers.set(id, { ...facts, leaseMs: Number.NEGATIVE_INFINITY });
+    for (const cancel of [...this.#client.waits]) cancel();
+    partition.leader?.queues.onClientClosed(this.#name);
+  }
+
+  onLeaderChanged(): void {
+    this.#clock.schedule(this.#dice.below(MAX_METADATA_DELAY_MS), () => {
+      this.#info = this.#world.partition.info;
+      for (const listener of this.#listeners) (listener as { topicsChanged(): void }).topicsChanged();
+    });
+  }
+
+  #whenAwake(action: () => void): void {
+    const { scheduler } = this.#world;
+    if (this.#isDead) return;
+    if (scheduler.nowMs >= this.#frozenUntilMs) action();
+    else {
+      const describe = (): string => `${this.#name} goes on`;
+      scheduler.schedule(this.#frozenUntilMs - scheduler.nowMs + 0.01, 'client', describe, () =>
+        this.#whenAwake(action),
+      );
+    }
+  }
+
+  /** A handler may go on after its outcome, as after a timeout. */
+  #runHandler(worker: string, leases: readonly Lease[], freeSlot: () => void): void {
+    const dice = this.#dice;
+    const { checker, partition } = this.#world;
+    const nameOf = (lease: Lease): string => `${worker} ${(lease as Lease & { number: number }).number}`;
+    for (const lease of leases) {
+      checker.onHandlerCalled(nameOf(lease), lease.id, tokenOf(lease.value), lease.attempt);
+      lease.listener = { onAbort: () => undefined, onCompleted: () => checker.onCompleted(nameOf(lease)) };
+      if (dice.percent(20)) void lease.progress(String(dice.below(100)));
+    }
+    const end = (): void => {
+      for (const lease of leases) checker.onHandlerSettled(nameOf(lease));
+      freeSlot();
+    };
+    const isFaulty = !partition.areFaultsOver;
+    this.#clock.schedule(dice.below(isFaulty && dice.percent(15) ? 2_500 : 50), () => {
+      for (const lease of leases) {
+        const completed = { type: 'completed', result: JSON.stringify(nameOf(lease)) } as const;
+        const outcome = isFaulty && dice.percent(40) ? otherOutcome(dice) : completed;
+        if ('error' in outcome) checker.onHandlerFailed(tokenOf(lease.value));
+        lease.settle(outcome);
+      }
+      if (isFaulty && dice.percent(10)) this.#clock.schedule(dice.below(1_000), end);
+      else end();
+    });
+  }
+
+  #newSession(): Session {
+    const topic = () => ({ topicId: 'id', config: CONFIG, partitions: [this.#info] });
+    const backoffs = new Map<object, () => void>();
+    const ignore = (): void => undefined;
+    const session = {
+      isOpen: true,
+      deliveryTimeoutMs: this.#dice.pick([1_000, 30_000, 30_000]),
+      metadata: { known: topic, find: async () => topic() },
+      retries: {
+        waitAfter: (_failures: number, backoff: { resume(): void }) =>
+          backoffs.set(backoff, this.#clock.schedule(1 + this.#dice.below(MAX_BACKOFF_MS), backoff.resume)),
+        cancel: (backoff: object) => backoffs.get(backoff)?.(),
+      },
+      link: (broker: number) => ({
+        request: (api: Api, request: Request) => this.#request(broker, api, request),
+      }),
+      listen: (listener: SessionListener) => this.#listeners.add(listener),
+      serves: () => true,
+      topicId: () => 'id',
+      ...{ requireOpen: ignore, ref: ignore, hold: ignore, release: ignore },
+    };
+    return session as unknown as Session;
+  }
+
+  async #request(broker: number, api: Api, request: Request): Promise<Response> {
+    const { link, partition, scheduler } = this.#world;
+    const { watcher, offset = -1, maxWaitMs = 0, worker = '', client = '' } = request;
+    if (watcher !== undefined && offset !== -1) this.#watched ??= { from: offset, count: 0 };
+    await new Promise<void>((resolve) => this.#whenAwake(resolve));
+    const what = `${api.name} of ${worker || client || this.#name}`;
+    const response = await link.request<Response>(
+      what,
+      Math.min(maxWaitMs, MAX_WAIT_MS) + TIMEOUT_MS,
+      (respond) => {
+        const arrivedMs = scheduler.nowMs;
+        if (partition.info.leader !== broker) return;
+        partition.leader?.request(api, request as never, this.#client, (served) => {
+          this.#observe(request, served as unknown as Response, arrivedMs);
+          respond(served as unknown as Response);
+        });
+      },
+    );
+    await new Promise<void>((resolve) => this.#whenAwake(resolve));
+    if (response === undefined) throw new TidemarkError('REQUEST_TIMED_OUT', 'The connection broke.');
+    return response;
+  }
+
+  #observe({ worker, client, sequence }: Request, { errorCode, result }: Response, arrivedMs: number): void {
+    const { checker } = this.#world;
+    const facts = checker.workers.get(worker ?? '');
+    if (facts !== undefined && errorCode === 0) facts.heardMs = Math.max(facts.heardMs, arrivedMs);
+    if (client === undefined) return;
+    const code = errorCode === 0 ? 'NONE' : responseError(errorCode);
+    if (code === 'NONE' || code === 'JOB_NOT_FOUND' || code === 'INVALID_JOB_STATE')
+      checker.onResponse(`${client} ${sequence}`, `${code} ${Buffer.from(result ?? [])}`);
+  }
+}
+
+function otherOutcome(dice: Dice): Outcome<string> {
+  const error = { name: 'Error', message: 'It failed.' };
+  return dice.pick<Outcome<string>>([
+    { type: 'failed', error },
+    { type: 'failed', error },
+    { type: 'failed', error, delayMs: dice.below(500) },
+    { type: 'unrecoverable', error },
+    { type: 'postponed', delayMs: dice.below(500) },
+    { type: 'released' },
+  ]);
+}
