@@ -44,9 +44,14 @@ const RETRY_MS = 200;
 const MAX_TIMER_MS = 3_600_000;
 /** An allowance for the fields of a job's body besides its value. */
 const BODY_FIELD_BYTES = 1_000;
+/** Keeps a request that repeats a long argument within the limit of a string in a response. */
+export const MAX_MESSAGE_LENGTH = 2_000;
 
 export type Respond<T> = (response: T | TidemarkError) => void;
 export type RequestOf<A> = A extends Api<infer Q, Fields> ? Message<Q> : never;
+
+/** The last request of a client. With a code it was rejected, and the result is the error's message. */
+type Applied = readonly [sequence: number, result: unknown, code?: ErrorCode];
 
 interface Loaded {
   readonly jobs: JobQueue;
@@ -275,16 +280,26 @@ export class PartitionQueue {
     this.#inbox.drain(jobs);
   }
 
-  /** Applies a client's request unless it has already been applied. Returns its result either way. */
+  /**
+   * Applies a client's request unless it has already been applied, and returns its result either way. A rejection
+   * is stored too, or a late copy of the request could take effect after its caller was told otherwise.
+   */
   #once<T>({ client, sequence }: RequestOf<typeof sendJobs | typeof alterQueue>, apply: () => T): T {
     const name = `client ${requireName('The id of a client', client)}`;
-    const last = this.#log.records.get(name)?.value as [sequence: number, result: T] | undefined;
-    if (last?.[0] === sequence) return last[1];
+    let last = this.#log.records.get(name)?.value as Applied | undefined;
     if (last !== undefined && last[0] > sequence)
       throw new TidemarkError('OUT_OF_ORDER_SEQUENCE_NUMBER', 'The client has given this request up.');
-    const result = apply();
-    this.#log.put(name, [sequence, result], this.#log.nowMs() + MAX_IDEMPOTENT_DELIVERY_MS);
-    return result;
+    if (last?.[0] !== sequence) {
+      const result = orError(apply);
+      last =
+        result instanceof TidemarkError
+          ? [sequence, result.message.slice(0, MAX_MESSAGE_LENGTH), result.code]
+          : [sequence, result];
+      this.#log.put(name, last, this.#log.nowMs() + MAX_IDEMPOTENT_DELIVERY_MS);
+    }
+    const [, result, code] = last;
+    if (code !== undefined) throw new TidemarkError(code, result as string);
+    return result as T;
   }
 
   #respondOnCommit(): void {

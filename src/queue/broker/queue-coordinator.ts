@@ -8,10 +8,7 @@ import { handler, type RequestClient, type RequestHandler } from '../../rpc/brok
 import type { Api } from '../../rpc/protocol/schema/message.ts';
 import type { Fields, Message, Partially } from '../../rpc/protocol/schema/types.ts';
 import { alterQueue, pollJobs, readQueue, sendJobs, settleJobs, watchJobs } from '../protocol/requests.ts';
-import { PartitionQueue, type QueueHost, type Respond } from './partition-queue.ts';
-
-/** Keeps a request that repeats a long argument within the limit of a string in a response. */
-const MAX_MESSAGE_LENGTH = 2_000;
+import { MAX_MESSAGE_LENGTH, PartitionQueue, type QueueHost, type Respond } from './partition-queue.ts';
 
 /**
  * Serves the queues that this broker leads, as a part of the broker loop. It loads each one as soon as it
