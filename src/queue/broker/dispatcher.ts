@@ -46,7 +46,6 @@ type PollRequest = Message<typeof pollJobs.request.fields>;
 /** What a leader knows of one epoch of a worker. It is not stored: a worker joins each new leader. */
 interface Connection {
   readonly worker: Worker;
-  readonly epoch: number;
   readonly batchSize: number;
   /** How many slots may be filled, and how many were. */
   slots: number;
@@ -157,14 +156,14 @@ export class Dispatcher {
     const id = requireName('The id of a worker', request.worker);
     const known = this.#queue.workers.get(id);
     const before = known && this.#connections.get(known);
-    if (before !== undefined && before.epoch >= epoch) throw unknownWorker();
+    if (known !== undefined && known.identity.epoch >= epoch) throw unknownWorker();
     if (before !== undefined) this.#polls.get(before)?.end(NOTHING);
     const { worker, losses } = this.#queue.join(
-      { id, process, client: clientHost, leaseMs },
+      { id, process, client: clientHost, leaseMs, epoch },
       nextLease,
       held,
     );
-    this.#connections.set(worker, { worker, epoch, batchSize, slots: 0, filled: 0 });
+    this.#connections.set(worker, { worker, batchSize, slots: 0, filled: 0 });
     return losses;
   }
 
@@ -172,7 +171,7 @@ export class Dispatcher {
   #connectionOf({ worker: id, epoch }: SettleRequest | PollRequest, nowMs: number): Connection {
     const worker = this.#queue.workers.get(id);
     const connection = worker && this.#connections.get(worker);
-    if (worker === undefined || connection?.epoch !== epoch) throw unknownWorker();
+    if (connection === undefined || worker?.identity.epoch !== epoch) throw unknownWorker();
     worker.untilMs = nowMs + worker.identity.leaseMs;
     return connection;
   }

@@ -638,7 +638,7 @@ export class JobQueue {
       if (job.offset === -1) damaged.push(job);
     }
     for (const lease of leases) {
-      const identity = { id: lease.worker, process: '', client: '', leaseMs: 0 };
+      const identity = { id: lease.worker, process: '', client: '', leaseMs: 0, epoch: -1 };
       this.#addLease(this.workers.get(lease.worker) ?? this.workers.restore(identity, this.#nowMs), lease);
     }
     for (const job of damaged) {

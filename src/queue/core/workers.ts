@@ -9,6 +9,8 @@ export interface WorkerIdentity {
   readonly client: string;
   /** How long the worker may be silent before its jobs count as stalled. */
   readonly leaseMs: number;
+  /** The epoch in which it last joined. A late request of an earlier one knows too few of its leases. */
+  readonly epoch: number;
 }
 
 export interface Worker {

@@ -1,0 +1,40 @@
+// Requests that are repeated, or that come late.
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { alterQueue, encodeJson, sendJobs, settleJobs } from '../../../src/queue/protocol/requests.ts';
+import { codeOf, encodeJob, JOIN, ServedQueue } from './served-queue.ts';
+
+test('a repeated request takes effect once, also after a restart', () => {
+  const queue = new ServedQueue();
+  const request = { client: 'other', sequence: 2, jobs: encodeJob('a', '') };
+  queue.ask(sendJobs, request);
+  assert.equal(queue.work(), ['a']);
+  queue.restart();
+  assert.is(codeOf(queue.ask(sendJobs, request)), 'NONE');
+  assert.is(codeOf(queue.ask(sendJobs, { ...request, sequence: 1 })), 'OUT_OF_ORDER_SEQUENCE_NUMBER');
+  assert.equal(queue.work(), []);
+});
+
+test('a late copy of a rejected request is rejected too', () => {
+  const queue = new ServedQueue();
+  const request = { client: 'other', command: encodeJson({ type: 'change', action: 'cancel', id: 'a' }) };
+  assert.is(codeOf(queue.ask(alterQueue, request)), 'JOB_NOT_FOUND');
+  queue.send('a');
+  queue.restart();
+  assert.is(codeOf(queue.ask(alterQueue, request)), 'JOB_NOT_FOUND');
+  assert.equal(queue.work(), ['a']);
+});
+
+test("a late request of a worker's earlier epoch does not release its jobs, also after a restart", () => {
+  const queue = new ServedQueue();
+  const join = { worker: 'w', join: encodeJson(JOIN), slots: 1 };
+  queue.send('a');
+  queue.ask(settleJobs, { ...join, epoch: 2 });
+  for (const _ of ['before', 'after']) {
+    assert.is(codeOf(queue.ask(settleJobs, { ...join, epoch: 1, slots: 0 })), 'UNKNOWN_MEMBER_ID');
+    assert.equal(queue.describe(), ['a running']);
+    queue.restart();
+  }
+});
+
+test.run();

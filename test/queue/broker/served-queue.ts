@@ -1,0 +1,159 @@
+// A queue on a single broker that commits at once, on a simulated clock.
+
+import type { TopicConfigInput } from '../../../src/engine/common/config.ts';
+import { responseError } from '../../../src/engine/common/errors.ts';
+import type { SendOptions } from '../../../src/engine/common/types.ts';
+import { SteadyClock, wallTime } from '../../../src/engine/common/wall-time.ts';
+import { Decoder, Encoder, encodeBody, writeNewJob } from '../../../src/queue/core/codec.ts';
+import { DEFAULT_JOB_OPTIONS, newJob } from '../../../src/queue/core/job-options.ts';
+import {
+  alterQueue,
+  decodeJson,
+  encodeJson,
+  type Queries,
+  readQueue,
+  sendJobs,
+  settleJobs,
+  writeReport,
+} from '../../../src/queue/protocol/requests.ts';
+import type { Api } from '../../../src/rpc/protocol/schema/message.ts';
+import type { Fields, Message, Partially } from '../../../src/rpc/protocol/schema/types.ts';
+import { clockOf } from '../../sim/component-run.ts';
+import { Scheduler } from '../../sim/scheduler.ts';
+import { EMPTY_LOG, type LogCopy, newClient, TestLeader, TOPIC } from './test-leader.ts';
+
+export const JOIN = { process: 'p', leaseMs: 1e9, batchSize: 1, nextLease: 0, held: [] };
+
+export function encodeJob(id: string, value: string, options: SendOptions = {}): Buffer {
+  const body = encodeBody({ sentAt: 1, trace: undefined, value });
+  return writeNewJob(new Encoder(), newJob({ id, ...options }, DEFAULT_JOB_OPTIONS, String), body).written;
+}
+
+export function codeOf(response: { readonly errorCode: number } | undefined): string {
+  if (response === undefined) return 'waiting';
+  return response.errorCode === 0 ? 'NONE' : responseError(response.errorCode);
+}
+
+export class ServedQueue {
+  leader: TestLeader;
+  /** What has made the leader drop its state. */
+  readonly errors: unknown[] = [];
+  readonly #scheduler = new Scheduler(undefined);
+  readonly #clock = {
+    ...clockOf(this.#scheduler),
+    wallClock: () => wallTime(Date.UTC(2027, 0, 1) + Math.round(this.#scheduler.nowMs)),
+  };
+  readonly #config: TopicConfigInput;
+  #sequence = 0;
+
+  constructor(config: TopicConfigInput = {}) {
+    this.#config = config;
+    this.leader = this.#lead(EMPTY_LOG, 0);
+  }
+
+  pass(durationMs: number): Promise<void> {
+    return this.#scheduler.run(this.#scheduler.nowMs + durationMs);
+  }
+
+  /** Starts the broker again. With `damage`, a bit flips at this distance from the last occurrence of that text. */
+  restart(damage?: string, distance = 0): void {
+    const { info } = this.leader.replica;
+    const copy = this.leader.copy();
+    if (damage !== undefined) {
+      const batch = copy.batches.findLast((bytes) => Buffer.from(bytes).includes(damage)) as Uint8Array;
+      batch[Buffer.from(batch).lastIndexOf(damage) + distance] ^= 1;
+    }
+    this.leader.resign({ ...info, leader: -1 });
+    this.leader = this.#lead({ ...copy, hwm: this.leader.log.leo }, info.epoch + 1);
+  }
+
+  /** Whether any segment contains this text. */
+  isOnDisk(text: string): boolean {
+    return this.leader.copy(0).batches.some((batch) => Buffer.from(batch).includes(text));
+  }
+
+  /** Returns undefined if the request waits. */
+  ask<Q extends Fields, A extends Fields>(
+    api: Api<Q, A>,
+    request: Partially<Message<Q>>,
+  ): Message<A> | undefined {
+    let response: Message<A> | undefined;
+    this.leader.request(api, { topic: TOPIC, ...request }, newClient('client'), (served) => {
+      response = served;
+    });
+    this.leader.commit(this.leader.log.leo);
+    return response;
+  }
+
+  /** The fields that make a change a new one. */
+  get once() {
+    return { client: 'c', sequence: ++this.#sequence };
+  }
+
+  send(id: string, value = '', options: SendOptions = {}): void {
+    requireSuccess(this.ask(sendJobs, { ...this.once, jobs: encodeJob(id, value, options) }));
+  }
+
+  command(command: object): unknown {
+    return decodeJson(
+      requireSuccess(this.ask(alterQueue, { ...this.once, command: encodeJson(command) })).result,
+    );
+  }
+
+  query<Type extends keyof Queries>(type: Type, fields: Queries[Type][0]): Queries[Type][1] {
+    return decodeJson(requireSuccess(this.ask(readQueue, { query: encodeJson({ type, ...fields }) })).result);
+  }
+
+  /** Returns the id and the state of each job, and the code of each of its errors. */
+  describe(): string[] {
+    const query = encodeJson({ type: 'list', filter: {}, after: 0, limit: 1_000 });
+    // The first list fails the jobs whose damage it finds.
+    this.ask(readQueue, { query });
+    const { result, data } = requireSuccess(this.ask(readQueue, { query }));
+    const contents = new Decoder(data);
+    return decodeJson<Queries['list'][1]>(result).jobs.map(({ id, state, parts }) => {
+      contents.data();
+      const codes = parts.map(() => JSON.parse(contents.text() ?? '{"code":"damaged"}').code ?? '');
+      return [id, state, ...codes].join(' ').trim();
+    });
+  }
+
+  /** Lets a new worker complete up to `slots` jobs and leave. Returns their ids. */
+  work(slots = 1_000, result = '1'): string[] {
+    const worker = `w${++this.#sequence}`;
+    const { jobs } = requireSuccess(this.ask(settleJobs, { worker, join: encodeJson(JOIN), slots }));
+    const [reports, ids] = [new Encoder(), [] as string[]];
+    for (const leased = new Decoder(jobs); leased.hasMore; ) {
+      const [lease, , id] = [leased.number(), leased.number(), leased.text()];
+      for (const _ of ['key', 'options', 'body']) leased.data();
+      leased.number();
+      ids.push(id as string);
+      writeReport(reports, lease, { type: 'completed', result }, false);
+    }
+    requireSuccess(this.ask(settleJobs, { worker, reports: reports.written, isLeaving: true }));
+    return ids;
+  }
+
+  #lead(copy: LogCopy, epoch: number): TestLeader {
+    const clock = this.#clock;
+    const leader: TestLeader = new TestLeader({
+      clock,
+      steadyClock: new SteadyClock(clock),
+      info: { id: 0, topic: TOPIC, partition: 0, replicas: [1], isr: [1], leader: 1, epoch },
+      config: { 'min.insync.replicas': 1, ...this.#config },
+      copy,
+      onAppend: () => clock.schedule(0, () => leader.commit(leader.log.leo)),
+      onWake: () => clock.schedule(0, () => leader.queues.serve()),
+      onError: (error) => this.errors.push(error),
+    });
+    for (leader.queues.tick(); leader.queues.serve(); );
+    return leader;
+  }
+}
+
+function requireSuccess<T extends { errorCode: number; errorMessage: string | null }>(
+  response: T | undefined,
+): T {
+  if (response?.errorCode === 0) return response;
+  throw new Error(`${codeOf(response)}: ${response?.errorMessage}`);
+}
