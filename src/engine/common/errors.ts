@@ -315,5 +315,6 @@ export function show(value: unknown): string {
   if (typeof value === 'function') return 'a function';
   if (value === null || typeof value !== 'object') return String(value);
   if (Array.isArray(value)) return value.length === 0 ? 'an empty array' : `an array of ${value.length}`;
-  return value.constructor?.name ?? 'an object';
+  // Parsed JSON may have anything in its field 'constructor'.
+  return typeof value.constructor === 'function' ? value.constructor.name : 'an object';
 }

@@ -34,7 +34,8 @@ export function runCommand(queue: JobQueue, wallMs: number, command: Call<Comman
     case 'changeAll': {
       const action = requireOneOf('action', command.action, JOB_ACTIONS);
       // A job that changes gets a higher number, so the range must not grow.
-      const [after, end] = Array.isArray(command.range) ? command.range : [0, queue.sequence];
+      const range = Array.isArray(command.range) ? command.range : [0, queue.sequence];
+      const [after, end] = [requireInteger('after', range[0], 0), requireInteger('last', range[1], 0)];
       const found = queue.search(checkFilter(command.filter), after, MAX_JOBS_PER_REQUEST, MAX_SCANNED_JOBS);
       const jobs = found.jobs.filter((job) => job.sequence <= end && JobQueue.allows(action, job));
       // A cancellation may make retention remove another job, but only a finished one.
@@ -68,7 +69,8 @@ export function runQuery(
     }
     case 'list': {
       const limit = Math.min(requireInteger('limit', query.limit, 1), MAX_JOBS_PER_REQUEST);
-      const found = queue.search(checkFilter(query.filter), query.after, limit, MAX_SCANNED_JOBS);
+      const after = requireInteger('after', query.after, 0);
+      const found = queue.search(checkFilter(query.filter), after, limit, MAX_SCANNED_JOBS);
       const jobs: JobSummary[] = [];
       for (const job of found.jobs) {
         const parts = job.history?.parts ?? [];
@@ -85,6 +87,7 @@ export function runQuery(
     case 'settings':
       return queue.settings;
     case 'schedules': {
+      if (typeof query.after !== 'string') throw argumentError('after must be a string', query.after);
       let bytes = 0;
       return queue.schedules.after(query.after).filter((schedule, index) => {
         bytes += bytesOf(schedule);

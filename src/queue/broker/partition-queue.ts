@@ -5,6 +5,7 @@ import {
   MAX_IDEMPOTENT_DELIVERY_MS,
   MAX_JOB_VALUE_BYTES,
   MAX_JOBS_PER_WORKER,
+  MAX_QUEUE_REQUEST_BYTES,
 } from '../../engine/common/limits.ts';
 import type { Replica, WaitingRead } from '../../engine/core/replication/replica.ts';
 import { DiskError } from '../../engine/log/files/disk.ts';
@@ -354,6 +355,9 @@ function orError<T>(work: () => T): T | TidemarkError {
 }
 
 function decodeJobs(encoded: Uint8Array): ReturnType<typeof readNewJob>[] {
+  // The jobs of a request become one batch, which is read for each of them.
+  if (encoded.length > MAX_QUEUE_REQUEST_BYTES + MAX_JOB_VALUE_BYTES)
+    throw argumentError('The request has too many bytes', encoded.length);
   const jobs: ReturnType<typeof readNewJob>[] = [];
   for (const decoder = new Decoder(encoded); decoder.hasMore; ) {
     const job = readNewJob(decoder);

@@ -8,7 +8,12 @@ import {
   show,
   TidemarkError,
 } from '../../engine/common/errors.ts';
-import { MAX_JOB_DELAY_MS, MAX_SCHEDULE_BYTES, MAX_SCHEDULE_NAME_BYTES } from '../../engine/common/limits.ts';
+import {
+  MAX_JOB_DELAY_MS,
+  MAX_JOB_VALUE_BYTES,
+  MAX_SCHEDULE_BYTES,
+  MAX_SCHEDULE_NAME_BYTES,
+} from '../../engine/common/limits.ts';
 import { packageModule } from '../../engine/common/package-files.ts';
 import type { Journal } from './job.ts';
 import { parseJobOptions, requireName } from './job-options.ts';
@@ -81,7 +86,7 @@ export class Schedules {
       rule: checkRule(input.rule),
       key: key === undefined ? undefined : requireName('key', key),
       options: parseJobOptions(input.options).text,
-      value: value === null ? null : String(value),
+      value: checkValue(value),
     };
     const before = this.#byName.get(schedule.name);
     if (this.#bytes - (before ? bytesOf(before) : 0) + bytesOf(schedule) > MAX_SCHEDULE_BYTES) {
@@ -173,6 +178,15 @@ export function checkRule(rule: ScheduleRule): ScheduleRule {
     throw new TidemarkError('INVALID_ARGUMENT', message, { cause });
   }
   return checked;
+}
+
+function checkValue(value: unknown): string | null {
+  if (value === null) return null;
+  if (typeof value === 'string' && Buffer.byteLength(value, 'base64') <= MAX_JOB_VALUE_BYTES) return value;
+  throw argumentError(
+    `The value of a schedule must be at most ${MAX_JOB_VALUE_BYTES} bytes in base64`,
+    value,
+  );
 }
 
 function checkTimeZone(timeZone: string | undefined): string {

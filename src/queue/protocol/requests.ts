@@ -2,7 +2,7 @@
 // requests, so their keys lie far outside of its range. What exists once per job is encoded with codec.ts, and
 // everything else as JSON.
 
-import { requireOneOf } from '../../engine/common/errors.ts';
+import { argumentError, isPlainObject, requireOneOf } from '../../engine/common/errors.ts';
 import {
   bool,
   bytes,
@@ -222,6 +222,8 @@ export function readReports(encoded: Uint8Array): ReadReport[] {
     else {
       const { error, delayMs } = JSON.parse(data.toString());
       if (type === 'postponed' || delayMs !== undefined) requireDelay(delayMs);
+      if (error !== undefined && !isPlainObject(error as unknown))
+        throw argumentError('error must be an object', error);
       report = { type, error, delayMs };
     }
     reports.push({ lease, report, isRunning: (flags & 1) === 1, bytes: data.length });

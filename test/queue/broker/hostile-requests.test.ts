@@ -1,0 +1,186 @@
+// Anyone who may use a queue can send it any bytes. That must not make its leader drop or corrupt its state.
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { MAX_JOB_ERROR_BYTES, MAX_JOB_VALUE_BYTES } from '../../../src/engine/common/limits.ts';
+import { Encoder } from '../../../src/queue/core/codec.ts';
+import {
+  alterQueue,
+  encodeJson,
+  pollJobs,
+  readQueue,
+  sendJobs,
+  settleJobs,
+  watchJobs,
+  writeReport,
+} from '../../../src/queue/protocol/requests.ts';
+import { codeOf, encodeJob, JOIN, ServedQueue } from './served-queue.ts';
+import { producedBatch } from './test-leader.ts';
+
+/** JSON texts. The objects throw when they are converted to a string or a number, or when they are named. */
+const HOSTILE = [
+  'null',
+  'true',
+  '-1',
+  '0.5',
+  '1e300',
+  '1e999',
+  '"\\ud800"',
+  `"${'x'.repeat(5_000)}"`,
+  '[[]]',
+  '{"toString":1,"valueOf":1}',
+  '{"constructor":{"name":{"toString":1,"valueOf":1}},"__proto__":1}',
+  '['.repeat(3_900) + ']'.repeat(3_900),
+];
+const RATE = { jobs: 1_000, perMs: 1 };
+const FILTER = { state: 'waiting', key: 'k', name: 'n' };
+const SCHEDULE = { name: 's', key: 'k', options: '', value: 'AA==' };
+const COMMANDS = [
+  {
+    type: 'configure',
+    settings: {
+      orderBy: 'key',
+      limit: { rate: RATE, perKey: { running: 9 } },
+      keep: { failed: { ageMs: 9 } },
+    },
+  },
+  { type: 'pause', isPaused: false },
+  { type: 'change', action: 'reschedule', id: 'target', changes: { delayMs: 1, priority: 1 } },
+  { type: 'changeAll', action: 'retry', filter: FILTER, range: [0, 9] },
+  { type: 'schedule', schedule: { ...SCHEDULE, rule: { cron: '0 3 * * *', timeZone: 'UTC' } } },
+  { type: 'schedule', schedule: { ...SCHEDULE, rule: { everyMs: 1e9 } } },
+  { type: 'unschedule', name: 'other' },
+];
+const QUERIES = [
+  { type: 'get', id: 'target' },
+  { type: 'list', filter: FILTER, after: 0, limit: 1 },
+  { type: 'schedules', after: '' },
+];
+
+/** Yields the JSON of a value with each of its parts replaced by each hostile text. */
+function* mutations(value: unknown): Generator<string> {
+  yield* HOSTILE;
+  if (typeof value !== 'object' || value === null) return;
+  for (const [name, inner] of Object.entries(value)) {
+    const marked = Object.assign(Array.isArray(value) ? [] : {}, value, { [name]: 'MARK' });
+    for (const text of mutations(inner)) yield JSON.stringify(marked).replace('"MARK"', text);
+  }
+}
+
+/** Yields the bytes cut off at each position, and with each byte replaced. */
+function* corruptions(bytes: Uint8Array): Generator<Uint8Array> {
+  for (let at = 0; at < bytes.length; at++) {
+    yield bytes.subarray(0, at);
+    for (const insert of [[0], [1], [0x7f], [0xff], [...Array(9).fill(0xfe), 1], Array(12).fill(0xff)])
+      yield Buffer.concat([bytes.subarray(0, at), Buffer.from(insert), bytes.subarray(at + 1)]);
+  }
+}
+
+/** Makes each request, and checks that the queue has survived them, in memory and in its log. */
+function assertSurvives<T>(inputs: Iterable<T>, ask: (queue: ServedQueue, input: T) => unknown): void {
+  const queue = new ServedQueue();
+  queue.send('bystander', '', { delayMs: 1e9 });
+  queue.send('target', '', { key: 'k' });
+  queue.command(COMMANDS[5]);
+  for (const input of inputs) {
+    ask(queue, input);
+    assert.equal(queue.errors, [], `after ${String(input).slice(0, 300)}`);
+  }
+  const state = () => [
+    queue.describe(),
+    queue.query('settings', {}),
+    queue.query('schedules', { after: '' }),
+  ];
+  const before = JSON.stringify(state());
+  queue.restart();
+  assert.is(JSON.stringify(state()), before);
+  assert.is(queue.describe()[0], 'bystander delayed');
+}
+
+test('commands with wrong types and huge numbers do no harm', () =>
+  assertSurvives(
+    COMMANDS.flatMap((command) => [...mutations(command)]),
+    (queue, text) => queue.ask(alterQueue, { ...queue.once, command: Buffer.from(text) }),
+  ));
+
+test('queries with wrong types and huge numbers do no harm', () =>
+  assertSurvives(
+    QUERIES.flatMap((query) => [...mutations(query)]),
+    (queue, text) => queue.ask(readQueue, { query: Buffer.from(text) }),
+  ));
+
+test("hostile options in a producer's record do no harm", () => {
+  const options = {
+    id: 'a',
+    key: 'k',
+    name: 'n',
+    delayMs: 1,
+    ifExists: 'replace',
+    backoff: { baseMs: 1, maxMs: 2 },
+  };
+  assertSurvives(mutations(options), (queue, text) => {
+    queue.leader.append(producedBatch([{ value: '', options: text }]));
+    queue.query('stats', {});
+  });
+});
+
+test('malformed jobs do no harm', () =>
+  assertSurvives(corruptions(encodeJob('id', 'v', { key: 'k', delayMs: 1, priority: 1 })), (queue, jobs) =>
+    queue.ask(sendJobs, { ...queue.once, jobs }),
+  ));
+
+test('hostile joins do no harm', () => {
+  let epoch = 0;
+  assertSurvives(mutations({ ...JOIN, held: [[0, 'target']] }), (queue, text) =>
+    queue.ask(settleJobs, { worker: 'w', epoch: ++epoch, join: Buffer.from(text), slots: 2 ** 52 }),
+  );
+});
+
+test('hostile and malformed reports do no harm, and store no more than their limit', () => {
+  const failure = { error: { name: 'Error', message: '' }, delayMs: 0 };
+  const valid = new Encoder();
+  writeReport(valid, 0, { type: 'failed', ...failure }, false);
+  const hostile = [...mutations(failure)].map((text) => new Encoder().number(0).number(2).data(text).written);
+  let count = 0;
+  assertSurvives([...hostile, ...corruptions(valid.written)], (queue, reports) => {
+    const worker = `w${++count}`;
+    queue.send(worker, '', { priority: count, attempts: 1 });
+    queue.ask(settleJobs, { worker, join: encodeJson(JOIN), slots: 1 });
+    const { bytes } = queue.leader.log;
+    queue.ask(settleJobs, { worker, reports, isLeaving: true });
+    assert.ok(queue.leader.log.bytes - bytes < MAX_JOB_ERROR_BYTES + 1_000);
+  });
+});
+
+test('polls and watches with extreme numbers do no harm', () =>
+  assertSurvives([-(2 ** 31), -2, 0, 1, 2 ** 31 - 1], (queue, number) => {
+    queue.ask(settleJobs, { worker: `w${number}`, epoch: number, join: encodeJson(JOIN), slots: number });
+    queue.ask(pollJobs, { worker: `w${number}`, epoch: number, maxWaitMs: number });
+    queue.ask(watchJobs, { watcher: 'w', offset: number, types: number, maxWaitMs: number });
+  }));
+
+test('a request that is not JSON, or names nothing known, is rejected', () => {
+  const queue = new ServedQueue();
+  for (const text of ['', '{', '[]', '{"type":"constructor"}']) {
+    const bytes = Buffer.from(text);
+    assert.is(codeOf(queue.ask(alterQueue, { ...queue.once, command: bytes })), 'INVALID_ARGUMENT');
+    assert.is(codeOf(queue.ask(readQueue, { query: bytes })), 'INVALID_ARGUMENT');
+  }
+});
+
+test('a request that would become a huge batch is rejected as a whole', () => {
+  const queue = new ServedQueue();
+  const value = 'x'.repeat(MAX_JOB_VALUE_BYTES);
+  const jobs = Buffer.concat(['a', 'b'].map((id) => encodeJob(id, value)));
+  const schedule = { ...SCHEDULE, rule: { everyMs: 1e9 }, value: value + value };
+  assert.is(codeOf(queue.ask(sendJobs, { ...queue.once, jobs })), 'INVALID_ARGUMENT');
+  const command = encodeJson({ type: 'schedule', schedule });
+  assert.is(codeOf(queue.ask(alterQueue, { ...queue.once, command })), 'INVALID_ARGUMENT');
+  assert.ok(queue.leader.log.bytes < 1_000);
+  queue.send('largest', value);
+  queue.command({
+    type: 'schedule',
+    schedule: { ...schedule, value: Buffer.from(value).toString('base64') },
+  });
+});
+
+test.run();
