@@ -1,0 +1,153 @@
+// Which job starts next: order, turns, limits, and jobs that run alone.
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { MAX_JOB_STALLS } from '../../../src/engine/common/limits.ts';
+import { FAILED, TestQueue } from './test-queue.ts';
+
+test('jobs start by priority, and then in the order in which they became due', () => {
+  const queue = new TestQueue();
+  queue.send('late', { delayMs: 10 });
+  queue.send('low', { priority: -1 });
+  queue.send('a b');
+  queue.send('high', { priority: 1 });
+  queue.pass(11);
+  queue.send('c');
+  assert.is(queue.take(), 'high a b late c low');
+});
+
+test('a released job keeps its place, and a postponed one goes to the back', () => {
+  const queue = new TestQueue();
+  queue.send('a b c');
+  queue.take(2);
+  queue.settle('a', { type: 'postponed', delayMs: 0 });
+  queue.settle('b', { type: 'released' });
+  assert.is(queue.take(), 'b c a');
+});
+
+test('with key order, a job waits for the retries of the one before it, whatever its priority', () => {
+  const queue = new TestQueue({ orderBy: 'key' });
+  queue.send('a1', { key: 'a' });
+  queue.send('a2', { key: 'a', priority: 9 });
+  queue.send('b1', { key: 'b' });
+  queue.send('x y');
+  assert.is(queue.take(), 'a1 b1 x y');
+  queue.settle('a1', { ...FAILED, delayMs: 100 });
+  assert.is(queue.take(), '');
+  queue.pass(101);
+  assert.is(queue.take(), 'a1');
+  queue.settle('a1');
+  assert.is(queue.take(), 'a2');
+});
+
+test('key order applies to the jobs that already run when it is set', () => {
+  const queue = new TestQueue();
+  queue.send('a b c', { key: 'k' });
+  queue.take(2);
+  queue.jobs.configure({ orderBy: 'key' });
+  queue.settle('a');
+  assert.is(queue.take(), '');
+  queue.settle('b');
+  assert.is(queue.take(), 'c');
+});
+
+test('keys take turns within a priority, and jobs without a key share one turn', () => {
+  const queue = new TestQueue({ limit: { perKey: {} } });
+  queue.send('x1 x2 x3');
+  queue.send('a1 a2 a3', { key: 'a' });
+  queue.send('b1', { key: 'b' });
+  queue.send('c1 c2', { key: 'c', priority: 1 });
+  assert.is(queue.take(), 'c1 c2 x1 a1 b1 x2 a2 x3 a3');
+});
+
+test('a slot and a key stay held after a timeout or a cancellation, until the handler has settled', () => {
+  const ends = [
+    (queue: TestQueue) => queue.settle('a', FAILED, true),
+    (queue: TestQueue) => queue.jobs.change('cancel', 'a'),
+  ];
+  for (const settings of [
+    { orderBy: 'key' },
+    { limit: { running: 1 } },
+    { limit: { perKey: { running: 1 } } },
+  ] as const)
+    for (const end of ends) {
+      const queue = new TestQueue(settings);
+      queue.send('a b', { key: 'k', attempts: 1 });
+      assert.is(queue.take(), 'a');
+      end(queue);
+      const state = queue.state('a');
+      assert.is(queue.take(), '');
+      assert.is(queue.settle('a'), false);
+      assert.equal([queue.take(), queue.state('a')], ['b', state]);
+      assert.ok(state === 'failed' || state === 'cancelled');
+    }
+});
+
+test('a rate limit holds for every period, and the queue is due when the next job may start', () => {
+  const queue = new TestQueue({ limit: { rate: { jobs: 2, perMs: 100 } } });
+  queue.send('a b c d e');
+  assert.is(queue.take(1), 'a');
+  queue.pass(60);
+  assert.equal([queue.take(), queue.jobs.dueMs], ['b', 101]);
+  queue.pass(40);
+  assert.is(queue.take(), '');
+  queue.pass(1);
+  assert.equal([queue.take(), queue.jobs.dueMs], ['c', 161]);
+});
+
+test('the rate limit of a key outlasts its jobs and a change of other settings, and spares other keys', () => {
+  const queue = new TestQueue({ limit: { perKey: { rate: { jobs: 1, perMs: 100 } } } });
+  queue.send('a1', { key: 'a' });
+  queue.settle(queue.take());
+  queue.jobs.configure({ limit: { running: 10 } });
+  queue.send('a2', { key: 'a' });
+  queue.send('b1', { key: 'b' });
+  assert.is(queue.take(), 'b1');
+  queue.pass(101);
+  assert.is(queue.take(), 'a2');
+});
+
+/** Returns a queue whose job 'crash' has stalled twice. */
+function withSuspect(): TestQueue {
+  const queue = new TestQueue();
+  queue.send('crash');
+  for (const name of ['x', 'y']) {
+    queue.take(1, name);
+    queue.stall(name);
+  }
+  return queue;
+}
+
+test('after its second stall a job runs alone in its process', () => {
+  const queue = withSuspect();
+  queue.send('a b');
+  assert.equal([queue.take(9, 'p1'), queue.take(9, 'p2'), queue.take(1, 'q1')], ['crash', '', 'a']);
+  queue.settle('crash');
+  assert.is(queue.take(9, 'p2'), 'b');
+});
+
+test('the least busy process is drained for a job that must run alone, and the others go on', () => {
+  const queue = withSuspect();
+  queue.jobs.change('reschedule', 'crash', { delayMs: 10 });
+  queue.send('a b c d e');
+  assert.equal([queue.take(2, 'p'), queue.take(1, 'q')], ['a b', 'c']);
+  queue.pass(11);
+  assert.equal([queue.take(1, 'q'), queue.take(1, 'p')], ['', 'd']);
+  queue.settle('c');
+  assert.is(queue.take(9, 'q'), 'crash');
+});
+
+test('a job that keeps stalling fails with that reason, although it has used no attempt', () => {
+  const queue = new TestQueue();
+  queue.send('crash', { attempts: 1 });
+  for (let stalls = 0; stalls < MAX_JOB_STALLS; stalls++) {
+    assert.is(queue.take(), 'crash');
+    queue.stall();
+  }
+  assert.equal(
+    [queue.state('crash'), queue.errors('crash').map(({ code }) => code)],
+    ['failed', ['JOB_STALLED']],
+  );
+  assert.is(queue.jobs.get('crash')?.history?.failures, 0);
+});
+
+test.run();
