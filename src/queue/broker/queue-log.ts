@@ -122,6 +122,10 @@ export class QueueLog implements Journal {
     if (value === undefined) this.#removedAtMs = Math.min(this.#removedAtMs, this.nowMs());
   }
 
+  expire(name: string): void {
+    this.#setRecord(name, undefined);
+  }
+
   read({ offset, position }: Location): Buffer | undefined {
     const reader = this.#readerOf(offset);
     const content = reader?.seek(position) === true ? reader.content() : undefined;
@@ -390,7 +394,7 @@ export class QueueLog implements Journal {
         const record = this.records.get(name);
         if (record === undefined || !isHere(record)) continue;
         if (record.untilMs > this.nowMs()) this.put(name, record.value, record.untilMs);
-        else this.#setRecord(name, undefined);
+        else this.expire(name);
         continue;
       }
       const job = this.jobs.get(name);

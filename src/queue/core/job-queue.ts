@@ -205,7 +205,7 @@ export class JobQueue {
     this.#nowMs = nowMs;
     this.#wallMs = wallMs;
     if (wasSetBack) this.schedules.realign(wallMs);
-    this.#scheduler.expireStarts(nowMs);
+    this.#scheduler.expireStarts(nowMs, this.#journal);
     for (const worker of this.workers.expired(nowMs)) this.#dismiss(worker);
     for (let done = 0; done < MAX_DUE_PER_CALL && this.#fireTimer(); done++) this.#journal.split();
     for (let done = 0; done < MAX_DUE_PER_CALL / 20 && this.#fireSchedule(); done++) this.#journal.split();

@@ -1,4 +1,4 @@
-import { bySequence, type Job } from './job.ts';
+import { bySequence, type Job, type Journal } from './job.ts';
 import type { Limits, QueueSettings } from './settings.ts';
 import { SortedSet } from './sorted-set.ts';
 
@@ -119,10 +119,11 @@ export class Scheduler {
     this.#countStart(start, 1);
   }
 
-  expireStarts(nowMs: number): void {
+  expireStarts(nowMs: number, journal: Journal): void {
     for (let start = this.starts.first; start && start.untilMs <= nowMs; start = this.starts.first) {
       this.starts.delete(start);
       this.#countStart(start, -1);
+      journal.expire(`start ${start.sequence}`);
     }
   }
 

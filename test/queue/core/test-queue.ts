@@ -38,6 +38,8 @@ class MemoryJournal implements Journal {
 
   put(): void {}
 
+  expire(): void {}
+
   split(): void {}
 }
 

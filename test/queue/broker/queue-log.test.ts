@@ -1,0 +1,136 @@
+// Damage to a queue's log, and its cleaning.
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { wallTime } from '../../../src/engine/common/wall-time.ts';
+import { matchesCrc } from '../../../src/engine/log/batch/record-batch.ts';
+import { encodeMarker } from '../../../src/engine/log/batch/transaction-marker.ts';
+import { sendJobs, watchJobs } from '../../../src/queue/protocol/requests.ts';
+import { codeOf, encodeJob, ServedQueue } from './served-queue.ts';
+import { producedBatch, SEGMENT_BYTES } from './test-leader.ts';
+
+const LAG_MS = 2_000;
+/** A purge has two rounds, and each may wait for a timer. */
+const PURGE_MS = LAG_MS + 1_000;
+
+const purging = (): ServedQueue => new ServedQueue({ 'max.compaction.lag.ms': LAG_MS });
+
+function sendTogether(queue: ServedQueue, ids: readonly string[]): void {
+  queue.ask(sendJobs, {
+    ...queue.once,
+    jobs: Buffer.concat(ids.map((id) => encodeJob(id, `value of ${id}`))),
+  });
+}
+
+function sendAndRemove(queue: ServedQueue, value: string): void {
+  queue.send('removed', value);
+  queue.command({ type: 'change', action: 'remove', id: 'removed' });
+}
+
+test('a damaged value fails its own job, and its neighbours run', () => {
+  const queue = new ServedQueue();
+  sendTogether(queue, ['a', 'b', 'c']);
+  queue.restart('value of b');
+  assert.equal(queue.work(), ['a', 'c']);
+  assert.equal(queue.describe(), ['b failed CORRUPT_MESSAGE', 'a completed', 'c completed']);
+});
+
+test('a job whose id is damaged is listed as failed once, however often the log is replayed', async () => {
+  const queue = new ServedQueue();
+  sendTogether(queue, ['a', 'victim', 'c']);
+  queue.restart('victim', -'value of '.length - 9);
+  queue.restart();
+  const described = queue.describe();
+  assert.match(described.join(), /^a waiting,c waiting,damaged-\S+ failed CORRUPT_MESSAGE$/);
+  await queue.pass(1_000);
+  queue.restart();
+  assert.equal(queue.describe(), described);
+});
+
+test('damaged content stays damaged in its copy, and the damaged batch leaves the log', async () => {
+  const queue = new ServedQueue();
+  queue.send('done');
+  queue.work(1, '"the result"');
+  queue.send('late', 'the value', { delayMs: 1e6 });
+  queue.restart('the result');
+  queue.restart('the value');
+  assert.equal(queue.describe(), ['done completed damaged', 'late failed CORRUPT_MESSAGE']);
+  await queue.pass(1_000);
+  assert.ok(queue.leader.copy().batches.every((batch) => matchesCrc(batch, 0)));
+  queue.restart();
+  queue.command({ type: 'change', action: 'retry', id: 'late' });
+  assert.equal(queue.work(), []);
+  assert.equal(queue.describe(), ['done completed damaged', 'late failed CORRUPT_MESSAGE CORRUPT_MESSAGE']);
+});
+
+test('a removed value leaves the disk within max.compaction.lag.ms, also across a restart', async () => {
+  const queue = purging();
+  queue.send('kept', 'stays');
+  sendAndRemove(queue, 'secret');
+  await queue.pass(LAG_MS - 100);
+  queue.restart();
+  assert.ok(queue.isOnDisk('secret'));
+  await queue.pass(PURGE_MS - LAG_MS);
+  assert.equal([queue.isOnDisk('secret'), queue.isOnDisk('stays')], [false, true]);
+  const { leo } = queue.leader.log;
+  await queue.pass(10 * PURGE_MS);
+  assert.is(queue.leader.log.leo, leo, 'an idle queue writes nothing');
+  queue.restart();
+  assert.equal(queue.work(), ['kept']);
+});
+
+test('an old job does not keep the log from shrinking, with or without rate limits', async () => {
+  const rate = { jobs: 1_000, perMs: 10 };
+  for (const limit of [null, { rate, perKey: { rate } }]) {
+    const queue = new ServedQueue();
+    queue.command({ type: 'configure', settings: { limit, keep: { completed: { count: 0 } } } });
+    queue.send('old', '', { delayMs: 1e6 });
+    for (let round = 0; round < 20; round++) {
+      const jobs = Array.from({ length: 100 }, (_, index) => encodeJob(`${index}`, '', { key: 'customer' }));
+      queue.ask(sendJobs, { ...queue.once, jobs: Buffer.concat(jobs) });
+      assert.is(queue.work().length, 100);
+      await queue.pass(300);
+    }
+    assert.ok(queue.leader.log.bytes < 8 * SEGMENT_BYTES, `${queue.leader.log.bytes} bytes`);
+    queue.restart();
+    assert.equal(queue.describe(), ['old delayed']);
+  }
+});
+
+test('an open transaction holds cleaning back, and its jobs are added once when it commits', async () => {
+  const queue = purging();
+  queue.leader.append(producedBatch([{ value: 'open', options: { id: 'a' } }], 1));
+  queue.leader.append(producedBatch([{ value: 'aborted' }], 2));
+  queue.leader.append(encodeMarker(2, 0, { isCommit: false, coordinatorEpoch: 0 }, wallTime(1)));
+  sendAndRemove(queue, 'secret');
+  await queue.pass(PURGE_MS);
+  queue.restart();
+  assert.equal([queue.describe(), queue.isOnDisk('open')], [[], true]);
+  queue.leader.append(encodeMarker(1, 0, { isCommit: true, coordinatorEpoch: 0 }, wallTime(1)));
+  assert.equal(queue.work(), ['a']);
+  queue.restart();
+  await queue.pass(PURGE_MS);
+  assert.equal([queue.work(), queue.isOnDisk('secret'), queue.isOnDisk('aborted')], [[], false, false]);
+});
+
+test('a record that is not a valid job fails, and its neighbours run', () => {
+  const queue = new ServedQueue();
+  queue.leader.append(producedBatch([{ value: '' }, { value: '', options: { attempts: 0 } }, { value: '' }]));
+  assert.equal(queue.work(), ['record-0', 'record-2']);
+  assert.is(queue.describe()[0], 'record-1 failed INVALID_RECORD');
+});
+
+test('a watcher holds cleaning back, but not for long once it is gone', async () => {
+  const queue = purging();
+  const watch = { watcher: 'w', offset: 0, types: -1, maxWaitMs: 0 };
+  queue.ask(watchJobs, watch);
+  sendAndRemove(queue, 'secret');
+  await queue.pass(PURGE_MS);
+  assert.ok(Buffer.from(queue.ask(watchJobs, watch)?.events ?? []).includes('removed'));
+  await queue.pass(10_000 + PURGE_MS);
+  assert.equal(
+    [queue.isOnDisk('secret'), codeOf(queue.ask(watchJobs, watch))],
+    [false, 'OFFSET_OUT_OF_RANGE'],
+  );
+});
+
+test.run();
