@@ -60,7 +60,7 @@ export class SteadyClock {
     const aheadMs = sinceEpochMs(this.#clock.wallClock()) - nowMs;
     // The thread may have been preempted between reading the two clocks.
     if (this.nowMs() - nowMs > MAX_READ_MS) return 0;
-    const jumpMs = aheadMs - this.#aheadMs;
+    const jumpMs = aheadMs - this.aheadMs;
     const sinceMs = this.#lastTickMs;
     this.#lastTickMs = nowMs;
     if (Math.abs(jumpMs) < MIN_STEP_MS) return 0;
@@ -71,7 +71,7 @@ export class SteadyClock {
 
   /** Converts a time for storage. 0 and -1 mean none, and are returned unchanged. */
   toWall(ms: number): WallTime {
-    return wallTime(ms <= 0 ? ms : ms + this.#aheadMs);
+    return wallTime(ms <= 0 ? ms : ms + this.aheadMs);
   }
 
   /** Converts a stored time. The result never lies in the future. */
@@ -84,10 +84,11 @@ export class SteadyClock {
       const ms = wallMs - aheadMs;
       if (ms >= sinceMs - MAX_SKEW_MS && ms <= nowMs + MAX_SKEW_MS) return Math.min(ms, nowMs);
     }
-    return Math.min(wallMs - this.#aheadMs, nowMs);
+    return Math.min(wallMs - this.aheadMs, nowMs);
   }
 
-  get #aheadMs(): number {
+  /** How far the wall clock is ahead of this one. It changes with each jump that `tick` detects. */
+  get aheadMs(): number {
     return this.#steps[this.#steps.length - 1].aheadMs;
   }
 }

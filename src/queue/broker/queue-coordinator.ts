@@ -21,6 +21,8 @@ export class QueueCoordinator implements ClientConnection, QueueHost {
   readonly #wakeBroker: () => void;
   readonly #queues = new Map<Replica, PartitionQueue>();
   #woken = new Set<PartitionQueue>();
+  /** The steady clock's `aheadMs` at the last tick. */
+  #aheadMs = 0;
 
   /** `wakeBroker` schedules an iteration of the broker loop. */
   constructor(broker: BrokerHost, isStale: QueueHost['isStale'], wakeBroker: () => void) {
@@ -42,6 +44,10 @@ export class QueueCoordinator implements ClientConnection, QueueHost {
 
   /** Loads and drops queues. Call it when the leadership of a queue's partition may have changed. */
   tick(): boolean {
+    const { aheadMs } = this.broker.steadyClock;
+    // Schedules follow the wall clock, so the timers of their queues are wrong after it has jumped.
+    if (aheadMs !== this.#aheadMs) for (const queue of this.#queues.values()) this.wake(queue);
+    this.#aheadMs = aheadMs;
     for (const [replica, queue] of this.#queues) {
       // A queue whose log cannot be read is loaded again only on request.
       const isBroken = queue.error?.code === 'CORRUPT_MESSAGE' && replica.isLeader;

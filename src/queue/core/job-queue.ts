@@ -41,8 +41,6 @@ import { type Worker, type WorkerIdentity, Workers } from './workers.ts';
 
 /** Bounds the work of one call of `advance`, for each kind of thing that can be due. */
 const MAX_DUE_PER_CALL = 2_000;
-/** How long a schedule may miss a step of the wall clock. */
-const WALL_CLOCK_CHECK_MS = 10_000;
 /** Jitter lengthens a backoff by up to this fraction. */
 const MAX_JITTER = 0.25;
 const NO_BODY = encodeBody({ sentAt: 0, trace: undefined, value: null });
@@ -194,9 +192,7 @@ export class JobQueue {
     for (const state of FINISHED_STATES) dueMs = Math.min(dueMs, this.#retentionDueMs(state));
     const start = this.#scheduler.starts.first;
     if (start !== undefined && this.count('waiting') > 0) dueMs = Math.min(dueMs, start.untilMs);
-    const { nextAt } = this.schedules;
-    if (nextAt === Number.POSITIVE_INFINITY) return dueMs;
-    return Math.min(dueMs, this.#nowMs + Math.min(nextAt - this.#wallMs, WALL_CLOCK_CHECK_MS));
+    return Math.min(dueMs, this.#nowMs + this.schedules.nextAt - this.#wallMs);
   }
 
   /** Sets the time, and does some of what is due. `dueMs` tells if more is left. */

@@ -1,6 +1,7 @@
 // Requests that are repeated, or that come late.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { DEFAULT_JOB_OPTIONS } from '../../../src/queue/core/job-options.ts';
 import { alterQueue, encodeJson, sendJobs, settleJobs } from '../../../src/queue/protocol/requests.ts';
 import { codeOf, encodeJob, JOIN, ServedQueue } from './served-queue.ts';
 
@@ -35,6 +36,18 @@ test("a late request of a worker's earlier epoch does not release its jobs, also
     assert.equal(queue.describe(), ['a running']);
     queue.restart();
   }
+});
+
+test('a schedule fires without a request when the wall clock is set past its tick', async () => {
+  const queue = new ServedQueue();
+  const rule = { everyMs: 3_600_000 };
+  const schedule = { name: 's', rule, options: DEFAULT_JOB_OPTIONS.text, value: null };
+  queue.command({ type: 'schedule', schedule });
+  await queue.pass(1);
+  assert.not(queue.isOnDisk('s@'));
+  queue.stepClock(rule.everyMs);
+  await queue.pass(1);
+  assert.ok(queue.isOnDisk('s@'));
 });
 
 test.run();

@@ -41,8 +41,9 @@ export class ServedQueue {
   readonly #scheduler = new Scheduler(undefined);
   readonly #clock = {
     ...clockOf(this.#scheduler),
-    wallClock: () => wallTime(Date.UTC(2027, 0, 1) + Math.round(this.#scheduler.nowMs)),
+    wallClock: () => wallTime(Date.UTC(2027, 0, 1) + this.#aheadMs + Math.round(this.#scheduler.nowMs)),
   };
+  #aheadMs = 0;
   readonly #config: TopicConfigInput;
   #sequence = 0;
 
@@ -53,6 +54,13 @@ export class ServedQueue {
 
   pass(durationMs: number): Promise<void> {
     return this.#scheduler.run(this.#scheduler.nowMs + durationMs);
+  }
+
+  /** Sets the wall clock forward, and ticks as the broker does. */
+  stepClock(durationMs: number): void {
+    this.#aheadMs += durationMs;
+    this.leader.queues.broker.steadyClock.tick();
+    this.leader.queues.tick();
   }
 
   /** Starts the broker again. With `damage`, a bit flips at this distance from the last occurrence of that text. */

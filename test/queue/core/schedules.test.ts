@@ -42,9 +42,9 @@ test('missed ticks count as one, even if the schedule is set again before it fir
   assert.is(ticks(queue), '01T01:00 01T06:00');
 });
 
-test('a schedule notices within seconds that the wall clock was set forward', () => {
+test('a schedule is due at its tick, which a wall clock that is set forward brings on', () => {
   const queue = scheduled({ cron: '0 3 * * *', timeZone: 'UTC' });
-  assert.ok(queue.jobs.dueMs <= 10_000);
+  assert.is(queue.jobs.dueMs, queue.jobs.schedules.nextAt - queue.wallMs);
   queue.jump(10_000, 4 * HOUR);
   assert.is(ticks(queue), '01T03:00');
 });
