@@ -14,6 +14,7 @@ import {
   numbers,
   quiesce,
   shareCluster,
+  untilState,
 } from './api-fixtures.ts';
 
 const { cluster, open } = await shareCluster({ durability: 'os' });
@@ -96,7 +97,7 @@ test('get is right while old jobs are copied to the end of the log', async () =>
     { concurrency: 10 },
   );
   await held.started(1);
-  await assertRejected(queue.result('failed'), 'JOB_FAILED');
+  await untilState(queue, 'failed', 'failed');
   const read = () => Promise.all(['delayed', 'failed', 'running'].map((id) => queue.get(id)));
   const before = await read();
   const starts = new Set<number>();
