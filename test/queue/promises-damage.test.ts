@@ -4,6 +4,7 @@ import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { BatchAttribute, CRC_FROM } from '../../src/engine/log/batch/record-batch.ts';
 import { Cluster, type Queue } from '../../src/index.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
@@ -12,8 +13,14 @@ import { isQuick, oneIfQuick } from '../tools/quick.ts';
 import { countsOf, fieldsOf } from './api-fixtures.ts';
 
 const JOBS = 32;
-/** The bytes that get a flipped bit. Each occurs once in the log of the queue with that name. */
-const TARGETS = { value: 'value 07', result: 'result 03', head: 'id 09' };
+/** Finds the byte that gets a flipped bit, in the log of the queue with that name. */
+const TARGETS: Record<string, (log: Buffer) => number> = {
+  value: (log) => log.indexOf('value 07'),
+  result: (log) => log.indexOf('result 03'),
+  head: (log) => log.indexOf('id 09'),
+  // The control flag is in the low byte of the attributes, with which the first batch's checksummed part begins.
+  flag: () => CRC_FROM + 1,
+};
 const label = (what: string, index: number): string => `${what} ${String(index).padStart(2, '0')}`;
 
 /** Sends jobs in one batch, and completes those of the queue 'result'. Later batches follow in the log. */
@@ -40,13 +47,13 @@ async function workOff(queue: Queue<string>): Promise<string[]> {
   return values;
 }
 
-function flip(dataDir: string, broker: number, topic: string, target: string): void {
+function flip(dataDir: string, broker: number, topic: string, find: (log: Buffer) => number): void {
   const directory = join(dataDir, `broker-${broker}`, `${topic}-0`);
   const path = join(directory, readdirSync(directory).find((name) => name.endsWith('.log')) as string);
   const bytes = readFileSync(path);
-  const at = bytes.indexOf(target);
-  assert.ok(at > 0, `${path} does not contain ${target}`);
-  bytes[at + 1] ^= 0x10;
+  const at = find(bytes);
+  assert.ok(at > 0, `${path} does not contain the target`);
+  bytes[at] ^= BatchAttribute.CONTROL;
   writeFileSync(path, bytes, { flag: 'r+' });
 }
 
@@ -93,6 +100,7 @@ for (const stop of oneIfQuick(['a clean close', 'a kill']))
         // The id is in the head.
         assert.match(id, name === 'value' ? 'id 07' : /^damaged-/);
       }
+      assert.equal(await workOff(cluster.queue('flag')), allValues);
       const queue = cluster.queue<string>('result');
       assert.equal(await workOff(queue), [label('value', JOBS)]);
       await assertRejected(queue.result('id 03'), 'CORRUPT_MESSAGE');
@@ -113,6 +121,8 @@ for (const stop of isQuick ? [] : ['a clean close', 'a kill'])
           (await queue.list()).map(({ result }) => result),
           allValues.map((_, n) => label('result', n)),
         );
+        // No entry is damaged there, so the repair is left to the scrubber.
+        if (name === 'flag') continue;
         await allInSync(cluster, name);
         await assertReplicated(cluster, partitionOf(cluster, 0, name).hwm, name);
       }

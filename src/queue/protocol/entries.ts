@@ -23,6 +23,7 @@ import {
   CRC_FROM,
   isControl,
   isTransactional,
+  matchesCrc,
   readAttributes,
   readBaseOffset,
   writeAttributes,
@@ -56,13 +57,19 @@ export type EntryKind = (typeof KINDS)[number];
 /** Whether the leader has written this batch. Others come from producers, or end their transactions. */
 export function hasEntries(bytes: Uint8Array, at: number): boolean {
   const attributes = readAttributes(bytes, at);
-  return isControl(attributes) && !isTransactional(attributes);
+  if (isControl(attributes)) return !isTransactional(attributes);
+  // A flipped bit may have cleared the control flag, which must not cost all entries of the batch.
+  return hasRecordFields(bytes, at) && !matchesCrc(bytes, at);
 }
 
 /** Tells a queue's batch from the control batches of other logs, such as those of Kafka's metadata log. */
 export function isQueueBatch(bytes: Uint8Array, at: number): boolean {
+  return hasEntries(bytes, at) && hasRecordFields(bytes, at);
+}
+
+function hasRecordFields(bytes: Uint8Array, at: number): boolean {
   const fields = at + BATCH_HEADER_BYTES + LENGTH_BYTES;
-  return hasEntries(bytes, at) && RECORD_FIELDS.every((byte, index) => bytes[fields + index] === byte);
+  return RECORD_FIELDS.every((byte, index) => bytes[fields + index] === byte);
 }
 
 /** Builds a batch of entries. The times of jobs are stored relative to the time of writing. */
