@@ -75,8 +75,7 @@ export class Watchers {
       respond({ offset: Math.max(hwm, this.#replica.leaderEpochStart), events: new Uint8Array() });
       return;
     }
-    if (offset < log.logStart || offset > log.leo)
-      throw new TidemarkError('OFFSET_OUT_OF_RANGE', 'The events from there on are no longer in the log.');
+    if (offset < log.logStart || offset > log.leo) throw eventsMissed();
     const forget = (): void => {
       waits.delete(forget);
       watcher.request = undefined;
@@ -99,6 +98,12 @@ export class Watchers {
       const { request, deadlineMs } = watcher;
       if (request === undefined) {
         if (deadlineMs <= nowMs) this.#watchers.delete(id);
+        continue;
+      }
+      // A deletion may have been under way when the watcher came.
+      if (watcher.offset < this.#replica.log.logStart) {
+        request.end(eventsMissed());
+        this.#watchers.delete(id);
         continue;
       }
       const events = watcher.offset < hwm ? this.#read(watcher, request.types, hwm) : new Uint8Array();
@@ -127,4 +132,8 @@ export class Watchers {
     });
     return out.written;
   }
+}
+
+function eventsMissed(): TidemarkError {
+  return new TidemarkError('OFFSET_OUT_OF_RANGE', 'The events from there on are no longer in the log.');
 }

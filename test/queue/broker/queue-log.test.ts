@@ -4,9 +4,10 @@ import * as assert from 'uvu/assert';
 import { wallTime } from '../../../src/engine/common/wall-time.ts';
 import { matchesCrc } from '../../../src/engine/log/batch/record-batch.ts';
 import { encodeMarker } from '../../../src/engine/log/batch/transaction-marker.ts';
-import { sendJobs, watchJobs } from '../../../src/queue/protocol/requests.ts';
-import { codeOf, encodeJob, ServedQueue } from './served-queue.ts';
-import { producedBatch, SEGMENT_BYTES } from './test-leader.ts';
+import { encodeJson, sendJobs, settleJobs, watchJobs } from '../../../src/queue/protocol/requests.ts';
+import { readEntries } from '../protocol/read-entries.ts';
+import { codeOf, encodeJob, JOIN, ServedQueue } from './served-queue.ts';
+import { newClient, producedBatch, SEGMENT_BYTES, TOPIC } from './test-leader.ts';
 
 const LAG_MS = 2_000;
 /** A purge has two rounds, and each may wait for a timer. */
@@ -44,6 +45,32 @@ test('a job whose id is damaged is listed as failed once, however often the log 
   await queue.pass(1_000);
   queue.restart();
   assert.equal(queue.describe(), described);
+});
+
+test('whichever entry is damaged, the other jobs complete and no slot stays held', async () => {
+  const queue = new ServedQueue();
+  queue.send('done');
+  queue.work();
+  sendAndRemove(queue, '');
+  sendTogether(queue, ['cancelled', 'replaced', 'waiting']);
+  const worker = { worker: 'w', join: encodeJson({ ...JOIN, leaseMs: 1_000 }), slots: 2 };
+  queue.ask(settleJobs, worker);
+  queue.command({ type: 'change', action: 'cancel', id: 'cancelled' });
+  queue.send('replaced', '', { ifExists: 'replace' });
+  queue.command({ type: 'configure', settings: { limit: { running: 1 } } });
+  const copy = queue.leader.copy();
+  for (const [index, batch] of copy.batches.entries())
+    for (const { name, position, bytes } of readEntries(batch))
+      for (const at of [position, position + bytes - 1]) {
+        const damaged = batch.map((byte, each) => (each === at ? byte ^ 1 : byte));
+        queue.restartWith({ ...copy, batches: copy.batches.with(index, damaged) });
+        await queue.pass(1_100);
+        while (queue.work().length > 0);
+        const others = (jobs: string[]) =>
+          jobs.filter((job) => !job.startsWith(name) && !job.startsWith('damaged-')).sort();
+        const expected = ['done completed', 'cancelled cancelled', 'replaced completed', 'waiting completed'];
+        assert.equal([others(queue.describe()), queue.errors], [others(expected), []], `${name} at ${index}`);
+      }
 });
 
 test('damaged content stays damaged in its copy, and the damaged batch leaves the log', async () => {
@@ -131,6 +158,19 @@ test('a watcher holds cleaning back, but not for long once it is gone', async ()
     [queue.isOnDisk('secret'), codeOf(queue.ask(watchJobs, watch))],
     [false, 'OFFSET_OUT_OF_RANGE'],
   );
+});
+
+test('a watcher that comes while its events are being deleted hears of the gap', async () => {
+  const queue = new ServedQueue();
+  for (let count = 0; count < 10; count++) sendAndRemove(queue, 'x'.repeat(SEGMENT_BYTES));
+  queue.leader.queues.serve();
+  const watch = { topic: TOPIC, watcher: 'w', offset: 0, types: 1, maxWaitMs: 100 };
+  let code = '';
+  queue.leader.request(watchJobs, watch, newClient('client'), (response) => {
+    code = codeOf(response);
+  });
+  await queue.pass(200);
+  assert.equal([code, queue.errors], ['OFFSET_OUT_OF_RANGE', []]);
 });
 
 test.run();

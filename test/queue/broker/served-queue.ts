@@ -65,14 +65,18 @@ export class ServedQueue {
 
   /** Starts the broker again. With `damage`, a bit flips at this distance from the last occurrence of that text. */
   restart(damage?: string, distance = 0): void {
-    const { info } = this.leader.replica;
     const copy = this.leader.copy();
     if (damage !== undefined) {
       const batch = copy.batches.findLast((bytes) => Buffer.from(bytes).includes(damage)) as Uint8Array;
       batch[Buffer.from(batch).lastIndexOf(damage) + distance] ^= 1;
     }
+    this.restartWith(copy);
+  }
+
+  restartWith(copy: LogCopy): void {
+    const { info } = this.leader.replica;
     this.leader.resign({ ...info, leader: -1 });
-    this.leader = this.#lead({ ...copy, hwm: this.leader.log.leo }, info.epoch + 1);
+    this.leader = this.#lead(copy, info.epoch + 1);
   }
 
   /** Whether any segment contains this text. */
