@@ -635,7 +635,13 @@ export class JobQueue {
     }
     for (const lease of leases) {
       const identity = { id: lease.worker, process: '', client: '', leaseMs: 0, epoch: -1 };
-      this.#addLease(this.workers.get(lease.worker) ?? this.workers.restore(identity, this.#nowMs), lease);
+      const worker = this.workers.get(lease.worker) ?? this.workers.restore(identity, this.#nowMs);
+      // A lease occurs twice if the entry that has ended a run is damaged. Such a job runs again.
+      if (!worker.leases.has(lease.number)) this.#addLease(worker, lease);
+      else {
+        this.settle(worker, lease.number, { type: 'released' }, true);
+        if (lease.job !== undefined) this.#putBack(lease.job);
+      }
     }
     for (const job of damaged) {
       this.#journal.add(job, NO_BODY);
