@@ -124,7 +124,13 @@ export class TidemarkSubscription implements Subscription {
   async #fetchAll(): Promise<void> {
     const end = await this.#end();
     if (this.#offset === UNKNOWN_OFFSET) this.#offset = end;
-    while (this.#offset < end) await this.#fetch(0);
+    while (this.#offset < end) {
+      const before = this.#offset;
+      await this.#fetch(0);
+      // A new leader may not have committed its log yet, and a queue that was created again has another end.
+      if (this.#offset === before)
+        throw new TidemarkError('LEADER_NOT_AVAILABLE', "The queue's leader has not committed its log yet.");
+    }
   }
 
   /** Returns the end of the log. This request also ends the watcher's poll. */

@@ -1,0 +1,61 @@
+// The subscription to a queue's events, against a leader whose responses the test decides.
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { TidemarkError } from '../../src/engine/common/errors.ts';
+import { systemClock } from '../../src/engine/platform/clock.ts';
+import type { Leader } from '../../src/queue/backends/tidemark/leader.ts';
+import { TidemarkSubscription } from '../../src/queue/backends/tidemark/subscription.ts';
+import { sleep, until } from '../threads/fixtures.ts';
+
+const ignore = (): void => undefined;
+
+interface Request {
+  readonly offset: number;
+  respond(offset: number | TidemarkError): void;
+}
+
+function subscribe() {
+  const requests: Request[] = [];
+  const seen = { gaps: 0, backoffs: 0 };
+  const leader = {
+    platform: { clock: systemClock, newId: () => 'watcher' },
+    session: { isOpen: true, hold: ignore, release: ignore, topicId: () => 'id' },
+    nowMs: () => 0,
+    mayPass: ({ retriable }: TidemarkError) => retriable,
+    backoff: async () => seen.backoffs++,
+    attempt: (_: unknown, { offset }: Request) =>
+      new Promise((resolve, reject) => {
+        const respond: Request['respond'] = (next) =>
+          typeof next === 'number' ? resolve({ offset: next, events: new Uint8Array() }) : reject(next);
+        requests.push({ offset, respond });
+      }),
+  };
+  const subscription = new TidemarkSubscription(
+    leader as unknown as Leader,
+    { onEvent: ignore, onGap: () => seen.gaps++ },
+    { ready: () => undefined, waitFor: (promise) => void promise.catch(ignore), onWarning: ignore },
+  );
+  /** Responds to the next request, which must ask for `expected`, and waits for the one after it. */
+  async function respond(expected: number, offset: number | TidemarkError): Promise<void> {
+    await until('a request was sent', () => requests.length > 0);
+    const request = requests.shift() as Request;
+    assert.is(request.offset, expected);
+    request.respond(offset);
+    await until('another request was sent', () => requests.length > 0);
+  }
+  void subscription.setTypes(['completed']).catch(ignore);
+  return { subscription, requests, seen, respond };
+}
+
+test('while a new leader cannot commit its log, the subscription backs off', async () => {
+  const { subscription, seen, respond } = subscribe();
+  await respond(-1, 5);
+  void subscription.catchUp();
+  await respond(5, 5);
+  await respond(-1, 5);
+  await respond(-1, 9);
+  await respond(5, 5);
+  assert.is(seen.backoffs, 1);
+});
+
+test.run();
