@@ -58,4 +58,12 @@ test('while a new leader cannot commit its log, the subscription backs off', asy
   assert.is(seen.backoffs, 1);
 });
 
+test('a subscription that starts late reports the gap once it has its offset, so that no result is missed', async () => {
+  const { seen, respond } = subscribe();
+  await respond(-1, new TidemarkError('TOPIC_AUTHORIZATION_FAILED', 'Not yet.'));
+  seen.gaps = 0;
+  await respond(-1, 5);
+  assert.is(seen.gaps, 1);
+});
+
 test.run();

@@ -88,7 +88,7 @@ export class TidemarkSubscription implements Subscription {
       const waiters = this.#waiters.splice(0);
       try {
         await this.#host.ready(this.#topicId === undefined);
-        if (waiters.length === 0)
+        if (waiters.length === 0 && this.#offset !== UNKNOWN_OFFSET)
           await this.#fetch(this.#waiters.length > 0 || this.#types === 0 ? 0 : POLL_MS);
         else await this.#fetchAll();
         this.#failures.reset();
@@ -108,8 +108,7 @@ export class TidemarkSubscription implements Subscription {
     if (error.code === 'OFFSET_OUT_OF_RANGE') {
       const message = `This process has missed events of the queue '${this.#leader.topic}', because it was blocked or disconnected for too long.`;
       this.#host.onWarning(new TidemarkError(error.code, message));
-      this.#offset = await this.#end().catch(() => UNKNOWN_OFFSET);
-      this.#listener.onGap();
+      this.#offset = UNKNOWN_OFFSET;
     } else if (this.#isClosed || this.#failures.add(error)) {
       for (const { reject } of waiters) reject(error);
       this.#inEffect = Promise.resolve();
@@ -123,7 +122,10 @@ export class TidemarkSubscription implements Subscription {
 
   async #fetchAll(): Promise<void> {
     const end = await this.#end();
-    if (this.#offset === UNKNOWN_OFFSET) this.#offset = end;
+    if (this.#offset === UNKNOWN_OFFSET) {
+      this.#offset = end;
+      this.#listener.onGap();
+    }
     while (this.#offset < end) {
       const before = this.#offset;
       await this.#fetch(0);
