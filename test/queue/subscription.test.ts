@@ -66,4 +66,16 @@ test('a subscription that starts late reports the gap once it has its offset, so
   assert.is(seen.gaps, 1);
 });
 
+test('a leader that does not respond gets one request to end the poll', async () => {
+  const { subscription, requests, respond } = subscribe();
+  await respond(-1, 5);
+  void subscription.setTypes([]);
+  await sleep(120);
+  assert.is(requests.length, 2);
+  // That request has overtaken the poll, so it is repeated.
+  requests[1].respond(5);
+  await until('it was repeated', () => requests.length === 3);
+  requests[0].respond(5);
+});
+
 test.run();

@@ -1,4 +1,5 @@
 import { TidemarkError } from '../../../engine/common/errors.ts';
+import { pause } from '../../../engine/platform/timers.ts';
 import type { EventListener, Subscription } from '../../client/backend.ts';
 import { Decoder } from '../../core/codec.ts';
 import { EVENT_TYPES, type EventType } from '../../core/job.ts';
@@ -156,11 +157,13 @@ export class TidemarkSubscription implements Subscription {
     const { topic } = this.#leader;
     this.#checkTopic();
     const request = { topic, watcher: this.#id, offset: this.#offset, types: this.#types, maxWaitMs };
-    let cancelRepeat = (): void => undefined;
-    const interrupt = (): void => {
+    let isPolling = true;
+    const interrupt = async (): Promise<void> => {
       this.#interrupt = undefined;
-      this.#leader.attempt(watchJobs, { ...request, offset: UNKNOWN_OFFSET }).catch(() => undefined);
-      cancelRepeat = this.#leader.platform.clock.schedule(INTERRUPT_INTERVAL_MS, interrupt);
+      while (isPolling) {
+        await this.#leader.attempt(watchJobs, { ...request, offset: UNKNOWN_OFFSET }).catch(() => undefined);
+        if (isPolling) await pause(this.#leader.platform.clock, INTERRUPT_INTERVAL_MS);
+      }
     };
     if (maxWaitMs > 0) this.#interrupt = interrupt;
     try {
@@ -173,7 +176,7 @@ export class TidemarkSubscription implements Subscription {
       }
     } finally {
       this.#interrupt = undefined;
-      cancelRepeat();
+      isPolling = false;
     }
   }
 }
