@@ -16,7 +16,7 @@ import {
   shareCluster,
 } from './api-fixtures.ts';
 
-const { open } = await shareCluster();
+const { cluster, open } = await shareCluster();
 
 test('a paused worker starts nothing, not even a job that is already on its way', async () => {
   const queue = open();
@@ -160,6 +160,17 @@ test('listeners that throw stop neither the worker nor the events', async () => 
   } finally {
     process.off('uncaughtException', onUncaught);
   }
+});
+
+test('a new listener on a deleted queue does not hold up the next send', async () => {
+  const queue = open();
+  queue.on('progress', () => undefined);
+  await queue.send('old');
+  await cluster.admin.deleteTopic(queue.name);
+  queue.on('completed', () => undefined);
+  await queue.send('new');
+  // The subscription would warn when it gives up, after ten seconds.
+  assert.equal([queue.warnings, await countsOf(queue)], [[], { waiting: 1 }]);
 });
 
 test.run();

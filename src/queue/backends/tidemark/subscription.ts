@@ -88,7 +88,8 @@ export class TidemarkSubscription implements Subscription {
     while (this.#waiters.length > 0 || (this.#types !== 0 && !this.#isClosed && session.isOpen)) {
       const waiters = this.#waiters.splice(0);
       try {
-        await this.#host.ready(this.#topicId === undefined);
+        // Only a call creates a deleted queue again. Later calls wait for this one, so it cannot leave that to them.
+        await this.#host.ready(this.#topicId === undefined || (waiters.length > 0 && !this.#isClosed));
         if (waiters.length === 0 && this.#offset !== UNKNOWN_OFFSET)
           await this.#fetch(this.#waiters.length > 0 || this.#types === 0 ? 0 : POLL_MS);
         else await this.#fetchAll();
