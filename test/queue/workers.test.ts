@@ -1,4 +1,5 @@
 // Workers and `result`: pausing, replacing, closing, batches, and listeners that fail.
+import { AsyncLocalStorage } from 'node:async_hooks';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { TidemarkError } from '../../src/index.ts';
@@ -171,6 +172,19 @@ test('a new listener on a deleted queue does not hold up the next send', async (
   await queue.send('new');
   // The subscription would warn when it gives up, after ten seconds.
   assert.equal([queue.warnings, await countsOf(queue)], [[], { waiting: 1 }]);
+});
+
+test("a handler does not inherit the asynchronous context of another job's handler", async () => {
+  const queue = open();
+  const tenant = new AsyncLocalStorage<string>();
+  const inherited: unknown[] = [];
+  await queue.sendBatch(named('a', 'b', 'c'));
+  queue.process((job) => {
+    inherited.push(tenant.getStore());
+    tenant.run(job.value, () => void job.progress(1));
+  });
+  await queue.idle();
+  assert.equal(inherited, [undefined, undefined, undefined]);
 });
 
 test.run();

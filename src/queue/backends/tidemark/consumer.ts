@@ -1,3 +1,4 @@
+import { AsyncResource } from 'node:async_hooks';
 import { TidemarkError } from '../../../engine/common/errors.ts';
 import { MAX_QUEUE_REQUEST_BYTES } from '../../../engine/common/limits.ts';
 import { queueMicrotask } from '../../../engine/platform/clock.ts';
@@ -195,8 +196,11 @@ export class TidemarkConsumer implements Consumer {
   #flushSoon(): void {
     if (this.#isFlushDue) return;
     this.#isFlushDue = true;
-    queueMicrotask(this.#flush);
+    queueMicrotask(this.#flushInOwnContext);
   }
+
+  /** The response starts the next jobs, which must not inherit the AsyncLocalStorage of whoever has caused it. */
+  readonly #flushInOwnContext = AsyncResource.bind(() => this.#flush());
 
   readonly #flush = (): void => {
     this.#isFlushDue = false;
