@@ -230,7 +230,8 @@ function checkReports(encoded: Uint8Array): ReadReport[] {
 
 function checkJoin(encoded: Uint8Array) {
   const { process, leaseMs, batchSize, nextLease, held } = decodeJson<Join>(encoded);
-  requireInteger('The number of leases', held.length, 0, MAX_JOBS_PER_WORKER);
+  // A poll can fill the slots again while the response to their outcomes is lost.
+  requireInteger('The number of leases', held.length, 0, 2 * MAX_JOBS_PER_WORKER);
   return {
     process: requireName('process', process),
     leaseMs: requireInteger('leaseMs', leaseMs, MIN_JOB_LEASE_MS, MAX_JOB_TIMEOUT_MS),

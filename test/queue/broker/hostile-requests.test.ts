@@ -1,7 +1,11 @@
 // Anyone who may use a queue can send it any bytes. That must not make its leader drop or corrupt its state.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { MAX_JOB_ERROR_BYTES, MAX_JOB_VALUE_BYTES } from '../../../src/engine/common/limits.ts';
+import {
+  MAX_JOBS_PER_WORKER,
+  MAX_JOB_ERROR_BYTES,
+  MAX_JOB_VALUE_BYTES,
+} from '../../../src/engine/common/limits.ts';
 import { Encoder } from '../../../src/queue/core/codec.ts';
 import {
   alterQueue,
@@ -181,6 +185,12 @@ test('a request that would become a huge batch is rejected as a whole', () => {
     type: 'schedule',
     schedule: { ...schedule, value: Buffer.from(value).toString('base64') },
   });
+});
+
+test('a worker can join with full slots and as many outcomes whose response it has lost', () => {
+  const held = Array.from({ length: 2 * MAX_JOBS_PER_WORKER }, (_, lease) => [lease, 'id']);
+  const join = encodeJson({ ...JOIN, held });
+  assert.is(codeOf(new ServedQueue().ask(settleJobs, { worker: 'w', join })), 'NONE');
 });
 
 test.run();
