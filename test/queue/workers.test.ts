@@ -3,6 +3,7 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { TidemarkError } from '../../src/index.ts';
+import { Results } from '../../src/queue/client/results.ts';
 import { assertRejected, outcomeOf, rejection } from '../engine/client/error-assertions.ts';
 import { until } from '../threads/fixtures.ts';
 import {
@@ -185,6 +186,19 @@ test("a handler does not inherit the asynchronous context of another job's handl
   });
   await queue.idle();
   assert.equal(inherited, [undefined, undefined, undefined]);
+});
+
+test('result() of a job that is not kept is not that of an earlier job with its id', async () => {
+  const results: Results = new Results(
+    {
+      get: async () => {
+        results.onEvent('completed', 'a', 'earlier');
+        return undefined;
+      },
+    },
+    { subscribe: async () => undefined, catchUp: async () => results.onEvent('completed', 'a', 'latest') },
+  );
+  assert.is(await results.wait('a', undefined), 'latest');
 });
 
 test.run();

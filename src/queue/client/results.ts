@@ -86,8 +86,9 @@ export class Results {
       if (job !== undefined && isFinished(job.state))
         return outcome(id, job.state, job.state === 'completed' ? job.result : job.errors.at(-1), job.errors);
       if (job === undefined) {
-        // The job may just have ended without being kept, while its event is still on its way.
-        if (waiter.event === undefined) await this.#events.catchUp();
+        // The job may just have ended without being kept, while its event is still on its way. An event that
+        // has arrived may be that of an earlier job, but a closing queue cannot wait for more.
+        if (waiter.event === undefined || this.#closed === undefined) await this.#events.catchUp();
         const { event } = waiter;
         if (event === undefined || event.type === 'removed') throw jobNotFound(id);
         return outcome(id, event.type, event.content, []);
