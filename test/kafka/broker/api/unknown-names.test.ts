@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { systemClock } from '../../../../src/engine/platform/clock.ts';
+import { systemClock, yieldToEventLoop } from '../../../../src/engine/platform/clock.ts';
 import { FetchSession } from '../../../../src/kafka/broker/api/fetch-session.ts';
 import { remoteHandlers } from '../../../../src/kafka/broker/api/remote-handlers.ts';
 import { describeLogDirs } from '../../../../src/kafka/protocol/cluster.ts';
@@ -47,6 +47,8 @@ test('a broker does not look through its replicas for each unknown name', () =>
       };
       Object.defineProperty(replica, 'info', { get: lookUp });
     }
+    // The broker looks through its replicas after each assignment, which must not count.
+    await yieldToEventLoop();
     const host = brokers.get(1);
     const open = { authorizer: { isOpen: true }, partitionCount: PARTITIONS };
     const config = { 'fetch.max.wait.ms': { value: '500' } };
