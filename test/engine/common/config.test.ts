@@ -44,6 +44,7 @@ test('every number has bounds, which the error names', () => {
     'min.compaction.lag.ms': [0, any],
     'min.insync.replicas': [1, 128],
     'producer.id.expiration.ms': [3_600_000, 2 ** 31 - 1],
+    'queue.format': [1, 2 ** 15 - 1],
     'replica.lag.max.messages': [-1, any],
     'replica.lag.time.max.ms': [500, any],
     'retention.bytes': [-1, any],

@@ -152,7 +152,10 @@ export function serveWith(
   const from = { clientHost: '/127.0.0.1', waits: new Set<() => void>(), end: () => undefined, ...client };
   serveRequest(
     request,
-    { handlers: commonHandlers(coordinators as MessageServer), host } as unknown as Services,
+    {
+      handlers: commonHandlers({ queues: { handlers: () => [] }, ...coordinators } as MessageServer),
+      host,
+    } as unknown as Services,
     { coordinatorPartition: 0, ...from },
     (pieces) => respond(Buffer.concat(pieces).subarray(4)),
   );
