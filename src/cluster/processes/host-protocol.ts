@@ -14,7 +14,7 @@ import type { TopicInfo } from '../../engine/shared/client-messages.ts';
  * of a request in a protocol/ folder. `Hello` and `HostResponse` must never change, because they carry the
  * version check.
  */
-export const PROTOCOL = 1;
+export const PROTOCOL = 2;
 
 /**
  * The argument of the first request, 'hello'. The host responds immediately, and sends a Welcome when it is

@@ -27,6 +27,7 @@ import {
 import { connectTo } from '../../../src/engine/platform/local-socket.ts';
 import { SocketPipe } from '../../../src/engine/shared/socket-pipe.ts';
 import { connect, openQueue } from '../../../src/index.ts';
+import { QueueCoordinator } from '../../../src/queue/broker/queue-coordinator.ts';
 import { tidemark } from '../../cli/fixtures.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
 import { sleep, until } from '../../threads/fixtures.ts';
@@ -276,15 +277,16 @@ test('a host rejects another protocol with a message, and disconnects callers wi
 
 test('the number of the protocol belongs to these versions of requests', () => {
   // Clients send the newest versions. If one changes here, an older host would reject it: raise PROTOCOL.
-  const versions = [...commonHandlers({} as never).values()]
+  const queues = new QueueCoordinator({} as never, Boolean, () => undefined);
+  const versions = [...commonHandlers({ queues } as never).values()]
     .map(({ api }) => `${api.key}:${api.maxVersion}`)
     .sort()
     .join(' ');
   assert.equal(
     [PROTOCOL, versions],
     [
-      1,
-      '10000:0 10001:0 10002:0 11:9 12:4 13:5 14:5 15:6 16:5 22:6 24:5 25:4 26:5 27:2 28:6 42:3 47:0 65:0 66:2 69:1 8:10 9:10',
+      2,
+      '10010:0 10011:0 10012:0 10013:0 10014:0 10015:0 11:9 12:4 13:5 14:5 15:6 16:5 22:6 24:5 25:4 26:5 27:2 28:6 42:3 47:0 65:0 66:2 69:1 8:10 9:10',
     ],
   );
 });
