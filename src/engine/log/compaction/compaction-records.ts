@@ -52,8 +52,6 @@ export class RecordWalker {
   keyBytes = -1;
   /** False for a tombstone. */
   hasValue = false;
-  /** The position of the header count. */
-  headersFrom = 0;
   end = 0;
 
   /** `section` holds the records of the batch whose header is at `at`. */
@@ -94,7 +92,6 @@ export class RecordWalker {
     this.hasValue = valueBytes !== -1;
     if (this.keyBytes < -1 || valueBytes < -1 || source.at + valueBytes > end)
       throw new CorruptBatchError('A key or value is longer than its record, or of negative length.');
-    this.headersFrom = source.at + Math.max(0, valueBytes);
     return true;
   }
 }
