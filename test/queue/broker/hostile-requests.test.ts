@@ -2,9 +2,9 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import {
-  MAX_JOBS_PER_WORKER,
   MAX_JOB_ERROR_BYTES,
   MAX_JOB_VALUE_BYTES,
+  MAX_JOBS_PER_WORKER,
 } from '../../../src/engine/common/limits.ts';
 import { Encoder } from '../../../src/queue/core/codec.ts';
 import {
