@@ -9,7 +9,7 @@ import type { SettingsInput } from '../../../src/queue/core/settings.ts';
 import type { Worker } from '../../../src/queue/core/workers.ts';
 
 export const LEASE_MS = 1_000_000;
-export const COMPLETED = { type: 'completed', result: '1' } as const;
+const COMPLETED = { type: 'completed', result: '1' } as const;
 export const FAILED = { type: 'failed', error: { name: 'Error', message: 'It failed.' } } as const;
 
 class MemoryJournal implements Journal {
