@@ -131,6 +131,7 @@ export class SimPartition {
         if (response.errorCode === 0) respond(`${result} ${data.toString('latin1')}`);
       });
     // The leader first finishes its replay, and does what is due.
+    for (let left = leader.log.segments.length; left > 0; left--) leader.queues.serve();
     for (let count = 0; count < 3; count++) {
       leader.queues.serve();
       ask(leader, QUERIES[0], () => undefined);
