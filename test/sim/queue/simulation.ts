@@ -126,7 +126,7 @@ class QueueRun implements World {
     partition.compareWithReplay();
     await this.#until(
       'Removed jobs leave the log in bounded time, and listeners catch up',
-      (backend) => backend.changeAll('remove', {}),
+      (backend) => drain(backend).then(() => backend.changeAll('remove', {})),
       () => {
         const { bytes = 0, segments = [] } = partition.leader?.log ?? {};
         const isPurged = bytes < SEGMENT_BYTES && segments[0]?.baseOffset > checker.removedAt;
