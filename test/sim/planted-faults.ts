@@ -240,7 +240,7 @@ export const queueFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a worker starts jobs whose lease has expired on the way',
-    seed: 41,
+    seed: 40,
     module: 'queue/backends/tidemark/consumer',
     find: 'this.#renewedAtMs >= leaseMs',
     replace: 'this.#renewedAtMs >= Infinity',
