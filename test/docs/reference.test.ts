@@ -13,9 +13,10 @@ import * as limits from '../../src/engine/common/limits.ts';
 import type { Metric } from '../../src/engine/common/observers.ts';
 import { Consumer } from '../../src/groups/client/consumer.ts';
 import { metricFamilies } from '../../src/monitor/metric-families.ts';
+import { JOB_CALL_HINTS, QUEUE_CALL_HINTS } from '../../src/queue/client/hints.ts';
 import { Job } from '../../src/queue/client/job.ts';
 import { QUEUE_METRICS } from '../../src/queue/client/metrics.ts';
-import { QUEUE_OPTIONS, REMOVED_CALLS } from '../../src/queue/client/options.ts';
+import { QUEUE_OPTIONS } from '../../src/queue/client/options.ts';
 import { Queue } from '../../src/queue/client/queue.ts';
 import { QueueWorker } from '../../src/queue/client/worker.ts';
 import { Producer } from '../../src/transactions/client/producer.ts';
@@ -223,7 +224,7 @@ test('the documentation mentions every public method', () => {
     'sendIn',
     'warn',
     'removeAllListeners',
-    ...Object.keys(REMOVED_CALLS),
+    ...Object.keys({ ...QUEUE_CALL_HINTS, ...JOB_CALL_HINTS }),
   ];
   for (const { prototype } of PUBLIC_CLASSES) {
     for (const name of Object.getOwnPropertyNames(prototype))

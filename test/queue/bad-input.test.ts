@@ -1,6 +1,7 @@
 // Each kind of bad input has a defined result and a clear error, and affects no other job.
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
+import { inspect } from 'node:util';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { z } from 'zod';
@@ -310,5 +311,23 @@ for (const file of oneIfQuick(['paused-queue.json', 'share-groups.json']))
       await assertRejected(openQueue('jobs', { dataDir }), 'UNSUPPORTED');
       assert.equal(files(), before);
     }));
+
+test("BullMQ's commonest names throw an error with ours, and show in no log or copy", async () => {
+  const queue = open();
+  const held = new HeldJobs();
+  queue.process(held.handler);
+  await queue.send('a');
+  await held.started(1);
+  held.release();
+  const [calls, job] = [queue, held.jobs[0]] as unknown as Record<string, () => void>[];
+  const hints = { add: /send\(/, addBulk: /sendBatch/, getJob: /get\(/, getJobCounts: /stats/ };
+  for (const [call, hint] of Object.entries(hints))
+    assert.throws(calls[call], rejection('UNSUPPORTED', hint));
+  for (const call of ['updateProgress', 'ack', 'retry', 'reject', 'extend'])
+    assert.throws(job[call], rejection('UNSUPPORTED', /Use/));
+  assert.throws(() => job.data, rejection('UNSUPPORTED', /job\.value/));
+  for (const field in job) assert.ok(Object.hasOwn(job, field), field);
+  assert.not.match(inspect([job, { ...job }]), /data|updateProgress/);
+});
 
 test.run();

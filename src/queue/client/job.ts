@@ -9,6 +9,7 @@ import {
 import { requireDelay } from '../core/job-options.ts';
 import type { ErrorData } from '../core/job-queue.ts';
 import type { Lease, LeaseListener } from './backend.ts';
+import { addJobHints } from './hints.ts';
 import { encodeLimited } from './options.ts';
 import type { JobSpan } from './tracing.ts';
 
@@ -73,6 +74,10 @@ export class Job<Value = unknown> {
   postpone(delayMs: number): Postponed {
     this.#run.postponedMs = requireDelay(delayMs);
     return POSTPONED;
+  }
+
+  static {
+    addJobHints(Job.prototype);
   }
 }
 

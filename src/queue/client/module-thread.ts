@@ -3,6 +3,7 @@ import type { MessagePort } from 'node:worker_threads';
 import { moduleErrorLocation } from '../../engine/platform/module-error.ts';
 import { requireDelay } from '../core/job-options.ts';
 import type { ErrorData } from '../core/job-queue.ts';
+import { addJobHints } from './hints.ts';
 import { encodeProgress, encodeResult, errorData, type Job, POSTPONED, retryAfterMs } from './job.ts';
 
 /** A job, as a handler in a worker thread gets it. It has no signal, because its thread is ended instead. */
@@ -40,7 +41,7 @@ export async function handle({ module, job, progressPort }: ModuleTask): Promise
   };
   let result: unknown;
   try {
-    result = await handler({ ...job, ...methods });
+    result = await handler(addJobHints({ ...job, ...methods }));
   } catch (error) {
     return { error: errorData(error), retryAfterMs: retryAfterMs(error) };
   }

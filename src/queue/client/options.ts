@@ -60,16 +60,6 @@ export const QUEUE_HINTS = {
   telemetry: 'No option is needed: a queue uses the tracer provider that is registered with OpenTelemetry.',
 };
 
-/** The calls of earlier versions, and what replaces them. */
-export const REMOVED_CALLS = {
-  deadLetters: "list({ state: 'failed' }), retry() and remove()",
-  find: 'get(id)',
-  peek: 'list({ state })',
-  purge: 'remove({})',
-  receive: 'process() or processBatch()',
-  request: 'result(await send(value))',
-};
-
 export interface CheckedOptions<Value> {
   readonly defaults: JobOptions;
   readonly settings: SettingsInput | undefined;

@@ -30,6 +30,7 @@ import { type JobAction, type JobChanges, type JobFilter, jobNotFound } from '..
 import { checkRule, type ScheduleRule } from '../core/schedules.ts';
 import type { QueueSettings, SettingChange, SettingsInput } from '../core/settings.ts';
 import type { BackendOptions, EncodedJob, QueueBackend, StoredJob, Subscription } from './backend.ts';
+import { addCallHints, QUEUE_CALL_HINTS } from './hints.ts';
 import type { Job, Postponed } from './job.ts';
 import { ModuleHandler } from './module-handler.ts';
 import {
@@ -39,7 +40,6 @@ import {
   checkSettings,
   checkWorkerOptions,
   encodeLimited,
-  REMOVED_CALLS,
   requireId,
   schemaOutput,
   type WorkerSettings,
@@ -570,12 +570,6 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   }
 
   static {
-    for (const [name, replacement] of Object.entries(REMOVED_CALLS)) {
-      const removed = (): never => {
-        throw new TidemarkError('UNSUPPORTED', `queue.${name} no longer exists. Use ${replacement}.`);
-      };
-      const methods = { list: removed, resend: removed, drop: removed };
-      Object.defineProperty(Queue.prototype, name, { value: Object.assign(removed, methods) });
-    }
+    addCallHints(Queue.prototype, 'queue', QUEUE_CALL_HINTS);
   }
 }
