@@ -330,4 +330,17 @@ test("BullMQ's commonest names throw an error with ours, and show in no log or c
   assert.not.match(inspect([job, { ...job }]), /data|updateProgress/);
 });
 
+test("a listener for an event that does not exist is rejected with a hint, but 'error' is allowed", () => {
+  const queue = open();
+  const worker: NodeJS.EventEmitter = queue.process(() => undefined);
+  const listener = (): void => undefined;
+  const hints = { complete: /mean 'completed'/, drained: /idle/, active: /handler/ };
+  for (const emitter of [queue as NodeJS.EventEmitter, worker]) {
+    for (const [event, hint] of Object.entries(hints))
+      assert.throws(() => emitter.on(event, listener), rejection('INVALID_ARGUMENT', hint));
+    assert.is(emitter.on('error', listener).listenerCount('error'), 1);
+  }
+  assert.throws(() => worker.once('progress', listener), rejection('INVALID_ARGUMENT', /on the queue/));
+});
+
 test.run();

@@ -1,6 +1,8 @@
 // Makes the names of BullMQ and of earlier versions throw an error that says what to use instead.
 
-import { TidemarkError } from '../../engine/common/errors.ts';
+import { didYouMean } from '../../engine/common/did-you-mean.ts';
+import { show, TidemarkError } from '../../engine/common/errors.ts';
+import { EVENT_TYPES, type EventType } from '../core/job.ts';
 
 type Hints = Readonly<Record<string, string>>;
 
@@ -44,4 +46,21 @@ export function addJobHints<Target extends object>(job: Target): Target {
       throw new TidemarkError('UNSUPPORTED', 'There is no job.data. Use job.value.');
     },
   });
+}
+
+/** EventEmitter itself uses these, and events.once() listens for 'error'. */
+const EMITTER_EVENTS = ['error', 'newListener', 'removeListener'];
+const EVENT_HINTS: Hints = {
+  active: 'The call of the handler is the start of a job.',
+  drained: 'Use await queue.idle().',
+  'retries-exhausted': "Use the queue's event 'failed'.",
+};
+
+/** Throws if an event is never emitted, because its listener would wait in vain. */
+export function requireEvent(owner: string, event: unknown, known: readonly string[]): void {
+  if (typeof event !== 'string' || known.includes(event) || EMITTER_EVENTS.includes(event)) return;
+  let hint = Object.hasOwn(EVENT_HINTS, event) ? ` ${EVENT_HINTS[event]}` : didYouMean(event, known);
+  if (EVENT_TYPES.includes(event as EventType)) hint = ' Listen for it on the queue.';
+  const message = `A ${owner} has no event ${show(event)}.${hint} Known: ${known.join(', ')}.`;
+  throw new TidemarkError('INVALID_ARGUMENT', message);
 }

@@ -30,7 +30,7 @@ import { type JobAction, type JobChanges, type JobFilter, jobNotFound } from '..
 import { checkRule, type ScheduleRule } from '../core/schedules.ts';
 import type { QueueSettings, SettingChange, SettingsInput } from '../core/settings.ts';
 import type { BackendOptions, EncodedJob, QueueBackend, StoredJob, Subscription } from './backend.ts';
-import { addCallHints, QUEUE_CALL_HINTS } from './hints.ts';
+import { addCallHints, QUEUE_CALL_HINTS, requireEvent } from './hints.ts';
 import type { Job, Postponed } from './job.ts';
 import { ModuleHandler } from './module-handler.ts';
 import {
@@ -465,7 +465,10 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   #watchListeners(): void {
     const emitter = this as EventEmitter;
     const subscribe = (added?: unknown): void => void this.#subscribe(added).catch(() => undefined);
-    emitter.on('newListener', subscribe);
+    emitter.on('newListener', (event) => {
+      requireEvent('queue', event, [...EVENT_TYPES, 'warning']);
+      subscribe(event);
+    });
     emitter.on('removeListener', () => queueMicrotask(subscribe));
   }
 

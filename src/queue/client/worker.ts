@@ -12,6 +12,7 @@ import {
 import { nowMs, systemClock } from '../../engine/platform/clock.ts';
 import { DeadlineTimer, throwLater } from '../../engine/platform/timers.ts';
 import type { Consumer, Lease, QueueBackend } from './backend.ts';
+import { requireEvent } from './hints.ts';
 import { encodeResult, errorData, type Job, JobRun, type RunListener, retryAfterMs } from './job.ts';
 import type { WorkerSettings } from './options.ts';
 import type { Observation, Telemetry } from './telemetry.ts';
@@ -20,6 +21,7 @@ import type { Observation, Telemetry } from './telemetry.ts';
 const CLOSE_WARNING_MS = 5_000;
 /** How long close() waits for handlers to react to their signals. */
 const ABORT_GRACE_MS = 100;
+const WORKER_EVENTS: readonly (keyof WorkerEvents)[] = ['completed', 'failed', 'warning'];
 
 /** A worker emits the events of the jobs that it runs itself. */
 export interface WorkerEvents<Value = unknown, Result = unknown> {
@@ -78,6 +80,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
   /** @internal */
   constructor(host: WorkerHost<Value>, handler: (jobs: never) => unknown, settings: WorkerSettings) {
     super();
+    (this as EventEmitter).on('newListener', (event) => requireEvent('worker', event, WORKER_EVENTS));
     this.#host = host;
     this.#handler = handler;
     this.#settings = settings;
