@@ -343,4 +343,15 @@ test("a listener for an event that does not exist is rejected with a hint, but '
   assert.throws(() => worker.once('progress', listener), rejection('INVALID_ARGUMENT', /on the queue/));
 });
 
+test('remove() frees an id that only uniqueForMs still holds', async () => {
+  const queue = open({ keep: { cancelled: { count: 0 } }, uniqueForMs: HOUR });
+  await queue.cancel(await queue.send('first', { id: 'a' }));
+  assert.equal(
+    [await queue.get('a'), await queue.remove('a'), await queue.remove('a')],
+    [undefined, true, false],
+  );
+  await queue.send('second', { id: 'a' });
+  assert.equal(await fieldsOf(queue, 'a', 'value'), ['second']);
+});
+
 test.run();

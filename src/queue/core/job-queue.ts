@@ -299,7 +299,8 @@ export class JobQueue {
 
   /** Returns false if the job was already as the action would leave it. */
   change(action: JobAction, id: string, changes: JobChanges = {}): boolean {
-    const job = this.get(id);
+    // A removal also frees an id that is only reserved.
+    const job = action === 'remove' ? this.#jobs.get(id) : this.get(id);
     if (job === undefined && action === 'remove') return false;
     if (job === undefined) throw jobNotFound(id);
     if (job.state === (action === 'cancel' ? 'cancelled' : action === 'promote' && 'waiting')) return false;
