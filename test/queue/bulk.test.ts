@@ -31,4 +31,14 @@ for (const [index, { what, returned, states }] of [
     assert.equal(await Promise.all(ids.map(async (id) => (await queue.get(id))?.state)), states);
   });
 
+test("a list with the order 'newest' is the reverse of the default, across states and pages", async () => {
+  const queue = cluster.queue<number>('newest');
+  const values = Array.from({ length: 600 }, (_, value) => value);
+  await queue.sendBatch(values.map((value) => ({ value, delayMs: value % 3 === 0 ? 3_600_000 : 0 })));
+  const first = await queue.list({ order: 'newest', limit: 250 });
+  const rest = await queue.list({ order: 'newest', limit: 1_000, after: first.at(-1) });
+  const listed = [...first, ...rest].map(({ value }) => value);
+  assert.equal(listed, values.reverse());
+});
+
 test.run();

@@ -70,7 +70,7 @@ export function runQuery(
     case 'list': {
       const limit = Math.min(requireInteger('limit', query.limit, 1), MAX_JOBS_PER_REQUEST);
       const after = requireInteger('after', query.after, 0);
-      const found = queue.search(checkFilter(query.filter), after, limit, MAX_SCANNED_JOBS);
+      const found = queue.search(checkFilter(query.filter), after, limit, MAX_SCANNED_JOBS, query.isReversed);
       const jobs: JobSummary[] = [];
       for (const job of found.jobs) {
         const parts = job.history?.parts ?? [];

@@ -89,7 +89,12 @@ export interface QueueBackend {
   send(jobs: readonly EncodedJob[]): Promise<void>;
   sendIn(transaction: JobWriter, job: EncodedJob): Promise<void>;
   get(id: string): Promise<StoredJob | undefined>;
-  list(filter: JobFilter, cursor: string | undefined, limit: number): Promise<StoredJob[]>;
+  list(
+    filter: JobFilter,
+    cursor: string | undefined,
+    limit: number,
+    isReversed?: boolean,
+  ): Promise<StoredJob[]>;
   /** A monitor passes `timeoutMs`. The call then does not create the queue. */
   stats(timeoutMs?: number): Promise<QueueStats>;
   change(action: JobAction, id: string, changes?: JobChanges): Promise<boolean>;

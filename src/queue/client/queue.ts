@@ -5,6 +5,7 @@ import {
   argumentError,
   isPlainObject,
   requireInteger,
+  requireOneOf,
   requireOptions,
   show,
   TidemarkError,
@@ -297,16 +298,18 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     return (await this.#results.wait(requireId(id), signal)) as Result;
   }
 
-  /** Lists jobs, the oldest first. A page is shorter than `limit` only if it is the last. */
+  /** Lists jobs, by default the oldest first. A page is shorter than `limit` only if it is the last. */
   async list(options: ListOptions = {}): Promise<JobInfo<Value, Result>[]> {
-    const filter = checkFilter('list options', options, ['after', 'limit']);
-    const { after, limit = DEFAULT_LIST_LIMIT } = options;
+    const filter = checkFilter('list options', options, ['after', 'limit', 'order']);
+    const { after, limit = DEFAULT_LIST_LIMIT, order = 'oldest' } = options;
+    requireOneOf('order', order, ['oldest', 'newest']);
     requireInteger('limit', limit, 1);
     const last = typeof after === 'string' ? await this.#open().get(after) : after;
     if (typeof after === 'string' && last === undefined) throw jobNotFound(after);
     if (last !== undefined && typeof last?.cursor !== 'string')
       throw argumentError('after must be the last job of the previous page, or its id', after);
-    return (await this.#open().list(filter, last?.cursor, limit)).map((job) => this.#decode(job));
+    const jobs = await this.#open().list(filter, last?.cursor, limit, order === 'newest');
+    return jobs.map((job) => this.#decode(job));
   }
 
   /** Counts the jobs in each state. */

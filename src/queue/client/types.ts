@@ -113,6 +113,8 @@ export interface ListOptions extends JobFilter {
   readonly after?: Pick<JobInfo, 'cursor'> | string | undefined;
   /** Default: 100. */
   readonly limit?: number;
+  /** Which jobs come first. Finished jobs are ordered by when they finished. Default: 'oldest'. */
+  readonly order?: 'oldest' | 'newest';
 }
 
 export interface ResultOptions {

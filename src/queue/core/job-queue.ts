@@ -156,18 +156,28 @@ export class JobQueue {
 
   /**
    * Looks at up to `maxScanned` jobs with sequence numbers above `after`, in that order, and returns up to
-   * `limit` that match. The search continues after `last`, which is undefined if no job is left.
+   * `limit` that match. The search continues after `last`, which is undefined if no job is left. With
+   * `isReversed`, it goes down from `after` instead.
    */
-  search({ state, key, name }: JobFilter, after: number, limit: number, maxScanned: number) {
+  search(
+    { state, key, name }: JobFilter,
+    after: number,
+    limit: number,
+    maxScanned: number,
+    isReversed = false,
+  ) {
+    const direction = isReversed ? -1 : 1;
     const cursors = (state === undefined ? JOB_STATES : [state]).map((each) => {
-      const rest = this.#byState[each].values((job) => job.sequence <= after);
+      const rest = isReversed
+        ? this.#byState[each].valuesBefore((job) => job.sequence < after)
+        : this.#byState[each].values((job) => job.sequence <= after);
       return { rest, job: rest.next().value };
     });
     const jobs: Job[] = [];
     let last = after;
     for (let scanned = 0; scanned < maxScanned && jobs.length < limit; scanned++) {
       const cursor = cursors.reduce((one, other) =>
-        other.job && (!one.job || other.job.sequence < one.job.sequence) ? other : one,
+        other.job && (!one.job || direction * bySequence(other.job, one.job) < 0) ? other : one,
       );
       const { job } = cursor;
       if (job === undefined) return { jobs, last: undefined };

@@ -60,6 +60,13 @@ export class SortedSet<T> {
       for (const chunk = this.#chunks[index]; position < chunk.length; position++) yield chunk[position];
   }
 
+  /** Iterates backwards over the items for which `isBefore` holds. The set must not change meanwhile. */
+  *valuesBefore(isBefore: (item: T) => boolean): Generator<T, undefined> {
+    const [last, end] = this.#find(isBefore);
+    for (let index = last; index >= 0; index--)
+      yield* (this.#chunks[index] ?? []).slice(0, index === last ? end : undefined).reverse();
+  }
+
   /** Returns the chunk and the position of the first item for which `isBefore` does not hold. */
   #find(isBefore: (item: T) => boolean): [index: number, position: number] {
     const index = countLeading(this.#chunks, (chunk) => isBefore(chunk[chunk.length - 1]));

@@ -97,7 +97,12 @@ export interface JobSummary {
 export interface Queries {
   get: [{ readonly id: string }, { readonly jobs: readonly JobSummary[] }];
   list: [
-    { readonly filter: JobFilter; readonly after: number; readonly limit: number },
+    {
+      readonly filter: JobFilter;
+      readonly after: number;
+      readonly limit: number;
+      readonly isReversed?: boolean;
+    },
     { readonly jobs: readonly JobSummary[]; readonly last?: number | undefined },
   ];
   stats: [object, QueueCounts];

@@ -152,15 +152,21 @@ export class TidemarkBackend implements QueueBackend {
     return jobs.length === 0 ? undefined : decodeJob(jobs[0], data);
   }
 
-  async list(filter: JobFilter, cursor: string | undefined, limit: number): Promise<StoredJob[]> {
+  async list(
+    filter: JobFilter,
+    cursor: string | undefined,
+    limit: number,
+    isReversed = false,
+  ): Promise<StoredJob[]> {
     const listed: StoredJob[] = [];
-    let after: number | undefined = Number(cursor ?? 0);
+    let after: number | undefined = Number(cursor ?? (isReversed ? Number.MAX_SAFE_INTEGER : 0));
     if (!Number.isSafeInteger(after)) throw argumentError('The cursor is not that of a job', cursor);
     while (after !== undefined && listed.length < limit) {
       const page: [Queries['list'][1], Decoder] = await this.#query('list', {
         filter,
         after,
         limit: limit - listed.length,
+        isReversed,
       });
       for (const job of page[0].jobs) listed.push(decodeJob(job, page[1]));
       after = page[0].last;
