@@ -61,7 +61,9 @@ export class PageApi {
   }
 
   async #jobs(query: URLSearchParams): Promise<PageJobs> {
-    const jobs = await this.#withQueue(query, (queue) => queue.list({ state: 'failed', limit: MAX_RECORDS }));
+    const jobs = await this.#withQueue(query, (queue) =>
+      queue.list({ state: 'failed', limit: MAX_RECORDS, order: 'newest' }),
+    );
     return {
       jobs: jobs.map(({ id, key = null, value, attempts, errors, times }) => ({
         id,
