@@ -195,10 +195,26 @@ test('result() of a job that is not kept is not that of an earlier job with its 
         results.onEvent('completed', 'a', 'earlier');
         return undefined;
       },
+      flush: async () => undefined,
     },
     { subscribe: async () => undefined, catchUp: async () => results.onEvent('completed', 'a', 'latest') },
   );
   assert.is(await results.wait('a', undefined), 'latest');
+});
+
+test('idle() and result() include a job whose send has not resolved yet', async () => {
+  const queue = open();
+  queue.process(({ value }) => value);
+  await queue.ready();
+  // Each of these changes takes a round trip, and the send waits for them.
+  const delay = () => Promise.all(Array.from({ length: 20 }, () => queue.resume()));
+  const [, , result] = await Promise.all([delay(), queue.send('a', { id: 'a' }), queue.result('a')]);
+  const [, , counts] = await Promise.all([
+    delay(),
+    queue.send('b'),
+    queue.idle().then(() => countsOf(queue)),
+  ]);
+  assert.equal([result, counts], ['a', { completed: 2 }]);
 });
 
 test.run();

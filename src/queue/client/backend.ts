@@ -88,6 +88,8 @@ export interface QueueBackend {
   ready(): Promise<void>;
   send(jobs: readonly EncodedJob[]): Promise<void>;
   sendIn(transaction: JobWriter, job: EncodedJob): Promise<void>;
+  /** Resolves when the changes so far have succeeded or failed. Reads do not wait for them otherwise. */
+  flush(): Promise<void>;
   get(id: string): Promise<StoredJob | undefined>;
   list(
     filter: JobFilter,

@@ -320,6 +320,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   /** Resolves once no job is waiting or running. Delayed jobs do not count, including retries. */
   async idle(): Promise<void> {
     for (;;) {
+      await this.#open().flush();
       const { waiting, running } = await this.stats();
       if (waiting + running === 0) return;
       await new Promise<void>((resolve) => systemClock.scheduleKeepAlive(IDLE_POLL_INTERVAL_MS, resolve));

@@ -25,12 +25,12 @@ interface Waiter {
  * earlier job with the same id, or to one that runs once more.
  */
 export class Results {
-  readonly #backend: Pick<QueueBackend, 'get'>;
+  readonly #backend: Pick<QueueBackend, 'flush' | 'get'>;
   readonly #events: ResultEvents;
   readonly #waiters = new Map<string, Set<Waiter>>();
   #closed: TidemarkError | undefined;
 
-  constructor(backend: Pick<QueueBackend, 'get'>, events: ResultEvents) {
+  constructor(backend: Pick<QueueBackend, 'flush' | 'get'>, events: ResultEvents) {
     this.#backend = backend;
     this.#events = events;
   }
@@ -79,7 +79,7 @@ export class Results {
   }
 
   async #outcomeOf(id: string, waiter: Waiter): Promise<unknown> {
-    await this.#events.subscribe();
+    await Promise.all([this.#backend.flush(), this.#events.subscribe()]);
     for (;;) {
       const { changes } = waiter;
       const job = await this.#backend.get(id);

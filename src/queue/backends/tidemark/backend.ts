@@ -75,6 +75,7 @@ export class TidemarkBackend implements QueueBackend {
   #sequence = 0;
   readonly #tasks = new Backlog<Task>();
   #working: Promise<void> | undefined;
+  #lastChange: Promise<unknown> | undefined;
   /** The last task, if it sends jobs and has not started. */
   #batch: { readonly jobs: Encoder; readonly stored: Promise<void> } | undefined;
   /** The id of the topic that was last checked and configured. */
@@ -145,6 +146,10 @@ export class TidemarkBackend implements QueueBackend {
     const opening = this.#ready();
     if (opening !== undefined) await opening;
     await writer.sendEncoded(this.#topic, { key, value: body.value, headers, partition: 0 });
+  }
+
+  async flush(): Promise<void> {
+    await this.#lastChange?.catch(() => undefined);
   }
 
   async get(id: string): Promise<StoredJob | undefined> {
@@ -301,7 +306,7 @@ export class TidemarkBackend implements QueueBackend {
     const deadlineMs = this.#leader.nowMs() + this.#session.deliveryTimeoutMs;
     this.#batch = undefined;
     this.#working ??= this.#work();
-    return new Promise((resolve, reject) =>
+    const change = new Promise<T>((resolve, reject) =>
       this.#tasks.push({
         deadlineMs,
         run: () => run(deadlineMs),
@@ -309,6 +314,8 @@ export class TidemarkBackend implements QueueBackend {
         reject,
       }),
     );
+    this.#lastChange = change;
+    return change;
   }
 
   async #work(): Promise<void> {
