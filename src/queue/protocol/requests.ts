@@ -133,7 +133,7 @@ export interface Join {
 const WORKER = { topic: string(), worker: string(), epoch: int32() };
 const LEASED = {
   ...ERROR,
-  /** Each job's lease, attempt, id, key, options and body. Consecutive jobs fill one slot after the other. */
+  /** Each job's lease, attempt, id, key, options, body and wait. Consecutive jobs fill one slot after the other. */
   jobs: bytes(),
   /** JSON pairs of a lease and a LeaseLoss. Empty if there are none. */
   losses: bytes(),

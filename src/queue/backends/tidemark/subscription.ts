@@ -12,7 +12,7 @@ const INTERRUPT_INTERVAL_MS = 50;
 const UNKNOWN_OFFSET = -1;
 
 export interface SubscriptionHost {
-  /** Resolves when the queue exists. */
+  /** Opens the queue. A missing one is created only with `mayCreate`. */
   ready(mayCreate: boolean): Promise<void> | undefined;
   /** Makes the backend's later calls wait for this promise. */
   waitFor(promise: Promise<void>): void;
