@@ -199,7 +199,7 @@ export class TidemarkConsumer implements Consumer {
     queueMicrotask(this.#flushInOwnContext);
   }
 
-  /** The response starts the next jobs, which must not inherit the AsyncLocalStorage of whoever has caused it. */
+  /** The response starts the next jobs, which must not inherit the AsyncLocalStorage context of the caller. */
   readonly #flushInOwnContext = AsyncResource.bind(() => this.#flush());
 
   readonly #flush = (): void => {
