@@ -218,6 +218,7 @@ export class PartitionQueue {
     const nowMs = log.nowMs();
     const jobs = new JobQueue(log, log.jobs, log.records, nowMs, log.toWall(nowMs));
     log.append();
+    this.#dueMs = nowMs;
     this.#expireClients(jobs, (client) => this.#host.isStale(client));
     this.#loaded = { jobs, dispatcher: new Dispatcher(jobs, log, () => this.#host.wake(this)) };
   }

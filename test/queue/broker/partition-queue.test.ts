@@ -50,4 +50,15 @@ test('a schedule fires without a request when the wall clock is set past its tic
   assert.ok(queue.isOnDisk('s@'));
 });
 
+test('no lease expires while a new leader waits for its replicas', async () => {
+  const queue = new ServedQueue();
+  queue.send('a');
+  queue.ask(settleJobs, { worker: 'w', join: encodeJson({ ...JOIN, leaseMs: 1_000 }), slots: 1 });
+  await queue.restartWithoutMinIsr(5_000);
+  await queue.pass(500);
+  assert.equal(queue.describe(), ['a running']);
+  await queue.pass(1_000);
+  assert.equal(queue.describe(), ['a waiting']);
+});
+
 test.run();

@@ -46,6 +46,7 @@ export class ServedQueue {
   #aheadMs = 0;
   readonly #config: TopicConfigInput;
   #sequence = 0;
+  #eligible: readonly number[] = [];
 
   constructor(config: TopicConfigInput = {}) {
     this.#config = config;
@@ -77,6 +78,15 @@ export class ServedQueue {
     const { info } = this.leader.replica;
     this.leader.resign({ ...info, leader: -1 });
     this.leader = this.#lead(copy, info.epoch + 1);
+  }
+
+  /** Starts the broker again, with too few replicas in sync for this long. */
+  async restartWithoutMinIsr(durationMs: number): Promise<void> {
+    this.#eligible = [2];
+    this.restart();
+    await this.pass(durationMs);
+    this.#eligible = [];
+    this.leader.replica.update({ ...this.leader.replica.info, eligible: [] });
   }
 
   /** Whether any segment contains this text. */
@@ -151,7 +161,16 @@ export class ServedQueue {
     const leader: TestLeader = new TestLeader({
       clock,
       steadyClock: new SteadyClock(clock),
-      info: { id: 0, topic: TOPIC, partition: 0, replicas: [1], isr: [1], leader: 1, epoch },
+      info: {
+        id: 0,
+        topic: TOPIC,
+        partition: 0,
+        replicas: [1],
+        isr: [1],
+        leader: 1,
+        epoch,
+        eligible: this.#eligible,
+      },
       config: { 'min.insync.replicas': 1, ...this.#config },
       copy,
       onAppend: () => clock.schedule(0, () => leader.commit(leader.log.leo)),
