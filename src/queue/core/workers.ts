@@ -115,11 +115,13 @@ export class Workers {
    */
   choose(worker: Worker, next: Job | undefined, nextAlone: Job | undefined): Job | undefined {
     const { process } = worker.identity;
-    if (this.#alone.size > 0 && [...this.#alone.values()].includes(process)) return undefined;
+    // A handler that has outlived its timeout may never settle, so only leases with a job count here.
+    if (this.#alone.size > 0)
+      for (const [{ job }, owner] of this.#alone)
+        if (job !== undefined && owner === process) return undefined;
     if (nextAlone === undefined) return next;
     const busy = new Map<string, number>();
     for (const { identity, leases } of this.#byId.values()) {
-      // A handler that has outlived its timeout may never settle, so it does not count.
       const jobs = [...leases.values()].filter(({ job }) => job !== undefined).length;
       busy.set(identity.process, (busy.get(identity.process) ?? 0) + jobs);
     }
