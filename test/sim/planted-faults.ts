@@ -228,7 +228,7 @@ export const queueFaults: readonly PlantedFault[] = [
     name: 'a new leader forgets the starts within a rate limit',
     seed: 1,
     module: 'queue/core/job-queue',
-    find: 'this.#scheduler.addStart({ ...value, untilMs });',
+    find: 'this.#restoreStart({ ...value, untilMs });',
     replace: '',
   },
   {

@@ -120,7 +120,7 @@ export class JobQueue {
       else if (kind === 'schedule') this.schedules.restore(value as Schedule);
       else if (kind === 'lease') leases.push(value as Lease);
       else if (kind === 'start') {
-        this.#scheduler.addStart({ ...(value as Start), untilMs });
+        this.#restoreStart({ ...(value as Start), untilMs });
         this.#sequence = Math.max(this.#sequence, (value as Start).sequence);
       }
     }
@@ -361,7 +361,7 @@ export class JobQueue {
     if (JSON.stringify({ ...settings, keep: before.keep }) === JSON.stringify(before)) return changes;
     const { starts } = this.#scheduler;
     this.#scheduler = new Scheduler(settings);
-    for (const start of starts.values()) this.#scheduler.addStart(start);
+    for (const start of starts.values()) this.#restoreStart(start);
     for (const { leases } of this.workers.values())
       for (const { key } of leases.values()) this.#scheduler.countRunning(key, 1);
     for (const state of ['waiting', 'delayed', 'running'] as const)
@@ -519,6 +519,13 @@ export class JobQueue {
     const start = { sequence: ++this.#sequence, key, untilMs: this.#after(perMs) };
     this.#scheduler.addStart(start);
     this.#journal.put(`start ${start.sequence}`, { sequence: start.sequence, key }, start.untilMs);
+  }
+
+  /** A start counts for at most one more period of the current limit, which may be shorter than its own. */
+  #restoreStart(start: Start): void {
+    const { limit } = this.#settings;
+    const perMs = (start.key === undefined ? limit : limit.perKey)?.rate?.perMs ?? Number.POSITIVE_INFINITY;
+    this.#scheduler.addStart({ ...start, untilMs: Math.min(start.untilMs, this.#after(perMs)) });
   }
 
   #dismiss(worker: Worker): void {

@@ -61,4 +61,20 @@ test('no lease expires while a new leader waits for its replicas', async () => {
   assert.equal(queue.describe(), ['a waiting']);
 });
 
+test('a rate limit with a shorter period takes effect within that period, also across a restart', async () => {
+  const queue = new ServedQueue();
+  const limitTo = (perMs: number) =>
+    queue.command({ type: 'configure', settings: { limit: { rate: { jobs: 1, perMs } } } });
+  for (const id of ['a', 'b', 'c']) queue.send(id);
+  limitTo(86_400_000);
+  assert.equal(queue.work(), ['a']);
+  limitTo(1_000);
+  assert.equal(queue.work(), []);
+  await queue.pass(1_100);
+  assert.equal(queue.work(), ['b']);
+  queue.restart();
+  await queue.pass(1_100);
+  assert.equal(queue.work(), ['c']);
+});
+
 test.run();
