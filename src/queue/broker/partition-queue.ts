@@ -3,6 +3,7 @@ import { isQueue } from '../../engine/common/config.ts';
 import { argumentError, type ErrorCode, TidemarkError } from '../../engine/common/errors.ts';
 import {
   MAX_IDEMPOTENT_DELIVERY_MS,
+  MAX_JOB_TRACE_BYTES,
   MAX_JOB_VALUE_BYTES,
   MAX_JOBS_PER_WORKER,
   MAX_QUEUE_REQUEST_BYTES,
@@ -44,7 +45,7 @@ const RETRY_MS = 200;
 /** A timer cannot wait for longer than 24 days. */
 const MAX_TIMER_MS = 3_600_000;
 /** An allowance for the fields of a job's body besides its value. */
-const BODY_FIELD_BYTES = 1_000;
+const BODY_FIELD_BYTES = MAX_JOB_TRACE_BYTES + 100;
 /** Keeps a request that repeats a long argument within the limit of a string in a response. */
 export const MAX_MESSAGE_LENGTH = 2_000;
 

@@ -1,7 +1,9 @@
 // Requests that are repeated, or that come late.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { DEFAULT_JOB_OPTIONS } from '../../../src/queue/core/job-options.ts';
+import { MAX_JOB_TRACE_BYTES, MAX_JOB_VALUE_BYTES } from '../../../src/engine/common/limits.ts';
+import { Encoder, encodeBody, writeNewJob } from '../../../src/queue/core/codec.ts';
+import { DEFAULT_JOB_OPTIONS, newJob } from '../../../src/queue/core/job-options.ts';
 import { alterQueue, encodeJson, sendJobs, settleJobs } from '../../../src/queue/protocol/requests.ts';
 import { codeOf, encodeJob, JOIN, ServedQueue } from './served-queue.ts';
 
@@ -75,6 +77,14 @@ test('a rate limit with a shorter period takes effect within that period, also a
   queue.restart();
   await queue.pass(1_100);
   assert.equal(queue.work(), ['c']);
+});
+
+test('a job with the largest value and the largest trace context is accepted', () => {
+  const queue = new ServedQueue();
+  const [trace, value] = [MAX_JOB_TRACE_BYTES, MAX_JOB_VALUE_BYTES].map((bytes) => 'x'.repeat(bytes));
+  const body = encodeBody({ sentAt: Date.UTC(2027, 0), trace, value });
+  const jobs = writeNewJob(new Encoder(), newJob({ id: 'a' }, DEFAULT_JOB_OPTIONS, String), body).written;
+  assert.is(codeOf(queue.ask(sendJobs, { ...queue.once, jobs })), 'NONE');
 });
 
 test.run();
