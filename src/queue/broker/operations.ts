@@ -6,14 +6,13 @@ import type { Encoder } from '../core/codec.ts';
 import { isFinished, JOB_STATES, type Job, type JobState, Part } from '../core/job.ts';
 import { requireDelay } from '../core/job-options.ts';
 import { JOB_ACTIONS, type JobFilter, JobQueue } from '../core/job-queue.ts';
-import { bytesOf } from '../core/schedules.ts';
 import type { Call, Commands, JobSummary, Queries, QueueCounts } from '../protocol/requests.ts';
 import type { QueueLog } from './queue-log.ts';
 
 /** These bounds keep a request to a few milliseconds. */
 const MAX_JOBS_PER_REQUEST = 1_000;
 const MAX_SCANNED_JOBS = 50_000;
-/** An allowance for the JSON of a job in a response. */
+/** An allowance for the JSON of a job in a response, besides its id, key and options. */
 const SUMMARY_BYTES = 1_000;
 
 type Result<Calls extends Record<keyof Calls, [unknown, unknown]>> = Calls[keyof Calls][1];
@@ -72,10 +71,12 @@ export function runQuery(
       const after = requireInteger('after', query.after, 0);
       const found = queue.search(checkFilter(query.filter), after, limit, MAX_SCANNED_JOBS, query.isReversed);
       const jobs: JobSummary[] = [];
+      let jsonBytes = 0;
       for (const job of found.jobs) {
+        jsonBytes += SUMMARY_BYTES + Buffer.byteLength(JSON.stringify([job.id, job.key, job.options.text]));
         const parts = job.history?.parts ?? [];
         const bytes = parts.reduce((sum, part) => sum + part.bytes, job.bytes);
-        const isFull = data.at + bytes + (jobs.length + 1) * SUMMARY_BYTES > MAX_QUEUE_RESPONSE_BYTES;
+        const isFull = data.at + bytes + jsonBytes > MAX_QUEUE_RESPONSE_BYTES;
         if (isFull && jobs.length > 0) return { jobs, last: jobs[jobs.length - 1].sequence };
         const { sequence } = job;
         if (checked(queue, log, job)?.sequence === sequence) jobs.push(describe(log, job, data));
@@ -88,11 +89,13 @@ export function runQuery(
       return queue.settings;
     case 'schedules': {
       if (typeof query.after !== 'string') throw argumentError('after must be a string', query.after);
+      const schedules = queue.schedules.after(query.after);
       let bytes = 0;
-      return queue.schedules.after(query.after).filter((schedule, index) => {
-        bytes += bytesOf(schedule);
-        return index === 0 || bytes <= MAX_QUEUE_RESPONSE_BYTES;
+      const end = schedules.findIndex((schedule, index) => {
+        bytes += Buffer.byteLength(JSON.stringify(schedule));
+        return index > 0 && bytes > MAX_QUEUE_RESPONSE_BYTES;
       });
+      return end === -1 ? schedules : schedules.slice(0, end);
     }
     default:
       throw argumentError('The query is unknown', (query as { type: unknown }).type);

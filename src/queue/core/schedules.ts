@@ -149,7 +149,7 @@ function tickOf({ nextAt }: Schedule): number {
 }
 
 /** Estimates the memory of a schedule. */
-export function bytesOf({ value }: NewSchedule): number {
+function bytesOf({ value }: NewSchedule): number {
   return 2_000 + (value?.length ?? 0);
 }
 
@@ -182,7 +182,8 @@ export function checkRule(rule: ScheduleRule): ScheduleRule {
 
 function checkValue(value: unknown): string | null {
   if (value === null) return null;
-  if (typeof value === 'string' && Buffer.byteLength(value, 'base64') <= MAX_JOB_VALUE_BYTES) return value;
+  const isBase64 = typeof value === 'string' && !/[^\w+/=]/.test(value);
+  if (isBase64 && Buffer.byteLength(value, 'base64') <= MAX_JOB_VALUE_BYTES) return value;
   throw argumentError(
     `The value of a schedule must be at most ${MAX_JOB_VALUE_BYTES} bytes in base64`,
     value,

@@ -1,7 +1,11 @@
 // Requests that are repeated, or that come late.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { MAX_JOB_TRACE_BYTES, MAX_JOB_VALUE_BYTES } from '../../../src/engine/common/limits.ts';
+import {
+  MAX_JOB_TRACE_BYTES,
+  MAX_JOB_VALUE_BYTES,
+  MAX_READ_BYTES,
+} from '../../../src/engine/common/limits.ts';
 import { Encoder, encodeBody, writeNewJob } from '../../../src/queue/core/codec.ts';
 import { DEFAULT_JOB_OPTIONS, newJob } from '../../../src/queue/core/job-options.ts';
 import { alterQueue, encodeJson, sendJobs, settleJobs } from '../../../src/queue/protocol/requests.ts';
@@ -85,6 +89,30 @@ test('a job with the largest value and the largest trace context is accepted', (
   const body = encodeBody({ sentAt: Date.UTC(2027, 0), trace, value });
   const jobs = writeNewJob(new Encoder(), newJob({ id: 'a' }, DEFAULT_JOB_OPTIONS, String), body).written;
   assert.is(codeOf(queue.ask(sendJobs, { ...queue.once, jobs })), 'NONE');
+});
+
+test('a page of jobs or schedules fits into a response, even if JSON escapes all their names', () => {
+  const queue = new ServedQueue();
+  const escaped = (index: number, length = 256) => `${index}`.padEnd(length, '\x01');
+  const options = JSON.stringify({ name: escaped(0) });
+  for (let index = 0; index < 700; index++) {
+    const [name, key] = [escaped(index, 200), escaped(index)];
+    queue.send(key, '', { key });
+    queue.command({
+      type: 'schedule',
+      schedule: { name, key, rule: { everyMs: 1e9 }, options, value: null },
+    });
+  }
+  const pages = [
+    queue.query('list', { filter: {}, after: 0, limit: 700 }),
+    queue.query('schedules', { after: '' }),
+  ];
+  assert.equal(
+    pages.map((page) => encodeJson(page).length < MAX_READ_BYTES),
+    [true, true],
+  );
+  const schedule = { name: 's', rule: { everyMs: 1e9 }, options, value: escaped(0, MAX_JOB_VALUE_BYTES) };
+  assert.throws(() => queue.command({ type: 'schedule', schedule }), /INVALID_ARGUMENT/);
 });
 
 test.run();
