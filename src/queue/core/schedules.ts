@@ -53,6 +53,8 @@ export interface NewSchedule {
 export interface Schedule extends NewSchedule {
   /** The next tick. Null if a cron expression has no more. */
   readonly nextAt: number | null;
+  /** When `nextAt` was computed. It stays right unless the wall clock is set back to before this time. */
+  readonly since?: number;
 }
 
 /** The schedules of a queue, in the order of their next ticks. */
@@ -94,7 +96,9 @@ export class Schedules {
       throw new TidemarkError('MESSAGE_TOO_LARGE', message);
     }
     const isSameRule = JSON.stringify(before?.rule) === JSON.stringify(schedule.rule);
-    this.#store({ ...schedule, nextAt: isSameRule && before ? before.nextAt : nextTick(schedule.rule, now) });
+    const { nextAt, since } =
+      isSameRule && before ? before : { nextAt: nextTick(schedule.rule, now), since: now };
+    this.#store({ ...schedule, nextAt, since });
   }
 
   delete(name: string): boolean {
@@ -107,18 +111,18 @@ export class Schedules {
   takeDue(now: number): Schedule | undefined {
     const schedule = this.#byTime.first;
     if (schedule === undefined || tickOf(schedule) > now) return undefined;
-    this.#store({ ...schedule, nextAt: nextTick(schedule.rule, now) });
+    this.#store({ ...schedule, nextAt: nextTick(schedule.rule, now), since: now });
     return schedule;
   }
 
   /** Call this when the wall clock may have been set back, so that no schedule pauses until it has caught up. */
   realign(now: number): void {
     for (const schedule of [...this.#byName.values()]) {
-      const { rule, nextAt } = schedule;
+      const { rule, nextAt, since = Number.POSITIVE_INFINITY } = schedule;
       const toleranceMs = rule.everyMs ?? MAX_CLOCK_CORRECTION_MS;
-      if (nextAt === null || nextAt - now <= toleranceMs) continue;
+      if (nextAt === null || since <= now || nextAt - now <= toleranceMs) continue;
       const expected = nextTick(rule, now) ?? nextAt;
-      if (nextAt - expected > toleranceMs) this.#store({ ...schedule, nextAt: expected });
+      if (nextAt - expected > toleranceMs) this.#store({ ...schedule, nextAt: expected, since: now });
       this.#journal.split();
     }
   }

@@ -108,4 +108,13 @@ test('an invalid rule is rejected, and the old schedule stays', () => {
   assert.is(ticks(queue), '01T01:00');
 });
 
+test('a new leader evaluates no cron expression unless the wall clock was set back', () => {
+  const queue = scheduled({ cron: '0 12 * * *', timeZone: 'UTC' });
+  const { schedules } = queue.jobs;
+  // Evaluating this expression would throw.
+  schedules.restore({ ...schedules.after('')[0], name: 'other', rule: { cron: 'invalid' } });
+  assert.not.throws(() => schedules.realign(queue.wallMs + HOUR));
+  assert.throws(() => schedules.realign(queue.wallMs - HOUR));
+});
+
 test.run();
