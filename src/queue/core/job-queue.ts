@@ -335,6 +335,13 @@ export class JobQueue {
     Object.assign(job.track(), { failures: 0, stalls: 0, startedMs: undefined });
     this.#move(job, 'waiting', this.#nowMs);
     this.#journal.update(job, undefined, Part.RESULT, '');
+    const body = this.#journal.read(job);
+    if (body !== undefined && NO_BODY.equals(body))
+      this.reject(
+        job,
+        'INVALID_RECORD',
+        'The job cannot run, because its value was not stored. Send it again.',
+      );
   }
 
   #reschedule(job: Job, { delayMs, priority }: JobChanges): void {

@@ -173,4 +173,11 @@ test('a watcher that comes while its events are being deleted hears of the gap',
   assert.equal([code, queue.errors], ['OFFSET_OUT_OF_RANGE', []]);
 });
 
+test('retrying a job whose value was never stored fails it again, instead of running it with null', () => {
+  const queue = new ServedQueue();
+  queue.leader.append(producedBatch([{ value: 'lost', options: { attempts: 0 } }]));
+  queue.command({ type: 'changeAll', action: 'retry', filter: { state: 'failed' } });
+  assert.equal([queue.work(), queue.describe()], [[], ['record-0 failed INVALID_RECORD INVALID_RECORD']]);
+});
+
 test.run();
