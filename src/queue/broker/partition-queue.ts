@@ -42,8 +42,6 @@ import { type Events, Watchers } from './watchers.ts';
 const STALL_MS = 500;
 /** How long to wait before another try, if the log cannot be written or cleaned now. */
 const RETRY_MS = 200;
-/** A timer cannot wait for longer than 24 days. */
-const MAX_TIMER_MS = 3_600_000;
 /** An allowance for the fields of a job's body besides its value. */
 const BODY_FIELD_BYTES = MAX_JOB_TRACE_BYTES + 100;
 /** Keeps a request that repeats a long argument within the limit of a string in a response. */
@@ -332,7 +330,7 @@ export class PartitionQueue {
     } else dueMs = Math.min(dueMs, nowMs + RETRY_MS);
     if (dueMs <= nowMs) this.#host.wake(this);
     else if (dueMs !== Number.POSITIVE_INFINITY)
-      this.#timer.set(this.#host.broker.clock.nowMs() + Math.min(dueMs - nowMs, MAX_TIMER_MS));
+      this.#timer.set(this.#host.broker.clock.nowMs() + dueMs - nowMs);
   }
 
   /** The state in memory may now differ from the log, so it is dropped. The next request loads it again. */
