@@ -405,6 +405,7 @@ export class JobQueue {
       } else if (job !== undefined && expired?.worker === identity.id && expired.number === number) {
         // No other worker has started the job since it stalled, so its handler may go on.
         this.#lease(job, worker, number);
+        this.#journal.split();
       } else losses.set(number, (job?.state ?? 'completed') === 'completed' ? 'completed' : 'lost');
     }
     return { worker, losses };

@@ -115,4 +115,17 @@ test('a page of jobs or schedules fits into a response, even if JSON escapes all
   assert.throws(() => queue.command({ type: 'schedule', schedule }), /INVALID_ARGUMENT/);
 });
 
+test('a worker that takes up many leases again does not make one huge batch', async () => {
+  const queue = new ServedQueue();
+  const held = Array.from({ length: 1_000 }, (_, lease) => [lease, `${lease}`.padEnd(256)] as const);
+  const join = { ...JOIN, leaseMs: 1_000 };
+  for (const [, id] of held) queue.send(id);
+  queue.ask(settleJobs, { worker: 'w', join: encodeJson(join), slots: held.length });
+  await queue.pass(1_100);
+  const { leo } = queue.leader.log;
+  queue.ask(settleJobs, { worker: 'w', epoch: 1, join: encodeJson({ ...join, held }) });
+  assert.is(queue.query('stats', {}).running, held.length);
+  assert.ok(queue.leader.copy(leo).batches.every(({ length }) => length < 100_000));
+});
+
 test.run();
