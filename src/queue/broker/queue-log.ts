@@ -181,7 +181,8 @@ export class QueueLog implements Journal {
   /** Scans a slice of the new batches, and passes those of producers on. A replay also applies all entries. */
   scan(isReplay: boolean, onProduced: BatchVisitor): void {
     const { leo, logStart } = this.#replica.log;
-    this.scannedTo = Math.max(this.scannedTo, logStart);
+    // An earlier load may have left a deletion under way. Skipping it would bring removed jobs back.
+    if (this.scannedTo < logStart) throw new Error('The start of the log was deleted during its replay.');
     if (this.scannedTo >= leo) return;
     this.scannedTo = this.visit(this.scannedTo, leo, SLICE_BYTES, (bytes, at) => {
       const isOwn = hasEntries(bytes, at);

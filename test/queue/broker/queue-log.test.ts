@@ -4,6 +4,7 @@ import * as assert from 'uvu/assert';
 import { wallTime } from '../../../src/engine/common/wall-time.ts';
 import { matchesCrc } from '../../../src/engine/log/batch/record-batch.ts';
 import { encodeMarker } from '../../../src/engine/log/batch/transaction-marker.ts';
+import { QueueLog, SLICE_BYTES } from '../../../src/queue/broker/queue-log.ts';
 import { encodeJson, sendJobs, settleJobs, watchJobs } from '../../../src/queue/protocol/requests.ts';
 import { readEntries } from '../protocol/read-entries.ts';
 import { codeOf, encodeJob, JOIN, ServedQueue } from './served-queue.ts';
@@ -178,6 +179,18 @@ test('retrying a job whose value was never stored fails it again, instead of run
   queue.leader.append(producedBatch([{ value: 'lost', options: { attempts: 0 } }]));
   queue.command({ type: 'changeAll', action: 'retry', filter: { state: 'failed' } });
   assert.equal([queue.work(), queue.describe()], [[], ['record-0 failed INVALID_RECORD INVALID_RECORD']]);
+});
+
+test('a replay does not skip removals that are deleted while it runs', () => {
+  const queue = new ServedQueue();
+  for (const id of ['a', 'b']) queue.send(id, 'x'.repeat(0.75 * SLICE_BYTES));
+  queue.command({ type: 'changeAll', action: 'remove', filter: {} });
+  const { queues, replica, log } = queue.leader;
+  const replayed = new QueueLog(queues.broker, replica);
+  replayed.scan(true, () => undefined);
+  assert.ok(replayed.jobs.has('a'));
+  log.deleteBefore(log.leo);
+  assert.throws(() => replayed.scan(true, () => undefined));
 });
 
 test.run();
