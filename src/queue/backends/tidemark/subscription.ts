@@ -90,9 +90,8 @@ export class TidemarkSubscription implements Subscription {
       try {
         // Only a call creates a deleted queue again. Later calls wait for this one, so it cannot leave that to them.
         await this.#host.ready(this.#topicId === undefined || (waiters.length > 0 && !this.#isClosed));
-        if (waiters.length === 0 && this.#offset !== UNKNOWN_OFFSET)
-          await this.#fetch(this.#waiters.length > 0 || this.#types === 0 ? 0 : POLL_MS);
-        else await this.#fetchAll();
+        if (waiters.length > 0 || this.#offset === UNKNOWN_OFFSET) await this.#fetchAll();
+        else await this.#fetch(this.#waiters.length > 0 || this.#types === 0 ? 0 : POLL_MS);
         this.#failures.reset();
         for (const { resolve } of waiters) resolve();
       } catch (error) {
@@ -111,18 +110,20 @@ export class TidemarkSubscription implements Subscription {
       const message = `This process has missed events of the queue '${this.#leader.topic}', because it was blocked or disconnected for too long.`;
       this.#host.onWarning(new TidemarkError(error.code, message));
       this.#offset = UNKNOWN_OFFSET;
-    } else if (this.#isClosed || this.#failures.add(error)) {
+      this.#waiters.push(...waiters);
+      return;
+    }
+    if (this.#isClosed || this.#failures.add(error)) {
       for (const { reject } of waiters) reject(error);
       this.#inEffect = Promise.resolve();
       // The queue may be gone for good, which only a call that waits for a result can tell its caller.
       this.#listener.onGap();
-      if (!this.#isClosed) await this.#leader.backoff(this.#failures.count);
-      return;
-    } else await this.#leader.backoff(this.#failures.count);
-    this.#waiters.push(...waiters);
+    } else this.#waiters.push(...waiters);
+    if (!this.#isClosed) await this.#leader.backoff(this.#failures.count);
   }
 
   async #fetchAll(): Promise<void> {
+    this.#checkTopic();
     const end = await this.#end();
     if (this.#offset === UNKNOWN_OFFSET) {
       this.#offset = end;
@@ -140,7 +141,6 @@ export class TidemarkSubscription implements Subscription {
   /** Returns the end of the log. This request also ends the watcher's poll. */
   async #end(): Promise<number> {
     const request = { topic: this.#leader.topic, watcher: this.#id, offset: UNKNOWN_OFFSET };
-    this.#checkTopic();
     return (await this.#leader.attempt(watchJobs, request)).offset;
   }
 
@@ -162,7 +162,7 @@ export class TidemarkSubscription implements Subscription {
     const interrupt = async (): Promise<void> => {
       this.#interrupt = undefined;
       while (isPolling) {
-        await this.#leader.attempt(watchJobs, { ...request, offset: UNKNOWN_OFFSET }).catch(() => undefined);
+        await this.#end().catch(() => undefined);
         if (isPolling) await pause(this.#leader.platform.clock, INTERRUPT_INTERVAL_MS);
       }
     };
