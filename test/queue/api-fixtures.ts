@@ -111,10 +111,12 @@ export async function fieldsOf(queue: AnyQueue, id: string, ...names: string[]):
   return names.map((name) => fields[name]);
 }
 
-/** Collects a queue's events, such as 'completed a'. */
-export function eventsOf(queue: Pick<Queue, 'name'> & NodeJS.EventEmitter): string[] {
+/** Collects a queue's events, such as 'completed a'. Resolves once none can be missed, whoever causes it. */
+export async function eventsOf(queue: Pick<Queue, 'configure'> & NodeJS.EventEmitter): Promise<string[]> {
   const events: string[] = [];
   for (const type of EVENT_TYPES) queue.on(type, ({ id }) => events.push(`${type} ${id}`));
+  // Changes wait until the subscription is in effect.
+  await queue.configure({});
   return events;
 }
 

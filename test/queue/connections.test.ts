@@ -35,7 +35,7 @@ test.after(async () => {
 
 test('although responses are lost, each call takes effect once, each job runs once, and each event comes once', async () => {
   const queue = remote.queue<number>('lossy', { attempts: 1, leaseMs: HOUR });
-  const events = eventsOf(queue);
+  const events = await eventsOf(queue);
   const runs: number[] = [];
   queue.process(({ value }) => runs.push(value), { concurrency: 3 });
   await queue.ready();
@@ -58,7 +58,7 @@ test('although responses are lost, each call takes effect once, each job runs on
 
 test('a worker keeps its job beyond leaseMs, across a reconnection, and while it closes', async () => {
   const local = open();
-  const queue = remote.queue<string>(local.name, { leaseMs: 2_000 });
+  const queue = remote.queue<string>(local.name, { leaseMs: 3_000 });
   const held = new HeldJobs();
   const worker = queue.process(held.handler);
   const id = await queue.send('a');
@@ -66,7 +66,7 @@ test('a worker keeps its job beyond leaseMs, across a reconnection, and while it
   local.process(() => 'stolen');
   const closed = worker.close();
   for (const socket of sockets) socket.destroy();
-  await sleep(3_000);
+  await sleep(4_000);
   held.settle('a', 'kept');
   await closed;
   assert.equal(await fieldsOf(local, id, 'result', 'stalls'), ['kept', 0]);

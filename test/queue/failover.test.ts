@@ -21,7 +21,7 @@ test('across failovers each attempt runs once, keys keep their order, events com
       keep: { completed: null },
     } as const;
     const queues = [1, 2, 3].map(() => cluster.queue<number>('q', options));
-    const events = eventsOf(queues[1]);
+    const events = await eventsOf(queues[1]);
     const runs = Array.from({ length: KEYS }, (): string[] => []);
     const handler = async ({ value, attempt }: Job<number>): Promise<void> => {
       runs[value % KEYS].push(`start ${value} ${attempt}`);

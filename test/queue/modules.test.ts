@@ -79,6 +79,7 @@ test("a job's fields, progress, postponing and errors cross the boundary of a th
     maxAttempts: 2,
     sentAt,
   };
+  await until('the progress has arrived', () => progress.length > 0);
   assert.equal([result, progress], [{ job, calls: 5 }, [{ percent: 100 }]]);
   assert.equal(await fieldsOf(queue, 'postponed', 'state', 'attempts'), ['delayed', 0]);
   assert.equal(await fieldsOf(queue, 'retry after', 'state', 'attempts'), ['delayed', 1]);

@@ -112,7 +112,7 @@ test("the backoff doubles up to maxMs, and an error's retryAfterMs replaces it",
 });
 
 test('a job that does not start within expiresInMs is cancelled, but one that has started is not', async () => {
-  const queue = open({ expiresInMs: 50, ...NO_BACKOFF });
+  const queue = open({ expiresInMs: 500, ...NO_BACKOFF });
   const held = new HeldJobs();
   await queue.sendBatch([{ id: 'started', value: 'started', delayMs: HOUR }]);
   queue.process(held.handler);

@@ -25,7 +25,7 @@ test('every job that was acknowledged runs at least once, although its host is k
 test('a job that keeps killing its process stalls, then runs alone, and then fails with that reason', () =>
   withSharing(async ({ start, open }) => {
     const queue = (await open()).queue<string>('q', { attempts: 1 });
-    const events = eventsOf(queue);
+    const events = await eventsOf(queue);
     await queue.sendBatch(named('poison', 'innocent'));
     for (let stalls = 1; stalls <= MAX_JOB_STALLS; stalls++) {
       const peer = await start({ host: false });
@@ -40,6 +40,7 @@ test('a job that keeps killing its process stalls, then runs alone, and then fai
     const fields = ['state', 'attempts', 'stalls', 'errors'];
     assert.equal(await fieldsOf(queue, 'poison', ...fields), ['failed', 0, MAX_JOB_STALLS, ['JOB_STALLED']]);
     assert.equal(await fieldsOf(queue, 'innocent', ...fields), ['completed', 1, 2, []]);
+    await queue.close();
     assert.is(events.filter((event) => event === 'stalled poison').length, MAX_JOB_STALLS - 1);
   }));
 

@@ -45,7 +45,7 @@ test('delivery is at least once: a job whose outcome was never stored runs again
 
 test('a job is in exactly one state, on which get, list, stats and events agree', async () => {
   const queue = open({ attempts: 1 });
-  const events = eventsOf(open({}, queue.name));
+  const events = await eventsOf(open({}, queue.name));
   const held = new HeldJobs();
   queue.process(held.handler);
   await queue.sendBatch(named('completed', 'failed', 'running', 'waiting', 'cancelled'));
@@ -74,7 +74,7 @@ test('a job is in exactly one state, on which get, list, stats and events agree'
 
 test('a job ends once, although its handler returns or throws after a cancellation', async () => {
   const queue = open();
-  const events = eventsOf(queue);
+  const events = await eventsOf(queue);
   const held = new HeldJobs();
   const worker = queue.process(held.handler, { concurrency: 2 });
   worker.on('completed', ({ job }) => events.push(`the worker has completed ${job.id}`));

@@ -133,7 +133,7 @@ for (const place of ['in the process', 'over TCP'])
     const queue = (client ?? cluster).queue<string>(name, { limit: { running: 7 } });
     try {
       queue.on('warning', () => undefined);
-      const events = eventsOf(queue);
+      const events = await eventsOf(queue);
       const held = new HeldJobs();
       queue.process(held.handler, { concurrency: 2 });
       await queue.send('old', { id: 'a' });

@@ -71,6 +71,7 @@ export const queues: Checks = {
     const options = { id: 'order:7', name: 'checkout', key: 'ada', priority: -3 };
     assert.is(await queue.send('ä', { ...options, attempts: 2 }), 'order:7');
     assert.equal(await queue.result('order:7'), { receipt: 'ä' });
+    await until('the events have arrived', () => payloads.length >= 4);
     assert.equal(payloads, [{ attempt: 1 }, 'not yet', { attempt: 2 }, { receipt: 'ä' }]);
     const [{ times, errors, cursor: _, ...job }] = await other.list();
     assert.equal(job, {
@@ -86,10 +87,8 @@ export const queues: Checks = {
   'failed jobs are listed, retried and removed': withQueue(
     { attempts: 2, ...NO_BACKOFF },
     async (queue, other) => {
-      const events = eventsOf(other);
-      await other.pause();
+      const events = await eventsOf(other);
       await queue.sendBatch(named('a', 'b', 'c'));
-      await other.resume();
       const failing = queue.process(({ id }) => Promise.reject(id === 'a' ? id : new UnrecoverableError(id)));
       const willRetry: boolean[] = [];
       failing.on('failed', (event) => willRetry.push(event.willRetry));
@@ -105,6 +104,7 @@ export const queues: Checks = {
       assert.equal([await other.remove('b'), await other.retry('c'), await other.retry({})], [true, true, 1]);
       queue.process(({ attempt }) => attempt);
       assert.is(await other.result('a'), 1);
+      await until('the events have arrived', () => events.length >= 7);
       assert.equal(events, [
         'retrying a',
         'failed b',
