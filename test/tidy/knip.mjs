@@ -21,7 +21,7 @@ export default ({ production }) => ({
     // These are run as programs.
     ...['assemblyscript', 'c8', 'no-node-gyp'],
     // The examples of the documentation import these.
-    ...['@nestjs/common', '@nestjs/core', 'node-sqlite3-wasm', 'reflect-metadata', 'rxjs', 'zod'],
+    ...['@nestjs/common', '@nestjs/core', 'node-sqlite3-wasm', 'reflect-metadata', 'rxjs'],
   ],
   include: production
     ? ['files', 'exports', 'types']
