@@ -1,11 +1,17 @@
-// @ts-nocheck
 // `npm run chaos -- --greedy`: clients that ask for as much as the protocol allows, and an ordinary client beside them.
 import { type ChildProcess, fork } from 'node:child_process';
 import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
 import { nowMs } from '../../../src/engine/platform/clock.ts';
 import { metadata } from '../../../src/kafka/protocol/topics.ts';
-import { listJobs, receiveJobs, settleJobs } from '../../../src/queue/protocol/queues.ts';
+import {
+  alterQueue,
+  pollJobs,
+  readQueue,
+  sendJobs,
+  settleJobs,
+  watchJobs,
+} from '../../../src/queue/protocol/requests.ts';
 import type { Api } from '../../../src/rpc/protocol/schema/message.ts';
 import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
 import { type Random, seededRandom } from '../../engine/log/seeded-random.ts';
@@ -23,7 +29,7 @@ const SHOWN_MS = 100;
 /** The watcher, the clients and the brokers share the processors, so a short stall says nothing. */
 const STALLED_MS = 2_000;
 const MAX_GROWTH_MIB = 1_024;
-const asked: readonly Api[] = [...apis, receiveJobs, settleJobs, listJobs];
+const asked: readonly Api[] = [...apis, sendJobs, alterQueue, readQueue, settleJobs, pollJobs, watchJobs];
 
 /** How long the ordinary client had to wait, and the state of the cluster. */
 interface Window {
