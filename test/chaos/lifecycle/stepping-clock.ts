@@ -1,11 +1,16 @@
-// Loaded into each thread of the host: lets its wall clock step, as when a laptop wakes up or the time is set.
+// Lets the wall clock of a thread step, as when a laptop wakes up or the time is set. CLOCK_FILE has the offset.
 import { readFileSync } from 'node:fs';
 
-const POLL_INTERVAL_MS = 50;
+const MAX_AGE_MS = 10;
 
 const trueNow = Date.now;
 let stepMs = 0;
-Date.now = () => trueNow() + stepMs;
-setInterval(() => {
-  stepMs = Number(readFileSync(process.env.CLOCK_FILE as string, 'utf8'));
-}, POLL_INTERVAL_MS).unref();
+let readAtMs = Number.NEGATIVE_INFINITY;
+// A timer would let a process that was stopped use the old time first.
+Date.now = () => {
+  if (performance.now() - readAtMs > MAX_AGE_MS) {
+    readAtMs = performance.now();
+    stepMs = Number(readFileSync(process.env.CLOCK_FILE as string, 'utf8') || stepMs);
+  }
+  return trueNow() + stepMs;
+};
