@@ -3,6 +3,7 @@ import { parseArgs } from 'node:util';
 import { beGreedy } from './greedy/greedy.ts';
 import { replaySteps, runLifecycles } from './lifecycle/runner.ts';
 import { shareDirectory } from './processes/sharing.ts';
+import { findPlantedFaults, testQueueModel } from './queue/rounds.ts';
 import { addUp, type Progress, type Round, runRound } from './round.ts';
 import { runScenario, SCENARIOS } from './scenarios.ts';
 
@@ -19,9 +20,11 @@ const USAGE = `Usage: npm run chaos -- [options]
   --verbose      print every fault with its time
   --life         test the lifecycle instead: public calls in random order, checked against a model
   --processes    let eight processes share a directory, and kill or pause one of them each second
+  --queue        test the queue's promises: random calls from several processes, checked against a model
+  --planted      with --queue: plant known faults, and show which checks find them
   --greedy       ask for as much as the protocol allows, and show how long others wait
   --clients N    with --greedy: how many ask at once (default: 8)
-  --only X       with --greedy: only the APIs whose names contain X
+  --only X       with --greedy: only the APIs whose names contain X; with --planted: only such faults
   --steps 'X Y'  replay these steps, as a failed run with --life has printed them
   --scenario X   run one scenario and print what happens; 'all' runs every scenario
   --list         list the scenarios
@@ -46,6 +49,8 @@ async function main(): Promise<number> {
       verbose: { type: 'boolean', default: false },
       life: { type: 'boolean', default: false },
       processes: { type: 'boolean', default: false },
+      queue: { type: 'boolean', default: false },
+      planted: { type: 'boolean', default: false },
       greedy: { type: 'boolean', default: false },
       only: { type: 'string' },
       clients: { type: 'string', default: '8' },
@@ -66,6 +71,8 @@ async function main(): Promise<number> {
     const clients = wholeNumber(values.clients, 'clients');
     return beGreedy(seconds * 1_000, clients, seed, values.only, print);
   }
+  if (values.planted) return findPlantedFaults(seed, values.only ?? '', print);
+  if (values.queue) return testQueueModel(seconds * 1_000, seed, print);
   if (values.processes) return shareDirectory(seconds * 1_000, seed, print);
   if (values.life) return runLifecycles(seconds * 1_000, seed, print);
   const startedMs = performance.now();

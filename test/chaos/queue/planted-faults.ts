@@ -1,0 +1,107 @@
+// Small faults in the queue, which its model test must find. Each name starts with the promise that it breaks.
+import type { PlantedFault } from '../../sim/planted-faults.ts';
+
+export const plantedFaults: readonly PlantedFault[] = [
+  {
+    name: '1 a replay forgets delayed jobs',
+    module: 'queue/broker/queue-log',
+    find: 'job.state = state;',
+    replace: "job.state = state; this.jobs[state === 'delayed' ? 'delete' : 'has'](job.id);",
+  },
+  {
+    name: '2 a cancelled job still gets the outcome of its handler',
+    module: 'queue/core/job-queue',
+    find: "this.#interrupt(job);\n        this.#finish(job, 'cancelled');",
+    replace: "this.#finish(job, 'cancelled');",
+  },
+  {
+    name: '3 a pause does not stop workers',
+    module: 'queue/core/job-queue',
+    find: 'this.#isPaused = isPaused;',
+    replace: '',
+  },
+  {
+    name: '3 priority is ignored within a key',
+    module: 'queue/core/scheduler',
+    find: 'other.options.priority - one.options.priority || ',
+    replace: '',
+  },
+  {
+    name: '4 a stall costs an attempt',
+    module: 'queue/core/job-queue',
+    find: 'const stalls = ++job.track().stalls;',
+    replace: 'const stalls = ++job.track().stalls; job.track().failures++;',
+  },
+  {
+    name: '4 a takeover expires all leases',
+    module: 'queue/broker/partition-queue',
+    find: '(client) => this.#host.isStale(client)',
+    replace: '() => true',
+  },
+  {
+    name: '4 a job never runs alone',
+    module: 'queue/core/scheduler',
+    find: 'STALLS_TO_RUN_ALONE = 2',
+    replace: 'STALLS_TO_RUN_ALONE = 9',
+  },
+  {
+    name: '5 a timeout frees the key',
+    module: 'queue/backends/tidemark/consumer',
+    find: "lease.isRunning && report.type !== 'progress'",
+    replace: 'false',
+  },
+  {
+    name: '5 a retry loses its place in its key',
+    module: 'queue/core/job-queue',
+    find: '!isFinished(state) && this.#scheduler.keepsPlace(job)',
+    replace: 'false',
+  },
+  {
+    name: '6 an id is free as soon as its job has finished',
+    module: 'queue/core/job-queue',
+    find: 'timeMs + options.uniqueForMs',
+    replace: 'timeMs',
+  },
+  {
+    name: '7 a takeover restarts the rate limit',
+    module: 'queue/core/job-queue',
+    find: "kind === 'start'",
+    replace: 'false',
+  },
+  {
+    name: '7 a takeover forgets the schedules',
+    module: 'queue/core/job-queue',
+    find: "kind === 'schedule'",
+    replace: 'false',
+  },
+  {
+    name: '7 a schedule pauses when the clock is set back',
+    module: 'queue/core/schedules',
+    find: 'nextAt - expected > toleranceMs',
+    replace: 'false',
+  },
+  {
+    name: '8 a key keeps its turn',
+    module: 'queue/core/scheduler',
+    find: 'this.#takesTurns ? lane.turn : job.sequence',
+    replace: 'job.sequence',
+  },
+  {
+    name: '9 a replay forgets progress',
+    module: 'queue/broker/queue-log',
+    find: 'else if (part)',
+    replace: "else if (part && part !== 'progress')",
+  },
+  {
+    name: '9 retention keeps one job too many',
+    module: 'queue/core/job-queue',
+    find: 'size > count',
+    replace: 'size > count + 1',
+  },
+  {
+    name: '10 the checksum of a value is not checked',
+    module: 'queue/protocol/entries',
+    find: '(crc32c(content) | 0) === this.contentCrc',
+    replace: 'true',
+  },
+];
