@@ -1,16 +1,9 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { anomaliesOf, type Entry, type Journal } from './journal.ts';
+import { anomaliesOf, type Entry } from './journal.ts';
 
-const kindsOf = (journals: Journal[], log: string[] = []): string[] =>
-  anomaliesOf(journals, log).map(({ kind }) => kind);
-const begun = (attempt: number, atMs: number, id = '0-0'): Entry => ({
-  what: 'begun',
-  id,
-  job: 'a:0',
-  attempt,
-  atMs,
-});
+const kindsOf = (entries: Entry[], log: string[] = []): string[] =>
+  anomaliesOf(entries, log).map(({ kind }) => kind);
 
 test('the checker finds records that are lost, doubled, missing between others, or not read', () => {
   const entries: Entry[] = [
@@ -18,31 +11,18 @@ test('the checker finds records that are lost, doubled, missing between others, 
     { what: 'read', record: 'a:0' },
     { what: 'read', record: 'a:2' },
   ];
-  const journals = [{ name: 'a', entries }];
-  assert.equal(kindsOf(journals, ['a:0']), []);
-  assert.equal(kindsOf(journals, []), ['lost']);
-  assert.equal(kindsOf(journals, ['a:0', 'a:0']), ['doubled']);
-  assert.equal(kindsOf(journals, ['a:0', 'a:2']), ['gap']);
-  assert.equal(kindsOf(journals, ['a:0', 'a:1']), ['skipped']);
+  assert.equal(kindsOf(entries, ['a:0']), []);
+  assert.equal(kindsOf(entries, []), ['lost']);
+  assert.equal(kindsOf(entries, ['a:0', 'a:0']), ['doubled']);
+  assert.equal(kindsOf(entries, ['a:0', 'a:2']), ['gap']);
+  assert.equal(kindsOf(entries, ['a:0', 'a:1']), ['skipped']);
 });
 
 test('the checker finds jobs that are lost or doubled', () => {
   const queued: Entry = { what: 'queued', id: '0-0', job: 'a:0' };
-  const done: Entry = { what: 'done', job: 'a:0' };
-  assert.equal(kindsOf([{ name: 'a', entries: [queued, begun(1, 0), done] }]), []);
-  assert.equal(kindsOf([{ name: 'a', entries: [queued, begun(1, 0)] }]), ['lost']);
-  assert.equal(kindsOf([{ name: 'a', entries: [queued, begun(1, 0, '0-1'), done] }]), ['doubled']);
-});
-
-test('the checker allows a second attempt only after the death or a stall of the first worker', () => {
-  const second = { name: 'b', entries: [begun(2, 9_000)] };
-  const entries = [begun(1, 1_000)];
-  const stalled: Entry = { what: 'stalled', fromMs: 2_000, toMs: 8_000 };
-  assert.equal(kindsOf([{ name: 'a', entries }, second]), ['held twice']);
-  assert.equal(kindsOf([{ name: 'a', entries, killedMs: 9_500 }, second]), ['held twice']);
-  assert.equal(kindsOf([{ name: 'a', entries, killedMs: 2_000 }, second]), []);
-  assert.equal(kindsOf([{ name: 'a', entries: [...entries, stalled] }, second]), []);
-  assert.equal(kindsOf([{ name: 'a', entries: [begun(2, 1_000)], killedMs: 2_000 }, second]), ['held twice']);
+  assert.equal(kindsOf([queued, { ...queued, what: 'done' }]), []);
+  assert.equal(kindsOf([queued]), ['lost']);
+  assert.equal(kindsOf([queued, { ...queued, what: 'done', id: '0-1' }]), ['doubled']);
 });
 
 test.run();

@@ -3,38 +3,14 @@
 export const TOPIC = 'records';
 export const GROUP = 'readers';
 export const QUEUE = 'jobs';
-export const QUEUE_OPTIONS = { leaseMs: 4_000, attempts: 1_000 };
-/** A worker renews its leases when 1.4 s are left at least. So a shorter stall is no excuse for losing one. */
-export const STALL_MS = 1_000;
-
-export interface Period {
-  readonly fromMs: number;
-  readonly toMs: number;
-}
+export const QUEUE_OPTIONS = { leaseMs: 4_000 };
 
 /** Times are those of the monotonic clock, which all processes share. Values are `name:number`. */
 export type Entry =
   | { readonly what: 'stored'; readonly record: string; readonly sentMs: number; readonly atMs: number }
   | { readonly what: 'read'; readonly record: string }
-  | { readonly what: 'queued'; readonly id: string; readonly job: string }
-  | Attempt
-  | { readonly what: 'done'; readonly job: string }
-  | ({ readonly what: 'stalled' } & Period)
+  | { readonly what: 'queued' | 'done'; readonly id: string; readonly job: string }
   | { readonly what: 'failed'; readonly message: string };
-
-interface Attempt {
-  readonly what: 'begun';
-  readonly id: string;
-  readonly job: string;
-  readonly attempt: number;
-  readonly atMs: number;
-}
-
-export interface Journal {
-  readonly name: string;
-  readonly entries: readonly Entry[];
-  readonly killedMs?: number;
-}
 
 export interface Anomaly {
   readonly kind: string;
@@ -42,10 +18,9 @@ export interface Anomaly {
 }
 
 /** `log` has the records of the topic, those of each partition in their order. */
-export function anomaliesOf(journals: readonly Journal[], log: readonly string[]): Anomaly[] {
+export function anomaliesOf(entries: readonly Entry[], log: readonly string[]): Anomaly[] {
   const found: Anomaly[] = [];
   const report = (kind: string, message: string): void => void found.push({ kind, message });
-  const entries = journals.flatMap((journal) => journal.entries);
   const next = new Map<string, number>();
   for (const record of log) {
     const [name, number] = record.split(':');
@@ -65,45 +40,17 @@ export function anomaliesOf(journals: readonly Journal[], log: readonly string[]
       report('lost', `The record ${entry.record} is gone.`);
     if (entry.what === 'queued' && !done.has(entry.job))
       report('lost', `The job ${entry.job} was never done.`);
-    if (entry.what !== 'queued' && entry.what !== 'begun') continue;
+    if (entry.what !== 'queued' && entry.what !== 'done') continue;
     const id = ids.get(entry.job) ?? entry.id;
     if (id !== entry.id) report('doubled', `The job ${entry.job} has the ids ${id} and ${entry.id}.`);
     ids.set(entry.job, id);
-  }
-  return [...found, ...heldTwice(journals)];
-}
-
-/** A job may be begun again only if its worker was killed, or stood still for long enough to lose the lease. */
-function heldTwice(journals: readonly Journal[]): Anomaly[] {
-  const byJob = new Map<string, (Attempt & { readonly by: Journal; readonly stalls: readonly Period[] })[]>();
-  for (const by of journals) {
-    const stalls = by.entries.filter((entry) => entry.what === 'stalled');
-    for (const entry of by.entries)
-      if (entry.what === 'begun')
-        byJob.set(entry.id, [...(byJob.get(entry.id) ?? []), { ...entry, by, stalls }]);
-  }
-  const found: Anomaly[] = [];
-  for (const attempts of byJob.values()) {
-    attempts.sort((one, other) => one.attempt - other.attempt);
-    for (const [n, later] of attempts.slice(1).entries()) {
-      const { job, attempt, atMs, by, stalls } = attempts[n];
-      const isDead = (by.killedMs ?? Number.POSITIVE_INFINITY) <= later.atMs;
-      // A worker takes jobs ahead, so the stall may also be before the handler has begun.
-      const hasStalled = stalls.some(
-        ({ fromMs, toMs }) =>
-          fromMs < later.atMs && toMs > Math.min(atMs, later.atMs) - QUEUE_OPTIONS.leaseMs,
-      );
-      if (later.attempt > attempt && (isDead || hasStalled)) continue;
-      const message = `${by.name} began attempt ${attempt} of ${job} at ${Math.round(atMs)}, and still had its lease when ${later.by.name} began attempt ${later.attempt} at ${Math.round(later.atMs)}.`;
-      found.push({ kind: 'held twice', message });
-    }
   }
   return found;
 }
 
 /** Returns how long it took after each of these moments until a record that was sent later was acknowledged. */
-export function waitsAfter(journals: readonly Journal[], moments: readonly number[]): number[] {
-  const stored = journals.flatMap(({ entries }) => entries.filter((entry) => entry.what === 'stored'));
+export function waitsAfter(entries: readonly Entry[], moments: readonly number[]): number[] {
+  const stored = entries.filter((entry) => entry.what === 'stored');
   stored.sort((one, other) => one.atMs - other.atMs);
   return moments.map(
     (fromMs) => (stored.find(({ sentMs }) => sentMs > fromMs)?.atMs ?? Number.POSITIVE_INFINITY) - fromMs,

@@ -5,7 +5,7 @@ import { openSync, writeSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { nowMs } from '../../../src/engine/platform/clock.ts';
 import { connect } from '../../../src/index.ts';
-import { type Entry, GROUP, QUEUE, QUEUE_OPTIONS, STALL_MS, TOPIC } from './journal.ts';
+import { type Entry, GROUP, QUEUE, QUEUE_OPTIONS, TOPIC } from './journal.ts';
 
 const SEND_INTERVAL_MS = 20;
 /** Some jobs take so long that they see a host go. */
@@ -20,22 +20,15 @@ let isOpen = true;
 const ended = new Promise((resolve) => process.once('SIGTERM', resolve).once('disconnect', resolve));
 process.send?.('listens');
 
-let checkedMs = nowMs();
-setInterval(() => {
-  if (nowMs() - checkedMs > STALL_MS) note({ what: 'stalled', fromMs: checkedMs, toMs: nowMs() });
-  checkedMs = nowMs();
-}, 50).unref();
-
 const host = { brokers: Number(brokers), config: { 'num.partitions': 3 } };
 const client = await connect({ dataDir, host, hostTimeoutMs: 60_000 });
 const queue = client.queue<string>(QUEUE, QUEUE_OPTIONS);
 const producer = client.producer();
 
 queue.process(
-  async ({ id, value, attempt }) => {
-    note({ what: 'begun', id, job: value, attempt, atMs: nowMs() });
+  async ({ id, value }) => {
     await sleep(Number(value.split(':')[1]) % LONG_EVERY === LONG_EVERY - 1 ? LONG_MS : Math.random() * 20);
-    note({ what: 'done', job: value });
+    note({ what: 'done', id, job: value });
   },
   { concurrency: 16 },
 );

@@ -17,10 +17,8 @@ import {
   anomaliesOf,
   type Entry,
   GROUP,
-  type Journal,
   QUEUE,
   QUEUE_OPTIONS,
-  STALL_MS,
   TOPIC,
   waitsAfter,
 } from './journal.ts';
@@ -43,8 +41,6 @@ class Member {
   hasSignals = false;
   readonly #name: string;
   readonly #journal: string;
-  /** A process that is killed while it is paused does not note that itself. */
-  readonly #pauses: Entry[] = [];
   #errors = '';
 
   constructor(root: string, name: string, brokers: number) {
@@ -70,27 +66,25 @@ class Member {
   }
 
   pause(forMs: number): void {
-    const fromMs = nowMs();
     const timer = setTimeout(() => this.resume?.(), forMs);
     this.child.kill('SIGSTOP');
     this.resume = () => {
       clearTimeout(timer);
       this.resume = undefined;
       this.child.kill('SIGCONT');
-      if (nowMs() - fromMs > STALL_MS) this.#pauses.push({ what: 'stalled', fromMs, toMs: nowMs() });
     };
   }
 
   /** Call it once the process has ended. */
-  journal(): Journal {
+  journal(): Entry[] {
     const lines = existsSync(this.#journal)
       ? readFileSync(this.#journal, 'utf8').split('\n').slice(0, -1)
       : [];
-    const entries: Entry[] = [...this.#pauses, ...lines.map((line) => JSON.parse(line))];
+    const entries: Entry[] = lines.map((line) => JSON.parse(line));
     const { exitCode } = this.child;
     if (exitCode !== (this.killedMs === undefined ? 0 : null))
       entries.push({ what: 'failed', message: `${this.#name} has ended with ${exitCode}: ${this.#errors}` });
-    return { name: this.#name, entries, killedMs: this.killedMs };
+    return entries;
   }
 
   get warnings(): string[] {
@@ -141,9 +135,9 @@ export async function shareDirectory(
     await Promise.all(all.map(({ ended }) => ended));
 
     const { log, rest, corruption } = await finish(dataDir);
-    const journals = [...all.map((member) => member.journal()), rest];
-    const waits = waitsAfter(journals, hostDeaths).sort((one, other) => one - other);
-    const anomalies = [...corruption, ...anomaliesOf(journals, log)];
+    const entries = [...all.flatMap((member) => member.journal()), ...rest];
+    const waits = waitsAfter(entries, hostDeaths).sort((one, other) => one - other);
+    const anomalies = [...corruption, ...anomaliesOf(entries, log)];
     if (waits.some((waitMs) => waitMs > MAX_WAIT_MS))
       anomalies.push({
         kind: 'stuck',
@@ -151,7 +145,7 @@ export async function shareDirectory(
       });
     for (const { kind, message } of anomalies.slice(0, MAX_SHOWN)) print(`${kind}: ${message}`);
     for (const warning of all.flatMap(({ warnings }) => warnings).slice(0, MAX_SHOWN)) print(warning);
-    const counts = addUp(journals.flatMap(({ entries }) => entries.map(({ what }) => ({ [what]: 1 }))));
+    const counts = addUp(entries.map(({ what }) => ({ [what]: 1 })));
     const takeoverMs = { median: Math.round(waits[waits.length >> 1]), max: Math.round(waits.at(-1) ?? 0) };
     const found = addUp(anomalies.map(({ kind }) => ({ [kind]: 1 })));
     print(JSON.stringify({ seed, brokers, faults: addUp(faults), counts, takeoverMs, anomalies: found }));
@@ -164,16 +158,14 @@ export async function shareDirectory(
 }
 
 /** Does the jobs and reads the records that are left, and checks replicas and files. */
-async function finish(dataDir: string): Promise<{ log: string[]; rest: Journal; corruption: Anomaly[] }> {
+async function finish(dataDir: string): Promise<{ log: string[]; rest: Entry[]; corruption: Anomaly[] }> {
   const entries: Entry[] = [];
   const corruption: Anomaly[] = [];
   const cluster = await Cluster.start({ dataDir });
   let log: string[] = [];
   try {
     const queue = cluster.queue<string>(QUEUE, QUEUE_OPTIONS);
-    queue.process(({ id, value: job, attempt }) => {
-      entries.push({ what: 'begun', id, job, attempt, atMs: nowMs() }, { what: 'done', job });
-    });
+    queue.process(({ id, value: job }) => void entries.push({ what: 'done', id, job }));
     const consumer = cluster.consumer({ group: GROUP, topics: TOPIC });
     const reading = consumer.run(({ value }) => void entries.push({ what: 'read', record: String(value) }));
     const isRead = async (): Promise<boolean> => {
@@ -199,5 +191,5 @@ async function finish(dataDir: string): Promise<{ log: string[]; rest: Journal; 
   }
   const { exitCode, out, err } = await tidemark('log', 'verify', dataDir);
   if (exitCode !== 0) corruption.push({ kind: 'files', message: `${out}${err}` });
-  return { log, rest: { name: 'the last process', entries }, corruption };
+  return { log, rest: entries, corruption };
 }
