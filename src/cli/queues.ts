@@ -53,6 +53,7 @@ interface Options
   readonly state?: JobState;
   readonly all?: true;
   readonly count?: number;
+  readonly newest?: true;
   readonly delay?: number;
   readonly timeout?: number;
   readonly expiresIn?: number;
@@ -152,7 +153,8 @@ async function possibleQueues({ admin }: Client): Promise<string[]> {
 }
 
 function jobsCommand(terminal: Terminal): Command {
-  return addFilter(queueCommand('jobs', 'list jobs, the oldest first'), JOB_STATES)
+  return addFilter(queueCommand('jobs', 'list jobs, by default the oldest first'), JOB_STATES)
+    .option('--newest', 'list the newest jobs first')
     .option('--count <jobs>', 'exit after this many jobs (default: all)', wholeNumber)
     .action((name: string, options: Options) =>
       withQueue(options, name, async (queue) => {
@@ -162,6 +164,7 @@ function jobsCommand(terminal: Terminal): Command {
           const jobs = await queue.list({
             ...filterOf(options),
             after,
+            order: options.newest ? 'newest' : 'oldest',
             limit: Math.min(left, JOBS_PER_PAGE),
           });
           const lines = options.json ? [] : table([headers, ...jobs.map(jobRow)], 'There are no such jobs.');

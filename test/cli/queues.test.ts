@@ -83,6 +83,7 @@ test('jobs lists several pages, and filters by state, key and name', async () =>
   const idsOf = async (line: string) => (await json(line)).map(({ id }) => id);
   assert.equal(await idsOf('jobs many'), ids);
   assert.equal(await idsOf('jobs many --count 201'), ids.slice(0, 201));
+  assert.equal(await idsOf('jobs many --newest --count 201'), ids.slice(-201).reverse());
   assert.equal(await idsOf('jobs many --state delayed --job-key k1 --name n0'), [ids[3], ids[9]]);
   assert.equal(await idsOf('jobs many --state failed'), []);
   const lines = (await output('jobs many')).trimEnd().split('\n');
