@@ -35,7 +35,7 @@ const REMOVED_COMMANDS = { peek: 'jobs QUEUE', find: 'get QUEUE ID', purge: 'rem
 
 /** The description of each action, and the states of the jobs that it can change. */
 const ACTIONS = {
-  retry: ['run finished jobs again; without ids or --state, only failed ones', FINISHED_STATES],
+  retry: ['run finished jobs again; a filter without --state selects failed ones', FINISHED_STATES],
   cancel: ['cancel unfinished jobs, even running ones', JOB_STATES.filter((state) => !isFinished(state))],
   remove: ['delete jobs that are not running', JOB_STATES.filter((state) => state !== 'running')],
   promote: ['end the delay of delayed jobs', ['delayed']],
