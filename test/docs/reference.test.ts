@@ -13,7 +13,7 @@ import * as limits from '../../src/engine/common/limits.ts';
 import type { Metric } from '../../src/engine/common/observers.ts';
 import { Consumer } from '../../src/groups/client/consumer.ts';
 import { metricFamilies } from '../../src/monitor/metric-families.ts';
-import { JOB_CALL_HINTS, QUEUE_CALL_HINTS } from '../../src/queue/client/hints.ts';
+import { JOB_CALL_HINTS, JOB_FIELD_HINTS, QUEUE_CALL_HINTS } from '../../src/queue/client/hints.ts';
 import { Job } from '../../src/queue/client/job.ts';
 import { QUEUE_METRICS } from '../../src/queue/client/metrics.ts';
 import { QUEUE_OPTIONS } from '../../src/queue/client/options.ts';
@@ -224,7 +224,7 @@ test('the documentation mentions every public method', () => {
     'sendIn',
     'warn',
     'removeAllListeners',
-    ...Object.keys({ ...QUEUE_CALL_HINTS, ...JOB_CALL_HINTS }),
+    ...Object.keys({ ...QUEUE_CALL_HINTS, ...JOB_CALL_HINTS, ...JOB_FIELD_HINTS }),
   ];
   for (const { prototype } of PUBLIC_CLASSES) {
     for (const name of Object.getOwnPropertyNames(prototype))

@@ -320,12 +320,13 @@ test("BullMQ's commonest names throw an error with ours, and show in no log or c
   await held.started(1);
   held.release();
   const [calls, job] = [queue, held.jobs[0]] as unknown as Record<string, () => void>[];
-  const hints = { add: /send\(/, addBulk: /sendBatch/, getJob: /get\(/, getJobCounts: /stats/ };
+  const hints = { add: /send\(/, addBulk: /sendBatch/, getJob: /get\(/, upsertJobScheduler: /schedule\(/ };
   for (const [call, hint] of Object.entries(hints))
     assert.throws(calls[call], rejection('UNSUPPORTED', hint));
   for (const call of ['updateProgress', 'ack', 'retry', 'reject', 'extend'])
     assert.throws(job[call], rejection('UNSUPPORTED', /Use/));
   assert.throws(() => job.data, rejection('UNSUPPORTED', /job\.value/));
+  assert.throws(() => job.attemptsMade, rejection('UNSUPPORTED', /job\.attempt,/));
   for (const field in job) assert.ok(Object.hasOwn(job, field), field);
   assert.not.match(inspect([job, { ...job }]), /data|updateProgress/);
 });

@@ -11,6 +11,11 @@ export const QUEUE_CALL_HINTS: Hints = {
   addBulk: 'sendBatch([{ value, name }])',
   getJob: 'get(id)',
   getJobCounts: 'stats()',
+  getJobs: 'list({ state })',
+  clean: 'the option keep, or remove({ state })',
+  drain: "remove({ state: 'waiting' })",
+  upsertJobScheduler: 'schedule(name, { cron }, value)',
+  removeJobScheduler: 'unschedule(name)',
   deadLetters: "list({ state: 'failed' }), retry() and remove()",
   find: 'get(id)',
   peek: 'list({ state })',
@@ -21,10 +26,17 @@ export const QUEUE_CALL_HINTS: Hints = {
 
 export const JOB_CALL_HINTS: Hints = {
   updateProgress: 'job.progress(value)',
+  log: 'your logger, with job.id',
   ack: 'return, which completes the job',
   retry: 'throw, which costs an attempt, or return job.postpone(ms)',
   reject: 'throw new UnrecoverableError(message)',
   extend: 'the option timeoutMs for long jobs: leases are renewed automatically',
+};
+
+export const JOB_FIELD_HINTS: Hints = {
+  data: 'job.value',
+  attemptsMade: 'job.attempt, which starts at 1',
+  opts: 'job.maxAttempts and job.priority',
 };
 
 /** The properties are not enumerable, so logs and spreads do not see them. */
@@ -40,12 +52,14 @@ export function addCallHints(target: object, owner: string, hints: Hints): void 
 
 export function addJobHints<Target extends object>(job: Target): Target {
   addCallHints(job, 'job', JOB_CALL_HINTS);
-  return Object.defineProperty(job, 'data', {
-    configurable: true,
-    get: () => {
-      throw new TidemarkError('UNSUPPORTED', 'There is no job.data. Use job.value.');
-    },
-  });
+  for (const [name, hint] of Object.entries(JOB_FIELD_HINTS))
+    Object.defineProperty(job, name, {
+      configurable: true,
+      get: () => {
+        throw new TidemarkError('UNSUPPORTED', `There is no job.${name}. Use ${hint}.`);
+      },
+    });
+  return job;
 }
 
 /** EventEmitter itself uses these, and events.once() listens for 'error'. */
