@@ -331,6 +331,13 @@ test("BullMQ's commonest names throw an error with ours, and show in no log or c
   assert.not.match(inspect([job, { ...job }]), /data|updateProgress/);
 });
 
+test("send rejects the three arguments of BullMQ's add", async () => {
+  const queue = open();
+  const sent = Reflect.apply(queue.send, queue, ['welcome', { name: 'Ada' }, { attempts: 3 }]);
+  await assertRejected(sent, 'INVALID_ARGUMENT', /two arguments/);
+  assert.equal(await queue.list(), []);
+});
+
 test("a listener for an event that does not exist is rejected with a hint, but 'error' is allowed", () => {
   const queue = open();
   const worker: NodeJS.EventEmitter = queue.process(() => undefined);

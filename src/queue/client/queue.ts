@@ -146,7 +146,11 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   // Sending
 
   /** Sends a job, and resolves to its id once it is stored. If the id is taken, nothing is added. */
-  send(value: Input, options: SendOptions = {}): Promise<string> {
+  send(value: Input, options?: SendOptions): Promise<string>;
+  send(value: Input, options: SendOptions = {}, third?: unknown): Promise<string> {
+    // With the arguments of BullMQ's add(), the name would be stored as the value, and the data taken for options.
+    if (third !== undefined)
+      return Promise.reject(argumentError('send takes two arguments, as in send(value, { name })', third));
     return this.#send(value, options, this.#store);
   }
 
