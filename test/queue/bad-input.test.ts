@@ -338,6 +338,13 @@ test("send rejects the three arguments of BullMQ's add", async () => {
   assert.equal(await queue.list(), []);
 });
 
+test("a worker rejects a listener with BullMQ's two parameters", () => {
+  const worker: NodeJS.EventEmitter = open().process(() => undefined);
+  const listener = (job: unknown, outcome: unknown) => [job, outcome];
+  assert.throws(() => worker.on('failed', listener), rejection('INVALID_ARGUMENT', /job, error/));
+  assert.throws(() => worker.once('completed', listener), rejection('INVALID_ARGUMENT', /job, result/));
+});
+
 test("a listener for an event that does not exist is rejected with a hint, but 'error' is allowed", () => {
   const queue = open();
   const worker: NodeJS.EventEmitter = queue.process(() => undefined);

@@ -78,3 +78,12 @@ export function requireEvent(owner: string, event: unknown, known: readonly stri
   const message = `A ${owner} has no event ${show(event)}.${hint} Known: ${known.join(', ')}.`;
   throw new TidemarkError('INVALID_ARGUMENT', message);
 }
+
+const WORKER_LISTENERS: Hints = { completed: '({ job, result })', failed: '({ job, error, willRetry })' };
+
+/** Throws for a listener like BullMQ's `(job, error) => {}`, which would get undefined just when a job fails. */
+export function requireOneParameter(event: string, listener: { readonly length: number }): void {
+  if (listener.length < 2 || !Object.hasOwn(WORKER_LISTENERS, event)) return;
+  const message = `A listener for ${show(event)} gets one argument. Use ${WORKER_LISTENERS[event]} => {}.`;
+  throw new TidemarkError('INVALID_ARGUMENT', message);
+}

@@ -12,7 +12,7 @@ import {
 import { nowMs, systemClock } from '../../engine/platform/clock.ts';
 import { DeadlineTimer, throwLater } from '../../engine/platform/timers.ts';
 import type { Consumer, Lease, QueueBackend } from './backend.ts';
-import { requireEvent } from './hints.ts';
+import { requireEvent, requireOneParameter } from './hints.ts';
 import { encodeResult, errorData, type Job, JobRun, type RunListener, retryAfterMs } from './job.ts';
 import type { WorkerSettings } from './options.ts';
 import type { Observation, Telemetry } from './telemetry.ts';
@@ -80,7 +80,10 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
   /** @internal */
   constructor(host: WorkerHost<Value>, handler: (jobs: never) => unknown, settings: WorkerSettings) {
     super();
-    (this as EventEmitter).on('newListener', (event) => requireEvent('worker', event, WORKER_EVENTS));
+    (this as EventEmitter).on('newListener', (event, listener) => {
+      requireEvent('worker', event, WORKER_EVENTS);
+      requireOneParameter(event, listener);
+    });
     this.#host = host;
     this.#handler = handler;
     this.#settings = settings;
