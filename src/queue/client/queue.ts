@@ -186,7 +186,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     options: SendOptions,
     store: (jobs: readonly EncodedJob[]) => Promise<void>,
   ): Promise<string> {
-    requireOptions('send options', options, SEND_OPTIONS, SEND_HINTS);
+    requireOptions('send(value, options)', options, SEND_OPTIONS, SEND_HINTS);
     const validated = this.#validate(value);
     const job = this.#encode(
       schemaOutput(validated instanceof Promise ? await validated : validated),
