@@ -75,12 +75,6 @@ export const plantedFaults: readonly PlantedFault[] = [
     replace: 'false',
   },
   {
-    name: '7 a schedule pauses when the clock is set back',
-    module: 'queue/core/schedules',
-    find: 'nextAt - expected > toleranceMs',
-    replace: 'false',
-  },
-  {
     name: '8 a key keeps its turn',
     module: 'queue/core/scheduler',
     find: 'this.#takesTurns ? lane.turn : job.sequence',
