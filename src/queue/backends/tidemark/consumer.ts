@@ -23,6 +23,8 @@ const CLOSE_TIMEOUT_MS = 10_000;
 const MAX_POLL_MS = 30_000;
 /** How long a job waits if this worker still runs a handler for it or its key, under a lease that it has lost. */
 const CONFLICT_DELAY_MS = 500;
+/** Fewer reports than this are not worth a request of their own. */
+const MIN_REPORTS = 32;
 const NOTHING = new Uint8Array();
 
 type Response = Message<typeof pollJobs.response.fields>;
@@ -37,6 +39,8 @@ interface PendingReport {
 }
 
 class HeldLease implements Lease {
+  /** The same for the jobs of one batch. */
+  readonly slot: number;
   readonly number: number;
   readonly attempt: number;
   readonly id: string;
@@ -57,7 +61,8 @@ class HeldLease implements Lease {
   unsent: { readonly pending: PendingReport; readonly stored: Promise<void> } | undefined = undefined;
   readonly #report: (pending: PendingReport) => void;
 
-  constructor(decoder: Decoder, report: (pending: PendingReport) => void) {
+  constructor(decoder: Decoder, slot: number, report: (pending: PendingReport) => void) {
+    this.slot = slot;
     this.number = decoder.number();
     this.attempt = decoder.number();
     this.id = decoder.text() as string;
@@ -206,7 +211,8 @@ export class TidemarkConsumer implements Consumer {
     this.#isFlushDue = false;
     const isJoining = this.#state === 'joining';
     if (this.#inFlight !== undefined || (!isJoining && this.#state !== 'joined')) return;
-    const slots = this.#isPaused ? -1 : this.#filledSlots + this.#options.concurrency - this.#busySlots;
+    const { concurrency, batchSize } = this.#options;
+    const slots = this.#isPaused ? -1 : this.#filledSlots + concurrency - this.#busySlots;
     const wantsToLeave = this.#leaving === 'now' || (this.#leaving === 'idle' && this.#busySlots === 0);
     if (!isJoining && !wantsToLeave && this.#reports.length === 0 && slots === this.#grantedSlots) {
       for (const onFlushed of this.#onFlushed.splice(0)) onFlushed();
@@ -215,7 +221,9 @@ export class TidemarkConsumer implements Consumer {
     const join = isJoining ? this.#encodeJoin() : NOTHING;
     const encoder = new Encoder();
     let count = 0;
-    while (count < this.#reports.length && encoder.at < MAX_QUEUE_REQUEST_BYTES) {
+    // With half of the slots in each request, the leader serves one half while the handlers run the other.
+    const maxReports = Math.max(MIN_REPORTS, Math.ceil(concurrency / 2) * batchSize);
+    while (count < Math.min(this.#reports.length, maxReports) && encoder.at < MAX_QUEUE_REQUEST_BYTES) {
       const pending = this.#reports[count++];
       const { lease, report } = pending;
       pending.isRunning = lease.isRunning && report.type !== 'progress';
@@ -224,10 +232,10 @@ export class TidemarkConsumer implements Consumer {
       writeReport(encoder, lease.number, report, pending.isRunning);
     }
     this.#inFlight = { reports: this.#reports.splice(0, count), after: [] };
-    const hasMore = this.#reports.length > 0;
     // A slot counts as free only once its outcome is sent, or the leader would see too many jobs running.
-    if (!hasMore || slots === -1) this.#grantedSlots = slots;
-    const isLeaving = wantsToLeave && !hasMore;
+    const unsentSlots = new Set(this.#reports.map(({ lease }) => lease.slot)).size;
+    this.#grantedSlots = slots === -1 ? slots : Math.max(this.#grantedSlots, 0, slots - unsentSlots);
+    const isLeaving = wantsToLeave && unsentSlots === 0;
     const [epoch, sentAtMs] = [this.#epoch, this.#leader.nowMs()];
     const request = {
       topic: this.#leader.topic,
@@ -277,9 +285,18 @@ export class TidemarkConsumer implements Consumer {
       this.#state = 'joined';
       void this.#poll(epoch);
     }
-    this.#startJobs(response.jobs, sentAtMs);
-    for (const callback of after) callback();
-    this.#flushSoon();
+    const start = (): void => {
+      if (epoch !== this.#epoch) return;
+      this.#startJobs(response.jobs, sentAtMs);
+      for (const callback of after) callback();
+      this.#flushSoon();
+    };
+    if (this.#reports.length < MIN_REPORTS) start();
+    else {
+      // The request leaves in a microtask, which must come before the handlers.
+      this.#flush();
+      queueMicrotask(start);
+    }
   }
 
   async #poll(epoch: number): Promise<void> {
@@ -319,7 +336,7 @@ export class TidemarkConsumer implements Consumer {
       }
       const leases: HeldLease[] = [];
       for (let count = 0; count < batchSize && decoder.hasMore; count++) {
-        const lease = new HeldLease(decoder, this.#addReport);
+        const lease = new HeldLease(decoder, this.#filledSlots, this.#addReport);
         this.#held.set(lease.number, lease);
         this.#nextLease = Math.max(this.#nextLease, lease.number + 1);
         if (this.#isPaused) lease.settle({ type: 'released' });
