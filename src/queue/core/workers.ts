@@ -122,7 +122,7 @@ export class Workers {
     if (nextAlone === undefined) return next;
     const busy = new Map<string, number>();
     for (const { identity, leases } of this.#byId.values()) {
-      const jobs = [...leases.values()].filter(({ job }) => job !== undefined).length;
+      const jobs = hasJob(leases) ? leases.size : 0;
       busy.set(identity.process, (busy.get(identity.process) ?? 0) + jobs);
     }
     const jobsIn = ({ identity }: Worker): number => busy.get(identity.process) ?? 0;
@@ -131,4 +131,9 @@ export class Workers {
     const leastBusy = active.reduce((one, other) => (jobsIn(other) < jobsIn(one) ? other : one), active[0]);
     return leastBusy?.identity.process === process ? undefined : next;
   }
+}
+
+function hasJob(leases: ReadonlyMap<number, Lease>): boolean {
+  for (const { job } of leases.values()) if (job !== undefined) return true;
+  return false;
 }
