@@ -76,6 +76,8 @@ export class QueueLog implements Journal {
     this.#originMs = host.steadyClock.nowMs();
     this.scannedTo = replica.log.logStart;
     this.#usage = new LogUsage(replica.log.logStart);
+    // The previous leader may have left removed jobs in the part of a segment that lies before the log's start.
+    if (replica.log.logStart > 0) this.#removedAtMs = 0;
   }
 
   /** False once another broker may lead the partition, or its disk has failed. */
