@@ -71,18 +71,24 @@ export class Job implements Location {
   options: JobOptions;
   state: StoredState = 'waiting';
   /** Orders the jobs of a queue. A job gets a new number whenever it goes to the back of a line. */
-  sequence = 0;
+  sequence: number;
   /** When a delayed job is due, or a reservation ends. Otherwise, when the job entered its state. */
-  timeMs = 0;
+  timeMs: number;
   history: History | undefined = undefined;
-  offset = -1;
-  position = 0;
-  bytes = 0;
+  offset: number;
+  position: number;
+  bytes: number;
 
   constructor(id: string, key: string | undefined, options: JobOptions) {
     this.id = id;
     this.key = key;
     this.options = options;
+    // If these fields had initializers, one large number would make V8 allocate all of them for every job.
+    this.sequence = 0;
+    this.timeMs = 0;
+    this.offset = -1;
+    this.position = 0;
+    this.bytes = 0;
   }
 
   get hasStarted(): boolean {
