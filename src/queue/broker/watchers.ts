@@ -11,6 +11,8 @@ import { type QueueLog, SLICE_BYTES } from './queue-log.ts';
 
 /** How long the log is kept for a watcher that has no request waiting. */
 const WATCHER_TIMEOUT_MS = 10_000;
+/** A watcher without events learns its new offset after this time, so that the log before it can go. */
+const REPORT_OFFSET_MS = 1_000;
 
 export interface Events {
   readonly offset: number;
@@ -18,6 +20,8 @@ export interface Events {
 }
 
 interface Watcher {
+  /** Where its last request has started. The client starts there again if that request fails. */
+  readonly from: number;
   offset: number;
   /** When its request times out, or when it is forgotten if it has none. */
   deadlineMs: number;
@@ -50,7 +54,7 @@ export class Watchers {
   /** The log should be kept from this offset on. */
   get oldest(): number {
     let oldest = Number.POSITIVE_INFINITY;
-    for (const { offset } of this.#watchers.values()) oldest = Math.min(oldest, offset);
+    for (const { from } of this.#watchers.values()) oldest = Math.min(oldest, from);
     return oldest;
   }
 
@@ -85,7 +89,7 @@ export class Watchers {
       forget();
       respond(events);
     };
-    const watcher: Watcher = { offset, deadlineMs: nowMs + maxWaitMs, request: { types, end } };
+    const watcher: Watcher = { from: offset, offset, deadlineMs: nowMs + maxWaitMs, request: { types, end } };
     waits.add(forget);
     this.#watchers.set(id, watcher);
   }
@@ -107,6 +111,7 @@ export class Watchers {
         continue;
       }
       const events = watcher.offset < hwm ? this.#read(watcher, request.types, hwm) : new Uint8Array();
+      if (watcher.offset > watcher.from) watcher.deadlineMs = Math.min(deadlineMs, nowMs + REPORT_OFFSET_MS);
       if (events.length > 0 || deadlineMs <= nowMs) request.end({ offset: watcher.offset, events });
     }
     this.#nextCommit.offset = hwm;

@@ -161,6 +161,25 @@ test('a watcher holds cleaning back, but not for long once it is gone', async ()
   );
 });
 
+test('a watcher that has had no events misses none if the log is cleaned and its leader changes', async () => {
+  const queue = purging();
+  let offset = 0;
+  const watch = (): void => {
+    const request = { topic: TOPIC, watcher: 'w', offset, types: 1, maxWaitMs: 30_000 };
+    queue.leader.request(watchJobs, request, newClient('client'), (response) => {
+      if (response.errorCode !== 0) return;
+      offset = response.offset;
+      queueMicrotask(watch);
+    });
+  };
+  watch();
+  sendAndRemove(queue, 'secret');
+  await queue.pass(3 * PURGE_MS);
+  queue.restart();
+  const response = queue.ask(watchJobs, { watcher: 'w', offset, types: 1, maxWaitMs: 0 });
+  assert.equal([queue.isOnDisk('secret'), codeOf(response)], [false, 'NONE']);
+});
+
 test('a watcher that comes while its events are being deleted hears of the gap', async () => {
   const queue = new ServedQueue();
   for (let count = 0; count < 10; count++) sendAndRemove(queue, 'x'.repeat(SEGMENT_BYTES));
