@@ -323,7 +323,10 @@ export class PartitionQueue {
     let dueMs = this.#watchers.dueMs;
     if (this.#writeError === undefined) {
       const hasRecords = !this.#inbox.isEmpty || log.scannedTo < replica.log.leo;
-      this.#dueMs = Math.max(nowMs, Math.min(jobs.dueMs, dispatcher.dueMs));
+      // A run shortly before a lease expires makes every stall that lasts until then long enough to be noticed.
+      const checkMs = jobs.workers.expiryMs - STALL_MS - 1;
+      const stallCheckMs = checkMs > nowMs ? checkMs : Number.POSITIVE_INFINITY;
+      this.#dueMs = Math.max(nowMs, Math.min(jobs.dueMs, dispatcher.dueMs, stallCheckMs));
       dueMs = Math.min(dueMs, hasRecords ? nowMs : this.#dueMs, Math.max(log.cleanDueMs, this.#cleanAfterMs));
       this.#nextRecord.offset = log.scannedTo;
       replica.reads.add(this.#nextRecord);

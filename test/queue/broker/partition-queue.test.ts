@@ -67,6 +67,18 @@ test('no lease expires while a new leader waits for its replicas', async () => {
   assert.equal(queue.describe(), ['a waiting']);
 });
 
+test('no lease expires because a new leader was suspended until just after its end', async () => {
+  const queue = new ServedQueue();
+  queue.send('a');
+  queue.ask(settleJobs, { worker: 'w', join: encodeJson({ ...JOIN, leaseMs: 5_000 }), slots: 1 });
+  queue.restart();
+  await queue.pass(1);
+  queue.suspend(5_100);
+  assert.equal(queue.describe(), ['a running']);
+  await queue.pass(5_100);
+  assert.equal(queue.describe(), ['a waiting']);
+});
+
 test('a rate limit with a shorter period takes effect within that period, also across a restart', async () => {
   const queue = new ServedQueue();
   const limitTo = (perMs: number) =>

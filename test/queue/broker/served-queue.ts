@@ -41,9 +41,11 @@ export class ServedQueue {
   readonly #scheduler = new Scheduler(undefined);
   readonly #clock = {
     ...clockOf(this.#scheduler),
+    nowMs: () => this.#scheduler.nowMs + this.#suspendedMs,
     wallClock: () => wallTime(Date.UTC(2027, 0, 1) + this.#aheadMs + Math.round(this.#scheduler.nowMs)),
   };
   #aheadMs = 0;
+  #suspendedMs = 0;
   readonly #config: TopicConfigInput;
   #sequence = 0;
   #eligible: readonly number[] = [];
@@ -55,6 +57,12 @@ export class ServedQueue {
 
   pass(durationMs: number): Promise<void> {
     return this.#scheduler.run(this.#scheduler.nowMs + durationMs);
+  }
+
+  /** Lets time pass in which the broker does not run. */
+  suspend(durationMs: number): void {
+    this.#suspendedMs += durationMs;
+    this.#aheadMs += durationMs;
   }
 
   /** Sets the wall clock forward, and ticks as the broker does. */
