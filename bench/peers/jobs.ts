@@ -224,7 +224,7 @@ const backlog = (concurrency: number): Workload => ({
   make: (system) => new BacklogScenario(system, { concurrency }),
 });
 
-/** By the first part of the scenarios' names. plainjob polls, so it has no row in which callers wait. */
+/** Maps the first part of a scenario's name to its workload. plainjob polls, so it has no row in which callers wait. */
 const WORKLOADS: Readonly<Record<string, Workload>> = {
   jobs1: backlog(1),
   jobs16: backlog(16),
