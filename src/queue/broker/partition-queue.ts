@@ -80,6 +80,8 @@ export class PartitionQueue {
   readonly #timer: DeadlineTimer;
   /** Wakes the queue when a producer has written to its topic. */
   readonly #nextRecord: WaitingRead;
+  /** Each of its steps loads a slice of the queue. */
+  readonly #loading = this.#load();
   #loaded: Loaded | undefined;
   /** The requests that have arrived while the log is replayed. */
   readonly #early: (() => void)[] = [];
@@ -181,8 +183,8 @@ export class PartitionQueue {
   run(): void {
     if (this.error !== undefined) return;
     try {
-      if (this.#loaded === undefined) this.#load();
-      else if (this.#writeError === undefined) this.#clean();
+      if (this.#loaded !== undefined) this.#clean();
+      else if (this.#loading.next().done !== true) this.#host.wake(this);
     } catch (error) {
       this.#fail(error);
     }
@@ -207,15 +209,16 @@ export class PartitionQueue {
     for (const serve of this.#early.splice(0)) serve();
   }
 
-  #load(): void {
+  *#load(): Generator<void> {
     const log = this.#log;
-    log.scan(true, this.#inbox.add);
-    if (log.scannedTo < this.#replica.log.leo) {
-      this.#host.wake(this);
-      return;
+    for (;;) {
+      log.scan(true, this.#inbox.add);
+      if (log.scannedTo >= this.#replica.log.leo) break;
+      yield;
     }
     const nowMs = log.nowMs();
-    const jobs = new JobQueue(log, log.jobs, log.records, nowMs, log.toWall(nowMs));
+    const jobs = new JobQueue(log, log.jobs, nowMs, log.toWall(nowMs));
+    yield* jobs.restore(log.records);
     log.append();
     this.#dueMs = nowMs;
     this.#expireClients(jobs, (client) => this.#host.isStale(client));
@@ -229,7 +232,7 @@ export class PartitionQueue {
 
   #clean(): void {
     const nowMs = this.#log.nowMs();
-    if (Math.max(this.#log.cleanDueMs, this.#cleanAfterMs) > nowMs) return;
+    if (this.#writeError !== undefined || Math.max(this.#log.cleanDueMs, this.#cleanAfterMs) > nowMs) return;
     if (!this.#log.clean(Math.min(this.#inbox.oldest, this.#watchers.oldest)))
       this.#cleanAfterMs = nowMs + RETRY_MS;
   }

@@ -41,6 +41,8 @@ import { type Worker, type WorkerIdentity, Workers } from './workers.ts';
 
 /** Bounds the work of one call of `advance`, for each kind of thing that can be due. */
 const MAX_DUE_PER_CALL = 2_000;
+/** Restoring this many jobs takes some tens of milliseconds. */
+const RESTORED_PER_SLICE = 5_000;
 /** Jitter lengthens a backoff by up to this fraction. */
 const MAX_JITTER = 0.25;
 const NO_BODY = encodeBody({ sentAt: 0, trace: undefined, value: null });
@@ -89,34 +91,35 @@ export class JobQueue {
     (one, other) => deadlineOf(one) - deadlineOf(other) || one.sequence - other.sequence,
   );
   #settings = DEFAULT_SETTINGS;
-  #scheduler: Scheduler;
+  #scheduler = new Scheduler(DEFAULT_SETTINGS);
   #isPaused = false;
   #sequence = 0;
   #nowMs: number;
   /** The wall clock's time, in milliseconds since 1970. */
   #wallMs: number;
 
-  /** Restores a queue from what its journal contains. It takes over the map of jobs. */
-  constructor(
-    journal: Journal,
-    jobs: Map<string, Job>,
-    records: ReadonlyMap<string, StoredRecord>,
-    nowMs: number,
-    wallMs: number,
-  ) {
+  /** The queue takes over the map of jobs. If its journal is not empty, call `restore` first. */
+  constructor(journal: Journal, jobs: Map<string, Job>, nowMs: number, wallMs: number) {
     this.#journal = journal;
     this.#jobs = jobs;
     this.#nowMs = nowMs;
     this.#wallMs = wallMs;
     this.workers = new Workers(journal);
     this.schedules = new Schedules(journal);
+  }
+
+  /**
+   * Indexes what the journal contains. It yields now and then, because a broker that blocks for seconds counts
+   * as hung. It writes to the journal only after the last yield.
+   */
+  *restore(records: ReadonlyMap<string, StoredRecord>): Generator<void> {
     this.#settings = (records.get('settings')?.value as QueueSettings) ?? DEFAULT_SETTINGS;
     this.#isPaused = records.has('paused');
     this.#scheduler = new Scheduler(this.#settings);
     const leases: Lease[] = [];
     for (const [name, { value, untilMs }] of records) {
       const [kind] = name.split(' ', 1);
-      if (kind === 'worker') this.workers.restore(value as WorkerIdentity, nowMs);
+      if (kind === 'worker') this.workers.restore(value as WorkerIdentity, this.#nowMs);
       else if (kind === 'schedule') this.schedules.restore(value as Schedule);
       else if (kind === 'lease') leases.push(value as Lease);
       else if (kind === 'start') {
@@ -124,8 +127,8 @@ export class JobQueue {
         this.#sequence = Math.max(this.#sequence, (value as Start).sequence);
       }
     }
-    this.#restoreJobs(leases);
-    this.schedules.realign(wallMs);
+    yield* this.#restoreJobs(leases);
+    this.schedules.realign(this.#wallMs);
   }
 
   get settings(): QueueSettings {
@@ -649,15 +652,20 @@ export class JobQueue {
   }
 
   /** Indexes the restored jobs. Damage to the journal may have cost a job its body or its worker. */
-  #restoreJobs(leases: Lease[]): void {
-    const jobs = [...this.#jobs.values()].sort(bySequence);
-    this.#sequence = Math.max(this.#sequence, jobs.at(-1)?.sequence ?? 0);
+  *#restoreJobs(leases: Lease[]): Generator<void> {
     const damaged: Job[] = [];
-    for (const job of jobs) {
-      if (job.sequence === 0) job.sequence = ++this.#sequence;
-      this.#link(job);
+    let count = 0;
+    for (const job of this.#jobs.values()) {
+      this.#sequence = Math.max(this.#sequence, job.sequence);
+      if (job.sequence > 0) this.#link(job);
       if (job.state === 'running') leases.push(job.track().lease as Lease);
       if (job.offset === -1) damaged.push(job);
+      if (++count % RESTORED_PER_SLICE === 0) yield;
+    }
+    // The stand-in for a damaged entry has no number yet.
+    for (const job of damaged.filter(({ sequence }) => sequence === 0)) {
+      job.sequence = ++this.#sequence;
+      this.#link(job);
     }
     for (const lease of leases) {
       const identity = { id: lease.worker, process: '', client: '', leaseMs: 0, epoch: -1 };

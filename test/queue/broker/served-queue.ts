@@ -36,6 +36,8 @@ export function codeOf(response: { readonly errorCode: number } | undefined): st
 
 export class ServedQueue {
   leader: TestLeader;
+  /** How many iterations of the broker loop the last start took. */
+  loadIterations = 0;
   /** What has made the leader drop its state. */
   readonly errors: unknown[] = [];
   readonly #scheduler = new Scheduler(undefined);
@@ -185,7 +187,8 @@ export class ServedQueue {
       onWake: () => clock.schedule(0, () => leader.queues.serve()),
       onError: (error) => this.errors.push(error),
     });
-    for (leader.queues.tick(); leader.queues.serve(); );
+    this.loadIterations = 0;
+    for (leader.queues.tick(); leader.queues.serve(); ) this.loadIterations++;
     return leader;
   }
 }

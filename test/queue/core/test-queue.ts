@@ -52,7 +52,7 @@ export class TestQueue {
   readonly #leases = new Map<string, readonly [Worker, number]>();
 
   constructor(settings: SettingsInput = {}) {
-    this.jobs = new JobQueue(this.journal, new Map(), new Map(), this.#nowMs, this.wallMs);
+    this.jobs = new JobQueue(this.journal, new Map(), this.#nowMs, this.wallMs);
     this.jobs.configure(settings);
   }
 
