@@ -221,7 +221,7 @@ export const queueFaults: readonly PlantedFault[] = [
     name: 'a new leader ends all leases',
     seed: 1,
     module: 'queue/core/job-queue',
-    find: 'this.workers.restore(value, nowMs)',
+    find: 'this.workers.restore(value, this.#nowMs)',
     replace: 'this.workers.restore(value, -Infinity)',
   },
   {
