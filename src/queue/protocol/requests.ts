@@ -30,7 +30,7 @@ const ERROR = { errorCode: int16(), errorMessage: nullableString() };
 const ONCE = { topic: string(), client: string(), sequence: int64() };
 
 export const sendJobs = api({
-  key: 10_010,
+  key: 10_020,
   name: 'SendJobs',
   isDelayed: true,
   ...VERSIONS,
@@ -62,7 +62,7 @@ export type Call<Calls> = {
 }[keyof Calls];
 
 export const alterQueue = api({
-  key: 10_011,
+  key: 10_021,
   name: 'AlterQueue',
   isDelayed: true,
   ...VERSIONS,
@@ -111,7 +111,7 @@ export interface Queries {
 }
 
 export const readQueue = api({
-  key: 10_012,
+  key: 10_022,
   name: 'ReadQueue',
   ...VERSIONS,
   request: { topic: string(), query: bytes() },
@@ -141,7 +141,7 @@ const LEASED = {
 
 /** Reports outcomes and fetches jobs in one round trip. It never waits for jobs. */
 export const settleJobs = api({
-  key: 10_013,
+  key: 10_023,
   name: 'SettleJobs',
   isDelayed: true,
   ...VERSIONS,
@@ -163,7 +163,7 @@ export const settleJobs = api({
 
 /** Waits for jobs for the free slots, or for the cancellation of a job. It also renews the worker's leases. */
 export const pollJobs = api({
-  key: 10_014,
+  key: 10_024,
   name: 'PollJobs',
   isDelayed: true,
   ...VERSIONS,
@@ -173,7 +173,7 @@ export const pollJobs = api({
 
 /** Reads events from the log, and waits if there are none. It ends the watcher's previous request. */
 export const watchJobs = api({
-  key: 10_015,
+  key: 10_025,
   name: 'WatchJobs',
   isDelayed: true,
   ...VERSIONS,
