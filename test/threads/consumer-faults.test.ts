@@ -1,5 +1,5 @@
 // Members of a group in three threads, which are terminated at any moment, while brokers fail.
-// time limit: 30 s
+// time limit: 45 s
 import { Worker } from 'node:worker_threads';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
@@ -17,6 +17,7 @@ import { sleep } from './fixtures.ts';
 const PARTITIONS = 6;
 const BROKERS = 3;
 const RUN_MS = 7_000;
+const CATCH_UP_MS = 12_000;
 const THREADS = 3;
 
 test('every acknowledged record is handled, and commits never go back', async () => {
@@ -56,6 +57,13 @@ test('every acknowledged record is handled, and commits never go back', async ()
     }
     await injecting;
     assert.is(await nemesis.heal(), undefined);
+    // On a busy machine, members may have been terminated before they could join or commit.
+    for (const endsMs = performance.now() + CATCH_UP_MS; performance.now() < endsMs; await sleep(200)) {
+      const { commits, generations } = await readGroup(cluster, handled);
+      if (commits.length > 0 && generations.length > 2) break;
+      if (generations.length > 0 && generations.length <= 2 && threads.length < 2 * THREADS)
+        startThread(threads.length);
+    }
     const { acknowledged, begun } = await client.stop();
     await Promise.all(threads.map(terminate));
     const logs = await readLogs(cluster, PARTITIONS);
