@@ -170,7 +170,7 @@ export const queueFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a repeated request is applied again',
-    seed: 3,
+    seed: 2,
     module: 'queue/broker/partition-queue',
     find: 'last?.[0] !== sequence',
     replace: 'true',
@@ -198,7 +198,7 @@ export const queueFaults: readonly PlantedFault[] = [
   },
   {
     name: 'cleaning does not wait for open transactions',
-    seed: 2,
+    seed: 4,
     module: 'queue/broker/inbox',
     find: 'for (const [offset] of this.#open.values())',
     replace: 'for (const [offset] of [])',
@@ -226,7 +226,7 @@ export const queueFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a new leader forgets the starts within a rate limit',
-    seed: 1,
+    seed: 2,
     module: 'queue/core/job-queue',
     find: 'this.#restoreStart({ ...value, untilMs });',
     replace: '',
@@ -240,7 +240,7 @@ export const queueFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a worker starts jobs whose lease has expired on the way',
-    seed: 40,
+    seed: 26,
     module: 'queue/backends/tidemark/consumer',
     find: 'this.#renewedAtMs >= leaseMs',
     replace: 'this.#renewedAtMs >= Infinity',
