@@ -12,12 +12,14 @@ export interface WorkerTask {
 const { handle, task, counter } = workerData as WorkerTask;
 if (parentPort === null) throw new Error('client-worker runs as a worker thread');
 const parent = parentPort;
-const client = await connect(handle);
-const clients = new ChaosClient(client, task, counter);
-parent.postMessage('ready');
-parent.once('message', async () => {
-  const history = await clients.stop();
-  await client.close();
-  parent.postMessage(history);
-  parent.close();
+// Node.js 20 aborts if a thread is terminated while it evaluates a module with a top-level await.
+void connect(handle).then((client) => {
+  const clients = new ChaosClient(client, task, counter);
+  parent.postMessage('ready');
+  parent.once('message', async () => {
+    const history = await clients.stop();
+    await client.close();
+    parent.postMessage(history);
+    parent.close();
+  });
 });
