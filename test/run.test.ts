@@ -184,6 +184,18 @@ test('a run of everything has long files, and so has one that names them; others
   });
 });
 
+test('a file that needs servers runs only when it is asked for', async () => {
+  await inFixture(
+    { redis: `// only in interop: it needs Redis\n${PASSING}`, plain: PASSING },
+    async (root) => {
+      assert.is((await runIn(root)).lines.at(-1), '2 passed, 0 failed');
+      assert.is((await runIn(root, { all: true })).lines.at(-1), '2 passed, 0 failed');
+      assert.is((await runIn(root, { all: true, interop: true })).lines.at(-1), '4 passed, 0 failed');
+      assert.match((await runIn(root, { only: ['redis'] })).text, 'test/redis.test.ts');
+    },
+  );
+});
+
 test('a quick run takes only those files of test/threads that opt in', async () => {
   const files = { 'threads/in': `// also in npm test: it is short\n${PASSING}`, 'threads/out': PASSING };
   await inFixture(files, async (root) => {

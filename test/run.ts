@@ -20,6 +20,8 @@ export type RunOptions = {
   readonly only: readonly string[];
   /** Run long tests too, and in full. Files that `only` names always run in full. */
   readonly all: boolean;
+  /** Run the files that need servers too. Files that `only` names always run. */
+  readonly interop?: boolean;
   /** Run only the tests whose names contain this text. */
   readonly name: string | undefined;
   readonly jobs: number;
@@ -40,7 +42,8 @@ Builds, and runs the tests that most often find mistakes. With parts of paths, i
   npm test -- --name "a leader"    tests whose name contains "a leader"
   npm run test:all                 everything
 
-  --all                 run everything
+  --all                 run everything that needs only Node.js
+  --interop             also run the files that need servers, as npm run interop does
   --name TEXT           run the tests whose names contain this text
   --jobs N              how many files to run at a time (default: two more than there are cores)
   --time-limit SECONDS  for each file that does not state its own limit (default: 60)
@@ -54,7 +57,9 @@ const SLOWEST_SHOWN = 10;
 export async function run(options: RunOptions): Promise<number> {
   const { root, only, name, print, showProgress } = options;
   const isQuick = !options.all && only.length === 0 && name === undefined;
-  const files = findTestFiles(root, options.timeLimitMs);
+  const files = findTestFiles(root, options.timeLimitMs).filter(
+    (file) => !file.isInterop || options.interop || only.length > 0,
+  );
   const chosen = files.filter((file) => isChosen(file, options) && (file.isQuick || !isQuick));
   if (chosen.length === 0) {
     if (only.length > 0 || name === undefined)
@@ -155,7 +160,7 @@ function positive(text: string, option: string): number {
   throw new Error(`--${option} must be a number above 0; got '${text}'.`);
 }
 
-type Arguments = Pick<RunOptions, 'only' | 'all' | 'name' | 'jobs' | 'timeLimitMs'> & {
+type Arguments = Pick<RunOptions, 'only' | 'all' | 'interop' | 'name' | 'jobs' | 'timeLimitMs'> & {
   readonly help: boolean;
 };
 
@@ -165,6 +170,7 @@ function readArguments(): Arguments {
     allowPositionals: true,
     options: {
       all: { type: 'boolean', default: false },
+      interop: { type: 'boolean', default: false },
       name: { type: 'string' },
       // Many files spend a third of their time waiting for timeouts.
       jobs: { type: 'string', default: String(availableParallelism() + 2) },
@@ -175,6 +181,7 @@ function readArguments(): Arguments {
   return {
     only: positionals,
     all: values.all,
+    interop: values.interop,
     name: values.name,
     jobs: positive(values.jobs, 'jobs'),
     timeLimitMs: positive(values['time-limit'], 'time-limit') * 1000,

@@ -1,6 +1,10 @@
 // `npm run interop`: other implementations use our clusters and read our files. Checks whose programs are not installed are
 // skipped by name.
+import { spawnSync } from 'node:child_process';
+import { join } from 'node:path';
+import { fileURLToPath } from 'node:url';
 import { rejectArguments } from '../../bench/options.ts';
+import { findTestFiles } from '../tools/test-file.ts';
 import { Checks } from './checks.ts';
 import { documentFeatures } from './client-features.ts';
 import { dumpLogChecks } from './dump-log.ts';
@@ -28,18 +32,35 @@ async function main(): Promise<void> {
   process.exitCode = checks.end() ? 0 : 1;
 }
 
-const USAGE = `Usage: npm run interop [-- everywhere]
+/** Runs the test files that need servers, or those of them whose path contains one of the parts. */
+function testWithServers(parts: readonly string[]): void {
+  const root = fileURLToPath(new URL('../../..', import.meta.url));
+  const sources = findTestFiles(root, 0)
+    .filter(
+      ({ isInterop, source }) =>
+        isInterop && (parts.length === 0 || parts.some((part) => source.includes(part))),
+    )
+    .map(({ source }) => source);
+  if (sources.length === 0) console.error(`No test file that needs servers matches ${parts.join(', ')}.`);
+  const runner = [join(root, 'dist/test/run.js'), ...sources];
+  if (sources.length === 0 || spawnSync(process.execPath, runner, { stdio: 'inherit' }).status !== 0)
+    process.exitCode = 1;
+}
 
-Tries what Kafka clients can do with a cluster, and writes the table of them in src/docs/kafka/README.md. Lets them log in
-in each way, and with each mistake. Then it lets Kafka's own tool read files that Tidemark has written. Clients and tools are fetched with Maven, pip and Go, and what
-this machine lacks is skipped.
+const USAGE = `Usage: npm run interop [-- PART...]
 
-With "everywhere", it tests our own client instead, also against Apache Kafka. That has its own --help.`;
+Runs the test files that start real servers, or those whose path contains a PART.
 
-if (process.argv[2] === 'everywhere') {
+Without a PART, it first tries what Kafka clients can do with a cluster, and writes the table of them in
+src/docs/kafka/README.md. It lets them log in in each way, and with each mistake, and lets Kafka's own tool read files
+that Tidemark has written. Clients and tools are fetched with Maven, pip and Go. What this machine lacks is skipped.`;
+
+const parts = process.argv.slice(2);
+if (parts[0] === 'everywhere') {
   process.argv.splice(2, 1);
   await import('../everywhere/main.ts');
 } else {
-  rejectArguments(USAGE);
-  await main();
+  if (parts.some((part) => part.startsWith('-'))) rejectArguments(USAGE);
+  if (parts.length === 0) await main();
+  testWithServers(parts);
 }

@@ -10,8 +10,10 @@ export type TestFile = {
   /** Path of the JavaScript that tsc made of it. */
   readonly script: string;
   readonly timeLimitMs: number;
-  /** Whether `npm test` runs this file. `npm run test:all` runs every file. */
+  /** Whether `npm test` runs this file. */
   readonly isQuick: boolean;
+  /** Whether the file needs servers, which keeps it out of `npm run test:all` too. */
+  readonly isInterop: boolean;
 };
 
 /** What the process of a test file gets to know, besides the file. */
@@ -54,6 +56,7 @@ export function findTestFiles(root: string, defaultTimeLimitMs: number): TestFil
       source,
       script: join(root, 'dist', source.replace(/\.ts$/, '.js')),
       timeLimitMs: Number(readHeader(text, /^time limit: (\d+) s$/) ?? 0) * 1000 || defaultTimeLimitMs,
+      isInterop: readHeader(text, /^only in interop: (.+)$/) !== undefined,
       // Each cluster costs half a second of CPU time, so files in test/threads have to opt in.
       isQuick: source.startsWith('test/threads/')
         ? readHeader(text, /^also in npm test: (.+)$/) !== undefined

@@ -1,0 +1,234 @@
+// Real servers for the tests, each on a free port and in a temporary directory. None outlives the process of its test.
+import { execFileSync, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { chownSync, existsSync, mkdtempSync, readdirSync, writeFileSync } from 'node:fs';
+import type { Socket } from 'node:net';
+import { tmpdir } from 'node:os';
+import { delimiter, join } from 'node:path';
+import { test } from 'uvu';
+import { freePorts, until } from '../threads/fixtures.ts';
+
+export interface Server {
+  readonly url: string;
+  /** Kills all processes of the server with SIGKILL, and starts it again with the same port and data. */
+  restart(): Promise<void>;
+  /** Ends the server and removes its data. */
+  stop(): Promise<void>;
+}
+
+interface ServerOptions {
+  readonly password?: string;
+  /** Whether the server syncs each write to the disk before it answers. */
+  readonly durable?: boolean;
+}
+
+/** The programs that each server needs, and the Debian packages that have them. */
+const PROGRAMS = {
+  Redis: { 'redis-server': 'redis-server' },
+  PostgreSQL: { initdb: 'postgresql', postgres: 'postgresql' },
+} as const;
+type ServerName = keyof typeof PROGRAMS;
+
+const DEBIAN_POSTGRES = '/usr/lib/postgresql';
+const START_LIMIT_MS = 120_000;
+const KEPT_OUTPUT_LENGTH = 20_000;
+
+/**
+ * Returns uvu's `test` for tests that need these servers. If one is not installed, the tests are skipped by name,
+ * except in CI, where they fail.
+ */
+export function testWith(...servers: ServerName[]): (name: string, run: () => Promise<void>) => void {
+  const reason = servers.map(whyMissing).find((each) => each !== undefined);
+  const runs = reason === undefined || Boolean(process.env.CI);
+  return (name, run) => {
+    if (!runs) console.log(`skipped: ${name}: ${reason}`);
+    (runs ? test : test.skip)(name, run);
+  };
+}
+
+export async function startRedis({ password, durable = false }: ServerOptions = {}): Promise<Server> {
+  const program = pathOf('redis-server', 'Redis');
+  const port = await freePorts();
+  const settings = {
+    bind: '127.0.0.1',
+    port,
+    save: '',
+    appendonly: durable ? 'yes' : 'no',
+    appendfsync: 'always',
+    'maxmemory-policy': 'noeviction',
+    requirepass: password ?? '',
+  };
+  return serve(
+    `redis://${password === undefined ? '' : `:${encodeURIComponent(password)}@`}127.0.0.1:${port}`,
+    {
+      directory: makeDirectory('redis'),
+      command: [program, ...Object.entries(settings).flatMap(([name, value]) => [`--${name}`, `${value}`])],
+      ready: 'Ready to accept connections',
+    },
+  );
+}
+
+export async function startPostgres({ password, durable = false }: ServerOptions = {}): Promise<Server> {
+  const initdb = pathOf('initdb', 'PostgreSQL');
+  const postgres = pathOf('postgres', 'PostgreSQL');
+  const port = await freePorts();
+  const directory = makeDirectory('postgres');
+  // PostgreSQL refuses to run as root.
+  const user = process.getuid?.() === 0 ? idsOf('nobody') : undefined;
+  if (user !== undefined) chownSync(directory, user.uid, user.gid);
+  writeFileSync(join(directory, 'password'), password ?? 'unused', { mode: 0o644 });
+  const auth = `--auth=${password === undefined ? 'trust' : 'scram-sha-256'}`;
+  const settings = {
+    listen_addresses: '127.0.0.1',
+    port,
+    unix_socket_directories: '',
+    max_connections: 300,
+    fsync: durable ? 'on' : 'off',
+    // The default leaves files in /dev/shm after SIGKILL.
+    dynamic_shared_memory_type: 'mmap',
+  };
+  const login = password === undefined ? 'tidemark' : `tidemark:${encodeURIComponent(password)}`;
+  return serve(`postgres://${login}@127.0.0.1:${port}/postgres`, {
+    directory,
+    user,
+    setUp: [
+      initdb,
+      '-D',
+      'data',
+      '-U',
+      'tidemark',
+      auth,
+      '--pwfile=password',
+      '--locale=C',
+      '-E',
+      'UTF8',
+      '--no-sync',
+    ],
+    command: [
+      ...[postgres, '-D', 'data'],
+      ...Object.entries(settings).map(([name, value]) => `--${name}=${value}`),
+    ],
+    ready: 'database system is ready to accept connections',
+    // SIGKILL would leave a segment of shared memory behind.
+    stopSignal: 'QUIT',
+  });
+}
+
+interface Launch {
+  /** The working directory, which is removed at the end. */
+  readonly directory: string;
+  readonly user?: { readonly uid: number; readonly gid: number } | undefined;
+  /** A command that prepares the directory. */
+  readonly setUp?: readonly string[];
+  readonly command: readonly string[];
+  /** What the server prints once it serves clients. */
+  readonly ready: string;
+  readonly stopSignal?: string;
+}
+
+/**
+ * A shell runs the server and waits for a line or the end of its input. The input ends even if SIGKILL ends the
+ * test, which no exit handler would notice. PostgreSQL's children leave its process group, so they are killed by id.
+ */
+const KEEPER = `
+directory=$PWD signal=$1; shift
+"$@" </dev/null 2>&1 & server=$!
+exec >/dev/null
+if read -r _; then
+  kill -STOP $server; kill -KILL $(pgrep -P $server) $server; wait
+else
+  kill -$signal $server; wait; rm -rf "$directory"
+fi`;
+
+/** Starts a command under the keeper. */
+function keep(command: readonly string[], { directory, user, stopSignal = 'KILL' }: Launch) {
+  const keeper = spawn('sh', ['-c', KEEPER, 'keeper', stopSignal, ...command], {
+    ...user,
+    cwd: directory,
+    detached: true,
+    stdio: ['pipe', 'pipe', 'ignore'],
+  });
+  const closed = once(keeper, 'close');
+  const handles = [keeper, keeper.stdin as Socket, keeper.stdout as Socket];
+  // A test that forgets to stop its server must still end.
+  for (const handle of handles) handle.unref();
+  const end = async (order: string): Promise<void> => {
+    for (const handle of handles) handle.ref();
+    if (keeper.stdin.writable) keeper.stdin.end(order);
+    await closed;
+  };
+  let output = '';
+  keeper.stdout.setEncoding('utf8').on('data', (chunk: string) => {
+    output = output.slice(-KEPT_OUTPUT_LENGTH) + chunk;
+  });
+  return {
+    kill: () => end('kill\n'),
+    stop: () => end(''),
+    async printed(text: string): Promise<void> {
+      try {
+        await until(
+          'it is ready',
+          () => output.includes(text) || keeper.stdout.readableEnded,
+          START_LIMIT_MS,
+        );
+        if (!output.includes(text)) throw new Error('it has ended');
+      } catch (error) {
+        await end('');
+        throw new Error(`The server in ${directory} did not start: ${(error as Error).message}\n${output}`);
+      }
+    },
+  };
+}
+
+async function serve(url: string, launch: Launch): Promise<Server> {
+  const { setUp, command, ready } = launch;
+  const prepare =
+    setUp === undefined ? [] : ['sh', '-c', `${setUp.map(quoted).join(' ')} && exec "$@"`, 'set-up'];
+  let running = keep([...prepare, ...command], launch);
+  await running.printed(ready);
+  return {
+    url,
+    async restart() {
+      await running.kill();
+      running = keep(command, launch);
+      await running.printed(ready);
+    },
+    stop: () => running.stop(),
+  };
+}
+
+function quoted(word: string): string {
+  return `'${word.replaceAll("'", `'\\''`)}'`;
+}
+
+function makeDirectory(server: string): string {
+  return mkdtempSync(join(tmpdir(), `tidemark-interop-${server}-`));
+}
+
+function idsOf(user: string): { uid: number; gid: number } {
+  const [uid, gid] = ['-u', '-g'].map((option) =>
+    Number(execFileSync('id', [option, user], { encoding: 'utf8' })),
+  );
+  return { uid, gid };
+}
+
+function findProgram(name: string): string | undefined {
+  const versions = existsSync(DEBIAN_POSTGRES) ? readdirSync(DEBIAN_POSTGRES).sort().reverse() : [];
+  const debian = versions.map((version) => join(DEBIAN_POSTGRES, version, 'bin'));
+  return [...(process.env.PATH ?? '').split(delimiter), ...debian]
+    .map((directory) => join(directory, name))
+    .find((path) => existsSync(path));
+}
+
+function whyMissing(server: ServerName): string | undefined {
+  const missing = Object.entries(PROGRAMS[server]).find(([name]) => findProgram(name) === undefined);
+  return (
+    missing && `${server} needs ${missing[0]} on the PATH. On Debian, install the package ${missing[1]}.`
+  );
+}
+
+function pathOf(program: string, server: ServerName): string {
+  const reason = whyMissing(server);
+  if (reason !== undefined) throw new Error(reason);
+  return findProgram(program) as string;
+}
