@@ -8,7 +8,7 @@ import { BatchAttribute, CRC_FROM } from '../../src/engine/log/batch/record-batc
 import { Cluster, type Queue } from '../../src/index.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
-import { allInSync, assertReplicated, partitionOf } from '../threads/fixtures.ts';
+import { allInSync, assertReplicated, partitionOf, until } from '../threads/fixtures.ts';
 import { isQuick, oneIfQuick } from '../tools/quick.ts';
 import { countsOf, fieldsOf } from './api-fixtures.ts';
 
@@ -123,6 +123,10 @@ for (const stop of isQuick ? [] : ['a clean close', 'a kill'])
         );
         // No entry is damaged there, so the repair is left to the scrubber.
         if (name === 'flag') continue;
+        // The damaged replica first hands over the leadership, and is in the ISR until its repair begins.
+        await until('the damaged segment is set aside', () =>
+          cluster.recovery.some(({ topic, action }) => topic === name && action === 'set aside'),
+        );
         await allInSync(cluster, name);
         await assertReplicated(cluster, partitionOf(cluster, 0, name).hwm, name);
       }
