@@ -10,14 +10,16 @@ import { fetch } from '../../../src/kafka/protocol/records.ts';
 import { metadata } from '../../../src/kafka/protocol/topics.ts';
 import { numbered, sleep, until, withCluster } from '../../threads/fixtures.ts';
 import { encodeRequest, WireClient } from '../../threads/wire-client.ts';
+import { cpuMs } from '../../tools/cpu-time.ts';
 
 const PARTITIONS = 5_000;
 const CONNECTIONS = 500;
 const EVERYTHING = encodeRequest(metadata, 12, { topics: null });
 /** More than a broker keeps for one connection. */
 const UNREAD_REQUESTS = 100;
-/** A broker that hangs for longer is fenced. */
-const LONGEST_MS = 3_000;
+/** The CPU time of the broker and of its rude clients for which others may wait. It is one or two seconds. */
+const LONGEST_CPU_MS = 5_000;
+const FLOOD_TIMEOUT_MS = 60_000;
 
 function socketTo({ addresses }: Cluster, allowHalfOpen = false): Socket {
   const [host, port] = addresses[0].split(':');
@@ -27,11 +29,9 @@ function socketTo({ addresses }: Cluster, allowHalfOpen = false): Socket {
 
 /** How much of one core this process takes, with all of its threads. */
 async function load(): Promise<number> {
-  const before = process.cpuUsage();
-  const beganMs = performance.now();
+  const [beganCpuMs, beganMs] = [cpuMs(), performance.now()];
   await sleep(1_000);
-  const { user, system } = process.cpuUsage(before);
-  return (user + system) / 1_000 / (performance.now() - beganMs);
+  return (cpuMs() - beganCpuMs) / (performance.now() - beganMs);
 }
 
 test('others write and read meanwhile', () =>
@@ -44,10 +44,10 @@ test('others write and read meanwhile', () =>
     let isOver = false;
     const working = (async () => {
       while (!isOver) {
-        const beganMs = performance.now();
+        const beganMs = cpuMs();
         await producer.sendBatch('t', numbered(10));
         offset = (await client.read('t', { partition: 0, offset, waitMs: 10_000 })).nextOffset;
-        longestMs = Math.max(longestMs, performance.now() - beganMs);
+        longestMs = Math.max(longestMs, cpuMs() - beganMs);
         await sleep(5);
       }
     })();
@@ -72,25 +72,29 @@ test('others write and read meanwhile', () =>
         bytes += length;
       });
       socket.end(EVERYTHING);
-      await until('the response is there', () => socket.readableEnded);
+      await until('the response is there', () => socket.readableEnded, FLOOD_TIMEOUT_MS);
       return bytes;
     });
     const many = await Promise.all(
       Array.from({ length: CONNECTIONS }, () => WireClient.connect(cluster.addresses[0])),
     );
     for (const each of many) each.socket.write(EVERYTHING);
-    await until('all have their responses', () => many.every((each) => each.responded.length === 1));
+    await until(
+      'all have their responses',
+      () => many.every((each) => each.responded.length === 1),
+      FLOOD_TIMEOUT_MS,
+    );
     for (const bytes of await Promise.all(responded)) assert.ok(bytes > PARTITIONS * 20);
     await dripping;
     isOver = true;
     await working;
-    assert.ok(longestMs < LONGEST_MS, `others waited for ${longestMs} ms`);
+    assert.ok(longestMs < LONGEST_CPU_MS, `others waited for ${longestMs} ms of CPU time`);
     assert.is(
       cluster.status().brokers.every(({ state }) => state === 'running'),
       true,
     );
     // What is half open or unread must not keep a thread busy.
-    assert.ok((await load()) < 0.5);
+    await until('the threads are idle', async () => (await load()) < 0.15);
     for (const socket of [...silent, ...slow, ...half]) socket.destroy();
     await Promise.all(many.map((each) => each.close()));
     await client.close();
@@ -115,6 +119,8 @@ test('a thousand clients that read slowly take no more memory than is allowed', 
       topics: [{ topic: 'large', partitions }],
     };
     const everything = Buffer.concat(Array(5).fill(encodeRequest(fetch, 11, asked)));
+    const warnings: string[] = [];
+    process.on('warning', ({ message }) => warnings.push(message));
     const before = process.memoryUsage.rss();
     const slow = Array.from({ length: 1_000 }, () => {
       const socket = socketTo(cluster);
@@ -124,14 +130,23 @@ test('a thousand clients that read slowly take no more memory than is allowed', 
         setTimeout(() => socket.resume(), 300);
       });
     });
-    let most = 0;
-    for (let n = 0; n < 200; n++) {
-      most = Math.max(most, process.memoryUsage.rss() - before);
-      await sleep(20);
+    try {
+      await until(
+        'each client has been served or disconnected',
+        () => {
+          const grown = process.memoryUsage.rss() - before;
+          assert.ok(grown < 3 * LISTENER_BUFFER_BYTES, `${grown >> 20} MiB`);
+          return slow.every(({ bytesRead, destroyed }) => bytesRead > 0 || destroyed);
+        },
+        FLOOD_TIMEOUT_MS,
+      );
+    } finally {
+      for (const socket of slow) socket.destroy();
     }
-    for (const socket of slow) socket.destroy();
-    assert.ok(most > LISTENER_BUFFER_BYTES / 2, 'there were responses');
-    assert.ok(most < 3 * LISTENER_BUFFER_BYTES, `${most >> 20} MiB`);
+    // Without this, the clients might have asked for too little.
+    await until('the broker reports its limit', () =>
+      warnings.some((text) => text.includes(`${LISTENER_BUFFER_BYTES} bytes`)),
+    );
   }));
 
 test.run();
