@@ -12,6 +12,9 @@ type Request = Decoded<typeof fetch.request>;
 
 const VALUE = Buffer.from('v');
 
+const WAITING = 9;
+const HELD_MS = 20_000;
+
 /** A broker whose partitions hold one record each, from the time on that they are in `filled`. */
 function serveRecords(broker: FakeBroker, filled: ReadonlySet<number>, polls: number[][] = []): void {
   const respond = ({ topics }: Request) => ({
@@ -32,7 +35,8 @@ function serveRecords(broker: FakeBroker, filled: ReadonlySet<number>, polls: nu
   broker.serve(fetch, async (request) => {
     const asked = request.topics.flatMap(({ partitions }) => partitions.map(({ partition }) => partition));
     polls.push(asked);
-    const endMs = performance.now() + request.maxWaitMs;
+    // A request for all the waiting reads is held, so that a read which waits for it gets no response.
+    const endMs = performance.now() + (asked.length === WAITING ? HELD_MS : request.maxWaitMs);
     while (performance.now() < endMs && !asked.some((partition) => filled.has(partition))) await sleep(2);
     return respond(request);
   });
@@ -42,21 +46,21 @@ test('reads that find no records end up in one request, and a new read does not 
   const polls: number[][] = [];
   const filled = new Set<number>();
   const prepare = (broker: FakeBroker): void => {
-    broker.topics.set('t', 10);
+    broker.topics.set('t', WAITING + 1);
     serveRecords(broker, filled, polls);
   };
   await withFakeBroker(prepare, async (client) => {
     const reads: Promise<unknown>[] = [];
-    for (let partition = 0; partition < 9; partition++) {
+    for (let partition = 0; partition < WAITING; partition++) {
       reads.push(client.read('t', { partition, offset: 0, waitMs: 20_000 }));
       await sleep(5);
     }
-    while (polls.at(-1)?.length !== 9) await sleep(5);
-    filled.add(9);
+    while (polls.at(-1)?.length !== WAITING) await sleep(5);
+    filled.add(WAITING);
     const beginMs = performance.now();
-    assert.is((await client.read('t', { partition: 9, offset: 0, waitMs: 20_000 })).records.length, 1);
-    assert.ok(performance.now() - beginMs < 400, 'it has waited for the others');
-    for (let partition = 0; partition < 9; partition++) filled.add(partition);
+    assert.is((await client.read('t', { partition: WAITING, offset: 0, waitMs: 20_000 })).records.length, 1);
+    assert.ok(performance.now() - beginMs < HELD_MS / 2, 'it has waited for the others');
+    for (let partition = 0; partition < WAITING; partition++) filled.add(partition);
     await Promise.all(reads);
   });
 });
