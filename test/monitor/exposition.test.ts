@@ -4,6 +4,7 @@ import * as assert from 'uvu/assert';
 import { Cluster, METRICS_CONTENT_TYPE } from '../../src/index.ts';
 import { rejection } from '../engine/client/error-assertions.ts';
 import { numbered, withCluster } from '../threads/fixtures.ts';
+import { cpuMs } from '../tools/cpu-time.ts';
 import { Scrape } from './samples.ts';
 
 const isRejected = rejection('INVALID_ARGUMENT');
@@ -58,10 +59,9 @@ test('a scrape of 1,000 partitions takes little processor time', () =>
     await cluster.metricsText();
     const times: number[] = [];
     for (let n = 0; n < 9; n++) {
-      const before = process.cpuUsage();
+      const before = cpuMs();
       await cluster.metricsText();
-      const { user, system } = process.cpuUsage(before);
-      times.push((user + system) / 1000);
+      times.push(cpuMs() - before);
     }
     const [median] = times.sort((one, other) => one - other).slice(4);
     // Usually about 20 ms in all threads together.

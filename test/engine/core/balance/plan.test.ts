@@ -10,6 +10,7 @@ import {
 } from '../../../../src/engine/core/balance/broker-loads.ts';
 import { planRebalance } from '../../../../src/engine/core/balance/plan.ts';
 import { placeReplicas, spreadReplicas } from '../../../../src/engine/core/metadata/placement.ts';
+import { cpuMs } from '../../../tools/cpu-time.ts';
 import { rejection } from '../../client/error-assertions.ts';
 
 const ENDLESS = Number.POSITIVE_INFINITY;
@@ -229,10 +230,10 @@ test('a plan stays within the free capacity, and is rejected if that is too litt
 test('thousands of partitions are planned in a moment', () => {
   const sizes = Array.from({ length: 5_000 }, (_, n) => (n % 97) * 1_000);
   const partitions = partitionsOf(placeReplicas([1, 2, 3], 5_000, 3, 0), sizes);
-  const startedMs = performance.now();
+  const startedMs = cpuMs();
   const all = brokers(4);
   assertEven(all, carriedOut(all, partitions));
-  assert.ok(performance.now() - startedMs < 5_000);
+  assert.ok(cpuMs() - startedMs < 5_000);
 });
 
 test.run();

@@ -5,6 +5,7 @@ import { decide } from '../../../../src/engine/core/metadata/controller.ts';
 import { decodeRecords } from '../../../../src/engine/core/metadata/decode-records.ts';
 import { emptyImage, recordsOf } from '../../../../src/engine/core/metadata/image.ts';
 import { encodeRecords } from '../../../../src/engine/core/metadata/records.ts';
+import { cpuMs } from '../../../tools/cpu-time.ts';
 import { TestCluster } from './fixtures.ts';
 import { isSameImage } from './same-image.ts';
 
@@ -98,22 +99,22 @@ test('images with any difference are not equal', () => {
 
 test('ten thousand topics are created one by one, loaded and fenced within seconds', () => {
   const cluster = new TestCluster(3);
-  const begun = performance.now();
+  const begun = cpuMs();
   for (let n = 0; n < 10_000; n++) {
     cluster.run({ type: 'create-topic', name: `topic-${n}`, partitions: 3 });
   }
-  const madeMs = performance.now() - begun;
+  const madeMs = cpuMs() - begun;
   const { image, world } = cluster;
   const bytes = encodeRecords(recordsOf(image));
-  const read = performance.now();
+  const read = cpuMs();
   const loaded = apply(emptyImage, decodeRecords(bytes, 'a snapshot'), image.offset, image.term);
-  const loadedMs = performance.now() - read;
+  const loadedMs = cpuMs() - read;
   assert.ok(isSameImage(loaded, image));
-  const died = performance.now();
+  const died = cpuMs();
   const fence = { type: 'fence-broker', broker: 1, epoch: cluster.epochOf(1) } as const;
   const { records } = decide(image, fence, world);
   const fenced = apply(image, records, image.offset + 1, 1);
-  const fencedMs = performance.now() - died;
+  const fencedMs = cpuMs() - died;
   assert.is(records.length, 30_001);
   assert.is(fenced.partitionsLedBy(1).length, 0);
   assert.is(fenced.partitionsLedBy(2).length, 15_000);

@@ -9,6 +9,7 @@ import {
   writeLeaderEpoch,
 } from '../../../../src/engine/log/batch/record-batch.ts';
 import { findValidBatch, type ScanResult, scan } from '../../../../src/engine/log/segments/scan.ts';
+import { cpuMs } from '../../../tools/cpu-time.ts';
 import { fileOf, fromStart, segmentOf } from './scan-fixtures.ts';
 
 const MIB = 1024 * 1024;
@@ -235,10 +236,10 @@ test('a search through many false headers ends, and does not declare the rest as
     header.copy(bytes, at);
     bytes.writeInt32BE(bytes.length - at - 12, at + 8);
   }
-  const startedMs = Date.now();
+  const startedMs = cpuMs();
   const found = findValidBatch(fileOf(bytes), 0, 0);
   assert.ok(found !== undefined && found > 0);
-  assert.ok(Date.now() - startedMs < 2_000);
+  assert.ok(cpuMs() - startedMs < 2_000);
 });
 
 test('a batch with a matching CRC counts as valid', () => {

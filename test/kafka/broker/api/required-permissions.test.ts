@@ -10,6 +10,7 @@ import { MAX_STRING_BYTES } from '../../../../src/rpc/protocol/schema/reader.ts'
 import type { Fields } from '../../../../src/rpc/protocol/schema/types.ts';
 import { Writer } from '../../../../src/rpc/protocol/schema/writer.ts';
 import { apis, versionsOf } from '../../../rpc/protocol/wire-fixtures.ts';
+import { cpuMs } from '../../../tools/cpu-time.ts';
 
 /** Comparing each part with each other took several seconds. */
 const CPU_MAX_MS = 1_000;
@@ -33,12 +34,12 @@ test('the time for rejections does not grow with the square of what a request na
     partitions: [],
   }));
   for (const api of ['ListOffsets', 'Metadata']) {
-    const before = process.cpuUsage();
+    const before = cpuMs();
     const { request, isRestricted } = authorize(api, 1, { topics }, { permissions, cluster });
-    const { user, system } = process.cpuUsage(before);
+    const tookMs = cpuMs() - before;
     assert.is((request.topics as unknown[]).length, MAX_REQUEST_ELEMENTS / 2);
     assert.ok(isRestricted);
-    assert.ok((user + system) / 1_000 < CPU_MAX_MS, `${api} took ${(user + system) / 1_000} ms`);
+    assert.ok(tookMs < CPU_MAX_MS, `${api} took ${tookMs} ms`);
   }
 });
 
