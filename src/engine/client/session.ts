@@ -27,6 +27,8 @@ export type CoordinatedKind = 'group' | 'transactional id';
 
 /** A session's source of topic metadata and producer ids. */
 export interface ClientMetadata {
+  /** Only remote clients need the id of their cluster. They have it as soon as they know a topic. */
+  readonly clusterId?: string | undefined;
   /** Returns the cached topic, if any. */
   known(name: string): TopicInfo | undefined;
   /** Fetches the topic from the cluster. Resolves to undefined if it does not exist. */

@@ -10,7 +10,7 @@ import { txnOffsetCommit } from '../../transactions/protocol/transactions.ts';
 import type { Group } from '../core/group.ts';
 import type { GroupShard, OffsetCommit } from '../core/group-shard.ts';
 import type { Member } from '../core/membership.ts';
-import { topicIdIn, withoutAddedId, withTopicId } from '../core/offset-metadata.ts';
+import { topicIdIn, withoutTopicId, withTopicId } from '../core/offset-metadata.ts';
 import type { CommittedOffset, OffsetRecord } from '../core/offsets.ts';
 import { CONSUMER_PROTOCOL, decodeSubscription } from '../protocol/consumer-protocol.ts';
 import { offsetCommit, offsetDelete, offsetFetch } from '../protocol/groups.ts';
@@ -190,7 +190,11 @@ function committedOffsets(
         value: {
           offset: committedOffset,
           leaderEpoch: committedLeaderEpoch,
-          metadata: withTopicId(committedMetadata ?? '', topicIdOf(topic, partitionIndex)),
+          metadata: withTopicId(
+            committedMetadata ?? '',
+            topicIdOf(topic, partitionIndex),
+            cluster?.clusterId,
+          ),
           committedAtMs,
         },
       }));
@@ -281,12 +285,12 @@ function topicsWithOffsets(
   return version >= TOPIC_IDS_VERSION ? all.filter(({ topicId }) => topicId !== NO_ID) : all;
 }
 
-/** Returns the offset without the topic id that the broker added, or undefined if the topic was deleted. */
+/** Returns the offset without its topic id, or undefined if the topic was deleted. */
 function toClientOffset({ cluster }: RequestContext, topic: string, committed?: CommittedOffset) {
   if (committed === undefined || cluster === undefined) return committed;
-  const id = topicIdIn(committed.metadata);
+  const id = topicIdIn(committed.metadata, cluster.clusterId);
   if (id !== undefined && id !== cluster.topics.get(topic)?.topicId) return undefined;
-  return { ...committed, metadata: withoutAddedId(committed.metadata) };
+  return { ...committed, metadata: withoutTopicId(committed.metadata) };
 }
 
 /** Deletes a group's offsets for topics that none of its members subscribes to. */

@@ -46,7 +46,7 @@ export async function fetchOffsets(
   const offsets = new Map<string, ReadonlyMap<number, number>>();
   for (const { name, partitions: found } of response.groups[0].topics) {
     const committed = found.filter(({ committedOffset, metadata }) => {
-      const id = topicIdIn(metadata ?? '');
+      const id = topicIdIn(metadata ?? '', client.clusterId);
       const isOfDeletedTopic = id !== undefined && client.isReplaced(name, id);
       return committedOffset >= 0 && !isOfDeletedTopic;
     });
@@ -94,18 +94,16 @@ export interface PartitionOffset {
   readonly offset: number;
   /** The id of the topic that the offset belongs to. Default: the topic that currently has this name. */
   readonly topicId?: string | undefined;
-  /** Default: the id of the topic. */
-  readonly metadata?: string;
 }
 
 function topicsOf(client: CoordinatorClient, offsets: readonly PartitionOffset[]) {
-  return offsets.map(({ topic, partition, offset, topicId = client.topicId(topic), metadata }) => ({
+  return offsets.map(({ topic, partition, offset, topicId = client.topicId(topic) }) => ({
     name: topic,
     partitions: [
       {
         partitionIndex: partition,
         committedOffset: offset,
-        committedMetadata: metadata ?? metadataForTopic(topicId),
+        committedMetadata: metadataForTopic(topicId, client.clusterId),
       },
     ],
   }));

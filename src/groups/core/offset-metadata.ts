@@ -1,25 +1,35 @@
 // Clients can store a metadata string with each committed offset. The topic id is stored there too, because
 // Kafka's format has no other place for it, and the offsets of a deleted topic must not apply to a recreated
 // one.
+//
+// MirrorMaker 2 copies the metadata to another cluster, where the topic has another id. So our brokers never
+// return the id. Apache Kafka does, so remote clients also name the cluster in which the id is valid.
 
-const TOPIC_ID = /(?:^|\n)topic ([\w-]{22})(?=\n|$)/;
-const ADDED_ID = /\ntopic [\w-]{22}$/;
+const TOPIC_ID = /(?:^|\n)topic ([\w-]{22})(?: of cluster (.+))?$/;
 
-export function topicIdIn(metadata: string): string | undefined {
-  return TOPIC_ID.exec(metadata)?.[1];
+/** Returns the topic id in the metadata, unless it is that of another cluster. */
+export function topicIdIn(metadata: string, clusterId: string | undefined): string | undefined {
+  const [, topicId, origin = clusterId] = TOPIC_ID.exec(metadata) ?? [];
+  return origin === clusterId ? topicId : undefined;
 }
 
 /** Returns the metadata that Tidemark's own clients store. They know which topic their offsets belong to. */
-export function metadataForTopic(topicId: string | undefined): string {
-  return topicId === undefined ? '' : `topic ${topicId}`;
+export function metadataForTopic(topicId: string | undefined, clusterId?: string): string {
+  if (topicId === undefined) return '';
+  return clusterId === undefined ? `topic ${topicId}` : `topic ${topicId} of cluster ${clusterId}`;
 }
 
 /** Returns the metadata that a broker stores for other clients, which do not add the topic id themselves. */
-export function withTopicId(text: string, topicId: string | undefined): string {
-  return topicId === undefined || topicIdIn(text) !== undefined ? text : `${text}\ntopic ${topicId}`;
+export function withTopicId(
+  text: string,
+  topicId: string | undefined,
+  clusterId: string | undefined,
+): string {
+  return topicId === undefined || topicIdIn(text, clusterId) !== undefined
+    ? text
+    : `${text}\ntopic ${topicId}`;
 }
 
-/** Returns the metadata as the client sent it. */
-export function withoutAddedId(metadata: string): string {
-  return metadata.replace(ADDED_ID, '');
+export function withoutTopicId(metadata: string): string {
+  return metadata.replace(TOPIC_ID, '');
 }

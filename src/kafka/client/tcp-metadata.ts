@@ -36,6 +36,7 @@ export interface MetadataHost {
 
 /** The metadata cache of a remote client. Kafka does not push changes, so the client has to poll. */
 export class TcpMetadata implements ClientMetadata {
+  clusterId: string | undefined;
   readonly #host: MetadataHost;
   readonly #topics = new Map<string, TopicInfo>();
   /** Indexed by ids that this client assigns, because Kafka has no partition ids. */
@@ -139,6 +140,7 @@ export class TcpMetadata implements ClientMetadata {
   async #request(names: readonly string[] | null, allowAutoTopicCreation: boolean): Promise<Metadata> {
     const topics = names?.map((name) => ({ name })) ?? null;
     const response = await this.#host.cluster.request(metadata, { topics, allowAutoTopicCreation }, OPTIONS);
+    this.clusterId = response.clusterId ?? undefined;
     this.#host.onBrokers(response);
     return response;
   }

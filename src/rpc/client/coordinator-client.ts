@@ -93,6 +93,10 @@ export class CoordinatorClient {
     return retryTransient(this.#session, attempt, timeoutMs, isCancelled, isTransient);
   }
 
+  get clusterId(): string | undefined {
+    return this.#session.metadata.clusterId;
+  }
+
   topicId(topic: string): string | undefined {
     return this.#session.topicId(topic);
   }

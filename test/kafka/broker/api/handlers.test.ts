@@ -140,7 +140,7 @@ test('offsets are committed and found by the id of their topic, and an unknown i
 
 function clusterWith(topicId: string): { readonly cluster: MetadataCache } {
   const topics = new Map([['t', { topicId, partitions: [{}] }]]);
-  return { cluster: { topics } as unknown as MetadataCache };
+  return { cluster: { clusterId: 'here', topics } as unknown as MetadataCache };
 }
 
 test('what a member commits belongs to the topic that it reads, though that was deleted and created again', () => {
@@ -188,13 +188,26 @@ test('an offset of a topic that was deleted does not count in a new one of its n
   assert.equal(
     [committed(old), committed(next)],
     [
-      [8, metadataForTopic(old)],
+      [8, ''],
       [-1, ''],
     ],
   );
   // The topic was deleted, and is not created again yet.
   call(coordinator, offsetCommit, 9, commitOf(9), { cluster: { topics: new Map() } as never });
   assert.equal(committed(next), [-1, '']);
+});
+
+test('an offset that is mirrored from another cluster counts for the topic here, until that is deleted', () => {
+  const coordinator = new TestCoordinator();
+  const [theirs, ours, next] = ['theirs', 'ours', 'next'].map(idOf);
+  const committed = (id: string): number => {
+    const asked = { ...group, topics: [{ name: 't', partitionIndexes: [0] }] };
+    return call(coordinator, offsetFetch, 5, asked, clusterWith(id)).topics[0].partitions[0].committedOffset;
+  };
+  call(coordinator, offsetCommit, 9, commitOf(7, metadataForTopic(theirs, 'there')), clusterWith(ours));
+  assert.equal([committed(ours), committed(next)], [7, -1]);
+  call(coordinator, offsetCommit, 9, commitOf(8, metadataForTopic(ours, 'here')), clusterWith(next));
+  assert.equal([committed(ours), committed(next)], [8, -1]);
 });
 
 test('a request that is cut off is malformed, wherever it ends', () => {
