@@ -6,7 +6,7 @@ import { connect, createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { findKafka } from '../../test/interop/kafka-tools.ts';
+import { findKafka, javaOptions } from '../../test/interop/kafka-tools.ts';
 import { runProgram } from '../../test/interop/programs.ts';
 
 const KAFKA_VERSION = '4.4.0';
@@ -64,7 +64,7 @@ export class ApacheKafka implements KafkaAccess {
         const format = ['format', '-t', CLUSTER_ID, '-c', properties];
         await javaTool(jars, 'kafka.tools.StorageTool', format, signal);
         const options = ['-Xms256m', '-Xmx768m', '-XX:+UseG1GC', '-XX:MaxGCPauseMillis=20'];
-        const command = [...options, '-cp', join(jars, '*'), 'kafka.Kafka', properties];
+        const command = [...options, ...javaOptions(jars), 'kafka.Kafka', properties];
         const output = openSync(join(directory, `${node}.log`), 'a');
         children.push(spawn('java', command, { stdio: ['ignore', output, output] }));
         closeSync(output);
@@ -114,7 +114,7 @@ export async function javaTool(
   args: readonly string[],
   signal?: AbortSignal,
 ): Promise<string> {
-  const command = ['-Xmx512m', '-cp', join(jars, '*'), name, ...args];
+  const command = ['-Xmx512m', ...javaOptions(jars), name, ...args];
   const { code, output, errors } = await runProgram('java', command, TOOL_LIMIT_MS, undefined, signal);
   if (code !== 0) throw new Error(`${name} ended with exit code ${code}: ${errors || output}`);
   return output;

@@ -1,6 +1,6 @@
 // Our client does the same in the process of its cluster, in one that shares its directory, and over TCP. Its
 // queues do so in a worker thread too.
-// `npm run interop -- everywhere` asks the same of Apache Kafka.
+// test/interop/apache-kafka.test.ts asks the same of Apache Kafka.
 // time limit: 180 s
 // only in test:all: it tries each call of the client in three places
 import { once } from 'node:events';
@@ -8,12 +8,11 @@ import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { Worker } from 'node:worker_threads';
 import { test } from 'uvu';
-import * as assert from 'uvu/assert';
 import { makeTemporaryDirectory } from '../../src/engine/data-directory/data-directory.ts';
 import { Cluster, connect } from '../../src/index.ts';
 import { connectAsToKafka } from '../threads/kafka-client.ts';
 import { queues } from './checks/queues.ts';
-import { checksOf, documentedResult, type Findings, type Place, tryAll } from './suite.ts';
+import { assertDocumented, CHECK_NAMES, type Findings, type Place, tryAll } from './suite.ts';
 import type { AnyClient } from './trial.ts';
 
 const SIDE_BY_SIDE = 8;
@@ -38,17 +37,15 @@ function testIn(where: string, tried: AnyClient | 'a thread', names: readonly st
   for (const name of names) {
     test(`${where}: ${name}`, async () => {
       findings ??= await (tried === 'a thread' ? tryInThread(names) : tryAll(tried, names, SIDE_BY_SIDE));
-      const finding = findings.get(name);
-      if (finding?.error !== undefined) throw finding.error;
-      assert.is(finding?.result, documentedResult(name, place));
+      assertDocumented(findings, name, place);
     });
   }
 }
 
-testIn('in the process', cluster, checksOf([]), 'in the process');
-testIn('in a connected process', connected, checksOf([]), 'in the process');
+testIn('in the process', cluster, CHECK_NAMES, 'in the process');
+testIn('in a connected process', connected, CHECK_NAMES, 'in the process');
 testIn('in a worker thread', 'a thread', Object.keys(queues), 'in the process');
-testIn('over TCP', client, checksOf([]), 'over TCP');
+testIn('over TCP', client, CHECK_NAMES, 'over TCP');
 testIn('as to Apache Kafka', asToKafka, ['job queues', 'rebalance()'], 'Apache Kafka');
 
 test.after(async () => {

@@ -37,14 +37,14 @@ export class Checks {
 }
 
 /** The message of an error, with the differences that an assertion found. */
-export function described(error: unknown): string {
+function described(error: unknown): string {
   if (!(error instanceof Error)) return String(error);
   const { details } = error as { details?: unknown };
   const shown = typeof details === 'string' ? `\n${details.slice(0, MAX_DETAILS_LENGTH)}` : '';
   return `${error.message}${shown}`;
 }
 
-export function indented(text: string): string {
+function indented(text: string): string {
   return text
     .split('\n')
     .map((line) => `        ${line}`)

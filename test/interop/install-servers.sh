@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs the servers of servers.ts that this machine lacks: as root from Debian's packages, and otherwise from
+# Installs Redis and PostgreSQL if this machine lacks them: as root from Debian's packages, and otherwise from
 # conda-forge into DIRECTORY/env, whose bin/ the caller adds to the PATH. Usage: install-servers.sh DIRECTORY
 set -euo pipefail
 directory=$1

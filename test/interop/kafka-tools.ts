@@ -4,10 +4,10 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { isInstalled, type ProgramEnd, runProgram } from './programs.ts';
 
+/** The dump tool of 4.3 reports a gap before the first record of every segment that does not start at offset 0. */
 const TOOLS_VERSION = '3.9.1';
 const SCALA = '2.13';
-/** Drops the log of Kafka's libraries, which would mix with the output of the tool. */
-const SILENT_LOGGER = '1.7.36';
+const LOGGER_VERSION = '1.7.36';
 const FETCH_LIMIT_MS = 240_000;
 const TOOL_LIMIT_MS = 60_000;
 
@@ -32,28 +32,28 @@ ${artifacts
   )
   .join('')}    <dependency>
       <groupId>org.slf4j</groupId>
-      <artifactId>slf4j-nop</artifactId>
-      <version>${SILENT_LOGGER}</version>
+      <artifactId>slf4j-simple</artifactId>
+      <version>${LOGGER_VERSION}</version>
     </dependency>
   </dependencies>
 </project>
 `;
 
+/** The options of `java` for Kafka's classes. Their log is off by default: it would mix with the output of a tool. */
+export function javaOptions(jars: string, logLevel: 'off' | 'warn' = 'off'): string[] {
+  return [`-Dorg.slf4j.simpleLogger.defaultLogLevel=${logLevel}`, '-cp', join(jars, '*')];
+}
+
 export class KafkaTools {
-  readonly classPath: string;
+  readonly jars: string;
 
   constructor(jars: string) {
-    this.classPath = join(jars, '*');
+    this.jars = jars;
   }
 
-  /** Runs kafka.tools.DumpLogSegments. */
   dumpLogSegments(files: readonly string[], ...options: readonly string[]): Promise<ProgramEnd> {
-    const classes = ['-cp', this.classPath, 'kafka.tools.DumpLogSegments'];
-    return runProgram(
-      'java',
-      ['-Xmx256m', ...classes, '--files', files.join(','), ...options],
-      TOOL_LIMIT_MS,
-    );
+    const tool = ['-Xmx256m', ...javaOptions(this.jars), 'kafka.tools.DumpLogSegments'];
+    return runProgram('java', [...tool, '--files', files.join(','), ...options], TOOL_LIMIT_MS);
   }
 }
 
@@ -99,7 +99,11 @@ async function fetchJars(
   mkdirSync(part, { recursive: true });
   try {
     writeFileSync(join(part, 'pom.xml'), project);
-    const copy = ['dependency:copy-dependencies', `-DoutputDirectory=${join(part, 'jars')}`];
+    const copy = [
+      'dependency:copy-dependencies',
+      '-DincludeScope=runtime',
+      `-DoutputDirectory=${join(part, 'jars')}`,
+    ];
     const { code, output } = await runProgram(
       'mvn',
       ['-q', '-B', '-Dstyle.color=never', ...copy],

@@ -56,11 +56,6 @@ src/docs/kafka/README.md. It lets them log in in each way, and with each mistake
 that Tidemark has written. Clients and tools are fetched with Maven, pip and Go. What this machine lacks is skipped.`;
 
 const parts = process.argv.slice(2);
-if (parts[0] === 'everywhere') {
-  process.argv.splice(2, 1);
-  await import('../everywhere/main.ts');
-} else {
-  if (parts.some((part) => part.startsWith('-'))) rejectArguments(USAGE);
-  if (parts.length === 0) await main();
-  testWithServers(parts);
-}
+if (parts.some((part) => part.startsWith('-'))) rejectArguments(USAGE);
+if (parts.length === 0) await main();
+testWithServers(parts);

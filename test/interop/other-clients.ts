@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
-import { findKafkaTools } from './kafka-tools.ts';
+import { findKafkaTools, javaOptions } from './kafka-tools.ts';
 import { isInstalled, runProgram } from './programs.ts';
 import type { Connect, Work, WorkProgress } from './tested-client.ts';
 
@@ -30,7 +30,7 @@ const commands: Readonly<Record<string, (print: (line: string) => void) => Promi
   async Java(print) {
     const tools = await findKafkaTools(print);
     if (typeof tools === 'string') return tools;
-    return { program: 'java', args: ['-cp', tools.classPath, join(PROGRAMS, 'Java.java')] };
+    return { program: 'java', args: [...javaOptions(tools.jars), join(PROGRAMS, 'Java.java')] };
   },
   async librdkafka() {
     if (!(await isInstalled('python3', '--version'))) return 'python3 is missing';

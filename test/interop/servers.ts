@@ -5,8 +5,10 @@ import { chownSync, existsSync, mkdtempSync, readdirSync, writeFileSync } from '
 import type { Socket } from 'node:net';
 import { tmpdir } from 'node:os';
 import { delimiter, join } from 'node:path';
+import { fileURLToPath } from 'node:url';
 import { test } from 'uvu';
 import { freePorts, until } from '../threads/fixtures.ts';
+import { findKafka, javaOptions } from './kafka-tools.ts';
 
 export interface Server {
   readonly url: string;
@@ -14,6 +16,8 @@ export interface Server {
   restart(): Promise<void>;
   /** Ends the server and removes its data. */
   stop(): Promise<void>;
+  /** The end of what the server has printed, which may explain a failure. */
+  output(): string;
 }
 
 interface ServerOptions {
@@ -26,10 +30,13 @@ interface ServerOptions {
 const PROGRAMS = {
   Redis: { 'redis-server': 'redis-server' },
   PostgreSQL: { initdb: 'postgresql', postgres: 'postgresql' },
+  Kafka: { java: 'default-jdk-headless', mvn: 'maven' },
 } as const;
 type ServerName = keyof typeof PROGRAMS;
 
 const DEBIAN_POSTGRES = '/usr/lib/postgresql';
+const KAFKA_VERSION = '4.3.1';
+const KAFKA_CLUSTER = fileURLToPath(new URL('../../../test/interop/KafkaCluster.java', import.meta.url));
 const START_LIMIT_MS = 120_000;
 const KEPT_OUTPUT_LENGTH = 20_000;
 
@@ -114,6 +121,72 @@ export async function startPostgres({ password, durable = false }: ServerOptions
   });
 }
 
+/** Starts three brokers of Apache Kafka. The `url` is their addresses, separated by commas. */
+export async function startKafka(): Promise<Server> {
+  const java = await javaCommand();
+  const firstPort = await freePorts(4);
+  const brokers = [0, 1, 2].map((n) => `127.0.0.1:${firstPort + n}`);
+  const controller = `127.0.0.1:${firstPort + 3}`;
+  const directory = makeDirectory('kafka');
+  const files = brokers.map((address, n) => {
+    const settings = {
+      'node.id': n + 1,
+      'process.roles': n === 0 ? 'broker,controller' : 'broker',
+      listeners: `PLAINTEXT://${address}${n === 0 ? `,CONTROLLER://${controller}` : ''}`,
+      'controller.quorum.voters': `1@${controller}`,
+      'controller.listener.names': 'CONTROLLER',
+      'log.dirs': `data-${n + 1}`,
+      'default.replication.factor': 3,
+      'authorizer.class.name': 'org.apache.kafka.metadata.authorizer.StandardAuthorizer',
+      'super.users': 'User:ANONYMOUS',
+      // A busy machine must not get a broker fenced.
+      'broker.session.timeout.ms': 60_000,
+      // The rest saves time and memory.
+      'group.initial.rebalance.delay.ms': 0,
+      'offsets.topic.num.partitions': 3,
+      'transaction.state.log.num.partitions': 3,
+      'log.cleaner.dedupe.buffer.size': 4 << 20,
+    };
+    const file = join(directory, `${n + 1}.properties`);
+    writeFileSync(
+      file,
+      Object.entries(settings)
+        .map(([name, value]) => `${name}=${value}\n`)
+        .join(''),
+    );
+    return file;
+  });
+  return serve(brokers.join(','), {
+    directory,
+    command: [...java, KAFKA_CLUSTER, ...files],
+    ready: 'All nodes have started.',
+  });
+}
+
+/** Runs MirrorMaker 2 as connect-mirror-maker.sh does. */
+export async function startMirrorMaker(properties: string): Promise<Omit<Server, 'url'>> {
+  const java = await javaCommand();
+  const directory = makeDirectory('mirror-maker');
+  // The default scans all jars for plugins, which takes seconds.
+  writeFileSync(join(directory, 'mm2.properties'), `${properties}\nplugin.discovery=service_load\n`);
+  const main = 'org.apache.kafka.connect.mirror.MirrorMaker';
+  return serve('', {
+    directory,
+    command: [...java, `-Dorg.slf4j.simpleLogger.log.${main}=info`, main, 'mm2.properties'],
+    ready: 'Kafka MirrorMaker started',
+  });
+}
+
+/** A JVM with Kafka's classes, tuned for a short life on few cores. */
+async function javaCommand(): Promise<string[]> {
+  const java = pathOf('java', 'Kafka');
+  const found = await findKafka(KAFKA_VERSION, ['connect-mirror'], console.log);
+  if (typeof found === 'string') throw new Error(found);
+  const tuning = ['-Xmx768m', '-XX:TieredStopAtLevel=1', '-XX:+UseSerialGC', '-XX:-UsePerfData'];
+  // The codecs unpack their native libraries into the temporary directory.
+  return [java, ...tuning, '-Djava.io.tmpdir=.', ...javaOptions(found.jars, 'warn')];
+}
+
 interface Launch {
   /** The working directory, which is removed at the end. */
   readonly directory: string;
@@ -164,6 +237,7 @@ function keep(command: readonly string[], { directory, user, stopSignal = 'KILL'
   return {
     kill: () => end('kill\n'),
     stop: () => end(''),
+    output: () => output,
     async printed(text: string): Promise<void> {
       try {
         await until(
@@ -194,6 +268,7 @@ async function serve(url: string, launch: Launch): Promise<Server> {
       await running.printed(ready);
     },
     stop: () => running.stop(),
+    output: () => running.output(),
   };
 }
 

@@ -125,14 +125,14 @@ export function occupy(thread: Worker): void {
 }
 
 /**
- * The first of three ports that are free, at least a moment ago. They are below those that systems give to connections of
+ * The first of `count` ports that are free, at least a moment ago. They are below those that systems give to connections of
  * clients.
  */
-export async function freePorts(): Promise<number> {
+export async function freePorts(count = 3): Promise<number> {
   const first = 10_000 + Math.floor(Math.random() * 20_000);
   const probes = await Promise.allSettled(
-    [0, 1, 2].map((n) => listenOnTcp('127.0.0.1', first + n, () => undefined)),
+    Array.from({ length: count }, (_, n) => listenOnTcp('127.0.0.1', first + n, () => undefined)),
   );
   for (const probe of probes) if (probe.status === 'fulfilled') probe.value.server.close();
-  return probes.every(({ status }) => status === 'fulfilled') ? first : freePorts();
+  return probes.every(({ status }) => status === 'fulfilled') ? first : freePorts(count);
 }
