@@ -31,7 +31,11 @@ const ASSEMBLY = join(KERNELS, 'assembly');
 /** Everything that is published, apart from package.json and the documentation. */
 const PACKAGE = join('dist', 'package');
 /** The bundles that applications import, with their entry points. */
-const EXPORTED = { index: 'src/index.ts', test: 'src/test-kit/index.ts' };
+const EXPORTED = {
+  index: 'src/index.ts',
+  test: 'src/test-kit/index.ts',
+  bullmq: 'src/queue/backends/bullmq/index.ts',
+};
 const MAIN_THREAD = { ...EXPORTED, cli: 'src/cli/main.ts' };
 /** The broker thread is a single file, because each broker waits for its thread to load. */
 const BROKER_THREAD = { 'broker-thread': 'src/cluster/broker/thread.ts' };

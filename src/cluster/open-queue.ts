@@ -4,15 +4,18 @@ import { requireTopicName } from '../engine/client/common-errors.ts';
 import { requireOptions, show, TidemarkError } from '../engine/common/errors.ts';
 import type { Durability } from '../engine/common/types.ts';
 import type { ListenOptions } from '../kafka/main/listen-options.ts';
+import type { ExternalBackend } from '../queue/client/backend.ts';
 import { QUEUE_HINTS, QUEUE_OPTIONS } from '../queue/client/options.ts';
-import type { Queue } from '../queue/client/queue.ts';
+import { Queue } from '../queue/client/queue.ts';
 import type { QueueOptions } from '../queue/client/types.ts';
 import { Cluster } from './cluster.ts';
-import { checkDirectoryOptions, DirectoryClient } from './processes/directory-client.ts';
+import { checkDirectoryOptions, DirectoryClient, namedIn } from './processes/directory-client.ts';
 
 export interface OpenQueueOptions<Value = unknown, Input = Value> extends QueueOptions<Value, Input> {
   /** The directory that holds the jobs. Any number of queues, and of processes on one machine, can share it. */
   readonly dataDir?: string | URL;
+  /** Keeps the jobs on a server instead, such as with `bullmq({ connection })` from 'tidemark/bullmq'. */
+  readonly backend?: ExternalBackend;
   /**
    * What an acknowledgement guarantees. Default: the setting of the directory's last host, or 'os'. With
    * 'memory', no `dataDir` is needed, and jobs are lost when the last queue closes.
@@ -39,6 +42,7 @@ export interface OpenQueueOptions<Value = unknown, Input = Value> extends QueueO
 
 /** Options that apply to the directory, and so to all its queues in this thread. */
 const SHARED = ['durability', 'host', 'listen', 'http'] as const;
+const DIRECTORY_OPTIONS = ['dataDir', 'hostTimeoutMs', ...SHARED] as const;
 type SharedOptions = Pick<OpenQueueOptions, (typeof SHARED)[number]>;
 
 /** A client that several queues share. It closes with the last of them. */
@@ -61,16 +65,63 @@ const IN_MEMORY = '';
 /**
  * Opens a queue that needs no server: its jobs are stored in `dataDir`. The first process to open the
  * directory runs a broker thread. The others connect to it, and one of them takes over when it exits. An open
- * queue keeps the process alive only while it has a worker or a listener for jobs. Delivery is at least once.
+ * queue keeps the process alive only while it has a worker or a listener for jobs. With `backend`, the jobs
+ * are on a server, and the queue keeps the process alive until it is closed. Delivery is at least once.
  */
 export async function openQueue<Value = unknown, Result = unknown, Input = Value>(
   name: string,
   options: OpenQueueOptions<Value, Input> = {},
 ): Promise<Queue<Value, Result, Input>> {
   requireTopicName(name, 'queue');
-  const names = [...QUEUE_OPTIONS, 'dataDir', 'hostTimeoutMs', ...SHARED];
-  requireOptions('openQueue options', options, names, QUEUE_HINTS);
-  const { dataDir: _, hostTimeoutMs: __, durability, host, listen, http, ...queueOptions } = options;
+  requireOptions(
+    'openQueue options',
+    options,
+    [...QUEUE_OPTIONS, ...DIRECTORY_OPTIONS, 'backend'],
+    QUEUE_HINTS,
+  );
+  const queue =
+    options.backend === undefined
+      ? await inDirectory<Value, Result, Input>(name, options)
+      : onBackend<Value, Result, Input>(name, options);
+  try {
+    await queue.ready();
+    return queue;
+  } catch (error) {
+    await queue.close({ timeoutMs: 0 }).catch(() => undefined);
+    throw error;
+  }
+}
+
+function onBackend<Value, Result, Input>(
+  name: string,
+  options: OpenQueueOptions<Value, Input>,
+): Queue<Value, Result, Input> {
+  const { backend, dataDir, hostTimeoutMs, durability, host, listen, http, ...queueOptions } = options;
+  // The error does not show the option, which may be a URL with a password.
+  if (typeof backend?.open !== 'function')
+    throw new TidemarkError(
+      'INVALID_ARGUMENT',
+      "backend must be what bullmq({ connection }) from 'tidemark/bullmq' returns.",
+    );
+  const other = DIRECTORY_OPTIONS.find((option) => options[option] !== undefined);
+  if (other !== undefined)
+    throw new TidemarkError(
+      'INVALID_ARGUMENT',
+      `A queue with backend keeps its jobs on a server, so it cannot have the option ${other}. Remove one of the two. \`tidemark queues move\` moves the jobs of a data directory.`,
+    );
+  const openBackend = backend.open.bind(backend, name);
+  return new Queue(
+    { openBackend, named: namedIn(backend.name), onClosed: () => undefined },
+    name,
+    queueOptions,
+  );
+}
+
+async function inDirectory<Value, Result, Input>(
+  name: string,
+  options: OpenQueueOptions<Value, Input>,
+): Promise<Queue<Value, Result, Input>> {
+  const { backend, dataDir, hostTimeoutMs, durability, host, listen, http, ...queueOptions } = options;
   const { directory, open } = resolveStorage(name, options);
   const shared = share(directory, { durability, host, listen, http }, open);
   const release = async (): Promise<void> => {
@@ -78,26 +129,19 @@ export async function openQueue<Value = unknown, Result = unknown, Input = Value
     if (clients.get(directory) === shared) clients.delete(directory);
     await (await shared.opened).close();
   };
-  let queue: Queue<Value, Result, Input>;
   try {
     const client = await shared.opened;
-    queue = client.queue<Value, Result, Input>(name, queueOptions);
+    const queue = client.queue<Value, Result, Input>(name, queueOptions);
     queue.onClose((closeOptions) => {
       if (--shared.open > 0 || !(client instanceof DirectoryClient)) return;
       // This client may stop waiting for a host, so queues that open later get a new one.
       clients.delete(directory);
       client.beginClose(closeOptions);
     }, release);
+    return queue;
   } catch (error) {
     shared.open--;
     await release().catch(() => undefined);
-    throw error;
-  }
-  try {
-    await queue.ready();
-    return queue;
-  } catch (error) {
-    await queue.close({ timeoutMs: 0 }).catch(() => undefined);
     throw error;
   }
 }

@@ -4,7 +4,7 @@
 // biome-ignore lint/style/noDefaultExport: knip reads the default export.
 export default ({ production }) => ({
   entry: [
-    'src/{index,test-kit/index,cli/main,console/page/main}.ts!',
+    'src/{index,test-kit/index,queue/backends/bullmq/index,cli/main,console/page/main}.ts!',
     'src/**/{broker/thread,background-worker,module-thread}.ts!',
     'native-free/*/index.ts',
     'test/**/*.test.ts',

@@ -50,7 +50,7 @@ export class SessionResources {
     const { queues } = session;
     const host: QueueHost = {
       openBackend: (backendOptions) => new TidemarkBackend(session, admin, name, backendOptions),
-      claim: (claimed, close) => session.claim(claimed, close),
+      named: session.named,
       onClosed: () => {
         this.#queues.delete(queue);
         if (queues.get(name) === queue) queues.delete(name);

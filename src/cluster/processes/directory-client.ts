@@ -193,10 +193,10 @@ function isApplied(
 }
 
 /**
- * Returns this thread's named workers and schedules for a directory. They are kept on globalThis, because a
+ * Returns this thread's named workers for a directory or a backend. They are kept on globalThis, because a
  * development server may reload Tidemark together with the application.
  */
-function namedIn(path: string): Session['named'] {
+export function namedIn(path: string): Session['named'] {
   const key = Symbol.for('tidemark.named');
   const holder = globalThis as { [key]?: Map<string, Session['named']> };
   holder[key] ??= new Map();

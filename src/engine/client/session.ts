@@ -58,7 +58,7 @@ export abstract class Session {
   readonly retries = new Retries();
   /** The queues that this client has opened, by name. A send to one of them first creates it as a queue. */
   readonly queues = new Map<string, { ready(): Promise<void> }>();
-  /** Maps a name to the function that closes the worker which has it: see claim(). */
+  /** Maps a name to the function that closes the worker which has it. */
   named = new Map<string, () => void>();
   readonly #keepAlive = new KeepAlive();
   readonly #tickTimer = new DeadlineTimer(systemClock, () => this.#tick());
@@ -160,18 +160,6 @@ export abstract class Session {
       this.release();
     }
     throw unknownTopic(name);
-  }
-
-  /**
-   * Registers a worker under a name and closes the previous one with that name, such as that of a module that was
-   * since reloaded. The returned function releases the name.
-   */
-  claim(name: string, close: () => void): () => void {
-    this.named.get(name)?.();
-    this.named.set(name, close);
-    return () => {
-      if (this.named.get(name) === close) this.named.delete(name);
-    };
   }
 
   listen(listener: SessionListener): void {

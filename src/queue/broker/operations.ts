@@ -1,12 +1,22 @@
 // Runs the commands and queries of clients. They arrive as JSON from anyone, so all arguments are checked.
 
 import { argumentError, isPlainObject, requireInteger, requireOneOf } from '../../engine/common/errors.ts';
-import { MAX_QUEUE_RESPONSE_BYTES } from '../../engine/common/limits.ts';
-import type { Encoder } from '../core/codec.ts';
+import {
+  MAX_JOB_ATTEMPTS,
+  MAX_JOB_ERROR_BYTES,
+  MAX_JOB_ERRORS,
+  MAX_JOB_TRACE_BYTES,
+  MAX_JOB_VALUE_BYTES,
+  MAX_JOBS_PER_WORKER,
+  MAX_QUEUE_REQUEST_BYTES,
+  MAX_QUEUE_RESPONSE_BYTES,
+} from '../../engine/common/limits.ts';
+import { Decoder, type Encoder, readNewJob } from '../core/codec.ts';
 import { isFinished, JOB_STATES, type Job, type JobState, Part } from '../core/job.ts';
 import { requireDelay } from '../core/job-options.ts';
-import { JOB_ACTIONS, type JobFilter, JobQueue } from '../core/job-queue.ts';
+import { JOB_ACTIONS, type JobFilter, JobQueue, type PastAttempts } from '../core/job-queue.ts';
 import type { Call, Commands, JobSummary, Queries, QueueCounts } from '../protocol/requests.ts';
+import { parsed } from './dispatcher.ts';
 import type { QueueLog } from './queue-log.ts';
 
 /** These bounds keep a request to a few milliseconds. */
@@ -14,6 +24,8 @@ const MAX_JOBS_PER_REQUEST = 1_000;
 const MAX_SCANNED_JOBS = 50_000;
 /** An allowance for the JSON of a job in a response, besides its id, key and options. */
 const SUMMARY_BYTES = 1_000;
+/** An allowance for the fields of a job's body besides its value. */
+const BODY_FIELD_BYTES = MAX_JOB_TRACE_BYTES + 100;
 
 type Result<Calls extends Record<keyof Calls, [unknown, unknown]>> = Calls[keyof Calls][1];
 
@@ -42,6 +54,19 @@ export function runCommand(queue: JobQueue, wallMs: number, command: Call<Comman
       const isDone = found.last === undefined || found.last >= end;
       return isDone ? { count: jobs.length } : { count: jobs.length, next: [found.last as number, end] };
     }
+    case 'restore': {
+      const jobs = parsed(() => decodeJobs(Buffer.from(command.jobs, 'base64')));
+      const attempts = parsed(() => jobs.map((_, index) => checkAttempts(command.attempts[index])));
+      for (const [index, job] of jobs.entries()) queue.adopt(job, job.body, attempts[index]);
+      return null;
+    }
+    case 'discard':
+      for (const [id, sequence] of parsed(() => new Map(command.jobs.slice(0, MAX_JOBS_PER_REQUEST)))) {
+        const job = queue.get(id);
+        const isSame = job?.sequence === sequence && job?.part(Part.SUCCESSOR) === undefined;
+        if (job !== undefined && isSame && JobQueue.allows('remove', job)) queue.change('remove', id);
+      }
+      return null;
     case 'schedule':
       queue.schedules.set(requireObject(command.schedule), wallMs);
       return null;
@@ -118,6 +143,22 @@ function checkFilter(filter: JobFilter): JobFilter {
   return filter;
 }
 
+function checkAttempts({ failures, isFailed, errors }: PastAttempts): PastAttempts {
+  requireInteger('The number of errors', errors.length, 0, MAX_JOB_ERRORS);
+  for (const error of errors)
+    requireInteger(
+      'The size of an error',
+      Buffer.byteLength(JSON.stringify(requireObject(error))),
+      0,
+      MAX_JOB_ERROR_BYTES,
+    );
+  return {
+    failures: requireInteger('failures', failures, 0, MAX_JOB_ATTEMPTS),
+    isFailed,
+    errors: [...errors],
+  };
+}
+
 /** Fails a job that could not run because it is damaged. Returns the job that has its id afterwards. */
 function checked(queue: JobQueue, log: QueueLog, job: Job): Job | undefined {
   const canRun = !isFinished(job.state) && job.state !== 'running';
@@ -140,5 +181,22 @@ function describe(log: QueueLog, job: Job, data: Encoder): JobSummary {
     failures: history?.failures ?? 0,
     stalls: history?.stalls ?? 0,
     parts: parts.map(({ name }) => name),
+    hasSuccessor: job.part(Part.SUCCESSOR) !== undefined,
   };
+}
+
+export function decodeJobs(encoded: Uint8Array): ReturnType<typeof readNewJob>[] {
+  // The jobs of a request become one batch, which is read for each of them.
+  if (encoded.length > MAX_QUEUE_REQUEST_BYTES + MAX_JOB_VALUE_BYTES)
+    throw argumentError('The request has too many bytes', encoded.length);
+  const jobs: ReturnType<typeof readNewJob>[] = [];
+  for (const decoder = new Decoder(encoded); decoder.hasMore; ) {
+    const job = readNewJob(decoder);
+    const { length } = job.body;
+    if (length === 0 || length > MAX_JOB_VALUE_BYTES + BODY_FIELD_BYTES)
+      throw argumentError('The body of a job has an invalid size', length);
+    if (jobs.push(job) > MAX_JOBS_PER_WORKER)
+      throw argumentError('The request has too many jobs', jobs.length);
+  }
+  return jobs;
 }

@@ -1,13 +1,7 @@
 import type { BrokerHost } from '../../engine/broker/broker-host.ts';
 import { isQueue } from '../../engine/common/config.ts';
-import { argumentError, type ErrorCode, TidemarkError } from '../../engine/common/errors.ts';
-import {
-  MAX_IDEMPOTENT_DELIVERY_MS,
-  MAX_JOB_TRACE_BYTES,
-  MAX_JOB_VALUE_BYTES,
-  MAX_JOBS_PER_WORKER,
-  MAX_QUEUE_REQUEST_BYTES,
-} from '../../engine/common/limits.ts';
+import { type ErrorCode, TidemarkError } from '../../engine/common/errors.ts';
+import { MAX_IDEMPOTENT_DELIVERY_MS } from '../../engine/common/limits.ts';
 import type { Replica, WaitingRead } from '../../engine/core/replication/replica.ts';
 import { DiskError } from '../../engine/log/files/disk.ts';
 import { CorruptSegmentError } from '../../engine/log/segments/segment.ts';
@@ -15,7 +9,7 @@ import { DeadlineTimer } from '../../engine/platform/timers.ts';
 import type { RequestClient } from '../../rpc/broker/context.ts';
 import type { Api } from '../../rpc/protocol/schema/message.ts';
 import type { Fields, Message } from '../../rpc/protocol/schema/types.ts';
-import { Decoder, Encoder, readNewJob } from '../core/codec.ts';
+import { Encoder } from '../core/codec.ts';
 import { requireName } from '../core/job-options.ts';
 import { JobQueue } from '../core/job-queue.ts';
 import {
@@ -34,7 +28,7 @@ import {
 } from '../protocol/requests.ts';
 import { Dispatcher, type Leased, parsed } from './dispatcher.ts';
 import { Inbox } from './inbox.ts';
-import { countJobs, runCommand, runQuery } from './operations.ts';
+import { countJobs, decodeJobs, runCommand, runQuery } from './operations.ts';
 import { type LogHost, QueueLog } from './queue-log.ts';
 import { type Events, Watchers } from './watchers.ts';
 
@@ -42,8 +36,6 @@ import { type Events, Watchers } from './watchers.ts';
 const STALL_MS = 500;
 /** How long to wait before another try, if the log cannot be written or cleaned now. */
 const RETRY_MS = 200;
-/** An allowance for the fields of a job's body besides its value. */
-const BODY_FIELD_BYTES = MAX_JOB_TRACE_BYTES + 100;
 /** Keeps a request that repeats a long argument within the limit of a string in a response. */
 export const MAX_MESSAGE_LENGTH = 2_000;
 
@@ -358,20 +350,4 @@ function orError<T>(work: () => T): T | TidemarkError {
     if (error instanceof TidemarkError) return error;
     throw error;
   }
-}
-
-function decodeJobs(encoded: Uint8Array): ReturnType<typeof readNewJob>[] {
-  // The jobs of a request become one batch, which is read for each of them.
-  if (encoded.length > MAX_QUEUE_REQUEST_BYTES + MAX_JOB_VALUE_BYTES)
-    throw argumentError('The request has too many bytes', encoded.length);
-  const jobs: ReturnType<typeof readNewJob>[] = [];
-  for (const decoder = new Decoder(encoded); decoder.hasMore; ) {
-    const job = readNewJob(decoder);
-    const { length } = job.body;
-    if (length === 0 || length > MAX_JOB_VALUE_BYTES + BODY_FIELD_BYTES)
-      throw argumentError('The body of a job has an invalid size', length);
-    if (jobs.push(job) > MAX_JOBS_PER_WORKER)
-      throw argumentError('The request has too many jobs', jobs.length);
-  }
-  return jobs;
 }

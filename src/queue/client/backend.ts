@@ -6,17 +6,27 @@ import type { JobWriter } from '../../transactions/client/transaction.ts';
 import type { Body, NewBody } from '../core/codec.ts';
 import type { EventType } from '../core/job.ts';
 import type { JobOptions, NewJob } from '../core/job-options.ts';
-import type { JobAction, JobChanges, JobFilter, Outcome } from '../core/job-queue.ts';
+import type { JobAction, JobChanges, JobFilter, Outcome, PastAttempts } from '../core/job-queue.ts';
 import type { NewSchedule, Schedule } from '../core/schedules.ts';
 import type { QueueSettings, SettingChange, SettingsInput } from '../core/settings.ts';
 import type { JobInfo, QueueStats } from './types.ts';
 
 export interface EncodedJob extends NewJob {
   readonly body: NewBody;
+  /** Whether the caller has chosen the id, which may then be that of an earlier job. */
+  readonly hasOwnId: boolean;
 }
 
 /** The value is undefined if it is damaged. */
-export type StoredJob = JobInfo<Buffer | null | undefined>;
+export interface StoredJob extends JobInfo<Buffer | null | undefined> {
+  readonly options: JobOptions;
+  readonly trace: string | undefined;
+  /**
+   * What ties the job to its queue: its parent or children in BullMQ, the schedule whose next tick it is, or the
+   * job that will replace it.
+   */
+  readonly tiedTo: 'flow' | 'schedule' | 'replacement' | undefined;
+}
 
 /** A job that one worker may run. */
 export interface Lease extends Body {
@@ -78,6 +88,8 @@ export interface Subscription {
 export interface BackendOptions {
   /** The backend stores these before anything else, and again if the queue is created again. */
   readonly settings: SettingsInput | undefined;
+  /** Whether a value that is text is JSON. */
+  readonly hasJsonValues: boolean;
   onSettingsChanged(changes: readonly SettingChange[]): void;
   onWarning(error: TidemarkError): void;
 }
@@ -101,6 +113,13 @@ export interface QueueBackend {
   stats(timeoutMs?: number): Promise<QueueStats>;
   change(action: JobAction, id: string, changes?: JobChanges): Promise<boolean>;
   changeAll(action: JobAction, filter: JobFilter): Promise<number>;
+  /**
+   * Adds unfinished and failed jobs of another queue, with their attempts and errors. If a job has one of their
+   * ids, it must be a copy from an earlier call.
+   */
+  restore(jobs: readonly StoredJob[]): Promise<void>;
+  /** Removes listed jobs that another queue has restored. Skips those that are running or were replaced. */
+  discard(jobs: readonly StoredJob[]): Promise<void>;
   settings(): Promise<QueueSettings>;
   configure(settings: SettingsInput): Promise<void>;
   setPaused(isPaused: boolean): Promise<void>;
@@ -111,4 +130,28 @@ export interface QueueBackend {
   subscribe(listener: EventListener): Subscription;
   /** Waits for the calls so far, and ends all consumers and subscriptions. */
   close(): Promise<void>;
+}
+
+/** A place for queues outside of Tidemark, such as the one that `bullmq()` of 'tidemark/bullmq' returns. */
+export interface ExternalBackend {
+  readonly name: string;
+  /** @internal */
+  open(queue: string, options: BackendOptions): QueueBackend;
+}
+
+/** Returns a job as it is sent to restore it. A running job will wait again. */
+export function restoredJob(job: StoredJob, now: number): EncodedJob & PastAttempts {
+  const { id, key, options, state, attempts, errors, trace, value = null, times } = job;
+  return {
+    id,
+    key,
+    options,
+    delayMs: Math.max(0, (times.due ?? 0) - now),
+    replaces: false,
+    hasOwnId: true,
+    body: { sentAt: times.sent, trace, value },
+    failures: attempts - Number(state === 'running'),
+    isFailed: state === 'failed',
+    errors,
+  };
 }

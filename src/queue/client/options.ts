@@ -47,7 +47,8 @@ export const QUEUE_OPTIONS = [
 const RATE_HINT = 'Use the queue option limit, such as { rate: { jobs: 100, perMs: 1000 } }.';
 export const QUEUE_HINTS = {
   concurrency: 'It is an option of process(). For a limit over all workers, use limit: { running }.',
-  connection: 'There is no server to connect to: see openQueue(name, { dataDir }), or connect({ brokers }).',
+  connection:
+    "Use dataDir, which needs no server, or backend: bullmq({ connection }) from 'tidemark/bullmq'.",
   defaultJobOptions: 'Give them to the queue itself, such as { attempts, backoff }.',
   delay: 'It is an option of send(value, { delayMs }).',
   delayMs: 'It is an option of send(value, { delayMs }).',

@@ -1,6 +1,7 @@
 import { EventEmitter } from 'node:events';
 import { isUint8Array } from 'node:util/types';
 import { type CloseOptions, checkClose } from '../../engine/client/argument-checks.ts';
+import { json } from '../../engine/client/serializers.ts';
 import {
   argumentError,
   isPlainObject,
@@ -84,8 +85,8 @@ export type BatchHandler<Value> = (jobs: Job<Value>[]) => unknown;
 /** @internal */
 export interface QueueHost {
   openBackend(options: BackendOptions): QueueBackend;
-  /** Calls `close` of the previous holder of a name. The returned function releases the name. */
-  claim(name: string, close: () => void): () => void;
+  /** Maps the name of a worker to the function that closes it. */
+  readonly named: Map<string, () => void>;
   onClosed(): unknown;
 }
 
@@ -123,6 +124,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     this.#onClosed = [() => host.onClosed()];
     this.#backend = host.openBackend({
       settings: this.#options.settings,
+      hasJsonValues: this.#options.serializer === json,
       onSettingsChanged: (changes) => this.#onSettingsChanged(changes),
       onWarning: this.#warn,
     });
@@ -207,7 +209,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   #encode(value: Value, sendOptions: SendOptions): EncodedJob {
     const { id, key, options, delayMs, replaces } = newJob(sendOptions, this.#options.defaults, this.#newId);
     const body = { sentAt: sinceEpochMs(wallClock()), trace: undefined, value: this.#encodeValue(value) };
-    return { id, key, options, delayMs, replaces, body };
+    return { id, key, options, delayMs, replaces, body, hasOwnId: sendOptions.id !== undefined };
   }
 
   #encodeValue(value: Value): Uint8Array | string | null {
@@ -257,6 +259,9 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     if (this.#state !== 'open') throw this.#closedError();
     const backend = this.#open();
     const module = handler instanceof URL ? new ModuleHandler(handler, settings.concurrency) : undefined;
+    const { named } = this.#host;
+    const name = `${this.name} ${settings.name}`;
+    const close = (): void => void worker.close();
     const host = {
       queue: this.name,
       backend,
@@ -268,17 +273,17 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
       onWarning: this.#warn,
       onClosed: () => {
         this.#workers.delete(worker);
-        releaseName?.();
+        if (named.get(name) === close) named.delete(name);
         return module?.close();
       },
     };
     const handle = handler instanceof URL ? (job: Job) => module?.handle(job) : handler;
     const worker = new QueueWorker<Value, Result>(host, handle, settings);
     this.#workers.add(worker);
-    const releaseName =
-      settings.name === undefined
-        ? undefined
-        : this.#host.claim(`worker ${this.name} ${settings.name}`, () => void worker.close());
+    if (settings.name !== undefined) {
+      named.get(name)?.();
+      named.set(name, close);
+    }
     return worker;
   }
 
@@ -331,7 +336,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     }
   }
 
-  #decode(job: StoredJob): JobInfo<Value, Result> {
+  #decode({ options: _, trace: __, tiedTo: ___, ...job }: StoredJob): JobInfo<Value, Result> {
     return { ...job, value: this.#decodeValue(job.value) } as JobInfo<Value, Result>;
   }
 
@@ -529,6 +534,11 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
+  }
+
+  /** @internal */
+  get backend(): QueueBackend {
+    return this.#open();
   }
 
   /**

@@ -31,6 +31,8 @@ const RANGES = {
   expiresInMs: [0, MAX_JOB_DELAY_MS],
   uniqueForMs: [0, MAX_JOB_DELAY_MS],
 } as const;
+/** Jitter lengthens a backoff by up to this fraction. */
+const MAX_JITTER = 0.25;
 const MAX_CACHED_OPTIONS = 1_000;
 
 /** The options that travel with a job. Jobs with the same options share one object. */
@@ -136,6 +138,13 @@ function check(values: Record<string, unknown>): void {
   if (values.name !== undefined) requireName('name', values.name);
   for (const [option, [min, max]] of Object.entries(RANGES))
     if (values[option] !== undefined) requireInteger(option, values[option], min, max);
+}
+
+/** The jitter comes from a hash of `seed`, which keeps the state machine deterministic. */
+export function backoffMs(options: JobOptions, failures: number, seed: number): number {
+  const jitter = (MAX_JITTER * (Math.imul(seed + failures, 0x9e3779b1) >>> 0)) / 2 ** 32;
+  const doubledMs = options.backoffBaseMs * 2 ** Math.min(failures - 1, 50);
+  return Math.min(Math.round(doubledMs * (1 + jitter)), options.backoffMaxMs);
 }
 
 export function requireDelay(delayMs: unknown): number {

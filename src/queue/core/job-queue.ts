@@ -25,7 +25,7 @@ import {
   type StoredRecord,
   type StoredState,
 } from './job.ts';
-import { jobOptions, type NewJob, parseJobOptions } from './job-options.ts';
+import { backoffMs, jobOptions, type NewJob, parseJobOptions } from './job-options.ts';
 import { Scheduler, type Start } from './scheduler.ts';
 import { type Schedule, Schedules } from './schedules.ts';
 import {
@@ -43,8 +43,6 @@ import { type Worker, type WorkerIdentity, Workers } from './workers.ts';
 const MAX_DUE_PER_CALL = 2_000;
 /** Restoring this many jobs takes some tens of milliseconds. */
 const RESTORED_PER_SLICE = 5_000;
-/** Jitter lengthens a backoff by up to this fraction. */
-const MAX_JITTER = 0.25;
 const NO_BODY = encodeBody({ sentAt: 0, trace: undefined, value: null });
 
 /** What a handler has thrown, or why the queue itself has ended a job. */
@@ -63,6 +61,13 @@ export type Outcome<Data = Uint8Array | string> =
   | { readonly type: 'failed' | 'unrecoverable'; readonly error: ErrorData; readonly delayMs?: number }
   | { readonly type: 'postponed'; readonly delayMs: number }
   | { readonly type: 'released' };
+
+/** What has become of a job in the queue from which it is moved. */
+export interface PastAttempts {
+  readonly failures: number;
+  readonly isFailed: boolean;
+  readonly errors: readonly (ErrorData & { readonly attempt: number; readonly time: number })[];
+}
 
 export interface JobFilter {
   readonly state?: JobState;
@@ -230,8 +235,7 @@ export class JobQueue {
       this.#move(job, 'waiting', job.timeMs);
       this.#journal.update(job);
     } else {
-      const message = `The job did not start within ${job.options.expiresInMs} ms.`;
-      this.#finish(job, 'cancelled', ...this.#errorPart(job, queueError('JOB_EXPIRED', message)));
+      this.#finish(job, 'cancelled', ...this.#errorPart(job, expiredError(job.options.expiresInMs)));
     }
     return true;
   }
@@ -284,6 +288,22 @@ export class JobQueue {
     this.#add(job, delayMs > 0 ? 'delayed' : 'waiting', this.#after(delayMs), body);
   }
 
+  /** Adds a job that comes from another queue, unless there is a job or a reservation with its id. */
+  adopt(input: NewJob, body: Uint8Array, { failures, isFailed, errors }: PastAttempts): void {
+    if (this.#jobs.has(input.id)) return;
+    this.send(input, body);
+    const job = this.#jobs.get(input.id) as Job;
+    // A job that has started no longer expires.
+    this.#unlink(job);
+    if (failures > 0) Object.assign(job.track(), { failures, startedMs: this.#nowMs });
+    this.#link(job);
+    for (const [index, error] of errors.entries())
+      this.#journal.update(job, undefined, Part.ERROR + (index + 1), JSON.stringify(error));
+    if (isFailed) this.#move(job, 'failed', this.#nowMs);
+    if (isFailed || failures > 0) this.#journal.update(job);
+    this.#journal.split();
+  }
+
   /** Adds a job that can never run, so that users see what has become of it. */
   addFailed(input: NewJob, error: TidemarkError): void {
     if (this.#jobs.has(input.id)) return;
@@ -303,24 +323,28 @@ export class JobQueue {
   }
 
   /** Returns whether `action` applies to a job in this state. */
-  static allows(action: JobAction, { state }: Job): boolean {
+  static allows(action: JobAction, { state }: Pick<Job, 'state'>): boolean {
     if (action === 'remove') return state !== 'running';
     if (action === 'reschedule') return state === 'waiting' || state === 'delayed';
     if (action === 'promote') return state === 'delayed';
     return isFinished(state) === (action === 'retry');
   }
 
+  /** Returns false if the job is already as the action would leave it. Throws if the action does not apply. */
+  static isNeeded(action: JobAction, id: string, job: Pick<Job, 'state'> | undefined): boolean {
+    if (job === undefined && action === 'remove') return false;
+    if (job === undefined) throw jobNotFound(id);
+    if (job.state === (action === 'cancel' ? 'cancelled' : action === 'promote' && 'waiting')) return false;
+    if (JobQueue.allows(action, job)) return true;
+    const message = `Cannot ${action} the job ${show(id)}, because it is ${job.state}. ${STATE_HINTS[action]}`;
+    throw new TidemarkError('INVALID_JOB_STATE', message);
+  }
+
   /** Returns false if the job was already as the action would leave it. */
   change(action: JobAction, id: string, changes: JobChanges = {}): boolean {
     // A removal also frees an id that is only reserved.
     const job = action === 'remove' ? this.#jobs.get(id) : this.get(id);
-    if (job === undefined && action === 'remove') return false;
-    if (job === undefined) throw jobNotFound(id);
-    if (job.state === (action === 'cancel' ? 'cancelled' : action === 'promote' && 'waiting')) return false;
-    if (!JobQueue.allows(action, job)) {
-      const message = `Cannot ${action} the job ${show(id)}, because it is ${job.state}. ${STATE_HINTS[action]}`;
-      throw new TidemarkError('INVALID_JOB_STATE', message);
-    }
+    if (!JobQueue.isNeeded(action, id, job) || job === undefined) return false;
     if (action === 'remove') this.#delete(job, 'removed');
     else if (action === 'cancel') this.#cancel(job);
     else if (action === 'retry') this.#retry(job);
@@ -480,7 +504,7 @@ export class JobQueue {
       if (outcome.type === 'unrecoverable' || failures >= job.options.attempts)
         this.#finish(job, 'failed', ...part);
       else {
-        const delayMs = outcome.delayMs ?? backoffMs(job, failures);
+        const delayMs = outcome.delayMs ?? backoffMs(job.options, failures, job.sequence);
         this.#move(job, delayMs > 0 ? 'delayed' : 'waiting', this.#after(delayMs));
         this.#journal.update(job, 'retrying', ...part);
       }
@@ -554,8 +578,7 @@ export class JobQueue {
       this.#putBack(job, 'stalled');
       return;
     }
-    const message = `The job's worker died or stopped responding ${stalls} times, also while the job ran alone. The job may crash its process, run out of memory, or block the event loop.`;
-    this.#finish(job, 'failed', ...this.#errorPart(job, queueError('JOB_STALLED', message)));
+    this.#finish(job, 'failed', ...this.#errorPart(job, stalledError(stalls)));
   }
 
   // Changes of state
@@ -710,8 +733,17 @@ export function jobNotFound(id: string): TidemarkError {
   );
 }
 
-function queueError(code: ErrorCode, message: string): ErrorData {
+export function queueError(code: ErrorCode, message: string): ErrorData {
   return { name: 'TidemarkError', code, message };
+}
+
+export function expiredError(expiresInMs: number): ErrorData {
+  return queueError('JOB_EXPIRED', `The job did not start within ${expiresInMs} ms.`);
+}
+
+export function stalledError(stalls: number): ErrorData {
+  const message = `The job's worker died or stopped responding ${stalls} times. The job may crash its process, run out of memory, or block the event loop.`;
+  return queueError('JOB_STALLED', message);
 }
 
 /** When a delay, a reservation or the wait of a job with `expiresInMs` ends. */
@@ -720,11 +752,4 @@ function deadlineOf(job: Job): number {
   const { expiresInMs } = job.options;
   const expires = expiresInMs > 0 && job.state === 'waiting' && !job.hasStarted;
   return expires ? job.timeMs + expiresInMs : Number.POSITIVE_INFINITY;
-}
-
-/** The jitter comes from a hash of the job's sequence number, which keeps the state machine deterministic. */
-function backoffMs({ options, sequence }: Job, failures: number): number {
-  const jitter = (MAX_JITTER * (Math.imul(sequence + failures, 0x9e3779b1) >>> 0)) / 2 ** 32;
-  const doubledMs = options.backoffBaseMs * 2 ** Math.min(failures - 1, 50);
-  return Math.min(Math.round(doubledMs * (1 + jitter)), options.backoffMaxMs);
 }

@@ -16,7 +16,7 @@ import { api } from '../../rpc/protocol/schema/message.ts';
 import { Decoder, type Encoder } from '../core/codec.ts';
 import type { JobState } from '../core/job.ts';
 import { requireDelay } from '../core/job-options.ts';
-import type { JobAction, JobChanges, JobFilter, Outcome } from '../core/job-queue.ts';
+import type { JobAction, JobChanges, JobFilter, Outcome, PastAttempts } from '../core/job-queue.ts';
 import type { NewSchedule, Schedule } from '../core/schedules.ts';
 import type { QueueSettings, SettingChange, SettingsInput } from '../core/settings.ts';
 
@@ -48,6 +48,10 @@ export interface Commands {
     { readonly action: JobAction; readonly filter: JobFilter; readonly range?: SequenceRange | undefined },
     { readonly count: number; readonly next?: SequenceRange },
   ];
+  /** `jobs` is written by writeNewJob(), in base64. */
+  restore: [{ readonly jobs: string; readonly attempts: readonly PastAttempts[] }, null];
+  /** Removes the jobs that still have these sequence numbers. */
+  discard: [{ readonly jobs: readonly (readonly [id: string, sequence: number])[] }, null];
   schedule: [{ readonly schedule: NewSchedule }, null];
   unschedule: [{ readonly name: string }, boolean];
 }
@@ -91,6 +95,7 @@ export interface JobSummary {
   readonly stalls: number;
   /** The names of its parts. Their contents follow its body in the response's `data`. */
   readonly parts: readonly string[];
+  readonly hasSuccessor: boolean;
 }
 
 /** Each query, with its arguments and its result. A list continues after `last`, if there is one. */

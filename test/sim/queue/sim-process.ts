@@ -85,7 +85,7 @@ export class SimProcess {
       this.#newSession(),
       { createTopic: async () => undefined },
       TOPIC,
-      { settings: undefined, onSettingsChanged: ignore, onWarning: ignore },
+      { settings: undefined, hasJsonValues: true, onSettingsChanged: ignore, onWarning: ignore },
       { clock: this.#clock, newId: () => `${name}.${++this.#ids}`, processName: () => name },
     );
   }

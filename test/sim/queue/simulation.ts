@@ -194,7 +194,11 @@ class QueueRun implements World {
     const jobs = this.#newJobs(true);
     this.#call(async (backend) => {
       await backend.send(
-        jobs.map(({ job, value }) => ({ ...job, body: { sentAt: 1, trace: undefined, value } })),
+        jobs.map(({ job, value }) => ({
+          ...job,
+          hasOwnId: true,
+          body: { sentAt: 1, trace: undefined, value },
+        })),
       );
       for (const { token } of jobs) this.checker.requireStored(token);
     });

@@ -4,6 +4,7 @@ import type { Session } from '../../../engine/client/session.ts';
 import { isQueue, QUEUE_FORMAT, type TopicConfigInput } from '../../../engine/common/config.ts';
 import { argumentError, TidemarkError } from '../../../engine/common/errors.ts';
 import { DEFAULT_ADMIN_TIMEOUT_MS, MAX_QUEUE_REQUEST_BYTES } from '../../../engine/common/limits.ts';
+import { sinceEpochMs } from '../../../engine/common/wall-time.ts';
 import { checkNewTopicName } from '../../../engine/core/metadata/topic-name.ts';
 import type { JobWriter } from '../../../transactions/client/transaction.ts';
 import type {
@@ -16,11 +17,12 @@ import type {
   StoredJob,
   Subscription,
 } from '../../client/backend.ts';
+import { restoredJob } from '../../client/backend.ts';
 import type { JobError, QueueStats } from '../../client/types.ts';
 import { type Body, Decoder, Encoder, encodeBody, readBody, writeNewJob } from '../../core/codec.ts';
 import { isFinished, Part } from '../../core/job.ts';
 import { parseJobOptions } from '../../core/job-options.ts';
-import type { JobAction, JobChanges, JobFilter } from '../../core/job-queue.ts';
+import type { JobAction, JobChanges, JobFilter, PastAttempts } from '../../core/job-queue.ts';
 import type { NewSchedule, Schedule } from '../../core/schedules.ts';
 import type { QueueSettings, SettingsInput } from '../../core/settings.ts';
 import {
@@ -198,6 +200,25 @@ export class TidemarkBackend implements QueueBackend {
       range = next;
     } while (range !== undefined);
     return changed;
+  }
+
+  async restore(jobs: readonly StoredJob[]): Promise<void> {
+    for (let next = 0; next < jobs.length; ) {
+      const now = sinceEpochMs(this.#leader.platform.clock.wallClock());
+      const encoder = new Encoder();
+      const attempts: PastAttempts[] = [];
+      for (let bytes = 0; next < jobs.length && encoder.at + bytes < MAX_QUEUE_REQUEST_BYTES / 2; next++) {
+        const { failures, isFailed, errors, ...job } = restoredJob(jobs[next], now);
+        writeNewJob(encoder, job, encodeBody(job.body));
+        attempts.push({ failures, isFailed, errors });
+        bytes += JSON.stringify(errors).length;
+      }
+      await this.#command('restore', { jobs: encoder.written.toString('base64'), attempts });
+    }
+  }
+
+  async discard(jobs: readonly StoredJob[]): Promise<void> {
+    await this.#command('discard', { jobs: jobs.map(({ id, cursor }) => [id, Number(cursor)]) });
   }
 
   async settings(): Promise<QueueSettings> {
@@ -406,7 +427,8 @@ export class TidemarkBackend implements QueueBackend {
 /** Reads a job's body and parts from `data`. */
 function decodeJob(summary: JobSummary, data: Decoder): StoredJob {
   const { id, key, state, sequence, time, startedAt, failures, stalls } = summary;
-  const { name, priority, attempts: maxAttempts } = parseJobOptions(summary.options);
+  const options = parseJobOptions(summary.options);
+  const { name, priority, attempts: maxAttempts } = options;
   const body = decodeBody(data.data());
   const parts = new Map(summary.parts.map((part) => [part, data.data()]));
   const numberOf = (part: string): number => Number(part.slice(Part.ERROR.length));
@@ -435,6 +457,9 @@ function decodeJob(summary: JobSummary, data: Decoder): StoredJob {
       ...(isFinished(state) && { finished: time }),
     },
     cursor: String(sequence),
+    options,
+    trace: body?.trace,
+    tiedTo: summary.hasSuccessor ? 'replacement' : undefined,
   };
 }
 

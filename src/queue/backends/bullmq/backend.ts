@@ -1,0 +1,556 @@
+import type * as Bull from 'bullmq';
+import {
+  argumentError,
+  messageOfThrown,
+  requireInteger,
+  requireOptions,
+  show,
+  TidemarkError,
+} from '../../../engine/common/errors.ts';
+import { MAX_JOB_TIMEOUT_MS } from '../../../engine/common/limits.ts';
+import { nowMs } from '../../../engine/platform/clock.ts';
+import type {
+  BackendOptions,
+  Consumer,
+  ConsumerOptions,
+  EncodedJob,
+  EventListener,
+  ExternalBackend,
+  QueueBackend,
+  StoredJob,
+  Subscription,
+} from '../../client/backend.ts';
+import type { QueueStats } from '../../client/types.ts';
+import type { JobState } from '../../core/job.ts';
+import { parseJobOptions } from '../../core/job-options.ts';
+import { type JobAction, type JobChanges, type JobFilter, JobQueue } from '../../core/job-queue.ts';
+import type { NewSchedule, Schedule } from '../../core/schedules.ts';
+import {
+  DEFAULT_SETTINGS,
+  mergeSettings,
+  type QueueSettings,
+  type SettingsInput,
+} from '../../core/settings.ts';
+import { BullMQConsumer } from './consumer.ts';
+import {
+  bodyOf,
+  findJob,
+  firstDueAt,
+  keyOf,
+  now,
+  optionsOf,
+  parseObject,
+  toBullId,
+  toBullJob,
+  toBullPriority,
+  toStoredJob,
+  toTemplate,
+} from './jobs.ts';
+import { restoreJobs } from './restore.ts';
+import { isPostgres, isRefusal, loadBullMQ, Store } from './store.ts';
+import { BullMQSubscription, CANCELLING, cancelActive } from './subscription.ts';
+
+const DEFAULT_TIMEOUT_MS = 30_000;
+const JOBS_PER_CALL = 1_000;
+/** The field of BullMQ's metadata that holds the retention. BullMQ itself has none for a whole queue. */
+const KEEP_FIELD = 'tidemark.keep';
+/** BullMQ has no state for cancelled jobs, so none is kept. */
+const DEFAULT_KEEP = { ...DEFAULT_SETTINGS.keep, cancelled: { count: 0, ageMs: null } };
+/** The states of BullMQ in the order of a list, with those of ours that their jobs can have. */
+const LISTS: Readonly<Record<string, readonly JobState[]>> = {
+  completed: ['completed'],
+  failed: ['failed'],
+  active: ['running'],
+  'waiting-children': ['suspended'],
+  waiting: ['waiting'],
+  prioritized: ['waiting'],
+  delayed: ['waiting', 'delayed'],
+};
+
+export interface BullMQOptions {
+  /**
+   * A URL that starts with redis://, rediss:// or postgres://, or whatever BullMQ takes as a connection. An object
+   * means PostgreSQL if it is a pool, or has `connectionString` or `database`. With a URL of PostgreSQL, BullMQ's
+   * tables are created and migrated as needed.
+   */
+  readonly connection: string | object;
+  /** The prefix of BullMQ's keys in Redis. Default: 'bull'. */
+  readonly prefix?: string;
+  /** How long a call waits for a server that is unavailable. Default: 30,000. */
+  readonly timeoutMs?: number;
+}
+
+/**
+ * Keeps queues in Redis or PostgreSQL, as ordinary queues of BullMQ 6. Pass it to `openQueue` as `backend`.
+ * Delivery is at least once.
+ */
+export function bullmq(options: BullMQOptions): ExternalBackend {
+  // The errors do not show the arguments, which may contain a password.
+  const rule = "bullmq takes a connection, such as bullmq({ connection: 'redis://localhost:6379' })";
+  if (typeof options !== 'object') throw new TidemarkError('INVALID_ARGUMENT', `${rule}.`);
+  requireOptions('bullmq options', options, ['connection', 'prefix', 'timeoutMs']);
+  const { connection, prefix, timeoutMs = DEFAULT_TIMEOUT_MS } = options;
+  if (
+    typeof connection === 'string'
+      ? !/^(rediss?|postgres(ql)?):\/\//.test(connection)
+      : typeof connection !== 'object' || !connection
+  )
+    throw new TidemarkError(
+      'INVALID_ARGUMENT',
+      `${rule}. A URL must start with redis://, rediss:// or postgres://.`,
+    );
+  if (prefix !== undefined && (typeof prefix !== 'string' || isPostgres(connection)))
+    throw argumentError(
+      "prefix must be a string, and is for Redis only. For PostgreSQL, use the connection's schema",
+      prefix,
+    );
+  const checked = {
+    connection,
+    prefix,
+    timeoutMs: requireInteger('timeoutMs', timeoutMs, 1, MAX_JOB_TIMEOUT_MS),
+  };
+  loadBullMQ();
+  return {
+    name: 'bullmq',
+    open: (name, backendOptions) => {
+      requireSupported(backendOptions.settings ?? {});
+      return new BullMQBackend(new Store(name, checked, backendOptions.onWarning), backendOptions);
+    },
+  };
+}
+
+function unsupported(what: string, advice: string): TidemarkError {
+  return new TidemarkError('UNSUPPORTED', `A queue on BullMQ does not support ${what}. ${advice}`);
+}
+
+function requireSupported({ orderBy, limit, keep }: SettingsInput): void {
+  const advice = 'Leave it out, or keep this queue in a data directory.';
+  if (orderBy === 'key') throw unsupported("orderBy: 'key'", advice);
+  if (limit?.perKey) throw unsupported('limit.perKey', advice);
+  if (keep?.cancelled !== undefined && keep.cancelled?.count !== 0)
+    throw unsupported('keep.cancelled', 'It deletes a job when it is cancelled.');
+}
+
+/** One change is in flight at a time, which keeps their order. Jobs that are sent meanwhile share the next call. */
+class BullMQBackend implements QueueBackend {
+  readonly #store: Store;
+  readonly #queue: Bull.Queue;
+  readonly #options: BackendOptions;
+  readonly #opened: Promise<void>;
+  /** Resolves to the error of the last change, if it fails. */
+  #lastChange: Promise<TidemarkError | undefined>;
+  /** The last change, if it sends jobs and has not started. */
+  #batch: { readonly jobs: EncodedJob[]; readonly stored: Promise<void> } | undefined;
+  readonly #reads = new Set<Promise<unknown>>();
+  readonly #consumers = new Set<Consumer>();
+  readonly #subscriptions = new Set<BullMQSubscription>();
+
+  constructor(store: Store, options: BackendOptions) {
+    this.#store = store;
+    this.#queue = store.queue;
+    this.#options = options;
+    const { settings, onSettingsChanged } = options;
+    this.#opened = store.connected.then(async () => {
+      const changes = settings === undefined ? [] : await store.call(() => this.#configure(settings));
+      if (changes.length > 0) onSettingsChanged(changes);
+    });
+    this.#lastChange = this.#opened.then(
+      () => undefined,
+      (error) => error,
+    );
+  }
+
+  ready(): Promise<void> {
+    return this.#opened;
+  }
+
+  async send(jobs: readonly EncodedJob[]): Promise<void> {
+    for (const { replaces, key, options } of jobs) {
+      if (replaces)
+        throw unsupported(
+          "ifExists: 'replace'",
+          'To debounce a job, call reschedule(id, { delayMs }) after send.',
+        );
+      if (!this.#store.canStore(options.text + JSON.stringify(key)))
+        throw new TidemarkError(
+          'INVALID_ARGUMENT',
+          'PostgreSQL cannot store a name or a key with a NUL character.',
+        );
+    }
+    const stored = new Set<Promise<void>>();
+    for (const job of jobs) {
+      if (this.#batch === undefined || this.#batch.jobs.length === JOBS_PER_CALL) {
+        const batch: EncodedJob[] = [];
+        const adding = this.#change(() => {
+          if (this.#batch?.jobs === batch) this.#batch = undefined;
+          return this.#add(batch);
+        });
+        this.#batch = { jobs: batch, stored: adding };
+      }
+      this.#batch.jobs.push(job);
+      stored.add(this.#batch.stored);
+    }
+    await Promise.all(stored);
+  }
+
+  async #add(jobs: readonly EncodedJob[]): Promise<void> {
+    const first = new Map<string, EncodedJob>();
+    for (const job of jobs) if (!first.has(job.id)) first.set(job.id, job);
+    const own = [...first.values()].filter(({ hasOwnId }) => hasOwnId);
+    await Promise.all(own.map(async ({ id }) => (await this.#freeId(id)) || first.delete(id)));
+    const added = Array.from(first.values(), (job) =>
+      toBullJob(this.#store, job, this.#options.hasJsonValues),
+    );
+    if (added.length > 1) await this.#queue.addBulk(added);
+    else if (added.length === 1) await this.#queue.add(added[0].name, added[0].data, added[0].opts);
+  }
+
+  /** Resolves to whether an id is free. BullMQ would keep it taken by a finished job, so that is removed. */
+  async #freeId(id: string): Promise<boolean> {
+    const jobId = toBullId(id);
+    const [job, holder] = await Promise.all([
+      this.#queue.getJob(jobId),
+      this.#queue.getDeduplicationJobId(jobId),
+    ]);
+    if (job === undefined) return holder !== jobId;
+    if (job.finishedOn === undefined) return false;
+    const { uniqueForMs } = optionsOf(job);
+    if (uniqueForMs > 0 && job.finishedOn + uniqueForMs > now()) return false;
+    await this.#queue.remove(jobId);
+    return true;
+  }
+
+  async sendIn(): Promise<void> {
+    throw unsupported('transaction.sendJob()', 'Send the job after the commit, with an id.');
+  }
+
+  async flush(): Promise<void> {
+    await this.#lastChange;
+  }
+
+  get(id: string): Promise<StoredJob | undefined> {
+    return this.#read(async () => (await this.#find(id))?.[1]);
+  }
+
+  /** BullMQ reads a job and its state separately, so they are read again until they belong together. */
+  async #find(id: string): Promise<[Bull.Job, StoredJob] | undefined> {
+    for (let job = await findJob(this.#store, id); job !== undefined; ) {
+      const type = await job.getState();
+      const again = await this.#queue.getJob(job.id as string);
+      const isSame = again?.finishedOn === job.finishedOn && again?.attemptsMade === job.attemptsMade;
+      if (again !== undefined && isSame) {
+        const stored = await toStoredJob(this.#store, again, type);
+        return stored && [again, stored];
+      }
+      job = again;
+    }
+    return undefined;
+  }
+
+  list(
+    filter: JobFilter,
+    cursor: string | undefined,
+    limit: number,
+    isReversed = false,
+  ): Promise<StoredJob[]> {
+    return this.#read(async () => {
+      const listed: StoredJob[] = [];
+      for await (const page of this.#search(filter, Math.min(limit, JOBS_PER_CALL), cursor, isReversed))
+        if (listed.push(...page) >= limit) break;
+      return listed.slice(0, limit);
+    });
+  }
+
+  /** BullMQ pages by position, which would skip jobs while others leave. So this pages through a list of ids. */
+  async *#search({ state, key, name }: JobFilter, pageSize: number, cursor = '', isReversed = false) {
+    const [, cursorType, cursorId] = /^(\S+) (.*)$/s.exec(cursor) ?? [];
+    const types = isReversed ? Object.keys(LISTS).reverse() : Object.keys(LISTS);
+    if (cursor !== '' && !types.includes(cursorType))
+      throw argumentError('The cursor is not that of a job', cursor);
+    for (const type of types.slice(Math.max(0, types.indexOf(cursorType)))) {
+      if (state !== undefined && !LISTS[type].includes(state)) continue;
+      let ids = await this.#queue.getRanges([type as Bull.JobType], 0, -1, true);
+      if (type === 'delayed' && state === 'waiting')
+        ids = ids.slice(0, await this.#queue.getDelayedCount(now() + 1));
+      if (isReversed) ids.reverse();
+      // If the cursor's job has left, the list starts again, which may repeat jobs but skips none.
+      for (let at = type === cursorType ? ids.indexOf(cursorId) + 1 : 0; at < ids.length; at += pageSize) {
+        const read = ids.slice(at, at + pageSize).map(async (jobId) => {
+          const job = await this.#queue.getJob(jobId);
+          const isFinished = type === 'completed' || type === 'failed';
+          return job && isFinished === (job.finishedOn !== undefined)
+            ? toStoredJob(this.#store, job, type)
+            : undefined;
+        });
+        yield (await Promise.all(read)).filter(
+          (job): job is StoredJob =>
+            job !== undefined &&
+            (state ?? job.state) === job.state &&
+            (key ?? job.key) === job.key &&
+            (name ?? job.name) === job.name,
+        );
+      }
+    }
+  }
+
+  stats(timeoutMs?: number): Promise<QueueStats> {
+    return this.#read(async () => {
+      const queue = this.#queue;
+      // A worker may take a job that is due at any time, so those are counted first.
+      const due = await queue.getDelayedCount(now() + 1);
+      const [counts, workers, isPaused, next] = await Promise.all([
+        queue.getJobCounts(),
+        queue.getWorkersCount(),
+        queue.isPaused(),
+        queue.getJobs(['waiting', 'prioritized'], 0, 0, true),
+      ]);
+      const stillDue = Math.min(due, counts.delayed);
+      return {
+        waiting: counts.waiting + counts.prioritized + stillDue,
+        delayed: counts.delayed - stillDue,
+        running: counts.active,
+        suspended: counts['waiting-children'],
+        completed: counts.completed,
+        failed: counts.failed,
+        cancelled: 0,
+        workers,
+        oldestWaitingMs: Math.max(0, ...next.map((job) => now() - (job.processedOn ?? firstDueAt(job)))),
+        isPaused,
+      };
+    }, timeoutMs);
+  }
+
+  change(action: JobAction, id: string, changes: JobChanges = {}): Promise<boolean> {
+    return this.#change(() => this.#apply(action, id, changes));
+  }
+
+  /** Decides by the job's state. If that changes before BullMQ applies the action, it decides again. */
+  async #apply(action: JobAction, id: string, { delayMs, priority }: JobChanges = {}): Promise<boolean> {
+    for (;;) {
+      const [job, stored] = (await this.#find(id)) ?? [];
+      if (job === undefined && action === 'remove')
+        return (await this.#queue.removeDeduplicationKey(toBullId(id))) > 0;
+      if (!JobQueue.isNeeded(action, id, stored) || job === undefined || stored === undefined) return false;
+      const { state, cursor } = stored;
+      const jobId = job.id as string;
+      try {
+        if (action === 'retry') await job.retry(state as Bull.FinishedStatus, { resetAttemptsMade: true });
+        else if (action === 'promote') await job.promote();
+        else if (action === 'reschedule') {
+          const isDelayed = cursor.startsWith('delayed');
+          if (delayMs && !isDelayed)
+            throw unsupported(
+              'reschedule with delayMs for a waiting job',
+              'Remove the job, and send it again.',
+            );
+          if (delayMs && stored.options.expiresInMs > 0)
+            throw unsupported(
+              'reschedule with delayMs for a job with expiresInMs',
+              'Remove the job, and send it again.',
+            );
+          if (delayMs !== undefined && isDelayed) await job.changeDelay(delayMs + Math.sign(delayMs));
+          if (priority !== undefined) await job.changePriority({ priority: toBullPriority(priority) });
+        } else if (state === 'running') await cancelActive(job, '0');
+        else {
+          if (action === 'cancel') await this.#store.publish(CANCELLING, { jobId });
+          if (!(await this.#queue.remove(jobId))) {
+            // In Redis, the lock of a cancelled job with this id remains until its worker notices.
+            await this.#store.pause();
+            continue;
+          }
+          // BullMQ publishes this event only in Redis.
+          if (this.#store.isPostgres) await this.#store.publish('removed', { jobId, prev: state });
+        }
+        return true;
+      } catch (error) {
+        if (!isRefusal(error)) throw error;
+        if (error.code === this.#store.bull.ErrorCode.JobBelongsToJobScheduler)
+          throw new TidemarkError(
+            'INVALID_JOB_STATE',
+            `Cannot ${action} the job ${show(id)}, because it belongs to a schedule of BullMQ. Use unschedule().`,
+          );
+      }
+    }
+  }
+
+  /** Only each page has a timeout, because there may be very many jobs. */
+  changeAll(action: JobAction, filter: JobFilter): Promise<number> {
+    return this.#enqueue(async () => {
+      const ids = await this.#store.call(async () => {
+        const found: string[] = [];
+        for await (const page of this.#search(filter, JOBS_PER_CALL))
+          for (const job of page) if (JobQueue.allows(action, job)) found.push(job.id);
+        return found;
+      }, 10 * this.#store.timeoutMs);
+      let changed = 0;
+      for (let at = 0; at < ids.length; at += JOBS_PER_CALL) {
+        const page = ids
+          .slice(at, at + JOBS_PER_CALL)
+          .map((id) => this.#store.call(() => this.#apply(action, id)).catch(ignoreChangedJob));
+        changed += (await Promise.all(page)).filter(Boolean).length;
+      }
+      return changed;
+    });
+  }
+
+  restore(jobs: readonly StoredJob[]): Promise<void> {
+    return this.#change(() => restoreJobs(this.#store, jobs));
+  }
+
+  discard(jobs: readonly StoredJob[]): Promise<void> {
+    return this.#change(async () => {
+      const removals = jobs.map(({ cursor }) => this.#queue.remove(cursor.slice(cursor.indexOf(' ') + 1)));
+      await Promise.all(
+        removals.map((removal) => removal.catch((error) => isRefusal(error) || Promise.reject(error))),
+      );
+    });
+  }
+
+  settings(): Promise<QueueSettings> {
+    return this.#read(() => this.#settings());
+  }
+
+  async #settings(): Promise<QueueSettings> {
+    const { concurrency = null, max, duration = 0, ...others } = await this.#queue.getMeta();
+    const keep =
+      parseObject<QueueSettings['keep']>((others as Record<string, string>)[KEEP_FIELD] ?? '') ??
+      DEFAULT_KEEP;
+    const rate = max === undefined ? null : { jobs: max, perMs: duration };
+    return { orderBy: 'none', limit: { running: concurrency, rate, perKey: null }, keep };
+  }
+
+  async configure(settings: SettingsInput): Promise<void> {
+    requireSupported(settings);
+    await this.#change(() => this.#configure(settings));
+  }
+
+  async #configure(input: SettingsInput) {
+    const queue = this.#queue;
+    const { settings, changes } = mergeSettings(await this.#settings(), input);
+    const { running, rate } = settings.limit;
+    const isGiven = (field: 'running' | 'rate'): boolean =>
+      input.limit === null || input.limit?.[field] !== undefined;
+    if (isGiven('running'))
+      await (running === null ? queue.removeGlobalConcurrency() : queue.setGlobalConcurrency(running));
+    if (isGiven('rate'))
+      await (rate === null ? queue.removeGlobalRateLimit() : queue.setGlobalRateLimit(rate.jobs, rate.perMs));
+    if (input.keep !== undefined)
+      await this.#store.backend.setQueueMeta({ [KEEP_FIELD]: JSON.stringify(settings.keep) });
+    return changes;
+  }
+
+  setPaused(isPaused: boolean): Promise<void> {
+    return this.#change(() => (isPaused ? this.#queue.pause() : this.#queue.resume()));
+  }
+
+  schedule({ name, rule, key, options, value }: NewSchedule): Promise<void> {
+    const { everyMs: every, cron: pattern, timeZone: tz } = rule;
+    const body = { sentAt: 0, trace: undefined, value: value === null ? null : Buffer.from(value, 'base64') };
+    const template = toTemplate(
+      this.#store,
+      { key, options: parseJobOptions(options), body },
+      this.#options.hasJsonValues,
+    );
+    return this.#change(async () => {
+      // BullMQ would start an interval now, where ours count from 1970.
+      const repeat =
+        every === undefined ? { pattern, tz } : { every, startDate: (Math.floor(now() / every) + 1) * every };
+      try {
+        if (pattern !== undefined) this.#store.bull.defaultRepeatStrategy(now(), repeat);
+      } catch (error) {
+        throw unsupported(`the cron expression ${show(pattern)}`, `${messageOfThrown(error)}.`);
+      }
+      await this.#queue.upsertJobScheduler(name, repeat, template);
+    });
+  }
+
+  unschedule(name: string): Promise<boolean> {
+    return this.#change(async () => {
+      // What this call of BullMQ returns differs between its stores.
+      const existed = (await this.#queue.getJobScheduler(name)) !== undefined;
+      await this.#queue.removeJobScheduler(name);
+      return existed;
+    });
+  }
+
+  async schedules(): Promise<Schedule[]> {
+    const all = await this.#read(() => this.#queue.getJobSchedulers());
+    return all
+      .map(({ key, name, every, pattern = '', tz, next, template, limit, endDate }) => {
+        const job = { name, data: template?.data ?? {}, opts: template?.opts ?? {} };
+        return {
+          name: key,
+          rule: every === undefined ? { cron: pattern, timeZone: tz } : { everyMs: every },
+          key: keyOf(job),
+          options: optionsOf(job).text,
+          value: bodyOf(job).value?.toString('base64') ?? null,
+          nextAt: next ?? null,
+          ...((limit ?? endDate) !== undefined && { hasEnd: true }),
+        };
+      })
+      .sort((one, other) => (one.name < other.name ? -1 : 1));
+  }
+
+  consume(options: ConsumerOptions): Consumer {
+    // Listeners that are added right after the worker is started must not miss its first jobs.
+    const ready = Promise.resolve().then(() => this.flush());
+    const consumer = new BullMQConsumer(
+      this.#store,
+      options,
+      ready,
+      async () => (await this.settings()).keep,
+    );
+    this.#consumers.add(consumer);
+    return {
+      setPaused: (isPaused) => consumer.setPaused(isPaused),
+      close: () => consumer.close().finally(() => this.#consumers.delete(consumer)),
+    };
+  }
+
+  subscribe(listener: EventListener): Subscription {
+    const subscription = new BullMQSubscription(this.#store, listener, (operation) =>
+      this.#change(operation),
+    );
+    this.#subscriptions.add(subscription);
+    return subscription;
+  }
+
+  async close(): Promise<void> {
+    await Promise.all([this.#lastChange, ...Array.from(this.#consumers, (consumer) => consumer.close())]);
+    await Promise.allSettled(this.#reads);
+    await Promise.all(Array.from(this.#subscriptions, (subscription) => subscription.close()));
+    await this.#store.close();
+  }
+
+  #read<T>(operation: () => Promise<T>, timeoutMs?: number): Promise<T> {
+    const read = this.#store.call(operation, timeoutMs);
+    this.#reads.add(read);
+    return read.finally(() => this.#reads.delete(read));
+  }
+
+  #change<T>(operation: () => Promise<T>): Promise<T> {
+    const deadlineMs = nowMs() + this.#store.timeoutMs;
+    return this.#enqueue((failure) => {
+      // During an outage, each waiting change would otherwise wait for a whole timeout of its own.
+      if (!failure?.retriable) return this.#store.call(operation);
+      return nowMs() < deadlineMs
+        ? this.#store.call(operation, deadlineMs - nowMs())
+        : Promise.reject(failure);
+    });
+  }
+
+  #enqueue<T>(run: (failure: TidemarkError | undefined) => Promise<T>): Promise<T> {
+    const change = this.#lastChange.then(run);
+    this.#batch = undefined;
+    this.#lastChange = change.then(
+      () => undefined,
+      (error) => error,
+    );
+    return change;
+  }
+}
+
+function ignoreChangedJob(error: TidemarkError): false {
+  if (error.code === 'INVALID_JOB_STATE' || error.code === 'JOB_NOT_FOUND') return false;
+  throw error;
+}

@@ -1,0 +1,309 @@
+import type * as Bull from 'bullmq';
+import { TidemarkError } from '../../../engine/common/errors.ts';
+import { MAX_JOB_STALLS } from '../../../engine/common/limits.ts';
+import { nowMs, systemClock } from '../../../engine/platform/clock.ts';
+import { newShortId, randomFraction } from '../../../engine/platform/random.ts';
+import { withTimeout } from '../../../engine/platform/timers.ts';
+import type { Consumer, ConsumerOptions, Lease, LeaseListener } from '../../client/backend.ts';
+import { backoffMs, type JobOptions } from '../../core/job-options.ts';
+import { type Outcome, queueError, stalledError } from '../../core/job-queue.ts';
+import type { QueueSettings } from '../../core/settings.ts';
+import { bodyOf, expiresAt, failAttempt, firstDueAt, fromBullId, keyOf, now, optionsOf } from './jobs.ts';
+import { isRefusal, type Store } from './store.ts';
+import { cancelActive, RETRYING } from './subscription.ts';
+
+/** At this interval a worker renews its locks, looks for cancellations, and reads the retention. */
+const MAX_TICK_MS = 1_000;
+/** PostgreSQL reads all jobs that it keeps whenever it applies a retention, so a large one applies once a tick. */
+const SMALL_RETENTION = 100;
+const CLOSE_TIMEOUT_MS = 5_000;
+
+type Keep = QueueSettings['keep'];
+
+/** Runs a BullMQ Worker, whose processor stands for one slot. */
+export class BullMQConsumer implements Consumer {
+  readonly store: Store;
+  readonly options: ConsumerOptions;
+  readonly held = new Set<BullMQLease>();
+  readonly #readKeep: () => Promise<Keep>;
+  readonly #worker: Promise<Bull.Worker>;
+  readonly #stopTicks: () => void;
+  readonly #freeSlots = new Set<() => void>();
+  readonly #trimmedMs = { completed: Number.NEGATIVE_INFINITY, failed: Number.NEGATIVE_INFINITY };
+  #keep: Keep | undefined;
+  #isPaused = true;
+  #isTicking = false;
+  #closing: Promise<void> | undefined;
+
+  /** The worker starts once `ready` has resolved. */
+  constructor(
+    store: Store,
+    options: ConsumerOptions,
+    ready: Promise<unknown>,
+    readKeep: () => Promise<Keep>,
+  ) {
+    const { concurrency, leaseMs } = options;
+    this.store = store;
+    this.options = options;
+    this.#readKeep = readKeep;
+    this.#stopTicks = systemClock.every(Math.min(MAX_TICK_MS, leaseMs / 3), () => void this.#tick());
+    this.#worker = ready
+      .then(() => this.#tick())
+      .then(() =>
+        store.newWorker((job) => this.#process(job), {
+          concurrency,
+          autorun: false,
+          lockDuration: leaseMs,
+          skipLockRenewal: true,
+          stalledInterval: Math.min(Math.ceil(leaseMs / 2), 5_000),
+          maxStalledCount: MAX_JOB_STALLS,
+          runRetryDelay: MAX_TICK_MS,
+          // Redis wakes no idle worker for a job that another worker gives back.
+          drainDelay: 1,
+        }),
+      );
+  }
+
+  setPaused(isPaused: boolean): void {
+    this.#isPaused = isPaused;
+    if (this.#closing === undefined)
+      void this.#worker.then((worker) => (this.#isPaused ? worker.pause(true) : worker.resume()));
+  }
+
+  close(): Promise<void> {
+    this.#closing ??= this.#close();
+    return this.#closing;
+  }
+
+  async #close(): Promise<void> {
+    this.#isPaused = true;
+    for (const freeSlot of this.#freeSlots) freeSlot();
+    const worker = await this.#worker;
+    await withTimeout(systemClock, worker.close(), CLOSE_TIMEOUT_MS, Error).catch(() => {
+      const message = `The worker of the queue '${worker.name}' has closed before it could store the outcomes of ${this.held.size} jobs. They will run again.`;
+      if (this.held.size > 0) this.options.onWarning(new TidemarkError('CLOSED', message));
+      for (const lease of this.held) lease.isLost = true;
+      worker
+        .getBackend()
+        .close(true)
+        .catch(() => undefined);
+    });
+    this.#stopTicks();
+  }
+
+  /** Returns the retention that BullMQ should apply when the next job finishes in this state. */
+  retention(state: 'completed' | 'failed'): Bull.KeepJobs | undefined {
+    const { count = null, ageMs = null } = this.#keep?.[state] ?? {};
+    const isSmall = count !== null && count <= SMALL_RETENTION;
+    if (!isSmall && nowMs() - this.#trimmedMs[state] < MAX_TICK_MS) return undefined;
+    this.#trimmedMs[state] = nowMs();
+    if (ageMs === null) return count === null ? undefined : { count };
+    return { age: Math.ceil(ageMs / 1_000), limit: 100_000, ...(count !== null && { count }) };
+  }
+
+  async #process(job: Bull.Job): Promise<unknown> {
+    const leases = [new BullMQLease(this, job, true)];
+    while (leases.length < this.options.batchSize && !this.#isPaused) {
+      const next = await (await this.#worker)
+        .getNextJob(newShortId(), { block: false })
+        .catch(this.store.warn);
+      if (!next) break;
+      leases.push(new BullMQLease(this, next, false));
+    }
+    const runnable = leases.filter((lease) => lease.admit(this.#isPaused));
+    if (runnable.length > 0)
+      await new Promise<void>((resolve) => {
+        const freeSlot = (): void => resolve(void this.#freeSlots.delete(freeSlot));
+        this.#freeSlots.add(freeSlot);
+        this.options.run(runnable, freeSlot);
+      });
+    for (const { writes } of leases) if (writes !== undefined) await writes;
+    // BullMQ completes a job and fetches the next in one round trip. This error tells it that the job has moved.
+    if (!leases[0].completesByReturn) throw new this.store.bull.WaitingError();
+    return leases[0].result;
+  }
+
+  async #tick(): Promise<void> {
+    if (this.#isTicking) return;
+    this.#isTicking = true;
+    await Promise.all([this.#renew(), this.#readKeep()]).then(([, keep]) => {
+      this.#keep = keep;
+    }, this.store.warn);
+    this.#isTicking = false;
+  }
+
+  /** A cancellation takes a job out of the active ones. In Redis its lock remains, so both are checked. */
+  async #renew(): Promise<void> {
+    const leases = [...this.held].filter(({ isLost }) => !isLost);
+    if (leases.length === 0) return;
+    const { backend, queue } = this.store;
+    const [ids, tokens] = [leases.map(({ jobId }) => jobId), leases.map(({ token }) => token)];
+    const [unlocked, active] = await this.store.call(() =>
+      Promise.all([
+        backend.extendLocks(ids, tokens, this.options.leaseMs),
+        queue.getRanges(['active'], 0, -1),
+      ]),
+    );
+    const owned = new Set(active);
+    for (const id of unlocked) owned.delete(id);
+    for (const lease of leases) if (!lease.isSettled && !owned.has(lease.jobId)) await lease.lose();
+  }
+}
+
+class BullMQLease implements Lease {
+  readonly id: string;
+  readonly jobId: string;
+  readonly token: string;
+  readonly key: string | undefined;
+  readonly options: JobOptions;
+  readonly attempt: number;
+  readonly waitedMs: number;
+  readonly sentAt: number;
+  readonly trace: string | undefined;
+  readonly value: Buffer | null;
+  listener: LeaseListener | undefined;
+  isSettled = false;
+  isLost = false;
+  completesByReturn = false;
+  result: unknown;
+  /** Resolves when what was reported so far is stored. PostgreSQL's pool would not keep the order. */
+  writes: Promise<unknown> | undefined;
+  #progress: string | undefined;
+  readonly #consumer: BullMQConsumer;
+  readonly #job: Bull.Job;
+  readonly #isProcessed: boolean;
+
+  /** `isProcessed` means that BullMQ has passed the job to the processor. */
+  constructor(consumer: BullMQConsumer, job: Bull.Job, isProcessed: boolean) {
+    this.#consumer = consumer;
+    this.#job = job;
+    this.#isProcessed = isProcessed;
+    this.jobId = job.id as string;
+    this.token = job.token as string;
+    this.id = fromBullId(this.jobId);
+    this.key = keyOf(job);
+    this.options = optionsOf(job);
+    this.attempt = job.attemptsMade + 1;
+    this.waitedMs = job.attemptsStarted > 1 ? 0 : Math.max(0, now() - firstDueAt(job));
+    ({ sentAt: this.sentAt, trace: this.trace, value: this.value } = bodyOf(job));
+    consumer.held.add(this);
+  }
+
+  /** Returns whether the job may run, and otherwise settles it. */
+  admit(isPaused: boolean): boolean {
+    const job = this.#job;
+    if (job.attemptsStarted <= 1 && expiresAt(job, this.options) <= now()) {
+      this.isSettled = true;
+      this.#queue(() => this.#end(() => cancelActive(job, this.token, this.options.expiresInMs)));
+    } else if (isPaused) this.settle({ type: 'released' });
+    else if (job.stalledCounter >= MAX_JOB_STALLS)
+      this.settle({ type: 'unrecoverable', error: stalledError(job.stalledCounter) });
+    else if (job.deferredFailure)
+      this.settle({ type: 'unrecoverable', error: queueError('JOB_FAILED', job.deferredFailure) });
+    return !this.isSettled;
+  }
+
+  async progress(progress: string): Promise<void> {
+    const { store } = this.#consumer;
+    if (this.isSettled || this.isLost) return;
+    const isQueued = this.#progress !== undefined;
+    this.#progress = progress;
+    if (!isQueued)
+      this.#queue(() => {
+        const latest = JSON.parse(this.#progress as string);
+        this.#progress = undefined;
+        return store
+          .call(() => this.#job.updateProgress(latest))
+          .catch((error) => isRefusal(error) || store.warn(error));
+      });
+    await this.writes;
+  }
+
+  settle(outcome: Outcome<string>): void {
+    if (this.isSettled) return;
+    if (outcome.type === 'completed' && !this.#consumer.store.canStore(outcome.result)) {
+      const message =
+        'PostgreSQL cannot store the result, because it has a NUL character or a lone surrogate.';
+      this.settle({ type: 'unrecoverable', error: queueError('INVALID_RECORD', message) });
+      return;
+    }
+    this.isSettled = true;
+    const [job, token] = [this.#job, this.token];
+    if (outcome.type === 'completed')
+      this.#complete(outcome.result === '' ? undefined : JSON.parse(outcome.result));
+    else if (outcome.type === 'released') this.#queue(() => this.#end(() => job.moveToWait(token)));
+    else if (outcome.type === 'postponed')
+      this.#queue(() =>
+        this.#end(() => job.moveToDelayed(now() + outcome.delayMs + Math.sign(outcome.delayMs), token)),
+      );
+    else this.#queue(() => this.#fail(outcome));
+  }
+
+  /** Tells the handler that the job is no longer its own. A cancelled job is deleted, and a stalled one is not. */
+  async lose(): Promise<void> {
+    if (this.isLost) return;
+    this.isLost = true;
+    const { store, options } = this.#consumer;
+    // In Redis the lock of a cancelled job would stay, and keep a new job with its id from being removed.
+    const [job] = await Promise.all([
+      store.queue.getJob(this.jobId),
+      this.#job.extendLock(this.token, 1),
+    ]).catch(() => [this.#job]);
+    const message = `The worker was silent for longer than leaseMs (${options.leaseMs} ms), so the job is no longer its own.`;
+    if (job?.timestamp !== this.sentAt)
+      this.listener?.onAbort(new TidemarkError('JOB_CANCELLED', 'The job was cancelled.'));
+    else {
+      this.listener?.onLost?.(new TidemarkError('JOB_STALLED', message));
+      this.listener?.onAbort(new TidemarkError('JOB_STALLED', message));
+    }
+  }
+
+  #complete(result: unknown): void {
+    const job = this.#job;
+    const { moveToCompleted } = job;
+    job.opts.removeOnComplete ??= this.#consumer.retention('completed');
+    // If this call rejected, BullMQ would count an outage of its server as a failed attempt.
+    job.moveToCompleted = (...parameters) =>
+      this.#end(async () => {
+        const next = await moveToCompleted.apply(job, parameters);
+        this.listener?.onCompleted();
+        return next;
+      });
+    this.result = result;
+    this.completesByReturn = this.#isProcessed;
+    if (!this.#isProcessed) this.#queue(() => job.moveToCompleted(result, this.token, false));
+  }
+
+  #fail({ type, error: thrown, delayMs }: Extract<Outcome, { error: unknown }>): Promise<unknown> {
+    const { store } = this.#consumer;
+    const { attempt, options, jobId } = this;
+    const error = { ...thrown, attempt, time: now() };
+    const isFinal = type === 'unrecoverable' || attempt >= options.attempts;
+    const retryInMs = isFinal
+      ? undefined
+      : (delayMs ?? backoffMs(options, attempt, randomFraction() * 2 ** 31));
+    if (isFinal) this.#job.opts.removeOnFail ??= this.#consumer.retention('failed');
+    return this.#end(async () => {
+      await failAttempt(this.#job, this.token, error, retryInMs);
+      if (!isFinal) await store.publish(RETRYING, { jobId, error: JSON.stringify(error) }).catch(store.warn);
+    });
+  }
+
+  #queue(write: () => Promise<unknown>): void {
+    this.writes = this.writes?.then(write) ?? write();
+  }
+
+  /** Stores the outcome. If that fails, the job's lock expires and the job runs again. */
+  async #end<T>(write: () => Promise<T>): Promise<T | undefined> {
+    const { store, held } = this.#consumer;
+    try {
+      return await store.call(async () => (this.isLost ? undefined : write()));
+    } catch (error) {
+      if (isRefusal(error)) await store.call(() => this.lose()).catch(store.warn);
+      else store.warn(error);
+      return undefined;
+    } finally {
+      held.delete(this);
+    }
+  }
+}

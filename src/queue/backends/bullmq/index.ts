@@ -1,0 +1,3 @@
+// The entry point 'tidemark/bullmq'.
+
+export { type BullMQOptions, bullmq } from './backend.ts';

@@ -1,0 +1,280 @@
+// Converts between our jobs and BullMQ's, in both directions. Jobs that plain BullMQ has added convert too.
+
+import type * as Bull from 'bullmq';
+import {
+  MAX_JOB_ATTEMPTS,
+  MAX_JOB_DELAY_MS,
+  MAX_JOB_ERRORS,
+  MAX_JOB_PRIORITY,
+  MAX_JOB_TIMEOUT_MS,
+} from '../../../engine/common/limits.ts';
+import { sinceEpochMs } from '../../../engine/common/wall-time.ts';
+import { wallClock } from '../../../engine/platform/clock.ts';
+import type { EncodedJob, StoredJob } from '../../client/backend.ts';
+import type { JobError } from '../../client/types.ts';
+import { type Body, decodeTrace, encodeTrace } from '../../core/codec.ts';
+import type { JobState } from '../../core/job.ts';
+import { DEFAULT_JOB_OPTIONS, type JobOptions, jobOptions, parseJobOptions } from '../../core/job-options.ts';
+import type { Store } from './store.ts';
+
+/** Every job of BullMQ has a name. Bull Board shows this one as none. */
+const NO_NAME = '__default__';
+/**
+ * BullMQ's number for our priority 0. Its own default beats all priorities, so our jobs cannot have that. The
+ * numbers below our range are left to plain BullMQ.
+ */
+const BASE_PRIORITY = 2 ** 21 - 1 - MAX_JOB_PRIORITY;
+/** BullMQ refuses integers and colons in ids. In Redis, these words would collide with the keys of the queue. */
+const UNSAFE_ID =
+  /^~|[:\0]|^(-?\d+|NaN|active|completed|de|delayed|events|failed|id|limiter|marker|meta|metrics|paused|pc|prioritized|priority|repeat|stalled(-check)?|wait(ing-children)?)$/;
+
+/** What BullMQ has no option for is stored in a job's option `tidemark`. */
+interface Extras {
+  readonly key?: string;
+  /** The `text` of the job's options. */
+  readonly options: string;
+  /** How the job's data holds a value that is not JSON. */
+  readonly encoding?: 'utf8' | 'base64' | 'null';
+  readonly expiresAt?: number;
+}
+
+/** A job, or the template of a scheduler. */
+interface JobData {
+  readonly name: string;
+  readonly data: unknown;
+  readonly opts: Bull.JobsOptions & { readonly tidemark?: Extras };
+}
+
+export const now = (): number => sinceEpochMs(wallClock());
+
+export const toBullPriority = (priority: number): number => BASE_PRIORITY - priority;
+
+export const toBullId = (id: string): string => (UNSAFE_ID.test(id) ? `~${encodeURIComponent(id)}` : id);
+
+export function fromBullId(jobId: string): string {
+  try {
+    const id = jobId.startsWith('~') ? decodeURIComponent(jobId.slice(1)) : jobId;
+    return toBullId(id) === jobId ? id : jobId;
+  } catch {
+    return jobId;
+  }
+}
+
+/** Also finds the jobs whose ids BullMQ has chosen. */
+export async function findJob({ queue }: Store, id: string): Promise<Bull.Job | undefined> {
+  const job = await queue.getJob(toBullId(id));
+  return job ?? (/^(\d+|repeat:.*:\d+|[^:]+:[^:]+:[^:]+)$/.test(id) ? queue.getJob(id) : undefined);
+}
+
+/** With `isJson`, a value that is text is JSON, and so are bytes if they convert without a loss. */
+export function toTemplate(
+  store: Store,
+  { key, options, body }: Pick<EncodedJob, 'key' | 'options' | 'body'>,
+  isJson: boolean,
+): JobData {
+  const { name = NO_NAME, priority, attempts, backoffBaseMs, backoffMaxMs, text } = options;
+  const [data, encoding] = toData(store, body.value, isJson);
+  const opts = {
+    attempts,
+    priority: toBullPriority(priority),
+    backoff: { type: backoffBaseMs === backoffMaxMs ? 'fixed' : 'exponential', delay: backoffBaseMs },
+    // BullMQ's own telemetry has this format.
+    ...(body.trace && { telemetry: { metadata: JSON.stringify(decodeTrace(body.trace)) } }),
+    tidemark: { options: text, ...(key !== undefined && { key }), ...(encoding && { encoding }) },
+  };
+  return { name, data, opts };
+}
+
+function toData(
+  store: Store,
+  value: Uint8Array | string | null,
+  isJson: boolean,
+): [unknown, Extras['encoding']?] {
+  // PostgreSQL would return null as {}.
+  if (value === null) return [null, 'null'];
+  const text = typeof value === 'string' ? value : isJson ? asJson(Buffer.from(value)) : undefined;
+  if (text === undefined || !store.canStore(isJson ? text : JSON.stringify(text)))
+    return [Buffer.from(value).toString('base64'), 'base64'];
+  return isJson && text !== 'null' ? [JSON.parse(text)] : [text, 'utf8'];
+}
+
+function asJson(bytes: Buffer): string | undefined {
+  try {
+    const text = JSON.stringify(JSON.parse(bytes.toString()));
+    return bytes.equals(Buffer.from(text)) ? text : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
+export function toBullJob(store: Store, job: EncodedJob, isJson: boolean): JobData {
+  const { id, options, delayMs, body, hasOwnId } = job;
+  const template = toTemplate(store, job, isJson);
+  const dueAt = now() + delayMs;
+  Object.assign(template.opts, { jobId: toBullId(id), timestamp: body.sentAt });
+  // The clock is rounded to milliseconds, so one more keeps a delay from ending early.
+  if (delayMs > 0) template.opts.delay = Math.max(1, dueAt + 1 - body.sentAt);
+  if (options.expiresInMs > 0)
+    Object.assign(template.opts.tidemark as Extras, { expiresAt: dueAt + options.expiresInMs });
+  // This keeps the id taken if the finished job is not kept.
+  if (hasOwnId && options.uniqueForMs > 0)
+    template.opts.deduplication = { id: toBullId(id), ttl: delayMs + options.uniqueForMs };
+  return template;
+}
+
+export function bodyOf({ data, opts, timestamp = 0 }: JobData & { readonly timestamp?: number }): Body {
+  const encoding = opts.tidemark?.encoding;
+  const metadata = opts.telemetry?.metadata;
+  const text = encoding === undefined ? JSON.stringify(data) : (data as string);
+  return {
+    sentAt: timestamp,
+    trace: metadata === undefined ? undefined : encodeTrace(parseObject(metadata) ?? {}),
+    value: encoding === 'null' ? null : Buffer.from(text, encoding),
+  };
+}
+
+export const keyOf = ({ opts }: JobData): string | undefined => opts.tidemark?.key;
+
+export function optionsOf({
+  name,
+  opts,
+  priority: stored = opts.priority ?? 0,
+}: JobData & { readonly priority?: number }): JobOptions {
+  const priority = stored >= toBullPriority(MAX_JOB_PRIORITY) ? BASE_PRIORITY - stored : 0 - stored;
+  if (opts.tidemark !== undefined) {
+    const options = parseJobOptions(opts.tidemark.options);
+    return priority === options.priority ? options : jobOptions({ priority }, options);
+  }
+  const { type, delay = 0 } =
+    typeof opts.backoff === 'object' ? opts.backoff : { type: 'fixed', delay: opts.backoff };
+  const baseMs = clamp(delay, 0, MAX_JOB_DELAY_MS);
+  const input = {
+    // Our names have at most 256 bytes.
+    name: name === NO_NAME ? undefined : Buffer.from(name).toString('utf8', 0, 250) || undefined,
+    priority,
+    attempts: clamp(opts.attempts ?? 1, 1, MAX_JOB_ATTEMPTS),
+    timeoutMs: MAX_JOB_TIMEOUT_MS,
+    // A custom strategy is a function in BullMQ's workers, so such jobs get our default.
+    backoff: ['fixed', 'exponential'].includes(type)
+      ? { baseMs, maxMs: type === 'fixed' ? baseMs : MAX_JOB_DELAY_MS }
+      : undefined,
+  };
+  return jobOptions(input, DEFAULT_JOB_OPTIONS);
+}
+
+/** Returns when a job was first due. The id of a scheduler's job ends with its tick. */
+export function firstDueAt({ id = '', repeatJobKey, timestamp, opts }: Bull.Job): number {
+  return (repeatJobKey && Number(id.slice(id.lastIndexOf(':') + 1))) || timestamp + (opts.delay ?? 0);
+}
+
+export function expiresAt(job: Bull.Job, { expiresInMs }: JobOptions): number {
+  if (expiresInMs === 0) return Number.POSITIVE_INFINITY;
+  return (job as JobData).opts.tidemark?.expiresAt ?? firstDueAt(job) + expiresInMs;
+}
+
+/** Fails an attempt. BullMQ keeps only an error's stack, so the other fields follow it as a line of JSON. */
+export async function failAttempt(
+  job: Bull.Job,
+  token: string,
+  error: JobError,
+  retryInMs: number | undefined,
+): Promise<void> {
+  const { stack = '', ...fields } = error;
+  const storable = (text: string): string => Buffer.from(text.replaceAll('\0', '')).toString();
+  const thrown = { message: storable(error.message), stack: `${storable(stack)}\n${JSON.stringify(fields)}` };
+  // These options only change this object, and BullMQ decides by them.
+  job.opts.attempts = retryInMs === undefined ? 0 : Number.POSITIVE_INFINITY;
+  job.opts.backoff = { type: 'fixed', delay: retryInMs ?? 0 };
+  job.opts.stackTraceLimit ??= MAX_JOB_ERRORS;
+  const stacktrace = [...(job.stacktrace ?? [])];
+  try {
+    await job.moveToFailed(thrown as Error, token);
+  } finally {
+    job.stacktrace = stacktrace;
+  }
+}
+
+export function errorsOf({
+  stacktrace,
+  failedReason,
+  attemptsMade,
+  finishedOn,
+  processedOn,
+  timestamp,
+}: Bull.Job): JobError[] {
+  const stacks = stacktrace?.length || !failedReason ? (stacktrace ?? []) : [''];
+  return stacks.map((text, index) => {
+    const end = text.lastIndexOf('\n');
+    const ours = parseObject<JobError>(text.slice(end + 1));
+    if (ours?.attempt !== undefined) return end > 0 ? { ...ours, stack: text.slice(0, end) } : ours;
+    const [, name = 'Error', message = ''] = /^(\w+): (.*)/.exec(text) ?? [];
+    const isLast = index === stacks.length - 1;
+    const attempt = Math.min(index + 1, Math.max(attemptsMade, 1));
+    return {
+      name,
+      message: (isLast && failedReason) || message,
+      stack: text,
+      attempt,
+      time: finishedOn ?? processedOn ?? timestamp,
+    };
+  });
+}
+
+const STATES: Partial<Record<string, JobState>> = {
+  waiting: 'waiting',
+  prioritized: 'waiting',
+  // BullMQ keeps a job that is due among the delayed ones, until a worker asks for work.
+  delayed: 'waiting',
+  active: 'running',
+  'waiting-children': 'suspended',
+  completed: 'completed',
+  failed: 'failed',
+};
+
+/** `type` is the job's state in BullMQ. */
+export async function toStoredJob(store: Store, job: Bull.Job, type: string): Promise<StoredJob | undefined> {
+  const { id = '', attemptsMade, processedOn: started, finishedOn: finished } = job;
+  const due = type === 'delayed' ? await store.dueAt(id) : undefined;
+  const state = due !== undefined && due > now() ? 'delayed' : STATES[type];
+  if (state === undefined) return undefined;
+  const options = optionsOf(job);
+  const { value, trace } = bodyOf(job);
+  const isTick = job.repeatJobKey !== undefined && state === 'delayed' && job.attemptsStarted === 0;
+  return {
+    id: fromBullId(id),
+    name: options.name,
+    key: keyOf(job),
+    state,
+    value,
+    priority: options.priority,
+    attempts: attemptsMade + Number(state === 'running'),
+    maxAttempts: options.attempts,
+    stalls: job.stalledCounter,
+    // BullMQ does not tell these values from none.
+    progress: job.progress === 0 ? undefined : job.progress,
+    result: job.returnvalue ?? undefined,
+    errors: errorsOf(job),
+    times: {
+      sent: job.timestamp,
+      ...(state === 'delayed' && { due }),
+      ...(started !== undefined && { started }),
+      ...(finished !== undefined && { finished }),
+    },
+    cursor: `${type} ${id}`,
+    options,
+    trace,
+    tiedTo: job.parentKey || state === 'suspended' ? 'flow' : isTick ? 'schedule' : undefined,
+  };
+}
+
+function clamp(value: number, min: number, max: number): number {
+  return Math.min(Math.max(Math.round(value) || 0, min), max);
+}
+
+export function parseObject<T extends object>(text: string): T | undefined {
+  try {
+    return text.startsWith('{') ? JSON.parse(text) : undefined;
+  } catch {
+    return undefined;
+  }
+}

@@ -1,0 +1,203 @@
+// The connection to BullMQ's store. Only this file knows whether that is Redis or PostgreSQL.
+
+import type * as Bull from 'bullmq';
+import { type ErrorCode, messageOfThrown, TidemarkError } from '../../../engine/common/errors.ts';
+import { packageModule } from '../../../engine/common/package-files.ts';
+import { nowMs, systemClock } from '../../../engine/platform/clock.ts';
+import { withTimeout } from '../../../engine/platform/timers.ts';
+
+const RETRY_DELAY_MS = 250;
+/** During an outage each connection reports each attempt, so a warning is not repeated for this long. */
+const WARNING_INTERVAL_MS = 30_000;
+/** BullMQ's own default for the length of a queue's event stream. */
+const MAX_EVENTS = 10_000;
+/** The codes of sockets, those of PostgreSQL for lost connections and deadlocks, and the messages of clients. */
+const OUTAGE =
+  /^(E[A-Z_]{4,}|08...|57P0.|53300|40P01) |Connection (is closed|terminated)|LOADING|max retries/;
+const REFUSED_LOGIN = /^28... |WRONGPASS|NOAUTH|password/;
+
+export interface StoreOptions {
+  readonly connection: string | object;
+  readonly prefix: string | undefined;
+  readonly timeoutMs: number;
+}
+
+export function loadBullMQ(): typeof Bull {
+  const install =
+    'Run `npm install bullmq@6 ioredis` for Redis, or `npm install bullmq@6 pg` for PostgreSQL.';
+  let version: string;
+  try {
+    ({ version } = packageModule('bullmq/package.json') as { version: string });
+  } catch (cause) {
+    throw new TidemarkError('UNSUPPORTED', `The package bullmq is not installed. ${install}`, { cause });
+  }
+  const [major, minor] = version.split('.').map(Number);
+  if (major === 6 && minor >= 9) return packageModule('bullmq') as typeof Bull;
+  const message = `Tidemark needs BullMQ 6.9 or a later 6.x, but ${version} is installed. ${install}`;
+  throw new TidemarkError('UNSUPPORTED', message);
+}
+
+export function isPostgres(connection: string | object): boolean {
+  if (typeof connection === 'string') return connection.startsWith('postgres');
+  const { connectionString, database, query } = connection as Record<string, unknown>;
+  return typeof (connectionString ?? database) === 'string' || typeof query === 'function';
+}
+
+/** Whether BullMQ has refused a change because the job is gone, in another state, or locked by another worker. */
+export function isRefusal(error: unknown): error is Error & { readonly code: number } {
+  return typeof (error as { code?: unknown })?.code === 'number';
+}
+
+export class Store {
+  readonly bull = loadBullMQ();
+  readonly isPostgres: boolean;
+  readonly queue: Bull.Queue;
+  readonly timeoutMs: number;
+  readonly #options: Pick<Bull.QueueOptions, 'connection' | 'prefix'>;
+  readonly #factory: Bull.BackendFactory<Bull.RedisQueueBackend>;
+  readonly #secrets: string[];
+  readonly #onWarning: (error: TidemarkError) => void;
+  readonly #warnedMs = new Map<ErrorCode, number>();
+  #isClosed = false;
+  /** Rejects as soon as the first attempt to connect fails, where BullMQ would try forever. */
+  readonly connected: Promise<void>;
+
+  constructor(name: string, options: StoreOptions, onWarning: (error: TidemarkError) => void) {
+    const { connection: given, prefix, timeoutMs } = options;
+    this.isPostgres = isPostgres(given);
+    this.timeoutMs = timeoutMs;
+    this.#onWarning = onWarning;
+    this.#secrets = secretsOf(given);
+    const fromUrl = this.isPostgres ? { connectionString: given, migrate: true } : { url: given };
+    const connection = (typeof given === 'string' ? fromUrl : given) as Bull.ConnectionOptions;
+    this.#options = prefix === undefined ? { connection } : { connection, prefix };
+    this.#factory = (
+      this.isPostgres ? this.bull.createPostgresBackend : this.bull.createRedisBackend
+    ) as never;
+    try {
+      this.queue = new this.bull.Queue(name, this.#options, this.#factory);
+    } catch (error) {
+      throw this.#convert(error);
+    }
+    const ready = new Promise<void>((resolve, reject) => {
+      this.queue.on('error', reject).waitUntilReady().then(resolve, reject);
+    });
+    this.connected = withTimeout(systemClock, ready, timeoutMs, () => this.#timeoutError()).then(
+      () => void this.queue.on('error', this.warn),
+      (error) => Promise.reject(this.#convert(error)),
+    );
+  }
+
+  /** BullMQ's interface to both of its stores. */
+  get backend(): Bull.IQueueBackend {
+    return this.queue.getBackend();
+  }
+
+  newWorker(processor: Bull.Processor | null, options: Partial<Bull.WorkerOptions>): Bull.Worker {
+    const all = { ...options, ...this.#options };
+    return new this.bull.Worker(this.queue.name, processor, all, this.#factory).on('error', this.warn);
+  }
+
+  /** Opens a connection that may wait for events. */
+  newReader(): Bull.IQueueBackend {
+    return this.#factory(this.queue.name, this.#options, { blocking: true }).on('error', this.warn);
+  }
+
+  /** Adds an event to the queue's stream, and resolves to its id. */
+  publish(event: string, fields: Record<string, string | number>): Promise<string> {
+    return this.backend.publishEvent({ event, ...fields }, MAX_EVENTS);
+  }
+
+  /** Repeats an operation while the server is unavailable, until the timeout. */
+  async call<T>(operation: () => Promise<T>, timeoutMs = this.timeoutMs): Promise<T> {
+    const deadlineMs = nowMs() + timeoutMs;
+    for (;;) {
+      try {
+        return await withTimeout(systemClock, operation(), deadlineMs - nowMs(), () => this.#timeoutError());
+      } catch (thrown) {
+        if (isRefusal(thrown)) throw thrown;
+        const error = this.#convert(thrown);
+        const isLast = this.#isClosed || nowMs() + RETRY_DELAY_MS >= deadlineMs;
+        if (isLast || error.code !== 'BROKER_FAILED') throw error;
+      }
+      await this.pause();
+    }
+  }
+
+  pause(): Promise<void> {
+    return new Promise((resolve) => systemClock.scheduleKeepAlive(RETRY_DELAY_MS, resolve));
+  }
+
+  /**
+   * Resolves to the time at which a job is due, if it is delayed. BullMQ has no call for that, and a job's fields
+   * do not tell it after a retry or `changeDelay`, so this reads BullMQ's own index.
+   */
+  async dueAt(jobId: string): Promise<number | undefined> {
+    if (this.isPostgres) {
+      const sql = "SELECT process_at_ms AS due FROM job WHERE queue = $1 AND id = $2 AND state = 'delayed'";
+      const { pool } = (this.backend as Bull.PostgresQueueBackend).connection;
+      const { rows } = await pool.query<{ due: string }>(sql, [this.queue.name, jobId]);
+      return rows.length === 0 ? undefined : Number(rows[0].due);
+    }
+    const score = await (await this.queue.getBackend().client).zscore(this.queue.toKey('delayed'), jobId);
+    return score === null ? undefined : Math.floor(Number(score) / 0x1000);
+  }
+
+  /** PostgreSQL stores no NUL characters and no lone surrogates, which JSON has as escapes. */
+  canStore(json: string): boolean {
+    return !this.isPostgres || !/\\u(0000|d[89a-f])/.test(json);
+  }
+
+  readonly warn = (thrown: unknown): void => {
+    const error = this.#convert(thrown);
+    const lastMs = this.#warnedMs.get(error.code) ?? Number.NEGATIVE_INFINITY;
+    if (this.#isClosed || nowMs() - lastMs < WARNING_INTERVAL_MS) return;
+    this.#warnedMs.set(error.code, nowMs());
+    this.#onWarning(error);
+  };
+
+  /** A graceful close would wait for a server that is down. A client that the user has passed stays open. */
+  close(): Promise<void> {
+    this.#isClosed = true;
+    return this.backend.close(true).catch(() => undefined);
+  }
+
+  get #subject(): string {
+    return `The ${this.isPostgres ? 'PostgreSQL' : 'Redis'} server of the queue`;
+  }
+
+  #timeoutError(): TidemarkError {
+    const message = `${this.#subject} has not responded in time. Check that it is running. A change may still take effect.`;
+    return new TidemarkError('REQUEST_TIMED_OUT', message);
+  }
+
+  /** The result has no cause, because the errors of clients contain their commands, and so the password. */
+  #convert(thrown: unknown): TidemarkError {
+    if (thrown instanceof TidemarkError) return thrown;
+    const { code = '' } = thrown as { code?: string };
+    const text = messageOfThrown(thrown) || code;
+    const reason = this.#secrets.reduce((rest, secret) => rest.replaceAll(secret, '***'), text);
+    const error = (errorCode: ErrorCode, what: string, advice = ''): TidemarkError =>
+      new TidemarkError(errorCode, `${what}: ${reason.replace(/\.?$/, '.')}${advice}`);
+    if (OUTAGE.test(`${code} ${text}`))
+      return error(
+        'BROKER_FAILED',
+        `${this.#subject} is unavailable`,
+        ' Check its address, and that it is running.',
+      );
+    if (REFUSED_LOGIN.test(`${code} ${text}`))
+      return error(
+        'SASL_AUTHENTICATION_FAILED',
+        `${this.#subject} refuses the login`,
+        ' Check the user and the password.',
+      );
+    return error('UNKNOWN_SERVER_ERROR', 'BullMQ reports an error');
+  }
+}
+
+function secretsOf(connection: string | object): string[] {
+  const { url, connectionString, password } = connection as Record<string, unknown>;
+  const address = String(typeof connection === 'string' ? connection : (url ?? connectionString));
+  const inUrl = /(?<=\/\/[^:/]*:).*(?=@)|(?<=[?&]password=)[^&]*/.exec(address)?.[0];
+  return [password, inUrl].filter((secret): secret is string => typeof secret === 'string' && secret !== '');
+}

@@ -1,0 +1,145 @@
+// Events come from BullMQ's event stream. It has none for retries and cancellations, so we publish those.
+
+import type * as Bull from 'bullmq';
+import { nowMs, systemClock } from '../../../engine/platform/clock.ts';
+import { newShortId } from '../../../engine/platform/random.ts';
+import type { EventListener, Subscription } from '../../client/backend.ts';
+import type { EventType } from '../../core/job.ts';
+import { expiredError } from '../../core/job-queue.ts';
+import { errorsOf, fromBullId, now } from './jobs.ts';
+import type { Store } from './store.ts';
+
+export const RETRYING = 'tidemark:retrying';
+/** The removal of the job that follows this event is a cancellation. */
+export const CANCELLING = 'tidemark:cancelling';
+/** A reader that gets its own marker has read all earlier events. */
+const MARKER = 'tidemark:marker';
+const CANCELLED_REASON = /^Cancelled by Tidemark(?: after (\d+) ms)?$/;
+/** BullMQ trims its stream without telling slow readers, so they assume a gap at this interval. */
+const GAP_INTERVAL_MS = 5_000;
+/**
+ * PostgreSQL numbers events before they are committed, so a reader can pass one that appears later. At this
+ * interval it goes back to where it was two intervals ago.
+ */
+const REWIND_INTERVAL_MS = 500;
+
+/** Cancels an active job by failing and deleting it in one step. The token '0' overrides any worker's lock. */
+export async function cancelActive(job: Bull.Job, token: string, expiresInMs?: number): Promise<void> {
+  Object.assign(job.opts, { attempts: 0, removeOnFail: true });
+  const reason = `Cancelled by Tidemark${expiresInMs ? ` after ${expiresInMs} ms` : ''}`;
+  await job.moveToFailed(new Error(reason), token);
+}
+
+export class BullMQSubscription implements Subscription {
+  readonly #store: Store;
+  readonly #listener: EventListener;
+  /** Runs an operation before all later changes of the queue. */
+  readonly #enqueue: (operation: () => Promise<void>) => Promise<void>;
+  readonly #markers = new Map<string, () => void>();
+  readonly #cancelling = new Set<string>();
+  #types: readonly EventType[] = [];
+  #started: Promise<void> | undefined;
+  #reader: Bull.IQueueBackend | undefined;
+  #stopTimer: (() => void) | undefined;
+
+  constructor(
+    store: Store,
+    listener: EventListener,
+    enqueue: (operation: () => Promise<void>) => Promise<void>,
+  ) {
+    this.#store = store;
+    this.#listener = listener;
+    this.#enqueue = enqueue;
+  }
+
+  async setTypes(types: readonly EventType[]): Promise<void> {
+    this.#types = types;
+    if (types.length === 0) return;
+    this.#stopTimer ??= systemClock.every(GAP_INTERVAL_MS, () => this.#onInterval());
+    this.#started ??= this.#enqueue(async () => {
+      const from = await this.#store.publish(MARKER, { marker: '' });
+      if (this.#reader === undefined && this.#stopTimer !== undefined) void this.#read(from);
+    }).catch((error) => {
+      this.#started = undefined;
+      throw error;
+    });
+    await this.#started;
+  }
+
+  async catchUp(): Promise<void> {
+    if (this.#reader === undefined) return;
+    const marker = newShortId();
+    const arrived = new Promise<void>((resolve) => this.#markers.set(marker, resolve));
+    await this.#store.call(() => this.#store.publish(MARKER, { marker }));
+    await arrived;
+  }
+
+  /** Stops reading until `setTypes` is called again. */
+  async close(): Promise<void> {
+    const reader = this.#reader;
+    this.#stopTimer?.();
+    this.#reader = this.#started = this.#stopTimer = undefined;
+    for (const onArrived of this.#markers.values()) onArrived();
+    this.#markers.clear();
+    // The first call ends a read that waits, and the second does not wait for a server that is down.
+    await Promise.race([reader?.disconnect(), reader?.close(true)]).catch(() => undefined);
+  }
+
+  #onInterval(): void {
+    if (this.#types.length === 0) void this.close();
+    // The start has failed if the server was down.
+    else this.setTypes(this.#types).catch(this.#store.warn);
+    for (const marker of this.#markers.keys())
+      this.#store.publish(MARKER, { marker }).catch(this.#store.warn);
+    this.#listener.onGap();
+  }
+
+  async #read(from: string): Promise<void> {
+    const { isPostgres, bull } = this.#store;
+    const reader = this.#store.newReader();
+    this.#reader = reader;
+    const seen = new Set<string>();
+    const positions = [from, from];
+    for (let cursor = from, rewindMs = 0; this.#reader === reader; ) {
+      const read = reader.readEvents(cursor, isPostgres ? REWIND_INTERVAL_MS : GAP_INTERVAL_MS);
+      const page = await read.catch(() => (this.#reader === reader ? this.#store.pause() : undefined));
+      for (const [id, list] of page?.[0][1] ?? []) {
+        const fields = bull.array2obj(list);
+        const isNew = !seen.has(id);
+        cursor = id;
+        if (isPostgres) seen.add(id);
+        if (this.#markers.has(fields.marker)) {
+          if (isPostgres && isNew) rewindMs = 0;
+          else this.#markers.get(fields.marker)?.();
+          if (!isPostgres || !isNew) this.#markers.delete(fields.marker);
+        } else if (isNew) await this.#onEvent(fields);
+      }
+      if (!isPostgres || nowMs() < rewindMs || (page && Number(cursor) < Number(positions[1]))) continue;
+      positions.push(cursor);
+      cursor = positions.shift() as string;
+      rewindMs = nowMs() + REWIND_INTERVAL_MS;
+      for (const id of seen) if (Number(id) <= Number(cursor)) seen.delete(id);
+    }
+  }
+
+  async #onEvent({ event, jobId, failedReason = '', returnvalue, data, error }: Record<string, string>) {
+    const emit = (type: EventType, content?: unknown): void => {
+      if (this.#types.includes(type)) this.#listener.onEvent(type, fromBullId(jobId), content);
+    };
+    const isCancelling = ['completed', 'failed', 'removed'].includes(event) && this.#cancelling.delete(jobId);
+    const [isCancelled, expiresInMs] = CANCELLED_REASON.exec(failedReason) ?? [];
+    if (event === CANCELLING) this.#cancelling.add(jobId);
+    else if (event === RETRYING) emit('retrying', JSON.parse(error));
+    else if (event === 'completed') emit(event, JSON.parse(returnvalue || 'null') ?? undefined);
+    else if (event === 'progress') emit(event, JSON.parse(data || 'null'));
+    else if (event === 'stalled') emit(event);
+    else if (event === 'removed') emit(isCancelling ? 'cancelled' : event);
+    else if (isCancelled)
+      emit('cancelled', expiresInMs && { ...expiredError(Number(expiresInMs)), attempt: 1, time: now() });
+    else if (event === 'failed' && this.#types.includes(event)) {
+      const job = await this.#store.call(() => this.#store.queue.getJob(jobId)).catch(() => undefined);
+      const unknown = { name: 'Error', message: failedReason, attempt: 1, time: now() };
+      emit(event, (job && errorsOf(job).at(-1)) ?? unknown);
+    }
+  }
+}
