@@ -12,6 +12,7 @@ import type { ScheduleRule } from '../queue/core/schedules.ts';
 import { duration, integer, property, wholeNumber } from './arguments.ts';
 import { type CommandContext, CommandError, ExitCode, examples, type Terminal } from './command-line.ts';
 import { printResults, table } from './output.ts';
+import { moveCommand } from './queues-move.ts';
 import { linesOf } from './records.ts';
 import {
   forEachName,
@@ -92,6 +93,7 @@ export function queuesCommand(context: CommandContext): Command {
     schedulesCommand(context),
     scheduleCommand(context),
     unscheduleCommand(context),
+    moveCommand(context),
   ])
     queues.addCommand(command.option(...JSON_LINES));
   for (const [name, replacement] of Object.entries(REMOVED_COMMANDS)) {

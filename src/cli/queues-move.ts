@@ -1,0 +1,329 @@
+// `tidemark queues move`. It copies a page of jobs, reads the copies back, and only then removes the originals. So
+// it keeps no state of its own, and may be interrupted at any point.
+
+import { isDeepStrictEqual } from 'node:util';
+import { Command } from 'commander';
+import { openQueue } from '../cluster/open-queue.ts';
+import { printable, show, TidemarkError } from '../engine/common/errors.ts';
+import {
+  MAX_JOB_ERROR_BYTES,
+  MAX_JOB_ERRORS,
+  MAX_JOB_NAME_BYTES,
+  MAX_JOB_VALUE_BYTES,
+} from '../engine/common/limits.ts';
+import { holdsCluster } from '../engine/data-directory/directory-layout.ts';
+import { bullmq } from '../queue/backends/bullmq/index.ts';
+import type { QueueBackend, StoredJob } from '../queue/client/backend.ts';
+import type { JobError, QueueStats } from '../queue/client/types.ts';
+import { checkRule, type Schedule } from '../queue/core/schedules.ts';
+import { type CommandContext, CommandError, ExitCode, examples } from './command-line.ts';
+import { printResults } from './output.ts';
+import { ProgressLine } from './progress.ts';
+import { DRY_RUN, withCluster } from './remote.ts';
+
+const JOBS_PER_PAGE = 500;
+const BAR_WIDTH = 30;
+const MAX_SHOWN_PROBLEMS = 20;
+/** Without workers, a job can only go from one of these states to a later one. So one pass finds all jobs. */
+const STATES = ['failed', 'running', 'suspended', 'delayed', 'waiting'] as const;
+const TIES = {
+  flow: 'it is part of a flow of BullMQ. Let the flow finish',
+  replacement: 'another job will replace it. Let it finish',
+};
+
+interface Options {
+  readonly from: string;
+  readonly to: string;
+  readonly prefix?: string;
+  readonly dryRun?: true;
+  readonly json?: true;
+}
+
+export function moveCommand(context: CommandContext): Command {
+  return new Command('move')
+    .description('move the unfinished and failed jobs and the schedules of a queue to or from BullMQ')
+    .addHelpText(
+      'after',
+      '\nStop the workers first. If the move is interrupted, run it again. A password may be in TIDEMARK_PASSWORD.',
+    )
+    .addHelpText(
+      ...examples(
+        'tidemark queues move emails --from ./data --to redis://localhost:6379 --dry-run',
+        'tidemark queues move emails --from postgres://app@localhost/jobs --to ./data',
+      ),
+    )
+    .argument('<queue>')
+    .requiredOption('--from <place>', 'a data directory, or the URL of Redis or PostgreSQL')
+    .requiredOption('--to <place>', 'a URL if --from is a data directory, and a data directory otherwise')
+    .option('--prefix <prefix>', "the prefix of BullMQ's keys in Redis (default: bull)")
+    .option(...DRY_RUN)
+    .action((name: string, options: Options) => {
+      // If both were one queue under two names, each job would pass for its own copy, and be removed.
+      if (isUrl(options.from) === isUrl(options.to))
+        throw new CommandError(
+          'One of --from and --to must be a data directory, and the other a URL that starts with redis://, rediss:// or postgres://.',
+        );
+      return withPlace(name, options, 'from', async (source) => {
+        const move = new Move(context, name, source as QueueBackend, options);
+        await move.checkSource();
+        await withPlace(name, options, 'to', (target) => move.run(target));
+      });
+    });
+}
+
+/** A mistyped URL must not be taken for a path, and be printed with its password. */
+function isUrl(place: string): boolean {
+  return /^[a-z]{2,}:|:.*@/i.test(place);
+}
+
+/** A dry run gets no target if that would create it. */
+async function withPlace(
+  name: string,
+  options: Options,
+  side: 'from' | 'to',
+  use: (queue: QueueBackend | undefined) => Promise<void>,
+): Promise<void> {
+  const place = options[side];
+  const mayCreate = side === 'to' && !options.dryRun;
+  if (!isUrl(place) && (side === 'from' || holdsCluster(place)))
+    return withCluster({ data: place, bootstrap: '' }, async ({ client, describe }) => {
+      if (side === 'from') await describe([name]);
+      const exists = mayCreate || (await client.admin.listTopics()).includes(name);
+      await use(exists ? client.queue(name).backend : undefined);
+    });
+  if (!isUrl(place) && !mayCreate) return use(undefined);
+  const where = isUrl(place)
+    ? { backend: bullmq({ connection: withPassword(place), prefix: options.prefix }) }
+    : { dataDir: place };
+  const queue = await openQueue(name, where);
+  try {
+    await use(queue.backend);
+  } finally {
+    await queue.close();
+  }
+}
+
+function withPassword(address: string): string {
+  const password = process.env.TIDEMARK_PASSWORD;
+  if (!password || !URL.canParse(address)) return address;
+  return Object.assign(new URL(address), { password: encodeURIComponent(password) }).href;
+}
+
+class Move {
+  readonly #context: CommandContext;
+  readonly #name: string;
+  readonly #source: QueueBackend;
+  readonly #options: Options;
+  readonly #progress: ProgressLine;
+  readonly #moved = { waiting: 0, delayed: 0, failed: 0, schedules: 0 };
+  /** Why each job or schedule stays in the source. */
+  readonly #problems = new Map<string, string>();
+  #total = 0;
+  #seen = 0;
+
+  constructor(context: CommandContext, name: string, source: QueueBackend, options: Options) {
+    this.#context = context;
+    this.#name = name;
+    this.#source = source;
+    this.#options = options;
+    this.#progress = new ProgressLine(context);
+  }
+
+  async checkSource(): Promise<void> {
+    const [stats, { orderBy, limit }] = await Promise.all([
+      this.#requireNoWorkers(),
+      this.#source.settings(),
+    ]);
+    this.#total = countOf(stats);
+    if (orderBy === 'key' || limit.perKey !== null) {
+      const [option, reset] =
+        orderBy === 'key' ? ["orderBy: 'key'", 'orderBy=none'] : ['limit.perKey', 'limit.perKey=null'];
+      const message = `The queue '${this.#name}' has ${option}, which BullMQ does not support. If its jobs can do without, run \`tidemark queues settings ${this.#name} --set ${reset}\` first.`;
+      throw new TidemarkError('UNSUPPORTED', message);
+    }
+    if (stats.isPaused || (limit.running ?? limit.rate) !== null)
+      this.#context.err(
+        "The source is paused or has limits. These do not move, so the target's own apply.\n",
+      );
+  }
+
+  async run(target: QueueBackend | undefined): Promise<void> {
+    try {
+      await this.#moveJobs(target, true);
+      await this.#moveSchedules(target);
+      // BullMQ keeps a schedule's last job until the schedule is gone, and a schedule may have ticked meanwhile.
+      if (!this.#options.dryRun) await this.#moveJobs(target, false);
+    } finally {
+      this.#progress.clear();
+    }
+    const { dryRun } = this.#options;
+    const { waiting, delayed, failed, schedules } = this.#moved;
+    const left = dryRun ? undefined : countOf(await this.#source.stats());
+    const text = `${dryRun ? 'Would move' : 'Moved'} ${waiting} waiting, ${delayed} delayed and ${failed} failed jobs, and ${schedules} schedules.`;
+    printResults(
+      this.#context,
+      this.#options,
+      [{ ...this.#moved, left, problems: this.#problems.size }],
+      [text],
+    );
+    const lines = [...this.#problems]
+      .slice(0, MAX_SHOWN_PROBLEMS)
+      .map(([what, why]) => `The ${what} stays in the source, because ${why}.`);
+    if (this.#problems.size > lines.length)
+      lines.push(`There are ${this.#problems.size - lines.length} more such problems.`);
+    if (left)
+      lines.push(
+        `The source still has ${left} jobs. Run the move again, once nothing sends or holds jobs there.`,
+      );
+    for (const line of lines) this.#context.err(`tidemark: ${printable(line)}\n`);
+    if (lines.length > 0) this.#context.setExitCode(ExitCode.FAILED);
+  }
+
+  async #requireNoWorkers(): Promise<QueueStats> {
+    const stats = await this.#source.stats();
+    if (stats.workers === 0) return stats;
+    const message = `The source has ${stats.workers} workers for the queue '${this.#name}', which could run a job while it moves. Stop them, and run the move again. A worker that was killed may count until its lease expires.`;
+    throw new CommandError(message, ExitCode.FAILED);
+  }
+
+  async #moveJobs(target: QueueBackend | undefined, isFirstPass: boolean): Promise<void> {
+    for (const state of STATES)
+      for (let cursor: string | undefined, isDone = false; !isDone; ) {
+        const page = await this.#source.list({ state }, cursor, JOBS_PER_PAGE);
+        const moved = await this.#movePage(
+          page.filter(({ tiedTo }) => tiedTo !== 'schedule'),
+          target,
+          isFirstPass,
+        );
+        this.#moved[state === 'failed' || state === 'delayed' ? state : 'waiting'] += moved;
+        this.#showProgress(page.length);
+        cursor = page.at(-1)?.cursor;
+        isDone = page.length < JOBS_PER_PAGE;
+      }
+  }
+
+  /** Resolves to the number of jobs that count as moved. */
+  async #movePage(
+    page: readonly StoredJob[],
+    target: QueueBackend | undefined,
+    isFirstPass: boolean,
+  ): Promise<number> {
+    const copiesOf = (jobs: readonly StoredJob[]) => Promise.all(jobs.map(({ id }) => target?.get(id)));
+    const before = await copiesOf(page);
+    const ids = new Set<string>();
+    const movable = page.filter((job, index) => {
+      // In BullMQ, an id that it has chosen can equal one of ours.
+      const problem = ids.has(job.id) ? TAKEN : problemOf(job, before[index]);
+      ids.add(job.id);
+      return this.#accept(`job ${show(job.id)}`, problem);
+    });
+    if (this.#options.dryRun || target === undefined || movable.length === 0) return movable.length;
+    await this.#requireNoWorkers();
+    const done = new Set(before.map((copy) => copy?.state === 'completed' && copy.id));
+    await target.restore(
+      movable
+        .filter(({ id }) => !done.has(id))
+        .map((job) => ({ ...job, errors: job.errors.slice(-MAX_JOB_ERRORS).map(shortened) })),
+    );
+    const after = await copiesOf(movable);
+    const copied = movable.filter((job, index) => {
+      const copy = after[index];
+      return this.#accept(
+        `job ${show(job.id)}`,
+        copy === undefined
+          ? 'the target has not kept it. See its options keep and uniqueForMs'
+          : problemOf(job, copy),
+      );
+    });
+    await this.#source.discard(copied);
+    const known = new Set(before.map((copy) => copy?.id));
+    return isFirstPass ? copied.length : copied.filter(({ id }) => !known.has(id)).length;
+  }
+
+  async #moveSchedules(target: QueueBackend | undefined): Promise<void> {
+    const existing = new Map((await target?.schedules())?.map((schedule) => [schedule.name, schedule]));
+    for (const schedule of await this.#source.schedules()) {
+      const { name, key, options, value, hasEnd } = schedule;
+      const copy = existing.get(name);
+      let problem = hasEnd ? 'it has a limit or an endDate' : undefined;
+      try {
+        const rule = checkRule(schedule.rule);
+        if (copy !== undefined && !isSameSchedule({ ...schedule, rule }, copy))
+          problem = 'the target has another schedule with its name. Unschedule one of them';
+        if (problem === undefined && !this.#options.dryRun)
+          await target?.schedule({ name, rule, key, options, value });
+      } catch (error) {
+        if (!(error instanceof TidemarkError) || error.retriable) throw error;
+        problem = `the target refuses it: ${error.message.replace(/\.$/, '')}`;
+      }
+      if (!this.#accept(`schedule ${show(name)}`, problem)) continue;
+      if (!this.#options.dryRun) await this.#source.unschedule(name);
+      this.#moved.schedules++;
+    }
+  }
+
+  #accept(what: string, problem: string | undefined): boolean {
+    if (problem === undefined) this.#problems.delete(what);
+    else this.#problems.set(what, problem);
+    return problem === undefined;
+  }
+
+  #showProgress(jobs: number): void {
+    this.#seen += jobs;
+    if (!this.#progress.isDue) return;
+    const total = Math.max(this.#total, this.#seen, 1);
+    const bar = '#'.repeat(Math.floor((BAR_WIDTH * this.#seen) / total)).padEnd(BAR_WIDTH);
+    this.#progress.show(`[${bar}] ${this.#seen} of ${total} jobs`);
+  }
+}
+
+const TAKEN = 'the target has another job with its id. Remove one of them';
+
+function countOf(stats: QueueStats): number {
+  return STATES.reduce((sum, state) => sum + stats[state], 0);
+}
+
+/** Returns why a job cannot move. `copy` is the target's job with the same id. */
+function problemOf({ id, value, times, tiedTo }: StoredJob, copy: StoredJob | undefined): string | undefined {
+  if (tiedTo === 'flow' || tiedTo === 'replacement') return TIES[tiedTo];
+  if (value === undefined) return 'its value is damaged. Remove it';
+  if ((value?.length ?? 0) > MAX_JOB_VALUE_BYTES || Buffer.byteLength(id) > MAX_JOB_NAME_BYTES)
+    return 'its value or its id is too large';
+  const isCopy = copy === undefined || (copy.times.sent === times.sent && isSameValue(copy.value, value));
+  return isCopy ? undefined : TAKEN;
+}
+
+function isSameSchedule(one: Schedule, other: Schedule): boolean {
+  const [value, otherValue] = [one, other].map(({ value }) =>
+    value === null ? null : Buffer.from(value, 'base64'),
+  );
+  return (
+    JSON.stringify(one.rule) === JSON.stringify(other.rule) &&
+    one.key === other.key &&
+    isSameValue(value, otherValue)
+  );
+}
+
+/** PostgreSQL changes the order of the fields in JSON. */
+function isSameValue(one: StoredJob['value'], other: StoredJob['value']): boolean {
+  try {
+    return (
+      isDeepStrictEqual(one, other) || isDeepStrictEqual(JSON.parse(String(one)), JSON.parse(String(other)))
+    );
+  } catch {
+    return false;
+  }
+}
+
+/** BullMQ has no limit for the size of an error. */
+function shortened(error: JobError): JobError {
+  if (Buffer.byteLength(JSON.stringify(error)) <= MAX_JOB_ERROR_BYTES) return error;
+  const { name, message, stack, attempt, time } = error;
+  return {
+    name: name.slice(0, 100),
+    message: message.slice(0, 400),
+    stack: stack?.slice(0, 800),
+    attempt,
+    time,
+  };
+}
