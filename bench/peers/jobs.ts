@@ -1,11 +1,21 @@
 // The same jobs in Tidemark, in BullMQ on Redis, and in plainjob on SQLite. All three acknowledge from the page cache.
+// Tidemark's API on BullMQ is compared with plain BullMQ on the same store.
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { openQueue } from '../../src/index.ts';
+import { type OpenQueueOptions, openQueue } from '../../src/index.ts';
+import { bullmq as backendOf } from '../../src/queue/backends/bullmq/index.ts';
+import { startPostgres } from '../../test/interop/servers.ts';
 import { callInLoops } from '../load.ts';
 import { ratioOf, resultOf } from '../report.ts';
-import { type Group, RECORD_BYTES, type Result, type RoundResult, type Scenario } from '../scenario.ts';
+import {
+  type Group,
+  Missing,
+  RECORD_BYTES,
+  type Result,
+  type RoundResult,
+  type Scenario,
+} from '../scenario.ts';
 import { aligned } from '../text.ts';
 import { optionalPackage, RedisServer } from './redis.ts';
 
@@ -39,9 +49,31 @@ interface Jobs {
 
 const payload = 'x'.repeat(RECORD_BYTES - 32);
 
-async function tidemark(): Promise<Jobs> {
+interface Server {
+  readonly url: string;
+  stop(): Promise<void>;
+}
+
+async function redis(): Promise<Server> {
+  const server = await RedisServer.start();
+  return { url: `redis://127.0.0.1:${server.port}`, stop: () => server.close() };
+}
+
+function postgres(): Promise<Server> {
+  return startPostgres({ durable: true }).catch((error) => Promise.reject(new Missing(error.message)));
+}
+
+function inFiles(): Promise<Jobs> {
   const dataDir = mkdtempSync(join(tmpdir(), 'tidemark-bench-jobs-'));
-  const queue = await openQueue<Value>('jobs', { dataDir });
+  return tidemark({ dataDir }, async () => rmSync(dataDir, { recursive: true, force: true }));
+}
+
+function onBackend({ url, stop }: Server): Promise<Jobs> {
+  return tidemark({ backend: backendOf({ connection: url }) }, stop);
+}
+
+async function tidemark(options: OpenQueueOptions<Value>, cleanUp: () => Promise<void>): Promise<Jobs> {
+  const queue = await openQueue<Value>('jobs', options);
   return {
     add: (value) => queue.send(value),
     addMany: (values) => queue.sendBatch(values.map((value) => ({ value }))),
@@ -54,16 +86,21 @@ async function tidemark(): Promise<Jobs> {
     },
     close: async () => {
       await queue.close();
-      rmSync(dataDir, { recursive: true, force: true });
+      await cleanUp();
     },
   };
 }
 
-async function bullmq(): Promise<Jobs> {
-  const { Queue, Worker } = await optionalPackage('bullmq');
-  const server = await RedisServer.start();
-  const connection = { host: '127.0.0.1', port: server.port };
-  const queue = new Queue('jobs', { connection, defaultJobOptions: { removeOnComplete: KEPT_JOBS } });
+/** In PostgreSQL a retention makes each job read all that are kept, so there BullMQ keeps all, as by default. */
+async function bullmq({ url, stop }: Server): Promise<Jobs> {
+  const bull = await optionalPackage('bullmq');
+  const isRedis = url.startsWith('redis');
+  const { Queue, Worker } = isRedis ? bull : bull.withBackend(bull.createPostgresBackend);
+  const connection = isRedis ? { url } : { connectionString: url, migrate: true };
+  const queue = new Queue('jobs', {
+    connection,
+    defaultJobOptions: { removeOnComplete: isRedis && KEPT_JOBS },
+  });
   return {
     add: (value) => queue.add('job', value),
     addMany: (values) => queue.addBulk(values.map((data) => ({ name: 'job', data }))),
@@ -76,7 +113,7 @@ async function bullmq(): Promise<Jobs> {
     },
     close: async () => {
       await queue.close();
-      await server.close();
+      await stop();
     },
   };
 }
@@ -107,10 +144,20 @@ async function plainjob(): Promise<Jobs> {
 }
 
 const SYSTEMS = {
-  tidemark: { open: tidemark, name: 'Tidemark, one broker, in files' },
-  bullmq: { open: bullmq, name: 'BullMQ, append-only file' },
+  tidemark: { open: inFiles, name: 'Tidemark, one broker, in files' },
+  bullmq: { open: () => redis().then(bullmq), name: 'BullMQ, append-only file' },
   plainjob: { open: plainjob, name: 'plainjob, SQLite' },
+  onRedis: { open: () => redis().then(onBackend), name: 'tidemark/bullmq on Redis' },
+  onPostgres: { open: () => postgres().then(onBackend), name: 'tidemark/bullmq on PostgreSQL' },
+  postgres: { open: () => postgres().then(bullmq), name: 'BullMQ on PostgreSQL' },
 };
+/** Each table compares its first system with the others. */
+const TABLES = [
+  { tidemark: 'Tidemark', bullmq: 'BullMQ', plainjob: 'plainjob' },
+  { onRedis: 'tidemark/bullmq on Redis', bullmq: 'BullMQ' },
+  { onPostgres: 'tidemark/bullmq on PostgreSQL', postgres: 'BullMQ' },
+];
+const ON_SERVERS = ['bullmq', 'onRedis', 'onPostgres', 'postgres'] as const;
 type System = keyof typeof SYSTEMS;
 
 /** Checks that each job that was added is handled once. */
@@ -220,7 +267,7 @@ interface Workload {
 
 const backlog = (concurrency: number): Workload => ({
   what: `a backlog is worked off with concurrency ${concurrency}`,
-  systems: ['tidemark', 'bullmq', 'plainjob'],
+  systems: ['tidemark', 'plainjob', ...ON_SERVERS],
   make: (system) => new BacklogScenario(system, { concurrency }),
 });
 
@@ -236,12 +283,12 @@ const WORKLOADS: Readonly<Record<string, Workload>> = {
   },
   jobs: {
     what: '128 callers add a job and wait for its handler',
-    systems: ['tidemark', 'bullmq'],
+    systems: ['tidemark', ...ON_SERVERS],
     make: (system) => new CallerScenario(system, 128),
   },
   jobsLatency: {
     what: 'one caller adds a job and waits for its handler',
-    systems: ['tidemark', 'bullmq'],
+    systems: ['tidemark', ...ON_SERVERS],
     make: (system) => new CallerScenario(system, 1),
   },
 };
@@ -257,19 +304,23 @@ export const JOB_PEERS: readonly Group[] = Object.entries(WORKLOADS).map(([name,
 
 /** A row for each workload, with each system's rate and Tidemark's ratio to it. */
 export function comparedQueues(results: readonly Result[]): string[] {
+  return TABLES.flatMap((titles) => compared(results, titles));
+}
+
+function compared(results: readonly Result[], titles: object): string[] {
+  const [ours] = Object.keys(titles);
   const rows = Object.entries(WORKLOADS).flatMap(([name, { what }]) => {
-    const cells = Object.keys(SYSTEMS).map((system) => {
+    const cells = Object.keys(titles).map((system) => {
       const result = resultOf(results, `${name}.${system}`);
       if (result === undefined) return '';
       const rate = result.recordsPerSecond.toLocaleString('en-US', { maximumSignificantDigits: 3 });
       const latency = result.latencyMs === null ? '' : `, p50 ${result.latencyMs.p50.toFixed(2)} ms`;
-      const ratio =
-        system === 'tidemark' ? undefined : ratioOf(results, `${name}.tidemark`, `${name}.${system}`);
+      const ratio = system === ours ? undefined : ratioOf(results, `${name}.${ours}`, `${name}.${system}`);
       if (ratio === undefined) return rate + latency;
-      return `${rate}${latency} (${ratio.median.toFixed(1)}x, ${ratio.low.toFixed(1)} to ${ratio.high.toFixed(1)})`;
+      return `${rate}${latency} (${ratio.median.toFixed(2)}x, ${ratio.low.toFixed(2)} to ${ratio.high.toFixed(2)})`;
     });
-    return cells.some((cell) => cell !== '') ? [[what, ...cells]] : [];
+    return cells[0] !== '' ? [[what, ...cells]] : [];
   });
   if (rows.length === 0) return [];
-  return [...aligned([["jobs/s (Tidemark's ratio)", 'Tidemark', 'BullMQ', 'plainjob'], ...rows]), ''];
+  return [...aligned([["jobs/s (Tidemark's ratio)", ...Object.values(titles)], ...rows]), ''];
 }
