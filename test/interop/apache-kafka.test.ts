@@ -3,8 +3,10 @@
 // only in interop: it needs Apache Kafka
 // time limit: 600 s
 import { fileURLToPath } from 'node:url';
+import kafkajs from 'kafkajs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { topicIdIn } from '../../src/groups/core/offset-metadata.ts';
 import { Cluster, connect, type RecordInput } from '../../src/index.ts';
 import { outcomeOf } from '../engine/client/error-assertions.ts';
 import { queues } from '../everywhere/checks/queues.ts';
@@ -48,6 +50,24 @@ const names = CHECK_NAMES.filter((name) => !(name in queues));
 const findings = shared(async (): Promise<Findings> => tryAll((await useKafka()).kafka, names, SIDE_BY_SIDE));
 for (const name of names)
   testWithKafka(name, async () => assertDocumented(await findings(), name, 'Apache Kafka'));
+
+testWithKafka(
+  'an offset names its cluster, so that a mirrored copy is not taken for that of a deleted topic',
+  async () => {
+    const { server, kafka } = await useKafka();
+    await kafka.admin.createTopic('named');
+    await kafka.admin.resetOffsets('named', { topics: 'named', to: 'earliest' });
+    const admin = new kafkajs.Kafka({
+      brokers: server.url.split(','),
+      logLevel: kafkajs.logLevel.NOTHING,
+    }).admin();
+    cleanups.push(() => admin.disconnect());
+    const { clusterId } = await admin.describeCluster();
+    const [{ partitions }] = await admin.fetchOffsets({ groupId: 'named' });
+    assert.type(topicIdIn(`${partitions[0].metadata}`, clusterId), 'string');
+    assert.is(topicIdIn(`${partitions[0].metadata}`, 'another'), undefined);
+  },
+);
 
 function orders(from: number, count: number): RecordInput[] {
   return Array.from({ length: count }, (_, n) => ({
