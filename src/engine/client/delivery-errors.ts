@@ -7,6 +7,8 @@ import { notAuthorizedMessage } from './common-errors.ts';
 /** Transient errors, which a new leader, a returning replica, free disk space or time can resolve. */
 export const RETRIABLE_ERRORS: ReadonlySet<ErrorCode> = new Set([
   'BROKER_FAILED',
+  // Apache Kafka responds so while its coordinator is busy with the same transactional id.
+  'CONCURRENT_TRANSACTIONS',
   'FENCED_LEADER_EPOCH',
   'INVALID_PRODUCER_EPOCH',
   'KAFKA_STORAGE_ERROR',
@@ -31,6 +33,7 @@ export const SEQUENCE_ERRORS: ReadonlySet<ErrorCode> = new Set([
 /** Errors raised before the append: this attempt wrote nothing, though earlier ones may have. */
 export const REJECTIONS: ReadonlySet<ErrorCode> = new Set([
   ...SEQUENCE_ERRORS,
+  'CONCURRENT_TRANSACTIONS',
   'CORRUPT_MESSAGE',
   'FENCED_LEADER_EPOCH',
   'INVALID_RECORD',
