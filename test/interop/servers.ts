@@ -139,6 +139,8 @@ export async function startKafka(): Promise<Server> {
       'default.replication.factor': 3,
       'authorizer.class.name': 'org.apache.kafka.metadata.authorizer.StandardAuthorizer',
       'super.users': 'User:ANONYMOUS',
+      // Some checks write timestamps of 1970.
+      'log.retention.ms': -1,
       // A busy machine must not get a broker fenced.
       'broker.session.timeout.ms': 60_000,
       // The rest saves time and memory.
