@@ -1,6 +1,8 @@
-// `tidemark queues move`. It copies a page of jobs, reads the copies back, and only then removes the originals. So
+// `tidemark queues move`. It removes a page of jobs from the source only after the target has stored it. So
 // it keeps no state of its own, and may be interrupted at any point.
 
+import { mkdir, rmdir } from 'node:fs/promises';
+import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { Command } from 'commander';
 import { openQueue } from '../cluster/open-queue.ts';
@@ -12,6 +14,7 @@ import {
   MAX_JOB_VALUE_BYTES,
 } from '../engine/common/limits.ts';
 import { holdsCluster } from '../engine/data-directory/directory-layout.ts';
+import { DirectoryLock } from '../engine/data-directory/directory-lock.ts';
 import { bullmq } from '../queue/backends/bullmq/index.ts';
 import type { QueueBackend, StoredJob } from '../queue/client/backend.ts';
 import type { JobError, QueueStats } from '../queue/client/types.ts';
@@ -29,7 +32,11 @@ const STATES = ['failed', 'running', 'suspended', 'delayed', 'waiting'] as const
 const TIES = {
   flow: 'it is part of a flow of BullMQ. Let the flow finish',
   replacement: 'another job will replace it. Let it finish',
+  move: 'an interrupted move has left it incomplete. Finish that move, or remove the job',
 };
+const TAKEN = 'the target has another job with its id. Remove one of them';
+const REFUSED =
+  'the target has refused it. Its id may be reserved there (uniqueForMs) until you remove it, or PostgreSQL cannot store its name or key';
 
 interface Options {
   readonly from: string;
@@ -63,10 +70,17 @@ export function moveCommand(context: CommandContext): Command {
         throw new CommandError(
           'One of --from and --to must be a data directory, and the other a URL that starts with redis://, rediss:// or postgres://.',
         );
-      return withPlace(name, options, 'from', async (source) => {
+      return withPlace(name, options, 'from', false, async (source) => {
         const move = new Move(context, name, source as QueueBackend, options);
-        await move.checkSource();
-        await withPlace(name, options, 'to', (target) => move.run(target));
+        const isUnused = await move.checkSource();
+        await withPlace(name, options, 'to', !options.dryRun && !isUnused, (target) => {
+          // BullMQ does not tell an empty queue from none.
+          if (isUnused && target === undefined)
+            throw new CommandError(
+              `The source has no jobs and no schedules in a queue '${name}'. Check the name and --prefix.`,
+            );
+          return options.dryRun ? move.run(target) : exclusively(name, options, () => move.run(target));
+        });
       });
     });
 }
@@ -76,15 +90,34 @@ function isUrl(place: string): boolean {
   return /^[a-z]{2,}:|:.*@/i.test(place);
 }
 
-/** A dry run gets no target if that would create it. */
+/** Two moves at once could each remove a job because the other side has it. */
+async function exclusively(name: string, { from, to }: Options, move: () => Promise<void>): Promise<void> {
+  const path = join(isUrl(from) ? to : from, `move-${name}`);
+  await mkdir(path, { recursive: true });
+  const lock = await DirectoryLock.acquire(path).catch((error) => {
+    if (error.code !== 'DATA_DIRECTORY_LOCKED') throw error;
+    throw new CommandError(
+      `Another move of the queue '${name}' is running. Wait until it has ended.`,
+      ExitCode.FAILED,
+    );
+  });
+  try {
+    await move();
+  } finally {
+    await lock.release();
+    await rmdir(path).catch(() => undefined);
+  }
+}
+
+/** `use` gets no queue if it is missing from a data directory, and may not be created. */
 async function withPlace(
   name: string,
   options: Options,
   side: 'from' | 'to',
+  mayCreate: boolean,
   use: (queue: QueueBackend | undefined) => Promise<void>,
 ): Promise<void> {
   const place = options[side];
-  const mayCreate = side === 'to' && !options.dryRun;
   if (!isUrl(place) && (side === 'from' || holdsCluster(place)))
     return withCluster({ data: place, bootstrap: '' }, async ({ client, describe }) => {
       if (side === 'from') await describe([name]);
@@ -118,6 +151,8 @@ class Move {
   readonly #moved = { waiting: 0, delayed: 0, failed: 0, schedules: 0 };
   /** Why each job or schedule stays in the source. */
   readonly #problems = new Map<string, string>();
+  /** The jobs that the target has got, and the source could not remove yet. Their copies may be gone by now. */
+  readonly #kept = new Set<string>();
   #total = 0;
   #seen = 0;
 
@@ -129,9 +164,10 @@ class Move {
     this.#progress = new ProgressLine(context);
   }
 
-  async checkSource(): Promise<void> {
+  /** Resolves to whether the source has no jobs in any state, and no schedules. */
+  async checkSource(): Promise<boolean> {
     const [stats, { orderBy, limit }] = await Promise.all([
-      this.#requireNoWorkers(),
+      this.#options.dryRun ? this.#source.stats() : this.#requireNoWorkers(),
       this.#source.settings(),
     ]);
     this.#total = countOf(stats);
@@ -145,14 +181,16 @@ class Move {
       this.#context.err(
         "The source is paused or has limits. These do not move, so the target's own apply.\n",
       );
+    return this.#total + stats.completed === 0 && (await this.#source.schedules()).length === 0;
   }
 
   async run(target: QueueBackend | undefined): Promise<void> {
+    if (target !== undefined) await this.#checkRetention(target);
     try {
-      await this.#moveJobs(target, true);
+      await this.#moveJobs(target);
       await this.#moveSchedules(target);
       // BullMQ keeps a schedule's last job until the schedule is gone, and a schedule may have ticked meanwhile.
-      if (!this.#options.dryRun) await this.#moveJobs(target, false);
+      if (!this.#options.dryRun) await this.#moveJobs(target);
     } finally {
       this.#progress.clear();
     }
@@ -186,66 +224,79 @@ class Move {
     throw new CommandError(message, ExitCode.FAILED);
   }
 
-  async #moveJobs(target: QueueBackend | undefined, isFirstPass: boolean): Promise<void> {
+  async #checkRetention(target: QueueBackend): Promise<void> {
+    const [ours, theirs, { keep }] = await Promise.all([
+      this.#source.stats(),
+      target.stats(),
+      target.settings(),
+    ]);
+    const { count } = keep.failed;
+    if (ours.failed === 0 || count === null || ours.failed + theirs.failed <= count) return;
+    const message = `The target keeps only ${count} failed jobs, but would have ${ours.failed + theirs.failed}. Raise its keep.failed.count, or remove failed jobs.`;
+    throw new CommandError(message, ExitCode.FAILED);
+  }
+
+  async #moveJobs(target: QueueBackend | undefined): Promise<void> {
     for (const state of STATES)
       for (let cursor: string | undefined, isDone = false; !isDone; ) {
         const page = await this.#source.list({ state }, cursor, JOBS_PER_PAGE);
-        const moved = await this.#movePage(
+        const removed = await this.#movePage(
           page.filter(({ tiedTo }) => tiedTo !== 'schedule'),
           target,
-          isFirstPass,
         );
-        this.#moved[state === 'failed' || state === 'delayed' ? state : 'waiting'] += moved;
         this.#showProgress(page.length);
-        cursor = page.at(-1)?.cursor;
+        // BullMQ can only continue after a job that it still has.
+        cursor = page.findLast((job) => !removed.has(job))?.cursor ?? cursor;
         isDone = page.length < JOBS_PER_PAGE;
       }
   }
 
-  /** Resolves to the number of jobs that count as moved. */
-  async #movePage(
-    page: readonly StoredJob[],
-    target: QueueBackend | undefined,
-    isFirstPass: boolean,
-  ): Promise<number> {
-    const copiesOf = (jobs: readonly StoredJob[]) => Promise.all(jobs.map(({ id }) => target?.get(id)));
-    const before = await copiesOf(page);
+  /** Resolves to the jobs that have left the source. */
+  async #movePage(page: readonly StoredJob[], target: QueueBackend | undefined): Promise<Set<StoredJob>> {
+    const copies = new Map(
+      await Promise.all(page.map(async (job) => [job, await target?.get(job.id)] as const)),
+    );
     const ids = new Set<string>();
-    const movable = page.filter((job, index) => {
+    const movable = page.filter((job) => {
       // In BullMQ, an id that it has chosen can equal one of ours.
-      const problem = ids.has(job.id) ? TAKEN : problemOf(job, before[index]);
+      const problem = ids.has(job.id) ? TAKEN : problemOf(job, copies.get(job));
       ids.add(job.id);
       return this.#accept(`job ${show(job.id)}`, problem);
     });
-    if (this.#options.dryRun || target === undefined || movable.length === 0) return movable.length;
+    if (this.#options.dryRun || target === undefined || movable.length === 0) {
+      this.#count(movable);
+      return new Set();
+    }
     await this.#requireNoWorkers();
-    const done = new Set(before.map((copy) => copy?.state === 'completed' && copy.id));
-    await target.restore(
-      movable
-        .filter(({ id }) => !done.has(id))
-        .map((job) => ({ ...job, errors: job.errors.slice(-MAX_JOB_ERRORS).map(shortened) })),
-    );
-    const after = await copiesOf(movable);
-    const copied = movable.filter((job, index) => {
-      const copy = after[index];
-      return this.#accept(
-        `job ${show(job.id)}`,
-        copy === undefined
-          ? 'the target has not kept it. See its options keep and uniqueForMs'
-          : problemOf(job, copy),
-      );
+    const missing = movable.filter((job) => {
+      const copy = copies.get(job);
+      return copy === undefined ? !this.#kept.has(identityOf(job)) : copy.tiedTo === 'move';
     });
-    await this.#source.discard(copied);
-    const known = new Set(before.map((copy) => copy?.id));
-    return isFirstPass ? copied.length : copied.filter(({ id }) => !known.has(id)).length;
+    const refused = new Set(
+      await target.restore(
+        missing.map((job) => ({ ...job, errors: job.errors.slice(-MAX_JOB_ERRORS).map(shortened) })),
+      ),
+    );
+    const copied = movable.filter(({ id }) =>
+      this.#accept(`job ${show(id)}`, refused.has(id) ? REFUSED : undefined),
+    );
+    this.#count(copied.filter((job) => !this.#kept.has(identityOf(job))));
+    const kept = new Set(await this.#source.discard(copied));
+    for (const job of copied) if (kept.has(job.id)) this.#kept.add(identityOf(job));
+    return new Set(copied.filter(({ id }) => !kept.has(id)));
+  }
+
+  #count(jobs: readonly StoredJob[]): void {
+    for (const { state } of jobs)
+      this.#moved[state === 'failed' || state === 'delayed' ? state : 'waiting']++;
   }
 
   async #moveSchedules(target: QueueBackend | undefined): Promise<void> {
     const existing = new Map((await target?.schedules())?.map((schedule) => [schedule.name, schedule]));
     for (const schedule of await this.#source.schedules()) {
-      const { name, key, options, value, hasEnd } = schedule;
+      const { name, key, options, value, isBounded } = schedule;
       const copy = existing.get(name);
-      let problem = hasEnd ? 'it has a limit or an endDate' : undefined;
+      let problem = isBounded ? 'it has a limit, a startDate or an endDate' : undefined;
       try {
         const rule = checkRule(schedule.rule);
         if (copy !== undefined && !isSameSchedule({ ...schedule, rule }, copy))
@@ -270,22 +321,26 @@ class Move {
 
   #showProgress(jobs: number): void {
     this.#seen += jobs;
-    if (!this.#progress.isDue) return;
+    const isFirst = this.#seen === jobs && this.#context.showsProgress;
+    if (jobs === 0 || !(isFirst || this.#progress.isDue)) return;
     const total = Math.max(this.#total, this.#seen, 1);
     const bar = '#'.repeat(Math.floor((BAR_WIDTH * this.#seen) / total)).padEnd(BAR_WIDTH);
     this.#progress.show(`[${bar}] ${this.#seen} of ${total} jobs`);
   }
 }
 
-const TAKEN = 'the target has another job with its id. Remove one of them';
-
 function countOf(stats: QueueStats): number {
   return STATES.reduce((sum, state) => sum + stats[state], 0);
+}
+
+function identityOf({ id, times }: StoredJob): string {
+  return `${times.sent} ${id}`;
 }
 
 /** Returns why a job cannot move. `copy` is the target's job with the same id. */
 function problemOf({ id, value, times, tiedTo }: StoredJob, copy: StoredJob | undefined): string | undefined {
   if (tiedTo === 'flow' || tiedTo === 'replacement') return TIES[tiedTo];
+  if (tiedTo === 'move' && copy === undefined) return TIES.move;
   if (value === undefined) return 'its value is damaged. Remove it';
   if ((value?.length ?? 0) > MAX_JOB_VALUE_BYTES || Buffer.byteLength(id) > MAX_JOB_NAME_BYTES)
     return 'its value or its id is too large';

@@ -15,6 +15,8 @@ import { createAcls } from '../../src/kafka/protocol/access.ts';
 import { apiVersions } from '../../src/kafka/protocol/cluster.ts';
 import { fetch } from '../../src/kafka/protocol/records.ts';
 import { metadata } from '../../src/kafka/protocol/topics.ts';
+import type { StoredJob } from '../../src/queue/client/backend.ts';
+import { DEFAULT_JOB_OPTIONS } from '../../src/queue/core/job-options.ts';
 import { pollJobs, watchJobs } from '../../src/queue/protocol/requests.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
 import { sleep, until, valuesOf, withCluster } from './fixtures.ts';
@@ -146,6 +148,14 @@ function withQueueUser(
   });
 }
 
+const MOVED_JOB = {
+  options: DEFAULT_JOB_OPTIONS,
+  attempts: 0,
+  errors: [],
+  times: { sent: 1 },
+  cursor: '1',
+} as unknown as StoredJob;
+
 /** Each of these calls is an AlterQueue request. */
 async function assertUnchangeable(client: Client, id: string): Promise<void> {
   const queue = client.queue('jobs');
@@ -153,6 +163,8 @@ async function assertUnchangeable(client: Client, id: string): Promise<void> {
     () => queue.cancel(id),
     () => queue.remove({}),
     () => queue.pause(),
+    () => queue.backend.restore([{ ...MOVED_JOB, id: 'moved' }]),
+    () => queue.backend.discard([{ ...MOVED_JOB, id }]),
     () => queue.schedule('tick', { everyMs: 1_000 }, 'a'),
     () => client.queue('jobs', { limit: { running: 1 } }).ready(),
   ])

@@ -55,18 +55,24 @@ export function runCommand(queue: JobQueue, wallMs: number, command: Call<Comman
       return isDone ? { count: jobs.length } : { count: jobs.length, next: [found.last as number, end] };
     }
     case 'restore': {
-      const jobs = parsed(() => decodeJobs(Buffer.from(command.jobs, 'base64')));
+      const jobs = parsed(() => {
+        // Buffer.from would allocate whatever length an object claims to have.
+        if (typeof command.jobs !== 'string') throw argumentError('jobs must be a string', command.jobs);
+        return decodeJobs(Buffer.from(command.jobs, 'base64'));
+      });
       const attempts = parsed(() => jobs.map((_, index) => checkAttempts(command.attempts[index])));
-      for (const [index, job] of jobs.entries()) queue.adopt(job, job.body, attempts[index]);
-      return null;
+      return jobs.flatMap((job, index) => (queue.adopt(job, job.body, attempts[index]) ? [] : [index]));
     }
-    case 'discard':
-      for (const [id, sequence] of parsed(() => new Map(command.jobs.slice(0, MAX_JOBS_PER_REQUEST)))) {
+    case 'discard': {
+      const listed = parsed(() => command.jobs.map(([id, sequence]) => ({ id, sequence })));
+      requireInteger('The number of jobs', listed.length, 0, MAX_JOBS_PER_REQUEST);
+      return listed.flatMap(({ id, sequence }, index) => {
         const job = queue.get(id);
-        const isSame = job?.sequence === sequence && job?.part(Part.SUCCESSOR) === undefined;
-        if (job !== undefined && isSame && JobQueue.allows('remove', job)) queue.change('remove', id);
-      }
-      return null;
+        if (job === undefined) return [];
+        const isSame = job.sequence === sequence && job.part(Part.SUCCESSOR) === undefined;
+        return isSame && JobQueue.allows('remove', job) && queue.change('remove', id) ? [] : [index];
+      });
+    }
     case 'schedule':
       queue.schedules.set(requireObject(command.schedule), wallMs);
       return null;

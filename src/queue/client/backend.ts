@@ -22,10 +22,10 @@ export interface StoredJob extends JobInfo<Buffer | null | undefined> {
   readonly options: JobOptions;
   readonly trace: string | undefined;
   /**
-   * What ties the job to its queue: its parent or children in BullMQ, the schedule whose next tick it is, or the
-   * job that will replace it.
+   * What ties the job to its queue: its parent or children in BullMQ, the schedule whose next tick it is, the
+   * job that will replace it, or the move that has not finished adding it.
    */
-  readonly tiedTo: 'flow' | 'schedule' | 'replacement' | undefined;
+  readonly tiedTo: 'flow' | 'schedule' | 'replacement' | 'move' | undefined;
 }
 
 /** A job that one worker may run. */
@@ -114,12 +114,12 @@ export interface QueueBackend {
   change(action: JobAction, id: string, changes?: JobChanges): Promise<boolean>;
   changeAll(action: JobAction, filter: JobFilter): Promise<number>;
   /**
-   * Adds unfinished and failed jobs of another queue, with their attempts and errors. If a job has one of their
-   * ids, it must be a copy from an earlier call.
+   * Adds unfinished and failed jobs of another queue, with their attempts and errors. Resolves to the ids of
+   * those that it could not add, such as ids that are taken. It replaces only jobs that are tied to a move.
    */
-  restore(jobs: readonly StoredJob[]): Promise<void>;
-  /** Removes listed jobs that another queue has restored. Skips those that are running or were replaced. */
-  discard(jobs: readonly StoredJob[]): Promise<void>;
+  restore(jobs: readonly StoredJob[]): Promise<string[]>;
+  /** Removes listed jobs that another queue has restored. Resolves to the ids of those that run or were replaced. */
+  discard(jobs: readonly StoredJob[]): Promise<string[]>;
   settings(): Promise<QueueSettings>;
   configure(settings: SettingsInput): Promise<void>;
   setPaused(isPaused: boolean): Promise<void>;

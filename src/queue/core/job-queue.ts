@@ -288,9 +288,9 @@ export class JobQueue {
     this.#add(job, delayMs > 0 ? 'delayed' : 'waiting', this.#after(delayMs), body);
   }
 
-  /** Adds a job that comes from another queue, unless there is a job or a reservation with its id. */
-  adopt(input: NewJob, body: Uint8Array, { failures, isFailed, errors }: PastAttempts): void {
-    if (this.#jobs.has(input.id)) return;
+  /** Adds a job that comes from another queue. Returns false if there is a job or a reservation with its id. */
+  adopt(input: NewJob, body: Uint8Array, { failures, isFailed, errors }: PastAttempts): boolean {
+    if (this.#jobs.has(input.id)) return false;
     this.send(input, body);
     const job = this.#jobs.get(input.id) as Job;
     // A job that has started no longer expires.
@@ -302,6 +302,7 @@ export class JobQueue {
     if (isFailed) this.#move(job, 'failed', this.#nowMs);
     if (isFailed || failures > 0) this.#journal.update(job);
     this.#journal.split();
+    return true;
   }
 
   /** Adds a job that can never run, so that users see what has become of it. */

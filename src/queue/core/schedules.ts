@@ -55,8 +55,8 @@ export interface Schedule extends NewSchedule {
   readonly nextAt: number | null;
   /** When `nextAt` was computed. It stays right unless the wall clock is set back to before this time. */
   readonly since?: number;
-  /** Whether it ends at a date or after a number of ticks, which only a scheduler of BullMQ can. */
-  readonly hasEnd?: boolean;
+  /** Whether it has an end or a later start, which only a scheduler of BullMQ can. */
+  readonly isBounded?: boolean;
 }
 
 /** The schedules of a queue, in the order of their next ticks. */

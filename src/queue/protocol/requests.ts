@@ -49,9 +49,12 @@ export interface Commands {
     { readonly count: number; readonly next?: SequenceRange },
   ];
   /** `jobs` is written by writeNewJob(), in base64. */
-  restore: [{ readonly jobs: string; readonly attempts: readonly PastAttempts[] }, null];
+  restore: [fields: { readonly jobs: string; readonly attempts: readonly PastAttempts[] }, skipped: number[]];
   /** Removes the jobs that still have these sequence numbers. */
-  discard: [{ readonly jobs: readonly (readonly [id: string, sequence: number])[] }, null];
+  discard: [
+    fields: { readonly jobs: readonly (readonly [id: string, sequence: number])[] },
+    skipped: number[],
+  ];
   schedule: [{ readonly schedule: NewSchedule }, null];
   unschedule: [{ readonly name: string }, boolean];
 }

@@ -53,6 +53,14 @@ const COMMANDS = [
   { type: 'schedule', schedule: { ...SCHEDULE, rule: { cron: '0 3 * * *', timeZone: 'UTC' } } },
   { type: 'schedule', schedule: { ...SCHEDULE, rule: { everyMs: 1e9 } } },
   { type: 'unschedule', name: 'other' },
+  {
+    type: 'restore',
+    jobs: encodeJob('moved', 'v').toString('base64'),
+    attempts: [
+      { failures: 1, isFailed: true, errors: [{ name: 'Error', message: '', attempt: 1, time: 1 }] },
+    ],
+  },
+  { type: 'discard', jobs: [['target', 2]] },
 ];
 const QUERIES = [
   { type: 'get', id: 'target' },
@@ -105,6 +113,11 @@ test('commands with wrong types and huge numbers do no harm', () =>
     COMMANDS.flatMap((command) => [...mutations(command)]),
     (queue, text) => queue.ask(alterQueue, { ...queue.once, command: Buffer.from(text) }),
   ));
+
+test('a hostile restore does no harm to a queue that lacks its job', () => {
+  for (const text of mutations(COMMANDS[7]))
+    assertSurvives([text], (queue) => queue.ask(alterQueue, { ...queue.once, command: Buffer.from(text) }));
+});
 
 test('queries with wrong types and huge numbers do no harm', () =>
   assertSurvives(

@@ -46,7 +46,7 @@ import {
   toStoredJob,
   toTemplate,
 } from './jobs.ts';
-import { restoreJobs } from './restore.ts';
+import { discardJobs, restoreJobs } from './restore.ts';
 import { isPostgres, isRefusal, loadBullMQ, Store } from './store.ts';
 import { BullMQSubscription, CANCELLING, cancelActive } from './subscription.ts';
 
@@ -269,13 +269,18 @@ class BullMQBackend implements QueueBackend {
       throw argumentError('The cursor is not that of a job', cursor);
     for (const type of types.slice(Math.max(0, types.indexOf(cursorType)))) {
       if (state !== undefined && !LISTS[type].includes(state)) continue;
-      let ids = await this.#queue.getRanges([type as Bull.JobType], 0, -1, true);
-      if (type === 'delayed' && state === 'waiting')
-        ids = ids.slice(0, await this.#queue.getDelayedCount(now() + 1));
-      if (isReversed) ids.reverse();
-      // If the cursor's job has left, the list starts again, which may repeat jobs but skips none.
-      for (let at = type === cursorType ? ids.indexOf(cursorId) + 1 : 0; at < ids.length; at += pageSize) {
-        const read = ids.slice(at, at + pageSize).map(async (jobId) => {
+      const readIds = async (end: number): Promise<string[]> => {
+        const ids = await this.#queue.getRanges([type as Bull.JobType], 0, end, true);
+        const isDueOnly = type === 'delayed' && state === 'waiting';
+        return isDueOnly ? ids.slice(0, await this.#queue.getDelayedCount(now() + 1)) : ids;
+      };
+      for await (const ids of pagesOf(
+        readIds,
+        pageSize,
+        type === cursorType ? cursorId : undefined,
+        isReversed,
+      )) {
+        const read = ids.map(async (jobId) => {
           const job = await this.#queue.getJob(jobId);
           const isFinished = type === 'completed' || type === 'failed';
           return job && isFinished === (job.finishedOn !== undefined)
@@ -393,17 +398,12 @@ class BullMQBackend implements QueueBackend {
     });
   }
 
-  restore(jobs: readonly StoredJob[]): Promise<void> {
+  restore(jobs: readonly StoredJob[]): Promise<string[]> {
     return this.#change(() => restoreJobs(this.#store, jobs));
   }
 
-  discard(jobs: readonly StoredJob[]): Promise<void> {
-    return this.#change(async () => {
-      const removals = jobs.map(({ cursor }) => this.#queue.remove(cursor.slice(cursor.indexOf(' ') + 1)));
-      await Promise.all(
-        removals.map((removal) => removal.catch((error) => isRefusal(error) || Promise.reject(error))),
-      );
-    });
+  discard(jobs: readonly StoredJob[]): Promise<string[]> {
+    return this.#change(() => discardJobs(this.#store, jobs));
   }
 
   settings(): Promise<QueueSettings> {
@@ -476,7 +476,7 @@ class BullMQBackend implements QueueBackend {
   async schedules(): Promise<Schedule[]> {
     const all = await this.#read(() => this.#queue.getJobSchedulers());
     return all
-      .map(({ key, name, every, pattern = '', tz, next, template, limit, endDate }) => {
+      .map(({ key, name, every, pattern = '', tz, next, template, limit, startDate = 0, endDate }) => {
         const job = { name, data: template?.data ?? {}, opts: template?.opts ?? {} };
         return {
           name: key,
@@ -485,7 +485,7 @@ class BullMQBackend implements QueueBackend {
           options: optionsOf(job).text,
           value: bodyOf(job).value?.toString('base64') ?? null,
           nextAt: next ?? null,
-          ...((limit ?? endDate) !== undefined && { hasEnd: true }),
+          ...(((limit ?? endDate) !== undefined || startDate > now() + (every ?? 0)) && { isBounded: true }),
         };
       })
       .sort((one, other) => (one.name < other.name ? -1 : 1));
@@ -548,6 +548,26 @@ class BullMQBackend implements QueueBackend {
     );
     return change;
   }
+}
+
+/** If the cursor's job has left, the pages start again, which may repeat jobs but skips none. */
+async function* pagesOf(
+  readIds: (end: number) => Promise<string[]>,
+  size: number,
+  cursor: string | undefined,
+  isReversed: boolean,
+) {
+  // A long list is slow to read, and its head is often enough.
+  const head = isReversed ? [] : await readIds(2 * JOBS_PER_CALL);
+  const start = head.indexOf(cursor as string) + 1;
+  const isInHead = !isReversed && (cursor === undefined || start > 0);
+  for (let at = start; isInHead && at < head.length; at += size) yield head.slice(at, at + size);
+  if (isInHead && head.length <= 2 * JOBS_PER_CALL) return;
+  const known = new Set(isInHead ? head : []);
+  const ids = (await readIds(-1)).filter((id) => !known.has(id));
+  if (isReversed) ids.reverse();
+  for (let at = ids.indexOf(cursor as string) + 1; at < ids.length; at += size)
+    yield ids.slice(at, at + size);
 }
 
 function ignoreChangedJob(error: TidemarkError): false {

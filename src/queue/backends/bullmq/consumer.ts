@@ -8,7 +8,17 @@ import type { Consumer, ConsumerOptions, Lease, LeaseListener } from '../../clie
 import { backoffMs, type JobOptions } from '../../core/job-options.ts';
 import { type Outcome, queueError, stalledError } from '../../core/job-queue.ts';
 import type { QueueSettings } from '../../core/settings.ts';
-import { bodyOf, expiresAt, failAttempt, firstDueAt, fromBullId, keyOf, now, optionsOf } from './jobs.ts';
+import {
+  bodyOf,
+  expiresAt,
+  failAttempt,
+  firstDueAt,
+  fromBullId,
+  isIncomplete,
+  keyOf,
+  now,
+  optionsOf,
+} from './jobs.ts';
 import { isRefusal, type Store } from './store.ts';
 import { cancelActive, RETRYING } from './subscription.ts';
 
@@ -192,7 +202,11 @@ class BullMQLease implements Lease {
   /** Returns whether the job may run, and otherwise settles it. */
   admit(isPaused: boolean): boolean {
     const job = this.#job;
-    if (job.attemptsStarted <= 1 && expiresAt(job, this.options) <= now()) {
+    if (isIncomplete(job)) {
+      const message =
+        'An interrupted move has left this copy of the job. Stop the workers, and run the move again.';
+      this.settle({ type: 'unrecoverable', error: queueError('JOB_FAILED', message) });
+    } else if (job.attemptsStarted <= 1 && expiresAt(job, this.options) <= now()) {
       this.isSettled = true;
       this.#queue(() => this.#end(() => cancelActive(job, this.token, this.options.expiresInMs)));
     } else if (isPaused) this.settle({ type: 'released' });

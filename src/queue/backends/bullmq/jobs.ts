@@ -135,6 +135,10 @@ export function bodyOf({ data, opts, timestamp = 0 }: JobData & { readonly times
 
 export const keyOf = ({ opts }: JobData): string | undefined => opts.tidemark?.key;
 
+/** Whether a job is a copy that a move has not finished. See restore.ts. */
+export const isIncomplete = ({ opts, priority }: Bull.Job): boolean =>
+  'tidemark' in opts && opts.lifo === true && !priority;
+
 export function optionsOf({
   name,
   opts,
@@ -240,6 +244,9 @@ export async function toStoredJob(store: Store, job: Bull.Job, type: string): Pr
   const options = optionsOf(job);
   const { value, trace } = bodyOf(job);
   const isTick = job.repeatJobKey !== undefined && state === 'delayed' && job.attemptsStarted === 0;
+  // Only plain BullMQ adds parents, and no field tells them from other jobs.
+  const children = 'tidemark' in job.opts ? {} : await job.getDependenciesCount();
+  const isInFlow = job.parentKey || state === 'suspended' || Object.values(children).some(Boolean);
   return {
     id: fromBullId(id),
     name: options.name,
@@ -263,7 +270,7 @@ export async function toStoredJob(store: Store, job: Bull.Job, type: string): Pr
     cursor: `${type} ${id}`,
     options,
     trace,
-    tiedTo: job.parentKey || state === 'suspended' ? 'flow' : isTick ? 'schedule' : undefined,
+    tiedTo: isInFlow ? 'flow' : isTick ? 'schedule' : isIncomplete(job) ? 'move' : undefined,
   };
 }
 

@@ -1,70 +1,110 @@
-// Adds jobs that come from another queue. BullMQ can neither add a failed job nor set a job's attempts, so those
-// jobs are taken as by a worker, and their attempts fail once more with the errors that they had.
+// Adds and removes the jobs of a move. BullMQ can neither add a failed job nor set a job's attempts, so those jobs
+// are taken as by a worker, and their attempts fail once more with the errors that they had. Until its last step
+// such a copy has no priority. That keeps our workers from running it, and makes the next move replace it.
 
 import type * as Bull from 'bullmq';
 import { TidemarkError } from '../../../engine/common/errors.ts';
 import { restoredJob, type StoredJob } from '../../client/backend.ts';
 import { queueError } from '../../core/job-queue.ts';
-import { failAttempt, now, toBullId, toBullJob, toBullPriority } from './jobs.ts';
-import type { Store } from './store.ts';
+import { failAttempt, isIncomplete, now, toBullId, toBullJob, toBullPriority } from './jobs.ts';
+import { isRefusal, type Store } from './store.ts';
 
 /** All moves share one token, so that each can unlock the jobs of an interrupted one. */
 const TOKEN = 'tidemark-move';
 const CONCURRENCY = 8;
+/** A copy waits for its last step as a job with this delay. */
+const PARKED_MS = 365 * 24 * 3_600_000;
 
-export async function restoreJobs(store: Store, jobs: readonly StoredJob[]): Promise<void> {
+const isFresh = ({ state, attempts }: StoredJob): boolean =>
+  state !== 'failed' && attempts <= Number(state === 'running');
+
+const convert = (store: Store, job: StoredJob) => toBullJob(store, restoredJob(job, now()), true);
+
+export async function restoreJobs(store: Store, all: readonly StoredJob[]): Promise<string[]> {
   const { queue } = store;
-  const convert = (job: StoredJob) => toBullJob(store, restoredJob(job, now()), true);
-  const isFresh = ({ state, attempts }: StoredJob): boolean =>
-    state !== 'failed' && attempts <= Number(state === 'running');
-  if (jobs.some(isFresh)) await queue.addBulk(jobs.filter(isFresh).map(convert));
-  const tried = new Map(jobs.filter((job) => !isFresh(job)).map((job) => [toBullId(job.id), job]));
-  if (tried.size === 0) return;
+  const jobs = all.filter(({ key, options }) => store.canStore(options.text + JSON.stringify(key)));
+  const replayed = await replayAll(
+    store,
+    jobs.filter((job) => !isFresh(job)),
+  );
+  // Waiting jobs get in line one after the other, so that they keep their order wherever the move is interrupted.
+  const fresh: StoredJob[] = [];
+  const addFresh = async () =>
+    fresh.length && queue.addBulk(fresh.splice(0).map((job) => convert(store, job)));
+  const unordered: (() => Promise<void>)[] = [];
+  for (const job of jobs) {
+    const copy = replayed.get(job.id);
+    if (isFresh(job)) fresh.push(job);
+    if (copy === undefined) continue;
+    if (job.state === 'failed' || job.state === 'delayed') unordered.push(() => finish(copy, job));
+    else await addFresh().then(() => finish(copy, job));
+  }
+  await Promise.all([addFresh(), ...unordered.map((step) => step())]);
+  // BullMQ does not tell that it has ignored a job. Without uniqueForMs, a copy that is gone has run already.
+  const storable = new Set(jobs);
+  const refused = all.map(async (job) => {
+    const copy = await queue.getJob(toBullId(job.id));
+    const hasRun = storable.has(job) && job.options.uniqueForMs === 0;
+    return (copy ? copy.timestamp === job.times.sent && !isIncomplete(copy) : hasRun) ? [] : [job.id];
+  });
+  return (await Promise.all(refused)).flat();
+}
+
+/** Adds copies, and gives them their attempts. Resolves to them by id. */
+async function replayAll(store: Store, jobs: readonly StoredJob[]): Promise<Map<string, Bull.Job>> {
+  const { queue, backend, bull } = store;
+  const replayed = new Map<string, Bull.Job>();
+  if (jobs.length === 0) return replayed;
   const { paused, max } = await queue.getMeta();
   const unavailable = new TidemarkError(
     'INVALID_JOB_STATE',
     `Jobs that have failed before can only move to BullMQ while the queue '${queue.name}' there has no workers, no pause and no rate limit. Stop or lift these, and move the queue again.`,
   );
   if (paused || max !== undefined || (await queue.getWorkersCount()) > 0) throw unavailable;
-  await Promise.all(Array.from(tried.keys(), (jobId) => removeCopy(store, jobId)));
+  const isFree = await Promise.all(jobs.map((job) => makeRoom(store, job)));
+  const originals = new Map(jobs.filter((_, index) => isFree[index]).map((job) => [toBullId(job.id), job]));
   // These options put the jobs in front of all others.
-  const added = Array.from(tried.values(), convert).reverse();
+  const added = Array.from(originals.values(), (job) => convert(store, job)).reverse();
   await queue.addBulk(
     added.map((job) => ({ ...job, opts: { ...job.opts, priority: 0, lifo: true, delay: 0 } })),
   );
-  const worker = store.newWorker(null, { autorun: false });
-  const others: Bull.Job[] = [];
-  let inFront = tried.size;
+  let inFront = originals.size;
   const work = async (): Promise<void> => {
     while (inFront > 0) {
       inFront--;
-      const job = await worker.getNextJob(TOKEN, { block: false });
-      const original = job && tried.get(job.id as string);
-      if (original === undefined || !(await replay(job, original))) inFront++;
-      // The queue's limit of running jobs leaves the work to the other loops.
-      if (job === undefined) return;
-      if (original === undefined) others.push(job);
+      const [data, jobId] = await backend.moveToActive(TOKEN);
+      const job = data ? bull.Job.fromJSON(queue, data, jobId) : undefined;
+      const original = job && isIncomplete(job) ? originals.get(jobId) : undefined;
+      if (job === undefined || original === undefined) {
+        // The queue's limit of running jobs, or a job that has got in front, leaves the work to the other loops.
+        await job?.moveToWait(TOKEN);
+        inFront++;
+        return;
+      }
+      if (await replay(job, original)) replayed.set(original.id, job);
+      else inFront++;
     }
   };
   const loops = await Promise.allSettled(Array.from({ length: CONCURRENCY }, work));
-  await Promise.allSettled(others.map((job) => job.moveToWait(TOKEN)));
-  await worker.close(true);
   for (const loop of loops) if (loop.status === 'rejected') throw loop.reason;
   if (inFront > 0) throw unavailable;
+  return replayed;
 }
 
-/** An interrupted move may have left a job at any step. */
-async function removeCopy({ queue }: Store, jobId: string): Promise<void> {
+/** Removes what an interrupted move has left of a job, at any step. Resolves to whether the id is free. */
+async function makeRoom({ queue }: Store, { id, options }: StoredJob): Promise<boolean> {
+  const jobId = toBullId(id);
   const copy = await queue.getJob(jobId);
-  if (copy === undefined) return;
+  if (copy === undefined) return options.uniqueForMs === 0 || !(await queue.getDeduplicationJobId(jobId));
+  if (!isIncomplete(copy)) return false;
   await copy.extendLock(TOKEN, 60_000);
   if (await copy.isActive()) await copy.moveToWait(TOKEN).catch(() => undefined);
-  await copy.remove();
+  return (await queue.remove(jobId)) > 0;
 }
 
-/** Takes an active job one step further. Resolves to whether it is now as it was in its source. */
+/** Takes an active job one step further. Resolves to whether it now has all its attempts. */
 async function replay(job: Bull.Job, original: StoredJob): Promise<boolean> {
-  const { failures, isFailed, errors, options } = restoredJob(original, now());
+  const { failures, isFailed, errors } = restoredJob(original, now());
   const left = failures - job.attemptsMade;
   const unknown = {
     ...queueError('JOB_FAILED', 'The error is no longer kept.'),
@@ -72,12 +112,32 @@ async function replay(job: Bull.Job, original: StoredJob): Promise<boolean> {
     time: now(),
   };
   const error = errors.at(-Math.max(left, 1)) ?? unknown;
-  if (left > Number(isFailed)) {
-    await failAttempt(job, TOKEN, error, 0);
-    return false;
-  }
-  await job.changePriority({ priority: toBullPriority(options.priority) });
-  if (isFailed) await failAttempt(job, TOKEN, error, undefined);
-  else await job.moveToDelayed(original.times.due ?? 0, TOKEN);
-  return true;
+  await failAttempt(job, TOKEN, error, left > 1 ? 0 : isFailed ? undefined : PARKED_MS);
+  return left <= 1;
+}
+
+async function finish(copy: Bull.Job, { state, times, priority }: StoredJob): Promise<void> {
+  if (state === 'delayed') await copy.changeDelay(Math.max(0, (times.due as number) + 1 - now()));
+  else if (state !== 'failed') await copy.promote();
+  await copy.changePriority({ priority: toBullPriority(priority) });
+}
+
+export async function discardJobs(store: Store, jobs: readonly StoredJob[]): Promise<string[]> {
+  const { queue } = store;
+  const kept = jobs.map(async ({ id, cursor, times }) => {
+    const [, type, jobId] = /^(\S+) (.*)$/s.exec(cursor) as string[];
+    // A producer may have sent the id of a failed job again.
+    const job = await queue.getJob(jobId);
+    if (job?.timestamp !== times.sent) return job === undefined ? [] : [id];
+    try {
+      if (job.repeatJobKey !== undefined) await store.detachFromScheduler(jobId);
+      // Redis searches its list from the newest job. This call searches from the oldest, and makes it the newest.
+      else if (type === 'waiting' && !store.isPostgres) await job.changePriority({ priority: 0 });
+      return (await queue.remove(jobId, { removeChildren: false })) > 0 ? [] : [id];
+    } catch (error) {
+      if (isRefusal(error)) return [id];
+      throw error;
+    }
+  });
+  return (await Promise.all(kept)).flat();
 }

@@ -75,7 +75,9 @@ export class Store {
       this.isPostgres ? this.bull.createPostgresBackend : this.bull.createRedisBackend
     ) as never;
     try {
-      this.queue = new this.bull.Queue(name, this.#options, this.#factory);
+      // A move takes jobs through this connection, and BullMQ reads the duration of their locks from here.
+      const queueOptions = { ...this.#options, lockDuration: timeoutMs };
+      this.queue = new this.bull.Queue(name, queueOptions, this.#factory);
     } catch (error) {
       throw this.#convert(error);
     }
@@ -141,6 +143,14 @@ export class Store {
     }
     const score = await (await this.queue.getBackend().client).zscore(this.queue.toKey('delayed'), jobId);
     return score === null ? undefined : Math.floor(Number(score) / 0x1000);
+  }
+
+  /** In PostgreSQL, BullMQ refuses to remove a scheduler's job even after the scheduler. It has no call for this. */
+  async detachFromScheduler(jobId: string): Promise<void> {
+    if (!this.isPostgres) return;
+    const sql = `UPDATE job SET scheduler_id = NULL WHERE queue = $1 AND id = $2
+      AND NOT EXISTS (SELECT FROM scheduler s WHERE s.queue = $1 AND s.scheduler_id = job.scheduler_id)`;
+    await (this.backend as Bull.PostgresQueueBackend).connection.pool.query(sql, [this.queue.name, jobId]);
   }
 
   /** PostgreSQL stores no NUL characters and no lone surrogates, which JSON has as escapes. */

@@ -202,8 +202,10 @@ export class TidemarkBackend implements QueueBackend {
     return changed;
   }
 
-  async restore(jobs: readonly StoredJob[]): Promise<void> {
+  async restore(jobs: readonly StoredJob[]): Promise<string[]> {
+    const refused: string[] = [];
     for (let next = 0; next < jobs.length; ) {
+      const first = next;
       const now = sinceEpochMs(this.#leader.platform.clock.wallClock());
       const encoder = new Encoder();
       const attempts: PastAttempts[] = [];
@@ -211,14 +213,17 @@ export class TidemarkBackend implements QueueBackend {
         const { failures, isFailed, errors, ...job } = restoredJob(jobs[next], now);
         writeNewJob(encoder, job, encodeBody(job.body));
         attempts.push({ failures, isFailed, errors });
-        bytes += JSON.stringify(errors).length;
+        bytes += Buffer.byteLength(JSON.stringify(errors));
       }
-      await this.#command('restore', { jobs: encoder.written.toString('base64'), attempts });
+      const skipped = await this.#command('restore', { jobs: encoder.written.toString('base64'), attempts });
+      refused.push(...skipped.map((index) => jobs[first + index].id));
     }
+    return refused;
   }
 
-  async discard(jobs: readonly StoredJob[]): Promise<void> {
-    await this.#command('discard', { jobs: jobs.map(({ id, cursor }) => [id, Number(cursor)]) });
+  async discard(jobs: readonly StoredJob[]): Promise<string[]> {
+    const kept = await this.#command('discard', { jobs: jobs.map(({ id, cursor }) => [id, Number(cursor)]) });
+    return kept.map((index) => jobs[index].id);
   }
 
   async settings(): Promise<QueueSettings> {

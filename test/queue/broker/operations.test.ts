@@ -1,0 +1,88 @@
+// The commands with which `tidemark queues move` adds and removes jobs.
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import type { SendOptions } from '../../../src/engine/common/types.ts';
+import { alterQueue, decodeJson, encodeJson } from '../../../src/queue/protocol/requests.ts';
+import { codeOf, encodeJob, ServedQueue } from './served-queue.ts';
+
+function restore(...jobs: [id: string, failures?: number, isFailed?: boolean, options?: SendOptions][]) {
+  const errorsOf = (length: number) =>
+    Array.from({ length }, (_, n) => ({
+      name: 'Error',
+      message: '',
+      code: `E${n + 1}`,
+      attempt: n + 1,
+      time: 1,
+    }));
+  return {
+    type: 'restore',
+    jobs: Buffer.concat(jobs.map(([id, , , options]) => encodeJob(id, '', options))).toString('base64'),
+    attempts: jobs.map(([, failures = 0, isFailed = false]) => ({
+      failures,
+      isFailed,
+      errors: errorsOf(failures),
+    })),
+  };
+}
+
+const summaryOf = (queue: ServedQueue, id: string) => queue.query('get', { id }).jobs[0];
+
+test('restored jobs keep their state, attempts and errors through a restart', async () => {
+  const queue = new ServedQueue();
+  const retrying = { delayMs: 1_000, expiresInMs: 1 };
+  assert.equal(queue.command(restore(['fresh'], ['failed', 2, true], ['retrying', 1, false, retrying])), []);
+  queue.restart();
+  assert.equal(queue.describe(), ['fresh waiting', 'failed failed E1 E2', 'retrying delayed E1']);
+  assert.equal(
+    ['fresh', 'failed', 'retrying'].map((id) => summaryOf(queue, id).failures),
+    [0, 2, 1],
+  );
+  assert.equal(queue.work(), ['fresh']);
+  // A job that has started before does not expire.
+  await queue.pass(2_000);
+  assert.equal(queue.work(), ['retrying']);
+});
+
+test('restore skips the ids of other jobs and of reservations, and tells a repeated request the same', () => {
+  const queue = new ServedQueue();
+  queue.command({ type: 'configure', settings: { keep: { completed: { count: 1 } } } });
+  queue.send('reserved', '', { uniqueForMs: 1e9 });
+  queue.send('completed');
+  queue.work();
+  queue.send('waiting');
+  const command = encodeJson(restore(['reserved'], ['new'], ['completed', 1], ['waiting', 1, true]));
+  const request = { ...queue.once, command };
+  for (const _ of ['first', 'repeated']) {
+    assert.equal(decodeJson(queue.ask(alterQueue, request)?.result as Uint8Array), [0, 2, 3]);
+    queue.restart();
+  }
+  assert.equal(queue.describe(), ['completed completed', 'waiting waiting', 'new waiting']);
+});
+
+test('restore adds nothing if one of its jobs is invalid', () => {
+  const queue = new ServedQueue();
+  const valid = restore(['a'], ['b']);
+  for (const command of [
+    restore(['a'], ['b', 51]),
+    { ...valid, attempts: valid.attempts.slice(1) },
+    { ...valid, jobs: [] },
+  ])
+    assert.is(
+      codeOf(queue.ask(alterQueue, { ...queue.once, command: encodeJson(command) })),
+      'INVALID_ARGUMENT',
+    );
+  assert.equal(queue.describe(), []);
+});
+
+test('discard removes for good only the jobs that are as they were listed', () => {
+  const queue = new ServedQueue();
+  queue.command(restore(['same'], ['replaced'], ['succeeded', 1], ['gone']));
+  const jobs = ['same', 'replaced', 'succeeded', 'gone'].map((id) => [id, summaryOf(queue, id).sequence]);
+  for (const id of ['replaced', 'succeeded']) queue.send(id, 'new', { ifExists: 'replace' });
+  queue.command({ type: 'change', action: 'remove', id: 'gone' });
+  assert.equal(queue.command({ type: 'discard', jobs }), [1, 2]);
+  queue.restart();
+  assert.equal(queue.describe(), ['succeeded waiting E1', 'replaced waiting']);
+});
+
+test.run();
