@@ -41,8 +41,8 @@ async function helpExamplesOf(...command: string[]): Promise<string[]> {
 test('the examples in the help work, in its order', () =>
   withServer([], ({ bootstrap }) =>
     withDirectory(async (cwd) => {
-      // These two go on, or need another cluster.
-      const examples = (await helpExamplesOf()).filter((line) => !line.includes('tidemark start'));
+      // These go on, or need another server.
+      const examples = (await helpExamplesOf()).filter((line) => !/tidemark (start|queues move)/.test(line));
       assert.ok(examples.length > 10, examples.join('\n'));
       const script = [
         'set -e',

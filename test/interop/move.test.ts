@@ -1,0 +1,445 @@
+// What `tidemark queues move` does with each kind of job, and with what goes on around it.
+// only in interop: it needs Redis and PostgreSQL
+// time limit: 600 s
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { existsSync, mkdirSync, readdirSync } from 'node:fs';
+import { join } from 'node:path';
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { runCommandLine } from '../../src/cli/program.ts';
+import { DirectoryLock } from '../../src/engine/data-directory/directory-lock.ts';
+import type { Job, Queue } from '../../src/index.ts';
+import type { StoredJob } from '../../src/queue/client/backend.ts';
+import { tidemark } from '../cli/fixtures.ts';
+import { launch } from '../cli/program-fixtures.ts';
+import { countsOf, fieldsOf, HOUR, NO_BACKOFF, named, numbers, untilState } from '../queue/api-fixtures.ts';
+import { freePorts, sleep, until } from '../threads/fixtures.ts';
+import { readPage } from '../tools/examples.ts';
+import { bull, essenceOf, jobsOf, Places, STORES, statesOf, testMoves, testStores } from './move-fixtures.ts';
+
+const LIMIT_MS = 60_000;
+const NOTHING = { waiting: 0, delayed: 0, failed: 0, schedules: 0, left: 0, problems: 0 };
+
+/** Runs the move, and checks its exit code and its counts. Resolves to what it has printed to stderr. */
+async function assertMove(args: string[], counts: Partial<typeof NOTHING>): Promise<string> {
+  const { exitCode, out, err } = await tidemark(...args, '--json');
+  assert.not.equal(out, '', err);
+  assert.equal(JSON.parse(out), { ...NOTHING, ...counts }, err);
+  assert.is(exitCode, counts.left || counts.problems ? 1 : 0, err);
+  return err;
+}
+
+async function assertRefused(args: string[], code: number, pattern: RegExp): Promise<void> {
+  const { exitCode, out, err } = await tidemark(...args);
+  assert.equal([exitCode, out], [code, ''], err);
+  assert.match(err, pattern);
+}
+
+function untilWorkers(queue: Queue, count: number): Promise<void> {
+  return until(`there are ${count} workers`, async () => (await queue.stats()).workers === count, LIMIT_MS);
+}
+
+/** Runs a worker until `done` resolves. */
+async function work(queue: Queue, handler: () => unknown, done: () => Promise<unknown>): Promise<void> {
+  const worker = queue.process(handler);
+  await done();
+  await worker.close();
+  await untilWorkers(queue, 0);
+}
+
+/** Leaves a job in each state. */
+async function fill(queue: Queue): Promise<void> {
+  await queue.send(1, { id: 'failed', attempts: 2, ...NO_BACKOFF });
+  await queue.send(2, { id: 'retrying', attempts: 3, backoff: { baseMs: HOUR, maxMs: HOUR }, priority: 4 });
+  await work(
+    queue,
+    () => Promise.reject(Object.assign(new TypeError('no', { cause: new Error('why') }), { code: 'E_NO' })),
+    () => untilState(queue, 'failed', 'failed').then(() => untilState(queue, 'retrying', 'delayed')),
+  );
+  await queue.send(3, { id: 'delayed', delayMs: HOUR });
+  await queue.send(4, { id: 'waiting', key: 'k', name: 'n' });
+}
+
+const essencesOf = async (queue: Queue) =>
+  (await jobsOf(queue)).map(essenceOf).sort((one, other) => (one.id < other.id ? -1 : 1));
+
+testMoves('a dry run counts what the move then moves, and changes nothing', async (places, from, to) => {
+  const source = await places.open(from);
+  await fill(source);
+  const before = await essencesOf(source);
+  await source.schedule('yearly', { cron: '0 0 1 1 *' }, null);
+  const counts = { waiting: 1, delayed: 2, failed: 1, schedules: 1 };
+  const states = await statesOf(source);
+  const { exitCode, out } = await tidemark(...places.move(from, '--dry-run', '--json'));
+  assert.equal([exitCode, JSON.parse(out)], [0, { ...counts, problems: 0 }]);
+  assert.equal([await statesOf(source), (await source.schedules()).length], [states, 1]);
+  assert.is(existsSync(places.dataDir), from === places.dataDir);
+  const target = await places.open(to);
+  assert.equal([await statesOf(target), await target.schedules()], [[], []]);
+
+  // This process is the host of the directory meanwhile.
+  const moved = await launch(places.move(from, '--json')).ended;
+  assert.equal([moved.exitCode, moved.err, JSON.parse(moved.out)], [0, '', { ...NOTHING, ...counts }]);
+  assert.ok(await target.unschedule('yearly'));
+  assert.equal(await essencesOf(target), before);
+  await assertMove(places.move(from), {});
+  assert.not.ok(readdirSync(places.dataDir).some((name) => name.startsWith('move')));
+
+  // A job goes on with its next attempt.
+  await target.promote('retrying');
+  target.process(({ attempt }) => attempt);
+  assert.is(await target.result('retrying'), 2);
+});
+
+testMoves('a job whose id the target has stays in the source', async (places, from, to) => {
+  const source = await places.open(from);
+  const target = await places.open(to, { keep: { completed: { count: 1 } } });
+  for (const id of ['reserved', 'completed']) {
+    await target.send('theirs', { id, uniqueForMs: id === 'reserved' ? HOUR : 0 });
+    await work(
+      target,
+      () => 1,
+      () => untilState(target, id, 'completed'),
+    );
+  }
+  await untilState(target, 'reserved', undefined);
+  await target.send('theirs', { id: 'waiting' });
+  await source.sendBatch(named('waiting', 'completed', 'free'));
+  await source.send('ours', { id: 'reserved', uniqueForMs: HOUR });
+  const err = await assertMove(places.move(from), { waiting: 1, left: 3, problems: 3 });
+  for (const id of ['waiting', 'completed', 'reserved']) assert.match(err, `job '${id}'`);
+  assert.equal(await statesOf(source), ['completed waiting', 'reserved waiting', 'waiting waiting']);
+  assert.is((await target.get('waiting'))?.value, 'theirs');
+  for (const id of ['waiting', 'completed', 'reserved']) await target.remove(id);
+  await assertMove(places.move(from), { waiting: 3 });
+});
+
+testMoves('a source with a worker, or with another move, is refused', async (places, from, to) => {
+  const [source, target] = [await places.open(from), await places.open(to)];
+  await source.send(1, { id: 'a', delayMs: HOUR });
+  await work(
+    source,
+    () => undefined,
+    () => untilWorkers(source, 1).then(() => assertRefused(places.move(from), 1, /1 workers/)),
+  );
+  const path = join(places.dataDir, `move-${places.name}`);
+  mkdirSync(path);
+  const lock = await DirectoryLock.acquire(path);
+  await assertRefused(places.move(from), 1, /Another move/).finally(() => lock.release());
+  assert.equal([await statesOf(source), await statesOf(target)], [['a delayed'], []]);
+});
+
+testMoves('a target that would drop failed jobs is refused', async (places, from, to) => {
+  const source = await places.open(from);
+  await fill(source);
+  await places.open(to, { keep: { failed: { count: 0 } } });
+  await assertRefused(places.move(from), 1, /keep\.failed/);
+  assert.is((await statesOf(source)).length, 4);
+});
+
+testMoves("a target's worker runs each job once, even if it keeps none", async (places, from, to) => {
+  const source = await places.open(from);
+  const target = await places.open(to, { keep: { completed: { count: 0 } } });
+  await source.sendBatch(numbers(600));
+  const values: number[] = [];
+  target.process(({ value }) => void values.push(value as number), { concurrency: 20 });
+  await untilWorkers(target, 1);
+  await assertMove(places.move(from), { waiting: 600 });
+  await target.idle();
+  assert.equal([values.length, new Set(values).size], [600, 600]);
+});
+
+testStores('failed jobs do not move to it while it has a worker', async (places) => {
+  const [source, target] = [await places.open(places.dataDir), await places.open(places.url)];
+  await fill(source);
+  target.process(() => undefined);
+  await untilWorkers(target, 1);
+  await assertRefused(places.move(places.dataDir), 2, /no workers/);
+  assert.equal([(await statesOf(source)).length, await statesOf(target)], [4, []]);
+});
+
+testMoves('a job that is replaced between its copy and its removal stays', async (places, from, to) => {
+  const [source, target] = [await places.open(from), await places.open(to)];
+  await fill(source);
+  const listed = await source.backend.list({ state: 'failed' }, undefined, 9);
+  assert.equal(await target.backend.restore(listed), []);
+  await source.send('new', { id: 'failed' });
+  assert.equal(await source.backend.discard(listed), ['failed']);
+  await assertMove(places.move(from), { waiting: 1, delayed: 2, left: 1, problems: 1 });
+  assert.equal([(await source.get('failed'))?.value, (await target.get('failed'))?.value], ['new', 1]);
+});
+
+testStores(
+  'a job with a pending replacement, or with a key that it cannot store, stays',
+  async (places, store) => {
+    const source = await places.open(places.dataDir);
+    await fill(source);
+    await source.send('next', { id: 'retrying', ifExists: 'replace' });
+    await source.send(1, { id: 'nul', key: '\0' });
+    const left = store === 'Redis' ? 1 : 2;
+    await assertMove(places.move(places.dataDir), {
+      waiting: 3 - left,
+      delayed: 1,
+      failed: 1,
+      left,
+      problems: left,
+    });
+    assert.equal(await statesOf(source), ['nul waiting', 'retrying delayed'].slice(-left));
+  },
+);
+
+testStores('the jobs of a flow stay', async (places) => {
+  const { name } = places;
+  const flows = places.plain((options, factory) => new bull.FlowProducer(options, factory));
+  const job = (jobId: string) => ({ name: 'n', queueName: name, opts: { jobId } });
+  await flows.add({ ...job('ready'), children: [job('done')] });
+  const worker = places.plain((options, factory) => new bull.Worker(name, null, options, factory));
+  await (await worker.getNextJob('token')).moveToCompleted('result', 'token', false);
+  await worker.close();
+  await flows.add({ ...job('parent'), children: [job('child')] });
+  const source = await places.open(places.url);
+  await untilWorkers(source, 0);
+  await assertMove(places.move(places.url), { left: 3, problems: 3 });
+  assert.equal(await statesOf(source), [
+    'child waiting',
+    'done completed',
+    'parent suspended',
+    'ready waiting',
+  ]);
+});
+
+testMoves(
+  'the job of a killed worker waits in the target, without a used attempt',
+  async (places, from, to) => {
+    const script = `const [{ openQueue }, { bullmq }] = await Promise.all(process.argv.slice(1, 3).map((url) => import(url)));
+    const place = process.argv[4];
+    const where = place.includes('://') ? { backend: bullmq({ connection: place }) } : { dataDir: place };
+    const queue = await openQueue(process.argv[3], { ...where, leaseMs: 2000 });
+    await queue.send(1, { id: 'a', attempts: 1 });
+    queue.process(() => process.kill(process.pid, 'SIGKILL'));`;
+    const modules = ['index.js', 'queue/backends/bullmq/index.js'].map(
+      (path) => new URL(`../../src/${path}`, import.meta.url).href,
+    );
+    const child = spawn(
+      process.execPath,
+      ['--input-type=module', '-e', script, ...modules, places.name, from],
+      { stdio: 'inherit' },
+    );
+    assert.equal(await once(child, 'exit'), [null, 'SIGKILL']);
+    await until(
+      'the lease has expired',
+      async () => (await tidemark(...places.move(from))).exitCode === 0,
+      LIMIT_MS,
+    );
+    assert.equal(await statesOf(await places.open(from)), []);
+    assert.equal(await fieldsOf(await places.open(to), 'a', 'state', 'attempts'), ['waiting', 0]);
+  },
+);
+
+testStores("a scheduler's failed and overdue ticks move with it", async (places) => {
+  const source = await places.open(places.url);
+  await source.schedule('tick', { everyMs: 500 }, 'v', { attempts: 1 });
+  await work(
+    source,
+    () => Promise.reject(new Error('no')),
+    () => until('a tick has failed', async () => (await source.stats()).failed > 0, LIMIT_MS),
+  );
+  await until('no tick is delayed', async () => (await source.stats()).delayed === 0, LIMIT_MS);
+  const { waiting, failed } = await source.stats();
+  const states = await statesOf(source);
+  await assertMove(places.move(places.url), { waiting, failed, schedules: 1 });
+  assert.equal([await statesOf(source), await source.schedules()], [[], []]);
+  const arrived = await statesOf(await places.open(places.dataDir));
+  assert.equal(
+    arrived.filter((state) => state.startsWith('repeat:')),
+    states,
+  );
+});
+
+testStores('the schedulers of plain BullMQ move, unless they end or start later', async (places) => {
+  const plain = places.plainQueue();
+  const pattern = '0 0 1 1 *';
+  await plain.upsertJobScheduler('moves', { pattern, tz: 'UTC' }, { name: 'report', data: { a: 1 } });
+  await plain.upsertJobScheduler('limit', { pattern, limit: 3 });
+  await plain.upsertJobScheduler('end', { pattern, endDate: Date.now() + 20_000 * HOUR });
+  await plain.upsertJobScheduler('start', { every: 1_000, startDate: Date.now() + HOUR });
+  await assertMove(places.move(places.url), { schedules: 1, left: 3, problems: 3 });
+  const [moved, ...others] = await (await places.open(places.dataDir)).schedules();
+  assert.equal([moved.name, moved.value, others], ['moves', { a: 1 }, []]);
+  assert.equal((await plain.getJobSchedulers()).map(({ key }) => key).sort(), ['end', 'limit', 'start']);
+});
+
+testMoves('a misspelt queue is refused, and not created', async (places, from) => {
+  await (await places.open(from)).send(1);
+  const args = places.move(from).map((arg) => (arg === places.name ? 'misspelt' : arg));
+  await assertRefused(args, 2, /'misspelt'/);
+  assert.is(existsSync(places.dataDir), from === places.dataDir);
+});
+
+testStores('a server that cannot be used is reported without its password', async (shared, store) => {
+  const password = 's3cret/p@ss';
+  const server = await STORES[store]({ password });
+  const places = new Places(shared.name, server.url);
+  try {
+    const source = await places.open(places.dataDir);
+    await source.send(1, { id: 'a' });
+    const { url } = server;
+    const moveTo = (to: string) => [...places.move(places.dataDir).slice(0, -1), to];
+    for (const [to, code] of [
+      [url.replace(/\d{5}/, `${await freePorts()}`), 1],
+      [url.replace('s3cret', 's3cret-wrong'), 2],
+      [url.replace('://', ':/'), 2],
+      [url.replace('://', '//'), 2],
+      [url.replace(/^\w+/, 'reddis'), 2],
+      [url.replace(/\d{5}/, 'port'), 2],
+    ] as const) {
+      const { exitCode, out, err } = await launch(moveTo(to)).ended;
+      assert.equal([to, exitCode, out], [to, code, ''], err);
+      assert.match(err, /^tidemark: .*\n$/);
+      assert.not.match(err, 's3cret');
+    }
+    assert.equal(await statesOf(source), ['a waiting']);
+    const withoutPassword = Object.assign(new URL(url), { password: '' }).href;
+    const { exitCode, err } = await launch(moveTo(withoutPassword), '', LIMIT_MS, {
+      TIDEMARK_PASSWORD: password,
+    }).ended;
+    assert.equal([exitCode, err, await statesOf(source)], [0, '', []]);
+  } finally {
+    await places.close();
+    await server.stop();
+  }
+});
+
+testStores(
+  'a terminal shows a progress bar, and nothing of it remains',
+  async (places) => {
+    await (await places.open(places.dataDir)).sendBatch(numbers(1_000));
+    let shown = '';
+    const show = (text: string): void => {
+      shown += text;
+    };
+    const terminal = { out: show, err: show, showsProgress: true, hasColors: false, keys: undefined };
+    assert.is(await runCommandLine(places.move(places.dataDir), terminal), 0);
+    assert.match(shown, /^\r\[#{15} {15}\] 500 of 1000 jobs.*\r +\rMoved 1000 waiting[^\r]*\n$/s);
+  },
+  ['Redis'],
+);
+
+const CHANGES = 'addJobs moveToActive retryJob moveToFailed moveToDelayed changeDelay promote changePriority';
+
+/** Lets BullMQ make only this many changes. Resolves to whether that has interrupted `run`. */
+async function interrupted(places: Places, changes: number, run: () => Promise<unknown>): Promise<boolean> {
+  const { prototype } = places.url.startsWith('redis') ? bull.RedisQueueBackend : bull.PostgresQueueBackend;
+  const methods = prototype as unknown as Record<string, (...parameters: unknown[]) => Promise<unknown>>;
+  const originals = Object.fromEntries(CHANGES.split(' ').map((name) => [name, methods[name]]));
+  const calls: Promise<unknown>[] = [];
+  for (const [name, method] of Object.entries(originals))
+    methods[name] = function (...parameters) {
+      if (calls.length === changes) return Promise.reject(new Error('interrupted'));
+      return calls[calls.push(method.apply(this, parameters)) - 1];
+    };
+  try {
+    await run();
+    return false;
+  } catch (error) {
+    assert.match((error as Error).message, 'interrupted');
+    return true;
+  } finally {
+    await Promise.allSettled(calls);
+    Object.assign(methods, originals);
+  }
+}
+
+testStores('a move to it may stop after any step, and no worker runs what that leaves', async (places) => {
+  const [source, target] = [await places.open(places.dataDir), await places.open(places.url)];
+  await fill(source);
+  const [failed, retrying, waiting] = (await Promise.all(
+    ['failed', 'retrying', 'waiting'].map((id) => source.backend.get(id)),
+  )) as StoredJob[];
+  const due = { ...retrying, id: 'due', state: 'waiting', priority: 0, options: waiting.options } as const;
+  for (const jobs of [[failed], [retrying], [waiting, due, { ...waiting, id: 'last' }]])
+    for (const startsWorker of jobs.length === 1 ? [false, true] : [false]) {
+      for (
+        let changes = 1;
+        await interrupted(places, changes, () => target.backend.restore(jobs));
+        changes++
+      ) {
+        if (startsWorker) {
+          let runs = 0;
+          // The worker takes the jobs that are in front of this one first.
+          await target.send(0, { id: 'probe' });
+          await work(
+            target,
+            () => runs++,
+            () => untilState(target, 'probe', 'completed'),
+          );
+          assert.is(runs, 1);
+          await target.remove('probe');
+        }
+        assert.equal(await target.backend.restore(jobs), []);
+        assert.equal((await jobsOf(target)).map(essenceOf), jobs.map(essenceOf));
+        assert.is(await target.remove({}), jobs.length);
+      }
+      assert.is(await target.remove({}), jobs.length);
+    }
+});
+
+testMoves(
+  'the steps of the guide switch a running service without losing a job',
+  async (places, from, to) => {
+    const steps = readPage('queue/moving.md').match(/^\d\. \*\*.*?\*\*/gm);
+    assert.equal(steps, [
+      '1. **Try the move**',
+      '2. **Switch the producers**',
+      '3. **Stop the workers**',
+      '4. **Move the queue**',
+      '5. **Start the workers**',
+    ]);
+    const [source, target] = [await places.open(from), await places.open(to)];
+    const [sent, completed] = [[] as string[], [] as string[]];
+    const handler = async ({ id, attempt, value }: Job): Promise<void> => {
+      await sleep(20);
+      if (value === 0 && attempt === 1) throw new Error('once');
+      completed.push(id);
+    };
+    let queue: Queue | undefined = source;
+    const producing = (async () => {
+      for (; queue !== undefined; await sleep(5))
+        sent.push(
+          await queue.send(sent.length % 4, { delayMs: (sent.length % 3) * 100, backoff: { baseMs: 300 } }),
+        );
+    })();
+    const untilMoreAreSent = (mark = sent.length + 20) =>
+      until('more jobs are sent', () => sent.length > mark, LIMIT_MS);
+    try {
+      const worker = source.process(handler);
+      await untilMoreAreSent();
+      assert.is((await tidemark(...places.move(from, '--dry-run'))).exitCode, 0);
+      queue = target;
+      await untilMoreAreSent();
+      await worker.close();
+      await untilWorkers(source, 0);
+      // The guide says that a late producer only makes the move take another run.
+      queue = source;
+      await untilMoreAreSent();
+      assert.ok((await tidemark(...places.move(from))).exitCode <= 1);
+      queue = target;
+      await untilMoreAreSent();
+      assert.is((await tidemark(...places.move(from))).exitCode, 0);
+      target.process(handler, { concurrency: 50 });
+      await untilMoreAreSent();
+    } finally {
+      queue = undefined;
+      await producing;
+    }
+    await until('all jobs have completed', () => completed.length >= sent.length, LIMIT_MS);
+    assert.equal(completed.sort(), sent.sort());
+    assert.equal(
+      Object.keys(await countsOf(source)).filter((state) => state !== 'completed'),
+      [],
+    );
+  },
+);
+
+test.run();
