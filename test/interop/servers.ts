@@ -13,7 +13,7 @@ import { findKafka, javaOptions } from './kafka-tools.ts';
 export interface Server {
   readonly url: string;
   /** Kills all processes of the server with SIGKILL, and starts it again with the same port and data. */
-  restart(): Promise<void>;
+  restart(whileDown?: () => Promise<unknown>): Promise<void>;
   /** Ends the server and removes its data. */
   stop(): Promise<void>;
   /** The end of what the server has printed, which may explain a failure. */
@@ -264,10 +264,14 @@ async function serve(url: string, launch: Launch): Promise<Server> {
   await running.printed(ready);
   return {
     url,
-    async restart() {
+    async restart(whileDown) {
       await running.kill();
-      running = keep(command, launch);
-      await running.printed(ready);
+      try {
+        await whileDown?.();
+      } finally {
+        running = keep(command, launch);
+        await running.printed(ready);
+      }
     },
     stop: () => running.stop(),
     output: () => running.output(),

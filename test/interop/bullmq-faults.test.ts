@@ -1,0 +1,201 @@
+// A queue on BullMQ loses no job if its workers and its server are killed. FAULTS sets their number.
+// only in interop: it needs Redis and PostgreSQL
+// time limit: 600 s
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { fileURLToPath } from 'node:url';
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { openQueue, type Queue } from '../../src/index.ts';
+import { bullmq } from '../../src/queue/backends/bullmq/index.ts';
+import { countsOf, untilState } from '../queue/api-fixtures.ts';
+import { Dice } from '../sim/dice.ts';
+import { sleep, until } from '../threads/fixtures.ts';
+import type { Task, TaskResult } from './bullmq-worker-child.ts';
+import { type Server, startPostgres, startRedis, testWith } from './servers.ts';
+
+const CHILD = fileURLToPath(new URL('bullmq-worker-child.js', import.meta.url));
+const SEED = Number(process.env.SEED ?? Date.now() % 1_000_000);
+const FAULTS = Number(process.env.FAULTS ?? 6);
+const LIMIT_MS = 90_000;
+const NAME = 'tasks';
+console.log(`SEED=${SEED}`);
+
+type Tasks = Queue<Task, TaskResult>;
+
+class WorkerProcess {
+  readonly child;
+  #output = '';
+
+  constructor(url: string, timeoutMs: number) {
+    this.child = spawn(process.execPath, [CHILD, url, NAME, `${timeoutMs}`]);
+    for (const stream of [this.child.stdout, this.child.stderr])
+      stream.on('data', (chunk) => {
+        this.#output += chunk;
+      });
+  }
+
+  async started(): Promise<void> {
+    await until('the worker has started', () => this.#output !== '', LIMIT_MS);
+  }
+
+  /** A worker that has crashed or printed a warning fails the test here. */
+  async kill(): Promise<void> {
+    assert.equal([this.child.exitCode, this.#output], [null, 'working\n']);
+    this.child.kill('SIGKILL');
+    await once(this.child, 'exit');
+  }
+
+  async close(): Promise<void> {
+    assert.equal([this.child.exitCode, this.#output], [null, 'working\n']);
+    this.child.stdin.end();
+    await until(
+      'the worker has exited',
+      () => this.child.stdout.closed && this.child.exitCode !== null,
+      LIMIT_MS,
+    );
+    assert.equal([this.child.exitCode, this.#output], [0, 'working\nclosed\n']);
+  }
+}
+
+type StartWorker = (timeoutMs?: number) => Promise<WorkerProcess>;
+
+function testFaults(
+  name: string,
+  run: (server: Server, queue: Tasks, start: StartWorker) => Promise<void>,
+): void {
+  for (const [store, startServer] of [
+    ['Redis', startRedis],
+    ['PostgreSQL', startPostgres],
+  ] as const)
+    testWith(store)(`${store}: ${name}`, async () => {
+      const server = await startServer({ durable: true });
+      const workers: WorkerProcess[] = [];
+      let queue: Tasks | undefined;
+      try {
+        const backend = bullmq({ connection: server.url, timeoutMs: LIMIT_MS });
+        queue = await openQueue<Task, TaskResult>(NAME, { backend, keep: { completed: { count: null } } });
+        queue.on('warning', () => undefined);
+        await run(server, queue, async (timeoutMs = 30_000) => {
+          const worker = new WorkerProcess(server.url, timeoutMs);
+          workers.push(worker);
+          await worker.started();
+          return worker;
+        });
+      } finally {
+        for (const { child } of workers) child.kill('SIGKILL');
+        await queue?.close({ timeoutMs: 0 });
+        await server.stop();
+      }
+    });
+}
+
+/** Sends jobs that have no attempt to spare. `stop` resolves to the acknowledged ones by id. */
+function produce(queue: Tasks, dice: Dice) {
+  const sent = new Map<string, Task>();
+  let [count, isStopped] = [0, false];
+  const loops = Promise.all(
+    Array.from({ length: 3 }, async () => {
+      while (!isStopped) {
+        const task = { n: count++, durationMs: dice.below(200), failsOnce: dice.percent(10) };
+        const options = {
+          attempts: task.failsOnce ? 2 : 1,
+          backoff: { baseMs: 20 },
+          delayMs: dice.pick([0, 0, 0, 300]),
+          ...(dice.percent(30) && { id: `own-${task.n}` }),
+        };
+        sent.set(await queue.send(task, options), task);
+        await sleep(dice.below(60));
+      }
+    }),
+  );
+  loops.catch(() => undefined);
+  const stop = (): Promise<Map<string, Task>> => {
+    isStopped = true;
+    return loops.then(() => sent);
+  };
+  return { sent, stop };
+}
+
+testFaults(
+  'no job is lost or fails while workers and the server are killed',
+  async (server, queue, start) => {
+    const dice = new Dice(SEED);
+    const workers = await Promise.all([start(), start(), start()]);
+    const pids = new Set<number>();
+    queue.on('completed', ({ result }) => pids.add(result.pid));
+    const awaited = await queue.send({ n: -2, durationMs: 0 }, { delayMs: 1e9 });
+    let early: TaskResult | Error | undefined;
+    const onSettled = (outcome: TaskResult | Error): void => {
+      early = outcome;
+    };
+    queue.result(awaited).then(onSettled, onSettled);
+    const producer = produce(queue, dice.fork());
+    try {
+      for (let fault = 1; fault <= FAULTS; fault++) {
+        const mark = producer.sent.size + 10 + dice.below(60);
+        await until('more jobs are sent', () => producer.sent.size >= mark, LIMIT_MS);
+        const victim = dice.below(workers.length);
+        // The last fault hits only the server, so that all workers must have reconnected afterwards.
+        const [killsWorker, killsServer] = [fault < FAULTS, fault === FAULTS || dice.percent(50)];
+        if (killsWorker) await workers[victim].kill();
+        // The longest outage outlasts the leases.
+        const outageMs = dice.pick([0, 500, 4_000]);
+        if (killsServer) await server.restart(() => sleep(outageMs));
+        if (killsWorker) workers[victim] = await start();
+      }
+      pids.clear();
+      await until(
+        'each worker is heard of again',
+        () => workers.every(({ child }) => pids.has(child.pid as number)),
+        LIMIT_MS,
+      );
+    } finally {
+      await producer.stop();
+    }
+    await queue.promote(awaited);
+    await until('result() has settled', () => early !== undefined, LIMIT_MS);
+    assert.is((early as TaskResult).n, -2, String(early));
+
+    const isDrained = async () =>
+      Object.keys(await countsOf(queue)).every((state) => state === 'completed' || state === 'failed');
+    await until('all jobs have finished', isDrained, LIMIT_MS);
+    const jobs = new Map((await queue.list({ limit: 1e6 })).map((job) => [job.id, job]));
+    for (const [id, { n, failsOnce }] of producer.sent) {
+      const job = jobs.get(id);
+      assert.equal(
+        [id, job?.state, job?.result?.n, job?.attempts, job?.errors.map(({ message }) => message)],
+        [id, 'completed', n, failsOnce ? 2 : 1, failsOnce ? ['planned'] : []],
+      );
+    }
+    assert.equal(await countsOf(queue), { completed: producer.sent.size + 1 });
+    await Promise.all(workers.map((worker) => worker.close()));
+  },
+);
+
+testFaults(
+  'a worker that closes during an outage exits, and its job runs again',
+  async (server, queue, start) => {
+    const worker = await start(2_000);
+    const id = await queue.send({ n: 1, durationMs: 0, holds: true }, { attempts: 1 });
+    await untilState(queue, id, 'running');
+    await server.restart(() => worker.close());
+    queue.process(({ value }) => ({ n: value.n, pid: process.pid }));
+    assert.equal(await queue.result(id, { signal: AbortSignal.timeout(LIMIT_MS) }), {
+      n: 1,
+      pid: process.pid,
+    });
+  },
+);
+
+testFaults('an outage that outlasts timeoutMs costs a job no attempt', async (server, queue, start) => {
+  const worker = await start(2_000);
+  const id = await queue.send({ n: 1, durationMs: 1_000 }, { attempts: 1 });
+  await until('the job has started', async () => (await queue.get(id))?.state !== 'waiting', LIMIT_MS);
+  await server.restart(() => sleep(4_000));
+  const result = await queue.result(id, { signal: AbortSignal.timeout(LIMIT_MS) });
+  assert.equal([result, (await queue.get(id))?.attempts], [{ n: 1, pid: worker.child.pid }, 1]);
+  await worker.close();
+});
+
+test.run();
