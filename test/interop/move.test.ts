@@ -357,7 +357,7 @@ testStores('a move to it may stop after any step, and no worker runs what that l
   const [failed, retrying, waiting] = (await Promise.all(
     ['failed', 'retrying', 'waiting'].map((id) => source.backend.get(id)),
   )) as StoredJob[];
-  const due = { ...retrying, id: 'due', state: 'waiting', priority: 0, options: waiting.options } as const;
+  const due = { ...waiting, id: 'due', attempts: 1, errors: retrying.errors };
   for (const jobs of [[failed], [retrying], [waiting, due, { ...waiting, id: 'last' }]])
     for (const startsWorker of jobs.length === 1 ? [false, true] : [false]) {
       for (

@@ -13,7 +13,7 @@ const WARNING_INTERVAL_MS = 30_000;
 const MAX_EVENTS = 10_000;
 /** The codes of sockets, those of PostgreSQL for lost connections and deadlocks, and the messages of clients. */
 const OUTAGE =
-  /^(E[A-Z_]{4,}|08...|57P0.|53300|40P01) |Connection (is closed|terminated)|LOADING|max retries/;
+  /^(E(?!RR_)[A-Z_]{4,}|08...|57P0.|53300|40P01) |Connection (is closed|terminated)|LOADING|max retries/;
 const REFUSED_LOGIN = /^28... |WRONGPASS|NOAUTH|password/;
 
 export interface StoreOptions {
