@@ -41,6 +41,7 @@ export class BullMQSubscription implements Subscription {
   #started: Promise<void> | undefined;
   #reader: Bull.IQueueBackend | undefined;
   #stopTimer: (() => void) | undefined;
+  #isClosed = false;
 
   constructor(
     store: Store,
@@ -54,7 +55,7 @@ export class BullMQSubscription implements Subscription {
 
   async setTypes(types: readonly EventType[]): Promise<void> {
     this.#types = types;
-    if (types.length === 0) return;
+    if (types.length === 0 || this.#isClosed) return;
     this.#stopTimer ??= systemClock.every(GAP_INTERVAL_MS, () => this.#onInterval());
     this.#started ??= this.#enqueue(async () => {
       const from = await this.#store.publish(MARKER, { marker: '' });
@@ -74,8 +75,13 @@ export class BullMQSubscription implements Subscription {
     await arrived;
   }
 
+  close(): Promise<void> {
+    this.#isClosed = true;
+    return this.#stop();
+  }
+
   /** Stops reading until `setTypes` is called again. */
-  async close(): Promise<void> {
+  async #stop(): Promise<void> {
     const reader = this.#reader;
     this.#stopTimer?.();
     this.#reader = this.#started = this.#stopTimer = undefined;
@@ -86,7 +92,7 @@ export class BullMQSubscription implements Subscription {
   }
 
   #onInterval(): void {
-    if (this.#types.length === 0) void this.close();
+    if (this.#types.length === 0) void this.#stop();
     // The start has failed if the server was down.
     else this.setTypes(this.#types).catch(this.#store.warn);
     for (const marker of this.#markers.keys())
