@@ -86,7 +86,7 @@ async function moveWithKills(places: Places, from: string, dice: Dice): Promise<
     const before = await moved();
     const { child, ended } = launch(places.move(from), '', LIMIT_MS);
     const isReached = async (): Promise<boolean> => {
-      await sleep(JOBS / 1_000);
+      await sleep(JOBS / 200);
       return child.exitCode !== null || (await moved()) > Math.max(mark, before);
     };
     await until('the move has got further', isReached, LIMIT_MS);
