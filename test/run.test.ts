@@ -281,7 +281,7 @@ setInterval(() => {}, 1000);\n`;
     // The runner finds the tests relative to its own path, so the fixture gets a copy of it.
     const here = dirname(fileURLToPath(import.meta.url));
     mkdirSync(join(root, 'dist/test/tools'), { recursive: true });
-    for (const name of ['run.js', 'tools/test-file.js']) {
+    for (const name of ['run.js', 'tools/test-file.js', 'tools/code-cache.js']) {
       writeFileSync(join(root, 'dist/test', name), readFileSync(join(here, name)));
     }
     const runner = spawn(process.execPath, [join(root, 'dist/test/run.js')], { stdio: 'ignore' });

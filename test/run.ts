@@ -1,7 +1,7 @@
 // Runs the built test files, each in a process of its own: `node dist/test/run.js --help` lists the options.
 import type { ChildProcess } from 'node:child_process';
-import { readFileSync } from 'node:fs';
-import { availableParallelism } from 'node:os';
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { availableParallelism, tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { parseArgs } from 'node:util';
@@ -223,6 +223,9 @@ async function main(): Promise<void> {
   const running = new Set<ChildProcess>();
   // The test processes are in groups of their own, so Ctrl-C does not reach them.
   process.on('exit', () => running.forEach(killGroup));
+  const codeCache = mkdtempSync(join(tmpdir(), 'tidemark-code-cache-'));
+  process.env.TIDEMARK_CODE_CACHE = codeCache;
+  process.on('exit', () => rmSync(codeCache, { recursive: true, force: true, maxRetries: 3 }));
   process.on('SIGINT', () => process.exit(130));
   process.on('SIGTERM', () => process.exit(143));
   process.on('SIGHUP', () => process.exit(129));

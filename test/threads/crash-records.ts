@@ -26,7 +26,7 @@ export async function runAndKill(
   after: 'ready' | 'acked',
 ): Promise<void> {
   const script = fileURLToPath(new URL('./crash-child.js', import.meta.url));
-  const child = spawn(process.execPath, [script, dataDir, run, durability], {
+  const child = spawn(process.execPath, [...process.execArgv, script, dataDir, run, durability], {
     stdio: ['ignore', 'pipe', 'pipe'],
     timeout: 60_000,
     killSignal: 'SIGKILL',

@@ -64,7 +64,7 @@ export async function runAndKill(
   durability: string,
 ): Promise<number> {
   const script = fileURLToPath(new URL('./metadata-child.js', import.meta.url));
-  const child = spawn(process.execPath, [script, dataDir, run, durability], {
+  const child = spawn(process.execPath, [...process.execArgv, script, dataDir, run, durability], {
     stdio: ['ignore', 'pipe', 'pipe'],
     timeout: 30_000,
     killSignal: 'SIGKILL',

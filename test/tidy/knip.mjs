@@ -10,7 +10,7 @@ export default ({ production }) => ({
     'test/**/*.test.ts',
     // Programs, child processes and worker threads are started by their paths.
     '{test,bench}/**/{main,child,*-child,*-worker,*-run}.ts',
-    'test/tools/by-name.ts',
+    'test/tools/{by-name,code-cache}.ts',
     'bench/{footprint,footprint-metadata,processes,queue,rebalance,replication,kit/*}.ts',
   ],
   project: ['src/**/*.ts!', '{native-free,test,bench}/**/*.ts'],

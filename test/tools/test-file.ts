@@ -98,9 +98,10 @@ export function runTestFile(file: TestFile, options: TestFileOptions): Promise<T
     );
   }
   return new Promise((resolve) => {
+    const preloaded = name === undefined ? ['code-cache.js'] : ['code-cache.js', 'by-name.js'];
+    const imports = preloaded.map((module) => `--import=${new URL(module, import.meta.url)}`);
     // A detached process leads its own process group, which can be killed as a whole.
-    const byName = name === undefined ? [] : ['--import', new URL('by-name.js', import.meta.url).href];
-    const child = spawn(process.execPath, [...process.execArgv, ...byName, file.script], {
+    const child = spawn(process.execPath, [...process.execArgv, ...imports, file.script], {
       cwd: root,
       detached: true,
       stdio: ['ignore', 'pipe', 'pipe'],
