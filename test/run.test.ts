@@ -181,6 +181,7 @@ test('a run of everything has long files, and so has one that names them; others
     assert.is(all.lines.at(-1), '2 passed, 1 failed');
     assert.match(all.text, /FAIL .*"all"/);
     assert.is((await runIn(root, { only: ['long'] })).lines.at(-1), '2 passed, 0 failed');
+    assert.match((await runIn(root, { all: true, only: ['short'] })).text, /FAIL .*"named"/);
   });
 });
 

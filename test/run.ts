@@ -18,7 +18,7 @@ export type RunOptions = {
   readonly root: string;
   /** Run only the files whose path contains one of these; none means all. */
   readonly only: readonly string[];
-  /** Run long tests too, and in full. Files that `only` names always run in full. */
+  /** Run long tests too. Files that `only` names always run in full. */
   readonly all: boolean;
   /** Run the files that need servers too. Files that `only` names always run. */
   readonly interop?: boolean;
@@ -40,7 +40,7 @@ Builds, and runs the tests that most often find mistakes. With parts of paths, i
 
   npm test -- raft                 files whose path contains "raft"
   npm test -- --name "a leader"    tests whose name contains "a leader"
-  npm run test:all                 everything
+  npm run test:all                 every file, with a random sample of the longest sweeps
 
   --all                 run everything that needs only Node.js
   --interop             also run the files that need servers, as npm run interop does
@@ -56,7 +56,9 @@ const SLOWEST_SHOWN = 10;
 /** Resolves to the exit code. */
 export async function run(options: RunOptions): Promise<number> {
   const { root, only, name, print, showProgress } = options;
-  const isQuick = !options.all && only.length === 0 && name === undefined;
+  const isNamed = only.length > 0 || name !== undefined;
+  const isQuick = !options.all && !isNamed;
+  const extent = isNamed ? 'named' : isQuick ? 'quick' : 'all';
   const files = findTestFiles(root, options.timeLimitMs).filter(
     (file) => !file.isInterop || options.interop || only.length > 0,
   );
@@ -77,7 +79,7 @@ export async function run(options: RunOptions): Promise<number> {
   const fileCount = queue.length;
   const worker = async (): Promise<void> => {
     for (let file = queue.shift(); file !== undefined; file = queue.shift()) {
-      const result = await runTestFile(file, { ...options, isQuick });
+      const result = await runTestFile(file, { ...options, extent });
       results.push(result);
       const reasons = result.output.match(/^skipped: .*$/gm) ?? [];
       if (showProgress === undefined || result.failure !== undefined || reasons.length > 0)

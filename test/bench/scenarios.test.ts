@@ -5,6 +5,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Progress } from '../../bench/progress.ts';
 import { Bench } from '../../bench/run.ts';
+import { sampleOf } from '../tools/quick.ts';
 
 const SHORT = {
   rounds: 1,
@@ -19,18 +20,23 @@ const SHORT = {
 /** One for each kind of scenario. Two are paced by the first. */
 const NAMES = [
   'cluster.acksAll',
-  'limit.1',
-  'callers.4096',
-  'lag.half',
-  'size.16384',
-  'brokers.5',
-  'partitions.30',
-  'durability.fsync',
-  'consume.records',
-  'consume.batches',
-  'consume.run',
-  'end-to-end',
-  'failover.hang',
+  ...sampleOf(
+    [
+      'limit.1',
+      'callers.4096',
+      'lag.half',
+      'size.16384',
+      'brokers.5',
+      'partitions.30',
+      'durability.fsync',
+      'consume.records',
+      'consume.batches',
+      'consume.run',
+      'end-to-end',
+      'failover.hang',
+    ],
+    4,
+  ),
 ];
 
 test('each kind of scenario writes records, and its replicas are equal', async () => {

@@ -13,9 +13,18 @@ import { runProgram } from '../interop/programs.ts';
 import { freePorts, until } from '../threads/fixtures.ts';
 import { examplesOf, readPage } from '../tools/examples.ts';
 import { install, installPackage } from '../tools/installing.ts';
+import { sampleOf } from '../tools/quick.ts';
 
 const LIMIT_MS = 90_000;
-const TOOLS = ['pm2@6', 'vite@7', 'vitest@4', 'jest@30', 'next@16', 'react@19', 'react-dom@19'];
+/** The packages of each tool. Installing them takes longer than the tests. */
+const PACKAGES = {
+  pm2: ['pm2@6'],
+  vite: ['vite@7'],
+  vitest: ['vitest@4'],
+  jest: ['jest@30'],
+  next: ['next@16', 'react@19', 'react-dom@19'],
+};
+const tools = new Map(sampleOf(Object.entries(PACKAGES), 2));
 
 const page = readPage('operations/processes.md');
 /** Each example begins with the name of its file. */
@@ -24,10 +33,10 @@ const examples = new Map(
 );
 const root = mkdtempSync(join(tmpdir(), 'tidemark-tools-'));
 process.once('exit', () => rmSync(root, { recursive: true, force: true, maxRetries: 5 }));
-const obstacle = await install(TOOLS, root);
+const obstacle = await install([...tools.values()].flat(), root);
 mkdirSync(join(root, 'node_modules'), { recursive: true });
 await installPackage(root);
-const withTools = testUnless(obstacle);
+const withTool = (name: string) => (tools.has(name) ? testUnless(obstacle) : () => undefined);
 const tool = (path: string): string => join(root, 'node_modules', path);
 
 /** A directory with the examples, and the programs that run in it. */
@@ -179,7 +188,7 @@ testUnless(containerObstacle)(
   }),
 );
 
-withTools(
+withTool('pm2')(
   'pm2 reloads all processes of its cluster mode, while another one sends',
   inProject(async (project) => {
     const [, args] = /^pm2 start (.*?) +#/m.exec(page) ?? [];
@@ -227,7 +236,7 @@ createHttpServer(async (_, response) => {
   response.end(await (await POST()).text());
 }).listen(process.argv[2], '127.0.0.1');`;
 
-withTools(
+withTool('vite')(
   'when Vite reloads a module, its old handler goes and the queue stays',
   inProject(async (project) => {
     const port = await freePorts();
@@ -237,7 +246,7 @@ withTools(
   }),
 );
 
-withTools(
+withTool('next')(
   'when Next.js reloads a module, its old handler goes and the queue stays',
   inProject(async (project) => {
     const port = await freePorts();
@@ -273,7 +282,7 @@ for (const [name, ...args] of [
     '--testTimeout=60000',
   ],
 ])
-  withTools(
+  withTool(name)(
     `the workers of ${name} share a directory`,
     inProject(async (project) => {
       project.write('package.json', '{}');

@@ -5,10 +5,11 @@
 // new ones. Faults of whole clusters have a test of their own.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { sampleOf } from '../tools/quick.ts';
 import { FAULTS, findFault, simulateWith } from './fault-run.ts';
 
 for (const kind of ['quorum', 'queue', 'transactions', 'groups'] as const)
-  for (const { name, seed } of FAULTS[kind])
+  for (const { name, seed } of sampleOf(FAULTS[kind], FAULTS[kind].length / 4))
     test(`the simulator finds that ${name}`, async () => {
       assert.ok(await findFault(kind, name, seed), 'no seed has found it');
     });

@@ -9,6 +9,7 @@ import { Cluster } from '../../src/index.ts';
 import { tidemark } from '../cli/fixtures.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { sampleOf } from '../tools/quick.ts';
 import { allInSync, assertReplicated, numbered, partitionOf, until } from './fixtures.ts';
 
 const RECORDS = 50;
@@ -82,7 +83,7 @@ function loseFirstSegment(logDir: string, withIndexes = true): void {
     if (name === `${first}.log` || (withIndexes && name.startsWith(first))) rmSync(join(logDir, 't-0', name));
 }
 
-for (const withIndexes of [true, false])
+for (const withIndexes of sampleOf([true, false], 1))
   for (const role of ['leader', 'follower'])
     test(`a ${role} that has lost its first segment ${withIndexes ? 'with' : 'without'} its indexes copies it from another replica`, () =>
       withDirectory(async (dataDir) => {
@@ -127,7 +128,10 @@ for (const brokers of [1, 3])
       for (let start = 0; start < 2; start++) await withKept(dataDir, goOn, brokers);
     }));
 
-for (const [what, lose] of Object.entries({ ...losses, ...metadataLosses })) {
+for (const [what, lose] of [
+  ...sampleOf(Object.entries(losses), 2),
+  ...sampleOf(Object.entries(metadataLosses), 1),
+]) {
   test(`a replica that has lost ${what} copies the records from the leader`, () =>
     withDirectory(async (dataDir) => {
       await filled(dataDir);
@@ -168,7 +172,7 @@ for (const moves of [false, true])
       });
     }));
 
-for (const [what, lose] of Object.entries(losses)) {
+for (const [what, lose] of sampleOf(Object.entries(losses), 2)) {
   test(`a partition whose replicas have all lost ${what} has no leader, and its status says why`, () =>
     withDirectory(async (dataDir) => {
       await filled(dataDir);
@@ -226,7 +230,7 @@ test('a partition without records is not taken for a loss', () =>
   }));
 
 for (const brokers of [1, 3])
-  for (const what of ['the directory', 'all files'])
+  for (const what of sampleOf(['the directory', 'all files'], 1))
     test(`after the loss of ${what} of a partition on ${brokers === 1 ? 'the only broker' : 'all brokers'}, a repair makes it empty`, () =>
       withDirectory(async (dataDir) => {
         await filledSegments(dataDir, brokers);

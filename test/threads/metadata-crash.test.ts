@@ -1,6 +1,7 @@
 // time limit: 240 s
 // The whole process is killed at random moments while topics are created, changed and deleted. The next start
 // must find every acknowledged change, and no change that took place only in part.
+import { randomInt } from 'node:crypto';
 import { cpSync, readdirSync, rmSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { test } from 'uvu';
@@ -8,6 +9,7 @@ import * as assert from 'uvu/assert';
 import { CLEAN_SHUTDOWN_FILE } from '../../src/engine/log/files/checkpoint-files.ts';
 import { Cluster } from '../../src/index.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { isSampled } from '../tools/quick.ts';
 import { numbered, partitionOf } from './fixtures.ts';
 import { drawnFrom, type Expected, faultsOf, runAndKill } from './metadata-changes.ts';
 
@@ -37,11 +39,12 @@ async function killRepeatedly(durability: 'os' | 'fsync', kills: number, seed: n
   });
 }
 
-test('os: 15 kills while topics change lose no acknowledged change, and leave none half done', () =>
-  killRepeatedly('os', 15, 1));
-
-test('fsync: 3 kills while topics change lose no acknowledged change, and leave none half done', () =>
-  killRepeatedly('fsync', 3, 2));
+for (const [durability, kills] of [
+  ['os', isSampled ? 7 : 15],
+  ['fsync', 3],
+] as const)
+  test(`${durability}: ${kills} kills while topics change lose no acknowledged change, and leave none half done`, () =>
+    killRepeatedly(durability, kills, randomInt(1_000_000)));
 
 test('after a crash a new topic is not expected to hold the records of a deleted one with its name', () =>
   withDirectory(async (root) => {

@@ -8,6 +8,7 @@ import * as assert from 'uvu/assert';
 import { isAllCommitted, replicasEqual } from '../../bench/verify.ts';
 import { Cluster } from '../../src/index.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { isSampled, sampleOf } from '../tools/quick.ts';
 import { type Acknowledged, hashOf, PARTITIONS, runAndKill, TOPIC } from './crash-records.ts';
 import { until } from './fixtures.ts';
 
@@ -84,9 +85,10 @@ async function readAll(
   }
 }
 
-for (const part of ['first', 'second'])
+for (const part of sampleOf(['first', 'second'], 1))
   test(`os: 25 kills under load lose no acknowledged record (${part} run)`, () => killRepeatedly('os', 25));
 
-test('fsync: 10 kills under load lose no acknowledged record', () => killRepeatedly('fsync', 10));
+test('fsync: kills under load lose no acknowledged record', () =>
+  killRepeatedly('fsync', isSampled ? 6 : 10));
 
 test.run();

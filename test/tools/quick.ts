@@ -1,10 +1,20 @@
 /**
  * `npm test` runs the tests that most often find mistakes, in a few minutes. Long ones take fewer rounds there, or are left
- * out. `npm run test:all`, and a run of named files, runs them in full.
+ * out.
  */
 export const isQuick = process.env.TIDEMARK_TESTS === 'quick';
 
 /** All variants of a test, or only the first one in a quick run. */
 export function oneIfQuick<T>(variants: readonly T[]): readonly T[] {
   return isQuick ? variants.slice(0, 1) : variants;
+}
+
+/** `npm run test:all` takes another sample of the longest sweeps in each run. A run of named files takes all of them. */
+export const isSampled = process.env.TIDEMARK_TESTS === 'all';
+
+/** All variants of a test, or a random choice of `count`. A failed one is repeated by running its file. */
+export function sampleOf<T>(variants: readonly T[], count: number): readonly T[] {
+  const chosen = [...variants];
+  while (isSampled && chosen.length > count) chosen.splice(Math.floor(Math.random() * chosen.length), 1);
+  return chosen;
 }

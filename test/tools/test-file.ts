@@ -19,8 +19,8 @@ export type TestFile = {
 /** What the process of a test file gets to know, besides the file. */
 export type TestFileOptions = {
   readonly root: string;
-  /** Long tests do less: see quick.ts. */
-  readonly isQuick: boolean;
+  /** Long tests do less, unless they are named: see quick.ts. */
+  readonly extent: 'quick' | 'all' | 'named';
   /** Runs only the tests whose names contain this text. */
   readonly name: string | undefined;
   /** The running test processes, which a caller may have to end early. */
@@ -90,7 +90,7 @@ function stripColours(text: string): string {
 }
 
 export function runTestFile(file: TestFile, options: TestFileOptions): Promise<TestFileResult> {
-  const { root, isQuick, name, running } = options;
+  const { root, extent, name, running } = options;
   const startedMs = Date.now();
   if (!existsSync(file.script)) {
     return Promise.resolve(
@@ -107,7 +107,7 @@ export function runTestFile(file: TestFile, options: TestFileOptions): Promise<T
       stdio: ['ignore', 'pipe', 'pipe'],
       env: {
         ...process.env,
-        TIDEMARK_TESTS: isQuick ? 'quick' : 'all',
+        TIDEMARK_TESTS: extent,
         TIDEMARK_TEST_NAME: name,
         // With extra certificates, every process loads all root certificates when it starts, which doubles
         // the start-up time of Node.js. Only installing.ts needs them.

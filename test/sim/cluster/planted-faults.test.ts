@@ -6,10 +6,11 @@
 import { createHash } from 'node:crypto';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { sampleOf } from '../../tools/quick.ts';
 import { findFault, simulateWith } from '../fault-run.ts';
 import { clusterFaults } from './planted-faults.ts';
 
-for (const { name, seed } of clusterFaults)
+for (const { name, seed } of sampleOf(clusterFaults, clusterFaults.length / 4))
   test(`the simulator finds that ${name}`, async () => {
     assert.ok(await findFault('cluster', name, seed), 'no seed has found it');
   });
@@ -17,10 +18,13 @@ for (const { name, seed } of clusterFaults)
 /** A run with restarts of brokers, which load modules that are rarely needed. */
 const WITH_RESTARTS = 3;
 
-for (const fault of [
-  'a batch that the ring overwrote meanwhile is kept',
-  'a follower truncates its log to the HWM instead of by epoch',
-])
+for (const fault of sampleOf(
+  [
+    'a batch that the ring overwrote meanwhile is kept',
+    'a follower truncates its log to the HWM instead of by epoch',
+  ],
+  1,
+))
   test(`a seed gives the same run in every process, with the fault: ${fault}`, async () => {
     const args = ['--only', 'cluster', '--seed', String(WITH_RESTARTS)];
     const [one, other] = [await simulateWith(fault, args), await simulateWith(fault, args)];
