@@ -53,8 +53,8 @@ export async function topicOf(cluster: Cluster, name: string): Promise<State> {
 }
 
 /**
- * Runs a child, kills it after `delayMs`, and records the possible states. Resolves to the acknowledged
- * changes.
+ * Runs a child, kills it `delayMs` after its first line that begins with `after`, and records the possible states.
+ * Resolves to the acknowledged changes.
  */
 export async function runAndKill(
   dataDir: string,
@@ -62,6 +62,7 @@ export async function runAndKill(
   delayMs: number,
   expected: Expected,
   durability: string,
+  after: 'ready' | 'done',
 ): Promise<number> {
   const script = fileURLToPath(new URL('./metadata-child.js', import.meta.url));
   const child = spawn(process.execPath, [...process.execArgv, script, dataDir, run, durability], {
@@ -77,7 +78,7 @@ export async function runAndKill(
   let isKilling = false;
   child.stdout.setEncoding('utf8').on('data', (chunk: string) => {
     output += chunk;
-    if (isKilling || !output.startsWith('ready\n')) return;
+    if (isKilling || !new RegExp(`^${after}.*\\n`, 'm').test(output)) return;
     isKilling = true;
     setTimeout(() => child.kill('SIGKILL'), delayMs);
   });

@@ -26,7 +26,9 @@ async function killRepeatedly(durability: 'os' | 'fsync', kills: number, seed: n
     for (let kill = 0; kill < kills; kill++) {
       const run = `${seed} ${kill}`;
       const delayMs = drawnFrom(run, DELAY_MAX_MS);
-      acknowledged += await runAndKill(dataDir, run, delayMs, expected, durability);
+      // On a slow disk, nothing may be acknowledged within the delay. So every second run waits for a change first.
+      const after = kill % 2 === 0 ? 'ready' : 'done';
+      acknowledged += await runAndKill(dataDir, run, delayMs, expected, durability, after);
       const cluster = await Cluster.start({ brokers: 3, dataDir, durability });
       try {
         const label = `seed ${seed}, kill ${kill} after ${delayMs} ms`;

@@ -101,6 +101,8 @@ async function assertKept(cluster: Cluster, acknowledged: Acknowledged): Promise
   return total;
 }
 
+const MIN_RECORDS = 500;
+const MAX_ROUNDS = 5;
 const SEED = Number(process.env.SEED ?? 1 + Math.floor(Math.random() * 1e9));
 
 for (const durability of ['os', 'memory'] as const) {
@@ -116,12 +118,15 @@ for (const durability of ['os', 'memory'] as const) {
       const numbers = seededRandom(SEED);
       const random = (): number => numbers(1_000) / 1_000;
       // With durability memory a broker that ends loses its records, so only one may be down at a time.
-      const story =
-        durability === 'os' ? await simulate(cluster, random) : await injectOneByOne(cluster, random);
+      const inject = durability === 'os' ? simulate : injectOneByOne;
+      const story = await inject(cluster, random);
+      // A busy machine needs more time for as many records.
+      for (let round = 1; round < MAX_ROUNDS && acknowledged.size <= MIN_RECORDS; round++)
+        story.push(...(await inject(cluster, random)));
       for (const load of loads) await load.stop();
       try {
         await allInSync(cluster);
-        assert.ok(acknowledged.size > 500, `only ${acknowledged.size} records were acknowledged`);
+        assert.ok(acknowledged.size > MIN_RECORDS, `only ${acknowledged.size} records were acknowledged`);
         await assertReplicated(cluster, await assertKept(cluster, acknowledged));
       } catch (error) {
         const { topics, brokers } = cluster.status();

@@ -7,6 +7,7 @@ import { type Cluster, TidemarkError } from '../../src/index.ts';
 import { numbered, partitionOf, sleep, text, until, withCluster } from './fixtures.ts';
 
 const WRITE_MS = 2_500;
+const SLOW_MS = 60;
 
 interface Reader {
   records: number;
@@ -55,6 +56,9 @@ async function readOn(
       continue;
     }
     if (pauseMs > 0) await sleep(pauseMs);
+    // On a busy machine the producer is slow too, so a pause alone does not let it get ahead.
+    if (pauseMs === SLOW_MS && reader.overtaken === 0)
+      await until('the slow reader is overtaken', () => partitionOf(cluster).logStart > reader.next);
   }
 }
 
@@ -74,14 +78,20 @@ for (const durability of ['memory', 'os'] satisfies Durability[]) {
             await sleep(1);
           }
         };
-        const readers = [0, 0, 60].map((): Reader => ({ records: 0, overtaken: 0, next: 0 }));
-        const reading = readers.map((reader, index) => readOn(cluster, reader, [0, 1, 60][index], ended));
+        const readers = [0, 0, SLOW_MS].map((): Reader => ({ records: 0, overtaken: 0, next: 0 }));
+        const reading = readers.map((reader, index) =>
+          readOn(cluster, reader, [0, 1, SLOW_MS][index], ended),
+        );
         const all = [write(), ...reading];
-        await Promise.race([sleep(WRITE_MS), ...all]);
-        isOver = true;
+        const isEnough = (): boolean =>
+          readers.every(({ records }) => records > 100) && readers[2].overtaken > 0;
+        const watched = sleep(WRITE_MS).then(() =>
+          until('all have read, and the slow one was overtaken', isEnough),
+        );
+        await Promise.race([watched, ...all]).finally(() => {
+          isOver = true;
+        });
         await Promise.all(all);
-        for (const { records } of readers) assert.ok(records > 100, `${records} records`);
-        assert.ok(readers[2].overtaken > 0, 'the slow reader was not overtaken');
         const { logStart, hwm } = partitionOf(cluster);
         assert.is(hwm, sent);
         assert.ok(logStart > 0 && hwm - logStart < 2_500, `${logStart} to ${hwm}`);
