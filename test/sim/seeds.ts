@@ -21,7 +21,7 @@ export interface SeedsSummary {
   readonly failed: SimResult | undefined;
 }
 
-/** How many seeds a thread takes at once. */
+/** How many seeds a thread takes at once, at most. */
 const CHUNK = 8;
 /** A large young generation, because most objects of a simulation become garbage at once. */
 const NURSERY_MB = 64;
@@ -48,9 +48,10 @@ export async function runSeeds(options: SeedsOptions): Promise<SeedsSummary> {
     };
     done(result, summary.seeds);
   };
+  const chunk = Math.min(CHUNK, Math.ceil(count / jobs));
   let next = first;
   const take = (): number[] => {
-    const size = summary.failed === undefined ? Math.min(CHUNK, first + count - next) : 0;
+    const size = summary.failed === undefined ? Math.min(chunk, first + count - next) : 0;
     next += size;
     return Array.from({ length: size }, (_, n) => next - size + n);
   };
