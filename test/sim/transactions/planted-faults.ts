@@ -12,7 +12,7 @@ export const transactionFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a new coordinator does not go on with what was decided',
-    seed: 1,
+    seed: 3,
     module: 'transactions/core/transaction-shard',
     find: 'for (const entry of this.#entries.values())\n            this.#writeMarkers(entry);',
     replace: '',
@@ -40,21 +40,21 @@ export const transactionFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a transaction whose time is up goes on',
-    seed: 27,
+    seed: 38,
     module: 'transactions/core/transaction-shard',
     find: 'startedAtMs + timeoutMs <= nowMs',
     replace: 'false',
   },
   {
     name: 'the offsets of an aborted transaction become valid',
-    seed: 5,
+    seed: 7,
     module: 'groups/core/offsets',
     find: 'if (isCommit)',
     replace: 'if (true)',
   },
   {
     name: 'a new coordinator of groups takes offsets as valid at once',
-    seed: 22,
+    seed: 28,
     module: 'rpc/broker/led-shards',
     find: 'isTransactional(readAttributes(bytes, at)) ? producerId : undefined',
     replace: 'undefined',
