@@ -89,7 +89,10 @@ export class BullMQConsumer implements Consumer {
     this.#isPaused = true;
     for (const freeSlot of this.#freeSlots) freeSlot();
     const worker = await this.#worker;
-    await withTimeout(systemClock, worker.close(), CLOSE_TIMEOUT_MS, Error).catch(() => {
+    // In PostgreSQL, a worker that closes while it connects would open a connection afterwards.
+    const ready = this.store.isPostgres ? worker.waitUntilReady() : undefined;
+    const closed = Promise.allSettled([ready]).then(() => worker.close());
+    await withTimeout(systemClock, closed, CLOSE_TIMEOUT_MS, Error).catch(() => {
       const message = `The worker of the queue '${worker.name}' has closed before it could store the outcomes of ${this.held.size} jobs. They will run again.`;
       if (this.held.size > 0) this.options.onWarning(new TidemarkError('CLOSED', message));
       for (const lease of this.held) lease.isLost = true;
