@@ -150,16 +150,18 @@ export class BullMQConsumer implements Consumer {
     const leases = [...this.held].filter(({ isLost }) => !isLost);
     if (leases.length === 0) return;
     const { backend, queue } = this.store;
-    const [ids, tokens] = [leases.map(({ jobId }) => jobId), leases.map(({ token }) => token)];
+    // BullMQ answers by id, and an id can come back while its earlier lease is still held.
+    const latest = new Map(leases.map(({ jobId, token }) => [jobId, token]));
     const [unlocked, active] = await this.store.call(() =>
       Promise.all([
-        backend.extendLocks(ids, tokens, this.options.leaseMs),
+        backend.extendLocks([...latest.keys()], [...latest.values()], this.options.leaseMs),
         queue.getRanges(['active'], 0, -1),
       ]),
     );
-    const owned = new Set(active);
-    for (const id of unlocked) owned.delete(id);
-    for (const lease of leases) if (!lease.isSettled && !owned.has(lease.jobId)) await lease.lose();
+    for (const id of unlocked) latest.delete(id);
+    const owned = new Set(active.map((id) => `${id} ${latest.get(id)}`));
+    for (const lease of leases)
+      if (!lease.isSettled && !owned.has(`${lease.jobId} ${lease.token}`)) await lease.lose();
   }
 }
 
