@@ -426,7 +426,8 @@ class BullMQBackend implements QueueBackend {
 
   async #configure(input: SettingsInput) {
     const queue = this.#queue;
-    const { settings, changes } = mergeSettings(await this.#settings(), input);
+    const before = await this.#settings();
+    const { settings, changes } = mergeSettings(before, input);
     const { running, rate } = settings.limit;
     const isGiven = (field: 'running' | 'rate'): boolean =>
       input.limit === null || input.limit?.[field] !== undefined;
@@ -434,6 +435,8 @@ class BullMQBackend implements QueueBackend {
       await (running === null ? queue.removeGlobalConcurrency() : queue.setGlobalConcurrency(running));
     if (isGiven('rate'))
       await (rate === null ? queue.removeGlobalRateLimit() : queue.setGlobalRateLimit(rate.jobs, rate.perMs));
+    // The window of the old limit would count against the new one until it ends.
+    if (rate?.perMs !== before.limit.rate?.perMs) await queue.removeRateLimitKey();
     if (input.keep !== undefined)
       await this.#store.backend.setQueueMeta({ [KEEP_FIELD]: JSON.stringify(settings.keep) });
     return changes;

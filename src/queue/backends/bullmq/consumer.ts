@@ -68,6 +68,7 @@ export class BullMQConsumer implements Consumer {
           stalledInterval: Math.min(Math.ceil(leaseMs / 2), 5_000),
           maxStalledCount: MAX_JOB_STALLS,
           runRetryDelay: MAX_TICK_MS,
+          maximumRateLimitDelay: MAX_TICK_MS,
           // Redis wakes no idle worker for a job that another worker gives back.
           drainDelay: 1,
         }),
