@@ -303,12 +303,15 @@ class BullMQBackend implements QueueBackend {
       const queue = this.#queue;
       // A worker may take a job that is due at any time, so those are counted first.
       const due = await queue.getDelayedCount(now() + 1);
-      const [counts, workers, isPaused, next] = await Promise.all([
+      const [counts, workers, isPaused, next, [delayed]] = await Promise.all([
         queue.getJobCounts(),
         queue.getWorkersCount(),
         queue.isPaused(),
         queue.getJobs(['waiting', 'prioritized'], 0, 0, true),
+        due > 0 ? queue.getRanges(['delayed'], 0, 0, true) : [],
       ]);
+      const since = next.map((job) => job.processedOn ?? firstDueAt(job));
+      if (delayed !== undefined) since.push((await this.#store.dueAt(delayed)) ?? now());
       const stillDue = Math.min(due, counts.delayed);
       return {
         waiting: counts.waiting + counts.prioritized + stillDue,
@@ -319,7 +322,7 @@ class BullMQBackend implements QueueBackend {
         failed: counts.failed,
         cancelled: 0,
         workers,
-        oldestWaitingMs: Math.max(0, ...next.map((job) => now() - (job.processedOn ?? firstDueAt(job)))),
+        oldestWaitingMs: Math.max(0, ...since.map((time) => now() - time)),
         isPaused,
       };
     }, timeoutMs);
