@@ -391,9 +391,11 @@ class BullMQBackend implements QueueBackend {
         return found;
       }, 10 * this.#store.timeoutMs);
       let changed = 0;
-      for (let at = 0; at < ids.length; at += JOBS_PER_CALL) {
+      // Jobs that get in line do so one by one, which keeps their order.
+      const step = action === 'retry' || action === 'promote' ? 1 : JOBS_PER_CALL;
+      for (let at = 0; at < ids.length; at += step) {
         const page = ids
-          .slice(at, at + JOBS_PER_CALL)
+          .slice(at, at + step)
           .map((id) => this.#store.call(() => this.#apply(action, id)).catch(ignoreChangedJob));
         changed += (await Promise.all(page)).filter(Boolean).length;
       }
