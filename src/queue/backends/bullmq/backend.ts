@@ -90,14 +90,16 @@ export function bullmq(options: BullMQOptions): ExternalBackend {
   if (typeof options !== 'object') throw new TidemarkError('INVALID_ARGUMENT', `${rule}.`);
   requireOptions('bullmq options', options, ['connection', 'prefix', 'timeoutMs']);
   const { connection, prefix, timeoutMs = DEFAULT_TIMEOUT_MS } = options;
-  if (
-    typeof connection === 'string'
-      ? !/^(rediss?|postgres(ql)?):\/\//.test(connection)
-      : typeof connection !== 'object' || !connection
-  )
+  if (typeof connection === 'string' ? !isUrl(connection) : typeof connection !== 'object' || !connection)
     throw new TidemarkError(
       'INVALID_ARGUMENT',
-      `${rule}. A URL must start with redis://, rediss:// or postgres://.`,
+      `${rule}. A URL must start with redis://, rediss:// or postgres://, and its password must be encoded with encodeURIComponent.`,
+    );
+  // BullMQ would refuse such a client only when a worker or a listener starts.
+  if ((connection as { options?: Bull.RedisOptions }).options?.maxRetriesPerRequest)
+    throw new TidemarkError(
+      'INVALID_ARGUMENT',
+      'BullMQ needs an ioredis client with maxRetriesPerRequest: null.',
     );
   if (prefix !== undefined && (typeof prefix !== 'string' || isPostgres(connection)))
     throw argumentError(
@@ -117,6 +119,18 @@ export function bullmq(options: BullMQOptions): ExternalBackend {
       return new BullMQBackend(new Store(name, checked, backendOptions.onWarning), backendOptions);
     },
   };
+}
+
+/** If a password has raw special characters, a client takes parts of it for the address, and shows them in errors. */
+function isUrl(text: string): boolean {
+  try {
+    // A URL of PostgreSQL may have a user and no host.
+    const { password, pathname, hash } = new URL(text.replace('@/', '@localhost/'));
+    decodeURIComponent(password);
+    return /^(rediss?|postgres(ql)?):\/\//.test(text) && !(pathname + hash).includes('@');
+  } catch {
+    return false;
+  }
 }
 
 function unsupported(what: string, advice: string): TidemarkError {
