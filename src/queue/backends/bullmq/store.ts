@@ -189,6 +189,7 @@ export class Store {
     const reason = this.#secrets.reduce((rest, secret) => rest.replaceAll(secret, '***'), text);
     const error = (errorCode: ErrorCode, what: string, advice = ''): TidemarkError =>
       new TidemarkError(errorCode, `${what}: ${reason.replace(/\.?$/, '.')}${advice}`);
+    if (text.includes('could not load the optional')) return error('UNSUPPORTED', 'A package is missing');
     if (OUTAGE.test(`${code} ${text}`))
       return error(
         'BROKER_FAILED',
