@@ -1,5 +1,7 @@
 // The connection to BullMQ's store. Only this file knows whether that is Redis or PostgreSQL.
 
+// biome-ignore lint/plugin/effects: The simulator does not run BullMQ, whose clients do their own I/O.
+import { Socket } from 'node:net';
 import type * as Bull from 'bullmq';
 import { type ErrorCode, messageOfThrown, TidemarkError } from '../../../engine/common/errors.ts';
 import { packageModule } from '../../../engine/common/package-files.ts';
@@ -69,7 +71,14 @@ export class Store {
     this.#onWarning = onWarning;
     this.#secrets = secretsOf(given);
     const fromUrl = this.isPostgres ? { connectionString: given, migrate: true } : { url: given };
-    const connection = (typeof given === 'string' ? fromUrl : given) as Bull.ConnectionOptions;
+    let connection = (typeof given === 'string' ? fromUrl : given) as Bull.ConnectionOptions;
+    // pg leaves its socket open if the server asks for a password and there is none.
+    let socket: Socket | undefined;
+    const stream = (): Socket => {
+      socket = new Socket();
+      return socket;
+    };
+    if (this.isPostgres && !('query' in connection)) connection = { stream, ...connection } as never;
     this.#options = prefix === undefined ? { connection } : { connection, prefix };
     this.#factory = (
       this.isPostgres ? this.bull.createPostgresBackend : this.bull.createRedisBackend
@@ -86,7 +95,10 @@ export class Store {
     });
     this.connected = withTimeout(systemClock, ready, timeoutMs, () => this.#timeoutError()).then(
       () => void this.queue.on('error', this.warn),
-      (error) => Promise.reject(this.#convert(error)),
+      (error) => {
+        socket?.destroy();
+        throw this.#convert(error);
+      },
     );
   }
 
