@@ -5,7 +5,12 @@ import * as assert from 'uvu/assert';
 import { compileExample, examplesOf, listPages, readPage, runExample } from '../tools/examples.ts';
 
 /** Pages whose programs need other tools or each other. Their own test files run and count them. */
-const RUN_ELSEWHERE = ['kafka/testing.md', 'operations/processes.md', 'queue/web-server.md'];
+const RUN_ELSEWHERE = [
+  'kafka/testing.md',
+  'operations/processes.md',
+  'queue/backends.md',
+  'queue/web-server.md',
+];
 
 /** Asserted so that no example stops running unnoticed, for example when its page moves. */
 const EXAMPLE_COUNT = 46;
