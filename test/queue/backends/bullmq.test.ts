@@ -1,0 +1,74 @@
+// Bad input for the backend on BullMQ, as far as it needs no server.
+import { test } from 'uvu';
+import { freePorts } from '../../threads/fixtures.ts';
+import { assertOpenings, type Case, PASSWORD } from './open-failures.ts';
+
+const port = await freePorts();
+const redis = `redis://:${encodeURIComponent(PASSWORD)}@127.0.0.1:${port}`;
+const postgres = `postgres://ada:${encodeURIComponent(PASSWORD)}@127.0.0.1:${port}/jobs`;
+
+const to = (connection: unknown, others: object = {}) => ({ backend: { connection }, ...others });
+
+const packages: Case[] = [
+  [to(redis, { missing: 'bullmq' }), 'UNSUPPORTED', /npm install bullmq/],
+  ...['5.70.0', '6.8.9', '7.0.0'].map((version): Case => [to(redis, { version }), 'UNSUPPORTED', /6\.9/]),
+  [to(redis, { missing: 'ioredis' }), 'UNSUPPORTED', /npm install ioredis/],
+  [to(postgres, { missing: 'pg' }), 'UNSUPPORTED', /npm install pg/],
+];
+
+const down = [
+  ...[redis, { url: redis }, { host: '127.0.0.1', port, password: PASSWORD }],
+  ...[
+    postgres,
+    { connectionString: postgres },
+    { host: '127.0.0.1', port, database: 'jobs', password: PASSWORD },
+  ],
+].map((connection): Case => [to(connection), 'BROKER_FAILED', /unavailable/]);
+
+const malformed = [
+  ...[
+    `redis://:${PASSWORD}@localhost`,
+    'redis://:hunter%@localhost',
+    'redis://:hunter@[',
+    'redis://a:1/hunter@b',
+  ],
+  ...[
+    'postgres://ada:1#hunter@localhost',
+    'mysql://ada:hunter@localhost',
+    'hunter@localhost:6379',
+    '',
+    5,
+    null,
+  ],
+].map((connection): Case => [to(connection), 'INVALID_ARGUMENT', /URL/]);
+
+const options: Case[] = [
+  [{ backend: redis }, 'INVALID_ARGUMENT', /connection/],
+  [{ backend: { url: redis } }, 'INVALID_ARGUMENT', /url/],
+  [{ backend: { connection: postgres, prefix: 'p' } }, 'INVALID_ARGUMENT', /prefix/],
+  [{ backend: { connection: redis, timeoutMs: 0 } }, 'INVALID_ARGUMENT', /timeoutMs/],
+  [to(redis, { options: { backend: redis } }), 'INVALID_ARGUMENT', /bullmq\(/],
+  [to(redis, { options: { connection: redis } }), 'INVALID_ARGUMENT', /connection/],
+  [to(redis, { options: { attempts: 0 } }), 'INVALID_ARGUMENT', /attempts/],
+  [to(redis, { options: { orderBy: 'key' } }), 'UNSUPPORTED', /orderBy/],
+  ...Object.entries({
+    dataDir: './data',
+    durability: 'os',
+    host: false,
+    listen: true,
+    http: true,
+    hostTimeoutMs: 1,
+  }).map(
+    ([name, value]): Case => [
+      to(redis, { options: { [name]: value } }),
+      'INVALID_ARGUMENT',
+      new RegExp(`option ${name}`),
+    ],
+  ),
+];
+
+// One process serves all cases, because loading BullMQ takes most of the time.
+test('a missing package, a server that is down, a malformed URL and wrong options each have their error', () =>
+  assertOpenings([...packages, ...down, ...malformed, ...options]));
+
+test.run();
