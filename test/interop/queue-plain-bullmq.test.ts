@@ -1,0 +1,286 @@
+// A queue on BullMQ next to plain BullMQ, with the user's own connections, and with wrong passwords.
+// only in interop: it needs Redis and PostgreSQL
+// time limit: 180 s
+import {
+  createPostgresBackend,
+  createRedisBackend,
+  FlowProducer,
+  type Processor,
+  Queue,
+  QueueEvents,
+  UnrecoverableError,
+  Worker,
+} from 'bullmq';
+import { Redis } from 'ioredis';
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { packageModule } from '../../src/engine/common/package-files.ts';
+import { openQueue, type QueueOptions } from '../../src/index.ts';
+import { type BullMQOptions, bullmq } from '../../src/queue/backends/bullmq/index.ts';
+import { assertRejected, rejection } from '../engine/client/error-assertions.ts';
+import {
+  countsOf,
+  eventsOf,
+  fieldsOf,
+  HOUR,
+  ignore,
+  NO_BACKOFF,
+  named,
+  untilState,
+} from '../queue/api-fixtures.ts';
+import { assertOpenings, type Case, PASSWORD } from '../queue/backends/open-failures.ts';
+import { until } from '../threads/fixtures.ts';
+import { examplesOf, readPage, runExample } from '../tools/examples.ts';
+import { type Server, startPostgres, startRedis, testWith } from './servers.ts';
+
+type Store = 'Redis' | 'PostgreSQL';
+
+const servers: Partial<Record<Store, Promise<Server>>> = {};
+const opened: (() => Promise<unknown>)[] = [];
+let names = 0;
+
+test.after.each(async () => {
+  for (const close of opened.splice(0).reverse()) await close();
+});
+test.after(async () => {
+  for (const server of Object.values(servers)) await (await server).stop();
+});
+
+async function urlOf(store: Store): Promise<string> {
+  servers[store] ??= (store === 'Redis' ? startRedis : startPostgres)({ password: PASSWORD });
+  return (await servers[store]).url;
+}
+
+function closing<T extends { close(): Promise<unknown> }>(each: T): T {
+  opened.push(() => each.close());
+  return each;
+}
+
+async function open(name: string, backend: BullMQOptions, options: QueueOptions = {}) {
+  return closing(await openQueue(name, { ...options, backend: bullmq(backend) })).on('warning', ignore);
+}
+
+/** Opens a new queue through both APIs. */
+async function openBoth(store: Store, options: QueueOptions = {}) {
+  const [name, url] = [`q${++names}`, await urlOf(store)];
+  const ours = await open(name, { connection: url }, options);
+  const given = { connection: store === 'Redis' ? { url } : { connectionString: url } } as never;
+  const factory = (
+    store === 'Redis' ? createRedisBackend : createPostgresBackend
+  ) as typeof createRedisBackend;
+  return {
+    ours,
+    plain: closing(new Queue(name, given, factory)),
+    newWorker: (processor: Processor) => closing(new Worker(name, processor, given, factory)),
+    newEvents: () =>
+      closing(new QueueEvents(name, { ...(given as { connection: object }), lastEventId: '0' }, factory)),
+    newFlows: () => closing(new FlowProducer(given, factory)),
+  };
+}
+
+async function assertWorks(backend: BullMQOptions, name = `q${++names}`): Promise<void> {
+  const queue = await open(name, backend);
+  queue.process(({ value }) => value);
+  assert.is(await queue.result(await queue.send('a', { delayMs: 20 })), 'a');
+  await queue.close();
+}
+
+for (const store of ['Redis', 'PostgreSQL'] as const) {
+  const testStore = (name: string, run: () => Promise<void>) => testWith(store)(`${store}: ${name}`, run);
+
+  testStore('a plain worker processes our jobs, with their priorities, attempts and backoff', async () => {
+    const { ours, newWorker } = await openBoth(store, { attempts: 2, ...NO_BACKOFF });
+    const events = await eventsOf(ours);
+    await ours.sendBatch([
+      ...named('fails', 'hopeless'),
+      { id: 'later', value: 'later', backoff: { baseMs: HOUR, maxMs: 9 * HOUR } },
+    ]);
+    await ours.send({ to: 'ada' }, { id: '42', name: 'mail', priority: 1 });
+    const order: unknown[] = [];
+    newWorker(async (job) => {
+      order.push(job.id);
+      if (job.name !== 'mail')
+        throw new (job.data === 'hopeless' ? UnrecoverableError : RangeError)('on purpose');
+      await job.updateProgress({ percent: 50 });
+      return job.data;
+    });
+    assert.equal(await ours.result('42'), { to: 'ada' });
+    await assertRejected(ours.result('fails'), 'JOB_FAILED', /on purpose/);
+    await untilState(ours, 'later', 'delayed');
+    assert.equal(order, ['~42', 'fails', 'hopeless', 'later', 'fails']);
+    assert.equal(await fieldsOf(ours, '42', 'progress', 'attempts'), [{ percent: 50 }, 1]);
+    assert.equal(
+      (await ours.get('fails'))?.errors.map(({ attempt, name, message }) => [attempt, name, message]),
+      [1, 2].map((attempt) => [attempt, 'RangeError', 'on purpose']),
+    );
+    assert.is(Math.round((((await ours.get('later'))?.times.due ?? 0) - Date.now()) / 600_000), 6);
+    await until('the events have arrived', () => events.length >= 4);
+    assert.equal(events.sort(), ['completed 42', 'failed fails', 'failed hopeless', 'progress 42']);
+  });
+
+  testStore('our worker processes plain jobs, whose outcomes and events BullMQ shows', async () => {
+    const { ours, plain, newEvents } = await openBoth(store);
+    const first = await plain.add('mail', { to: 'ada' }, { priority: 7 });
+    const [failing, later] = await plain.addBulk([
+      { name: 'fails', data: 1, opts: { attempts: 2 } },
+      {
+        name: 'later',
+        data: 2,
+        opts: { attempts: 2, backoff: { type: 'fixed', delay: HOUR }, jobId: 'later' },
+      },
+    ]);
+    const id = first.id as string;
+    assert.equal(await fieldsOf(ours, id, 'name', 'value', 'priority', 'maxAttempts'), [
+      'mail',
+      { to: 'ada' },
+      -7,
+      1,
+    ]);
+    const seen: unknown[] = [];
+    newEvents()
+      .on('failed', ({ failedReason }) => seen.push(failedReason))
+      .on('progress', ({ data }) => seen.push(JSON.stringify(data)))
+      .on('completed', ({ returnvalue }) => seen.push(JSON.stringify(returnvalue)));
+    ours.process(async (job) => {
+      if (job.name !== 'mail') throw new Error(`attempt ${job.attempt}`);
+      await job.progress({ percent: 50 });
+      return job.value;
+    });
+    assert.equal(await ours.result(id), { to: 'ada' });
+    await ours.idle();
+    const [completed, failed] = await Promise.all(
+      [id, failing.id as string].map((each) => plain.getJob(each)),
+    );
+    assert.equal([completed?.returnvalue, completed?.progress], [{ to: 'ada' }, { percent: 50 }]);
+    assert.equal(
+      [failed?.failedReason, failed?.attemptsMade, await later.getState()],
+      ['attempt 2', 2, 'delayed'],
+    );
+    assert.match(failed?.stacktrace?.[0] ?? '', /^Error: attempt 1\n +at /);
+    await until('the events have arrived', () => seen.length >= 3);
+    assert.equal(seen.sort(), ['attempt 2', '{"percent":50}', '{"to":"ada"}']);
+    assert.equal([await ours.remove(id), await plain.getJob(id)], [true, undefined]);
+  });
+
+  testStore('schedules of each side fire for the workers of the other', async () => {
+    const { ours, plain, newWorker } = await openBoth(store);
+    await plain.upsertJobScheduler('theirs', { every: 100 }, { data: { n: 1 } });
+    assert.equal(
+      (await ours.schedules()).map(({ name, everyMs, value }) => [name, everyMs, value]),
+      [['theirs', 100, { n: 1 }]],
+    );
+    const ticks: unknown[] = [];
+    const worker = ours.process(({ name, value }) => void ticks.push([name, value]));
+    await until('it has fired twice', () => ticks.length >= 2);
+    await worker.close();
+    assert.equal([await ours.unschedule('theirs'), ticks.splice(0)[1]], [true, ['theirs', { n: 1 }]]);
+    await ours.schedule('ours', { everyMs: 100 }, { n: 2 });
+    newWorker(async ({ name, data }) => void ticks.push([name, data]));
+    await until('it has fired twice', () => ticks.length >= 2);
+    assert.equal(ticks[1], ['ours', { n: 2 }]);
+  });
+
+  testStore("our worker processes a flow, whose parent is suspended until its children's end", async () => {
+    const { ours, newFlows } = await openBoth(store);
+    const flows = newFlows();
+    const node = (name: string, opts = {}) => ({ name, queueName: ours.name, data: {}, opts });
+    const good = await flows.add({ ...node('parent'), children: [node('child')] });
+    const bad = await flows.add({
+      ...node('doomed'),
+      children: [node('fails', { failParentOnFailure: true })],
+    });
+    assert.equal(await countsOf(ours), { waiting: 2, suspended: 2 });
+    const order: unknown[] = [];
+    ours.process(({ name }) => (order.push(name) && name === 'fails' ? Promise.reject(new Error()) : name));
+    assert.is(await ours.result(good.job.id as string), 'parent');
+    await assertRejected(ours.result(bad.job.id as string), 'JOB_FAILED');
+    assert.equal(
+      [order.sort(), Object.values(await good.job.getChildrenValues())],
+      [['child', 'fails', 'parent'], ['child']],
+    );
+  });
+
+  testStore("BullMQ's getters show our jobs, settings and workers", async () => {
+    const { ours, plain } = await openBoth(store, { limit: { running: 3, rate: { jobs: 5, perMs: 100 } } });
+    await ours.pause();
+    ours.process(ignore);
+    await ours.send({ to: 'ada' }, { id: 'a', name: 'mail', attempts: 3 });
+    await ours.send([1], { id: 'a:b', delayMs: HOUR });
+    const jobs = [...(await plain.getPrioritized()), ...(await plain.getDelayed())];
+    assert.equal(
+      jobs.map(({ id, name, data, opts }) => [id, name, data, opts.attempts, opts.priority]),
+      [
+        ['a', 'mail', { to: 'ada' }, 3, 1_097_151],
+        ['~a%3Ab', '__default__', [1], 5, 1_097_151],
+      ],
+    );
+    assert.equal(await plain.getJobCounts('prioritized', 'delayed'), { prioritized: 1, delayed: 1 });
+    assert.equal(
+      await Promise.all([plain.isPaused(), plain.getGlobalConcurrency(), plain.getGlobalRateLimit()]),
+      [true, 3, { max: 5, duration: 100 }],
+    );
+    await until('the worker is listed', async () => (await plain.getWorkersCount()) === 1);
+    await Promise.all([plain.resume(), jobs[1].promote()]);
+    await ours.result('a:b');
+  });
+
+  testStore(
+    'a wrong or missing password is an error that contains neither it nor the right one',
+    async () => {
+      const url = await urlOf(store);
+      const { port, username: user } = new URL(url);
+      const address = { host: '127.0.0.1', port: Number(port), ...(user && { user, database: 'postgres' }) };
+      const wrong = url.replace('hunter', 'hunter2');
+      const refused = [
+        wrong,
+        url.replace(/:hunter.*@/, '@'),
+        { [user ? 'connectionString' : 'url']: wrong },
+        { ...address, password: `${PASSWORD}2` },
+      ];
+      await assertOpenings([
+        ...refused.map(
+          (connection): Case => [{ backend: { connection } }, 'SASL_AUTHENTICATION_FAILED', /password/],
+        ),
+        [{ backend: { connection: url } }],
+        [{ backend: { connection: { ...address, password: PASSWORD } } }],
+      ]);
+    },
+  );
+}
+
+testWith('Redis')("the user's ioredis client stays open, and a prefix separates queues", async () => {
+  const url = await urlOf('Redis');
+  const [client, impatient] = [
+    new Redis(url, { maxRetriesPerRequest: null }),
+    new Redis(url, { lazyConnect: true }),
+  ];
+  opened.push(() => client.quit());
+  await assertWorks({ connection: client, prefix: 'mine' }, 'shared');
+  assert.is(await client.zcard('mine:shared:completed'), 1);
+  assert.equal(await countsOf(await open('shared', { connection: client })), {});
+  assert.throws(
+    () => bullmq({ connection: impatient }),
+    rejection('INVALID_ARGUMENT', /maxRetriesPerRequest/),
+  );
+});
+
+testWith('PostgreSQL')("the user's pool stays open, and a schema separates queues", async () => {
+  const connectionString = await urlOf('PostgreSQL');
+  const { Pool } = packageModule('pg') as {
+    Pool: new (options: object) => { query(sql: string): Promise<{ rows: unknown[] }>; end(): Promise<void> };
+  };
+  const pool = new Pool({ connectionString, options: '-c search_path=bullmq' });
+  opened.push(() => pool.end());
+  await assertWorks({ connection: { connectionString, schema: 'mine', migrate: true } }, 'shared');
+  assert.equal(await countsOf(await open('shared', { connection: connectionString })), {});
+  await assertWorks({ connection: pool });
+  assert.equal((await pool.query('SELECT queue FROM mine.job')).rows, [{ queue: 'shared' }]);
+});
+
+testWith('Redis')('the example of the guide prints what the page says', async () => {
+  const [{ program, output }, ...others] = examplesOf(readPage('queue/backends.md'));
+  const printed = await runExample(program.replace('redis://localhost:6379', await urlOf('Redis')));
+  assert.equal([printed, others], [output, []]);
+});
+
+test.run();
