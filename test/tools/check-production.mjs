@@ -32,9 +32,10 @@ const TRAP = `process.dlopen = (_module, path) => {
   process.kill(process.pid, 'SIGKILL');
 };`;
 
-/** A class has to be the same type in both entries of the package. */
+/** A class has to be the same type in all entries of the package. */
 const TYPED_PROGRAM = `
-  import { Cluster, type Consumer, json, TidemarkError } from 'tidemark';
+  import { Cluster, type Consumer, json, openQueue, type Queue, TidemarkError } from 'tidemark';
+  import { bullmq } from 'tidemark/bullmq';
   import { startKafka, type TestKafka } from 'tidemark/test';
 
   export async function run(): Promise<Cluster> {
@@ -42,7 +43,10 @@ const TYPED_PROGRAM = `
     const consumer: Consumer<{ total: number }> = kafka.cluster.consumer({ topics: 'orders', value: json });
     for await (const { value } of consumer) if (value.total > 1) throw new TidemarkError('CLOSED', 'enough');
     return kafka.cluster;
-  }`;
+  }
+
+  export const open = (connection: string): Promise<Queue<number>> =>
+    openQueue<number>('numbers', { backend: bullmq({ connection }) });`;
 
 const COMPILER = [join(root, 'node_modules/typescript/bin/tsc'), '--ignoreConfig'];
 /** Compilers before version 7 can look for types without the exports of package.json. */
@@ -90,6 +94,8 @@ async function install(directory) {
   const packages = [`./${filename}`, 'typescript@5'];
   await run('npm', ['install', '--no-audit', '--no-fund', ...packages], directory);
   if (existsSync(join(directory, 'node_modules/lz4'))) throw new Error('it installs lz4, a native addon');
+  if (existsSync(join(directory, 'node_modules/bullmq')))
+    throw new Error('it installs bullmq, which is optional');
   const { scripts } = JSON.parse(readFileSync(join(directory, 'node_modules/tidemark/package.json'), 'utf8'));
   const warned = ['preinstall', 'install', 'postinstall', 'prepare'].filter((name) => name in scripts);
   if (warned.length > 0) throw new Error(`npm warns about packages with these scripts: ${warned.join(', ')}`);

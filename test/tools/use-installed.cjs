@@ -1,4 +1,6 @@
 // A user's first test, in CommonJS. check-production.mjs runs it too.
+const { throws } = require('node:assert');
+const { bullmq } = require('tidemark/bullmq');
 const { startKafka } = require('tidemark/test');
 
 async function run() {
@@ -7,6 +9,7 @@ async function run() {
   if (bootstrap.length !== kafka.brokers.length) throw new Error(`wrong addresses: ${kafka.bootstrap}`);
   console.log(`a test has started ${kafka.brokers.length} brokers`);
   await kafka.close();
+  throws(() => bullmq({ connection: 'redis://localhost' }), { code: 'UNSUPPORTED' });
 }
 
 run().catch((error) => {

@@ -1,6 +1,14 @@
 // A user's first program. check-production.mjs runs it where the package is installed.
+import { throws } from 'node:assert';
 import { once } from 'node:events';
-import { Cluster } from 'tidemark';
+import { Cluster, TidemarkError } from 'tidemark';
+import { bullmq } from 'tidemark/bullmq';
+
+throws(
+  () => bullmq({ connection: 'redis://localhost' }),
+  (error) => error instanceof TidemarkError && /npm install bullmq/.test(error.message),
+);
+console.log('without BullMQ, its backend says what to install');
 
 const firstThread = once(process, 'worker');
 const cluster = await Cluster.start({ brokers: 3, durability: 'memory' });
