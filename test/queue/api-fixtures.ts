@@ -14,7 +14,25 @@ import { sleep, until } from '../threads/fixtures.ts';
 export const HOUR = 3_600_000;
 export const NO_BACKOFF = { backoff: { baseMs: 0 } };
 
-const ignore = (): void => undefined;
+export const ignore = (): void => undefined;
+
+export const circular: Record<string, unknown> = {};
+circular.self = circular;
+
+export const moduleOf = (source: string): URL =>
+  new URL(`data:text/javascript,${encodeURIComponent(source)}`);
+
+/** A program with a schedule, listeners, a call of result(), a hung handler and a handler in a thread, which then closes. */
+export const BUSY = `
+  queue.on('completed', () => {}).on('progress', () => {}).on('warning', () => {});
+  await queue.schedule('daily', { cron: '0 3 * * *' }, 'a');
+  const pending = queue.result(await queue.send('a', { delayMs: 3_600_000 })).catch(({ code }) => code);
+  await queue.send('hangs');
+  const { signal } = await new Promise((resolve) => queue.process((job) => new Promise(() => resolve(job))));
+  queue.process(new URL('data:text/javascript,export default () => 1'));
+  await queue.result(await queue.send('in a thread'));
+  await queue.close({ timeoutMs: 10 });
+  console.log(await pending, signal.reason.code);`;
 
 type AnyQueue = Pick<Queue, 'get' | 'stats'>;
 

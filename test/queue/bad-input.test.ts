@@ -4,117 +4,15 @@ import { dirname, join } from 'node:path';
 import { inspect } from 'node:util';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { z } from 'zod';
-import {
-  MAX_JOB_ERROR_BYTES,
-  MAX_JOB_PROGRESS_BYTES,
-  MAX_JOB_RESULT_BYTES,
-  MAX_JOB_VALUE_BYTES,
-} from '../../src/engine/common/limits.ts';
 import { EPOCHS_FILE } from '../../src/engine/log/files/file-names.ts';
-import { Cluster, openQueue, text } from '../../src/index.ts';
+import { Cluster, openQueue } from '../../src/index.ts';
 import { assertRejected, rejection } from '../engine/client/error-assertions.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { until, valuesOf } from '../threads/fixtures.ts';
 import { oneIfQuick } from '../tools/quick.ts';
-import { countsOf, fieldsOf, HeldJobs, HOUR, NO_BACKOFF, named, shareCluster } from './api-fixtures.ts';
+import { countsOf, HeldJobs, named, shareCluster } from './api-fixtures.ts';
 
 const { cluster, open } = await shareCluster({ durability: 'os' });
-
-const circular: Record<string, unknown> = {};
-circular.self = circular;
-
-test('a value that cannot be serialised or is too large is rejected, together with its batch', async () => {
-  const queue = open<unknown>();
-  const neighbour = queue.send('good');
-  for (const value of [circular, 1n, undefined, () => 1, Symbol('s')])
-    await assertRejected(queue.send(value), 'INVALID_RECORD');
-  // The size is counted in bytes.
-  await assertRejected(queue.send('é'.repeat(MAX_JOB_VALUE_BYTES / 2)), 'MESSAGE_TOO_LARGE');
-  await assertRejected(queue.sendBatch([{ value: 1 }, { value: circular }]), 'INVALID_RECORD');
-  await assertRejected(queue.schedule('s', { everyMs: HOUR }, circular), 'INVALID_RECORD');
-  await neighbour;
-  assert.equal([await countsOf(queue), await queue.schedules()], [{ waiting: 1 }, []]);
-});
-
-test('the largest value, progress and result fit into one job, and falsy ones keep their types', async () => {
-  const queue = open<unknown>();
-  const filled = (bytes: number): string => '.'.repeat(bytes - '""'.length);
-  queue.process(async (job) => {
-    await job.progress(job.value && filled(MAX_JOB_PROGRESS_BYTES));
-    return job.value && filled(MAX_JOB_RESULT_BYTES);
-  });
-  for (const value of [0, false, null, '']) {
-    const id = await queue.send(value);
-    assert.is(await queue.result(id), value);
-    assert.equal(await fieldsOf(queue, id, 'value', 'progress'), [value, value]);
-  }
-  const id = await queue.send(filled(MAX_JOB_VALUE_BYTES));
-  assert.ok((await queue.result(id)) === filled(MAX_JOB_RESULT_BYTES));
-  assert.is((await queue.list()).length, 5);
-});
-
-test('a result that cannot be stored fails its job without a retry, and such progress throws', async () => {
-  const queue = open({ attempts: 2, ...NO_BACKOFF });
-  const results: Record<string, unknown> = { circular, large: '.'.repeat(MAX_JOB_RESULT_BYTES), good: 1 };
-  await queue.sendBatch(named('circular', 'large', 'progress', 'good'));
-  queue.process((job) => results[job.id] ?? job.progress(circular), { concurrency: 4 });
-  assert.is(await queue.result('good'), 1);
-  await queue.idle();
-  assert.equal(await fieldsOf(queue, 'circular', 'state', 'errors'), ['failed', ['INVALID_RECORD']]);
-  assert.equal(await fieldsOf(queue, 'large', 'state', 'errors'), ['failed', ['MESSAGE_TOO_LARGE']]);
-  assert.equal(await fieldsOf(queue, 'progress', 'errors'), [['INVALID_RECORD', 'INVALID_RECORD']]);
-});
-
-test('a value that the worker cannot decode fails its job at once, and does not hide others from a list', async () => {
-  const queue = open();
-  await open({ value: text }, queue.name).send('not JSON', { id: 'bad' });
-  await queue.send('good', { id: 'good' });
-  queue.processBatch((jobs) => jobs.map(({ value }) => value));
-  assert.is(await queue.result('good'), 'good');
-  assert.equal(await fieldsOf(queue, 'bad', 'state', 'errors'), ['failed', ['INVALID_RECORD']]);
-  assert.equal(
-    (await queue.list()).map(({ value }) => value),
-    [undefined, 'good'],
-  );
-});
-
-test('a value that the schema refuses is rejected with its issues, and the output of another is stored', async () => {
-  const mail = z.object({ to: z.string(), copies: z.number().default(1) });
-  for (const schema of [mail, mail.refine(async () => true)]) {
-    const queue = open<unknown>({ schema });
-    const { cause } = await assertRejected(queue.send({ to: 7 }), 'INVALID_RECORD', /to: /);
-    assert.equal((cause as z.core.$ZodIssue[])[0].path, ['to']);
-    await assertRejected(queue.sendBatch([{ value: { to: 'ada' } }, { value: {} }]), 'INVALID_RECORD');
-    await assertRejected(queue.schedule('s', { everyMs: HOUR }, {}), 'INVALID_RECORD');
-    await queue.send({ to: 'grace' });
-    assert.equal(
-      (await queue.list()).map(({ value }) => value),
-      [{ to: 'grace', copies: 1 }],
-    );
-  }
-});
-
-test('an invalid schedule is rejected, and the one with its name stays', async () => {
-  const queue = open();
-  await queue.schedule('s', { everyMs: HOUR }, 'good');
-  const rules = [
-    ...['every day', '61 * * * *', '0 0 30 2 *', '', 5].map((cron) => ({ cron })),
-    ...[0, -1, 1.5, '1h'].map((everyMs) => ({ everyMs })),
-    { cron: '0 3 * * *', timeZone: 'Mars/Olympus' },
-    { cron: '0 3 * * *', everyMs: HOUR },
-    { pattern: '0 3 * * *' },
-    {},
-    '0 3 * * *',
-    undefined,
-  ];
-  for (const rule of rules)
-    await assertRejected(queue.schedule('s', rule as never, 'bad'), 'INVALID_ARGUMENT');
-  assert.equal(
-    (await queue.schedules()).map(({ everyMs, value }) => [everyMs, value]),
-    [[HOUR, 'good']],
-  );
-});
 
 test('unknown options, and values outside their range, are rejected', async () => {
   const queue = open();
@@ -176,83 +74,6 @@ test('a removed option or call, or an option of BullMQ, is rejected with the nam
   for (const [call, hint] of Object.entries(calls))
     assert.throws(() => old[call](), rejection('UNSUPPORTED', hint));
   assert.throws(() => old.deadLetters.list(), rejection('UNSUPPORTED', /state: 'failed'/));
-});
-
-test('cancel of a finished job, and other calls that its state does not allow, change nothing', async () => {
-  const queue = open({ attempts: 1 });
-  const held = new HeldJobs();
-  await queue.sendBatch(named('completed', 'failed', 'running', 'cancelled'));
-  assert.equal([await queue.cancel('cancelled'), await queue.cancel('cancelled')], [true, false]);
-  queue.process((job) =>
-    job.id === 'failed' ? Promise.reject(new Error()) : job.id === 'completed' || held.handler(job),
-  );
-  await held.started(1);
-  const before = await queue.list();
-  const calls = [
-    () => queue.cancel('completed'),
-    () => queue.cancel('failed'),
-    () => queue.retry('running'),
-    () => queue.remove('running'),
-    () => queue.promote('completed'),
-    () => queue.reschedule('running', { delayMs: 1 }),
-  ];
-  for (const call of calls) await assertRejected(call(), 'INVALID_JOB_STATE');
-  for (const call of ['cancel', 'retry', 'promote'] as const)
-    await assertRejected(queue[call]('x'), 'JOB_NOT_FOUND');
-  assert.is(await queue.remove('x'), false);
-  assert.equal(await queue.list(), before);
-  held.release();
-});
-
-test('whatever a handler throws is stored as an error of bounded size', async () => {
-  const queue = open<number>({ attempts: 1 });
-  const looping = new Error('its own cause');
-  looping.cause = looping;
-  const { proxy: revoked, revoke } = Proxy.revocable({}, {});
-  revoke();
-  const hostile = Object.defineProperty(new Error(), 'name', { get: () => assert.unreachable('a getter') });
-  const cases: [thrown: unknown, message: RegExp][] = [
-    ['text', /^text$/],
-    [{ status: 503 }, /status: 503/],
-    [undefined, /^undefined$/],
-    [null, /^null$/],
-    [Symbol('s'), /Symbol\(s\)/],
-    [7n, /^7n$/],
-    [circular, /Circular/],
-    [Object.create(null), /null prototype/],
-    [looping, /^its own cause$/],
-    [new Error('\u0001'.repeat(100_000)), /./],
-    [hostile, /./],
-    [revoked, /./],
-  ];
-  const worker = queue.process(({ value }) => {
-    if (value < cases.length) throw cases[value][0];
-  });
-  const emitted: unknown[] = [];
-  worker.on('failed', ({ error }) => emitted.push(error));
-  for (const [index, [thrown, message]] of cases.entries()) {
-    const id = await queue.send(index);
-    await assertRejected(queue.result(id), 'JOB_FAILED');
-    const [error] = (await queue.get(id))?.errors ?? [];
-    assert.match(error.message, message);
-    assert.ok(JSON.stringify(error).length <= MAX_JOB_ERROR_BYTES);
-    assert.ok(emitted[index] === thrown);
-  }
-  await queue.result(await queue.send(cases.length));
-});
-
-test('of two that disagree about a setting, the last to open the queue wins, and gets a warning', async () => {
-  const first = open({ limit: { running: 1 }, orderBy: 'key' });
-  await first.ready();
-  const agreeing = open({ limit: { running: 1 }, keep: { failed: { count: 9 } } }, first.name);
-  await agreeing.ready();
-  const last = open({ limit: { running: 2 } }, first.name);
-  await last.ready();
-  await until('it has warned', () => last.warnings.length > 0);
-  assert.equal([first.warnings, agreeing.warnings, last.warnings], [[], [], ['INVALID_CONFIG']]);
-  await first.send('a');
-  const { limit, orderBy } = await first.settings();
-  assert.equal([limit.running, orderBy], [2, 'key']);
 });
 
 test('on a full disk, calls reject and outcomes wait, and no job is lost or runs twice', async () => {
@@ -356,17 +177,6 @@ test("a listener for an event that does not exist is rejected with a hint, but '
     assert.is(emitter.on('error', listener).listenerCount('error'), 1);
   }
   assert.throws(() => worker.once('progress', listener), rejection('INVALID_ARGUMENT', /on the queue/));
-});
-
-test('remove() frees an id that only uniqueForMs still holds', async () => {
-  const queue = open({ keep: { cancelled: { count: 0 } }, uniqueForMs: HOUR });
-  await queue.cancel(await queue.send('first', { id: 'a' }));
-  assert.equal(
-    [await queue.get('a'), await queue.remove('a'), await queue.remove('a')],
-    [undefined, true, false],
-  );
-  await queue.send('second', { id: 'a' });
-  assert.equal(await fieldsOf(queue, 'a', 'value'), ['second']);
 });
 
 test.run();

@@ -1,31 +1,16 @@
 import { execFile } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
-import { context, propagation, SpanKind, SpanStatusCode, trace } from '@opentelemetry/api';
-import {
-  InMemorySpanExporter,
-  NodeTracerProvider,
-  type ReadableSpan,
-  SimpleSpanProcessor,
-} from '@opentelemetry/sdk-trace-node';
+import { SpanKind, SpanStatusCode, trace } from '@opentelemetry/api';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { MAX_JOB_TRACE_BYTES } from '../../src/engine/common/limits.ts';
 import { Cluster, openQueue } from '../../src/index.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { until } from '../threads/fixtures.ts';
+import { activeTrace, idOf, register, spansOf, unregister, withBaggage } from './tracing-fixtures.ts';
 
-const exporter = new InMemorySpanExporter();
 let cluster: Cluster;
-
-function register(): void {
-  new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] }).register();
-}
-
-function unregister(): void {
-  for (const api of [trace, context, propagation]) api.disable();
-}
 
 test.before(async () => {
   cluster = await Cluster.start({ brokers: 1, durability: 'memory' });
@@ -34,34 +19,12 @@ test.before.each(register);
 test.after.each(unregister);
 test.after(() => cluster.close());
 
-/** Waits until `count` spans with this name have ended. */
-async function spansOf(name: string, count = 1): Promise<ReadableSpan[]> {
-  const found = () => exporter.getFinishedSpans().filter((span) => span.name === name);
-  await until(`there are ${count} spans '${name}'`, () => found().length === count);
-  return found();
-}
-
 function inSpan<T>(name: string, run: () => T): T {
   return trace.getTracer('test').startActiveSpan(name, (span) => {
     span.end();
     return run();
   });
 }
-
-function withBaggage<T>(user: string, run: () => T): T {
-  const baggage = propagation.createBaggage({ user: { value: user } });
-  return context.with(propagation.setBaggage(context.active(), baggage), run);
-}
-
-/** A handler that returns what it sees of the trace. */
-async function activeTrace() {
-  await new Promise(setImmediate);
-  const { traceId, traceState } = trace.getActiveSpan()?.spanContext() ?? {};
-  const user = propagation.getActiveBaggage()?.getEntry('user')?.value;
-  return { traceId: traceId ?? null, state: traceState?.serialize() ?? null, user: user ?? null };
-}
-
-const idOf = (span: ReadableSpan): string => span.spanContext().spanId;
 
 test('one trace leads from the send to the handler in another process', () =>
   withDirectory(async (dataDir) => {
@@ -103,23 +66,6 @@ test('spans have the kinds and attributes of the conventions for messaging', asy
   assert.is(processing.status.code, SpanStatusCode.UNSET);
 });
 
-test('the span of a batch starts a trace, and links to each send', async () => {
-  const queue = cluster.queue('batches');
-  await queue.sendBatch([{ value: 1 }, { value: 2 }]);
-  await queue.send(3);
-  queue.processBatch(() => undefined);
-  const [sends, [processing]] = [await spansOf('send batches', 2), await spansOf('process batches')];
-  assert.equal(
-    [...sends, processing].map(({ attributes }) => attributes['messaging.batch.message_count']),
-    [2, undefined, 3],
-  );
-  assert.equal(
-    processing.links.map((link) => link.context.spanId),
-    sends.map(idOf),
-  );
-  assert.is(processing.parentSpanContext, undefined);
-});
-
 test('a throw, a timeout of a handler that never settles, and a failed send end their spans with an error', async () => {
   const queue = cluster.queue('errors', { attempts: 2, backoff: { baseMs: 1, maxMs: 1 }, timeoutMs: 50 });
   queue.on('warning', () => undefined);
@@ -154,19 +100,6 @@ test('a provider that is registered later is used, and a handler never joins the
     attempts.map((span) => span.parentSpanContext?.spanId),
     [undefined, idOf(send)],
   );
-});
-
-test('baggage travels with a job, and is left out if it is too large', async () => {
-  const queue = cluster.queue('baggage');
-  queue.process(activeTrace);
-  const seen = [];
-  for (const user of ['ada', 'x'.repeat(MAX_JOB_TRACE_BYTES)])
-    seen.push(await queue.result(await withBaggage(user, () => queue.send('job'))));
-  const [first, second] = (await spansOf('send baggage', 2)).map((span) => span.spanContext().traceId);
-  assert.equal(seen, [
-    { traceId: first, state: null, user: 'ada' },
-    { traceId: second, state: null, user: null },
-  ]);
 });
 
 test('a job that is sent in a transaction keeps its trace and baggage', async () => {

@@ -1,0 +1,24 @@
+// The suite in a data directory. test/interop/queue-suite-*.test.ts run it on Redis and on PostgreSQL.
+// time limit: 120 s
+import { rmSync } from 'node:fs';
+import { join } from 'node:path';
+import { test } from 'uvu';
+import { makeTemporaryDirectory } from '../../../src/engine/data-directory/data-directory.ts';
+import { Cluster, type QueueOptions } from '../../../src/index.ts';
+import { testSuite } from './suite.ts';
+
+const root = makeTemporaryDirectory();
+const dataDir = join(root, 'data');
+process.once('exit', () => rmSync(root, { recursive: true, force: true }));
+const cluster = await Cluster.start({ brokers: 1, dataDir });
+test.after(() => cluster.close());
+
+async function open<Value, Result>(name: string, options: QueueOptions<Value>) {
+  const queue = cluster.queue<Value, Result>(name, options);
+  await queue.ready();
+  return queue;
+}
+
+testSuite(test, async () => ({ name: 'data directory', client: cluster, address: dataDir, open }));
+
+test.run();

@@ -1,0 +1,488 @@
+// Workers, their handlers, and what happens when those fail.
+import { AsyncLocalStorage } from 'node:async_hooks';
+import * as assert from 'uvu/assert';
+import { MAX_JOB_ERROR_BYTES } from '../../../src/engine/common/limits.ts';
+import { assertRejected, outcomeOf, rejection } from '../../engine/client/error-assertions.ts';
+import { sleep, until } from '../../threads/fixtures.ts';
+import {
+  BUSY,
+  circular,
+  countsOf,
+  eventsOf,
+  fieldsOf,
+  HeldJobs,
+  HOUR,
+  ignore,
+  moduleOf,
+  NO_BACKOFF,
+  named,
+  numbers,
+  quiesce,
+  untilState,
+} from '../api-fixtures.ts';
+import { everywhere, type Features, tagged } from './trial.ts';
+
+export const processing: Features = {
+  'Workers, batches, threads, `close()`': {
+    'each job is processed once, by workers that keep to their concurrency': everywhere<number>(
+      {},
+      async (queue, other) => {
+        const ids = await queue.sendBatch(numbers(200));
+        const running = new Set<number>();
+        let mostRunning = 0;
+        let calls = 0;
+        const handler = async ({ value }: { value: number }): Promise<number> => {
+          calls++;
+          mostRunning = Math.max(mostRunning, running.add(value).size);
+          await sleep(1);
+          running.delete(value);
+          return value;
+        };
+        for (const each of [queue, other]) each.process(handler, { concurrency: 5 });
+        assert.equal(await Promise.all(ids.map((id) => queue.result(id))), [...ids.keys()]);
+        assert.is(calls, 200);
+        assert.ok(mostRunning >= 5 && mostRunning <= 10, `${mostRunning} jobs ran at the same time`);
+      },
+    ),
+
+    async 'delivery is at least once: a job whose outcome was never stored runs again'({ open }) {
+      const queue = await open();
+      const held = new HeldJobs();
+      const worker = queue.process(held.handler);
+      const id = await queue.send('a');
+      await held.started(1);
+      await worker.close({ timeoutMs: 0 });
+      held.settle('a', 'too late');
+      queue.process((job) => `again as ${job.id}`);
+      assert.is(await queue.result(id), `again as ${id}`);
+    },
+
+    async 'running means that the handler was called: a worker holds no more jobs than it has slots'({
+      place,
+      open,
+    }) {
+      const queue = await open<number>();
+      await queue.sendBatch(numbers(100));
+      const held = new HeldJobs<number>();
+      queue.process(held.handler, { concurrency: 3 });
+      const batches: number[][] = [];
+      await held.started(3);
+      queue.processBatch(
+        (jobs) => {
+          batches.push(jobs.map(({ value }) => value));
+          return held.handler(jobs[0]);
+        },
+        { size: 2, concurrency: 2 },
+      );
+      await held.started(5);
+      await quiesce(queue);
+      // Two batches that BullMQ fills at the same time can interleave.
+      const taken = place.name === 'data directory' ? batches.flat() : batches.flat().sort();
+      assert.equal(
+        [batches.map(({ length }) => length), taken],
+        [
+          [2, 2],
+          [3, 4, 5, 6],
+        ],
+      );
+      assert.equal(
+        (await queue.list({ state: 'running' })).map(({ value }) => value).sort(),
+        [0, 1, 2, 3, 4, 5, 6],
+      );
+      held.settle(1);
+      await held.started(6);
+      await quiesce(queue);
+      assert.equal(await countsOf(queue), { waiting: 92, running: 7, completed: 1 });
+      held.release();
+    },
+
+    async 'a worker that was quick takes no jobs ahead, so pause, priority, remove and other workers act on them'({
+      open,
+    }) {
+      const queue = await open<number>();
+      const held = new HeldJobs<number>();
+      const ids = await queue.sendBatch(numbers(300));
+      queue.process((job) => job.value < 200 || held.handler(job));
+      await queue.result(ids[199]);
+      await held.started(1);
+      assert.equal(await countsOf(queue), { waiting: 99, running: 1, completed: 200 });
+      assert.is(await queue.remove(ids[201]), true);
+      await queue.reschedule(ids[299], { priority: 1 });
+      await queue.pause();
+      held.settle(200);
+      await quiesce(queue);
+      assert.equal(held.values, [200]);
+      await queue.resume();
+      await held.started(2);
+      queue.process(held.handler);
+      await held.started(3);
+      assert.equal(held.values, [200, 299, 202]);
+      held.release();
+    },
+
+    async 'a paused worker starts nothing, not even a job that is already on its way'({ open }) {
+      const queue = await open();
+      const held = new HeldJobs();
+      const worker = queue.process(held.handler);
+      await until('the worker has joined', async () => (await queue.stats()).workers === 1);
+      const sent = queue.send('a');
+      // The request leaves in one of the next microtasks.
+      for (let n = 0; n < 10; n++) await null;
+      worker.pause();
+      await sent;
+      await until('the job waits', async () => (await queue.stats()).waiting === 1);
+      assert.equal([held.values, await fieldsOf(queue, await sent, 'attempts', 'stalls')], [[], [0, 0]]);
+      worker.resume();
+      await held.started(1);
+      held.release();
+    },
+
+    async 'a worker with a name closes the earlier one with that name, which finishes its job'({ open }) {
+      const queue = await open();
+      const old = new HeldJobs();
+      queue.process(old.handler, { name: 'mailer', concurrency: 5 });
+      await queue.send('a', { id: 'a' });
+      await old.started(1);
+      (await open({}, queue.name)).process(() => 'new', { name: 'mailer' });
+      (await open()).process(() => 'of another queue', { name: 'mailer' });
+      const ids = await queue.sendBatch(named('b', 'c'));
+      old.settle('a', 'old');
+      assert.equal(await Promise.all(['a', ...ids].map((id) => queue.result(id))), ['old', 'new', 'new']);
+      await until('the old worker has gone', async () => (await queue.stats()).workers === 1);
+    },
+
+    async 'close() stores the outcomes of running handlers, which may still send, and starts no other job'({
+      open,
+    }) {
+      const queue = await open({ attempts: 1 });
+      const held = new HeldJobs();
+      await queue.sendBatch(named('returns', 'throws', 'waits'));
+      queue.process(held.handler, { concurrency: 2 });
+      await held.started(2);
+      const closed = queue.close();
+      assert.is(queue.close(), closed);
+      assert.throws(() => queue.process(held.handler), rejection('CLOSED'));
+      await queue.send('sent meanwhile');
+      held.settle('returns');
+      held.settle('throws', new Error('on purpose'));
+      await closed;
+      await assertRejected(queue.send('too late'), 'CLOSED');
+      assert.equal(await countsOf(await open({}, queue.name)), { waiting: 2, completed: 1, failed: 1 });
+    },
+
+    async 'close() does not wait for a pause or a rate limit, and may overlap the start'({ open }) {
+      const queue = await open({ limit: { rate: { jobs: 1, perMs: HOUR } } });
+      await queue.process(() => undefined).close();
+      const worker = queue.process(() => undefined);
+      await queue.result((await queue.sendBatch(named('a', 'b')))[0]);
+      await queue.pause();
+      assert.is(await outcomeOf(worker.close()), undefined);
+      await until('the worker has gone', async () => (await queue.stats()).workers === 0);
+      assert.equal([await countsOf(queue), queue.warnings], [{ waiting: 1, completed: 1 }, []]);
+    },
+
+    'close() waits for handlers, and after its timeout gives their jobs back': everywhere(
+      {},
+      async (queue, other) => {
+        const held = new HeldJobs();
+        const [patient, hasty] = [1, 2].map(() => queue.process(held.handler).on('warning', ignore));
+        hasty.pause();
+        await queue.sendBatch(named('a', 'b'));
+        await held.started(1);
+        hasty.resume();
+        await held.started(2);
+        const closed = patient.close();
+        await hasty.close({ timeoutMs: 0 });
+        assert.is(held.jobs[1].signal.reason?.code, 'CLOSED');
+        assert.equal(await fieldsOf(other, 'b', 'state', 'attempts'), ['waiting', 0]);
+        held.release();
+        await closed;
+        assert.equal(await countsOf(other), { waiting: 1, completed: 1 });
+        other.process(ignore);
+        await untilState(other, 'b', 'completed');
+      },
+    ),
+
+    async 'each job of a batch has its own result, error, postponement and count of attempts'({ open }) {
+      const queue = await open({ attempts: 3, ...NO_BACKOFF });
+      await queue.sendBatch([...named('good', 'bad', 'later'), { id: 'brief', value: 'brief', attempts: 1 }]);
+      let calls = 0;
+      queue.processBatch((jobs) => {
+        if (++calls === 1) throw new Error('all');
+        return jobs.map((job) => {
+          if (job.id === 'later' && calls === 2) return job.postpone(0);
+          return job.id === 'bad' ? new Error('own') : job.id;
+        });
+      });
+      await queue.idle();
+      const outcomes = ['good', 'bad', 'later', 'brief'].map((id) =>
+        fieldsOf(queue, id, 'state', 'result', 'errors'),
+      );
+      assert.equal(await Promise.all(outcomes), [
+        ['completed', 'good', ['all']],
+        ['failed', undefined, ['all', 'own', 'own']],
+        ['completed', 'later', ['all']],
+        ['failed', undefined, ['all']],
+      ]);
+    },
+
+    'processBatch() stores an outcome for each job': everywhere<number>(
+      { attempts: 1 },
+      async (queue, other) => {
+        const ids = await queue.sendBatch(numbers(5));
+        const sizes: number[] = [];
+        other.on('failed', ignore).processBatch(
+          (jobs) => {
+            sizes.push(jobs.length);
+            return jobs.map(({ value }) => (value === 1 ? new Error('on purpose') : 10 * value));
+          },
+          { size: 3 },
+        );
+        await queue.idle();
+        const outcomes = (await Promise.all(ids.map((id) => queue.get(id)))).map(
+          (job) => job?.result ?? job?.state,
+        );
+        assert.equal(
+          [sizes, outcomes],
+          [
+            [3, 2],
+            [0, 'failed', 20, 30, 40],
+          ],
+        );
+      },
+    ),
+
+    async 'an Error that a batch handler returns fails its own job if there is an element per job, and otherwise all'({
+      open,
+    }) {
+      const error = new Error('not stored');
+      for (const [returned, ...states] of [
+        [[error, 'stored'], 'failed', 'completed'],
+        [[error], 'failed', 'failed'],
+        [error, 'failed', 'failed'],
+        [['a row'], 'completed', 'completed'],
+      ]) {
+        const queue = await open<number>({ attempts: 1 });
+        const ids = await queue.sendBatch(numbers(2));
+        queue.processBatch(() => returned);
+        await queue.idle();
+        assert.equal(await Promise.all(ids.map(async (id) => (await queue.get(id))?.state)), states);
+      }
+    },
+
+    async "a handler does not inherit the asynchronous context of another job's handler"({ open }) {
+      const queue = await open();
+      const tenant = new AsyncLocalStorage<string>();
+      const inherited: unknown[] = [];
+      await queue.sendBatch(named('a', 'b', 'c'));
+      queue.process((job) => {
+        inherited.push(tenant.getStore());
+        tenant.run(job.value, () => void job.progress(1));
+      });
+      await queue.idle();
+      assert.equal(inherited, [undefined, undefined, undefined]);
+    },
+
+    'a handler runs in a thread': everywhere<number>({}, async (queue, other) => {
+      other.process(new URL('data:text/javascript,export default ({ value }) => 2 * value'));
+      assert.is(await queue.result(await queue.send(21)), 42);
+    }),
+
+    'an exit, an uncaught exception or a throw costs one attempt of its own job': tagged(
+      'slow',
+      async ({ open }) => {
+        const queue = await open(NO_BACKOFF);
+        const module = moduleOf(`export default async ({ value, attempt }) => {
+    if (attempt === 1 && value.startsWith('exit')) process.exit(Number(value.slice(5)));
+    if (attempt === 1 && value === 'throw') throw undefined;
+    if (attempt === 1 && value === 'uncaught') await new Promise(() => setTimeout(() => { throw new Error(); }));
+    return attempt;
+  };`);
+        const ids = await queue.sendBatch(
+          named('good', 'exit 0', 'exit 1', 'throw', 'uncaught', 'also good'),
+        );
+        queue.process(module, { concurrency: 2 });
+        assert.equal(await Promise.all(ids.map((id) => queue.result(id))), [1, 2, 2, 2, 2, 1]);
+      },
+    ),
+
+    'a timeout, a cancellation and a shutdown end a thread that is in an endless loop': tagged(
+      'slow',
+      async ({ open }) => {
+        const queue = await open({ attempts: 1 });
+        const module = moduleOf(
+          `export default (job) => { job.progress('looping'); while (job.value === 'loop'); };`,
+        );
+        const worker = queue.process(module);
+        const loop = async (): Promise<string> => {
+          const id = await queue.send('loop');
+          await until('it loops', async () => (await queue.get(id))?.progress === 'looping');
+          return id;
+        };
+        await queue.result(await queue.send('returns'));
+        const timedOut = await queue.send('loop', { timeoutMs: 50 });
+        await queue.cancel(await loop());
+        assert.equal(await fieldsOf(queue, timedOut, 'errors'), [['JOB_TIMED_OUT']]);
+        const interrupted = await loop();
+        await worker.close({ timeoutMs: 0 });
+        assert.equal(await fieldsOf(queue, interrupted, 'state', 'attempts'), ['waiting', 0]);
+      },
+    ),
+
+    "a job's fields, progress, postponing and errors cross the boundary of a thread, which is reused": tagged(
+      'slow',
+      async ({ open }) => {
+        const queue = await open<string, { job: object; calls: number }>({ attempts: 2, ...NO_BACKOFF });
+        const progress: unknown[] = [];
+        queue.on('progress', (event) => progress.push(event.progress));
+        queue.process(
+          moduleOf(`let calls = 0;
+    export default (job) => {
+      calls++;
+      if (job.id === 'postponed') return job.postpone(${HOUR});
+      if (job.id === 'retry after') throw Object.assign(new Error(), { retryAfterMs: ${HOUR} });
+      if (job.id === 'hopeless') throw Object.assign(new Error('outer', { cause: 'inner' }), { name: 'UnrecoverableError' });
+      if (job.id === 'bigint') return 1n;
+      job.progress({ percent: 100 });
+      return { job, calls };
+    };`),
+        );
+        await queue.sendBatch(named('postponed', 'retry after', 'hopeless', 'bigint'));
+        await queue.send('value', { id: 'id', name: 'name', key: 'key', priority: -1 });
+        const result = await queue.result('id');
+        const sentAt = (await queue.get('id'))?.times.sent;
+        const job = {
+          id: 'id',
+          name: 'name',
+          key: 'key',
+          value: 'value',
+          priority: -1,
+          attempt: 1,
+          maxAttempts: 2,
+          sentAt,
+        };
+        await until('the progress has arrived', () => progress.length > 0);
+        assert.equal([result, progress], [{ job, calls: 5 }, [{ percent: 100 }]]);
+        assert.equal(await fieldsOf(queue, 'postponed', 'state', 'attempts'), ['delayed', 0]);
+        assert.equal(await fieldsOf(queue, 'retry after', 'state', 'attempts'), ['delayed', 1]);
+        assert.equal(await fieldsOf(queue, 'bigint', 'state', 'errors'), ['failed', ['INVALID_RECORD']]);
+        await assertRejected(queue.result('hopeless'), 'JOB_FAILED');
+        const [error, ...others] = (await queue.get('hopeless'))?.errors ?? [];
+        assert.equal([error.message, error.cause?.message, others], ['outer', 'inner', []]);
+        assert.match(error.stack ?? '', 'data:text/javascript');
+      },
+    ),
+
+    'a process ends by itself after close(), and the job of its hung handler waits again': tagged(
+      'slow',
+      async ({ open, inProcess }) => {
+        const queue = await open();
+        assert.is(await inProcess(queue.name, {}, BUSY), 'CLOSED CLOSED');
+        const [{ value, attempts, stalls }] = await queue.list({ state: 'waiting' });
+        assert.equal([value, attempts, stalls], ['hangs', 0, 0]);
+      },
+    ),
+  },
+
+  '`attempts`, `backoff`, `timeoutMs`': {
+    async "the sender's attempts, backoff and timeoutMs hold, whatever the worker's defaults are"({ open }) {
+      const sender = await open({ attempts: 3, timeoutMs: 5, ...NO_BACKOFF });
+      (await open({ attempts: 1, timeoutMs: HOUR, backoff: { baseMs: HOUR } }, sender.name)).process(
+        ({ signal }) => new Promise((resolve) => signal.addEventListener('abort', resolve)),
+      );
+      const id = await sender.send('a');
+      await assertRejected(sender.result(id), 'JOB_FAILED');
+      assert.equal(await fieldsOf(sender, id, 'errors'), [new Array(3).fill('JOB_TIMED_OUT')]);
+    },
+
+    async "the backoff doubles up to maxMs, and an error's retryAfterMs replaces it"({ open }) {
+      const queue = await open({ attempts: 9, backoff: { baseMs: HOUR, maxMs: 3 * HOUR } });
+      queue.process(({ attempt }) => {
+        throw Object.assign(new Error('on purpose'), attempt === 4 && { retryAfterMs: 10 * HOUR });
+      });
+      const id = await queue.send('a');
+      for (const [min, max] of [
+        [1, 1.25],
+        [2, 2.5],
+        [3, 3],
+        [10, 10],
+      ]) {
+        await untilState(queue, id, 'delayed');
+        const { times, errors = [] } = (await queue.get(id)) ?? {};
+        const hours = ((times?.due ?? 0) - (errors.at(-1)?.time ?? 0)) / HOUR;
+        assert.ok(
+          hours > min - 0.001 && hours < max + 0.001,
+          `${hours} hours after attempt ${errors.length}`,
+        );
+        await queue.promote(id);
+      }
+    },
+
+    async 'whatever a handler throws is stored as an error of bounded size'({ open }) {
+      const queue = await open<number>({ attempts: 1 });
+      const looping = new Error('its own cause');
+      looping.cause = looping;
+      const { proxy: revoked, revoke } = Proxy.revocable({}, {});
+      revoke();
+      const hostile = Object.defineProperty(new Error(), 'name', {
+        get: () => assert.unreachable('a getter'),
+      });
+      const cases: [thrown: unknown, message: RegExp][] = [
+        ['text', /^text$/],
+        [{ status: 503 }, /status: 503/],
+        [undefined, /^undefined$/],
+        [null, /^null$/],
+        [Symbol('s'), /Symbol\(s\)/],
+        [7n, /^7n$/],
+        [circular, /Circular/],
+        [Object.create(null), /null prototype/],
+        [looping, /^its own cause$/],
+        [new Error('\u0001'.repeat(100_000)), /./],
+        [hostile, /./],
+        [revoked, /./],
+      ];
+      const worker = queue.process(({ value }) => {
+        if (value < cases.length) throw cases[value][0];
+      });
+      const emitted: unknown[] = [];
+      worker.on('failed', ({ error }) => emitted.push(error));
+      for (const [index, [thrown, message]] of cases.entries()) {
+        const id = await queue.send(index);
+        await assertRejected(queue.result(id), 'JOB_FAILED');
+        const [error] = (await queue.get(id))?.errors ?? [];
+        assert.match(error.message, message);
+        assert.ok(JSON.stringify(error).length <= MAX_JOB_ERROR_BYTES);
+        assert.ok(emitted[index] === thrown);
+      }
+      await queue.result(await queue.send(cases.length));
+    },
+
+    async 'a worker warns of its first failed attempt, unless someone listens for failures'({ open }) {
+      for (const hasListener of [false, true]) {
+        const queue = await open<number>({ attempts: 1 });
+        if (hasListener) queue.on('failed', () => undefined);
+        await queue.sendBatch(numbers(3));
+        queue.process(() => Promise.reject(new Error('on purpose')));
+        await queue.idle();
+        assert.equal(queue.warnings, hasListener ? [] : ['HANDLER_FAILED']);
+      }
+    },
+  },
+
+  '`leaseMs`': {
+    'a worker that renews its lease keeps its job, and the job of a dead one runs again without costing an attempt':
+      tagged('slow', async ({ open, differs, inProcess }) => {
+        const queue = await open({ leaseMs: 2_000, attempts: 1 });
+        const events = await eventsOf(queue);
+        await queue.send('a', { id: 'a' });
+        await inProcess(queue.name, { leaseMs: 2_000 }, 'queue.process(() => process.exit());');
+        await untilState(queue, 'a', differs('waiting', 'running'));
+        queue.process(({ attempt, signal }) => sleep(3_000).then(() => [attempt, signal.aborted]), {
+          concurrency: 2,
+        });
+        assert.equal([await queue.result('a'), await fieldsOf(queue, 'a', 'stalls')], [[1, false], [1]]);
+        await until('the events have arrived', () => events.length >= 2);
+        assert.equal(events, ['stalled a', 'completed a']);
+      }),
+  },
+};

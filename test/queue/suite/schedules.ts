@@ -1,0 +1,140 @@
+import { Cron } from 'croner';
+import * as assert from 'uvu/assert';
+import { assertRejected } from '../../engine/client/error-assertions.ts';
+import { sleep, until } from '../../threads/fixtures.ts';
+import { countsOf, eventsOf, fieldsOf, HeldJobs, HOUR, NO_BACKOFF } from '../api-fixtures.ts';
+import { everywhere, type Features, refused } from './trial.ts';
+
+export const schedules: Features = {
+  Schedules: {
+    'a schedule sends jobs after its queue object has closed': everywhere({}, async (queue, other) => {
+      await queue.schedule('often', { everyMs: HOUR }, 'replaced');
+      await queue.schedule('often', { everyMs: 100 }, 'tick', { key: 'k', priority: 2 });
+      await queue.close();
+      const held = new HeldJobs();
+      held.release();
+      other.process(held.handler);
+      await held.started(2);
+      const [{ name, value, priority, key }] = held.jobs;
+      assert.equal([name, value, priority, key], ['often', 'tick', 2, 'k']);
+      assert.equal(
+        (await other.schedules()).map((schedule) => [schedule.name, schedule.everyMs, schedule.value]),
+        [['often', 100, 'tick']],
+      );
+      assert.equal([await other.unschedule('often'), await other.unschedule('often')], [true, false]);
+      assert.equal(await other.schedules(), []);
+    }),
+
+    async 'an invalid schedule is rejected, and the one with its name stays'({ open }) {
+      const queue = await open();
+      await queue.schedule('s', { everyMs: HOUR }, 'good');
+      const rules = [
+        ...['every day', '61 * * * *', '0 0 30 2 *', '', 5].map((cron) => ({ cron })),
+        ...[0, -1, 1.5, '1h'].map((everyMs) => ({ everyMs })),
+        { cron: '0 3 * * *', timeZone: 'Mars/Olympus' },
+        { cron: '0 3 * * *', everyMs: HOUR },
+        { pattern: '0 3 * * *' },
+        {},
+        '0 3 * * *',
+        undefined,
+      ];
+      for (const rule of rules)
+        await assertRejected(queue.schedule('s', rule as never, 'bad'), 'INVALID_ARGUMENT');
+      assert.equal(
+        (await queue.schedules()).map(({ everyMs, value }) => [everyMs, value]),
+        [[HOUR, 'good']],
+      );
+    },
+
+    async 'intervals count from 1970, cron keeps to its time zone, and setting a schedule again keeps its tick'({
+      open,
+      differs,
+    }) {
+      const queue = await open();
+      const year = 365 * 24 * HOUR;
+      for (const value of ['first', 'second']) {
+        await queue.schedule('a:b', { everyMs: year }, value);
+        await queue.schedule('new year', { cron: '0 3 1 1 *', timeZone: 'Asia/Tokyo' }, value);
+      }
+      const [interval, { nextAt = 0, ...cron }, ...others] = await queue.schedules();
+      assert.equal(
+        [interval, others],
+        [{ name: 'a:b', everyMs: year, value: 'second', nextAt: Math.ceil(Date.now() / year) * year }, []],
+      );
+      assert.equal(cron, { name: 'new year', cron: '0 3 1 1 *', timeZone: 'Asia/Tokyo', value: 'second' });
+      assert.match(new Date(nextAt).toISOString(), '-12-31T18:00:00.000Z');
+      assert.equal(await countsOf(queue), differs<object>({}, { delayed: 2 }));
+      assert.is(await queue.remove({}), 0);
+      await Promise.all([queue.unschedule('a:b'), queue.unschedule('new year')]);
+      assert.equal(await countsOf(queue), {});
+    },
+
+    async 'a schedule fires without a worker, and its jobs stay after unschedule()'({ open, differs }) {
+      const queue = await open();
+      await queue.schedule('often', { everyMs: 100 }, 'tick');
+      await until('it has fired', async () => (await queue.stats()).waiting >= differs(3, 1));
+      await sleep(200);
+      await queue.unschedule('often');
+      assert.is(Math.min((await queue.stats()).waiting, 3), differs(3, 0));
+    },
+
+    async 'the jobs of a schedule have its options, and an id with their tick'({ open, differs }) {
+      const queue = await open();
+      await queue.schedule('often', { everyMs: 100 }, 'tick', {
+        name: 'n',
+        attempts: 2,
+        timeoutMs: 5,
+        ...NO_BACKOFF,
+      });
+      const events = await eventsOf(queue);
+      queue.process(({ signal }) => new Promise((resolve) => signal.addEventListener('abort', resolve)));
+      await until('a job has failed', () => events.some((event) => event.startsWith('failed')));
+      await queue.unschedule('often');
+      const [{ id }] = await queue.list({ state: 'failed' });
+      assert.match(id, differs(/^often@.+00Z$/, /^repeat:often:\d+00$/));
+      assert.equal(await fieldsOf(queue, id, 'name', 'errors'), ['n', ['JOB_TIMED_OUT', 'JOB_TIMED_OUT']]);
+      assert.is(
+        await queue.remove(id).catch(({ code }) => code),
+        differs<unknown>(true, true, 'INVALID_JOB_STATE'),
+      );
+    },
+
+    async 'a cron expression has the same next tick in each place'({ open }) {
+      const queue = await open();
+      const crons = [
+        '0 0 L 2 *',
+        '0 0 * 2 5#3',
+        '0 0 * 2 5L',
+        '30 0 0 13 2 FRI',
+        '0 0 * FEB 7',
+        '@yearly',
+        '0 0 29 2 *',
+      ];
+      for (const cron of crons) {
+        await queue.schedule('s', { cron, timeZone: 'Europe/Berlin' }, 'a');
+        const [{ nextAt }] = await queue.schedules();
+        assert.is(nextAt, new Cron(cron, { timezone: 'Europe/Berlin' }).nextRun()?.getTime(), cron);
+      }
+    },
+  },
+
+  'Cron expressions with `W`, `+` or a year': refused(/cron expression/, {
+    async 'a cron expression may have the nearest weekday'({ open }) {
+      const queue = await open();
+      await queue.schedule('s', { cron: '0 0 15W * *' }, 'a');
+      assert.is((await queue.schedules()).length, 1);
+    },
+
+    async 'a cron expression may have both a day and a weekday'({ open }) {
+      const queue = await open();
+      await queue.schedule('s', { cron: '0 0 13 * +FRI' }, 'a');
+      assert.is((await queue.schedules()).length, 1);
+    },
+
+    async 'a cron expression may have a year'({ open }) {
+      const queue = await open();
+      await queue.schedule('s', { cron: '0 0 0 1 1 * 2099' }, 'a');
+      assert.is((await queue.schedules()).length, 1);
+    },
+  }),
+};
