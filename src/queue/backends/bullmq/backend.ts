@@ -418,7 +418,9 @@ class BullMQBackend implements QueueBackend {
   }
 
   restore(jobs: readonly StoredJob[]): Promise<string[]> {
-    return this.#change(() => restoreJobs(this.#store, jobs));
+    // Each attempt of each job takes two calls. If they timed out together, no run of a move would get further.
+    const store = this.#store;
+    return this.#enqueue(() => store.call(() => restoreJobs(store, jobs), 10 * store.timeoutMs));
   }
 
   discard(jobs: readonly StoredJob[]): Promise<string[]> {
