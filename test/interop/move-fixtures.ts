@@ -11,7 +11,7 @@ import type { StoredJob } from '../../src/queue/client/backend.ts';
 import { type Server, startPostgres, startRedis, testWith } from './servers.ts';
 
 export const STORES = { Redis: startRedis, PostgreSQL: startPostgres } as const;
-export type StoreName = keyof typeof STORES;
+type StoreName = keyof typeof STORES;
 
 // This is the copy of the package that the backend loads.
 export const bull: typeof Bull = createRequire(import.meta.url)('bullmq');

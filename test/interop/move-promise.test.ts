@@ -1,5 +1,5 @@
 // A move that is killed at random points and repeated ends with each job in the target once, and unchanged.
-// MOVED_JOBS=100000 runs it at full size, without this runner's time limit: node dist/test/interop/move-promise.test.js
+// MOVED_JOBS sets the number of jobs, and SEED repeats the choices of a run.
 // only in interop: it needs Redis and PostgreSQL
 // time limit: 600 s
 import { isDeepStrictEqual } from 'node:util';
