@@ -97,7 +97,7 @@ export const producing: Checks = {
     const topic = name();
     const config = { 'min.insync.replicas': 2 };
     await client.admin.createTopic(topic, { replicationFactor: 1, config });
-    const producer = client.producer({ deliveryTimeoutMs: 1_500 });
+    const producer = client.producer({ deliveryTimeoutMs: 8_000 });
     const outcome = await outcomeOf(producer.send(topic, { value: 'v' }));
     if (!(outcome instanceof Error)) return 'means all of them';
     assert.is((outcome as TidemarkError).code, 'NOT_ENOUGH_REPLICAS');
