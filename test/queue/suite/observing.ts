@@ -150,7 +150,7 @@ export const observing: Features = {
   },
 
   Events: {
-    async 'under concurrency, each event arrives once'({ open, place }) {
+    'under concurrency, each event arrives once': tagged('alone', async ({ open, place }) => {
       const queue = await open<number>({ attempts: 2, ...NO_BACKOFF });
       const other = await open<number>({}, queue.name);
       const events = await eventsOf(queue);
@@ -169,11 +169,12 @@ export const observing: Features = {
         'progress retrying progress failed',
       ];
       const expected = ids.flatMap((id, n) => types[n % 3].split(' ').map((type) => `${type} ${id}`));
+      await queue.idle();
       await until('the events have arrived', () => events.length >= expected.length);
       // PostgreSQL's events are read again for a second, which must not repeat them.
       if (place.name === 'PostgreSQL') await sleep(1_200);
       assert.equal(events.toSorted(), expected.sort());
-    },
+    }),
 
     async 'a listener gets no earlier events, and works again after all were removed'({ open }) {
       const queue = await open();

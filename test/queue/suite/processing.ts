@@ -96,29 +96,28 @@ export const processing: Features = {
       held.release();
     },
 
-    async 'a worker that was quick takes no jobs ahead, so pause, priority, remove and other workers act on them'({
-      open,
-    }) {
-      const queue = await open<number>();
-      const held = new HeldJobs<number>();
-      const ids = await queue.sendBatch(numbers(300));
-      queue.process((job) => job.value < 200 || held.handler(job));
-      await queue.result(ids[199]);
-      await held.started(1);
-      assert.equal(await countsOf(queue), { waiting: 99, running: 1, completed: 200 });
-      assert.is(await queue.remove(ids[201]), true);
-      await queue.reschedule(ids[299], { priority: 1 });
-      await queue.pause();
-      held.settle(200);
-      await quiesce(queue);
-      assert.equal(held.values, [200]);
-      await queue.resume();
-      await held.started(2);
-      queue.process(held.handler);
-      await held.started(3);
-      assert.equal(held.values, [200, 299, 202]);
-      held.release();
-    },
+    'a worker that was quick takes no jobs ahead, so pause, priority, remove and other workers act on them':
+      tagged('alone', async ({ open }) => {
+        const queue = await open<number>();
+        const held = new HeldJobs<number>();
+        const ids = await queue.sendBatch(numbers(300));
+        queue.process((job) => job.value < 200 || held.handler(job));
+        await queue.result(ids[199]);
+        await held.started(1);
+        assert.equal(await countsOf(queue), { waiting: 99, running: 1, completed: 200 });
+        assert.is(await queue.remove(ids[201]), true);
+        await queue.reschedule(ids[299], { priority: 1 });
+        await queue.pause();
+        held.settle(200);
+        await quiesce(queue);
+        assert.equal(held.values, [200]);
+        await queue.resume();
+        await held.started(2);
+        queue.process(held.handler);
+        await held.started(3);
+        assert.equal(held.values, [200, 299, 202]);
+        held.release();
+      }),
 
     async 'a paused worker starts nothing, not even a job that is already on its way'({ open }) {
       const queue = await open();

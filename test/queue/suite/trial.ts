@@ -20,7 +20,10 @@ export interface Place {
 
 export interface Check {
   (trial: Trial): Promise<void>;
-  /** 'alone' changes the whole process. 'slow' is left out of `npm test`. 'everywhere' runs in test/everywhere too. */
+  /**
+   * 'alone' changes the whole process, or keeps it busy. 'slow' is left out of `npm test`. 'everywhere' runs in
+   * test/everywhere too.
+   */
   readonly tag?: 'alone' | 'slow' | 'everywhere';
 }
 
