@@ -246,6 +246,25 @@ for (const store of ['Redis', 'PostgreSQL'] as const) {
       ]);
     },
   );
+
+  testStore('a filter changes only the jobs that match it, and not others with their ids', async () => {
+    const { ours, plain } = await openBoth(store);
+    const { id } = await plain.add('theirs', 'theirs');
+    const ids = Array.from({ length: 2_000 }, (_, n) => `job ${n}`);
+    await ours.sendBatch(named(...ids).map((job) => ({ ...job, name: 'theirs' })));
+    await ours.send('ours', { id, name: 'ours' });
+    const other = await open(ours.name, { connection: await urlOf(store) });
+    // The last job is replaced after the filter has listed it, while the first page is being removed.
+    const removing = ours.remove({ name: 'theirs' });
+    await untilState(other, ids[0], undefined);
+    await other.remove(ids[1_999]);
+    await other.send('new', { id: ids[1_999] });
+    await removing;
+    assert.equal(
+      (await ours.list()).map(({ value }) => value),
+      ['ours', 'new'],
+    );
+  });
 }
 
 testWith('Redis')("the user's ioredis client stays open, and a prefix separates queues", async () => {

@@ -34,6 +34,7 @@ import {
 import { BullMQConsumer } from './consumer.ts';
 import {
   bodyOf,
+  bullIdOf,
   findJob,
   firstDueAt,
   keyOf,
@@ -52,6 +53,8 @@ import { BullMQSubscription, CANCELLING, cancelActive } from './subscription.ts'
 
 const DEFAULT_TIMEOUT_MS = 30_000;
 const JOBS_PER_CALL = 1_000;
+/** BullMQ cannot remove a job on a condition, so few changes run at once, each right after its check. */
+const CONCURRENT_CHANGES = 16;
 /** The field of BullMQ's metadata that holds the retention. BullMQ itself has none for a whole queue. */
 const KEEP_FIELD = 'tidemark.keep';
 /** BullMQ has no state for cancelled jobs, so none is kept. */
@@ -66,6 +69,14 @@ const LISTS: Readonly<Record<string, readonly JobState[]>> = {
   prioritized: ['waiting'],
   delayed: ['waiting', 'delayed'],
 };
+
+/** A job that has matched a filter, with the filter's state. */
+interface Listed {
+  readonly id: string;
+  readonly jobId: string;
+  readonly sent: number;
+  readonly state: JobState | undefined;
+}
 
 export interface BullMQOptions {
   /**
@@ -243,12 +254,12 @@ class BullMQBackend implements QueueBackend {
   }
 
   get(id: string): Promise<StoredJob | undefined> {
-    return this.#read(async () => (await this.#find(id))?.[1]);
+    return this.#read(async () => (await this.#withState(await findJob(this.#store, id)))?.[1]);
   }
 
   /** BullMQ reads a job and its state separately, so they are read again until they belong together. */
-  async #find(id: string): Promise<[Bull.Job, StoredJob] | undefined> {
-    for (let job = await findJob(this.#store, id); job !== undefined; ) {
+  async #withState(found: Bull.Job | undefined): Promise<[Bull.Job, StoredJob] | undefined> {
+    for (let job = found; job !== undefined; ) {
       const type = await job.getState();
       const again = await this.#queue.getJob(job.id as string);
       const isSame = again?.finishedOn === job.finishedOn && again?.attemptsMade === job.attemptsMade;
@@ -347,9 +358,18 @@ class BullMQBackend implements QueueBackend {
   }
 
   /** Decides by the job's state. If that changes before BullMQ applies the action, it decides again. */
-  async #apply(action: JobAction, id: string, { delayMs, priority }: JobChanges = {}): Promise<boolean> {
+  async #apply(
+    action: JobAction,
+    id: string,
+    { delayMs, priority }: JobChanges,
+    listed?: Listed,
+  ): Promise<boolean> {
     for (;;) {
-      const [job, stored] = (await this.#find(id)) ?? [];
+      const found = listed ? this.#queue.getJob(listed.jobId) : findJob(this.#store, id);
+      const [job, stored] = (await this.#withState(await found)) ?? [];
+      // A filter must not reach a job that has left its state, or a new job with the same id.
+      if (listed && (job?.timestamp !== listed.sent || (listed.state ?? stored?.state) !== stored?.state))
+        return false;
       if (job === undefined && action === 'remove')
         return (await this.#queue.removeDeduplicationKey(toBullId(id))) > 0;
       if (!JobQueue.isNeeded(action, id, stored) || job === undefined || stored === undefined) return false;
@@ -398,19 +418,21 @@ class BullMQBackend implements QueueBackend {
   /** Only each page has a timeout, because there may be very many jobs. */
   changeAll(action: JobAction, filter: JobFilter): Promise<number> {
     return this.#enqueue(async () => {
-      const ids = await this.#store.call(async () => {
-        const found: string[] = [];
+      const jobs = await this.#store.call(async () => {
+        const found: Listed[] = [];
         for await (const page of this.#search(filter, JOBS_PER_CALL))
-          for (const job of page) if (JobQueue.allows(action, job)) found.push(job.id);
+          for (const job of page)
+            if (JobQueue.allows(action, job))
+              found.push({ id: job.id, jobId: bullIdOf(job), sent: job.times.sent, state: filter.state });
         return found;
       }, 10 * this.#store.timeoutMs);
       let changed = 0;
       // Jobs that get in line do so one by one, which keeps their order.
-      const step = action === 'retry' || action === 'promote' ? 1 : JOBS_PER_CALL;
-      for (let at = 0; at < ids.length; at += step) {
-        const page = ids
+      const step = action === 'retry' || action === 'promote' ? 1 : CONCURRENT_CHANGES;
+      for (let at = 0; at < jobs.length; at += step) {
+        const page = jobs
           .slice(at, at + step)
-          .map((id) => this.#store.call(() => this.#apply(action, id)).catch(ignoreChangedJob));
+          .map((job) => this.#store.call(() => this.#apply(action, job.id, {}, job)).catch(ignoreChangedJob));
         changed += (await Promise.all(page)).filter(Boolean).length;
       }
       return changed;

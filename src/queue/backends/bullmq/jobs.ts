@@ -51,6 +51,8 @@ export const toBullPriority = (priority: number): number => BASE_PRIORITY - prio
 
 export const toBullId = (id: string): string => (UNSAFE_ID.test(id) ? `~${encodeURIComponent(id)}` : id);
 
+export const bullIdOf = ({ cursor }: StoredJob): string => cursor.slice(cursor.indexOf(' ') + 1);
+
 export function fromBullId(jobId: string): string {
   try {
     const id = jobId.startsWith('~') ? decodeURIComponent(jobId.slice(1)) : jobId;
