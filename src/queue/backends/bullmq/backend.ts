@@ -241,7 +241,7 @@ class BullMQBackend implements QueueBackend {
     if (job.finishedOn === undefined) return false;
     const { uniqueForMs } = optionsOf(job);
     if (uniqueForMs > 0 && job.finishedOn + uniqueForMs > now()) return false;
-    await this.#queue.remove(jobId);
+    await this.#queue.remove(jobId, { removeChildren: false });
     return true;
   }
 
@@ -364,7 +364,8 @@ class BullMQBackend implements QueueBackend {
     { delayMs, priority }: JobChanges,
     listed?: Listed,
   ): Promise<boolean> {
-    for (;;) {
+    const deadlineMs = nowMs() + this.#store.timeoutMs / 2;
+    for (; nowMs() < deadlineMs; await this.#store.pause()) {
       const found = listed ? this.#queue.getJob(listed.jobId) : findJob(this.#store, id);
       const [job, stored] = (await this.#withState(await found)) ?? [];
       // A filter must not reach a job that has left its state, or a new job with the same id.
@@ -395,11 +396,8 @@ class BullMQBackend implements QueueBackend {
         } else if (state === 'running') await cancelActive(job, '0');
         else {
           if (action === 'cancel') await this.#store.publish(CANCELLING, { jobId });
-          if (!(await this.#queue.remove(jobId))) {
-            // In Redis, the lock of a cancelled job with this id remains until its worker notices.
-            await this.#store.pause();
-            continue;
-          }
+          // In Redis, the lock of a cancelled job with this id remains until its worker notices.
+          if (!(await this.#queue.remove(jobId, { removeChildren: false }))) continue;
           // BullMQ publishes this event only in Redis.
           if (this.#store.isPostgres) await this.#store.publish('removed', { jobId, prev: state });
         }
@@ -413,6 +411,10 @@ class BullMQBackend implements QueueBackend {
           );
       }
     }
+    throw new TidemarkError(
+      'INVALID_JOB_STATE',
+      `Cannot ${action} the job ${show(id)}, because a worker holds its lock. Try again after leaseMs.`,
+    );
   }
 
   /** Only each page has a timeout, because there may be very many jobs. */
