@@ -265,6 +265,22 @@ for (const store of ['Redis', 'PostgreSQL'] as const) {
       ['ours', 'new'],
     );
   });
+
+  testStore('setting a schedule again keeps the tick that is due', async () => {
+    const { ours } = await openBoth(store);
+    const waiting = async () =>
+      (await ours.list({ state: 'waiting' })).map(({ value, times }) => [value, times.sent]);
+    await ours.schedule('s', { cron: '* * * * * *' }, { b: 1, a: 2 });
+    await until('a tick is due', async () => (await waiting()).length === 1);
+    const before = await waiting();
+    await ours.schedule('s', { cron: '* * * * * *' }, { b: 1, a: 2 });
+    assert.equal(await waiting(), before);
+    await ours.schedule('s', { cron: '0 0 1 1 *' }, 'new');
+    assert.equal(
+      (await waiting()).map(([value]) => value),
+      [{ b: 1, a: 2 }],
+    );
+  });
 }
 
 testWith('Redis')("the user's ioredis client stays open, and a prefix separates queues", async () => {

@@ -1,3 +1,4 @@
+import { isDeepStrictEqual } from 'node:util';
 import type * as Bull from 'bullmq';
 import {
   argumentError,
@@ -507,6 +508,19 @@ class BullMQBackend implements QueueBackend {
         if (pattern !== undefined) this.#store.bull.defaultRepeatStrategy(now(), repeat);
       } catch (error) {
         throw unsupported(`the cron expression ${show(pattern)}`, `${messageOfThrown(error)}.`);
+      }
+      // BullMQ deletes the job of a scheduler's next tick whenever the scheduler is set, even if that job is due.
+      const old = await this.#queue.getJobScheduler(name);
+      const next = old?.next ?? 0;
+      const tick = await this.#queue.getJob(`repeat:${name}:${next}`);
+      const { data = {}, opts } = old?.template ?? {};
+      const before = [old?.pattern, old?.tz, old?.every, data, (opts as typeof template.opts)?.tidemark];
+      const after = [pattern, tz, every, template.data ?? {}, template.opts.tidemark];
+      if (tick !== undefined && isDeepStrictEqual(before, after)) return;
+      // It adds the job again only if the interval stays the same.
+      if (tick?.attemptsStarted === 0 && next <= now() && (every === undefined || every !== old?.every)) {
+        const jobId = toBullId(`${name}@${new Date(next).toISOString()}`);
+        await this.#queue.add(tick.name, tick.data, { ...opts, jobId });
       }
       await this.#queue.upsertJobScheduler(name, repeat, template);
     });
