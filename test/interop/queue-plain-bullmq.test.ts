@@ -1,6 +1,7 @@
 // A queue on BullMQ next to plain BullMQ, with the user's own connections, and with wrong passwords.
 // only in interop: it needs Redis and PostgreSQL
 // time limit: 180 s
+import { once } from 'node:events';
 import {
   createPostgresBackend,
   createRedisBackend,
@@ -280,6 +281,14 @@ for (const store of ['Redis', 'PostgreSQL'] as const) {
       (await waiting()).map(([value]) => value),
       [{ b: 1, a: 2 }],
     );
+  });
+
+  testStore('cancelling a running job frees its id despite uniqueForMs', async () => {
+    const { ours } = await openBoth(store);
+    ours.process(({ value, signal }) => value === 'second' || once(signal, 'abort'), { concurrency: 2 });
+    await untilState(ours, await ours.send('first', { id: 'a', uniqueForMs: HOUR }), 'running');
+    await ours.cancel('a');
+    assert.is(await ours.result(await ours.send('second', { id: 'a' })), true);
   });
 }
 

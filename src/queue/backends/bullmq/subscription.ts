@@ -28,6 +28,7 @@ export async function cancelActive(job: Bull.Job, token: string, expiresInMs?: n
   Object.assign(job.opts, { attempts: 0, removeOnFail: true });
   const reason = `Cancelled by Tidemark${expiresInMs ? ` after ${expiresInMs} ms` : ''}`;
   await job.moveToFailed(new Error(reason), token);
+  await job.removeDeduplicationKey();
 }
 
 export class BullMQSubscription implements Subscription {
