@@ -30,7 +30,7 @@ import {
   untilState,
 } from '../queue/api-fixtures.ts';
 import { assertOpenings, type Case, PASSWORD } from '../queue/backends/open-failures.ts';
-import { until } from '../threads/fixtures.ts';
+import { sleep, until } from '../threads/fixtures.ts';
 import { examplesOf, readPage, runExample } from '../tools/examples.ts';
 import { type Server, startPostgres, startRedis, testWith } from './servers.ts';
 
@@ -289,6 +289,21 @@ for (const store of ['Redis', 'PostgreSQL'] as const) {
     await untilState(ours, await ours.send('first', { id: 'a', uniqueForMs: HOUR }), 'running');
     await ours.cancel('a');
     assert.is(await ours.result(await ours.send('second', { id: 'a' })), true);
+  });
+
+  testStore('a job that a paused worker has given back still expires', async () => {
+    const { ours, plain } = await openBoth(store);
+    const worker = ours.process(() => 'ran');
+    await ours.result(await ours.send('first'));
+    // The worker is waiting for a job by now, and takes one more although it is paused.
+    await sleep(100);
+    worker.pause();
+    const id = await ours.send('late', { expiresInMs: 1_500 });
+    const outcome = assertRejected(ours.result(id), 'JOB_CANCELLED');
+    await sleep(1_600);
+    worker.resume();
+    await outcome;
+    assert.is(await plain.getJob(id), undefined);
   });
 }
 

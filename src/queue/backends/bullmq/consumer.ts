@@ -27,6 +27,8 @@ const MAX_TICK_MS = 1_000;
 /** PostgreSQL reads all jobs that it keeps whenever it applies a retention, so a large one applies once a tick. */
 const SMALL_RETENTION = 100;
 const CLOSE_TIMEOUT_MS = 5_000;
+/** A line in the log of a job that can expire. */
+const NOT_RUN = 'A paused worker has given the job back without running it.';
 
 type Keep = QueueSettings['keep'];
 
@@ -124,6 +126,7 @@ export class BullMQConsumer implements Consumer {
       if (!next) break;
       leases.push(new BullMQLease(this, next, false));
     }
+    for (const lease of leases) if (lease.isOverdue) await lease.expire();
     const runnable = leases.filter((lease) => lease.admit(this.#isPaused));
     if (runnable.length > 0)
       await new Promise<void>((resolve) => {
@@ -205,18 +208,31 @@ class BullMQLease implements Lease {
     consumer.held.add(this);
   }
 
+  get isOverdue(): boolean {
+    return expiresAt(this.#job, this.options) <= now() && !isIncomplete(this.#job);
+  }
+
+  /** Cancels the job unless it has run before. BullMQ also counts a fetch by a paused worker as a start. */
+  async expire(): Promise<void> {
+    const job = this.#job;
+    const { logs } = await this.#consumer.store.queue.getJobLogs(this.jobId).catch(() => ({ logs: [] }));
+    if (job.attemptsStarted > 1 + logs.filter((line) => line === NOT_RUN).length) return;
+    this.isSettled = true;
+    this.#queue(() => this.#end(() => cancelActive(job, this.token, this.options.expiresInMs)));
+  }
+
   /** Returns whether the job may run, and otherwise settles it. */
   admit(isPaused: boolean): boolean {
     const job = this.#job;
+    if (this.isSettled) return false;
     if (isIncomplete(job)) {
       const message =
         'An interrupted move has left this copy of the job. Stop the workers, and run the move again.';
       this.settle({ type: 'unrecoverable', error: queueError('JOB_FAILED', message) });
-    } else if (job.attemptsStarted <= 1 && expiresAt(job, this.options) <= now()) {
-      this.isSettled = true;
-      this.#queue(() => this.#end(() => cancelActive(job, this.token, this.options.expiresInMs)));
-    } else if (isPaused) this.settle({ type: 'released' });
-    else if (job.stalledCounter >= MAX_JOB_STALLS)
+    } else if (isPaused) {
+      if (this.options.expiresInMs > 0) this.#queue(() => job.log(NOT_RUN).catch(this.#consumer.store.warn));
+      this.settle({ type: 'released' });
+    } else if (job.stalledCounter >= MAX_JOB_STALLS)
       this.settle({ type: 'unrecoverable', error: stalledError(job.stalledCounter) });
     else if (job.deferredFailure)
       this.settle({ type: 'unrecoverable', error: queueError('JOB_FAILED', job.deferredFailure) });
