@@ -305,6 +305,24 @@ for (const store of ['Redis', 'PostgreSQL'] as const) {
     await outcome;
     assert.is(await plain.getJob(id), undefined);
   });
+
+  testStore('a job that has stalled too often fails, and retry() runs it again', async () => {
+    const { ours, plain } = await openBoth(store, { leaseMs: 1_000 });
+    const id = await ours.send('a');
+    // A queue's connection takes the job as a worker would, and never renews its lock.
+    Object.assign(plain.opts, { lockDuration: 1, stalledInterval: 1, maxStalledCount: 4 });
+    await until('it has stalled five times', async () => {
+      if (((await ours.get(id))?.stalls ?? 0) >= 5) return true;
+      await plain.getBackend().moveToActive('token');
+      await plain.getBackend().moveStalledJobsToWait();
+      return false;
+    });
+    ours.process(() => 'ran');
+    await assertRejected(ours.result(id), 'JOB_FAILED');
+    assert.equal(await fieldsOf(ours, id, 'errors'), [['JOB_STALLED']]);
+    await ours.retry(id);
+    assert.is(await ours.result(id), 'ran');
+  });
 }
 
 testWith('Redis')("the user's ioredis client stays open, and a prefix separates queues", async () => {

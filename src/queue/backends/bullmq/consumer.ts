@@ -6,7 +6,7 @@ import { newShortId, randomFraction } from '../../../engine/platform/random.ts';
 import { withTimeout } from '../../../engine/platform/timers.ts';
 import type { Consumer, ConsumerOptions, Lease, LeaseListener } from '../../client/backend.ts';
 import { backoffMs, type JobOptions } from '../../core/job-options.ts';
-import { type Outcome, queueError, stalledError } from '../../core/job-queue.ts';
+import { type Outcome, queueError } from '../../core/job-queue.ts';
 import type { QueueSettings } from '../../core/settings.ts';
 import {
   bodyOf,
@@ -68,7 +68,7 @@ export class BullMQConsumer implements Consumer {
           lockDuration: leaseMs,
           skipLockRenewal: true,
           stalledInterval: Math.min(Math.ceil(leaseMs / 2), 5_000),
-          maxStalledCount: MAX_JOB_STALLS,
+          maxStalledCount: MAX_JOB_STALLS - 1,
           runRetryDelay: MAX_TICK_MS,
           maximumRateLimitDelay: MAX_TICK_MS,
           // Redis wakes no idle worker for a job that another worker gives back.
@@ -232,10 +232,10 @@ class BullMQLease implements Lease {
     } else if (isPaused) {
       if (this.options.expiresInMs > 0) this.#queue(() => job.log(NOT_RUN).catch(this.#consumer.store.warn));
       this.settle({ type: 'released' });
-    } else if (job.stalledCounter >= MAX_JOB_STALLS)
-      this.settle({ type: 'unrecoverable', error: stalledError(job.stalledCounter) });
-    else if (job.deferredFailure)
-      this.settle({ type: 'unrecoverable', error: queueError('JOB_FAILED', job.deferredFailure) });
+    }
+    // BullMQ fails such a job itself only if it fetches it for the processor.
+    if (job.deferredFailure)
+      this.settle({ type: 'unrecoverable', error: { name: 'Error', message: job.deferredFailure } });
     return !this.isSettled;
   }
 

@@ -6,6 +6,7 @@ import {
   MAX_JOB_DELAY_MS,
   MAX_JOB_ERRORS,
   MAX_JOB_PRIORITY,
+  MAX_JOB_STALLS,
   MAX_JOB_TIMEOUT_MS,
 } from '../../../engine/common/limits.ts';
 import { sinceEpochMs } from '../../../engine/common/wall-time.ts';
@@ -15,10 +16,12 @@ import type { JobError } from '../../client/types.ts';
 import { type Body, decodeTrace, encodeTrace } from '../../core/codec.ts';
 import type { JobState } from '../../core/job.ts';
 import { DEFAULT_JOB_OPTIONS, type JobOptions, jobOptions, parseJobOptions } from '../../core/job-options.ts';
+import { stalledError } from '../../core/job-queue.ts';
 import type { Store } from './store.ts';
 
 /** Every job of BullMQ has a name. Bull Board shows this one as none. */
 const NO_NAME = '__default__';
+const STALLED_REASON = 'job stalled more than allowable limit';
 /**
  * BullMQ's number for our priority 0. Its own default beats all priorities, so our jobs cannot have that. The
  * numbers below our range are left to plain BullMQ.
@@ -209,7 +212,7 @@ export function errorsOf({
   timestamp,
 }: Bull.Job): JobError[] {
   const stacks = stacktrace?.length || !failedReason ? (stacktrace ?? []) : [''];
-  return stacks.map((text, index) => {
+  const errors = stacks.map((text, index): JobError => {
     const end = text.lastIndexOf('\n');
     const ours = parseObject<JobError>(text.slice(end + 1));
     if (ours?.attempt !== undefined) return end > 0 ? { ...ours, stack: text.slice(0, end) } : ours;
@@ -224,6 +227,9 @@ export function errorsOf({
       time: finishedOn ?? processedOn ?? timestamp,
     };
   });
+  return errors.map((error) =>
+    error.message === STALLED_REASON ? { ...error, ...stalledError(MAX_JOB_STALLS) } : error,
+  );
 }
 
 const STATES: Partial<Record<string, JobState>> = {
