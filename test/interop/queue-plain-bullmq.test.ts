@@ -323,6 +323,16 @@ for (const store of ['Redis', 'PostgreSQL'] as const) {
     await ours.retry(id);
     assert.is(await ours.result(id), 'ran');
   });
+
+  testStore('a job whose data was edited has the new data as its value', async () => {
+    const { ours, plain } = await openBoth(store);
+    const ids = await ours.sendBatch([{ value: null }, { value: '\0' }]);
+    for (const id of ids) await (await plain.getJob(id))?.updateData({ edited: true });
+    assert.equal(
+      (await ours.list()).map(({ value }) => value),
+      [{ edited: true }, { edited: true }],
+    );
+  });
 }
 
 testWith('Redis')("the user's ioredis client stays open, and a prefix separates queues", async () => {

@@ -1,5 +1,6 @@
 // Converts between our jobs and BullMQ's, in both directions. Jobs that plain BullMQ has added convert too.
 
+import { isDeepStrictEqual } from 'node:util';
 import type * as Bull from 'bullmq';
 import {
   MAX_JOB_ATTEMPTS,
@@ -128,7 +129,12 @@ export function toBullJob(store: Store, job: EncodedJob, isJson: boolean): JobDa
 }
 
 export function bodyOf({ data, opts, timestamp = 0 }: JobData & { readonly timestamp?: number }): Body {
-  const encoding = opts.tidemark?.encoding;
+  // The data may have been edited, for example in Bull Board.
+  const isEncoded =
+    opts.tidemark?.encoding === 'null'
+      ? data === null || isDeepStrictEqual(data, {})
+      : typeof data === 'string';
+  const encoding = isEncoded ? opts.tidemark?.encoding : undefined;
   const metadata = opts.telemetry?.metadata;
   const text = encoding === undefined ? JSON.stringify(data) : (data as string);
   return {
