@@ -333,6 +333,13 @@ for (const store of ['Redis', 'PostgreSQL'] as const) {
       [{ edited: true }, { edited: true }],
     );
   });
+
+  testStore('a result may contain the text of an escape', async () => {
+    const { ours } = await openBoth(store);
+    ours.process(({ value }) => value);
+    const text = '"\\u0000 \\ud83d"';
+    assert.is(await ours.result(await ours.send(text)), text);
+  });
 }
 
 testWith('Redis')("the user's ioredis client stays open, and a prefix separates queues", async () => {

@@ -200,7 +200,7 @@ class BullMQBackend implements QueueBackend {
       if (!this.#store.canStore(options.text + JSON.stringify(key)))
         throw new TidemarkError(
           'INVALID_ARGUMENT',
-          'PostgreSQL cannot store a name or a key with a NUL character.',
+          'PostgreSQL cannot store a name or a key with a NUL character or a lone surrogate.',
         );
     }
     const stored = new Set<Promise<void>>();

@@ -167,7 +167,7 @@ export class Store {
 
   /** PostgreSQL stores no NUL characters and no lone surrogates, which JSON has as escapes. */
   canStore(json: string): boolean {
-    return !this.isPostgres || !/\\u(0000|d[89a-f])/.test(json);
+    return !this.isPostgres || !/\\u(0000|d[89a-f])/.test(json.replaceAll('\\\\', ''));
   }
 
   readonly warn = (thrown: unknown): void => {
