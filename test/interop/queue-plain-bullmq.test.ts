@@ -340,6 +340,14 @@ for (const store of ['Redis', 'PostgreSQL'] as const) {
     const text = '"\\u0000 \\ud83d"';
     assert.is(await ours.result(await ours.send(text)), text);
   });
+
+  testStore('events go on after one that is malformed', async () => {
+    const { ours, plain } = await openBoth(store);
+    const events = await eventsOf(ours);
+    await plain.getBackend().publishEvent({ event: 'progress', jobId: 'a', data: 'no JSON' }, 100);
+    await ours.remove(await ours.send('b', { id: 'b' }));
+    await until('the next event has come', () => events.includes('removed b'));
+  });
 }
 
 testWith('Redis')("the user's ioredis client stays open, and a prefix separates queues", async () => {

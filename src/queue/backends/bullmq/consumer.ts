@@ -80,11 +80,13 @@ export class BullMQConsumer implements Consumer {
   setPaused(isPaused: boolean): void {
     this.#isPaused = isPaused;
     if (this.#closing === undefined)
-      void this.#worker.then((worker) => (this.#isPaused ? worker.pause(true) : worker.resume()));
+      this.#worker
+        .then((worker) => (this.#isPaused ? worker.pause(true) : worker.resume()))
+        .catch(this.store.warn);
   }
 
   close(): Promise<void> {
-    this.#closing ??= this.#close();
+    this.#closing ??= this.#close().catch(this.store.warn).finally(this.#stopTicks);
     return this.#closing;
   }
 
@@ -104,7 +106,6 @@ export class BullMQConsumer implements Consumer {
         .close(true)
         .catch(() => undefined);
     });
-    this.#stopTicks();
   }
 
   /** Returns the retention that BullMQ should apply when the next job finishes in this state. */

@@ -119,7 +119,7 @@ export class BullMQSubscription implements Subscription {
           if (isPostgres && isNew) rewindMs = 0;
           else this.#markers.get(fields.marker)?.();
           if (!isPostgres || !isNew) this.#markers.delete(fields.marker);
-        } else if (isNew) await this.#onEvent(fields);
+        } else if (isNew) await this.#onEvent(fields).catch(this.#store.warn);
       }
       if (!isPostgres || nowMs() < rewindMs || (page && Number(cursor) < Number(positions[1]))) continue;
       positions.push(cursor);
