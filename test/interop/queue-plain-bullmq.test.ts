@@ -348,6 +348,10 @@ for (const store of ['Redis', 'PostgreSQL'] as const) {
     await ours.remove(await ours.send('b', { id: 'b' }));
     await until('the next event has come', () => events.includes('removed b'));
   });
+
+  testStore('the connection may be a URL object', async () =>
+    assertWorks({ connection: new URL(await urlOf(store)) }),
+  );
 }
 
 testWith('Redis')("the user's ioredis client stays open, and a prefix separates queues", async () => {

@@ -101,7 +101,8 @@ export function bullmq(options: BullMQOptions): ExternalBackend {
   const rule = "bullmq takes a connection, such as bullmq({ connection: 'redis://localhost:6379' })";
   if (typeof options !== 'object') throw new TidemarkError('INVALID_ARGUMENT', `${rule}.`);
   requireOptions('bullmq options', options, ['connection', 'prefix', 'timeoutMs']);
-  const { connection, prefix, timeoutMs = DEFAULT_TIMEOUT_MS } = options;
+  const { prefix, timeoutMs = DEFAULT_TIMEOUT_MS } = options;
+  const connection = options.connection instanceof URL ? options.connection.href : options.connection;
   if (typeof connection === 'string' ? !isUrl(connection) : typeof connection !== 'object' || !connection)
     throw new TidemarkError(
       'INVALID_ARGUMENT',
