@@ -352,6 +352,14 @@ for (const store of ['Redis', 'PostgreSQL'] as const) {
   testStore('the connection may be a URL object', async () =>
     assertWorks({ connection: new URL(await urlOf(store)) }),
   );
+
+  testStore("opening a queue leaves BullMQ's limit of events alone", async () => {
+    const { ours, plain } = await openBoth(store);
+    await plain.getVersion();
+    await plain.getBackend().setQueueMeta({ 'opts.maxLenEvents': 500_000 });
+    await (await open(ours.name, { connection: await urlOf(store) })).send('a');
+    assert.is((await plain.getMeta()).maxLenEvents, 500_000);
+  });
 }
 
 testWith('Redis')("the user's ioredis client stays open, and a prefix separates queues", async () => {

@@ -11,8 +11,8 @@ import { withTimeout } from '../../../engine/platform/timers.ts';
 const RETRY_DELAY_MS = 250;
 /** During an outage each connection reports each attempt, so a warning is not repeated for this long. */
 const WARNING_INTERVAL_MS = 30_000;
-/** BullMQ's own default for the length of a queue's event stream. */
-const MAX_EVENTS = 10_000;
+/** BullMQ trims a queue's events to the queue's own limit whenever a job is added or finishes. */
+const NO_TRIMMING = 2 ** 31 - 1;
 /** The codes of sockets, those of PostgreSQL for lost connections and deadlocks, and the messages of clients. */
 const OUTAGE =
   /^(E(?!RR_)[A-Z_]{4,}|08...|57P0.|53300|40P01) |Connection (is closed|terminated)|LOADING|max retries/;
@@ -85,7 +85,7 @@ export class Store {
     ) as never;
     try {
       // A move takes jobs through this connection, and BullMQ reads the duration of their locks from here.
-      const queueOptions = { ...this.#options, lockDuration: timeoutMs };
+      const queueOptions = { ...this.#options, lockDuration: timeoutMs, skipMetasUpdate: true };
       this.queue = new this.bull.Queue(name, queueOptions, this.#factory);
     } catch (error) {
       throw this.#convert(error);
@@ -119,7 +119,7 @@ export class Store {
 
   /** Adds an event to the queue's stream, and resolves to its id. */
   publish(event: string, fields: Record<string, string | number>): Promise<string> {
-    return this.backend.publishEvent({ event, ...fields }, MAX_EVENTS);
+    return this.backend.publishEvent({ event, ...fields }, NO_TRIMMING);
   }
 
   /** Repeats an operation while the server is unavailable, until the timeout. */
