@@ -360,6 +360,16 @@ for (const store of ['Redis', 'PostgreSQL'] as const) {
     await (await open(ours.name, { connection: await urlOf(store) })).send('a');
     assert.is((await plain.getMeta()).maxLenEvents, 500_000);
   });
+
+  testStore('a worker does not close the one with its name on another server', async () => {
+    const { ours } = await openBoth(store);
+    const other = await open(ours.name, {
+      connection: await urlOf(store === 'Redis' ? 'PostgreSQL' : 'Redis'),
+    });
+    for (const queue of [ours, other]) queue.process(() => 'ran', { name: 'same' });
+    assert.is(await ours.result(await ours.send('a'), { signal: AbortSignal.timeout(30_000) }), 'ran');
+    assert.not.match(bullmq({ connection: await urlOf(store) }).name, encodeURIComponent(PASSWORD));
+  });
 }
 
 testWith('Redis')("the user's ioredis client stays open, and a prefix separates queues", async () => {

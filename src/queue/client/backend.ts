@@ -134,6 +134,7 @@ export interface QueueBackend {
 
 /** A place for queues outside of Tidemark, such as the one that `bullmq()` of 'tidemark/bullmq' returns. */
 export interface ExternalBackend {
+  /** Says where the queues are, without a password. */
   readonly name: string;
   /** @internal */
   open(queue: string, options: BackendOptions): QueueBackend;

@@ -126,12 +126,28 @@ export function bullmq(options: BullMQOptions): ExternalBackend {
   };
   loadBullMQ();
   return {
-    name: 'bullmq',
+    name: `BullMQ at ${addressOf(connection)} ${prefix ?? ''}`.trim(),
     open: (name, backendOptions) => {
       requireSupported(backendOptions.settings ?? {});
       return new BullMQBackend(new Store(name, checked, backendOptions.onWarning), backendOptions);
     },
   };
+}
+
+/** Leaves out the user and the password. */
+function addressOf(connection: string | object): string {
+  const given = connection as Record<string, unknown>;
+  const {
+    url,
+    connectionString,
+    host = 'localhost',
+    port = '',
+    db,
+    database = db ?? '',
+  } = (given.options ?? given) as typeof given;
+  const address =
+    typeof connection === 'string' ? connection : (url ?? connectionString ?? `${host}:${port}/${database}`);
+  return String(address).replace(/^.*@|\?.*$/gs, '');
 }
 
 /** If a password has raw special characters, a client takes parts of it for the address, and shows them in errors. */
