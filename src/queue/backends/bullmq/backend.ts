@@ -348,7 +348,7 @@ class BullMQBackend implements QueueBackend {
       const due = await queue.getDelayedCount(now() + 1);
       const [counts, workers, isPaused, next, [delayed]] = await Promise.all([
         queue.getJobCounts(),
-        queue.getWorkersCount(),
+        this.#store.countWorkers(),
         queue.isPaused(),
         queue.getJobs(['waiting', 'prioritized'], 0, 0, true),
         due > 0 ? queue.getRanges(['delayed'], 0, 0, true) : [],

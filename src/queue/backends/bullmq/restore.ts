@@ -60,7 +60,7 @@ async function replayAll(store: Store, jobs: readonly StoredJob[]): Promise<Map<
     'INVALID_JOB_STATE',
     `Jobs that have failed before can only move to BullMQ while the queue '${queue.name}' there has no workers, no pause and no rate limit. Stop or lift these, and move the queue again.`,
   );
-  if (paused || max !== undefined || (await queue.getWorkersCount()) > 0) throw unavailable;
+  if (paused || max !== undefined || (await store.countWorkers()) > 0) throw unavailable;
   const isFree = await Promise.all(jobs.map((job) => makeRoom(store, job)));
   const originals = new Map(jobs.filter((_, index) => isFree[index]).map((job) => [toBullId(job.id), job]));
   // These options put the jobs in front of all others.

@@ -117,6 +117,11 @@ export class Store {
     return this.#factory(this.queue.name, this.#options, { blocking: true }).on('error', this.warn);
   }
 
+  /** Where Redis does not list its clients, BullMQ reports one worker that has no `rawname`. */
+  async countWorkers(): Promise<number> {
+    return (await this.queue.getWorkers()).filter((worker) => 'rawname' in worker).length;
+  }
+
   /** Adds an event to the queue's stream, and resolves to its id. */
   publish(event: string, fields: Record<string, string | number>): Promise<string> {
     return this.backend.publishEvent({ event, ...fields }, NO_TRIMMING);
