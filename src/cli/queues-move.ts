@@ -138,7 +138,7 @@ async function withPlace(
 
 function withPassword(address: string): string {
   const password = process.env.TIDEMARK_PASSWORD;
-  if (!password || !URL.canParse(address)) return address;
+  if (!password || !URL.canParse(address) || new URL(address).password !== '') return address;
   return Object.assign(new URL(address), { password: encodeURIComponent(password) }).href;
 }
 
