@@ -60,12 +60,12 @@ export function moveCommand(context: CommandContext): Command {
       ),
     )
     .argument('<queue>')
-    .requiredOption('--from <place>', 'a data directory, or the URL of Redis or PostgreSQL')
-    .requiredOption('--to <place>', 'a URL if --from is a data directory, and a data directory otherwise')
+    .requiredOption('--from <location>', 'a data directory, or the URL of Redis or PostgreSQL')
+    .requiredOption('--to <location>', 'a URL if --from is a data directory, and a data directory otherwise')
     .option('--prefix <prefix>', "the prefix of BullMQ's keys in Redis (default: bull)")
     .option(...DRY_RUN)
     .action((name: string, options: Options) => {
-      // If both were one queue under two names, each job would pass for its own copy, and be removed.
+      // If both were one queue under two names, each job would be mistaken for its copy, and be removed.
       if (isUrl(options.from) === isUrl(options.to))
         throw new CommandError(
           'One of --from and --to must be a data directory, and the other a URL that starts with redis://, rediss:// or postgres://.',
@@ -74,7 +74,7 @@ export function moveCommand(context: CommandContext): Command {
         const move = new Move(context, name, source as QueueBackend, options);
         const isUnused = await move.checkSource();
         await withPlace(name, options, 'to', !options.dryRun && !isUnused, (target) => {
-          // BullMQ does not tell an empty queue from none.
+          // BullMQ cannot distinguish an empty queue from a missing one.
           if (isUnused && target === undefined)
             throw new CommandError(
               `The source has no jobs and no schedules in a queue '${name}'. Check the name and --prefix.`,
@@ -174,7 +174,7 @@ class Move {
     if (orderBy === 'key' || limit.perKey !== null) {
       const [option, reset] =
         orderBy === 'key' ? ["orderBy: 'key'", 'orderBy=none'] : ['limit.perKey', 'limit.perKey=null'];
-      const message = `The queue '${this.#name}' has ${option}, which BullMQ does not support. If its jobs can do without, run \`tidemark queues settings ${this.#name} --set ${reset}\` first.`;
+      const message = `The queue '${this.#name}' has ${option}, which BullMQ does not support. If its jobs do not need it, run \`tidemark queues settings ${this.#name} --set ${reset}\` first.`;
       throw new TidemarkError('UNSUPPORTED', message);
     }
     if (stats.isPaused || (limit.running ?? limit.rate) !== null)

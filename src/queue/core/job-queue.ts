@@ -62,7 +62,7 @@ export type Outcome<Data = Uint8Array | string> =
   | { readonly type: 'postponed'; readonly delayMs: number }
   | { readonly type: 'released' };
 
-/** What has become of a job in the queue from which it is moved. */
+/** The attempts that a job has used in the queue from which it is moved. */
 export interface PastAttempts {
   readonly failures: number;
   readonly isFailed: boolean;

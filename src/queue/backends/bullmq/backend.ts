@@ -447,7 +447,7 @@ class BullMQBackend implements QueueBackend {
         return found;
       }, 10 * this.#store.timeoutMs);
       let changed = 0;
-      // Jobs that get in line do so one by one, which keeps their order.
+      // Jobs are enqueued one by one, which keeps their order.
       const step = action === 'retry' || action === 'promote' ? 1 : CONCURRENT_CHANGES;
       for (let at = 0; at < jobs.length; at += step) {
         const page = jobs

@@ -32,7 +32,7 @@ const NOT_RUN = 'A paused worker has given the job back without running it.';
 
 type Keep = QueueSettings['keep'];
 
-/** Runs a BullMQ Worker, whose processor stands for one slot. */
+/** Runs a BullMQ Worker. Each call of its processor occupies one slot. */
 export class BullMQConsumer implements Consumer {
   readonly store: Store;
   readonly options: ConsumerOptions;
@@ -286,7 +286,7 @@ class BullMQLease implements Lease {
       store.queue.getJob(this.jobId),
       this.#job.extendLock(this.token, 1),
     ]).catch(() => [this.#job]);
-    const message = `The worker was silent for longer than leaseMs (${options.leaseMs} ms), so the job is no longer its own.`;
+    const message = `The worker did not renew its lock within leaseMs (${options.leaseMs} ms), so another worker may run the job.`;
     if (job?.timestamp !== this.sentAt)
       this.listener?.onAbort(new TidemarkError('JOB_CANCELLED', 'The job was cancelled.'));
     else {

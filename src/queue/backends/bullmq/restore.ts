@@ -27,7 +27,7 @@ export async function restoreJobs(store: Store, all: readonly StoredJob[]): Prom
     store,
     jobs.filter((job) => !isFresh(job)),
   );
-  // Waiting jobs get in line one after the other, so that they keep their order wherever the move is interrupted.
+  // Waiting jobs are enqueued one after the other, so that they keep their order wherever the move is interrupted.
   const fresh: StoredJob[] = [];
   const addFresh = async () =>
     fresh.length && queue.addBulk(fresh.splice(0).map((job) => convert(store, job)));
@@ -40,7 +40,7 @@ export async function restoreJobs(store: Store, all: readonly StoredJob[]): Prom
     else await addFresh().then(() => finish(copy, job));
   }
   await Promise.all([addFresh(), ...unordered.map((step) => step())]);
-  // BullMQ does not tell that it has ignored a job. Without uniqueForMs, a copy that is gone has run already.
+  // BullMQ does not report that it has ignored a job. Without uniqueForMs, a copy that is gone has run already.
   const storable = new Set(jobs);
   const refused = all.map(async (job) => {
     const copy = await queue.getJob(toBullId(job.id));
@@ -58,7 +58,7 @@ async function replayAll(store: Store, jobs: readonly StoredJob[]): Promise<Map<
   const { paused, max } = await queue.getMeta();
   const unavailable = new TidemarkError(
     'INVALID_JOB_STATE',
-    `Jobs that have failed before can only move to BullMQ while the queue '${queue.name}' there has no workers, no pause and no rate limit. Stop or lift these, and move the queue again.`,
+    `Jobs that have failed before can only move to BullMQ while the queue '${queue.name}' there has no workers, no pause and no rate limit. Stop its workers, resume it or remove its rate limit, and move the queue again.`,
   );
   if (paused || max !== undefined || (await store.countWorkers()) > 0) throw unavailable;
   const isFree = await Promise.all(jobs.map((job) => makeRoom(store, job)));
@@ -76,7 +76,7 @@ async function replayAll(store: Store, jobs: readonly StoredJob[]): Promise<Map<
       const job = data ? bull.Job.fromJSON(queue, data, jobId) : undefined;
       const original = job && isIncomplete(job) ? originals.get(jobId) : undefined;
       if (job === undefined || original === undefined) {
-        // The queue's limit of running jobs, or a job that has got in front, leaves the work to the other loops.
+        // This loop stops if it gets no job because of the queue's limit, or a job that is not a copy.
         await job?.moveToWait(TOKEN);
         inFront++;
         return;
@@ -131,7 +131,7 @@ export async function discardJobs(store: Store, jobs: readonly StoredJob[]): Pro
     if (job?.timestamp !== times.sent) return job === undefined ? [] : [id];
     try {
       if (job.repeatJobKey !== undefined) await store.detachFromScheduler(jobId);
-      // Redis searches its list from the newest job. This call searches from the oldest, and makes it the newest.
+      // A removal scans Redis's list from its newest job. This call scans from the oldest, and moves the job there.
       else if (type === 'waiting' && !store.isPostgres) await job.changePriority({ priority: 0 });
       return (await queue.remove(jobId, { removeChildren: false })) > 0 ? [] : [id];
     } catch (error) {

@@ -1,4 +1,4 @@
-// The connection to BullMQ's store. Only this file knows whether that is Redis or PostgreSQL.
+// The connection to Redis or PostgreSQL, with retries during outages, and errors that contain no password.
 
 // biome-ignore lint/plugin/effects: The simulator does not run BullMQ, whose clients do their own I/O.
 import { Socket } from 'node:net';
