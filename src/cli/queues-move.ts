@@ -355,6 +355,7 @@ function isSameSchedule(one: Schedule, other: Schedule): boolean {
   return (
     JSON.stringify(one.rule) === JSON.stringify(other.rule) &&
     one.key === other.key &&
+    one.options === other.options &&
     isSameValue(value, otherValue)
   );
 }

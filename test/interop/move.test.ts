@@ -257,6 +257,14 @@ testStores("a scheduler's failed and overdue ticks move with it", async (places)
   );
 });
 
+testStores("a schedule does not overwrite the options of the target's", async (places) => {
+  const [source, target] = [await places.open(places.dataDir), await places.open(places.url)];
+  await source.schedule('yearly', { cron: '0 0 1 1 *' }, null, { attempts: 3 });
+  await target.schedule('yearly', { cron: '0 0 1 1 *' }, null, { attempts: 9 });
+  await assertMove(places.move(places.dataDir), { problems: 1 });
+  assert.is((await target.list())[0].maxAttempts, 9);
+});
+
 testStores('the schedulers of plain BullMQ move, unless they end or start later', async (places) => {
   const plain = places.plainQueue();
   const pattern = '0 0 1 1 *';
