@@ -58,6 +58,11 @@ export async function withCluster<T>(
   options: RemoteOptions,
   use: (cluster: RemoteCluster) => Promise<T>,
 ): Promise<T> {
+  // Other errors would print the address, and its password.
+  if (/^(rediss?|postgres(ql)?):\/\//.test(options.data ?? options.bootstrap))
+    throw new CommandError(
+      'Only `tidemark queues move` works with Redis and PostgreSQL. To manage a queue there, use its API or Bull Board.',
+    );
   const cluster = await (options.data === undefined
     ? connectOverTcp(options)
     : connectToDirectory(options.data));

@@ -265,6 +265,11 @@ testStores("a schedule does not overwrite the options of the target's", async (p
   assert.is((await target.list())[0].maxAttempts, 9);
 });
 
+test('other commands refuse the URL of a server, without printing its password', async () => {
+  for (const option of ['--data', '--bootstrap'])
+    await assertRefused(['queues', option, 'redis://:secret@127.0.0.1'], 2, /^(?!.*secret).*queues move/s);
+});
+
 testStores('the schedulers of plain BullMQ move, unless they end or start later', async (places) => {
   const plain = places.plainQueue();
   const pattern = '0 0 1 1 *';
