@@ -188,6 +188,26 @@ testFaults(
   },
 );
 
+testFaults(
+  'a queue with an idle worker closes long before timeoutMs during an outage',
+  async (server, queue) => {
+    const other = await openQueue(queue.name, {
+      backend: bullmq({ connection: server.url, timeoutMs: 600_000 }),
+    });
+    other.on('warning', () => undefined).process(() => undefined);
+    await until('the worker has started', async () => (await queue.stats()).workers === 1);
+    await server.restart(async () => {
+      // The worker reads its queue's settings once a second.
+      await sleep(1_500);
+      let isClosed = false;
+      void other.close().then(() => {
+        isClosed = true;
+      });
+      await until('the queue has closed', () => isClosed, LIMIT_MS);
+    });
+  },
+);
+
 testFaults('an outage that outlasts timeoutMs costs a job no attempt', async (server, queue, start) => {
   const worker = await start(2_000);
   const id = await queue.send({ n: 1, durationMs: 1_000 }, { attempts: 1 });

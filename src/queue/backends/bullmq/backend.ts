@@ -577,7 +577,7 @@ class BullMQBackend implements QueueBackend {
       this.#store,
       options,
       ready,
-      async () => (await this.settings()).keep,
+      async () => (await this.#settings()).keep,
     );
     this.#consumers.add(consumer);
     return {

@@ -144,7 +144,7 @@ export class BullMQConsumer implements Consumer {
   async #tick(): Promise<void> {
     if (this.#isTicking) return;
     this.#isTicking = true;
-    await Promise.all([this.#renew(), this.#readKeep()]).then(([, keep]) => {
+    await Promise.all([this.#renew(), this.store.call(this.#readKeep, CLOSE_TIMEOUT_MS)]).then(([, keep]) => {
       this.#keep = keep;
     }, this.store.warn);
     this.#isTicking = false;
