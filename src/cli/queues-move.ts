@@ -68,7 +68,13 @@ export function moveCommand(context: CommandContext): Command {
       // If both were one queue under two names, each job would be mistaken for its copy, and be removed.
       if (isUrl(options.from) === isUrl(options.to))
         throw new CommandError(
-          'One of --from and --to must be a data directory, and the other a URL that starts with redis://, rediss:// or postgres://.',
+          'One of --from and --to must be a data directory, and the other a URL that starts with redis://, rediss:// or postgres://. Between two servers, move through an empty directory.',
+        );
+      if (![options.from, options.to].some((place) => /^(rediss?|postgres(ql)?):\/\//.test(place)))
+        throw new CommandError('The URL must start with redis://, rediss:// or postgres://.');
+      if (!isUrl(options.from) && !holdsCluster(options.from))
+        throw new CommandError(
+          `There is no cluster in ${options.from}. Set --from to the dataDir of your application.`,
         );
       return withPlace(name, options, 'from', false, async (source) => {
         const move = new Move(context, name, source as QueueBackend, options);
@@ -177,15 +183,16 @@ class Move {
       const message = `The queue '${this.#name}' has ${option}, which BullMQ does not support. If its jobs do not need it, run \`tidemark queues settings ${this.#name} --set ${reset}\` first.`;
       throw new TidemarkError('UNSUPPORTED', message);
     }
-    if (stats.isPaused || (limit.running ?? limit.rate) !== null)
-      this.#context.err(
-        "The source is paused or has limits. These do not move, so the target's own apply.\n",
-      );
+    const { err } = this.#context;
+    if (stats.isPaused) err('The source is paused. The target will not be.\n');
+    if ((limit.running ?? limit.rate) !== null)
+      err("The source has limits. They do not move, so the target's own apply.\n");
+    if (stats.workers > 0) err('The source has workers. Stop them before the move.\n');
     return this.#total + stats.completed === 0 && (await this.#source.schedules()).length === 0;
   }
 
   async run(target: QueueBackend | undefined): Promise<void> {
-    if (target !== undefined) await this.#checkRetention(target);
+    if (target !== undefined) await this.#checkTarget(target);
     try {
       await this.#moveJobs(target);
       await this.#moveSchedules(target);
@@ -197,7 +204,7 @@ class Move {
     const { dryRun } = this.#options;
     const { waiting, delayed, failed, schedules } = this.#moved;
     const left = dryRun ? undefined : countOf(await this.#source.stats());
-    const text = `${dryRun ? 'Would move' : 'Moved'} ${waiting} waiting, ${delayed} delayed and ${failed} failed jobs, and ${schedules} schedules.`;
+    const text = `${dryRun ? 'Would move' : 'Moved'} ${waiting} waiting, ${delayed} delayed and ${failed} failed jobs, and ${schedules} schedule${schedules === 1 ? '' : 's'}.`;
     printResults(
       this.#context,
       this.#options,
@@ -209,9 +216,9 @@ class Move {
       .map(([what, why]) => `The ${what} stays in the source, because ${why}.`);
     if (this.#problems.size > lines.length)
       lines.push(`There are ${this.#problems.size - lines.length} more such problems.`);
-    if (left)
+    if (left && left > this.#problems.size)
       lines.push(
-        `The source still has ${left} jobs. Run the move again, once nothing sends or holds jobs there.`,
+        `Jobs left in the source: ${left}. Run the move again, once nothing sends or holds jobs there.`,
       );
     for (const line of lines) this.#context.err(`tidemark: ${printable(line)}\n`);
     if (lines.length > 0) this.#context.setExitCode(ExitCode.FAILED);
@@ -220,16 +227,20 @@ class Move {
   async #requireNoWorkers(): Promise<QueueStats> {
     const stats = await this.#source.stats();
     if (stats.workers === 0) return stats;
-    const message = `The source has ${stats.workers} workers for the queue '${this.#name}', which could run a job while it moves. Stop them, and run the move again. A worker that was killed may count until its lease expires.`;
+    const message = `The source has workers for the queue '${this.#name}', which could run a job while it moves. Stop them, and run the move again. A worker that was killed may count until its lease expires.`;
     throw new CommandError(message, ExitCode.FAILED);
   }
 
-  async #checkRetention(target: QueueBackend): Promise<void> {
+  async #checkTarget(target: QueueBackend): Promise<void> {
     const [ours, theirs, { keep }] = await Promise.all([
       this.#source.stats(),
       target.stats(),
       target.settings(),
     ]);
+    if (this.#options.dryRun && theirs.workers > 0 && isUrl(this.#options.to))
+      this.#context.err(
+        'The target has workers. Jobs that have failed before can only move once they are stopped.\n',
+      );
     const { count } = keep.failed;
     if (ours.failed === 0 || count === null || ours.failed + theirs.failed <= count) return;
     const message = `The target keeps only ${count} failed jobs, but would have ${ours.failed + theirs.failed}. Raise its keep.failed.count, or remove failed jobs.`;

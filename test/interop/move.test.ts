@@ -121,7 +121,7 @@ testMoves('a source with a worker, or with another move, is refused', async (pla
   await work(
     source,
     () => undefined,
-    () => untilWorkers(source, 1).then(() => assertRefused(places.move(from), 1, /1 workers/)),
+    () => untilWorkers(source, 1).then(() => assertRefused(places.move(from), 1, /has workers/)),
   );
   const path = join(places.dataDir, `move-${places.name}`);
   mkdirSync(path);
