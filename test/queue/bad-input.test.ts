@@ -1,13 +1,13 @@
 // Each kind of bad input has a defined result and a clear error, and affects no other job.
-import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { readdirSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { inspect } from 'node:util';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { EPOCHS_FILE } from '../../src/engine/log/files/file-names.ts';
 import { Cluster, openQueue } from '../../src/index.ts';
 import { assertRejected, rejection } from '../engine/client/error-assertions.ts';
-import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { restoreVector, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { until, valuesOf } from '../threads/fixtures.ts';
 import { oneIfQuick } from '../tools/quick.ts';
 import { countsOf, HeldJobs, named, shareCluster } from './api-fixtures.ts';
@@ -98,11 +98,7 @@ test('on a full disk, calls reject and outcomes wait, and no job is lost or runs
 for (const file of oneIfQuick(['paused-queue.json', 'share-groups.json']))
   test(`${file}: a queue in the old format is refused, its files stay, and other topics work`, () =>
     withDirectory(async (dataDir) => {
-      const vector = new URL(`../../../test/vectors/data-directory/${file}`, import.meta.url);
-      for (const [path, base64] of Object.entries<string>(JSON.parse(readFileSync(vector, 'utf8')))) {
-        mkdirSync(dirname(join(dataDir, path)), { recursive: true });
-        writeFileSync(join(dataDir, path), base64, 'base64');
-      }
+      restoreVector(file, dataDir);
       const directory = join(dataDir, 'broker-1', 'jobs-0');
       // Each start elects a leader for each partition, which adds a line to that file.
       const files = () =>

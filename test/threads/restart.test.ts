@@ -1,13 +1,13 @@
 // also in npm test: it covers restarts on a data directory
-import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
 import type { Worker } from 'node:worker_threads';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { readMetadata } from '../../src/engine/data-directory/metadata-reader.ts';
 import { Cluster, type ClusterOptions, connect } from '../../src/index.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
-import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { restoreVector, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { allInSync, assertReplicated, numbered, partitionOf, until, valuesOf } from './fixtures.ts';
 
 async function withKept(
@@ -25,11 +25,7 @@ async function withKept(
 
 test('a directory with records of share groups opens, its consumer groups work, and its queue of an earlier format is refused', () =>
   withDirectory(async (dataDir) => {
-    const vector = new URL('../../../test/vectors/data-directory/share-groups.json', import.meta.url);
-    for (const [path, base64] of Object.entries<string>(JSON.parse(readFileSync(vector, 'utf8')))) {
-      mkdirSync(dirname(join(dataDir, path)), { recursive: true });
-      writeFileSync(join(dataDir, path), base64, 'base64');
-    }
+    restoreVector('share-groups.json', dataDir);
     const segment = join(dataDir, 'broker-1/jobs-0/00000000000000000000.log');
     const written = readFileSync(segment);
     const check = async (cluster: Cluster): Promise<void> => {

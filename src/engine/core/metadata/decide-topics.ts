@@ -14,7 +14,7 @@ import { existingTopic, type MetadataImage, type MetadataPartition } from './ima
 import { spreadReplicas, withFreeSpace } from './placement.ts';
 import type { PartitionRecord } from './records.ts';
 import { clusterDefaults, parseConfig, requireOnePartition, withQueueFormat } from './topic-config.ts';
-import { checkNewTopicName } from './topic-name.ts';
+import { caseCollisionError, checkNewTopicName } from './topic-name.ts';
 
 type Assignments = readonly (readonly number[])[];
 
@@ -41,6 +41,8 @@ export function createTopic(
   const { name, validateOnly } = command;
   checkNewTopicName(name);
   if (image.topic(name) !== undefined) throw topicExistsError(name);
+  const [similar] = image.spellingsOf(name);
+  if (similar !== undefined) throw caseCollisionError(name, similar);
   const given = parseConfig(command.config, clusterDefaults(image, context.defaults));
   const eligibility = new Eligibility(image, context);
   const placement = placementOf(image, command, eligibility);

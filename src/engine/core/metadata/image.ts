@@ -68,6 +68,8 @@ export interface ImageFields {
   /** Keyed by topic name. */
   readonly topics: PersistentMap<string, MetadataTopic>;
   readonly namesById: PersistentMap<string, string>;
+  /** Maps a name in lower case to the topics that spell it. Only earlier versions have created more than one. */
+  readonly spellings: PersistentMap<string, readonly string[]>;
   readonly partitions: PersistentMap<number, MetadataPartition>;
   /** Keyed by keyOfAcl(). */
   readonly acls: PersistentMap<string, Acl>;
@@ -133,6 +135,11 @@ export class MetadataImage {
     return this.fields.topics.get(name);
   }
 
+  /** Returns the topics that have this name if case is ignored, sorted. */
+  spellingsOf(name: string): readonly string[] {
+    return this.fields.spellings.get(name.toLowerCase()) ?? [];
+  }
+
   topicById(topicId: string): MetadataTopic | undefined {
     const name = this.fields.namesById.get(topicId);
     return name === undefined ? undefined : this.fields.topics.get(name);
@@ -191,6 +198,7 @@ export const emptyImage = new MetadataImage({
   users: PersistentMap.empty(),
   topics: PersistentMap.empty(),
   namesById: PersistentMap.empty(),
+  spellings: PersistentMap.empty(),
   partitions: PersistentMap.empty(),
   acls: PersistentMap.empty(),
   held: PersistentMap.empty(),

@@ -1,4 +1,5 @@
 import { show, TidemarkError } from '../../common/errors.ts';
+import { isInternalTopic } from '../coordinator-partition.ts';
 
 const MAX_TOPIC_NAME_LENGTH = 249;
 
@@ -15,13 +16,23 @@ export function checkTopicName(name: unknown, what = 'topic'): asserts name is s
   );
 }
 
-/** Also rejects the reserved name. */
+/** Also rejects the reserved names. */
 export function checkNewTopicName(name: unknown, what = 'topic'): asserts name is string {
   checkTopicName(name, what);
-  // Some file systems ignore case.
-  if (name.toLowerCase() !== METADATA_TOPIC) return;
+  const lowerCase = name.toLowerCase();
+  // Internal topics are created on first use, so their names are kept free.
+  if (lowerCase !== name && isInternalTopic(lowerCase)) throw caseCollisionError(name, lowerCase);
+  if (lowerCase !== METADATA_TOPIC) return;
   throw new TidemarkError(
     'INVALID_TOPIC_EXCEPTION',
     `The name '${METADATA_TOPIC}' is reserved for the cluster's own metadata. Choose another one.`,
+  );
+}
+
+/** Such a name is refused on every disk, so that a program and its data work the same on all systems. */
+export function caseCollisionError(name: string, existing: string): TidemarkError {
+  return new TidemarkError(
+    'INVALID_TOPIC_EXCEPTION',
+    `The name '${name}' differs only in case from the topic or queue '${existing}', and the two would share their files on macOS and Windows. Use '${existing}', or choose another name.`,
   );
 }

@@ -124,6 +124,16 @@ test('the name of the metadata log is reserved', () => {
   for (const name of ['__cluster_metadata-0', '__cluster_metadata_']) cluster.run(creation({ name }));
 });
 
+test('a name that differs only in case is refused for as long as the other topic exists', () => {
+  const cluster = new TestCluster(1);
+  cluster.run(creation({ name: 'Orders' }));
+  for (const name of ['orders', 'ORDERS', '__Consumer_Offsets', '__TRANSACTION_STATE'])
+    cluster.rejects(creation({ name }), 'INVALID_TOPIC_EXCEPTION', /only in case/);
+  cluster.run({ type: 'delete-topic', name: 'Orders' });
+  cluster.run(creation({ name: 'orders' }));
+  cluster.rejects(creation({ name: 'Orders' }), 'INVALID_TOPIC_EXCEPTION', /'orders'/);
+});
+
 test('an existing or invalid topic name is rejected', () => {
   const cluster = new TestCluster(1);
   cluster.run(creation());
