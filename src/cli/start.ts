@@ -35,7 +35,7 @@ interface StartOptions {
   readonly advertise?: string;
   readonly brokers?: number;
   readonly data?: string;
-  readonly durability: Durability;
+  readonly durability?: Durability;
   readonly config?: Readonly<Record<string, string>>;
   readonly topic?: readonly TopicArgument[];
   readonly http?: true | ReturnType<typeof listenAddress>;
@@ -58,9 +58,10 @@ export function startCommand(terminal: Terminal): Command {
     .option('--brokers <number>', 'number of brokers (default: 3, or as many as --data has)', wholeNumber)
     .option('--data <directory>', 'the data directory (default: a temporary directory)')
     .addOption(
-      new Option('--durability <level>', 'what an acknowledged record survives')
-        .choices(['memory', 'os', 'fsync'])
-        .default('os'),
+      new Option(
+        '--durability <level>',
+        'what an acknowledged record survives (default: as --data has, or os)',
+      ).choices(['memory', 'os', 'fsync']),
     )
     .option('--config <name=value>', 'set a cluster or topic property, by its Kafka name', property)
     .option('--topic <name[:partitions]>', 'create this topic if it does not exist', topic)
@@ -96,7 +97,7 @@ export function startCommand(terminal: Terminal): Command {
 }
 
 async function start(options: StartOptions, terminal: Terminal): Promise<void> {
-  const { topic: topics = [], config, logLevel } = options;
+  const { topic: topics = [], logLevel } = options;
   const logger = logLevel && jsonLogger(logLevel, (line) => terminal.err(line));
   const log = (event: string, message: string): void => {
     if (logger === undefined) terminal.err(`${message}\n`);
@@ -111,16 +112,16 @@ async function start(options: StartOptions, terminal: Terminal): Promise<void> {
     // A logger has already received these reports.
     for (const report of logger === undefined ? cluster.recovery : [])
       terminal.err(`${recoveryText(report)}\n`);
-    await createTopics(cluster, topics, config);
+    await createTopics(cluster, topics);
     const { addresses, httpAddress, certificate, certificatePath } = cluster;
     if (options.json) {
       terminal.out(
         `${JSON.stringify({ bootstrap: addresses.join(','), brokers: addresses, http: httpAddress, certificate: certificatePath })}\n`,
       );
     } else {
-      const { durability } = options;
+      const { durability, config } = cluster;
       const hasUsers = options.users !== undefined;
-      const hasSuperUsers = config?.['super.users'] !== undefined;
+      const hasSuperUsers = config['super.users'].value !== '';
       const security = { hasTls: certificate !== undefined, certificatePath, hasUsers, hasSuperUsers };
       const data = options.data === undefined ? undefined : resolve(options.data);
       terminal.out(
@@ -229,12 +230,8 @@ function recoveryText({ broker, topic, partition, file, bytes, action, reason }:
   return `Broker ${broker}, ${topic}-${partition}: ${bytes} bytes of ${file} were ${action}. ${reason}`;
 }
 
-async function createTopics(
-  { admin }: Cluster,
-  topics: readonly TopicArgument[],
-  config: StartOptions['config'],
-): Promise<void> {
-  const defaultPartitions = Number(config?.['num.partitions'] ?? 1);
+async function createTopics({ admin, config }: Cluster, topics: readonly TopicArgument[]): Promise<void> {
+  const defaultPartitions = Number(config['num.partitions'].value);
   const existing = await admin.listTopics();
   const missing = topics.filter(({ name }) => !existing.includes(name));
   await Promise.all(

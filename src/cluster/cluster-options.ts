@@ -2,7 +2,6 @@ import { fileURLToPath } from 'node:url';
 import { checkHttp, type HttpOptions, type HttpSettings } from '../console/http-options.ts';
 import { checkRacks, type Racks } from '../engine/client/argument-checks.ts';
 import {
-  type ClusterConfigDescription,
   type ClusterConfigInput,
   clusterConfig,
   describeClusterConfig,
@@ -20,7 +19,8 @@ import { checkLogger, type Logger, type MetricRegistry } from '../engine/common/
 import type { RecoveryProgress } from '../engine/common/status-types.ts';
 import type { Durability } from '../engine/common/types.ts';
 import type { CoordinatorOptions } from '../engine/coordinator/coordinator.ts';
-import type { HostSettings } from '../engine/data-directory/host-settings.ts';
+import type { DataDirectory } from '../engine/data-directory/data-directory.ts';
+import { readSettings } from '../engine/data-directory/host-settings.ts';
 import type { MaintenanceSettings } from '../engine/shared/control-messages.ts';
 import {
   checkListen,
@@ -36,8 +36,8 @@ export interface ClusterOptions {
   readonly brokers?: number;
   /**
    * The maximum number of brokers that vote in the metadata quorum: 1, 3 or 5. A majority of them must be
-   * running for any change to topics, leaders or in-sync replicas. Default: the largest of these numbers for
-   * which there are enough brokers.
+   * running for any change to topics, leaders or in-sync replicas. Default: as stored in `dataDir`, or the
+   * largest of these numbers for which there are enough brokers.
    */
   readonly controllers?: number;
   /**
@@ -46,8 +46,8 @@ export interface ClusterOptions {
    */
   readonly racks?: Racks;
   /**
-   * What an acknowledgement guarantees. Default: 'os', the in-sync replicas have written the record to the
-   * page cache.
+   * What an acknowledgement guarantees. Default: as stored in `dataDir`, or 'os': the in-sync replicas have
+   * written the record to the page cache.
    */
   readonly durability?: Durability;
   /** The data directory. Default: a temporary directory that is removed on close. */
@@ -56,7 +56,10 @@ export interface ClusterOptions {
   readonly listen?: boolean | ListenOptions;
   /** Serves the web console, metrics and health checks over HTTP. `true` listens on localhost, port 8080. */
   readonly http?: boolean | HttpOptions;
-  /** Topic defaults and cluster properties, under their Kafka names. */
+  /**
+   * Topic defaults and cluster properties, under their Kafka names. Each is stored in `dataDir` until another
+   * value is given.
+   */
   readonly config?: TopicConfigInput & ClusterConfigInput;
   /** Receives a log entry for each operational event. Takes a pino logger, or one with the same interface. */
   readonly logger?: Logger;
@@ -104,16 +107,20 @@ const OPTIONS = [
 /** @internal */
 export interface CheckedOptions {
   /** Options that are passed on to the coordinator unchanged. */
-  readonly coordinator: Omit<CoordinatorOptions, 'directory' | 'environment'>;
-  readonly config: ClusterConfigDescription;
+  readonly coordinator: Pick<
+    CoordinatorOptions,
+    'brokers' | 'racks' | 'onRecovery' | 'restartsBrokers' | 'maintenance'
+  >;
   readonly dataDir: string | undefined;
   readonly deliveryTimeoutMs: number;
   readonly listen: ListenSettings | undefined;
   readonly http: HttpSettings | undefined;
   readonly monitoring: MonitorOptions;
   readonly isRef: boolean;
-  /** The options that are stored in the data directory for the next host. */
-  readonly stored: HostSettings;
+  /** This and the following options are stored in the data directory. */
+  readonly durability: Durability | undefined;
+  readonly controllers: number | undefined;
+  readonly config: ClusterOptions['config'];
 }
 
 export function directoryPath(dataDir: unknown): string {
@@ -132,10 +139,10 @@ export function checkedOptions(options: ClusterOptions): CheckedOptions {
     ...OPTIONS,
     ...('maintenance' in Object(options) ? ['maintenance'] : []),
   ]);
-  const { onRecovery, ref = true, durability = 'os' } = options;
+  const { onRecovery, ref = true, durability } = options;
   const dataDir = options.dataDir === undefined ? undefined : directoryPath(options.dataDir);
   const { deliveryTimeoutMs = DEFAULT_DELIVERY_TIMEOUT_MS } = options;
-  requireOneOf('durability', durability, ['memory', 'os', 'fsync'] as const);
+  if (durability !== undefined) requireOneOf('durability', durability, ['memory', 'os', 'fsync'] as const);
   if (dataDir !== undefined && durability === 'memory') {
     throw new TidemarkError(
       'INVALID_ARGUMENT',
@@ -150,42 +157,60 @@ export function checkedOptions(options: ClusterOptions): CheckedOptions {
     process.emitWarning(
       `The web console listens on ${http.host}, and anyone who can reach it can read records and kill brokers. Set listen.users to require a login.`,
     );
-  const { topics, ...settings } = clusterConfig(options.config);
-  const config = topicConfig(topics, topicDefaults(durability));
-  if (isQueue(config))
-    throw new TidemarkError(
-      'INVALID_CONFIG',
-      "The cleanup.policy 'queue' cannot be the default for all topics. Open each queue with queue(name), which creates its topic.",
-    );
+  const controllers =
+    options.controllers === undefined
+      ? undefined
+      : requireOneOf('controllers', options.controllers, [1, 3, 5] as const);
+  checkConfig(options.config, durability ?? 'os');
   return {
     coordinator: {
-      ...settings,
       racks: checkRacks(options.racks),
-      controllers:
-        options.controllers === undefined
-          ? undefined
-          : requireOneOf('controllers', options.controllers, [1, 3, 5] as const),
       brokers:
         options.brokers === undefined
           ? undefined
           : requireInteger('brokers', options.brokers, 1, MAX_BROKERS_PER_PROCESS),
-      durability,
-      config,
       onRecovery,
       restartsBrokers: requireOneOf('restartBrokers', options.restartBrokers ?? false, [true, false]),
       maintenance: options.maintenance,
     },
-    config: describeClusterConfig(options.config, config),
     dataDir,
     deliveryTimeoutMs: requireInteger('deliveryTimeoutMs', deliveryTimeoutMs, 1),
     listen,
     http,
     monitoring: { logger: checkLogger(options.logger), registry: checkClusterRegistry(options.registry) },
     isRef: requireOneOf('ref', ref, [true, false]),
-    stored: {
-      durability: durability === 'fsync' ? durability : undefined,
-      controllers: options.controllers,
-      config: options.config,
-    },
+    durability,
+    controllers,
+    config: options.config,
+  };
+}
+
+function checkConfig(given: ClusterOptions['config'], durability: Durability) {
+  const { topics, ...settings } = clusterConfig(given);
+  const config = topicConfig(topics, topicDefaults(durability));
+  if (isQueue(config))
+    throw new TidemarkError(
+      'INVALID_CONFIG',
+      "The cleanup.policy 'queue' cannot be the default for all topics. Open each queue with queue(name), which creates its topic.",
+    );
+  return { ...settings, config };
+}
+
+/**
+ * Completes the options with the settings in a locked directory: what they omit stays as it is.
+ *
+ * @internal
+ */
+export function settingsIn({ path, isKept, durability }: DataDirectory, options: CheckedOptions) {
+  const before = isKept ? readSettings(path as string) : {};
+  const given = Object.entries(options.config ?? {}).filter(([, value]) => value !== undefined);
+  const config = given.length === 0 ? before.config : { ...before.config, ...Object.fromEntries(given) };
+  const controllers = options.controllers ?? before.controllers;
+  const checked = checkConfig(config, durability);
+  return {
+    coordinator: { ...options.coordinator, ...checked, controllers, durability },
+    config: describeClusterConfig(config, checked.config),
+    stored: { durability: durability === 'fsync' ? durability : undefined, controllers, config },
+    isLowered: before.durability === 'fsync' && durability !== 'fsync',
   };
 }

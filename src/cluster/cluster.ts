@@ -19,7 +19,7 @@ import { closedError, requireInteger, requireOptions, TidemarkError } from '../e
 import { BROKER_STOP_TIMEOUT_MS, BROKER_STORE_TIMEOUT_MS } from '../engine/common/limits.ts';
 import { packageFile } from '../engine/common/package-files.ts';
 import type { BrokerMetrics, ClusterStatus, RecoveryReport } from '../engine/common/status-types.ts';
-import type { ReadResult, ReplicaBytes } from '../engine/common/types.ts';
+import type { Durability, ReadResult, ReplicaBytes } from '../engine/common/types.ts';
 import { clusterNotifications } from '../engine/coordinator/cluster-listener.ts';
 import { Coordinator } from '../engine/coordinator/coordinator.ts';
 import { processEnvironment } from '../engine/coordinator/process-environment.ts';
@@ -49,7 +49,7 @@ import { AdminRequests } from './admin-requests.ts';
 import { Admin } from './client/admin.ts';
 import { FLUSH_TIMEOUT_MS, SessionResources } from './client/session-resources.ts';
 import type { ThreadAttachment } from './client/thread-client.ts';
-import { type CheckedOptions, type ClusterOptions, checkedOptions } from './cluster-options.ts';
+import { type CheckedOptions, type ClusterOptions, checkedOptions, settingsIn } from './cluster-options.ts';
 import { Faults } from './faults.ts';
 import { ProcessServer } from './processes/process-server.ts';
 import type { Host } from './processes/remote-host.ts';
@@ -75,9 +75,12 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   readonly admin: Admin;
   /** Injects broker, disk and network faults, for tests and demonstrations. */
   readonly faults: Faults;
+  /** @internal */
+  readonly config: ClusterConfigDescription;
+  /** @internal */
+  readonly durability: Durability;
   readonly #coordinator: Coordinator;
   readonly #requests: AdminRequests;
-  readonly #config: ClusterConfigDescription;
   readonly #session: LocalSession;
   readonly #server: AttachServer;
   readonly #processes: ProcessServer;
@@ -94,7 +97,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     coordinator: Coordinator,
     session: LocalSession,
     processes: ProcessServer,
-    config: ClusterConfigDescription,
+    settings: ReturnType<typeof settingsIn>,
     monitoring: MonitorOptions,
   ) {
     super();
@@ -105,7 +108,8 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     this.#session = session;
     this.#resources = new SessionResources(session);
     this.faults = new Faults(coordinator, (operation, started) => this.#whileOpen(operation, started));
-    this.#config = config;
+    this.config = settings.config;
+    this.durability = settings.coordinator.durability;
     this.#requests = new AdminRequests(coordinator);
     this.admin = new Admin((request) => this.#whileOpen(() => this.#requests.handle(request)), session);
     this.#server = new AttachServer(coordinator.handle, (name, argument) => {
@@ -125,9 +129,9 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   /** Starts the brokers. Resolves when they are ready. */
   static async start(options: ClusterOptions = {}): Promise<Cluster> {
     const checked = checkedOptions(options);
-    const { durability, brokers, controllers } = checked.coordinator;
+    const { dataDir, durability, coordinator, controllers } = checked;
     const cluster = await Cluster.#open(checked, () =>
-      openDataDirectory(checked.dataDir, durability, brokers, controllers),
+      openDataDirectory(dataDir, durability, coordinator.brokers, controllers),
     );
     cluster.#serveProcesses();
     return cluster;
@@ -184,18 +188,29 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     options: CheckedOptions,
     openDirectory: () => Promise<DataDirectory>,
   ): Promise<Cluster> {
-    const { config, deliveryTimeoutMs, listen, monitoring, isRef, stored } = options;
+    const { deliveryTimeoutMs, listen, monitoring, isRef } = options;
     const environment = processEnvironment(packageFile('./broker-thread.js'), isRef);
     const directory = await openDirectory();
-    const processes = new ProcessServer(directory, options.coordinator.durability);
-    const coordinator = await Coordinator.start({ ...options.coordinator, directory, environment });
+    let settings: ReturnType<typeof settingsIn>;
+    try {
+      settings = settingsIn(directory, options);
+    } catch (error) {
+      await directory.close().catch(() => undefined);
+      throw error;
+    }
+    const processes = new ProcessServer(directory, directory.durability);
+    const coordinator = await Coordinator.start({ ...settings.coordinator, directory, environment });
     let cluster: Cluster;
     try {
-      if (directory.isKept) await storeSettings(directory.path as string, stored);
+      if (directory.isKept) await storeSettings(directory.path as string, settings.stored);
       const session = await openLocalSession(coordinator, deliveryTimeoutMs, () =>
         directory.isKept ? processes.processes : undefined,
       );
-      cluster = new Cluster(coordinator, session, processes, config, monitoring);
+      cluster = new Cluster(coordinator, session, processes, settings, monitoring);
+      if (settings.isLowered)
+        coordinator.warn(
+          `The durability of ${directory.path} was lowered from 'fsync' to 'os', so a power failure can lose acknowledged records. It stays so until a host asks for 'fsync'.`,
+        );
       if (isRef) cluster.#unref = keepProcessAlive();
     } catch (error) {
       await coordinator.close().catch(() => undefined);
@@ -410,7 +425,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     const login = new HttpLogin({
       asksForLogin: listen?.users !== undefined,
       asksForCertificate: listen !== undefined && requiresClientCertificate(listen),
-      config: this.#config,
+      config: this.config,
       credentialOf: async (user) =>
         (await this.#requests.users()).credentialOf({ user, mechanism: undefined }),
       acls: () => this.#coordinator.image.acls(),
@@ -497,7 +512,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     return {
       clusterId,
       version,
-      config: this.#config,
+      config: this.config,
       access: { acls: image.acls() },
       brokers: this.#listeners?.endpoints ?? [],
       topics: [...topics.values()],

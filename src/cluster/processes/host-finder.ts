@@ -9,13 +9,13 @@ import { isInternalTopic } from '../../engine/core/coordinator-partition.ts';
 import {
   openDataDirectory,
   readClusterFile,
-  readIfExists,
   requireAccess,
 } from '../../engine/data-directory/data-directory.ts';
 import {
   directoryError,
   invalidDirectoryError,
   isDirectory,
+  readIfExists,
 } from '../../engine/data-directory/directory-layout.ts';
 import {
   connectToHolder,
@@ -25,7 +25,6 @@ import {
   readHolder,
   unreachableReason,
 } from '../../engine/data-directory/directory-lock.ts';
-import { readSettings } from '../../engine/data-directory/host-settings.ts';
 import { isElsewhere } from '../../engine/data-directory/lock-holder.ts';
 import { systemClock } from '../../engine/platform/clock.ts';
 import { newUuid } from '../../engine/platform/random.ts';
@@ -323,17 +322,13 @@ export class HostFinder implements ClientMetadata {
     }
   }
 
-  /** Options that are not given keep the values of the last host. */
   #optionsToHost(isFirst: boolean): ClusterOptions {
     const { path, cluster, durability, deliveryTimeoutMs } = this.#settings;
-    const stored = (isDirectory(path) ? readSettings(path) : {}) as ClusterOptions;
     return {
       ...cluster,
       dataDir: path,
       // Connected processes may rely on the durability of the last host.
-      durability: isFirst ? (durability ?? stored.durability) : (stored.durability ?? durability),
-      config: cluster.config ?? stored.config,
-      controllers: cluster.controllers ?? stored.controllers,
+      durability: isFirst || durability === 'fsync' ? durability : undefined,
       // Brokers may have been added or removed since this process started.
       ...(!isFirst && { brokers: undefined, racks: undefined }),
       deliveryTimeoutMs,
@@ -344,9 +339,9 @@ export class HostFinder implements ClientMetadata {
 
   async #startCluster(options: ClusterOptions): Promise<void> {
     const checked = checkedOptions(options);
-    const { durability, brokers, controllers } = checked.coordinator;
+    const { dataDir, durability, coordinator, controllers } = checked;
     // The lock is acquired first, because only its holder may bind the ports.
-    const directory = await openDataDirectory(checked.dataDir, durability, brokers, controllers);
+    const directory = await openDataDirectory(dataDir, durability, coordinator.brokers, controllers);
     this.#use(await Cluster.host(checked, directory, this.session), directory.clusterId);
   }
 

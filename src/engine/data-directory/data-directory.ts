@@ -38,9 +38,11 @@ import {
   invalidDirectoryError,
   layoutAt,
   makeDirectory,
+  readIfExists,
   wasShutDownCleanly,
 } from './directory-layout.ts';
 import { DirectoryLock, type HostSocket, isLockFile } from './directory-lock.ts';
+import { readSettings } from './host-settings.ts';
 import {
   createVoterFiles,
   hasVoterFiles,
@@ -62,8 +64,8 @@ export class DataDirectory {
   readonly initialVoters: readonly Member[];
   /** Whether this start has created the cluster. */
   readonly isNew: boolean;
+  readonly durability: Durability;
   readonly #layout: DirectoryLayout | undefined;
-  readonly #durability: Durability;
   /** Maps a broker to the in-memory disk with its voter's files. */
   readonly #disks: Map<number, Disk>;
   /** Brokers that got a new directory in an existing cluster. */
@@ -80,7 +82,7 @@ export class DataDirectory {
     this.initialVoters = initialVoters;
     this.isNew = isNew;
     this.#layout = layout;
-    this.#durability = durability;
+    this.durability = durability;
     this.#disks = disks;
   }
 
@@ -125,7 +127,7 @@ export class DataDirectory {
         clusterId: this.clusterId,
         broker,
         isDurable: lock !== undefined,
-        mayLoseUrgent: this.#durability !== 'fsync',
+        mayLoseUrgent: this.durability !== 'fsync',
         wasPowerLost: lock?.wasPowerLost === true,
       });
     } finally {
@@ -234,17 +236,20 @@ export class DataDirectory {
 
 /**
  * Opens the directory of a cluster. If it is new, creates a cluster with this many brokers (default: 1), the
- * first of which are voters. Throws a TidemarkError if the directory cannot be used.
+ * first of which are voters. The durability defaults to the stored one. Throws a TidemarkError if the directory
+ * cannot be used.
  */
 export async function openDataDirectory(
   dataDir: string | undefined,
-  durability: Durability,
+  durability: Durability | undefined,
   brokers: number | undefined,
   voters?: number,
 ): Promise<DataDirectory> {
   const count = votersFor(brokers ?? 1, voters);
   if (durability === 'memory') return openMemory(count);
-  return dataDir === undefined ? openTemporary(count) : openPersistent(resolve(dataDir), durability, count);
+  return dataDir === undefined
+    ? openTemporary(durability, count)
+    : openPersistent(resolve(dataDir), durability, count);
 }
 
 /** Rejects a start with a different number of brokers than the directory has. `existing` is sorted by id. */
@@ -282,7 +287,7 @@ async function openMemory(count: number): Promise<DataDirectory> {
 }
 
 /** Opens a temporary directory. It is removed when the cluster closes, or else when the process exits. */
-async function openTemporary(count: number): Promise<DataDirectory> {
+async function openTemporary(durability: Durability | undefined, count: number): Promise<DataDirectory> {
   const path = guarded('created', join(tmpdir(), 'tidemark-...'), () => makeTemporaryDirectory());
   void sweepTemporaryDirectories().catch(() => undefined);
   const cluster = newClusterFile(count);
@@ -293,14 +298,18 @@ async function openTemporary(count: number): Promise<DataDirectory> {
   const layout = layoutAt(path, undefined, close);
   try {
     await bootstrap(layout, cluster);
-    return new DataDirectory(cluster, true, layout, 'os');
+    return new DataDirectory(cluster, true, layout, durability ?? 'os');
   } catch (error) {
     await layout.close();
     throw error;
   }
 }
 
-async function openPersistent(path: string, durability: Durability, count: number): Promise<DataDirectory> {
+async function openPersistent(
+  path: string,
+  given: Durability | undefined,
+  count: number,
+): Promise<DataDirectory> {
   guarded('created', path, () => makeDirectory(path));
   requireAccess(path);
   rejectForeignContent(path);
@@ -316,6 +325,7 @@ async function openPersistent(path: string, durability: Durability, count: numbe
   const layout = layoutAt(path, lock, close);
   try {
     const known = readClusterFile(path);
+    const durability = given ?? readSettings(path).durability ?? 'os';
     // If the lock was taken from a process that is still running, that process detects it during this wait.
     // Timers and clocks may each be off by a millisecond.
     if (known !== undefined)
@@ -400,15 +410,6 @@ export function readClusterFile(path: string): ClusterFile | undefined {
   const file = join(path, CLUSTER_FILE);
   const text = guarded('read', file, () => readIfExists(file));
   return text === undefined ? undefined : decodeClusterFile(text, file);
-}
-
-export function readIfExists(path: string): string | undefined {
-  try {
-    return readFileSync(path, 'utf8');
-  } catch (cause) {
-    if ((cause as NodeJS.ErrnoException).code === 'ENOENT') return undefined;
-    throw cause;
-  }
 }
 
 /**

@@ -1,5 +1,5 @@
 // Locates the files of a cluster, and turns directory errors into messages for the user.
-import { existsSync, lstatSync, mkdirSync, readdirSync, statSync } from 'node:fs';
+import { existsSync, lstatSync, mkdirSync, readdirSync, readFileSync, statSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
 import { TidemarkError } from '../common/errors.ts';
@@ -195,6 +195,15 @@ function brokersIn(path: string): number[] {
 /** Returns false for a path that is missing, or is something else. */
 export function isDirectory(path: string): boolean {
   return guarded('used', path, () => statSync(path, { throwIfNoEntry: false })?.isDirectory() === true);
+}
+
+export function readIfExists(path: string): string | undefined {
+  try {
+    return readFileSync(path, 'utf8');
+  } catch (cause) {
+    if ((cause as NodeJS.ErrnoException).code === 'ENOENT') return undefined;
+    throw cause;
+  }
 }
 
 /** Whether a cluster has been started in this directory. */

@@ -1,10 +1,9 @@
-// settings.json: the options with which the directory was last hosted. A process that hosts without options of
-// its own uses them. With the defaults instead, a command could delete records that the application retains.
+// settings.json: the options with which the directory was last hosted. What a host omits stays as it is.
+// With the defaults instead, a command could delete records that the application retains.
 import { join } from 'node:path';
 import { isPlainObject } from '../common/errors.ts';
 import { writeFileAtomically } from './cluster-file.ts';
-import { readIfExists } from './data-directory.ts';
-import { guarded, invalidDirectoryError } from './directory-layout.ts';
+import { guarded, invalidDirectoryError, readIfExists } from './directory-layout.ts';
 
 const SETTINGS_FILE = 'settings.json';
 
@@ -26,7 +25,7 @@ export function readSettings(directory: string): HostSettings {
   }
   if (isPlainObject(settings)) return settings;
   throw invalidDirectoryError(
-    `The file ${path} is corrupt. Start the cluster once with Cluster.start and its options, which writes the file again. If you have never set config or durability, delete the file.`,
+    `The file ${path} is corrupt. Restore it from a copy. Or delete it, and start with the durability and config that the cluster should have.`,
   );
 }
 

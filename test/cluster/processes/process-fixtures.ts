@@ -132,6 +132,12 @@ export function withSharing(run: (sharing: Sharing) => Promise<void>): Promise<v
   });
 }
 
+/** Returns a logger that collects its warnings. */
+export function collecting(warnings: string[]) {
+  const ignore = (): void => undefined;
+  return { info: ignore, error: ignore, warn: (_: object, message: string) => void warnings.push(message) };
+}
+
 export async function valuesIn(client: Pick<DirectoryClient, 'read'>, topic: string): Promise<string[]> {
   const values: string[] = [];
   for (let offset = 0; ; ) {

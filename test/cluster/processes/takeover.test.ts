@@ -11,14 +11,9 @@ import { Cluster, openQueue, type TidemarkError } from '../../../src/index.ts';
 import { tidemark } from '../../cli/fixtures.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
 import { freePorts, sleep, until } from '../../threads/fixtures.ts';
-import { valuesIn, withSharing } from './process-fixtures.ts';
+import { collecting, valuesIn, withSharing } from './process-fixtures.ts';
 
 const LONG_LEASE = { leaseMs: 600_000 };
-
-function collecting(warnings: string[]) {
-  const ignore = (): void => undefined;
-  return { info: ignore, error: ignore, warn: (_: object, message: string) => void warnings.push(message) };
-}
 
 for (const how of ['is killed', 'closes'] as const)
   test(`when the host ${how}, calls wait, records are stored once, and running jobs stay with their worker`, () =>
