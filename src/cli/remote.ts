@@ -1,12 +1,10 @@
 // Shared by the commands that connect to a running Tidemark or Apache Kafka cluster.
-import { accessSync, constants, statSync } from 'node:fs';
-import { join } from 'node:path';
+import { accessSync, constants } from 'node:fs';
 import { Command, Option } from 'commander';
 import type { Client } from '../cluster/client/client.ts';
 import { clientOf, openSession } from '../cluster/client/open.ts';
 import { TidemarkError } from '../engine/common/errors.ts';
 import type { ClusterStatus, Processes } from '../engine/common/status-types.ts';
-import { CLUSTER_FILE } from '../engine/data-directory/cluster-file.ts';
 import { guarded, holdsCluster, isDirectory } from '../engine/data-directory/directory-layout.ts';
 import {
   type ClusterDescription,
@@ -102,18 +100,9 @@ async function connectToDirectory(dataDir: string): Promise<RemoteCluster> {
   guarded('used', path, () => isDirectory(path) && accessSync(path, constants.X_OK));
   if (!holdsCluster(path))
     throw new CommandError(`There is no cluster in ${path}. Set --data to the dataDir of your application.`);
-  // Only the owner may host: files created by root would lock the owner out.
-  const isOwner = [statSync(join(path, CLUSTER_FILE)).uid, undefined].includes(process.getuid?.());
   // A command never takes over later, because a restarting service would find its directory in use.
-  const client = await DirectoryClient.open(
-    isOwner
-      ? {
-          ...settings,
-          hosts: 'at first',
-          hint: 'Start the application that uses it, or run this command again.',
-        }
-      : { ...settings, hint: 'Start the application that uses it, or run this command as its owner.' },
-  );
+  const hint = 'Start the application that uses it, or run this command again.';
+  const client = await DirectoryClient.open({ ...settings, hosts: 'at first', hint });
   return {
     client,
     describe: async (topics) => describeStatus(await client.status(), topics),

@@ -6,6 +6,7 @@ import { findKernels, packageFile, packageVersion } from '../../engine/common/pa
 import type { Processes } from '../../engine/common/status-types.ts';
 import type { Durability } from '../../engine/common/types.ts';
 import { isInternalTopic } from '../../engine/core/coordinator-partition.ts';
+import { NotOwnerError } from '../../engine/data-directory/cluster-file.ts';
 import {
   openDataDirectory,
   readClusterFile,
@@ -315,6 +316,7 @@ export class HostFinder implements ClientMetadata {
       });
       return undefined;
     } catch (error) {
+      if (error instanceof NotOwnerError) return noHost(this.#settings.path, error.message);
       if (!(error instanceof LockTakenError)) throw error;
       return unavailable(
         `The directory ${this.#settings.path} is locked by ${error.holder}, which does not respond. If it is paused, resume or stop it.`,

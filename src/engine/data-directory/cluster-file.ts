@@ -1,5 +1,6 @@
+import { statSync } from 'node:fs';
 import { open, rename } from 'node:fs/promises';
-import { dirname } from 'node:path';
+import { dirname, join } from 'node:path';
 import { show, TidemarkError } from '../common/errors.ts';
 import type { Member } from '../core/raft/index.ts';
 import { FileDisk, PRIVATE_FILE } from '../platform/file-disk.ts';
@@ -19,6 +20,23 @@ export interface ClusterFile {
 
 /** The format version. A newer one is rejected rather than misread. */
 const VERSION = 2;
+
+/** Thrown if a process may connect to the host of a directory, but must not write there itself. */
+export class NotOwnerError extends TidemarkError {}
+
+/**
+ * Only its creator can read a file of the cluster, so a file of any other user would lock the owner out. The
+ * owner is that of cluster.json, or else that of the directory. Root cannot be locked out.
+ */
+export function requireOwner(directory: string): void {
+  const user = process.geteuid?.();
+  const { uid } = statSync(join(directory, CLUSTER_FILE), { throwIfNoEntry: false }) ?? statSync(directory);
+  if (user === undefined || uid === user || uid === 0) return;
+  throw new NotOwnerError(
+    'DATA_DIRECTORY_INVALID',
+    `The data directory ${directory} belongs to the user with uid ${uid}, who could not use files that this process (uid ${user}) creates there. Run this process as its owner, or change the owner with chown -R.`,
+  );
+}
 
 export function writeClusterFile(path: string, cluster: ClusterFile, isDurable: boolean): Promise<void> {
   return writeFileAtomically(path, encodeClusterFile(cluster), isDurable, 'the cluster was not created');

@@ -12,6 +12,7 @@ import { PRIVATE_FILE } from '../platform/file-disk.ts';
 import { HeldLock, type LockFile } from '../platform/held-lock.ts';
 import { OpenDirectory } from '../platform/open-directory.ts';
 import { thisProcess } from '../platform/process-identity.ts';
+import { requireOwner } from './cluster-file.ts';
 import {
   brokerSocket,
   decodeHolder,
@@ -107,6 +108,7 @@ export class DirectoryLock {
    * another machine, or on this one before a reboot, it must not have touched the lock for `silenceMs`.
    */
   static async acquire(path: string, silenceMs = LOCK_STALE_MS): Promise<DirectoryLock> {
+    requireOwner(path);
     const directory = new OpenDirectory(path);
     const token = randomBytes(8).toString('hex');
     const socket = await listen(directory.root, token);

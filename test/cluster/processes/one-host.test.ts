@@ -6,6 +6,7 @@ import { once } from 'node:events';
 import {
   chmodSync,
   chownSync,
+  cpSync,
   existsSync,
   mkdirSync,
   readdirSync,
@@ -26,13 +27,14 @@ import {
 } from '../../../src/engine/data-directory/directory-lock.ts';
 import { connectTo } from '../../../src/engine/platform/local-socket.ts';
 import { SocketPipe } from '../../../src/engine/shared/socket-pipe.ts';
-import { connect, openQueue } from '../../../src/index.ts';
+import { Cluster, connect, openQueue } from '../../../src/index.ts';
 import { QueueCoordinator } from '../../../src/queue/broker/queue-coordinator.ts';
 import { tidemark } from '../../cli/fixtures.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
 import { sleep, until } from '../../threads/fixtures.ts';
 import {
   CONTAINER,
+  collecting,
   containerObstacle,
   testUnless,
   valuesIn,
@@ -218,6 +220,56 @@ asRoot("a command of root does not host another user's directory", () =>
     const before = writesIn(dataDir);
     assert.match((await tidemark('status', '--data', dataDir)).err, /as its owner/);
     assert.equal(writesIn(dataDir), before);
+  }),
+);
+
+asRoot("no way to open another user's directory writes there, even if it is still empty", () =>
+  withSharing(async ({ dataDir, open }) => {
+    const assertRefused = async (): Promise<void> => {
+      const before = writesIn(dataDir);
+      await assertRejected(Cluster.start({ dataDir }), 'DATA_DIRECTORY_INVALID', /as its owner/);
+      await assertRejected(open({ hostTimeoutMs: 20 }), 'HOST_UNAVAILABLE', /as its owner/);
+      await assertRejected(openQueue('q', { dataDir, hostTimeoutMs: 20 }), 'HOST_UNAVAILABLE');
+      assert.match((await tidemark('start', '--port', '0', '--data', dataDir)).err, /as its owner/);
+      assert.equal(writesIn(dataDir), before);
+    };
+    mkdirSync(dataDir);
+    chownSync(dataDir, NOBODY, NOBODY);
+    await assertRefused();
+    chownSync(dataDir, 0, 0);
+    await (await open()).close();
+    chownSync(join(dataDir, 'cluster.json'), NOBODY, NOBODY);
+    await assertRefused();
+    assert.match((await tidemark('log', 'repair', dataDir, '--yes')).err, /as its owner/);
+  }),
+);
+
+asRoot("root uses the owner's host, and does not take over from it", () =>
+  withSharing(async ({ root, dataDir, spawn, open }) => {
+    // Like many volumes, the directory belongs to root, and everyone may write to it.
+    mkdirSync(dataDir);
+    chmodSync(root, 0o755);
+    chmodSync(dataDir, 0o777);
+    // The owner may be unable to read the package where it is.
+    const copy = join(root, 'tidemark');
+    for (const name of ['package.json', 'dist/package'])
+      cpSync(new URL(`../../../../${name}`, import.meta.url), join(copy, name), { recursive: true });
+    const startOwner = async () => {
+      const owner = spawn();
+      await owner.run(
+        `process.setuid(${NOBODY}); globalThis.connect = (await import('${copy}/dist/package/index.js')).connect`,
+      );
+      return owner.connect({ dataDir, host: true });
+    };
+    const first = await startOwner();
+    const warnings: string[] = [];
+    const client = await open({ host: { logger: collecting(warnings) } });
+    await client.producer().send('t', { value: 'a' });
+    await first.kill();
+    await until('root has declined', () => warnings.some((message) => /as its owner/.test(message)));
+    await startOwner();
+    assert.equal(await valuesIn(client, 't'), ['a']);
+    assert.not(client.isHost);
   }),
 );
 
