@@ -1,9 +1,10 @@
 import { statSync } from 'node:fs';
-import { open, rename } from 'node:fs/promises';
+import { open } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { show, TidemarkError } from '../common/errors.ts';
 import type { Member } from '../core/raft/index.ts';
 import { FileDisk, PRIVATE_FILE } from '../platform/file-disk.ts';
+import { rename } from '../platform/rename.ts';
 
 export const CLUSTER_FILE = 'cluster.json';
 

@@ -1,10 +1,11 @@
 import { Buffer } from 'node:buffer';
 import { constants } from 'node:fs';
-import { type FileHandle, mkdir, open, rename, rm } from 'node:fs/promises';
+import { type FileHandle, mkdir, open, rm } from 'node:fs/promises';
 import { hasDirectory, readWhole } from '../log/files/checkpoint-files.ts';
 import type { Disk, DiskFile } from '../log/files/disk.ts';
 import { MemoryDisk } from '../log/files/memory-disk.ts';
 import { type FileDisk, PRIVATE_DIRECTORY, PRIVATE_FILE } from './file-disk.ts';
+import { rename } from './rename.ts';
 
 /**
  * A write-behind cache of one directory: its files are read and changed in memory. The changes reach the disk

@@ -5,6 +5,7 @@ import {
   constants,
   existsSync,
   fdatasync,
+  fdatasyncSync,
   fstatSync,
   fsync,
   ftruncateSync,
@@ -13,7 +14,6 @@ import {
   openSync,
   readdirSync,
   readSync,
-  renameSync,
   rmSync,
   statSync,
   writeSync,
@@ -24,6 +24,7 @@ import { DIRECTORY_SYNC_DELAY_MS } from '../common/limits.ts';
 import { type Disk, DiskError, type DiskFile, isFileLimitError, requireInside } from '../log/files/disk.ts';
 import { LOG_SUFFIX } from '../log/files/file-names.ts';
 import { systemClock } from './clock.ts';
+import { canRenameOverOpenFiles, renameNow } from './rename.ts';
 import { pause } from './timers.ts';
 
 /** The maximum number of buffers in one writev on Linux and macOS. */
@@ -80,6 +81,9 @@ class OpenNode {
    * file before a sync ends.
    */
   #users = 0;
+  #syncs = 0;
+  /** Whether the descriptor was closed while it still had users. */
+  isRevoked = false;
 
   constructor(
     root: string,
@@ -106,7 +110,17 @@ class OpenNode {
 
   release(): void {
     this.#users -= 1;
-    if (this.#users > 0) return;
+    if (this.#users === 0 && !this.isRevoked) this.#close();
+  }
+
+  /** Closes the descriptor now. Syncs in progress may then miss the file, so one is done here in their place. */
+  revoke(): void {
+    if (this.#syncs > 0) fdatasyncSync(this.descriptor);
+    this.isRevoked = true;
+    this.#close();
+  }
+
+  #close(): void {
     this.#onReleased(this);
     try {
       closeSync(this.descriptor);
@@ -193,11 +207,13 @@ class OpenNode {
 
   sync(): Promise<void> {
     this.use();
+    this.#syncs += 1;
     return new Promise((resolve, reject) => {
       fdatasync(this.descriptor, (failure) => {
         try {
+          this.#syncs -= 1;
           this.release();
-          if (failure !== null) throw diskError('sync', this.absolutePath, failure);
+          if (failure !== null && !this.isRevoked) throw diskError('sync', this.absolutePath, failure);
           // Another process may have taken the directory before these bytes were in it. Then they do not
           // count as durable.
           this.#requireLock();
@@ -255,7 +271,8 @@ class OpenHandle implements DiskFile {
   }
 
   #checked(position: number): OpenNode {
-    if (!this.#isOpen) throw new Error(`${this.#node.absolutePath} is used after it was closed`);
+    if (!this.#isOpen || this.#node.isRevoked)
+      throw new Error(`${this.#node.absolutePath} is used after it was closed`);
     if (!(position >= 0)) throw new Error(`${this.#node.absolutePath} has no position ${position}`);
     return this.#node;
   }
@@ -362,7 +379,13 @@ export class FileDisk implements Disk {
 
   rename(from: string, to: string): void {
     this.#requireLock();
-    this.#attempt(`rename ${this.locate(from)} to`, to, (target) => renameSync(this.#at(from), target));
+    this.#attempt(`rename ${this.locate(from)} to`, to, (target) => {
+      if (!canRenameOverOpenFiles() && from !== to) {
+        const below = this.#open.under(from).filter(({ path }) => path !== from);
+        for (const node of [...this.#open.under(to), ...below]) node.revoke();
+      }
+      renameNow(this.#at(from), target);
+    });
     if (from === to) return;
     this.#evict(to);
     for (const node of this.#open.under(from)) {

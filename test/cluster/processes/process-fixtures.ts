@@ -4,12 +4,13 @@ import { once } from 'node:events';
 import { existsSync, readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
-import { type Callback, test } from 'uvu';
 import { TidemarkError } from '../../../src/engine/common/errors.ts';
 import { statOf } from '../../../src/engine/platform/process-identity.ts';
 import { type ConnectToDirectoryOptions, connect, type DirectoryClient } from '../../../src/index.ts';
 import { withDirectory } from '../../engine/data-directory/directory-fixtures.ts';
 import { sleep, until } from '../../threads/fixtures.ts';
+
+export { testUnless } from '../../tools/platform.ts';
 
 /** Runs a program as a container does: with its own processes, network and host name, but the same files. */
 export const CONTAINER = 'unshare --pid --fork --kill-child --mount-proc --net --uts'.split(' ');
@@ -17,14 +18,6 @@ export const containerObstacle =
   spawnSync(CONTAINER[0], [...CONTAINER.slice(1), 'true']).status === 0
     ? undefined
     : 'this user cannot make namespaces';
-
-/** Returns a function that declares tests, or skips them out loud if there is an obstacle. */
-export function testUnless(obstacle: string | undefined): (name: string, run: Callback) => void {
-  return (name, run) => {
-    if (obstacle !== undefined) console.log(`skipped: ${name}: ${obstacle}`);
-    (obstacle === undefined ? test : test.skip)(name, run);
-  };
-}
 
 /** Runs each line of its input as the body of a function, with the exports of Tidemark and its `client` at hand. */
 const PROGRAM = `

@@ -6,6 +6,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type Disk, DiskError } from '../../../src/engine/log/files/disk.ts';
 import { FileDisk } from '../../../src/engine/platform/file-disk.ts';
+import { asPlatform, testWithLinux, testWithPosix } from '../../tools/platform.ts';
 import { testDiskContract } from '../log/files/disk-contract.ts';
 
 async function inDirectory(use: (disk: Disk, root: string) => void | Promise<void>): Promise<void> {
@@ -82,9 +83,8 @@ test('after a write that fails half-way, the size is that of the file', () =>
     });
   }));
 
-test('an error of a full device has its code, the absolute path and its meaning', () =>
+testWithLinux('/dev/full')('an error of a full device has its code, the absolute path and its meaning', () =>
   inDirectory((disk, root) => {
-    if (process.platform !== 'linux') return;
     symlinkSync('/dev/full', join(root, 'full'));
     const file = disk.open('full');
     for (const pieces of [[Buffer.from('a')], [Buffer.from('a'), Buffer.from('b')]]) {
@@ -98,7 +98,8 @@ test('an error of a full device has its code, the absolute path and its meaning'
       );
     }
     file.close();
-  }));
+  }),
+);
 
 test('files are stored in the directory under their names', () =>
   inDirectory((disk, root) => {
@@ -111,31 +112,76 @@ test('files are stored in the directory under their names', () =>
     file.close();
   }));
 
-test('a link to a directory is listed as a directory, and a broken link as a file', () =>
-  inDirectory((disk, root) => {
-    disk.makeDirectory('real');
-    symlinkSync(join(root, 'real'), join(root, 'linked'));
-    symlinkSync(join(root, 'nowhere'), join(root, 'broken'));
-    assert.equal(disk.list(''), ['broken', 'linked/', 'real/']);
-  }));
+testWithPosix('symbolic links for all users')(
+  'a link to a directory is listed as a directory, and a broken link as a file',
+  () =>
+    inDirectory((disk, root) => {
+      disk.makeDirectory('real');
+      symlinkSync(join(root, 'real'), join(root, 'linked'));
+      symlinkSync(join(root, 'nowhere'), join(root, 'broken'));
+      assert.equal(disk.list(''), ['broken', 'linked/', 'real/']);
+    }),
+);
 
-test('every descriptor is closed: of handles, of renamed and removed files, and of syncs', () =>
-  inDirectory(async (disk) => {
-    if (process.platform !== 'linux') return;
-    const before = readdirSync('/proc/self/fd').length;
-    const syncs: Promise<void>[] = [];
-    for (let n = 0; n < 10; n++) {
-      const file = disk.open(`${n}`, 'create');
-      const again = disk.open(`${n}`);
-      if (n % 3 === 1) disk.rename(`${n}`, 'renamed');
-      if (n % 3 === 2) disk.remove(`${n}`);
-      syncs.push(file.sync(), again.sync(), disk.syncDirectory(''));
-      file.close();
-      again.close();
-    }
-    await Promise.all(syncs);
-    assert.is(readdirSync('/proc/self/fd').length, before);
-  }));
+testWithLinux('/proc')(
+  'every descriptor is closed: of handles, of renamed and removed files, and of syncs',
+  () =>
+    inDirectory(async (disk) => {
+      const before = readdirSync('/proc/self/fd').length;
+      const syncs: Promise<void>[] = [];
+      for (let n = 0; n < 10; n++) {
+        const file = disk.open(`${n}`, 'create');
+        const again = disk.open(`${n}`);
+        if (n % 3 === 1) disk.rename(`${n}`, 'renamed');
+        if (n % 3 === 2) disk.remove(`${n}`);
+        syncs.push(file.sync(), again.sync(), disk.syncDirectory(''));
+        file.close();
+        again.close();
+      }
+      await Promise.all(syncs);
+      assert.is(readdirSync('/proc/self/fd').length, before);
+    }),
+);
+
+test('on Windows, a rename closes the files that are in its way, and their syncs still count', () =>
+  inDirectory((disk) =>
+    asPlatform('win32', async () => {
+      disk.makeDirectory('old');
+      disk.open('new', 'create').close();
+      const files = ['replaced', 'old/moved'].map((path) => disk.open(path, 'create'));
+      const syncs = files.map((file) => file.sync());
+      const calls: string[] = [];
+      const noted = (name: 'fdatasyncSync' | 'closeSync' | 'renameSync') => {
+        const real = fs[name] as (...args: unknown[]) => void;
+        return { [name]: (...args: unknown[]) => calls.push(name) && real(...args) };
+      };
+      withCalls({ ...noted('fdatasyncSync'), ...noted('closeSync'), ...noted('renameSync') }, () => {
+        disk.rename('new', 'replaced');
+        disk.rename('old', 'other');
+        for (const file of files) assert.throws(() => file.read(0, 1), /after it was closed/);
+        for (const file of files) file.close();
+      });
+      const steps = ['fdatasyncSync', 'closeSync', 'renameSync'];
+      assert.equal(calls, [...steps, ...steps]);
+      await Promise.all(syncs);
+      assert.equal(disk.list(''), ['other/', 'replaced']);
+    }),
+  ));
+
+test('on Windows, a rename waits for another process to close the file', () =>
+  inDirectory((disk) =>
+    asPlatform('win32', async () => {
+      const real = fs.renameSync;
+      let refusals = 3;
+      const renameSync: typeof real = (from, to) => {
+        if (refusals-- > 0) throw Object.assign(new Error('open'), { code: 'EPERM', syscall: 'rename' });
+        real(from, to);
+      };
+      disk.open('a', 'create').close();
+      withCalls({ renameSync }, () => disk.rename('a', 'b'));
+      assert.equal(disk.list(''), ['b']);
+    }),
+  ));
 
 test('a large read grows the shared scratch buffer, which later reads reuse', () =>
   inDirectory((disk) => {
@@ -151,26 +197,29 @@ test('a relative path is rejected', () => {
   assert.throws(() => new FileDisk('data'), /must be an absolute path, not 'data'/);
 });
 
-test('directories that settle at the same time are synced together, each once', () =>
-  inDirectory(async (disk) => {
-    // The disk does not keep the process alive for it.
-    const alive = setInterval(() => {}, 1_000);
-    for (const name of ['a', 'b']) disk.makeDirectory(name);
-    const settled: string[] = [];
-    const settle = (name: string): Promise<unknown> =>
-      disk.syncDirectoryLater(name).then(() => settled.push(name));
-    const all = [settle('a'), settle('b'), settle('a')];
-    assert.equal(settled, [], 'nothing has waited for the device yet');
-    await Promise.all(all);
-    assert.equal([...settled].sort(), ['a', 'a', 'b']);
-    disk.remove('b');
-    const rejected = await disk.syncDirectoryLater('b').then(
-      () => 'settled',
-      (error: DiskError) => error.code,
-    );
-    assert.is(rejected, 'ENOENT');
-    await disk.syncDirectoryLater('a');
-    clearInterval(alive);
-  }));
+testWithPosix('syncs of directories')(
+  'directories that settle at the same time are synced together, each once',
+  () =>
+    inDirectory(async (disk) => {
+      // The disk does not keep the process alive for it.
+      const alive = setInterval(() => {}, 1_000);
+      for (const name of ['a', 'b']) disk.makeDirectory(name);
+      const settled: string[] = [];
+      const settle = (name: string): Promise<unknown> =>
+        disk.syncDirectoryLater(name).then(() => settled.push(name));
+      const all = [settle('a'), settle('b'), settle('a')];
+      assert.equal(settled, [], 'nothing has waited for the device yet');
+      await Promise.all(all);
+      assert.equal([...settled].sort(), ['a', 'a', 'b']);
+      disk.remove('b');
+      const rejected = await disk.syncDirectoryLater('b').then(
+        () => 'settled',
+        (error: DiskError) => error.code,
+      );
+      assert.is(rejected, 'ENOENT');
+      await disk.syncDirectoryLater('a');
+      clearInterval(alive);
+    }),
+);
 
 test.run();

@@ -24,7 +24,10 @@ export interface Disk {
   list(directory: string): string[];
   /** Like `mkdir -p`. */
   makeDirectory(path: string): void;
-  /** Renames a file or directory, replacing any file at `to`. Open files stay open. */
+  /**
+   * Renames a file or directory, replacing any file at `to`. A renamed file stays open. A replaced one, and
+   * those in a renamed directory, may only be closed afterwards, because Windows does not let them stay open.
+   */
   rename(from: string, to: string): void;
   /** Like `rm -rf`. */
   remove(path: string): void;

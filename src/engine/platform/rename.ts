@@ -1,0 +1,44 @@
+// Renames that also work on Windows, which refuses to replace a file that is open, or to move a directory
+// with an open file in it. Other processes and virus scanners open files for a moment, so these wait for them.
+import { promises, renameSync } from 'node:fs';
+import { Sleeper } from '../../../native-free/sharedarraybuffer-utils/index.ts';
+import { systemClock } from './clock.ts';
+
+/** The pauses between attempts, about two seconds in total. */
+const PAUSES_MS = [1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000];
+
+export function canRenameOverOpenFiles(): boolean {
+  return process.platform !== 'win32';
+}
+
+/** Returns how long to wait before the next attempt, or throws the error if there is none. */
+function pauseAfter(error: unknown, attempt: number): number {
+  const { code = '' } = error as NodeJS.ErrnoException;
+  const mayBeOpen = !canRenameOverOpenFiles() && ['EPERM', 'EACCES', 'EBUSY'].includes(code);
+  if (!mayBeOpen || attempt === PAUSES_MS.length) throw error;
+  return PAUSES_MS[attempt];
+}
+
+export async function rename(from: string, to: string): Promise<void> {
+  for (let attempt = 0; ; attempt++) {
+    try {
+      return await promises.rename(from, to);
+    } catch (error) {
+      const pauseMs = pauseAfter(error, attempt);
+      await new Promise<void>((wake) => systemClock.scheduleKeepAlive(pauseMs, wake));
+    }
+  }
+}
+
+/** Blocks the thread while it waits. */
+export function renameNow(from: string, to: string): void {
+  for (let attempt = 0; ; attempt++) {
+    try {
+      renameSync(from, to);
+      return;
+    } catch (error) {
+      const pauseMs = pauseAfter(error, attempt);
+      new Sleeper(new Int32Array(new SharedArrayBuffer(4)), 0).sleepSync(() => false, pauseMs);
+    }
+  }
+}
