@@ -1,6 +1,6 @@
 import { createHash, randomBytes } from 'node:crypto';
 import { readdirSync, rmSync, statSync } from 'node:fs';
-import { link, open, readdir, rename, rm } from 'node:fs/promises';
+import { link, open, readdir, rm } from 'node:fs/promises';
 import type { Socket } from 'node:net';
 import { hostname } from 'node:os';
 import { basename, dirname, join, resolve } from 'node:path';
@@ -10,8 +10,10 @@ import { sinceEpochMs } from '../common/wall-time.ts';
 import { wallClock } from '../platform/clock.ts';
 import { PRIVATE_FILE } from '../platform/file-disk.ts';
 import { HeldLock, type LockFile } from '../platform/held-lock.ts';
+import { isPipe } from '../platform/local-socket.ts';
 import { OpenDirectory } from '../platform/open-directory.ts';
 import { thisProcess } from '../platform/process-identity.ts';
+import { rename } from '../platform/rename.ts';
 import { requireOwner } from './cluster-file.ts';
 import {
   brokerSocket,
@@ -328,7 +330,7 @@ async function replaceDead(
 async function removeSockets(directory: string, holder: Holder): Promise<void> {
   const { socket, token } = holder;
   const socketDirectory = dirname(resolve(directory, socket));
-  if (socket === '' || (socket !== basename(socket) && isCopied(directory, holder))) return;
+  if (socket === '' || isPipe(socket) || (socket !== basename(socket) && isCopied(directory, holder))) return;
   const names = await readdir(socketDirectory).catch(() => []);
   for (const name of names)
     if (name.startsWith(`${LOCK_NAME}.${token}.`) && name.endsWith(SOCKET_SUFFIX))

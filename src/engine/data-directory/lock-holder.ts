@@ -20,8 +20,16 @@ import { basename, dirname, isAbsolute, join, resolve } from 'node:path';
 import { TidemarkError } from '../common/errors.ts';
 import { nowMs, systemClock } from '../platform/clock.ts';
 import { PRIVATE_FILE } from '../platform/file-disk.ts';
-import { connectTo, listenAt, MAX_SOCKET_PATH_BYTES } from '../platform/local-socket.ts';
-import { isAlive, type ProcessIdentity, thisProcess } from '../platform/process-identity.ts';
+import {
+  connectTo,
+  isPipe,
+  listenAt,
+  MAX_SOCKET_PATH_BYTES,
+  PIPES,
+  type Refusal,
+  refusalOf,
+} from '../platform/local-socket.ts';
+import { type ProcessIdentity, runStateOf, thisProcess } from '../platform/process-identity.ts';
 
 export const LOCK_NAME = '.lock';
 export const SOCKET_SUFFIX = '.socket';
@@ -161,11 +169,18 @@ export async function stateOf(
   if (typeof result !== 'string') result.destroy();
   if (typeof result !== 'string' || result === 'busy') return 'listening';
   if (isOnThisMachine(holder)) {
-    if (result === 'refused') return 'dead';
+    if (result === 'closed') return 'dead';
     // Without its socket, a holder can still be found by its pid, unless it runs in another container.
     if (holder.namespace === thisProcess().namespace) {
-      if (!isAlive(holder)) return 'dead';
-      if (!isCopied(dirname(path), holder)) return 'unreachable';
+      const state = await runStateOf(holder, seen.touchedMs);
+      if (state === 'ended') return 'dead';
+      if (!isCopied(dirname(path), holder)) {
+        if (result === 'unknown') return 'unreachable';
+        // Either the holder is stopped or busy, or it is exiting, or it was a thread that has ended.
+        const hasEnded = async () => (await runStateOf(holder, seen.touchedMs)) === 'ended';
+        const isBusy = state === 'stopped' || (await isTouched(path, seen, silenceMs, hasEnded));
+        return isBusy ? 'listening' : 'dead';
+      }
     }
   }
   return (await isTouched(path, seen, silenceMs)) ? 'unreachable' : 'silent';
@@ -192,15 +207,20 @@ export function isCopied(directory: string, holder: Pick<Holder, 'directory'>): 
   return holder.directory !== '' && holder.directory !== identityOf(directory);
 }
 
-/** Containers have their own host names, but share the boot id of the machine. */
+/** Containers have their own host names, but share the boot id of the machine, if it has one. */
 function isOnThisMachine({ boot, host }: Holder): boolean {
-  return process.platform === 'linux' ? boot !== '' && boot === thisProcess().boot : host === hostname();
+  return boot === thisProcess().boot && (boot !== '' || host === hostname());
 }
 
-/** Waits until the holder touches its lock, or has not done so for `silenceMs`. */
-async function isTouched(path: string, seen: LockSnapshot, silenceMs: number): Promise<boolean> {
+/** Waits until the holder touches its lock, or has ended, or has not done so for `silenceMs`. */
+async function isTouched(
+  path: string,
+  seen: LockSnapshot,
+  silenceMs: number,
+  hasEnded = async () => false,
+): Promise<boolean> {
   const endMs = nowMs() + silenceMs - (fileSystemMs(path) - seen.touchedMs);
-  while (nowMs() < endMs) {
+  while (nowMs() < endMs && !(await hasEnded())) {
     await new Promise<void>((wake) => systemClock.scheduleKeepAlive(TOUCH_POLL_MS, wake));
     const next = readLock(path);
     if (next?.text !== seen.text) return false;
@@ -246,26 +266,29 @@ export async function listen(directory: string, token: string): Promise<HolderSo
   };
   // Some file systems have no sockets. Then at least the processes that share the temporary directory find
   // this one.
-  for (const parent of [directory, tmpdir()]) {
+  for (const parent of process.platform === 'win32' ? [PIPES] : [directory, tmpdir()]) {
     const path = join(parent, name);
     if (Buffer.byteLength(path) + MAX_NUMBER_BYTES > MAX_SOCKET_PATH_BYTES) continue;
-    const server = await listenAt(`${path}${TEMPORARY_SUFFIX}`, onConnection).catch(() => undefined);
+    const isFile = !isPipe(path);
+    const server = await listenAt(isFile ? `${path}${TEMPORARY_SUFFIX}` : path, onConnection).catch(
+      () => undefined,
+    );
     if (server === undefined) continue;
     // Node.js unlinks the socket when the process exits. But a socket shows that its process is dead only
     // while the file exists, so it is renamed.
-    renameSync(`${path}${TEMPORARY_SUFFIX}`, path);
+    if (isFile) renameSync(`${path}${TEMPORARY_SUFFIX}`, path);
     const close = (): void => {
       server.close();
       for (const socket of sockets) socket.destroy();
       try {
-        rmSync(path, { force: true });
+        if (isFile) rmSync(path, { force: true });
       } catch {
         // The next holder removes the socket.
       }
     };
     const mark = (isHolder: boolean): void => {
       try {
-        chmodSync(path, isHolder ? HOLDER_MODE : PRIVATE_FILE);
+        if (isFile) chmodSync(path, isHolder ? HOLDER_MODE : PRIVATE_FILE);
       } catch {
         // The socket was deleted, so other processes do not check it.
       }
@@ -289,7 +312,7 @@ export async function hasHolderWithoutLock(directory: string): Promise<boolean> 
     const result = await dial(directory, { socket: name, directory: '' });
     if (typeof result !== 'string') result.destroy();
     // A process may have acquired or released the lock meanwhile. It has the mark only in between.
-    if (result !== 'refused' && result !== 'unknown' && !isLocked() && isMarked(name)) return true;
+    if ((typeof result !== 'string' || result === 'busy') && !isLocked() && isMarked(name)) return true;
   }
   return false;
 }
@@ -306,7 +329,7 @@ export function brokerSocket(directory: string, holderSocket: string, incarnatio
 export function dial(
   directory: string,
   holder: Pick<Holder, 'socket' | 'directory'>,
-): Promise<Socket | 'busy' | 'refused' | 'unknown'> {
+): Promise<Socket | Refusal> {
   const path = resolve(directory, holder.socket);
   // A copy of the directory names the same path elsewhere as the original.
   const isCopy = isAbsolute(holder.socket) && isCopied(directory, holder);
@@ -315,9 +338,6 @@ export function dial(
   return new Promise((resolve) => {
     const socket = connectTo(path).ref();
     socket.once('connect', () => resolve(socket.unref()));
-    socket.once('error', ({ code }: NodeJS.ErrnoException) => {
-      if (code === 'ECONNREFUSED') resolve('refused');
-      else resolve(code === 'EAGAIN' ? 'busy' : 'unknown');
-    });
+    socket.once('error', (error) => resolve(refusalOf(path, error)));
   });
 }

@@ -1,4 +1,4 @@
-// Unix domain sockets. They reach processes on this machine, in any container.
+// Unix domain sockets, and named pipes on Windows. They reach processes on this machine, on Linux in any container.
 import { chmodSync } from 'node:fs';
 import type { Server, Socket } from 'node:net';
 import { PRIVATE_FILE } from './file-disk.ts';
@@ -6,6 +6,13 @@ import { READ_BYTES, readingInto } from './tcp-server.ts';
 
 /** The longest socket path that all systems accept. */
 export const MAX_SOCKET_PATH_BYTES = 103;
+
+/** Windows keeps its pipes here. They are not files, and exist exactly as long as their server listens. */
+export const PIPES = '\\\\.\\pipe\\';
+
+export function isPipe(path: string): boolean {
+  return path.startsWith(PIPES);
+}
 
 /** All sockets of this thread read into this buffer. */
 let readBuffer: Buffer | undefined;
@@ -16,7 +23,7 @@ function sharedBuffer(): Buffer {
 }
 
 /**
- * Listens on a socket that only the user of this process may connect to. Rejects with the system's error.
+ * Listens on a socket that only the user of this process may write to. Rejects with the system's error.
  * Neither the server nor its sockets keep the thread alive. The bytes of a 'data' event are valid only until
  * its listener returns.
  */
@@ -32,7 +39,7 @@ export function listenAt(path: string, accept: (socket: Socket) => void): Promis
     // Without `exclusive`, a worker of Node's cluster module would let its parent process listen.
     server.listen({ path, exclusive: true }, () => {
       try {
-        chmodSync(path, PRIVATE_FILE);
+        if (!isPipe(path)) chmodSync(path, PRIVATE_FILE);
         resolve(server);
       } catch (error) {
         server.close();
@@ -49,6 +56,22 @@ export function connectTo(path: string): Socket {
   const callback = (length: number): boolean => socket.emit('data', buffer.subarray(0, length));
   const socket: Socket = connect({ path, onread: { buffer, callback } });
   return ignoreErrors(socket);
+}
+
+/**
+ * What a failed connection says about the server.
+ *
+ *   busy      it listens, but too many connections wait for it
+ *   closed    it does not listen any more
+ *   refused   one of these two: macOS and the BSDs report them alike
+ *   unknown   nothing, for example because the socket's file is missing
+ */
+export type Refusal = 'busy' | 'closed' | 'refused' | 'unknown';
+
+export function refusalOf(path: string, { code }: NodeJS.ErrnoException): Refusal {
+  if (code === 'EAGAIN' || code === 'ETIMEDOUT') return 'busy';
+  if (code === 'ECONNREFUSED') return process.platform === 'linux' ? 'closed' : 'refused';
+  return code === 'ENOENT' && isPipe(path) ? 'closed' : 'unknown';
 }
 
 /** A 'close' event follows each error, so errors need no handling. */

@@ -3,6 +3,10 @@ import { hostname } from 'node:os';
 import { basename } from 'node:path';
 import { threadId } from 'node:worker_threads';
 
+const PS_TIMEOUT_MS = 5_000;
+/** `ps` and some file systems round their times to whole seconds. */
+const TIME_TOLERANCE_MS = 3_000;
+
 /** Identifies a process, even after its pid was reused if the system provides enough information. */
 export interface ProcessIdentity {
   readonly pid: number;
@@ -44,6 +48,28 @@ export function isAlive({ pid, startTime, boot }: ProcessIdentity): boolean {
   const now = startTimeOf(pid);
   if (now === '' || startTime === '') return true;
   return now === startTime && boot === bootId();
+}
+
+/**
+ * Like isAlive(), for a process that is known to have run at `seenMs` after the epoch. Without /proc, it asks
+ * `ps`: a process that has started later only has the same pid.
+ */
+export async function runStateOf(
+  identity: ProcessIdentity,
+  seenMs: number,
+): Promise<'running' | 'stopped' | 'ended'> {
+  if (!isAlive(identity)) return 'ended';
+  if (identity.startTime !== '' || process.platform === 'win32') return 'running';
+  const { execFile } = process.getBuiltinModule('node:child_process');
+  const args = ['-o', 'stat=', '-o', 'lstart=', '-p', String(identity.pid)];
+  const options = { env: { LC_ALL: 'C', TZ: 'UTC' }, timeout: PS_TIMEOUT_MS };
+  const output = await new Promise<string>((resolve) => {
+    execFile('/bin/ps', args, options, (_, text) => resolve(text));
+  });
+  const [state, ...started] = output.trim().split(/\s+/);
+  const isLater = Date.parse(`${started.join(' ')} UTC`) > seenMs + TIME_TOLERANCE_MS;
+  if (isLater || state.startsWith('Z')) return 'ended';
+  return state.startsWith('T') ? 'stopped' : 'running';
 }
 
 function processNamespace(): string {

@@ -1,4 +1,4 @@
-import { type ChildProcess, spawn } from 'node:child_process';
+import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import {
   chmodSync,
@@ -13,13 +13,22 @@ import {
 } from 'node:fs';
 import { open } from 'node:fs/promises';
 import { createServer } from 'node:net';
-import { join } from 'node:path';
+import { join, resolve } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { TidemarkError } from '../../../src/engine/common/errors.ts';
 import { DirectoryLock, lockHolder } from '../../../src/engine/data-directory/directory-lock.ts';
-import { CONTAINER, containerObstacle, testUnless } from '../../cluster/processes/process-fixtures.ts';
+import { decodeHolder, type Holder, stateOf } from '../../../src/engine/data-directory/lock-holder.ts';
+import { CONTAINER, containerObstacle } from '../../cluster/processes/process-fixtures.ts';
 import { until } from '../../threads/fixtures.ts';
+import {
+  asPlatform,
+  isWindows,
+  pattern,
+  testUnless,
+  testWithLinux,
+  testWithPosix,
+} from '../../tools/platform.ts';
 import { assertRejected, rejection } from '../client/error-assertions.ts';
 import { withDirectory } from './directory-fixtures.ts';
 
@@ -91,7 +100,7 @@ test('a second cluster of the same process is rejected', () =>
   withDirectory(async (root) => {
     const lock = await DirectoryLock.acquire(root);
     assert.is((await lockHolder(root))?.pid, process.pid);
-    await assertLocked(root, new RegExp(`${root} is in use by this process \\(pid ${process.pid}\\)`));
+    await assertLocked(root, pattern(`${root} is in use by this process (pid ${process.pid})`));
     await lock.release();
     assert.is(await lockHolder(root), undefined);
     await (await DirectoryLock.acquire(root)).release();
@@ -107,8 +116,10 @@ test('a live process keeps its lock, also while it stands still, and a killed on
     child.stdin?.write('block\n');
     await blocked;
     await assertLocked(root);
-    child.kill('SIGSTOP');
-    await assertLocked(root);
+    if (!isWindows) {
+      child.kill('SIGSTOP');
+      await assertLocked(root);
+    }
     await killed(child);
     assert.is(await lockHolder(root), undefined);
     await (await DirectoryLock.acquire(root)).release();
@@ -148,23 +159,25 @@ test('a container that started in the same moment, with the same pid and name, i
     await lock.release();
   }));
 
-test('a process that has ended does not keep its lock, though its parent never asks for the exit code', () =>
-  withDirectory(async (root) => {
-    if (process.platform !== 'linux') return;
-    const module = new URL('../../../src/engine/data-directory/directory-lock.js', import.meta.url).href;
-    const script = `import { DirectoryLock } from ${JSON.stringify(module)};
+testWithPosix('zombies')(
+  'a process that has ended does not keep its lock, though its parent never asks for the exit code',
+  () =>
+    withDirectory(async (root) => {
+      const module = new URL('../../../src/engine/data-directory/directory-lock.js', import.meta.url).href;
+      const script = `import { DirectoryLock } from ${JSON.stringify(module)};
       await DirectoryLock.acquire(${JSON.stringify(root)});
       process.kill(process.pid, 'SIGKILL');`;
-    const args = ['-c', '"$0" --input-type=module -e "$1" & exec sleep 20', process.execPath, script];
-    const parent = spawn('sh', args, { timeout: 20_000 });
-    try {
-      await until('the lock was taken', () => existsSync(join(root, '.lock')));
-      await until('its holder has ended', async () => (await lockHolder(root)) === undefined);
-      assert.is(parent.exitCode, null);
-    } finally {
-      await killed(parent);
-    }
-  }));
+      const args = ['-c', '"$0" --input-type=module -e "$1" & exec sleep 20', process.execPath, script];
+      const parent = spawn('sh', args, { timeout: 20_000 });
+      try {
+        await until('the lock was taken', () => existsSync(join(root, '.lock')));
+        await until('its holder has ended', async () => (await lockHolder(root)) === undefined);
+        assert.is(parent.exitCode, null);
+      } finally {
+        await killed(parent);
+      }
+    }),
+);
 
 test('of many processes that take over a dead lock at once, exactly one gets it', () =>
   withDirectory(async (root) => {
@@ -183,9 +196,8 @@ test('of many processes that take over a dead lock at once, exactly one gets it'
     }
   }));
 
-test('a holder on another machine keeps its lock while it touches it', () =>
+testWithPosix('socket files')('a holder on another machine keeps its lock while it touches it', () =>
   withDirectory(async (root) => {
-    if (process.platform !== 'linux') return;
     const path = join(root, '.lock');
     await leaveDead(root, 'elsewhere', { boot: 'of the other machine', host: 'other' });
     const touches = setInterval(() => utimesSync(path, 1, 1), 100);
@@ -196,7 +208,8 @@ test('a holder on another machine keeps its lock while it touches it', () =>
     await lock.markRecovered();
     await lock.release();
     assert.equal(readdirSync(root), []);
-  }));
+  }),
+);
 
 test('a socket that was deleted, and a path that is too long for one, do not let others in', () =>
   withDirectory(async (root) => {
@@ -210,6 +223,62 @@ test('a socket that was deleted, and a path that is too long for one, do not let
     assert.equal(readdirSync(path), []);
   }));
 
+test('a killed process does not keep its lock because another one has its pid', () =>
+  withDirectory(async (root) => {
+    const path = join(root, '.lock');
+    const { child, take } = await taker(root);
+    assert.is(await take(), 'taken');
+    await killed(child);
+    writeFileSync(path, readFileSync(path, 'utf8').replace(`"pid":${child.pid}`, `"pid":${process.pid}`));
+    await (await DirectoryLock.acquire(root, 0)).release();
+  }));
+
+/** Runs as on macOS, with the lock of a live process whose socket refuses connections. */
+function withRefusingHolder(run: (root: string, child: ChildProcess) => Promise<void>): Promise<void> {
+  return withDirectory(async (root) => {
+    const { child } = await taker(root);
+    try {
+      await asPlatform('darwin', async () => {
+        await leaveDead(root, 'refuses', { pid: child.pid });
+        await run(root, child);
+      });
+    } finally {
+      await killed(child);
+    }
+  });
+}
+
+const testWithPs = testUnless(existsSync('/bin/ps') ? undefined : 'there is no /bin/ps');
+
+testWithPs('on macOS, where a full backlog refuses connections too, a stopped holder keeps its lock', () =>
+  withRefusingHolder(async (root, child) => {
+    child.kill('SIGSTOP');
+    const args = ['-o', 'stat=', '-p', String(child.pid)];
+    await until('it is stopped', () => String(execFileSync('/bin/ps', args)).includes('T'));
+    await assertRejected(DirectoryLock.acquire(root, 0), 'DATA_DIRECTORY_LOCKED');
+  }),
+);
+
+testWithPs('on macOS, a running holder that refuses connections keeps its lock while it touches it', () =>
+  withRefusingHolder(async (root) => {
+    const touches = setInterval(() => utimesSync(join(root, '.lock'), 1, 1), 100);
+    await assertLocked(root).finally(() => clearInterval(touches));
+    await (await DirectoryLock.acquire(root, 0)).release();
+  }),
+);
+
+testWithPs('on macOS, a process that started after the lock was last touched is not its holder', () =>
+  withRefusingHolder(async (root) => {
+    const path = join(root, '.lock');
+    const text = readFileSync(path, 'utf8');
+    const holder = decodeHolder(text) as Holder;
+    // A reboot empties the temporary directory, which has the sockets of long paths.
+    rmSync(resolve(root, holder.socket));
+    assert.is(await stateOf(path, { text, touchedMs: Date.now() }, holder, 0), 'unreachable');
+    assert.is(await stateOf(path, { text, touchedMs: Date.now() - 600_000 }, holder, 0), 'dead');
+  }),
+);
+
 test('a process that has lost its lock does not remove that of the next owner', () =>
   withDirectory(async (root) => {
     const lost = await DirectoryLock.acquire(root);
@@ -220,23 +289,25 @@ test('a process that has lost its lock does not remove that of the next owner', 
     assert.equal(readdirSync(root), ['.lock']);
   }));
 
-test('a process that died in the middle of a takeover does not keep others out', () =>
-  withDirectory(async (root) => {
-    // A dead lock, and the lock of a dead process that was replacing it.
-    if (process.platform !== 'linux') return;
-    const path = join(root, '.lock');
-    await leaveDead(root, 'first');
-    const first = readFileSync(path);
-    const right = `${path}.${createHash('sha256').update(first).digest('hex').slice(0, 16)}`;
-    renameSync(path, join(root, 'first'));
-    await leaveDead(root, 'second');
-    renameSync(path, right);
-    renameSync(join(root, 'first'), path);
-    const lock = await DirectoryLock.acquire(root);
-    await assertLocked(root, /this process/);
-    await lock.release();
-    assert.equal(readdirSync(root), []);
-  }));
+testWithLinux('sockets that prove the end of their holder')(
+  'a process that died in the middle of a takeover does not keep others out',
+  () =>
+    withDirectory(async (root) => {
+      // A dead lock, and the lock of a dead process that was replacing it.
+      const path = join(root, '.lock');
+      await leaveDead(root, 'first');
+      const first = readFileSync(path);
+      const right = `${path}.${createHash('sha256').update(first).digest('hex').slice(0, 16)}`;
+      renameSync(path, join(root, 'first'));
+      await leaveDead(root, 'second');
+      renameSync(path, right);
+      renameSync(join(root, 'first'), path);
+      const lock = await DirectoryLock.acquire(root);
+      await assertLocked(root, /this process/);
+      await lock.release();
+      assert.equal(readdirSync(root), []);
+    }),
+);
 
 test('a lock from before a restart of the machine says so until the files are in order', () =>
   withDirectory(async (root) => {
@@ -300,11 +371,11 @@ test('an unreadable lock is rejected, again and again', () =>
       );
     for (const text of ['', '{}', 'pid 5', '{"pid":-1,"startTime":"","token":""}']) {
       writeFileSync(path, text);
-      await assertUnreadable(new RegExp(`${path} is a lock file`));
+      await assertUnreadable(pattern(`${path} is a lock file`));
     }
     rmSync(path);
     mkdirSync(path);
-    await assertUnreadable(new RegExp(`${path} is a directory`));
+    await assertUnreadable(pattern(`${path} is a directory`));
     assert.equal(readdirSync(root), ['.lock']);
   }));
 
@@ -331,8 +402,13 @@ test('a full disk is left as it was, and the next start removes the remains of d
     for (const name of [young, ...old]) writeFileSync(join(root, name), '');
     for (const name of old) utimesSync(join(root, name), 1, 1);
     const lock = await DirectoryLock.acquire(root);
-    const names = readdirSync(root).sort();
-    assert.equal([names.length, names.includes(young)], [3, true]);
+    const { socket } = (await lockHolder(root)) as Holder;
+    assert.equal(
+      readdirSync(root)
+        .filter((name) => name !== socket)
+        .sort(),
+      ['.lock', young],
+    );
     await lock.release();
     assert.equal(readdirSync(root), [young]);
   }));
