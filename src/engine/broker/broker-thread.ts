@@ -92,7 +92,8 @@ export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<
     onClosing: () => {
       closing = true;
     },
-    onClosed: () => parent.close(),
+    // In Deno, this port has no close().
+    onClosed: () => (parent.close ?? parent.unref).call(parent),
   });
   if (data.disk !== undefined) await broker.injectDiskFault(data.disk);
   parent.on('message', (message) => control.onMessage(message));

@@ -172,7 +172,7 @@ export class Broker implements BrokerHost {
         invalidateLeo: (replica) => this.#roles.invalidateLeo(replica),
         followLogStarts: () => this.#logManager.followLogStarts(),
       },
-      data.peers,
+      new Map(data.peers),
     );
     const corruptSegments = new CorruptSegments(context, logs, catchUp);
     this.logs = logs;

@@ -361,7 +361,7 @@ export class BrokerRegistry {
     const disk = this.#diskFaults.get(id);
     const startId = this.#startId;
     const settings = { durability, groups, transactions, cluster, maintenance };
-    const data = { ...memory, ...settings, logDir, disk, id, brokers, peers, startId };
+    const data = { ...memory, ...settings, logDir, disk, id, brokers, peers: [...peers], startId };
     const { clock } = environment;
     const thread = environment.startThread(data);
     const handle = new BrokerHandle(thread, data, ++this.#incarnations, { clock, owner, background });

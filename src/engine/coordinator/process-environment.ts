@@ -43,7 +43,7 @@ class BrokerWorker extends Worker {
     super(script, {
       name: `tidemark broker ${data.id}`,
       workerData: { ...data, maxOpenFiles: openFilesPerBroker(data.brokers.length) },
-      transferList: [...data.peers.values()] as unknown as MessagePort[],
+      transferList: data.peers.map(([, port]) => port) as unknown as MessagePort[],
       // A broker must not inherit the caller's loader and inspector flags.
       execArgv: profileFlags(`broker-${data.id}`),
     });

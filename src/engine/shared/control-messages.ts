@@ -51,8 +51,11 @@ export interface BrokerThreadData {
   readonly logDir?: BrokerLogDir;
   /** How many files the broker's logs may keep open. Default: MAX_OPEN_FILES. */
   readonly maxOpenFiles?: number;
-  /** A port to each other broker. Followers read their leader's log over it. */
-  readonly peers: ReadonlyMap<number, Port>;
+  /**
+   * A port to each other broker. Followers read their leader's log over it. This is no Map, because Deno does
+   * not find ports inside one.
+   */
+  readonly peers: readonly (readonly [broker: number, port: Port])[];
   /** An injected disk fault that already exists at the start. */
   readonly disk?: DiskCondition | undefined;
   readonly groups: GroupSettings;

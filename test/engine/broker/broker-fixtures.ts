@@ -127,7 +127,7 @@ export class Brokers {
         brokers: addresses,
         durability,
         logDir: logDirOf?.(id),
-        peers: peers[id - 1],
+        peers: [...peers[id - 1]],
         groups: clusterConfig(undefined).groups,
         transactions: clusterConfig(undefined).transactions,
         cluster: options.cluster ?? newClusterHandle('none'),

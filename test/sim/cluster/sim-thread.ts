@@ -58,7 +58,7 @@ export class SimThread extends EventEmitter implements BrokerThread {
     this.#toThread = world.newLine(`main to ${this.strand.name}`);
     this.#toMain = world.newLine(`${this.strand.name} to main`);
     this.#toThread.holdUntil(world.main.clock.nowMs() + startMs);
-    for (const port of data.peers.values()) this.#take(port as SimPort);
+    for (const [, port] of data.peers) this.#take(port as SimPort);
     this.#toThread.send('begin', () => this.strand.run(() => this.#begin()));
   }
 

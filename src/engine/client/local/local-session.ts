@@ -4,6 +4,7 @@ import { TidemarkError } from '../../common/errors.ts';
 import { MAX_IN_FLIGHT_BATCHES, YIELD_INTERVAL_MS } from '../../common/limits.ts';
 import { coordinatorPartition, OFFSETS_TOPIC, TRANSACTIONS_TOPIC } from '../../core/coordinator-partition.ts';
 import { nowMs, yieldToEventLoop } from '../../platform/clock.ts';
+import { keepProcessAlive } from '../../platform/timers.ts';
 import { type ArenaView, createKernels } from '../../shared/arena.ts';
 import type { Attachment, ClientEndpoint } from '../../shared/client-messages.ts';
 import { MemoryPipe } from '../../shared/frame-pipe.ts';
@@ -175,7 +176,8 @@ export class LocalSession extends Session {
     if (this.#memory === undefined) return;
     // A wait that is never notified would leak the cluster's memory.
     ringBell(this.#memory.arena.int32, this.#memory.bell);
-    await this.#memory.ended;
+    // A notification arrives as a task, which does not keep Deno alive.
+    await this.#memory.ended.finally(keepProcessAlive());
   }
 
   #closeOnInvalidData(cause: unknown): void {
