@@ -6,6 +6,7 @@ import { findKernels, packageFile } from '../common/package-files.ts';
 import { systemClock } from '../platform/clock.ts';
 import { openFilesPerBroker } from '../platform/descriptors.ts';
 import { diskSpaceOf } from '../platform/disk-space.ts';
+import { requireAddressSpace } from '../platform/process-limits.ts';
 import { profileFlags } from '../platform/profile-flags.ts';
 import { newUuid } from '../platform/random.ts';
 import { afterThreadExit, beforeThreadExit, terminateSafely } from '../platform/thread-end.ts';
@@ -15,6 +16,8 @@ import type { ClusterEnvironment } from './environment.ts';
 
 /** How many broker threads run in this process, over all clusters. */
 let running = 0;
+/** Those among them that may not have reserved their address space yet. */
+const starting = new Set<Worker>();
 
 const BUNDLE_LOCATION = /file:\S*\/package\/broker-thread\.js:(\d+):(\d+)/g;
 let sourceMap: SourceMap | undefined;
@@ -50,7 +53,9 @@ class BrokerWorker extends Worker {
     // The process terminates its threads when it exits. So does a worker thread, but then the process
     // continues, and `afterThreadExit` would never be called.
     if (running++ === 0 && isMainThread) process.on('exit', beforeThreadExit);
+    starting.add(this.once('online', () => starting.delete(this)));
     this.once('exit', () => {
+      starting.delete(this);
       if (--running === 0) process.off('exit', beforeThreadExit);
       afterThreadExit();
     });
@@ -91,6 +96,8 @@ export function processEnvironment(script: string | URL, isRef = true): ClusterE
       return [port1, port2];
     },
     startThread: (data) => {
+      // One thread is for the pool, which starts later.
+      requireAddressSpace(starting.size + 2);
       const thread = new BrokerWorker(script, data);
       // This must wait for 'online', because the first listener for the thread's messages makes it keep the
       // process alive again.

@@ -24,6 +24,7 @@ import { MemoryDisk } from '../log/files/memory-disk.ts';
 import { systemClock } from '../platform/clock.ts';
 import { leadsTo } from '../platform/open-directory.ts';
 import { isAlive, type ProcessIdentity, thisProcess } from '../platform/process-identity.ts';
+import { requireFileSyncs } from '../platform/process-limits.ts';
 import { newUuid } from '../platform/random.ts';
 import type { BrokerLogDir } from '../shared/control-messages.ts';
 import { CLUSTER_FILE, type ClusterFile, decodeClusterFile, writeClusterFile } from './cluster-file.ts';
@@ -247,6 +248,7 @@ export async function openDataDirectory(
 ): Promise<DataDirectory> {
   const count = votersFor(brokers ?? 1, voters);
   if (durability === 'memory') return openMemory(count);
+  requireFileSyncs();
   return dataDir === undefined
     ? openTemporary(durability, count)
     : openPersistent(resolve(dataDir), durability, count);

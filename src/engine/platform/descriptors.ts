@@ -1,5 +1,5 @@
-import { readFileSync } from 'node:fs';
 import { MAX_CONNECTIONS, MAX_OPEN_FILES } from '../common/limits.ts';
+import { softLimit } from './process-limits.ts';
 
 /**
  * Assumed if the system does not report its descriptor limit. Windows allows this many, and most other
@@ -17,8 +17,11 @@ const CONNECTIONS_SHARE = 1 / 4;
  */
 const MIN_BROKERS = 3;
 
-/** The limit is read once at the start, because it cannot be read when all descriptors are in use. */
-const allowed = descriptorsAllowed();
+/**
+ * Node raises the limit as far as it may when it starts. It is read once, because it cannot be read when all
+ * descriptors are in use.
+ */
+const allowed = softLimit('open files') ?? DEFAULT_DESCRIPTOR_LIMIT;
 
 export function openFilesPerBroker(brokers: number, descriptors = allowed): number {
   return shareOf(descriptors * LOGS_SHARE, brokers, MAX_OPEN_FILES);
@@ -30,14 +33,4 @@ export function connectionsPerBroker(brokers: number, descriptors = allowed): nu
 
 function shareOf(descriptors: number, brokers: number, max: number): number {
   return Math.max(1, Math.min(max, Math.floor(descriptors / Math.max(MIN_BROKERS, brokers))));
-}
-
-/** Reads the soft limit, which Node raises to the highest allowed value when it starts. */
-function descriptorsAllowed(): number {
-  try {
-    const [, soft] = /^Max open files +(\S+)/m.exec(readFileSync('/proc/self/limits', 'latin1')) ?? [];
-    return soft === 'unlimited' ? Number.POSITIVE_INFINITY : Number(soft ?? DEFAULT_DESCRIPTOR_LIMIT);
-  } catch {
-    return DEFAULT_DESCRIPTOR_LIMIT;
-  }
 }

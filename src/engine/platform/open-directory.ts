@@ -1,4 +1,4 @@
-import { closeSync, constants, existsSync, openSync, statSync } from 'node:fs';
+import { closeSync, constants, openSync, statSync } from 'node:fs';
 
 /**
  * A handle that keeps referring to the same directory even if that is moved, or a volume is mounted over its
@@ -14,8 +14,8 @@ export class OpenDirectory {
     this.path = path;
     this.#descriptor = open(path);
     const root = `/proc/self/fd/${this.#descriptor}`;
-    // Some sandboxes have no /proc.
-    this.root = existsSync(root) ? root : path;
+    // Some sandboxes have no /proc, or may not read it.
+    this.root = leadsTo(root, root) ? root : path;
   }
 
   /** Closes the directory. The root must not be used any more, because it may lead to another directory. */

@@ -1,6 +1,7 @@
 import { Buffer } from 'node:buffer';
 import { Kernels, WORKSPACE_BYTES } from '../../../native-free/kernels/index.ts';
 import { TidemarkError } from '../common/errors.ts';
+import { newSharedMemory } from '../platform/process-limits.ts';
 
 /** Two cache lines, because processors prefetch lines in pairs. */
 const ALIGN_BYTES = 128;
@@ -29,21 +30,6 @@ export class ArenaView {
   }
 }
 
-/**
- * The memory has its full size from the start, so every view reaches all regions that are allocated later. It
- * only takes address space, because the system provides a page when it is first touched. If 4 GiB cannot be
- * reserved, a smaller memory is used.
- */
-function newMemory(): WebAssembly.Memory {
-  for (let pages = 65536; ; pages /= 2) {
-    try {
-      return new WebAssembly.Memory({ initial: pages, maximum: pages, shared: true });
-    } catch (cause) {
-      if (pages <= 2048) throw cause;
-    }
-  }
-}
-
 /** Allocates regions of the shared memory, filled with zeros. Only the main thread has one. */
 export class Arena extends ArenaView {
   /** Starts above 0, so that address 0 can mean "none". */
@@ -51,7 +37,7 @@ export class Arena extends ArenaView {
   readonly #free = new Map<number, number[]>();
 
   /** `memory` must be filled with zeros. */
-  constructor(memory = newMemory()) {
+  constructor(memory = newSharedMemory()) {
     super(memory);
   }
 

@@ -1,0 +1,84 @@
+// What `ulimit` and the permission model of Node.js allow this process.
+import { fdatasyncSync, readFileSync } from 'node:fs';
+import { TidemarkError } from '../common/errors.ts';
+
+/** The address space of a new thread: about 600 MiB with Node.js 24, and 680 MiB with Node.js 20. */
+const THREAD_BYTES = 700 * 2 ** 20;
+/** The share of the free address space that a cluster's shared memory takes. Threads need the rest. */
+const MEMORY_SHARE = 1 / 16;
+/** V8 may surround each WebAssembly memory with guard regions of at least this size. */
+const GUARDED_MEMORY_BYTES = 8 * 2 ** 30;
+/** The smallest cluster needs this many memories: the shared one, and those in which threads compute. */
+const MIN_MEMORIES = 5;
+
+const PAGE_BYTES = 65_536;
+const MIN_PAGES = 2_048;
+const MAX_PAGES = 65_536;
+
+function readOwn(file: string, pattern: RegExp): string | undefined {
+  try {
+    return pattern.exec(readFileSync(`/proc/self/${file}`, 'latin1'))?.[1];
+  } catch {
+    return undefined;
+  }
+}
+
+/** Returns undefined if the system does not tell. Only Linux does. */
+export function softLimit(name: 'open files' | 'address space'): number | undefined {
+  const soft = readOwn('limits', new RegExp(`^Max ${name} +(\\S+)`, 'm'));
+  if (soft === undefined) return undefined;
+  return soft === 'unlimited' ? Number.POSITIVE_INFINITY : Number(soft);
+}
+
+const addressLimit = softLimit('address space') ?? Number.POSITIVE_INFINITY;
+
+function freeAddressSpace(): number {
+  if (addressLimit === Number.POSITIVE_INFINITY) return addressLimit;
+  return addressLimit - 1024 * Number(readOwn('status', /^VmSize:\s+(\d+) kB/m) ?? 0);
+}
+
+/**
+ * Creates the shared memory of a cluster, of 4 GiB unless address space is scarce. It has its full size from
+ * the start, so every view reaches all regions that are allocated later. The system provides a page only when
+ * it is first touched.
+ */
+export function newSharedMemory(): WebAssembly.Memory {
+  const free = freeAddressSpace();
+  let cause: unknown;
+  for (let pages = MAX_PAGES; pages >= MIN_PAGES; pages /= 2) {
+    if (pages > MIN_PAGES && pages * PAGE_BYTES > free * MEMORY_SHARE) continue;
+    try {
+      const memory = new WebAssembly.Memory({ initial: pages, maximum: pages, shared: true });
+      const taken = free - freeAddressSpace();
+      if (taken >= GUARDED_MEMORY_BYTES && addressLimit < MIN_MEMORIES * taken) break;
+      return memory;
+    } catch (error) {
+      cause = error;
+    }
+  }
+  const message =
+    'There is too little address space for the shared memory of a cluster. Raise the limit (ulimit -v), or start Node.js with --disable-wasm-trap-handler: without it, each WebAssembly memory reserves up to 10 GiB.';
+  throw new TidemarkError('UNSUPPORTED', message, { cause });
+}
+
+/** V8 aborts the process if a thread finds no address space when it starts, so this throws before. */
+export function requireAddressSpace(threads: number): void {
+  if (freeAddressSpace() >= threads * THREAD_BYTES) return;
+  throw new TidemarkError(
+    'UNSUPPORTED',
+    `There is too little address space for another broker: each thread reserves ${THREAD_BYTES >> 20} MiB. Raise the limit (ulimit -v), or start fewer brokers.`,
+  );
+}
+
+/** Throws if the permission model forbids syncing files. No --allow flag changes that. */
+export function requireFileSyncs(): void {
+  try {
+    // No file has this descriptor, but the permission is checked first.
+    if ('permission' in process) fdatasyncSync(2 ** 31 - 1);
+  } catch (cause) {
+    if ((cause as NodeJS.ErrnoException).code !== 'ERR_ACCESS_DENIED') return;
+    const message =
+      "Brokers cannot keep files in this process, because the permission model of Node.js forbids syncing them. Run it without --permission, or use durability: 'memory' with --allow-worker.";
+    throw new TidemarkError('UNSUPPORTED', message, { cause });
+  }
+}
