@@ -7,6 +7,7 @@ import { fileURLToPath } from 'node:url';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type RunOptions, run } from './run.ts';
+import { isWindows, testWithPosix } from './tools/platform.ts';
 import { readHeader, readSummary } from './tools/test-file.ts';
 
 const UVU = `import { test } from '${import.meta.resolve('uvu')}';\n`;
@@ -114,7 +115,12 @@ test('a crash after the last test fails the file', async () => {
   const crashing = `${PASSING}process.on('exit', () => process.kill(process.pid, 'SIGKILL'));\n`;
   const { exitCode, lines, text } = await inFixture({ crashing }, (root) => runIn(root));
   assert.is(exitCode, 1);
-  assert.match(text, /FAILED test\/crashing\.test\.ts .*: ended by SIGKILL/);
+  assert.match(
+    text,
+    isWindows
+      ? /FAILED test\/crashing\.test\.ts .*: ended with exit code 1/
+      : /FAILED test\/crashing\.test\.ts .*: ended by SIGKILL/,
+  );
   assert.is(lines.at(-1), '2 passed, 1 failed');
 });
 
@@ -274,7 +280,7 @@ test('--help prints the options, and so does a wrong command line, with exit cod
   }
 });
 
-test('a terminated runner kills the test processes', async () => {
+testWithPosix('SIGTERM')('a terminated runner kills the test processes', async () => {
   const hanging = `import { writeFileSync } from 'node:fs';
 writeFileSync(new URL('pid', import.meta.url), String(process.pid));
 setInterval(() => {}, 1000);\n`;

@@ -3,6 +3,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { DirectoryLock, lockHolder } from '../../src/engine/data-directory/directory-lock.ts';
 import { flip, get, put } from '../engine/log/partition-fixtures.ts';
+import { testWithPosix } from '../tools/platform.ts';
 import { METADATA_LOG, tidemark, withDataDirectory } from './fixtures.ts';
 
 test('repairs are shown, and made with --yes only', async () => {
@@ -134,21 +135,24 @@ test('gaps in a compacted topic are not repaired', async () => {
   });
 });
 
-test('a directory that cannot be locked is not repaired', async () => {
-  await withDataDirectory({}, async ({ at, path, disk, segments }) => {
-    flip(disk, segments[0].path, 90);
-    const corrupted = get(disk, segments[0].path);
-    // A link to itself cannot be opened, even by root.
-    symlinkSync('.lock', at('.lock'));
-    const { exitCode, err } = await tidemark('log', 'repair', path, '--yes');
-    assert.is(exitCode, 2);
-    assert.match(err, /^tidemark: Nothing was repaired, .*ELOOP.*\.\n$/);
-    assert.equal(get(disk, segments[0].path), corrupted);
-    const verified = await tidemark('log', 'verify', path);
-    assert.is(verified.exitCode, 2);
-    assert.match(verified.err, /^tidemark: ELOOP.*\.\n$/);
-  });
-});
+testWithPosix('symbolic links for all users')(
+  'a directory that cannot be locked is not repaired',
+  async () => {
+    await withDataDirectory({}, async ({ at, path, disk, segments }) => {
+      flip(disk, segments[0].path, 90);
+      const corrupted = get(disk, segments[0].path);
+      // A link to itself cannot be opened, even by root.
+      symlinkSync('.lock', at('.lock'));
+      const { exitCode, err } = await tidemark('log', 'repair', path, '--yes');
+      assert.is(exitCode, 2);
+      assert.match(err, /^tidemark: Nothing was repaired, .*ELOOP.*\.\n$/);
+      assert.equal(get(disk, segments[0].path), corrupted);
+      const verified = await tidemark('log', 'verify', path);
+      assert.is(verified.exitCode, 2);
+      assert.match(verified.err, /^tidemark: ELOOP.*\.\n$/);
+    });
+  },
+);
 
 test('a single segment cannot be repaired', async () => {
   await withDataDirectory({}, async ({ at, segments }) => {

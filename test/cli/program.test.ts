@@ -8,6 +8,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { BOOTSTRAP } from '../../src/cli/remote.ts';
 import { describeProperties } from '../../src/engine/common/config.ts';
+import { testWithPosix } from '../tools/platform.ts';
 import { tidemark, withDataDirectory } from './fixtures.ts';
 
 const main = fileURLToPath(new URL('../../package/cli.js', import.meta.url));
@@ -90,23 +91,26 @@ test('every topic property is printed, as text and as JSON', async () => {
   assert.is(JSON.parse(json).length, describeProperties().length);
 });
 
-test('the program sets the exit code, and ends quietly when its output is closed', async () => {
-  await withDataDirectory({ batches: 400, segments: 2 }, async ({ at }) => {
-    const run = (...args: string[]) =>
-      spawnSync(process.execPath, [main, ...args], { encoding: 'utf8', timeout: 20_000 });
-    const verified = run('log', 'verify', at(''));
-    assert.is(verified.status, 0, verified.stderr);
-    assert.match(verified.stdout, /2 partitions: no problems\./);
-    assert.is(run('log', 'dump', at('')).status, 2);
-    const script = `"${process.execPath}" "${main}" log dump --records "${at('broker-1/t-0')}" | head -n 1; exit $\{PIPESTATUS[0]}`;
-    const { status, stdout, stderr } = spawnSync('bash', ['-c', script], {
-      encoding: 'utf8',
-      timeout: 20_000,
+testWithPosix('bash')(
+  'the program sets the exit code, and ends quietly when its output is closed',
+  async () => {
+    await withDataDirectory({ batches: 400, segments: 2 }, async ({ at }) => {
+      const run = (...args: string[]) =>
+        spawnSync(process.execPath, [main, ...args], { encoding: 'utf8', timeout: 20_000 });
+      const verified = run('log', 'verify', at(''));
+      assert.is(verified.status, 0, verified.stderr);
+      assert.match(verified.stdout, /2 partitions: no problems\./);
+      assert.is(run('log', 'dump', at('')).status, 2);
+      const script = `"${process.execPath}" "${main}" log dump --records "${at('broker-1/t-0')}" | head -n 1; exit $\{PIPESTATUS[0]}`;
+      const { status, stdout, stderr } = spawnSync('bash', ['-c', script], {
+        encoding: 'utf8',
+        timeout: 20_000,
+      });
+      assert.is(stderr, '');
+      assert.is(status, 0);
+      assert.is(stdout.split('\n').length, 2);
     });
-    assert.is(stderr, '');
-    assert.is(status, 0);
-    assert.is(stdout.split('\n').length, 2);
-  });
-});
+  },
+);
 
 test.run();

@@ -42,6 +42,9 @@ export type TestFileResult = {
 /** Only so much output of a file is kept: its end says more. */
 const MAX_OUTPUT_LENGTH = 1 << 20;
 
+/** Windows has no process groups, but there the children of a Node.js process end with it. */
+const HAS_GROUPS = process.platform !== 'win32';
+
 /** How long a child process that left the process group may keep the pipes open. */
 const PIPE_GRACE_MS = 500;
 
@@ -103,7 +106,7 @@ export function runTestFile(file: TestFile, options: TestFileOptions): Promise<T
     // A detached process leads its own process group, which can be killed as a whole.
     const child = spawn(process.execPath, [...process.execArgv, ...imports, file.script], {
       cwd: root,
-      detached: true,
+      detached: HAS_GROUPS,
       stdio: ['ignore', 'pipe', 'pipe'],
       env: {
         ...process.env,
@@ -154,7 +157,8 @@ export function runTestFile(file: TestFile, options: TestFileOptions): Promise<T
 export function killGroup(child: ChildProcess): void {
   if (child.pid === undefined) return;
   try {
-    process.kill(-child.pid, 'SIGKILL');
+    if (HAS_GROUPS) process.kill(-child.pid, 'SIGKILL');
+    else child.kill();
   } catch (error) {
     const { code } = error as NodeJS.ErrnoException;
     if (code !== 'ESRCH' && code !== 'EPERM') throw error;

@@ -1,4 +1,5 @@
 // What a broker leaves in its files when it closes, after starts that succeeded, failed, or were interrupted.
+
 import {
   existsSync,
   mkdirSync,
@@ -14,6 +15,7 @@ import * as assert from 'uvu/assert';
 import type { Broker } from '../../../src/engine/broker/broker.ts';
 import { topicConfig } from '../../../src/engine/common/config.ts';
 import type { OpenedReplica, PartitionAssignment } from '../../../src/engine/shared/control-messages.ts';
+import { testWithPosix } from '../../tools/platform.ts';
 import { withDirectory } from '../data-directory/directory-fixtures.ts';
 import { withBrokers } from './broker-fixtures.ts';
 
@@ -88,20 +90,23 @@ test('a broker that opened no log leaves its files as they were', () =>
     assert.equal([hasMarker(path), tables(path)], [true, before]);
   }));
 
-test('a broker that could not open its checkpoints does not close cleanly, and leaves the others alone', () =>
-  withDirectory(async (path) => {
-    await killed(path);
-    rmSync(join(path, TABLES[0]));
-    // A link to itself cannot be opened, not even by root.
-    symlinkSync(TABLES[0], join(path, TABLES[0]));
-    const others = (): (string | undefined)[] => TABLES.slice(1).map((name) => tableOf(path, name));
-    const before = others();
-    await withBroker(path, async (broker) => {
-      await broker.assign(assignments(3, true), new Map());
-      await broker.close();
-    });
-    assert.equal([hasMarker(path), others()], [false, before]);
-  }));
+testWithPosix('symbolic links for all users')(
+  'a broker that could not open its checkpoints does not close cleanly, and leaves the others alone',
+  () =>
+    withDirectory(async (path) => {
+      await killed(path);
+      rmSync(join(path, TABLES[0]));
+      // A link to itself cannot be opened, not even by root.
+      symlinkSync(TABLES[0], join(path, TABLES[0]));
+      const others = (): (string | undefined)[] => TABLES.slice(1).map((name) => tableOf(path, name));
+      const before = others();
+      await withBroker(path, async (broker) => {
+        await broker.assign(assignments(3, true), new Map());
+        await broker.close();
+      });
+      assert.equal([hasMarker(path), others()], [false, before]);
+    }),
+);
 
 test('a broker that could not open a log does not close cleanly', () =>
   withDirectory(async (path) => {

@@ -21,6 +21,7 @@ import {
 } from '../../../src/engine/data-directory/data-directory.ts';
 import { QUORUM_DIRECTORY, QuorumStoreError } from '../../../src/engine/log/quorum-store.ts';
 import { until } from '../../threads/fixtures.ts';
+import { testWithPosix } from '../../tools/platform.ts';
 import { assertRejected } from '../client/error-assertions.ts';
 import { withDirectory } from './directory-fixtures.ts';
 import { clusterRecords, writeEntries } from './voter-fixtures.ts';
@@ -228,7 +229,7 @@ test('the directory of another cluster or another broker is rejected', () =>
     await (await openAll(one)).close();
   }));
 
-test('an error while the lock is released is reported', () =>
+testWithPosix('symbolic links for all users')('an error while the lock is released is reported', () =>
   withDirectory(async (root) => {
     const directory = await open(root, 1);
     const lock = join(root, '.lock');
@@ -236,27 +237,31 @@ test('an error while the lock is released is reported', () =>
     // A link to itself cannot be read, even by root.
     symlinkSync('.lock', lock);
     await assertRejected(directory.close(), 'DATA_DIRECTORY_INVALID', /could not be released \(ELOOP\)/);
-  }));
+  }),
+);
 
-test('a path that cannot be a data directory is rejected with the reason', () =>
-  withDirectory(async (root) => {
-    symlinkSync(join(root, 'nothing'), join(root, 'link'));
-    writeFileSync(join(root, 'file'), '');
-    mkdirSync(join(root, 'made', 'cluster.json'), { recursive: true });
-    const rejected: [string, RegExp][] = [
-      [join(root, 'link'), /link is a symbolic link/],
-      [join(root, 'link', 'below'), /link is a symbolic link/],
-      [join(root, 'file', 'a', 'b'), /a part of the path is a file/],
-      [join(root, 'x'.repeat(300)), /ENAMETOOLONG\): the path is too long/],
-      [join(root, 'made'), /cluster\.json could not be read \(EISDIR\)/],
-    ];
-    if (process.platform === 'linux') rejected.push(['/proc/tidemark/data', /\(ENOENT\)/]);
-    for (const [path, message] of rejected)
-      await assertRejected(open(path), 'DATA_DIRECTORY_INVALID', message);
-    symlinkSync(join(root, 'made'), join(root, 'good'));
-    rmSync(join(root, 'made', 'cluster.json'), { recursive: true });
-    await (await open(join(root, 'good'))).close();
-  }));
+testWithPosix('symbolic links for all users')(
+  'a path that cannot be a data directory is rejected with the reason',
+  () =>
+    withDirectory(async (root) => {
+      symlinkSync(join(root, 'nothing'), join(root, 'link'));
+      writeFileSync(join(root, 'file'), '');
+      mkdirSync(join(root, 'made', 'cluster.json'), { recursive: true });
+      const rejected: [string, RegExp][] = [
+        [join(root, 'link'), /link is a symbolic link/],
+        [join(root, 'link', 'below'), /link is a symbolic link/],
+        [join(root, 'file', 'a', 'b'), /a part of the path is a file/],
+        [join(root, 'x'.repeat(300)), /ENAMETOOLONG\): the path is too long/],
+        [join(root, 'made'), /cluster\.json could not be read \(EISDIR\)/],
+      ];
+      if (process.platform === 'linux') rejected.push(['/proc/tidemark/data', /\(ENOENT\)/]);
+      for (const [path, message] of rejected)
+        await assertRejected(open(path), 'DATA_DIRECTORY_INVALID', message);
+      symlinkSync(join(root, 'made'), join(root, 'good'));
+      rmSync(join(root, 'made', 'cluster.json'), { recursive: true });
+      await (await open(join(root, 'good'))).close();
+    }),
+);
 
 test('a broker with a new directory in an existing cluster has lost its data', () =>
   withDirectory(async (root) => {

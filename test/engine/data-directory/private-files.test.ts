@@ -3,13 +3,13 @@ import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster } from '../../../src/index.ts';
+import { testWithPosix } from '../../tools/platform.ts';
 import { withDirectory } from './directory-fixtures.ts';
 
 const OTHERS = 0o077;
 
-test('other users of the machine cannot read what a cluster stores', () =>
+testWithPosix('file modes')('other users of the machine cannot read what a cluster stores', () =>
   withDirectory(async (root) => {
-    if (process.platform === 'win32') return;
     const umask = process.umask(0);
     const dataDir = join(root, 'data');
     try {
@@ -28,6 +28,7 @@ test('other users of the machine cannot read what a cluster stores', () =>
       .filter((name) => (statSync(join(root, name)).mode & OTHERS) !== 0);
     // Clients need the certificate. The data directory above it keeps others out of that too.
     assert.equal(open.sort(), ['data/tls', 'data/tls/certificate.pem']);
-  }));
+  }),
+);
 
 test.run();

@@ -1,9 +1,11 @@
 // The behaviour that all implementations of Disk share. Their tests run it.
+
 import { Buffer } from 'node:buffer';
 import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type Disk, DiskError, type DiskFile } from '../../../../src/engine/log/files/disk.ts';
+import { isWindows, testWithPosix } from '../../../tools/platform.ts';
 
 /** Creates an empty disk for a test, and removes it afterwards. */
 export type WithDisk = (use: (disk: Disk) => void | Promise<void>) => Promise<void>;
@@ -207,31 +209,36 @@ function testRenames(withDisk: WithDisk): void {
       rejects('ENOENT', () => disk.open('topic-0/1.log'));
       const again = disk.open('topic-0/2.log');
       assert.is(again.size, 4);
-      disk.rename('topic-0', 'topic-1');
-      assert.equal([file.path, again.path], ['topic-1/2.log', 'topic-1/2.log']);
+      // Windows moves no directory with an open file.
+      const directory = isWindows ? 'topic-0' : 'topic-1';
+      disk.rename('topic-0', directory);
+      assert.equal([file.path, again.path], [`${directory}/2.log`, `${directory}/2.log`]);
       file.write(0, [Buffer.from('O')]);
       assert.is(again.read(0, 9).toString(), 'One+');
       file.close();
       again.close();
-      assert.is(textOf(disk, 'topic-1/2.log'), 'One+');
+      assert.is(textOf(disk, `${directory}/2.log`), 'One+');
     }));
 
-  test('a rename replaces an existing file, which stays usable while it is open', () =>
-    withDisk((disk) => {
-      const old = create(disk, 'a', 'old');
-      const fresh = create(disk, 'a.tmp', 'fresh');
-      disk.rename('a.tmp', 'a');
-      assert.equal(disk.list(''), ['a']);
-      assert.is(old.read(0, 9).toString(), 'old');
-      assert.is(fresh.path, 'a');
-      fresh.close();
-      old.close();
-      assert.is(textOf(disk, 'a'), 'fresh');
-      disk.rename('a', 'a');
-      assert.is(textOf(disk, 'a'), 'fresh');
-    }));
+  testWithPosix('renames over open files')(
+    'a rename replaces an existing file, which stays usable while it is open',
+    () =>
+      withDisk((disk) => {
+        const old = create(disk, 'a', 'old');
+        const fresh = create(disk, 'a.tmp', 'fresh');
+        disk.rename('a.tmp', 'a');
+        assert.equal(disk.list(''), ['a']);
+        assert.is(old.read(0, 9).toString(), 'old');
+        assert.is(fresh.path, 'a');
+        fresh.close();
+        old.close();
+        assert.is(textOf(disk, 'a'), 'fresh');
+        disk.rename('a', 'a');
+        assert.is(textOf(disk, 'a'), 'fresh');
+      }),
+  );
 
-  test('open files follow the rename of a directory', () =>
+  testWithPosix('renames of directories with open files')('open files follow the rename of a directory', () =>
     withDisk((disk) => {
       disk.makeDirectory('one');
       disk.makeDirectory('two');
@@ -249,11 +256,12 @@ function testRenames(withDisk: WithDisk): void {
       file.close();
       replaced.close();
       assert.is(textOf(disk, 'three/c'), 'brought');
-    }));
+    }),
+  );
 }
 
 function testRejectedRenames(withDisk: WithDisk): void {
-  test('an invalid rename is rejected and changes nothing', () =>
+  testWithPosix('error codes for invalid renames')('an invalid rename is rejected and changes nothing', () =>
     withDisk((disk) => {
       disk.makeDirectory('full/below');
       create(disk, 'a', 'text').close();
@@ -267,7 +275,8 @@ function testRejectedRenames(withDisk: WithDisk): void {
       disk.remove('full/below');
       disk.rename('other', 'full');
       assert.equal(disk.list(''), ['a', 'full/']);
-    }));
+    }),
+  );
 }
 
 function testNames(withDisk: WithDisk): void {
