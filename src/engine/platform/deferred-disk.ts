@@ -5,7 +5,7 @@ import { hasDirectory, readWhole } from '../log/files/checkpoint-files.ts';
 import type { Disk, DiskFile } from '../log/files/disk.ts';
 import { MemoryDisk } from '../log/files/memory-disk.ts';
 import { type FileDisk, PRIVATE_DIRECTORY, PRIVATE_FILE } from './file-disk.ts';
-import { rename } from './rename.ts';
+import { mustCloseFirst, rename } from './rename.ts';
 
 /**
  * A write-behind cache of one directory: its files are read and changed in memory. The changes reach the disk
@@ -17,6 +17,7 @@ export class DeferredDisk implements Disk {
   readonly isPersistent: boolean;
   readonly #disk: FileDisk;
   readonly #memory = new MemoryDisk();
+  readonly #open = new Set<DeferredFile>();
   #last: Promise<void> = Promise.resolve();
   /** The error of the first failed change. Later changes are skipped. */
   #failure: unknown;
@@ -39,7 +40,9 @@ export class DeferredDisk implements Disk {
   open(path: string, mode?: 'create'): DiskFile {
     const file = this.#memory.open(path, mode);
     const enqueue: Enqueue = (operation, act) => this.#enqueue(operation, file.path, act);
-    return new DeferredFile(file, mode, enqueue);
+    const deferred: DeferredFile = new DeferredFile(file, mode, enqueue, () => this.#open.delete(deferred));
+    this.#open.add(deferred);
+    return deferred;
   }
 
   list(directory: string): string[] {
@@ -54,6 +57,7 @@ export class DeferredDisk implements Disk {
   }
 
   rename(from: string, to: string): void {
+    if (from !== to) this.#closeInTheWay((path) => path === to || path.startsWith(`${from}/`));
     this.#memory.rename(from, to);
     void this.#enqueue('rename', from, (source) =>
       this.#disk.runAsync('rename to', to, (target) => rename(source, target)),
@@ -61,6 +65,7 @@ export class DeferredDisk implements Disk {
   }
 
   remove(path: string): void {
+    this.#closeInTheWay((open) => `${open}/`.startsWith(`${path}/`));
     this.#memory.remove(path);
     void this.#enqueue('remove', path, (location) => rm(location, { recursive: true, force: true }));
   }
@@ -81,6 +86,11 @@ export class DeferredDisk implements Disk {
 
   locate(path: string): string {
     return this.#disk.locate(path);
+  }
+
+  /** A sync in progress still ends, because the close waits for it. */
+  #closeInTheWay(isInTheWay: (path: string) => boolean): void {
+    if (mustCloseFirst()) for (const file of this.#open) if (isInTheWay(file.path)) file.close();
   }
 
   /**
@@ -107,10 +117,12 @@ class DeferredFile implements DiskFile {
   /** The same file in memory. */
   readonly #file: DiskFile;
   readonly #enqueue: Enqueue;
+  readonly #onClose: () => void;
   #opened: Promise<FileHandle> | undefined;
   #isOpen = true;
 
-  constructor(file: DiskFile, mode: 'create' | undefined, enqueue: Enqueue) {
+  constructor(file: DiskFile, mode: 'create' | undefined, enqueue: Enqueue, onClose: () => void) {
+    this.#onClose = onClose;
     this.#file = file;
     this.#enqueue = enqueue;
     if (mode === 'create') this.#open(constants.O_CREAT);
@@ -149,6 +161,7 @@ class DeferredFile implements DiskFile {
   close(): void {
     if (!this.#isOpen) return;
     this.#isOpen = false;
+    this.#onClose();
     this.#file.close();
     if (this.#opened === undefined) return;
     const close = async (): Promise<void> => (await this.#opened)?.close();

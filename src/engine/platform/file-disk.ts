@@ -24,7 +24,7 @@ import { DIRECTORY_SYNC_DELAY_MS } from '../common/limits.ts';
 import { type Disk, DiskError, type DiskFile, isFileLimitError, requireInside } from '../log/files/disk.ts';
 import { LOG_SUFFIX } from '../log/files/file-names.ts';
 import { systemClock } from './clock.ts';
-import { canRenameOverOpenFiles, renameNow } from './rename.ts';
+import { mustCloseFirst, renameNow } from './rename.ts';
 import { pause } from './timers.ts';
 
 /** The maximum number of buffers in one writev on Linux and macOS. */
@@ -380,7 +380,7 @@ export class FileDisk implements Disk {
   rename(from: string, to: string): void {
     this.#requireLock();
     this.#attempt(`rename ${this.locate(from)} to`, to, (target) => {
-      if (!canRenameOverOpenFiles() && from !== to) {
+      if (mustCloseFirst() && from !== to) {
         const below = this.#open.under(from).filter(({ path }) => path !== from);
         for (const node of [...this.#open.under(to), ...below]) node.revoke();
       }
@@ -402,7 +402,10 @@ export class FileDisk implements Disk {
     // Node's thread pool.
     const descriptor = this.#holdSegment(path);
     try {
-      this.#attempt('remove', path, (location) => rmSync(location, { recursive: true, force: true }));
+      this.#attempt('remove', path, (location) => {
+        if (mustCloseFirst()) for (const node of this.#open.under(path)) node.revoke();
+        rmSync(location, { recursive: true, force: true });
+      });
     } finally {
       if (descriptor !== undefined) close(descriptor, () => this.#backgroundRemovals--);
     }

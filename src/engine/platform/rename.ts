@@ -7,14 +7,15 @@ import { systemClock } from './clock.ts';
 /** The pauses between attempts, about two seconds in total. */
 const PAUSES_MS = [1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000];
 
-export function canRenameOverOpenFiles(): boolean {
-  return process.platform !== 'win32';
+/** Whether open files are in the way of such renames. They may also keep their names after they are removed. */
+export function mustCloseFirst(): boolean {
+  return process.platform === 'win32';
 }
 
 /** Returns how long to wait before the next attempt, or throws the error if there is none. */
 function pauseAfter(error: unknown, attempt: number): number {
   const { code = '' } = error as NodeJS.ErrnoException;
-  const mayBeOpen = !canRenameOverOpenFiles() && ['EPERM', 'EACCES', 'EBUSY'].includes(code);
+  const mayBeOpen = mustCloseFirst() && ['EPERM', 'EACCES', 'EBUSY'].includes(code);
   if (!mayBeOpen || attempt === PAUSES_MS.length) throw error;
   return PAUSES_MS[attempt];
 }

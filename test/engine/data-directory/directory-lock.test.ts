@@ -248,7 +248,7 @@ function withRefusingHolder(run: (root: string, child: ChildProcess) => Promise<
   });
 }
 
-const testWithPs = testUnless(existsSync('/bin/ps') ? undefined : 'there is no /bin/ps');
+const testWithPs = testUnless(!isWindows && existsSync('/bin/ps') ? undefined : 'there is no /bin/ps');
 
 testWithPs('on macOS, where a full backlog refuses connections too, a stopped holder keeps its lock', () =>
   withRefusingHolder(async (root, child) => {

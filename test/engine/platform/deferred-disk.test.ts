@@ -1,10 +1,11 @@
 import { mkdirSync, readdirSync, readFileSync, rmSync } from 'node:fs';
-import { join } from 'node:path';
+import { join, posix } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { DiskError } from '../../../src/engine/log/files/disk.ts';
 import { DeferredDisk } from '../../../src/engine/platform/deferred-disk.ts';
 import { FileDisk } from '../../../src/engine/platform/file-disk.ts';
+import { testWithPosix } from '../../tools/platform.ts';
 import { withDirectory } from '../data-directory/directory-fixtures.ts';
 import { testDiskContract } from '../log/files/disk-contract.ts';
 
@@ -26,11 +27,11 @@ testDiskContract((use) =>
     // What was read from memory is also on the disk.
     const compare = (directory: string): void => {
       for (const name of disk.list(directory)) {
-        const path = join(directory, name);
+        const path = posix.join(directory, name);
         if (name.endsWith('/')) compare(path.slice(0, -1));
         else {
           const file = disk.open(path);
-          assert.is(file.read(0, file.size).toString('latin1'), filesIn(root).get(path));
+          assert.is(file.read(0, file.size).toString('latin1'), filesIn(root).get(join(path)));
           file.close();
         }
       }
@@ -39,22 +40,25 @@ testDiskContract((use) =>
   }),
 );
 
-test('nothing is changed after a change that has failed', () =>
-  withDirectory(async (root) => {
-    const disk = new DeferredDisk(new FileDisk(root), 'none');
-    const kept = disk.open('kept', 'create');
-    await disk.written();
-    rmSync(join(root, 'kept'));
-    disk.remove('kept');
-    mkdirSync(join(root, 'made'));
-    disk.open('made', 'create').close();
-    disk.open('later', 'create').close();
-    const isRejected = (error: unknown): void =>
-      assert.ok(error instanceof DiskError && error.code === 'EISDIR');
-    await disk.written().then(() => assert.unreachable(), isRejected);
-    await kept.sync().then(() => assert.unreachable(), isRejected);
-    kept.close();
-    assert.equal(readdirSync(root), ['made']);
-  }));
+testWithPosix('error for a directory that is opened as a file')(
+  'nothing is changed after a change that has failed',
+  () =>
+    withDirectory(async (root) => {
+      const disk = new DeferredDisk(new FileDisk(root), 'none');
+      const kept = disk.open('kept', 'create');
+      await disk.written();
+      rmSync(join(root, 'kept'));
+      disk.remove('kept');
+      mkdirSync(join(root, 'made'));
+      disk.open('made', 'create').close();
+      disk.open('later', 'create').close();
+      const isRejected = (error: unknown): void =>
+        assert.ok(error instanceof DiskError && error.code === 'EISDIR');
+      await disk.written().then(() => assert.unreachable(), isRejected);
+      await kept.sync().then(() => assert.unreachable(), isRejected);
+      kept.close();
+      assert.equal(readdirSync(root), ['made']);
+    }),
+);
 
 test.run();

@@ -143,7 +143,7 @@ testWithLinux('/proc')(
     }),
 );
 
-test('on Windows, a rename closes the files that are in its way, and their syncs still count', () =>
+test('on Windows, the files that are in the way of a rename are closed, and their syncs still count', () =>
   inDirectory((disk) =>
     asPlatform('win32', async () => {
       disk.makeDirectory('old');

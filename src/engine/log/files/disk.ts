@@ -29,7 +29,7 @@ export interface Disk {
    * those in a renamed directory, may only be closed afterwards, because Windows does not let them stay open.
    */
   rename(from: string, to: string): void;
-  /** Like `rm -rf`. */
+  /** Like `rm -rf`. A removed file may only be closed afterwards, like a replaced one. */
   remove(path: string): void;
   /** Makes creations, renames and removals in the directory durable. */
   syncDirectory(path: string): Promise<void>;

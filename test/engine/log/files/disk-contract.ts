@@ -1,6 +1,7 @@
 // The behaviour that all implementations of Disk share. Their tests run it.
 
 import { Buffer } from 'node:buffer';
+import { sep } from 'node:path';
 import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
@@ -179,23 +180,26 @@ function testHandles(withDisk: WithDisk): void {
       assert.is(textOf(disk, 'file-7'), 'text');
     }));
 
-  test('an open file stays usable after it was removed, and its name is free', () =>
-    withDisk(async (disk) => {
-      const gone = create(disk, 'a', 'before');
-      disk.remove('a');
-      rejects('ENOENT', () => disk.open('a'));
-      const fresh = disk.open('a', 'create');
-      assert.is(fresh.size, 0);
-      fresh.write(0, [Buffer.from('after')]);
-      assert.is(gone.read(0, 10).toString(), 'before');
-      gone.write(6, [Buffer.from('!')]);
-      assert.is(gone.read(0, 10).toString(), 'before!');
-      assert.is(fresh.read(0, 10).toString(), 'after');
-      await gone.sync();
-      gone.close();
-      fresh.close();
-      assert.is(textOf(disk, 'a'), 'after');
-    }));
+  testWithPosix('removed files that stay open')(
+    'an open file stays usable after it was removed, and its name is free',
+    () =>
+      withDisk(async (disk) => {
+        const gone = create(disk, 'a', 'before');
+        disk.remove('a');
+        rejects('ENOENT', () => disk.open('a'));
+        const fresh = disk.open('a', 'create');
+        assert.is(fresh.size, 0);
+        fresh.write(0, [Buffer.from('after')]);
+        assert.is(gone.read(0, 10).toString(), 'before');
+        gone.write(6, [Buffer.from('!')]);
+        assert.is(gone.read(0, 10).toString(), 'before!');
+        assert.is(fresh.read(0, 10).toString(), 'after');
+        await gone.sync();
+        gone.close();
+        fresh.close();
+        assert.is(textOf(disk, 'a'), 'after');
+      }),
+  );
 }
 
 function testRenames(withDisk: WithDisk): void {
@@ -218,6 +222,18 @@ function testRenames(withDisk: WithDisk): void {
       file.close();
       again.close();
       assert.is(textOf(disk, `${directory}/2.log`), 'One+');
+    }));
+
+  test('a file can be replaced or removed during its sync, and its name is free at once', () =>
+    withDisk(async (disk) => {
+      const files = [create(disk, 'a', 'old'), create(disk, 'b', 'old')];
+      const syncs = files.map((file) => file.sync().finally(() => file.close()));
+      create(disk, 'a.tmp', 'new').close();
+      disk.rename('a.tmp', 'a');
+      disk.remove('b');
+      create(disk, 'b', 'new').close();
+      await Promise.all(syncs);
+      assert.equal([textOf(disk, 'a'), textOf(disk, 'b')], ['new', 'new']);
     }));
 
   testWithPosix('renames over open files')(
@@ -303,29 +319,32 @@ function testNames(withDisk: WithDisk): void {
       disk.remove('a');
       disk.remove('none/at/all');
       assert.equal(disk.list(''), ['a.txt']);
-      assert.is(open.read(0, 2).toString(), '2');
+      if (!isWindows) assert.is(open.read(0, 2).toString(), '2');
       open.close();
       disk.makeDirectory('a/b');
       assert.equal(disk.list('a/b'), []);
     }));
 
-  test("missing files and wrong types are rejected with the system's code", async () =>
-    withDisk(async (disk) => {
-      disk.makeDirectory('d');
-      create(disk, 'f', 'text').close();
-      rejects('ENOENT', () => disk.open('missing'));
-      rejects('ENOENT', () => disk.open('missing/file', 'create'));
-      rejects('ENOENT', () => disk.list('missing'));
-      rejects('ENOTDIR', () => disk.list('f'));
-      rejects('ENOTDIR', () => disk.open('f/below', 'create'));
-      rejects('EISDIR', () => disk.open('d'));
-      rejects('EISDIR', () => disk.open('d', 'create'));
-      rejects('EEXIST', () => disk.makeDirectory('f'));
-      const failure = await disk.syncDirectory('missing').catch((error: unknown) => error);
-      assert.ok(failure instanceof DiskError);
-      assert.is(failure.code, 'ENOENT');
-      assert.ok(failure.message.includes('missing'), failure.message);
-    }));
+  testWithPosix('such error codes')(
+    "missing files and wrong types are rejected with the system's code",
+    async () =>
+      withDisk(async (disk) => {
+        disk.makeDirectory('d');
+        create(disk, 'f', 'text').close();
+        rejects('ENOENT', () => disk.open('missing'));
+        rejects('ENOENT', () => disk.open('missing/file', 'create'));
+        rejects('ENOENT', () => disk.list('missing'));
+        rejects('ENOTDIR', () => disk.list('f'));
+        rejects('ENOTDIR', () => disk.open('f/below', 'create'));
+        rejects('EISDIR', () => disk.open('d'));
+        rejects('EISDIR', () => disk.open('d', 'create'));
+        rejects('EEXIST', () => disk.makeDirectory('f'));
+        const failure = await disk.syncDirectory('missing').catch((error: unknown) => error);
+        assert.ok(failure instanceof DiskError);
+        assert.is(failure.code, 'ENOENT');
+        assert.ok(failure.message.includes('missing'), failure.message);
+      }),
+  );
 
   test("a path outside the disk's directory is rejected", () =>
     withDisk((disk) => {
@@ -338,7 +357,7 @@ function testNames(withDisk: WithDisk): void {
         assert.throws(() => disk.remove(path), isMisuse, path);
       }
       assert.throws(() => disk.remove(''), isMisuse);
-      assert.ok(disk.locate('a/b').endsWith('a/b'));
+      assert.ok(disk.locate('a/b').replaceAll(sep, '/').endsWith('a/b'));
     }));
 }
 
