@@ -21,7 +21,7 @@ import {
 } from '../../../src/engine/data-directory/data-directory.ts';
 import { QUORUM_DIRECTORY, QuorumStoreError } from '../../../src/engine/log/quorum-store.ts';
 import { until } from '../../threads/fixtures.ts';
-import { testWithPosix } from '../../tools/platform.ts';
+import { isWindows, testWithPosix } from '../../tools/platform.ts';
 import { assertRejected } from '../client/error-assertions.ts';
 import { withDirectory } from './directory-fixtures.ts';
 import { clusterRecords, writeEntries } from './voter-fixtures.ts';
@@ -445,8 +445,9 @@ test("the lock stays until all voters have ended cleanly, and a voter's log is n
 
 test('temporary directories of killed processes are removed by the next start, and nothing else is', () =>
   withDirectory(async (root) => {
-    const before = process.env.TMPDIR;
-    process.env.TMPDIR = root;
+    const variable = isWindows ? 'TEMP' : 'TMPDIR';
+    const before = process.env[variable];
+    process.env[variable] = root;
     try {
       const living = await open(undefined);
       const owner = join(living.path as string, '.owner');
@@ -476,12 +477,12 @@ test('temporary directories of killed processes are removed by the next start, a
       for (const directory of [living, next]) await directory.close();
       assert.not.ok(existsSync(living.path as string));
     } finally {
-      if (before === undefined) delete process.env.TMPDIR;
-      else process.env.TMPDIR = before;
+      if (before === undefined) delete process.env[variable];
+      else process.env[variable] = before;
     }
   }));
 
-test('a directory without permission is rejected', () =>
+testWithPosix('file modes')('a directory without permission is rejected', () =>
   withDirectory(async (root) => {
     // Root may do everything, so this test cannot run as root.
     if (process.getuid?.() === 0) return;

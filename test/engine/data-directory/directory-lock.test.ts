@@ -21,14 +21,7 @@ import { DirectoryLock, lockHolder } from '../../../src/engine/data-directory/di
 import { decodeHolder, type Holder, stateOf } from '../../../src/engine/data-directory/lock-holder.ts';
 import { CONTAINER, containerObstacle } from '../../cluster/processes/process-fixtures.ts';
 import { until } from '../../threads/fixtures.ts';
-import {
-  asPlatform,
-  isWindows,
-  pattern,
-  testUnless,
-  testWithLinux,
-  testWithPosix,
-} from '../../tools/platform.ts';
+import { asPlatform, isWindows, pattern, testUnless, testWithLinux, testWithPosix } from '../../tools/platform.ts';
 import { assertRejected, rejection } from '../client/error-assertions.ts';
 import { withDirectory } from './directory-fixtures.ts';
 
@@ -347,7 +340,7 @@ test('releasing files that are not in order leaves a lock without an owner, whic
     assert.equal(readdirSync(root), []);
   }));
 
-test('a lock can be left behind even if no new file can be created', () =>
+testWithPosix('file modes')('a lock can be left behind even if no new file can be created', () =>
   withDirectory(async (root) => {
     // Root may do everything, so this test cannot run as root.
     if (process.getuid?.() === 0) return;
