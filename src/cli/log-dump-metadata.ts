@@ -26,8 +26,8 @@ interface KeyedValue {
   readonly value: Uint8Array;
 }
 
-/** The record key of an entry: its kind and its term. */
-const KEY = /^(data|urgent|noop|config) (\d+)$/;
+/** The record key of an entry: its kind, its term, and how far the log was synced. */
+const KEY = /^(data|urgent|noop|config) (\d+)(?: \d+)?$/;
 
 const SECRETS: ReadonlySet<string> = new Set(['salt', 'storedKey', 'serverKey']);
 

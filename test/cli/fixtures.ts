@@ -85,7 +85,7 @@ export async function withDataDirectory(
 async function writeMetadata(logDir: string, config: Record<string, string>): Promise<void> {
   const disk = new FileDisk(logDir);
   await createVoterFiles(disk, VOTER_ID, false);
-  const settings = { clusterId: CLUSTER_ID, broker: 1, isDurable: false, wasPowerLost: false };
+  const settings = { clusterId: CLUSTER_ID, broker: 1, isDurable: false };
   const { store } = await openVoterFiles(disk, settings);
   await writeEntries(store, 1, 1, clusterRecords(CLUSTER_ID), topicRecords(0, config, 't'));
   await store.close();

@@ -246,7 +246,7 @@ test('entries of the metadata log are printed with their kind and records', asyn
 
 test('the other files of a voter are printed too, and corruption in them is reported', async () => {
   await withDataDirectory({}, async ({ at, disk, path }) => {
-    const settings = { clusterId: CLUSTER_ID, broker: 1, isDurable: false, wasPowerLost: false };
+    const settings = { clusterId: CLUSTER_ID, broker: 1, isDurable: false };
     const { store, member } = await openVoterFiles(new FileDisk(join(path, 'broker-1')), settings);
     const configuration = { voters: [member] };
     const { data } = dataEntry(3, 1, clusterRecords(CLUSTER_ID));

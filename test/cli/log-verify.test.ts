@@ -135,7 +135,7 @@ test("a voter's corrupt files are reported once, and the logs are still checked"
     const torn = await tidemark('log', 'verify', path);
     assert.match(
       torn.out,
-      /__cluster_metadata-0: 1 problem; .*\n.*00000000000000000001\.log, byte 74: The batch of/,
+      /__cluster_metadata-0: 1 problem; .*\n.*00000000000000000001\.log, byte 76: The batch of/,
     );
     assert.match(torn.out, /\n2 partitions: 2 problems\.\n$/);
     put(disk, `${METADATA_LOG}/00000000000000000001.log`, log);
@@ -151,7 +151,6 @@ test('one readable voter is enough, and files that were set aside are ignored', 
       clusterId: CLUSTER_ID,
       broker: 2,
       isDurable: false,
-      wasPowerLost: false,
     });
     await store.close();
     assert.is((await tidemark('log', 'verify', path)).exitCode, 0);

@@ -20,8 +20,6 @@ export class SimNode implements NodeView {
   simDisk: SimDisk | undefined;
   process: SimProcess | undefined;
   machine: SimMachine | undefined;
-  /** Set by a power loss, until its files are open again. */
-  wasPowerLost = false;
   /** Changes with every start and end, so that callbacks of earlier incarnations can be ignored. */
   incarnation = 0;
   #generation = 0;
@@ -41,7 +39,6 @@ export class SimNode implements NodeView {
     this.disk = new FaultyDisk({ seed: diskSeed });
     this.durable = new DurableModel();
     this.member = this.#nextMember();
-    this.wasPowerLost = false;
   }
 
   #nextMember(): Member {

@@ -121,14 +121,12 @@ export class World implements WorldView {
       clusterId: 'simulated',
       self: member,
       isDurable: plan.isDurable,
-      wasPowerLost: node.wasPowerLost,
       wallClockMs: () => Math.floor(scheduler.nowMs),
       segmentBytes: plan.segmentBytes,
     };
     QuorumStore.open(disk, settings).then(
       (store) => {
         if (!isCurrent()) return;
-        node.wasPowerLost = false;
         this.#begin(node, store);
       },
       (error: unknown) => {
@@ -203,7 +201,6 @@ export class World implements WorldView {
 
   #down(node: SimNode, end: End): void {
     if (node.simDisk !== undefined) node.disk = node.simDisk.after(end);
-    node.wasPowerLost ||= end === 'power loss';
     node.simDisk = undefined;
     node.machine = undefined;
     node.state = 'down';

@@ -55,7 +55,7 @@ const MAX_WARNINGS_PER_INTERVAL = 10;
  * one owner:
  *
  *   ReplicaRoles   the list of replicas, and their leader epochs
- *   DurableLogs    the published LEOs and log starts
+ *   DurableLogs    the published LEOs and log starts, and when logs are synced
  *   Commits        a leader's HWM, and the produce requests that wait for it
  *   Peers          the progress of followers, and which of them lag and have to leave an ISR
  *   TailRing       the batches for followers, and when they are woken
@@ -136,11 +136,20 @@ export class Broker implements BrokerHost {
 
     // Each part gets the earlier parts that it uses, and callbacks for its calls to later ones.
     const loader = new ReplicaLoader(data, environment, notify, background);
-    const logs = new DurableLogs(data.durability, table, {
-      onDurable: this.#onDurable,
-      onSynced: this.#onSynced,
-      onDiskFailed: this.#onDiskFailed,
-    });
+    const logs = new DurableLogs(
+      data.durability,
+      table,
+      {
+        onDurable: this.#onDurable,
+        onSynced: this.#onSynced,
+        onDiskFailed: this.#onDiskFailed,
+      },
+      {
+        clock,
+        brokers: () => this.peers.all.length + 1,
+        onUnsyncedSince: (sinceMs) => context.metrics.storeUnsyncedSince(sinceMs),
+      },
+    );
     const peers = new Peers(
       context,
       {
@@ -211,7 +220,7 @@ export class Broker implements BrokerHost {
     this.messages = new Messages(this, data, environment, context.wake);
   }
 
-  /** Whether producers wait for an fsync, which can only complete on the event loop. */
+  /** Whether anything waits for a sync, which can only complete on the event loop. */
   get isSyncing(): boolean {
     return this.logs.isSyncing;
   }

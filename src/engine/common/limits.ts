@@ -122,6 +122,15 @@ export const YIELD_INTERVAL_MS = 2;
 /** The same during a sync, whose completion arrives through the event loop while producers wait for it. */
 export const SYNC_YIELD_INTERVAL_MS = 0.25;
 
+/** With durability 'os', a write is synced after this time. */
+export const SYNC_INTERVAL_MS = 1_000;
+
+/**
+ * More leader epochs than can start before the metadata is synced. An epoch must not start twice, or two
+ * replicas could have different records in it.
+ */
+export const MAX_LOST_EPOCHS = 1_000;
+
 /** Matches the size of Node's thread pool. */
 export const MAX_CONCURRENT_SYNCS = 4;
 

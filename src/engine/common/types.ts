@@ -231,6 +231,8 @@ export interface KnownProducers {
   /** Returns the first offset of the producer's open transaction, or -1 if there is none. */
   transactionStart(producerId: number): number;
   hasOpenTransaction(producerId: number, epoch: number): boolean;
+  /** Maps a producer id to the first offset of its open transaction. Undefined until the state is loaded. */
+  readonly loadedTransactions: ReadonlyMap<number, number> | undefined;
   /** Returns the last stable offset for this high watermark. */
   stableEnd(hwm: number): number;
   /**
@@ -267,6 +269,8 @@ export interface PartitionLog {
   flush(): boolean;
   /** Syncs what was written before the call, and resolves to its end offset. Rejects with a DiskError. */
   sync(): Promise<number>;
+  /** Whether the log would have the same start and end after a power loss. */
+  readonly isSynced: boolean;
   /**
    * Reads written batches below `endOffset`, from the one that holds `offset`: up to `maxBytes`, but at least
    * one. Returns undefined if there is none. Requires logStart <= offset <= LEO. `isChecked` verifies the

@@ -62,9 +62,7 @@ export class BrokerStarter {
       return;
     }
     brokers.saveHwms(metadata.image.partitionsOn(id));
-    const logDir = directory.logDir(id);
-    // The cluster's start has already checked for corruption from a power loss before this process.
-    const { handle } = brokers.start(id, logDir && { ...logDir, wasPowerLost: false });
+    const { handle } = brokers.start(id, directory.logDir(id));
     try {
       onSpawn(handle);
       await handle.started();

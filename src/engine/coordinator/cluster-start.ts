@@ -32,7 +32,6 @@ interface Deps {
   readonly identities: readonly BrokerIdentity[];
   /** Whether brokers may have files of an earlier run. */
   readonly hasRunBefore: boolean;
-  readonly wasPowerLost: boolean;
 }
 
 /** Opens all logs, elects leaders, commits the result, and announces it to the brokers. */
@@ -57,9 +56,8 @@ export async function reopenTopics(deps: Deps): Promise<void> {
     before.size === 0 && !deps.hasRunBefore
       ? new Map()
       : await brokers.assign(assignments, Number.POSITIVE_INFINITY, { isComplete: true });
-  const { wasPowerLost } = deps;
   const found = onlineReplicas(openedByBroker);
-  const command = { type: 'start-cluster', brokers: identities, found, wasPowerLost } as const;
+  const command = { type: 'start-cluster', brokers: identities, found } as const;
   const { epochs, leaderless } = await metadata.submit(command, START_TIMEOUT_MS);
   for (const [id, epoch] of epochs) availability.registered(id, epoch);
   for (const [id, opened] of openedByBroker) availability.opened(id, opened.values());

@@ -375,7 +375,6 @@ export class Coordinator {
       recovery: this.recovery,
       identities,
       hasRunBefore: this.#directory.isKept && !this.#directory.isNew,
-      wasPowerLost: this.#directory.wasPowerLost,
       logDirOf: this.logDirOf,
       onLogsOpened: (broker, replicas) => this.#handleLogsOpened(broker, replicas),
     });

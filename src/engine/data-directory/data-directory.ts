@@ -71,6 +71,7 @@ export class DataDirectory {
   readonly #disks: Map<number, Disk>;
   /** Brokers that got a new directory in an existing cluster. */
   readonly #emptied = new Set<number>();
+  #isRecovered = false;
 
   constructor(
     { clusterId, initialVoters }: ClusterFile,
@@ -129,7 +130,6 @@ export class DataDirectory {
         broker,
         isDurable: lock !== undefined,
         mayLoseUrgent: this.durability !== 'fsync',
-        wasPowerLost: lock?.wasPowerLost === true,
       });
     } finally {
       // A write that is still in progress would recreate the directory after it was set aside.
@@ -142,11 +142,6 @@ export class DataDirectory {
     return setVoterFilesAside(this.#disk(broker));
   }
 
-  /** Whether the machine may have gone down since the cluster last ran. */
-  get wasPowerLost(): boolean {
-    return this.#layout?.lock?.wasPowerLost === true;
-  }
-
   logDir(id: number): BrokerLogDir | undefined {
     if (this.#layout === undefined) return undefined;
     const { path, lock } = this.#layout;
@@ -154,7 +149,7 @@ export class DataDirectory {
       path: join(path, brokerName(id)),
       root: this.#layout.rootOf(id),
       isTemporary: lock === undefined,
-      wasPowerLost: lock?.wasPowerLost === true,
+      isRecovered: this.#isRecovered,
       hasLostAll: this.#emptied.has(id),
       lock: lock?.file,
     };
@@ -211,8 +206,9 @@ export class DataDirectory {
     return `The directory ${lost} was deleted or replaced while the cluster used it, so no records can be kept there. Put it back, or start again with an empty data directory.`;
   }
 
-  /** Records that all logs were verified after a power loss. */
+  /** Records that all brokers have recovered their logs. */
   async markRecovered(): Promise<void> {
+    this.#isRecovered = true;
     await this.#layout?.lock?.markRecovered();
   }
 

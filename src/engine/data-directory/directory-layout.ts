@@ -48,8 +48,7 @@ export interface DirectoryLayout {
   wipe(broker: number): Promise<void>;
   /** Undefined for a temporary directory, which no other process uses. */
   readonly lock:
-    | (Pick<DirectoryLock, 'wasPowerLost' | 'markRecovered'> &
-        Partial<Pick<DirectoryLock, 'file' | 'hostSocket'>>)
+    | (Pick<DirectoryLock, 'markRecovered'> & Partial<Pick<DirectoryLock, 'file' | 'hostSocket'>>)
     | undefined;
   /**
    * Whether the directory is still there and belongs to us. It may be deleted or replaced while the cluster

@@ -61,7 +61,7 @@ async function readVoterFiles(directory: string, clusterId: string, broker: numb
   for (let attempt = 1; ; attempt++) {
     try {
       const copy = copyToMemory(directory);
-      const settings = { clusterId, broker, isDurable: false, wasPowerLost: true };
+      const settings = { clusterId, broker, isDurable: false };
       const { store } = await openVoterFiles(copy, settings);
       store.release();
       return store.state;

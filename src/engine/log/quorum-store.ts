@@ -1,7 +1,7 @@
 // The files of a voter of the metadata quorum, in a directory of their own:
 //
 //    00000000000000000001.log    the entries, one batch each: offset = index, leader epoch = term,
-//                                key = kind and term
+//                                key = kind, term, and the index below which the log was synced then
 //    00000000000000000051-0000000003.checkpoint    a snapshot: the next index and its term, named as in Kafka
 //    quorum-state                term, vote and the voter's ids: a line of JSON, and a line with its CRC-32C
 //
@@ -33,9 +33,10 @@ import { readRecords } from './batch/record-batch-reader.ts';
 import { BatchWriter, type RecordData, singleRecordBatchBytes } from './batch/record-batch-writer.ts';
 import { readWhole, replaceFile, replaceFileNow } from './files/checkpoint-files.ts';
 import type { Disk } from './files/disk.ts';
-import { partitionDirectory } from './files/file-names.ts';
+import { baseOffsetsIn, LOG_SUFFIX, partitionDirectory, segmentFile } from './files/file-names.ts';
 import { OpenFiles } from './files/open-files.ts';
 import { openLog, type RecoveryCut } from './recovery/open-log.ts';
+import { findValidBatch } from './segments/scan.ts';
 import { CorruptSegmentError } from './segments/segment.ts';
 import type { SegmentLog } from './segments/segment-log.ts';
 
@@ -57,9 +58,8 @@ export interface QuorumStoreSettings {
   readonly self: Member;
   /** Whether persisted data must survive a power loss. */
   readonly isDurable: boolean;
-  /** Whether a power loss may lose urgent entries. They are synced along with the next other entries. */
+  /** Whether a power loss may lose urgent entries. They are synced too, but nothing waits for that. */
   readonly mayLoseUrgent?: boolean | undefined;
-  readonly wasPowerLost: boolean;
   readonly wallClockMs: () => number;
   readonly segmentBytes?: number | undefined;
 }
@@ -108,6 +108,8 @@ export class QuorumStore {
   readonly #settings: QuorumStoreSettings;
   /** The current contents of `quorum-state`. */
   #stored: StoredState | undefined;
+  /** The error of a sync that nothing has waited for. */
+  #failure: unknown;
 
   private constructor(
     files: OpenFiles,
@@ -167,6 +169,7 @@ export class QuorumStore {
     entries,
     firstIndex,
   }: Persist): Promise<void> {
+    if (this.#failure !== undefined) throw this.#failure;
     const log = this.#log;
     const { isDurable, mayLoseUrgent = false } = this.#settings;
     const latest = hardState ?? this.#stored?.hardState;
@@ -180,7 +183,8 @@ export class QuorumStore {
     if (restartAt !== undefined) log.restartAt(restartAt);
     if (truncateFrom !== undefined) log.truncateTo(truncateFrom);
     for (const { index, term, kind, data } of entries) {
-      const batch = encodeBatch(index, term, [[`${kind} ${term}`, data]], this.#settings.wallClockMs());
+      const key = `${kind} ${term} ${log.synced.end}`;
+      const batch = encodeBatch(index, term, [[key, data]], this.#settings.wallClockMs());
       log.append(batch, 0, batch.length);
     }
     log.flush();
@@ -188,6 +192,10 @@ export class QuorumStore {
     const isUrgent = mayLoseUrgent && entries.length > 0 && entries.every(({ kind }) => kind === 'urgent');
     if (isDurable && !isUrgent) await log.sync();
     else await this.#disk.written?.();
+    if (isDurable && isUrgent)
+      log.sync().catch((error) => {
+        this.#failure = error;
+      });
   }
 
   /** Closes the log, and records where it ends, so that the next start detects missing entries. */
@@ -305,27 +313,62 @@ function readSnapshot(disk: Disk): FoundSnapshot {
 /** Opens the log. It must reach `lastIndex`, which is 0 if unknown. */
 async function openEntries(
   files: OpenFiles,
-  { segmentBytes = SEGMENT_BYTES, wasPowerLost }: QuorumStoreSettings,
+  { segmentBytes = SEGMENT_BYTES }: QuorumStoreSettings,
   { snapshot, isOwn }: FoundSnapshot,
   lastIndex: number,
 ): Promise<{ readonly log: SegmentLog; readonly cuts: readonly RecoveryCut[] }> {
   // A voter applies entries only after they are durable. A snapshot from the leader says nothing about this
   // log.
   const applied = snapshot !== undefined && isOwn ? snapshot.index : 0;
-  const { log, corruption, cuts } = await openLog(files, {
+  const settings = {
     directory: QUORUM_DIRECTORY,
     config: topicConfig({ 'segment.bytes': segmentBytes, 'retention.bytes': -1 }, topicDefaults('os')),
     isClean: false,
-    wasPowerLost,
     recoveryPoint: Math.max(applied, lastIndex) + 1,
     logStart: FIRST_INDEX,
-  });
+  };
+  let opened = await openLog(files, settings);
+  const faultAt = opened.corruption?.fromOffset;
+  if (faultAt !== undefined && !wasSynced(files, faultAt))
+    opened = await openLog(files, { ...settings, syncedEnd: faultAt });
+  const { log, corruption, cuts } = opened;
   if (log === undefined) {
     const { file = QUORUM_DIRECTORY, position = 0, message = 'It cannot be read.' } = corruption ?? {};
     throw corruptLogError(files.disk, file, position, message);
   }
   if (snapshot !== undefined && !isOwn) restartIfObsolete(log, snapshot);
   return { log, cuts };
+}
+
+/**
+ * Whether a later entry says that the entry at this index was synced. If none does, a power loss may have lost it
+ * and kept later ones.
+ */
+function wasSynced(files: OpenFiles, index: number): boolean {
+  const bases = baseOffsetsIn(files.disk.list(QUORUM_DIRECTORY), LOG_SUFFIX);
+  for (const base of bases) {
+    const file = files.get(`${QUORUM_DIRECTORY}/${segmentFile(base, LOG_SUFFIX)}`);
+    for (
+      let at = findValidBatch(file, 0, index);
+      at !== undefined;
+      at = findValidBatch(file, at + 1, index)
+    ) {
+      const bytes = file.read(at, batchBytes(file.read(at, BATCH_HEADER_BYTES), 0));
+      let syncedEnd = 0;
+      if (matchesCrc(bytes, 0))
+        readRecords(bytes, 0, bytes.length, (_offset, _timestamp, key) => {
+          syncedEnd = Number(fieldsOf(key)[2]);
+        });
+      if (syncedEnd > index) return true;
+    }
+  }
+  return false;
+}
+
+function fieldsOf(key: Uint8Array | null): string[] {
+  return Buffer.from(key ?? [])
+    .toString()
+    .split(' ');
 }
 
 /**
@@ -367,9 +410,7 @@ function entryAt(disk: Disk, bytes: Uint8Array, at: number, index: number): Entr
   const found: Entry[] = [];
   if (readBaseOffset(bytes, at) === index && matchesCrc(bytes, at)) {
     readRecords(bytes, at, end, (_offset, _timestamp, key, value) => {
-      const [kind, written] = Buffer.from(key ?? [])
-        .toString()
-        .split(' ');
+      const [kind, written] = fieldsOf(key);
       if (!isEntryKind(kind)) throw unknownEntryError(disk, index, kind);
       if (written === String(term)) found.push({ index, term, kind, data: value ?? new Uint8Array(0) });
     });

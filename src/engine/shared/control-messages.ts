@@ -109,8 +109,8 @@ export interface BrokerLogDir {
   readonly root?: string;
   /** The directory is removed when the cluster closes, so the broker needs no clean shutdown. */
   readonly isTemporary: boolean;
-  /** The machine may have lost power after the files were written: some of their bytes may be missing. */
-  readonly wasPowerLost: boolean;
+  /** This process has recovered the logs before, so no power loss can have taken a write from them since. */
+  readonly isRecovered?: boolean;
   /** The directory is new although the broker had replicas, so their records are lost. */
   readonly hasLostAll?: boolean;
   /** The lock of the data directory. Undefined for a temporary one, which no other process uses. */

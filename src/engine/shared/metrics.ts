@@ -102,6 +102,8 @@ const COUNTER_INDEX: Readonly<Record<CounterName, number>> = {
 };
 
 const COUNTERS_BYTES = 128;
+/** The last word among the counters holds a time in milliseconds. It wraps around, and 0 means "none". */
+const UNSYNCED_SINCE_INDEX = COUNTERS_BYTES / 4 - 1;
 /**
  * Each follower has two numbers: milliseconds behind plus 1, so that 0 means "no follower", and records
  * behind.
@@ -133,6 +135,17 @@ export class Metrics {
 
   count(name: CounterName): void {
     this.#int32[this.#base + COUNTER_INDEX[name]]++;
+  }
+
+  /** Stores when the oldest write that is not synced was made. */
+  storeUnsyncedSince(sinceMs: number | undefined): void {
+    Atomics.store(this.#int32, this.#base + UNSYNCED_SINCE_INDEX, sinceMs === undefined ? 0 : sinceMs | 1);
+  }
+
+  /** Returns the age of that write. The reader computes it, so that it grows even if the disk blocks the broker. */
+  unsyncedMs(nowMs: number): number {
+    const sinceMs = Atomics.load(this.#int32, this.#base + UNSYNCED_SINCE_INDEX);
+    return sinceMs === 0 ? 0 : Math.max(0, (nowMs - sinceMs) | 0);
   }
 
   storeLag(follower: number, behindMs: number, records: number): void {

@@ -48,7 +48,7 @@ function assignments(count: number, isKept: boolean, changes: object = {}): Part
 
 /** Runs a broker on a directory; the test closes it. */
 function withBroker(path: string, run: (broker: Broker) => Promise<void>): Promise<void> {
-  const logDirOf = () => ({ path, isTemporary: false, wasPowerLost: false });
+  const logDirOf = () => ({ path, isTemporary: false });
   return withBrokers({ count: 1, durability: 'os', logDirOf }, (brokers) => run(brokers.get(1)));
 }
 

@@ -65,7 +65,7 @@ test('a missing directory is created, and reopened later', () =>
     assert.equal(logDir, {
       path: join(path, 'broker-2'),
       isTemporary: false,
-      wasPowerLost: false,
+      isRecovered: false,
       hasLostAll: false,
     });
     await second.close();
@@ -107,29 +107,6 @@ test('a start with another number of brokers is rejected', () => {
   assert.match(rejectionOf(1), /leave out broker-2, broker-5/);
   assert.match(rejectionOf(4), /addBroker\(\)/);
 });
-
-test('a rejected start does not forget that power was lost', () =>
-  withDirectory(async (root) => {
-    if (process.platform !== 'linux') return;
-    await (await open(root)).close();
-    // The log of a broker that has not ended cleanly, and the lock that its process left before the machine went
-    // down.
-    mkdirSync(join(root, 'broker-1', 't-0'));
-    writeFileSync(
-      join(root, '.lock'),
-      `{"pid":${2 ** 31 - 1},"startTime":"1","boot":"before","powerLost":false,"token":"dead"}\n`,
-    );
-    const rejected = await open(root);
-    assert.is(rejected.logDir(1)?.wasPowerLost, true);
-    await rejected.close();
-    const found = await open(root);
-    assert.is(found.logDir(1)?.wasPowerLost, true);
-    await found.markRecovered();
-    await found.close();
-    const next = await open(root);
-    assert.is(next.logDir(1)?.wasPowerLost, false, 'the files were brought into order');
-    await next.close();
-  }));
 
 test('the lock stays, without an owner, until all brokers with partitions have ended cleanly', () =>
   withDirectory(async (root) => {

@@ -17,7 +17,7 @@ import { QUORUM_DIRECTORY, QuorumStoreError } from '../../../src/engine/log/quor
 import { newUuid } from '../../../src/engine/platform/random.ts';
 import { FaultyDisk } from '../log/files/faulty-disk.ts';
 
-const settings = { clusterId: 'test', broker: 2, isDurable: true, wasPowerLost: false };
+const settings = { clusterId: 'test', broker: 2, isDurable: true };
 
 /** The files of a voter after a crash at each disk operation of `act`. */
 async function crashes(

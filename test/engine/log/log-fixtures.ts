@@ -35,7 +35,6 @@ export async function tryOpen(options: TestLogOptions = {}): Promise<OpenedLog> 
   return openLog(new OpenFiles(disk, openFilesMax), {
     directory: DIRECTORY,
     isClean: false,
-    wasPowerLost: false,
     recoveryPoint: 0,
     logStart: 0,
     ...settings,

@@ -2,13 +2,14 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type Entry, newOutput, type Persist } from '../../../src/engine/core/raft/index.ts';
 import { type QuorumState, QuorumStore } from '../../../src/engine/log/quorum-store.ts';
+import { yieldToEventLoop } from '../../../src/engine/platform/clock.ts';
 import { FaultyDisk } from './files/faulty-disk.ts';
 
 const self = { id: 1, directoryId: 'directory-1' };
 const CRASHES = 40;
 
-function open(disk: FaultyDisk, wasPowerLost = false): Promise<QuorumStore> {
-  const settings = { clusterId: 'test', self, isDurable: true, wasPowerLost, wallClockMs: () => 0 };
+function open(disk: FaultyDisk, mayLoseUrgent = false): Promise<QuorumStore> {
+  const settings = { clusterId: 'test', self, isDurable: true, mayLoseUrgent, wallClockMs: () => 0 };
   return QuorumStore.open(disk, settings);
 }
 
@@ -35,11 +36,8 @@ test('a log can be opened after its first entries were dropped with their terms'
   await store.persist(persistOf({ entries: [...entriesOf(1, 1, 3), ...entriesOf(2, 4, 9)] }));
   const snapshot = { index: 7, term: 2, configuration: { voters: [self] }, data: Buffer.from('state') };
   await store.persist(persistOf({ snapshot, firstIndex: 6 }));
-  for (const [after, wasPowerLost] of [
-    [disk.kill(), false],
-    [disk.crash(), true],
-  ] as const) {
-    assert.is(describe((await open(after, wasPowerLost)).state), 'snapshot 7, 8/2 9/2');
+  for (const after of [disk.kill(), disk.crash()]) {
+    assert.is(describe((await open(after)).state), 'snapshot 7, 8/2 9/2');
   }
 });
 
@@ -52,13 +50,47 @@ test('after a power cut during a new term the files can be opened repeatedly', a
   let kept = 0;
   for (let crash = 0; crash < CRASHES; crash++) {
     const after = disk.crash();
-    const once = describe((await open(after, true)).state);
+    const once = describe((await open(after)).state);
     const again = describe((await open(after.kill())).state);
     assert.is(again, once);
     assert.match(once, /^snapshot 0, 1\/1 2\/1 3\/1( 4\/2)?$/);
     if (once.endsWith('4/2')) kept += 1;
   }
   assert.ok(kept > 0, 'some of them have kept the entry');
+});
+
+test('a hole among unsynced entries ends the log, and one in a synced entry is corruption', async () => {
+  const disk = new FaultyDisk();
+  const store = await open(disk);
+  await store.persist(persistOf({ entries: entriesOf(2, 1, 1) }));
+  const path = disk.files().find((name) => name.endsWith('.log')) as string;
+  const syncedBytes = disk.open(path).size;
+  await store.persist(persistOf({ entries: entriesOf(2, 2, 4) }));
+  const [torn, corrupt] = [disk.kill(), disk.kill()];
+  torn.flipBit(path, 8 * (syncedBytes + 70));
+  assert.is(describe((await open(torn)).state), 'snapshot 0, 1/2');
+  corrupt.flipBit(path, 8 * 70);
+  assert.is(await open(corrupt).catch(({ reason }) => reason), 'corrupt');
+});
+
+test('an urgent entry is synced although nothing waits for that, and a failure stops the store', async () => {
+  const disk = new FaultyDisk();
+  const store = await open(disk, true);
+  await store.persist(persistOf({}));
+  const urgent = (index: number) =>
+    store.persist(
+      persistOf({ hardState: undefined, entries: [{ ...entriesOf(2, index, index)[0], kind: 'urgent' }] }),
+    );
+  disk.holdSyncs();
+  await urgent(1);
+  disk.releaseSyncs();
+  await yieldToEventLoop();
+  for (let crash = 0; crash < CRASHES; crash++)
+    assert.is(describe((await open(disk.crash())).state), 'snapshot 0, 1/2');
+  disk.fail({ kind: 'sync', nth: 1, code: 'EIO' });
+  await urgent(2);
+  await yieldToEventLoop();
+  assert.is(await urgent(3).catch(({ code }) => code), 'EIO');
 });
 
 test.run();

@@ -19,7 +19,6 @@ function open(disk: FaultyDisk, settings: Partial<QuorumStoreSettings> = {}): Pr
     clusterId: 'test',
     self,
     isDurable: true,
-    wasPowerLost: false,
     wallClockMs: () => 0,
     segmentBytes: SEGMENT_BYTES,
     ...settings,
@@ -109,11 +108,11 @@ test('after a clean end every flipped bit of the log and of quorum-state is dete
   }
 });
 
-test('after a crash a flipped bit costs at most the last batch, and never changes a term', async () => {
+test('after a crash a flipped bit costs at most the entries of the last write, and never changes a term', async () => {
   const disk = new FaultyDisk();
   await threeTerms(disk);
   for (const outcome of await acceptedFlips(disk, LOG, 3))
-    assert.match(outcome, /: 1\/1 2\/1 3\/2 4\/2 5\/3$/);
+    assert.match(outcome, /: 1\/1 2\/1 3\/2 4\/2( 5\/3)?$/);
 });
 
 test('every flipped bit of a snapshot is detected, also in its index and term', async () => {
@@ -177,7 +176,7 @@ test('a crash at any point of taking over a leader’s snapshot leaves the old l
       isObserved = false;
       assert.ok(images.length > 5);
       for (const image of images) {
-        const outcome = await found(image, { wasPowerLost: end === 'crash' });
+        const outcome = await found(image);
         const isOld = outcome.startsWith('1/3 2/3 ') && outcome.endsWith(' 20/3');
         assert.ok(isOld || ['', '51/5', '51/5 52/5'].includes(outcome), `${end} ${seed}: ${outcome}`);
       }
@@ -216,7 +215,7 @@ test('files with a term that quorum-state does not know are corrupt', async () =
     await persist(store, { hardState: { term: 1, vote: self }, entries: entries(1, 2, 1) });
     await persist(store, { snapshot: snapshot(2, 1), firstIndex: 1 });
     await persist(store, { hardState: { term: 2, vote: self }, entries: entries(3, 3, 2) });
-    const outcome = await found(disk.crash(), { isDurable: false, wasPowerLost: true });
+    const outcome = await found(disk.crash(), { isDurable: false });
     assert.ok(['corrupt', '', '1/1', '1/1 2/1', '1/1 2/1 3/2'].includes(outcome), outcome);
     if (outcome === 'corrupt') corruptions += 1;
   }
@@ -227,7 +226,7 @@ test('a new directory survives a power cut', async () => {
   for (let seed = 1; seed <= 20; seed++) {
     const disk = new FaultyDisk({ seed });
     await threeTerms(disk);
-    assert.is(await found(disk.crash(), { wasPowerLost: true }), '1/1 2/1 3/2 4/2 5/3 6/3');
+    assert.is(await found(disk.crash()), '1/1 2/1 3/2 4/2 5/3 6/3');
   }
 });
 

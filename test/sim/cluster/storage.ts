@@ -28,8 +28,8 @@ export interface StorageUsers {
 }
 
 export class Storage implements Device {
-  /** Set by a power loss, until the cluster is up again. */
-  wasPowerLost = false;
+  /** Called after each change of a disk, and after each sync. */
+  onStep: (() => void) | undefined;
   readonly #plan: Plan;
   readonly #dice: Dice;
   readonly #scheduler: Scheduler;
@@ -43,10 +43,18 @@ export class Storage implements Device {
   readonly #doomed = new Map<Strand, number>();
   /** Maps each broker to how many times slower its syncs are. */
   readonly #slow = new Map<number, number>();
-  #isMade = false;
+  #isMade: boolean;
+  /** The number of changes at the last step. */
+  #changes = 0;
   #isHealed = false;
 
-  constructor(plan: Plan, dice: Dice, scheduler: Scheduler, users: StorageUsers) {
+  constructor(
+    plan: Plan,
+    dice: Dice,
+    scheduler: Scheduler,
+    users: StorageUsers,
+    disks?: ReadonlyMap<number, FaultyDisk>,
+  ) {
     this.#plan = plan;
     this.#dice = dice;
     this.#scheduler = scheduler;
@@ -56,6 +64,8 @@ export class Storage implements Device {
       directoryId: uuidOf(-1 - n),
     }));
     for (const id of this.ids) this.wipe(id);
+    for (const [id, disk] of disks ?? []) this.#disks.set(id, held(disk));
+    this.#isMade = disks !== undefined;
   }
 
   get ids(): number[] {
@@ -89,7 +99,7 @@ export class Storage implements Device {
     const place: DirectoryLayout = {
       path: '/simulated',
       root: '/simulated',
-      lock: { wasPowerLost: this.wasPowerLost, markRecovered: async () => undefined },
+      lock: { markRecovered: async () => undefined },
       close: async () => undefined,
       isOurs: () => true,
       brokers: () => this.ids,
@@ -103,6 +113,7 @@ export class Storage implements Device {
   }
 
   touch(strand: Strand): void {
+    this.#step(false);
     const left = this.#doomed.get(strand);
     if (left !== undefined) {
       this.#doomed.set(strand, left - 1);
@@ -119,7 +130,9 @@ export class Storage implements Device {
     const delayMs = this.#dice.between(least, most) * slower;
     const describe = (): string => `${strand.name} has synced ${path}`;
     this.#scheduler.schedule(delayMs, 'disk', describe, () => {
+      this.#step(false);
       if (disk instanceof FaultyDisk) disk.releaseSyncs(1);
+      this.#step(true);
     });
     return new Promise((resolve, reject) => {
       done.then(
@@ -129,7 +142,20 @@ export class Storage implements Device {
     });
   }
 
+  #step(hasSynced: boolean): void {
+    if (this.onStep === undefined || !this.#isMade) return;
+    const disks = [...this.#disks.values()];
+    const changes = disks.reduce((sum, disk) => sum + disk.count('any') - disk.count('sync'), 0);
+    if (hasSynced || changes !== this.#changes) this.onStep();
+    this.#changes = changes;
+  }
+
   // Faults.
+
+  /** Copies of the disks after a power cut at this moment. */
+  crashed(): Map<number, FaultyDisk> {
+    return new Map([...this.#disks].map(([id, disk]) => [id, disk.crash()]));
+  }
 
   /** Lets a thread die after so many disk calls. */
   doom(strand: Strand, calls: number): void {
@@ -166,7 +192,6 @@ export class Storage implements Device {
     this.#doomed.clear();
     for (const [id, disk] of this.#disks)
       this.#disks.set(id, held(end === 'kill' ? disk.kill() : disk.crash()));
-    this.wasPowerLost ||= end === 'power loss';
   }
 }
 

@@ -7,6 +7,8 @@ import type { MetadataPartition } from '../../../src/engine/core/metadata/image.
 import type { Replica } from '../../../src/engine/core/replication/replica.ts';
 import { MemoryDisk } from '../../../src/engine/log/files/memory-disk.ts';
 import { pause } from '../../../src/engine/platform/timers.ts';
+import type { MaintenanceSettings } from '../../../src/engine/shared/control-messages.ts';
+import type { FaultyDisk } from '../../engine/log/files/faulty-disk.ts';
 import type { Dice } from '../dice.ts';
 import type { Scheduler } from '../scheduler.ts';
 import type { Violation } from '../world.ts';
@@ -27,6 +29,14 @@ import { StrandDisk } from './strand-disk.ts';
 const RESTART_AFTER_MS = 300;
 const START_MS = [1, 30] as const;
 
+export interface WorldOptions {
+  /** Whether the checkers run. They assume that nothing committed is ever lost. Default: true. */
+  readonly isChecked?: boolean;
+  readonly maintenance?: Partial<MaintenanceSettings>;
+  /** The disks that another world has left. */
+  readonly disks?: ReadonlyMap<number, FaultyDisk>;
+}
+
 export class World implements WorldView, StorageUsers {
   readonly plan: Plan;
   readonly scheduler: Scheduler;
@@ -35,6 +45,7 @@ export class World implements WorldView, StorageUsers {
   isInspecting = false;
   readonly #dice: Dice;
   readonly #checkers: readonly Observer[];
+  readonly #maintenance: WorldOptions['maintenance'];
   readonly storage: Storage;
   /** Maps each broker to its present thread. */
   readonly threads = new Map<number, SimThread>();
@@ -53,12 +64,15 @@ export class World implements WorldView, StorageUsers {
   #uuids = 0;
   #depth = 0;
 
-  constructor(plan: Plan, dice: Dice, scheduler: Scheduler) {
+  constructor(plan: Plan, dice: Dice, scheduler: Scheduler, options: WorldOptions = {}) {
     this.plan = plan;
     this.#dice = dice.fork();
     this.scheduler = scheduler;
-    this.storage = new Storage(plan, this.#dice, scheduler, this);
-    this.#checkers = allCheckers(this);
+    this.storage = new Storage(plan, this.#dice, scheduler, this, options.disks);
+    this.#checkers = options.isChecked === false ? [] : allCheckers(this);
+    this.#maintenance = options.maintenance;
+    // The ids on those disks must not come again.
+    if (options.disks !== undefined) this.#uuids = 1 << 20;
     scheduler.between = () => this.#poll();
     scheduler.stuck = (message) => this.violate('No endless loop', message);
   }
@@ -154,13 +168,16 @@ export class World implements WorldView, StorageUsers {
       directory,
       brokers: plan.brokers,
       controllers: undefined,
-      config: topicConfig({ 'min.insync.replicas': 2 }, topicDefaults(plan.durability)),
+      config: topicConfig(
+        { 'min.insync.replicas': Math.min(2, plan.brokers) },
+        topicDefaults(plan.durability),
+      ),
       sessionMs: plan.sessionMs,
+      maintenance: this.#maintenance,
       environment: this.#environment(process),
     });
     if (process.main.isDead) return;
     process.coordinator = coordinator;
-    this.storage.wasPowerLost = false;
     this.scheduler.note('the cluster is up');
     while (!coordinator.topics.has(TOPIC)) {
       // A failed creation may have left the topic in the metadata.

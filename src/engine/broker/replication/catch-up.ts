@@ -408,8 +408,16 @@ export class CatchUp {
     }
     replica.source = 'ring';
     this.#host.peers.rejoinRing(leader, ringPosition);
-    if (!replica.info.isr.includes(this.#context.id))
-      this.#context.notify({ type: 'caught-up', partition: replica.id });
+    if (!replica.info.isr.includes(this.#context.id)) void this.#reportCaughtUp(replica);
+  }
+
+  /**
+   * A replica syncs what it has copied before it joins the ISR. From then on it may become the only copy, and a
+   * power loss would otherwise lose records that have long been on other disks.
+   */
+  async #reportCaughtUp(replica: Replica): Promise<void> {
+    if (!replica.log.isSynced) await this.#host.logs.sync([replica]);
+    if (replica.state === 'online') this.#context.notify({ type: 'caught-up', partition: replica.id });
   }
 }
 

@@ -22,8 +22,8 @@ import { partitionDirectory, partitionOf } from '../../log/files/file-names.ts';
 import type { BrokerLogDir } from '../../shared/control-messages.ts';
 
 /**
- * The files are written in this order: the high watermarks may lag behind the logs, but must not be ahead of
- * them.
+ * The files are written in this order. No offset in them may be ahead of what its log has synced, so recovery
+ * takes a high watermark as the end of the synced batches.
  */
 const FILES = {
   highWatermarks: HIGH_WATERMARKS_FILE,

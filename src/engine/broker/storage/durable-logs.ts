@@ -3,6 +3,7 @@ import type { Durability } from '../../common/types.ts';
 import type { Replica } from '../../core/replication/replica.ts';
 import { DiskError } from '../../log/files/disk.ts';
 import type { PartitionTable } from '../../shared/partition-table.ts';
+import { BackgroundSync, type BackgroundSyncHost } from './background-sync.ts';
 
 type LogOffsets = Pick<PartitionTable, 'storeEnd' | 'storeLogStart'>;
 
@@ -18,17 +19,19 @@ interface LogsListener {
 /**
  * Makes appended batches as durable as the cluster promises, for all logs of a broker: they are staged, then
  * written, with `fsync` also synced, and only then published as the replica's LEO. With `memory` and `os`
- * writing is enough. Only this class writes LEOs and log starts to the partition table.
+ * writing is enough, and `os` syncs later. Only this class writes LEOs and log starts to the partition table.
  */
 export class DurableLogs {
   readonly #table: LogOffsets;
   readonly #listener: LogsListener;
   /** Undefined unless the durability is `fsync`. */
   readonly #groupCommit: GroupCommit | undefined;
+  readonly #background: BackgroundSync;
   readonly #staged: Replica[] = [];
   #isDiskFailed = false;
 
-  constructor(durability: Durability, table: LogOffsets, listener: LogsListener) {
+  constructor(durability: Durability, table: LogOffsets, listener: LogsListener, host: BackgroundSyncHost) {
+    this.#background = new BackgroundSync(host, (error) => this.handleError(error));
     this.#table = table;
     this.#listener = listener;
     if (durability !== 'fsync') return;
@@ -39,9 +42,9 @@ export class DurableLogs {
     );
   }
 
-  /** Whether an fsync is in progress. It completes on the event loop. */
+  /** Whether producers or other logs wait for a sync, which completes on the event loop. */
   get isSyncing(): boolean {
-    return this.#groupCommit?.isSyncing === true;
+    return this.#groupCommit?.isSyncing === true || this.#background.hasWaiting;
   }
 
   get isDiskFailed(): boolean {
@@ -77,9 +80,18 @@ export class DurableLogs {
    */
   republish(replica: Replica): void {
     replica.onTruncated();
+    // What a killed process has written may be in the page cache only.
+    this.#syncLater(replica);
     // A follower publishes its log start only after LogManager has checkpointed it.
     this.publishLogStart(replica, replica.isLeader ? replica.log.logStart : 0);
     this.#table.storeEnd(replica.id, replica.durableEnd, replica.log.lastEpoch);
+  }
+
+  /** Syncs these logs now. If that fails, their replicas are offline by the time the promise resolves. */
+  async sync(replicas: readonly Replica[]): Promise<void> {
+    const unsynced = replicas.filter(({ log }) => !log.isSynced);
+    for (const replica of unsynced) this.#background.add(replica);
+    if (unsynced.length > 0) await this.#background.run();
   }
 
   /** Publishes where a log starts. A follower must have checkpointed that offset first. */
@@ -99,13 +111,19 @@ export class DurableLogs {
     this.#listener.onDiskFailed(error);
   }
 
-  /** Resolves when the fsync in progress has completed. */
+  /** Resolves when the syncs in progress have completed. */
   async whenIdle(): Promise<void> {
+    await this.#background.whenIdle();
     await this.#groupCommit?.whenIdle();
   }
 
   close(): void {
     this.#groupCommit?.close();
+    this.#background.close();
+  }
+
+  #syncLater(replica: Replica): void {
+    if (!replica.log.isSynced) this.#background.add(replica);
   }
 
   #write(replica: Replica): boolean {
@@ -118,8 +136,10 @@ export class DurableLogs {
       return true;
     }
     if (!isIntact) replica.unpublished.truncateTo(log.leo);
-    if (this.#groupCommit === undefined) this.#markDurable(replica, log.written);
-    else if (log.written > replica.durableEnd) this.#groupCommit.add(replica);
+    if (this.#groupCommit === undefined) {
+      this.#markDurable(replica, log.written);
+      this.#syncLater(replica);
+    } else if (log.written > replica.durableEnd) this.#groupCommit.add(replica);
     return isIntact;
   }
 

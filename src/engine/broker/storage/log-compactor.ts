@@ -9,7 +9,7 @@ import {
   compact,
 } from '../../log/compaction/compaction.ts';
 import { type CompactionPlan, planCompaction } from '../../log/compaction/compaction-plan.ts';
-import { HeldSegments, swapIn } from '../../log/compaction/compaction-swap.ts';
+import { dropCleaned, HeldSegments, swapIn } from '../../log/compaction/compaction-swap.ts';
 import { DiskError } from '../../log/files/disk.ts';
 import type { OpenFiles } from '../../log/files/open-files.ts';
 import { CorruptSegmentError } from '../../log/segments/segment.ts';
@@ -28,7 +28,7 @@ import { segmentLogOf } from './replica-loader.ts';
 const MIN_PAUSE_MS = 5;
 
 export interface CompactorDeps {
-  readonly logs: Pick<DurableLogs, 'handleError'>;
+  readonly logs: Pick<DurableLogs, 'handleError' | 'sync'>;
   readonly peers: Pick<Peers, 'refreshHwm'>;
   readonly corruptSegments: CorruptSegments;
   readonly files: OpenFiles;
@@ -163,11 +163,18 @@ export class LogCompactor {
   async #compact(candidate: Candidate): Promise<void> {
     const { log, plan, replica } = candidate;
     const { files } = this.#deps;
-    const { truncations } = replica;
+    const { truncations, hwm: end } = replica;
     const held = new HeldSegments(files, log, plan.segments);
     try {
       const result = await this.#runJob(candidate, held);
       if (result === undefined) return;
+      // The records and markers that make older ones obsolete must be durable before those are removed.
+      await this.#deps.logs.sync([replica]);
+      if (log.synced.end < end) {
+        for (const { baseOffset } of result.groups) dropCleaned(files.disk, log.directory, baseOffset);
+        this.#giveUp(log);
+        return;
+      }
       const isSwapped = await swapIn(files.disk, log.directory, result.groups, held);
       // If the log was truncated in the meantime, what was written since is dirty, though it may lie below
       // `cleanedTo`.

@@ -130,6 +130,7 @@ export class LogManager {
         if (!replica.hasMinIsr) return result('NOT_ENOUGH_REPLICAS');
       }
       logStart = await this.#deleteBefore(replica, offset === -1 ? hwm : offset);
+      if (syncedStartOf(replica) < logStart) return result('KAFKA_STORAGE_ERROR');
     } catch (error) {
       this.#handleError(error);
       return result('KAFKA_STORAGE_ERROR');
@@ -167,7 +168,7 @@ export class LogManager {
     replica.deletedTo = logStart;
     this.#logs.publishLogStart(replica, logStart);
     await this.#storeProducers([replica]);
-    await this.#saveLogStarts();
+    await this.#saveLogStarts([replica]);
     return logStart;
   }
 
@@ -221,6 +222,7 @@ export class LogManager {
     this.#stopMaintenance();
     await this.maintenance.close();
     await this.#maintaining;
+    await this.#logs.whenIdle();
     const isOpen = this.#state === 'open';
     // A deletion that still waits for its sync must not change a log that is being closed.
     this.#state = 'closed';
@@ -278,6 +280,7 @@ export class LogManager {
     }
     for (const { log, replica } of this.#persistentLogs())
       await this.#corruptSegments.guard(replica, () => this.#storeSealed(replica, log));
+    await this.#logs.sync(this.#persistentLogs().map(({ replica }) => replica));
     await this.#checkpoint();
   }
 
@@ -359,16 +362,17 @@ export class LogManager {
     );
     if (this.#state !== 'open') return;
     await this.#storeProducers(online.filter((_, index) => moved[index]));
-    await this.#saveLogStarts();
+    await this.#saveLogStarts(online);
   }
 
   /**
    * Writes the log starts, and then publishes those of followers, because leaders rely on them even after a
    * restart.
    */
-  async #saveLogStarts(): Promise<void> {
+  async #saveLogStarts(changed: readonly Replica[]): Promise<void> {
     const { replicas } = this.#context;
-    const starts = replicas.map((replica) => ({ replica, logStart: replica?.log.logStart ?? 0 }));
+    await this.#logs.sync(changed.filter((replica) => syncedStartOf(replica) < replica.log.logStart));
+    const starts = replicas.map((replica) => ({ replica, logStart: replica ? syncedStartOf(replica) : 0 }));
     this.#updateCheckpoints();
     await this.#loader.checkpoints.write('logStarts');
     for (const [id, { replica, logStart }] of starts.entries()) {
@@ -408,8 +412,9 @@ export class LogManager {
       const { topic, partition } = replica.info;
       const directory = partitionDirectory(topic, partition);
       recoveryPoints.set(directory, this.#recoveryPointOf(replica, log));
-      highWatermarks.set(directory, replica.hwm);
-      if (log.logStart > 0) logStarts.set(directory, log.logStart);
+      const { start, end } = log.synced;
+      highWatermarks.set(directory, Math.min(replica.hwm, end));
+      if (start > 0) logStarts.set(directory, start);
       if (isCompacted(log.config)) cleanedOffsets.set(directory, log.cleanedTo);
     }
   }
@@ -418,6 +423,10 @@ export class LogManager {
     if (this.#state === 'open') this.#state = 'failed';
     this.#logs.handleError(error);
   }
+}
+
+function syncedStartOf(replica: Replica): number {
+  return segmentLogOf(replica)?.synced.start ?? replica.log.logStart;
 }
 
 /**

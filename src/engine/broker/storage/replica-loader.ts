@@ -148,7 +148,7 @@ export class ReplicaLoader {
     const result = await (isNew
       ? this.#finishOpen(assignment, newLog(this.files, directory, assignment.config))
       : this.#openLog(assignment, directory, [], closed?.log.segments[0]?.baseOffset));
-    if (writtenId === undefined && result.replica !== undefined) this.#writeTopicId(directory, topicId);
+    if (writtenId === undefined && result.replica !== undefined) this.#writeTopicId(result.replica, topicId);
     return result;
   }
 
@@ -205,7 +205,7 @@ export class ReplicaLoader {
       recoveryPoints.set(directory, Math.min(recoveryPoints.get(directory) ?? 0, corruption.baseOffset));
     }
     const result = await this.#openLog(assignment, directory, cuts);
-    if (result.replica !== undefined) this.#writeTopicId(directory, assignment.topicId);
+    if (result.replica !== undefined) this.#writeTopicId(result.replica, assignment.topicId);
     return result;
   }
 
@@ -225,8 +225,16 @@ export class ReplicaLoader {
     }
   }
 
-  #writeTopicId(directory: string, topicId: string): void {
-    replaceFileNow(this.disk, `${directory}/${PARTITION_METADATA_FILE}`, encodePartitionMetadata(topicId));
+  /** The file is synced with the first records. Recovery may have created the directory too. */
+  #writeTopicId(replica: Replica, topicId: string): void {
+    const log = segmentLogOf(replica) as SegmentLog;
+    replaceFileNow(
+      this.disk,
+      `${log.directory}/${PARTITION_METADATA_FILE}`,
+      encodePartitionMetadata(topicId),
+    );
+    log.markWritten(PARTITION_METADATA_FILE);
+    this.#hasNewDirectories = true;
   }
 
   /**
@@ -260,7 +268,6 @@ export class ReplicaLoader {
       for (const name of disk.list(directory)) this.files.evict(`${directory}/${name}`);
       disk.rename(directory, `${this.environment.newUuid()}-stray`);
     }
-    this.#hasNewDirectories = true;
     this.checkpoints.remove(directory);
   }
 
@@ -286,11 +293,13 @@ export class ReplicaLoader {
         this.#notify({ type: 'recovering', topic, partition, doneBytes, totalBytes }),
     );
     const { isClean, recoveryPoints, logStarts, highWatermarks } = this.checkpoints;
+    // A kill of the process is treated like a power loss, because nothing tells them apart on every system.
+    const hasAllWrites = isClean || !this.disk.isPersistent || this.#logDir?.isRecovered === true;
     const settings = {
       directory,
       config: assignment.config,
       isClean,
-      wasPowerLost: this.#logDir?.wasPowerLost === true,
+      syncedEnd: hasAllWrites ? undefined : (highWatermarks.get(directory) ?? 0),
       recoveryPoint: recoveryPoints.get(directory) ?? 0,
       logStart: logStarts.get(directory) ?? 0,
       knownStart,

@@ -80,6 +80,8 @@ export class ReplicaRemoval {
     this.discard(faulty);
     try {
       for (const { info } of replicas) this.#rename(partitionDirectory(info.topic, info.partition));
+      // A power loss must not bring the records back under the name of a new topic.
+      if (this.#loader.disk.isPersistent) await this.#loader.disk.syncDirectory('');
       await this.#logManager.saveRemovals();
     } catch (error) {
       this.#logs.handleError(error);

@@ -48,8 +48,6 @@ export interface StartCluster {
   readonly brokers: readonly BrokerIdentity[];
   /** Maps a partition id to the replicas whose logs could be opened. */
   readonly found: ReadonlyMap<number, readonly RecoveredReplica[]>;
-  /** Whether the metadata may lack the last leader changes, while the logs have batches of those epochs. */
-  readonly wasPowerLost?: boolean;
 }
 
 interface BrokerWithEpoch {

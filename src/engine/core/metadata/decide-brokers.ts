@@ -2,6 +2,7 @@ import { crc32cByTable } from '../../../../native-free/crc32c/index.ts';
 import { requireInteger, show, TidemarkError } from '../../common/errors.ts';
 import {
   MAX_BROKERS,
+  MAX_LOST_EPOCHS,
   MIN_PRODUCER_ID,
   PRODUCER_ID_BLOCK_SIZE,
   PRODUCER_ID_SPACING,
@@ -37,12 +38,6 @@ import {
 } from './records.ts';
 import { electAtStart, type RecoveredReplica } from './startup-election.ts';
 import { mayElectUnclean, minIsrOf } from './topic-config.ts';
-
-/**
- * More leader epochs than can start before the metadata is synced. An epoch must not start twice, or two
- * replicas could have different records in it.
- */
-const MAX_LOST_EPOCHS = 1_000;
 
 export function registerBroker(
   image: MetadataImage,
@@ -80,7 +75,6 @@ export function startCluster(
   { defaults }: DecisionContext,
 ): Outcome<ResultOf<StartCluster>> {
   checkStart(command);
-  const { wasPowerLost = false } = command;
   for (const identity of command.brokers) checkIdentity(identity);
   const starting = [...command.brokers].sort((one, other) => one.broker - other.broker);
   checkIdentities(image, starting);
@@ -104,11 +98,26 @@ export function startCluster(
     // all have started.
     const update = completeReassignment(partition, elected, { canLead: () => false, isUp: () => true });
     // Replicas without a usable log are already in `lost`.
-    const change = changeOf(partition, update, minIsr, () => true, leader !== -1 || wasPowerLost);
-    const leaderEpoch = partition.epoch + MAX_LOST_EPOCHS;
-    records.push(change && wasPowerLost ? { ...change, leaderEpoch } : change);
+    const change = changeOf(partition, update, minIsr, () => true, leader !== -1);
+    const leaderEpoch = unusedEpoch(partition, found);
+    records.push(
+      change?.leader !== undefined && leaderEpoch > partition.epoch + 1 ? { ...change, leaderEpoch } : change,
+    );
   }
   return { records: defined(records), result: { epochs, leaderless } };
+}
+
+/**
+ * Returns a leader epoch that no replica has. A power loss may have taken the last elections from the metadata, and
+ * left their batches in the logs. The epochs of a replica that could not be opened are unknown.
+ */
+function unusedEpoch(
+  { epoch, leader, replicas }: MetadataPartition,
+  found: readonly RecoveredReplica[],
+): number {
+  // Only the fencing of a leader is not synced at once.
+  const areAllKnown = leader === -1 || replicas.every((id) => found.some(({ broker }) => broker === id));
+  return Math.max(epoch, ...found.map(({ lastEpoch }) => lastEpoch)) + (areAllKnown ? 1 : MAX_LOST_EPOCHS);
 }
 
 export function fenceBroker(

@@ -16,7 +16,8 @@ export class LogDirectory {
   readonly #disk: Disk;
   readonly #path: string;
   #isUnsynced = true;
-  #areEpochsUnsynced = false;
+  /** The names of the small files that were written since the last sync. */
+  readonly #unsyncedFiles = new Set<string>();
   /** The number of entries in the epoch checkpoint, or 0 if it was not written yet. */
   #storedEpochs = 0;
   /** Whether the directory is new, and its parent has not been synced since. */
@@ -39,7 +40,12 @@ export class LogDirectory {
     const isLonger = this.#storedEpochs > 0 && epochs.length > this.#storedEpochs;
     writeEpochs(this.#disk, this.#path, epochs, isLonger);
     this.#storedEpochs = epochs.length;
-    this.#areEpochsUnsynced = true;
+    this.markWritten(EPOCHS_FILE);
+  }
+
+  /** Includes a file of this directory in the next sync. */
+  markWritten(name: string): void {
+    this.#unsyncedFiles.add(name);
     this.#isUnsynced = true;
   }
 
@@ -53,9 +59,9 @@ export class LogDirectory {
   }
 
   async #syncNames(): Promise<void> {
-    if (this.#areEpochsUnsynced) {
-      this.#areEpochsUnsynced = false;
-      await syncFile(this.#disk, `${this.#path}/${EPOCHS_FILE}`);
+    for (const name of [...this.#unsyncedFiles]) {
+      this.#unsyncedFiles.delete(name);
+      await syncFile(this.#disk, `${this.#path}/${name}`);
     }
     await this.#disk.syncDirectory(this.#path);
     if (!this.#isNew) return;

@@ -18,18 +18,12 @@ export function knownEnd(recoveryPoint = 0, highWatermark = 0): number {
 
 /**
  * Returns the log start offset. `checkpoint` has no checksum either. Segments below the log start are removed
- * before it is checkpointed, so a start beyond the first segment is wrong, unless a power loss has undone the
- * removal.
+ * durably before it is checkpointed, so a start beyond the first segment is wrong.
  */
-export function startOf(
-  segments: readonly Segment[],
-  leo: number,
-  checkpoint: number,
-  wasPowerLost: boolean,
-): number {
+export function startOf(segments: readonly Segment[], leo: number, checkpoint: number): number {
   const [first, second] = segments;
   if (first === undefined) return Math.min(checkpoint, leo);
-  const isPossible = wasPowerLost || checkpoint <= (second?.baseOffset ?? leo);
+  const isPossible = checkpoint <= (second?.baseOffset ?? leo);
   return isPossible ? Math.min(Math.max(checkpoint, first.baseOffset), leo) : first.baseOffset;
 }
 
@@ -77,7 +71,7 @@ export function resumeLog(
     segments,
     epochs: new EpochList(epochs),
     areEpochsStale: false,
-    logStart: startOf(segments, leo, logStart, false),
+    logStart: startOf(segments, leo, logStart),
     leo,
     recoveryPoint: leo,
     isNew: false,

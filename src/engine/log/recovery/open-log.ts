@@ -1,4 +1,5 @@
 import { isCompacted, type TopicConfig } from '../../common/config.ts';
+import { MAX_LOST_EPOCHS } from '../../common/limits.ts';
 import { readBaseOffset, readLeaderEpoch } from '../batch/record-batch.ts';
 import { CLEANED_SUFFIX, finishSwaps, SWAP_SUFFIX } from '../compaction/compaction-swap.ts';
 import type { EpochStart } from '../files/checkpoint-files.ts';
@@ -36,10 +37,10 @@ export interface LogSettings {
   /** Whether the last run has closed the log. Then nothing is scanned. */
   readonly isClean: boolean;
   /**
-   * Whether the machine may have lost power. Then some writes may be missing though later ones are there, and
-   * the log ends at the first fault above the recovery point. Otherwise such a gap is corruption.
+   * The batches below this offset were synced, so a fault among them is corruption. Above it, a power loss may have
+   * lost some writes and kept later ones, and the log ends at the first fault. Default: no write can be missing.
    */
-  readonly wasPowerLost: boolean;
+  readonly syncedEnd?: number | undefined;
   /** Everything below this offset was durable. */
   readonly recoveryPoint: number;
   readonly logStart: number;
@@ -217,8 +218,8 @@ class LogLoader {
     const leo = this.#segments.at(-1)?.nextOffset ?? this.#settings.logStart;
     const missingEnd = this.#missingEnd(leo);
     if (missingEnd !== undefined) return { log: undefined, corruption: missingEnd, cuts: [] };
-    const { wasPowerLost } = this.#settings;
-    const logStart = startOf(this.#segments, leo, this.#settings.logStart, wasPowerLost);
+    const { isClean, recoveryPoint, syncedEnd = 0 } = this.#settings;
+    const logStart = startOf(this.#segments, leo, this.#settings.logStart);
     const scannedFrom = bases[firstScanned] ?? leo;
     const { leaderEpoch = Number.POSITIVE_INFINITY } = this.#settings;
     const possible = (stored ?? []).filter(({ epoch }) => epoch <= leaderEpoch);
@@ -230,7 +231,8 @@ class LogLoader {
       areEpochsStale: !isSame(epochs.entries, stored ?? []),
       logStart,
       leo,
-      recoveryPoint: Math.min(scannedFrom, leo),
+      recoveryPoint: Math.min(scannedFrom, leo, isClean ? leo : recoveryPoint),
+      syncedEnd: Math.min(syncedEnd, leo),
       isNew: this.#isNew,
       spares: [...names]
         .filter((name) => name.endsWith(DELETED_SUFFIX))
@@ -314,6 +316,11 @@ class LogLoader {
     };
   }
 
+  get #syncedEnd(): number {
+    const { recoveryPoint, syncedEnd = Number.POSITIVE_INFINITY } = this.#settings;
+    return Math.max(recoveryPoint, syncedEnd);
+  }
+
   get #gapsAllowed(): boolean {
     return isCompacted(this.#settings.config);
   }
@@ -363,14 +370,13 @@ class LogLoader {
   }
 
   #scanOptions(baseOffset: number): SegmentScanOptions {
-    const { config, keepsCorruptBatches = false, wasPowerLost, recoveryPoint } = this.#settings;
-    // After a power loss, a batch that was not durable may have its full length and still lack pages.
-    const writtenBelow = wasPowerLost ? recoveryPoint : Number.POSITIVE_INFINITY;
+    const { config, keepsCorruptBatches = false } = this.#settings;
     return {
       baseOffset,
       intervalBytes: config['index.interval.bytes'],
       gapsAllowed: this.#gapsAllowed,
-      keepCorruptBelow: keepsCorruptBatches ? writtenBelow : 0,
+      // A batch that was not synced may have its full length and still lack pages.
+      keepCorruptBelow: keepsCorruptBatches ? this.#syncedEnd : 0,
     };
   }
 
@@ -385,7 +391,7 @@ class LogLoader {
     first: number,
     scans: readonly SegmentScan[],
   ): LogCorruption | undefined {
-    const { wasPowerLost, recoveryPoint, knownEnd = recoveryPoint } = this.#settings;
+    const { recoveryPoint, syncedEnd = Number.POSITIVE_INFINITY, knownEnd = recoveryPoint } = this.#settings;
     for (let index = 0; index < scans.length; index++) {
       const { fault, nextValidPosition, nextOffset, bytes } = scans[index];
       const isLast = index === scans.length - 1;
@@ -393,7 +399,7 @@ class LogLoader {
       // If nothing follows, the recovery point may be wrong too.
       const reached = isLast && nextValidPosition === undefined ? knownEnd : recoveryPoint;
       const isLost = nextOffset < reached;
-      if (wasPowerLost && !isLost) return undefined;
+      if (nextOffset >= syncedEnd && !isLost) return undefined;
       const following = bases[first + index + 1];
       const isTorn = fault !== undefined && fault.kind !== 'end-mark';
       const isGap = !isLast && this.#isGap(nextOffset, following);
@@ -412,13 +418,17 @@ class LogLoader {
   /**
    * Finds a batch with a leader epoch that the partition has never had; the checksum does not cover the
    * epoch. If that epoch is in the checkpoint, the metadata is older than the log. If an epoch is possible
-   * but not in the checkpoint, the checkpoint is outdated and the epoch is right.
+   * but not in the checkpoint, the checkpoint is outdated and the epoch is right. A power loss may have taken a
+   * recent epoch from both.
    */
   #unknownEpoch(stored: readonly EpochStart[], scans: readonly SegmentScan[]): LogCorruption | undefined {
     const { leaderEpoch = Number.POSITIVE_INFINITY } = this.#settings;
     const known = new Set(stored.map(({ epoch }) => epoch));
     for (const { epochs, baseOffset } of scans) {
-      const unknown = epochs.find(({ epoch }) => epoch > leaderEpoch && !known.has(epoch));
+      const unknown = epochs.find(({ epoch, startOffset }) => {
+        const lost = startOffset < this.#syncedEnd ? 0 : MAX_LOST_EPOCHS;
+        return epoch > leaderEpoch + lost && !known.has(epoch);
+      });
       if (unknown === undefined) continue;
       const { epoch, startOffset: fromOffset } = unknown;
       const message = `The batch at offset ${fromOffset} has leader epoch ${epoch}, but the partition has only had ${leaderEpoch}.`;

@@ -158,6 +158,10 @@ export class ProducerLog implements KnownProducers {
     return this.get(producerId)?.epoch === epoch && this.transactionStart(producerId) !== -1;
   }
 
+  get loadedTransactions(): ReadonlyMap<number, number> | undefined {
+    return this.#states?.transactions.open;
+  }
+
   stableEnd(hwm: number): number {
     return this.states.transactions.stableEnd(hwm);
   }

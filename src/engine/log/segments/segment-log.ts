@@ -9,9 +9,10 @@ import type {
   TimestampedOffset,
 } from '../../common/types.ts';
 import { nextOffset, readBaseOffset, readLeaderEpoch, readMaxTimestamp } from '../batch/record-batch.ts';
+import { PARTITION_METADATA_FILE } from '../files/checkpoint-files.ts';
 import type { ClosedLog } from '../files/closed-logs.ts';
 import type { EpochList } from '../files/epoch-list.ts';
-import { CORRUPT_SUFFIX, INDEX_SUFFIXES, LOG_SUFFIX } from '../files/file-names.ts';
+import { CORRUPT_SUFFIX, EPOCHS_FILE, INDEX_SUFFIXES, LOG_SUFFIX } from '../files/file-names.ts';
 import { LogDirectory, SpareFiles } from '../files/log-directory.ts';
 import type { OpenFiles } from '../files/open-files.ts';
 import { type ProducedLog, ProducerLog, producedBatch, type ScannedProducers } from './producer-log.ts';
@@ -39,6 +40,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
   #written: number;
   #bytes = 0;
   #recoveryPoint: number;
+  readonly #synced: OffsetRange;
   committed = 0;
   /**
    * The cleaner's checkpoint: below it each key occurs once. The compactor raises it, and truncation lowers
@@ -53,10 +55,10 @@ export class SegmentLog implements PartitionLog, ProducedLog {
   readonly #directory: LogDirectory;
   /** The active segment at the last applyRetention(), and since when it has been active. */
   #activeSince = { baseOffset: -1, atMs: 0 };
-  /**
-   * The syncs in progress, each with the offset that it will make durable. A truncation lowers that offset.
-   */
-  readonly #syncs = new Set<{ end: number }>();
+  /** The syncs in progress, each with the offsets that it will make durable. A truncation lowers them. */
+  readonly #syncs = new Set<OffsetRange>();
+  /** The latest sync. Each fails if the one before has failed, because the data of that one may be lost. */
+  #lastSync: Promise<unknown> = Promise.resolve();
 
   constructor(files: OpenFiles, directory: string, config: TopicConfig, state: LogState) {
     this.#files = files;
@@ -69,12 +71,18 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     this.#leo = state.leo;
     this.#written = state.leo;
     this.#recoveryPoint = state.recoveryPoint;
+    const end = Math.max(state.recoveryPoint, state.syncedEnd ?? 0);
+    this.#synced = { start: state.logStart, end };
     this.#directory = new LogDirectory(files.disk, directory, state.isNew);
     this.#spares = new SpareFiles(files, directory, state.spares);
     this.producers = new ProducerLog(files.disk, this, state.names, state.scanned);
     // A crash may have left producer snapshots beyond the log's end. They are removed.
     if (state.names !== undefined) this.producers.onTruncated(state.leo);
     if (state.areEpochsStale) this.#writeEpochs();
+    // A killed process may have written these files without a sync.
+    if (!this.isSynced)
+      for (const name of state.names ?? [])
+        if (name === EPOCHS_FILE || name === PARTITION_METADATA_FILE) this.markWritten(name);
     for (const segment of state.segments) {
       this.#bytes += segment.bytes;
       if (segment.syncedBytes < segment.bytes) this.#unsynced.add(segment);
@@ -109,6 +117,19 @@ export class SegmentLog implements PartitionLog, ProducedLog {
   /** Everything below this offset is durable, with its indexes. The next start need not scan it. */
   get recoveryPoint(): number {
     return this.#recoveryPoint;
+  }
+
+  /**
+   * The least start and end that the log has after a power loss. No checkpoint may pass them. On a disk that is
+   * not persistent, what was written counts as synced.
+   */
+  get synced(): Readonly<OffsetRange> {
+    return this.#files.disk.isPersistent ? this.#synced : { start: this.#logStart, end: this.#written };
+  }
+
+  get isSynced(): boolean {
+    const { start, end } = this.#synced;
+    return !this.#files.disk.isPersistent || (start === this.#logStart && end === this.#written);
   }
 
   /** The size of all batches. */
@@ -168,11 +189,13 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     return true;
   }
 
-  async sync(): Promise<number> {
-    const sync = { end: this.#written };
-    this.#syncs.add(sync);
-    await this.#syncAll([...this.#unsynced]).finally(() => this.#syncs.delete(sync));
-    return sync.end;
+  sync(): Promise<number> {
+    return this.#syncTo(this.#written, [...this.#unsynced]);
+  }
+
+  /** Includes another file of the log's directory in the next sync. */
+  markWritten(name: string): void {
+    this.#directory.markWritten(name);
   }
 
   read(offset: number, maxBytes: number, endOffset: number, isChecked = false): Extent | undefined {
@@ -235,9 +258,10 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     for (const segment of this.#segments) this.#remove(segment);
     this.#segments.length = 0;
     this.#bytes = 0;
+    // Nothing of the new log is durable yet.
+    this.#limitSynced(0);
     this.#setEnd(offset);
     this.#logStart = offset;
-    this.#recoveryPoint = offset;
     this.producers.onRestarted(offset, producers);
     this.#epochs.truncateTo(0);
     this.#writeEpochs();
@@ -327,9 +351,9 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     const end = last === undefined ? -1 : this.#segments[this.#segments.indexOf(last) + 1].baseOffset;
     const snapshots = this.producers.store(base, end);
     this.#directory.markChanged();
-    await Promise.all([snapshots, this.#syncIfPersistent(sealed)]);
-    const first = this.#segments.findIndex(({ isStored }) => !isStored);
-    this.#recoveryPoint = Math.max(this.#recoveryPoint, this.#segments[first]?.baseOffset ?? 0);
+    const [, syncedEnd] = await Promise.all([snapshots, this.#syncIfPersistent(end, sealed)]);
+    const unstored = this.#segments.find(({ isStored }) => !isStored)?.baseOffset ?? 0;
+    this.#recoveryPoint = Math.max(this.#recoveryPoint, Math.min(unstored, syncedEnd));
     for (const segment of this.sealed) segment.evictIndex();
   }
 
@@ -345,7 +369,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
       this.#directory.markChanged();
     }
     if (await this.producers.close()) this.#directory.markChanged();
-    await this.#syncAll([...this.#unsynced]);
+    await this.sync();
     this.#recoveryPoint = this.#leo;
     for (const segment of this.#segments) segment.release();
     const segments = this.#segments.map(({ closed }) => closed);
@@ -416,10 +440,17 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     this.#spares.clear();
     this.#leo = offset;
     this.#written = offset;
-    this.#recoveryPoint = Math.min(this.#recoveryPoint, offset);
+    this.#limitSynced(offset);
     this.cleanedTo = Math.min(this.cleanedTo, offset);
     this.producers.onTruncated(offset);
-    for (const sync of this.#syncs) sync.end = Math.min(sync.end, offset);
+  }
+
+  #limitSynced(offset: number): void {
+    this.#recoveryPoint = Math.min(this.#recoveryPoint, offset);
+    for (const range of [this.#synced, ...this.#syncs]) {
+      range.start = Math.min(range.start, offset);
+      range.end = Math.min(range.end, offset);
+    }
   }
 
   #beginEpoch(epoch: number, startOffset: number): void {
@@ -454,13 +485,16 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     last?.trim();
     const segment = new Segment(this.#files, this.directory, baseOffset, this.config);
     this.producers.onRoll(baseOffset);
-    while (this.#isTooLarge() && this.#mayDropOldest(0)) this.#recycleOldest();
+    // A log without a segment would not know its end after a crash, so the last one stays until the next exists.
+    const minRemaining = this.#files.disk.isPersistent ? 1 : 0;
+    while (this.#isTooLarge() && this.#mayDropOldest(minRemaining)) this.#recycleOldest();
     // The last segment's size is the hint, because the segments of a log are mostly of the same size.
     segment.create(this.#spares.take(), last?.bytes ?? 0);
     this.#spares.markDeleted();
     this.#directory.markChanged();
     this.#segments.push(segment);
     this.producers.abortedIndex.markEmpty(segment);
+    while (this.#isTooLarge() && this.#mayDropOldest()) this.#dropOldest();
   }
 
   #storeIndex(segment: Segment): void {
@@ -488,7 +522,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     return (this.#segments[1]?.baseOffset ?? first.nextOffset) <= this.committed;
   }
 
-  /** Drops the sealed segments below the log start. A power loss may have undone their removal. */
+  /** Drops the sealed segments below the log start. */
   #dropDeleted(): void {
     while (this.#segments.length > 1 && this.#segments[1].baseOffset <= this.#logStart) this.#dropOldest();
   }
@@ -512,7 +546,6 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     this.#directory.markChanged();
     this.#logStart = Math.max(this.#logStart, this.#segments[0]?.baseOffset ?? segment.nextOffset);
     this.producers.dropBelow(this.#segments[0]?.baseOffset ?? segment.nextOffset);
-    this.#recoveryPoint = Math.max(this.#recoveryPoint, Math.min(this.#logStart, this.#written));
   }
 
   #remove(segment: Segment): void {
@@ -524,9 +557,23 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     this.#directory.markChanged();
   }
 
-  async #syncIfPersistent(sealed: readonly Segment[]): Promise<void> {
-    if (this.#files.disk.isPersistent) return this.#syncAll(sealed);
+  async #syncIfPersistent(end: number, sealed: readonly Segment[]): Promise<number> {
+    if (this.#files.disk.isPersistent) return this.#syncTo(end, sealed);
     for (const segment of sealed) segment.syncedBytes = segment.bytes;
+    return end;
+  }
+
+  /** Syncs the segments that hold all unsynced batches below `end`. Returns `end`, or less after a truncation. */
+  async #syncTo(end: number, segments: readonly Segment[]): Promise<number> {
+    const range = { start: Math.min(this.#logStart, end), end };
+    this.#syncs.add(range);
+    const sync = Promise.all([this.#syncAll(segments), this.#lastSync]).then(() => undefined);
+    this.#lastSync = sync;
+    await sync.finally(() => this.#syncs.delete(range));
+    this.#synced.start = Math.max(this.#synced.start, range.start);
+    this.#synced.end = Math.max(this.#synced.end, range.end);
+    this.#recoveryPoint = Math.max(this.#recoveryPoint, range.start);
+    return range.end;
   }
 
   /** Syncs segments, and then the directory with their names. */
@@ -535,6 +582,11 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     await this.#directory.sync();
     for (const segment of segments) if (segment.syncedBytes >= segment.bytes) this.#unsynced.delete(segment);
   }
+}
+
+interface OffsetRange {
+  start: number;
+  end: number;
 }
 
 /** The initial state of a SegmentLog: the result of opening its files, or empty for a new log. */
@@ -546,8 +598,10 @@ interface LogState {
   readonly areEpochsStale: boolean;
   readonly logStart: number;
   readonly leo: number;
-  /** Everything below this offset is durable. */
+  /** Everything below this offset is durable, with its indexes. */
   readonly recoveryPoint: number;
+  /** The batches below this offset are durable. Default: the recovery point. */
+  readonly syncedEnd?: number;
   /** Whether the directory was just created, so that a power loss may still remove it. */
   readonly isNew: boolean;
   /** The paths of spare files. */

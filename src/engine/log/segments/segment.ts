@@ -337,9 +337,29 @@ export class Segment {
     const truncations = this.#truncations;
     const paths = [this.path];
     if (this.isIndexStored) paths.push(this.pathOf(INDEX_SUFFIX), this.pathOf(TIME_INDEX_SUFFIX));
-    await Promise.all(paths.map((path) => this.#files.get(path).sync()));
+    try {
+      await Promise.all(paths.map((path) => this.#files.get(path).sync()));
+    } catch (error) {
+      this.#rewriteUnsynced();
+      throw error;
+    }
     // After a truncation `bytes` may cover batches that were written after the sync began.
     if (truncations === this.#truncations) this.syncedBytes = Math.max(this.syncedBytes, bytes);
+  }
+
+  /**
+   * After a failed sync, Linux keeps the pages that it could not write, but treats them as written. The next start
+   * would read them, and its sync would succeed without them. Writing them again makes that sync real.
+   */
+  #rewriteUnsynced(): void {
+    try {
+      const file = this.#files.get(this.path);
+      const end = Math.min(file.size, this.bytes + END_MARK.length);
+      for (let at = this.syncedBytes; at < end; at += MAX_SEARCH_BYTES)
+        file.write(at, [Buffer.from(file.read(at, Math.min(MAX_SEARCH_BYTES, end - at)))]);
+    } catch {
+      // The failed sync is the error to report.
+    }
   }
 
   /** Closes the segment's files, without removing them. */

@@ -34,7 +34,7 @@ function withBroker(
   durability: Durability,
   run: (brokers: Brokers) => Promise<void>,
 ): Promise<void> {
-  const logDirOf = () => ({ path, isTemporary: false, wasPowerLost: false });
+  const logDirOf = () => ({ path, isTemporary: false });
   return withBrokers({ count: 1, durability, logDirOf }, run);
 }
 
@@ -74,7 +74,7 @@ for (const durability of ['os', 'fsync'] as const) {
 
 test('a replica whose log is being repaired takes the role that was announced last', () =>
   withDirectory((path) => {
-    const logDirOf = (id: number) => ({ path: join(path, `${id}`), isTemporary: false, wasPowerLost: false });
+    const logDirOf = (id: number) => ({ path: join(path, `${id}`), isTemporary: false });
     for (const id of [1, 2]) mkdirSync(logDirOf(id).path);
     return withBrokers({ count: 2, durability: 'os', logDirOf }, async (brokers) => {
       const broker = brokers.get(2);

@@ -93,6 +93,8 @@ async function benchOn(
     notify: (notification: BrokerNotification) => notifications.push(notification),
   } as unknown as BrokerContext;
   const logs = {
+    sync: async (replicas: readonly Replica[]) =>
+      void (await Promise.all(replicas.map(({ log }) => log.sync()))),
     republish: () => replica.onTruncated(),
     handleError: (error: unknown) => failures.push(error),
   };

@@ -29,7 +29,7 @@ function maintenanceOf(intervalMs: number): Bench {
     files: new OpenFiles(new MemoryDisk(), 10),
     root: undefined,
     background: undefined,
-    logs: { handleError: assert.unreachable },
+    logs: { handleError: assert.unreachable, sync: async () => undefined },
     peers: { refreshHwm: () => {} },
     corruptSegments: {} as CorruptSegments,
     settings: { intervalMs },

@@ -33,7 +33,7 @@ async function withQueue(
   const disks: FaultyDisk[] = [0, 1].map(
     (n) => new FaultyDisk({ seed: n + 1, observe: () => observe(disks[n]) }),
   );
-  const logDirOf = () => ({ path: '/unused', isTemporary: false, wasPowerLost: false });
+  const logDirOf = () => ({ path: '/unused', isTemporary: false });
   const diskOf = (id: number) => disks[id - 1];
   await withBrokers({ durability: 'os', logDirOf, diskOf, clock }, async (brokers) => {
     const info = { id: 0, topic: 't', partition: 0, replicas: [1, 2], isr, leader: 1, epoch: 0 };
@@ -77,7 +77,7 @@ test('a power loss at any moment of a deletion leaves each replica the originals
     crash,
   );
   for (const disk of crashed) {
-    const { log } = await openTestLog({ disk, config, wasPowerLost: true });
+    const { log } = await openTestLog({ disk, config, syncedEnd: 0 });
     const { logStart, leo } = log;
     assert.ok(logStart === 0 ? leo >= ORIGINALS : leo === ORIGINALS + COPIES, `${logStart} to ${leo}`);
   }

@@ -30,7 +30,7 @@ async function indexFiles({ config, rounds, batches, valueBytes }: Written): Pro
   const found: number[] = [];
   await withDirectory(async (path) => {
     const clock = new FakeClock();
-    const logDirOf = () => ({ path, isTemporary: false, wasPowerLost: false });
+    const logDirOf = () => ({ path, isTemporary: false });
     await withBrokers({ count: 1, durability: 'os', logDirOf, clock }, async (brokers) => {
       await brokers.get(1).assign([{ ...assigned, config: topicConfig(config), isKept: false }], new Map());
       for (let round = 0; round < rounds; round++) {
@@ -67,7 +67,7 @@ test('a few small segments wait for more, and are stored with them', async () =>
 
 test('the producers that a replica took over from its leader survive a kill, even before it has sealed a segment', () =>
   withDirectory(async (path) => {
-    const logDirOf = () => ({ path, isTemporary: false, wasPowerLost: false });
+    const logDirOf = () => ({ path, isTemporary: false });
     const assignment = { ...assigned, config: topicConfig({}) };
     const clock = new FakeClock();
     await withBrokers({ count: 1, durability: 'os', logDirOf, clock }, async (brokers) => {
@@ -90,7 +90,7 @@ test('the producers that a replica took over from its leader survive a kill, eve
 
 test('the producers whose last records are deleted are on the device before the deletion is confirmed', () =>
   withDirectory(async (path) => {
-    const logDirOf = () => ({ path, isTemporary: false, wasPowerLost: false });
+    const logDirOf = () => ({ path, isTemporary: false });
     await withBrokers({ count: 1, durability: 'fsync', logDirOf }, async (brokers) => {
       await brokers.get(1).assign([{ ...assigned, config: topicConfig({}), isKept: false }], new Map());
       const { log } = brokers.replica(1, 0);
@@ -112,7 +112,7 @@ test('the producers whose last records are deleted are on the device before the 
 
 test('a deletion reports what it has deleted, not what a later one deletes meanwhile', () =>
   withDirectory(async (path) => {
-    const logDirOf = () => ({ path, isTemporary: false, wasPowerLost: false });
+    const logDirOf = () => ({ path, isTemporary: false });
     await withBrokers({ count: 1, durability: 'os', logDirOf }, async (brokers) => {
       await brokers.get(1).assign([{ ...assigned, config: topicConfig({}), isKept: false }], new Map());
       brokers.append(0, 3);
@@ -132,7 +132,7 @@ test('a deletion reports what it has deleted, not what a later one deletes meanw
 
 test('records are kept for as long as they should be although the wall clock is set', () =>
   withDirectory(async (path) => {
-    const logDirOf = () => ({ path, isTemporary: false, wasPowerLost: false });
+    const logDirOf = () => ({ path, isTemporary: false });
     const clock = new FakeClock();
     clock.step(1_700_000_000_000 - clock.nowMs());
     await withBrokers({ count: 1, durability: 'os', logDirOf, clock }, async (brokers) => {
@@ -163,7 +163,7 @@ test('many small segments are stored, however few bytes they hold', async () => 
 
 test('housekeeping of many logs lets the broker work in between', () =>
   withDirectory(async (path) => {
-    const logDirOf = () => ({ path, isTemporary: true, wasPowerLost: false });
+    const logDirOf = () => ({ path, isTemporary: true });
     const clock = new FakeClock();
     await withBrokers({ count: 1, durability: 'os', logDirOf, clock }, async (brokers) => {
       const partitions = Array.from({ length: 100 }, (_, id) => ({
@@ -185,7 +185,7 @@ test('housekeeping of many logs lets the broker work in between', () =>
 
 test('storing many segments of one log lets the broker work in between', () =>
   withDirectory(async (path) => {
-    const logDirOf = () => ({ path, isTemporary: false, wasPowerLost: false });
+    const logDirOf = () => ({ path, isTemporary: false });
     const clock = new FakeClock();
     await withBrokers({ count: 1, durability: 'os', logDirOf, clock }, async (brokers) => {
       const config = topicConfig({ 'segment.bytes': 16_384, 'retention.bytes': -1 });

@@ -40,7 +40,7 @@ async function open(
 ): Promise<OpenedLog> {
   const files = new OpenFiles(new FileDisk(root), 10);
   const scans = new LogScans(files, background && { root, background }, systemClock, progress);
-  const settings = { directory: DIRECTORY, config, isClean: false, wasPowerLost: false };
+  const settings = { directory: DIRECTORY, config, isClean: false };
   return openLog(files, { ...settings, recoveryPoint: 0, logStart: 0 }, (...file) => scans.scan(...file));
 }
 

@@ -31,7 +31,7 @@ interface Scene {
 async function withScrubber(run: (scene: Scene) => Promise<void>): Promise<void> {
   await withDirectory(async (path) => {
     const clock = new FakeClock();
-    const logDirOf = () => ({ path, isTemporary: false, wasPowerLost: false });
+    const logDirOf = () => ({ path, isTemporary: false });
     await withBrokers({ count: 1, durability: 'os', logDirOf, clock }, async (brokers) => {
       const info = { id: 0, topic: 't', partition: 0, replicas: [1], isr: [1], leader: 1, epoch: 0 };
       const config = topicConfig({ 'segment.bytes': 16_384 });

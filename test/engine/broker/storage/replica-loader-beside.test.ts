@@ -81,7 +81,7 @@ async function open(files: ReadonlyMap<string, Buffer>): Promise<string | Buffer
     if (path.includes('/')) disk.makeDirectory(path.slice(0, path.lastIndexOf('/')));
     put(disk, path, bytes);
   }
-  const logDir = { path: '/none', isTemporary: false, wasPowerLost: false };
+  const logDir = { path: '/none', isTemporary: false };
   const environment = { ...threadEnvironment, openDisk: () => disk };
   const opening = new ReplicaLoader({ id: 1, durability: 'os', logDir }, environment, () => {}, undefined);
   opening.expect(1);
@@ -99,7 +99,7 @@ function isWhole(found: Buffer, written: Buffer, hiddenMax: number): boolean {
 test('no file beside the segments keeps a record from being read, whatever has become of it', () =>
   withDirectory(async (path) => {
     const clock = new FakeClock();
-    const logDirOf = () => ({ path, isTemporary: false, wasPowerLost: false });
+    const logDirOf = () => ({ path, isTemporary: false });
     let older = new Map<string, Buffer>();
     let killed = new Map<string, Buffer>();
     let written = Buffer.alloc(0) as Buffer;

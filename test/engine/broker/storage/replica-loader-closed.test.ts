@@ -46,7 +46,7 @@ function assignment(partition: number, isKept: boolean, topicId = TOPIC_ID): Par
   return { info: { ...info, epoch: isKept ? 1 : 0 }, config, topicId, isKept };
 }
 
-const logDirOf = (path: string) => ({ path, isTemporary: false, wasPowerLost: false });
+const logDirOf = (path: string) => ({ path, isTemporary: false });
 
 /** Runs a broker with three partitions, of which the first two get records, and closes it. */
 async function runBroker(path: string, isKept = false): Promise<void> {

@@ -1,8 +1,13 @@
-// A bit has flipped in a log whose broker was killed.
+// A bit has flipped in the synced part of a log whose broker was killed.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { readVerified } from '../../../../src/engine/broker/storage/corrupt-segments.ts';
 import { topicConfig } from '../../../../src/engine/common/config.ts';
+import {
+  encodeOffsets,
+  HIGH_WATERMARKS_FILE,
+  replaceFile,
+} from '../../../../src/engine/log/files/checkpoint-files.ts';
 import type { OpenedReplica } from '../../../../src/engine/shared/control-messages.ts';
 import { FakeClock } from '../../coordinator/environment-fixtures.ts';
 import { FaultyDisk } from '../../log/files/faulty-disk.ts';
@@ -20,9 +25,10 @@ async function withCorruptLog(
   const disk = new FaultyDisk();
   const { log } = await openTestLog({ disk });
   const [first] = fill(log, 3);
+  await replaceFile(disk, HIGH_WATERMARKS_FILE, encodeOffsets([{ topic: 't', partition: 0, offset: 9 }]));
   disk.flipBit(log.segments[0].path, 8 * (first.bytes.length + 100));
   const clock = new FakeClock();
-  const logDirOf = () => ({ path: '/unused', isTemporary: false, wasPowerLost: false });
+  const logDirOf = () => ({ path: '/unused', isTemporary: false });
   const diskOf = (id: number) => (id === 1 ? disk.kill() : new FaultyDisk());
   await withBrokers({ durability: 'os', logDirOf, diskOf, clock }, async (brokers) => {
     const kept = { ...assignment, config, info: { ...info, isr }, isKept: true };

@@ -12,7 +12,7 @@ import { withDirectory } from '../../data-directory/directory-fixtures.ts';
 async function openMissing(epoch: number, others: Partial<PartitionAssignment>): Promise<string> {
   let state = '';
   await withDirectory(async (path) => {
-    const logDir = { path, isTemporary: false, wasPowerLost: false };
+    const logDir = { path, isTemporary: false };
     const data = { id: 1, durability: 'os', logDir } as const;
     const opening = new ReplicaLoader(data, threadEnvironment, () => {}, undefined);
     opening.expect(1);

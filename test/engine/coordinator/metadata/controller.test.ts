@@ -87,7 +87,7 @@ class TestController {
 
   async startVoter(id: number): Promise<void> {
     const member = { id, directoryId: this.#directoryIds[id - 1] };
-    const store = await openStore(this.disks[id - 1], member, false, this.#mayLoseUrgent);
+    const store = await openStore(this.disks[id - 1], member, this.#mayLoseUrgent);
     this.controller.start({ member, store });
   }
 

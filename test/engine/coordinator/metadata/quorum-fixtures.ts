@@ -126,12 +126,7 @@ export class TestQuorum {
   }
 }
 
-export function openStore(
-  disk: Disk,
-  self: Member,
-  wasPowerLost = false,
-  mayLoseUrgent = false,
-): Promise<QuorumStore> {
-  const settings = { clusterId: 'test', self, isDurable: true, wasPowerLost, wallClockMs: () => 0 };
+export function openStore(disk: Disk, self: Member, mayLoseUrgent = false): Promise<QuorumStore> {
+  const settings = { clusterId: 'test', self, isDurable: true, wallClockMs: () => 0 };
   return QuorumStore.open(disk, { ...settings, mayLoseUrgent });
 }

@@ -43,10 +43,13 @@ test('a start registers all brokers anew and begins a new leader epoch, even wit
 
 test('after a power cut no partition begins a leader epoch that its logs may have', () => {
   const cluster = clusterOf(1, 2, 3);
-  cluster.run({ ...start([1, 2, 3], [end(1, 5)]), wasPowerLost: true });
+  cluster.run(start([1, 2, 3], [end(1, 5), { ...end(2, 5), lastEpoch: 7 }, end(3, 5)]));
+  assert.is(cluster.partition().epoch, 8);
+  // The epochs of a replica that was not opened are unknown.
+  cluster.run(start([1, 2, 3], [end(1, 5)]));
   const { epoch } = cluster.partition();
   assert.ok(epoch > 100);
-  cluster.run({ ...start([1, 2, 3], []), wasPowerLost: true });
+  cluster.run(start([1, 2, 3], []));
   assert.is(cluster.partition().leader, -1);
   assert.ok(cluster.partition().epoch > epoch + 100);
 });

@@ -1,5 +1,6 @@
 // Invariants of the metadata, which hold after every command.
 import * as assert from 'uvu/assert';
+import { MAX_LOST_EPOCHS } from '../../../../src/engine/common/limits.ts';
 import type { Command } from '../../../../src/engine/core/metadata/commands.ts';
 import type { MetadataImage, MetadataPartition } from '../../../../src/engine/core/metadata/image.ts';
 import type { TestWorld } from './fixtures.ts';
@@ -48,7 +49,10 @@ export class InvariantChecker {
     assert.is(now.partitionEpoch, then.partitionEpoch + 1, 'one command changes a partition once');
     assert.ok(now.epoch >= then.epoch, 'the epoch of the leader went back');
     if (now.leader !== then.leader)
-      assert.is(now.epoch, then.epoch + 1, 'a leader without an epoch of its own');
+      assert.ok(
+        [1, MAX_LOST_EPOCHS].includes(now.epoch - then.epoch),
+        'a leader without an epoch of its own',
+      );
   }
 
   /**

@@ -99,14 +99,14 @@ test('a corrupt transaction marker is not kept', async () => {
 test('after a power loss a corrupt batch counts as torn, unless an earlier start has kept it', async () => {
   const { disk, batches } = await written(3);
   disk.flipBit(FILE, 8 * batches[0].bytes.length + BODY_BIT);
-  const torn = await openTestLog({ disk: disk.kill(), ...queue, wasPowerLost: true });
+  const torn = await openTestLog({ disk: disk.kill(), ...queue, syncedEnd: 0 });
   assert.is(torn.log.leo, batches[0].next);
 
   const { log } = await openTestLog({ disk, ...queue });
   fill(log, 2);
   await log.sync();
   const { recoveryPoint } = log;
-  const later = await openTestLog({ disk: disk.crash(), ...queue, wasPowerLost: true, recoveryPoint });
+  const later = await openTestLog({ disk: disk.crash(), ...queue, syncedEnd: 0, recoveryPoint });
   assert.is(later.log.leo, log.leo);
 });
 

@@ -83,7 +83,6 @@ async function tryOpenWith(
     directory: DIRECTORY,
     config,
     isClean,
-    wasPowerLost: false,
     recoveryPoint: 0,
     logStart: 0,
   };
@@ -220,7 +219,6 @@ test('after a segment was set aside, new records are written to files with the r
     directory: DIRECTORY,
     config,
     isClean: false,
-    wasPowerLost: false,
     recoveryPoint: 0,
     logStart: 0,
   };
@@ -284,8 +282,8 @@ for (const withIndexes of [true, false])
       [first, 0, 0],
     );
     assert.match(opened.corruption?.message ?? '', `its first segment begins at ${second}`);
-    for (const wasPowerLost of [false, true]) {
-      const again = await tryOpen({ ...known, wasPowerLost });
+    for (const syncedEnd of [undefined, 0]) {
+      const again = await tryOpen({ ...known, syncedEnd });
       assert.equal([again.corruption?.file, again.corruption?.fromOffset], [first, 0]);
       assert.match(again.corruption?.message ?? '', `the next segment begins at ${second}`);
     }
@@ -323,7 +321,7 @@ test('after a power cut the log ends at its first gap above the recovery point',
   const corrupted = Buffer.from(files.get(names[1]) as Buffer);
   corrupted.fill(0, 4_096, 8_192);
   const disk = diskOf(new Map([...files, [names[1], corrupted]]));
-  const { log, opened } = await openTestLog({ disk, wasPowerLost: true });
+  const { log, opened } = await openTestLog({ disk, syncedEnd: 0 });
   const kept = written.filter(({ next }) => next <= log.leo);
   assert.ok(kept.length > 0 && kept.length < written.length);
   assert.ok(readAll(log).equals(bytesOf(kept)));
@@ -342,7 +340,7 @@ test('after a power cut, corruption below the recovery point does not cut the lo
   // The epoch file is missing too, so that everything is scanned.
   broken.delete('leader-epoch-checkpoint');
   const recoveryPoint = Number(names.at(-1)?.slice(0, 20));
-  const opened = await tryOpen({ disk: diskOf(broken), wasPowerLost: true, recoveryPoint });
+  const opened = await tryOpen({ disk: diskOf(broken), syncedEnd: 0, recoveryPoint });
   assert.is(opened.log, undefined);
   assert.is(opened.corruption?.file, `${DIRECTORY}/${names[1]}`);
 });
@@ -351,9 +349,9 @@ test('a log that ends below its recovery point is corrupt', async () => {
   const { files } = await closedLog(20);
   const name = lastLog(files);
   const cut = (files.get(name) as Buffer).subarray(0, -1);
-  for (const wasPowerLost of [false, true]) {
+  for (const syncedEnd of [undefined, 0]) {
     const disk = diskOf(new Map([...files, [name, cut]]));
-    const opened = await tryOpen({ disk, wasPowerLost, recoveryPoint: 60 });
+    const opened = await tryOpen({ disk, syncedEnd, recoveryPoint: 60 });
     assert.is(opened.corruption?.fromOffset, 57);
   }
 });

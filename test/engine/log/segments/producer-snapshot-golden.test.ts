@@ -62,7 +62,6 @@ async function open(name: string, without: readonly string[] = []): Promise<Segm
   const { log } = await openLog(new OpenFiles(disk, 100), {
     directory: name,
     isClean: true,
-    wasPowerLost: false,
     recoveryPoint: Number.MAX_SAFE_INTEGER,
     logStart: 0,
     config: topicConfig({ 'cleanup.policy': policy, 'segment.bytes': 65_536 }),

@@ -137,7 +137,6 @@ async function tryOpen(disk: Disk, name: string, settings: Partial<LogSettings> 
   return openLog(new OpenFiles(disk, 100), {
     directory: name,
     isClean: false,
-    wasPowerLost: false,
     recoveryPoint: 0,
     logStart: 0,
     ...settings,

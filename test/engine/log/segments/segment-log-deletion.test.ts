@@ -17,14 +17,18 @@ function stillOnDisk(disk: FaultyDisk, batches: readonly ModelBatch[]): number[]
     .map(({ base }) => base);
 }
 
-test('retention drops the segments below the log start that a power loss has brought back', async () => {
+test('a power loss brings back no segment below the synced log start', async () => {
   const disk = new FaultyDisk();
   const { log } = await openTestLog({ disk, config: QUEUE });
   const batches = fill(log, 40, { valueBytes: 400 });
+  await log.sync();
   const logStart = log.segments[2].baseOffset;
-  const { log: reopened } = await openTestLog({ disk, config: QUEUE, logStart, wasPowerLost: true });
-  reopened.applyRetention(NOW_MS);
-  assert.is(segmentFiles(disk).length, log.segments.length - 2);
+  log.deleteBefore(logStart);
+  assert.is(log.synced.start, 0);
+  await log.sync();
+  assert.is(log.synced.start, logStart);
+  const { log: reopened, disk: after } = await openTestLog({ disk: disk.crash(), config: QUEUE, logStart });
+  assert.equal(segmentFiles(after), segmentFiles(disk));
   assert.ok(readAll(reopened).equals(bytesOf(batches.filter(({ base }) => base >= logStart))));
 });
 

@@ -120,7 +120,8 @@ async function verify(
 ): Promise<void> {
   const wasPowerLost = end === 'power lost';
   const recoveryPoint = wasPowerLost ? model.recoveryPoint : 0;
-  const { log } = await openTestLog({ disk, config: CONFIG, wasPowerLost, recoveryPoint });
+  const syncedEnd = wasPowerLost ? model.synced : undefined;
+  const { log } = await openTestLog({ disk, config: CONFIG, syncedEnd, recoveryPoint });
   // Without fsync, only records below the stored recovery point are certain.
   const promised =
     { killed: model.written, 'power lost': model.synced }[end as string] ?? model.recoveryPoint;

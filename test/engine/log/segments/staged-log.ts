@@ -52,6 +52,9 @@ export class StagedLog implements PartitionLog {
     return this.#leo;
   }
 
+  /** The test decides when this log is synced. */
+  readonly isSynced = true;
+
   get written(): number {
     return this.disk.leo;
   }

@@ -1,0 +1,127 @@
+// With durability 'os', a broker syncs its logs in the background.
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { segmentLogOf } from '../../../../src/engine/broker/storage/replica-loader.ts';
+import { topicConfig } from '../../../../src/engine/common/config.ts';
+import { MAX_CONCURRENT_SYNCS, SYNC_INTERVAL_MS } from '../../../../src/engine/common/limits.ts';
+import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
+import { FakeClock } from '../../coordinator/environment-fixtures.ts';
+import { FaultyDisk } from '../../log/files/faulty-disk.ts';
+import { type Brokers, keepHouse, withBrokers } from '../broker-fixtures.ts';
+
+const CRASHES = 12;
+
+interface Scene {
+  readonly brokers: Brokers;
+  readonly clock: FakeClock;
+  readonly leo: number;
+  pass(durationMs: number): Promise<void>;
+}
+
+/** One broker on this disk. It opens the logs that are there, if `isKept`. */
+async function withBroker(
+  disk: FaultyDisk,
+  { partitions = 1, isKept = false },
+  run: (scene: Scene) => Promise<void> | void,
+): Promise<void> {
+  const clock = new FakeClock();
+  const logDirOf = () => ({ path: '/unused', isTemporary: false });
+  await withBrokers({ count: 1, durability: 'os', logDirOf, diskOf: () => disk, clock }, async (brokers) => {
+    const assignments = Array.from({ length: partitions }, (_, id) => ({
+      info: { id, topic: 't', partition: id, replicas: [1], isr: [1], leader: 1, epoch: 0 },
+      topicId: 'A'.repeat(22),
+      config: topicConfig({ 'segment.bytes': 16_384, 'retention.bytes': 10_000, 'retention.ms': -1 }),
+      isKept,
+    }));
+    const [{ state, leo, error }] = await brokers.get(1).assign(assignments, new Map());
+    assert.is(state, 'online', error);
+    const pass = async (durationMs: number): Promise<void> => {
+      await brokers.settle();
+      clock.advance(durationMs);
+      await brokers.settle();
+    };
+    await run({ brokers, clock, leo, pass });
+  });
+}
+
+async function assertSurvives(disk: FaultyDisk, end: number): Promise<void> {
+  for (let n = 0; n < CRASHES; n++)
+    await withBroker(disk.crash(), { isKept: true }, ({ leo }) => assert.ok(leo >= end, `${leo}`));
+}
+
+test('the last write before idleness is synced after a second, with the small files, and only once', () => {
+  const disk = new FaultyDisk();
+  return withBroker(disk, {}, async ({ brokers, clock, pass }) => {
+    brokers.append(0);
+    await pass(SYNC_INTERVAL_MS);
+    await assertSurvives(disk, 1);
+    for (let n = 0; n < CRASHES; n++) {
+      const files = disk.crash().snapshot();
+      for (const name of ['partition.metadata', 'leader-epoch-checkpoint'])
+        assert.equal(files.get(`t-0/${name}`), disk.snapshot().get(`t-0/${name}`));
+    }
+    await keepHouse(clock);
+    const operations = [disk.count('sync'), disk.count('syncDirectory')];
+    await keepHouse(clock);
+    await pass(SYNC_INTERVAL_MS);
+    assert.equal([disk.count('sync'), disk.count('syncDirectory')], operations);
+  });
+});
+
+test('a slow sync delays no commit, leaves a thread of the pool free, and shows in the metrics', () => {
+  const disk = new FaultyDisk();
+  return withBroker(disk, { partitions: 8 }, async ({ brokers, clock, pass }) => {
+    const unsyncedMs = (): number => brokers.get(1).metrics.unsyncedMs(clock.nowMs());
+    for (let id = 0; id < 8; id++) brokers.append(id);
+    disk.holdSyncs();
+    await pass(SYNC_INTERVAL_MS);
+    brokers.append(0);
+    await pass(2 * SYNC_INTERVAL_MS);
+    assert.is(brokers.replica(1, 0).hwm, 2);
+    assert.is(disk.heldSyncs, MAX_CONCURRENT_SYNCS - 1);
+    assert.ok(Math.abs(unsyncedMs() - 3 * SYNC_INTERVAL_MS) <= 1, `${unsyncedMs()}`);
+    disk.releaseSyncs();
+    await pass(0);
+    assert.is(unsyncedMs(), 0);
+    await assertSurvives(disk, 2);
+  });
+});
+
+test('a failed sync takes the partition offline, and the next start syncs what it had not written', async () => {
+  let segmentSyncs = 0;
+  const disk = new FaultyDisk({
+    observe: (kind, path) => {
+      if (kind === 'sync' && path.endsWith('.log')) segmentSyncs++;
+    },
+  });
+  await withBroker(disk, {}, async ({ brokers, pass }) => {
+    brokers.append(0, 4, 3_900);
+    disk.fail({ kind: 'sync', nth: 1, code: 'EIO' });
+    await pass(SYNC_INTERVAL_MS);
+    assert.is(brokers.replica(1, 0).state, 'offline');
+    assert.ok(brokers.notifications.some((each) => each.type === 'disk-failed' && each.code === 'EIO'));
+    await pass(10 * SYNC_INTERVAL_MS);
+    await brokers.get(1).close();
+    assert.is(segmentSyncs, 1);
+  });
+  const restarted = disk.kill();
+  await withBroker(restarted, { isKept: true }, ({ pass }) => pass(SYNC_INTERVAL_MS));
+  await assertSurvives(restarted, 4);
+});
+
+test('retention does not raise the recovery point beyond what is synced', () => {
+  const disk = new FaultyDisk();
+  return withBroker(disk, {}, async ({ brokers, pass }) => {
+    for (let n = 0; n < 20; n++) {
+      brokers.append(0, 1, 3_900);
+      brokers.get(1).runOnce();
+    }
+    const log = segmentLogOf(brokers.replica(1, 0)) as SegmentLog;
+    assert.ok(log.logStart > 0);
+    assert.equal([log.recoveryPoint, log.synced], [0, { start: 0, end: 0 }]);
+    await pass(SYNC_INTERVAL_MS);
+    assert.equal([log.recoveryPoint, log.synced], [log.logStart, { start: log.logStart, end: 20 }]);
+  });
+});
+
+test.run();
