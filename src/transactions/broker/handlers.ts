@@ -319,19 +319,23 @@ function endTransaction(
     return;
   }
   let result = 'next' as ReturnType<typeof checkMarker>;
+  let { isCommit } = end;
   const failure = readLog(host, replica, ({ producers }) => {
     result = checkMarker(producers.get(producerId), end);
+    // A power loss may have left an earlier transaction open here, which this marker must not commit.
+    if (end.transactionVersion >= 2 && producers.transactionStart(producerId) !== -1)
+      isCommit &&= producers.hasOpenTransaction(producerId, end.producerEpoch - 1);
   });
   if (failure !== 'NONE') done(failure);
   else if (result === 'repeated') replica.whenCommitted(done);
   else if (result !== 'next') done(result);
   else {
     const onCommitted = (): void => {
-      if (replica.info.topic === OFFSETS_TOPIC) onOffsetsMarker(replica.id, producerId, end.isCommit);
+      if (replica.info.topic === OFFSETS_TOPIC) onOffsetsMarker(replica.id, producerId, isCommit);
     };
     host.appendOwn(
       replica,
-      encodeMarker(producerId, end.producerEpoch, end, host.clock.wallClock()),
+      encodeMarker(producerId, end.producerEpoch, { ...end, isCommit }, host.clock.wallClock()),
       (error) => {
         if (error === 'NONE') onCommitted();
         // The coordinator will retry, and learn that the log already has the marker.
@@ -373,7 +377,7 @@ const listTransactionsHandler = (coordinator: TransactionCoordinator) =>
   handler(
     listTransactions,
     (context, { stateFilters, producerIdFilters, durationFilter }, respond) => {
-      const shards = coordinator.allShards();
+      const shards = coordinator.allShards(context.client.coordinatorPartition);
       if (typeof shards === 'string') {
         respond({ errorCode: errorNumber(shards) });
         return;

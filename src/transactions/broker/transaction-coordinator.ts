@@ -8,6 +8,7 @@ import type { ProducerIdentity, TopicPartitions } from '../core/transaction.ts';
 import { TransactionShard } from '../core/transaction-shard.ts';
 import { decodeState, encodeState } from '../protocol/transaction-records.ts';
 import { addPartitionsToTxn } from '../protocol/transactions.ts';
+import { HangingTransactions } from './hanging-transactions.ts';
 import { writeMarkers } from './marker-writer.ts';
 
 /** How long the first records of a transaction wait for its coordinator before the client has to retry. */
@@ -32,6 +33,7 @@ export class TransactionCoordinator {
   /** The result of the last batch that waits for join(), by partition and producer. NONE if it was appended. */
   readonly waitingBatches = new Map<string, Promise<ErrorCode>>();
   readonly #shards: LedShards<TransactionShard>;
+  readonly #hanging: HangingTransactions;
   /** Maps a serialized request to its pending response. */
   readonly #joining = new Map<string, Promise<ErrorCode>>();
   /** Maps a producer id to its transactional id, which never changes. */
@@ -44,6 +46,7 @@ export class TransactionCoordinator {
   constructor(broker: BrokerHost, { transactions }: MessageSettings, wake: () => void) {
     this.#broker = broker;
     this.#wake = wake;
+    this.#hanging = new HangingTransactions(broker);
     const { steadyClock } = broker;
     this.#shards = new LedShards<TransactionShard>(broker, {
       topic: TRANSACTIONS_TOPIC,
@@ -81,8 +84,11 @@ export class TransactionCoordinator {
     return this.#shards.of(context.partitionFor(TRANSACTIONS_TOPIC, transactionalId));
   }
 
-  allShards(): readonly TransactionShard[] | ErrorCode {
-    return this.#shards.all();
+  /** Returns all shards of this broker, or only that of the partition that another broker has named. */
+  allShards(partitionId = -1): readonly TransactionShard[] | ErrorCode {
+    if (partitionId === -1) return this.#shards.all();
+    const shard = this.#shards.forRead(partitionId);
+    return typeof shard === 'string' ? shard : [shard];
   }
 
   /**
@@ -137,6 +143,7 @@ export class TransactionCoordinator {
    */
   tick(): boolean {
     this.#shards.all();
+    this.#hanging.tick();
     return this.#shards.tick();
   }
 

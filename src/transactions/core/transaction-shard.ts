@@ -53,6 +53,11 @@ interface Entry {
   readonly id: string;
   /** The last committed state. Undefined while a new id is being stored. */
   transaction: Transaction | undefined;
+  /**
+   * The producer id that was loaded from the log. A power loss may have taken its latest epochs from there and left
+   * them in partitions, so the next producer gets another id.
+   */
+  loadedProducerId?: number;
   /** Whether a state transition is in progress. Requests have to be retried meanwhile. */
   isChanging: boolean;
   /** Whether all partitions have the marker, so that only the completion remains to be stored. */
@@ -83,7 +88,10 @@ export class TransactionShard {
 
   /** Resumes the transactions that the previous coordinator had prepared to commit or abort. */
   finishLoading(): void {
-    for (const entry of this.#entries.values()) this.#writeMarkers(entry);
+    for (const entry of this.#entries.values()) {
+      entry.loadedProducerId = entry.transaction?.producerId ?? NO_ID;
+      this.#writeMarkers(entry);
+    }
   }
 
   /** Called when another broker takes over these transactions. */
@@ -115,7 +123,11 @@ export class TransactionShard {
       respond(rejection('INVALID_TRANSACTION_TIMEOUT'));
     else {
       const entry = this.#entryOf(id);
-      const needsId = entry.transaction === undefined || isExhausted(entry.transaction);
+      const { transaction: known, loadedProducerId } = entry;
+      const needsId =
+        known === undefined ||
+        isExhausted(known) ||
+        (expected === undefined && known.producerId === loadedProducerId);
       this.#transition(entry, needsId, nowMs, {
         decide: (transaction, newProducerId, atMs) =>
           transaction === undefined

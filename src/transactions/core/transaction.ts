@@ -81,7 +81,7 @@ export function isExhausted({ producerEpoch }: Transaction): boolean {
 
 /**
  * InitProducerId: a producer starts, and fences its predecessor. `expected` is its previous identity if it is
- * recovering from an error (KIP-360). `newProducerId` is used if the epochs are exhausted.
+ * recovering from an error (KIP-360). `newProducerId` is NO_ID unless the producer has to change its id.
  */
 export function initProducer(
   transaction: Transaction,
@@ -104,7 +104,7 @@ export function initProducer(
     expected !== undefined && (expected.producerId !== producerId || expected.producerEpoch === lastEpoch);
   if (isRetry) return { next: common };
   const last = expected?.producerEpoch ?? NO_ID;
-  if (!isExhausted(transaction))
+  if (newProducerId === NO_ID)
     return { next: { ...common, previousProducerId, producerEpoch: producerEpoch + 1, lastEpoch: last } };
   const fresh = { producerId: newProducerId, producerEpoch: 0, previousProducerId: producerId };
   return { next: { ...common, ...fresh, lastEpoch: last } };
@@ -154,7 +154,7 @@ export function prepareEnd(
   const { state, producerEpoch } = transaction;
   const isRetry = version >= 2 && isEndRetry(transaction, producer);
   if (!isRetry && transaction.producerId !== producer.producerId)
-    return { error: 'INVALID_PRODUCER_ID_MAPPING' };
+    return { error: wrongIdError(transaction, producer.producerId) };
   if (!isRetry && (producerEpoch !== producer.producerEpoch || producerEpoch === MAX_EPOCH))
     return { error: 'PRODUCER_FENCED' };
   const wanted = isCommit ? 'Commit' : 'Abort';
@@ -239,9 +239,14 @@ function validateProducer(
   transaction: Transaction,
   { producerId, producerEpoch }: ProducerIdentity,
 ): ErrorCode {
-  if (producerId !== transaction.producerId) return 'INVALID_PRODUCER_ID_MAPPING';
+  if (producerId !== transaction.producerId) return wrongIdError(transaction, producerId);
   if (producerEpoch !== transaction.producerEpoch || producerEpoch === MAX_EPOCH) return 'PRODUCER_FENCED';
   return isEnding(transaction) ? 'CONCURRENT_TRANSACTIONS' : 'NONE';
+}
+
+function wrongIdError({ previousProducerId }: Transaction, producerId: number): ErrorCode {
+  const isReplaced = producerId !== NO_ID && producerId === previousProducerId;
+  return isReplaced ? 'PRODUCER_FENCED' : 'INVALID_PRODUCER_ID_MAPPING';
 }
 
 function includes(topics: readonly TopicPartitions[], { topic, partitions }: TopicPartitions): boolean {

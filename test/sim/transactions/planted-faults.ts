@@ -14,8 +14,8 @@ export const transactionFaults: readonly PlantedFault[] = [
     name: 'a new coordinator does not go on with what was decided',
     seed: 3,
     module: 'transactions/core/transaction-shard',
-    find: 'for (const entry of this.#entries.values())\n            this.#writeMarkers(entry);',
-    replace: '',
+    find: '?? NO_ID;\n            this.#writeMarkers(entry);',
+    replace: '?? NO_ID;',
   },
   {
     name: 'a producer that begins does not fence the last one',

@@ -123,4 +123,10 @@ test('a marker of an older epoch is rejected, unless it is a repetition', () => 
   assert.equal(scenario.write({ producerEpoch: 5, coordinatorEpoch: 2 }).errors, [outdated]);
 });
 
+test('the commit of a later transaction aborts one whose own marker a power loss has taken', () => {
+  const scenario = new Scenario();
+  scenario.write({ producerEpoch: 2 });
+  assert.is(readMarker(scenario.host.own[0].batch, 0)?.isCommit, false);
+});
+
 test.run();

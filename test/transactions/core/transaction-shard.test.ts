@@ -183,4 +183,15 @@ test('an id that is no longer used is forgotten, unless its transaction is open'
   assert.is(coordinator.shard.get(ID), undefined);
 });
 
+test('the first producer after a coordinator has loaded gets a new id, and fences the last one', () => {
+  const coordinator = new TestTransactions();
+  const zombie = coordinator.begin();
+  coordinator.failOver();
+  const next = coordinator.begin();
+  assert.is.not(next.producerId, zombie.producerId);
+  assert.is(coordinator.add(zombie).error, 'PRODUCER_FENCED');
+  assert.is(coordinator.finish(zombie).error, 'PRODUCER_FENCED');
+  assert.is(coordinator.begin().producerId, next.producerId);
+});
+
 test.run();

@@ -8,6 +8,7 @@ import {
   type Decision,
   initProducer,
   isEnding,
+  isExhausted,
   newTransaction,
   type ProducerIdentity,
   prepareEnd,
@@ -137,7 +138,13 @@ function step(transaction: Transaction, dice: Dice, identities: readonly Produce
   if (isEnding(transaction) && dice.percent(60)) return { next: completeEnd(transaction, NOW_MS) };
   switch (dice.below(5)) {
     case 0:
-      return initProducer(transaction, dice.percent(50) ? producer : undefined, 1, newId, NOW_MS);
+      return initProducer(
+        transaction,
+        dice.percent(50) ? producer : undefined,
+        1,
+        isExhausted(transaction) ? newId : -1,
+        NOW_MS,
+      );
     case 1:
       return transaction.state === 'Ongoing'
         ? { next: prepareFence(transaction, NOW_MS) }
