@@ -54,6 +54,8 @@ export interface BrokerReading {
   readonly incarnation: number;
   readonly state: ClusterStatus['brokers'][number]['state'];
   readonly metrics: BrokerMetrics;
+  /** The age of the oldest write that the background sync has not finished, or 0. */
+  readonly unsyncedMs: number;
   /** The histograms behind `metrics`. */
   readonly commitTimes: Uint32Array;
   readonly replicationTimes: Uint32Array;
@@ -148,6 +150,7 @@ export class ClusterReader {
           incarnation,
           state,
           metrics: metrics.read(id),
+          unsyncedMs: handle.isAlive ? metrics.unsyncedMs(systemClock.nowMs()) : 0,
           commitTimes: metrics.lagHwm.snapshot(),
           replicationTimes: metrics.lagFollower.snapshot(),
           measured,

@@ -1,9 +1,10 @@
 import { requireInteger, requireOptions } from '../engine/common/errors.ts';
-import { MAX_BROKERS_PER_PROCESS } from '../engine/common/limits.ts';
+import { MAX_BROKERS_PER_PROCESS, SYNC_INTERVAL_MS } from '../engine/common/limits.ts';
 import type { Processes } from '../engine/common/status-types.ts';
 import type { PartitionInfo } from '../engine/common/types.ts';
 import type { BrokerHandle } from '../engine/coordinator/broker-handle.ts';
 import type { Coordinator } from '../engine/coordinator/coordinator.ts';
+import { nowMs } from '../engine/platform/clock.ts';
 import type { ClusterReading, GroupReading } from './cluster-reader.ts';
 import { countOf } from './event-log.ts';
 
@@ -18,6 +19,8 @@ export interface Health {
   readonly live: HealthAnswer;
   /** Whether all topics can be written and read. */
   readonly ready: HealthAnswer;
+  /** Whether everything written more than two seconds ago is synced, so that a power failure would not lose it. */
+  readonly durable: HealthAnswer;
   /** The host, and the processes that share its data directory. Undefined while there is no host. */
   readonly processes?: Processes | undefined;
 }
@@ -38,13 +41,17 @@ export interface ProblemsOptions {
 /** With less free space, a disk may fill up before an operator reacts. */
 const LOW_DISK_BYTES = 1 << 30;
 const IDLE_MS = 300_000;
+/** A sync starts after one interval, and may take as long again. */
+const MAX_UNSYNCED_MS = 2 * SYNC_INTERVAL_MS;
 
 /** @internal */
 export function healthOf(coordinator: Coordinator, isOpen: boolean, options: HealthOptions = {}): Health {
   requireOptions('health options', options, ['brokersMin']);
   const brokersMin = requireInteger('brokersMin', options.brokersMin ?? 1, 1, MAX_BROKERS_PER_PROCESS);
-  if (!isOpen)
-    return { live: resultOf(['The cluster is closed.']), ready: resultOf(['The cluster is closed.']) };
+  if (!isOpen) {
+    const closed = resultOf(['The cluster is closed.']);
+    return { live: closed, ready: closed, durable: closed };
+  }
   const brokers = coordinator.brokers.all.map(({ handle }) => handle);
   const running = brokers.filter(({ state }) => state === 'running').length;
   // A fenced broker may resume.
@@ -69,7 +76,15 @@ export function healthOf(coordinator: Coordinator, isOpen: boolean, options: Hea
     problems.push(
       `${countOf(underMinIsr)} too few in-sync replicas for writes with acks 'all', among them ${nameOf(underMinIsr)}.`,
     );
-  return { live: resultOf(dead), ready: resultOf(problems) };
+  return { live: resultOf(dead), ready: resultOf(problems), durable: resultOf(syncProblems(coordinator)) };
+}
+
+function syncProblems({ brokers }: Coordinator): string[] {
+  return brokers.all.flatMap(({ handle, metrics }) => {
+    const unsyncedMs = handle.isAlive ? metrics.unsyncedMs(nowMs()) : 0;
+    if (unsyncedMs <= MAX_UNSYNCED_MS) return [];
+    return `Broker ${handle.id} has not synced what it wrote ${(unsyncedMs / 1000).toFixed(1)} seconds ago, and a power failure would lose that. Its disk is too slow for the load: write less, use fewer partitions, or use a faster disk.`;
+  });
 }
 
 /**
@@ -98,6 +113,7 @@ export function problemsOf(
     ...healthOf(coordinator, true).ready.problems,
     ...brokers.all.flatMap(({ handle }) => brokerProblem(handle) ?? []),
     ...diskProblems(coordinator),
+    ...syncProblems(coordinator),
     ...groups.flatMap((group) => idleGroupProblem(group, idleMs) ?? []),
   ];
   if (underReplicated.length > 0)

@@ -211,6 +211,11 @@ export const metricFamilies: readonly MetricFamily[] = [
     'Free bytes on the disk of the data directory.',
     ({ diskFreeBytes }) => diskFreeBytes,
   ),
+  brokerMetric(
+    'tidemark_unsynced_seconds',
+    "The age of the broker's oldest write that is not synced yet. A power failure would lose that much.",
+    ({ unsyncedMs }) => unsyncedMs / 1000,
+  ),
   latencyMetric(
     'tidemark_event_loop_delay_seconds',
     undefined,

@@ -1,6 +1,11 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import type { Coordinator } from '../../src/engine/coordinator/coordinator.ts';
+import { nowMs } from '../../src/engine/platform/clock.ts';
+import { Arena } from '../../src/engine/shared/arena.ts';
+import { METRICS_BYTES, Metrics } from '../../src/engine/shared/metrics.ts';
 import { Cluster } from '../../src/index.ts';
+import { healthOf } from '../../src/monitor/health.ts';
 import { rejection } from '../engine/client/error-assertions.ts';
 import { allInSync, partitionOf, until, withCluster } from '../threads/fixtures.ts';
 
@@ -9,9 +14,9 @@ const WELL = { ok: true, problems: [] };
 test('a cluster with one broker down is ready, unless more brokers are asked for', () =>
   withCluster({}, async (cluster) => {
     const { processes } = cluster.status();
-    assert.equal(cluster.health({ brokersMin: 3 }), { live: WELL, ready: WELL, processes });
+    assert.equal(cluster.health({ brokersMin: 3 }), { live: WELL, ready: WELL, durable: WELL, processes });
     await cluster.faults.kill(3);
-    assert.equal(cluster.health(), { live: WELL, ready: WELL, processes });
+    assert.equal(cluster.health(), { live: WELL, ready: WELL, durable: WELL, processes });
     const { live, ready } = cluster.health({ brokersMin: 3 });
     assert.is(live.ok, true);
     assert.is(ready.ok, false);
@@ -103,5 +108,17 @@ test('thresholds out of range are rejected', () =>
       );
     assert.throws(() => cluster.health({ brokers: 3 } as never), rejection('INVALID_ARGUMENT'));
   }));
+
+test('a write that has waited too long for its sync shows in health(), but the cluster stays ready', () => {
+  const arena = new Arena();
+  const metrics = new Metrics(arena, arena.allocate(METRICS_BYTES));
+  const brokers = { all: [{ handle: { id: 1, state: 'running', isAlive: true }, metrics }] };
+  const coordinator = { brokers, hasQuorum: true, topics: new Map() } as unknown as Coordinator;
+  metrics.storeUnsyncedSince(nowMs() - 3_000);
+  const { ready, durable } = healthOf(coordinator, true);
+  assert.equal([ready.ok, durable.ok], [true, false]);
+  metrics.storeUnsyncedSince(undefined);
+  assert.equal(healthOf(coordinator, true).durable, WELL);
+});
 
 test.run();

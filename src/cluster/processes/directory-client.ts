@@ -99,7 +99,7 @@ export class DirectoryClient extends Client {
     } catch (error) {
       const failed = { ok: false, problems: [(error as Error).message] };
       const live = (error as TidemarkError).code === 'HOST_UNAVAILABLE' ? { ok: true, problems: [] } : failed;
-      return { live, ready: failed, processes: this.#finder.processes() };
+      return { live, ready: failed, durable: failed, processes: this.#finder.processes() };
     }
   }
 
