@@ -6,6 +6,7 @@ import { groupFaults } from './groups/planted-faults.ts';
 import type { Kind } from './kinds.ts';
 import { type PlantedFault, plantedFaults, queueFaults } from './planted-faults.ts';
 import { withPlanted } from './planted-tree.ts';
+import { powerFaults } from './power/planted-faults.ts';
 import { transactionFaults } from './transactions/planted-faults.ts';
 
 export const FAULTS: Readonly<Record<Kind, readonly PlantedFault[]>> = {
@@ -14,6 +15,7 @@ export const FAULTS: Readonly<Record<Kind, readonly PlantedFault[]>> = {
   queue: queueFaults,
   transactions: transactionFaults,
   groups: groupFaults,
+  power: powerFaults,
 };
 /** Every fault must be found within so many seeds. */
 export const MAX_SEEDS_PER_FAULT = 500;

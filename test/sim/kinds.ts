@@ -1,11 +1,11 @@
 // The kinds of simulation.
 import type { Violation } from './world.ts';
 
-export const KINDS = ['quorum', 'cluster', 'queue', 'transactions', 'groups'] as const;
+export const KINDS = ['quorum', 'cluster', 'queue', 'transactions', 'groups', 'power'] as const;
 
 /**
  * quorum: only the voters of the metadata. cluster: a whole cluster with clients. queue: workers and a partition. transactions:
- * a whole cluster with transactional producers. groups: a consumer group.
+ * a whole cluster with transactional producers. groups: a consumer group. power: power cuts under a mixed workload.
  */
 export type Kind = (typeof KINDS)[number];
 
@@ -16,6 +16,7 @@ export const SECONDS: Readonly<Record<Kind, number>> = {
   queue: 10,
   transactions: 10,
   groups: 10,
+  power: 10,
 };
 
 export interface SimResult {
@@ -52,6 +53,10 @@ export async function runKind(kind: Kind, seed: number, options: SimOptions): Pr
   if (kind === 'groups') {
     const { runGroups } = await import('./groups/simulation.ts');
     return { kind, what: 'two groups', ...(await runGroups(seed, options)) };
+  }
+  if (kind === 'power') {
+    const { runPower } = await import('./power/simulation.ts');
+    return { kind, ...(await runPower(seed, options)) };
   }
   if (kind === 'transactions') {
     const { runTransactions } = await import('./transactions/simulation.ts');

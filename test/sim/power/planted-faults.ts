@@ -1,0 +1,53 @@
+import type { PlantedFault } from '../planted-faults.ts';
+
+/** Faults that the simulation of power cuts must find. */
+export const powerFaults: readonly PlantedFault[] = [
+  {
+    name: 'only housekeeping syncs the active segment',
+    module: 'engine/broker/storage/background-sync',
+    find: 'clock.schedule(SYNC_INTERVAL_MS,',
+    replace: 'clock.schedule(60_000,',
+  },
+  {
+    name: 'recovery takes a power cut for a kill',
+    module: 'engine/broker/storage/replica-loader',
+    find: 'hasAllWrites ?',
+    replace: 'true ?',
+  },
+  {
+    name: 'a checkpoint is ahead of what is synced',
+    module: 'engine/broker/storage/log-manager',
+    find: 'Math.min(replica.hwm, end)',
+    replace: 'replica.hwm',
+  },
+  {
+    name: 'a queue deletes jobs before their copies are synced',
+    module: 'engine/broker/storage/log-manager',
+    find: 'isQueue(config) && this.#loader.disk.isPersistent',
+    replace: 'false',
+  },
+  {
+    name: 'compaction removes records before their successors are synced',
+    module: 'engine/broker/storage/log-compactor',
+    find: 'await this.#deps.logs.sync([replica]);\n            if (log.synced.end < end)',
+    replace: 'if (false)',
+  },
+  {
+    name: 'a replica joins the ISR before it has synced what it copied',
+    module: 'engine/broker/replication/catch-up',
+    find: 'if (!replica.log.isSynced)',
+    replace: 'if (false)',
+  },
+  {
+    name: 'a transactional id keeps a producer id whose epochs were lost',
+    module: 'transactions/core/transaction-shard',
+    find: 'known.producerId === loadedProducerId',
+    replace: 'false',
+  },
+  {
+    name: 'a transaction that no coordinator knows stays open',
+    module: 'transactions/broker/transaction-coordinator',
+    find: 'this.#hanging.tick();',
+    replace: '',
+  },
+];
