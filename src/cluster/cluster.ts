@@ -16,7 +16,11 @@ import { type ReadOptions, read } from '../engine/client/read.ts';
 import type { ValueDecoder, ValueEncoder } from '../engine/client/serializers.ts';
 import type { ClusterConfigDescription } from '../engine/common/cluster-config.ts';
 import { closedError, requireInteger, requireOptions, TidemarkError } from '../engine/common/errors.ts';
-import { BROKER_STOP_TIMEOUT_MS, BROKER_STORE_TIMEOUT_MS } from '../engine/common/limits.ts';
+import {
+  BROKER_STOP_TIMEOUT_MS,
+  BROKER_STORE_TIMEOUT_MS,
+  FLUSH_TIMEOUT_MS,
+} from '../engine/common/limits.ts';
 import { packageFile } from '../engine/common/package-files.ts';
 import type { BrokerMetrics, ClusterStatus, RecoveryReport } from '../engine/common/status-types.ts';
 import type { Durability, ReadResult, ReplicaBytes } from '../engine/common/types.ts';
@@ -47,7 +51,7 @@ import type { QueueOptions } from '../queue/client/types.ts';
 import type { Producer } from '../transactions/client/producer.ts';
 import { AdminRequests } from './admin-requests.ts';
 import { Admin } from './client/admin.ts';
-import { FLUSH_TIMEOUT_MS, SessionResources } from './client/session-resources.ts';
+import { SessionResources } from './client/session-resources.ts';
 import type { ThreadAttachment } from './client/thread-client.ts';
 import { type CheckedOptions, type ClusterOptions, checkedOptions, settingsIn } from './cluster-options.ts';
 import { Faults } from './faults.ts';

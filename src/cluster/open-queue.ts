@@ -26,10 +26,7 @@ export interface OpenQueueOptions<Value = unknown, Input = Value> extends QueueO
    * Default: true. Set it to false in short-lived scripts and in processes that may be frozen.
    */
   readonly host?: boolean;
-  /**
-   * How long opening waits for a missing or unresponsive host, and closing for a missing one. Default:
-   * 10,000.
-   */
+  /** How long opening and closing wait for a host that is missing or paused. Default: 10,000. */
   readonly hostTimeoutMs?: number;
   /** Lets Kafka clients use the queue while this process is the host. `true` listens on port 9092. */
   readonly listen?: boolean | ListenOptions;
@@ -51,8 +48,6 @@ interface SharedClient {
   readonly options: SharedOptions;
   /** How many queues have not finished closing. */
   queues: number;
-  /** How many of them have not started closing. */
-  open: number;
 }
 
 /**
@@ -132,15 +127,9 @@ async function inDirectory<Value, Result, Input>(
   try {
     const client = await shared.opened;
     const queue = client.queue<Value, Result, Input>(name, queueOptions);
-    queue.onClose((closeOptions) => {
-      if (--shared.open > 0 || !(client instanceof DirectoryClient)) return;
-      // This client may stop waiting for a host, so queues that open later get a new one.
-      clients.delete(directory);
-      client.beginClose(closeOptions);
-    }, release);
+    queue.onClosed(release);
     return queue;
   } catch (error) {
-    shared.open--;
     await release().catch(() => undefined);
     throw error;
   }
@@ -196,7 +185,7 @@ function resolveStorage(
 const DEFAULTS: SharedOptions = { durability: 'os', host: true };
 
 function share(directory: string, options: SharedOptions, open: () => SharedClient['opened']): SharedClient {
-  const shared = clients.get(directory) ?? { opened: open(), options, queues: 0, open: 0 };
+  const shared = clients.get(directory) ?? { opened: open(), options, queues: 0 };
   for (const name of SHARED) {
     const requested = options[name];
     const isAny = requested === undefined || (requested === false && name !== 'host');
@@ -208,6 +197,5 @@ function share(directory: string, options: SharedOptions, open: () => SharedClie
   }
   clients.set(directory, shared);
   shared.queues++;
-  shared.open++;
   return shared;
 }

@@ -219,7 +219,7 @@ test('the documentation mentions every public method', () => {
     'commitIn',
     'endWork',
     'lagHistograms',
-    'onClose',
+    'onClosed',
     'sendEncoded',
     'sendIn',
     'warn',

@@ -1,6 +1,8 @@
 import { type CloseOptions, checkClose } from '../../engine/client/argument-checks.ts';
+import { closeInTime } from '../../engine/client/host-watch.ts';
 import type { ProducerOptions } from '../../engine/client/producer-options.ts';
 import type { Session } from '../../engine/client/session.ts';
+import { FLUSH_TIMEOUT_MS } from '../../engine/common/limits.ts';
 import { systemClock } from '../../engine/platform/clock.ts';
 import { Consumer } from '../../groups/client/consumer.ts';
 import type { ConsumerOptions } from '../../groups/client/consumer-options.ts';
@@ -9,9 +11,6 @@ import { Queue, type QueueHost } from '../../queue/client/queue.ts';
 import type { QueueOptions } from '../../queue/client/types.ts';
 import { Producer } from '../../transactions/client/producer.ts';
 import type { Admin } from './admin.ts';
-
-/** How long a close() with a timeout waits, after the handlers, for the last records and job outcomes. */
-export const FLUSH_TIMEOUT_MS = 2_000;
 
 /** The producers, consumers and queues of a session. They are closed before the session. */
 export class SessionResources {
@@ -51,6 +50,7 @@ export class SessionResources {
     const host: QueueHost = {
       openBackend: (backendOptions) => new TidemarkBackend(session, admin, name, backendOptions),
       named: session.named,
+      closeInTime: (work, closeOptions) => closeInTime(session, work, closeOptions),
       onClosed: () => {
         this.#queues.delete(queue);
         if (queues.get(name) === queue) queues.delete(name);
@@ -68,7 +68,7 @@ export class SessionResources {
    */
   async close(options: CloseOptions): Promise<void> {
     const timeoutMs = checkClose(options);
-    const closed = this.#close(timeoutMs);
+    const closed = this.#close(options);
     if (options.timeoutMs === undefined) return closed;
     let cancel = (): void => undefined;
     const timeout = new Promise<void>((resolve) => {
@@ -77,11 +77,11 @@ export class SessionResources {
     await Promise.race([closed, timeout]).finally(cancel);
   }
 
-  async #close(timeoutMs: number): Promise<void> {
+  async #close(options: CloseOptions): Promise<void> {
     // Handlers may still send records and jobs.
     await Promise.all([
-      ...Array.from(this.#queues, (queue) => queue.endWork(timeoutMs)),
-      ...Array.from(this.#consumers, (consumer) => consumer.close({ timeoutMs })),
+      ...Array.from(this.#queues, (queue) => queue.endWork(options)),
+      ...Array.from(this.#consumers, (consumer) => consumer.close(options)),
     ]);
     await Promise.all(Array.from(this.#queues, (queue) => queue.close()));
     await Promise.all(Array.from(this.#producers, (producer) => producer.close()));

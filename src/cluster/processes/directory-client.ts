@@ -1,5 +1,4 @@
 import { resolve } from 'node:path';
-import { type CloseOptions, checkClose } from '../../engine/client/argument-checks.ts';
 import type { Session } from '../../engine/client/session.ts';
 import {
   argumentError,
@@ -19,7 +18,6 @@ import type { TopicInfo } from '../../engine/shared/client-messages.ts';
 import type { Health } from '../../monitor/health.ts';
 import type { StorageUse } from '../../monitor/status.ts';
 import { Client } from '../client/client.ts';
-import { FLUSH_TIMEOUT_MS } from '../client/session-resources.ts';
 import { type ClusterOptions, checkedOptions, directoryPath } from '../cluster-options.ts';
 import { type FinderSettings, HostFinder } from './host-finder.ts';
 
@@ -56,10 +54,7 @@ export interface DirectoryOptions {
    * new directory.
    */
   readonly durability?: 'os' | 'fsync';
-  /**
-   * How long opening waits for a missing or unresponsive host, and closing for a missing one. Default:
-   * 10,000.
-   */
+  /** How long opening and closing wait for a host that is missing or paused. Default: 10,000. */
   readonly hostTimeoutMs?: number;
   /** How long sends and reads are retried before they fail, even while there is no host. Default: 120,000. */
   readonly deliveryTimeoutMs?: number;
@@ -101,25 +96,6 @@ export class DirectoryClient extends Client {
       const live = (error as TidemarkError).code === 'HOST_UNAVAILABLE' ? { ok: true, problems: [] } : failed;
       return { live, ready: failed, durable: failed, processes: this.#finder.processes() };
     }
-  }
-
-  /**
-   * Waits for running handlers, flushes the producers, and disconnects. If this client is the host, another
-   * process takes over. Waits at most `hostTimeoutMs` for a missing host.
-   */
-  override close(options: CloseOptions = {}): Promise<void> {
-    this.beginClose(options);
-    return super.close(options);
-  }
-
-  /**
-   * Call this when the last queue starts closing, and close() afterwards.
-   *
-   * @internal
-   */
-  beginClose(options: CloseOptions): void {
-    const timeoutMs = checkClose(options);
-    this.#finder.beginClose(options.timeoutMs === undefined ? undefined : timeoutMs + FLUSH_TIMEOUT_MS);
   }
 
   /** @internal */

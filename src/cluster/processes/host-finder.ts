@@ -1,4 +1,6 @@
+import { join } from 'node:path';
 import { requestAbortedError } from '../../engine/client/common-errors.ts';
+import { HostWatch } from '../../engine/client/host-watch.ts';
 import { LocalSession } from '../../engine/client/local/local-session.ts';
 import type { ClientMetadata } from '../../engine/client/session.ts';
 import { TidemarkError } from '../../engine/common/errors.ts';
@@ -26,7 +28,12 @@ import {
   readHolder,
   unreachableReason,
 } from '../../engine/data-directory/directory-lock.ts';
-import { isElsewhere } from '../../engine/data-directory/lock-holder.ts';
+import {
+  isElsewhere,
+  LOCK_NAME,
+  type LockSnapshot,
+  readLock,
+} from '../../engine/data-directory/lock-holder.ts';
 import { systemClock } from '../../engine/platform/clock.ts';
 import { newUuid } from '../../engine/platform/random.ts';
 import { pause, withTimeout } from '../../engine/platform/timers.ts';
@@ -43,6 +50,8 @@ const MAX_POLL_INTERVAL_MS = 250;
 const TAKEOVER_BACKOFF_MS = 1_000;
 /** After this long without a host, a warning explains why calls are waiting. */
 const WARN_AFTER_MS = 3_000;
+/** A close gives up after this share of hostTimeoutMs, which leaves time for its last steps. */
+const CLOSE_SILENCE_SHARE = 0.8;
 
 export interface FinderSettings {
   /** The absolute path of the data directory. */
@@ -82,15 +91,14 @@ export class HostFinder implements ClientMetadata {
   #joining: RemoteHost | undefined;
   /** The current attempt to connect or take over, which may be starting a cluster. */
   #attempt: Promise<unknown> = Promise.resolve();
-  /** How much longer a closing client waits for a missing host. */
-  #closeWaitMs = Number.POSITIVE_INFINITY;
-  #cancelCloseTimer: (() => void) | undefined;
   /** Wakes the requests that wait for a host. */
   readonly #waiting = new Set<() => void>();
 
   private constructor(settings: FinderSettings) {
     this.#settings = settings;
     this.session = new LocalSession(this, settings.deliveryTimeoutMs, settings.rack);
+    const maxSilenceMs = Math.ceil(settings.hostTimeoutMs * CLOSE_SILENCE_SHARE);
+    this.session.watch = this.#watch(maxSilenceMs, (forMs) => this.#timeoutError(forMs));
   }
 
   /** Resolves when there is a host. */
@@ -160,32 +168,33 @@ export class HostFinder implements ClientMetadata {
     return withTimeout(systemClock, retry(), limitMs, () => {
       isTimedOut = true;
       this.#wake();
-      if (this.#host === undefined) return unavailable(this.#noHostReason);
-      const name = `the process with pid ${this.#host.processes.host.pid}`;
-      return unavailable(unresponsiveMessage(this.#settings.path, name, limitMs));
+      return this.#timeoutError(limitMs);
     });
-  }
-
-  /**
-   * Bounds how long a close waits for another process: `hostTimeoutMs` for a missing host, and `limitMs` for
-   * any host. Then the session closes, which fails all unacknowledged writes.
-   */
-  beginClose(limitMs: number | undefined): void {
-    this.#closeWaitMs = Math.min(this.#closeWaitMs, this.#settings.hostTimeoutMs);
-    if (limitMs === undefined) return;
-    this.#cancelCloseTimer ??= systemClock.schedule(
-      limitMs,
-      () => this.isHost || this.session.close('client'),
-    );
   }
 
   /** Call this after the session has closed. If this thread is the host, another process then takes over. */
   async close(): Promise<void> {
-    this.#cancelCloseTimer?.();
     this.#wake();
     await this.#joining?.close();
     await this.#attempt;
-    await this.#host?.close();
+    await this.#host?.close(this.session.watch?.isSilent);
+  }
+
+  #watch(maxSilenceMs: number, error: (forMs: number) => TidemarkError): HostWatch {
+    const ping = async (): Promise<unknown> => {
+      const host = this.#joining ?? this.#host;
+      if (host === undefined) throw new HostEnded();
+      return host instanceof RemoteHost && host.ping();
+    };
+    const { path, deliveryTimeoutMs } = this.#settings;
+    const host = { isLocal: () => this.isHost, ping, isRunning: watchTouches(path), error };
+    return new HostWatch(host, maxSilenceMs, deliveryTimeoutMs);
+  }
+
+  #timeoutError(forMs: number): TidemarkError {
+    if (this.#host === undefined) return unavailable(this.#noHostReason);
+    const name = `the process with pid ${this.#host.processes.host.pid}`;
+    return unavailable(unresponsiveMessage(this.#settings.path, name, forMs));
   }
 
   async #requestTopic(method: string, name: string): Promise<TopicInfo | undefined> {
@@ -234,10 +243,8 @@ export class HostFinder implements ClientMetadata {
         warned = message;
         this.#warn(`${message} Calls are waiting for a host.`);
       }
-      if (this.#closeWaitMs <= 0) return this.session.close('client', unavailable(message));
       await pause(systemClock, pauseMs);
       waitedMs += pauseMs;
-      this.#closeWaitMs -= pauseMs;
     }
   }
 
@@ -287,9 +294,9 @@ export class HostFinder implements ClientMetadata {
         throw new TidemarkError('DATA_DIRECTORY_LOCKED', message);
       }
       const hello = { protocol: PROTOCOL, process: describeThisProcess(), durability };
-      await host.join(hello, hostTimeoutMs, () =>
-        unavailable(unresponsiveMessage(path, name, hostTimeoutMs)),
-      );
+      const timeoutError = (forMs: number) => unavailable(unresponsiveMessage(path, name, forMs));
+      const error = await this.#watch(hostTimeoutMs, timeoutError).wait(host.join(hello));
+      if (error !== undefined) throw error;
       if (this.#clusterId !== undefined) this.#requireSameCluster(host.clusterId);
     } catch (error) {
       await host.close();
@@ -381,6 +388,23 @@ export class HostFinder implements ClientMetadata {
     if (logger === undefined) process.emitWarning(message);
     else logger.warn({ event: 'warning' }, message);
   }
+}
+
+/**
+ * Returns a function that tells whether the holder has touched the lock since the last call. Its brokers do that
+ * even while its main thread is busy, but not while the process is paused.
+ */
+function watchTouches(path: string): () => boolean {
+  let last: LockSnapshot | undefined;
+  return () => {
+    const before = last;
+    try {
+      last = readLock(join(path, LOCK_NAME));
+    } catch {
+      return false;
+    }
+    return last?.text === before?.text && last?.touchedMs !== before?.touchedMs;
+  };
 }
 
 /** Brokers load their code from the package's files, which may not match the running code after a deploy. */

@@ -36,7 +36,8 @@ export interface Host {
   readonly processes: Processes;
   /** Rejects with HostEnded if the request must be retried with the next host. */
   request(name: string, argument?: unknown): Promise<unknown>;
-  close(): Promise<void>;
+  /** With `isSilent`, it does not wait for the host. */
+  close(isSilent?: boolean): Promise<void>;
 }
 
 export class HostEnded extends Error {}
@@ -61,6 +62,7 @@ export class RemoteHost implements Host {
   readonly #sockets = new Map<number, { readonly incarnation: number; readonly socket: Socket }>();
   #brokers: readonly ListeningBroker[] = [];
   #onWelcome: () => void = () => undefined;
+  #greeted: Promise<unknown> | undefined;
   #sequence = 0;
   #state: 'joining' | 'used' | 'ended' = 'joining';
 
@@ -82,26 +84,20 @@ export class RemoteHost implements Host {
     });
   }
 
-  /**
-   * Resolves when the host is ready, however long its recovery takes. Rejects if the host rejects this
-   * process, or with `timeoutError()` if it does not respond for `timeoutMs`.
-   */
-  async join(hello: Omit<Hello, 'secret'>, timeoutMs: number, timeoutError: () => Error): Promise<void> {
+  /** Resolves when the host is ready, however long its recovery takes. Rejects if it rejects this process. */
+  async join(hello: Omit<Hello, 'secret'>): Promise<void> {
     const welcome = new Promise<true>((resolve) => {
       this.#onWelcome = () => resolve(true);
     });
-    const { secret } = this.#connection.holder;
-    const inTime = (response: Promise<unknown>): Promise<unknown> =>
-      // If this thread was stalled, the response may already be in the socket when the timer fires.
-      withTimeout(systemClock, response, timeoutMs, timeoutError).catch(() =>
-        withTimeout(systemClock, response, 10, timeoutError),
-      );
-    await inTime(this.request('hello', { ...hello, secret }));
-    for (;;) {
-      const next = new Promise<false>((resolve) => systemClock.schedule(timeoutMs / 4, () => resolve(false)));
-      if (await Promise.race([welcome, this.ended, next])) return;
-      await inTime(this.request('ping'));
-    }
+    this.#greeted = this.request('hello', { ...hello, secret: this.#connection.holder.secret });
+    await this.#greeted;
+    if (!(await Promise.race([welcome, this.ended]))) throw new HostEnded();
+  }
+
+  /** Waits for the response to Hello first, because a host disconnects unknown processes that send more. */
+  async ping(): Promise<void> {
+    await this.#greeted;
+    await this.request('ping');
   }
 
   /** Links the session to the brokers. */
@@ -118,14 +114,17 @@ export class RemoteHost implements Host {
   }
 
   /** Disconnects after the brokers have read everything that was sent, which matters with acks 0. */
-  async close(): Promise<void> {
+  async close(isSilent = false): Promise<void> {
     this.#brokers = [];
     const closed = Array.from(this.#sockets.values(), ({ socket }) => {
       return new Promise((resolve) => socket.end().once('close', resolve));
     });
-    await withTimeout(systemClock, Promise.all(closed), LINGER_MS, () => new HostEnded()).catch(
-      () => undefined,
-    );
+    await withTimeout(
+      systemClock,
+      Promise.all(closed),
+      isSilent ? 0 : LINGER_MS,
+      () => new HostEnded(),
+    ).catch(() => undefined);
     this.#connection.socket.destroy();
     this.#end();
   }

@@ -189,14 +189,14 @@ export class PartitionSender implements BatchOwner {
   }
 
   /** Fails the batches whose delivery timeout has passed. */
-  expire(now: number): void {
+  expire(now: number, reason?: TidemarkError): void {
     for (const batch of [...this.#inFlight, ...this.#queue]) {
       if (batch.deadlineMs > now) continue;
       batch.link?.abandon(batch);
       this.#removeInFlight(batch);
       const index = this.#queue.indexOf(batch);
       if (index !== -1) this.#queue.splice(index, 1);
-      this.#failBatch(batch, this.#lastError, true);
+      this.#failBatch(batch, reason ?? this.#lastError, reason === undefined);
     }
     this.#continue();
   }

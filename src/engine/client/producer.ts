@@ -4,6 +4,7 @@ import type { RecordInput, RecordPlace } from '../common/types.ts';
 import { nowMs } from '../platform/clock.ts';
 import { Backlog } from './backlog.ts';
 import { deletedTopic } from './common-errors.ts';
+import { closeInTime, inTime } from './host-watch.ts';
 import { BatchCall, type Resolve } from './producer-batch.ts';
 import { type ProducerOptions, settingsOf, transactionSettings } from './producer-options.ts';
 import { ANY_TOPIC, checkFields, checkRecord, snapshotOf, throwInvalidCall } from './record-check.ts';
@@ -185,7 +186,11 @@ export class BaseProducer<V = Uint8Array | string> {
   }
 
   async #close(): Promise<void> {
-    await this.drain();
+    const error = await closeInTime(this.session, this.drain());
+    if (error !== undefined) {
+      this.abandon(error);
+      this.#buffer.expire(Number.POSITIVE_INFINITY, error);
+    }
     this.session.unlisten(this.#listener);
     this.#topics.clear();
     this.#onClosed?.();
@@ -258,7 +263,7 @@ export class BaseProducer<V = Uint8Array | string> {
   #lookUp(topic: string): void {
     if (this.#lookups.has(topic)) return;
     this.#lookups.add(topic);
-    this.session.topic(topic, true).then(
+    inTime(this.session, this.session.topic(topic, true), this.#buffer.settings.deliveryTimeoutMs).then(
       () => {
         this.#lookups.delete(topic);
         this.#waiting.resume();

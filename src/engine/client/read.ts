@@ -2,6 +2,7 @@ import { requireInteger, requireOptions, TidemarkError } from '../common/errors.
 import { MAX_READ_BYTES } from '../common/limits.ts';
 import type { Isolation, ReadResult } from '../common/types.ts';
 import { checkBroker, checkIsolation, checkRack, MAX_TIMEOUT_MS } from './argument-checks.ts';
+import { inTime } from './host-watch.ts';
 import { ReadOperation } from './read-operation.ts';
 import type { Session } from './session.ts';
 
@@ -75,9 +76,10 @@ export async function read(session: Session, topic: string, options: ReadOptions
   };
   if (request.broker !== undefined && request.rack !== undefined)
     throw new TidemarkError('INVALID_ARGUMENT', 'A read takes either broker or rack, not both.');
-  const { partitions } = await session.topic(topic);
+  const { partitions } =
+    session.metadata.known(topic) ?? (await inTime(session, session.topic(topic), timeoutMs));
   // Another client may just have added the partition.
-  if (request.partition >= partitions.length) await session.metadata.find(topic);
+  if (request.partition >= partitions.length) await inTime(session, session.metadata.find(topic), timeoutMs);
   return new ReadOperation(session, request).result;
 }
 

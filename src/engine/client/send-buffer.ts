@@ -28,7 +28,7 @@ interface Sender {
   sealIfIdle(): void;
   resume(): void;
   blockedBy(error: TidemarkError): void;
-  expire(nowMs: number): void;
+  expire(nowMs: number, reason?: TidemarkError): void;
   end(error: TidemarkError): void;
 }
 
@@ -125,11 +125,11 @@ export class SendBuffer {
     await Promise.all(closed);
   }
 
-  /** Fails the batches whose delivery timeout has passed. */
-  expire(nowMs: number): void {
+  /** Fails the batches whose delivery timeout has passed. A `reason` replaces the timeout as their error. */
+  expire(nowMs: number, reason?: TidemarkError): void {
     const expired = new Set<Sender>();
     for (const [batch, sender] of this.#sent) if (batch.deadlineMs <= nowMs) expired.add(sender);
-    for (const sender of expired) sender.expire(nowMs);
+    for (const sender of expired) sender.expire(nowMs, reason);
     if (this.#sent.size > 0) this.session.tickSoon();
   }
 

@@ -5,6 +5,7 @@ import { randomFraction } from '../platform/random.ts';
 import { DeadlineTimer, KeepAlive } from '../platform/timers.ts';
 import type { NewProducer, TopicInfo } from '../shared/client-messages.ts';
 import { requestAbortedError, requireTopicName, unknownTopic } from './common-errors.ts';
+import type { HostWatch } from './host-watch.ts';
 import type { Link, RequestLink } from './link.ts';
 
 /** The least time between two ticks, and so the precision of timeouts. */
@@ -60,6 +61,8 @@ export abstract class Session {
   readonly queues = new Map<string, { ready(): Promise<void> }>();
   /** Maps a name to the function that closes the worker which has it. */
   named = new Map<string, () => void>();
+  /** Set if the brokers may run in another process that shares a data directory. */
+  watch: HostWatch | undefined;
   readonly #keepAlive = new KeepAlive();
   readonly #tickTimer = new DeadlineTimer(systemClock, () => this.#tick());
   readonly #listeners = new Set<SessionListener>();

@@ -353,6 +353,9 @@ export const LOCK_CHECK_INTERVAL_MS = 5;
 /** How long opening a data directory waits for a missing or unresponsive host. */
 export const DEFAULT_HOST_TIMEOUT_MS = 10_000;
 
+/** How long a close() with a timeout waits, after the handlers, for the last records and job outcomes. */
+export const FLUSH_TIMEOUT_MS = 2_000;
+
 /** Limits the first message to a host, which arrives before the process is authenticated. */
 export const MAX_HELLO_BYTES = 16 * KIB;
 

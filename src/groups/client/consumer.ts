@@ -1,5 +1,6 @@
 import { EventEmitter } from 'node:events';
 import { type CloseOptions, checkClose } from '../../engine/client/argument-checks.ts';
+import { closeInTime, inTime } from '../../engine/client/host-watch.ts';
 import type { Session, SessionListener } from '../../engine/client/session.ts';
 import { show, TidemarkError } from '../../engine/common/errors.ts';
 import { systemClock } from '../../engine/platform/clock.ts';
@@ -157,7 +158,8 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
 
   /** Commits the offsets of done records now, without waiting for the next background commit. */
   async commit(): Promise<void> {
-    await this.#commit(() => this.#assignment.fetchers, COMMIT_TIMEOUT_MS);
+    const committed = this.#commit(() => this.#assignment.fetchers, COMMIT_TIMEOUT_MS);
+    await inTime(this.#session, committed, Math.min(COMMIT_TIMEOUT_MS, this.#session.deliveryTimeoutMs));
   }
 
   /**
@@ -212,7 +214,7 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
    */
   close(options: CloseOptions = {}): Promise<void> {
     this.#closeTimeoutMs = checkClose(options);
-    this.#closing ??= this.#close();
+    this.#closing ??= this.#close(options);
     return this.#closing;
   }
 
@@ -220,17 +222,26 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
     return this.close();
   }
 
-  async #close(): Promise<void> {
+  async #close(options: CloseOptions): Promise<void> {
     this.#state = 'closing';
     this.#options.signal?.removeEventListener('abort', this.#onAbort);
     this.#assignment.wake();
-    await this.#membership?.leave();
-    await this.#drain(this.#assignment.clear());
+    const error = await closeInTime(this.#session, this.#leave(), options);
+    if (error !== undefined) {
+      this.#assignment.clear();
+      const message = `The consumer has closed before it could commit, so records may be delivered again. ${error.message}`;
+      this.#warn(new TidemarkError(error.code, message));
+    }
     this.#topics.close();
     this.#session.unlisten(this.#listener);
     this.#session.release();
     this.#state = 'closed';
     this.#onClosed();
+  }
+
+  async #leave(): Promise<void> {
+    await this.#membership?.leave();
+    await this.#drain(this.#assignment.clear());
   }
 
   #deliveryHost(): DeliveryHost {
@@ -293,7 +304,7 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
     while (this.#state === 'open' && this.#error === undefined) {
       await pause(systemClock, this.#options.commitEveryMs);
       this.#warnIfUnread();
-      await this.commit().catch((error) => {
+      await this.#commit(() => this.#assignment.fetchers, COMMIT_TIMEOUT_MS).catch((error) => {
         // A member that the group has removed rejoins, and the 'lost' event reports its partitions.
         const isExpected = error.code === 'UNKNOWN_MEMBER_ID' || REBALANCE_ERRORS.has(error.code);
         if (!isExpected && this.#state === 'open' && this.#error === undefined) this.#warn(error);

@@ -1,6 +1,7 @@
 import { isDate } from 'node:util/types';
 import { checkNames, checkPartitionNames } from '../../engine/client/argument-checks.ts';
 import { unknownPartition } from '../../engine/client/common-errors.ts';
+import { inTime } from '../../engine/client/host-watch.ts';
 import { ReadOperation } from '../../engine/client/read-operation.ts';
 import type { Session } from '../../engine/client/session.ts';
 import { didYouMean } from '../../engine/common/did-you-mean.ts';
@@ -129,12 +130,12 @@ export class GroupAdmin {
     });
   }
 
-  /** Keeps the event loop alive during a call. */
+  /** Keeps the event loop alive during a call, and bounds its steps together. */
   async #keepAliveDuring<T>(operation: () => Promise<T>): Promise<T> {
     this.#session.requireOpen();
     this.#session.hold();
     try {
-      return await operation();
+      return await inTime(this.#session, operation(), Math.min(TIMEOUT_MS, this.#session.deliveryTimeoutMs));
     } finally {
       this.#session.release();
     }

@@ -69,6 +69,8 @@ export interface Consumer {
   setPaused(isPaused: boolean): void;
   /** Resolves when all outcomes so far are stored, or cannot be. */
   close(): Promise<void>;
+  /** Ends close() at once. */
+  stop?(): void;
 }
 
 export interface EventListener {
@@ -130,6 +132,8 @@ export interface QueueBackend {
   subscribe(listener: EventListener): Subscription;
   /** Waits for the calls so far, and ends all consumers and subscriptions. */
   close(): Promise<void>;
+  /** Fails the calls that close() waits for. */
+  abandon?(error: TidemarkError): void;
 }
 
 /** A place for queues outside of Tidemark, such as the one that `bullmq()` of 'tidemark/bullmq' returns. */

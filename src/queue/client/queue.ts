@@ -62,7 +62,7 @@ import type {
   ScheduleOptions,
   SchemaResult,
 } from './types.ts';
-import { QueueWorker } from './worker.ts';
+import { type CloseInTime, QueueWorker } from './worker.ts';
 
 const DEFAULT_LIST_LIMIT = 100;
 const IDLE_POLL_INTERVAL_MS = 20;
@@ -87,6 +87,8 @@ export interface QueueHost {
   openBackend(options: BackendOptions): QueueBackend;
   /** Maps the name of a worker to the function that closes it. */
   readonly named: Map<string, () => void>;
+  /** Default: a close waits until its work is done. */
+  readonly closeInTime?: CloseInTime;
   onClosed(): unknown;
 }
 
@@ -104,10 +106,9 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   readonly #subscription: Subscription;
   readonly #results: Results;
   readonly #telemetry: Telemetry;
-  readonly #workers = new Set<Pick<QueueWorker, 'close' | 'running'>>();
+  readonly #workers = new Set<Pick<QueueWorker, 'close' | 'abandon' | 'running'>>();
   /** Called in this order once the queue has closed. */
   readonly #onClosed: (() => unknown)[];
-  #onClosing: ((options: CloseOptions) => void) | undefined;
   readonly #idPrefix = newShortId();
   #sentJobs = 0;
   /** While the queue is closing, its handlers may still use it, but no worker starts. */
@@ -271,6 +272,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
       loaded: module?.load(),
       reportsFailures: () => this.listenerCount('failed') + this.listenerCount('retrying') > 0,
       onWarning: this.#warn,
+      closeInTime: this.#closeInTime,
       onClosed: () => {
         this.#workers.delete(worker);
         if (named.get(name) === close) named.delete(name);
@@ -526,9 +528,8 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
 
   /** Closes the workers, waits for what was sent, and rejects further calls. */
   close(options: CloseOptions = {}): Promise<void> {
-    const timeoutMs = checkClose(options);
-    if (this.#closing === undefined) this.#onClosing?.(options);
-    this.#closing ??= this.#close(timeoutMs);
+    checkClose(options);
+    this.#closing ??= this.#close(options);
     return this.#closing;
   }
 
@@ -551,12 +552,11 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   }
 
   /**
-   * Calls `begin` when close() is first called, and `end` once the queue has closed.
+   * Calls `end` once the queue has closed.
    *
    * @internal
    */
-  onClose(begin: (options: CloseOptions) => void, end: () => unknown): void {
-    this.#onClosing = begin;
+  onClosed(end: () => unknown): void {
     this.#onClosed.push(end);
   }
 
@@ -565,19 +565,31 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
    *
    * @internal
    */
-  endWork(timeoutMs: number): Promise<unknown> {
+  endWork(options: CloseOptions): Promise<unknown> {
     if (this.#state === 'open') this.#state = 'closing';
-    this.#ending ??= Promise.all(Array.from(this.#workers, (worker) => worker.close({ timeoutMs })));
+    this.#ending ??= Promise.all(Array.from(this.#workers, (worker) => worker.close(options)));
     return this.#ending;
   }
 
-  async #close(timeoutMs: number): Promise<void> {
-    await this.endWork(timeoutMs);
+  async #close(options: CloseOptions): Promise<void> {
+    const error = await this.#closeInTime(this.#drain(options), options);
+    if (error !== undefined) {
+      for (const worker of this.#workers) worker.abandon();
+      this.#backend.abandon?.(error);
+      await this.#ending;
+    }
+    for (const onClosed of this.#onClosed) await onClosed();
+  }
+
+  readonly #closeInTime: CloseInTime = async (work, options) =>
+    this.#host.closeInTime === undefined ? void (await work) : this.#host.closeInTime(work, options);
+
+  async #drain(options: CloseOptions): Promise<void> {
+    await this.endWork(options);
     this.#state = 'closed';
     this.#telemetry.close();
     this.#results.close(this.#closedError());
     await this.#backend.close();
-    for (const onClosed of this.#onClosed) await onClosed();
   }
 
   /** Returns the backend, unless the queue is closed. */

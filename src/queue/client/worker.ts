@@ -33,6 +33,16 @@ export interface WorkerEvents<Value = unknown, Result = unknown> {
   warning: [error: TidemarkError];
 }
 
+/**
+ * Waits for the work of a close(). Resolves to an error instead if the backend does not respond.
+ *
+ * @internal
+ */
+export type CloseInTime = (
+  work: Promise<unknown>,
+  options: CloseOptions,
+) => Promise<TidemarkError | undefined>;
+
 /** @internal */
 export interface WorkerHost<Value> {
   readonly queue: string;
@@ -45,6 +55,7 @@ export interface WorkerHost<Value> {
   /** Whether something other than this worker tells the user of failed jobs. */
   reportsFailures(): boolean;
   onWarning(error: TidemarkError): void;
+  readonly closeInTime: CloseInTime;
   onClosed(): Promise<void> | undefined;
 }
 
@@ -128,8 +139,8 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
    * and they go back to the queue without using an attempt. Do not await it in a handler.
    */
   close(options: CloseOptions = {}): Promise<void> {
-    const timeoutMs = checkClose(options);
-    this.#closing ??= this.#close(timeoutMs);
+    checkClose(options);
+    this.#closing ??= this.#close(options);
     this.#updateConsumer();
     return this.#closing;
   }
@@ -138,11 +149,28 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     return this.close();
   }
 
+  /**
+   * Makes close() stop waiting for handlers, because their outcomes cannot be stored.
+   *
+   * @internal
+   */
+  abandon(): void {
+    this.#onIdle?.();
+    this.#consumer.stop?.();
+  }
+
   #updateConsumer(): void {
     this.#consumer.setPaused(this.#isPaused || !this.#isLoaded || this.#closing !== undefined);
   }
 
-  async #close(timeoutMs: number): Promise<void> {
+  async #close(options: CloseOptions): Promise<void> {
+    const drained = this.#drain(checkClose(options));
+    if ((await this.#host.closeInTime(drained, options)) !== undefined) this.abandon();
+    await drained;
+    await this.#host.onClosed();
+  }
+
+  async #drain(timeoutMs: number): Promise<void> {
     const { queue } = this.#host;
     const cancelWarning = systemClock.schedule(CLOSE_WARNING_MS, () => {
       const message = `The worker of the queue '${queue}' closes once ${this.running} handlers have settled. Do not await close() in a handler.`;
@@ -151,7 +179,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     await this.#whenIdle(timeoutMs);
     cancelWarning();
     if (this.#calls.size > 0) {
-      const message = `The worker of the queue '${queue}' has closed after ${timeoutMs} ms with ${this.running} running handlers. Their jobs go back to the queue.`;
+      const message = `The worker of the queue '${queue}' has closed with ${this.running} running handlers. Their jobs go back to the queue.`;
       this.#shutdown = new TidemarkError('CLOSED', message);
       this.#warn(this.#shutdown);
       for (const { runs } of this.#calls) for (const run of runs) run.onAbort(this.#shutdown);
@@ -163,7 +191,6 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     }
     this.#timer.clear();
     await this.#consumer.close();
-    await this.#host.onClosed();
   }
 
   /** Resolves when no handler is running, or after the timeout. */

@@ -1,5 +1,7 @@
+import { inTime } from '../../engine/client/host-watch.ts';
 import type { CoordinatedKind, Session } from '../../engine/client/session.ts';
 import { type ErrorCode, responseError, TidemarkError } from '../../engine/common/errors.ts';
+import { REQUEST_GRACE_MS } from '../../engine/common/limits.ts';
 import { nowMs, systemClock } from '../../engine/platform/clock.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import type { Api } from '../protocol/schema/message.ts';
@@ -76,14 +78,16 @@ export class CoordinatorClient {
     options: CoordinatorRequestOptions<A>,
   ): Promise<{ readonly response: Message<A>; readonly error: ErrorCode }> {
     const { timeoutMs, attemptMs, version, isCancelled } = options;
-    const timeout = { timeoutMs: Math.min(attemptMs ?? timeoutMs, timeoutMs) };
-    const settings = version === undefined ? timeout : { ...timeout, version };
+    const deadlineMs = nowMs() + timeoutMs;
     const errorOf = options.errorOf ?? ((response) => (response as { errorCode: number }).errorCode);
     const { key, clientId } = this;
     let attempts = 0;
     const attempt = async (): Promise<{ response: Message<A>; error: ErrorCode }> => {
-      const coordinator = await this.#session.coordinatorOf(key, attempts++ > 0, this.#kind);
-      const response = await coordinator.request(api, request, { ...settings, clientId });
+      const found = this.#session.coordinatorOf(key, attempts++ > 0, this.#kind);
+      const coordinator = await inTime(this.#session, found, deadlineMs - nowMs());
+      const leftMs = Math.max(REQUEST_GRACE_MS, Math.ceil(deadlineMs - nowMs()));
+      const settings = { clientId, version, timeoutMs: Math.min(attemptMs ?? timeoutMs, timeoutMs, leftMs) };
+      const response = await coordinator.request(api, request, settings);
       const error = responseError(errorOf(response));
       if (!TRANSIENT.has(error)) return { response, error };
       throw new TidemarkError(error, `The coordinator of ${this.#kind} '${key}' is not ready: ${error}.`);

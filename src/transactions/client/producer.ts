@@ -1,4 +1,5 @@
 import { MAX_TIMEOUT_MS } from '../../engine/client/argument-checks.ts';
+import { inTime } from '../../engine/client/host-watch.ts';
 import { BaseProducer } from '../../engine/client/producer.ts';
 import type { ProducerOptions } from '../../engine/client/producer-options.ts';
 import type { Session } from '../../engine/client/session.ts';
@@ -113,7 +114,9 @@ class TransactionRunner<V> {
   }
 
   async run<T>(work: (transaction: Transaction<V>) => T | Promise<T>): Promise<T> {
-    await this.#id.begin();
+    const { session, timeoutMs } = this.#id;
+    await inTime(session, this.#id.begin(), timeoutMs);
+    const deadlineMs = systemClock.nowMs() + timeoutMs;
     this.#producer ??= this.#open();
     const transaction = new Transaction(this.#producer, this.#id);
     try {
@@ -125,7 +128,7 @@ class TransactionRunner<V> {
     } catch (error) {
       transaction.end();
       const reason = await this.#id.diagnose(error);
-      await this.#abort();
+      await this.#abort(deadlineMs);
       throw reason;
     }
   }
@@ -136,10 +139,10 @@ class TransactionRunner<V> {
   }
 
   /** If the request does not reach the coordinator, it aborts the transaction itself on timeout. */
-  async #abort(): Promise<void> {
+  async #abort(deadlineMs: number): Promise<void> {
     const message = 'The transaction was aborted: readers of committed records do not see this record.';
     this.#producer?.abandon(new TidemarkError('INVALID_TXN_STATE', message));
     this.#producer = undefined;
-    await this.#id.abort().catch(() => undefined);
+    await inTime(this.#id.session, this.#id.abort(), deadlineMs - systemClock.nowMs()).catch(() => undefined);
   }
 }

@@ -1,3 +1,4 @@
+import { inTime } from '../../engine/client/host-watch.ts';
 import type { TransactionContext } from '../../engine/client/send-buffer.ts';
 import type { Session } from '../../engine/client/session.ts';
 import { type ErrorCode, errorNumber, responseError, TidemarkError } from '../../engine/common/errors.ts';
@@ -46,6 +47,7 @@ export class TransactionalId implements TransactionContext {
   readonly id: string;
   readonly timeoutMs: number;
   listener?: TransactionContext['listener'];
+  readonly session: Session;
   readonly #client: CoordinatorClient;
   readonly #isShared: boolean;
   /** Each transaction has its own identity, unless the cluster is older than Apache Kafka 4.0. */
@@ -66,6 +68,7 @@ export class TransactionalId implements TransactionContext {
 
   /** `isShared`: other producers may use the id too. */
   constructor(session: Session, id: string, isShared: boolean, timeoutMs: number) {
+    this.session = session;
     this.id = id;
     this.#isShared = isShared;
     this.timeoutMs = timeoutMs;
@@ -136,7 +139,7 @@ export class TransactionalId implements TransactionContext {
     } catch (error) {
       if (!(error instanceof TidemarkError) || !error.retriable) throw error;
       // The outcome is unknown. An abort settles it, because it is rejected if the transaction has committed.
-      const code = await this.abort().then(
+      const code = await inTime(this.session, this.abort(), 0).then(
         () => 'NONE',
         (abortError) => abortError.code,
       );

@@ -125,6 +125,7 @@ test('a transaction and a member of a group go on under the next host', () =>
 test('a process that must not host waits for the next host, and says why it waits', () =>
   withSharing(async ({ open }) => {
     const first = await open();
+    await first.admin.createTopic('u');
     const client = await open({ host: false });
     const impatient = await open({ host: false, deliveryTimeoutMs: 300 });
     const [producer, hurried] = [client.producer(), impatient.producer()];

@@ -1,5 +1,6 @@
 import { Backlog } from '../../../engine/client/backlog.ts';
 import { requireTopicName } from '../../../engine/client/common-errors.ts';
+import { inTime } from '../../../engine/client/host-watch.ts';
 import type { Session } from '../../../engine/client/session.ts';
 import { isQueue, QUEUE_FORMAT, type TopicConfigInput } from '../../../engine/common/config.ts';
 import { argumentError, TidemarkError } from '../../../engine/common/errors.ts';
@@ -110,7 +111,8 @@ export class TidemarkBackend implements QueueBackend {
   }
 
   async ready(): Promise<void> {
-    await this.#ready();
+    const opening = this.#ready();
+    if (opening !== undefined) await inTime(this.#session, opening, this.#session.deliveryTimeoutMs);
   }
 
   send(jobs: readonly EncodedJob[]): Promise<void> {
@@ -275,7 +277,9 @@ export class TidemarkBackend implements QueueBackend {
       ready: (mayCreate) => this.#ready(mayCreate),
       waitFor: (promise) => {
         const settled = promise.catch(() => undefined);
-        this.#enqueue(() => settled).catch(() => undefined);
+        this.#enqueue((deadlineMs) =>
+          inTime(this.#session, settled, deadlineMs - this.#leader.nowMs()),
+        ).catch(() => undefined);
       },
       onWarning: this.#options.onWarning,
     });
@@ -288,6 +292,11 @@ export class TidemarkBackend implements QueueBackend {
     await Promise.all(Array.from(this.#subscriptions, (subscription) => subscription.close()));
     await Promise.allSettled(this.#reads);
     this.#leader.close();
+  }
+
+  abandon(error: TidemarkError): void {
+    this.#leader.abandon(error);
+    for (const consumer of this.#consumers) consumer.stop();
   }
 
   // Requests
@@ -319,7 +328,7 @@ export class TidemarkBackend implements QueueBackend {
     type: Type,
     fields: Queries[Type][0],
     prepare: (() => Promise<void> | undefined) | undefined = this.#ready,
-    timeoutMs = DEFAULT_ADMIN_TIMEOUT_MS,
+    timeoutMs = Math.min(DEFAULT_ADMIN_TIMEOUT_MS, this.#session.deliveryTimeoutMs),
   ): Promise<[Queries[Type][1], Decoder]> {
     const request = { topic: this.#topic, query: encodeJson({ type, ...fields }) };
     const read = this.#leader.request(readQueue, request, this.#leader.nowMs() + timeoutMs, prepare);

@@ -175,11 +175,11 @@ export class TidemarkConsumer implements Consumer {
   close(isFinal = false): Promise<void> {
     this.#isPaused = true;
     if (this.#leaving !== 'now') this.#leaving = isFinal ? 'now' : 'idle';
-    if (this.#state === 'waiting' && this.#held.size === 0) this.#stop();
+    if (this.#state === 'waiting' && this.#held.size === 0) this.stop();
     if (this.#state === 'stopped') return Promise.resolve();
     this.#flushSoon();
     return new Promise((resolve) => {
-      const cancel = this.#leader.platform.clock.scheduleKeepAlive(CLOSE_TIMEOUT_MS, () => this.#stop());
+      const cancel = this.#leader.platform.clock.scheduleKeepAlive(CLOSE_TIMEOUT_MS, () => this.stop());
       this.#onFlushed.push(cancel, resolve);
     });
   }
@@ -278,7 +278,7 @@ export class TidemarkConsumer implements Consumer {
         lease.listener?.onCompleted();
     }
     if (hasLeft) {
-      this.#stop();
+      this.stop();
       return;
     }
     if (this.#state === 'joining') {
@@ -399,7 +399,7 @@ export class TidemarkConsumer implements Consumer {
     this.#state = 'waiting';
     const isLasting = this.#failures.add(error);
     const isFutile = this.#leaving !== 'no' && (this.#held.size === 0 || isLasting);
-    if (isFutile || !this.#leader.session.isOpen) this.#stop();
+    if (isFutile || !this.#leader.session.isOpen) this.stop();
     else void this.#join();
   }
 
@@ -411,7 +411,8 @@ export class TidemarkConsumer implements Consumer {
     this.#grantedSlots = 0;
   }
 
-  #stop(): void {
+  /** Stops at once, without the outcomes that are not stored yet. */
+  stop(): void {
     if (this.#state === 'stopped') return;
     this.#state = 'stopped';
     this.#endEpoch();

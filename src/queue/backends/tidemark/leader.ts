@@ -4,6 +4,7 @@ import {
   notAuthorizedMessage,
   requireLeader,
 } from '../../../engine/client/common-errors.ts';
+import { inTime } from '../../../engine/client/host-watch.ts';
 import type { Session, SessionListener } from '../../../engine/client/session.ts';
 import { responseError, TidemarkError } from '../../../engine/common/errors.ts';
 import { DEFAULT_REQUEST_TIMEOUT_MS } from '../../../engine/common/limits.ts';
@@ -40,7 +41,7 @@ export class Leader implements SessionListener {
   /** Rejects the attempts in flight. A leader that was replaced may never respond to them. */
   readonly #attempts = new Map<(error: TidemarkError) => void, number>();
   readonly #backoffs = new Set<{ resume(): void }>();
-  /** Why the session has closed, such as a host that stayed away. */
+  /** Why the session has closed, or the queue has stopped waiting for its host. */
   #endedBy: TidemarkError | undefined;
 
   constructor(session: Session, topic: string, platform = SYSTEM) {
@@ -68,6 +69,7 @@ export class Leader implements SessionListener {
     return new Promise((resolve, reject) => {
       const { session, partition } = this;
       session.requireOpen();
+      if (this.#endedBy !== undefined) throw this.#endedBy;
       if (partition === undefined) throw deletedTopic(this.topic);
       requireLeader(partition);
       const link = session.link(partition.leader);
@@ -103,7 +105,7 @@ export class Leader implements SessionListener {
       for (let failures = 1; ; failures++) {
         try {
           const preparing = prepare?.();
-          if (preparing !== undefined) await preparing;
+          if (preparing !== undefined) await inTime(this.session, preparing, deadlineMs - this.nowMs());
           const leftMs = Math.max(MIN_ATTEMPT_MS, deadlineMs - this.nowMs());
           return await this.attempt(api, request, 0, Math.min(leftMs, DEFAULT_REQUEST_TIMEOUT_MS));
         } catch (error) {
@@ -127,7 +129,7 @@ export class Leader implements SessionListener {
   /** Waits before the next attempt, but only until the metadata changes. */
   async backoff(failures: number): Promise<void> {
     const { retries, metadata, isOpen } = this.session;
-    if (!isOpen) return;
+    if (!isOpen || this.#endedBy !== undefined) return;
     await new Promise<void>((resolve) => {
       const backoff = {
         resume: (): void => {
@@ -153,7 +155,14 @@ export class Leader implements SessionListener {
   tick(): void {}
 
   ended(error: TidemarkError): void {
-    this.#endedBy = error;
+    this.#endedBy ??= error;
+  }
+
+  /** Fails the requests in flight, and all later ones. */
+  abandon(error: TidemarkError): void {
+    this.ended(error);
+    for (const reject of this.#attempts.keys()) reject(error);
+    for (const backoff of this.#backoffs) backoff.resume();
   }
 
   close(): void {

@@ -1,0 +1,130 @@
+// Bounds the waits for the host of a data directory, which may be paused, blocked or missing. A call ends by its
+// own timeout. Opening and closing may take long for good reasons, so they end when the host stays silent.
+import { TidemarkError } from '../common/errors.ts';
+import { FLUSH_TIMEOUT_MS, REQUEST_GRACE_MS } from '../common/limits.ts';
+import { nowMs, systemClock } from '../platform/clock.ts';
+import { withTimeout } from '../platform/timers.ts';
+import { type CloseOptions, checkClose, MAX_TIMEOUT_MS } from './argument-checks.ts';
+
+const CHECK_INTERVAL_MS = 100;
+/** A longer gap between two checks means that this thread was stalled, so a response may be unread. */
+const MAX_GAP_MS = 1_000;
+
+export interface WatchedHost {
+  /** Whether the host runs in this thread. */
+  isLocal(): boolean;
+  /** Resolves when the host's main thread has responded. Rejects if there is no host. */
+  ping(): Promise<unknown>;
+  /** Whether other threads of the host have shown since the last call that they run. */
+  isRunning(): boolean;
+  /** Says why there was no response for this long. */
+  error(forMs: number): TidemarkError;
+}
+
+interface Wait {
+  readonly deadlineMs: number;
+  giveUp(error: TidemarkError): void;
+}
+
+/** Measures a host's silence while something waits for it. All steps of a close share one measurement. */
+export class HostWatch {
+  readonly host: WatchedHost;
+  readonly #maxSilenceMs: number;
+  readonly #maxBusyMs: number;
+  readonly #waits = new Set<Wait>();
+  #stop: (() => void) | undefined;
+  #checkedAtMs = 0;
+  #silentMs = 0;
+  /** When the first ping that has got no response was sent. */
+  #pingedAtMs: number | undefined;
+  #isPinging = false;
+
+  /** A running host whose main thread is busy counts as silent only after `maxBusyMs`. */
+  constructor(host: WatchedHost, maxSilenceMs: number, maxBusyMs: number) {
+    this.host = host;
+    this.#maxSilenceMs = maxSilenceMs;
+    this.#maxBusyMs = maxBusyMs;
+  }
+
+  get isSilent(): boolean {
+    return this.#silentMs >= MAX_GAP_MS;
+  }
+
+  /** Waits for `work`. Resolves to an error instead if the host stays silent, or the deadline has passed. */
+  wait(work: Promise<unknown>, deadlineMs = Number.POSITIVE_INFINITY): Promise<TidemarkError | undefined> {
+    if (this.#stop === undefined) {
+      // A host that was missing during an earlier wait may be back.
+      if (!this.#isPinging && nowMs() - this.#checkedAtMs > MAX_GAP_MS) this.#reset();
+      this.#checkedAtMs = nowMs();
+      this.#stop = systemClock.every(CHECK_INTERVAL_MS, () => this.#check());
+    }
+    let wait: Wait;
+    return new Promise<TidemarkError | undefined>((resolve, reject) => {
+      wait = { deadlineMs, giveUp: resolve };
+      this.#waits.add(wait);
+      work.then(() => resolve(undefined), reject);
+    }).finally(() => {
+      this.#waits.delete(wait);
+      if (this.#waits.size > 0) return;
+      this.#stop?.();
+      this.#stop = undefined;
+    });
+  }
+
+  #check(): void {
+    const now = nowMs();
+    const gapMs = Math.min(now - this.#checkedAtMs, MAX_GAP_MS);
+    this.#checkedAtMs = now;
+    const isBusy = this.host.isRunning() && now - (this.#pingedAtMs ?? now) < this.#maxBusyMs;
+    if (isBusy) this.#silentMs = 0;
+    for (const { deadlineMs, giveUp } of this.#waits) {
+      if (this.#silentMs >= this.#maxSilenceMs) giveUp(this.host.error(this.#maxSilenceMs));
+      else if (now >= deadlineMs && !this.host.isLocal())
+        giveUp(new TidemarkError('CLOSED', 'The timeout of close() passed before the host had responded.'));
+    }
+    // This comes last, so that an unread response can still reset it.
+    if (this.#pingedAtMs !== undefined) this.#silentMs += gapMs;
+    if (!this.#isPinging) void this.#ping();
+  }
+
+  async #ping(): Promise<void> {
+    this.#pingedAtMs ??= nowMs();
+    this.#isPinging = true;
+    await this.host.ping().then(
+      () => this.#reset(),
+      () => undefined,
+    );
+    this.#isPinging = false;
+  }
+
+  #reset(): void {
+    this.#pingedAtMs = undefined;
+    this.#silentMs = 0;
+  }
+}
+
+/** A session. Only that of a data directory has a watch. */
+interface Watched {
+  readonly watch?: HostWatch | undefined;
+}
+
+/**
+ * Bounds a step of a call by the time that the call has left. The step goes on, so it must be harmless when it
+ * is late. The grace period lets its own error come first, which says more.
+ */
+export function inTime<T>({ watch }: Watched, step: Promise<T>, leftMs: number): Promise<T> {
+  if (watch === undefined) return step;
+  const limitMs = Math.min(Math.ceil(Math.max(0, leftMs)) + REQUEST_GRACE_MS, MAX_TIMEOUT_MS);
+  return withTimeout(systemClock, step, limitMs, () => watch.host.error(limitMs));
+}
+
+/** Waits for the work of a close(). Resolves to an error if the caller must abandon that work instead. */
+export async function closeInTime(
+  { watch }: Watched,
+  work: Promise<unknown>,
+  options: CloseOptions = {},
+): Promise<TidemarkError | undefined> {
+  if (watch === undefined) return void (await work);
+  if (options.timeoutMs === undefined) return watch.wait(work);
+  return watch.wait(work, nowMs() + checkClose(options) + FLUSH_TIMEOUT_MS);
+}

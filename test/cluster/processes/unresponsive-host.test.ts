@@ -1,0 +1,190 @@
+// time limit: 240 s
+// only in test:all: it waits for the default timeouts
+// What the other processes see when the host is alive, but does not respond.
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { type DirectoryClient, openQueue, type TidemarkError } from '../../../src/index.ts';
+import { sleep, until } from '../../threads/fixtures.ts';
+import { testWithPosix } from '../../tools/platform.ts';
+import { withSharing } from './process-fixtures.ts';
+
+const LIMIT_MS = 1_000;
+const RECORD = { value: 'v' };
+const ignore = (): void => undefined;
+const never = (): Promise<never> => new Promise(ignore);
+
+type Call = () => Promise<unknown>;
+
+/** Resolves to the codes of the calls' errors. It counts ticks, so that a stall of this process is not counted. */
+async function outcomesWithin(limitMs: number, calls: Record<string, Call>): Promise<Record<string, string>> {
+  const outcomes = Object.fromEntries(Object.keys(calls).map((name) => [name, 'pending']));
+  for (const [name, call] of Object.entries(calls))
+    void call()
+      .then(
+        () => 'resolved',
+        (error: TidemarkError) => (typeof error.code === 'string' ? error.code : error.name),
+      )
+      .then((outcome) => Object.assign(outcomes, { [name]: outcome }));
+  for (let ms = 0; ms < limitMs && Object.values(outcomes).includes('pending'); ms += 250) await sleep(250);
+  return { ...outcomes };
+}
+
+function allBut(expected: RegExp, outcomes: Record<string, string>): [string, string][] {
+  return Object.entries(outcomes).filter(([, outcome]) => !expected.test(outcome));
+}
+
+/** A short timeout may also pass while the host is healthy, if the machine is busy. */
+function succeed(call: Call): Promise<void> {
+  return until(
+    'a call succeeds',
+    () =>
+      call().then(
+        () => true,
+        () => false,
+      ),
+    60_000,
+  );
+}
+
+/** Resolves to a consumer that has processed a record, and has not committed it. */
+async function consumerOf(client: DirectoryClient, group: string, signal?: AbortSignal) {
+  const consumer = client.consumer({ group, topics: 't', from: 'earliest', commitEveryMs: 600_000, signal });
+  consumer.on('warning', ignore);
+  let ended: Promise<void> | undefined;
+  await new Promise<void>((resolve) => {
+    ended = consumer.run(() => resolve()).catch(ignore);
+  });
+  return Object.assign(consumer, { ended: ended as Promise<void> });
+}
+
+/** Resolves to a worker whose handler never settles. */
+async function busyWorkerOf(queue: ReturnType<DirectoryClient['queue']>) {
+  await queue.on('warning', ignore).send('a');
+  const worker = queue.process(never);
+  await until('the job runs', () => worker.running === 1);
+  return worker;
+}
+
+testWithPosix('SIGSTOP')(
+  'with a paused host, each call ends by its timeout or signal, and each close() within ten seconds',
+  () =>
+    withSharing(async ({ dataDir, start, open }) => {
+      const host = await start({ host: { config: { 'offsets.topic.num.partitions': 1 } } });
+      const patient = await open({ host: false });
+      const hurried = await open({ host: false, deliveryTimeoutMs: LIMIT_MS });
+      const [busy, idle] = [await open({ host: false }), await open({ host: false })];
+      const producer = patient.producer();
+      await producer.send('t', RECORD);
+      const [known, watched] = [hurried.queue('known'), hurried.queue('watched').on('warning', ignore)];
+      const [sending, closing] = [patient.queue('known'), patient.queue('watched')];
+      const id = await sending.send('a');
+      await closing.ready();
+      await Promise.all([succeed(() => known.ready()), succeed(() => watched.ready())]);
+      const opened = await openQueue('opened', { dataDir, host: false });
+      const abort = new AbortController();
+      const [consumer, limitedConsumer, abortedConsumer, committing, worker, limitedWorker] =
+        await Promise.all([
+          consumerOf(patient, 'a'),
+          consumerOf(patient, 'b'),
+          consumerOf(patient, 'c', abort.signal),
+          consumerOf(hurried, 'd'),
+          busyWorkerOf(patient.queue('one')),
+          busyWorkerOf(patient.queue('other')),
+          busyWorkerOf(opened),
+          busyWorkerOf(busy.queue('busy')),
+          consumerOf(busy, 'e'),
+        ]);
+      await host.pause();
+
+      const limited = patient.producer({ deliveryTimeoutMs: LIMIT_MS });
+      const limit = { timeoutMs: LIMIT_MS };
+      const failing: Record<string, Call> = {
+        send: () => limited.send('t', RECORD),
+        'send to a new topic': () => patient.producer({ deliveryTimeoutMs: LIMIT_MS }).send('new', RECORD),
+        sendBatch: () => hurried.producer().sendBatch('new', [RECORD]),
+        transaction: () =>
+          patient.producer({ transactionTimeoutMs: LIMIT_MS }).transaction((tx) => tx.send('t', RECORD)),
+        read: () => patient.read('t', { partition: 0, offset: 0, ...limit }),
+        'read of a new topic': () => patient.read('new', { partition: 0, offset: 0, ...limit }),
+        'read of a new partition': () => patient.read('t', { partition: 1, offset: 0, ...limit }),
+        commit: () => committing.commit(),
+        createTopic: () => patient.admin.createTopic('new', limit),
+        deleteRecords: () => patient.admin.deleteRecords('t', { 0: 0 }, limit),
+        listTopics: () => hurried.admin.listTopics(),
+        listGroups: () => hurried.admin.listGroups(),
+        describeGroup: () => hurried.admin.describeGroup('a'),
+        deleteGroup: () => hurried.admin.deleteGroup('x'),
+        deleteOffsets: () => hurried.admin.deleteOffsets('x', 't'),
+        resetOffsets: () => hurried.admin.resetOffsets('x', { to: 'latest' }),
+        connect: () => open({ hostTimeoutMs: LIMIT_MS }),
+        'queue.ready': () => hurried.queue('new').ready(),
+        'queue.send': () => known.send('a'),
+        'queue.send to a new queue': () => hurried.queue('newer').send('a'),
+        'queue.send after on': () => watched.on('completed', ignore).send('a'),
+        'queue.get': () => known.get(id),
+        'queue.list': () => known.list(),
+        'queue.stats': () => known.stats(),
+        'queue.settings': () => known.settings(),
+        'queue.schedules': () => known.schedules(),
+        'queue.cancel': () => known.cancel(id),
+        'queue.pause': () => known.pause(),
+        'queue.schedule': () => known.schedule('s', { everyMs: 60_000 }, 'a'),
+        'queue.idle': () => hurried.queue('known').idle(),
+        'queue.result': () => sending.result(id, { signal: AbortSignal.timeout(LIMIT_MS) }),
+      };
+      const ending: Record<string, Call> = {
+        health: () => patient.health(),
+        flush: () => limited.flush(),
+        'consumer.close': () => limitedConsumer.close(limit),
+        'worker.close': () => limitedWorker.close(limit),
+        'client.close': () => idle.close(),
+      };
+      const lost: Record<string, Call> = {
+        'send before producer.close': () => producer.send('t', RECORD),
+        'send before queue.close': () => closing.send('a'),
+        'send before the close of an opened queue': () => opened.send('a'),
+        'send before client.close': () => busy.producer().send('t', RECORD),
+      };
+      const closes: Record<string, Call> = {
+        'producer.close': () => producer.close(),
+        'consumer.close': () => consumer.close(),
+        "a consumer's signal": () => {
+          abort.abort();
+          return abortedConsumer.ended;
+        },
+        'worker.close': () => worker.close(),
+        'queue.close': () => closing.close(),
+        'close of an opened queue': () => opened.close(),
+        'client.close': () => busy.close(),
+      };
+      const outcomes = await Promise.all([
+        outcomesWithin(4_000, failing).then((all) =>
+          allBut(/HOST_UNAVAILABLE|REQUEST_TIMED_OUT|TimeoutError/, all),
+        ),
+        outcomesWithin(4_000, ending).then((all) => allBut(/resolved/, all)),
+        outcomesWithin(10_000, lost).then((all) => allBut(/HOST_UNAVAILABLE|CLOSED/, all)),
+        outcomesWithin(10_000, closes).then((all) => allBut(/resolved/, all)),
+      ]);
+      host.resume();
+      await opened.close();
+      assert.equal(outcomes.flat(), []);
+      await patient.producer().send('t', RECORD);
+    }),
+);
+
+test('while the main thread of the host is busy, opening waits, and close() gives handlers their time', () =>
+  withSharing(async ({ start, open }) => {
+    const host = await start();
+    const queue = (await open({ host: false })).queue('q');
+    const id = await queue.on('warning', ignore).send('a');
+    const worker = queue.process(() => sleep(12_000).then(() => 'done'));
+    await until('the job runs', () => worker.running === 1);
+    await host.run(
+      'setImmediate(() => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 15_000))',
+    );
+    const [late] = await Promise.all([open(), worker.close()]);
+    assert.not(late.isHost);
+    assert.is((await late.queue('q').get(id))?.result, 'done');
+  }));
+
+test.run();
