@@ -216,6 +216,7 @@ test('the documentation mentions every public method', () => {
     'constructor',
     'abandon',
     'isWorking',
+    'closeFully',
     'commitIn',
     'endWork',
     'lagHistograms',

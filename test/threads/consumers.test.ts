@@ -58,12 +58,51 @@ test('when a thread is terminated, the others get its partitions long before its
     await consumer.close();
   }));
 
-test('close() within a loop does not wait for that loop for long', () =>
+test('close() within a loop commits the earlier records, and does not wait for that loop', () =>
+  withCluster({}, async (cluster) => {
+    await cluster.producer().sendBatch('t', numbered(4));
+    const open = () => cluster.consumer({ ...GROUP, commitEveryMs: 600_000 });
+    const consumer = open();
+    const stop = async (): Promise<void> => {
+      await setImmediate();
+      await consumer.close();
+    };
+    for await (const { offset } of consumer) {
+      if (offset === 0) continue;
+      await stop();
+      assert.is((await cluster.admin.describeGroup(GROUP.group)).partitions[0].offset, 1);
+    }
+    assert.is((await cluster.admin.describeGroup(GROUP.group)).partitions[0].offset, 2);
+    const batches = open();
+    for await (const _ of batches.batches()) await batches.close();
+    assert.is((await cluster.admin.describeGroup(GROUP.group)).partitions[0].offset, 4);
+  }));
+
+test('close() outside a loop waits for the record that the loop holds', () =>
+  withCluster({}, async (cluster) => {
+    await cluster.producer().sendBatch('t', numbered(2));
+    const consumer = cluster.consumer(GROUP);
+    const steps: string[] = [];
+    const read = async (): Promise<void> => {
+      for await (const _ of consumer) {
+        steps.push('begun');
+        await sleep(300);
+        steps.push('done');
+      }
+    };
+    const loop = read();
+    await until('the first record is in hand', () => steps.length > 0);
+    await consumer.close();
+    assert.is(steps.at(-1), 'done');
+    await loop;
+  }));
+
+test('close() within a handler does not wait for that handler for long', () =>
   withCluster({}, async (cluster) => {
     await cluster.producer().sendBatch('t', numbered(3));
     const consumer = cluster.consumer({ ...GROUP, rebalanceTimeoutMs: 100 });
     const warned = once(consumer, 'warning');
-    for await (const _ of consumer) await consumer.close();
+    await consumer.run(() => consumer.close());
     await warned;
     await assertRejected(take(consumer, 1), 'CLOSED');
     await assertRejected(

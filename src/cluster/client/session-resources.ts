@@ -16,7 +16,7 @@ import type { Admin } from './admin.ts';
 export class SessionResources {
   readonly #session: Session;
   readonly #producers = new Set<Pick<Producer, 'close'>>();
-  readonly #consumers = new Set<Pick<Consumer, 'close' | 'isWorking'>>();
+  readonly #consumers = new Set<Pick<Consumer, 'closeFully' | 'isWorking'>>();
   readonly #queues = new Set<Pick<Queue, 'close' | 'endWork' | 'isWorking'>>();
 
   constructor(session: Session) {
@@ -81,7 +81,7 @@ export class SessionResources {
     // Handlers may still send records and jobs.
     await Promise.all([
       ...Array.from(this.#queues, (queue) => queue.endWork(options)),
-      ...Array.from(this.#consumers, (consumer) => consumer.close(options)),
+      ...Array.from(this.#consumers, (consumer) => consumer.closeFully(options)),
     ]);
     await Promise.all(Array.from(this.#queues, (queue) => queue.close()));
     await Promise.all(Array.from(this.#producers, (producer) => producer.close()));

@@ -3,6 +3,7 @@ import { type CloseOptions, checkClose } from '../../engine/client/argument-chec
 import { closeInTime, inTime } from '../../engine/client/host-watch.ts';
 import type { Session, SessionListener } from '../../engine/client/session.ts';
 import { show, TidemarkError } from '../../engine/common/errors.ts';
+import { callersOf } from '../../engine/platform/call-stack.ts';
 import { systemClock } from '../../engine/platform/clock.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import { CoordinatorClient } from '../../rpc/client/coordinator-client.ts';
@@ -41,6 +42,8 @@ const CLOSE_WARNING_MS = 2_000;
 /** How long a group member may leave fetched records unread before it warns. */
 const UNREAD_WARNING_MS = 10_000;
 
+const ignore = (): void => undefined;
+
 /**
  * Reads topics, alone or as a member of a group. A record is done once the loop requests the next one, or
  * once its handler has resolved. The offsets of done records are committed in the background, when the
@@ -54,7 +57,7 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
   readonly #membership: Membership | undefined;
   readonly #listener: SessionListener;
   readonly #onClosed: () => unknown;
-  readonly #onAbort = (): void => void this.close();
+  readonly #onAbort = (): void => void this.closeFully();
   readonly #topics: TopicWatch;
   #state: 'open' | 'closing' | 'closed' = 'open';
   readonly #delivery: Delivery<V>;
@@ -62,6 +65,8 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
   #closeTimeoutMs = 0;
   #unreadSinceMs: number | undefined;
   #closing: Promise<void> | undefined;
+  /** The function with the loop that reads this consumer. */
+  #loop: string | undefined;
   /** Partitions that are being revoked. Their last offsets are not committed yet. */
   #revoking: PartitionFetcher[] = [];
 
@@ -116,7 +121,7 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
       void this.#autoCommit();
     }
     signal?.addEventListener('abort', this.#onAbort, { once: true });
-    if (signal?.aborted === true) void this.close();
+    if (signal?.aborted === true) void this.closeFully();
   }
 
   /** The partitions that are currently assigned to this consumer. */
@@ -137,12 +142,18 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
    * current record unfinished and the consumer open: the next loop starts with that record.
    */
   [Symbol.asyncIterator](): AsyncIterableIterator<ConsumedRecord<V>> {
+    [this.#loop] = callersOf(Consumer.prototype[Symbol.asyncIterator]);
     return new RecordLoop(this.#delivery.recordsByBatch());
   }
 
   /** Iterates over batches. A batch holds consecutive records of one partition. */
   batches(): AsyncGenerator<ConsumedBatch<V>, void, undefined> {
-    return this.#delivery.batches();
+    const batches = this.#delivery.batches();
+    const iterate = (): typeof batches => {
+      [this.#loop] = callersOf(iterate);
+      return batches;
+    };
+    return Object.defineProperty(batches, Symbol.asyncIterator, { value: iterate });
   }
 
   /**
@@ -153,6 +164,7 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
   run(handler: RunHandler<V>, options: RunOptions & { readonly exactlyOnce: true }): Promise<void>;
   run(handler: (record: ConsumedRecord<V>) => unknown, options?: RunOptions): Promise<void>;
   run(handler: RunHandler<V>, options: RunOptions = {}): Promise<void> {
+    this.#loop = undefined;
     return this.#delivery.run(handler, options);
   }
 
@@ -209,10 +221,25 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
   }
 
   /**
-   * Waits for the records that are being processed, commits, and leaves the group. Do not await it inside a
-   * loop or a handler: it would wait for that record.
+   * Waits for the records that are being processed, commits, and leaves the group. Inside the consumer's own
+   * loop, it resolves once the earlier records are committed, and the rest happens before the loop ends. Do not
+   * await it inside a handler: it would wait for that record.
    */
   close(options: CloseOptions = {}): Promise<void> {
+    const closed = this.closeFully(options);
+    const loop = this.#delivery.isActive ? this.#loop : undefined;
+    if (loop === undefined || !callersOf(Consumer.prototype.close).includes(loop)) return closed;
+    const committed = this.#commit(() => this.#revoking, REVOKE_COMMIT_TIMEOUT_MS);
+    // The last commit reports a failure.
+    return closeInTime(this.#session, committed, options).then(ignore, ignore);
+  }
+
+  /**
+   * Like close(), but waits for the loop even if the loop is the caller.
+   *
+   * @internal
+   */
+  closeFully(options: CloseOptions = {}): Promise<void> {
     this.#closeTimeoutMs = checkClose(options);
     this.#closing ??= this.#close(options);
     return this.#closing;
@@ -390,7 +417,7 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
     if (fetchers.length > 0) this.emit('lost', namesOf(fetchers));
   }
 
-  /** Waits for in-flight records. A loop or a handler that awaits close() thus waits for its own record. */
+  /** Waits for in-flight records. A handler that awaits close() thus waits for its own record. */
   async #drain(fetchers: readonly PartitionFetcher[]): Promise<void> {
     const { rebalanceTimeoutMs } = this.#options;
     const isClosing = (): boolean => this.#state !== 'open';
@@ -398,7 +425,7 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
     if (await waitForIdle(fetchers, Math.min(timeoutMs, CLOSE_WARNING_MS))) return;
     if (isClosing() && timeoutMs > CLOSE_WARNING_MS) {
       const warning =
-        'close() waits for a record that is still being processed. Do not await it inside a loop or a handler.';
+        'close() waits for a record that is still being processed. Do not await it inside a handler.';
       this.#warn(new TidemarkError('REQUEST_TIMED_OUT', warning));
     }
     if (await waitForIdle(fetchers, timeoutMs - CLOSE_WARNING_MS)) return;
