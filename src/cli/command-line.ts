@@ -5,6 +5,8 @@ import type { TidemarkError } from '../engine/common/errors.ts';
 export interface Terminal {
   out(text: string): void;
   err(text: string): void;
+  /** Resolves when the text so far is written. Missing if `out` and `err` write it at once. */
+  drained?(): Promise<void>;
   /** Whether stderr is a TTY. */
   readonly showsProgress: boolean;
   readonly hasColors: boolean;

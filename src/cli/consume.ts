@@ -164,6 +164,8 @@ async function print(
     else output.line(textOf(record, keySeparator), {});
     // The loop must continue, because only the next iteration marks this record as processed.
     if (++printed === count) onLimit();
+    const drained = output.drained();
+    if (drained !== undefined) await drained;
   }
 }
 

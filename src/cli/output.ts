@@ -9,6 +9,7 @@ export class Output {
   readonly #terminal: Terminal;
   readonly #isJson: boolean;
   #buffer = '';
+  #hasFlushed = false;
 
   constructor(terminal: Terminal, isJson: boolean) {
     this.#terminal = terminal;
@@ -34,7 +35,15 @@ export class Output {
 
   flush(): void {
     this.#terminal.out(this.#buffer);
+    this.#hasFlushed ||= this.#buffer !== '';
     this.#buffer = '';
+  }
+
+  /** Await this after each line, or the output for a slow reader piles up in memory. */
+  drained(): Promise<void> | undefined {
+    if (!this.#hasFlushed) return undefined;
+    this.#hasFlushed = false;
+    return this.#terminal.drained?.();
   }
 }
 

@@ -42,6 +42,7 @@ export async function runCommandLine(args: readonly string[], terminal: Terminal
   const root = await program(args, { ...terminal, setExitCode });
   try {
     await root.parseAsync(args, { from: 'user' });
+    await terminal.drained?.();
     return exitCode;
   } catch (error) {
     if (error instanceof OutputClosed) return ExitCode.OK;

@@ -1,9 +1,13 @@
 // time limit: 240 s
 // only in test:all: it waits for the default timeouts
 // What the other processes see when the host is alive, but does not respond.
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { text } from 'node:stream/consumers';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type DirectoryClient, openQueue, type TidemarkError } from '../../../src/index.ts';
+import { program } from '../../cli/program-fixtures.ts';
 import { sleep, until } from '../../threads/fixtures.ts';
 import { testWithPosix } from '../../tools/platform.ts';
 import { withSharing } from './process-fixtures.ts';
@@ -185,6 +189,24 @@ test('while the main thread of the host is busy, opening waits, and close() give
     const [late] = await Promise.all([open(), worker.close()]);
     assert.not(late.isHost);
     assert.is((await late.queue('q').get(id))?.result, 'done');
+  }));
+
+test('a command that hosts serves other processes while its output is not read', () =>
+  withSharing(async ({ dataDir, open }) => {
+    const first = await open();
+    const records = Array.from({ length: 2_000 }, (_, n) => ({ value: String(n).padEnd(1_000) }));
+    await first.producer().sendBatch('t', records);
+    await first.close();
+    const command = spawn(process.execPath, [program, 'consume', 't', '--data', dataDir]);
+    try {
+      await once(command.stdout, 'readable');
+      const client = await open({ deliveryTimeoutMs: 30_000 });
+      await client.queue('q').send('a');
+      assert.is((await client.status()).processes.host.pid, command.pid);
+      assert.ok((await text(command.stdout)) === records.map(({ value }) => `${value}\n`).join(''));
+    } finally {
+      command.kill('SIGKILL');
+    }
   }));
 
 test.run();

@@ -1,0 +1,76 @@
+// Writes to stdout and stderr, whose reader may be slow, or may never read.
+import { write, writeSync } from 'node:fs';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { promisify } from 'node:util';
+import { OutputClosed, type Terminal } from './command-line.ts';
+
+const STDOUT = 1;
+const STDERR = 2;
+/** A server logs for as long as it runs, so its lines are dropped while this much of them is unread. */
+const MAX_UNREAD_LOG_BYTES = 16 << 20;
+/** The pause after a write to a full pipe doubles up to this. */
+const MAX_RETRY_MS = 50;
+
+type Streams = Pick<Terminal, 'out' | 'err' | 'drained'>;
+
+/** Blocks the thread until the text is written. The commands for files print too much to queue it. */
+export function blockingStreams(): Streams {
+  const writeAll = (fd: number, text: string): void => {
+    const bytes = Buffer.from(text);
+    for (let at = 0; at < bytes.length; ) {
+      try {
+        at += writeSync(fd, bytes, at);
+      } catch (error) {
+        throwUnlessFull(error);
+      }
+    }
+  };
+  return { out: (text) => writeAll(STDOUT, text), err: (text) => writeAll(STDERR, text) };
+}
+
+/**
+ * Queues the text, because other processes need the main thread of a command that hosts a directory. Node's own
+ * streams would block on a terminal, and on Windows also on a pipe. The next call throws the error of a write.
+ */
+export function queuedStreams(): Streams {
+  const writeSome = promisify(write);
+  const unreadBytes = { [STDOUT]: 0, [STDERR]: 0 };
+  const failures = new Map<number, unknown>();
+  let written = Promise.resolve();
+  const writeAll = async (fd: number, bytes: Buffer): Promise<void> => {
+    for (let at = 0, retries = 0; at < bytes.length && !failures.has(fd); ) {
+      try {
+        at += (await writeSome(fd, bytes, at)).bytesWritten;
+        retries = 0;
+      } catch (error) {
+        throwUnlessFull(error);
+        if (retries++ > 0) await sleep(Math.min(2 ** (retries - 2), MAX_RETRY_MS));
+      }
+    }
+  };
+  const enqueue = (fd: typeof STDOUT | typeof STDERR, text: string): void => {
+    if (fd === STDOUT && failures.has(fd)) throw failures.get(fd);
+    if (text === '' || (fd === STDERR && unreadBytes[fd] > MAX_UNREAD_LOG_BYTES)) return;
+    const bytes = Buffer.from(text);
+    unreadBytes[fd] += bytes.length;
+    written = written.then(async () => {
+      await writeAll(fd, bytes).catch((error) => failures.set(fd, error));
+      unreadBytes[fd] -= bytes.length;
+    });
+  };
+  return {
+    out: (text) => enqueue(STDOUT, text),
+    err: (text) => enqueue(STDERR, text),
+    drained: async () => {
+      await written;
+      if (failures.has(STDOUT)) throw failures.get(STDOUT);
+    },
+  };
+}
+
+function throwUnlessFull(error: unknown): void {
+  const { code } = error as NodeJS.ErrnoException;
+  // EIO: the terminal is gone.
+  if (code === 'EPIPE' || code === 'EIO') throw new OutputClosed();
+  if (code !== 'EAGAIN') throw error;
+}
