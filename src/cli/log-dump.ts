@@ -1,5 +1,5 @@
 import { isUtf8 } from 'node:buffer';
-import { dirname } from 'node:path';
+import { dirname, join } from 'node:path';
 import { Command, Option } from 'commander';
 import { printable } from '../engine/common/errors.ts';
 import type { TransactionMarker } from '../engine/common/types.ts';
@@ -107,9 +107,7 @@ function dump(path: string, options: DumpOptions, output: Output): boolean {
   if (target.kind !== 'partition') {
     const { partitions } = target;
     const example = partitions.find((name) => !isMetadataLog(name)) ?? partitions[0] ?? 'orders-0';
-    throw new CommandError(
-      `${path} holds several logs. Dump one of them, such as ${path.replace(/\/$/, '')}/${example}.`,
-    );
+    throw new CommandError(`${path} holds several logs. Dump one of them, such as ${join(path, example)}.`);
   }
   return dumpPartition(target, options, output);
 }

@@ -120,8 +120,8 @@ export async function metadataOf({
   try {
     const image = await readMetadata(dataDirectory, (path, message) => {
       messages.push(message);
-      const relativePath = relative(root, path);
-      const isInside = relativePath !== '..' && !relativePath.startsWith(`..${sep}`);
+      const relativePath = relative(root, path).replaceAll(sep, '/');
+      const isInside = relativePath !== '..' && !relativePath.startsWith('../');
       const isSelected = kind === 'partition' ? partitions.includes(relativePath) : isInside;
       if (isSelected) voterProblems.set(relativePath, message);
     });
