@@ -51,8 +51,8 @@ test('a wrong command line exits with 2, and similar names are suggested', async
     [['log', 'dump', 'x', '--limit', 'many'], /'many' is invalid. It must be a whole number/],
     [['log', 'dump', 'x', '--from', '-1'], /It must be a whole number/],
     [['topics', 'create', 'orders:three'], /'orders:three' is invalid.*orders:3/],
-    [['log', 'dump', '/no/such/file'], / \/no\/such\/file does not exist\./],
-    [['log', 'verify', '/no/such/file'], / \/no\/such\/file does not exist\./],
+    [['log', 'dump', '/no/such/file'], /[\\/]no.such.file does not exist\./],
+    [['log', 'verify', '/no/such/file'], /[\\/]no.such.file does not exist\./],
     [['log', 'verify', 'nope'], new RegExp(` ${join(process.cwd(), 'nope')} does not exist\\.`)],
   ];
   for (const [args, message] of mistakes) {

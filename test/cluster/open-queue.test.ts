@@ -1,6 +1,6 @@
 import { execFile } from 'node:child_process';
 import { join } from 'node:path';
-import { fileURLToPath, pathToFileURL } from 'node:url';
+import { pathToFileURL } from 'node:url';
 import { promisify } from 'node:util';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
@@ -116,7 +116,7 @@ test('a topic with records for others is not a queue, unless it is made one', ()
 
 /** Runs the lines in a process of their own with an open `queue`. Rejects if that does not end by itself. */
 async function runProgram(dataDir: string, lines: string): Promise<void> {
-  const index = fileURLToPath(new URL('../../src/index.js', import.meta.url));
+  const index = new URL('../../src/index.js', import.meta.url).href;
   const program = `
     const { openQueue } = await import(${JSON.stringify(index)});
     const queue = await openQueue('q', { dataDir: ${JSON.stringify(dataDir)} });

@@ -97,7 +97,10 @@ class OpenNode {
     this.path = path;
     this.descriptor = descriptor;
     this.#onReleased = onReleased;
-    this.size = fstatSync(descriptor).size;
+    const stats = fstatSync(descriptor);
+    // Windows opens a directory like a file.
+    if (stats.isDirectory()) throw new DiskError('open', this.absolutePath, 'EISDIR');
+    this.size = stats.size;
   }
 
   get absolutePath(): string {

@@ -1,7 +1,7 @@
 // Other processes that use a data directory, and do what a test tells them.
 import { type ChildProcess, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
-import { existsSync, readdirSync, statSync } from 'node:fs';
+import { readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { TidemarkError } from '../../../src/engine/common/errors.ts';
@@ -74,7 +74,7 @@ class Peer {
   async pause(): Promise<void> {
     this.#child.kill('SIGSTOP');
     const threads = `/proc/${this.pid}/task`;
-    if (!existsSync(threads)) return sleep(200);
+    if (process.platform !== 'linux') return sleep(200);
     await until('it is paused', () => readdirSync(threads).every((id) => statOf(Number(id))[0] === 'T'));
   }
 

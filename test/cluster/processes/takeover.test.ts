@@ -210,7 +210,7 @@ test('a worker thread that hosts may be terminated', () =>
   withSharing(async ({ dataDir, open }) => {
     const index = JSON.stringify(new URL('../../../src/index.js', import.meta.url).href);
     const program = `import(${index}).then(async ({ openQueue }) => {
-      await (await openQueue('q', { dataDir: '${dataDir}' })).send('a');
+      await (await openQueue('q', { dataDir: ${JSON.stringify(dataDir)} })).send('a');
       require('node:worker_threads').parentPort.on('message', () => {}).postMessage('hosts');
     })`;
     const thread = new Worker(program, { eval: true });
