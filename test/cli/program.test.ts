@@ -8,7 +8,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { BOOTSTRAP } from '../../src/cli/remote.ts';
 import { describeProperties } from '../../src/engine/common/config.ts';
-import { testWithPosix } from '../tools/platform.ts';
+import { pattern, testWithPosix } from '../tools/platform.ts';
 import { tidemark, withDataDirectory } from './fixtures.ts';
 
 const main = fileURLToPath(new URL('../../package/cli.js', import.meta.url));
@@ -53,7 +53,7 @@ test('a wrong command line exits with 2, and similar names are suggested', async
     [['topics', 'create', 'orders:three'], /'orders:three' is invalid.*orders:3/],
     [['log', 'dump', '/no/such/file'], /[\\/]no.such.file does not exist\./],
     [['log', 'verify', '/no/such/file'], /[\\/]no.such.file does not exist\./],
-    [['log', 'verify', 'nope'], new RegExp(` ${join(process.cwd(), 'nope')} does not exist\\.`)],
+    [['log', 'verify', 'nope'], pattern(` ${join(process.cwd(), 'nope')} does not exist.`)],
   ];
   for (const [args, message] of mistakes) {
     const { exitCode, out, err } = await tidemark(...args);

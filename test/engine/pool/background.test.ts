@@ -78,7 +78,9 @@ test('a scan in the pool has the same result as one in this thread', () =>
     const options = { baseOffset: 0, intervalBytes: INTERVAL_BYTES, gapsAllowed: false };
     const path = `${DIRECTORY}/${segmentFile(0, LOG_SUFFIX)}`;
     const there = await background.run({ kind: 'scan', root, path, options });
-    const here = scanSegment(disk.open(path), options);
+    const file = disk.open(path);
+    const here = scanSegment(file, options);
+    file.close();
     assert.equal(
       { ...there, offsets: [...there.offsets], times: [...there.times] },
       { ...here, offsets: [...here.offsets], times: [...here.times] },
@@ -104,7 +106,9 @@ test('a scrub keeps to its rate, and reports its progress', () =>
 test('a scrub in the pool finds a flipped bit', () =>
   withLog(async (setup) => {
     const request = scrubbing(setup, 1 << 30);
-    setup.disk.open(request.segment.path).write(100_000, [Buffer.from('X')]);
+    const file = setup.disk.open(request.segment.path);
+    file.write(100_000, [Buffer.from('X')]);
+    file.close();
     const fault = await setup.background.run(request);
     assert.is(fault?.offset, 1);
     assert.match(fault?.message ?? '', /does not match its CRC/);
@@ -121,7 +125,7 @@ test('a disk error in the pool keeps its code and path', () =>
     });
     assert.ok(caught instanceof DiskError);
     assert.is(caught.code, 'ENOENT');
-    assert.ok(caught.path.endsWith(path), caught.path);
+    assert.ok(caught.path.endsWith(join(path)), caught.path);
     assert.equal(
       readdirSync(join(setup.root, DIRECTORY)).filter((name) => name.endsWith('.cleaned')),
       [],
