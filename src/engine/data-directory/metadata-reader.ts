@@ -71,11 +71,13 @@ async function readVoterFiles(directory: string, clusterId: string, broker: numb
   }
 }
 
+const COPIED_PATH = new RegExp(`memory:${QUORUM_DIRECTORY}(/[\\w.-]*\\w|)`, 'g');
+
 /** Explains why the files cannot be read. Returns undefined if the error is a bug. */
 function readFailureReason(error: unknown, directory: string): string | undefined {
   // The error names the copy, but the user needs the real file.
   if (error instanceof QuorumStoreError)
-    return error.message.replaceAll(`memory:${QUORUM_DIRECTORY}`, directory);
+    return error.message.replace(COPIED_PATH, (_, name) => join(directory, name));
   const { syscall, message } = error as NodeJS.ErrnoException;
   return syscall === undefined ? undefined : `${directory} cannot be read: ${message}.`;
 }
