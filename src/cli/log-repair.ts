@@ -58,9 +58,7 @@ async function repair(path: string, options: RepairOptions, terminal: Terminal):
   try {
     return await repairAll(target, options, terminal);
   } finally {
-    // A killed process's lock must stay: the next start uses it to detect a power loss.
-    if (lock?.isTakenOver === true) await lock.leave();
-    else await lock?.release();
+    await lock?.release();
   }
 }
 

@@ -1,7 +1,7 @@
 import { symlinkSync } from 'node:fs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { DirectoryLock, lockHolder } from '../../src/engine/data-directory/directory-lock.ts';
+import { DirectoryLock } from '../../src/engine/data-directory/directory-lock.ts';
 import { flip, get, put } from '../engine/log/partition-fixtures.ts';
 import { testWithPosix } from '../tools/platform.ts';
 import { METADATA_LOG, tidemark, withDataDirectory } from './fixtures.ts';
@@ -89,24 +89,6 @@ test('a directory in use is not repaired, and the message names the process', as
     assert.is((await tidemark('log', 'repair', path)).exitCode, 1);
     // The repair has released its own lock.
     assert.not(disk.list('').some((name) => name.startsWith('.lock')));
-  });
-});
-
-test('a repair keeps the lock of a killed process, so that the next start knows of a power cut', async () => {
-  await withDataDirectory({}, async ({ path, disk, segments }) => {
-    flip(disk, segments[0].path, 90);
-    const dead = { pid: 2 ** 31 - 1, startTime: '1', boot: 'before', powerLost: false, token: 'dead' };
-    put(disk, '.lock', Buffer.from(`${JSON.stringify(dead)}\n`));
-    assert.is((await tidemark('log', 'repair', path, '--yes')).exitCode, 0);
-    assert.is(await lockHolder(path), undefined);
-    const lock = await DirectoryLock.acquire(path);
-    assert.is(lock.wasPowerLost, true);
-    await lock.markRecovered();
-    await lock.leave();
-    assert.is((await tidemark('log', 'repair', path)).exitCode, 0);
-    const next = await DirectoryLock.acquire(path);
-    assert.equal([next.isTakenOver, next.wasPowerLost], [true, false]);
-    await next.release();
   });
 });
 

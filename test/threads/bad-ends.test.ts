@@ -54,7 +54,6 @@ test('if a broker cannot open its checkpoints, only the others are marked as cle
     assert.is(impaired.status().brokers[0].state, 'offline');
     await impaired.close().catch(() => undefined);
     assert.equal(markers(dataDir), [false, true, true]);
-    assert.ok(existsSync(join(dataDir, '.lock')));
     rmdirSync(file);
     writeFileSync(file, text);
     const cluster = await start(dataDir);
@@ -68,14 +67,13 @@ test('if a broker cannot open its checkpoints, only the others are marked as cle
     assert.not.ok(existsSync(join(dataDir, '.lock')));
   }));
 
-test('after the loss of a broker the lock file stays, and the next start takes it over', () =>
+test('after the loss of a broker its marker is missing, until the next clean shutdown', () =>
   withDirectory(async (dataDir) => {
     await withCluster({ dataDir, durability: 'os' }, async (cluster, { threads }) => {
       await threads[1].terminate();
       await until('the broker has failed', () => cluster.status().brokers[1].state === 'failed');
     });
     assert.equal(markers(dataDir), [true, false, true]);
-    assert.ok(existsSync(join(dataDir, '.lock')));
     await (await start(dataDir)).close();
     assert.equal(markers(dataDir), [true, true, true]);
     assert.not.ok(existsSync(join(dataDir, '.lock')));

@@ -379,7 +379,7 @@ export class Coordinator {
       onLogsOpened: (broker, replicas) => this.#handleLogsOpened(broker, replicas),
     });
     const failed = brokers.all.filter(({ handle }) => handle.state !== 'running');
-    if (failed.length === 0) await this.#directory.markRecovered();
+    if (failed.length === 0) this.#directory.markRecovered();
     for (const { handle } of failed) void this.lifecycle.fence(handle.id);
     this.#metadata.reconcileVoters(() => brokers.ids);
     // This also sends the brokers the current metadata offset, whether or not a reassignment ends.

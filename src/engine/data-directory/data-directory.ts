@@ -40,7 +40,6 @@ import {
   layoutAt,
   makeDirectory,
   readIfExists,
-  wasShutDownCleanly,
 } from './directory-layout.ts';
 import { DirectoryLock, type HostSocket, isLockFile } from './directory-lock.ts';
 import { readSettings } from './host-settings.ts';
@@ -207,15 +206,11 @@ export class DataDirectory {
   }
 
   /** Records that all brokers have recovered their logs. */
-  async markRecovered(): Promise<void> {
+  markRecovered(): void {
     this.#isRecovered = true;
-    await this.#layout?.lock?.markRecovered();
   }
 
-  /**
-   * Releases the lock, or leaves it behind if a broker did not shut down cleanly. Removes a temporary
-   * directory.
-   */
+  /** Releases the lock, or removes a temporary directory. */
   async close(): Promise<void> {
     await this.#layout?.close();
   }
@@ -316,11 +311,11 @@ async function openPersistent(
   const lock = await DirectoryLock.acquire(path).catch((cause) => {
     throw directoryError('locked', path, cause);
   });
-  const close = onceAndAtExit(
-    () => (wasShutDownCleanly(lock.root) ? lock.release() : lock.leave()),
-    () => lock.abandon(),
-  );
-  const layout = layoutAt(path, lock, close);
+  let released: Promise<void> | undefined;
+  const layout = layoutAt(path, lock, () => {
+    released ??= lock.release();
+    return released;
+  });
   try {
     const known = readClusterFile(path);
     const durability = given ?? readSettings(path).durability ?? 'os';

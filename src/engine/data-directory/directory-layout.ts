@@ -5,7 +5,6 @@ import { basename, dirname, join } from 'node:path';
 import { TidemarkError } from '../common/errors.ts';
 import {
   CheckpointError,
-  CLEAN_SHUTDOWN_FILE,
   decodeMetaProperties,
   encodeMetaProperties,
   META_PROPERTIES_FILE,
@@ -21,7 +20,6 @@ import { leadsTo, OpenDirectory } from '../platform/open-directory.ts';
 import { newUuid } from '../platform/random.ts';
 import { CLUSTER_FILE } from './cluster-file.ts';
 import type { DirectoryLock } from './directory-lock.ts';
-import { areVoterFilesClean, isVoterDirectory } from './voter-files.ts';
 
 /** Files that file systems and file managers create. A directory with only these counts as empty. */
 export const IGNORED_FILES = new Set(['lost+found', '.DS_Store', 'desktop.ini', 'Thumbs.db']);
@@ -47,9 +45,7 @@ export interface DirectoryLayout {
   /** Deletes a broker's directory with everything in it. */
   wipe(broker: number): Promise<void>;
   /** Undefined for a temporary directory, which no other process uses. */
-  readonly lock:
-    | (Pick<DirectoryLock, 'markRecovered'> & Partial<Pick<DirectoryLock, 'file' | 'hostSocket'>>)
-    | undefined;
+  readonly lock: Partial<Pick<DirectoryLock, 'file' | 'hostSocket'>> | undefined;
   /**
    * Whether the directory is still there and belongs to us. It may be deleted or replaced while the cluster
    * runs.
@@ -208,22 +204,6 @@ export function readIfExists(path: string): string | undefined {
 /** Whether a cluster has been started in this directory. */
 export function holdsCluster(path: string): boolean {
   return existsSync(join(path, CLUSTER_FILE));
-}
-
-/** Whether every voter, and every broker that has partitions, shut down cleanly. */
-export function wasShutDownCleanly(path: string): boolean {
-  try {
-    return brokersIn(path).every((id) => {
-      const disk = new FileDisk(join(path, brokerName(id)));
-      const names = disk.list('');
-      const isPartition = (name: string): boolean => !IGNORED_FILES.has(name) && !isVoterDirectory(name);
-      const holdsSome = names.some((name) => name.endsWith('/') && isPartition(name.slice(0, -1)));
-      return (!holdsSome || names.includes(CLEAN_SHUTDOWN_FILE)) && areVoterFilesClean(disk);
-    });
-  } catch {
-    // The next start will check the files that cannot be read now.
-    return false;
-  }
 }
 
 const reasons: Readonly<Record<string, string>> = {

@@ -1,5 +1,5 @@
 import { createHash, randomBytes } from 'node:crypto';
-import { readdirSync, rmSync, statSync } from 'node:fs';
+import { readdirSync, statSync } from 'node:fs';
 import { link, open, readdir, rm } from 'node:fs/promises';
 import type { Socket } from 'node:net';
 import { hostname } from 'node:os';
@@ -31,7 +31,6 @@ import {
   type LockSnapshot,
   listen,
   mayResume,
-  NO_PID,
   readLock,
   SOCKET_SUFFIX,
   stateOf,
@@ -79,22 +78,15 @@ export class LockTakenError extends TidemarkError {
  * its holder dies too, the same rule applies to it.
  */
 export class DirectoryLock {
-  /** Whether the previous holder died or left the lock behind, so that the files may be inconsistent. */
-  readonly isTakenOver: boolean;
   /** Lets the threads of this process check whether it still holds the lock. */
   readonly file: LockFile;
   readonly #held: HeldLock;
   readonly #directory: OpenDirectory;
   readonly #path: string;
   readonly #socket: HolderSocket;
-  #holder: Holder;
+  readonly #holder: Holder;
 
-  private constructor(
-    directory: OpenDirectory,
-    socket: HolderSocket,
-    { mine, isTakenOver }: Extract<AcquireResult, { mine: Holder }>,
-  ) {
-    this.isTakenOver = isTakenOver;
+  private constructor(directory: OpenDirectory, socket: HolderSocket, mine: Holder) {
     const touched = new Int32Array(new SharedArrayBuffer(4));
     this.file = { path: join(directory.path, LOCK_NAME), mark: `"token":"${mine.token}"`, touched };
     this.#held = new HeldLock(this.file);
@@ -124,26 +116,20 @@ export class DirectoryLock {
         ...thisProcess(),
         host: hostname(),
         socket: address,
-        powerLost: false,
         token,
         secret: randomBytes(16).toString('hex'),
         directory: identityOf(directory.root),
       };
-      const taken = await tryAcquire(join(directory.root, LOCK_NAME), holder, silenceMs);
-      if ('other' in taken) throw lockedError(path, taken);
+      const conflict = await tryAcquire(join(directory.root, LOCK_NAME), holder, silenceMs);
+      if (conflict !== undefined) throw lockedError(path, conflict);
       socket.mark(true);
       await removeLeftovers(directory.root, address);
-      return new DirectoryLock(directory, socket, taken);
+      return new DirectoryLock(directory, socket, holder);
     } catch (error) {
       socket.close();
       directory.close();
       throw error;
     }
-  }
-
-  /** Whether the machine may have gone down since the files were last known to be consistent. */
-  get wasPowerLost(): boolean {
-    return this.#holder.powerLost;
   }
 
   /** False if the lock was deleted, another process has taken it, or another volume is in its place. */
@@ -172,52 +158,12 @@ export class DirectoryLock {
   /** Throws a DiskError if another process has taken the directory. Call it before each write. */
   readonly require = (): void => this.#held.require();
 
-  /** Records that the files were checked and are consistent again. */
-  async markRecovered(): Promise<void> {
-    if (!this.#holder.powerLost) return;
-    this.#holder = { ...this.#holder, powerLost: false };
-    await replaceAtomically(this.#path, encodeHolder(this.#holder));
-  }
-
-  /**
-   * Removes the lock, if it is still ours. If the files were not checked after a power loss, it stays, as
-   * with leave().
-   */
+  /** Removes the lock, if it is still ours, and closes the socket. */
   async release(): Promise<void> {
-    if (this.#holder.powerLost) await this.leave();
-    else await this.#close(() => rm(this.#path, { force: true }));
-  }
-
-  /**
-   * Leaves the lock behind without a live holder, if it is still ours, because the files may be inconsistent.
-   * The next process learns from it whether the machine has gone down since.
-   */
-  async leave(): Promise<void> {
-    const text = encodeHolder({ ...this.#holder, pid: NO_PID });
-    await this.#close(async () => {
-      try {
-        await replaceAtomically(this.#path, text);
-      } catch {
-        // A full disk still allows overwriting in place, and the text is not longer: no pid has more digits.
-        await writeTo(this.#path, text, 'r+');
-      }
-    });
-  }
-
-  /**
-   * Called when the process exits with files that may be inconsistent. If the system has boot ids, the lock
-   * stays: its socket closes with the process, and the boot id tells whether the machine has gone down since.
-   */
-  abandon(): void {
-    if (this.#holder.boot === '' && !this.wasPowerLost && this.isOurs) rmSync(this.#path, { force: true });
-  }
-
-  /** Runs `release` if the lock is still ours, and closes the socket. */
-  async #close(release: () => Promise<void>): Promise<void> {
     this.#held.stop();
     this.#socket.mark(false);
     try {
-      if (readLock(this.#path)?.text === encodeHolder(this.#holder)) await release();
+      if (readLock(this.#path)?.text === encodeHolder(this.#holder)) await rm(this.#path, { force: true });
     } finally {
       this.#socket.close();
       this.#directory.close();
@@ -264,22 +210,19 @@ export async function connectToHolder(path: string): Promise<HolderConnection | 
 
 /** Returns the process that a lock names, which may have exited. */
 export function readHolder(directory: string): Holder | undefined {
-  const holder = decodeHolder(readLock(join(directory, LOCK_NAME))?.text ?? '');
-  return holder?.pid === NO_PID ? undefined : holder;
+  return decodeHolder(readLock(join(directory, LOCK_NAME))?.text ?? '');
 }
-
-type AcquireResult = { readonly mine: Holder; readonly isTakenOver: boolean } | Conflict;
 
 type Conflict = { readonly other: Holder; readonly state: HolderState } | { readonly other: 'unknown' };
 
 /**
  * Acquires the lock, or returns its live holder. Returns 'unknown' if other processes kept winning the race.
  */
-async function tryAcquire(path: string, holder: Holder, silenceMs: number): Promise<AcquireResult> {
+async function tryAcquire(path: string, holder: Holder, silenceMs: number): Promise<Conflict | undefined> {
   for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
     const seen = readLock(path);
     if (seen === undefined) {
-      if (await createAtomically(path, encodeHolder(holder))) return { mine: holder, isTakenOver: false };
+      if (await createAtomically(path, encodeHolder(holder))) return undefined;
       continue;
     }
     const found = decodeHolder(seen.text);
@@ -291,8 +234,8 @@ async function tryAcquire(path: string, holder: Holder, silenceMs: number): Prom
       if (state === 'listening' || readLock(path)?.text === seen.text) return { other: found, state };
       continue;
     }
-    const taken = await replaceDead(path, seen, found, holder, silenceMs);
-    if (taken !== 'again') return taken;
+    const conflict = await replaceDead(path, seen, found, holder, silenceMs);
+    if (conflict !== 'again') return conflict;
   }
   return { other: 'unknown' };
 }
@@ -304,20 +247,18 @@ async function replaceDead(
   dead: Holder,
   holder: Holder,
   silenceMs: number,
-): Promise<AcquireResult | 'again'> {
+): Promise<Conflict | 'again' | undefined> {
   const takeoverLock = `${path}.${createHash('sha256').update(seen.text).digest('hex').slice(0, 16)}`;
-  const taken = await tryAcquire(takeoverLock, holder, silenceMs);
-  if ('other' in taken) return taken;
+  const conflict = await tryAcquire(takeoverLock, holder, silenceMs);
+  if (conflict !== undefined) return conflict;
   try {
     // The previous holder of this second lock replaced the first one before it released the second. Or the
     // holder of the first one, on another machine, has resumed.
     const now = readLock(path);
     if (now?.text !== seen.text || now.touchedMs !== seen.touchedMs) return 'again';
-    const isSameBoot = dead.boot !== '' && dead.boot === holder.boot;
-    const mine = { ...holder, powerLost: dead.powerLost || !isSameBoot };
-    await replaceAtomically(path, encodeHolder(mine));
+    await replaceAtomically(path, encodeHolder(holder));
     await removeSockets(dirname(path), dead);
-    return { mine, isTakenOver: true };
+    return undefined;
   } finally {
     await rm(takeoverLock, { force: true });
   }
@@ -357,7 +298,7 @@ async function createAtomically(path: string, text: string): Promise<boolean> {
 
 async function createExclusively(path: string, text: string): Promise<boolean> {
   try {
-    await writeTo(path, text, 'wx');
+    await writeNew(path, text);
     return true;
   } catch (cause) {
     if ((cause as NodeJS.ErrnoException).code === 'EEXIST') return false;
@@ -378,7 +319,7 @@ async function replaceAtomically(path: string, text: string): Promise<void> {
 async function writeTemporary(path: string, text: string): Promise<string> {
   const temporary = `${path}.${randomBytes(8).toString('hex')}${TEMPORARY_SUFFIX}`;
   try {
-    await writeTo(temporary, text, 'wx');
+    await writeNew(temporary, text);
     return temporary;
   } catch (error) {
     // On a full disk, the file is created without content.
@@ -402,8 +343,8 @@ async function removeLeftovers(directory: string, socket: string): Promise<void>
   }
 }
 
-async function writeTo(path: string, text: string, flags: 'wx' | 'r+'): Promise<void> {
-  const file = await open(path, flags, PRIVATE_FILE);
+async function writeNew(path: string, text: string): Promise<void> {
+  const file = await open(path, 'wx', PRIVATE_FILE);
   try {
     await file.write(text);
     // Without this, a power loss could leave an empty lock.

@@ -35,9 +35,6 @@ export const LOCK_NAME = '.lock';
 export const SOCKET_SUFFIX = '.socket';
 export const TEMPORARY_SUFFIX = '.tmp';
 
-/** No system has such a high pid, so a lock with it has no holder. */
-export const NO_PID = 2 ** 31 - 1;
-
 /** How often a process checks whether a holder on another machine has touched its lock. */
 const TOUCH_POLL_MS = 250;
 
@@ -64,11 +61,6 @@ export interface Holder extends ProcessIdentity {
    * cannot listen.
    */
   readonly socket: string;
-  /**
-   * Whether the machine went down while an earlier process held the lock, and the files were not checked
-   * since.
-   */
-  readonly powerLost: boolean;
   /** Distinguishes this lock from all others. */
   readonly token: string;
   /**
@@ -113,18 +105,15 @@ export function encodeHolder(holder: Holder): string {
 export function decodeHolder(text: string): Holder | undefined {
   try {
     const found = JSON.parse(text) as Holder;
-    const { pid, startTime, boot, namespace = '', host = '', socket = '', powerLost, token } = found;
+    const { pid, startTime, boot, namespace = '', host = '', socket = '', token } = found;
     const { secret = '', directory = '' } = found;
     const isValid =
       Number.isInteger(pid) &&
       pid > 0 &&
       [startTime, boot, namespace, host, socket, token, secret, directory].every(
         (each) => typeof each === 'string',
-      ) &&
-      typeof powerLost === 'boolean';
-    return isValid
-      ? { pid, startTime, boot, namespace, host, socket, powerLost, token, secret, directory }
-      : undefined;
+      );
+    return isValid ? { pid, startTime, boot, namespace, host, socket, token, secret, directory } : undefined;
   } catch {
     return undefined;
   }
@@ -164,7 +153,6 @@ export async function stateOf(
   holder: Holder,
   silenceMs: number,
 ): Promise<HolderState> {
-  if (holder.pid === NO_PID) return 'dead';
   const result = await dial(dirname(path), holder);
   if (typeof result !== 'string') result.destroy();
   if (typeof result !== 'string' || result === 'busy') return 'listening';

@@ -22,7 +22,6 @@ const VOTER_ID = 'voter-id';
 const VOTER_ID_FILE = `${QUORUM_DIRECTORY}/${VOTER_ID}`;
 
 /** The state file of the QuorumStore. After a clean shutdown it contains the end of the log. */
-const STATE_FILE = `${QUORUM_DIRECTORY}/quorum-state`;
 
 /** The new name of a corrupt voter directory, followed by a random number. */
 const CORRUPT_PREFIX = `${QUORUM_DIRECTORY}.damaged-`;
@@ -61,14 +60,6 @@ export function hasVoterFiles(disk: Disk): boolean {
 /** Deletes the files of a voter that has never been used, because the cluster was not created in the end. */
 export function removeUnusedVoterFiles(disk: Disk): void {
   if (hasVoterFiles(disk) && disk.list(QUORUM_DIRECTORY).every(isVoterId)) disk.remove(QUORUM_DIRECTORY);
-}
-
-/**
- * Whether the voter shut down cleanly, or was never used. Then its files need no check after a power loss.
- */
-export function areVoterFilesClean(disk: Disk): boolean {
-  const bytes = readWhole(disk, STATE_FILE);
-  return bytes === undefined || isCleanShutdown(bytes);
 }
 
 /** Opens the files of a broker's voter. A new directory gets a new identity. Throws a QuorumStoreError. */
@@ -115,9 +106,4 @@ async function voterIdOf(disk: Disk, isDurable: boolean): Promise<string> {
   const voterId = newUuid();
   await createVoterFiles(disk, voterId, isDurable);
   return voterId;
-}
-
-function isCleanShutdown(bytes: Uint8Array): boolean {
-  const line = decodeChecked(bytes);
-  return line !== undefined && JSON.parse(line).lastIndex !== undefined;
 }

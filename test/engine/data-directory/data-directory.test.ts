@@ -108,20 +108,6 @@ test('a start with another number of brokers is rejected', () => {
   assert.match(rejectionOf(4), /addBroker\(\)/);
 });
 
-test('the lock stays, without an owner, until all brokers with partitions have ended cleanly', () =>
-  withDirectory(async (root) => {
-    await (await open(root)).close();
-    assert.not.ok(existsSync(join(root, '.lock')));
-    for (const broker of ['broker-1', 'broker-3']) mkdirSync(join(root, broker, 't-0'));
-    for (const broker of ['broker-1', 'broker-3']) {
-      await (await open(root)).close();
-      assert.ok(existsSync(join(root, '.lock')));
-      writeFileSync(join(root, broker, '.kafka_cleanshutdown'), '{"version":0,"brokerEpoch":0}');
-    }
-    await (await open(root)).close();
-    assert.not.ok(existsSync(join(root, '.lock')));
-  }));
-
 test('a newer or corrupt cluster.json is rejected, and the lock is released', () =>
   withDirectory(async (root) => {
     await (await open(root)).close();
@@ -402,24 +388,6 @@ test('completing an interrupted creation can change the number of brokers', () =
     await five.close();
   }));
 
-test("the lock stays until all voters have ended cleanly, and a voter's log is no partition", () =>
-  withDirectory(async (root) => {
-    const directory = await open(root, 1);
-    const { store } = await directory.openVoterFiles(1);
-    await writeEntries(store, 1, 1, clusterRecords(directory.clusterId));
-    store.release();
-    await directory.close();
-    assert.ok(existsSync(join(root, '.lock')));
-    const next = await open(root, 1);
-    await (await next.openVoterFiles(1)).store.close();
-    await next.close();
-    assert.not.ok(existsSync(join(root, '.lock')));
-    const last = await open(root, 1);
-    last.setVoterFilesAside(1);
-    await last.close();
-    assert.not.ok(existsSync(join(root, '.lock')));
-  }));
-
 test('temporary directories of killed processes are removed by the next start, and nothing else is', () =>
   withDirectory(async (root) => {
     const variable = isWindows ? 'TEMP' : 'TMPDIR';
@@ -467,6 +435,7 @@ testWithPosix('file modes')('a directory without permission is rejected', () =>
     mkdirSync(path, { mode: 0o500 });
     await assertRejected(open(path), 'DATA_DIRECTORY_INVALID', /no permission/);
     rmSync(path, { recursive: true });
-  }));
+  }),
+);
 
 test.run();

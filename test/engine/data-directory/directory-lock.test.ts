@@ -1,7 +1,6 @@
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import {
-  chmodSync,
   existsSync,
   mkdirSync,
   readdirSync,
@@ -21,7 +20,14 @@ import { DirectoryLock, lockHolder } from '../../../src/engine/data-directory/di
 import { decodeHolder, type Holder, stateOf } from '../../../src/engine/data-directory/lock-holder.ts';
 import { CONTAINER, containerObstacle } from '../../cluster/processes/process-fixtures.ts';
 import { until } from '../../threads/fixtures.ts';
-import { asPlatform, isWindows, pattern, testUnless, testWithLinux, testWithPosix } from '../../tools/platform.ts';
+import {
+  asPlatform,
+  isWindows,
+  pattern,
+  testUnless,
+  testWithLinux,
+  testWithPosix,
+} from '../../tools/platform.ts';
 import { assertRejected, rejection } from '../client/error-assertions.ts';
 import { withDirectory } from './directory-fixtures.ts';
 
@@ -198,7 +204,6 @@ testWithPosix('socket files')('a holder on another machine keeps its lock while 
     clearInterval(touches);
     const lock = await DirectoryLock.acquire(root, 300);
     assert.ok(lock.isOurs);
-    await lock.markRecovered();
     await lock.release();
     assert.equal(readdirSync(root), []);
   }),
@@ -301,56 +306,6 @@ testWithLinux('sockets that prove the end of their holder')(
       assert.equal(readdirSync(root), []);
     }),
 );
-
-test('a lock from before a restart of the machine says so until the files are in order', () =>
-  withDirectory(async (root) => {
-    if (process.platform !== 'linux') return;
-    await leaveDead(root, 'killed');
-    const first = await DirectoryLock.acquire(root);
-    assert.is(first.wasPowerLost, false, 'the process was killed, the machine was not');
-    await first.release();
-    await leaveDead(root, 'power', { boot: 'before' });
-    const second = await DirectoryLock.acquire(root, 0);
-    assert.is(second.wasPowerLost, true);
-    await second.release();
-    const third = await DirectoryLock.acquire(root);
-    assert.is(third.wasPowerLost, true, 'the files were not checked');
-    await third.markRecovered();
-    assert.is(third.wasPowerLost, false);
-    assert.ok(third.isOurs);
-    await third.release();
-    assert.equal(readdirSync(root), []);
-  }));
-
-test('releasing files that are not in order leaves a lock without an owner, which reports a power cut later', () =>
-  withDirectory(async (root) => {
-    if (process.platform !== 'linux') return;
-    const path = join(root, '.lock');
-    await (await DirectoryLock.acquire(root)).leave();
-    assert.equal(readdirSync(root), ['.lock']);
-    assert.is(await lockHolder(root), undefined);
-    const second = await DirectoryLock.acquire(root);
-    assert.is(second.wasPowerLost, false, 'the machine has run on');
-    await second.leave();
-    writeFileSync(path, readFileSync(path, 'utf8').replace(/"boot":"[^"]+"/, '"boot":"before"'));
-    const third = await DirectoryLock.acquire(root);
-    assert.is(third.wasPowerLost, true);
-    await third.markRecovered();
-    await third.release();
-    assert.equal(readdirSync(root), []);
-  }));
-
-testWithPosix('file modes')('a lock can be left behind even if no new file can be created', () =>
-  withDirectory(async (root) => {
-    // Root may do everything, so this test cannot run as root.
-    if (process.getuid?.() === 0) return;
-    const lock = await DirectoryLock.acquire(root);
-    chmodSync(root, 0o500);
-    await lock.leave();
-    chmodSync(root, 0o700);
-    assert.is(await lockHolder(root), undefined);
-    await (await DirectoryLock.acquire(root)).release();
-  }));
 
 test('an unreadable lock is rejected, again and again', () =>
   withDirectory(async (root) => {

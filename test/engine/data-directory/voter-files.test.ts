@@ -1,7 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import {
-  areVoterFilesClean,
   createVoterFiles,
   hasVoterFiles,
   isVoterDirectory,
@@ -161,20 +160,6 @@ test('unused voter files can be removed, and used ones stay', async () => {
   await used.store.close();
   removeUnusedVoterFiles(disk);
   assert.ok(hasVoterFiles(disk));
-});
-
-test('voter files are in order if the voter never said anything, or has ended cleanly', async () => {
-  const disk = new MemoryDisk();
-  assert.ok(areVoterFilesClean(disk));
-  await createVoterFiles(disk, newUuid(), false);
-  assert.ok(areVoterFilesClean(disk));
-  const opened = await openVoterFiles(disk, settings);
-  await persist(opened, 2);
-  assert.not(areVoterFilesClean(disk));
-  await opened.store.close();
-  assert.ok(areVoterFilesClean(disk));
-  corrupt(disk, 'quorum-state', 5);
-  assert.not(areVoterFilesClean(disk));
 });
 
 test('corrupt files are set aside together with their identity', async () => {

@@ -99,7 +99,7 @@ export class Storage implements Device {
     const place: DirectoryLayout = {
       path: '/simulated',
       root: '/simulated',
-      lock: { markRecovered: async () => undefined },
+      lock: {},
       close: async () => undefined,
       isOurs: () => true,
       brokers: () => this.ids,
