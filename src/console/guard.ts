@@ -12,7 +12,7 @@ import { parseAddress } from '../engine/common/address.ts';
 const CHANGE_HEADER = 'x-tidemark';
 
 /** These names always mean this machine. Docker gives the second one to it. */
-const OWN_NAMES = /^(([^.]+\.)*localhost|host\.docker\.internal)$/;
+const OWN_NAMES = /^(([\w-]+\.)*localhost|host\.docker\.internal)$/;
 
 /** The paths for monitoring tools. They may call a machine by any of its DNS names. */
 const MONITORING_PATHS: ReadonlySet<string> = new Set([

@@ -28,6 +28,10 @@ test('addresses and the names that the cluster was told pass as hosts, names tha
     '127.0.0.1.evil.example',
     'localhost.evil.example',
     'evil.local.example',
+    'x.localhost.example#.localhost',
+    'evil.example?.localhost',
+    'evil.example\\.localhost',
+    'evil.example@page.localhost',
     '',
   ])
     assert.not.ok(isAllowed('GET', { host }), host);
