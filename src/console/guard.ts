@@ -14,7 +14,10 @@ const CHANGE_HEADER = 'x-tidemark';
 /** These names always mean this machine. Docker gives the second one to it. */
 const OWN_NAMES = /^(([\w-]+\.)*localhost|host\.docker\.internal)$/;
 
-/** The paths for monitoring tools. They may call a machine by any of its DNS names. */
+/**
+ * The paths for monitoring tools, which may call a machine by any of its DNS names. So may a foreign page: the
+ * server asks `namesThisServer` before it reveals anything there.
+ */
 const MONITORING_PATHS: ReadonlySet<string> = new Set([
   '/metrics',
   '/health/live',
@@ -31,21 +34,17 @@ export interface GuardedRequest {
 
 /**
  * Returns the message with which a request is rejected, or undefined if it may pass. `ownHost` is where the
- * server listens, and `advertised` the name by which clients know the brokers.
+ * server listens, and `names` are its other configured names.
  */
 export function rejectionOf(
   { method, path, headers }: GuardedRequest,
   ownHost: string,
-  advertised = ownHost,
+  names: readonly string[] = [],
 ): string | undefined {
   const { host = '', origin } = headers;
   const isReading = method === 'GET' || method === 'HEAD';
   const isMonitoring = isReading && MONITORING_PATHS.has(path) && !LOOPBACK.test(ownHost);
-  // Every browser names the host. Simple health checks do not.
-  const isNamed = headers.host !== undefined && !isMonitoring;
-  if (isNamed && !isOurName(parseAddress(host)?.host.toLowerCase(), [ownHost, advertised])) {
-    return `Requests for the host '${host}' are rejected, because a foreign page could have sent them. Open this page by the IP address of the machine, as localhost, or by the name in listen.advertise (--advertise).`;
-  }
+  if (!isMonitoring && !namesThisServer(headers, [ownHost, ...names])) return foreignHostMessage(headers);
   if (origin !== undefined && hostOf(origin) !== host.toLowerCase())
     return `Requests of pages from ${origin} are rejected.`;
   const isNavigation =
@@ -58,13 +57,20 @@ export function rejectionOf(
 }
 
 /**
- * Whether a name is one of this machine. The owner of a DNS name can point it to this machine, and browsers
+ * Whether the request names this machine. The owner of a DNS name can point it to this machine, and browsers
  * then take their page for ours. In a local network any device can claim names such as `nas` or `nas.local`.
  * So only addresses and the configured names count.
  */
-function isOurName(name: string | undefined, configured: readonly string[]): boolean {
+export function namesThisServer({ host }: IncomingHttpHeaders, configured: readonly string[]): boolean {
+  // Every browser names the host. Simple health checks do not.
+  if (host === undefined) return true;
+  const name = parseAddress(host)?.host.toLowerCase();
   if (name === undefined) return false;
   return isIP(name) !== 0 || OWN_NAMES.test(name) || configured.some((each) => each.toLowerCase() === name);
+}
+
+export function foreignHostMessage({ host }: IncomingHttpHeaders): string {
+  return `Requests for the host '${host}' are rejected, because a foreign page could have sent them. Use the IP address of the machine, localhost, or a name in http.allowedHosts or listen.advertise (--advertise).`;
 }
 
 function hostOf(origin: string): string | undefined {

@@ -52,14 +52,14 @@ export class HttpLogin {
   }
 
   /**
-   * Whether a reader may see all records and stop brokers, as the page does. That takes permission to alter
-   * the cluster.
+   * Whether a reader has a permission on the cluster. It takes 'describe' to see the names of all topics and
+   * groups, and 'alter' to see all records and stop brokers, as the page does.
    */
-  mayAdminister(principal: string, address: string): boolean {
+  allows(principal: string, address: string, operation: 'describe' | 'alter'): boolean {
     const authorizer = new Authorizer(this.#host.acls(), authorizerSettings(this.#host.config));
     // Access rules name hosts without the prefix that IPv6 puts before an IPv4 address.
     const host = address.replace(/^::ffff:(?=\d+\.)/, '');
-    return authorizer.allows(principal, host, 'alter', 'cluster', CLUSTER_RESOURCE);
+    return authorizer.allows(principal, host, operation, 'cluster', CLUSTER_RESOURCE);
   }
 
   /** Checks the header `authorization`, given as `sent`. Returns the user. */

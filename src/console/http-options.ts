@@ -6,6 +6,8 @@ export interface HttpOptions {
   readonly port?: number;
   /** The address to listen on. Default 127.0.0.1, which only this machine reaches. */
   readonly host?: string;
+  /** Further DNS names by which browsers and Prometheus may call this server, without a port. */
+  readonly allowedHosts?: readonly string[];
 }
 
 export type HttpSettings = Required<HttpOptions>;
@@ -13,14 +15,23 @@ export type HttpSettings = Required<HttpOptions>;
 const PORT_DEFAULT = 8080;
 const HOST_DEFAULT = '127.0.0.1';
 const MAX_PORT = 65_535;
+const DNS_NAME = /^[\w.-]+$/;
 
 export function checkHttp(http: unknown = false): HttpSettings | undefined {
   if (http === false) return undefined;
   const options: HttpOptions = serverOptions('http', http);
-  requireOptions('http', options, ['port', 'host']);
-  const { port = PORT_DEFAULT, host = HOST_DEFAULT } = options;
+  requireOptions('http', options, ['port', 'host', 'allowedHosts']);
+  const { port = PORT_DEFAULT, host = HOST_DEFAULT, allowedHosts = [] } = options;
   requireInteger('http.port', port, 0, MAX_PORT);
   if (typeof host !== 'string' || host === '')
     throw new TidemarkError('INVALID_ARGUMENT', `http.host must be an address; got ${show(host)}.`);
-  return { port, host };
+  if (
+    !Array.isArray(allowedHosts) ||
+    !allowedHosts.every((name) => typeof name === 'string' && DNS_NAME.test(name))
+  )
+    throw new TidemarkError(
+      'INVALID_ARGUMENT',
+      `http.allowedHosts must be a list of DNS names without ports; got ${show(allowedHosts)}.`,
+    );
+  return { port, host, allowedHosts };
 }

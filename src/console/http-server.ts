@@ -7,7 +7,7 @@ import { TidemarkError } from '../engine/common/errors.ts';
 import { contextOf, type TlsKeys } from '../engine/platform/tcp-server.ts';
 import { METRICS_CONTENT_TYPE } from '../monitor/exposition.ts';
 import type { HealthAnswer } from '../monitor/health.ts';
-import { rejectionOf } from './guard.ts';
+import { foreignHostMessage, namesThisServer, rejectionOf } from './guard.ts';
 import type { HttpLogin } from './http-login.ts';
 import type { HttpSettings } from './http-options.ts';
 import { loadPage } from './page.ts';
@@ -38,6 +38,9 @@ const CERTIFICATE_NEEDED: HttpResponse = {
   body: 'Show a certificate with which the brokers let you in.\n',
 };
 
+const DESCRIBE_NEEDED =
+  "Metrics name all topics and groups. You lack the permission 'describe' on the cluster.";
+
 const FORBIDDEN: PageError = {
   code: 'CLUSTER_AUTHORIZATION_FAILED',
   message: "This page shows all records, and stops brokers. You lack the permission 'alter' on the cluster.",
@@ -59,7 +62,8 @@ export class HttpServer {
   readonly address: string;
   readonly #server: Server;
   readonly #host: string;
-  readonly #advertised: string | undefined;
+  /** The configured names of this server, besides `#host`. */
+  readonly #names: readonly string[];
   readonly #page = loadPage();
   /** Maps a connection to the end of its last request. */
   readonly #last = new WeakMap<Socket, Promise<void>>();
@@ -68,10 +72,10 @@ export class HttpServer {
   /** Undefined until the cluster is ready. */
   #login: HttpLogin | undefined;
 
-  private constructor(server: Server, host: string, advertised: string | undefined) {
+  private constructor(server: Server, host: string, names: readonly string[]) {
     this.#server = server;
     this.#host = host;
-    this.#advertised = advertised;
+    this.#names = names;
     const { port } = server.address() as AddressInfo;
     const reachable = { '0.0.0.0': '127.0.0.1', '::': '::1' }[host] ?? host;
     const scheme = server instanceof SecureServer ? 'https' : 'http';
@@ -84,7 +88,7 @@ export class HttpServer {
    * does not keep the process alive. With `keys` it speaks HTTPS.
    */
   static async listen(
-    { host, port }: HttpSettings,
+    { host, port, allowedHosts }: HttpSettings,
     advertised: string | undefined,
     isRef: boolean,
     keys?: TlsKeys,
@@ -97,7 +101,7 @@ export class HttpServer {
       server.on('error', (error: NodeJS.ErrnoException) => reject(unavailable(host, port, error)));
       server.listen({ host, port }, resolve);
     });
-    return new HttpServer(server, host, advertised);
+    return new HttpServer(server, host, [...allowedHosts, advertised ?? host]);
   }
 
   /** Uses this certificate for new connections. */
@@ -144,17 +148,23 @@ export class HttpServer {
   async #route(request: IncomingMessage): Promise<HttpResponse> {
     const { method = '', url = '', headers, socket } = request;
     const [path, query] = url.split('?');
-    const rejection = rejectionOf({ method, path, headers }, this.#host, this.#advertised);
-    if (rejection !== undefined) return { status: 403, type: TEXT_TYPE, body: `${rejection}\n` };
+    const rejection = rejectionOf({ method, path, headers }, this.#host, this.#names);
+    if (rejection !== undefined) return forbidden(rejection);
     const login = this.#login;
     const principal = await login?.principalOf(request);
     const isUnauthenticated = login !== undefined && principal === undefined;
     // Monitoring tools have no password. They learn only yes or no.
     if (isUnauthenticated && !path.startsWith('/health/'))
       return login.asksForLogin ? LOGIN_NEEDED : CERTIFICATE_NEEDED;
-    const mayAdminister =
-      principal === undefined || login?.mayAdminister(principal, socket.remoteAddress ?? '');
-    if (path.startsWith('/api/') && !mayAdminister) return json(403, FORBIDDEN);
+    const allows = (operation: 'describe' | 'alter'): boolean =>
+      login === undefined ||
+      (principal !== undefined && login.allows(principal, socket.remoteAddress ?? '', operation));
+    if (path.startsWith('/api/') && !allows('alter')) return json(403, FORBIDDEN);
+    // A page that has pointed its own name to this machine has no password.
+    const mayBeForeign =
+      login?.asksForLogin !== true && !namesThisServer(headers, [this.#host, ...this.#names]);
+    const health = ({ ok, problems }: HealthAnswer): HttpResponse =>
+      json(ok ? 200 : 503, !mayBeForeign && allows('describe') ? { ok, problems } : { ok });
     const route = `${method === 'HEAD' ? 'GET' : method} ${path}`;
     const cluster = this.#cluster;
     switch (route) {
@@ -166,15 +176,17 @@ export class HttpServer {
           headers: this.#page.headers,
         };
       case 'GET /health/live':
-        return health(cluster?.health().live ?? { ok: true, problems: [] }, isUnauthenticated);
+        return health(cluster?.health().live ?? { ok: true, problems: [] });
       case 'GET /health/ready':
-        return health(cluster?.health().ready ?? STARTING, isUnauthenticated);
+        return health(cluster?.health().ready ?? STARTING);
       case 'GET /health/problems': {
-        if (cluster === undefined) return health(STARTING, isUnauthenticated);
+        if (cluster === undefined) return health(STARTING);
         const problems = await cluster.problems();
-        return health({ ok: problems.length === 0, problems }, isUnauthenticated);
+        return health({ ok: problems.length === 0, problems });
       }
       case 'GET /metrics':
+        if (mayBeForeign) return forbidden(foreignHostMessage(headers));
+        if (!allows('describe')) return forbidden(DESCRIBE_NEEDED);
         if (cluster === undefined) return starting();
         return { status: 200, type: METRICS_CONTENT_TYPE, body: await cluster.metricsText() };
     }
@@ -195,8 +207,8 @@ function json(status: number, body: object): HttpResponse {
   return { status, type: JSON_TYPE, body: JSON.stringify(body) };
 }
 
-function health({ ok, problems }: HealthAnswer, isUnauthenticated: boolean): HttpResponse {
-  return json(ok ? 200 : 503, isUnauthenticated ? { ok } : { ok, problems });
+function forbidden(reason: string): HttpResponse {
+  return { status: 403, type: TEXT_TYPE, body: `${reason}\n` };
 }
 
 /**

@@ -37,7 +37,7 @@ test('addresses and the names that the cluster was told pass as hosts, names tha
     assert.not.ok(isAllowed('GET', { host }), host);
   const named = { method: 'GET', path: '/', headers: { host: 'tidemark.example:8080' } };
   assert.is(rejectionOf(named, 'Tidemark.example'), undefined);
-  assert.is(rejectionOf(named, '0.0.0.0', 'tidemark.example'), undefined);
+  assert.is(rejectionOf(named, '0.0.0.0', ['tidemark.example']), undefined);
 });
 
 test('monitoring reads a server for other machines by any name', () => {

@@ -104,13 +104,48 @@ test('only users who may alter the cluster see records and stop brokers on the p
       const authorization = `Basic ${Buffer.from(`${user}:secret`).toString('base64')}`;
       return (await ask(cluster, path, { method, headers: { authorization, 'x-tidemark': '1' } })).status;
     };
-    assert.is(await statusOf('bob', '/metrics'), 200);
     assert.is(await statusOf('bob', '/api/state'), 403);
     assert.is(await statusOf('bob', '/api/broker?id=1&action=kill', 'POST'), 403);
     assert.is(cluster.status().brokers[0].state, 'running');
     assert.is(await statusOf('ada', '/api/state'), 200);
   });
 });
+
+test('only users who may describe the cluster get metrics and problems, by any name of the server', () => {
+  const listen = { port: 0, users: { bob: 'secret' } };
+  const http = { port: 0, host: '0.0.0.0' };
+  return withHttp({ brokers: 1, listen, http, config: { 'super.users': 'User:ada' } }, async (cluster) => {
+    const headers = { host: 'db1.example', authorization: `Basic ${btoa('bob:secret')}` };
+    const seen = async () => [
+      (await ask(cluster, '/metrics', { headers })).status,
+      'problems' in JSON.parse((await ask(cluster, '/health/problems', { headers })).body),
+    ];
+    assert.equal(await seen(), [403, false]);
+    await cluster.admin.createAcls([
+      {
+        principal: 'User:bob',
+        operation: 'describe',
+        resourceType: 'cluster',
+        resourceName: 'kafka-cluster',
+        patternType: 'literal',
+        host: '*',
+        permission: 'allow',
+      },
+    ]);
+    assert.equal(await seen(), [200, true]);
+  });
+});
+
+test('a page that points its own name to this machine learns only whether the cluster is healthy', () =>
+  withHttp({ brokers: 1, http: { port: 0, host: '0.0.0.0', allowedHosts: ['App'] } }, async (cluster) => {
+    const headers = { host: 'evil.example:8080' };
+    assert.is((await ask(cluster, '/metrics', { headers })).status, 403);
+    for (const path of ['/health/live', '/health/ready', '/health/problems'])
+      assert.equal(Object.keys(JSON.parse((await ask(cluster, path, { headers })).body)), ['ok'], path);
+    for (const host of ['app:8080', '10.1.2.3:8080'])
+      for (const path of ['/', '/metrics'])
+        assert.is((await ask(cluster, path, { headers: { host } })).status, 200, host);
+  }));
 
 test('the page lets in whom the brokers let in, also on this machine', async () => {
   const admins = { config: { 'super.users': 'User:ada' } };
@@ -121,7 +156,7 @@ test('the page lets in whom the brokers let in, also on this machine', async () 
   });
   // Without logins everyone is ANONYMOUS, here too.
   await withHttp({ listen: { port: 0 }, ...admins }, async (cluster) => {
-    assert.is((await ask(cluster, '/metrics')).status, 200);
+    assert.is((await ask(cluster, '/metrics')).status, 403);
     assert.is((await ask(cluster, '/api/state')).status, 403);
   });
 });
@@ -283,7 +318,7 @@ test('a port in use is rejected before any broker starts', () =>
   }));
 
 test('before the cluster is ready the process is live, and not ready', async () => {
-  const server = await HttpServer.listen({ host: '127.0.0.1', port: 0 }, undefined, true);
+  const server = await HttpServer.listen({ host: '127.0.0.1', port: 0, allowedHosts: [] }, undefined, true);
   const at = { httpAddress: server.address };
   try {
     assert.is((await ask(at, '/health/live')).status, 200);
@@ -300,7 +335,7 @@ test('before the cluster is ready the process is live, and not ready', async () 
 });
 
 test('an error of the server after its start ends neither the server nor the process', async () => {
-  const server = await HttpServer.listen({ host: '127.0.0.1', port: 0 }, undefined, true);
+  const server = await HttpServer.listen({ host: '127.0.0.1', port: 0, allowedHosts: [] }, undefined, true);
   const at = { httpAddress: server.address };
   const found = new Promise<EventEmitter>((resolve) => {
     const take = (message: unknown): void => {

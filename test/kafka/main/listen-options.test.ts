@@ -50,6 +50,14 @@ test('a port alone is rejected with what to write instead', () => {
   assert.throws(() => checkHttp(8080), /\{ port: 8080 \}/);
 });
 
+test('allowed hosts are a list of names', () => {
+  for (const allowedHosts of ['app', ['app:8080'], [''], [7]])
+    assert.throws(
+      () => checkHttp({ allowedHosts }),
+      ({ code }: TidemarkError) => code === 'INVALID_ARGUMENT',
+    );
+});
+
 test('a listener that lets everybody in from elsewhere causes a warning', async () => {
   const warnings: Error[] = [];
   const keep = (warning: Error): unknown => warnings.push(warning);
