@@ -70,15 +70,17 @@ export class HttpLogin {
     const beganAtMs = systemClock.nowMs();
     const [user, password] = partsOf(encoded);
     if ((this.#known.get(hash) ?? 0) > beganAtMs) return user;
-    const who = `${address} ${user}`;
-    if (user !== undefined && !this.#failures.isBlocked(who, beganAtMs)) {
-      if (await verifyPassword(await this.#host.credentialOf(user), password)) {
+    const isBlocked = (): boolean => this.#failures.isBlocked(address, user, beganAtMs);
+    if (user !== undefined && !isBlocked()) {
+      const isValid = await verifyPassword(await this.#host.credentialOf(user), password);
+      // Many requests may have begun before the first one failed, so check the failures again.
+      if (isValid && !isBlocked()) {
         if (this.#known.size >= MAX_CACHED_LOGINS) this.#known.clear();
         this.#known.set(hash, beganAtMs + LOGIN_CACHE_MS);
-        this.#failures.succeeded(who);
+        this.#failures.succeeded(address, user);
         return user;
       }
-      this.#failures.add(who, beganAtMs);
+      if (!isBlocked()) this.#failures.add(address, user, beganAtMs);
     }
     const restMs = Math.max(0, beganAtMs + FAILURE_DELAY_MS - systemClock.nowMs());
     await new Promise<void>((resolve) => systemClock.schedule(restMs, resolve));

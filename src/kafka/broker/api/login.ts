@@ -115,7 +115,8 @@ export class Login {
     if (state !== 'started') throw new StateError('A login begins with SaslHandshake.');
     if (this.#mechanism === 'PLAIN') return this.#checkPlain(message);
     const client = readClientFirst(message);
-    this.#checkRateLimit(client.user);
+    // A blocked user gets a challenge like any other, and is rejected with its proof.
+    if (client.user.length > MAX_NAME_LENGTH) throw new ScramError(INVALID_CREDENTIALS);
     const credential = await this.#host.credentialOf(client.user, this.#mechanism);
     this.#scram = new ScramServer(client, credential, this.#host.newNonce());
     this.#state = 'challenged';
@@ -138,8 +139,6 @@ export class Login {
   }
 
   #finishScram(scram: ScramServer, message: string): string {
-    // Many connections may have received a challenge before the first one failed, so check the failures
-    // again.
     this.#checkRateLimit(scram.user);
     const response = scram.finish(message);
     if (response === undefined) this.#fail(scram.user);
@@ -148,13 +147,13 @@ export class Login {
   }
 
   #checkRateLimit(user: string): void {
-    if (user.length > MAX_NAME_LENGTH) throw new ScramError(INVALID_CREDENTIALS);
-    if (this.#host.failures.isBlocked(this.#failureKey(user), this.#host.clock.nowMs()))
-      throw new ScramError('Too many logins of this user have failed. Wait a minute, and try again.');
+    const { failures, clock } = this.#host;
+    if (user.length > MAX_NAME_LENGTH || failures.isBlocked(this.#clientHost, user, clock.nowMs()))
+      throw new ScramError(INVALID_CREDENTIALS);
   }
 
   #fail(user: string): never {
-    this.#host.failures.add(this.#failureKey(user), this.#host.clock.nowMs());
+    this.#host.failures.add(this.#clientHost, user, this.#host.clock.nowMs());
     throw new ScramError(INVALID_CREDENTIALS);
   }
 
@@ -164,16 +163,13 @@ export class Login {
     const { clock, sessionMs } = this.#host;
     this.#user = user;
     this.#state = 'authenticated';
-    this.#host.failures.succeeded(this.#failureKey(user));
+    this.#host.failures.succeeded(this.#clientHost, user);
     if (sessionMs > 0) this.#expiresAtMs = clock.nowMs() + sessionMs;
-  }
-
-  #failureKey(user: string): string {
-    return `${this.#clientHost} ${user}`;
   }
 }
 
-/** Unknown users get the same message, so that a client cannot find out which users exist. */
-const INVALID_CREDENTIALS = 'The user or the password is wrong.';
+/** Unknown and blocked users get the same message, so that a client cannot find out which users exist. */
+const INVALID_CREDENTIALS =
+  'The user or the password is wrong, or too many logins from this address have failed in the last minute.';
 
 class StateError extends ScramError {}

@@ -88,6 +88,40 @@ test('after many failures a user is rejected from that address without a check, 
   assert.is(await isLetIn('/1', PASSWORD), true);
 });
 
+/** Returns the responses to a SCRAM login with a wrong proof, without the challenge's bytes. */
+async function guess(host: LoginHost, from: string, user: string): Promise<unknown[]> {
+  const login = new Login(host, from);
+  login.start('SCRAM-SHA-256');
+  const { error, bytes } = await login.authenticate(Buffer.from(`n,,n=${user},r=c`));
+  const [nonce] = Buffer.from(bytes).toString().split(',');
+  const proof = Buffer.alloc(32).toString('base64');
+  return [error, await login.authenticate(Buffer.from(`c=biws,${nonce},p=${proof}`))];
+}
+
+test('logins under invented names do not reset the failures of a user', async () => {
+  const host = await newHost();
+  const isLetIn = async (from: string): Promise<boolean> => {
+    const login = new Login(host, from);
+    await logIn(login, PASSWORD);
+    return login.user === 'alice';
+  };
+  for (let n = 0; n < 20; n++) await guess(host, '/1', 'alice');
+  for (let n = 0; n < 10_100; n++) await guess(host, n % 2 === 0 ? '/1' : '/2', `invented${n}`);
+  assert.equal([await isLetIn('/1'), await isLetIn('/3')], [false, true]);
+  host.advance(60_000);
+  assert.is(await isLetIn('/1'), true);
+});
+
+test('a blocked address cannot tell its users from invented names, and does not lock them out', async () => {
+  const host = await newHost();
+  await logIn(new Login(host, '/1'), PASSWORD);
+  for (let n = 0; n < 200; n++) await guess(host, '/1', n < 20 ? 'invented' : `invented${n}`);
+  assert.equal(await guess(host, '/1', 'invented'), await guess(host, '/1', 'alice'));
+  const login = new Login(host, '/1');
+  await logIn(login, PASSWORD);
+  assert.is(login.user, 'alice');
+});
+
 test('a connection keeps its user', async () => {
   const login = new Login(await newHost(), '/1');
   await logIn(login, PASSWORD);
