@@ -97,6 +97,23 @@ test('a request that names too many things ends the connection, before it keeps 
   await assertOneWarning(/1\d{4} are allowed/);
 });
 
+test('so does a request with megabytes of tagged fields', async () => {
+  const request = encodeRequest(produce, 9, { acks: 1 });
+  // The last byte is the number of tagged fields. It becomes 2 ** 21, and each field is two zeros.
+  const bytes = Buffer.concat([
+    request.subarray(0, -1),
+    Buffer.of(0x80, 0x80, 0x80, 1),
+    Buffer.alloc(2 ** 22),
+  ]);
+  bytes.writeInt32BE(bytes.length - 4);
+  warnings.length = 0;
+  const client = await WireClient.connect(address);
+  client.socket.write(bytes);
+  await until('the broker has reacted', () => client.socket.closed || client.responded.length > 0);
+  assert.equal(client.responded, []);
+  await assertOneWarning(/2097152 elements/);
+});
+
 test('a client that asks for ApiVersions in a newer version learns which ones there are', async () => {
   const request = encodeRequest(apiVersions, 4, { clientSoftwareName: 'new', clientSoftwareVersion: '9' }, 7);
   request.writeInt16BE(99, 6);

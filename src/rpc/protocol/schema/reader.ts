@@ -49,7 +49,7 @@ export class Reader {
     return new Reader(Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length));
   }
 
-  /** The number of elements in all arrays so far. */
+  /** The number of elements in all arrays so far, plus the tagged fields. */
   get elements(): number {
     return this.#elements;
   }
@@ -72,12 +72,12 @@ export class Reader {
     );
   }
 
-  /** Call this before reading an array with this many elements. */
+  /** Call this before reading this many array elements or tagged fields. */
   expectElements(count: number): void {
     this.#elements += count;
     if (this.#elements <= this.#maxElements) return;
     throw new MalformedMessageError(
-      `Its arrays have ${this.#elements} elements or more, and ${this.#maxElements} are allowed.`,
+      `Its arrays and tagged fields have ${this.#elements} elements or more, and ${this.#maxElements} are allowed.`,
     );
   }
 

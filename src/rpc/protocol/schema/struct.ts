@@ -86,7 +86,9 @@ export function structCodec<F extends Fields>(
 }
 
 function readTagged(reader: Reader, tagged: readonly BoundField[], value: Record<string, unknown>): void {
-  for (let left = reader.varint(); left > 0; left--) {
+  const count = reader.varint();
+  reader.expectElements(count);
+  for (let left = count; left > 0; left--) {
     const tag = reader.varint();
     const size = reader.varint();
     const start = reader.advance(size);
