@@ -1,3 +1,5 @@
+import { readdirSync, readFileSync } from 'node:fs';
+
 /**
  * The CPU time that this process has used, with all of its threads. An upper bound on work is asserted with this
  * clock, because other processes do not advance it.
@@ -5,4 +7,20 @@
 export function cpuMs(): number {
   const { user, system } = process.cpuUsage();
   return (user + system) / 1_000;
+}
+
+/** The kernel's ids of this process's threads. Empty except on Linux. */
+export function threadIds(): string[] {
+  return process.platform === 'linux' ? readdirSync('/proc/self/task') : [];
+}
+
+/** The CPU time that these threads have used, in steps of 10 ms. */
+export function threadCpuMs(ids: readonly string[]): number {
+  let ticks = 0;
+  for (const id of threadIds().filter((each) => ids.includes(each))) {
+    const stat = readFileSync(`/proc/self/task/${id}/stat`, 'latin1');
+    const [user, system] = stat.slice(stat.lastIndexOf(')')).split(' ').slice(12);
+    ticks += Number(user) + Number(system);
+  }
+  return 10 * ticks;
 }

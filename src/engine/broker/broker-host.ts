@@ -4,6 +4,7 @@ import type { Replica } from '../core/replication/replica.ts';
 import type { Disk } from '../log/files/disk.ts';
 import type { Clock } from '../platform/ports.ts';
 import type { TlsKeys } from '../platform/tcp-server.ts';
+import type { BackgroundClient } from '../pool/background-client.ts';
 import type { ArenaView } from '../shared/arena.ts';
 import type { ClusterHandle } from '../shared/attach-channel.ts';
 import type { RequestType } from '../shared/client-requests.ts';
@@ -102,6 +103,8 @@ export interface BrokerHost extends HandlerHost {
   readonly clock: Clock;
   readonly arena: ArenaView;
   readonly metrics: Meters;
+  /** Undefined if all work has to run on this thread. */
+  readonly background: BackgroundClient | undefined;
   /** Writes the staged batches, so that they can be read. */
   flush(): void;
   /** Deletes the records before `offset` on this leader and its followers. -1 means the HWM. */

@@ -77,6 +77,7 @@ export class Broker implements BrokerHost {
   readonly notify: (notification: BrokerNotification) => void;
   readonly peers: Peers;
   readonly catchUp: CatchUp;
+  readonly background: BackgroundClient | undefined;
   readonly peerMessages: BrokerHost['peerMessages'];
   readonly messages: Messages;
   readonly appendOwn: BrokerHost['appendOwn'];
@@ -132,6 +133,7 @@ export class Broker implements BrokerHost {
     this.replicas = replicas;
     this.table = table;
     this.notify = notify;
+    this.background = background;
     this.#wakeThread = environment.wake ?? (() => ringBell(arena.int32, own.bell / 4));
 
     // Each part gets the earlier parts that it uses, and callbacks for its calls to later ones.

@@ -29,6 +29,8 @@ export class CallbackAppends implements AppendClient, Pick<HandlerHost, 'appendO
 
   readonly produce: HandlerHost['produce'] = (batch, done) => {
     produce(this.#broker, this, batch.acks === 0 ? 0 : this.#register(done), batch);
+    // A batch that had to wait arrives between two iterations.
+    this.#wake();
   };
 
   readonly appendOwn: HandlerHost['appendOwn'] = (replica, batch, done, isForced = false) => {

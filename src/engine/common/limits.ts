@@ -170,10 +170,12 @@ export const ELEMENTS_PER_PARTITION = 8;
 
 /**
  * Once a request's batches have decompressed to this size, the rest get a retriable error. The broker
- * decompresses batches to validate their records, at about 400 MB/s with gzip, and serves no other client
- * meanwhile.
+ * decompresses batches to validate their records, at about 400 MB/s with gzip.
  */
 export const MAX_DECOMPRESSED_BYTES = 128 * MIB;
+
+/** A batch that decompresses to more is validated in the background pool. This much takes up to 15 ms. */
+export const MAX_INLINE_DECOMPRESSED_BYTES = 2 * MIB;
 
 /**
  * A request may decompress to this size without delay. For the excess, its client is throttled to the rate

@@ -100,13 +100,20 @@ export interface ScrubRequest {
   readonly bytesPerSecond: number;
 }
 
-export type BackgroundRequest = ScanRequest | CompactRequest | ScrubRequest;
+/** Validates the records of a produced batch, with checkRecords(). */
+interface CheckRequest {
+  readonly kind: 'check';
+  readonly batch: Uint8Array;
+}
+
+export type BackgroundRequest = ScanRequest | CompactRequest | ScrubRequest | CheckRequest;
 
 interface Results {
   readonly scan: SegmentScan;
   readonly compact: CompactionResult;
   /** Undefined if the segment is intact. */
   readonly scrub: ScrubFault | undefined;
+  readonly check: { readonly withoutKey: number; readonly decompressedBytes: number };
 }
 
 export type BackgroundResult<Request extends BackgroundRequest> = Results[Request['kind']];

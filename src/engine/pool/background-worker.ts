@@ -1,4 +1,5 @@
 import { type MessagePort, receiveMessageOnPort } from 'node:worker_threads';
+import { checkRecords } from '../log/batch/codecs.ts';
 import { compact } from '../log/compaction/compaction.ts';
 import { scrub } from '../log/recovery/scrub.ts';
 import { scanSegment } from '../log/segments/segment-scan.ts';
@@ -40,6 +41,11 @@ async function perform(
   port: MessagePort,
 ): Promise<BackgroundResult<BackgroundRequest>> {
   throwIfAborted(port);
+  if (request.kind === 'check') {
+    const decompressed = { bytes: 0 };
+    const withoutKey = checkRecords(request.batch, 0, decompressed);
+    return { withoutKey, decompressedBytes: decompressed.bytes };
+  }
   const disk = new FileDisk(request.root);
   switch (request.kind) {
     case 'scan': {

@@ -49,8 +49,9 @@ interface RunningTask {
 }
 
 /**
- * A cluster's thread pool for work that would block broker threads: scans, compaction and scrubbing. The main
- * thread owns it. It is created, and its code loaded, with the first task.
+ * A cluster's thread pool for work that would block broker threads: scans, compaction, scrubbing and the
+ * validation of large batches. The main thread owns it. It is created, and its code loaded, with the first
+ * task.
  */
 export class Background {
   readonly #worker: string | URL;

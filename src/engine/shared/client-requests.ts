@@ -22,6 +22,8 @@ export interface InboundBatch extends ProduceRequest {
    * this process, whose records need no validation.
    */
   decompressed?: { bytes: number } | undefined;
+  /** The result of checkRecords(), if the caller has run it. */
+  withoutKey?: number | undefined;
 }
 
 export interface ProduceResponse {

@@ -101,7 +101,7 @@ export class Connection implements RemoteClient {
   /** The size of the responses that wait for earlier ones, or for the next flush(). */
   #responseBytes = 0;
   #state: 'open' | 'closing' | 'closed' = 'open';
-  /** The number of mute() timers that are running. */
+  /** The number of hold() calls that have not been released. */
   #mutes = 0;
 
   constructor(
@@ -182,10 +182,15 @@ export class Connection implements RemoteClient {
 
   /** Stops reading requests from this connection for `delayMs`. */
   mute(delayMs: number): void {
+    this.#owner.schedule(delayMs, this.hold());
+  }
+
+  /** Stops reading requests from this connection until the returned function is called. */
+  hold(): () => void {
     this.#mutes++;
-    this.#owner.schedule(delayMs, () => {
+    return () => {
       if (--this.#mutes === 0) this.#owner.onRequests(this);
-    });
+    };
   }
 
   /**

@@ -6,8 +6,6 @@ import {
   CONNECTION_NUMBERS,
 } from '../../engine/broker/broker-host.ts';
 import {
-  DECOMPRESSED_BURST_BYTES,
-  DECOMPRESSED_BYTES_PER_SECOND,
   ITERATION_BYTES,
   LISTENER_BUFFER_BYTES,
   MAX_CONNECTIONS,
@@ -23,6 +21,7 @@ import { type Services, serveRequest } from '../../rpc/broker/requests.ts';
 import { MalformedMessageError } from '../../rpc/protocol/schema/reader.ts';
 import type { FrameError } from '../protocol/frames.ts';
 import { FailedLogins } from '../security/failed-logins.ts';
+import { BatchChecks } from './api/batch-checks.ts';
 import { Login, type LoginHost } from './api/login.ts';
 import { remoteHandlers, type SharedServices } from './api/remote-handlers.ts';
 import { BufferPool } from './buffer-pool.ts';
@@ -37,6 +36,7 @@ export class Listener implements ClientConnection, ConnectionOwner {
   readonly buffers = new BufferPool();
   readonly #broker: BrokerHost;
   readonly #services: Services;
+  readonly #checks: BatchChecks;
   readonly cluster: BrokerMetadataCache;
   readonly #newNonce: () => string;
   /** Schedules an iteration of the broker loop. */
@@ -62,7 +62,12 @@ export class Listener implements ClientConnection, ConnectionOwner {
   ) {
     this.#broker = shared.host;
     this.#newNonce = newNonce;
-    this.#services = { handlers: remoteHandlers(shared), host: shared.host, scheduler: shared.scheduler };
+    this.#checks = new BatchChecks(shared.scheduler);
+    this.#services = {
+      handlers: remoteHandlers(shared, this.#checks),
+      host: shared.host,
+      scheduler: shared.scheduler,
+    };
     this.cluster = cluster;
     this.#wake = wake;
   }
@@ -159,6 +164,7 @@ export class Listener implements ClientConnection, ConnectionOwner {
   /** Stops accepting connections, and closes the existing ones once their responses are sent. */
   close(): void {
     this.#server?.server.close();
+    this.#checks.close();
     for (const connection of this.#connections) connection.end();
   }
 
@@ -232,7 +238,7 @@ export class Listener implements ClientConnection, ConnectionOwner {
     this.#connections.add(connection);
   }
 
-  /** Returns the decompressed size of the request's batches. */
+  /** Returns how much of the request's batches was decompressed at once. */
   #serve(connection: Connection, request: Buffer): number {
     const { tracked, isUnauthenticated } = connection;
     if (tracked !== undefined && !isUnauthenticated) tracked.usedAtMs = this.#broker.clock.nowMs();
@@ -245,11 +251,6 @@ export class Listener implements ClientConnection, ConnectionOwner {
       );
       // Its records have been copied. Handlers of other requests may still read theirs.
       if (isProduceRequest(request)) this.buffers.release(request);
-      // A small request can take long to decompress, and this thread serves no other client meanwhile.
-      if (decompressedBytes > DECOMPRESSED_BURST_BYTES)
-        connection.mute(
-          (1_000 * (decompressedBytes - DECOMPRESSED_BURST_BYTES)) / DECOMPRESSED_BYTES_PER_SECOND,
-        );
       return decompressedBytes;
     } catch (error) {
       if (!(error instanceof MalformedMessageError)) throw error;

@@ -5,7 +5,7 @@ import type { KnownProducers, ProducedBatch } from '../../common/types.ts';
 import { NO_CLIENT } from '../../core/replication/commit-queue.ts';
 import { ANY_EPOCH, isEpochMismatch, leadershipError } from '../../core/replication/partition-leader.ts';
 import type { Replica } from '../../core/replication/replica.ts';
-import { checkRecords, decompressAny } from '../../log/batch/codecs.ts';
+import { checkRecords, decompressAny, inputCostOf } from '../../log/batch/codecs.ts';
 import {
   BATCH_HEADER_BYTES,
   BatchFault,
@@ -158,6 +158,7 @@ function haveSameRecordBytes(one: BatchSlice, other: BatchSlice): boolean {
 
 /** Returns a hash of the keys and values of a batch, or undefined if it is too large, or cannot be read here. */
 function hashRecords({ bytes, at, end }: BatchSlice): string | undefined {
+  if (inputCostOf(codecOf(readAttributes(bytes, at)), end - at) > MAX_COMPARED_BYTES) return undefined;
   const { createHash } = process.getBuiltinModule('node:crypto');
   const hash = createHash('sha256');
   const add = (part: Uint8Array | null): void => {
@@ -204,16 +205,17 @@ function errorCodeOf(host: HandlerHost, fault: BatchFault, { bytes, at, length }
  * Producers in this process share their codec with the broker, so their batches are checked only in compacted
  * topics, where each record needs a key.
  */
-function validateRecords({ config }: Replica, { bytes, at, decompressed }: InboundBatch): ErrorCode {
+function validateRecords({ config }: Replica, batch: InboundBatch): ErrorCode {
+  const { bytes, at, decompressed } = batch;
   const needsKeys = isCompacted(config);
   if (decompressed === undefined && !needsKeys) return 'NONE';
   const codec = codecOf(readAttributes(bytes, at));
   if (codec === CODECS.zstd && needsKeys) return 'UNSUPPORTED_COMPRESSION_TYPE';
   // This request has used up its decompression budget. The producer retries in another request.
-  if (codec !== CODECS.none && decompressed !== undefined && decompressed.bytes >= MAX_DECOMPRESSED_BYTES)
-    return 'REQUEST_TIMED_OUT';
+  const isOverBudget = decompressed !== undefined && decompressed.bytes >= MAX_DECOMPRESSED_BYTES;
+  if (codec !== CODECS.none && batch.withoutKey === undefined && isOverBudget) return 'REQUEST_TIMED_OUT';
   try {
-    const withoutKey = checkRecords(bytes, at, decompressed);
+    const withoutKey = batch.withoutKey ?? checkRecords(bytes, at, decompressed);
     return withoutKey === -1 || (needsKeys && withoutKey > 0) ? 'INVALID_RECORD' : 'NONE';
   } catch (error) {
     if (error instanceof UnsupportedCompressionError) return 'NONE';

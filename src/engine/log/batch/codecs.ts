@@ -19,9 +19,15 @@ interface Zstd {
   readonly zstdDecompressSync?: (bytes: Uint8Array, options: { maxOutputLength: number }) => Uint8Array;
 }
 
-/** Gzip's output is assembled from chunks. A single chunk for all of it saves a third of the time. */
-const MIN_GZIP_CHUNK_BYTES = 64;
+/**
+ * Gzip's output is assembled from chunks. A single chunk for all of it saves a third of the time. The minimum
+ * bounds their number if the trailer understates the size.
+ */
+const MIN_GZIP_CHUNK_BYTES = 4_000;
 const MAX_GZIP_CHUNK_BYTES = 1 << 20;
+
+/** A megabyte of empty gzip blocks takes over 100 ms, because each can bring its own Huffman codes. */
+const HUFFMAN_INPUT_COST = 16;
 
 const ZSTD_MAGIC = [0x28, 0xb5, 0x2f, 0xfd];
 
@@ -40,7 +46,10 @@ const scratchMemory = () =>
  */
 export const decompress: Decompress = (codec, bytes, limitBytes) => {
   if (codec === CODECS.gzip) {
-    const chunkSize = Math.min(gzipContentBytes(bytes) + 1, MAX_GZIP_CHUNK_BYTES);
+    const chunkSize = Math.max(
+      Math.min(gzipContentBytes(bytes), limitBytes, MAX_GZIP_CHUNK_BYTES) + 1,
+      MIN_GZIP_CHUNK_BYTES,
+    );
     return zlib().gunzipSync(bytes, { maxOutputLength: limitBytes, chunkSize });
   }
   if (codec === CODECS.snappy) return snappy().snappyDecompress(bytes, limitBytes);
@@ -53,7 +62,7 @@ export const decompress: Decompress = (codec, bytes, limitBytes) => {
 /** Returns the uncompressed size from the gzip trailer, which is untrusted. */
 function gzipContentBytes(bytes: Uint8Array): number {
   const [a = 0, b = 0, c = 0, d = 0] = bytes.subarray(-4);
-  return Math.max((a | (b << 8) | (c << 16) | (d << 24)) >>> 0, MIN_GZIP_CHUNK_BYTES);
+  return (a | (b << 8) | (c << 16) | (d << 24)) >>> 0;
 }
 
 /** Decompresses for readers: like `decompress`, and also zstd if this version of Node has it. */
@@ -70,12 +79,22 @@ export const decompressAny: Decompress = (codec, bytes, limitBytes) => {
   return zstdDecompressSync(bytes, { maxOutputLength: limitBytes });
 };
 
+/** Returns how many bytes of output take as long to decompress as the slowest input of this size. */
+export function inputCostOf(codec: number, inputBytes: number): number {
+  return codec === CODECS.gzip || codec === CODECS.zstd ? HUFFMAN_INPUT_COST * inputBytes : inputBytes;
+}
+
 /**
  * Validates the records of a produced batch whose header is valid. Returns how many have no key, or -1 if
  * readers could not decode all of them. Adds the decompressed size to `decompressed`. Throws an
  * UnsupportedCompressionError if this version of Node lacks the codec.
  */
-export function checkRecords(bytes: Uint8Array, at: number, decompressed = { bytes: 0 }): number {
+export function checkRecords(
+  bytes: Uint8Array,
+  at: number,
+  decompressed = { bytes: 0 },
+  limitBytes = MAX_DECOMPRESSED_BYTES,
+): number {
   const codec = codecOf(readAttributes(bytes, at));
   const count = readRecordCount(bytes, at);
   const section = bytes.subarray(at + BATCH_HEADER_BYTES, at + batchBytes(bytes, at));
@@ -85,7 +104,6 @@ export function checkRecords(bytes: Uint8Array, at: number, decompressed = { byt
       scratch.kernels.checkRecords(scratch.copyIn(records), records.length, count),
     );
   if (codec === CODECS.none) return check(section);
-  const limitBytes = MAX_DECOMPRESSED_BYTES;
   const checkInPlace: OutputConsumer<number> = ({ kernels }, address, length) => {
     decompressed.bytes += length - limitBytes;
     return kernels.checkRecords(address, length, count);

@@ -16,6 +16,8 @@ import {
 import { handler, type RemoteContext } from '../../../rpc/broker/context.ts';
 import type { TransactionCoordinator } from '../../../transactions/broker/transaction-coordinator.ts';
 import { produce } from '../../protocol/records.ts';
+import type { ConnectionContext } from '../connection.ts';
+import type { BatchChecks, RequestBatch } from './batch-checks.ts';
 import { currentLeaderOf, endpointsOf, partitionIdOf } from './metadata.ts';
 
 /** The format of record batches. Clients before Kafka 0.11 write message sets, which have format 0 or 1. */
@@ -53,8 +55,8 @@ interface TopicResponse {
 }
 
 /** Appends one batch to each partition. Partitions succeed or fail independently. */
-export const produceHandler = (transactions: TransactionCoordinator) =>
-  handler(produce, (context: RemoteContext, { acks, timeoutMs, transactionalId, topicData }, respond) => {
+export const produceHandler = (transactions: TransactionCoordinator, checks: BatchChecks) =>
+  handler(produce, (context: ConnectionContext, { acks, timeoutMs, transactionalId, topicData }, respond) => {
     const { host, version } = context;
     let pending = 1;
     let responses: readonly TopicResponse[] = [];
@@ -65,6 +67,7 @@ export const produceHandler = (transactions: TransactionCoordinator) =>
       respond({ responses, nodeEndpoints: endpointsOf(context, leaders) });
     };
     if (acks === 0) context.skipResponse();
+    const batches: RequestBatch[] = [];
     responses = topicData.map(({ name, topicId, partitionData }) => {
       const topic = version < TOPIC_IDS_FROM ? name : (context.cluster.topicById(topicId)?.name ?? '');
       const partitionResponses = partitionData.map(({ index, records }): PartitionResponse => {
@@ -76,9 +79,8 @@ export const produceHandler = (transactions: TransactionCoordinator) =>
           logStartOffset: -1,
           errorMessage: null,
         };
-        const id = partitionIdOf(context, topic, index) ?? -1;
         pending++;
-        const done = (error: ErrorCode, baseOffset: number): void => {
+        const done = (error: ErrorCode, baseOffset = -1, id = -1): void => {
           response.errorCode = errorNumber(error);
           response.baseOffset = baseOffset;
           response.logAppendTimeMs = appendTimeOf(host, id, baseOffset);
@@ -86,36 +88,44 @@ export const produceHandler = (transactions: TransactionCoordinator) =>
           response.logStartOffset = host.replicas[id]?.log.logStart ?? -1;
           finish();
         };
-        const rejection = validate(transactions, context, topic, records);
-        // With acks 0, only a disconnect makes the client refresh its metadata.
-        const isLost = acks === 0 && (rejection !== 'NONE' || host.replicas[id]?.isLeader !== true);
-        if (isLost) context.client.end();
-        else if (rejection !== 'NONE') done(rejection, -1);
-        else if (records !== null) {
-          const { length } = records;
-          const { decompressed } = context;
-          const append = (bytes: Uint8Array): void =>
-            host.produce(
-              {
-                partitionId: id,
-                epoch: ANY_EPOCH,
-                acks,
-                timeoutMs,
-                bytes,
-                at: 0,
-                length,
-                decompressed,
-              },
-              done,
-            );
-          const batch: TransactionalBatch = { transactionalId, id, topic, index, records };
-          if (!isTransactional(readAttributes(records, 0))) append(records);
-          else appendAfterVerification(transactions, context, batch, append, (error) => done(error, -1));
-        }
+        const serve = (records: Uint8Array | null, withoutKey?: number): void => {
+          const id = partitionIdOf(context, topic, index) ?? -1;
+          const rejection = validate(transactions, context, topic, records);
+          // With acks 0, only a disconnect makes the client refresh its metadata.
+          const isLost = acks === 0 && (rejection !== 'NONE' || host.replicas[id]?.isLeader !== true);
+          if (isLost) context.client.end();
+          else if (rejection !== 'NONE') done(rejection, -1, id);
+          else if (records !== null) {
+            const { length } = records;
+            const { decompressed } = context;
+            const append = (bytes: Uint8Array): void =>
+              host.produce(
+                {
+                  partitionId: id,
+                  epoch: ANY_EPOCH,
+                  acks,
+                  timeoutMs,
+                  bytes,
+                  at: 0,
+                  length,
+                  decompressed,
+                  withoutKey,
+                },
+                (error, baseOffset) => done(error, baseOffset, id),
+              );
+            const batch: TransactionalBatch = { transactionalId, id, topic, index, records };
+            if (!isTransactional(readAttributes(records, 0))) append(records);
+            else
+              appendAfterVerification(transactions, context, batch, append, (error) => done(error, -1, id));
+          }
+        };
+        const postpone = (): void => (acks === 0 ? context.client.end() : done('REQUEST_TIMED_OUT'));
+        batches.push({ topic, index, records, serve, postpone });
         return response;
       });
       return { name, topicId, partitionResponses };
     });
+    checks.serve(context, batches);
     finish();
   });
 

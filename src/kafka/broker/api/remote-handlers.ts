@@ -6,6 +6,7 @@ import type { Services } from '../../../rpc/broker/requests.ts';
 import type { Fields, Message, Partially } from '../../../rpc/protocol/schema/types.ts';
 import type { TransactionCoordinator } from '../../../transactions/broker/transaction-coordinator.ts';
 import { accessHandlers } from './access.ts';
+import type { BatchChecks } from './batch-checks.ts';
 import { apiVersionsHandler, clusterHandlers } from './cluster.ts';
 import { fetchHandler } from './fetch-handler.ts';
 import { metadataHandler } from './metadata.ts';
@@ -24,12 +25,15 @@ export interface SharedServices extends Services {
 }
 
 /** Returns the handlers for TCP clients, each behind an authorization check. */
-export function remoteHandlers({ handlers: common, groups, transactions }: SharedServices): RequestHandlers {
+export function remoteHandlers(
+  { handlers: common, groups, transactions }: SharedServices,
+  checks: BatchChecks,
+): RequestHandlers {
   const handlers = new Map<number, RequestHandler>();
   const served = [
     ...common.values(),
     consumerGroupHeartbeatHandler(groups),
-    produceHandler(transactions),
+    produceHandler(transactions, checks),
     fetchHandler,
     metadataHandler,
     apiVersionsHandler(handlers),

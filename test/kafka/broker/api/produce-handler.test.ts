@@ -3,8 +3,11 @@ import * as assert from 'uvu/assert';
 import type { HandlerHost } from '../../../../src/engine/broker/api/handler-host.ts';
 import { type ErrorCode, errorNumber } from '../../../../src/engine/common/errors.ts';
 import { BatchAttribute } from '../../../../src/engine/log/batch/record-batch.ts';
+import { systemClock } from '../../../../src/engine/platform/clock.ts';
+import { BatchChecks } from '../../../../src/kafka/broker/api/batch-checks.ts';
 import { produceHandler } from '../../../../src/kafka/broker/api/produce-handler.ts';
 import type { RemoteContext, RequestHandler } from '../../../../src/rpc/broker/context.ts';
+import { SliceScheduler } from '../../../../src/rpc/broker/request-parts.ts';
 import type { TransactionCoordinator } from '../../../../src/transactions/broker/transaction-coordinator.ts';
 import { replicaOf, TestHost } from '../../../engine/broker/api/fixtures.ts';
 import { encodeBatch } from '../../../engine/log/batch/record-batch-fixtures.ts';
@@ -31,14 +34,18 @@ class Leader {
     this.#context = {
       version: 11,
       host,
+      decompressed: { bytes: 0 },
       cluster: { topics: new Map(), brokers: new Map() },
     } as unknown as RemoteContext;
-    this.#handler = produceHandler({
-      waitingBatches: new Map(),
-      principals: new Map(),
-      ownerOf: () => this.owner,
-      join: () => new Promise<ErrorCode>((resolve) => this.joins.push(resolve)),
-    } as unknown as TransactionCoordinator);
+    this.#handler = produceHandler(
+      {
+        waitingBatches: new Map(),
+        principals: new Map(),
+        ownerOf: () => this.owner,
+        join: () => new Promise<ErrorCode>((resolve) => this.joins.push(resolve)),
+      } as unknown as TransactionCoordinator,
+      new BatchChecks(new SliceScheduler(systemClock)),
+    );
   }
 
   /** Returns the error code, once there is one. */

@@ -1,6 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { systemClock, yieldToEventLoop } from '../../../../src/engine/platform/clock.ts';
+import { BatchChecks } from '../../../../src/kafka/broker/api/batch-checks.ts';
 import { FetchSession } from '../../../../src/kafka/broker/api/fetch-session.ts';
 import { remoteHandlers } from '../../../../src/kafka/broker/api/remote-handlers.ts';
 import { describeLogDirs } from '../../../../src/kafka/protocol/cluster.ts';
@@ -55,7 +56,11 @@ test('a broker does not look through its replicas for each unknown name', () =>
     const cluster = { topics: new Map(), brokers: new Map(), config, ...open };
     const session = new FetchSession({ created: 0, partitions: 0, positions: 0, waiting: 0 });
     const scheduler = new SliceScheduler(systemClock);
-    const services = { handlers: remoteHandlers({ handlers: new Map() } as never), host, scheduler };
+    const services = {
+      handlers: remoteHandlers({ handlers: new Map() } as never, new BatchChecks(scheduler)),
+      host,
+      scheduler,
+    };
     const admit = () => ({ maxBytes: Number.POSITIVE_INFINITY, maxElements: Number.POSITIVE_INFINITY });
     const client = { cluster, session, admit, waits: new Set() } as unknown as RemoteClient;
     // A broker may hold a partition before it hears that clients know it.

@@ -1,0 +1,200 @@
+// Compressed batches that take long to validate: they are served in order, and other clients do not wait.
+import { gzipSync } from 'node:zlib';
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { crc32cByTable } from '../../../../native-free/crc32c/index.ts';
+import { type ErrorCode, errorNumber } from '../../../../src/engine/common/errors.ts';
+import { compress, isCodecAvailable } from '../../../../src/engine/log/batch/codecs.ts';
+import {
+  BATCH_HEADER_BYTES,
+  CODECS,
+  CRC_FROM,
+  writeAttributes,
+  writeCrc,
+} from '../../../../src/engine/log/batch/record-batch.ts';
+import { Cluster } from '../../../../src/index.ts';
+import { apiVersions } from '../../../../src/kafka/protocol/cluster.ts';
+import { produce } from '../../../../src/kafka/protocol/records.ts';
+import { encodeBatch } from '../../../engine/log/batch/record-batch-fixtures.ts';
+import { until } from '../../../threads/fixtures.ts';
+import { encodeRequest, WireClient } from '../../../threads/wire-client.ts';
+import { threadCpuMs, threadIds } from '../../../tools/cpu-time.ts';
+import { testWithLinux } from '../../../tools/platform.ts';
+
+const MIB = 1 << 20;
+const MAX_WAIT_MS = 100;
+const timedTest = testWithLinux('the CPU time of other threads');
+
+let cluster: Cluster;
+/** The threads that have started with the cluster. The pool starts its own later. */
+let brokerThreads: string[];
+let topics = 0;
+
+test.before(async () => {
+  const before = threadIds();
+  cluster = await Cluster.start({ brokers: 1, durability: 'memory', listen: { port: 0 } });
+  brokerThreads = threadIds().filter((id) => !before.includes(id));
+});
+
+test.after(() => cluster.close());
+
+/** A batch of one record, with this section in the place of its records. */
+function batchOf(codec: number, section: Uint8Array): Buffer {
+  const bytes = Buffer.concat([encodeBatch([{}]).subarray(0, BATCH_HEADER_BYTES), section]);
+  bytes.writeInt32BE(bytes.length - 12, 8);
+  writeAttributes(bytes, 0, codec);
+  writeCrc(bytes, 0, crc32cByTable(bytes.subarray(CRC_FROM)));
+  return bytes;
+}
+
+/** A record without a key, whose value has this size. */
+function record(bytes: number): Uint8Array {
+  return encodeBatch([{ value: Buffer.alloc(bytes) }], { capacityBytes: bytes + 1_000 }).subarray(
+    BATCH_HEADER_BYTES,
+  );
+}
+
+const validBatch = (codec: number, bytes: number): Buffer => batchOf(codec, compress(codec, record(bytes)));
+
+async function newTopic(config = {}): Promise<string> {
+  const name = `t${topics++}`;
+  await cluster.admin.createTopic(name, { config: { 'max.message.bytes': 8 * MIB, ...config } });
+  return name;
+}
+
+function requestOf(name: string, batches: readonly Buffer[], acks = 1) {
+  const partitionData = batches.map((records) => ({ index: 0, records }));
+  return { acks, timeoutMs: 30_000, topicData: [{ name, partitionData }] };
+}
+
+async function send(client: WireClient, topic: string, batches: readonly Buffer[]) {
+  const { responses } = await client.ask(produce, 9, requestOf(topic, batches));
+  return responses[0].partitionResponses;
+}
+
+async function assertOthersAreServed(
+  batches: readonly Buffer[],
+  errors: readonly ErrorCode[],
+  connections = 1,
+): Promise<void> {
+  // A wait seems longer if the system has not run this thread meanwhile. A broker that blocks does so each time.
+  let waitMs = Number.POSITIVE_INFINITY;
+  for (let attempt = 0; attempt < 3 && waitMs >= MAX_WAIT_MS; attempt++)
+    waitMs = await longestWaitMs(batches, errors, connections);
+  assert.ok(waitMs < MAX_WAIT_MS, `the other client waited for ${waitMs} ms of the broker's CPU time`);
+}
+
+/** Sends the batches in one request on each connection, while another client keeps asking the broker. */
+async function longestWaitMs(
+  batches: readonly Buffer[],
+  errors: readonly ErrorCode[],
+  connections: number,
+): Promise<number> {
+  const topic = await newTopic();
+  const clients = await Promise.all(
+    Array.from({ length: 1 + connections }, () => WireClient.connect(cluster.addresses[0])),
+  );
+  const [other, ...senders] = clients;
+  await Promise.all(clients.map((client) => client.ask(apiVersions, 0, {})));
+  let isDone = false;
+  const sent = Promise.all(senders.map((sender) => send(sender, topic, batches))).finally(() => {
+    isDone = true;
+  });
+  const startMs = threadCpuMs(brokerThreads);
+  assert.ok(startMs > 0, 'the thread of the broker is measured');
+  let longestMs = 0;
+  for (let lastMs = startMs; !isDone; ) {
+    await other.ask(apiVersions, 0, {});
+    const nowMs = threadCpuMs(brokerThreads);
+    longestMs = Math.max(longestMs, nowMs - lastMs);
+    lastMs = nowMs;
+  }
+  const codes = new Set((await sent).flat().map(({ errorCode }) => errorCode));
+  await Promise.all(clients.map((client) => client.close()));
+  assert.equal([...codes], errors.map(errorNumber));
+  return longestMs;
+}
+
+for (const name of ['gzip', 'snappy', 'lz4', 'zstd'] as const) {
+  const codec = CODECS[name];
+  if (!isCodecAvailable(codec)) continue;
+  timedTest(`others are served during ${name} bombs`, () => {
+    // Gzip members and the frames of LZ4 and zstd can be concatenated. Snappy's blocks follow one header.
+    const part = compress(codec, Buffer.alloc(MIB));
+    const more = part.subarray(name === 'snappy' ? 16 : 0);
+    const bomb = batchOf(codec, Buffer.concat([part, ...Array(65).fill(more)]));
+    return assertOthersAreServed([bomb, bomb, bomb], ['INVALID_RECORD', 'REQUEST_TIMED_OUT']);
+  });
+}
+
+timedTest('others are served during many small bombs in one request', () =>
+  assertOthersAreServed(Array(200).fill(validBatch(CODECS.gzip, MIB)), ['NONE', 'REQUEST_TIMED_OUT']),
+);
+
+timedTest('others are served during bombs from many connections', () =>
+  assertOthersAreServed([validBatch(CODECS.gzip, 3 * MIB)], ['NONE'], 40),
+);
+
+timedTest('others are served during a gzip batch that understates its size', () => {
+  const section = Buffer.concat([gzipSync(record(8 * MIB)), gzipSync('')]);
+  return assertOthersAreServed([batchOf(CODECS.gzip, section)], ['NONE']);
+});
+
+timedTest('others are served during a gzip batch of empty blocks, each with its own Huffman codes', () => {
+  const blocks = Buffer.from(
+    [
+      'BCACSG3btm3btm3btm3btm3btm2jfwIQAaS2bdu2bdu2bdu2bdu2bdu20T8BiABS27Zt27Zt27Zt27Zt27Zt',
+      '2+ifAEQAqW3btm3btm3btm3btm3btm30TwAigNS2bdu2bdu2bdu2bdu2bds2+icAEUBq27Zt27Zt27Zt27Zt',
+      '27ZtG/0TgAggtW3btm3btm3btm3btm3bto3+CUAEkNq2bdu2bdu2bdu2bdu2bdtG/w==',
+    ].join(''),
+    'base64',
+  );
+  const member = gzipSync(record(1));
+  const section = Buffer.concat([
+    member.subarray(0, 10),
+    Buffer.alloc(10_000 * blocks.length, blocks),
+    member.subarray(10),
+  ]);
+  return assertOthersAreServed([batchOf(CODECS.gzip, section)], ['NONE']);
+});
+
+test('large batches are appended, and later requests do not overtake them', async () => {
+  const topic = await newTopic();
+  const client = await WireClient.connect(cluster.addresses[0]);
+  const small = validBatch(CODECS.gzip, 10);
+  const requests = [CODECS.gzip, CODECS.snappy, CODECS.lz4].flatMap((codec) => [
+    [small, validBatch(codec, 3 * MIB), small],
+    [small],
+  ]);
+  const responses = await Promise.all(requests.map((batches) => send(client, topic, batches)));
+  await client.close();
+  assert.equal(
+    responses.flat().map(({ baseOffset }) => baseOffset),
+    [...Array(12).keys()],
+  );
+  const { records } = await cluster.read(topic, { partition: 0, offset: 1 });
+  assert.is(records[0].value?.length, 3 * MIB);
+});
+
+test('a large batch needs keys in a compacted topic', async () => {
+  const topic = await newTopic({ 'cleanup.policy': 'compact' });
+  const client = await WireClient.connect(cluster.addresses[0]);
+  const [{ errorCode }] = await send(client, topic, [validBatch(CODECS.gzip, 3 * MIB)]);
+  await client.close();
+  assert.is(errorCode, errorNumber('INVALID_RECORD'));
+});
+
+test('a large batch with acks 0 is appended after its client has left', async () => {
+  const topic = await newTopic();
+  const client = await WireClient.connect(cluster.addresses[0]);
+  const requests = [3 * MIB, 10].map((bytes) =>
+    encodeRequest(produce, 9, requestOf(topic, [validBatch(CODECS.gzip, bytes)], 0)),
+  );
+  client.socket.end(Buffer.concat(requests));
+  const sizeAt = async (offset: number) =>
+    (await cluster.read(topic, { partition: 0, offset })).records[0]?.value?.length;
+  await until('the first batch is there', async () => (await sizeAt(0)) === 3 * MIB);
+  await until('the second batch is there', async () => (await sizeAt(1)) === 10);
+});
+
+test.run();
