@@ -8,7 +8,16 @@ export async function withDirectory(run: (path: string) => Promise<void> | void)
   try {
     await run(path);
   } finally {
+    remove(path);
+  }
+}
+
+function remove(path: string): void {
+  try {
     rmSync(path, { recursive: true, force: true });
+  } catch (error) {
+    // Tests of crashes leave files open. Windows may then keep them, and their directory, until the process ends.
+    if (process.platform !== 'win32') throw error;
   }
 }
 
