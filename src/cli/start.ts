@@ -159,7 +159,6 @@ async function startCluster(
   try {
     const cluster = await Cluster.start({
       durability,
-      restartBrokers: true,
       // Only called after an unclean shutdown.
       onRecovery: checkedBytes((bytes) => progress.add(bytes)),
       listen: { port, host, ...(advertise !== undefined && { advertise }), ...security },

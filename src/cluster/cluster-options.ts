@@ -75,8 +75,9 @@ export interface ClusterOptions {
    */
   readonly ref?: boolean;
   /**
-   * Whether brokers restart automatically after a crash, or after their disk was full or unavailable.
-   * Default: false. Brokers that were stopped with `stopBroker` or `faults` stay down.
+   * For tests: with false, a broker that has crashed or gone offline stays so, and can be examined.
+   *
+   * @internal
    */
   readonly restartBrokers?: boolean;
   /**
@@ -170,7 +171,7 @@ export function checkedOptions(options: ClusterOptions): CheckedOptions {
           ? undefined
           : requireInteger('brokers', options.brokers, 1, MAX_BROKERS_PER_PROCESS),
       onRecovery,
-      restartsBrokers: requireOneOf('restartBrokers', options.restartBrokers ?? false, [true, false]),
+      restartsBrokers: requireOneOf('restartBrokers', options.restartBrokers ?? true, [true, false]),
       maintenance: options.maintenance,
     },
     dataDir,

@@ -18,7 +18,8 @@ export class Faults {
   }
 
   /**
-   * Terminates a broker's thread immediately, like a crash. Resolves when its partitions have failed over.
+   * Terminates a broker's thread immediately, like a crash, but the broker stays down until restart().
+   * Resolves when its partitions have failed over.
    */
   async kill(broker: number): Promise<void> {
     checkBroker(broker);
@@ -61,8 +62,8 @@ export class Faults {
 
   /**
    * Makes a broker's disk slow, full or failing. The fault persists across restarts until 'sound' clears it.
-   * A broker that went offline stays offline until restart(). 'wiped' stops the broker, deletes all its data,
-   * including its Raft state, and starts it again.
+   * After 'full', an offline broker then restarts by itself; after 'failing', it needs restart(). 'wiped'
+   * stops the broker, deletes all its data, including its Raft state, and starts it again.
    */
   async disk(broker: number, fault: DiskFault): Promise<void> {
     checkBroker(broker);

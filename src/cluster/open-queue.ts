@@ -177,8 +177,7 @@ function resolveStorage(
       `openQueue needs a directory for the jobs, such as openQueue('${name}', { dataDir: './data' }). If jobs may be lost, use durability: 'memory' instead.`,
     );
   }
-  const open = (): Promise<Cluster> =>
-    Cluster.start({ durability, ...hostOptions, ref: false, restartBrokers: true });
+  const open = (): Promise<Cluster> => Cluster.start({ durability, ...hostOptions, ref: false });
   return { directory: IN_MEMORY, open };
 }
 

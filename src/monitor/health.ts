@@ -111,7 +111,9 @@ export function problemsOf(
   );
   const problems = [
     ...healthOf(coordinator, true).ready.problems,
-    ...brokers.all.flatMap(({ handle }) => brokerProblem(handle) ?? []),
+    ...brokers.all.flatMap(
+      ({ handle }) => brokerProblem(handle, coordinator.lifecycle.isWanted(handle.id)) ?? [],
+    ),
     ...diskProblems(coordinator),
     ...syncProblems(coordinator),
     ...groups.flatMap((group) => idleGroupProblem(group, idleMs) ?? []),
@@ -150,14 +152,14 @@ function idleGroupProblem({ group, members, partitions }: GroupReading, idleMs: 
 }
 
 /** Explains why a broker is down, and what to do. Undefined while it is running. */
-function brokerProblem({ id, state, error, restartsAutomatically }: BrokerHandle): string | undefined {
+function brokerProblem({ id, state, error }: BrokerHandle, isWanted: boolean): string | undefined {
   switch (state) {
     case 'running':
       return undefined;
     case 'closed':
       return `Broker ${id} is stopped. Start it with cluster.startBroker(${id}), or remove it with cluster.removeBroker(${id}, { reassign: true }).`;
     case 'failed':
-      return `${error} ${restartsAutomatically ? 'It restarts automatically.' : `Start it with cluster.startBroker(${id}).`}`;
+      return `${error} ${isWanted ? 'It restarts automatically.' : `Start it with cluster.startBroker(${id}).`}`;
     default:
       return error ?? `Broker ${id} is ${state}.`;
   }

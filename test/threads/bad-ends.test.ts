@@ -21,7 +21,8 @@ const RECORDS = 200;
 const PARTITIONS = 8;
 const BROKERS = [1, 2, 3];
 
-const start = (dataDir: string): Promise<Cluster> => Cluster.start({ brokers: 3, dataDir });
+const start = (dataDir: string): Promise<Cluster> =>
+  Cluster.start({ brokers: 3, dataDir, restartBrokers: false });
 const logDirOf = (dataDir: string, broker: number): string => join(dataDir, `broker-${broker}`);
 const markerOf = (dataDir: string, broker: number): string =>
   join(logDirOf(dataDir, broker), '.kafka_cleanshutdown');

@@ -1,14 +1,49 @@
+// time limit: 180 s
 import { existsSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { assertRejected } from '../engine/client/error-assertions.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { allInSync, assertReplicated, partitionOf, sleep, stateOf, until, withCluster } from './fixtures.ts';
 import { Load } from './load.ts';
 
+/** Undoes the setting of the fixture. */
+const DEFAULTS = { restartBrokers: undefined };
+
+for (const [durability, crashed] of [
+  ['os', 2],
+  ['os', 3],
+  ['memory', 2],
+] as const)
+  test(`${durability}: writes resume after ${crashed} of 3 brokers have crashed, and nothing is lost`, () =>
+    withCluster({ durability, partitions: 3, ...DEFAULTS }, async (cluster, { threads }) => {
+      const load = new Load(cluster);
+      await load.more();
+      await Promise.all(threads.slice(0, crashed).map((thread) => thread.terminate()));
+      await until('all brokers run', () => [1, 2, 3].every((id) => stateOf(cluster, id) === 'running'));
+      await allInSync(cluster);
+      await load.more();
+      await load.end();
+      await assertReplicated(cluster, await load.assertKept());
+      await cluster.admin.createTopic('later');
+    }));
+
+test('memory: brokers that have all crashed come back, but do not pass off empty logs as the topic', () =>
+  withCluster(DEFAULTS, async (cluster, { threads }) => {
+    await cluster.producer().send('t', { value: 'lost' });
+    await Promise.all(threads.map((thread) => thread.terminate()));
+    await until('all brokers run', () => [1, 2, 3].every((id) => stateOf(cluster, id) === 'running'));
+    await cluster.admin.createTopic('later');
+    await cluster.producer().send('later', { value: 'v' });
+    assert.is(partitionOf(cluster).leader, -1);
+    const sent = cluster.producer({ deliveryTimeoutMs: 300 }).send('t', { value: 'v' });
+    await assertRejected(sent, 'LEADER_NOT_AVAILABLE', /memory/);
+  }));
+
 test('a broker that crashes, or loses its directory, comes back by itself, and nothing is lost', () =>
   withDirectory((dataDir) => {
-    const options = { durability: 'os', dataDir, partitions: 3, restartBrokers: true } as const;
+    const options = { durability: 'os', dataDir, partitions: 3, ...DEFAULTS } as const;
     return withCluster(options, async (cluster, { threads }) => {
       const load = new Load(cluster);
       await load.more();
@@ -31,7 +66,7 @@ test('a broker that crashes, or loses its directory, comes back by itself, and n
   }));
 
 test('a broker that was killed on purpose stays down', () =>
-  withCluster({ restartBrokers: true }, async (cluster) => {
+  withCluster(DEFAULTS, async (cluster) => {
     await cluster.faults.kill(2);
     await sleep(2_500);
     assert.is(stateOf(cluster, 2), 'failed');
@@ -40,7 +75,7 @@ test('a broker that was killed on purpose stays down', () =>
   }));
 
 test('a broker that is stopped after it has crashed stays down', () =>
-  withCluster({ restartBrokers: true }, async (cluster, { threads }) => {
+  withCluster(DEFAULTS, async (cluster, { threads }) => {
     await threads[1].terminate();
     await until('the crash is detected', () => stateOf(cluster, 2) === 'failed');
     await cluster.stopBroker(2);

@@ -63,7 +63,7 @@ test('a program whose only broker crashes stays alive, and gets the broker back'
     import { Cluster } from 'tidemark';
     let thread;
     process.once('worker', (worker) => { thread = worker; });
-    const cluster = await Cluster.start({ durability: 'memory', restartBrokers: true });
+    const cluster = await Cluster.start({ durability: 'memory' });
     const isBack = new Promise((resolve) => {
       cluster.on('broker', ({ state }) => state === 'running' && resolve());
     });

@@ -52,7 +52,7 @@ for (const [brokers, what] of [
 ] as const)
   test(`with ${brokers} brokers: the loss of ${what} is detected without any load, and told once`, () =>
     withDirectory(async (dataDir) => {
-      const { cluster, warnings } = await startFilled(dataDir, { brokers, restartBrokers: true });
+      const { cluster, warnings } = await startFilled(dataDir, { brokers });
       if (brokers === 3) rmSync(dataDir, { recursive: true });
       else for (const name of namesIn(dataDir)) rmSync(join(dataDir, name), { recursive: true });
       await until('no broker runs', () => !cluster.health().live.ok);
@@ -134,7 +134,7 @@ const losses: Record<string, (logDir: string) => void> = {
 for (const [what, lose] of Object.entries(losses))
   test(`a leader that loses ${what} starts again, and copies everything from the others`, () =>
     withDirectory(async (dataDir) => {
-      const { cluster } = await startFilled(dataDir, { brokers: 3, restartBrokers: true });
+      const { cluster } = await startFilled(dataDir, { brokers: 3 });
       const { leader } = partitionOf(cluster);
       const offline: number[] = [];
       cluster.on('broker', ({ broker, state }) => {

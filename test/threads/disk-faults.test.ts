@@ -73,7 +73,7 @@ for (const brokers of [1, 3]) {
         await assertRejected(
           producer.send('t', { value: 'lost' }),
           'KAFKA_STORAGE_ERROR',
-          /broker-\d.t-0.\d+\.log: ENOSPC.*startBroker/,
+          /broker-\d.t-0.\d+\.log: ENOSPC.*16 MiB/,
         );
       for (const id of ids) await cluster.faults.disk(id, 'sound');
       for (const id of ids) if (brokerOf(cluster, id).state === 'offline') await cluster.startBroker(id);

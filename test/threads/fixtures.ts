@@ -30,7 +30,10 @@ export interface Fixture {
   readonly threads: readonly Worker[];
 }
 
-/** Runs a test with a cluster, and closes it afterwards, even if the test fails. */
+/**
+ * Runs a test with a cluster, and closes it afterwards, even if the test fails. A broker that crashes stays
+ * down, so that a restart cannot hide the crash from the test.
+ */
 export async function withCluster(
   options: FixtureOptions,
   run: (cluster: Cluster, fixture: Fixture) => Promise<void>,
@@ -40,7 +43,13 @@ export async function withCluster(
   const threads: Worker[] = [];
   const collect = (thread: Worker): unknown => threads.push(thread);
   process.on('worker', collect);
-  const cluster = await Cluster.start({ brokers, durability: 'memory', ...rest, config });
+  const cluster = await Cluster.start({
+    brokers,
+    durability: 'memory',
+    restartBrokers: false,
+    ...rest,
+    config,
+  });
   process.off('worker', collect);
   try {
     await cluster.admin.createTopic('t', { partitions, replicationFactor, config: topicConfig });

@@ -21,7 +21,7 @@ async function withKept(
   run: (cluster: Cluster) => Promise<void>,
   brokers = 3,
 ): Promise<void> {
-  const cluster = await Cluster.start({ brokers, dataDir });
+  const cluster = await Cluster.start({ brokers, dataDir, restartBrokers: false });
   try {
     await run(cluster);
   } finally {

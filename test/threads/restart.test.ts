@@ -15,7 +15,7 @@ async function withKept(
   run: (cluster: Cluster) => Promise<void>,
   options: ClusterOptions = {},
 ): Promise<void> {
-  const cluster = await Cluster.start({ brokers: 3, dataDir, ...options });
+  const cluster = await Cluster.start({ brokers: 3, dataDir, restartBrokers: false, ...options });
   try {
     await run(cluster);
   } finally {
@@ -216,7 +216,7 @@ test('a broker whose disk fails goes offline with an error, and the others go on
       await until('the broker has left the ISR', () => partitionOf(cluster).isr.length === 2);
       const broker = cluster.status().brokers[failing - 1];
       assert.is(broker.state, 'offline');
-      assert.match(broker.error ?? '', new RegExp(`t-0.*cluster.startBroker\\(${failing}\\)`));
+      assert.match(broker.error ?? '', /t-0.*ENOENT/);
       await producer.sendBatch('t', numbered(100));
       await cluster.admin.createTopic('u');
       assert.is(partitionOf(cluster, 0, 'u').replicas.length, 2);
@@ -254,7 +254,7 @@ test('a broker whose disk failed returns to the running cluster after a restart'
     });
   }));
 
-test('when the disk of the only replica fails, sends name the broker to restart, in every thread', () =>
+test('when the disk of the only replica fails, sends name its broker, in every thread', () =>
   withDirectory(async (dataDir) => {
     await withKept(dataDir, async (cluster) => {
       await cluster.admin.createTopic('t', { replicationFactor: 1, config: { 'segment.bytes': 16_384 } });
@@ -266,7 +266,7 @@ test('when the disk of the only replica fails, sends name the broker to restart,
       const sent = [cluster, client].map((each) =>
         each.producer({ deliveryTimeoutMs: 300 }).sendBatch('t', records),
       );
-      const alone = new RegExp(`startBroker\\(${leader}\\)`);
+      const alone = new RegExp(`broker ${leader} `, 'i');
       await Promise.all(sent.map((places) => assertRejected(places, 'KAFKA_STORAGE_ERROR', alone)));
       const read = client.read('t', { partition: 0, offset: 0, broker: leader });
       await assertRejected(read, 'KAFKA_STORAGE_ERROR');

@@ -342,7 +342,6 @@ export class HostFinder implements ClientMetadata {
       ...(!isFirst && { brokers: undefined, racks: undefined }),
       deliveryTimeoutMs,
       ref: false,
-      restartBrokers: true,
     };
   }
 

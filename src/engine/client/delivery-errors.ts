@@ -92,7 +92,7 @@ function reasonOf({ code, message }: TidemarkError, info: PartitionInfo, minIsr:
 }
 
 export function diskFailedMessage(broker: number): string {
-  return `The disk of broker ${broker} has failed or is full; status() gives the reason. Fix it, then call cluster.startBroker(${broker}), unless the broker restarts automatically, as with openQueue().`;
+  return `The disk of broker ${broker} has failed or is full; status() gives the reason. Fix it. If the broker does not restart by itself then, call cluster.startBroker(${broker}).`;
 }
 
 const MESSAGES: Partial<Record<ErrorCode, string>> = {

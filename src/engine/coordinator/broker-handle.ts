@@ -78,8 +78,6 @@ interface PendingRequest {
 }
 
 export interface HandleOwner {
-  /** Whether failed brokers are restarted automatically. */
-  readonly restartsBrokers?: boolean | undefined;
   onStateChange(broker: BrokerHandle, previous: BrokerState): void;
   /** Called when the thread exits unexpectedly. */
   onFailure(broker: BrokerHandle, cause: Error): void;
@@ -150,10 +148,6 @@ export class BrokerHandle {
   /** The system error code of the disk failure, such as ENOSPC. */
   get diskError(): string | undefined {
     return this.#diskError;
-  }
-
-  get restartsAutomatically(): boolean {
-    return this.#owner.restartsBrokers === true;
   }
 
   /** Whether the thread accepts requests, sends heartbeats and has a working disk. */
@@ -314,7 +308,7 @@ export class BrokerHandle {
 
   #handleNotification(notification: BrokerNotification): void {
     if (notification.type === 'disk-failed') {
-      this.#error = `${notification.message} ${offlineBrokerHint(notification, this.id, this.restartsAutomatically)}`;
+      this.#error = `${notification.message} ${offlineBrokerHint(notification)}`;
       this.#diskError = notification.code;
       this.#transition('disk failed', this.#error);
     }

@@ -75,7 +75,7 @@ export interface CoordinatorOptions {
   readonly maintenance?: Partial<MaintenanceSettings> | undefined;
   /** A broker without a heartbeat for this long is fenced. */
   readonly sessionMs?: number | undefined;
-  /** Whether to restart brokers that have crashed, or whose disk was full or unreachable. */
+  /** Whether to restart brokers that have crashed, or whose disk was full or unreachable. Only tests do not. */
   readonly restartsBrokers?: boolean | undefined;
   readonly environment: ClusterEnvironment;
 }
@@ -402,7 +402,6 @@ export class Coordinator {
       durability,
       background: this.#background,
       owner: {
-        restartsBrokers: this.#options.restartsBrokers,
         onStateChange: ({ id: broker, state, error: reason }, previous) => {
           const change = { broker, state, previous, ...(reason !== undefined && { reason }) };
           for (const listener of this.#listeners) listener.brokerChanged?.(change);
@@ -509,11 +508,6 @@ export class Coordinator {
     this.attachments.ringAll();
     this.#metadata.brokerEnded(handle.id, this.lifecycle.fence(handle.id));
     for (const listener of this.#listeners) listener.brokerEnded(handle.id, handle.incarnation, cause);
-    const isLast = this.brokers.all.every((each) => each.handle.hasEnded);
-    if (isLast && this.lifecycle.isWanted(handle.id) && this.#options.restartsBrokers !== true)
-      this.warn(
-        `No broker is running any more. ${cause.message} Start it with cluster.startBroker(${handle.id}), or start the cluster with restartBrokers: true.`,
-      );
   }
 
   /**

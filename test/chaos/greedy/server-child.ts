@@ -15,7 +15,7 @@ export interface ServerStatus {
 const RECORDS = 2_000;
 const PARTITIONS = 12;
 
-const cluster = await Cluster.start({ brokers: 3, listen: { port: 0 }, restartBrokers: true });
+const cluster = await Cluster.start({ brokers: 3, listen: { port: 0 } });
 const client = await connect({ brokers: cluster.addresses });
 const topics = { watched: {}, plain: {}, packed: {}, compacted: { 'cleanup.policy': 'compact' } } as const;
 for (const [name, config] of Object.entries(topics))

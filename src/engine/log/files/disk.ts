@@ -133,18 +133,10 @@ export function diskErrorHint({ code }: { readonly code: string }): string {
   }
 }
 
-/**
- * Says what the user can do about a broker that is offline because of a DiskError. `restartsAutomatically`:
- * the cluster restarts its brokers by itself.
- */
-export function offlineBrokerHint(
-  error: { readonly code: string },
-  broker: number,
-  restartsAutomatically: boolean,
-): string {
+/** Says what the user can do about a broker that is offline because of a DiskError. */
+export function offlineBrokerHint(error: { readonly code: string }): string {
   const { code } = error;
   const hint = code === 'ENOENT' ? `${diskErrorHint(error)} if you need it` : diskErrorHint(error);
-  if (!restartsAutomatically) return `${hint}, then call cluster.startBroker(${broker}).`;
   if (!isRestartable(code)) return `${hint}, then start this process again.`;
   const isFull = code === 'ENOSPC' || code === 'EDQUOT';
   const space = isFull ? `: at least ${MIN_RESTART_FREE_BYTES >> 20} MiB` : '';

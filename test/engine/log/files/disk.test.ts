@@ -9,16 +9,15 @@ test('a DiskError names the operation, the path and the code', () => {
   assert.is(new DiskError('open', 'a', 'EOTHER').message, 'open a: EOTHER');
 });
 
-test('the remedy depends on the code, and on who starts the broker again', () => {
+test('the remedy depends on the code', () => {
   const codes = ['EACCES', 'EROFS', 'ENOSPC', 'EMFILE', 'EIO'];
   assert.is(new Set(codes.map((code) => diskErrorHint({ code }))).size, codes.length);
   assert.is(diskErrorHint({ code: 'EPERM' }), diskErrorHint({ code: 'EACCES' }));
   for (const code of ['ENOSPC', 'EIO']) {
-    assert.ok(offlineBrokerHint({ code }, 3, false).startsWith(diskErrorHint({ code })));
-    assert.match(offlineBrokerHint({ code }, 3, false), /startBroker\(3\)/);
-    assert.not.match(offlineBrokerHint({ code }, 3, true), /startBroker/);
+    assert.ok(offlineBrokerHint({ code }).startsWith(diskErrorHint({ code })));
+    assert.is(offlineBrokerHint({ code }).includes('by itself'), code !== 'EIO');
   }
-  assert.match(offlineBrokerHint({ code: 'ENOSPC' }, 3, true), /16 MiB/);
+  assert.match(offlineBrokerHint({ code: 'ENOSPC' }), /16 MiB/);
 });
 
 test.run();
