@@ -1,6 +1,6 @@
 // Bells: how a thread sleeps until another one has work for it. Only this file of the package waits.
 //
-// A bell is one Int32 word, AWAKE (0) or ASLEEP (1).
+// A bell is one Int32 word, AWAKE (0) or ASLEEP (1), or CLOSED (2) while the sleeper's thread ends.
 //
 //   sleeper                                 ringer
 //   1  word := ASLEEP                       1  publish the work (an Atomics.store)
@@ -10,14 +10,16 @@
 // Each side writes before it reads, with sequentially consistent operations. So at least one of them sees
 // what the other wrote, and no wake-up is lost. Ringing a thread that is awake costs one load.
 //
-// The word of a bell is the only one in this package with several writers. An exchange is enough for it: only
-// one of several ringers finds it ASLEEP, and that one notifies.
+// The word of a bell is the only one in this package with several writers. They compare and exchange it: only
+// one of several ringers finds it ASLEEP, and that one notifies. Neither side overwrites CLOSED.
 
 /** The sleeper is running, or has been rung and is about to run. */
 export const AWAKE = 0;
 
 /** The sleeper is waiting or about to wait, and wants to be rung. */
 export const ASLEEP = 1;
+
+const CLOSED = 2;
 
 const DONE: Promise<void> = Promise.resolve();
 
@@ -28,7 +30,7 @@ const DONE: Promise<void> = Promise.resolve();
 export function ringBell(int32: Int32Array, index: number): boolean {
   // Atomic, so that the flag is read after the store that published the work.
   if (Atomics.load(int32, index) !== ASLEEP) return false;
-  if (Atomics.exchange(int32, index, AWAKE) !== ASLEEP) return false;
+  if (!markAwake(int32, index)) return false;
   // Notify all waiters: a waiter left by a terminated thread could swallow a single notification.
   Atomics.notify(int32, index);
   return true;
@@ -39,8 +41,30 @@ export function ringBell(int32: Int32Array, index: number): boolean {
  * without notifying, and then no ringBell() would notify any more.
  */
 export function forceRing(int32: Int32Array, index: number): void {
-  Atomics.store(int32, index, AWAKE);
+  markAwake(int32, index);
   Atomics.notify(int32, index);
+}
+
+/**
+ * Call this before the sleeper's thread ends, if other threads may still ring it. It removes the thread's
+ * waiter and lets no new one in, so from now on the sleeper spins.
+ *
+ * Node 20 can end the process with SIGSEGV if Atomics.notify() finds a pending Atomics.waitAsync() of a thread
+ * that is exiting: it posts a task to an event loop that is being closed (nodejs/node#56236).
+ */
+export function closeBell(int32: Int32Array, index: number): void {
+  Atomics.store(int32, index, CLOSED);
+  Atomics.notify(int32, index);
+}
+
+/** Makes a closed bell usable for another thread, once the previous one has exited. */
+export function reopenBell(int32: Int32Array, index: number): void {
+  Atomics.compareExchange(int32, index, CLOSED, AWAKE);
+}
+
+/** Returns whether the bell was ASLEEP. */
+function markAwake(int32: Int32Array, index: number): boolean {
+  return Atomics.compareExchange(int32, index, ASLEEP, AWAKE) === ASLEEP;
 }
 
 /** The side of the single thread that sleeps on a bell. */
@@ -96,7 +120,7 @@ export class Sleeper {
       // biome-ignore lint/plugin/effects: A wait that is woken early needs its remaining time.
       if (timed) remainingMs = Math.max(0, deadlineMs - performance.now());
       if (remainingMs === 0) {
-        Atomics.store(this.#int32, this.#index, AWAKE);
+        markAwake(this.#int32, this.#index);
         return hasWork();
       }
     }
@@ -145,12 +169,12 @@ export class Sleeper {
    */
   #recheckBeforeWait(hasWork: () => boolean): boolean {
     // Orders the flag before the check: a thread that publishes work after the check finds the flag set.
-    Atomics.store(this.#int32, this.#index, ASLEEP);
+    Atomics.compareExchange(this.#int32, this.#index, AWAKE, ASLEEP);
     let found = true;
     try {
       found = this.#rung || hasWork();
     } finally {
-      if (found) Atomics.store(this.#int32, this.#index, AWAKE);
+      if (found) markAwake(this.#int32, this.#index);
     }
     return found;
   }

@@ -1,5 +1,5 @@
 import { parentPort, workerData } from 'node:worker_threads';
-import { Sleeper } from '../../../native-free/sharedarraybuffer-utils/index.ts';
+import { closeBell, Sleeper } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import { HOT_WAIT_MS, MAX_THROTTLE_MS, SYNC_YIELD_INTERVAL_MS, YIELD_INTERVAL_MS } from '../common/limits.ts';
 import { DiskError } from '../log/files/disk.ts';
 import { MemoryDisk } from '../log/files/memory-disk.ts';
@@ -31,7 +31,10 @@ export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<
   const lock = data.logDir?.lock && new HeldLock(data.logDir.lock);
   const addresses = data.brokers.find(({ id }) => id === data.id);
   if (addresses === undefined) throw new Error(`broker ${data.id} is missing from the list of brokers`);
-  const sleeper = new Sleeper(new ArenaView(data.memory).int32, addresses.bell / 4);
+  const { int32 } = new ArenaView(data.memory);
+  const sleeper = new Sleeper(int32, addresses.bell / 4);
+  // A terminated thread emits no 'exit', so its parent closes the bell.
+  process.once('exit', () => closeBell(int32, addresses.bell / 4));
   let isWaking = false;
 
   /**

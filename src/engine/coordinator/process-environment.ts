@@ -1,6 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { SourceMap } from 'node:module';
 import { isMainThread, MessageChannel, type MessagePort, Worker } from 'node:worker_threads';
+import { closeBell, reopenBell } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import { REQUEST_CHANNEL_BYTES, RESPONSE_CHANNEL_BYTES, TAIL_RING_BYTES } from '../common/limits.ts';
 import { findKernels, packageFile } from '../common/package-files.ts';
 import { systemClock } from '../platform/clock.ts';
@@ -42,6 +43,9 @@ function withSourceLocations(stack: string): string {
 }
 
 class BrokerWorker extends Worker {
+  /** Undefined once the thread has exited, because its successor uses the same bell. */
+  #bell: readonly [int32: Int32Array, index: number] | undefined;
+
   constructor(script: string | URL, data: BrokerThreadData) {
     super(script, {
       name: `tidemark broker ${data.id}`,
@@ -50,11 +54,15 @@ class BrokerWorker extends Worker {
       // A broker must not inherit the caller's loader and inspector flags.
       execArgv: profileFlags(`broker-${data.id}`),
     });
+    const { bell } = data.brokers.find(({ id }) => id === data.id) as BrokerThreadData['brokers'][number];
+    this.#bell = [new Int32Array(data.memory.buffer), bell / 4];
     // The process terminates its threads when it exits. So does a worker thread, but then the process
     // continues, and `afterThreadExit` would never be called.
     if (running++ === 0 && isMainThread) process.on('exit', beforeThreadExit);
     starting.add(this.once('online', () => starting.delete(this)));
     this.once('exit', () => {
+      if (this.#bell !== undefined) reopenBell(...this.#bell);
+      this.#bell = undefined;
       starting.delete(this);
       if (--running === 0) process.off('exit', beforeThreadExit);
       afterThreadExit();
@@ -70,6 +78,7 @@ class BrokerWorker extends Worker {
   }
 
   override terminate(): Promise<number> {
+    if (this.#bell !== undefined) closeBell(...this.#bell);
     return terminateSafely(() => super.terminate());
   }
 }

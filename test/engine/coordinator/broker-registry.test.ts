@@ -4,9 +4,11 @@
 
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { ASLEEP } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import { topicDefaults } from '../../../src/engine/common/config.ts';
 import { Coordinator } from '../../../src/engine/coordinator/coordinator.ts';
 import { openDataDirectory } from '../../../src/engine/data-directory/data-directory.ts';
+import { until } from '../../threads/fixtures.ts';
 import { clusterEnvironment } from './environment-fixtures.ts';
 
 async function withCoordinator(
@@ -29,6 +31,21 @@ async function withCoordinator(
     await coordinator.close();
   }
 }
+
+test('no ring reaches the thread of a broker while it ends, and its successor can sleep again', () =>
+  withCoordinator(1, async ({ arena: { int32 }, brokers, lifecycle }) => {
+    const bell = brokers.get(1).addresses.bell / 4;
+    const canBeRung = (): boolean => Atomics.load(int32, bell) === ASLEEP;
+    await until('the broker sleeps', canBeRung);
+    const killed = lifecycle.kill(1);
+    assert.not(canBeRung());
+    assert.is(Atomics.notify(int32, bell), 0);
+    await killed;
+    // A thread that has exited must leave the bell open.
+    await lifecycle.kill(1);
+    await lifecycle.start(1);
+    await until('its successor sleeps', canBeRung);
+  }));
 
 test('restarts do not make the shared memory grow', () =>
   withCoordinator(2, async (coordinator) => {

@@ -4,7 +4,9 @@ import * as assert from 'uvu/assert';
 import {
   ASLEEP,
   AWAKE,
+  closeBell,
   forceRing,
+  reopenBell,
   ringBell,
   Sleeper,
 } from '../../../native-free/sharedarraybuffer-utils/index.ts';
@@ -165,6 +167,31 @@ test('forceRing wakes a sleeper whose ringer died before it notified', async () 
   forceRing(int32, 0);
   await slept;
   clearInterval(keepAlive);
+});
+
+test('a closed bell has no waiter, whoever rings or sleeps, until it is reopened', async () => {
+  const int32 = words();
+  const sleeper = new Sleeper(int32, 0);
+  // This leaves a waiter behind.
+  const first = sleeper.sleep(never);
+  sleeper.ring();
+  await first;
+  closeBell(int32, 0);
+  assert.is(Atomics.notify(int32, 0), 0);
+  assert.is(ringBell(int32, 0), false);
+  forceRing(int32, 0);
+  assert.is(sleeper.sleepSync(never, 0), false);
+  let asked = 0;
+  const spun = new Sleeper(int32, 0).sleep(() => ++asked === 10);
+  assert.is(Atomics.notify(int32, 0), 0);
+  await spun;
+
+  reopenBell(int32, 0);
+  const next = new Sleeper(int32, 0);
+  const slept = next.sleep(never);
+  assert.is(Atomics.notify(int32, 0), 1);
+  next.ring();
+  await slept;
 });
 
 test('a sleeper that was terminated does not swallow the wake-up of its successor', async () => {

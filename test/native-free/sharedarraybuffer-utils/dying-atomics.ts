@@ -3,7 +3,7 @@
 
 class Death extends Error {}
 
-const WRITES = ['store', 'exchange', 'notify'] as const;
+const WRITES = ['store', 'compareExchange', 'notify'] as const;
 
 /** Runs an action that dies after this many atomic writes. Returns whether it died. */
 export function dyingAtomics(survived: number, action: () => void): boolean {
