@@ -17,17 +17,17 @@ export interface BackgroundSyncHost {
 export class BackgroundSync {
   readonly #host: BackgroundSyncHost;
   readonly #onError: (error: unknown) => void;
+  /** The logs that wait for the timer. */
   readonly #dirty = new Set<Replica>();
-  /** When the first of the dirty logs was added. */
-  #dirtySinceMs: number | undefined;
   #cancelTimer: (() => void) | undefined;
+  /** When each timer was started whose round has not ended, the oldest first. */
+  readonly #sinceMs: number[] = [];
+  /** The logs of the next round. Undefined if none is requested. */
+  #next: Set<Replica> | undefined;
   /** The logs of the current round whose syncs have not started. */
   #waiting: Replica[] = [];
-  #isRunning = false;
   /** The round that was requested last. */
   #last: Promise<void> = Promise.resolve();
-  /** Whether that round has yet to start, so that it covers everything written until now. */
-  #isRequested = false;
   #isClosed = false;
 
   constructor(host: BackgroundSyncHost, onError: (error: unknown) => void) {
@@ -40,21 +40,23 @@ export class BackgroundSync {
     return this.#waiting.length > 0;
   }
 
-  /** Syncs this replica's log with the next round. */
+  /** Syncs this replica's log within a second. */
   add(replica: Replica): void {
     if (this.#isClosed) return;
+    if (this.#dirty.size === 0) {
+      const { clock } = this.#host;
+      this.#sinceMs.push(clock.nowMs());
+      this.#host.onUnsyncedSince(this.#sinceMs[0]);
+      this.#cancelTimer = clock.schedule(SYNC_INTERVAL_MS, () => void this.#syncDirty());
+    }
     this.#dirty.add(replica);
-    if (this.#dirtySinceMs !== undefined) return;
-    const { clock } = this.#host;
-    this.#dirtySinceMs = clock.nowMs();
-    if (!this.#isRunning) this.#host.onUnsyncedSince(this.#dirtySinceMs);
-    this.#cancelTimer = clock.schedule(SYNC_INTERVAL_MS, () => void this.run());
   }
 
-  /** Starts the next round as soon as possible. Resolves when it has ended, even if it has failed. */
-  run(): Promise<void> {
-    if (!this.#isRequested) this.#last = this.#last.then(() => this.#round());
-    this.#isRequested = true;
+  /** Syncs these logs with the next round, which starts as soon as possible. Resolves even if it has failed. */
+  run(replicas: Iterable<Replica>): Promise<void> {
+    if (this.#next === undefined) this.#last = this.#last.then(() => this.#round());
+    this.#next ??= new Set();
+    for (const replica of replicas) this.#next.add(replica);
     return this.#last;
   }
 
@@ -70,22 +72,25 @@ export class BackgroundSync {
   close(): void {
     this.#isClosed = true;
     this.#cancelTimer?.();
-    this.#dirty.clear();
     this.#waiting = [];
+    this.#sinceMs.length = 0;
+    this.#host.onUnsyncedSince(undefined);
+  }
+
+  async #syncDirty(): Promise<void> {
+    const round = this.run(this.#dirty);
+    this.#dirty.clear();
+    await round;
+    this.#sinceMs.shift();
+    this.#host.onUnsyncedSince(this.#sinceMs[0]);
   }
 
   async #round(): Promise<void> {
-    this.#isRequested = false;
-    this.#cancelTimer?.();
-    this.#dirtySinceMs = undefined;
-    this.#waiting = [...this.#dirty].reverse();
-    this.#dirty.clear();
+    if (!this.#isClosed) this.#waiting = [...(this.#next ?? [])].reverse();
+    this.#next = undefined;
     // One thread of the pool stays free for compression, the metadata log and the application.
     const share = Math.max(1, Math.floor((MAX_CONCURRENT_SYNCS - 1) / this.#host.brokers()));
-    this.#isRunning = true;
     await Promise.all(Array.from({ length: share }, () => this.#work()));
-    this.#isRunning = false;
-    this.#host.onUnsyncedSince(this.#dirtySinceMs);
   }
 
   async #work(): Promise<void> {

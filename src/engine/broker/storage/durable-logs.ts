@@ -90,8 +90,7 @@ export class DurableLogs {
   /** Syncs these logs now. If that fails, their replicas are offline by the time the promise resolves. */
   async sync(replicas: readonly Replica[]): Promise<void> {
     const unsynced = replicas.filter(({ log }) => !log.isSynced);
-    for (const replica of unsynced) this.#background.add(replica);
-    if (unsynced.length > 0) await this.#background.run();
+    if (unsynced.length > 0) await this.#background.run(unsynced);
   }
 
   /** Publishes where a log starts. A follower must have checkpointed that offset first. */

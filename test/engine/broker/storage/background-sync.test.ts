@@ -109,6 +109,37 @@ test('a failed sync takes the partition offline, and the next start syncs what i
   await assertSurvives(restarted, 4);
 });
 
+test('a deletion of records waits for the sync of its own log only', () =>
+  withBroker(new FaultyDisk(), { partitions: 2 }, async ({ brokers, pass }) => {
+    for (const id of [0, 1]) brokers.append(id, 2);
+    await pass(0);
+    assert.is((await brokers.get(1).deleteRecords(0, 1, 5_000)).error, 'NONE');
+    assert.equal(
+      [0, 1].map((id) => brokers.replica(1, id).log.isSynced),
+      [true, false],
+    );
+  }));
+
+test('a follower reports that it has caught up only after it has synced what it copied', () => {
+  const disks = [new FaultyDisk(), new FaultyDisk()];
+  const logDirOf = () => ({ path: '/unused', isTemporary: false });
+  const diskOf = (id: number) => disks[id - 1];
+  return withBrokers({ durability: 'os', logDirOf, diskOf, clock: new FakeClock() }, async (brokers) => {
+    const info = { id: 0, topic: 't', partition: 0, replicas: [1, 2], isr: [1], leader: 1, epoch: 0 };
+    const assignment = { info, topicId: 'A'.repeat(22), config: topicConfig({}), isKept: false };
+    await brokers.get(1).assign([assignment], new Map());
+    brokers.append(0, 3);
+    await brokers.get(2).add([assignment]);
+    disks[1].holdSyncs();
+    while (brokers.replica(2, 0).source !== 'ring') await brokers.settle();
+    const hasReported = (): boolean => brokers.notifications.some(({ type }) => type === 'caught-up');
+    assert.equal([brokers.replica(2, 0).log.leo, hasReported()], [3, false]);
+    disks[1].releaseSyncs();
+    await brokers.settle();
+    assert.ok(hasReported());
+  });
+});
+
 test('retention does not raise the recovery point beyond what is synced', () => {
   const disk = new FaultyDisk();
   return withBroker(disk, {}, async ({ brokers, pass }) => {
