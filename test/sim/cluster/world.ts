@@ -1,7 +1,7 @@
 // The simulated cluster: its process, brokers, disks and clients.
 import { MessageServer } from '../../../src/cluster/broker/message-server.ts';
 import { topicConfig, topicDefaults } from '../../../src/engine/common/config.ts';
-import { Coordinator } from '../../../src/engine/coordinator/coordinator.ts';
+import { Coordinator, type CoordinatorOptions } from '../../../src/engine/coordinator/coordinator.ts';
 import type { ClusterEnvironment } from '../../../src/engine/coordinator/environment.ts';
 import type { MetadataPartition } from '../../../src/engine/core/metadata/image.ts';
 import type { Replica } from '../../../src/engine/core/replication/replica.ts';
@@ -33,6 +33,7 @@ export interface WorldOptions {
   /** Whether the checkers run. They assume that nothing committed is ever lost. Default: true. */
   readonly isChecked?: boolean;
   readonly maintenance?: Partial<MaintenanceSettings>;
+  readonly topicCreation?: CoordinatorOptions['topicCreation'];
   /** The disks that another world has left. */
   readonly disks?: ReadonlyMap<number, FaultyDisk>;
 }
@@ -45,7 +46,7 @@ export class World implements WorldView, StorageUsers {
   isInspecting = false;
   readonly #dice: Dice;
   readonly #checkers: readonly Observer[];
-  readonly #maintenance: WorldOptions['maintenance'];
+  readonly #options: WorldOptions;
   readonly storage: Storage;
   /** Maps each broker to its present thread. */
   readonly threads = new Map<number, SimThread>();
@@ -70,7 +71,7 @@ export class World implements WorldView, StorageUsers {
     this.scheduler = scheduler;
     this.storage = new Storage(plan, this.#dice, scheduler, this, options.disks);
     this.#checkers = options.isChecked === false ? [] : allCheckers(this);
-    this.#maintenance = options.maintenance;
+    this.#options = options;
     // The ids on those disks must not come again.
     if (options.disks !== undefined) this.#uuids = 1 << 20;
     scheduler.between = () => this.#poll();
@@ -173,7 +174,8 @@ export class World implements WorldView, StorageUsers {
         topicDefaults(plan.durability),
       ),
       sessionMs: plan.sessionMs,
-      maintenance: this.#maintenance,
+      maintenance: this.#options.maintenance,
+      topicCreation: this.#options.topicCreation,
       environment: this.#environment(process),
     });
     if (process.main.isDead) return;

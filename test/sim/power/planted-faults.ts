@@ -4,12 +4,14 @@ import type { PlantedFault } from '../planted-faults.ts';
 export const powerFaults: readonly PlantedFault[] = [
   {
     name: 'only housekeeping syncs the active segment',
+    seed: 1,
     module: 'engine/broker/storage/background-sync',
     find: 'clock.schedule(SYNC_INTERVAL_MS,',
     replace: 'clock.schedule(60_000,',
   },
   {
     name: 'recovery takes a power cut for a kill',
+    seed: 3,
     module: 'engine/broker/storage/replica-loader',
     find: 'hasAllWrites ?',
     replace: 'true ?',
@@ -28,6 +30,7 @@ export const powerFaults: readonly PlantedFault[] = [
   },
   {
     name: 'compaction removes records before their successors are synced',
+    seed: 1,
     module: 'engine/broker/storage/log-compactor',
     find: 'await this.#deps.logs.sync([replica]);\n            if (log.synced.end < end)',
     replace: 'if (false)',
@@ -46,6 +49,7 @@ export const powerFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a transaction that no coordinator knows stays open',
+    seed: 3,
     module: 'transactions/broker/transaction-coordinator',
     find: 'this.#hanging.tick();',
     replace: '',

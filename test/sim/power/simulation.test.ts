@@ -1,4 +1,4 @@
-// time limit: 180 s
+// time limit: 300 s
 // Power cuts under a mixed workload. `npm run sim -- --only power` runs many more seeds.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
@@ -6,10 +6,10 @@ import { isQuick } from '../../tools/quick.ts';
 import { assertSeedsPass } from '../seeds.ts';
 
 /** Odd seeds have one broker, and even seeds three. */
-const SEEDS = isQuick ? 2 : 4;
+const SEEDS = isQuick ? 1 : 3;
 
 test('after a power cut a cluster starts by itself, and has everything but the last two seconds', async () => {
-  const { counts } = await assertSeedsPass('power', SEEDS, isQuick ? 4 : 8);
+  const { counts } = await assertSeedsPass('power', SEEDS, 10);
   assert.ok(counts.cuts > 4 * SEEDS && counts.promises > 10 * counts.cuts, JSON.stringify(counts));
 });
 

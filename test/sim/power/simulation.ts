@@ -1,6 +1,7 @@
 // Cuts the power of a cluster under a mixed workload. At many steps of its disks, a second cluster starts from what a
 // cut would have left. The first cluster also loses power itself, so that cuts hit logs that were just recovered.
 import '../cluster/simulation.ts';
+import { clusterConfig } from '../../../src/engine/common/cluster-config.ts';
 import { TRANSACTIONS_TOPIC } from '../../../src/engine/core/coordinator-partition.ts';
 import type { FaultyDisk } from '../../engine/log/files/faulty-disk.ts';
 import { drawPlan, type Plan } from '../cluster/plan.ts';
@@ -16,7 +17,11 @@ import { TRANSACTIONAL_ID, Workload } from './workload.ts';
 const STEPS_PER_CUT = Number(process.env.POWER_CUT_STEPS ?? 300);
 const SLICE_MS = 20;
 const RECOVERY_LIMIT_MS = 10_000;
-const OPTIONS = { isChecked: false, maintenance: { intervalMs: 300 } };
+const OPTIONS = {
+  isChecked: false,
+  maintenance: { intervalMs: 300 },
+  topicCreation: { ...clusterConfig(undefined).topicCreation, transactionsPartitions: 1 },
+};
 
 interface Cut {
   readonly atMs: number;
