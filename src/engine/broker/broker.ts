@@ -181,6 +181,7 @@ export class Broker implements BrokerHost {
         handleReadError: (replica, error) => this.handleReadError(replica, error),
         validateLeo: (replica) => this.#roles.validateLeo(replica),
         invalidateLeo: (replica) => this.#roles.invalidateLeo(replica),
+        saveGaps: (replica) => this.#logManager.saveGaps(replica),
         followLogStarts: () => this.#logManager.followLogStarts(),
       },
       new Map(data.peers),

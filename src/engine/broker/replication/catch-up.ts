@@ -60,6 +60,7 @@ interface CatchUpHost extends FetchServerHost, Pick<BrokerHost, 'serveMessage'> 
   invalidateLeo(replica: Replica): void;
   /** Advances the log starts here to those of the leaders, after a leader has deleted records. */
   followLogStarts(): void;
+  saveGaps(replica: Replica): Promise<void>;
 }
 
 /**
@@ -417,6 +418,7 @@ export class CatchUp {
    */
   async #reportCaughtUp(replica: Replica): Promise<void> {
     if (!replica.log.isSynced) await this.#host.logs.sync([replica]);
+    if (isCompacted(replica.config)) await this.#host.saveGaps(replica);
     if (replica.state === 'online') this.#context.notify({ type: 'caught-up', partition: replica.id });
   }
 }

@@ -437,8 +437,9 @@ class LogLoader {
     return undefined;
   }
 
+  /** Even in a compacted log, a segment that was not synced and ends before the next has lost its last batches. */
   #isGap(end: number, next: number): boolean {
-    return this.#gapsAllowed ? end > next : end !== next;
+    return this.#gapsAllowed && end < this.#syncedEnd ? end > next : end !== next;
   }
 
   /** Loads the valid part of the scanned segments, and removes the rest. */

@@ -4,9 +4,11 @@ import * as assert from 'uvu/assert';
 import { segmentLogOf } from '../../../../src/engine/broker/storage/replica-loader.ts';
 import { topicConfig } from '../../../../src/engine/common/config.ts';
 import { MAX_CONCURRENT_SYNCS, SYNC_INTERVAL_MS } from '../../../../src/engine/common/limits.ts';
+import { HIGH_WATERMARKS_FILE } from '../../../../src/engine/log/files/checkpoint-files.ts';
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
 import { FakeClock } from '../../coordinator/environment-fixtures.ts';
 import { FaultyDisk } from '../../log/files/faulty-disk.ts';
+import { append, batchAt } from '../../log/log-fixtures.ts';
 import { type Brokers, keepHouse, withBrokers } from '../broker-fixtures.ts';
 
 const CRASHES = 12;
@@ -137,6 +139,26 @@ test('a follower reports that it has caught up only after it has synced what it 
     disks[1].releaseSyncs();
     await brokers.settle();
     assert.ok(hasReported());
+  });
+});
+
+test('a follower checkpoints a gap between the segments that it has copied before it joins the ISR', () => {
+  const disks = [new FaultyDisk(), new FaultyDisk()];
+  const logDirOf = () => ({ path: '/unused', isTemporary: false });
+  const diskOf = (id: number) => disks[id - 1];
+  return withBrokers({ durability: 'os', logDirOf, diskOf, clock: new FakeClock() }, async (brokers) => {
+    const info = { id: 0, topic: 't', partition: 0, replicas: [1, 2], isr: [1], leader: 1, epoch: 0 };
+    const config = topicConfig({ 'cleanup.policy': 'compact', 'segment.bytes': 16_384 });
+    const assignment = { info, topicId: 'A'.repeat(22), config, isKept: false };
+    await brokers.get(1).assign([assignment], new Map());
+    const log = segmentLogOf(brokers.replica(1, 0)) as SegmentLog;
+    for (const base of [0, 10]) append(log, batchAt(base, { valueBytes: 4_000 }));
+    brokers.append(0);
+    await brokers.settle();
+    await brokers.get(2).add([assignment]);
+    while (!brokers.notifications.some(({ type }) => type === 'caught-up')) await brokers.settle();
+    const checkpoint = disks[1].crash().snapshot().get(HIGH_WATERMARKS_FILE);
+    assert.match(String(checkpoint), /^t 0 14$/m);
   });
 });
 

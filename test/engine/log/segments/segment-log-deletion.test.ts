@@ -4,7 +4,16 @@ import * as assert from 'uvu/assert';
 import { topicConfig } from '../../../../src/engine/common/config.ts';
 import { yieldToEventLoop } from '../../../../src/engine/platform/clock.ts';
 import { FaultyDisk } from '../files/faulty-disk.ts';
-import { bytesOf, fill, type ModelBatch, openTestLog, readAll, segmentFiles } from '../log-fixtures.ts';
+import {
+  append,
+  batchAt,
+  bytesOf,
+  fill,
+  type ModelBatch,
+  openTestLog,
+  readAll,
+  segmentFiles,
+} from '../log-fixtures.ts';
 
 const QUEUE = { 'cleanup.policy': 'queue' } as const;
 const NOW_MS = 1_700_000_000_000;
@@ -67,6 +76,19 @@ test("a deletion within a queue's active segment seals it, so that the next dele
   assert.equal(stillOnDisk(disk, batches), []);
   assert.ok(readAll(log).equals(bytesOf(copies)));
   assert.is(log.segments.length, 1);
+});
+
+test('a compacted log keeps a gap between synced segments, but ends at one between unsynced segments', async () => {
+  const config = { 'cleanup.policy': 'compact' } as const;
+  const disk = new FaultyDisk();
+  const { log } = await openTestLog({ disk, config });
+  const batches = [0, 10, 20, 30].map((base) => batchAt(base, { valueBytes: 2_500 }));
+  for (const batch of batches) append(log, batch);
+  log.flush();
+  assert.is(log.segments.length, 2);
+  assert.is((await openTestLog({ disk: disk.kill(), config, syncedEnd: 33 })).log.leo, log.leo);
+  disk.open(log.segments[0].path).truncate(batches[0].bytes.length);
+  assert.is((await openTestLog({ disk: disk.kill(), config, syncedEnd: 0 })).log.leo, batches[0].next);
 });
 
 test.run();
