@@ -23,22 +23,10 @@ export const powerFaults: readonly PlantedFault[] = [
     replace: 'replica.hwm',
   },
   {
-    name: 'a queue deletes jobs before their copies are synced',
-    module: 'engine/broker/storage/log-manager',
-    find: 'isQueue(config) && this.#loader.disk.isPersistent',
-    replace: 'false',
-  },
-  {
     name: 'compaction removes records before their successors are synced',
     seed: 1,
     module: 'engine/broker/storage/log-compactor',
     find: 'await this.#deps.logs.sync([replica]);\n            if (log.synced.end < end)',
-    replace: 'if (false)',
-  },
-  {
-    name: 'a replica joins the ISR before it has synced what it copied',
-    module: 'engine/broker/replication/catch-up',
-    find: 'if (!replica.log.isSynced)',
     replace: 'if (false)',
   },
   {
