@@ -10,7 +10,7 @@ import type { Contents } from './contents.ts';
 import { Fenced, type Session } from './session.ts';
 
 /** What was acknowledged longer ago than this survives a power cut. */
-export const MAX_LOSS_MS = 2_000;
+const MAX_LOSS_MS = 2_000;
 export const TRANSACTIONAL_ID = 'id';
 const FILLER = 'x'.repeat(3_000);
 const KEYS = 40;
