@@ -375,8 +375,8 @@ class LogLoader {
       baseOffset,
       intervalBytes: config['index.interval.bytes'],
       gapsAllowed: this.#gapsAllowed,
-      // A batch that was not synced may have its full length and still lack pages.
-      keepCorruptBelow: keepsCorruptBatches ? this.#syncedEnd : 0,
+      keepCorruptBelow: keepsCorruptBatches ? Number.POSITIVE_INFINITY : 0,
+      unsyncedFrom: this.#syncedEnd,
     };
   }
 

@@ -42,6 +42,8 @@ export interface ScanOptions {
    * find the corrupt records themselves. Default: 0.
    */
   readonly keepCorruptBelow?: number | undefined;
+  /** From this offset on, a power loss may have taken parts of a batch. Such a batch is not kept. Default: none. */
+  readonly unsyncedFrom?: number | undefined;
   /** The scan stops after about this many bytes. */
   readonly maxBytes?: number;
   /** Called for every valid batch, in order. `bytes` may only be used during the call. */
@@ -86,6 +88,7 @@ export interface ScanFault {
  * Large enough for few reads, and small enough for the caches. Half of it took a fifth longer on a real file.
  */
 const WINDOW_BYTES = 1 << 20;
+const SECTOR_BYTES = 512;
 const PAGE_BYTES = 65_536;
 /** The position and value of a batch's magic byte, which findValidBatch() searches for. */
 const MAGIC_AT = 16;
@@ -218,10 +221,12 @@ class Scanner implements ScanResult {
 
   /** Keeps a batch that does not match its CRC, if the options allow that. Returns whether it was kept. */
   #keepCorrupt(bytes: Uint8Array, at: number): boolean {
-    const { keepCorruptBelow = 0 } = this.#options;
+    const { keepCorruptBelow = 0, unsyncedFrom = Number.POSITIVE_INFINITY } = this.#options;
     // The broker itself acts on a marker, and a flipped bit may have turned a commit into an abort.
     if (nextOffset(bytes, at) > keepCorruptBelow || isMarkerHeader(bytes, at)) return false;
     if (!isComplete(this.#file, this.position, bytes, at)) return false;
+    if (nextOffset(bytes, at) > unsyncedFrom && lacksSector(this.#file, this.position, batchBytes(bytes, at)))
+      return false;
     const baseOffset = readBaseOffset(bytes, at);
     this.kept ??= { position: this.position, bytes: batchBytes(bytes, at), baseOffset };
     return true;
@@ -291,6 +296,18 @@ function isComplete(file: DiskFile, position: number, bytes: Uint8Array, at: num
   // No offset follows, so the record count must confirm the last one. A corrupt length may span valid batches.
   const isLastOffsetRight = readBaseOffset(bytes, at) + readRecordCount(bytes, at) === next;
   return isLastOffsetRight && findValidBatch(file, position + 1, next) === undefined;
+}
+
+/**
+ * Tells a power loss from a flipped bit, in a file that was not reused: what has not reached the disk reads as zeros
+ * up to the end of a sector. The bytes before the CRC were checked already, and a batch's last byte is usually zero.
+ */
+function lacksSector(file: DiskFile, position: number, size: number): boolean {
+  const end = position + size;
+  const first = Math.ceil((position + CRC_FROM - 4) / SECTOR_BYTES) * SECTOR_BYTES;
+  for (let at = first; at < end - 1; at += SECTOR_BYTES)
+    if (file.read(at, Math.min(SECTOR_BYTES, end - at)).every((byte) => byte === 0)) return true;
+  return false;
 }
 
 function crcMatchesInPieces(file: DiskFile, position: number, size: number, expected: number): boolean {

@@ -38,13 +38,14 @@ export interface SegmentScan {
   readonly hasTransactions: boolean;
 }
 
-export interface SegmentScanOptions extends Pick<ScanOptions, 'gapsAllowed' | 'keepCorruptBelow'> {
+export interface SegmentScanOptions
+  extends Pick<ScanOptions, 'gapsAllowed' | 'keepCorruptBelow' | 'unsyncedFrom'> {
   readonly baseOffset: number;
   readonly intervalBytes: number;
 }
 
 export function scanSegment(file: DiskFile, options: SegmentScanOptions): SegmentScan {
-  const { baseOffset, intervalBytes, gapsAllowed, keepCorruptBelow } = options;
+  const { baseOffset, intervalBytes, gapsAllowed, keepCorruptBelow, unsyncedFrom } = options;
   const index = new SegmentIndex(intervalBytes);
   const epochs: EpochStart[] = [];
   const producers = new ProducerStates();
@@ -54,6 +55,7 @@ export function scanSegment(file: DiskFile, options: SegmentScanOptions): Segmen
     offset: baseOffset,
     gapsAllowed,
     keepCorruptBelow,
+    unsyncedFrom,
     onBatch: (bytes, at, position) => {
       index.add(position, nextOffset(bytes, at) - 1, readMaxTimestamp(bytes, at));
       const epoch = readLeaderEpoch(bytes, at);

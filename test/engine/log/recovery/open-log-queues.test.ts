@@ -96,9 +96,17 @@ test('a corrupt transaction marker is not kept', async () => {
   assert.is((await tryOpen({ disk, ...queue })).corruption?.fromOffset, 0);
 });
 
-test('after a power loss a corrupt batch counts as torn, unless an earlier start has kept it', async () => {
-  const { disk, batches } = await written(3);
+test('a flipped bit in a batch that was not synced does not end the log', async () => {
+  const { disk, batches } = await written(3, 400);
   disk.flipBit(FILE, 8 * batches[0].bytes.length + BODY_BIT);
+  assert.is((await openTestLog({ disk: disk.kill(), ...queue, syncedEnd: 0 })).log.leo, batches[2].next);
+});
+
+test('a batch that lacks a sector counts as torn, unless it was synced', async () => {
+  const disk = new FaultyDisk();
+  const batches = fill((await openTestLog({ disk, ...queue })).log, 3, { records: 1, valueBytes: 1_200 });
+  // This sector lies within the second batch.
+  disk.open(FILE).write(1_536, [Buffer.alloc(512)]);
   const torn = await openTestLog({ disk: disk.kill(), ...queue, syncedEnd: 0 });
   assert.is(torn.log.leo, batches[0].next);
 
