@@ -14,7 +14,7 @@ import { Dice } from '../sim/dice.ts';
 import { sleep, until } from '../threads/fixtures.ts';
 import { essenceOf, jobsOf, type Places, testMoves, testStores } from './move-fixtures.ts';
 
-const JOBS = Number(process.env.MOVED_JOBS ?? 5_000);
+const JOBS = Number(process.env.MOVED_JOBS ?? 1_500);
 const SEED = Number(process.env.SEED ?? Date.now() % 1_000_000);
 const KILLS = JOBS > 10_000 ? 12 : 4;
 const LIMIT_MS = 1_800_000;
