@@ -8,6 +8,7 @@ import { test } from 'uvu';
 import { type OpenQueueOptions, openQueue, type Queue } from '../../src/index.ts';
 import { bullmq } from '../../src/queue/backends/bullmq/index.ts';
 import type { StoredJob } from '../../src/queue/client/backend.ts';
+import { sampleOf } from '../tools/quick.ts';
 import { type Server, startPostgres, startRedis, testWith } from './servers.ts';
 
 export const STORES = { Redis: startRedis, PostgreSQL: startPostgres } as const;
@@ -72,11 +73,13 @@ test.after(async () => {
   for (const server of servers.values()) await (await server).stop();
 });
 
-/** Adds a test for each store. The tests of a file share the servers. */
+const SAMPLED_STORES = sampleOf(Object.keys(STORES) as StoreName[], 1);
+
+/** Adds a test for each store, or for one of them in a run of all tests. The tests of a file share the servers. */
 export function testStores(
   name: string,
   run: (places: Places, store: StoreName) => Promise<void>,
-  stores = Object.keys(STORES) as StoreName[],
+  stores = SAMPLED_STORES,
 ): void {
   for (const store of stores)
     testWith(store)(`${store}: ${name}`, async () => {
