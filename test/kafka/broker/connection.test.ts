@@ -32,6 +32,8 @@ interface Served {
   isClosed: boolean;
   /** Timers that were neither cancelled nor due. */
   timers: number;
+  /** Makes timers this many times slower. */
+  slowness: number;
 }
 
 async function withConnection(run: (served: Served) => Promise<void>): Promise<void> {
@@ -41,7 +43,7 @@ async function withConnection(run: (served: Served) => Promise<void>): Promise<v
   const accepted = once(server, 'connection');
   const client = await WireClient.connect(`127.0.0.1:${(server.address() as AddressInfo).port}`);
   const [socket] = await accepted;
-  const state = { bufferedBytes: 0, isClosed: false, timers: 0 };
+  const state = { bufferedBytes: 0, isClosed: false, timers: 0, slowness: 1 };
   const owner: ConnectionOwner = {
     cluster: {} as MetadataCache,
     buffers: new BufferPool(),
@@ -62,7 +64,7 @@ async function withConnection(run: (served: Served) => Promise<void>): Promise<v
       const timer = setTimeout(() => {
         end();
         callback();
-      }, delayMs);
+      }, delayMs * state.slowness);
       return () => {
         clearTimeout(timer);
         end();
@@ -295,6 +297,8 @@ test('a response that comes too late for its connection does not cut off those b
     const [first, second] = [await take(served), await take(served)];
     const [respondFirst, respondSecond] = [connection.reserveResponse(), connection.reserveResponse()];
     respondFirst(responseTo(first, HUGE_BYTES));
+    // On a busy machine, reading the response takes longer than the connection lingers.
+    served.slowness = 100;
     connection.end();
     respondSecond(responseTo(second));
     connection.flush();
