@@ -160,7 +160,7 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a replica returns to the ISR with deleted records',
-    seed: 2,
+    seed: 10,
     module: 'engine/broker/replication/replica-roles',
     find: 'table.loadLogStartIn(epoch, partition) < replica.deletedTo',
     replace: 'false',
@@ -188,7 +188,7 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a snapshot of producers forgets their open transactions',
-    seed: 27,
+    seed: 5,
     module: 'engine/log/segments/producer-snapshot',
     find: 'open.get(producerId) ?? NONE',
     replace: 'NONE',
