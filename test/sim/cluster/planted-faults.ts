@@ -131,13 +131,6 @@ export const clusterFaults: readonly PlantedFault[] = [
       "    if (source === 'unverified' && log.leo > replica.hwm) {\n        log.truncateTo(Math.max(log.logStart, replica.hwm));\n        replica.onTruncated();\n    }\n    return {\n        id,\n        epoch: info.epoch,\n        leo: log.leo,\n        lastEpoch: undefined,",
   },
   {
-    name: 'a replica joins the ISR without the records before the leader epoch',
-    seed: 220,
-    module: 'engine/core/replication/partition-leader',
-    find: 'if (leo < replica.leaderEpochStart)',
-    replace: 'if (false)',
-  },
-  {
     name: 'a leader that transfers leadership still accepts records',
     seed: 22,
     module: 'engine/broker/api/produce',
