@@ -17,7 +17,7 @@ import type { ClusterEnvironment } from './environment.ts';
 
 /** How many broker threads run in this process, over all clusters. */
 let running = 0;
-/** Those among them that may not have reserved their address space yet. */
+/** The running threads that may not have reserved their address space yet. */
 const starting = new Set<Worker>();
 
 const BUNDLE_LOCATION = /file:\S*\/package\/broker-thread\.js:(\d+):(\d+)/g;

@@ -8,7 +8,7 @@ import type { Session } from './session.ts';
 
 interface PartitionContents {
   readonly logStart: number;
-  /** By offset. */
+  /** Maps offsets to records. */
   readonly records: ReadonlyMap<number, { readonly key: string; readonly value: string }>;
   /** The keys of the records in committed transactions. */
   readonly committed: ReadonlySet<string>;
