@@ -11,6 +11,10 @@ export const RATIOS: readonly (readonly [string, string])[] = [
   ['cluster.acksAll', 'cluster.acks1'],
   ['cluster.acksAll', 'cluster.acks0'],
   ['callers.128', 'callers.128.standalone'],
+  ['callers.1', 'limit.wakeUps'],
+  ['connections.cluster', 'connections.standalone'],
+  ['connections.thin', 'connections.bare'],
+  ['connections.cluster', 'connections.thin'],
   ['durability.os', 'durability.memory'],
   ['durability.fsync', 'durability.memory'],
   ['partitions.1000', 'partitions.3'],
@@ -71,8 +75,10 @@ export function resultOf(results: readonly Result[], name: string): Result | und
  * machine's speed hits both. Undefined if one of them was not measured.
  */
 export function ratioOf(results: readonly Result[], one: string, other: string): Spread | undefined {
-  const mine = resultOf(results, one)?.rates;
-  const theirs = resultOf(results, other)?.rates;
+  // The chain of wake-ups is compared by its p50 latency.
+  const figure = other === 'limit.wakeUps' ? 'medianLatenciesMs' : 'rates';
+  const mine = resultOf(results, one)?.[figure];
+  const theirs = resultOf(results, other)?.[figure];
   if (mine === undefined || theirs === undefined) return undefined;
   return spreadOf(mine.map((rate, round) => rate / theirs[round]));
 }

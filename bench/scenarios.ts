@@ -1,4 +1,5 @@
 import { ClusterScenario, type ClusterSetting } from './cluster-scenario.ts';
+import { ConnectionsScenario, type ConnectionsSetting } from './connections.ts';
 import { ConsumeScenario } from './consume-scenario.ts';
 import { EndToEndScenario } from './end-to-end-scenario.ts';
 import { FailoverScenario } from './failover-scenario.ts';
@@ -8,6 +9,7 @@ import { batchesOf, batchLoad, singleLoad } from './load.ts';
 import { PEERS } from './peers/index.ts';
 import { QueueScenario } from './queue-scenario.ts';
 import { type Group, RECORD_BYTES, type Scenario, type ScenarioEntry } from './scenario.ts';
+import { WakeUpScenario } from './wake-ups.ts';
 import { customScenario } from './workload.ts';
 
 const MIB = 1 << 20;
@@ -54,6 +56,10 @@ function callers(count: number, only?: 'html'): ScenarioEntry {
   return { what, make: cluster({ load: singleLoad(count) }), ...(only && { only }) };
 }
 
+function connections(what: string, setting: ConnectionsSetting): ScenarioEntry {
+  return { what: `over TCP, 128 ${what}`, make: () => new ConnectionsScenario(setting) };
+}
+
 /** `pace` is a share of the highest rate. */
 function lag(load: string, pace: number): ScenarioEntry {
   return { what: `replication lag at ${load}`, make: () => new LagScenario(), pace };
@@ -84,10 +90,20 @@ export const GROUPS: readonly Group[] = [
       what: 'one broker, 128 callers with one send() each',
       make: cluster({ brokers: 1, load: singleLoad(128) }),
     },
+    'limit.wakeUps': {
+      what: 'bare threads wake each other along the path of a send',
+      make: () => new WakeUpScenario(),
+    },
     'callers.1': callers(1),
     'callers.16': callers(16, 'html'),
     'callers.128': callers(128),
     'callers.4096': callers(4096, 'html'),
+  },
+  {
+    'connections.bare': connections('thin clients, a bare Node.js server', { brokers: 0, client: 'thin' }),
+    'connections.thin': connections('thin clients, three brokers', { brokers: 3, client: 'thin' }),
+    'connections.standalone': connections('producers, one broker', { brokers: 1, client: 'tidemark' }),
+    'connections.cluster': connections('producers, three brokers', { brokers: 3, client: 'tidemark' }),
   },
   {
     'lag.quarter': lag('a quarter of the load', 1 / 4),

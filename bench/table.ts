@@ -70,6 +70,10 @@ export function tableOf({ results, config }: Pick<Report, 'results' | 'config'>)
     const remark = isDifference(ratio) ? '' : '   no difference';
     return [`  ${`${one} / ${other}`.padEnd(44)} ${ratio.median.toFixed(2)}   ${range}${remark}`];
   });
-  if (ratios.length > 0) lines.push('\nRates compared, round by round: the median, and its range', ...ratios);
+  if (ratios.length > 0)
+    lines.push(
+      '\nRates compared (p50 for limit.wakeUps), round by round: the median, and its range',
+      ...ratios,
+    );
   return lines.join('\n');
 }

@@ -1,11 +1,11 @@
 // A custom workload: `--callers 128 --size 256 --seconds 30 --brokers 1,3 --acks all --over tcp`.
 import { totalmem } from 'node:os';
-import { type Acks, type Client, connect, type Producer } from '../src/index.ts';
-import { ClusterScenario, TOPIC_CONFIG } from './cluster-scenario.ts';
-import { callInLoops, sampleRecords, singleLoad } from './load.ts';
-import { recordsIn, type Server, tidemarkServer } from './peers/tcp.ts';
+import type { Acks } from '../src/index.ts';
+import { ClusterScenario } from './cluster-scenario.ts';
+import { ConnectionsScenario } from './connections.ts';
+import { singleLoad } from './load.ts';
 import { isDifference, ratioOf } from './report.ts';
-import type { Result, RoundResult, Scenario, ScenarioEntry } from './scenario.ts';
+import type { Result, ScenarioEntry } from './scenario.ts';
 import type { Spread } from './statistics.ts';
 import { aligned, percent, rangeOf } from './text.ts';
 
@@ -16,11 +16,8 @@ export interface Workload {
   readonly over: 'memory' | 'tcp';
 }
 
-const TOPIC = 'bench';
-const PARTITIONS = 3;
 /** Connections to three brokers, and a producer, with what Node.js keeps for them. */
 const TCP_CALLER_BYTES = 400_000;
-const CLOSE_MS = 500;
 /** A promise, the record, and its copies on the way to a broker. */
 const callerBytes = (size: number): number => 2_000 + 4 * size;
 
@@ -40,7 +37,7 @@ export function customScenario(name: string): ScenarioEntry | undefined {
     recordBytes: size,
     make: () =>
       found[5] === 'tcp'
-        ? new ManyProducers(brokers, callers, size, acks)
+        ? new ConnectionsScenario({ brokers, client: 'tidemark', callers, size, acks })
         : new ClusterScenario({ brokers, acks, load: singleLoad(callers, size) }),
   };
 }
@@ -56,66 +53,6 @@ export function checkWorkload({ callers, size, over }: Workload): string | undef
   if (needed < totalmem() / 2) return undefined;
   const gib = (bytes: number): string => `${(bytes / 2 ** 30).toFixed(1)} GiB`;
   return `${callers} callers would need about ${gib(needed)}, and this machine has ${gib(totalmem())}. Try fewer --callers.`;
-}
-
-/** Callers over TCP, each with a producer and connections of its own. The brokers are another process. */
-class ManyProducers implements Scenario {
-  readonly #brokers: number;
-  readonly #callers: number;
-  readonly #size: number;
-  readonly #acks: Acks;
-  #server: Server | undefined;
-  #clients: readonly Client[] = [];
-  #producers: readonly Producer[] = [];
-  #acknowledged = 0;
-  #failed = 0;
-
-  constructor(brokers: number, callers: number, size: number, acks: Acks) {
-    this.#brokers = brokers;
-    this.#callers = callers;
-    this.#size = size;
-    this.#acks = acks;
-  }
-
-  async start(): Promise<void> {
-    // The same settings as over memory.
-    const config = { ...TOPIC_CONFIG, 'default.replication.factor': this.#brokers };
-    this.#server = await tidemarkServer([
-      ...['--brokers', `${this.#brokers}`, '--durability', 'memory', '--topic', `${TOPIC}:${PARTITIONS}`],
-      ...Object.entries(config).flatMap(([name, value]) => ['--config', `${name}=${value}`]),
-    ]);
-    const { brokers } = this.#server;
-    this.#clients = await Promise.all(
-      Array.from({ length: this.#callers }, () => connect({ brokers: [...brokers] })),
-    );
-    this.#producers = this.#clients.map((client) => client.producer({ acks: this.#acks }));
-  }
-
-  async round(durationMs: number): Promise<RoundResult> {
-    const records = sampleRecords(Math.min(this.#callers, 512), this.#size);
-    const result = await callInLoops(this.#callers, durationMs, 1, (caller) =>
-      this.#producers[caller].send(TOPIC, records[caller % records.length]),
-    );
-    this.#acknowledged += result.records;
-    this.#failed += result.failed;
-    return result;
-  }
-
-  /** Only the count: a client cannot read single replicas. */
-  async verify(): Promise<boolean> {
-    const written = await recordsIn(this.#server?.brokers ?? [], TOPIC);
-    const isMissing = this.#acks !== 0 && written < this.#acknowledged;
-    return !isMissing && written <= this.#acknowledged + this.#failed;
-  }
-
-  async close(): Promise<void> {
-    try {
-      // After Ctrl-C the brokers may be gone, and records would wait for them.
-      await Promise.all(this.#clients.map((client) => client.close({ timeoutMs: CLOSE_MS })));
-    } finally {
-      await this.#server?.close();
-    }
-  }
 }
 
 function many(count: number, what: string): string {

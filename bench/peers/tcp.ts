@@ -12,7 +12,7 @@ import { javaTool, type KafkaAccess } from './apache-kafka.ts';
 /** Names the cluster of Apache Kafka that the whole run shares. Its value is a KafkaAccess as JSON, or a reason. */
 export const KAFKA_VARIABLE = 'TIDEMARK_BENCH_KAFKA';
 
-export interface Server {
+interface Server {
   readonly brokers: readonly string[];
   readonly pids: readonly number[];
   close(): Promise<void>;
@@ -168,7 +168,7 @@ class JavaClient implements Client {
 }
 
 /** How many records were ever written to a topic. */
-export async function recordsIn(brokers: readonly string[], topic: string): Promise<number> {
+async function recordsIn(brokers: readonly string[], topic: string): Promise<number> {
   const admin = kafkaOf(brokers).admin();
   await admin.connect();
   try {
