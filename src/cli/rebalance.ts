@@ -15,6 +15,8 @@ import {
 } from './remote.ts';
 
 const POLL_INTERVAL_MS = 250;
+/** A broker learns of a move after the controller has ended it, so its description is read up to this often. */
+const MAX_DESCRIPTIONS = 20;
 
 interface RebalanceOptions extends ChangeOptions {
   readonly brokers?: readonly number[];
@@ -71,7 +73,7 @@ function planText({ moves, bytes, before, after }: Rebalance): string[] {
 }
 
 /** Shows progress until all reassignments have ended. Throws if some were cancelled. */
-async function waitForMoves(
+export async function waitForMoves(
   { client, describe, describeStorage }: RemoteCluster,
   moves: readonly PlannedMove[],
   progress: ProgressLine,
@@ -89,16 +91,20 @@ async function waitForMoves(
     await pause(POLL_INTERVAL_MS);
   }
   progress.clear();
-  const { topics } = await describe();
-  const unmoved = moves.filter(({ topic, partition, after }) => {
-    const now = topics.find(({ name }) => name === topic)?.partitions[partition]?.replicas;
-    return now !== undefined && now.join() !== after.join();
-  });
-  if (unmoved.length > 0)
-    throw new CommandError(
-      `${unmoved.length} partitions have not moved, because their reassignments were cancelled. Run the command again.`,
-      ExitCode.FAILED,
-    );
+  for (let descriptions = 1; ; descriptions++) {
+    const { topics } = await describe();
+    const unmoved = moves.filter(({ topic, partition, after }) => {
+      const now = topics.find(({ name }) => name === topic)?.partitions[partition]?.replicas;
+      return now !== undefined && now.join() !== after.join();
+    });
+    if (unmoved.length === 0) return;
+    if (descriptions === MAX_DESCRIPTIONS)
+      throw new CommandError(
+        `${unmoved.length} partitions have not moved, because their reassignments were cancelled. Run the command again.`,
+        ExitCode.FAILED,
+      );
+    await pause(POLL_INTERVAL_MS);
+  }
 }
 
 function copiedBytes(moves: readonly PlannedMove[], sizes: ReadonlyMap<string, number>): number {

@@ -2,6 +2,8 @@
 // only in test:all: it moves replicas for many seconds
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { ProgressLine } from '../../src/cli/progress.ts';
+import { waitForMoves } from '../../src/cli/rebalance.ts';
 import type { Rebalance } from '../../src/index.ts';
 import { until } from '../threads/fixtures.ts';
 import { linesOf } from './fixtures.ts';
@@ -35,5 +37,16 @@ test('partitions are spread over all brokers, but not by a dry run', () =>
     assert.is(exitCode, 2);
     assert.match(err, /broker 7/);
   }));
+
+test('a move counts as done although the broker that is asked learns of it late', async () => {
+  const replicas = [[1], [1], [2]];
+  const cluster = {
+    client: { admin: { listReassignments: async () => [] } },
+    describe: async () => ({ topics: [{ name: 't', partitions: [{ replicas: replicas.shift() }] }] }),
+  };
+  const move = { topic: 't', partition: 0, before: [1], after: [2], bytes: 0 };
+  await waitForMoves(cluster as never, [move], new ProgressLine({} as never));
+  assert.equal(replicas, []);
+});
 
 test.run();
