@@ -80,9 +80,7 @@ export class Store {
     };
     if (this.isPostgres && !('query' in connection)) connection = { stream, ...connection } as never;
     this.#options = prefix === undefined ? { connection } : { connection, prefix };
-    this.#factory = (
-      this.isPostgres ? this.bull.createPostgresBackend : this.bull.createRedisBackend
-    ) as never;
+    this.#factory = this.isPostgres ? (this.bull.createPostgresBackend as never) : redisFactory(this.bull);
     try {
       // A move takes jobs through this connection, and BullMQ reads the duration of their locks from here.
       const queueOptions = { ...this.#options, lockDuration: timeoutMs, skipMetasUpdate: true };
@@ -221,6 +219,24 @@ export class Store {
       );
     return error('UNKNOWN_SERVER_ERROR', 'BullMQ reports an error');
   }
+}
+
+/** BullMQ's own connections keep a process alive if they are closed during an outage. */
+function redisFactory(bull: typeof Bull): Bull.BackendFactory<Bull.RedisQueueBackend> {
+  class Connection extends bull.RedisConnection {
+    /** A graceful close would wait until the server is back. */
+    override close(): Promise<void> {
+      return super.close(true);
+    }
+
+    /** BullMQ would open the connection again if it is closed during this call. */
+    override async reconnect(): Promise<void> {
+      const client = await this.client;
+      await bull.RedisConnection.waitUntilReady(client).catch(() => undefined);
+      if (!this.closing && client.status === 'end') await client.connect();
+    }
+  }
+  return bull.createRedisBackendFactory({ Connection });
 }
 
 function secretsOf(connection: string | object): string[] {
