@@ -7,6 +7,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { batchBytes, readRecordCount } from '../../src/engine/log/batch/record-batch.ts';
 import type { Cluster } from '../../src/index.ts';
+import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { allInSync, numbered, occupy, partitionOf, until, withCluster } from '../threads/fixtures.ts';
 import { Scrape } from './samples.ts';
 
@@ -251,6 +252,19 @@ test('the free space is that of the disk with the data', () =>
     // Others write meanwhile.
     assert.ok(Math.abs(free - available) < 1e9, `${free}, not ${available}`);
   }));
+
+test('a write counts as unsynced until the background sync has covered it', () =>
+  withDirectory((dataDir) =>
+    withCluster({ brokers: 1, durability: 'os', dataDir }, async (cluster) => {
+      const producer = cluster.producer();
+      const unsynced = async () => (await Scrape.of(cluster)).sum('tidemark_unsynced_seconds');
+      await until('a write waits for its sync', async () => {
+        await producer.send('t', { value: 'v' });
+        return (await unsynced()) > 0;
+      });
+      await until('it is synced', async () => (await unsynced()) === 0);
+    }),
+  ));
 
 test('a thread that was busy for a while shows it', () =>
   withCluster({}, async (cluster, { threads }) => {
