@@ -1,6 +1,7 @@
 // With durability 'os', a broker syncs its logs in the background.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { validateReader } from '../../../../src/engine/broker/api/fetch.ts';
 import { segmentLogOf } from '../../../../src/engine/broker/storage/replica-loader.ts';
 import { topicConfig } from '../../../../src/engine/common/config.ts';
 import { MAX_CONCURRENT_SYNCS, SYNC_INTERVAL_MS } from '../../../../src/engine/common/limits.ts';
@@ -102,6 +103,8 @@ test('a failed sync takes the partition offline, and the next start syncs what i
     await pass(SYNC_INTERVAL_MS);
     assert.is(brokers.replica(1, 0).state, 'offline');
     assert.ok(brokers.notifications.some((each) => each.type === 'disk-failed' && each.code === 'EIO'));
+    const read = { partitionId: 0, epoch: 0, fromAnyReplica: true };
+    assert.is(validateReader(brokers.get(1), read), 'KAFKA_STORAGE_ERROR');
     await pass(10 * SYNC_INTERVAL_MS);
     await brokers.get(1).close();
     assert.is(segmentSyncs, 1);
