@@ -21,6 +21,8 @@ interface ReadRequest {
   readonly topic: string;
   readonly partition: number;
   readonly offset?: number;
+  /** The leader epoch in which `offset` was valid. If the log has since lost it, the read fails with a LogTruncatedError. */
+  readonly leaderEpoch?: number;
   readonly timestamp?: number;
   /** With 0, the read only looks up the offset, which requires only the describe permission on the topic. */
   readonly maxBytes: number;
@@ -40,6 +42,19 @@ export interface PartialReadResult extends ReadResult {
   readonly rest?: RecordDecoder;
 }
 
+/** A power failure or an unclean election has taken the records from `endOffset` on. Others may have their offsets now. */
+export class LogTruncatedError extends TidemarkError {
+  readonly endOffset: number;
+
+  constructor({ topic, partition }: PartitionInfo, endOffset: number) {
+    super(
+      'OFFSET_OUT_OF_RANGE',
+      `Partition ${partition} of '${topic}' was truncated at offset ${endOffset}.`,
+    );
+    this.endOffset = endOffset;
+  }
+}
+
 /** Transient errors, which a new leader or time can resolve. */
 const RETRIABLE: ReadonlySet<ErrorCode> = new Set([
   'BROKER_FAILED',
@@ -56,6 +71,8 @@ const RETRIABLE: ReadonlySet<ErrorCode> = new Set([
 /** One read, from the call to its result, including retries across leader changes. */
 export class ReadOperation implements SessionListener {
   readonly result: Promise<PartialReadResult>;
+  /** A leader epoch in which the offsets of this read are valid, or -1 if none is known. */
+  leaderEpoch: number;
   readonly #session: Session;
   readonly #request: ReadRequest;
   readonly #waitUntilMs: number;
@@ -82,6 +99,7 @@ export class ReadOperation implements SessionListener {
     this.#session = session;
     this.#request = request;
     this.#offset = request.offset;
+    this.leaderEpoch = request.leaderEpoch ?? -1;
     this.#waitUntilMs = nowMs() + request.waitMs;
     this.#deadlineMs = this.#waitUntilMs + request.timeoutMs;
     this.result = new Promise((resolve, reject) => {
@@ -147,13 +165,37 @@ export class ReadOperation implements SessionListener {
     if (link === undefined && this.#broker === info.leader) this.#attemptFailed(leaderStopped(info));
     else if (link === undefined)
       this.#attemptFailed(new TidemarkError('BROKER_FAILED', `Broker ${this.#broker} is not running.`));
-    else if (offset !== undefined) this.#fetch(link, info, offset);
-    else this.#findOffset(link, info, timestamp as number);
+    else if (offset === undefined) this.#findOffset(link, info, timestamp as number);
+    else if (this.#needsValidation(info)) this.#validate(link, info, offset);
+    else this.#fetch(link, info, offset);
   }
 
-  #chooseBroker({ id, leader, isr }: PartitionInfo): number {
+  #needsValidation({ epoch }: PartitionInfo): boolean {
+    return this.leaderEpoch >= 0 && this.leaderEpoch < epoch;
+  }
+
+  /** Asks a new leader whether its log still has what precedes the offset, as in Kafka's KIP-320. */
+  #validate(link: Link, info: PartitionInfo, offset: number): void {
+    this.#cancel = link.offsetForTime(
+      { partitionId: info.id, timestamp: -1, endOfEpoch: this.leaderEpoch, ...this.#requestFields(info) },
+      ({ error, offset: endOffset }) => {
+        if (error !== 'NONE') this.#handleErrorCode(error);
+        else if (endOffset >= 0 && endOffset < offset) this.#fail(new LogTruncatedError(info, endOffset));
+        else {
+          this.leaderEpoch = info.epoch;
+          this.resume();
+        }
+      },
+      (error) => this.#attemptFailed(error),
+    );
+    this.#session.ref();
+  }
+
+  #chooseBroker(info: PartitionInfo): number {
+    const { id, leader, isr } = info;
     const { broker, rack } = this.#request;
     if (broker !== undefined) return broker;
+    if (this.#needsValidation(info)) return leader;
     if (rack === undefined || this.#hasRackFailed || this.#session.rackOf(leader) === rack) return leader;
     const inRack = isr.filter((each) => this.#session.rackOf(each) === rack);
     return inRack.length === 0 ? leader : inRack[id % inRack.length];
@@ -209,6 +251,8 @@ export class ReadOperation implements SessionListener {
       try {
         const { decodeAtOnce } = this.#request;
         const decoder = new RecordDecoder(info, offset, response);
+        // A follower does not check the client's epoch, which may be older than the records.
+        this.leaderEpoch = Math.max(this.#isFollowerRead ? this.leaderEpoch : info.epoch, decoder.lastEpoch);
         const result = decoder.next(decodeAtOnce);
         if (result === 'corrupt') this.#handleCorruptBatch(offset);
         else if (decodeAtOnce !== undefined && result.records.length > 0 && !decoder.isAtEnd) {

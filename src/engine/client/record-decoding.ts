@@ -6,6 +6,7 @@ import {
   CorruptBatchError,
   matchesCrc,
   nextOffset,
+  readLeaderEpoch,
   UnsupportedCompressionError,
 } from '../log/batch/record-batch.ts';
 import { MAX_DECOMPRESSED_BYTES, readRecords } from '../log/batch/record-batch-reader.ts';
@@ -42,6 +43,14 @@ export class RecordDecoder {
     for (let at = this.#at; at < this.#to; at += batchBytes(this.#bytes, at))
       end = nextOffset(this.#bytes, at);
     return end;
+  }
+
+  /** The leader epoch of the last batch, or -1. */
+  get lastEpoch(): number {
+    let epoch = -1;
+    for (let at = this.#at; at < this.#to; at += batchBytes(this.#bytes, at))
+      epoch = readLeaderEpoch(this.#bytes, at);
+    return epoch;
   }
 
   /** Copies the remaining bytes, because a response's memory is valid only during its callback. */

@@ -18,7 +18,7 @@ import type {
  *
  *   PRODUCE request       | correlation | partition id | epoch | acks | timeout ms | unused (3) | batch ...
  *   FETCH request         | correlation | partition id | max bytes | wait ms | offset (2) | role | epoch |
- *   LIST_OFFSETS request  | correlation | partition id | timestamp (2) | role | epoch |
+ *   LIST_OFFSETS request  | correlation | partition id | timestamp (2) | role | epoch | end of epoch | unused |
  *   PRODUCE response      | correlation | error | base offset (2) |
  *   FETCH response        | correlation | error | HWM (2) | log start (2) | bytes to follow | aborted count |
  *                           for each aborted transaction | producer id (2) | first offset (2) |
@@ -41,7 +41,7 @@ export const RESPONSE_MESSAGE = 8;
 
 export const PRODUCE_HEADER_BYTES = 32;
 export const FETCH_BYTES = 32;
-export const LIST_OFFSETS_BYTES = 24;
+export const LIST_OFFSETS_BYTES = 32;
 export const PRODUCE_RESPONSE_BYTES = 16;
 const FETCH_RESPONSE_HEADER_BYTES = 32;
 const ABORTED_BYTES = 16;
@@ -160,6 +160,7 @@ export function encodeListOffsets(
   putInt64(int32, word + 2, request.timestamp);
   int32[word + 4] = roleOf(request);
   int32[word + 5] = request.epoch;
+  int32[word + 6] = request.endOfEpoch ?? -1;
 }
 
 export function decodeListOffsets({ int32 }: FrameMemory, at: number): ListOffsetsRequest {
@@ -169,6 +170,7 @@ export function decodeListOffsets({ int32 }: FrameMemory, at: number): ListOffse
     timestamp: getInt64(int32, word + 2),
     ...fromRole(int32[word + 4]),
     epoch: int32[word + 5],
+    ...(int32[word + 6] >= 0 && { endOfEpoch: int32[word + 6] }),
   };
 }
 

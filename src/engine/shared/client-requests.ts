@@ -82,6 +82,8 @@ export interface ListOffsetsRequest {
   readonly partitionId: number;
   /** Finds the first record at or after this time. For negative numbers, see TIMESTAMP. */
   readonly timestamp: number;
+  /** Finds where this leader epoch ended instead, like Kafka's OffsetForLeaderEpoch. */
+  readonly endOfEpoch?: number | undefined;
   readonly fromAnyReplica: boolean;
   readonly epoch: number;
   readonly isolation: Isolation;

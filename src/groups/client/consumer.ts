@@ -389,8 +389,8 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
   ): Promise<(topic: string, partition: number) => StartPosition> {
     const committed = partitions.size === 0 ? undefined : await this.#offsets?.fetch(partitions);
     return (topic, partition) => {
-      const offset = committed?.get(topic)?.get(partition);
-      if (offset !== undefined) return { offset };
+      const position = committed?.get(topic)?.get(partition);
+      if (position !== undefined) return position;
       // A partition created after this consumer started is read from its first record, even with 'latest'.
       const { from } = this.#options;
       return from === 'latest' && this.#topics.isNew(topic, partition) ? 'earliest' : from;
@@ -562,10 +562,12 @@ class TransactionPart {
     if (ends.length === 0) return;
     for (const { fetcher } of ends) fetcher.isInTransaction = true;
     const offsets = () =>
-      ends.map(({ fetcher: { topic, partition, topicId, progress }, offset, progress: before }) => {
-        if (progress === undefined || progress !== before) throw partitionLost(topic, partition);
-        return { topic, partition, topicId, offset };
-      });
+      ends.map(
+        ({ fetcher: { topic, partition, topicId, leaderEpoch, progress }, offset, progress: before }) => {
+          if (progress === undefined || progress !== before) throw partitionLost(topic, partition);
+          return { topic, partition, topicId, offset, leaderEpoch };
+        },
+      );
     await this.#offsets.commitIn(id, offsets, member);
   }
 

@@ -149,7 +149,7 @@ export class ExactlyOnce {
         const found = await this.#host.offsets.fetch(partitions);
         const current = parts.filter((part) => part.isCurrent);
         return current.every(
-          ({ offset: { topic, partition, offset } }) => found.get(topic)?.get(partition) === offset,
+          ({ offset: { topic, partition, offset } }) => found.get(topic)?.get(partition)?.offset === offset,
         );
       } catch (error) {
         if (!(error instanceof TidemarkError) || !error.retriable || this.#host.isCancelled()) throw error;
@@ -207,8 +207,8 @@ class RoundPartition {
   }
 
   get offset(): PartitionOffset {
-    const { topic, partition, topicId } = this.#fetcher;
-    return { topic, partition, topicId, offset: this.#done.done };
+    const { topic, partition, topicId, leaderEpoch } = this.#fetcher;
+    return { topic, partition, topicId, leaderEpoch, offset: this.#done.done };
   }
 
   /** Takes the first `size` records of the batch, and returns the rest to the fetcher. */
@@ -245,7 +245,7 @@ class RoundPartition {
     fetcher.inFlight--;
     fetcher.isInTransaction = false;
     if (fetcher.isOpen && this.isCurrent && this.#committed.done < this.#taken)
-      fetcher.seek({ offset: this.#committed.done });
+      fetcher.seek({ offset: this.#committed.done, leaderEpoch: fetcher.leaderEpoch });
   }
 }
 

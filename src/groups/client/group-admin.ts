@@ -64,7 +64,7 @@ export class GroupAdmin {
       const hiddenTopics: string[] = [];
       const partitions = await this.#existing([...listOf(committed), ...assigned], hiddenTopics);
       const lags = partitions.map(async ({ topic, partition }): Promise<PartitionLag> => {
-        const offset = committed.get(topic)?.get(partition) ?? -1;
+        const offset = committed.get(topic)?.get(partition)?.offset ?? -1;
         const lag = await this.#lagOf({ topic, partition }, offset);
         return { topic, partition, offset, lag };
       });
@@ -112,13 +112,13 @@ export class GroupAdmin {
       const isNamed = (topics ?? named) !== undefined;
       const found = await this.#find(client);
       if (!dryRun && found !== undefined && found.state !== 'empty') throw groupInUse(group, RESET_CONFLICT);
-      const committed = found === undefined ? new Map() : await fetchOffsets(client, 'all');
+      const committed: OffsetsByTopic = found === undefined ? new Map() : await fetchOffsets(client, 'all');
       const partitions = isNamed
         ? await this.#partitionsOf(topics, named)
         : await this.#existing(listOf(committed));
       if (!isNamed && partitions.length === 0) throw nothingToReset(group);
       const resets = partitions.map(({ topic, partition }) =>
-        this.#reset({ topic, partition }, committed.get(topic)?.get(partition) ?? -1, target),
+        this.#reset({ topic, partition }, committed.get(topic)?.get(partition)?.offset ?? -1, target),
       );
       const changes = (await Promise.all(resets)).filter((change) => change !== undefined);
       if (dryRun || changes.length === 0) return changes;

@@ -21,8 +21,14 @@ export const REBALANCE_ERRORS: ReadonlySet<string> = new Set([
 const COMMIT_VERSION = 9;
 const FETCH_VERSION = 9;
 
-/** Maps topics and their partitions to the next offset to process. */
-export type OffsetsByTopic = ReadonlyMap<string, ReadonlyMap<number, number>>;
+interface Committed {
+  /** The next offset to process. */
+  readonly offset: number;
+  readonly leaderEpoch: number;
+}
+
+/** Maps topics and their partitions to what a group has committed. */
+export type OffsetsByTopic = ReadonlyMap<string, ReadonlyMap<number, Committed>>;
 
 /** Fetches a group's committed offsets. Omits partitions that have none. */
 export async function fetchOffsets(
@@ -43,14 +49,18 @@ export async function fetchOffsets(
     const message = `The committed offsets of group '${client.key}' cannot be read: ${error}.`;
     throw new TidemarkError(error, message);
   }
-  const offsets = new Map<string, ReadonlyMap<number, number>>();
+  const offsets = new Map<string, ReadonlyMap<number, Committed>>();
   for (const { name, partitions: found } of response.groups[0].topics) {
     const committed = found.filter(({ committedOffset, metadata }) => {
       const id = topicIdIn(metadata ?? '', client.clusterId);
       const isOfDeletedTopic = id !== undefined && client.isReplaced(name, id);
       return committedOffset >= 0 && !isOfDeletedTopic;
     });
-    offsets.set(name, new Map(committed.map((each) => [each.partitionIndex, each.committedOffset])));
+    const entries = committed.map(
+      ({ partitionIndex, committedOffset: offset, committedLeaderEpoch: leaderEpoch }) =>
+        [partitionIndex, { offset, leaderEpoch }] as const,
+    );
+    offsets.set(name, new Map(entries));
   }
   return offsets;
 }
@@ -92,17 +102,20 @@ export interface PartitionOffset {
   readonly topic: string;
   readonly partition: number;
   readonly offset: number;
+  /** A leader epoch in which the offset was valid. Default: none. */
+  readonly leaderEpoch?: number;
   /** The id of the topic that the offset belongs to. Default: the topic that currently has this name. */
   readonly topicId?: string | undefined;
 }
 
 function topicsOf(client: CoordinatorClient, offsets: readonly PartitionOffset[]) {
-  return offsets.map(({ topic, partition, offset, topicId = client.topicId(topic) }) => ({
+  return offsets.map(({ topic, partition, offset, leaderEpoch = -1, topicId = client.topicId(topic) }) => ({
     name: topic,
     partitions: [
       {
         partitionIndex: partition,
         committedOffset: offset,
+        committedLeaderEpoch: leaderEpoch,
         committedMetadata: metadataForTopic(topicId, client.clusterId),
       },
     ],
@@ -204,10 +217,11 @@ export class OffsetStore {
         : [];
     });
     if (done.length === 0) return;
-    const offsets = done.map(({ fetcher: { topic, partition, topicId }, offset }) => ({
+    const offsets = done.map(({ fetcher: { topic, partition, topicId, leaderEpoch }, offset }) => ({
       topic,
       partition,
       offset,
+      leaderEpoch,
       topicId,
     }));
     const error = await commitOffsets(this.#client, offsets, member);

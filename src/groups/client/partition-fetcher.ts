@@ -1,4 +1,4 @@
-import { ReadOperation } from '../../engine/client/read-operation.ts';
+import { LogTruncatedError, ReadOperation } from '../../engine/client/read-operation.ts';
 import type { RecordDecoder } from '../../engine/client/record-decoding.ts';
 import type { Session } from '../../engine/client/session.ts';
 import { TidemarkError, UnreadableBatchError } from '../../engine/common/errors.ts';
@@ -70,6 +70,8 @@ export class PartitionFetcher {
   isInTransaction = false;
   /** The topic that the offsets belong to. A recreated topic has a different id. */
   topicId: string | undefined;
+  /** A leader epoch in which the offsets are valid, or -1. It reveals later whether the log has lost them. */
+  leaderEpoch: number;
   /** The high watermark as of the last fetch. */
   hwm = -1;
 
@@ -83,6 +85,7 @@ export class PartitionFetcher {
     this.partition = partition;
     this.topicId = topicId;
     this.#next = start;
+    this.leaderEpoch = epochOf(start);
     this.progress = progressFrom(start);
     this.#fetch();
   }
@@ -119,6 +122,7 @@ export class PartitionFetcher {
   /** Moves to another position, and drops the prefetched records. */
   seek(start: StartPosition): void {
     this.#moveTo(start);
+    this.leaderEpoch = epochOf(start);
     this.progress = progressFrom(start);
     this.#fetch();
   }
@@ -126,7 +130,7 @@ export class PartitionFetcher {
   /** Seeks back to the first unfinished record after processing was cancelled. */
   rewind(): void {
     if (this.progress !== undefined && this.progress.unfinished > 0)
-      this.seek({ offset: this.progress.done });
+      this.seek({ offset: this.progress.done, leaderEpoch: this.leaderEpoch });
   }
 
   pause(): void {
@@ -198,6 +202,7 @@ export class PartitionFetcher {
       topic,
       partition,
       ...positionOf(this.#next),
+      leaderEpoch: this.leaderEpoch,
       maxBytes,
       // The lookup of the start offset does not wait for records, so that the offset is known and committed
       // before the first record arrives.
@@ -215,6 +220,7 @@ export class PartitionFetcher {
         this.#reading = undefined;
         this.#lastError = undefined;
         this.hwm = hwm;
+        this.leaderEpoch = reading.leaderEpoch;
         if (records.length === 0 && offset !== undefined) this.progress?.skip(offset, nextOffset);
         this.#next = { offset: rest?.endOffset ?? nextOffset };
         this.progress ??= new PartitionProgress(records[0]?.offset ?? nextOffset);
@@ -271,6 +277,10 @@ export class PartitionFetcher {
       this.progress?.skip(error.offset, error.nextOffset);
       this.#next = { offset: error.nextOffset };
       this.#fetch();
+    } else if (error instanceof LogTruncatedError && offset !== undefined) {
+      this.#host.onReset(this, offset);
+      const resumed = Math.min(error.endOffset, this.progress?.done ?? offset);
+      this.seek({ offset: resumed, leaderEpoch: this.leaderEpoch });
     } else if (error.code === 'OFFSET_OUT_OF_RANGE' && offset !== undefined) {
       this.#host.onReset(this, offset);
       this.seek(this.#host.from);
@@ -298,6 +308,10 @@ function decodeSlice(decoder: RecordDecoder): ReadResult | undefined {
 /** Returns undefined if the offset has yet to be looked up. */
 export function offsetOf(start: StartPosition): number | undefined {
   return typeof start === 'object' && 'offset' in start ? start.offset : undefined;
+}
+
+function epochOf(start: StartPosition): number {
+  return typeof start === 'object' && 'offset' in start ? (start.leaderEpoch ?? -1) : -1;
 }
 
 function progressFrom(start: StartPosition): PartitionProgress | undefined {

@@ -51,7 +51,8 @@ export interface ConsumerEvents {
   lost: [partitions: NamedPartition[]];
   /**
    * The partition has no record at `offset`: retention has deleted it, or the partition ends before it. The
-   * `from` option decides where to resume.
+   * `from` option decides where to resume. If the partition has lost records that were already read, the consumer
+   * resumes where they began.
    */
   reset: [partition: NamedPartition & { readonly offset: number }];
   /** A handler of run() has failed. */
@@ -67,7 +68,7 @@ export type StartPosition =
   | 'earliest'
   | 'latest'
   | { readonly timestamp: number }
-  | { readonly offset: number };
+  | { readonly offset: number; readonly leaderEpoch?: number };
 
 /**
  * Which records are processed in order: those of a key, those of a partition, or none. With 'key', records

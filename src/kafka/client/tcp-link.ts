@@ -22,7 +22,7 @@ import {
 import { byTopic } from '../../rpc/protocol/by-topic.ts';
 import { isolationLevelOf } from '../../rpc/protocol/numbers.ts';
 import type { Decoded } from '../../rpc/protocol/schema/message.ts';
-import { listOffsets, produce } from '../protocol/records.ts';
+import { listOffsets, offsetForLeaderEpoch, produce } from '../protocol/records.ts';
 import type { Address } from './address.ts';
 import type { BrokerConnection } from './connection.ts';
 import { Connections } from './connections.ts';
@@ -129,12 +129,29 @@ export class TcpLink implements Link {
    * requests it. A record that arrives before that response is found by the second search.
    */
   async #locate(request: ListOffsetsRequest & RequestTimeout): Promise<ListOffsetsResponse> {
+    if (request.endOfEpoch !== undefined) return this.#findEndOfEpoch(request, request.endOfEpoch);
     const found = await this.#find(request);
     if (found.error !== 'NONE' || found.offset !== -1) return found;
     const end = await this.#find({ ...request, timestamp: TIMESTAMP.latest });
     if (end.error !== 'NONE') return end;
     const again = await this.#find(request);
     return again.offset === -1 ? { ...again, hwm: end.offset } : again;
+  }
+
+  async #findEndOfEpoch(
+    { partitionId, epoch: currentLeaderEpoch, timeoutMs }: ListOffsetsRequest & RequestTimeout,
+    leaderEpoch: number,
+  ): Promise<ListOffsetsResponse> {
+    const { topic, partition } = this.#host.partition(partitionId);
+    const request = {
+      replicaId: -1,
+      topics: [{ topic, partitions: [{ partition, currentLeaderEpoch, leaderEpoch }] }],
+    };
+    const { topics } = await this.#connections.request(offsetForLeaderEpoch, request, { timeoutMs });
+    const found = topics[0]?.partitions[0];
+    const error = found === undefined ? 'UNKNOWN_SERVER_ERROR' : responseError(found.errorCode);
+    this.#host.onError(error);
+    return { error, offset: found?.endOffset ?? -1, timestamp: -1, hwm: -1 };
   }
 
   async #find({

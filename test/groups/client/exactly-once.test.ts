@@ -36,8 +36,8 @@ test('output whose commit got no response is not written again after another mem
     throw new TidemarkError('REQUEST_TIMED_OUT', 'The coordinator does not respond.');
   };
   const committed = new Map([
-    [0, 1],
-    [1, 2],
+    [0, { offset: 1 }],
+    [1, { offset: 2 }],
   ]);
   const once = new ExactlyOnce({
     assignment: { take: () => batches.pop() },

@@ -274,7 +274,10 @@ export function listOffsets(host: HandlerHost, request: ListOffsetsRequest): Lis
   if (replica !== undefined && error === 'NONE') {
     error = readLog(host, replica, (log) => {
       hwm = readableEnd(replica, request.isolation);
-      found = findOffset(log, hwm, request.timestamp);
+      found =
+        request.endOfEpoch === undefined
+          ? findOffset(log, hwm, request.timestamp)
+          : { offset: log.endOfEpoch(request.endOfEpoch).endOffset, timestamp: -1 };
     });
   }
   const { offset, timestamp } = found ?? { offset: -1, timestamp: -1 };

@@ -1,0 +1,84 @@
+// A partition loses records that a consumer has read, and other records get their offsets.
+import { cpSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { Cluster, type Consumer, connect } from '../../src/index.ts';
+import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { GROUP, take, texts } from './consumer-fixtures.ts';
+import { numbered, partitionOf, until, withCluster } from './fixtures.ts';
+
+const GROUPS = ['loop', 'transaction', 'exactly-once'];
+
+/** Each group commits offset 6 in its own way. */
+async function commitSix(cluster: Cluster): Promise<void> {
+  const [loop, inTransaction, exactlyOnce] = GROUPS.map((group) => cluster.consumer({ group, topics: 't' }));
+  for await (const { offset } of loop) if (offset === 5) void loop.close();
+  for await (const record of inTransaction) {
+    await cluster.producer().transaction((transaction) => transaction.commitOffsets(inTransaction, [record]));
+    if (record.offset === 5) break;
+  }
+  void exactlyOnce.run(() => undefined, { exactlyOnce: true });
+  for (const group of GROUPS)
+    await until(`${group} has committed`, async () => {
+      const description = await cluster.admin.describeGroup(group).catch(() => undefined);
+      return description?.partitions[0]?.offset === 6;
+    });
+}
+
+test('a group whose offset has survived a power failure reads the records that replace the lost ones', () =>
+  withDirectory(async (root) => {
+    const dataDir = join(root, 'data');
+    const [log, synced] = [join(dataDir, 'broker-1', 't-0'), join(root, 'synced')];
+    const checkpoints = ['replication-offset-checkpoint', 'recovery-point-offset-checkpoint'];
+    await withCluster({ brokers: 1, dataDir, durability: 'os' }, async (cluster) => {
+      await cluster.producer().sendBatch('t', numbered(3));
+      cpSync(log, synced, { recursive: true });
+      await cluster.producer().sendBatch('t', numbered(3, 0, 3));
+      await commitSix(cluster);
+    });
+    rmSync(log, { recursive: true });
+    cpSync(synced, log, { recursive: true });
+    for (const name of [...checkpoints, '.kafka_cleanshutdown']) rmSync(join(dataDir, 'broker-1', name));
+    const cluster = await Cluster.start({ dataDir });
+    try {
+      await cluster.producer().sendBatch('t', numbered(5, 0, 100));
+      for (const group of GROUPS)
+        assert.equal(await take(cluster.consumer({ group, topics: 't' }), 2), texts(2, 100), group);
+    } finally {
+      await cluster.close();
+    }
+  }));
+
+test('running consumers go back to where an unclean election has truncated the log', () =>
+  withCluster(
+    { durability: 'os', controllers: 1, replicationFactor: 2, listen: { port: 0 } },
+    async (cluster) => {
+      await cluster.admin.reassign([{ topic: 't', partition: 0, replicas: [2, 3] }]);
+      await until('the partition has moved', () => partitionOf(cluster).replicas.join() === '2,3');
+      const remote = await connect({ brokers: cluster.addresses });
+      try {
+        const producer = cluster.producer();
+        await producer.sendBatch('t', numbered(3));
+        await cluster.faults.kill(3);
+        await producer.sendBatch('t', numbered(3, 0, 3));
+        const resets: number[] = [];
+        const consumers: Consumer[] = [cluster.consumer(GROUP), remote.consumer({ topics: 't' })];
+        for (const consumer of consumers) {
+          consumer.on('reset', ({ offset }) => resets.push(offset)).on('warning', () => undefined);
+          assert.equal(await take(consumer, 6), texts(6));
+        }
+        await cluster.faults.kill(2);
+        await cluster.faults.restart(3);
+        await cluster.admin.electLeaders({ type: 'unclean' });
+        await producer.sendBatch('t', numbered(5, 0, 100));
+        await until('both have noticed', () => resets.length === 2);
+        assert.equal(resets, [6, 6]);
+        for (const consumer of consumers) assert.equal(await take(consumer, 5), texts(5, 100));
+      } finally {
+        await remote.close();
+      }
+    },
+  ));
+
+test.run();
