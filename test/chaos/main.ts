@@ -2,6 +2,7 @@
 import { parseArgs } from 'node:util';
 import { beGreedy } from './greedy/greedy.ts';
 import { replaySteps, runLifecycles } from './lifecycle/runner.ts';
+import { cutPower } from './power/cuts.ts';
 import { shareDirectory } from './processes/sharing.ts';
 import { findPlantedFaults, testQueueModel } from './queue/rounds.ts';
 import { addUp, type Progress, type Round, runRound } from './round.ts';
@@ -22,6 +23,10 @@ const USAGE = `Usage: npm run chaos -- [options]
   --processes    let eight processes share a directory, and kill or pause one of them each second
   --queue        test the queue's promises: random calls from several processes, checked against a model
   --planted      with --queue: plant known faults, and show which checks find them
+  --power        cut the power of ext4 on loop devices; needs Linux, root, mkfs.ext4 and python3
+  --cuts N       with --power: how often (default: 20)
+  --brokers N    with --power: the size of the cluster (default: 1)
+  --fsync        with --power: use durability 'fsync', which must lose nothing
   --greedy       ask for as much as the protocol allows, and show how long others wait
   --clients N    with --greedy: how many ask at once (default: 8)
   --only X       with --greedy: only the APIs whose names contain X; with --planted: only such faults
@@ -51,6 +56,10 @@ async function main(): Promise<number> {
       processes: { type: 'boolean', default: false },
       queue: { type: 'boolean', default: false },
       planted: { type: 'boolean', default: false },
+      power: { type: 'boolean', default: false },
+      cuts: { type: 'string', default: '20' },
+      brokers: { type: 'string', default: '1' },
+      fsync: { type: 'boolean', default: false },
       greedy: { type: 'boolean', default: false },
       only: { type: 'string' },
       clients: { type: 'string', default: '8' },
@@ -65,6 +74,10 @@ async function main(): Promise<number> {
   if (values.help || values.list) return 0;
   if (values.scenario !== undefined) return showScenario(values.scenario);
   if (values.steps !== undefined) return replaySteps(values.steps, print);
+  if (values.power) {
+    const [cuts, brokers] = [wholeNumber(values.cuts, 'cuts'), wholeNumber(values.brokers, 'brokers')];
+    return cutPower({ cuts, brokers, durability: values.fsync ? 'fsync' : 'os' }, print);
+  }
   const seconds = wholeNumber(values.seconds, 'seconds');
   const seed = wholeNumber(values.seed, 'seed');
   if (values.greedy) {

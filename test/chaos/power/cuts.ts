@@ -1,0 +1,120 @@
+// `npm run chaos -- --power`: cuts the power of a real file system under a running cluster, again and again.
+import { fork } from 'node:child_process';
+import { once } from 'node:events';
+import { readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { Anomaly } from '../processes/journal.ts';
+import { addUp } from '../round.ts';
+import { Checker, type Contents, type Entry } from './checker.ts';
+import { Device } from './device.ts';
+
+/** A run mostly waits, so several devices run side by side. */
+const DEVICES = 4;
+const MAX_LOSS_MS = { os: 2_000, fsync: 0 };
+const OPEN_LIMIT_MS = 60_000;
+const MAX_SHOWN = 8;
+
+interface Plan {
+  readonly cuts: number;
+  readonly brokers: number;
+  readonly durability: keyof typeof MAX_LOSS_MS;
+}
+
+/** Resolves to the exit code. */
+export async function cutPower(plan: Plan, print: (line: string) => void): Promise<number> {
+  if (process.platform !== 'linux' || process.getuid?.() !== 0)
+    throw new Error('--power mounts loop devices, so it needs Linux and root, with mkfs.ext4 and python3.');
+  const devices = Array.from({ length: Math.min(DEVICES, plan.cuts) }, () => new Device());
+  const checkers = devices.map(() => new Checker(MAX_LOSS_MS[plan.durability]));
+  const anomalies: Anomaly[] = [];
+  let cuts = 0;
+  let isStopped = false;
+  const stop = (): void => {
+    isStopped = true;
+  };
+  process.once('SIGINT', stop).once('SIGTERM', stop);
+  const runOn = async (device: Device, checker: Checker): Promise<void> => {
+    await device.format();
+    for (let isLast = false; !isLast && !isStopped; ) {
+      // The last start only verifies.
+      isLast = cuts === plan.cuts;
+      if (!isLast && ++cuts % 10 === 0) print(`cut ${cuts} of ${plan.cuts}`);
+      anomalies.push(...(await runUntilCut(device, checker, plan, isLast)));
+      if (anomalies.length > 0) stop();
+    }
+  };
+  await Promise.all(
+    devices.map((device, index) =>
+      runOn(device, checkers[index])
+        .catch((error) => anomalies.push({ kind: 'device', message: error.message }))
+        .finally(() => device.remove()),
+    ),
+  );
+  for (const { kind, message } of anomalies.slice(0, MAX_SHOWN)) print(`${kind}: ${message}`);
+  const result = {
+    ...plan,
+    cuts,
+    promised: addUp(checkers.map(({ promised }) => promised)),
+    lost: checkers.reduce((sum, { lost }) => sum + lost.count, 0),
+    oldestLostMs: Math.max(...checkers.map(({ lost }) => lost.oldestMs)),
+    anomalies: addUp(anomalies.map(({ kind }) => ({ [kind]: 1 }))),
+  };
+  print(JSON.stringify(result));
+  return isStopped || anomalies.length > 0 ? 1 : 0;
+}
+
+/** Starts the application, checks what it finds, lets it work, and cuts the power. */
+async function runUntilCut(
+  device: Device,
+  checker: Checker,
+  plan: Plan,
+  isLast: boolean,
+): Promise<Anomaly[]> {
+  await device.mount();
+  const journal = join(device.root, 'journal');
+  writeFileSync(journal, '');
+  const args = [join(device.mountPoint, 'data'), journal, `${plan.brokers}`, plan.durability];
+  const child = fork(new URL('./application.js', import.meta.url), args, {
+    stdio: ['ignore', 'ignore', 'pipe', 'ipc'],
+  });
+  let errors = '';
+  child.stderr?.on('data', (text) => {
+    errors += text;
+  });
+  const ended = once(child, 'close');
+  const anomalies: Anomaly[] = [];
+  const opened = once(child, 'message').then(([contents]) => {
+    anomalies.push(...checker.check(contents as Contents));
+    return true;
+  });
+  let cutMs: number;
+  try {
+    // One in ten cuts hits the start, and with it the recovery from the previous cut.
+    if (!isLast && Math.random() < 0.1) await sleep(200 + Math.random() * 1_300);
+    else if (
+      await Promise.race([opened, ended.then(() => false), sleep(OPEN_LIMIT_MS, false, { ref: false })])
+    )
+      await sleep(isLast ? 0 : workMs());
+    else anomalies.push({ kind: 'not-opened', message: errors });
+    if (child.exitCode !== null || child.signalCode !== null)
+      anomalies.push({ kind: 'ended', message: errors });
+    cutMs = await device.cutPower();
+  } finally {
+    child.kill('SIGKILL');
+    await ended;
+    await device.unmount();
+  }
+  const lines = readFileSync(journal, 'utf8').split('\n').slice(0, -1);
+  const entries: Entry[] = lines.map((line) => JSON.parse(line));
+  for (const entry of entries)
+    if (entry.what === 'failed' && entry.atMs < cutMs)
+      anomalies.push({ kind: 'failed', message: entry.message });
+  checker.add(entries, cutMs);
+  return anomalies;
+}
+
+/** Retention first runs after 5 seconds, and compaction after 10. */
+function workMs(): number {
+  return Math.random() < 0.25 ? 8_000 + Math.random() * 5_000 : 1_000 + Math.random() * 5_500;
+}
