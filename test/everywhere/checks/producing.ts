@@ -12,11 +12,13 @@ export const producing: Checks = {
   async 'records keep their key, value, headers and time'({ client, topic, records }) {
     const name = await topic(2);
     const producer = client.producer<{ n: number }>({ value: json });
-    const record = { key: 'k', value: { n: 1 }, headers: { h: 'x' }, timestamp: 5_000, partition: 1 };
+    // Retention could delete a much older record before it is read.
+    const time = Date.now() - 60_000;
+    const record = { key: 'k', value: { n: 1 }, headers: { h: 'x' }, timestamp: time, partition: 1 };
     assert.equal(await producer.send(name, record), { partition: 1, offset: 0 });
     await producer.send(name, { value: null, partition: 1 });
     const [{ key, value, headers, timestamp }, tombstone] = await records(name, 1);
-    assert.equal([String(key), json.decode(value), timestamp], ['k', { n: 1 }, 5_000]);
+    assert.equal([String(key), json.decode(value), timestamp], ['k', { n: 1 }, time]);
     assert.equal(
       headers.map(([header, each]) => [header, String(each)]),
       [['h', 'x']],
