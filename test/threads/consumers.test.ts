@@ -7,7 +7,7 @@ import { Worker } from 'node:worker_threads';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { terminateSafely } from '../../src/engine/platform/thread-end.ts';
-import { json } from '../../src/index.ts';
+import { connect, json } from '../../src/index.ts';
 import { assertRejected, outcomeOf } from '../engine/client/error-assertions.ts';
 import { GROUP, nextOfGroup, take, texts } from './consumer-fixtures.ts';
 import { numbered, sleep, text, until, withCluster } from './fixtures.ts';
@@ -78,23 +78,33 @@ test('close() within a loop commits the earlier records, and does not wait for t
     assert.is((await cluster.admin.describeGroup(GROUP.group)).partitions[0].offset, 4);
   }));
 
-test('close() outside a loop waits for the record that the loop holds', () =>
+test('a loop that breaks after close() ends with the consumer closed, and its record uncommitted', () =>
+  withCluster({}, async (cluster) => {
+    await cluster.producer().sendBatch('t', numbered(3));
+    const consumer = cluster.consumer(GROUP);
+    for await (const { offset } of consumer) {
+      if (offset === 0) continue;
+      // No function of the loop is on the stack of this call.
+      await new Promise((resolve) => setTimeout(() => resolve(consumer.close({ timeoutMs: 600_000 }))));
+      break;
+    }
+    const { members, partitions } = await cluster.admin.describeGroup(GROUP.group);
+    assert.equal([members, partitions[0].offset], [[], 1]);
+  }));
+
+test("the client's close() waits for the body of a loop, and commits its record", () =>
   withCluster({}, async (cluster) => {
     await cluster.producer().sendBatch('t', numbered(2));
-    const consumer = cluster.consumer(GROUP);
-    const steps: string[] = [];
-    const read = async (): Promise<void> => {
-      for await (const _ of consumer) {
-        steps.push('begun');
-        await sleep(300);
-        steps.push('done');
-      }
-    };
-    const loop = read();
-    await until('the first record is in hand', () => steps.length > 0);
-    await consumer.close();
-    assert.is(steps.at(-1), 'done');
-    await loop;
+    const client = await connect(cluster.handle);
+    const consumer = client.consumer(GROUP);
+    let closed: Promise<void> | undefined;
+    for await (const _ of consumer) {
+      await consumer.close();
+      closed = client.close();
+      await sleep(300);
+    }
+    await closed;
+    assert.is((await cluster.admin.describeGroup(GROUP.group)).partitions[0].offset, 1);
   }));
 
 test('close() within a handler does not wait for that handler for long', () =>

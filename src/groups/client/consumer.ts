@@ -3,7 +3,6 @@ import { type CloseOptions, checkClose } from '../../engine/client/argument-chec
 import { closeInTime, inTime } from '../../engine/client/host-watch.ts';
 import type { Session, SessionListener } from '../../engine/client/session.ts';
 import { show, TidemarkError } from '../../engine/common/errors.ts';
-import { callersOf } from '../../engine/platform/call-stack.ts';
 import { systemClock } from '../../engine/platform/clock.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import { CoordinatorClient } from '../../rpc/client/coordinator-client.ts';
@@ -65,8 +64,6 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
   #closeTimeoutMs = 0;
   #unreadSinceMs: number | undefined;
   #closing: Promise<void> | undefined;
-  /** The function with the loop that reads this consumer. */
-  #loop: string | undefined;
   /** Partitions that are being revoked. Their last offsets are not committed yet. */
   #revoking: PartitionFetcher[] = [];
 
@@ -142,18 +139,12 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
    * current record unfinished and the consumer open: the next loop starts with that record.
    */
   [Symbol.asyncIterator](): AsyncIterableIterator<ConsumedRecord<V>> {
-    [this.#loop] = callersOf(Consumer.prototype[Symbol.asyncIterator]);
     return new RecordLoop(this.#delivery.recordsByBatch());
   }
 
   /** Iterates over batches. A batch holds consecutive records of one partition. */
   batches(): AsyncGenerator<ConsumedBatch<V>, void, undefined> {
-    const batches = this.#delivery.batches();
-    const iterate = (): typeof batches => {
-      [this.#loop] = callersOf(iterate);
-      return batches;
-    };
-    return Object.defineProperty(batches, Symbol.asyncIterator, { value: iterate });
+    return this.#delivery.batches();
   }
 
   /**
@@ -164,7 +155,6 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
   run(handler: RunHandler<V>, options: RunOptions & { readonly exactlyOnce: true }): Promise<void>;
   run(handler: (record: ConsumedRecord<V>) => unknown, options?: RunOptions): Promise<void>;
   run(handler: RunHandler<V>, options: RunOptions = {}): Promise<void> {
-    this.#loop = undefined;
     return this.#delivery.run(handler, options);
   }
 
@@ -221,21 +211,20 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
   }
 
   /**
-   * Waits for the records that are being processed, commits, and leaves the group. Inside the consumer's own
-   * loop, it resolves once the earlier records are committed, and the rest happens before the loop ends. Do not
-   * await it inside a handler: it would wait for that record.
+   * Lets the records that are being processed finish, commits, and leaves the group. It waits for the handlers
+   * of run(), so do not await it inside one. It never waits for the body of a loop: while that runs, it resolves
+   * once the earlier records are committed, and the rest happens before the loop ends.
    */
   close(options: CloseOptions = {}): Promise<void> {
     const closed = this.closeFully(options);
-    const loop = this.#delivery.isActive ? this.#loop : undefined;
-    if (loop === undefined || !callersOf(Consumer.prototype.close).includes(loop)) return closed;
+    if (!this.#delivery.isInLoopBody) return closed;
     const committed = this.#commit(() => this.#revoking, REVOKE_COMMIT_TIMEOUT_MS);
     // The last commit reports a failure.
     return closeInTime(this.#session, committed, options).then(ignore, ignore);
   }
 
   /**
-   * Like close(), but waits for the loop even if the loop is the caller.
+   * Like close(), but also waits for the body of a loop.
    *
    * @internal
    */

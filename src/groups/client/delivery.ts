@@ -48,6 +48,7 @@ export class Delivery<V> {
   readonly #host: DeliveryHost;
   readonly #options: CheckedOptions<V>;
   #isActive = false;
+  #isInLoopBody = false;
 
   constructor(host: DeliveryHost, options: CheckedOptions<V>) {
     this.#host = host;
@@ -58,6 +59,11 @@ export class Delivery<V> {
     return this.#isActive;
   }
 
+  /** Whether a loop holds a record or a batch, and has not requested the next one. */
+  get isInLoopBody(): boolean {
+    return this.#isInLoopBody;
+  }
+
   async *recordsByBatch(): AsyncGenerator<Generator<ConsumedRecord<V>, void, undefined>, void, undefined> {
     this.#activate();
     try {
@@ -65,8 +71,8 @@ export class Delivery<V> {
         yield this.#recordsOf(batch);
     } finally {
       this.#isActive = false;
+      await this.#host.closing;
     }
-    await this.#host.closing;
   }
 
   async *batches(): AsyncGenerator<ConsumedBatch<V>, void, undefined> {
@@ -77,19 +83,21 @@ export class Delivery<V> {
         const { topic, partition, progress } = fetcher;
         let isDone = false;
         fetcher.inFlight++;
+        this.#isInLoopBody = true;
         try {
           yield { topic, partition, records: records.map((record) => this.#decode(record)) };
           isDone = true;
           progress?.advance(nextOffset);
         } finally {
           fetcher.inFlight--;
+          this.#isInLoopBody = false;
           if (!isDone && fetcher.progress === progress) fetcher.requeue(batch);
         }
       }
     } finally {
       this.#isActive = false;
+      await this.#host.closing;
     }
-    await this.#host.closing;
   }
 
   async run(handler: RunHandler<V>, options: RunOptions): Promise<void> {
@@ -179,6 +187,7 @@ export class Delivery<V> {
     const { progress } = fetcher;
     let n = 0;
     fetcher.inFlight++;
+    this.#isInLoopBody = true;
     try {
       for (
         ;
@@ -190,6 +199,7 @@ export class Delivery<V> {
       }
     } finally {
       fetcher.inFlight--;
+      this.#isInLoopBody = false;
       if (n < records.length && fetcher.progress === progress)
         fetcher.requeue({ fetcher, records: records.slice(n), nextOffset });
     }
