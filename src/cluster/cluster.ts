@@ -394,7 +394,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     return this.#whileOpen(() => this.#coordinator.lifecycle.stop(id));
   }
 
-  /** Starts a stopped, failed or offline broker with its existing data. */
+  /** Starts a stopped, failed or offline broker with its existing data. Does nothing if it is running. */
   async startBroker(id: number): Promise<void> {
     checkBroker(id);
     return this.#whileOpen(() => this.#coordinator.lifecycle.start(id), id);

@@ -125,7 +125,10 @@ test('a broker that is stopped transfers leadership of its partitions first', ()
     await allInSync(cluster);
     await producer.sendBatch('t', numbered(300));
     await assertReplicated(cluster, 900);
-    await assertRejected(cluster.startBroker(1), 'INVALID_ARGUMENT');
+    let changes = 0;
+    cluster.on('broker', () => changes++);
+    await cluster.startBroker(1);
+    assert.is(changes, 0);
     await assertRejected(cluster.stopBroker(9), 'INVALID_ARGUMENT', /no broker 9/);
   }));
 

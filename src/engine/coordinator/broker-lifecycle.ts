@@ -115,18 +115,13 @@ export class BrokerLifecycle {
    * Starts a broker whose thread has exited, or whose disk has failed, with its own data. Resolves when the
    * broker follows its leaders, or leads the partitions that only it has. Without a quorum it resolves once
    * the thread runs, and the rest follows when the quorum is back. Also resolves if another call stops the
-   * broker meanwhile.
+   * broker meanwhile. Does nothing if the broker runs, because it may have restarted automatically.
    */
   async start(id: number): Promise<void> {
     const { handle } = this.#brokers.get(id);
     const entry = this.#stateOf(id);
-    if (entry.desired === 'up' && entry.starting === undefined && !handle.isEnding) {
-      if (handle.state === 'offline') return this.restart(id);
-      throw new TidemarkError(
-        'INVALID_ARGUMENT',
-        `Broker ${id} cannot be started, because it is ${handle.state}. Stop it first.`,
-      );
-    }
+    if (entry.desired === 'up' && entry.starting === undefined && !handle.isEnding)
+      return handle.state === 'offline' ? this.restart(id) : undefined;
     this.#requireConnected(id);
     await this.#startAfter(id);
   }
