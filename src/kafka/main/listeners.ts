@@ -71,9 +71,9 @@ export class Listeners implements ClusterListener {
   async start(): Promise<void> {
     await this.#loadKeys();
     this.#coordinator.addListener(this);
-    await Promise.all(
-      this.#coordinator.brokers.alive.map(({ handle: { id } }) => withListenTimeout(id, this.#listen(id))),
-    );
+    // This includes brokers that are fenced, as they can be right after the start on an overloaded machine.
+    const brokers = this.#coordinator.brokers.all.filter(({ handle }) => !handle.isEnding);
+    await Promise.all(brokers.map(({ handle: { id } }) => withListenTimeout(id, this.#listen(id))));
     await this.#announce();
     if (this.#certificates !== undefined)
       this.#stopReloading = systemClock.every(CERTIFICATE_RELOAD_INTERVAL_MS, () => this.#renewKeys());

@@ -58,11 +58,11 @@ test('clients are not told of a broker that hangs, until it is back', () =>
     await until('it is back', async () => (await known()) === 3);
   }));
 
-test('a start goes on with a broker that is fenced while it opens its port', async () => {
+test('a start opens the port of a broker that is fenced', async () => {
   const handle = {
     id: 1,
     incarnation: 1,
-    isAlive: true,
+    isAlive: false,
     /** Fencing a broker rejects the requests that have a time limit. */
     request: (_: ControlRequest, limitMs = 1_000) =>
       limitMs === Number.POSITIVE_INFINITY
@@ -70,7 +70,7 @@ test('a start goes on with a broker that is fenced while it opens its port', asy
         : Promise.reject(new TidemarkError('BROKER_FAILED', 'It was fenced.')),
   };
   const broker = { handle };
-  const brokers = { ids: [1], alive: [broker], get: () => broker, find: () => broker };
+  const brokers = { ids: [1], all: [broker], alive: [], get: () => broker, find: () => broker };
   const coordinator = { brokers, addListener: () => undefined, rackOf: () => null } as unknown as Coordinator;
   const settings = { host: '127.0.0.1', port: 0, advertisedHost: '127.0.0.1' } as ListenSettings;
   const listeners = new Listeners(coordinator, settings);
@@ -94,7 +94,14 @@ test('a broker that responds late is asked once, and clients are told of it when
     },
   };
   const broker = { handle };
-  const brokers = { ids: [1], alive: [], get: () => broker, find: () => broker, running: () => handle };
+  const brokers = {
+    ids: [1],
+    all: [],
+    alive: [],
+    get: () => broker,
+    find: () => broker,
+    running: () => handle,
+  };
   const coordinator = { brokers, addListener: () => undefined, rackOf: () => null } as unknown as Coordinator;
   const settings = { host: '127.0.0.1', port: 0, advertisedHost: '127.0.0.1' } as ListenSettings;
   const listeners = new Listeners(coordinator, settings);
