@@ -1,5 +1,6 @@
-// Bounds the waits for the host of a data directory, which may be paused, blocked or missing. A call ends by its
-// own timeout. Opening and closing may take long for good reasons, so they end when the host stays silent.
+// Bounds the waits for brokers in another process, which may be paused, blocked or missing: the host of a data
+// directory, or a server behind TCP. A call ends by its own timeout. Opening and closing may take long for good
+// reasons, so they end when the host stays silent.
 import { TidemarkError } from '../common/errors.ts';
 import { FLUSH_TIMEOUT_MS, REQUEST_GRACE_MS } from '../common/limits.ts';
 import { nowMs, systemClock } from '../platform/clock.ts';
@@ -103,7 +104,7 @@ export class HostWatch {
   }
 }
 
-/** A session. Only that of a data directory has a watch. */
+/** A session. It has no watch if its brokers are always in this process. */
 interface Watched {
   readonly watch?: HostWatch | undefined;
 }

@@ -61,7 +61,7 @@ export abstract class Session {
   readonly queues = new Map<string, { ready(): Promise<void> }>();
   /** Maps a name to the function that closes the worker which has it. */
   named = new Map<string, () => void>();
-  /** Set if the brokers may run in another process that shares a data directory. */
+  /** Set if the brokers may run in another process. */
   watch: HostWatch | undefined;
   readonly #keepAlive = new KeepAlive();
   readonly #tickTimer = new DeadlineTimer(systemClock, () => this.#tick());

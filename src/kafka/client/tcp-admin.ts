@@ -5,9 +5,11 @@ import {
   requireSuccess,
   unknownPartition,
 } from '../../engine/client/common-errors.ts';
+import { inTime } from '../../engine/client/host-watch.ts';
 import type { RequestLink } from '../../engine/client/link.ts';
 import { type Property, type TopicConfigInput, topicProperties } from '../../engine/common/config.ts';
 import { responseError, TidemarkError } from '../../engine/common/errors.ts';
+import { REQUEST_GRACE_MS } from '../../engine/common/limits.ts';
 import type { Acl, AclFilter } from '../../engine/core/access/acl.ts';
 import type {
   AdminRequest,
@@ -58,7 +60,10 @@ export class TcpAdmin {
     this.#session.requireOpen();
     this.#session.hold();
     try {
-      return await this.#handle(request);
+      // A broker waits for the whole timeout of a change before it says why that has failed.
+      const timeoutMs =
+        'timeoutMs' in request ? request.timeoutMs + REQUEST_GRACE_MS : this.#session.deliveryTimeoutMs;
+      return await inTime(this.#session, this.#handle(request), timeoutMs);
     } finally {
       this.#session.release();
     }

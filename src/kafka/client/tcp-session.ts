@@ -1,4 +1,5 @@
 import { notAuthorizedMessage } from '../../engine/client/common-errors.ts';
+import { HostWatch } from '../../engine/client/host-watch.ts';
 import type { RequestLink, RequestOptions } from '../../engine/client/link.ts';
 import { backoffMs, type CoordinatedKind, Session } from '../../engine/client/session.ts';
 import { type ErrorCode, responseError, TidemarkError } from '../../engine/common/errors.ts';
@@ -8,6 +9,7 @@ import { pause } from '../../engine/platform/timers.ts';
 import type { RequestType } from '../../engine/shared/client-requests.ts';
 import { findCoordinator } from '../../groups/protocol/groups.ts';
 import type { Api } from '../../rpc/protocol/schema/message.ts';
+import { apiVersions } from '../protocol/cluster.ts';
 import { type Address, addressOf } from './address.ts';
 import { Connections } from './connections.ts';
 import type { LinkHost } from './hosts.ts';
@@ -22,6 +24,8 @@ const MAX_BATCHES_IN_FLIGHT = 5;
 const MAX_METADATA_AGE_MS = 30_000;
 /** After this time without a response, the request also goes to the next broker. */
 const HEDGE_DELAY_MS = 1_000;
+/** A close() gives up once no broker has responded for this long, so that it ends within ten seconds. */
+const MAX_SILENCE_MS = 8_000;
 const OPTIONS = { timeoutMs: 10_000 };
 /** The key types of FindCoordinator. */
 const KEY_TYPES: Readonly<Record<CoordinatedKind, number>> = { group: 0, 'transactional id': 1 };
@@ -74,6 +78,15 @@ export class TcpSession extends Session {
       onBrokers: (response) => this.#updateBrokers(response),
       topicsChanged: () => this.topicsChanged(),
     });
+    const names = seeds.map(({ name }) => name).join(', ');
+    const host = {
+      isLocal: () => false,
+      isRunning: () => false,
+      ping: async () => void (await this.cluster.request(apiVersions, {}, OPTIONS)),
+      error: (forMs: number) =>
+        new TidemarkError('REQUEST_TIMED_OUT', `The cluster at ${names} has not responded in ${forMs} ms.`),
+    };
+    this.watch = new HostWatch(host, MAX_SILENCE_MS, 0);
   }
 
   /** Rejects if no broker can be reached. */

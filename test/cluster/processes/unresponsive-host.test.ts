@@ -6,7 +6,7 @@ import { once } from 'node:events';
 import { text } from 'node:stream/consumers';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { type DirectoryClient, openQueue, type TidemarkError } from '../../../src/index.ts';
+import { type Client, connect, openQueue, type TidemarkError } from '../../../src/index.ts';
 import { program } from '../../cli/program-fixtures.ts';
 import { sleep, until } from '../../threads/fixtures.ts';
 import { testWithPosix } from '../../tools/platform.ts';
@@ -51,7 +51,7 @@ function succeed(call: Call): Promise<void> {
 }
 
 /** Resolves to a consumer that has processed a record, and has not committed it. */
-async function consumerOf(client: DirectoryClient, group: string, signal?: AbortSignal) {
+async function consumerOf(client: Client, group: string, signal?: AbortSignal) {
   const consumer = client.consumer({ group, topics: 't', from: 'earliest', commitEveryMs: 600_000, signal });
   consumer.on('warning', ignore);
   let ended: Promise<void> | undefined;
@@ -62,118 +62,152 @@ async function consumerOf(client: DirectoryClient, group: string, signal?: Abort
 }
 
 /** Resolves to a worker whose handler never settles. */
-async function busyWorkerOf(queue: ReturnType<DirectoryClient['queue']>) {
+async function busyWorkerOf(queue: ReturnType<Client['queue']>) {
   await queue.on('warning', ignore).send('a');
   const worker = queue.process(never);
   await until('the job runs', () => worker.running === 1);
   return worker;
 }
 
+/** The calls to make while the host is paused, by how they have to end. */
+type Calls = Record<'failing' | 'ending' | 'lost' | 'closes', Record<string, Call>>;
+
+/** Gives clients work of each kind, and resolves to the calls that have to end in time. */
+async function callsOf(open: (options?: { deliveryTimeoutMs: number }) => Promise<Client>): Promise<Calls> {
+  const patient = await open();
+  const hurried = await open({ deliveryTimeoutMs: LIMIT_MS });
+  const [busy, idle] = [await open(), await open()];
+  const producer = patient.producer();
+  await producer.send('t', RECORD);
+  const [known, watched] = [hurried.queue('known'), hurried.queue('watched').on('warning', ignore)];
+  const [sending, closing] = [patient.queue('known'), patient.queue('watched')];
+  const id = await sending.send('a');
+  await closing.ready();
+  await Promise.all([succeed(() => known.ready()), succeed(() => watched.ready())]);
+  const abort = new AbortController();
+  const [consumer, limitedConsumer, abortedConsumer, committing, worker, limitedWorker] = await Promise.all([
+    consumerOf(patient, 'a'),
+    consumerOf(patient, 'b'),
+    consumerOf(patient, 'c', abort.signal),
+    consumerOf(hurried, 'd'),
+    busyWorkerOf(patient.queue('one')),
+    busyWorkerOf(patient.queue('other')),
+    busyWorkerOf(busy.queue('busy')),
+    consumerOf(busy, 'e'),
+  ]);
+  const limited = patient.producer({ deliveryTimeoutMs: LIMIT_MS });
+  const limit = { timeoutMs: LIMIT_MS };
+  const failing: Record<string, Call> = {
+    send: () => limited.send('t', RECORD),
+    'send to a new topic': () => patient.producer({ deliveryTimeoutMs: LIMIT_MS }).send('new', RECORD),
+    sendBatch: () => hurried.producer().sendBatch('new', [RECORD]),
+    transaction: () =>
+      patient.producer({ transactionTimeoutMs: LIMIT_MS }).transaction((tx) => tx.send('t', RECORD)),
+    read: () => patient.read('t', { partition: 0, offset: 0, ...limit }),
+    'read of a new topic': () => patient.read('new', { partition: 0, offset: 0, ...limit }),
+    'read of a new partition': () => patient.read('t', { partition: 1, offset: 0, ...limit }),
+    commit: () => committing.commit(),
+    createTopic: () => patient.admin.createTopic('new', limit),
+    deleteRecords: () => patient.admin.deleteRecords('t', { 0: 0 }, limit),
+    listTopics: () => hurried.admin.listTopics(),
+    listGroups: () => hurried.admin.listGroups(),
+    describeGroup: () => hurried.admin.describeGroup('a'),
+    deleteGroup: () => hurried.admin.deleteGroup('x'),
+    deleteOffsets: () => hurried.admin.deleteOffsets('x', 't'),
+    resetOffsets: () => hurried.admin.resetOffsets('x', { to: 'latest' }),
+    'queue.ready': () => hurried.queue('new').ready(),
+    'queue.send': () => known.send('a'),
+    'queue.send to a new queue': () => hurried.queue('newer').send('a'),
+    'queue.send after on': () => watched.on('completed', ignore).send('a'),
+    'queue.get': () => known.get(id),
+    'queue.list': () => known.list(),
+    'queue.stats': () => known.stats(),
+    'queue.settings': () => known.settings(),
+    'queue.schedules': () => known.schedules(),
+    'queue.cancel': () => known.cancel(id),
+    'queue.pause': () => known.pause(),
+    'queue.schedule': () => known.schedule('s', { everyMs: 60_000 }, 'a'),
+    'queue.idle': () => hurried.queue('known').idle(),
+    'queue.result': () => sending.result(id, { signal: AbortSignal.timeout(LIMIT_MS) }),
+  };
+  const ending: Record<string, Call> = {
+    flush: () => limited.flush(),
+    'consumer.close': () => limitedConsumer.close(limit),
+    'worker.close': () => limitedWorker.close(limit),
+    'client.close': () => idle.close(),
+  };
+  const lost: Record<string, Call> = {
+    'send before producer.close': () => producer.send('t', RECORD),
+    'send before queue.close': () => closing.send('a'),
+    'send before client.close': () => busy.producer().send('t', RECORD),
+  };
+  const closes: Record<string, Call> = {
+    'producer.close': () => producer.close(),
+    'consumer.close': () => consumer.close(),
+    "a consumer's signal": () => {
+      abort.abort();
+      return abortedConsumer.ended;
+    },
+    'worker.close': () => worker.close(),
+    'queue.close': () => closing.close(),
+    'client.close': () => busy.close(),
+  };
+  return { failing, ending, lost, closes };
+}
+
+/** Makes the calls, and resolves to those that have not ended as they should. */
+async function violationsOf({ failing, ending, lost, closes }: Calls): Promise<[string, string][]> {
+  const violations = await Promise.all([
+    outcomesWithin(4_000, failing).then((all) =>
+      allBut(/HOST_UNAVAILABLE|REQUEST_TIMED_OUT|BROKER_FAILED|TimeoutError/, all),
+    ),
+    outcomesWithin(4_000, ending).then((all) => allBut(/resolved/, all)),
+    outcomesWithin(10_000, lost).then((all) => allBut(/HOST_UNAVAILABLE|REQUEST_TIMED_OUT|CLOSED/, all)),
+    outcomesWithin(10_000, closes).then((all) => allBut(/resolved/, all)),
+  ]);
+  return violations.flat();
+}
+
+const CONFIG = { 'offsets.topic.num.partitions': 1 };
+
 testWithPosix('SIGSTOP')(
   'with a paused host, each call ends by its timeout or signal, and each close() within ten seconds',
   () =>
     withSharing(async ({ dataDir, start, open }) => {
-      const host = await start({ host: { config: { 'offsets.topic.num.partitions': 1 } } });
-      const patient = await open({ host: false });
-      const hurried = await open({ host: false, deliveryTimeoutMs: LIMIT_MS });
-      const [busy, idle] = [await open({ host: false }), await open({ host: false })];
-      const producer = patient.producer();
-      await producer.send('t', RECORD);
-      const [known, watched] = [hurried.queue('known'), hurried.queue('watched').on('warning', ignore)];
-      const [sending, closing] = [patient.queue('known'), patient.queue('watched')];
-      const id = await sending.send('a');
-      await closing.ready();
-      await Promise.all([succeed(() => known.ready()), succeed(() => watched.ready())]);
+      const host = await start({ host: { config: CONFIG } });
+      const calls = await callsOf((options) => open({ host: false, ...options }));
+      const client = await open({ host: false });
       const opened = await openQueue('opened', { dataDir, host: false });
-      const abort = new AbortController();
-      const [consumer, limitedConsumer, abortedConsumer, committing, worker, limitedWorker] =
-        await Promise.all([
-          consumerOf(patient, 'a'),
-          consumerOf(patient, 'b'),
-          consumerOf(patient, 'c', abort.signal),
-          consumerOf(hurried, 'd'),
-          busyWorkerOf(patient.queue('one')),
-          busyWorkerOf(patient.queue('other')),
-          busyWorkerOf(opened),
-          busyWorkerOf(busy.queue('busy')),
-          consumerOf(busy, 'e'),
-        ]);
+      await busyWorkerOf(opened);
+      calls.failing.connect = () => open({ hostTimeoutMs: LIMIT_MS });
+      calls.ending.health = () => client.health();
+      calls.lost['send before the close of an opened queue'] = () => opened.send('a');
+      calls.closes['close of an opened queue'] = () => opened.close();
       await host.pause();
-
-      const limited = patient.producer({ deliveryTimeoutMs: LIMIT_MS });
-      const limit = { timeoutMs: LIMIT_MS };
-      const failing: Record<string, Call> = {
-        send: () => limited.send('t', RECORD),
-        'send to a new topic': () => patient.producer({ deliveryTimeoutMs: LIMIT_MS }).send('new', RECORD),
-        sendBatch: () => hurried.producer().sendBatch('new', [RECORD]),
-        transaction: () =>
-          patient.producer({ transactionTimeoutMs: LIMIT_MS }).transaction((tx) => tx.send('t', RECORD)),
-        read: () => patient.read('t', { partition: 0, offset: 0, ...limit }),
-        'read of a new topic': () => patient.read('new', { partition: 0, offset: 0, ...limit }),
-        'read of a new partition': () => patient.read('t', { partition: 1, offset: 0, ...limit }),
-        commit: () => committing.commit(),
-        createTopic: () => patient.admin.createTopic('new', limit),
-        deleteRecords: () => patient.admin.deleteRecords('t', { 0: 0 }, limit),
-        listTopics: () => hurried.admin.listTopics(),
-        listGroups: () => hurried.admin.listGroups(),
-        describeGroup: () => hurried.admin.describeGroup('a'),
-        deleteGroup: () => hurried.admin.deleteGroup('x'),
-        deleteOffsets: () => hurried.admin.deleteOffsets('x', 't'),
-        resetOffsets: () => hurried.admin.resetOffsets('x', { to: 'latest' }),
-        connect: () => open({ hostTimeoutMs: LIMIT_MS }),
-        'queue.ready': () => hurried.queue('new').ready(),
-        'queue.send': () => known.send('a'),
-        'queue.send to a new queue': () => hurried.queue('newer').send('a'),
-        'queue.send after on': () => watched.on('completed', ignore).send('a'),
-        'queue.get': () => known.get(id),
-        'queue.list': () => known.list(),
-        'queue.stats': () => known.stats(),
-        'queue.settings': () => known.settings(),
-        'queue.schedules': () => known.schedules(),
-        'queue.cancel': () => known.cancel(id),
-        'queue.pause': () => known.pause(),
-        'queue.schedule': () => known.schedule('s', { everyMs: 60_000 }, 'a'),
-        'queue.idle': () => hurried.queue('known').idle(),
-        'queue.result': () => sending.result(id, { signal: AbortSignal.timeout(LIMIT_MS) }),
-      };
-      const ending: Record<string, Call> = {
-        health: () => patient.health(),
-        flush: () => limited.flush(),
-        'consumer.close': () => limitedConsumer.close(limit),
-        'worker.close': () => limitedWorker.close(limit),
-        'client.close': () => idle.close(),
-      };
-      const lost: Record<string, Call> = {
-        'send before producer.close': () => producer.send('t', RECORD),
-        'send before queue.close': () => closing.send('a'),
-        'send before the close of an opened queue': () => opened.send('a'),
-        'send before client.close': () => busy.producer().send('t', RECORD),
-      };
-      const closes: Record<string, Call> = {
-        'producer.close': () => producer.close(),
-        'consumer.close': () => consumer.close(),
-        "a consumer's signal": () => {
-          abort.abort();
-          return abortedConsumer.ended;
-        },
-        'worker.close': () => worker.close(),
-        'queue.close': () => closing.close(),
-        'close of an opened queue': () => opened.close(),
-        'client.close': () => busy.close(),
-      };
-      const outcomes = await Promise.all([
-        outcomesWithin(4_000, failing).then((all) =>
-          allBut(/HOST_UNAVAILABLE|REQUEST_TIMED_OUT|TimeoutError/, all),
-        ),
-        outcomesWithin(4_000, ending).then((all) => allBut(/resolved/, all)),
-        outcomesWithin(10_000, lost).then((all) => allBut(/HOST_UNAVAILABLE|CLOSED/, all)),
-        outcomesWithin(10_000, closes).then((all) => allBut(/resolved/, all)),
-      ]);
+      const violations = await violationsOf(calls);
       host.resume();
       await opened.close();
-      assert.equal(outcomes.flat(), []);
-      await patient.producer().send('t', RECORD);
+      assert.equal(violations, []);
+      await client.producer().send('t', RECORD);
     }),
+);
+
+testWithPosix('SIGSTOP')('the same holds over TCP', () =>
+  withSharing(async ({ start }) => {
+    const host = await start({ host: { config: CONFIG, listen: { port: 0 } } });
+    const brokers = [await host.run<string>('return (await client.status()).brokers[0].endpoint')];
+    const clients: Client[] = [];
+    try {
+      const calls = await callsOf(
+        async (options) => clients[clients.push(await connect({ brokers, ...options })) - 1],
+      );
+      await host.pause();
+      assert.equal(await violationsOf(calls), []);
+    } finally {
+      host.resume();
+      await Promise.all(clients.map((client) => client.close({ timeoutMs: 0 })));
+    }
+  }),
 );
 
 test('while the main thread of the host is busy, opening waits, and close() gives handlers their time', () =>

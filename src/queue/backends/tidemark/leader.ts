@@ -107,7 +107,9 @@ export class Leader implements SessionListener {
           const preparing = prepare?.();
           if (preparing !== undefined) await inTime(this.session, preparing, deadlineMs - this.nowMs());
           const leftMs = Math.max(MIN_ATTEMPT_MS, deadlineMs - this.nowMs());
-          return await this.attempt(api, request, 0, Math.min(leftMs, DEFAULT_REQUEST_TIMEOUT_MS));
+          const response = this.attempt(api, request, 0, Math.min(leftMs, DEFAULT_REQUEST_TIMEOUT_MS));
+          // The timeout of an attempt does not include the time to connect.
+          return await inTime(this.session, response, deadlineMs - this.nowMs());
         } catch (error) {
           if (this.#endedBy !== undefined) throw this.#endedBy;
           if (!this.mayPass(error) || this.nowMs() >= deadlineMs) throw error;
