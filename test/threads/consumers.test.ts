@@ -1,5 +1,4 @@
 // What is done when a loop reads a consumer, and what closing it does.
-// time limit: 30 s
 // also in npm test: it covers consumer groups
 import { getEventListeners, once } from 'node:events';
 import { setImmediate } from 'node:timers/promises';
