@@ -6,7 +6,7 @@ import { once } from 'node:events';
 import { text } from 'node:stream/consumers';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { type Client, connect, openQueue, type TidemarkError } from '../../../src/index.ts';
+import { type Client, connect, type Job, openQueue, type TidemarkError } from '../../../src/index.ts';
 import { program } from '../../cli/program-fixtures.ts';
 import { sleep, until } from '../../threads/fixtures.ts';
 import { testWithPosix } from '../../tools/platform.ts';
@@ -83,6 +83,11 @@ async function callsOf(open: (options?: { deliveryTimeoutMs: number }) => Promis
   const [sending, closing] = [patient.queue('known'), patient.queue('watched')];
   const id = await sending.send('a');
   await closing.ready();
+  await patient.queue('reporting').send('a');
+  const job = await new Promise<Job>((resolve) => {
+    const queue = hurried.queue('reporting').on('warning', ignore);
+    queue.process((running) => Promise.resolve(resolve(running)).then(never));
+  });
   await Promise.all([succeed(() => known.ready()), succeed(() => watched.ready())]);
   const abort = new AbortController();
   const [consumer, limitedConsumer, abortedConsumer, committing, worker, limitedWorker] = await Promise.all([
@@ -131,6 +136,7 @@ async function callsOf(open: (options?: { deliveryTimeoutMs: number }) => Promis
     'queue.result': () => sending.result(id, { signal: AbortSignal.timeout(LIMIT_MS) }),
   };
   const ending: Record<string, Call> = {
+    'job.progress': () => job.progress(1),
     flush: () => limited.flush(),
     'consumer.close': () => limitedConsumer.close(limit),
     'worker.close': () => limitedWorker.close(limit),

@@ -1,6 +1,8 @@
 import { AsyncResource } from 'node:async_hooks';
+import { inTime } from '../../../engine/client/host-watch.ts';
+import type { Session } from '../../../engine/client/session.ts';
 import { TidemarkError } from '../../../engine/common/errors.ts';
-import { MAX_QUEUE_REQUEST_BYTES } from '../../../engine/common/limits.ts';
+import { DEFAULT_REQUEST_TIMEOUT_MS, MAX_QUEUE_REQUEST_BYTES } from '../../../engine/common/limits.ts';
 import { queueMicrotask } from '../../../engine/platform/clock.ts';
 import type { Message } from '../../../rpc/protocol/schema/types.ts';
 import type { Consumer, ConsumerOptions, Lease, LeaseListener } from '../../client/backend.ts';
@@ -59,9 +61,10 @@ class HeldLease implements Lease {
   loss: LeaseLoss | undefined = undefined;
   /** The progress that has not been sent yet. Newer progress replaces it. */
   unsent: { readonly pending: PendingReport; readonly stored: Promise<void> } | undefined = undefined;
+  readonly #session: Session;
   readonly #report: (pending: PendingReport) => void;
 
-  constructor(decoder: Decoder, slot: number, report: (pending: PendingReport) => void) {
+  constructor(decoder: Decoder, slot: number, session: Session, report: (pending: PendingReport) => void) {
     this.slot = slot;
     this.number = decoder.number();
     this.attempt = decoder.number();
@@ -83,6 +86,7 @@ class HeldLease implements Lease {
     decoder.at = bodyEnd;
     decoder.end = end;
     this.waitedMs = decoder.number();
+    this.#session = session;
     this.#report = report;
   }
 
@@ -94,7 +98,9 @@ class HeldLease implements Lease {
       const stored = new Promise<void>((resolve) => {
         pending.onStored = resolve;
       });
-      this.unsent = { pending, stored };
+      const timeoutMs = Math.min(DEFAULT_REQUEST_TIMEOUT_MS, this.#session.deliveryTimeoutMs);
+      // It never rejects, because handlers need not await it. The report is still sent after the timeout.
+      this.unsent = { pending, stored: inTime(this.#session, stored, timeoutMs).catch(() => undefined) };
       this.#report(pending);
     }
     this.unsent.pending.report = report;
@@ -336,7 +342,7 @@ export class TidemarkConsumer implements Consumer {
       }
       const leases: HeldLease[] = [];
       for (let count = 0; count < batchSize && decoder.hasMore; count++) {
-        const lease = new HeldLease(decoder, this.#filledSlots, this.#addReport);
+        const lease = new HeldLease(decoder, this.#filledSlots, this.#leader.session, this.#addReport);
         this.#held.set(lease.number, lease);
         this.#nextLease = Math.max(this.#nextLease, lease.number + 1);
         if (this.#isPaused) lease.settle({ type: 'released' });
