@@ -533,6 +533,13 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     return { version: this.#coordinator.topicsVersion, topic: this.#coordinator.topics.get(name) };
   }
 
+  /** Says why writes cannot be stored, if the reason is a full or failed disk. */
+  #diskProblem(): string | undefined {
+    const offline = this.#coordinator.brokers.all.find(({ handle }) => handle.state === 'offline');
+    if (offline === undefined || healthOf(this.#coordinator, true).ready.ok) return undefined;
+    return offline.handle.error;
+  }
+
   /** Handles a request from an attached thread or a broker. */
   #handleThreadRequest(request: string, argument: unknown): unknown {
     switch (request) {
@@ -567,6 +574,8 @@ export class Cluster extends EventEmitter<ClusterEvents> {
         return this.#requests.handle(argument as AdminRequest);
       case 'producer-id':
         return this.#session.metadata.newProducerId();
+      case 'ping':
+        return this.#diskProblem();
       case 'status':
         return this.status();
       case 'health':

@@ -181,10 +181,12 @@ export class HostFinder implements ClientMetadata {
   }
 
   #watch(maxSilenceMs: number, error: (forMs: number) => TidemarkError): HostWatch {
-    const ping = async (): Promise<unknown> => {
-      const host = this.#joining ?? this.#host;
-      if (host === undefined) throw new HostEnded();
-      return host instanceof RemoteHost && host.ping();
+    const ping = async (): Promise<TidemarkError | undefined> => {
+      // A host whose disk is full still lets processes in.
+      if (this.#joining !== undefined) return void (await this.#joining.ping());
+      if (this.#host === undefined) throw new HostEnded();
+      const problem = await this.#host.request('ping');
+      return typeof problem === 'string' ? new TidemarkError('KAFKA_STORAGE_ERROR', problem) : undefined;
     };
     const { path, deliveryTimeoutMs } = this.#settings;
     const host = { isLocal: () => this.isHost, ping, isRunning: watchTouches(path), error };

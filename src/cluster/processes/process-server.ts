@@ -122,7 +122,7 @@ export class ProcessServer implements ClusterListener {
   }
 
   #handle({ name, argument }: HostRequest): unknown {
-    return name === 'ping' ? undefined : this.#served?.handle(name, argument);
+    return this.#served?.handle(name, argument);
   }
 
   /** Throws if the process cannot use this host. */

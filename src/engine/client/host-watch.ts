@@ -14,8 +14,11 @@ const MAX_GAP_MS = 1_000;
 export interface WatchedHost {
   /** Whether the host runs in this thread. */
   isLocal(): boolean;
-  /** Resolves when the host's main thread has responded. Rejects if there is no host. */
-  ping(): Promise<unknown>;
+  /**
+   * Resolves when the host's main thread has responded: to an error if its disk stores nothing, which counts as
+   * silence. Rejects if there is no host.
+   */
+  ping(): Promise<TidemarkError | undefined>;
   /** Whether other threads of the host have shown since the last call that they run. */
   isRunning(): boolean;
   /** Says why there was no response for this long. */
@@ -39,6 +42,8 @@ export class HostWatch {
   /** When the first ping that has got no response was sent. */
   #pingedAtMs: number | undefined;
   #isPinging = false;
+  /** The response to the last ping. */
+  #diskError: TidemarkError | undefined;
 
   /** A running host whose main thread is busy counts as silent only after `maxBusyMs`. */
   constructor(host: WatchedHost, maxSilenceMs: number, maxBusyMs: number) {
@@ -77,9 +82,10 @@ export class HostWatch {
     const gapMs = Math.min(now - this.#checkedAtMs, MAX_GAP_MS);
     this.#checkedAtMs = now;
     const isBusy = this.host.isRunning() && now - (this.#pingedAtMs ?? now) < this.#maxBusyMs;
-    if (isBusy) this.#silentMs = 0;
+    if (isBusy && this.#diskError === undefined) this.#silentMs = 0;
     for (const { deadlineMs, giveUp } of this.#waits) {
-      if (this.#silentMs >= this.#maxSilenceMs) giveUp(this.host.error(this.#maxSilenceMs));
+      if (this.#silentMs >= this.#maxSilenceMs)
+        giveUp(this.#diskError ?? this.host.error(this.#maxSilenceMs));
       else if (now >= deadlineMs && !this.host.isLocal())
         giveUp(new TidemarkError('CLOSED', 'The timeout of close() passed before the host had responded.'));
     }
@@ -91,15 +97,18 @@ export class HostWatch {
   async #ping(): Promise<void> {
     this.#pingedAtMs ??= nowMs();
     this.#isPinging = true;
-    await this.host.ping().then(
-      () => this.#reset(),
-      () => undefined,
-    );
+    try {
+      this.#diskError = await this.host.ping();
+      if (this.#diskError === undefined) this.#reset();
+    } catch {
+      this.#diskError = undefined;
+    }
     this.#isPinging = false;
   }
 
   #reset(): void {
     this.#pingedAtMs = undefined;
+    this.#diskError = undefined;
     this.#silentMs = 0;
   }
 }

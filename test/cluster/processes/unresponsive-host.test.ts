@@ -6,11 +6,18 @@ import { once } from 'node:events';
 import { text } from 'node:stream/consumers';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { type Client, connect, type Job, openQueue, type TidemarkError } from '../../../src/index.ts';
+import {
+  type Client,
+  Cluster,
+  connect,
+  type Job,
+  openQueue,
+  type TidemarkError,
+} from '../../../src/index.ts';
 import { program } from '../../cli/program-fixtures.ts';
 import { sleep, until } from '../../threads/fixtures.ts';
 import { testWithPosix } from '../../tools/platform.ts';
-import { withSharing } from './process-fixtures.ts';
+import { collecting, withSharing } from './process-fixtures.ts';
 
 const LIMIT_MS = 1_000;
 const RECORD = { value: 'v' };
@@ -215,6 +222,30 @@ testWithPosix('SIGSTOP')('the same holds over TCP', () =>
     }
   }),
 );
+
+test('close() gives up on a host whose disk is full, which still lets processes in', () =>
+  withSharing(async ({ dataDir, open }) => {
+    const cluster = await Cluster.start({ dataDir, logger: collecting([]) });
+    try {
+      await cluster.producer().send('t', RECORD);
+      await cluster.queue('q').ready();
+      await cluster.faults.disk(1, 'full');
+      const client = await open({ host: false, hostTimeoutMs: 3_000 });
+      const outcomes = await outcomesWithin(30_000, {
+        send: () => client.producer().send('t', RECORD),
+        'queue.send': () => client.queue('q').send('a'),
+        close: () => client.close(),
+      });
+      assert.equal(outcomes, {
+        send: 'KAFKA_STORAGE_ERROR',
+        'queue.send': 'KAFKA_STORAGE_ERROR',
+        close: 'resolved',
+      });
+      assert.not((await open({ host: false })).isHost);
+    } finally {
+      await cluster.close().catch(ignore);
+    }
+  }));
 
 test('while the main thread of the host is busy, opening waits, and close() gives handlers their time', () =>
   withSharing(async ({ start, open }) => {
