@@ -104,6 +104,7 @@ export interface ScrubRequest {
 interface CheckRequest {
   readonly kind: 'check';
   readonly batch: Uint8Array;
+  readonly limitBytes?: number | undefined;
 }
 
 export type BackgroundRequest = ScanRequest | CompactRequest | ScrubRequest | CheckRequest;

@@ -43,7 +43,7 @@ async function perform(
   throwIfAborted(port);
   if (request.kind === 'check') {
     const decompressed = { bytes: 0 };
-    const withoutKey = checkRecords(request.batch, 0, decompressed);
+    const withoutKey = checkRecords(request.batch, 0, decompressed, request.limitBytes);
     return { withoutKey, decompressedBytes: decompressed.bytes };
   }
   const disk = new FileDisk(request.root);

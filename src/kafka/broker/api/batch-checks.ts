@@ -29,6 +29,9 @@ const MIN_WAITING_BYTES = 1 << 20;
  */
 const BUSY_SLICE_BYTES = 128 << 10;
 
+/** The pool first decompresses at most this much of a batch. Hardly any but a bomb has more. */
+const FIRST_CHECK_BYTES = 4 << 20;
+
 /** A partition's part of a produce request. */
 export interface RequestBatch {
   readonly topic: string;
@@ -51,6 +54,8 @@ export class BatchChecks {
   #waitingBytes = 0;
   /** A broker has one check in the pool at a time, so that scans and compaction do not queue behind many. */
   #lastInPool: Promise<unknown> = Promise.resolve();
+  /** Only one check of a batch beyond FIRST_CHECK_BYTES is in that queue, so that others wait for one at most. */
+  #lastFullCheck: Promise<unknown> = Promise.resolve();
   #isClosed = false;
 
   constructor(scheduler: SliceScheduler) {
@@ -107,17 +112,23 @@ export class BatchChecks {
   }
 
   /** Resolves to undefined if the pool cannot run. The append then checks the batch on this thread. */
-  async #checkInPool(
-    { host, decompressed }: ConnectionContext,
-    batch: Uint8Array,
-  ): Promise<number | undefined> {
+  async #checkInPool(context: ConnectionContext, batch: Uint8Array): Promise<number | undefined> {
+    let result = await this.#runInPool(context, batch, FIRST_CHECK_BYTES);
+    if (result?.withoutKey === -1 && result.decompressedBytes >= FIRST_CHECK_BYTES) {
+      const checked = this.#lastFullCheck.then(() => this.#runInPool(context, batch));
+      this.#lastFullCheck = checked;
+      result = await checked;
+    }
+    context.decompressed.bytes += result?.decompressedBytes ?? 0;
+    return result?.withoutKey;
+  }
+
+  #runInPool({ host }: ConnectionContext, batch: Uint8Array, limitBytes?: number) {
     const checked = this.#lastInPool
-      .then(() => (this.#isClosed ? undefined : host.background?.run({ kind: 'check', batch })))
+      .then(() => (this.#isClosed ? undefined : host.background?.run({ kind: 'check', batch, limitBytes })))
       .catch(() => undefined);
     this.#lastInPool = checked;
-    const result = await checked;
-    decompressed.bytes += result?.decompressedBytes ?? 0;
-    return result?.withoutKey;
+    return checked;
   }
 }
 

@@ -158,6 +158,24 @@ timedTest('others are served during a gzip batch of empty blocks, each with its 
   return assertOthersAreServed([batchOf(CODECS.gzip, section)], ['NONE']);
 });
 
+test('a large batch overtakes the bombs of other clients', async () => {
+  const topic = await newTopic();
+  const [other, ...attackers] = await Promise.all(
+    Array.from({ length: 9 }, () => WireClient.connect(cluster.addresses[0])),
+  );
+  const bomb = batchOf(CODECS.gzip, Buffer.concat(Array(66).fill(gzipSync(Buffer.alloc(MIB)))));
+  const large = validBatch(CODECS.gzip, 3 * MIB);
+  let waiting = attackers.length;
+  const bombs = attackers.map((attacker) => send(attacker, topic, [bomb]).then(() => waiting--));
+  await Promise.race(bombs);
+  const [{ errorCode }] = await send(other, topic, [large]);
+  const overtaken = waiting;
+  await Promise.all(bombs);
+  await Promise.all([other, ...attackers].map((client) => client.close()));
+  assert.is(errorCode, 0);
+  assert.ok(overtaken > 0);
+});
+
 test('large batches are appended, and later requests do not overtake them', async () => {
   const topic = await newTopic();
   const client = await WireClient.connect(cluster.addresses[0]);
