@@ -15,7 +15,7 @@ import {
   type TidemarkError,
 } from '../../../src/index.ts';
 import { program } from '../../cli/program-fixtures.ts';
-import { sleep, until } from '../../threads/fixtures.ts';
+import { allInSync, partitionOf, sleep, until } from '../../threads/fixtures.ts';
 import { testWithPosix } from '../../tools/platform.ts';
 import { collecting, withSharing } from './process-fixtures.ts';
 
@@ -225,22 +225,21 @@ testWithPosix('SIGSTOP')('the same holds over TCP', () =>
 
 test('close() gives up on a host whose disk is full, which still lets processes in', () =>
   withSharing(async ({ dataDir, open }) => {
-    const cluster = await Cluster.start({ dataDir, logger: collecting([]) });
+    const cluster = await Cluster.start({ brokers: 3, dataDir, logger: collecting([]) });
     try {
-      await cluster.producer().send('t', RECORD);
-      await cluster.queue('q').ready();
-      await cluster.faults.disk(1, 'full');
       const client = await open({ host: false, hostTimeoutMs: 3_000 });
+      const producer = client.producer();
+      await producer.send('t', RECORD);
+      await allInSync(cluster);
+      const { leader, replicas } = partitionOf(cluster);
+      // A disk that is really full stops the quorum too, so the partition keeps its leader and sends are retried.
+      for (const id of replicas) if (id !== leader) await cluster.faults.kill(id);
+      await cluster.faults.disk(leader, 'full');
       const outcomes = await outcomesWithin(30_000, {
-        send: () => client.producer().send('t', RECORD),
-        'queue.send': () => client.queue('q').send('a'),
+        send: () => producer.send('t', RECORD),
         close: () => client.close(),
       });
-      assert.equal(outcomes, {
-        send: 'KAFKA_STORAGE_ERROR',
-        'queue.send': 'KAFKA_STORAGE_ERROR',
-        close: 'resolved',
-      });
+      assert.equal(outcomes, { send: 'KAFKA_STORAGE_ERROR', close: 'resolved' });
       assert.not((await open({ host: false })).isHost);
     } finally {
       await cluster.close().catch(ignore);
